@@ -13,8 +13,9 @@ import sys
 
 MAX_BYTES = 30 * 1024
 CLANG_FORMAT_MAJOR = "14"  # Debian 12's; other versions format differently.
-SKIPPED_DIRS = {".git", ".deps", ".quickstart", "build", "__pycache__"}
-CODE_SUFFIXES = (".h", ".cc", ".py", ".proto", ".cmake", ".sh")
+SKIPPED_DIRS = {".git", ".deps", ".quickstart", "build", "__pycache__",
+                ".mypy_cache", ".ruff_cache"}
+CODE_SUFFIXES = (".h", ".cc", ".cu", ".py", ".proto", ".cmake", ".sh")
 
 # Which directories of ours each directory may include, besides itself.
 COMMON_NO_RPC = ["common/base", "common/io", "common/config", "common/tensor",
@@ -53,30 +54,38 @@ MAY_INCLUDE = {
     "coordinator": COMMON + [
         "coordinator/core", "coordinator/store", "coordinator/aggregate",
         "coordinator/offline", "coordinator/export", "coordinator/runtime",
-        "coordinator/service"],
+        "coordinator/service", "coordinator/web"],
+    "coordinator/web": COMMON + [
+        "coordinator/core", "coordinator/store", "coordinator/offline",
+        "coordinator/runtime"],
     "worker/core": ["common/base", "common/io", "common/data",
                     "common/tensor", "common/config"],
     "worker/data": COMMON_NO_RPC + ["worker/data/sentencepiece"],
     "worker/data/sentencepiece": [],
     "worker/update": COMMON_NO_RPC + ["worker/core"],
-    "worker/train": COMMON_NO_RPC,
+    "worker/sync": COMMON_NO_RPC + ["worker/core", "worker/update"],
+    "worker/train": COMMON_NO_RPC + [
+        "worker/sync", "worker/train/kernels", "worker/train/cuda"],
+    "worker/train/kernels": COMMON_NO_RPC + ["worker/train/cuda"],
+    "worker/train/cuda": ["worker/train/kernels"],
     "worker/transport": COMMON + ["worker/core"],
     "worker/runtime": COMMON_NO_RPC + [
         "worker/core", "worker/data", "worker/update", "worker/train",
-        "worker/transport"],
+        "worker/transport", "worker/sync"],
     "worker/tools": COMMON_NO_RPC + [
         "worker", "worker/core", "worker/data", "worker/update",
-        "worker/train", "worker/runtime"],
+        "worker/train", "worker/runtime", "worker/sync"],
     # A whole run in one process: both sides, without what lies between them.
     "worker/simulate": COMMON_NO_RPC + [
         "coordinator", "coordinator/core", "coordinator/offline",
-        "coordinator/runtime", "worker", "worker/core", "worker/tools", "worker/train", "worker/runtime", "worker/transport"],
+        "coordinator/runtime", "worker", "worker/core", "worker/tools", "worker/train", "worker/runtime", "worker/transport",
+        "worker/sync"],
     "worker": COMMON + [
         "worker/core", "worker/data", "worker/update", "worker/train",
         "worker/transport", "worker/runtime", "worker/tools",
-        "worker/simulate"],
+        "worker/simulate", "worker/sync"],
 }
-TORCH_DIRS = {"worker/train"}
+TORCH_DIRS = {"worker/train", "worker/train/kernels", "worker/train/cuda"}
 GRPC_DIRS = {"common/rpc", "coordinator/service", "coordinator/cli",
              "worker/transport"}
 PROTO_DIRS = GRPC_DIRS | {"coordinator/store", "coordinator/export"}
@@ -251,7 +260,7 @@ def check_format(root, files, report):
         print("lint: formatting not checked: no clang-format "
               f"{CLANG_FORMAT_MAJOR} here")
         return
-    sources = [path for path in files if path.endswith((".h", ".cc"))]
+    sources = [path for path in files if path.endswith((".h", ".cc", ".cu"))]
     for start in range(0, len(sources), 100):
         result = subprocess.run(
             [tool, "--dry-run", "-Werror", *sources[start:start + 100]],

@@ -15,17 +15,17 @@ void AddExportFields(FieldTable& table, RunConfig::Exports* exports,
                  Count(&exports->every, 1, 1'000'000'000), "never",
                  [exports] { return exports->every == 0; },
                  [exports] { exports->every = 0; }),
-             .doc = "Versions between exports that the coordinator writes by "
-                    "itself, beside the rounds; the last version is one, too.",
+             .doc = "Versions between automatic exports. If set, the final "
+                    "version is exported too.",
              .change = local});
   table.Add({.path = "export.keep",
              .value = Count(&exports->keep, 1u, 100000u),
-             .doc = "Exports kept.",
+             .doc = "Number of automatic exports to keep.",
              .change = local});
   table.Add({.path = "export.dir",
              .value = Path(&exports->dir, base),
-             .doc = "Where they go, each as RUN-vVERSION; latest there is a "
-                    "link to the newest.",
+             .doc = "Directory for automatic exports, named RUN-vVERSION. The "
+                    "link `latest` points to the newest.",
              .change = local});
   std::vector<std::pair<std::string, WeightType>> types;
   for (const WeightType type : kWeightTypes) {
@@ -33,19 +33,19 @@ void AddExportFields(FieldTable& table, RunConfig::Exports* exports,
   }
   table.Add({.path = "export.dtype",
              .value = Choice<WeightType>(&exports->type, types),
-             .doc = "Of their weights.",
+             .doc = "Data type of the exported weights.",
              .change = local});
   table.Add(
       {.path = "export.on_export",
        .value = OrNone(Text(&exports->command, "a command"), &exports->command),
-       .doc = "Command that gets the directory of each as its last "
-              "argument, in the directory of this file; it holds up the "
-              "next export, never the run.",
+       .doc = "Command to run on each export, in the run file's directory, "
+              "with the export's path as its last argument. It delays the next "
+              "export but never training.",
        .change = local});
   table.Add({.path = "export.time_limit",
              .value = Duration(&exports->time_limit, absl::Seconds(1),
                                absl::Hours(24 * 30)),
-             .doc = "After so long that command is ended.",
+             .doc = "Time after which the `on_export` command is terminated.",
              .change = local});
 }
 

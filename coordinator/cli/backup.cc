@@ -47,14 +47,14 @@ absl::Status RunBackup(const Invocation& invocation) {
 CommandSpec BackupCommand() {
   CommandSpec command;
   command.name = "backup";
-  command.summary = "copy a state directory, also beside its coordinator";
+  command.summary = "back up a state directory";
   command.positional = {"DIR"};
-  command.flags = {{"out", "DIR", "where to; must not exist yet (required)"}};
+  command.flags = {
+      {"out", "DIR", "output directory; must not exist (required)"}};
   command.details =
-      "What a backup that was killed has left beside --out is removed first.\n"
-      "The copy is consistent and verified before it appears under its name.\n"
-      "A coordinator does not start in it: restore makes a state directory of\n"
-      "it, with a lineage of its own.\n";
+      "Safe while the coordinator runs. The copy is consistent, and appears\n"
+      "only after it has been verified. Leftovers of an interrupted backup\n"
+      "are removed. To run from a backup, use restore.\n";
   command.example = "  dilococtl backup state --out /backup/state-monday\n";
   command.run = RunBackup;
   return command;

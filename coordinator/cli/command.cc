@@ -77,10 +77,9 @@ std::string Invocation::Get(const std::string& flag) const {
 const std::vector<FlagSpec>& GlobalFlags() {
   static const auto* const kFlags = new std::vector<FlagSpec>{
       {"coordinator", "HOST:PORT",
-       "where the coordinator serves control "
-       "(default 127.0.0.1:7600)"},
+       "coordinator address (default: 127.0.0.1:7600)"},
       {"json", "", "print JSON instead of text"},
-      {"help", "", "say how to use the command"},
+      {"help", "", "show this help"},
   };
   return *kFlags;
 }
@@ -174,8 +173,10 @@ std::string CommandHelp(const CommandSpec& command) {
 
 std::string ProgramHelp(const std::vector<CommandSpec>& commands) {
   std::string text =
-      "usage: dilococtl [flags] COMMAND [arguments]\n\n"
-      "The operator's command line for a running diloco-coordinator.\n\n"
+      "usage: dilococtl [flags] COMMAND [arguments]\n"
+      "\n"
+      "Controls a DiLoCo run and manages its state directory.\n"
+      "\n"
       "commands:\n";
   for (const CommandSpec& command : commands) {
     std::vector<std::string> words = {command.name};

@@ -62,14 +62,13 @@ absl::Status RunConfigCommand(const Invocation& invocation) {
 CommandSpec ConfigCommand() {
   CommandSpec command;
   command.name = "config";
-  command.summary =
-      "check a run file, print its effective values, or write an example";
+  command.summary = "check, print or create a run file";
   command.positional = {"check|print|init", "FILE"};
   command.local = true;
   command.details =
-      "check exits 2 and lists all errors as FILE:LINE:COLUMN: KEY: MESSAGE;\n"
-      "nothing is written. FILE is a coordinator's run.yaml; init writes "
-      "one.\n";
+      "check lists errors as FILE:LINE:COLUMN: KEY: MESSAGE and exits with 2\n"
+      "if there are any. print shows the effective value of every key. init\n"
+      "writes an annotated example.\n";
   command.example =
       "  dilococtl config init run.yaml\n"
       "  dilococtl config check run.yaml\n"

@@ -268,23 +268,20 @@ absl::Status RunData(const Invocation& invocation) {
 CommandSpec DataCommand() {
   CommandSpec command;
   command.name = "data";
-  command.summary = "say what token files are, or list them for a run";
+  command.summary = "inspect token shards, or write their manifest";
   command.positional = {"inspect|index", "PATH"};
   command.flags = {
-      {"dtype", "NAME", "uint16 or uint32: of files without a header"},
-      {"tokenizer", "FILE",
-       "inspect: tokenizer.json, SentencePiece model, or bytes, to spell the "
-       "first ids with"},
-      {"vocab", "N",
-       "index: the tokenizer's size; default: the largest id + 1"},
-      {"valid", "PATTERN", "index: files for validation, such as *_val_*"}};
+      {"dtype", "NAME", "id width of headerless files: uint16 or uint32"},
+      {"tokenizer", "FILE", "inspect: decode with this tokenizer, or bytes"},
+      {"vocab", "N", "index: vocabulary size (default: largest id + 1)"},
+      {"valid", "PATTERN", "index: validation files, such as *_val_*"}};
   command.details =
-      "inspect reads every id of a file, of the token files of a directory, "
-      "or\n"
-      "of those that match a (quoted) pattern: format, tokens, documents,\n"
-      "smallest and largest id, and the first ids as text.\n"
-      "index writes PATH/dataset.json of the *.bin and *.npy files in the\n"
-      "directory PATH, which a run that leases its data needs.\n";
+      "inspect reads a file, a directory or a quoted pattern in full. It\n"
+      "prints the format, token and document counts, id range and first\n"
+      "tokens.\n"
+      "\n"
+      "index writes PATH/dataset.json for the *.bin and *.npy files in PATH.\n"
+      "Data leasing needs this manifest.\n";
   command.example =
       "  dilococtl data inspect 'fineweb/*_train_*.bin'\n"
       "  dilococtl data index fineweb --vocab 50257 --valid '*_val_*'\n";

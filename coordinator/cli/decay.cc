@@ -34,20 +34,14 @@ absl::Status RunDecay(const Invocation& invocation) {
 CommandSpec DecayCommand() {
   CommandSpec command;
   command.name = "decay";
-  command.summary = "begin the learning rate's decay now; the run ends with it";
-  command.flags = {
-      {"tokens", "N",
-       "folded tokens from the open round's end to the run's "
-       "(required)"},
-      {"reason", "TEXT", "kept in the journal and shown to everyone"}};
+  command.summary = "start the final learning-rate decay now";
+  command.flags = {{"tokens", "N", "length of the decay in tokens (required)"},
+                   {"reason", "TEXT", "note to record in the journal"}};
   command.details =
-      "For train.schedule.shape wsd, before its decay has begun: sets "
-      "train.tokens\n"
-      "and train.schedule.decay_share so that the decay begins with the next "
-      "round\n"
-      "and the run ends N tokens later. Where that makes the run longer, the "
-      "rate\n"
-      "stays until the schedule, which never goes back, has caught up.\n";
+      "Needs a wsd schedule that has not started to decay. Sets train.tokens\n"
+      "and train.schedule.decay_share so that the decay starts with the next\n"
+      "round and the run ends N tokens later. If this extends the run, the\n"
+      "learning rate holds until progress catches up.\n";
   command.example = "  dilococtl decay --tokens 300k\n";
   command.run = RunDecay;
   return command;

@@ -20,10 +20,9 @@ absl::Status RunDrain(const Invocation& invocation) {
 CommandSpec DrainCommand() {
   CommandSpec command;
   command.name = "drain";
-  command.summary = "let a worker hand in what it has done, then leave";
+  command.summary = "ask a worker to submit its work and leave";
   command.positional = {"WORKER"};
-  command.flags = {
-      {"reason", "TEXT", "kept in the journal and shown to everyone"}};
+  command.flags = {{"reason", "TEXT", "note to record in the journal"}};
   command.example =
       "  dilococtl drain gpu-2 --reason \"moving to another rack\"\n";
   command.run = RunDrain;

@@ -20,10 +20,9 @@ absl::Status RunEvict(const Invocation& invocation) {
 CommandSpec EvictCommand() {
   CommandSpec command;
   command.name = "evict";
-  command.summary = "put a worker out at once; it may not join again";
+  command.summary = "remove a worker immediately and ban its name";
   command.positional = {"WORKER"};
-  command.flags = {
-      {"reason", "TEXT", "kept in the journal and shown to everyone"}};
+  command.flags = {{"reason", "TEXT", "note to record in the journal"}};
   command.example = "  dilococtl evict gpu-2 --reason \"sends bad updates\"\n";
   command.run = RunEvict;
   return command;

@@ -255,26 +255,18 @@ absl::Status RunExport(const Invocation& invocation) {
 CommandSpec ExportCommand() {
   CommandSpec command;
   command.name = "export";
-  command.summary = "write a version as a Hugging Face directory";
+  command.summary = "export the model as a Hugging Face directory";
   command.flags = {
-      {"out", "DIR", "where to; must not exist yet (required)"},
-      {"version", "N",
-       "an earlier version that is still kept; default: the newest"},
-      {"dtype", "TYPE", "of the weights: fp32 (default), bf16 or fp16"},
-      {"shard-size", "SIZE",
-       "of a file of weights, such as 500MB; default 5GB; with more than one "
-       "comes an index"},
-      {"config", "FILE",
-       "without a coordinator: out of the state directory of this run file"},
-      {"state", "DIR",
-       "with --config: out of this copy of it instead, such as a backup"}};
+      {"out", "DIR", "output directory; must not exist (required)"},
+      {"version", "N", "version to export (default: the newest)"},
+      {"dtype", "TYPE", "weight type: fp32 (default), bf16 or fp16"},
+      {"shard-size", "SIZE", "maximum size of a weights file (default: 5GB)"},
+      {"config", "FILE", "export offline from this run file's state.dir"},
+      {"state", "DIR", "with --config: read this copy or backup instead"}};
   command.details =
-      "The directory has config.json, generation_config.json, the weights as\n"
-      "safetensors and the run's tokenizer files; transformers and\n"
-      "diloco-worker sample open it. Its README.md tells of the run: tokens,\n"
-      "workers, loss, settings. Works in mid-run, too. Which versions are "
-      "kept\n"
-      "follows from keep.last and keep.every of the run file.\n";
+      "Writes the configuration, safetensors weights, tokenizer and a model\n"
+      "card, for transformers or diloco-worker sample. Works during a run.\n"
+      "keep.last and keep.every decide which versions are available.\n";
   command.example =
       "  dilococtl export --out model\n"
       "  dilococtl export --out model-bf16 --dtype bf16\n"

@@ -60,15 +60,15 @@ absl::Status RunFork(const Invocation& invocation) {
 CommandSpec ForkCommand() {
   CommandSpec command;
   command.name = "fork";
-  command.summary = "begin a new run from theta and momentum of a version";
+  command.summary = "start a new run from a version of this one";
   command.positional = {"DIR"};
-  command.flags = {{"at", "VERSION", "the version to begin with (required)"},
+  command.flags = {{"at", "VERSION", "version to start from (required)"},
                    {"config", "FILE", "run file of the new run (required)"}};
   command.details =
-      "Makes the state.dir of FILE, which must not exist; start a coordinator\n"
-      "with FILE afterwards. All settings but the model may differ. The run "
-      "in\n"
-      "DIR is only read, and may go on.\n";
+      "Copies the global model and outer momentum into the state.dir of FILE,\n"
+      "which must not exist. Then start a coordinator with FILE. Any setting\n"
+      "except the model may differ. The run in DIR is not changed and can\n"
+      "keep running.\n";
   command.example = "  dilococtl fork state --at 40 --config lower-lr.yaml\n";
   command.run = RunFork;
   return command;

@@ -228,15 +228,12 @@ absl::Status RunInspect(const Invocation& invocation) {
 CommandSpec InspectCommand() {
   CommandSpec command;
   command.name = "inspect";
-  command.summary = "show what a state directory holds";
+  command.summary = "show the contents of a state directory";
   command.positional = {"DIR"};
-  command.flags = {{"records", "", "print every record of the journal"}};
+  command.flags = {{"records", "", "print every journal record"}};
   command.details =
-      "Reads the files of state.dir and changes nothing; works beside a "
-      "running\n"
-      "coordinator and without one. With --records, a damaged journal is "
-      "shown\n"
-      "up to the damage.\n";
+      "Read-only, and safe while the coordinator runs. With --records, a\n"
+      "damaged journal is printed up to the damage.\n";
   command.example =
       "  dilococtl inspect state\n"
       "  dilococtl inspect state --records | tail\n";

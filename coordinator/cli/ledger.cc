@@ -191,16 +191,17 @@ absl::Status RunLedger(const Invocation& invocation) {
 CommandSpec LedgerCommand() {
   CommandSpec command;
   command.name = "ledger";
-  command.summary = "what became of the data that workers drew";
+  command.summary = "account for the data that workers trained on";
   command.positional = {"DIR"};
-  command.flags = {{"windows", "", "each one, with its range of tokens"}};
+  command.flags = {{"windows", "", "list each window with its token range"}};
   command.details =
-      "Reads the journal in a state directory, also beside its coordinator. A\n"
-      "window is what a worker trained between two updates of a fragment:\n"
-      "pending, folded, discarded (refused, void, undone), overwritten (never\n"
-      "handed in) or lost (with the worker's disk). What workers hold of open\n"
-      "windows is not in the journal. --json prints all windows.\n"
-      "Exit code 1 when the figures do not add up.\n";
+      "A window is the data behind one update. It is pending, folded\n"
+      "(aggregated), discarded (rejected, void or rolled back), overwritten\n"
+      "(never submitted) or lost (with the worker's disk). Work in progress\n"
+      "is not listed. --json prints every window.\n"
+      "\n"
+      "Safe while the coordinator runs. Exits with 1 if the totals do not add\n"
+      "up.\n";
   command.example = "  dilococtl ledger state --windows\n";
   command.run = RunLedger;
   return command;

@@ -19,9 +19,8 @@ absl::Status RunPause(const Invocation& invocation) {
 CommandSpec PauseCommand() {
   CommandSpec command;
   command.name = "pause";
-  command.summary = "open no new round until resume; the open one finishes";
-  command.flags = {
-      {"reason", "TEXT", "kept in the journal and shown to everyone"}};
+  command.summary = "pause the run after the open round";
+  command.flags = {{"reason", "TEXT", "note to record in the journal"}};
   command.example = "  dilococtl pause --reason \"disk is being replaced\"\n";
   command.run = RunPause;
   return command;

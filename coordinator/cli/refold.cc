@@ -149,19 +149,17 @@ absl::Status RunRefold(const Invocation& invocation) {
 CommandSpec RefoldCommand() {
   CommandSpec command;
   command.name = "refold";
-  command.summary = "theta as it would have been without a worker's update";
+  command.summary = "recompute a round without a worker's update";
   command.flags = {
-      {"config", "FILE", "the run file: names the state directory (required)"},
-      {"round", "R", "the round to fold again (required)"},
-      {"fragment", "F", "whose round; default: 0"},
-      {"without", "WORKER[,...]", "whose updates to leave out (required)"},
-      {"out", "DIR",
-       "a Hugging Face directory; must not exist yet (required)"}};
+      {"config", "FILE", "run file that names the state directory (required)"},
+      {"round", "R", "round to recompute (required)"},
+      {"fragment", "F", "fragment that the round belongs to (default: 0)"},
+      {"without", "WORKER[,...]", "workers to leave out (required)"},
+      {"out", "DIR", "output directory; must not exist (required)"}};
   command.details =
-      "Folds one round again from the updates that are still kept, and writes\n"
-      "the model that its version would have been. Changes nothing in the "
-      "run:\n"
-      "to go on from before the round, roll back and evict the worker.\n";
+      "Aggregates one round again from the retained updates and exports the\n"
+      "resulting model. The run is not changed. To undo the round, roll back\n"
+      "and evict the worker.\n";
   command.example =
       "  dilococtl refold --config run.yaml --round 12 --without w3 --out "
       "m12\n";

@@ -41,14 +41,14 @@ absl::Status RunRepair(const Invocation& invocation) {
 CommandSpec RepairCommand() {
   CommandSpec command;
   command.name = "repair";
-  command.summary = "cut the torn tail of a journal, keeping a copy";
+  command.summary = "truncate a journal's torn tail, keeping a copy";
   command.positional = {"DIR"};
   command.flags = {
-      {"truncate-tail", "", "drop what stands behind the last whole record"}};
+      {"truncate-tail", "", "remove the bytes after the last complete record"}};
   command.details =
-      "Drops only what a start of the coordinator would drop itself. Damage\n"
-      "with good records behind it is not touched: restore a backup, or roll\n"
-      "back.\n";
+      "Removes only what the coordinator would remove at startup. For damage\n"
+      "earlier in the journal, restore a backup or use restore "
+      "--accept-loss.\n";
   command.example = "  dilococtl repair state --truncate-tail\n";
   command.run = RunRepair;
   return command;

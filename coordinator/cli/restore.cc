@@ -33,23 +33,19 @@ absl::Status RunRestore(const Invocation& invocation) {
 CommandSpec RestoreCommand() {
   CommandSpec command;
   command.name = "restore";
-  command.summary = "make a state directory of a backup";
+  command.summary = "create a state directory from a backup";
   command.positional = {"BACKUP"};
   command.flags = {
-      {"out", "DIR", "the new state directory; must not exist yet (required)"},
-      {"accept-loss", "", "give up what is behind damage of the journal"}};
+      {"out", "DIR", "output directory; must not exist (required)"},
+      {"accept-loss", "", "drop the journal from the first damage onwards"}};
   command.details =
-      "The run gets a new lineage, by which workers know to drop what they "
-      "hold\n"
-      "and to pull theta again. Updates of a round that was open are dropped.\n"
-      "Stop the coordinator that it takes the place of.\n"
-      "With --accept-loss BACKUP may be a state directory whose journal is "
-      "damaged or\n"
-      "lacks a file: the new one ends before that, and says which record was "
-      "the last.\n"
-      "It goes on from the newest version before that which can be rebuilt; "
-      "where no\n"
-      "image of one is left, with theta and momentum of the newest image.\n";
+      "Stop the old coordinator first. The run gets a new lineage, so workers\n"
+      "discard their state and download the model again. Updates of an open\n"
+      "round are dropped.\n"
+      "\n"
+      "With --accept-loss, BACKUP may be a state directory with a damaged or\n"
+      "incomplete journal. The run resumes from the newest version before the\n"
+      "damage that can be rebuilt, or else from the newest snapshot.\n";
   command.example = "  dilococtl restore /backup/state-monday --out state\n";
   command.run = RunRestore;
   return command;

@@ -19,9 +19,8 @@ absl::Status RunResume(const Invocation& invocation) {
 CommandSpec ResumeCommand() {
   CommandSpec command;
   command.name = "resume";
-  command.summary = "open rounds again after pause";
-  command.flags = {
-      {"reason", "TEXT", "kept in the journal and shown to everyone"}};
+  command.summary = "resume a paused run";
+  command.flags = {{"reason", "TEXT", "note to record in the journal"}};
   command.example = "  dilococtl resume\n";
   command.run = RunResume;
   return command;

@@ -36,20 +36,16 @@ absl::Status RunRollback(const Invocation& invocation) {
 CommandSpec RollbackCommand() {
   CommandSpec command;
   command.name = "rollback";
-  command.summary = "go back to an earlier version of a run";
+  command.summary = "return a run to an earlier version";
   command.positional = {"DIR"};
-  command.flags = {{"to", "VERSION", "the version to go on from (required)"}};
+  command.flags = {{"to", "VERSION", "version to resume from (required)"}};
   command.details =
-      "Stop the coordinator first. Theta and the outer momentum of that "
-      "version\n"
-      "are rebuilt from what the state directory keeps; the run then has a "
-      "new\n"
-      "lineage, by which workers know to drop what they hold and to pull "
-      "theta\n"
-      "again. A finished run goes on, if train.tokens lets it.\n"
-      "The versions after it are given up for good: take a backup before, or "
-      "fork the\n"
-      "run instead, where they may still be wanted.\n";
+      "Stop the coordinator first. Later versions are discarded permanently,\n"
+      "so take a backup or use fork if you may need them.\n"
+      "\n"
+      "Rebuilds the global model and outer momentum of that version. The run\n"
+      "gets a new lineage, so workers discard their state and download the\n"
+      "model again. A finished run resumes if train.tokens allows.\n";
   command.example = "  dilococtl rollback state --to 32\n";
   command.run = RunRollback;
   return command;

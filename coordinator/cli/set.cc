@@ -79,21 +79,15 @@ absl::Status RunSet(const Invocation& invocation) {
 CommandSpec SetCommand() {
   CommandSpec command;
   command.name = "set";
-  command.summary = "change settings of the run, from its next round on";
+  command.summary = "change settings during a run";
   command.positional = {"[KEY", "VALUE]", "[KEY2", "VALUE2]"};
-  command.flags = {
-      {"list", "", "show the keys that may change, with values and bounds"},
-      {"reason", "TEXT", "kept in the journal and shown to everyone"}};
+  command.flags = {{"list", "", "list the changeable keys, values and bounds"},
+                   {"reason", "TEXT", "note to record in the journal"}};
   command.details =
-      "Keys and values are those of the run file. A round keeps the settings "
-      "that\n"
-      "it opened under; keys that only judge what comes next count at once. "
-      "The\n"
-      "change is journaled, outlasts restarts, and wins over a run file that "
-      "is\n"
-      "left as it was. A larger train.tokens makes a finished run go on. Keys "
-      "that\n"
-      "must change together go in one call.\n";
+      "Takes run-file keys and values. Most apply from the next round, and\n"
+      "some immediately. Changes survive restarts and take precedence over an\n"
+      "unchanged run file. Raising train.tokens reopens a finished run. Set\n"
+      "keys that depend on each other in one call.\n";
   command.example =
       "  dilococtl set train.tokens 3M --reason \"more data\"\n"
       "  dilococtl set sync.interval 100\n"

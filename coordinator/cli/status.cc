@@ -168,7 +168,7 @@ absl::Status RunStatus(const Invocation& invocation) {
 CommandSpec StatusCommand() {
   CommandSpec command;
   command.name = "status";
-  command.summary = "show run, round, evaluation and workers";
+  command.summary = "show the run, its open round and its workers";
   command.example =
       "  dilococtl status\n"
       "  dilococtl status --json | jq .folded_tokens\n";

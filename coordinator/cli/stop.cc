@@ -30,10 +30,9 @@ absl::Status RunStop(const Invocation& invocation) {
 CommandSpec StopCommand() {
   CommandSpec command;
   command.name = "stop";
-  command.summary = "end the run after the open round, or after a given one";
-  command.flags = {
-      {"after-round", "N", "the last round; default: the open one"},
-      {"reason", "TEXT", "kept in the journal and shown to everyone"}};
+  command.summary = "finish the run after the open or a given round";
+  command.flags = {{"after-round", "N", "last round (default: the open one)"},
+                   {"reason", "TEXT", "note to record in the journal"}};
   command.example = "  dilococtl stop\n  dilococtl stop --after-round 40\n";
   command.run = RunStop;
   return command;

@@ -48,17 +48,13 @@ absl::Status RunVerify(const Invocation& invocation) {
 CommandSpec VerifyCommand() {
   CommandSpec command;
   command.name = "verify";
-  command.summary = "check every checksum and reference of a state directory";
+  command.summary = "check the integrity of a state directory";
   command.positional = {"DIR"};
   command.details =
-      "Reads all images, update blobs and updates that are kept, and folds "
-      "the\n"
-      "rounds whose updates are there again: all digests must be those that "
-      "the\n"
-      "journal published. Changes nothing. Beside a running coordinator, it "
-      "begins\n"
-      "again when retention takes a file meanwhile.\n"
-      "Exit code 1 when there is a problem.\n";
+      "Reads every retained snapshot, change and update, recomputes the\n"
+      "rounds whose updates remain, and compares digests with the journal.\n"
+      "Read-only, and safe while the coordinator runs. Exits with 1 if it\n"
+      "finds a problem.\n";
   command.example = "  dilococtl verify state\n";
   command.run = RunVerify;
   return command;

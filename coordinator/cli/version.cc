@@ -45,7 +45,7 @@ absl::Status RunVersion(const Invocation& invocation) {
 CommandSpec VersionCommand() {
   CommandSpec command;
   command.name = "version";
-  command.summary = "show the version of dilococtl and of the coordinator";
+  command.summary = "show the versions of dilococtl and the coordinator";
   command.example = "  dilococtl version --json\n";
   command.run = RunVersion;
   return command;

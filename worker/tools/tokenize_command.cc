@@ -120,32 +120,31 @@ int RunTokenize(int argc, char** argv) {
   bool document_per_line = false;
   bool json_lines = false;
   options.threads = std::max(1u, std::thread::hardware_concurrency());
-  Flags flags("tokenize", "Turns text into shards of token ids.");
+  Flags flags("tokenize", "Converts text into token shards.");
   flags.Text("in", &in,
-             "text, or JSON lines (.jsonl, .ndjson, .json), plain or packed by "
-             "gzip or Zstandard; several separated by commas, a pattern, or - "
-             "for standard input");
+             "text or JSON Lines, optionally gzip or Zstandard: "
+             "comma-separated files, a pattern, or - for stdin");
   flags.Text("out", &options.out, "directory for the shards and dataset.json");
-  flags.Text("tokenizer", &options.tokenizer_file,
-             "tokenizer.json, SentencePiece model, a directory with one of "
-             "them, or bytes");
-  flags.Text("dtype", &dtype, "uint16, uint32, or auto by tokenizer size");
+  flags.Text(
+      "tokenizer", &options.tokenizer_file,
+      "tokenizer.json, a SentencePiece model, their directory, or bytes");
+  flags.Text("dtype", &dtype, "token id width: uint16, uint32 or auto");
   flags.Switch("document-per-line", &document_per_line,
-               "a line is a document; otherwise blank lines separate them");
+               "split documents at every line, not at blank lines");
   flags.Switch("json-lines", &json_lines,
-               "a line is an object, whatever the file is called");
+               "read JSON Lines regardless of the file extension");
   flags.Text("field", &options.field, kFieldHelp);
-  flags.Text("separator", &separator,
-             "token behind each document; default: the tokenizer's own end");
+  flags.Text(
+      "separator", &separator,
+      "token to append to each document (default: the tokenizer's end token)");
   flags.Switch("special-tokens", &options.special_tokens,
-               "text that spells one, such as </s>, is that token");
+               "encode text such as </s> as a special token");
   flags.Switch("skip-bad", &options.skip_bad,
-               "leave out records that are no text instead of ending there");
-  flags.Count("threads", &options.threads,
-              "that encode; the result is the same", 1, kMaxThreads);
+               "skip malformed records instead of stopping");
+  flags.Count("threads", &options.threads, "encoding threads", 1, kMaxThreads);
   flags.Count("valid-every", &options.valid_every,
-              "every n-th document goes to valid.bin; 0: none");
-  flags.Count("parts", &options.parts, "disjoint training shards");
+              "send every n-th document to valid.bin; 0 disables it");
+  flags.Count("parts", &options.parts, "number of training shards");
   flags.Require("in");
   flags.Require("out");
   if (const auto code = flags.Parse(argc, argv)) return *code;

@@ -158,13 +158,12 @@ int RunTrainTokenizer(int argc, char** argv) {
   TrainTokenizerOptions options;
   Flags flags("train-tokenizer", "Trains a SentencePiece BPE model on text.");
   flags.Text("in", &options.in,
-             "text, or JSON lines (.jsonl, .ndjson, .json), plain or packed by "
-             "gzip or Zstandard");
+             "text or JSON Lines, optionally gzip or Zstandard");
   flags.Text("out", &options.out, "model file to write, e.g. tokenizer.model");
   flags.Text("field", &options.field, kFieldHelp);
-  flags.Count("vocab", &options.vocab, "pieces", 1, kMaxVocab);
+  flags.Count("vocab", &options.vocab, "vocabulary size", 1, kMaxVocab);
   flags.Switch("dummy-prefix", &options.dummy_prefix,
-               "put a space in front of every text, as Llama 2 does");
+               "prepend a space to every text, as Llama 2 does");
   flags.Require("in");
   flags.Require("out");
   if (const auto code = flags.Parse(argc, argv)) return *code;

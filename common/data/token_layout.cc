@@ -82,7 +82,7 @@ absl::Status RefuseOtherKinds(const Subject& of) {
     return absl::EndsWith(name, suffix);
   };
   constexpr absl::string_view kToText =
-      "write its text as JSON lines (the README of worker/data shows how) and "
+      "write its text as JSON lines (docs/data.md shows how) and "
       "run `diloco-worker tokenize`";
   bool parquet = is(".parquet");
   if (of.size >= 8 && absl::StartsWith(of.head, "PAR1")) {

@@ -79,8 +79,7 @@ inline constexpr absl::string_view kByteOrderMark = "\xEF\xBB\xBF";
 
 // Of the flag --field, wherever documents are read.
 inline constexpr char kFieldHelp[] =
-    "key of the text in an object: the input is JSON lines, whatever it is "
-    "called; of others it is text";
+    "JSON field that holds the text (default: text); implies JSON Lines";
 
 struct DocumentText {
   std::string text;  // UTF-8; may be empty.

@@ -215,15 +215,15 @@ absl::Status RefuseOtherKinds(const std::string& path,
     const char* what;
   } kKinds[] = {
       {"PAR1\x15", ".parquet",
-       "is a Parquet table: write its text as JSON lines (the README of "
-       "worker/data shows how)"},
+       "is a Parquet table: write its text as JSON lines (docs/data.md shows "
+       "how)"},
       {{"ARROW1\0", 7},
        ".arrow",
-       "is an Arrow table: write its text as JSON lines (the README of "
-       "worker/data shows how)"},
+       "is an Arrow table: write its text as JSON lines (docs/data.md shows "
+       "how)"},
       {"", ".mds",
-       "is a MosaicML shard (MDS): write its text as JSON lines (the README of "
-       "worker/data shows how)"},
+       "is a MosaicML shard (MDS): write its text as JSON lines (docs/data.md "
+       "shows how)"},
       {"\xFD"
        "7zXZ",
        ".xz", "is packed by xz: unpack it first, or take gzip"},

@@ -38,7 +38,8 @@ Value LineageId(std::string* target) {
   return OrNone(std::move(value), target);
 }
 
-// `config` and `shard` outlive the table. `base` is the file's directory.
+}  // namespace
+
 FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
                            const std::string& base) {
   FieldTable table;
@@ -118,8 +119,6 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
   }
   return table;
 }
-
-}  // namespace
 
 absl::StatusOr<LoadedWorker> ParseWorkerConfig(const std::string& path,
                                                absl::string_view text) {

@@ -13,6 +13,7 @@
 #include "absl/status/statusor.h"
 #include "absl/strings/string_view.h"
 #include "absl/time/time.h"
+#include "common/config/field_table.h"
 #include "common/config/values.h"
 #include "common/data/token_format.h"
 #include "common/io/file_system.h"
@@ -57,6 +58,10 @@ absl::StatusOr<LoadedWorker> LoadWorkerConfig(FileSystem* fs,
                                               const std::string& path);
 absl::StatusOr<LoadedWorker> ParseWorkerConfig(const std::string& path,
                                                absl::string_view text);
+
+// `config` and `shard` outlive the table. `base` is the file's directory.
+FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
+                           const std::string& base);
 
 // Canonical YAML with every key; reads back to the same configuration.
 std::string PrintWorkerConfig(const WorkerConfig& config);

@@ -1,0 +1,10 @@
+find_package(Python3 REQUIRED COMPONENTS Interpreter)
+add_test(NAME docs_links COMMAND ${Python3_EXECUTABLE} -B ${CMAKE_CURRENT_SOURCE_DIR}/links_test.py)
+set_tests_properties(docs_links PROPERTIES LABELS docs)
+
+if(DILOCO_BUILD_WORKER_TORCH)
+  diloco_program(diloco-config-keys SOURCES config_keys.cc LIBS coordinator_config worker_config)
+  add_test(NAME docs_reference COMMAND ${Python3_EXECUTABLE} -B ${CMAKE_CURRENT_SOURCE_DIR}/reference.py --check)
+  set_tests_properties(docs_reference PROPERTIES LABELS docs TIMEOUT 600
+    ENVIRONMENT DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY})
+endif()

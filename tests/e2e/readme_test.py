@@ -1,23 +1,40 @@
-"""README's example of two machines, as it is written there: its commands in a
-shell, its YAML in files, each machine a directory with the files it is said to
-need. Only the address, and what makes it long, are replaced."""
+"""Runs the commands of the README and of docs/multi-machine.md as written, with a
+directory for each machine. Only addresses and the length of training change."""
 import os
 import re
 import shutil
 import unittest
+from pathlib import Path
 
 import harness
 
-README = os.path.join(harness.ROOT, "README.md")
-SITES = ("site-a", "site-b")
+README = Path(harness.ROOT, "README.md").read_text(encoding="utf-8")
+GUIDE = Path(harness.ROOT, "docs", "multi-machine.md").read_text(encoding="utf-8")
+ENV = {"PATH": f"{harness.BIN}:{os.environ['PATH']}", "DILOCO_BIN": harness.BIN}
 
 
-def blocks(language, heading):
-    """The fenced blocks of one section."""
-    with open(README, encoding="utf-8") as text:
-        section = text.read().split(f"\n## {heading}\n", 1)[1]
-    return re.findall(rf"```{language}\n(.*?)```", section.split("\n## ")[0],
-                      re.DOTALL)
+def blocks(language, page):
+    return re.findall(rf"```{language}\n(.*?)```", page, re.DOTALL)
+
+
+def write_corpus(cluster):
+    verses = harness.run(["bible", "-f", "Ge1:1-Ex20:26"]).stdout
+    Path(cluster.path("corpus.txt")).write_text(
+        re.sub(r"(?m)^\S+ ", "", verses).replace(".\n", ".\n\n"))
+    return cluster.path("corpus.txt")
+
+
+def copy_data(cluster, machine):
+    """Gives a machine the files that the guide's table lists for it."""
+    os.makedirs(cluster.path(machine, "data"))
+    row = re.search(rf"(?m)^\| {machine} \|.*", GUIDE)[0]
+    for name in re.findall(r"`(.*?)`", row):
+        shutil.copy(cluster.path("data", name), cluster.path(machine, "data"))
+
+
+def start(cluster, machine, command):
+    return cluster.start_program(
+        ["env", "-C", cluster.path(machine), *command.split()], machine, ENV)
 
 
 class Readme(unittest.TestCase):
@@ -28,64 +45,52 @@ class Readme(unittest.TestCase):
             text = text.replace(old, new)
         return text
 
-    def write(self, path, text):
-        os.makedirs(os.path.dirname(path), exist_ok=True)
-        with open(path, "w", encoding="utf-8") as out:
-            out.write(text)
-
-    def machine(self, cluster, name, *files):
-        for file in ("dataset.json", *files):
-            target = cluster.path(name, "data", file)
-            os.makedirs(os.path.dirname(target), exist_ok=True)
-            shutil.copy(cluster.path("data", file), target)
-
-    def shell(self, cluster, line):
-        done = harness.run(
-            ["bash", "-ec", line], cwd=cluster.dir,
-            env={**os.environ, "PATH": f"{harness.BIN}:{os.environ['PATH']}"})
-        self.assertEqual(done.returncode, 0, line + "\n" + done.stderr)
+    def shell(self, script, directory):
+        done = harness.run(["bash", "-ec", script], cwd=directory, env={**os.environ, **ENV})
+        self.assertEqual(done.returncode, 0, script + done.stdout + done.stderr)
         return done.stdout
 
-    def test_two_machines_as_written(self):
-        prepare, use = blocks("sh", "Two machines")
-        run, worker = blocks("yaml", "Two machines")
+    def test_readme_commands(self):
+        (commands,) = blocks("sh", README)
         with harness.Cluster() as cluster:
-            verses = harness.run(["bible", "-f", "Ge1:1-Ex40:38"]).stdout
-            self.write(cluster.path("corpus.txt"), re.sub(
-                r"^\S+ ", "", verses, flags=re.M).replace(".\n", ".\n\n"))
-            self.shell(cluster, prepare)
-            self.machine(cluster, "coordinator", "tokenizer.model",
-                         "valid.bin")
-            self.machine(cluster, SITES[0], "train-0.bin")
-            self.machine(cluster, SITES[1], "train-1.bin")
+            printed = self.shell(self.replaced(commands, {
+                "deploy/quickstart ":
+                    f"deploy/quickstart --rounds 1 --workers 1 --text {write_corpus(cluster)} "
+                    f"--dir {cluster.path('out')} --port {cluster.port} ",
+                # tests/run is what runs this test.
+                "tests/run ": "tests/run --help "}), harness.ROOT)
+            self.assertEqual(len(list(Path(cluster.dir).glob("out/*/model/*.safetensors"))), 1)
+            self.assertIn("usage: tests/run", printed)
 
+    def test_several_machines_as_written(self):
+        prepare, check, serve, train, use = blocks("sh", GUIDE)
+        run_file, worker_file = blocks("yaml", GUIDE)
+        with harness.Cluster() as cluster:
             address = f"127.0.0.1:{cluster.port}"
-            # Two rounds of one step.
-            self.write(cluster.path("coordinator", "run.yaml"), self.replaced(
-                run, {"0.0.0.0:7600": address + ", metrics: none",
-                      "tokens: 4M": "tokens: 4096", "interval: 25":
-                      "interval: 1", "tokens: 32k": "tokens: 1k"}))
-            self.check_run_file(cluster.path("coordinator", "run.yaml"))
-            cluster.coordinator = cluster.start_program(
-                [harness.COORDINATOR, "--config",
-                 cluster.path("coordinator", "run.yaml")], "coordinator")
-            for number, name in enumerate(SITES):
-                self.write(cluster.path(name, "worker.yaml"), self.replaced(
-                    worker, {"10.0.0.5:7600": address, "site-a": name,
-                             "train-0.bin ": f"train-{number}.bin "}))
-                cluster.workers[number] = cluster.start_program(
-                    [harness.WORKER, "run", "--config",
-                     cluster.path(name, "worker.yaml")], name)
+            write_corpus(cluster)
+            self.shell(prepare, cluster.dir)
+
+            copy_data(cluster, "coordinator")
+            # Two rounds of one step on one sequence.
+            Path(cluster.path("coordinator", "run.yaml")).write_text(self.replaced(run_file, {
+                "0.0.0.0:7600": address + ", metrics: none",
+                "tokens: 4M, batch_tokens: 1024": "tokens: 512, batch_tokens: 128",
+                "interval: 25": "interval: 1", "tokens: 32k": "tokens: 256"}))
+            self.assertIn("sync.interval", self.shell(check, cluster.path("coordinator")))
+            cluster.coordinator = start(cluster, "coordinator", serve)
+
+            for number, site in enumerate(("site-a", "site-b")):
+                copy_data(cluster, site)
+                Path(cluster.path(site, "worker.yaml")).write_text(self.replaced(worker_file, {
+                    "10.0.0.5:7600": address, "site-a": site, "threads: auto": "threads: 1",
+                    "train-0.bin": f"train-{number}.bin"}))
+                cluster.workers[number] = start(cluster, site, train)
             cluster.finish()
 
-            tools = [line for line in use.splitlines() if "dilococtl" in line]
-            self.assertEqual(len(tools), 2)
-            printed = [self.shell(cluster, self.replaced(
-                line.replace("--rounds", "--rounds --from-start"),
-                {"10.0.0.5:7600": address})) for line in tools]
+            printed = self.shell(self.replaced(use, {"10.0.0.5:7600": address}), cluster.dir)
             # Round, tokens, updates, losses, and bits per byte: a number.
-            self.assertRegex(printed[0],
-                             r"(?m)^ +2  \S+ +2 +[\d.]+ +[\d.]+ +[\d.]+ ")
+            self.assertRegex(printed, r"(?m)^ +2  \S+ +2 +[\d.]+ +[\d.]+ +[\d.]+ ")
+            self.assertRegex(printed, r"In the beginning\s*\S")
             self.assertEqual(
                 sorted(os.listdir(cluster.path("model"))),
                 ["README.md", "config.json", "generation_config.json",

@@ -24,8 +24,10 @@ constexpr char kRequestTimeoutMs[] = "1000";
 class CivetServer final : public MetricsServer {
  public:
   CivetServer(const MetricsRegistry* registry,
-              std::function<std::string()> not_ready)
-      : registry_(registry), not_ready_(std::move(not_ready)) {}
+              std::function<std::string()> not_ready, HttpRoutes routes)
+      : registry_(registry),
+        not_ready_(std::move(not_ready)),
+        routes_(std::move(routes)) {}
   ~CivetServer() override {
     if (context_ != nullptr) mg_stop(context_);
   }
@@ -75,44 +77,45 @@ class CivetServer final : public MetricsServer {
     // Nor is a body waited for, which nobody here wants.
     mg_disable_connection_keep_alive(connection);
     const absl::string_view method = request->request_method;
-    const absl::string_view path = request->local_uri;
-    const bool head = method == "HEAD";
-    if (!head && method != "GET") {
-      return Send(connection, 405, "text/plain", "only GET and HEAD\n", head);
-    }
-    if (path == "/metrics") {
-      return Send(connection, 200, "text/plain; version=0.0.4; charset=utf-8",
-                  self->registry_->Text(), head);
-    }
-    // Alive means that this answers; it must not depend on peers or the disk.
-    if (path == "/livez") {
-      return Send(connection, 200, "text/plain", "ok\n", head);
-    }
-    if (path == "/readyz" || path == "/healthz") {
-      const std::string reason = self->not_ready_ ? self->not_ready_() : "";
-      if (reason.empty()) {
-        return Send(connection, 200, "text/plain", "ok\n", head);
-      }
-      return Send(connection, 503, "text/plain",
-                  absl::StrCat("not ready: ", reason, "\n"), head);
-    }
-    return Send(connection, 404, "text/plain",
-                "not found; try /metrics /livez /readyz\n", head);
-  }
-
-  static int Send(mg_connection* connection, int code, const char* type,
-                  const std::string& body, bool head) {
+    const HttpResponse response =
+        method == "GET" || method == "HEAD"
+            ? self->Get(request->local_uri)
+            : HttpResponse{405, "text/plain", "only GET and HEAD\n"};
     mg_printf(connection,
               "HTTP/1.1 %d %s\r\nContent-Type: %s\r\nContent-Length: %zu\r\n"
+              "Content-Security-Policy: %s; frame-ancestors 'none'\r\n"
+              "X-Content-Type-Options: nosniff\r\nCache-Control: no-store\r\n"
               "Connection: close\r\n\r\n",
-              code, mg_get_response_code_text(connection, code), type,
-              body.size());
-    if (!head) mg_write(connection, body.data(), body.size());
-    return code;
+              response.code,
+              mg_get_response_code_text(connection, response.code),
+              response.type.c_str(), response.body.size(),
+              response.security_policy.c_str());
+    if (method != "HEAD") {
+      mg_write(connection, response.body.data(), response.body.size());
+    }
+    return response.code;
+  }
+
+  HttpResponse Get(const std::string& path) const {
+    if (path == "/metrics") {
+      return {200, "text/plain; version=0.0.4; charset=utf-8",
+              registry_->Text()};
+    }
+    // Alive means that this answers; it must not depend on peers or the disk.
+    if (path == "/livez") return {200, "text/plain", "ok\n"};
+    if (path == "/readyz" || path == "/healthz") {
+      const std::string reason = not_ready_ ? not_ready_() : "";
+      if (reason.empty()) return {200, "text/plain", "ok\n"};
+      return {503, "text/plain", absl::StrCat("not ready: ", reason, "\n")};
+    }
+    std::optional<HttpResponse> routed = routes_ ? routes_(path) : std::nullopt;
+    if (routed.has_value()) return *std::move(routed);
+    return {404, "text/plain", "not found; try /metrics /livez /readyz\n"};
   }
 
   const MetricsRegistry* const registry_;
   const std::function<std::string()> not_ready_;
+  const HttpRoutes routes_;
   mg_context* context_ = nullptr;
   int port_ = 0;
 };
@@ -121,7 +124,7 @@ class CivetServer final : public MetricsServer {
 
 absl::StatusOr<std::unique_ptr<MetricsServer>> MetricsServer::Start(
     const std::string& address, const MetricsRegistry* registry,
-    std::function<std::string()> not_ready) {
+    std::function<std::string()> not_ready, HttpRoutes routes) {
   // civetweb tells no busy port from a host that is none of this machine's.
   absl::StatusOr<std::string> usable = UsableListenAddress(address);
   if (usable.ok() && usable->front() == '[') {
@@ -136,7 +139,8 @@ absl::StatusOr<std::unique_ptr<MetricsServer>> MetricsServer::Start(
                                      "; change listen.metrics or stop what "
                                      "listens there"));
   }
-  auto server = std::make_unique<CivetServer>(registry, std::move(not_ready));
+  auto server = std::make_unique<CivetServer>(registry, std::move(not_ready),
+                                              std::move(routes));
   RETURN_IF_ERROR(server->Listen(*usable));
   return std::unique_ptr<MetricsServer>(std::move(server));
 }

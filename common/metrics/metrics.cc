@@ -3,9 +3,12 @@
 // names are written in our source and never come from outside.
 #include "common/metrics/metrics.h"
 
+#include <cmath>
 #include <exception>
 #include <utility>
 
+#include "absl/strings/match.h"
+#include "absl/strings/str_cat.h"
 #include "absl/strings/str_replace.h"
 #include "common/base/logging.h"
 #include "common/base/mutex.h"
@@ -83,6 +86,24 @@ auto Checked(const std::string& name, Function function) {
   }
 }
 
+prometheus::MetricFamily ToFamily(const CollectedMetric& collected) {
+  prometheus::MetricFamily family;
+  family.name = collected.name;
+  family.help = EscapedHelp(collected.help);
+  family.type = absl::EndsWith(collected.name, "_total")
+                    ? prometheus::MetricType::Counter
+                    : prometheus::MetricType::Gauge;
+  for (const CollectedMetric::Sample& sample : collected.samples) {
+    if (!std::isfinite(sample.value)) continue;
+    prometheus::ClientMetric& metric = family.metric.emplace_back();
+    metric.counter.value = metric.gauge.value = sample.value;
+    for (const auto& [name, value] : sample.labels) {
+      metric.label.push_back({name, value});
+    }
+  }
+  return family;
+}
+
 }  // namespace
 
 struct MetricsRegistry::Impl {
@@ -108,6 +129,9 @@ struct MetricsRegistry::Impl {
       ABSL_GUARDED_BY(mu);
   std::map<std::string, FamilyOf<prometheus::Histogram, HistogramImpl>>
       histograms ABSL_GUARDED_BY(mu);
+  std::vector<std::function<std::vector<CollectedMetric>()>> collectors
+      ABSL_GUARDED_BY(mu);
+  std::map<std::string, std::string> former_names ABSL_GUARDED_BY(mu);
 };
 
 MetricsRegistry::MetricsRegistry() : impl_(std::make_unique<Impl>()) {}
@@ -169,8 +193,38 @@ void MetricsRegistry::RemoveGauge(const std::string& name,
   if (gauge != nullptr) family->second.family->Remove(gauge);
 }
 
+void MetricsRegistry::AddCollector(
+    std::function<std::vector<CollectedMetric>()> collect) {
+  MutexLock lock(&impl_->mu);
+  impl_->collectors.push_back(std::move(collect));
+}
+
+void MetricsRegistry::AddDeprecatedName(const std::string& name,
+                                        const std::string& former) {
+  MutexLock lock(&impl_->mu);
+  impl_->former_names[name] = former;
+}
+
 std::string MetricsRegistry::Text() const {
-  return prometheus::TextSerializer().Serialize(impl_->registry.Collect());
+  // Works on copies, so that a scrape does not block those who add series.
+  const auto [collectors, former_names] = [this] {
+    MutexLock lock(&impl_->mu);
+    return std::pair(impl_->collectors, impl_->former_names);
+  }();
+  std::vector<prometheus::MetricFamily> families = impl_->registry.Collect();
+  for (const auto& collect : collectors) {
+    for (const CollectedMetric& metric : collect()) {
+      families.push_back(ToFamily(metric));
+    }
+  }
+  for (size_t i = 0, count = families.size(); i < count; ++i) {
+    const auto former = former_names.find(families[i].name);
+    if (former == former_names.end()) continue;
+    families.push_back({former->second,
+                        absl::StrCat("Deprecated name of ", former->first, "."),
+                        families[i].type, families[i].metric});
+  }
+  return prometheus::TextSerializer().Serialize(families);
 }
 
 }  // namespace diloco

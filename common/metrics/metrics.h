@@ -11,6 +11,7 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -36,6 +37,18 @@ class Histogram {
   virtual void Observe(double value) = 0;
 };
 
+// A metric that is computed for each scrape. It is a counter if its name ends
+// in _total, and a gauge otherwise.
+struct CollectedMetric {
+  struct Sample {
+    double value = 0;  // A value that is not finite is unknown, and left out.
+    Labels labels = {};
+  };
+  std::string name;
+  std::string help;
+  std::vector<Sample> samples = {};
+};
+
 // Thread-safe. The same name and labels give the same object. An invalid name
 // is a programming error (DILOCO_CHECK).
 class MetricsRegistry {
@@ -51,6 +64,10 @@ class MetricsRegistry {
                           const Labels& labels = {});
   // Removes a gauge, e.g. of a worker that is gone; no-op when unknown.
   void RemoveGauge(const std::string& name, const Labels& labels);
+  // Calls `collect` for each scrape, on the scraping thread. It must not block.
+  void AddCollector(std::function<std::vector<CollectedMetric>()> collect);
+  // Exports the metric `name` under its former name as well.
+  void AddDeprecatedName(const std::string& name, const std::string& former);
   // The text exposition format 0.0.4.
   std::string Text() const;
 
@@ -59,15 +76,27 @@ class MetricsRegistry {
   std::unique_ptr<Impl> impl_;
 };
 
+struct HttpResponse {
+  int code = 200;
+  std::string type;
+  std::string body;
+  std::string security_policy = "default-src 'none'";
+};
+
+// Answers a GET request for `path`, or returns nothing for an unknown path.
+using HttpRoutes =
+    std::function<std::optional<HttpResponse>(const std::string& path)>;
+
 // Serves /metrics /livez /readyz (and /healthz) over HTTP.
 class MetricsServer {
  public:
   // `address` is host:port; port 0 picks one. `not_ready` returns the reason
   // or an empty text; it must not wait. UNAVAILABLE: the address is in use;
-  // INVALID_ARGUMENT: it is malformed or not of this machine.
+  // INVALID_ARGUMENT: it is malformed or not of this machine. `routes` serves
+  // all other paths, on many threads at once.
   static absl::StatusOr<std::unique_ptr<MetricsServer>> Start(
       const std::string& address, const MetricsRegistry* registry,
-      std::function<std::string()> not_ready);
+      std::function<std::string()> not_ready, HttpRoutes routes = nullptr);
   virtual ~MetricsServer() = default;
   virtual int port() const = 0;
 };

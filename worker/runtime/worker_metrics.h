@@ -24,7 +24,7 @@ struct WorkerMetrics {
         digest_mismatches(registry->AddCounter(
             "diloco_worker_digest_mismatches_total",
             "Times the copy of theta differed from the published digest.")),
-        loss(registry->AddGauge("diloco_worker_loss",
+        loss(registry->AddGauge("diloco_worker_train_loss",
                                 "Loss of the last step, nats per token.")),
         grad_norm(registry->AddGauge(
             "diloco_worker_grad_norm",
@@ -32,12 +32,17 @@ struct WorkerMetrics {
         learning_rate(registry->AddGauge("diloco_worker_learning_rate",
                                          "Learning rate of the last step.")),
         step_seconds(registry->AddHistogram(
-            "diloco_worker_step_seconds", "Time of one inner step.",
+            "diloco_worker_step_duration_seconds", "Time of one inner step.",
             {0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100})),
         stall_seconds(registry->AddHistogram(
             "diloco_worker_stall_seconds",
             "How long training stood still for one synchronisation.",
-            {0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100})) {}
+            {0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100})) {
+    registry->AddDeprecatedName("diloco_worker_train_loss",
+                                "diloco_worker_loss");
+    registry->AddDeprecatedName("diloco_worker_step_duration_seconds",
+                                "diloco_worker_step_seconds");
+  }
 
   Counter* const inner_steps;
   Counter* const tokens;

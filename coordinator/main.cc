@@ -8,6 +8,7 @@
 
 #include "absl/time/clock.h"
 #include "common/base/edit_distance.h"
+#include "common/base/log_output.h"
 #include "common/base/logging.h"
 #include "common/base/process.h"
 #include "common/base/shutdown.h"
@@ -31,6 +32,7 @@ constexpr char kUsage[] =
     "                      exists; without it such an edit is shown and "
     "refused\n"
     "  --log-level LEVEL   debug, info (default), warning or error\n"
+    "  --log-format NAME   text (default), or json for one object per line\n"
     "  --version           prints the version\n"
     "\n"
     "Exit codes: 0 stopped as asked, 1 failed, 2 usage or run file, 75 the "
@@ -41,7 +43,7 @@ constexpr int kUsageExit = 2;
 constexpr int kTemporaryExit = 75;
 
 int Fail(const std::string& text) {
-  std::fprintf(stderr, "%s\n", text.c_str());
+  diloco::PrintStartupError(text);
   return kUsageExit;
 }
 
@@ -70,9 +72,10 @@ int main(int argc, char** argv) {
       accept = true;
       continue;
     }
-    if (flag != "--config" && flag != "--log-level") {
-      const std::string nearest = NearestName(
-          flag, {"--config", "--accept", "--log-level", "--version", "--help"});
+    if (flag != "--config" && flag != "--log-level" && flag != "--log-format") {
+      const std::string nearest =
+          NearestName(flag, {"--config", "--accept", "--log-level",
+                             "--log-format", "--version", "--help"});
       return Fail("diloco-coordinator: unknown argument " + Printable(flag) +
                   (nearest.empty() ? "." : "; did you mean " + nearest + "?") +
                   " See diloco-coordinator --help");
@@ -83,6 +86,10 @@ int main(int argc, char** argv) {
     const std::string value = argv[++i];
     if (flag == "--config") {
       config_path = value;
+    } else if (flag == "--log-format") {
+      if (const absl::Status set = SetLogFormat(value); !set.ok()) {
+        return Fail("diloco-coordinator: " + std::string(set.message()));
+      }
     } else if (LogLevel level; ParseLogLevel(value, &level)) {
       SetLogLevel(level);
     } else {

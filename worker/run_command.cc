@@ -14,11 +14,13 @@
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/ids.h"
+#include "common/base/log_output.h"
 #include "common/base/logging.h"
 #include "common/base/mutex.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/data/token_files.h"
+#include "common/metrics/process_metrics.h"
 #include "worker/config.h"
 #include "worker/runtime/agent.h"
 #include "worker/runtime/read_ahead.h"
@@ -116,6 +118,7 @@ absl::Status RunAgent(const WorkerConfig& config, bool take_over) {
     }
   }
   MetricsRegistry metrics;
+  AddProcessMetrics(&metrics);
   std::unique_ptr<MetricsServer> http;
   if (!config.metrics.empty()) {
     ASSIGN_OR_RETURN(http, MetricsServer::Start(config.metrics, &metrics,
@@ -172,11 +175,14 @@ absl::Status RunAgent(const WorkerConfig& config, bool take_over) {
 int RunWorker(int argc, char** argv) {
   std::string config_path;
   std::string log_level = "info";
+  std::string log_format = "text";
   bool take_over = false;
   Flags flags("run", "Trains for a coordinator until its run ends.");
   flags.Text("config", &config_path,
              "the worker's file (see deploy/examples/worker.yaml)");
   flags.Text("log-level", &log_level, "debug, info, warning or error");
+  flags.Text("log-format", &log_format,
+             "text, or json for one object per line");
   flags.Switch("take-over", &take_over,
                "end another live process that has this worker's name");
   flags.Require("config");
@@ -187,14 +193,17 @@ int RunWorker(int argc, char** argv) {
                  log_level.c_str());
     return kExitUsage;
   }
+  if (const absl::Status set = SetLogFormat(log_format); !set.ok()) {
+    PrintStartupError(set.message());
+    return kExitUsage;
+  }
   SetLogLevel(level);
   SetLogComponent("worker");
   InstallShutdownHandler([] { checkpoint_requested = true; });
   const absl::StatusOr<LoadedWorker> loaded =
       LoadWorkerConfig(FileSystem::Posix(), config_path);
   if (!loaded.ok()) {
-    std::fprintf(stderr, "%s\n",
-                 std::string(loaded.status().message()).c_str());
+    PrintStartupError(loaded.status().message());
     return kExitUsage;
   }
   for (const std::string& warning : loaded->warnings) {

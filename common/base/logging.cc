@@ -1,7 +1,5 @@
 #include "common/base/logging.h"
 
-#include <unistd.h>
-
 #include <atomic>
 #include <cstdlib>
 #include <cstring>
@@ -9,6 +7,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/time/clock.h"
 #include "absl/time/time.h"
+#include "common/base/log_output.h"
 
 namespace diloco {
 namespace {
@@ -59,24 +58,11 @@ Message::Message(LogLevel level, const char* file, int line, bool fatal)
     : level_(level), file_(file), line_(line), fatal_(fatal) {}
 
 Message::~Message() {
-  std::string text =
-      absl::StrCat(absl::FormatTime("%Y-%m-%dT%H:%M:%E3SZ", absl::Now(),
-                                    absl::UTCTimeZone()),
-                   " ", Name(level_), " ", g_component, " ", stream_.str());
+  std::string text = stream_.str();
   if (fatal_) absl::StrAppend(&text, " at ", file_, ":", line_);
-  // One line per event, whatever a message carried in from outside.
-  for (char& c : text) {
-    if (c == '\n' || c == '\r') c = ' ';
-  }
-  text.push_back('\n');
-  // One write call, so that lines of several threads do not mix.
-  size_t done = 0;
-  while (done < text.size()) {
-    const ssize_t n =
-        ::write(STDERR_FILENO, text.data() + done, text.size() - done);
-    if (n <= 0) break;
-    done += static_cast<size_t>(n);
-  }
+  WriteLogEntry({absl::FormatTime("%Y-%m-%dT%H:%M:%E3SZ", absl::Now(),
+                                  absl::UTCTimeZone()),
+                 Name(level_), g_component, text});
   if (fatal_) std::abort();
 }
 

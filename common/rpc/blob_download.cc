@@ -9,6 +9,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/types/span.h"
 #include "common/base/status_macros.h"
+#include "common/base/transfer_progress.h"
 #include "common/io/crc32c.h"
 #include "common/rpc/chunk_codec.h"
 #include "common/rpc/range_stream.h"
@@ -40,7 +41,8 @@ class Downloader {
         part_(path + ".part"),
         cancel_(&cancel, options.shutdown),
         what_(absl::StrCat("download of ", digest.Short(), " to ", path)),
-        backoff_(options.backoff) {}
+        backoff_(options.backoff),
+        progress_("downloading", bytes, options.clock) {}
 
   absl::Status Run() {
     RETURN_IF_ERROR(Open());
@@ -200,6 +202,7 @@ class Downloader {
     }
     digester_.Update(chunk.data());
     have_ += chunk.data().size();
+    progress_.Update(have_);
     if (options_.down != nullptr &&
         !PauseUnlessCancelled(options_.down->Take(came), cancel_, &watch)) {
       return Cancelled();
@@ -244,6 +247,7 @@ class Downloader {
   const std::string what_;
 
   Backoff backoff_;
+  TransferProgress progress_;
   std::unique_ptr<WritableFile> file_;
   BlockDigester digester_;
   uint64_t have_ = 0;

@@ -10,6 +10,7 @@
 #include "absl/types/span.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/base/transfer_progress.h"
 #include "common/io/crc32c.h"
 #include "common/rpc/chunk_codec.h"
 #include "common/rpc/chunk_stream.h"
@@ -44,7 +45,8 @@ class Uploader {
         cancel_(&cancel, options.shutdown),
         what_(absl::StrCat("upload of fragment ", key.fragment(), " round ",
                            key.round())),
-        backoff_(options.backoff) {}
+        backoff_(options.backoff),
+        progress_("uploading", value.bytes(), options.clock) {}
 
   absl::StatusOr<UploadResult> Run() {
     while (true) {
@@ -167,6 +169,7 @@ class Uploader {
       watch.Progress();
       if (options_.up != nullptr) options_.up->Passed(data->size(), took);
       offset += raw_bytes;
+      progress_.Update(offset);
       AdaptChunk(took, offset - start_offset);
       chunk.clear_session();
       chunk.clear_fencing();
@@ -317,6 +320,7 @@ class Uploader {
   const std::string what_;
 
   Backoff backoff_;
+  TransferProgress progress_;
   uint64_t chunk_bytes_ = 0;
   size_t max_streams_ = 1;  // The other side allows so many.
   bool zstd_ = false;

@@ -1,0 +1,40 @@
+// How log lines reach stderr: as text or JSON, and above the status line of a
+// terminal. Used by logging.cc, by TransferProgress and by the daemons' flags.
+#ifndef COMMON_BASE_LOG_OUTPUT_H_
+#define COMMON_BASE_LOG_OUTPUT_H_
+
+#include <string>
+
+#include "absl/status/status.h"
+#include "absl/strings/string_view.h"
+
+namespace diloco {
+
+// Selects "text" (the default) or "json". Any other name is INVALID_ARGUMENT.
+absl::Status SetLogFormat(absl::string_view name);
+
+struct LogEntry {
+  absl::string_view time;
+  absl::string_view level;
+  absl::string_view component;
+  absl::string_view message;
+};
+
+// Returns one JSON object without a line break. The key=value pairs of the
+// message are repeated under "fields", always as strings.
+std::string JsonLogLine(const LogEntry& entry);
+
+// Writes the entry as one line in the selected format. Thread-safe.
+void WriteLogEntry(const LogEntry& entry);
+
+// Prints the reason why a daemon cannot start: verbatim for people, or as an
+// error entry when the format is JSON.
+void PrintStartupError(absl::string_view message);
+
+// Sets the part of the status line that belongs to `owner`. Empty text removes
+// it. Does nothing unless stderr is a terminal that shows text. Thread-safe.
+void SetStatusLine(const void* owner, const std::string& text);
+
+}  // namespace diloco
+
+#endif  // COMMON_BASE_LOG_OUTPUT_H_

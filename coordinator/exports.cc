@@ -100,23 +100,26 @@ Exports::Exports(const RunConfig& config, Coordinator* coordinator,
       fs_(fs),
       clock_(clock),
       written_(metrics->AddCounter("diloco_coordinator_exports_total",
-                                   "Exports that export.every asked for.",
+                                   "Periodic model exports, by result.",
                                    {{"result", "written"}})),
       failed_(metrics->AddCounter("diloco_coordinator_exports_total",
-                                  "Exports that export.every asked for.",
+                                  "Periodic model exports, by result.",
                                   {{"result", "failed"}})),
-      version_(metrics->AddGauge("diloco_coordinator_exported_version",
-                                 "Version in export.dir/latest.")),
+      version_(
+          metrics->AddGauge("diloco_coordinator_exported_version",
+                            "Model version of the latest periodic export.")),
       commands_done_(metrics->AddCounter(
           "diloco_coordinator_export_commands_total",
-          "Calls of export.on_export.", {{"result", "succeeded"}})),
+          "Runs of the export.on_export command, by result.",
+          {{"result", "succeeded"}})),
       commands_failed_(metrics->AddCounter(
           "diloco_coordinator_export_commands_total",
-          "Calls of export.on_export.", {{"result", "failed"}})),
-      exit_code_(metrics->AddGauge(
-          "diloco_coordinator_export_command_exit_code",
-          "Of the last call of export.on_export; -1: it was ended, or could "
-          "not be started.")),
+          "Runs of the export.on_export command, by result.",
+          {{"result", "failed"}})),
+      exit_code_(
+          metrics->AddGauge("diloco_coordinator_export_command_exit_code",
+                            "Exit code of the latest export.on_export command, "
+                            "or -1 if it was killed or could not start.")),
       thread_([this] { Loop(); }) {}
 
 Exports::~Exports() {

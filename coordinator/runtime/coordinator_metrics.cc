@@ -7,41 +7,56 @@ constexpr char kRounds[] = "diloco_coordinator_rounds_total";
 constexpr char kRoundsHelp[] =
     "Rounds that closed or were extended, by result.";
 constexpr char kUpdates[] = "diloco_coordinator_updates_total";
-constexpr char kUpdatesHelp[] = "Updates of workers, by result.";
+constexpr char kUpdatesHelp[] = "Worker updates, by result.";
 
 // Of each worker's newest update that a round closed with or refused.
 constexpr char kUpdateNorm[] = "diloco_coordinator_update_norm_per_lr";
 constexpr char kUpdateNormHelp[] =
-    "Norm of a worker's newest update over the learning rates of its steps, "
-    "which screen.norm compares.";
+    "Norm of the worker's latest pseudo-gradient, divided by the sum of its "
+    "learning rates. screen.norm checks this value.";
 
 constexpr char kLeases[] = "diloco_coordinator_leases_total";
 constexpr char kLeasesHelp[] =
-    "Leases of rounds, by kind: opened ones are waited for, late ones not.";
+    "Round leases granted, by kind. A round waits for opened leases, but not "
+    "for late ones.";
 
 const std::vector<double> kSeconds = {0.01, 0.03, 0.1, 0.3, 1,    3,
                                       10,   30,   100, 300, 1000, 3000};
 
 struct WorkerSeries {
   const char* name;
+  const char* former_name;
   const char* help;
-  double (*value)(const WorkerProgress&);
+  // Returns nothing until the worker has measured the value.
+  std::optional<double> (*value)(const WorkerProgress&);
 };
 constexpr WorkerSeries kWorkerSeries[] = {
-    {"diloco_worker_loss", "Loss of a worker's last inner step.",
-     [](const WorkerProgress& progress) { return progress.loss; }},
-    {"diloco_worker_inner_steps", "Inner steps of a worker.",
+    {"diloco_coordinator_worker_loss", "diloco_worker_loss",
+     "Loss of the worker's latest inner step, in nats per token.",
      [](const WorkerProgress& progress) {
-       return static_cast<double>(progress.inner_steps);
+       return progress.loss != 0 ? std::optional(progress.loss) : std::nullopt;
      }},
-    {"diloco_worker_step_seconds", "Mean time of an inner step in the window.",
-     [](const WorkerProgress& progress) { return progress.step_seconds; }},
-    {"diloco_worker_learning_rate", "Learning rate in use.",
-     [](const WorkerProgress& progress) { return progress.lr; }},
-    {"diloco_worker_skipped_steps",
-     "Steps skipped for a non-finite loss or gradient.",
+    {"diloco_coordinator_worker_inner_steps", "diloco_worker_inner_steps",
+     "Inner steps that the worker has taken.",
      [](const WorkerProgress& progress) {
-       return static_cast<double>(progress.skipped_steps);
+       return std::optional<double>(progress.inner_steps);
+     }},
+    {"diloco_coordinator_worker_step_seconds", "diloco_worker_step_seconds",
+     "Mean duration of the worker's inner steps in this sync interval.",
+     [](const WorkerProgress& progress) {
+       return progress.step_seconds > 0 ? std::optional(progress.step_seconds)
+                                        : std::nullopt;
+     }},
+    {"diloco_coordinator_worker_learning_rate", "diloco_worker_learning_rate",
+     "Learning rate of the worker's latest inner step.",
+     [](const WorkerProgress& progress) {
+       return progress.loss != 0 ? std::optional(progress.lr) : std::nullopt;
+     }},
+    {"diloco_coordinator_worker_skipped_steps", "diloco_worker_skipped_steps",
+     "Steps that the worker skipped because the loss or gradient was not "
+     "finite.",
+     [](const WorkerProgress& progress) {
+       return std::optional<double>(progress.skipped_steps);
      }},
 };
 
@@ -52,9 +67,9 @@ std::map<ProbeVerdict::Kind, Counter*> AddProbes(MetricsRegistry* registry) {
        {std::pair{Kind::kAgrees, "agrees"},
         std::pair{Kind::kDiffers, "refused"},
         std::pair{Kind::kNotCompared, "not_compared"}}) {
-    counters[kind] = registry->AddCounter("diloco_coordinator_probes_total",
-                                          "Probes of joining workers.",
-                                          {{"result", result}});
+    counters[kind] = registry->AddCounter(
+        "diloco_coordinator_probes_total",
+        "Loss checks of joining workers, by result.", {{"result", result}});
   }
   return counters;
 }
@@ -64,7 +79,7 @@ std::map<Screen, Counter*> AddScreens(MetricsRegistry* registry) {
   for (const Screen screen : kScreens) {
     counters[screen] =
         registry->AddCounter("diloco_coordinator_updates_screened_total",
-                             "Updates that were refused, by screen.",
+                             "Rejected updates, by the check that failed.",
                              {{"screen", ScreenName(screen)}});
   }
   return counters;
@@ -76,7 +91,7 @@ std::map<Membership, Gauge*> AddMemberships(MetricsRegistry* registry) {
        {Membership::kActive, Membership::kLost, Membership::kLeft,
         Membership::kEvicted}) {
     gauges[membership] = registry->AddGauge(
-        "diloco_coordinator_workers", "Workers by membership.",
+        "diloco_coordinator_workers", "Workers, by membership state.",
         {{"state", MembershipName(membership)}});
   }
   return gauges;
@@ -87,8 +102,7 @@ std::map<std::string, Gauge*> AddDataWindows(MetricsRegistry* registry) {
   for (const char* state : {"folded", "held", "away", "returned"}) {
     gauges[state] = registry->AddGauge(
         "diloco_coordinator_data_windows",
-        "Windows of the data that the coordinator leases, by what became of "
-        "them.",
+        "Training sequences that the coordinator has leased, by state.",
         {{"state", state}});
   }
   return gauges;
@@ -99,37 +113,38 @@ std::map<std::string, Gauge*> AddDataWindows(MetricsRegistry* registry) {
 CoordinatorMetrics::CoordinatorMetrics(MetricsRegistry* registry)
     : received_bytes(registry->AddCounter(
           "diloco_coordinator_received_bytes_total",
-          "Bytes of update uploads received from workers, framing included.")),
+          "Bytes of updates received from workers, including framing.")),
       sent_bytes(registry->AddCounter(
           "diloco_coordinator_sent_bytes_total",
-          "Bytes of files sent to workers, framing included.")),
+          "Bytes of files sent to workers, including framing.")),
       digest_mismatches(
           registry->AddCounter("diloco_coordinator_digest_mismatches_total",
-                               "Copies of theta in workers whose digest was "
-                               "not the published one.")),
+                               "Times that a worker's copy of the global model "
+                               "did not match the published digest.")),
       duplicates(registry->AddCounter(kUpdates, kUpdatesHelp,
                                       {{"result", "duplicate"}})),
       images_passed_over(registry->AddCounter(
           "diloco_coordinator_images_passed_over_total",
-          "Images that could not be used at the start: the one before was "
-          "taken, and the updates since were folded again.")),
-      fold_seconds(registry->AddHistogram(
-          "diloco_coordinator_fold_seconds",
-          "Time of one fold, from closed round to durable files.", kSeconds)),
+          "Unusable snapshots that recovery replaced with an older snapshot "
+          "and a replay of the updates.")),
+      fold_seconds(
+          registry->AddHistogram("diloco_coordinator_fold_seconds",
+                                 "Duration of an outer step, from the close of "
+                                 "the round until its files are durable.",
+                                 kSeconds)),
       registry_(registry),
       round_(registry->AddGauge("diloco_coordinator_round",
                                 "Highest round number opened.")),
       version_(registry->AddGauge("diloco_coordinator_version",
-                                  "Published version of theta.")),
-      folded_tokens_(registry->AddGauge("diloco_coordinator_folded_tokens",
-                                        "Tokens in folded updates so far.")),
-      eval_loss_(registry->AddGauge(
-          "diloco_coordinator_eval_loss",
-          "Loss of the newest evaluated version, nats per token.")),
+                                  "Latest version of the global model.")),
+      folded_tokens_(registry->AddGauge(
+          "diloco_coordinator_folded_tokens",
+          "Tokens that the global model has been trained on.")),
       workers_(AddMemberships(registry)),
       data_windows_(AddDataWindows(registry)),
-      epoch_(registry->AddGauge("diloco_coordinator_epoch",
-                                "Starts of this run's coordinator.")),
+      epoch_(
+          registry->AddGauge("diloco_coordinator_epoch",
+                             "Times that this run's coordinator has started.")),
       rounds_folded_(
           registry->AddCounter(kRounds, kRoundsHelp, {{"result", "folded"}})),
       rounds_void_(
@@ -147,18 +162,23 @@ CoordinatorMetrics::CoordinatorMetrics(MetricsRegistry* registry)
           registry->AddCounter(kLeases, kLeasesHelp, {{"kind", "opened"}})),
       leases_late_(
           registry->AddCounter(kLeases, kLeasesHelp, {{"kind", "late"}})),
-      skipped_(registry->AddCounter(
-          "diloco_coordinator_skipped_workers_total",
-          "Workers that a round was opened without, of those not gone.")),
+      skipped_(
+          registry->AddCounter("diloco_coordinator_skipped_workers_total",
+                               "Times that a round opened without a worker "
+                               "that is still a member of the run.")),
       deadline_(registry->AddGauge("diloco_coordinator_round_deadline_seconds",
-                                   "Deadline of the newest round.")),
+                                   "Time allowed for the latest round.")),
       probes_(AddProbes(registry)),
       journal_records_(
           registry->AddCounter("diloco_coordinator_journal_records_total",
-                               "Facts made durable by this process.")),
+                               "Journal records written.")),
       round_seconds_(registry->AddHistogram(
           "diloco_coordinator_round_duration_seconds",
-          "Time from opening a round to its close.", kSeconds)) {}
+          "Time from opening a round to its close.", kSeconds)) {
+  for (const WorkerSeries& series : kWorkerSeries) {
+    registry->AddDeprecatedName(series.name, series.former_name);
+  }
+}
 
 void CoordinatorMetrics::Restore(const State& state) {
   epoch_->Set(static_cast<double>(state.epoch));
@@ -169,7 +189,13 @@ void CoordinatorMetrics::SetState(const State& state) {
   round_->Set(static_cast<double>(state.fragments[0].last_round));
   version_->Set(static_cast<double>(ThetaVersion(state)));
   folded_tokens_->Set(static_cast<double>(state.folded_tokens));
-  if (state.last_eval.has_value()) eval_loss_->Set(state.last_eval->loss);
+  if (state.last_eval.has_value()) {
+    registry_
+        ->AddGauge(
+            "diloco_coordinator_eval_loss",
+            "Loss of the latest evaluated model version, in nats per token.")
+        ->Set(state.last_eval->loss);
+  }
   std::map<Membership, double> counts;
   for (const auto& [name, worker] : state.workers) ++counts[worker.membership];
   for (const auto& [membership, gauge] : workers_) {
@@ -223,8 +249,10 @@ void CoordinatorMetrics::CountProbe(ProbeVerdict::Kind kind) {
 void CoordinatorMetrics::SetWorker(const std::string& worker,
                                    const WorkerProgress& progress) {
   for (const WorkerSeries& series : kWorkerSeries) {
+    const std::optional<double> value = series.value(progress);
+    if (!value.has_value()) continue;
     registry_->AddGauge(series.name, series.help, {{"worker", worker}})
-        ->Set(series.value(progress));
+        ->Set(*value);
   }
 }
 

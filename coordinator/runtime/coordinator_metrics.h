@@ -40,7 +40,6 @@ class CoordinatorMetrics {
   Gauge* const round_;
   Gauge* const version_;
   Gauge* const folded_tokens_;
-  Gauge* const eval_loss_;
   const std::map<Membership, Gauge*> workers_;
   const std::map<std::string, Gauge*> data_windows_;
   Gauge* const epoch_;

@@ -115,6 +115,11 @@ absl::StatusOr<v1::SettingsResponse> AdminClient::GetSettings() {
               v1::SettingsRequest());
 }
 
+absl::StatusOr<v1::ReportResponse> AdminClient::GetReport() {
+  return Call(stub_.get(), coordinator_, &v1::Admin::Stub::GetReport,
+              v1::ReportRequest());
+}
+
 absl::StatusOr<v1::ExportDescription> AdminClient::DescribeExport(
     std::optional<uint64_t> version) {
   v1::ExportRequest request;

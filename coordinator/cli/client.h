@@ -36,6 +36,7 @@ class AdminClient {
   absl::StatusOr<v1::AdminReply> ChangeSettings(
       const v1::ChangeSettingsRequest& request);
   absl::StatusOr<v1::SettingsResponse> GetSettings();
+  absl::StatusOr<v1::ReportResponse> GetReport();
   // Of the newest version by default.
   absl::StatusOr<v1::ExportDescription> DescribeExport(
       std::optional<uint64_t> version);

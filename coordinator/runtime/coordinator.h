@@ -127,6 +127,7 @@ struct WorkerReport {
   WorkerProgress progress;
   bool leased = false;
   bool delivered = false;
+  double upload_seconds = 0;  // Of its last update; 0: not measured yet.
 };
 
 struct StatusReport {
@@ -149,6 +150,9 @@ struct StatusReport {
     bool folding = false;
     std::string opened_because;
     std::vector<std::string> late;  // With leases that are not waited for.
+    // The workers that the round waits for, and the steps of their leases.
+    std::vector<std::pair<std::string, uint32_t>> awaited = {};
+    uint64_t due_step = 0;  // The open round with the lowest closes next.
   };
   std::vector<Fragment> fragments;
   std::vector<WorkerReport> workers;
@@ -254,6 +258,8 @@ struct CoordinatorOptions {
   // Told once, on any thread, when a caller knows of a later coordinator of the
   // same lineage. The state directory is marked by then; the process must end.
   std::function<void()> on_superseded;
+  // Answers Admin.GetReport, on any thread. Null: the call is unimplemented.
+  std::function<absl::StatusOr<std::string>()> report_json;
 };
 
 class Coordinator {

@@ -223,6 +223,8 @@ absl::Status CoordinatorImpl::CreateRun(Journal& journal, State& state) {
   created.layout_digest = options_.layout.ComputeDigest();
   const Fact fact = created;
   AppendFact(journal, state, fact);
+  events_.Add({journal.last_sequence(), options_.clock->WallTime(), fact,
+               std::nullopt});
   versions_.Learn(fact);
   engine_->Learn(fact);
   return absl::OkStatus();
@@ -324,6 +326,8 @@ absl::Status CoordinatorImpl::Recover() {
   started.epoch = state.epoch + 1;
   started.boot_nonce = options_.random_bytes(8);
   AppendFact(*journal, state, started);
+  events_.Add({journal->last_sequence(), options_.clock->WallTime(), started,
+               std::nullopt});
   RETURN_IF_ERROR(CommitStart(*journal));
   fencing_ = {state.lineage, state.epoch, state.boot_nonce};
   past_lineages_ = state.past_lineages;

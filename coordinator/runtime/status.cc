@@ -50,12 +50,15 @@ StatusReport CoordinatorImpl::MakeStatus() const {
       out.opened_because = fragment.open->reason;
       out.late = LateWorkers(state, *fragment.open);
       out.delivered = static_cast<uint32_t>(fragment.open->committed.size());
+      out.due_step = fragment.due_step;
+      for (const std::string& name : WaitedFor(state, *fragment.open)) {
+        out.awaited.emplace_back(name, fragment.open->leases.at(name).steps);
+      }
       // Nobody waits for those who left, are lost or came late.
-      out.leased = static_cast<uint32_t>(
-          out.delivered + WaitedFor(state, *fragment.open).size() +
-          fragment.open->refused.size());
+      out.leased = static_cast<uint32_t>(out.delivered + out.awaited.size() +
+                                         fragment.open->refused.size());
     }
-    report.fragments.push_back(out);
+    report.fragments.push_back(std::move(out));
   }
   for (const auto& [name, worker] : state.workers) {
     WorkerReport out;
@@ -67,6 +70,9 @@ StatusReport CoordinatorImpl::MakeStatus() const {
     out.peer = worker.peer;
     out.rounds_folded = worker.rounds_folded;
     out.tokens_folded = worker.tokens_folded;
+    if (const auto it = soft.workers.find(name); it != soft.workers.end()) {
+      out.upload_seconds = it->second.upload_seconds;
+    }
     if (const auto it = progress_.find(name); it != progress_.end()) {
       out.progress = it->second;
     }

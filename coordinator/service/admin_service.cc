@@ -174,4 +174,19 @@ grpc::ServerUnaryReactor* AdminService::DescribeExport(
       });
 }
 
+grpc::ServerUnaryReactor* AdminService::GetReport(
+    grpc::CallbackServerContext*, const v1::ReportRequest* request,
+    v1::ReportResponse* response) {
+  return HandleUnary(
+      context_, "GetReport", *request, kSmallRequest,
+      [&](const std::shared_ptr<UnaryCall>& call) {
+        const auto& report = context_.coordinator->options().report_json;
+        if (!report) return absl::UnimplementedError("no history is kept");
+        const Done<std::string> done = Answer<std::string>(
+            call,
+            [response](const std::string& json) { response->set_json(json); });
+        return context_.disk->Run([done, report] { done(report()); });
+      });
+}
+
 }  // namespace diloco

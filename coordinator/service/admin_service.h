@@ -39,6 +39,9 @@ class AdminService final : public v1::Admin::CallbackService {
   grpc::ServerUnaryReactor* DescribeExport(
       grpc::CallbackServerContext* context, const v1::ExportRequest* request,
       v1::ExportDescription* response) override;
+  grpc::ServerUnaryReactor* GetReport(grpc::CallbackServerContext* context,
+                                      const v1::ReportRequest* request,
+                                      v1::ReportResponse* response) override;
 
  private:
   // Hands `event` to the coordinator; success is answered with `message`.

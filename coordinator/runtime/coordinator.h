@@ -93,6 +93,10 @@ struct WorkerProgress {
   std::vector<WindowReport> others;
   uint64_t data_wanted = 0;  // How far it may soon be in its data, tokens.
   double download_seconds = 0;
+  // These are 0 when the worker does not know them.
+  double mfu = 0;
+  uint64_t device_memory_bytes = 0;
+  uint64_t device_memory_total_bytes = 0;
 };
 
 struct ResolveOutcome {

@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "tests/support/catch.h"
+#include "tests/support/fixtures_dir.h"
 #include "tests/support/temp_dir.h"
 #include "tests/unit/data/data_files.h"
 #include "worker/data/sentencepiece_engine.h"
@@ -41,12 +42,8 @@ TEST_CASE("a file that is no model is refused by name") {
 }
 
 TEST_CASE("C2.3 ids equal those of the sentencepiece package") {
-  const char* fixtures = std::getenv("DILOCO_FIXTURES");
-  if (fixtures == nullptr) {
-    WARN("skipped: DILOCO_FIXTURES is not set");
-    return;
-  }
-  const std::string folder = std::string(fixtures) + "/tokenizer/";
+  const std::string fixtures = testing::FixturesDir();
+  const std::string folder = fixtures + "/tokenizer/";
   const nlohmann::json cases =
       nlohmann::json::parse(*ReadFile(kFs, folder + "cases.json"));
   for (const char* name : {"unigram", "bpe"}) {

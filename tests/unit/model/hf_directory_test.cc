@@ -14,6 +14,7 @@
 #include "common/model/safetensors.h"
 #include "tests/support/catch.h"
 #include "tests/support/fault_file_system.h"
+#include "tests/support/fixtures_dir.h"
 
 namespace diloco {
 namespace {
@@ -495,11 +496,7 @@ TEST_CASE("both generations of config.json keys are read") {
 }
 
 TEST_CASE("the reference checkpoint is read and exported unchanged") {
-  const char* root = std::getenv("DILOCO_FIXTURES");
-  if (root == nullptr) {
-    WARN("skipped: DILOCO_FIXTURES is not set");
-    return;
-  }
+  const std::string root = testing::FixturesDir();
   FileSystem* posix = FileSystem::Posix();
   const std::string dir = absl::StrCat(root, "/llama_tiny");
   const auto config = ReadHfConfig(posix, dir);

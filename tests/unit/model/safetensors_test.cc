@@ -12,6 +12,7 @@
 #include "common/base/ids.h"
 #include "tests/support/catch.h"
 #include "tests/support/fault_file_system.h"
+#include "tests/support/fixtures_dir.h"
 
 namespace diloco {
 namespace {
@@ -359,11 +360,7 @@ TEST_CASE("a failed write or sync is reported") {
 }
 
 TEST_CASE("the reference files get the verdicts of expect.json") {
-  const char* root = std::getenv("DILOCO_FIXTURES");
-  if (root == nullptr) {
-    WARN("skipped: DILOCO_FIXTURES is not set");
-    return;
-  }
+  const std::string root = testing::FixturesDir();
   FileSystem* fs = FileSystem::Posix();
   const std::string dir = absl::StrCat(root, "/safetensors/");
   const auto text = ReadFile(fs, dir + "expect.json");

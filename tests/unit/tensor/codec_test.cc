@@ -1,6 +1,5 @@
 // The 16-bit formats against hand-made vectors, against each other on every
-// path that this CPU has, and, where DILOCO_FIXTURES names the folder, against
-// the reference vectors.
+// path that this CPU has, and against the reference vectors.
 #include "common/tensor/codec.h"
 
 #include <bit>
@@ -10,6 +9,7 @@
 
 #include "nlohmann/json.hpp"
 #include "tests/support/catch.h"
+#include "tests/support/fixtures_dir.h"
 
 namespace diloco {
 namespace {
@@ -200,12 +200,8 @@ TEST_CASE("codec names and ids are fixed, unknown ones are refused") {
 }
 
 TEST_CASE("reference vectors of half precision") {
-  const char* folder = std::getenv("DILOCO_FIXTURES");
-  if (folder == nullptr) {
-    WARN("DILOCO_FIXTURES is not set: reference vectors not tested here");
-    return;
-  }
-  std::ifstream file(std::string(folder) + "/half_vectors.json");
+  const std::string folder = testing::FixturesDir();
+  std::ifstream file(folder + "/half_vectors.json");
   REQUIRE(file.good());
   const auto json = nlohmann::json::parse(file);
   const auto hex = [](const nlohmann::json& text) {

@@ -1,6 +1,5 @@
 // The training reference: one pass, the same with sharpened attention, and 30
-// AdamW steps, within the file's own tolerances. Needs DILOCO_FIXTURES, the
-// folder of the reference data; skipped without.
+// AdamW steps, within the file's own tolerances.
 #include <cmath>
 #include <cstdlib>
 #include <nlohmann/json.hpp>
@@ -10,6 +9,7 @@
 #include "common/io/file_system.h"
 #include "common/model/hf_directory.h"
 #include "tests/support/catch.h"
+#include "tests/support/fixtures_dir.h"
 #include "tests/unit/train/small_model.h"
 #include "worker/train/probe.h"
 
@@ -136,11 +136,7 @@ void CheckSteps(const Reference& ref, const json& want, double clip) {
 }
 
 TEST_CASE("the training reference is met within its tolerances") {
-  const char* fixtures = std::getenv("DILOCO_FIXTURES");
-  if (fixtures == nullptr) {
-    WARN("skipped: DILOCO_FIXTURES is not set");
-    return;
-  }
+  const std::string fixtures = testing::FixturesDir();
   const Reference ref(fixtures);
   SECTION("one batch") { CheckOneBatch(ref, ref.file["one_batch"], ref.theta); }
   SECTION("one batch with sharpened attention") {

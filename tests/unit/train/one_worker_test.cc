@@ -7,6 +7,7 @@
 #include "common/model/hf_directory.h"
 #include "coordinator/aggregate/fold.h"
 #include "tests/support/catch.h"
+#include "tests/support/fixtures_dir.h"
 #include "tests/support/temp_dir.h"
 #include "tests/unit/train/part_files.h"
 #include "tests/unit/train/small_model.h"
@@ -60,13 +61,9 @@ TEST_CASE("one worker with outer rate 1 follows plain training") {
 }
 
 TEST_CASE("one worker follows plain training from the tiny checkpoint") {
-  const char* fixtures = std::getenv("DILOCO_FIXTURES");
-  if (fixtures == nullptr) {
-    WARN("skipped: DILOCO_FIXTURES is not set");
-    return;
-  }
+  const std::string fixtures = testing::FixturesDir();
   FileSystem* const fs = FileSystem::Posix();
-  const std::string folder = std::string(fixtures) + "/llama_tiny";
+  const std::string folder = fixtures + "/llama_tiny";
   ModelConfig config = Must(ReadHfConfig(fs, folder));
   const Layout layout = testing::LayoutOf(config);
   std::vector<float> theta(static_cast<size_t>(layout.elements));

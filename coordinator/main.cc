@@ -19,25 +19,20 @@
 namespace {
 
 constexpr char kUsage[] =
-    "Usage: diloco-coordinator --config run.yaml [--accept] [--log-level "
-    "LEVEL]\n"
+    "Usage: diloco-coordinator --config run.yaml [flags]\n"
     "\n"
-    "Serves one run: holds theta and the outer optimiser, opens rounds, folds\n"
-    "the workers' updates. SIGTERM or Ctrl-C stops it; started again it goes "
-    "on.\n"
+    "Coordinates one run: holds the global model, opens rounds and\n"
+    "aggregates the workers' updates. Stop it with SIGTERM or Ctrl-C. It\n"
+    "resumes on restart.\n"
     "\n"
-    "  --config FILE       the run file (see deploy/examples/run.yaml)\n"
-    "  --accept            takes over what was edited in the run file of a run "
-    "that\n"
-    "                      exists; without it such an edit is shown and "
-    "refused\n"
+    "  --config FILE       run file (see deploy/examples/run.yaml)\n"
+    "  --accept            apply edits of the run file to an existing run\n"
     "  --log-level LEVEL   debug, info (default), warning or error\n"
     "  --log-format NAME   text (default), or json for one object per line\n"
-    "  --version           prints the version\n"
+    "  --version           print the version\n"
     "\n"
-    "Exit codes: 0 stopped as asked, 1 failed, 2 usage or run file, 75 the "
-    "disk\n"
-    "is full: start it again, nothing is lost.\n";
+    "Exit codes: 0 stopped on request, 1 failed, 2 bad usage or run file,\n"
+    "75 disk full (free some space and restart).\n";
 
 constexpr int kUsageExit = 2;
 constexpr int kTemporaryExit = 75;

@@ -177,14 +177,14 @@ int RunWorker(int argc, char** argv) {
   std::string log_level = "info";
   std::string log_format = "text";
   bool take_over = false;
-  Flags flags("run", "Trains for a coordinator until its run ends.");
+  Flags flags("run", "Joins a run and trains until it ends.");
   flags.Text("config", &config_path,
-             "the worker's file (see deploy/examples/worker.yaml)");
+             "worker file (see deploy/examples/worker.yaml)");
   flags.Text("log-level", &log_level, "debug, info, warning or error");
   flags.Text("log-format", &log_format,
              "text, or json for one object per line");
   flags.Switch("take-over", &take_over,
-               "end another live process that has this worker's name");
+               "replace a running worker that has the same name");
   flags.Require("config");
   if (const std::optional<int> code = flags.Parse(argc, argv)) return *code;
   LogLevel level;

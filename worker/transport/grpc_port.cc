@@ -310,7 +310,7 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
     const Labels labels = {{"direction", direction}};
     options_.metrics
         ->AddGauge("diloco_worker_transfer_bytes_per_second",
-                   "Of the last transfer, from its start to its end.", labels)
+                   "Mean throughput of the last transfer.", labels)
         ->Set(rate);
     options_.metrics
         ->AddGauge("diloco_worker_transfer_connections",

@@ -49,6 +49,9 @@ class Watcher {
       }
     }
     if (rounds_ && !json_) PrintOut(RoundHeader(status.rounds_size() > 1));
+    // If the run is under way, any end in its history has been undone since.
+    const uint64_t undone_until =
+        status.phase() == v1::PHASE_FINISHED ? 0 : status.last_sequence();
     while (!Over()) {
       ASSIGN_OR_RETURN(const v1::EventsResponse response, NextEvents());
       if (response.fencing().lineage() != lineage_) {
@@ -67,9 +70,12 @@ class Watcher {
         after_ = event.sequence();
         PrintEvent(event);
         RETURN_IF_ERROR(FlushOutput());
-        if (event.record().has_run_finished()) {
+        if (event.record().has_run_finished() && after_ > undone_until) {
           finished_ = true;
           finished_at_ = Clock::Real()->Now();
+        } else if (event.record().settings_changed().reopens() ||
+                   event.record().has_lineage_started()) {
+          finished_ = false;
         }
       }
     }

@@ -1,13 +1,17 @@
 """deploy/quickstart as a person runs it, in a directory of its own.
 
-DILOCO_E2E_LONG=1 runs the full-length form instead: three minutes of training
-on the Bible, compared with one worker alone and with synchronous training."""
+Most cases continue a model of a few thousand parameters, to save CPU time. A
+case that disturbs a run makes it endless, and stops it after the last expected
+event. DILOCO_E2E_LONG=1 runs the default model through the faults and presets,
+and trains for three minutes against both baselines."""
+import functools
 import json
 import os
 import re
 import shlex
 import shutil
 import signal
+import socket
 import subprocess
 import tempfile
 import time
@@ -16,8 +20,35 @@ import unittest
 import harness
 
 QUICKSTART = os.path.join(harness.ROOT, "deploy", "quickstart")
-LONG = os.environ.get("DILOCO_E2E_LONG") == "1"
 ROUND = re.compile(r"^ +(\d+)  \S+/\S+ ", re.MULTILINE)
+# The files of `--workers 1 --rounds 1`, as the quickstart's shell version wrote them.
+SHELL_SETTINGS = """workers=1
+model=tiny
+hf=''
+minutes=3
+compare=0
+sync=diloco
+fragments=1
+data_name=DATA
+steps=10
+tokens=10240
+"""
+SHELL_RUN_FILE = """run: {name: my-text-tiny-1, seed: 1}
+model: {from: config, layers: 4, hidden: 128, heads: 4, ffn: 344, vocab: 2048, tied: true}
+data: {manifest: ../DATA/dataset.json, tokenizer: ../DATA/tokenizer.model, seq_len: 128}
+train:
+  tokens: 10240
+  batch_tokens: 1024
+  optimizer: {name: adamw, lr: 3.0e-3}
+  schedule: {shape: wsd, warmup_tokens: 284, decay_share: 0.2}
+sync: {preset: diloco, fragments: 1, interval: 25, interval_first: 10, rounds_first: 10,
+  deadline: 5m}
+outer: {lr: 0.7, momentum: 0.5}
+join: {wait_for: 1, lease: 15s}
+eval: {shard: ../DATA/valid.bin, dtype: uint16, every: 1 round, tokens: 16384}
+listen: {control: ADDRESS, metrics: none}
+state: {dir: state}
+"""
 
 
 def bible(passages):
@@ -30,6 +61,24 @@ def bible(passages):
         chapter = tag.split(":")[0]
         lines.append(text)
     return lines
+
+
+@functools.cache
+def pretrained():
+    """A Hugging Face directory with a very small model, trained on Genesis."""
+    folder = tempfile.mkdtemp(prefix="diloco-e2e-quickstart-model-")
+    unittest.addModuleCleanup(shutil.rmtree, folder)
+    with open(os.path.join(folder, "text.txt"), "w", encoding="utf-8") as out:
+        out.write("\n".join(bible("Ge1:1-Ge20:18")))
+    for arguments in (
+            "train-tokenizer --in text.txt --vocab 400 --out t.model",
+            "tokenize --in text.txt --out tokens --tokenizer t.model",
+            "train-local --data tokens/train-0.bin --layers 1 --hidden 16"
+            " --heads 1 --ffn 32 --vocab 448 --seq-len 96 --steps 20 --lr 0.01"
+            " --threads 1 --tokenizer tokens/tokenizer.model --out My.Model"):
+        done = harness.run([harness.WORKER, *arguments.split()], cwd=folder)
+        assert done.returncode == 0, done.stderr
+    return os.path.join(folder, "My.Model")
 
 
 def session_members(leader):
@@ -54,7 +103,8 @@ class Quickstart(unittest.TestCase):
     def setUp(self):
         self.dir = tempfile.mkdtemp(prefix="diloco-e2e-quickstart-")
         self.addCleanup(shutil.rmtree, self.dir, ignore_errors=True)
-        self.env = {**os.environ, "DILOCO_BIN": harness.BIN}
+        self.env = {**os.environ, "DILOCO_BIN": harness.BIN,
+                    "CUDA_VISIBLE_DEVICES": ""}
 
     def path(self, *parts):
         return os.path.join(self.dir, *parts)
@@ -64,14 +114,46 @@ class Quickstart(unittest.TestCase):
             out.write(content)
         return self.path(name)
 
+    def write_bible(self, name="text.txt", newline="\n"):
+        return self.write_text(
+            newline.join(bible("Ge1:1-Ex10:29")).encode(), name)
+
+    def reserve_ports(self):
+        """The first of four ports in a row, locked as in harness.free_port."""
+        first = harness.free_port()
+        try:
+            for port in range(first + 1, first + 4):
+                lock = self.enterContext(socket.socket(type=socket.SOCK_DGRAM))
+                lock.bind(("127.0.0.1", port))
+        except OSError:
+            return self.reserve_ports()
+        return first
+
     def start(self, *arguments, log="log"):
         """In a session of its own, as in a terminal of its own."""
         with open(self.path(log), "wb") as out:
-            return subprocess.Popen(
+            child = subprocess.Popen(
                 ["setpriv", "--pdeathsig", "TERM", QUICKSTART, "--dir",
-                 self.path("work"), *arguments],
+                 self.path("work"), "--port", str(self.reserve_ports()),
+                 *arguments],
                 stdin=subprocess.DEVNULL, stdout=out, stderr=out,
                 start_new_session=True, env=self.env, cwd=self.dir)
+        self.addCleanup(self.end, child)
+        return child
+
+    def ctl(self, *arguments):
+        """Calls the coordinator that the run file names."""
+        address = re.search(r"control: (.*?),", self.run_file("run.yaml"))[1]
+        done = harness.run([harness.CTL, "--coordinator", address, *arguments])
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done.stdout
+
+    def run_file(self, name):
+        return self.log(os.path.join("work", self.only_run(), name))
+
+    def rows(self):
+        return [json.loads(row)
+                for row in self.run_file("rounds.json").splitlines()]
 
     def replace_program(self, name, script):
         """Runs `script` in place of one program; $REAL is that program."""
@@ -90,9 +172,12 @@ class Quickstart(unittest.TestCase):
 
     def wait(self, child, condition):
         """Until that is true of what `child` has printed."""
+        self.wait_until(condition, child.poll)
+
+    def wait_until(self, condition, exit_code):
         end = time.monotonic() + harness.PATIENCE
         while not condition():
-            self.assertIsNone(child.poll(), self.log())
+            self.assertIsNone(exit_code(), self.log())
             self.assertLess(time.monotonic(), end, self.log())
             time.sleep(0.05)
 
@@ -101,7 +186,6 @@ class Quickstart(unittest.TestCase):
             return text.read()
 
     def finish(self, child, log="log", timeout=harness.PATIENCE):
-        self.addCleanup(self.end, child)
         try:
             child.wait(timeout)
         except subprocess.TimeoutExpired:
@@ -134,7 +218,7 @@ class Quickstart(unittest.TestCase):
         self.assertEqual(len(runs), 1, runs)
         return runs[0]
 
-    def check_result(self, log, last_round=None):
+    def check_result(self, log, last_round=None, one_worker=False):
         rounds = [int(number) for number in ROUND.findall(log)]
         self.assertEqual(rounds, list(range(
             1, (last_round or len(rounds)) + 1)))
@@ -142,7 +226,8 @@ class Quickstart(unittest.TestCase):
         ratios = re.search(
             r"fewer bytes +([\d.]+) times sent, ([\d.]+) times in total",
             report)
-        self.assertGreater(float(ratios[1]), float(ratios[2]))
+        if not one_worker:  # Synchronous training would send nothing.
+            self.assertGreater(float(ratios[1]), float(ratios[2]))
         self.assertRegex(report, r"utilisation +\d+\.\d% of the workers' time")
         self.assertRegex(report, r"eval loss .* bits per byte")
         sample = report.split("== a sample\n", 1)[1].split("\n== next")[0]
@@ -151,17 +236,16 @@ class Quickstart(unittest.TestCase):
                   encoding="utf-8") as config:
             self.assertEqual(json.load(config)["model_type"], "llama")
 
-
     def check_faults(self, log):
         """A worker and the coordinator were killed, and everybody was back."""
         lines = log.splitlines()
         told = [number for number, line in enumerate(lines) if " ! " in line]
         self.assertEqual(len(told), 4, log)
         for number, words in zip(told, (
-                r"worker-1 is killed with SIGKILL",
-                r"worker-1 is started again",
-                r"coordinator is killed with SIGKILL at version \d+, digest ",
-                r"back after \d+\.\d s with (same version, same digest|version)"
+                r"killing worker-1 with SIGKILL",
+                r"restarting worker-1",
+                r"killing the coordinator with SIGKILL at version \d+, digest ",
+                r"back after \d+\.\d s with (the same version and digest|version)"
         )):
             self.assertRegex(lines[number], words)
         without = [line for line in lines[told[0]:told[1]]
@@ -174,74 +258,94 @@ class Quickstart(unittest.TestCase):
         self.assertIn("state=checkpoint", worker)
         # Written as they came: also those before the coordinator's restart
         # have their traffic, but for the round that was open then.
-        rows = [json.loads(row) for row in self.log(os.path.join(
-            "work", self.only_run(), "rounds.json")).splitlines()]
+        rows = self.rows()
         self.assertEqual(len(rows), len(ROUND.findall(log)))
         cut = [row for row in rows if row["bytes_up"] is None]
         self.assertLessEqual(len(cut), 1)
+        # A worker that is killed while it evaluates takes that evaluation along.
+        abandoned = re.findall(
+            r"worker-1: lost; evaluation of version (\d+) is abandoned",
+            self.run_file("coordinator.log"))[:1]
         for row in rows:
-            self.assertGreater(row["eval_loss"], 0)
+            if str(row["version"]) not in abandoned:
+                self.assertGreater(row["eval_loss"] or 0, 0, log)
+        # The sentence under the first round continues the text's first words.
+        self.assertRegex(log, r'(?m)^ +1  .*\n +"In the beginning God')
+        self.assertNotIn(" warning ", self.run_file("coordinator.log"))
 
 
-@unittest.skipIf(LONG, "only in the short form")
 class Short(Quickstart):
 
-    def test_own_text_and_two_faults_end_with_a_report_and_a_model(self):
+    def test_a_new_model_on_own_text_finishes_and_can_be_extended(self):
         # As other systems write text: CRLF, and no newline at the end.
-        text = self.write_text("\r\n".join(bible("Ge1:1-Ex40:38")).encode(),
-                               "My, text!.txt")
-        log = self.finish(self.start("--rounds", "6", "--text", text))
+        text = self.write_bible("My, text!.txt", "\r\n")
+        log = self.finish(self.start("--workers", "1", "--rounds", "1",
+                                     "--text", text))
+        self.check_result(log, last_round=1, one_worker=True)
+        self.assertNotIn("partial", " ".join(os.listdir(self.path("work"))))
+        data, name = sorted(os.listdir(self.path("work")))
+        self.assertEqual(name, "my-text-tiny-1")
+        self.assertIn("is finished", self.finish(self.start("--resume", name)))
+        first = self.rows()
+
+        # The shell version's files fit the same state, so its runs resume too.
+        address = f"127.0.0.1:{harness.free_port()}"
+        for file, content in (("settings", SHELL_SETTINGS),
+                              ("run.yaml", SHELL_RUN_FILE)):
+            content = content.replace("DATA", data).replace("ADDRESS", address)
+            self.write_text(content.encode(), f"work/{name}/{file}")
+        coordinator = harness.Process(
+            [harness.COORDINATOR, "--config",
+             self.path("work", name, "run.yaml")], self.path("log"))
+        self.addCleanup(coordinator.kill)
+        self.wait_until(lambda: " serving " in self.log(), coordinator.code)
+        self.assertRegex(self.ctl("watch", "--rounds", "--from-start"), ROUND)
+        self.ctl("set", "train.tokens", "20480")
+        self.assertEqual(coordinator.terminate(), 0)
+
+        log = self.finish(self.start("--resume", name))
+        self.check_result(log, last_round=2, one_worker=True)
+        self.assertEqual(
+            json.loads(self.run_file("report.json"))["folded_tokens"], 20480)
+        self.assertEqual(self.rows()[:-1], first)
+        self.assertIn("is finished", self.finish(self.start("--resume", name)))
+        # The picture has both rounds at their own step.
+        harness.run([os.path.join(harness.ROOT, "deploy", "draw_loss"),
+                     self.path("work", name)], check=True)
+        self.assertIn('"middle">20</text>', self.run_file("loss.svg"))
+
+    def test_two_faults_end_with_a_report_and_a_model(self):
+        # The workers wait until the run is endless.
+        self.replace_program("diloco-worker", """
+while [[ $1 == run && ! -e endless ]]; do sleep 0.1; done
+exec $REAL "$@"
+""")
+        child = self.start("--hf", pretrained(), "--rounds", "6", "--text",
+                           self.write_bible())
+        self.wait(child, lambda: "/metrics" in self.log())
+        page = re.search(r"status page +(http://127\.0\.0\.1:\d+/)\n", self.log())
+        self.assertIn("diloco_build_info", harness.get(page[1] + "metrics")[1])
+        self.ctl("set", "train.tokens", "100M")
+        self.write_text(b"", "endless")
+        self.wait(child, lambda: re.search(
+            r"(?s)is back after.*\n +\d+  \S+/\S+ +2 ", self.log()))
+        self.ctl("stop")
+        log = self.finish(child)
         self.check_result(log)
         self.check_faults(log)
-        # A sentence under the first round; its text goes on from the text's.
-        self.assertRegex(log, r'(?m)^ +1  .*\n +"In the beginning God')
-        # Nothing is left over, and nothing ran that was started here.
-        self.assertNotIn("partial", " ".join(os.listdir(self.path("work"))))
-        # Called so that one knows it again.
-        self.assertEqual(self.only_run(), "my-text-tiny-1")
-        logs = self.log(os.path.join("work", "my-text-tiny-1",
-                                     "coordinator.log"))
-        self.assertNotIn(" warning ", logs)
-
-    def test_each_preset_runs_and_says_what_it_has_instead(self):
-        text = self.write_text("\n".join(bible("Ge1:1-Ex40:38")).encode())
-        for preset, words in (("fedavg", "sync.interval 25 instead of 100"),
-                              ("streaming", "outer.lr 0.7 instead of 0.4"),
-                              ("decoupled",
-                               "sync.fragments 4 instead of 24")):
-            with self.subTest(preset):
-                compare = preset == "fedavg"
-                log = self.finish(self.start(
-                    "--rounds", "2", "--compare" if compare else "--no-faults",
-                    "--text", text, "--sync", preset, log=preset), log=preset)
-                self.assertIn(f"preset {preset} (", log)
-                self.assertIn(words, log)
-                self.assertEqual(len(re.findall(
-                    r"DiLoCo is \d+\.\d% (higher|lower)\n", log)), 2 * compare)
 
     def test_a_model_of_ones_own_goes_on_with_other_text(self):
-        first = self.write_text("\n".join(bible("Ge1:1-Ge20:18")).encode())
-        model = self.path("My.Model")
-        for arguments in (
-                ("train-tokenizer", "--in", first, "--vocab", "400", "--out",
-                 self.path("t.model")),
-                ("tokenize", "--in", first, "--out", self.path("tokens"),
-                 "--tokenizer", self.path("t.model")),
-                ("train-local", "--data", self.path("tokens", "train-0.bin"),
-                 "--layers", "2", "--hidden", "64", "--heads", "2", "--ffn",
-                 "128", "--vocab", "448", "--seq-len", "96",
-                 "--steps", "20", "--tokenizer",
-                 self.path("tokens", "tokenizer.model"), "--out", model)):
-            done = harness.run([harness.WORKER, *arguments])
-            self.assertEqual(done.returncode, 0, done.stderr)
+        model = pretrained()
         psalms = "\n".join(bible("Ps1:1-Ps150:6")).split("\n\n")
         psalms[0] = f'"{psalms[0]}"'
         text = self.write_text("".join(
             json.dumps({"text": psalm}) + "\n" for psalm in psalms).encode(),
                                "psalms.jsonl")
         log = self.finish(self.start("--hf", model, "--text", text, "--rounds",
-                                     "3", "--no-faults"))
+                                     "3", "--compare"))
         self.check_result(log, last_round=3)
+        self.assertEqual(len(re.findall(
+            r"DiLoCo is \d+\.\d% (higher|lower)\n", log)), 2)
         self.assertEqual(self.only_run(), "psalms-my-model-1")
         # It goes on from the text's first words, and its command can be pasted.
         command = log.split("== next\n", 1)[1].splitlines()[0]
@@ -258,7 +362,7 @@ class Short(Quickstart):
                   encoding="utf-8") as config:
             self.assertEqual(json.load(config)["max_position_embeddings"], 96)
         with open(os.path.join(result, "tokenizer.model"), "rb") as pieces, \
-                open(self.path("t.model"), "rb") as given:
+                open(os.path.join(model, "..", "t.model"), "rb") as given:
             self.assertEqual(pieces.read(), given.read())
 
     def test_ctrl_c_leaves_no_process_and_says_how_to_go_on(self):
@@ -267,10 +371,12 @@ class Short(Quickstart):
         text = self.write_text(
             "\n".join(["\n".join(lines[50:])] + [
                 "\n" + line for line in lines[:50]]).encode())
-        child = self.start("--rounds", "4", "--workers", "3", "--text",
-                           "text.txt")
-        self.addCleanup(self.end, child)
+        child = self.start("--hf", pretrained(), "--rounds", "2000",
+                           "--workers", "3", "--text", "text.txt")
         self.wait(child, lambda: ROUND.search(self.log()))
+        self.ctl("pause")  # However slow this test is, the run waits for it.
+        last = json.loads(self.ctl("status", "--json"))["rounds"][0]["version"] + 3
+        self.ctl("stop", "--after-round", str(last))
         self.assertGreater(len(session_members(child.pid)), 4)
         twice = harness.run(
             [QUICKSTART, "--dir", self.path("work"), "--resume",
@@ -280,35 +386,40 @@ class Short(Quickstart):
         os.killpg(child.pid, signal.SIGINT)
         self.assertEqual(child.wait(harness.PATIENCE), 130, self.log())
         self.assertEqual(session_members(child.pid), [])
-        how = re.search(r"Go on where it stopped: deploy/quickstart (.*)",
+        how = re.search(r"To resume: deploy/quickstart (.*)",
                         self.log())
         self.assertIn("--resume " + self.only_run(), how[1])
 
+        self.write_text(b"", "again")
         again = subprocess.Popen(
             ["bash", "-c", f"exec '{QUICKSTART}' {how[1]} >again 2>&1"],
             stdin=subprocess.DEVNULL, cwd=self.dir, env=self.env,
             start_new_session=True)
+        self.addCleanup(self.end, again)
+        self.wait(again, lambda: "status page" in self.log("again"))
+        self.ctl("resume")
         log = self.finish(again, "again")
         # All rounds are told again, those before with what is durable of them.
-        self.check_result(log, last_round=4)
+        self.check_result(log, last_round=last)
         self.assertRegex(log, r"(?m)^ +1 .* - +- +-\n +2 ")
-        rounds = [json.loads(line) for line in self.log(os.path.join(
-            "work", self.only_run(), "rounds.json")).splitlines()]
-        self.assertEqual([row["round"] for row in rounds], [1, 2, 3, 4])
+        rounds = self.rows()
+        self.assertEqual([row["round"] for row in rounds],
+                         list(range(1, last + 1)))
         for row in rounds:
-            self.assertGreater(row["eval_loss"], 0)
+            self.assertGreater(row["eval_loss"] or 0, 0, log)
             self.assertGreater(row["bits_per_byte"], 0)
         # Of the round that was open over the restart they are not known.
         unknown = [row for row in rounds if row["seconds"] == 0]
         self.assertLessEqual(len(unknown), 1)
         self.assertIsNone(rounds[0]["bytes_up"])
-        self.assertGreater(rounds[3]["bytes_up"], 0)
+        self.assertGreater(rounds[-1]["bytes_up"], 0)
         # Nothing of the workers' work is forgotten.
         report = json.loads(self.log(os.path.join(
             "work", self.only_run(), "report.json")))
         self.assertEqual(report["workers"], 3)
-        self.assertEqual(report["inner_steps"], 3 * 4 * 10)
-        payload = 2 * report["parameters"] * 4 * 3
+        self.assertEqual(report["inner_steps"],
+                         3 * (10 * min(last, 10) + 25 * max(last - 10, 0)))
+        payload = 2 * report["parameters"] * last * 3
         self.assertGreater(report["bytes_sent"], payload)
         for number in range(3):
             worker = self.log(os.path.join(
@@ -318,21 +429,25 @@ class Short(Quickstart):
 
     def test_ctrl_c_before_there_is_a_run_keeps_the_flags(self):
         text = self.write_text(b"In the beginning\n" * 20000, "a b.txt")
-        self.replace_program("diloco-worker", "echo prepares >&2; sleep 600\n")
+        self.replace_program("diloco-worker", """
+[[ $1 != doctor ]] || exit 2
+echo prepares >&2
+exec sleep 600
+""")
         child = self.start("--rounds", "4", "--text", "a b.txt")
-        self.addCleanup(self.end, child)
         self.wait(child, lambda: "prepares" in self.log())
         os.killpg(child.pid, signal.SIGINT)
         self.assertEqual(child.wait(harness.PATIENCE), 130, self.log())
         self.assertEqual(session_members(child.pid), [])
-        self.assertIn(f"deploy/quickstart --dir {self.path('work')} --rounds 4"
-                      " --text a\\ b.txt\n", self.log())
+        how = re.search(r"To start again: deploy/quickstart (.*)", self.log())
+        self.assertEqual(shlex.split(how[1]),
+                         child.args[child.args.index(QUICKSTART) + 1:])
         self.assertEqual(os.listdir(self.path("work")), [])
         self.assertTrue(os.path.exists(text))
 
     def test_another_run_that_takes_the_port_is_not_followed(self):
         """The first coordinator finds its port taken in the last moment."""
-        text = self.write_text("\n".join(bible("Ge1:1-Ex40:38")).encode())
+        text = self.write_bible()
         with harness.Cluster() as other:
             other.write_run_file()
             self.replace_program("diloco-coordinator", f"""
@@ -347,25 +462,27 @@ fi
 cd {harness.ROOT}
 exec $REAL "$@"
 """)
-            log = self.finish(self.start("--rounds", "2", "--text", text))
+            log = self.finish(self.start("--hf", pretrained(), "--rounds", "2",
+                                         "--sync", "fedavg", "--text", text))
+            self.assertIn("preset fedavg (", log)
             self.check_result(log, last_round=2)
             port = self.log("taken").strip()
             self.assertNotIn(f"== coordinator on 127.0.0.1:{port},", log)
             self.assertNotIn("worker-0", self.log(other.path("other.log")))
 
     def test_the_end_of_the_coordinator_is_told_at_once_with_its_last_words(self):
-        text = self.write_text("\n".join(bible("Ge1:1-Ex40:38")).encode())
+        text = self.write_bible()
         for script, words in (
                 ('echo "the disk is on fire"; exit 1', "did not start"),
                 (f"""$REAL "$@" &
 until grep -q " joined from " {self.path("work")}/*/coordinator.log
 do sleep 0.1; done
-kill -9 $!; wait $!; echo "the disk is on fire" """, "has ended")):
+kill -9 $!; wait $!; echo "the disk is on fire" """, "has exited")):
             with self.subTest(words):
                 shutil.rmtree(self.path("programs"), ignore_errors=True)
                 self.replace_program("diloco-coordinator", script + "\n")
-                child = self.start("--rounds", "2000", "--text", text)
-                self.addCleanup(self.end, child)
+                child = self.start("--workers", "1", "--rounds", "2000",
+                                   "--text", text)
                 self.assertEqual(child.wait(harness.PATIENCE), 1, self.log())
                 self.assertEqual(
                     self.log().splitlines()[-1],
@@ -399,17 +516,18 @@ kill -9 $!; wait $!; echo "the disk is on fire" """, "has ended")):
                  ["--rounds", "--minutes"]),
                 (["--workers", "two"], ["--workers two", "from 1"]),
                 (["--workers", "999999"], ["--workers 999999", "64"]),
+                (["--port", "70000"], ["--port 70000", "65534"]),
                 (["--model", "huge"], ["--model huge", "tiny", "small"]),
                 (["--hf", "none"], ["none", "config.json"]),
                 (["--hf", other], [other, "gpt2", "expected llama"]),
                 (["--hf", "none", "--model", "tiny"], ["--model", "--hf"]),
                 (["--sync", "gossip"], ["--sync gossip", "streaming"]),
-                (["--text", "none.txt"], ["none.txt", "no readable file"]),
-                (["--text", self.dir], [self.dir, "no readable file"]),
+                (["--text", "none.txt"], ["none.txt", "not a readable file"]),
+                (["--text", self.dir], [self.dir, "not a readable file"]),
                 (["--text", small], [small, "17 bytes", "200000"]),
                 (["--text", latin], [latin, "UTF-8", "position 3"]),
                 (["--text", table], [table, "NUL bytes"]),
-                (["--text", packed], [packed, "unpack it first"]),
+                (["--text", packed], [packed, "decompress it first"]),
                 (["--text", line], [line, "at least 22 lines", "has 1:"]),
                 (["--resume", "other"], ["other", "no such run"]),
                 (["--resume", "../elsewhere/kjv-tiny-1"], ["no such run"]),
@@ -427,9 +545,35 @@ kill -9 $!; wait $!; echo "the disk is on fire" """, "has ended")):
         self.assertEqual(os.listdir(self.path("work")), ["kjv-tiny-1"])
 
 
-@unittest.skipUnless(LONG, "set DILOCO_E2E_LONG=1")
 class Long(Quickstart):
 
+    @harness.long
+    def test_the_default_model_survives_two_faults(self):
+        log = self.finish(self.start("--rounds", "6", "--text",
+                                     self.write_bible()))
+        self.check_result(log)
+        self.check_faults(log)
+        # Its rounds are slow enough for the kill to fall between evaluations.
+        self.assertNotIn(None, [row["eval_loss"] for row in self.rows()])
+
+    @harness.long
+    def test_each_preset_runs_and_says_what_it_has_instead(self):
+        text = self.write_bible()
+        for preset, words in (("fedavg", "sync.interval 25 instead of 100"),
+                              ("streaming", "outer.lr 0.7 instead of 0.4"),
+                              ("decoupled",
+                               "sync.fragments 4 instead of 24")):
+            with self.subTest(preset):
+                compare = preset == "fedavg"
+                log = self.finish(self.start(
+                    "--rounds", "2", "--compare" if compare else "--no-faults",
+                    "--text", text, "--sync", preset, log=preset), log=preset)
+                self.assertIn(f"preset {preset} (", log)
+                self.assertIn(words, log)
+                self.assertEqual(len(re.findall(
+                    r"DiLoCo is \d+\.\d% (higher|lower)\n", log)), 2 * compare)
+
+    @harness.long
     def test_three_minutes_beat_one_worker_alone(self):
         log = self.finish(self.start("--minutes", "3", "--compare"),
                           timeout=1500)

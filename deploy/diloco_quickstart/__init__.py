@@ -1,0 +1,1 @@
+"""The program behind deploy/quickstart. Start reading at __main__.py."""

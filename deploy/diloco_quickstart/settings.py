@@ -1,0 +1,76 @@
+"""A run's `settings` file: one shell assignment a line, read by --resume and draw_loss."""
+
+import os
+import shlex
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from .console import QuickstartError
+from .model import SIZES
+
+MAX_WORKERS = 64
+# By preset. The 24 fragments of `decoupled` would outnumber the steps of the first rounds.
+FRAGMENTS = {"diloco": 1, "fedavg": 1, "streaming": 2, "decoupled": 4}
+
+
+@dataclass(frozen=True)
+class Settings:
+    workers: int
+    model: str
+    hf: Path | None
+    minutes: int
+    compare: bool
+    sync: str
+    fragments: int
+    data_name: str
+    steps: int
+    tokens: int
+    precision: str | None = None  # None selects the programs' default, fp32.
+
+
+def _quote(text: str) -> str:
+    if text.isprintable():
+        return shlex.quote(text)
+    return "$'" + "".join(f"\\{byte:03o}" for byte in os.fsencode(text)) + "'"
+
+
+def _unquote(word: str) -> str:
+    if word.startswith("$'"):
+        return os.fsdecode(os.fsencode(word[2:-1]).decode("unicode_escape").encode("latin-1"))
+    return " ".join(shlex.split(word))
+
+
+def save(settings: Settings, path: Path) -> None:
+    values = asdict(settings) | {"hf": settings.hf or "", "compare": int(settings.compare)}
+    path.write_text(
+        "".join(
+            f"{key}={_quote(str(value))}\n" for key, value in values.items() if value is not None
+        )
+    )
+
+
+def load(path: Path) -> Settings:
+    advice = "restore the file or start a new run"
+    try:
+        lines = [line.partition("=") for line in path.read_text("utf-8-sig").split("\n")]
+        values = {key: _unquote(word) for key, _, word in lines}
+        settings = Settings(
+            workers=int(values["workers"]),
+            model=values["model"],
+            hf=Path(values["hf"]) if values.get("hf") else None,
+            minutes=int(values["minutes"]),
+            compare=values["compare"] == "1",
+            sync=values.get("sync", "diloco"),
+            fragments=int(values.get("fragments", 1)),
+            data_name=values["data_name"],
+            steps=int(values["steps"]),
+            tokens=int(values["tokens"]),
+            precision=values.get("precision"),
+        )
+    except KeyError as error:
+        raise QuickstartError(f"{path}: the key {error} is missing; {advice}") from error
+    except ValueError as error:
+        raise QuickstartError(f"{path}: {error}; {advice}") from error
+    if not settings.hf and settings.model not in SIZES:
+        raise QuickstartError(f"{path}: unknown model {settings.model}; {advice}")
+    return settings

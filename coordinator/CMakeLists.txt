@@ -11,6 +11,9 @@ add_subdirectory(offline)
 add_subdirectory(export)
 add_subdirectory(runtime)
 add_subdirectory(service)
+add_subdirectory(history)
+add_subdirectory(web)
+add_subdirectory(monitor)
 add_subdirectory(cli)
 
 # From the run file to the coordinator's options, without gRPC.
@@ -22,6 +25,6 @@ target_link_libraries(coordinator_run_options
 # The daemon: main.cc only parses flags.
 add_library(coordinator_server STATIC exports.cc server.cc)
 target_link_libraries(coordinator_server
-  PUBLIC coordinator_export coordinator_run_options coordinator_service common_metrics
+  PUBLIC coordinator_export coordinator_monitor coordinator_run_options coordinator_service common_metrics
   PRIVATE diloco_options)
 diloco_program(diloco-coordinator SOURCES main.cc LIBS coordinator_server)

@@ -6,7 +6,7 @@
 #include "common/base/logging.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
-#include "common/base/version.h"
+#include "common/metrics/process_metrics.h"
 #include "common/rpc/server.h"
 #include "coordinator/run_options.h"
 
@@ -36,10 +36,9 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
     }
     return !WaitForShutdown(kSpaceRetry);
   };
-  server->metrics_
-      .AddGauge("diloco_build_info", "1, labelled with the build.",
-                {{"version", BuildVersion()}})
-      ->Set(1);
+  RunMonitor* const monitor = &server->monitor_;
+  options.report_json = [monitor] { return monitor->ReportJson(); };
+  AddProcessMetrics(&server->metrics_);
 
   // Before the run is created: a run file that must be corrected would then no
   // longer be that of the state directory.
@@ -50,10 +49,14 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
         server->http_,
         MetricsServer::Start(
             config.listen.metrics, &server->metrics_,
-            [serving = server.get()] { return serving->NotReady(); }));
+            [serving = server.get()] { return serving->NotReady(); },
+            [monitor](const std::string& path) {
+              return monitor->Serve(path);
+            }));
   }
   ASSIGN_OR_RETURN(server->coordinator_,
                    Coordinator::Start(std::move(options)));
+  monitor->Start(server->coordinator_.get());
   ASSIGN_OR_RETURN(server->grpc_, GrpcServer::Start(server->coordinator_.get(),
                                                     config.listen.control));
   server->serving_ = server->coordinator_.get();
@@ -67,6 +70,12 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
                    << " port=" << server->grpc_->port() << " metrics="
                    << (server->http_ == nullptr ? "none"
                                                 : config.listen.metrics);
+  if (server->http_ != nullptr) {
+    const std::string& address = config.listen.metrics;
+    DILOCO_LOG(INFO) << "status page url=http://"
+                     << address.substr(0, address.rfind(':')) << ":"
+                     << server->http_->port() << "/";
+  }
   return server;
 }
 
@@ -82,6 +91,7 @@ CoordinatorServer::~CoordinatorServer() { Shutdown(absl::ZeroDuration()); }
 void CoordinatorServer::Shutdown(absl::Duration grace) {
   if (grpc_ != nullptr) grpc_->Shutdown(grace);
   http_.reset();
+  monitor_.Stop();
   if (exports_ != nullptr) exports_->Stop();
   if (coordinator_ != nullptr) coordinator_->Stop();
   exports_.reset();

@@ -13,6 +13,7 @@
 #include "common/metrics/metrics.h"
 #include "coordinator/config.h"
 #include "coordinator/exports.h"
+#include "coordinator/monitor/monitor.h"
 #include "coordinator/runtime/coordinator.h"
 #include "coordinator/service/grpc_server.h"
 
@@ -38,6 +39,7 @@ class CoordinatorServer {
   CoordinatorServer() = default;
 
   MetricsRegistry metrics_;
+  RunMonitor monitor_{&metrics_};
   std::atomic<bool> superseded_ = false;
   std::unique_ptr<Coordinator> coordinator_;
   // What /readyz says.

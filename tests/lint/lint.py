@@ -50,14 +50,15 @@ MAY_INCLUDE = {
         "coordinator/core", "coordinator/store", "coordinator/offline"],
     "coordinator/cli": COMMON + [
         "coordinator", "coordinator/core", "coordinator/store",
-        "coordinator/offline", "coordinator/export"],
+        "coordinator/offline", "coordinator/export", "coordinator/history", "coordinator/web"],
     "coordinator": COMMON + [
         "coordinator/core", "coordinator/store", "coordinator/aggregate",
         "coordinator/offline", "coordinator/export", "coordinator/runtime",
-        "coordinator/service", "coordinator/web"],
-    "coordinator/web": COMMON + [
-        "coordinator/core", "coordinator/store", "coordinator/offline",
-        "coordinator/runtime"],
+        "coordinator/service", "coordinator/monitor"],
+    "coordinator/history": COMMON_NO_RPC + ["coordinator/core", "coordinator/store"],
+    "coordinator/web": ["common/base", "common/io"],
+    "coordinator/monitor": COMMON_NO_RPC + [
+        "coordinator/core", "coordinator/history", "coordinator/runtime", "coordinator/web"],
     "worker/core": ["common/base", "common/io", "common/data",
                     "common/tensor", "common/config"],
     "worker/data": COMMON_NO_RPC + ["worker/data/sentencepiece"],

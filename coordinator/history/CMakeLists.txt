@@ -1,0 +1,1 @@
+diloco_library(coordinator_history PUBLIC coordinator_core coordinator_store nlohmann_json::nlohmann_json)

@@ -1,0 +1,185 @@
+#include "coordinator/history/run_history.h"
+
+#include <algorithm>
+#include <bit>
+#include <cmath>
+#include <utility>
+
+#include "common/base/ids.h"
+
+namespace diloco {
+
+double MeanNorm(const RoundClosed& closed) {
+  double sum = 0;
+  for (const RoundMember& member : closed.members) sum += member.norm.whole;
+  return IfMeasured(sum) / static_cast<double>(closed.members.size());
+}
+
+void RunHistory::Add(const Fact& fact, double time) {
+  ++sequence_;
+  if (const auto* created = std::get_if<RunCreated>(&fact)) {
+    run_ = created->run;
+    lineage_ = ToHex(created->lineage);
+    for (uint32_t f = 0; f < created->fragments.size(); ++f) fragments_[f] = {};
+    points_.push_back({.time = time});  // Version 0 may be evaluated, too.
+  } else if (const auto* opened = std::get_if<RoundOpened>(&fact)) {
+    double& since = fragments_[opened->fragment].since;
+    if (std::isnan(since)) since = time;
+  } else if (const auto* closed = std::get_if<RoundClosed>(&fact)) {
+    Close(*closed);
+  } else if (const auto* published = std::get_if<VersionPublished>(&fact)) {
+    Publish(*published, time);
+  } else if (const auto* eval = std::get_if<EvalOpened>(&fact)) {
+    eval_ = {.slices_left = eval->slices.size()};
+  } else if (const auto* report = std::get_if<EvalReported>(&fact)) {
+    Evaluate(*report);
+  } else if (const auto* lineage = std::get_if<LineageStarted>(&fact)) {
+    Rewind(*lineage);
+  } else if (const auto* pause = std::get_if<PauseChanged>(&fact);
+             (pause != nullptr && !pause->paused) ||
+             std::holds_alternative<RunFinished>(fact) ||
+             std::holds_alternative<EpochStarted>(fact)) {
+    // A pause or downtime says nothing about the speed of the run.
+    for (auto& [index, track] : fragments_) track.since = kNotKnown;
+  }
+  if (std::optional<NotableEvent> event = ToNotableEvent(fact)) {
+    event->time = time;
+    events_.push_back(*std::move(event));
+    if (events_.size() > kMaxEvents) events_.pop_front();
+    revision_ = sequence_;
+  }
+}
+
+void RunHistory::Close(const RoundClosed& closed) {
+  if (closed.members.empty()) return;
+  FragmentTrack& track = fragments_[closed.fragment];
+  track.tokens = 0;
+  for (const RoundMember& member : closed.members)
+    track.tokens += member.tokens;
+  track.loss = closed.loss;
+  track.norm = MeanNorm(closed);
+}
+
+void RunHistory::Publish(const VersionPublished& published, double time) {
+  FragmentTrack& track = fragments_[published.fragment];
+  const double seconds = IfMeasured(time - std::exchange(track.since, time));
+  double norm = 0;
+  for (const auto& [index, other] : fragments_) {
+    norm = std::hypot(norm, other.norm);
+  }
+  points_.push_back({.version = ++version_,
+                     .fragment = published.fragment,
+                     .round = published.round,
+                     .tokens = published.folded_tokens,
+                     .time = time,
+                     .seconds = Rounded(seconds),
+                     .tokens_per_second =
+                         Rounded(static_cast<double>(track.tokens) / seconds),
+                     .train_loss = Rounded(track.loss),
+                     .norm = Rounded(norm)});
+  if (points_.size() > kMaxPoints) Thin();
+  revision_ = sequence_;
+}
+
+void RunHistory::Evaluate(const EvalReported& report) {
+  eval_.loss_sum += report.loss_sum;
+  eval_.tokens += report.tokens;
+  if (--eval_.slices_left > 0) return;
+  const auto point = std::find_if(
+      points_.rbegin(), points_.rend(),
+      [&](const CurvePoint& at) { return at.version <= report.version; });
+  if (point == points_.rend()) return;
+  point->eval_loss =
+      Rounded(eval_.loss_sum / static_cast<double>(eval_.tokens));
+  revision_ = sequence_;
+}
+
+void RunHistory::Rewind(const LineageStarted& lineage) {
+  lineage_ = ToHex(lineage.lineage);
+  version_ = 0;
+  for (const auto& fragment : lineage.fragments) version_ += fragment.version;
+  std::erase_if(points_, [this](const CurvePoint& point) {
+    return point.version > version_;
+  });
+}
+
+// Keeps the newest third as it is. The rest is cut into equal ranges of
+// versions, and each range keeps its point with the highest loss.
+void RunHistory::Thin() {
+  constexpr size_t kThird = kMaxPoints / 3;
+  const auto recent = points_.end() - kThird;
+  const uint64_t width = std::bit_ceil(recent->version / kThird + 1);
+  const auto range = [width](const CurvePoint& point) {
+    return (point.version + width - 1) / width;
+  };
+  auto kept = points_.begin();
+  for (auto point = kept + 1; point != recent; ++point) {
+    if (range(*point) != range(*kept)) {
+      *++kept = *point;
+      continue;
+    }
+    const double eval_loss = std::fmax(kept->eval_loss, point->eval_loss);
+    if (point->train_loss > kept->train_loss) *kept = *point;
+    kept->eval_loss = eval_loss;
+  }
+  points_.erase(kept + 1, recent);
+}
+
+nlohmann::json RunHistory::ToJson() const {
+  using Json = nlohmann::json;
+  Json points = Json::array();
+  for (const CurvePoint& p : points_) {
+    points.push_back({p.version, p.fragment, p.round, p.tokens, p.time,
+                      p.seconds, p.tokens_per_second, p.train_loss, p.eval_loss,
+                      p.norm});
+  }
+  Json events = Json::array();
+  for (const NotableEvent& event : events_) {
+    events.push_back({{"warning", event.warning},
+                      {"text", event.text},
+                      {"time", event.time}});
+  }
+  Json fragments = Json::array();
+  for (const auto& [index, track] : fragments_) {
+    fragments.push_back({track.since, track.tokens, track.loss, track.norm});
+  }
+  return {{"run", run_},
+          {"lineage", lineage_},
+          {"sequence", sequence_},
+          {"revision", revision_},
+          {"version", version_},
+          {"open_eval", {eval_.slices_left, eval_.tokens, eval_.loss_sum}},
+          {"fragments", std::move(fragments)},
+          {"points", std::move(points)},
+          {"events", std::move(events)}};
+}
+
+RunHistory RunHistory::FromJson(const nlohmann::json& json) {
+  RunHistory history;
+  history.run_ = json.at("run");
+  history.lineage_ = json.at("lineage");
+  history.sequence_ = json.at("sequence");
+  history.revision_ = json.at("revision");
+  history.version_ = json.at("version");
+  const nlohmann::json& eval = json.at("open_eval");
+  history.eval_ = {eval.at(0), eval.at(1), FigureOf(eval.at(2))};
+  uint32_t index = 0;
+  for (const nlohmann::json& track : json.at("fragments")) {
+    history.fragments_[index++] = {FigureOf(track.at(0)), track.at(1),
+                                   FigureOf(track.at(2)),
+                                   FigureOf(track.at(3))};
+  }
+  for (const nlohmann::json& p : json.at("points")) {
+    history.points_.push_back({p.at(0), p.at(1), p.at(2), p.at(3),
+                               FigureOf(p.at(4)), FigureOf(p.at(5)),
+                               FigureOf(p.at(6)), FigureOf(p.at(7)),
+                               FigureOf(p.at(8)), FigureOf(p.at(9))});
+  }
+  for (const nlohmann::json& event : json.at("events")) {
+    history.events_.push_back(
+        {event.at("warning"), event.at("text"), FigureOf(event.at("time"))});
+  }
+  return history;
+}
+
+}  // namespace diloco

@@ -1,0 +1,95 @@
+// The curves and recent events of a run, built from its journal records. Its
+// size depends neither on the number of workers nor on the length of the run.
+#ifndef COORDINATOR_HISTORY_RUN_HISTORY_H_
+#define COORDINATOR_HISTORY_RUN_HISTORY_H_
+
+#include <cstdint>
+#include <deque>
+#include <map>
+#include <string>
+#include <vector>
+
+#include "coordinator/core/facts.h"
+#include "coordinator/history/figures.h"
+#include "coordinator/history/notable_event.h"
+#include "nlohmann/json.hpp"
+
+namespace diloco {
+
+// One version of the global model.
+struct CurvePoint {
+  uint64_t version = 0;
+  uint32_t fragment = 0;
+  uint64_t round = 0;
+  uint64_t tokens = 0;  // The run's total so far.
+  double time = kNotKnown;
+  double seconds = kNotKnown;  // Since the fragment's previous version.
+  double tokens_per_second = kNotKnown;
+  double train_loss = kNotKnown;
+  double eval_loss = kNotKnown;
+  // The workers' mean pseudo-gradient norm, combined over all fragments.
+  double norm = kNotKnown;
+};
+
+// Returns the mean pseudo-gradient norm of a round's members.
+double MeanNorm(const RoundClosed& closed);
+
+// One thread at a time.
+class RunHistory {
+ public:
+  // Beyond this, older points are merged. Loss spikes survive the merge.
+  static constexpr size_t kMaxPoints = 12'000;
+  static constexpr size_t kMaxEvents = 100;
+
+  // Takes record number sequence() + 1. The journal stores no times, so `time`
+  // is known only for records that are observed as they are written.
+  void Add(const Fact& fact, double time);
+
+  uint64_t sequence() const { return sequence_; }
+  // Changes whenever points() or events() do.
+  uint64_t revision() const { return revision_; }
+  // In hexadecimal.
+  const std::string& lineage() const { return lineage_; }
+  // Both are ordered from oldest to newest.
+  const std::vector<CurvePoint>& points() const { return points_; }
+  const std::deque<NotableEvent>& events() const { return events_; }
+
+  // The page and the history file share this form. FromJson throws
+  // nlohmann::json::exception for anything else.
+  nlohmann::json ToJson() const;
+  static RunHistory FromJson(const nlohmann::json& json);
+
+ private:
+  struct FragmentTrack {
+    double since = kNotKnown;  // When work on its next version began.
+    // These describe its latest closed round.
+    uint64_t tokens = 0;
+    double loss = kNotKnown;
+    double norm = kNotKnown;
+  };
+  struct OpenEval {
+    uint64_t slices_left = 0;
+    uint64_t tokens = 0;
+    double loss_sum = 0;
+  };
+
+  void Close(const RoundClosed& closed);
+  void Publish(const VersionPublished& published, double time);
+  void Evaluate(const EvalReported& report);
+  void Rewind(const LineageStarted& lineage);
+  void Thin();
+
+  std::string run_;
+  std::string lineage_;
+  uint64_t sequence_ = 0;
+  uint64_t revision_ = 0;
+  uint64_t version_ = 0;
+  std::map<uint32_t, FragmentTrack> fragments_;
+  OpenEval eval_;
+  std::vector<CurvePoint> points_;
+  std::deque<NotableEvent> events_;
+};
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_HISTORY_RUN_HISTORY_H_

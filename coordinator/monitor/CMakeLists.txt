@@ -1,0 +1,1 @@
+diloco_library(coordinator_monitor PUBLIC coordinator_history coordinator_runtime PRIVATE coordinator_web)

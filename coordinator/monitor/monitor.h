@@ -1,0 +1,69 @@
+// Watches a coordinator from a thread of its own, and serves what it sees as
+// metrics, as the status page and as report data. Requests are answered from
+// the monitor's copy, so any number of readers cost the sequencer nothing.
+#ifndef COORDINATOR_MONITOR_MONITOR_H_
+#define COORDINATOR_MONITOR_MONITOR_H_
+
+#include <memory>
+#include <optional>
+#include <string>
+#include <thread>
+
+#include "common/base/mutex.h"
+#include "common/metrics/metrics.h"
+#include "coordinator/history/history_file.h"
+#include "coordinator/monitor/run_meter.h"
+#include "coordinator/runtime/coordinator.h"
+
+namespace diloco {
+
+// Serve and ReportJson are thread-safe, and may be called before Start.
+class RunMonitor {
+ public:
+  // `registry` must not be scraped after the monitor is destroyed.
+  explicit RunMonitor(MetricsRegistry* registry);
+  ~RunMonitor() { Stop(); }
+
+  // Returns at once; the history is loaded in the background.
+  void Start(Coordinator* coordinator);
+  // Saves the history. Call it before the coordinator stops. Idempotent.
+  void Stop();
+
+  // The HttpRoutes of the status page.
+  std::optional<HttpResponse> Serve(const std::string& path) const;
+  // UNAVAILABLE until the history has caught up with the journal.
+  absl::StatusOr<std::string> ReportJson() const;
+
+ private:
+  void Loop();
+  // Waits for `duration`. Returns false once the monitor is to stop.
+  bool Sleep(absl::Duration duration);
+  void Poll();
+  // Returns false if the coordinator no longer has all the missing records in
+  // memory, or if the history is not that of its journal.
+  absl::StatusOr<bool> FollowEvents(const StatusReport& status);
+  void ReadJournal();
+  void Publish(StatusReport status);
+  void Save();
+  RunHistory CopyHistory() const;
+  std::shared_ptr<const RunSnapshot> snapshot() const;
+
+  // These belong to the thread.
+  Coordinator* coordinator_ = nullptr;
+  std::unique_ptr<RunMeter> meter_;
+  Instant next_journal_read_;
+  bool save_failed_ = false;
+
+  mutable Mutex saved_mu_;
+  SavedHistory saved_ ABSL_GUARDED_BY(saved_mu_);
+
+  mutable Mutex mu_;
+  CondVar wake_;
+  bool stopping_ ABSL_GUARDED_BY(mu_) = false;
+  std::shared_ptr<const RunSnapshot> snapshot_ ABSL_GUARDED_BY(mu_);
+  std::thread thread_;
+};
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_MONITOR_MONITOR_H_

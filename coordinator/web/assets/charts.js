@@ -1,0 +1,123 @@
+// The curves, drawn by dygraphs. They share their x axis and zoom together.
+
+// The columns of a point in RunHistory::ToJson.
+const POINT = { round: 2, tokens: 3, seconds: 5, throughput: 6, trainLoss: 7, evalLoss: 8, norm: 9 };
+
+// The built-in legend sets style attributes, which the security policy forbids.
+Dygraph.PLUGINS.splice(Dygraph.PLUGINS.indexOf(Dygraph.Plugins.Legend), 1);
+
+const latestWith = (points, column) => points.findLast((point) => point[column] !== null);
+
+class Chart {
+  // Each series has a column and a colour, and a label if there are several.
+  constructor(id, series, format, options) {
+    this.series = series;
+    this.format = format;
+    this.options = options;
+    this.plot = find(`#${id} .plot`);
+    this.legend = find(`#${id} .legend`);
+  }
+
+  draw(points, dateWindow) {
+    this.points = points;
+    const counts = this.series.map(({ column }) => points.filter((p) => p[column] !== null).length);
+    const empty = counts.every((count) => count === 0);
+    this.plot.classList.toggle('empty', empty);
+    this.showValues();
+    if (empty) return;
+    const file = points.map((p) => [p[POINT.tokens], ...this.series.map(({ column }) => p[column])]);
+    const options = {
+      dateWindow,
+      colors: this.series.map(({ color }) => themeColor(color)),
+      gridLineColor: themeColor('grid'),
+      axisLineColor: themeColor('border'),
+      // Browsers stroke thousands of segments much faster as hairlines.
+      series: Object.fromEntries(this.series.map(({ color }, i) => (
+        [color, { drawPoints: counts[i] <= 20, strokeWidth: counts[i] > 1000 ? 1 : 2 }]))),
+    };
+    if (this.graph) {
+      this.graph.updateOptions({ ...options, file });
+    } else {
+      this.create(file, options);
+    }
+  }
+
+  create(file, options) {
+    const axis = { axisLabelFormatter: (value) => formatTick(value), axisLabelFontSize: 11 };
+    this.graph = new Dygraph(this.plot.appendChild(element('div')), file, {
+      labels: ['tokens', ...this.series.map(({ color }) => color)],
+      connectSeparatedPoints: true,
+      resizable: 'passive',
+      pointSize: 2.5,
+      gridLineWidth: 1,
+      axisLineWidth: 1,
+      xRangePad: 4,
+      rightGap: 12,
+      axes: {
+        x: { ...axis, drawGrid: false, pixelsPerLabel: 60, axisLabelWidth: 44 },
+        y: { ...axis, axisLabelWidth: 38, pixelsPerLabel: 24 },
+      },
+      // Without the touch handlers, a finger scrolls the page.
+      interactionModel: {
+        mousedown: Dygraph.defaultInteractionModel.mousedown,
+        dblclick: Dygraph.defaultInteractionModel.dblclick,
+        willDestroyContextMyself: true,
+      },
+      highlightCallback: (event, x, selected, row) => this.showValues(this.points[row]),
+      unhighlightCallback: () => this.showValues(),
+      ...this.options,
+      ...options,
+    });
+  }
+
+  // Shows the values of the point under the mouse, or else the latest ones.
+  showValues(point) {
+    const keys = this.series.map(({ label, column, color }) => {
+      const value = this.format((point ?? latestWith(this.points, column))?.[column]);
+      return label ? element('span', `key ${color}`, `${label} ${value}`) : element('span', '', value);
+    });
+    if (point) keys.unshift(element('span', '', `Round ${point[POINT.round]}`));
+    this.legend.replaceChildren(...keys);
+  }
+}
+
+class Curves {
+  points = [];
+  share = 1; // How much of the run to show, counted from its end.
+  zoom = null; // A range that the reader dragged. It overrides `share`.
+
+  // `onZoom` is called with the share now in effect, or null for a dragged range.
+  constructor(onZoom) {
+    const zoomCallback = (from, to) => {
+      this.share = 1;
+      this.zoom = from <= 0 && to >= this.end ? null : [from, to];
+      onZoom(this.zoom ? null : 1);
+      this.draw();
+    };
+    const area = { zoomCallback, includeZero: true, fillGraph: true, fillAlpha: 0.1 };
+    this.charts = [
+      new Chart('loss', [
+        { label: 'Training', column: POINT.trainLoss, color: 'training' },
+        { label: 'Evaluation', column: POINT.evalLoss, color: 'eval' },
+      ], formatLoss, { zoomCallback }),
+      new Chart('throughput', [{ column: POINT.throughput, color: 'training' }], formatCount, area),
+      new Chart('norm', [{ column: POINT.norm, color: 'training' }], formatCount, area),
+    ];
+  }
+
+  get end() {
+    return this.points.at(-1)?.[POINT.tokens] || 1;
+  }
+
+  showLast(share) {
+    this.share = share;
+    this.zoom = null;
+    this.draw();
+  }
+
+  draw(points = this.points) {
+    this.points = points;
+    const range = this.zoom ?? [this.end * (1 - this.share), this.end];
+    for (const chart of this.charts) chart.draw(points, range);
+  }
+}

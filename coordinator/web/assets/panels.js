@@ -1,0 +1,91 @@
+// The parts of the page that are text: banner, tiles, footer and events.
+
+function showBanner(phase, headline, warning, detail = '') {
+  find('#phase').hidden = false;
+  update(find('#phase'), `badge ${phase}`, capitalise(phase));
+  find('#banner').hidden = false;
+  find('#banner').classList.toggle('warning', warning);
+  update(find('#headline'), '', headline);
+  update(find('#round'), '', detail);
+}
+
+function roundDetail({ round, history_complete: complete }) {
+  return [
+    round && `${round.received} of ${round.expected} updates received`,
+    round?.deadline_seconds > 0 && `deadline in ${formatDuration(Math.ceil(round.deadline_seconds))}`,
+    !complete && 'loading the history',
+  ].filter(Boolean).join(DOT);
+}
+
+function tile(label, value, note, share = null) {
+  const card = element('div', 'card');
+  card.append(element('dt', '', label), element('dd', 'value', value), element('dd', 'note', note));
+  if (share !== null) {
+    card.children[1].appendChild(element('span', 'bar')).style.setProperty('--share', `${100 * share}%`);
+  }
+  return card;
+}
+
+function lossTile(label, points, column) {
+  const point = latestWith(points, column);
+  const note = point && `Perplexity ${formatCount(Math.exp(point[column]))}${DOT}round ${point[POINT.round]}`;
+  return tile(label, formatLoss(point?.[column]), note ?? 'Not measured yet');
+}
+
+function meanThroughput(points) {
+  const timed = points.filter((point) => point[POINT.throughput] !== null);
+  const seconds = timed.reduce((sum, point) => sum + point[POINT.seconds], 0);
+  const tokens = timed.reduce((sum, point) => sum + point[POINT.seconds] * point[POINT.throughput], 0);
+  return seconds > 0 ? tokens / seconds : null;
+}
+
+function summaryTiles(points) {
+  return [
+    lossTile('Evaluation loss', points, POINT.evalLoss),
+    lossTile('Training loss', points, POINT.trainLoss),
+    tile('Tokens trained', formatCount(points.at(-1)?.[POINT.tokens]), 'By all workers together'),
+    tile('Tokens per second', formatCount(meanThroughput(points)), 'Mean over the run'),
+  ];
+}
+
+function liveTiles(status, points) {
+  const active = status.workers.filter((worker) => worker.membership === 'active').length;
+  const silent = status.workers.filter(isSilent).length;
+  return [
+    latestWith(points, POINT.evalLoss)
+      ? lossTile('Evaluation loss', points, POINT.evalLoss)
+      : lossTile('Training loss', points, POINT.trainLoss),
+    tile('Progress', formatPercent(Math.floor(100 * status.progress) / 100),
+      `${formatCount(status.tokens)} of ${formatCount(status.target_tokens)} tokens`, status.progress),
+    tile('Time left', formatDuration(status.seconds_left), 'At the current throughput'),
+    tile('Tokens per second', formatCount(status.tokens_per_second),
+      status.round_seconds ? `${formatDuration(status.round_seconds)} per round` : 'Not measured yet'),
+    tile('Compute utilisation', formatPercent(status.utilisation),
+      status.mfu ? `MFU ${formatPercent(status.mfu)} while training` : 'Time spent training',
+      status.utilisation),
+    tile('Active workers', String(active), `${silent || 'None'} unreachable`),
+  ];
+}
+
+function showTiles(status, points) {
+  const live = status && status.phase !== 'finished';
+  find('#tiles').classList.toggle('summary', !live);
+  find('#tiles').replaceChildren(...(live ? liveTiles(status, points) : summaryTiles(points)));
+}
+
+function showFacts(status) {
+  update(find('#facts'), '', [
+    `${formatCount(status.parameters)} parameters`,
+    status.compression && `update compression ${status.compression.toFixed(1)}\u00d7`,
+    `${formatBytes(status.disk_free_bytes)} free on the coordinator's disk`,
+    `version ${status.build}`,
+  ].filter(Boolean).join(DOT));
+}
+
+function showEvents(events) {
+  find('#events ol').replaceChildren(...events.map(({ time, text, warning }) => {
+    const item = element('li');
+    item.append(element('time', '', formatDate(time)), element('span', warning ? 'warning' : '', text));
+    return item;
+  }).reverse());
+}

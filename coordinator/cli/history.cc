@@ -11,7 +11,9 @@
 #include "common/base/utf8.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/format.h"
+#include "coordinator/cli/history_export.h"
 #include "coordinator/cli/message_json.h"
+#include "coordinator/history/history_file.h"
 #include "coordinator/offline/run_archive.h"
 
 namespace diloco {
@@ -189,10 +191,34 @@ nlohmann::ordered_json HistoryJson(const RoundRecord& round) {
   return json;
 }
 
-absl::Status RunHistory(const Invocation& invocation) {
+absl::Status ExportHistory(const Invocation& invocation,
+                           const RunArchive& archive) {
+  FileSystem* const fs = archive.fs();
+  const RunHistory timed = LoadHistory(fs, archive.dir()).history;
+  if (invocation.Has("csv")) {
+    std::fputs(HistoryCsv(archive, timed).c_str(), stdout);
+    return absl::OkStatus();
+  }
+  const std::string dir = invocation.Get("tensorboard");
+  // The name is fixed, so that a second export replaces the first.
+  const std::string path =
+      JoinPath(dir, "events.out.tfevents.0." + archive.state().run);
+  RETURN_IF_ERROR(fs->CreateDirs(dir));
+  RETURN_IF_ERROR(WriteFileAtomic(fs, path, HistoryEvents(archive, timed)));
+  std::printf("wrote %s\n", Printable(path).c_str());
+  return absl::OkStatus();
+}
+
+absl::Status RunHistoryCommand(const Invocation& invocation) {
+  const int exports = invocation.Has("csv") + invocation.Has("tensorboard");
+  if (exports + invocation.json > 1) {
+    return absl::InvalidArgumentError(
+        "choose one of --json, --csv and --tensorboard");
+  }
   ASSIGN_OR_RETURN(
       const std::unique_ptr<RunArchive> archive,
       RunArchive::Read(FileSystem::Posix(), invocation.positional[0]));
+  if (exports > 0) return ExportHistory(invocation, *archive);
   const bool several = archive->state().fragments.size() > 1;
   if (!invocation.json) {
     if (several) std::printf("%4s ", "FRAG");
@@ -214,20 +240,24 @@ absl::Status RunHistory(const Invocation& invocation) {
 CommandSpec HistoryCommand() {
   CommandSpec command;
   command.name = "history";
-  command.summary = "list the rounds: who, weights, norms, times, reasons";
+  command.summary = "list the rounds, or export them to CSV or TensorBoard";
   command.positional = {"DIR"};
+  command.flags = {{"csv", "", "print one row of CSV per closed round"},
+                   {"tensorboard", "OUT",
+                    "write a TensorBoard event file into this directory"}};
   command.details =
-      "Reads the journal in a state directory. LOSS is the mean training loss\n"
-      "of the round's windows; TOOK counts from the opening, or from a "
-      "restart\n"
-      "of the coordinator in between; undone is what a rollback or a restored\n"
-      "backup left behind. --json prints one object a round, with the figures "
-      "of\n"
-      "screens.\n";
+      "Reads the journal in the state directory DIR, which is safe while the\n"
+      "coordinator runs. LOSS is the round's mean training loss. TOOK is the\n"
+      "time from its opening to its close, and is unknown if the coordinator\n"
+      "restarted in between. A round is undone if a rollback or a restore\n"
+      "discarded it. --json prints one object per round, with each worker's\n"
+      "weight and norm and the reason for each rejected update.\n";
   command.example =
       "  dilococtl history state\n"
+      "  dilococtl history state --csv > rounds.csv\n"
+      "  dilococtl history state --tensorboard logs/my-run\n"
       "  dilococtl history state --json | jq 'select(.missing != [])'\n";
-  command.run = RunHistory;
+  command.run = RunHistoryCommand;
   return command;
 }
 

@@ -3,15 +3,51 @@
 #include <string>
 
 #include "common/base/status_macros.h"
+#include "common/base/utf8.h"
 #include "coordinator/cli/client.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_report.h"
+#include "coordinator/history/history_file.h"
+#include "coordinator/web/page.h"
 
 namespace diloco {
 namespace {
 
+absl::StatusOr<std::string> FetchReportData(const Invocation& invocation) {
+  if (!invocation.Has("state")) {
+    ASSIGN_OR_RETURN(const v1::ReportResponse response,
+                     AdminClient(invocation.coordinator).GetReport());
+    return response.json();
+  }
+  FileSystem* const fs = FileSystem::Posix();
+  const std::string dir = invocation.Get("state");
+  SavedHistory saved = LoadHistory(fs, dir);
+  RETURN_IF_ERROR(
+      CatchUpWithJournal(fs, dir, saved.history, [] { return true; }));
+  return ReportData(saved, nullptr);
+}
+
+absl::Status WriteHtmlReport(const Invocation& invocation) {
+  if (invocation.json) {
+    return absl::InvalidArgumentError("choose one of --html and --json");
+  }
+  ASSIGN_OR_RETURN(const std::string data, FetchReportData(invocation));
+  const std::string path = invocation.Get("html");
+  RETURN_IF_ERROR(
+      WithContext(WriteFileAtomic(FileSystem::Posix(), path, ReportPage(data)),
+                  "cannot write the report"));
+  std::printf("wrote %s\n", Printable(path).c_str());
+  return absl::OkStatus();
+}
+
 absl::Status RunReportCommand(const Invocation& invocation) {
+  if (invocation.Has("html")) return WriteHtmlReport(invocation);
+  if (invocation.Has("state")) {
+    return absl::InvalidArgumentError(
+        "--state needs --html FILE; the text summary comes from a running "
+        "coordinator");
+  }
   AdminClient client(invocation.coordinator);
   ASSIGN_OR_RETURN(const v1::StatusResponse status, client.GetStatus());
   const RunReport report = MakeRunReport(status);
@@ -27,16 +63,22 @@ absl::Status RunReportCommand(const Invocation& invocation) {
 CommandSpec ReportCommand() {
   CommandSpec command;
   command.name = "report";
-  command.summary = "sum up the run: loss, traffic against synchronous, time";
+  command.summary = "summarise the run's loss, traffic and utilisation";
+  command.flags = {
+      {"html", "FILE", "write the status page to one self-contained file"},
+      {"state", "DIR",
+       "with --html: read this state directory, without a coordinator"}};
   command.details =
-      "Steps are those whose tokens were folded. Bytes (on the wire, headers\n"
-      "included) and times are what the workers counted since they last "
-      "started\n"
-      "afresh. Synchronous training is taken as ring\n"
-      "all-reduce of fp32 gradients at each inner step: with k workers each "
-      "one\n"
-      "sends 2 (k - 1) / k x 4 bytes a parameter and receives as much.\n";
-  command.example = "  dilococtl report\n";
+      "The step count covers the steps that reached the global model. Bytes\n"
+      "(including headers) and times are counted by each worker since it last\n"
+      "started without a checkpoint. Traffic is compared with synchronous\n"
+      "training by ring all-reduce of fp32 gradients, in which each of k\n"
+      "workers sends and receives 8 (k - 1) / k bytes per parameter and "
+      "step.\n";
+  command.example =
+      "  dilococtl report\n"
+      "  dilococtl report --html run.html\n"
+      "  dilococtl report --html run.html --state state\n";
   command.run = RunReportCommand;
   return command;
 }

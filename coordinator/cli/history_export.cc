@@ -1,0 +1,137 @@
+#include "coordinator/cli/history_export.h"
+
+#include <algorithm>
+#include <cmath>
+#include <vector>
+
+#include "absl/strings/match.h"
+#include "absl/strings/str_cat.h"
+#include "absl/strings/str_format.h"
+#include "absl/strings/str_join.h"
+#include "absl/strings/str_replace.h"
+#include "common/base/utf8.h"
+#include "coordinator/cli/format.h"
+#include "coordinator/cli/tensorboard.h"
+
+namespace diloco {
+namespace {
+
+bool IsInModel(const RoundRecord& round) {
+  return round.published.has_value() && !round.undone;
+}
+
+// Returns a point without figures if the history does not have the round.
+CurvePoint TimedPoint(const RunHistory& timed, const RoundRecord& round) {
+  const auto point = std::partition_point(
+      timed.points().begin(), timed.points().end(),
+      [&](const CurvePoint& at) { return at.version < round.theta_version; });
+  const bool found = point != timed.points().end() &&
+                     point->round == round.opened.round &&
+                     point->fragment == round.opened.fragment;
+  return found ? *point : CurvePoint{};
+}
+
+double EvalLossAt(const RunArchive& archive, uint64_t version) {
+  const auto found = archive.evaluations().find(version);
+  return found == archive.evaluations().end() ? kNotKnown : found->second.loss;
+}
+
+// The scalars of a closed round, each a CSV column and a TensorBoard tag.
+Scalars RoundScalars(const RunArchive& archive, const RoundRecord& round,
+                     const CurvePoint& point) {
+  const RoundClosed closed = round.closed.value_or(RoundClosed{});
+  return {
+      {"train_loss", closed.members.empty() ? kNotKnown : closed.loss},
+      {"eval_loss",
+       IsInModel(round) ? EvalLossAt(archive, round.theta_version) : kNotKnown},
+      {"pseudogradient_norm", MeanNorm(closed)},
+      {"outer_lr", closed.outer_lr},
+      {"duration_seconds",
+       round.restarted ? kNotKnown : absl::ToDoubleSeconds(closed.duration)},
+      {"tokens_per_second", point.tokens_per_second},
+      {"updates", closed.members.size()},
+      {"missing_updates", closed.missing.size()},
+      {"rejected_updates", round.refused.size()},
+  };
+}
+
+std::string SettingsCell(const RoundRecord& round) {
+  std::vector<std::string> changes;
+  for (const SettingsChanged& changed : round.settings) {
+    for (const SettingsChanged::Change& change : changed.changes) {
+      changes.push_back(absl::StrCat(changed.reason,
+                                     changed.reason.empty() ? "" : ": ",
+                                     change.key, "=", change.after));
+    }
+  }
+  return CsvText(absl::StrJoin(changes, "; "));
+}
+
+}  // namespace
+
+std::string CsvText(absl::string_view text) {
+  if (text.empty()) return "";
+  const std::string plain = Printable(text);
+  const size_t first = plain.find_first_not_of(' ');
+  const bool formula =
+      first != std::string::npos && absl::StrContains("=+-@", plain[first]);
+  return absl::StrCat(formula ? "\"'" : "\"",
+                      absl::StrReplaceAll(plain, {{"\"", "\"\""}}), "\"");
+}
+
+std::string HistoryCsv(const RunArchive& archive, const RunHistory& timed) {
+  std::string csv = "fragment,round,undone,model_version,tokens,time,";
+  for (const auto& [name, value] : RoundScalars(archive, {}, {})) {
+    absl::StrAppend(&csv, name, ",");
+  }
+  csv += "closed_because,settings_changed\r\n";
+  for (const RoundRecord& round : archive.rounds()) {
+    if (!round.closed.has_value()) continue;
+    const CurvePoint point = TimedPoint(timed, round);
+    absl::StrAppend(&csv, round.opened.fragment, ",", round.opened.round,
+                    round.undone ? ",true," : ",false,",
+                    round.published.has_value()
+                        ? absl::StrCat(round.theta_version, ",",
+                                       round.published->folded_tokens)
+                        : ",",
+                    ",",
+                    std::isnan(point.time)
+                        ? ""
+                        : FormatWallTime(std::llround(point.time * 1000)),
+                    ",");
+    for (const auto& [name, value] : RoundScalars(archive, round, point)) {
+      csv += std::isnan(value) ? "," : absl::StrFormat("%.9g,", value);
+    }
+    absl::StrAppend(&csv, CsvText(round.closed->reason), ",",
+                    SettingsCell(round), "\r\n");
+  }
+  return csv;
+}
+
+std::string HistoryEvents(const RunArchive& archive, const RunHistory& timed) {
+  std::vector<const RoundRecord*> rounds;
+  for (const RoundRecord& round : archive.rounds()) {
+    if (IsInModel(round)) rounds.push_back(&round);
+  }
+  // The rounds of different fragments need not end in the order they opened.
+  std::sort(rounds.begin(), rounds.end(), [](const auto* a, const auto* b) {
+    return a->theta_version < b->theta_version;
+  });
+  // A round without a time takes the last known one, or else the first.
+  double time = kNotKnown;
+  for (const CurvePoint& point : timed.points())
+    time = std::fmin(time, point.time);
+  time = std::fmax(time, 0);
+  std::string file =
+      EventFileHeader(time) +
+      ScalarEvent(time, 0, {{"eval_loss", EvalLossAt(archive, 0)}});
+  for (const RoundRecord* round : rounds) {
+    const CurvePoint point = TimedPoint(timed, *round);
+    time = std::fmax(time, point.time);
+    file += ScalarEvent(time, round->published->folded_tokens,
+                        RoundScalars(archive, *round, point));
+  }
+  return file;
+}
+
+}  // namespace diloco

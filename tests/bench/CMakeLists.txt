@@ -24,3 +24,6 @@ endforeach()
 target_link_libraries(bench_reconnect PRIVATE worker_runtime)
 add_executable(bench_data EXCLUDE_FROM_ALL data_bench.cc)
 target_link_libraries(bench_data PRIVATE diloco_options worker_data test_support)
+# The workers of watch_bench.py.
+add_executable(bench_watch_fleet EXCLUDE_FROM_ALL watch_fleet.cc)
+target_link_libraries(bench_watch_fleet PRIVATE diloco_options bench_fake_run)

@@ -152,19 +152,17 @@ absl::Status RunWatch(const Invocation& invocation) {
 CommandSpec WatchCommand() {
   CommandSpec command;
   command.name = "watch";
-  command.summary = "follow the run, a line per event, until it has finished";
+  command.summary = "follow the run's events until it finishes";
   command.flags = {
-      {"rounds", "", "a line per round instead: losses, rate, traffic, time"},
-      {"from-start", "", "begin with the oldest event that is still kept"},
+      {"rounds", "", "print one line per round: loss, speed, traffic"},
+      {"from-start", "", "start from the oldest retained event"},
   };
   command.details =
-      "Columns of --rounds: losses in nats per token, eval of the published\n"
-      "version; up and down are bytes on the bulk plane; train/transfer/wait "
-      "is\n"
-      "where the workers' time went since the line before. Both are unknown "
-      "of\n"
-      "rounds before the coordinator's last start, and of one that was open\n"
-      "when this command began.\n";
+      "With --rounds, losses are in nats per token, and eval is the loss of\n"
+      "the published version. up and down count bulk transfers.\n"
+      "train/transfer/wait splits the workers' time since the previous line.\n"
+      "Traffic and time are unknown for rounds before the coordinator's last\n"
+      "start, and for a round that was already open.\n";
   command.example =
       "  dilococtl watch\n"
       "  dilococtl watch --rounds --from-start\n"

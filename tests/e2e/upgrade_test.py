@@ -1,0 +1,57 @@
+"""Today's programs finish the runs that a release left in mid-run (tests/golden/runs)."""
+
+import json
+import unittest
+
+import harness
+from stored_run import RUNS, StoredRun, checkpoint_header
+
+
+class Upgrade(unittest.TestCase):
+    def test_a_diloco_run_that_was_stopped(self):
+        self.resume(RUNS / "f32423b/diloco")
+
+    def test_a_streaming_run_with_error_feedback_that_was_killed(self):
+        self.resume(RUNS / "f32423b/streaming")
+
+    def resume(self, source):
+        expected = json.loads((source / "expected.json").read_text())
+        with StoredRun(source) as run:
+            run.start_coordinator()
+            digests = [fragment["digest"] for fragment in run.status()["rounds"]]
+            self.assertEqual(digests, expected["stored_digests"])
+            workers = [run.start_worker(number) for number in range(run.count)]
+            run.finish()
+            for worker in workers:
+                self.assertIn("state=checkpoint", worker.log())
+                self.assertNotIn("encoded again", worker.log())
+            status = run.status()
+            self.assertEqual(status["folded_tokens"], status["train_tokens"])
+            self.check_pending_updates_count_once(source, run)
+            # Other kernels round differently, so the final digest cannot be compared.
+            self.assertAlmostEqual(run.final_loss() / expected["final_loss"], 1, delta=0.005)
+            for command in ("verify", "ledger"):
+                done = run.ctl(command, run.path("state"))
+                self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+
+    def check_pending_updates_count_once(self, source, run):
+        command = [harness.CTL, "inspect", source / "state", "--records", "--json"]
+        stored_journal = harness.run(command, check=True).stdout
+        pending = [
+            fragment["spooled"]["digest"]
+            for scratch in source.glob("scratch-*")
+            for fragment in checkpoint_header(scratch)["fragments"]
+            if "spooled" in fragment and fragment["spooled"]["digest"] not in stored_journal
+        ]
+        self.assertTrue(pending)
+        counted = [
+            member["digest"]
+            for closed in run.records("round_closed")
+            for member in closed["members"]
+        ]
+        for digest in pending:
+            self.assertEqual(counted.count(digest), 1)
+
+
+if __name__ == "__main__":
+    harness.main()

@@ -7,7 +7,7 @@ namespace diloco {
 namespace {
 
 // How late the monitor may learn of a counter's growth, apart from a step.
-constexpr double kJitterSeconds = 2;
+constexpr double kJitterSeconds = 2.5;
 
 }  // namespace
 

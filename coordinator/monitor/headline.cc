@@ -70,6 +70,19 @@ std::string WhatItDoes(const Awaited& awaited) {
   return absl::StrCat("is at step ", awaited.steps_done, " of ", awaited.steps);
 }
 
+// Names the worker that fell silent last, if there is one.
+std::string LatestSilence(const StatusReport& status) {
+  const WorkerReport* latest = nullptr;
+  for (const WorkerReport& worker : status.workers) {
+    if (worker.membership != "suspect" && worker.membership != "lost") continue;
+    if (latest == nullptr || worker.since_heard < latest->since_heard) {
+      latest = &worker;
+    }
+  }
+  if (latest == nullptr) return "";
+  return absl::StrCat("; ", latest->name, " ", WhatItDoes({latest}));
+}
+
 Headline OpenRoundHeadline(const StatusReport& status, uint32_t fragment) {
   const StatusReport::Fragment& round = status.fragments[fragment];
   std::string text = absl::StrCat("Round ", round.open_round);
@@ -77,7 +90,10 @@ Headline OpenRoundHeadline(const StatusReport& status, uint32_t fragment) {
     absl::StrAppend(&text, " of fragment ", fragment);
   absl::StrAppend(&text, " is waiting for ");
   const Awaited last = FurthestBehind(status, fragment);
-  if (last.worker == nullptr) return {text + "more workers.", true};
+  if (last.worker == nullptr) {
+    return {absl::StrCat(text, "more workers", LatestSilence(status), "."),
+            true};
+  }
   if (round.awaited.size() > 1) {
     absl::StrAppend(&text, round.awaited.size(),
                     " workers; furthest behind is ");

@@ -178,6 +178,7 @@ void RunMonitor::Publish(StatusReport status) {
   }
   MutexLock lock(&mu_);
   snapshot_ = std::move(run);
+  published_.SignalAll();
 }
 
 void RunMonitor::Save() {
@@ -224,8 +225,21 @@ std::optional<HttpResponse> RunMonitor::Serve(const std::string& path) const {
   return std::nullopt;
 }
 
-absl::StatusOr<std::string> RunMonitor::ReportJson() const {
-  const std::shared_ptr<const RunSnapshot> run = snapshot();
+std::shared_ptr<const RunSnapshot> RunMonitor::FreshSnapshot() {
+  MutexLock lock(&mu_);
+  // The first of the two may come from a poll that began before this call.
+  for (int i = 0; i < 2; ++i) {
+    const std::shared_ptr<const RunSnapshot> before = snapshot_;
+    wake_.Signal();
+    while (snapshot_ == before) {
+      if (published_.WaitFor(&mu_, kAnswerWithin)) return snapshot_;
+    }
+  }
+  return snapshot_;
+}
+
+absl::StatusOr<std::string> RunMonitor::ReportJson() {
+  const std::shared_ptr<const RunSnapshot> run = FreshSnapshot();
   if (run == nullptr || !run->history_complete) {
     return absl::UnavailableError(
         "it is still loading the run's history; try again shortly");

@@ -31,8 +31,9 @@ class RunMonitor {
 
   // The HttpRoutes of the status page.
   std::optional<HttpResponse> Serve(const std::string& path) const;
-  // UNAVAILABLE until the history has caught up with the journal.
-  absl::StatusOr<std::string> ReportJson() const;
+  // Covers everything up to the moment of the call. UNAVAILABLE while the
+  // history is being rebuilt from the journal.
+  absl::StatusOr<std::string> ReportJson();
 
  private:
   void Loop();
@@ -45,6 +46,7 @@ class RunMonitor {
   void ReadJournal();
   void Publish(StatusReport status);
   void Save();
+  std::shared_ptr<const RunSnapshot> FreshSnapshot();
   RunHistory CopyHistory() const;
   std::shared_ptr<const RunSnapshot> snapshot() const;
 
@@ -59,6 +61,7 @@ class RunMonitor {
 
   mutable Mutex mu_;
   CondVar wake_;
+  CondVar published_;
   bool stopping_ ABSL_GUARDED_BY(mu_) = false;
   std::shared_ptr<const RunSnapshot> snapshot_ ABSL_GUARDED_BY(mu_);
   std::thread thread_;

@@ -37,9 +37,7 @@ void MeasurePace(const std::vector<CurvePoint>& points, RunSnapshot& run) {
     return;
   }
   // An overdue round lowers the rate before it has ended.
-  const StatusReport::Fragment* const open = NextRound(run.status);
-  const double current = open != nullptr ? absl::ToDoubleSeconds(open->open_for)
-                                         : run.time - last.time;
+  const double current = run.time - run.last_progress;
   run.tokens_per_second = tokens / (IfMeasured(seconds) +
                                     std::fmax(0, current - run.round_seconds));
 }
@@ -100,6 +98,7 @@ void RunMeter::Add(const Fact& fact, double time) {
     fragments_[closed->fragment].closed = time;
   } else if (const auto* published = std::get_if<VersionPublished>(&fact)) {
     const FragmentMeter& round = fragments_[published->fragment];
+    last_progress_ = time;
     phases_ = {round.first_update - round.opened,
                round.closed - round.first_update, time - round.closed};
     compression_down_ = round.fp32_bytes /
@@ -118,6 +117,10 @@ RunSnapshot RunMeter::Observe(StatusReport status, double now,
   run.status = std::move(status);
   run.history_revision = saved.history.revision();
   run.history_complete = saved.history.sequence() >= run.status.last_sequence;
+  if (run.status.phase != RunPhase::kRunning || std::isnan(last_progress_)) {
+    last_progress_ = now;
+  }
+  run.last_progress = last_progress_;
   run.phases = phases_;
   run.compression_up = compression_up_;
   run.compression_down = compression_down_;

@@ -45,6 +45,7 @@ class RunMeter {
   RoundPhases phases_;
   double compression_up_ = kNotKnown;
   double compression_down_ = kNotKnown;
+  double last_progress_ = kNotKnown;
   double observed_at_ = kNotKnown;
 };
 

@@ -44,6 +44,7 @@ struct RunSnapshot {
   double train_loss = kNotKnown;
   double norm = kNotKnown;
   double last_outer_step = kNotKnown;
+  double last_progress = kNotKnown;
   double round_seconds = kNotKnown;
   double tokens_per_second = kNotKnown;
   double progress = kNotKnown;

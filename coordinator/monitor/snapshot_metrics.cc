@@ -53,6 +53,10 @@ std::vector<CollectedMetric> RunMetrics(const RunSnapshot& run) {
       {"diloco_coordinator_last_outer_step_timestamp_seconds",
        "Unix time at which the latest model version was published.",
        One(run.last_outer_step)},
+      {"diloco_coordinator_last_progress_timestamp_seconds",
+       "Unix time since which the run has been running without a new model "
+       "version. A pause or a restart resets it.",
+       One(run.last_progress)},
       {"diloco_coordinator_round_period_seconds",
        "Mean time from one round to the next over the last few rounds.",
        One(run.round_seconds)},
@@ -111,8 +115,7 @@ constexpr WorkerMetric kWorkerMetrics[] = {
      "The worker's throughput during inner steps.",
      [](const WorkerSnapshot& w) { return One(w.tokens_per_second); }},
     {"diloco_coordinator_worker_mfu_ratio",
-     "The worker's model FLOPs utilisation during inner steps. Absent if the "
-     "peak of its device is unknown.",
+     "Model FLOPs utilisation of the worker's latest inner step.",
      [](const WorkerSnapshot& w) {
        return One(IfMeasured(w.report.progress.mfu));
      }},

@@ -51,8 +51,6 @@ class Chart {
       pointSize: 2.5,
       gridLineWidth: 1,
       axisLineWidth: 1,
-      xRangePad: 4,
-      rightGap: 12,
       axes: {
         x: { ...axis, drawGrid: false, pixelsPerLabel: 60, axisLabelWidth: 44 },
         y: { ...axis, axisLabelWidth: 38, pixelsPerLabel: 24 },
@@ -77,6 +75,7 @@ class Chart {
       return label ? element('span', `key ${color}`, `${label} ${value}`) : element('span', '', value);
     });
     if (point) keys.unshift(element('span', '', `Round ${point[POINT.round]}`));
+    else if (keys.length === 1) keys[0].prepend('Last round: ');
     this.legend.replaceChildren(...keys);
   }
 }
@@ -90,7 +89,8 @@ class Curves {
   constructor(onZoom) {
     const zoomCallback = (from, to) => {
       this.share = 1;
-      this.zoom = from <= 0 && to >= this.end ? null : [from, to];
+      // A double click leaves its chart without a range.
+      this.zoom = this.charts.every(({ graph }) => graph?.isZoomed('x') ?? true) ? [from, to] : null;
       onZoom(this.zoom ? null : 1);
       this.draw();
     };
@@ -117,7 +117,8 @@ class Curves {
 
   draw(points = this.points) {
     this.points = points;
-    const range = this.zoom ?? [this.end * (1 - this.share), this.end];
+    const margin = 0.012 * this.share; // Keeps the first and last dots whole.
+    const range = this.zoom ?? [this.end * (1 - this.share - margin), this.end * (1 + margin)];
     for (const chart of this.charts) chart.draw(points, range);
   }
 }

@@ -28,7 +28,7 @@ function tile(label, value, note, share = null) {
 
 function lossTile(label, points, column) {
   const point = latestWith(points, column);
-  const note = point && `Perplexity ${formatCount(Math.exp(point[column]))}${DOT}round ${point[POINT.round]}`;
+  const note = point && `Perplexity ${formatCount(Math.exp(point[column]))}${DOT}round\u00a0${point[POINT.round]}`;
   return tile(label, formatLoss(point?.[column]), note ?? 'Not measured yet');
 }
 
@@ -57,7 +57,7 @@ function liveTiles(status, points) {
       : lossTile('Training loss', points, POINT.trainLoss),
     tile('Progress', formatPercent(Math.floor(100 * status.progress) / 100),
       `${formatCount(status.tokens)} of ${formatCount(status.target_tokens)} tokens`, status.progress),
-    tile('Time left', formatDuration(status.seconds_left), 'At the current throughput'),
+    tile('Time left', formatDuration(status.seconds_left), 'At the current rate'),
     tile('Tokens per second', formatCount(status.tokens_per_second),
       status.round_seconds ? `${formatDuration(status.round_seconds)} per round` : 'Not measured yet'),
     tile('Compute utilisation', formatPercent(status.utilisation),
@@ -70,7 +70,9 @@ function liveTiles(status, points) {
 function showTiles(status, points) {
   const live = status && status.phase !== 'finished';
   find('#tiles').classList.toggle('summary', !live);
-  find('#tiles').replaceChildren(...(live ? liveTiles(status, points) : summaryTiles(points)));
+  const tiles = live ? liveTiles(status, points) : summaryTiles(points);
+  if (tiles.every((card, i) => card.isEqualNode(find('#tiles').children[i]))) return;
+  find('#tiles').replaceChildren(...tiles);
 }
 
 function showFacts(status) {

@@ -1,0 +1,1 @@
+diloco_test(unit monitor LIBS coordinator_monitor)

@@ -1,0 +1,303 @@
+#!/usr/bin/env python3
+"""Generates the Grafana dashboards with grafana-foundation-sdk."""
+
+import argparse
+from pathlib import Path
+
+from grafana_foundation_sdk.builders import common, dashboard, prometheus, stat, timeseries
+from grafana_foundation_sdk.cog.encoder import JSONEncoder
+from grafana_foundation_sdk.models import common as style
+from grafana_foundation_sdk.models import dashboard as model
+
+Panel = stat.Panel | timeseries.Panel
+
+SOURCE = style.DataSourceRef(type_val="prometheus", uid="${datasource}")
+INSTANCE = 'job="diloco-coordinator",instance="$instance"'
+WORKER = 'worker=~"$worker"'
+
+
+def series(name: str, *matchers: str) -> str:
+    return f"{name}{{{','.join([INSTANCE, *matchers])}}}"
+
+
+def run(name: str, *matchers: str) -> str:
+    return series(f"diloco_coordinator_{name}", *matchers)
+
+
+def worker(name: str, *matchers: str) -> str:
+    return run(f"worker_{name}", WORKER, *matchers)
+
+
+def rate(selector: str) -> str:
+    return f"rate({selector}[$__rate_interval])"
+
+
+def hourly(selector: str) -> str:
+    return f"increase({selector}[1h])"
+
+
+def number(title: str, unit: str, query: str) -> stat.Panel:
+    """The current value of one series."""
+    return (
+        stat.Panel()
+        .title(title)
+        .unit(unit)
+        .datasource(SOURCE)
+        .span(4)
+        .height(4)
+        .no_value("-")
+        .color_mode(style.BigValueColorMode.NONE)
+        .graph_mode(style.BigValueGraphMode.NONE)
+        .reduce_options(common.ReduceDataOptions().calcs(["lastNotNull"]))
+        .with_target(prometheus.Dataquery().ref_id("A").expr(query).instant())
+    )
+
+
+def label(title: str, name: str, query: str) -> stat.Panel:
+    """The current value of one series' label."""
+    target = prometheus.Dataquery().ref_id("A").expr(query).instant()
+    return (
+        number(title, "none", query)
+        .text_mode(style.BigValueTextMode.NAME)
+        .targets([target.legend_format("{{" + name + "}}")])
+    )
+
+
+def graph(title: str, unit: str, queries: dict[str, str], about: str = "") -> timeseries.Panel:
+    """A time series panel. The keys of `queries` are the legends."""
+    legend = (
+        common.VizLegendOptions()
+        .show_legend(True)
+        .display_mode(style.LegendDisplayMode.LIST)
+        .placement(style.LegendPlacement.BOTTOM)
+    )
+    tooltip = (
+        common.VizTooltipOptions()
+        .mode(style.TooltipDisplayMode.MULTI)
+        .sort(style.SortOrder.DESCENDING)
+    )
+    panel = (
+        timeseries.Panel()
+        .title(title)
+        .description(about)
+        .unit(unit)
+        .datasource(SOURCE)
+        .span(8)
+        .height(8)
+        .legend(legend)
+        .tooltip(tooltip)
+    )
+    for index, (name, query) in enumerate(queries.items()):
+        target = prometheus.Dataquery().ref_id(chr(ord("A") + index))
+        panel.with_target(target.expr(query).legend_format(name).range())
+    return panel if unit == "none" else panel.min(0)
+
+
+def stacked(title: str, unit: str, queries: dict[str, str], about: str = "") -> timeseries.Panel:
+    stacking = common.StackingConfig().mode(style.StackingMode.NORMAL)
+    return graph(title, unit, queries, about).fill_opacity(60).stacking(stacking)
+
+
+def by_worker(title: str, unit: str, query: str, about: str = "") -> timeseries.Panel:
+    return graph(title, unit, {"{{worker}}": query}, about)
+
+
+def holdup(*matchers: str) -> timeseries.Panel:
+    share = series("worker:diloco_holdup_seconds:rate1h", *matchers)
+    about = "Share of the last hour for which rounds with half of their updates waited for it."
+    return by_worker("Kept others waiting (top 10)", "percentunit", f"topk(10, {share})", about)
+
+
+def sync_phase(phase: str, about: str = "") -> timeseries.Panel:
+    query = worker("sync_phase_seconds", f'phase="{phase}"')
+    return by_worker(phase.capitalize(), "s", query, about).span(6)
+
+
+def run_rows() -> dict[str, list[Panel]]:
+    activity = f"sum by (activity) (rate({run('worker_activity_seconds_total')}[15m]))"
+    return {
+        "Now": [
+            label("Phase", "phase", f"{run('phase')} == 1"),
+            number("Training loss", "none", run("train_loss")).decimals(3),
+            number("Progress", "percentunit", run("progress_ratio")),
+            number("Time left", "s", run("remaining_seconds")),
+            number("Compute utilisation", "percentunit", run("utilisation_ratio")),
+            number("Active workers", "none", f"sum({run('worker_up')})"),
+        ],
+        "Is the model learning?": [
+            graph("Loss", "none", {"training": run("train_loss"), "evaluation": run("eval_loss")}),
+            graph("Pseudo-gradient norm", "none", {"mean": run("pseudogradient_norm")}),
+            graph("Inner learning rate", "sci", {"mean": f"avg({run('worker_learning_rate')})"}),
+        ],
+        "Are the accelerators busy?": [
+            graph(
+                "Tokens per second",
+                "short",
+                {
+                    "achieved": run("tokens_per_second"),
+                    "if workers never waited": f"sum({run('worker_tokens_per_second')})",
+                },
+            ),
+            stacked(
+                "Where the workers' time goes",
+                "percentunit",
+                {"{{activity}}": f"{activity} / scalar(sum({activity}))"},
+                "Mean over 15 minutes.",
+            ),
+            graph(
+                "MFU",
+                "percentunit",
+                {
+                    "during inner steps": f"avg({run('worker_mfu_ratio')})",
+                    "overall": series("instance:diloco_effective_mfu_ratio:avg"),
+                },
+                "Mean over the workers. The overall figure includes transfers and waiting.",
+            ),
+        ],
+        "What holds up the rounds?": [
+            stacked(
+                "Phases of a round",
+                "s",
+                {"{{phase}}": run("round_phase_seconds")},
+                "A long wait for the other updates points to a straggler.",
+            ),
+            holdup(),
+            stacked("Workers", "short", {"{{state}}": run("workers", 'state=~"active|lost"')}),
+        ],
+    }
+
+
+def worker_rows() -> dict[str, list[Panel]]:
+    memory = f"{worker('device_memory_bytes')} / {worker('device_memory_capacity_bytes')}"
+    return {
+        "Health": [
+            by_worker("Reachable", "bool_yes_no", worker("up")).span(6),
+            by_worker("Heartbeat age", "s", worker("heartbeat_age_seconds")).span(6),
+            holdup(WORKER).span(6),
+            by_worker("Peak device memory", "percentunit", memory).span(6),
+        ],
+        "Speed": [
+            by_worker("Tokens per second during inner steps", "short", worker("tokens_per_second")),
+            by_worker("Compute utilisation", "percentunit", worker("utilisation_ratio")),
+            by_worker("MFU during inner steps", "percentunit", worker("mfu_ratio")),
+        ],
+        "Synchronisation": [
+            sync_phase("encode"),
+            sync_phase("upload"),
+            sync_phase("download", "Only the part that inner steps did not hide."),
+            sync_phase("apply"),
+        ],
+        "Training": [
+            by_worker("Loss", "none", worker("loss")).span(6),
+            by_worker("Gradient norm", "none", worker("grad_norm")).span(6),
+            by_worker("Pseudo-gradient norm", "none", worker("pseudogradient_norm")).span(6),
+            by_worker("Skipped steps", "short", worker("skipped_steps")).span(6),
+        ],
+    }
+
+
+def coordinator_rows() -> dict[str, list[Panel]]:
+    outer_step = run("round_phase_seconds", 'phase="outer_step"')
+    calls = f"sum by (code) ({rate(run('grpc_handled_total'))})"
+    files = f"{series('process_open_fds')} / {series('process_max_fds')}"
+    return {
+        "Now": [
+            label("Build", "version", series("diloco_build_info")),
+            number("Uptime", "s", f"time() - {series('process_start_time_seconds')}"),
+            number("Restarts", "none", f"{run('epoch')} - 1"),
+            number("Model version", "none", run("version")),
+            number("Model age", "s", f"time() - {run('last_outer_step_timestamp_seconds')}"),
+            number("Disk headroom", "decbytes", series("instance:diloco_disk_headroom:bytes")),
+        ],
+        "Rounds": [
+            graph("Rounds per hour", "short", {"{{result}}": hourly(run("rounds_total"))}),
+            graph("Updates per hour", "short", {"{{result}}": hourly(run("updates_total"))}),
+            graph("Outer step", "s", {"latest": outer_step}),
+        ],
+        "Network": [
+            graph(
+                "Traffic",
+                "Bps",
+                {way: rate(run(f"{way}_bytes_total")) for way in ("received", "sent")},
+            ),
+            graph("Compression against fp32", "short", {"{{direction}}": run("compression_ratio")}),
+            graph("gRPC calls", "reqps", {"{{code}}": calls}),
+        ],
+        "Machine": [
+            graph(
+                "Disk",
+                "decbytes",
+                {kind: run(f"disk_{kind}_bytes") for kind in ("free", "required")},
+            ).span(6),
+            graph("CPU", "short", {"cores": rate(series("process_cpu_seconds_total"))}).span(6),
+            graph("Memory", "bytes", {"resident": series("process_resident_memory_bytes")}).span(6),
+            graph("Open files", "percentunit", {"of the limit": files}).span(6),
+        ],
+    }
+
+
+def variable(name: str, title: str, selector: str) -> dashboard.QueryVariable:
+    return (
+        dashboard.QueryVariable(name)
+        .label(title)
+        .datasource(SOURCE)
+        .query(f"label_values({selector}, {name})")
+        .refresh(model.VariableRefresh.ON_TIME_RANGE_CHANGED)
+        .sort(model.VariableSort.ALPHABETICAL_ASC)
+    )
+
+
+def board(name: str, rows: dict[str, list[Panel]]) -> dashboard.Dashboard:
+    siblings = (
+        dashboard.DashboardLink("DiLoCo")
+        .type(model.DashboardLinkType.DASHBOARDS)
+        .tags(["diloco"])
+        .include_vars(True)
+        .keep_time(True)
+    )
+    info = "diloco_coordinator_run_info"
+    builder = (
+        dashboard.Dashboard(f"DiLoCo {name}")
+        .uid(f"diloco-{name}")
+        .tags(["diloco"])
+        .time("now-6h", "now")
+        .refresh("30s")
+        .tooltip(model.DashboardCursorSync.CROSSHAIR)
+        .link(siblings)
+        .with_variable(
+            dashboard.DatasourceVariable("datasource").label("Source").type("prometheus")
+        )
+        .with_variable(variable("run", "Run", info))
+        .with_variable(variable("instance", "Coordinator", info + '{run="$run"}'))
+    )
+    for row, (title, panels) in enumerate(rows.items(), 1):
+        builder.with_row(dashboard.Row(title).id(100 * row))
+        for panel_id, panel in enumerate(panels, 100 * row + 1):
+            builder.with_panel(panel.id(panel_id))
+    return builder
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--out", type=Path, default=Path(__file__).parent / "dashboards")
+    out = parser.parse_args().out
+    out.mkdir(parents=True, exist_ok=True)
+    workers = (
+        variable("worker", "Workers", run("worker_up"))
+        .multi(True)
+        .include_all(True)
+        .all_value(".+")
+        .current(model.VariableOption(text="All", value="$__all"))
+    )
+    boards = {
+        "run": board("run", run_rows()),
+        "workers": board("workers", worker_rows()).with_variable(workers),
+        "coordinator": board("coordinator", coordinator_rows()),
+    }
+    for name, builder in boards.items():
+        text = JSONEncoder(sort_keys=True, indent=1).encode(builder.build())
+        (out / f"{name}.json").write_text(text + "\n", encoding="utf-8")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,247 @@
+# Run with `promtool test rules`. Samples are one minute apart.
+rule_files:
+  - ../../deploy/prometheus/recording_rules.yml
+  - ../../deploy/prometheus/alerts.yml
+group_eval_order: [diloco-recording, diloco-alerts]
+
+tests:
+  - name: a crashed coordinator fires; a restart and a finished run do not
+    interval: 1m
+    external_labels: {diloco_docs: docs}
+    input_series:
+      - series: up{instance="bad",job="diloco-coordinator"}
+        values: "1x9 0+0x30"
+      - series: up{instance="restarted",job="diloco-coordinator"}
+        values: "1x17 0 0 0 1x20"
+      - series: up{instance="done",job="diloco-coordinator"}
+        values: "1x9 0+0x30"
+      - series: diloco_coordinator_phase{instance="done",job="diloco-coordinator",phase="finished"}
+        values: "0+0x5 1x3 stale"
+      - series: diloco_coordinator_phase{instance="bad",job="diloco-coordinator",phase="finished"}
+        values: "0+0x9 stale"
+    alert_rule_test:
+      - {alertname: DilocoCoordinatorDown, eval_time: 12m, exp_alerts: []}
+      - alertname: DilocoCoordinatorDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, job: diloco-coordinator, severity: critical}
+            exp_annotations:
+              summary: The coordinator at bad does not answer.
+              runbook_url: docs/runbook.md#dilococoordinatordown
+
+  - name: overdue rounds fire; long rounds, a pause and a skewed clock do not
+    interval: 1m
+    external_labels: {diloco_docs: docs}
+    input_series:
+      - series: diloco_coordinator_last_progress_timestamp_seconds{instance="bad"}
+        values: "0+0x90"
+      - series: diloco_coordinator_round_period_seconds{instance="bad"}
+        values: "60x90"
+      - series: diloco_coordinator_version{instance="bad"}
+        values: "7x90"
+      - series: diloco_coordinator_phase{instance="bad",phase="running"}
+        values: "1x90"
+      - series: diloco_coordinator_last_progress_timestamp_seconds{instance="long"}
+        values: "0+0x90"
+      - series: diloco_coordinator_round_period_seconds{instance="long"}
+        values: "3000x90"
+      - series: diloco_coordinator_version{instance="long"}
+        values: "7x90"
+      - series: diloco_coordinator_phase{instance="long",phase="running"}
+        values: "1x90"
+      - series: diloco_coordinator_last_progress_timestamp_seconds{instance="paused"}
+        values: "0+0x90"
+      - series: diloco_coordinator_round_period_seconds{instance="paused"}
+        values: "60x90"
+      - series: diloco_coordinator_version{instance="paused"}
+        values: "7x90"
+      - series: diloco_coordinator_phase{instance="paused",phase="running"}
+        values: "0+0x90"
+      - series: diloco_coordinator_last_progress_timestamp_seconds{instance="skewed"}
+        values: "0+0x90"
+      - series: diloco_coordinator_round_period_seconds{instance="skewed"}
+        values: "60x90"
+      - series: diloco_coordinator_version{instance="skewed"}
+        values: "7+1x90"
+      - series: diloco_coordinator_phase{instance="skewed",phase="running"}
+        values: "1x90"
+      - series: diloco_coordinator_last_progress_timestamp_seconds{instance="new"}
+        values: "0+0x90"
+      - series: diloco_coordinator_version{instance="new"}
+        values: "0+0x90"
+      - series: diloco_coordinator_phase{instance="new",phase="running"}
+        values: "1x90"
+    alert_rule_test:
+      - {alertname: DilocoRunStalled, eval_time: 10m, exp_alerts: []}
+      - alertname: DilocoRunStalled
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: The run at bad has stopped completing rounds.
+              runbook_url: docs/runbook.md#dilocorunstalled
+      - alertname: DilocoRunStalled
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: The run at bad has stopped completing rounds.
+              runbook_url: docs/runbook.md#dilocorunstalled
+          - exp_labels: {instance: new, severity: critical}
+            exp_annotations:
+              summary: The run at new has stopped completing rounds.
+              runbook_url: docs/runbook.md#dilocorunstalled
+
+  - name: a long pause fires; a short one does not
+    interval: 1m
+    external_labels: {diloco_docs: docs}
+    input_series:
+      - series: diloco_coordinator_phase{instance="bad",phase="paused"}
+        values: "1x30"
+      - series: diloco_coordinator_phase{instance="short",phase="paused"}
+        values: "0+0x10 1x12 0+0x8"
+    alert_rule_test:
+      - {alertname: DilocoRunPaused, eval_time: 10m, exp_alerts: []}
+      - alertname: DilocoRunPaused
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, phase: paused, severity: warning}
+            exp_annotations:
+              summary: The run at bad is paused.
+              runbook_url: docs/runbook.md#dilocorunpaused
+
+  - name: a dead worker fires for six hours; a blip, a departure and a finished run do not
+    interval: 1m
+    external_labels: {diloco_docs: docs}
+    input_series:
+      - series: diloco_coordinator_worker_up{instance="run",worker="dead"}
+        values: "1x9 0+0x400"
+      - series: diloco_coordinator_worker_up{instance="run",worker="blip"}
+        values: "1x18 0 0 1x9"
+      - series: diloco_coordinator_worker_up{instance="run",worker="left"}
+        values: "1x9 stale"
+      - series: diloco_coordinator_worker_up{instance="done",worker="dead"}
+        values: "1x9 0+0x30"
+      - series: diloco_coordinator_phase{instance="done",phase="finished"}
+        values: "1x40"
+    alert_rule_test:
+      - {alertname: DilocoWorkerLost, eval_time: 12m, exp_alerts: []}
+      - alertname: DilocoWorkerLost
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: run, worker: dead, severity: warning}
+            exp_annotations:
+              summary: Worker dead has stopped sending heartbeats.
+              runbook_url: docs/runbook.md#dilocoworkerlost
+      - {alertname: DilocoWorkerLost, eval_time: 390m, exp_alerts: []}
+
+  - name: a worker that is always last fires; jitter and a dead worker do not
+    interval: 1m
+    external_labels: {diloco_docs: docs}
+    input_series:
+      - series: diloco_coordinator_worker_holdup_seconds_total{instance="run",worker="slow"}
+        values: "0+30x90"
+      - series: diloco_coordinator_worker_up{instance="run",worker="slow"}
+        values: "1x90"
+      - series: diloco_coordinator_worker_holdup_seconds_total{instance="run",worker="jitter"}
+        values: "0+6x90"
+      - series: diloco_coordinator_worker_up{instance="run",worker="jitter"}
+        values: "1x90"
+      - series: diloco_coordinator_worker_holdup_seconds_total{instance="run",worker="dead"}
+        values: "0+30x90"
+      - series: diloco_coordinator_worker_up{instance="run",worker="dead"}
+        values: "0+0x90"
+    alert_rule_test:
+      - {alertname: DilocoStraggler, eval_time: 20m, exp_alerts: []}
+      - alertname: DilocoStraggler
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: {instance: run, worker: slow, severity: warning}
+            exp_annotations:
+              summary: Rounds wait for slow 50% of the time.
+              runbook_url: docs/runbook.md#dilocostraggler
+
+  - name: a jump fires; a falling loss and noise do not
+    interval: 1m
+    external_labels: {diloco_docs: docs}
+    input_series:
+      - series: diloco_coordinator_train_loss{instance="bad"}
+        values: "3x59 4x10"
+      - series: diloco_coordinator_train_loss{instance="falling"}
+        values: "10-0.1x70"
+      - series: diloco_coordinator_train_loss{instance="noisy"}
+        values: "3x59 3.3x10"
+    alert_rule_test:
+      - {alertname: DilocoLossSpike, eval_time: 55m, exp_alerts: []}
+      - alertname: DilocoLossSpike
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: The training loss at bad is over 20% above its recent median.
+              runbook_url: docs/runbook.md#dilocolossspike
+
+  - name: a new rejection fires; an old one and a counter reset do not
+    interval: 1m
+    external_labels: {diloco_docs: docs}
+    input_series:
+      - series: diloco_coordinator_updates_screened_total{instance="run",screen="norm"}
+        values: "0+0x9 1x60"
+      - series: diloco_coordinator_updates_screened_total{instance="run",screen="cosine"}
+        values: "4x9 0+0x60"
+    alert_rule_test:
+      - {alertname: DilocoUpdatesRejected, eval_time: 5m, exp_alerts: []}
+      - alertname: DilocoUpdatesRejected
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {instance: run, screen: norm, severity: warning}
+            exp_annotations:
+              summary: Updates failed the norm check in the last 30 minutes.
+              runbook_url: docs/runbook.md#dilocoupdatesrejected
+      - {alertname: DilocoUpdatesRejected, eval_time: 50m, exp_alerts: []}
+
+  - name: a disk with hours left fires; one with a week left does not
+    interval: 1m
+    external_labels: {diloco_docs: docs}
+    input_series:
+      - series: diloco_coordinator_disk_free_bytes{instance="bad"}
+        values: "10000-10x120"
+      - series: diloco_coordinator_disk_required_bytes{instance="bad"}
+        values: "100x120"
+      - series: diloco_coordinator_disk_free_bytes{instance="slow"}
+        values: "10000-1x120"
+      - series: diloco_coordinator_disk_required_bytes{instance="slow"}
+        values: "100x120"
+    alert_rule_test:
+      - {alertname: DilocoDiskFilling, eval_time: 30m, exp_alerts: []}
+      - alertname: DilocoDiskFilling
+        eval_time: 90m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: The state disk at bad will be full within a day.
+              runbook_url: docs/runbook.md#dilocodiskfilling
+
+  - name: too little room fires, unless the run has finished
+    interval: 1m
+    external_labels: {diloco_docs: docs}
+    input_series:
+      - series: diloco_coordinator_disk_free_bytes{instance="bad"}
+        values: "500x9 50x20"
+      - series: diloco_coordinator_disk_required_bytes{instance="bad"}
+        values: "100x30"
+      - series: diloco_coordinator_disk_free_bytes{instance="done"}
+        values: "50x30"
+      - series: diloco_coordinator_disk_required_bytes{instance="done"}
+        values: "100x30"
+      - series: diloco_coordinator_phase{instance="done",phase="finished"}
+        values: "1x30"
+    alert_rule_test:
+      - {alertname: DilocoDiskFull, eval_time: 8m, exp_alerts: []}
+      - alertname: DilocoDiskFull
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: The state disk at bad has no room for another round.
+              runbook_url: docs/runbook.md#dilocodiskfull

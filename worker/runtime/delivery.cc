@@ -211,6 +211,8 @@ absl::Status Agent::CollectHandIn(uint32_t fragment) {
     if (!spooled.ok()) ForgetTake(local_.fragments[fragment]);
     RETURN_IF_ERROR(spooled.status());
     copy.spooled = *std::move(spooled);
+    progress_.encode_seconds =
+        absl::ToDoubleSeconds(options_.clock->Now() - copy.hand_in_begin);
     // A checkpoint has every update that was taken.
     for (uint32_t i = 0; i < copies_.size(); ++i) {
       if (copies_[i].spooling == nullptr) continue;

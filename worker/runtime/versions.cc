@@ -80,6 +80,7 @@ absl::Status Agent::ApplyFile(uint32_t fragment, const Fetched& fetched,
 absl::Status Agent::ApplyFiles(uint32_t fragment,
                                const std::vector<Fetched>& files, bool carry,
                                float mix) {
+  const Instant begin = options_.clock->Now();
   // An update of an older base is in a later version than the first of these:
   // only that one is mixed with the local values, which stay until then.
   HeldFragment& held = local_.fragments[fragment];
@@ -108,6 +109,8 @@ absl::Status Agent::ApplyFiles(uint32_t fragment,
     // its local values stays there.
     carry = carry || mix > 0 || held.window.steps > 0;
   }
+  progress_.apply_seconds =
+      absl::ToDoubleSeconds(options_.clock->Now() - begin);
   return absl::OkStatus();
 }
 

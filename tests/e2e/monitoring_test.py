@@ -1,0 +1,327 @@
+"""One real run, watched by a real Prometheus and a real browser from its start to a rollback."""
+
+import csv
+import io
+import json
+import math
+import re
+import shutil
+import subprocess
+import unittest
+import urllib.parse
+import urllib.request
+from pathlib import Path
+
+import harness
+import yaml
+from browser import Browser
+from selenium.webdriver import ActionChains
+from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
+
+DEPLOY = Path(harness.ROOT, "deploy")
+JSON_LOGS = ("--log-format", "json")
+# An operator's reason that looks like a formula, markup and a template field.
+REASON = '=1+1, "caf\u00e9" </script><b id=bold>{{script}}</b> <!--'
+VERSION, TIME, TRAIN_LOSS, EVAL_LOSS = 0, 4, 7, 8  # Columns of the history's points.
+
+
+def dashboard_queries():
+    for path in sorted((DEPLOY / "grafana/dashboards").iterdir()):
+        board = json.loads(path.read_text())
+        for panel in board["panels"]:
+            yield from (target["expr"] for target in panel.get("targets", []))
+        for variable in board["templating"]["list"]:
+            if match := re.fullmatch(r"label_values\((.*), \w+\)", variable["query"]):
+                yield match[1]
+
+
+def series_in_alerts():
+    rules = yaml.safe_load((DEPLOY / "prometheus/alerts.yml").read_text())["groups"][0]["rules"]
+    selector = r"(?:[\w:]*(?:diloco|process)_[\w:]+|\bup)(?:\{.*?\})?"
+    return {name for rule in rules for name in re.findall(selector, rule["expr"])}
+
+
+def losses(points):
+    return [(point[VERSION], point[TRAIN_LOSS], point[EVAL_LOSS]) for point in points]
+
+
+class Monitoring(unittest.TestCase):
+    def test_watch_a_run(self):
+        self.address = f"127.0.0.1:{harness.free_port()}"
+        settings = {
+            "eval": {"shard": Path(harness.data_dir(), "valid.bin"), "every": "2 rounds"},
+            "listen": {"metrics": self.address},
+            "keep": {"last": 1000},
+        }
+        self.cluster = self.enterContext(harness.Cluster(rounds=10000, change=settings))
+        self.state = self.cluster.path("state")
+        self.cluster.start_coordinator(flags=JSON_LOGS)
+        self.start_prometheus()
+        self.page = Browser(self.cluster)
+
+        self.check_before_the_first_round()
+        self.start_workers()
+        self.check_page_follows_the_run()
+        self.check_metrics()
+        self.check_killed_worker_is_named()
+        self.check_every_query_returns_data()
+        self.check_operator_text_stays_text()
+        self.check_controls_and_phone_width()
+        self.finish()
+        self.check_json_logs()
+        self.check_history_survives_restarts()
+        self.check_exports()
+        self.check_bad_flags()
+        self.check_report()
+        self.assertEqual(self.cluster.coordinator.terminate(), 0)
+        self.check_report("--state", self.state)
+        self.check_rollback_cuts_the_curves()
+
+    def ctl(self, *arguments):
+        done = self.cluster.ctl(*arguments)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done.stdout
+
+    def api(self, path):
+        return json.loads(harness.get(f"http://{self.address}/api/{path}")[1])
+
+    def points(self):
+        self.cluster.wait(lambda: (self.api("status") or {}).get("history_complete"), "the history")
+        return self.api("history")["points"]
+
+    def scrape(self, address=None):
+        text = harness.get(f"http://{address or self.address}/metrics")[1]
+        done = subprocess.run(
+            ["promtool", "check", "metrics"], input=text, text=True, capture_output=True
+        )
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+        samples = [line.rsplit(" ", 1) for line in text.splitlines() if line[0] != "#"]
+        self.assertEqual(len(dict(samples)), len(samples))
+        return {name.removeprefix("diloco_coordinator_"): float(value) for name, value in samples}
+
+    def start_prometheus(self):
+        folder = shutil.copytree(DEPLOY / "prometheus", self.cluster.path("prometheus"))
+        config = Path(folder, "prometheus.yml")
+        config.write_text(
+            config.read_text().replace("127.0.0.1:7601", self.address).replace("15s", "1s")
+        )
+        self.prometheus_address = f"127.0.0.1:{harness.free_port()}"
+        self.prometheus = self.cluster.start_program(
+            [
+                "prometheus",
+                f"--config.file={config}",
+                f"--storage.tsdb.path={folder}/data",
+                f"--web.listen-address={self.prometheus_address}",
+            ],
+            "prometheus",
+        )
+        self.cluster.wait_log(self.prometheus, "Server is ready")
+
+    def query(self, query):
+        variables = {
+            "$instance": self.address,
+            "$run": "genesis",
+            "$worker": ".+",
+            "$__rate_interval": "1m",
+        }
+        query = urllib.parse.quote(re.sub(r"\$\w+", lambda name: variables[name[0]], query))
+        code, text = harness.get(f"http://{self.prometheus_address}/api/v1/query?query={query}")
+        self.assertEqual(code, 200, text)
+        values = [float(series["value"][1]) for series in json.loads(text)["data"]["result"]]
+        return list(filter(math.isfinite, values))
+
+    def start_workers(self):
+        self.worker_address = f"127.0.0.1:{harness.free_port()}"
+        # The slow link keeps the run from using much CPU time.
+        for number, metrics in enumerate((self.worker_address, "none")):
+            change = {"listen": {"metrics": metrics}, "bulk": {"max_rate": "200KiB/s"}}
+            self.cluster.start_worker(number, flags=JSON_LOGS, change=change)
+
+    def tiles(self):
+        return dict(
+            zip(self.page.texts("#tiles dt"), self.page.texts("#tiles .value"), strict=True)
+        )
+
+    def check_before_the_first_round(self):
+        with urllib.request.urlopen(f"http://{self.address}/") as response:
+            policy = response.headers["Content-Security-Policy"]
+        self.assertRegex(policy, "^default-src 'none'; script-src 'sha256-[^ ]+'; style-src 'sha")
+        self.assertNotIn("unsafe", policy)
+        self.page.driver.get(f"http://{self.address}/")
+        self.page.wait_text("#headline", "Waiting for workers: 0 of 2 ready.")
+        self.assertEqual(self.page.texts("#run"), ["genesis"])
+        metrics = self.scrape()
+        self.assertEqual(metrics["progress_ratio"], 0)
+        for unknown in ("eval_loss", "train_loss", "remaining_seconds", "utilisation_ratio"):
+            self.assertNotIn(unknown, metrics)
+
+    def check_page_follows_the_run(self):
+        self.cluster.wait_version(5)
+        self.page.wait_text("#tiles", "Evaluation loss")
+        self.page.wait_text("#headline", "is waiting for")
+        self.assertCountEqual(self.page.texts("#workers td:first-child"), ["worker-0", "worker-1"])
+        for canvas, color in (("#loss", "training"), ("#loss", "eval"), ("#lanes", "transfer")):
+            self.wait_painted(canvas, color)
+        self.assertNotRegex(self.page.texts("main")[0], "NaN|undefined|null")
+
+    def wait_painted(self, where, color):
+        self.cluster.wait(
+            lambda: self.page.painted(f"{where} canvas", color), f"{color} in {where}", pause=0.5
+        )
+
+    def check_metrics(self):
+        run, own = self.scrape(), self.scrape(self.worker_address)
+        worker = '{worker="worker-0"}'
+        self.assertEqual(run[f"diloco_worker_loss{worker}"], run[f"worker_loss{worker}"])
+        self.assertEqual(own["diloco_worker_loss"], own["diloco_worker_train_loss"])
+        self.assertEqual(
+            own["diloco_worker_step_seconds_sum"], own["diloco_worker_step_duration_seconds_sum"]
+        )
+        self.assertAlmostEqual(run['compression_ratio{direction="up"}'], 2, delta=0.02)  # fp16
+        for metrics in (run, own):
+            self.assertGreater(metrics["process_resident_memory_bytes"], 1e6)
+
+    def check_killed_worker_is_named(self):
+        self.cluster.workers.pop(1).kill()
+        self.page.wait_text("#headline", "is waiting for worker-1, which has not responded for")
+        self.assertIn("warning", self.page.find("#banner").get_attribute("class"))
+        self.assertRegex(self.page.texts("#workers tbody tr")[0], "^worker-1Silent for")
+        self.wait_painted("#lanes", "unreachable")
+        down = 'diloco_coordinator_worker_up{worker="worker-1"} == 0'
+        self.cluster.wait(lambda: self.query(down), "Prometheus sees the silence", pause=0.5)
+
+    def check_every_query_returns_data(self):
+        queries = [*dashboard_queries(), *series_in_alerts()]
+        self.assertGreater(len(queries), 50)
+        for query in queries:
+            self.cluster.wait(lambda query=query: self.query(query), query, timeout=60, pause=0.5)
+        rules = json.loads(harness.get(f"http://{self.prometheus_address}/api/v1/rules")[1])
+        health = {rule["health"] for group in rules["data"]["groups"] for rule in group["rules"]}
+        self.assertEqual(health, {"ok"})
+        self.prometheus.kill()
+
+    def check_operator_text_stays_text(self):
+        self.ctl("pause", "--reason", REASON)
+        self.ctl("evict", "worker-1", "--reason", REASON)
+        self.ctl("set", "outer.lr", "0.6", "--reason", REASON)
+        report = Path(self.cluster.path("at-once.html"))
+        self.ctl("report", "--html", report)
+        self.assertTrue("outer.lr from" in report.read_text(), "the report lags behind the run")
+        self.page.wait_text("#headline", f"Paused: {REASON}")
+        self.page.wait_text("#events", f"worker-1 was evicted: {REASON}")
+        self.assertEqual(self.page.texts("#bold"), [])
+        self.assertEqual([name for name in self.scrape() if re.search("worker-1|bold", name)], [])
+
+    def check_controls_and_phone_width(self):
+        page = self.page
+        page.find("#theme").click()
+        page.wait_text("#theme", "Light theme")
+        self.assertEqual(page.evaluate("getComputedStyle(document.body).colorScheme"), "dark")
+        self.wait_painted("#loss", "training")
+        plot = page.find("#loss .plot")
+        ActionChains(page.driver, duration=0).drag_and_drop_by_offset(plot, 200, 0).perform()
+        self.assertNotIn("0", page.texts("#norm .dygraph-axis-label-x"))
+        ActionChains(page.driver, duration=0).double_click(page.find("#norm .plot")).perform()
+        self.assertIn("0", page.texts("#norm .dygraph-axis-label-x"))
+        page.find("#range button:last-child").click()
+        self.assertNotIn("0", page.texts("#norm .dygraph-axis-label-x"))
+        for _ in range(2):
+            page.find("#workers th button").click()
+        self.assertEqual(page.texts("#workers td:first-child"), ["worker-1", "worker-0"])
+        page.resize(360, 740)
+        self.cluster.wait(
+            lambda: page.evaluate("document.documentElement.scrollWidth") == 360, "the page fits"
+        )
+        self.assertEqual(page.problems(), [])
+
+    def finish(self):
+        last = int(self.cluster.status()["rounds"][0]["version"]) + 2
+        self.ctl("stop", "--after-round", str(last))
+        self.ctl("resume")
+        self.cluster.finish()
+        self.page.wait_text("#headline", "The run has finished")
+        self.rounds = list(map(json.loads, self.ctl("history", self.state, "--json").splitlines()))
+        self.eval_loss = self.cluster.status()["eval"]["loss"]
+        for point, record in zip(self.points()[1:], self.rounds, strict=True):
+            self.assertAlmostEqual(point[TRAIN_LOSS], record["loss"], places=5)
+
+    def check_json_logs(self):
+        for process, field in (
+            (self.cluster.coordinator, ("run", "genesis")),
+            (self.cluster.workers[0], ("worker", "worker-0")),
+        ):
+            entries = [json.loads(line) for line in process.log().splitlines()]
+            self.assertTrue(any(field in entry["fields"].items() for entry in entries))
+
+    def check_history_survives_restarts(self):
+        points, timeline = self.points(), self.api("timeline/0")
+        self.assertEqual(self.cluster.coordinator.terminate(), 0)
+        self.page.wait_text("#headline", "The coordinator has stopped")
+        file = Path(self.state, "history.json")
+        saved = file.read_bytes()
+
+        file.write_bytes(saved[: len(saved) // 2])
+        self.cluster.start_coordinator()
+        self.assertEqual(losses(self.points()), losses(points))
+        self.assertIn("unusable history file", self.cluster.coordinator.log())
+        self.cluster.coordinator.kill()
+
+        file.write_bytes(saved)
+        self.cluster.start_coordinator()
+        self.assertEqual((self.points(), self.api("timeline/0")), (points, timeline))
+        # A start is in the event stream, and so has a time. The journal alone has none.
+        self.assertIsNotNone(self.api("history")["events"][-1]["time"])
+        self.page.wait_text("#events", "Coordinator restarted")
+        self.page.driver.get("about:blank")
+        self.assertEqual([text for text in self.page.problems() if "net::ERR_" not in text], [])
+
+    def check_exports(self):
+        rows = list(csv.DictReader(io.StringIO(self.ctl("history", self.state, "--csv"))))
+        self.assertIn(f"'{REASON}: outer.lr=0.6", [row["settings_changed"] for row in rows])
+        self.assertEqual(rows[0]["eval_loss"], "")
+        logs = self.cluster.path("logs", "run")
+        for _ in range(2):
+            self.ctl("history", self.state, "--tensorboard", logs)
+        board = EventAccumulator(logs).Reload()
+        self.assertAlmostEqual(board.Scalars("eval_loss")[-1].value, self.eval_loss, places=5)
+        for record, row, event, point in zip(
+            self.rounds, rows, board.Scalars("train_loss"), self.points()[1:], strict=True
+        ):
+            self.assertEqual({int(row["tokens"]), event.step}, {record["folded_tokens"]})
+            self.assertAlmostEqual(float(row["train_loss"]), record["loss"], places=7)
+            self.assertAlmostEqual(event.value, record["loss"], places=5)
+            self.assertEqual(event.wall_time, point[TIME])
+
+    def check_bad_flags(self):
+        out, missing = self.cluster.path("out.html"), self.cluster.path("missing")
+        for arguments, message in (
+            (("history", self.state, "--csv", "--json"), "choose one of"),
+            (("report", "--state", self.state), "needs --html"),
+            (("report", "--html", out, "--state", missing), missing),
+            (("report", "--html", f"{missing}/out.html"), "cannot write the report"),
+        ):
+            done = self.cluster.ctl(*arguments)
+            self.assertNotEqual(done.returncode, 0)
+            self.assertIn(message, done.stderr)
+        self.assertFalse(Path(out).exists())
+
+    def check_report(self, *source):
+        report = Path(self.cluster.path(f"report-{len(source)}.html"))
+        self.ctl("report", "--html", report, *source)
+        self.page.driver.get(report.as_uri())
+        self.page.wait_text("#events", REASON)
+        self.assertAlmostEqual(float(self.tiles()["Evaluation loss"]), self.eval_loss, delta=1e-3)
+        self.wait_painted("#loss", "eval")
+        self.wait_painted("#lanes", "unreachable")
+        self.assertEqual(self.page.texts("#bold"), [])
+        self.assertEqual(self.page.evaluate("performance.getEntriesByType('resource')"), [])
+        self.assertEqual(self.page.problems(), [])
+
+    def check_rollback_cuts_the_curves(self):
+        self.ctl("rollback", self.state, "--to", "4")
+        self.cluster.start_coordinator()
+        self.assertEqual([point[VERSION] for point in self.points()], [0, 1, 2, 3, 4])
+
+
+if __name__ == "__main__":
+    harness.main()

@@ -48,7 +48,7 @@ def dead_references(page):
     ]
     dead += [p for p in SOURCE_PATH.findall(prose(page)) if not glob.glob(p, root_dir=ROOT)]
     if page.name == "README.md":
-        dead += [name for name in mapped_files(page) if not glob.glob(name, root_dir=page.parent)]
+        dead += [f for f in mapped_files(page) if not glob.glob(f + "*", root_dir=page.parent)]
     return dead + OUTSIDE.findall(page.read_text(encoding="utf-8"))
 
 

@@ -30,6 +30,7 @@
 #include "common/config/run_settings.h"
 #include "common/io/file_system.h"
 #include "common/metrics/metrics.h"
+#include "common/protocol/worker_status.h"
 #include "common/tensor/layout.h"
 #include "coordinator/core/data_balance.h"
 #include "coordinator/core/machine.h"
@@ -68,35 +69,12 @@ struct ViewOutcome {
 };
 
 // A worker's beat; totals are of its life, over all its processes.
-struct WorkerProgress {
-  uint64_t round = 0;
-  uint32_t window_step = 0;
-  uint64_t inner_steps = 0;
-  uint64_t tokens = 0;
-  double loss = 0;
-  double grad_norm = 0;
-  double lr = 0;
-  double step_seconds = 0;
-  double train_seconds = 0;
-  double transfer_seconds = 0;
-  double wait_seconds = 0;
+struct WorkerProgress : WorkerStatus {
   uint64_t bytes_sent = 0;
   uint64_t bytes_received = 0;
-  uint64_t skipped_steps = 0;
-  std::string state;
-  uint32_t unsent_steps = 0;  // In its window, carried ones included.
-  uint64_t unsent_tokens = 0;
-  uint64_t version = 0;
-  std::optional<Digest> digest;
   std::optional<ProbeEvent> probe;  // Its worker is the caller.
-  // The five above, for the fragments from 1 on.
+  // The fragments from 1 on.
   std::vector<WindowReport> others;
-  uint64_t data_wanted = 0;  // How far it may soon be in its data, tokens.
-  double download_seconds = 0;
-  // These are 0 when the worker does not know them.
-  double mfu = 0;
-  uint64_t device_memory_bytes = 0;
-  uint64_t device_memory_total_bytes = 0;
 };
 
 struct ResolveOutcome {

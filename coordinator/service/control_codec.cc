@@ -5,6 +5,7 @@
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/rpc/heartbeat_codec.h"
 #include "common/rpc/message_codec.h"
 #include "common/rpc/settings_codec.h"
 
@@ -167,27 +168,10 @@ void EncodeView(const ViewOutcome& view,
 absl::StatusOr<WorkerProgress> DecodeProgress(
     const v1::ProgressReport& report) {
   WorkerProgress progress;
-  progress.round = report.round();
-  progress.window_step = report.window_step();
-  progress.inner_steps = report.inner_steps();
-  progress.tokens = report.tokens();
-  progress.loss = report.loss();
-  progress.grad_norm = report.grad_norm();
-  progress.lr = report.lr();
-  // Predictions are made from this; which values are believed, the core says.
-  progress.step_seconds = report.step_seconds();
-  progress.train_seconds = report.train_seconds();
-  progress.transfer_seconds = report.transfer_seconds();
-  progress.wait_seconds = report.wait_seconds();
+  RETURN_IF_ERROR(DecodeWorkerStatus(report, &progress));
   progress.bytes_sent = report.bytes_sent();
   progress.bytes_received = report.bytes_received();
-  progress.skipped_steps = report.skipped_steps();
   progress.state = ShortText(report.state());
-  progress.unsent_steps = report.unsent_steps();
-  progress.unsent_tokens = report.unsent_tokens();
-  progress.version = report.version();
-  ASSIGN_OR_RETURN(progress.digest,
-                   DecodeOptionalDigest("digest of the copy", report.digest()));
   for (const v1::FragmentProgress& other : report.others()) {
     WindowReport& window = progress.others.emplace_back();
     window.fragment = other.fragment();
@@ -199,8 +183,6 @@ absl::StatusOr<WorkerProgress> DecodeProgress(
     ASSIGN_OR_RETURN(window.digest, DecodeOptionalDigest("digest of a fragment",
                                                          other.digest()));
   }
-  progress.data_wanted = report.data_wanted();
-  progress.download_seconds = report.download_seconds();
   if (report.has_probe()) {
     const v1::ProbeReport& in = report.probe();
     if (in.tokens() > kMaxEvalTokens) {
@@ -219,25 +201,9 @@ absl::StatusOr<WorkerProgress> DecodeProgress(
 }
 
 void EncodeProgress(const WorkerProgress& progress, v1::ProgressReport* out) {
-  out->set_round(progress.round);
-  out->set_window_step(progress.window_step);
-  out->set_inner_steps(progress.inner_steps);
-  out->set_tokens(progress.tokens);
-  out->set_loss(progress.loss);
-  out->set_grad_norm(progress.grad_norm);
-  out->set_lr(progress.lr);
-  out->set_step_seconds(progress.step_seconds);
-  out->set_train_seconds(progress.train_seconds);
-  out->set_transfer_seconds(progress.transfer_seconds);
-  out->set_wait_seconds(progress.wait_seconds);
+  EncodeWorkerStatus(progress, out);
   out->set_bytes_sent(progress.bytes_sent);
   out->set_bytes_received(progress.bytes_received);
-  out->set_skipped_steps(progress.skipped_steps);
-  out->set_state(progress.state);
-  out->set_unsent_steps(progress.unsent_steps);
-  out->set_unsent_tokens(progress.unsent_tokens);
-  out->set_version(progress.version);
-  if (progress.digest.has_value()) out->set_digest(progress.digest->ToBytes());
   for (const WindowReport& window : progress.others) {
     v1::FragmentProgress* to = out->add_others();
     to->set_fragment(window.fragment);

@@ -19,7 +19,8 @@ CODE_SUFFIXES = (".h", ".cc", ".cu", ".py", ".proto", ".cmake", ".sh")
 
 # Which directories of ours each directory may include, besides itself.
 COMMON_NO_RPC = ["common/base", "common/io", "common/config", "common/tensor",
-                 "common/model", "common/metrics", "common/data"]
+                 "common/model", "common/metrics", "common/data",
+                 "common/protocol"]
 COMMON = COMMON_NO_RPC + ["common/rpc"]
 MAY_INCLUDE = {
     "common/base": [],
@@ -31,6 +32,7 @@ MAY_INCLUDE = {
     "common/model": ["common/base", "common/io", "common/tensor"],
     "common/config": ["common/base", "common/io", "common/data",
                       "common/tensor", "common/model"],
+    "common/protocol": ["common/io"],
     "common/metrics": ["common/base"],
     "common/rpc": COMMON_NO_RPC,
     "coordinator/core": ["common/base", "common/io", "common/data",
@@ -66,16 +68,18 @@ MAY_INCLUDE = {
     "worker/update": COMMON_NO_RPC + ["worker/core"],
     "worker/sync": COMMON_NO_RPC + ["worker/core", "worker/update"],
     "worker/train": COMMON_NO_RPC + [
-        "worker/sync", "worker/train/kernels", "worker/train/cuda"],
-    "worker/train/kernels": COMMON_NO_RPC + ["worker/train/cuda"],
-    "worker/train/cuda": ["worker/train/kernels"],
+        "worker/sync", "worker/train/kernels", "worker/train/cpu", "worker/train/cuda"],
+    "worker/train/kernels": COMMON_NO_RPC + [
+        "worker/train", "worker/train/cpu", "worker/train/cuda"],
+    "worker/train/cpu": [],
+    "worker/train/cuda": [],
     "worker/transport": COMMON + ["worker/core"],
     "worker/runtime": COMMON_NO_RPC + [
         "worker/core", "worker/data", "worker/update", "worker/train",
         "worker/transport", "worker/sync"],
     "worker/tools": COMMON_NO_RPC + [
         "worker", "worker/core", "worker/data", "worker/update",
-        "worker/train", "worker/runtime", "worker/sync"],
+        "worker/train", "worker/train/cpu", "worker/runtime", "worker/sync"],
     # A whole run in one process: both sides, without what lies between them.
     "worker/simulate": COMMON_NO_RPC + [
         "coordinator", "coordinator/core", "coordinator/offline",
@@ -167,7 +171,8 @@ def check_includes(path, lines, report):
             if folder in PURE_DIRS and header in IMPURE_HEADERS:
                 report(path, number, f"{header}: {folder} is pure (no file, "
                        "thread, clock or random)")
-        if header == "fstream" and product:
+        # Files of the kernel have no size, which FileSystem needs.
+        if header == "fstream" and product and path != "common/base/resources.cc":
             report(path, number, "file I/O goes through common/io FileSystem")
     if sees_torch and sees_proto:
         report(path, sees_torch, "torch and protobuf headers in one file")

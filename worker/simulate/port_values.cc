@@ -38,32 +38,14 @@ UpdateValue ValueOf(const UpdateOffer& offer) {
 WorkerProgress ProgressOf(const ProgressReport& report,
                           const CoordinatorPort::Traffic& traffic) {
   WorkerProgress progress;
-  progress.round = report.round;
-  progress.window_step = report.window_step;
-  progress.inner_steps = report.inner_steps;
-  progress.tokens = report.tokens;
-  progress.loss = report.loss;
-  progress.grad_norm = report.grad_norm;
-  progress.lr = report.lr;
-  progress.step_seconds = report.step_seconds;
-  progress.train_seconds = report.train_seconds;
-  progress.transfer_seconds = report.transfer_seconds;
-  progress.wait_seconds = report.wait_seconds;
+  static_cast<WorkerStatus&>(progress) = report;
   progress.bytes_sent = report.earlier_bytes_sent + traffic.sent;
   progress.bytes_received = report.earlier_bytes_received + traffic.received;
-  progress.skipped_steps = report.skipped_steps;
-  progress.state = report.state;
-  progress.unsent_steps = report.unsent_steps;
-  progress.unsent_tokens = report.unsent_tokens;
-  progress.version = report.version;
-  progress.data_wanted = report.data_wanted;
-  progress.download_seconds = report.download_seconds;
   for (const ProgressReport::FragmentProgress& other : report.others) {
     progress.others.push_back({other.round, other.window_step,
                                other.unsent_steps, other.unsent_tokens,
                                other.version, other.digest, other.fragment});
   }
-  progress.digest = report.digest;
   if (report.probe.has_value()) {
     progress.probe = ProbeEvent{"",
                                 report.probe->version,

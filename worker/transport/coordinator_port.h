@@ -23,6 +23,7 @@
 #include "common/data/stretch.h"
 #include "common/io/digest.h"
 #include "common/io/file_system.h"
+#include "common/protocol/worker_status.h"
 #include "common/tensor/codec.h"
 
 namespace diloco {
@@ -113,27 +114,10 @@ struct RunView {
 
 // Soft state that a beat carries. Totals are of the worker's life, as far as
 // its checkpoint knows it.
-struct ProgressReport {
-  uint64_t round = 0;
-  uint32_t window_step = 0;
-  uint64_t inner_steps = 0;
-  uint64_t tokens = 0;
-  double loss = 0;
-  double grad_norm = 0;
-  double lr = 0;
-  double step_seconds = 0;
-  double train_seconds = 0;
-  double transfer_seconds = 0;
-  double wait_seconds = 0;
+struct ProgressReport : WorkerStatus {
   // Of the processes before this one; the port adds its own.
   uint64_t earlier_bytes_sent = 0;
   uint64_t earlier_bytes_received = 0;
-  uint64_t skipped_steps = 0;
-  std::string state;
-  uint32_t unsent_steps = 0;  // In the window, carried ones included.
-  uint64_t unsent_tokens = 0;
-  uint64_t version = 0;
-  std::optional<Digest> digest;  // Of the copy held, from its memory.
   // What a cold start found, until it is answered. FAILED_PRECONDITION:
   // refused.
   struct Probe {
@@ -156,9 +140,6 @@ struct ProgressReport {
     std::optional<Digest> digest;
   };
   std::vector<FragmentProgress> others;
-  uint64_t data_wanted = 0;  // How far it may soon be in its data, tokens.
-  // For which training stood still while the last version was fetched.
-  double download_seconds = 0;
 };
 
 struct RemoteFile {

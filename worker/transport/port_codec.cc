@@ -6,6 +6,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/base/version.h"
+#include "common/rpc/heartbeat_codec.h"
 #include "common/rpc/message_codec.h"
 #include "common/rpc/protocol.h"
 #include "common/rpc/settings_codec.h"
@@ -183,27 +184,9 @@ absl::StatusOr<RunView> DecodeView(const v1::RunView& in) {
 void EncodeReport(const ProgressReport& report,
                   const CoordinatorPort::Traffic& traffic,
                   v1::ProgressReport* out) {
-  out->set_round(report.round);
-  out->set_window_step(report.window_step);
-  out->set_inner_steps(report.inner_steps);
-  out->set_tokens(report.tokens);
-  out->set_loss(report.loss);
-  out->set_grad_norm(report.grad_norm);
-  out->set_lr(report.lr);
-  out->set_step_seconds(report.step_seconds);
-  out->set_train_seconds(report.train_seconds);
-  out->set_transfer_seconds(report.transfer_seconds);
-  out->set_wait_seconds(report.wait_seconds);
+  EncodeWorkerStatus(report, out);
   out->set_bytes_sent(report.earlier_bytes_sent + traffic.sent);
   out->set_bytes_received(report.earlier_bytes_received + traffic.received);
-  out->set_skipped_steps(report.skipped_steps);
-  out->set_data_wanted(report.data_wanted);
-  out->set_download_seconds(report.download_seconds);
-  out->set_state(report.state);
-  out->set_unsent_steps(report.unsent_steps);
-  out->set_unsent_tokens(report.unsent_tokens);
-  out->set_version(report.version);
-  if (report.digest.has_value()) out->set_digest(report.digest->ToBytes());
   if (report.probe.has_value()) {
     v1::ProbeReport* probe = out->mutable_probe();
     probe->set_version(report.probe->version);

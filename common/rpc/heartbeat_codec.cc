@@ -1,0 +1,35 @@
+#include "common/rpc/heartbeat_codec.h"
+
+#include "common/base/status_macros.h"
+#include "common/rpc/message_codec.h"
+
+namespace diloco {
+
+// clang-format off
+#define DILOCO_HEARTBEAT_FIELDS(X)                                        \
+  X(state) X(round) X(window_step) X(unsent_steps) X(unsent_tokens)       \
+  X(version) X(loss) X(grad_norm) X(lr) X(step_seconds) X(mfu)            \
+  X(device_memory_bytes) X(device_memory_total_bytes) X(encode_seconds)   \
+  X(download_seconds) X(apply_seconds) X(inner_steps) X(tokens)           \
+  X(skipped_steps) X(train_seconds) X(transfer_seconds) X(wait_seconds)   \
+  X(data_wanted)
+// clang-format on
+
+void EncodeWorkerStatus(const WorkerStatus& from, v1::ProgressReport* to) {
+#define DILOCO_ENCODE(field) to->set_##field(from.field);
+  DILOCO_HEARTBEAT_FIELDS(DILOCO_ENCODE)
+#undef DILOCO_ENCODE
+  if (from.digest.has_value()) to->set_digest(from.digest->ToBytes());
+}
+
+absl::Status DecodeWorkerStatus(const v1::ProgressReport& from,
+                                WorkerStatus* to) {
+#define DILOCO_DECODE(field) to->field = from.field();
+  DILOCO_HEARTBEAT_FIELDS(DILOCO_DECODE)
+#undef DILOCO_DECODE
+  ASSIGN_OR_RETURN(to->digest,
+                   DecodeOptionalDigest("digest of the copy", from.digest()));
+  return absl::OkStatus();
+}
+
+}  // namespace diloco

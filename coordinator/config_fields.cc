@@ -124,8 +124,12 @@ void AddTrain(FieldTable& table, RunConfig* config, RunFileExtras* extras) {
              .change = boundary,
              .required = true});
   table.Add({.path = "train.precision",
-             .value = NotYet(Only(&extras->only, "fp32"), {"bf16"}),
-             .doc = "Working precision."});
+             .value = Choice<Precision>(
+                 &train->precision,
+                 {{"fp32", Precision::kFp32}, {"bf16", Precision::kBf16}}),
+             .doc = "Precision of the forward and backward passes. Weights, "
+                    "gradients and moments stay in fp32. A worker without bf16 "
+                    "hardware computes in fp32."});
   table.Add({.path = "train.max_skipped_steps",
              .value = Count(&train->max_skipped_steps, 1u, 1000000u),
              .doc = "Consecutive non-finite steps after which a worker exits.",

@@ -1,6 +1,11 @@
 # tests/unit/<module>/*_test.cc is one binary unit_<module>; likewise for
 # component. ctest labels are the tier's name.
 find_package(Catch2 2 REQUIRED)
+# The environment that tests/setup creates. Building needs only a plain Python.
+if(EXISTS ${CMAKE_SOURCE_DIR}/.deps/python/bin/python)
+  set(Python3_EXECUTABLE ${CMAKE_SOURCE_DIR}/.deps/python/bin/python)
+endif()
+find_package(Python3 REQUIRED COMPONENTS Interpreter)
 add_library(catch_main OBJECT support/catch_main.cc)
 target_link_libraries(catch_main PUBLIC Catch2::Catch2)
 target_compile_options(catch_main PRIVATE -O0)
@@ -19,7 +24,7 @@ function(diloco_test tier module)
   target_link_libraries(${tier}_${module} PRIVATE diloco_options diloco_test_options catch_main ${ARG_LIBS})
   target_precompile_headers(${tier}_${module} REUSE_FROM precompiled_tests)
   add_test(NAME ${tier}_${module} COMMAND ${tier}_${module})
-  set_tests_properties(${tier}_${module} PROPERTIES LABELS ${tier} TIMEOUT 300)
+  set_tests_properties(${tier}_${module} PROPERTIES LABELS ${tier} TIMEOUT 600)
 endfunction()
 
 add_subdirectory(support)
@@ -29,6 +34,7 @@ add_subdirectory(unit)
 add_subdirectory(component)
 add_subdirectory(bench)
 add_subdirectory(fixtures)
+add_subdirectory(device)
 add_subdirectory(lint)
 add_subdirectory(docs)
 add_subdirectory(controls)

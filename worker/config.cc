@@ -7,6 +7,7 @@
 #include "common/config/field_table.h"
 #include "common/data/data_range.h"
 #include "worker/limits.h"
+#include "worker/sync/device_name.h"
 
 namespace diloco {
 namespace {
@@ -60,15 +61,18 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
       "Join only a run of this name.");
   add("lineage", LineageId(&config->lineage), "Join only this lineage.");
   add("device",
-      NotYet(Choice<std::string>(&config->device, {{"cpu", "cpu"}}),
-             {"cuda", "cuda:0", "gpu"}),
-      "What trains.");
+      Text(&config->device, kDeviceNames,
+           [](absl::string_view name) -> std::string {
+             return IsDeviceName(name) ? "" : "it is none of them";
+           }),
+      "The device that trains. auto is the first usable GPU, or else the CPU.");
   add("threads",
       OrWord(
           Count(&config->threads, 1u, kMaxThreads), "auto",
           [config] { return config->threads == 0; },
           [config] { config->threads = 0; }),
-      "Threads that compute; auto: one per core.");
+      "CPU threads. auto is the least of the CPU affinity, the cgroup quota "
+      "and OMP_NUM_THREADS.");
   add("data_dir", Path(&config->data_dir, base), "Where the data lies.");
   add("shard", OrNone(Path(shard, ""), shard),
       "Token ids to train on, relative to data_dir; a pattern draws from all "
@@ -90,6 +94,10 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
   add("micro_batch", Count(&config->micro_batch, 0u, 1u << 20),
       "Windows computed at a time; less memory, same result; 0: the whole "
       "batch.");
+  add("recompute",
+      Choice<bool>(&config->recompute, {{"none", false}, {"full", true}}),
+      "full recomputes each block's activations in the backward pass: less "
+      "memory, more time, the same gradients.");
   add("connect_timeout",
       Duration(&config->connect_timeout, absl::Seconds(1), absl::Hours(24)),
       "How long the first join may find nobody before the worker ends (75).");
@@ -114,7 +122,7 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
                  "a setting of the run: it belongs in the coordinator's "
                  "run.yaml, which hands it to every worker; remove it here");
   }
-  for (const char* later : {"certificates", "recompute"}) {
+  for (const char* later : {"certificates"}) {
     table.Refuse(later, "not available yet in this build; remove it");
   }
   return table;

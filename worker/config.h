@@ -27,7 +27,7 @@ struct WorkerConfig {
   std::string name;
   std::string run;      // Joins only this run; empty: whatever is served there.
   std::string lineage;  // Likewise, 16 bytes; empty: not pinned.
-  std::string device = "cpu";
+  std::string device = "auto";
   uint32_t threads = 0;  // 0 (`auto`): one per core this process may use.
   std::string data_dir = ".";
   // Full path: data_dir joined with the file's `shard`. Empty: the training
@@ -38,6 +38,7 @@ struct WorkerConfig {
   TokenFormat dtype = TokenFormat::kUint16;  // Of a shard without a header.
   std::string scratch = "scratch";  // Session, checkpoints, outgoing updates.
   uint32_t micro_batch = 0;         // Windows at a time; 0: the whole batch.
+  bool recompute = false;
   // How long the first join may find nobody before the worker gives up.
   absl::Duration connect_timeout = absl::Minutes(2);
   absl::Duration checkpoint_every = absl::Minutes(5);

@@ -12,6 +12,7 @@
 #include "common/base/version.h"
 #include "worker/run_command.h"
 #include "worker/simulate/simulate_command.h"
+#include "worker/tools/doctor.h"
 #include "worker/tools/eval.h"
 #include "worker/tools/flags.h"
 #include "worker/tools/sample.h"
@@ -31,6 +32,8 @@ constexpr Command kCommands[] = {
     {"run", diloco::RunWorker, "train for a coordinator until its run ends"},
     {"train-local", diloco::RunTrainLocal,
      "train on this machine alone, with the same trainer"},
+    {"doctor", diloco::RunDoctor,
+     "check the driver, the libraries and the speed of a device"},
     {"simulate", diloco::RunSimulate,
      "run a run file with simulated workers, in virtual time"},
     {"train-tokenizer", diloco::RunTrainTokenizer,

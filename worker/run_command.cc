@@ -17,6 +17,7 @@
 #include "common/base/log_output.h"
 #include "common/base/logging.h"
 #include "common/base/mutex.h"
+#include "common/base/resources.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/data/token_files.h"
@@ -26,6 +27,7 @@
 #include "worker/runtime/read_ahead.h"
 #include "worker/runtime/shard_source.h"
 #include "worker/tools/flags.h"
+#include "worker/train/device.h"
 #include "worker/train/torch_trainer.h"
 #include "worker/transport/grpc_port.h"
 
@@ -117,6 +119,10 @@ absl::Status RunAgent(const WorkerConfig& config, bool take_over) {
           "worker.yaml names it as data_dir and shard"));
     }
   }
+  const absl::StatusOr<Device> device = OpenDevice(config.device);
+  if (!device.ok()) {
+    return absl::InvalidArgumentError(device.status().message());
+  }
   MetricsRegistry metrics;
   AddProcessMetrics(&metrics);
   std::unique_ptr<MetricsServer> http;
@@ -140,16 +146,20 @@ absl::Status RunAgent(const WorkerConfig& config, bool take_over) {
   options.port = port.get();
   options.metrics = &metrics;
   const int threads =
-      config.threads != 0
-          ? static_cast<int>(config.threads)
-          : static_cast<int>(std::max(1u, std::thread::hardware_concurrency()));
-  options.make_trainer = [&config, threads](const RunSettings& settings,
-                                            const Layout& layout) {
+      config.threads != 0 ? static_cast<int>(config.threads) : AutoThreads();
+  DILOCO_LOG(INFO) << "trains on device=" << device->name
+                   << " threads=" << threads
+                   << (device->gpu ? " gpu=" + QuoteText(device->gpu->name)
+                                   : "");
+  options.make_trainer = [&config, &device, threads](
+                             const RunSettings& settings,
+                             const Layout& layout) {
     return MakeTorchTrainer(
         settings.model, layout, settings.train,
         {.threads = threads,
          .micro_batch = static_cast<int64_t>(config.micro_batch),
-         .device = config.device});
+         .device = device->name,
+         .recompute = config.recompute});
   };
   options.open_data =
       [fs, &config,

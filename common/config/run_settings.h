@@ -15,6 +15,13 @@
 
 namespace diloco {
 
+// Of the forward and backward passes. Parameters, gradients and the optimiser's
+// state are always fp32.
+enum class Precision { kFp32, kBf16 };
+constexpr const char* PrecisionName(Precision precision) {
+  return precision == Precision::kBf16 ? "bf16" : "fp32";
+}
+
 enum class ScheduleShape { kWsd, kCosine, kLinear, kConstant };
 // What becomes of work whose round has closed. kCarry: the worker takes the new
 // version into anchor and local values, trains on and hands it in with what
@@ -48,6 +55,7 @@ struct TrainSettings {
   double decay_share = 0.2;         // wsd: the last share of the run decays.
   double min_lr = 0.1;              // As a factor of lr.
   uint32_t max_skipped_steps = 10;  // Non-finite in a row before giving up.
+  Precision precision = Precision::kFp32;
 
   friend bool operator==(const TrainSettings&, const TrainSettings&) = default;
 };

@@ -37,7 +37,6 @@ constexpr std::array<FragmentPattern, 5> kPatterns = {
     FragmentPattern::kNames};
 // More than any model has tensors.
 constexpr uint32_t kMaxFragments = 1 << 20;
-constexpr char kPrecision[] = "fp32";
 
 template <typename Enum, size_t kSize>
 const char* NameOf(const std::array<std::pair<Enum, const char*>, kSize>& names,
@@ -150,7 +149,7 @@ void EncodeTrain(const TrainSettings& train, v1::TrainSettings* out) {
   out->set_tokens(train.tokens);
   out->set_batch_tokens(train.batch_tokens);
   out->set_seq_len(train.seq_len);
-  out->set_precision(kPrecision);
+  out->set_precision(PrecisionName(train.precision));
   out->set_lr(train.lr);
   out->set_beta1(train.beta1);
   out->set_beta2(train.beta2);
@@ -165,7 +164,9 @@ void EncodeTrain(const TrainSettings& train, v1::TrainSettings* out) {
 }
 
 absl::StatusOr<TrainSettings> DecodeTrain(const v1::TrainSettings& in) {
-  if (in.precision() != kPrecision) {
+  const Precision precision =
+      in.precision() == "bf16" ? Precision::kBf16 : Precision::kFp32;
+  if (in.precision() != PrecisionName(precision)) {
     return Unknown("train.precision", in.precision());
   }
   TrainSettings train;
@@ -183,6 +184,7 @@ absl::StatusOr<TrainSettings> DecodeTrain(const v1::TrainSettings& in) {
   train.warmup_tokens = in.warmup_tokens();
   train.decay_share = in.decay_share();
   train.min_lr = in.min_lr();
+  train.precision = precision;
   train.max_skipped_steps = in.max_skipped_steps();
   if (train.batch_tokens == 0 || train.seq_len == 0) {
     return absl::InvalidArgumentError(

@@ -114,6 +114,12 @@ std::string PlanText(const RunConfig& config, const RunPlan& plan,
       plan.ratio_total,
       FormatBytes(static_cast<double>(plan.coordinator_bytes)),
       FormatBytes(static_cast<double>(plan.worker_bytes)));
+  absl::StrAppendFormat(
+      &text,
+      "  GPU worker   device %s for one sequence in %s, %s with recomputation; "
+      "host %s\n",
+      FormatBytes(plan.device_bytes), PrecisionName(config.train.precision),
+      FormatBytes(plan.device_bytes_recompute), FormatBytes(plan.host_bytes));
   if (plan.cost_per_billion > 0) {
     absl::StrAppendFormat(
         &text,
@@ -170,6 +176,9 @@ nlohmann::ordered_json PlanJson(const RunConfig& config, const RunPlan& plan,
   json["wait_seconds"] = plan.wait_seconds;
   json["coordinator_bytes"] = plan.coordinator_bytes;
   json["worker_bytes"] = plan.worker_bytes;
+  json["device_bytes"] = plan.device_bytes;
+  json["device_bytes_recompute"] = plan.device_bytes_recompute;
+  json["host_bytes"] = plan.host_bytes;
   json["advice"] = nlohmann::ordered_json::array();
   for (const Advice& line : advice) {
     json["advice"].push_back({{"key", line.key},

@@ -7,6 +7,7 @@
 #include "absl/strings/str_format.h"
 #include "common/base/status_macros.h"
 #include "common/model/fragments.h"
+#include "common/model/training_cost.h"
 #include "common/tensor/part_file.h"
 #include "coordinator/presets.h"
 
@@ -143,6 +144,15 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
       (config.sync.down == Codec::kFp32 ? 2 : 3) * fp32 + kFixedMemory;
   const bool residual = MakeRunSettings(config, layout).error_feedback;
   plan.worker_bytes = (5 + (residual ? 1 : 0)) * fp32 + kFixedMemory;
+  const auto on_gpu = [&](bool recompute) {
+    const TrainingMode mode = {true, config.train.precision == Precision::kBf16,
+                               recompute};
+    return TrainingStateBytes(layout.elements, mode) +
+           ActivationBytes(config.model, config.train.seq_len, mode);
+  };
+  plan.device_bytes = on_gpu(false);
+  plan.device_bytes_recompute = on_gpu(true);
+  plan.host_bytes = plan.worker_bytes - TrainingStateBytes(layout.elements, {});
   return plan;
 }
 

@@ -59,6 +59,10 @@ struct RunPlan {
   double wait_seconds = 0;
   uint64_t coordinator_bytes = 0;  // Memory.
   uint64_t worker_bytes = 0;       // Likewise, without activations.
+  // A GPU worker, with a micro-batch of one sequence.
+  uint64_t device_bytes = 0;
+  uint64_t device_bytes_recompute = 0;
+  uint64_t host_bytes = 0;
 };
 absl::StatusOr<RunPlan> PlanOf(const RunConfig& config, const PlanInput& input);
 

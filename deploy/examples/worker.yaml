@@ -8,7 +8,8 @@ shard: train.bin             # a file or pattern in data_dir; omit it for leased
 
 # run: none                  # join only a run of this name
 # lineage: none              # join only this lineage (32 hexadecimal digits)
-# device: cpu
+# device: auto               # or cpu, cuda, cuda:N
+# recompute: none            # full saves memory and costs time
 # threads: auto              # one per core; set a number if workers share a machine
 # data_dir: "."
 # mixture: none              # instead of shard: {"web-*.bin": 0.7, "code.bin": 0.3}

@@ -1,165 +1,86 @@
 #!/usr/bin/env python3
-"""Training tokens/s of diloco-worker beside PyTorch eager, one thread each.
+"""Training speed and memory of diloco-worker beside PyTorch eager and torch.compile.
 
-  python3 tests/bench/train_bench.py build/release/bin/diloco-worker
-      [--model tiny|small] [--steps N] [--rounds N]
-
-Needs a Python with torch (any version; the figure names it). Both train a
-Llama of the same shape on the same number of random tokens in float32 with
-clipping and fused AdamW; PyTorch with scaled_dot_product_attention and
-cross_entropy, as a person would write it. They take turns; the figures are
-medians over the rounds of each one's median step. Reported, not judged.
+Run it with a Python that has torch. All three train the same Llama on random
+tokens, with clipping and fused AdamW, each in its own process. They take turns;
+a figure is the median over the rounds of each round's median step.
 """
 
 import argparse
+import contextlib
 import json
 import random
 import statistics
 import subprocess
 import sys
 import tempfile
-import time
 from array import array
 from pathlib import Path
 
-import torch
-from torch import nn
-from torch.nn import functional as F
-
-VOCAB, SEQ, BATCH, HEAD_DIM = 2048, 128, 8, 32
-SHAPES = {  # layers, hidden, heads, ffn: as in worker/tools.
-    "tiny": (4, 128, 4, 344),
-    "small": (6, 256, 8, 688),
+KEYS = ("vocab", "hidden", "layers", "heads", "ffn", "seq_len", "batch", "steps")
+SHAPES = {
+    "tiny": (512, 256, 6, 4, 688, 256, 8, 8),  # 5 M parameters.
+    "small": (32000, 512, 8, 8, 1376, 512, 2, 4),  # 58 M.
+    "medium": (32000, 1024, 12, 16, 2688, 1024, 8, 20),  # 215 M, for GPUs.
 }
 
 
-def rotary():
-    inverse = 10000.0 ** (-torch.arange(0, HEAD_DIM, 2).float() / HEAD_DIM)
-    angle = torch.outer(torch.arange(SEQ).float(), inverse)
-    angle = torch.cat((angle, angle), -1)
-    return angle.cos(), angle.sin()
+@contextlib.contextmanager
+def pytorch(settings):
+    command = [sys.executable, Path(__file__).with_name("torch_llama.py"), json.dumps(settings)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as peer:
+
+        def train():
+            print(file=peer.stdin, flush=True)
+            return json.loads(peer.stdout.readline())
+
+        yield train
 
 
-def rotate(x, cos, sin):
-    a, b = x.chunk(2, -1)
-    return x * cos + torch.cat((-b, a), -1) * sin
+@contextlib.contextmanager
+def worker(program, settings):
+    with tempfile.NamedTemporaryFile(suffix=".bin") as shard:
+        array("H", random.Random(1).choices(range(settings["vocab"]), k=1 << 18)).tofile(shard)
+        shard.flush()
+        command = [program, "train-local", "--data", shard.name, "--tied=false", "--json"]
+        command += [f"--{key.replace('_', '-')}={value}" for key, value in settings.items()]
+        yield lambda: json.loads(subprocess.check_output([*command, "--log-every=0"]))
 
 
-class Norm(nn.Module):
-    def __init__(self, width):
-        super().__init__()
-        self.weight = nn.Parameter(torch.ones(width))
-
-    def forward(self, x):
-        return F.rms_norm(x, x.shape[-1:], self.weight, 1e-5)
-
-
-class Block(nn.Module):
-    def __init__(self, hidden, heads, ffn):
-        super().__init__()
-        self.heads = heads
-        self.norm1, self.norm2 = Norm(hidden), Norm(hidden)
-        self.q, self.k, self.v, self.o = (
-            nn.Linear(hidden, hidden, bias=False) for _ in range(4))
-        self.gate, self.up = (
-            nn.Linear(hidden, ffn, bias=False) for _ in range(2))
-        self.down = nn.Linear(ffn, hidden, bias=False)
-
-    def forward(self, x, cos, sin):
-        h = self.norm1(x)
-        q, k, v = (
-            f(h).view(*h.shape[:2], self.heads, HEAD_DIM).transpose(1, 2)
-            for f in (self.q, self.k, self.v))
-        q, k = rotate(q, cos, sin), rotate(k, cos, sin)
-        h = F.scaled_dot_product_attention(q, k, v, is_causal=True)
-        x = x + self.o(h.transpose(1, 2).reshape(x.shape))
-        h = self.norm2(x)
-        return x + self.down(F.silu(self.gate(h)) * self.up(h))
-
-
-class Llama(nn.Module):
-    def __init__(self, layers, hidden, heads, ffn):
-        super().__init__()
-        self.embed = nn.Embedding(VOCAB, hidden)
-        self.blocks = nn.ModuleList(
-            Block(hidden, heads, ffn) for _ in range(layers))
-        self.norm = Norm(hidden)
-        nn.init.normal_(self.embed.weight, std=0.02)
-        self.cos, self.sin = rotary()
-
-    def loss(self, ids):
-        x = self.embed(ids[:, :-1])
-        for block in self.blocks:
-            x = block(x, self.cos, self.sin)
-        logits = F.linear(self.norm(x), self.embed.weight)
-        return F.cross_entropy(logits.flatten(0, 1), ids[:, 1:].flatten())
-
-
-def eager_step_seconds(shape, ids, steps):
-    torch.manual_seed(1)
-    model = Llama(*shape)
-    matrices = [p for p in model.parameters() if p.dim() > 1]
-    vectors = [p for p in model.parameters() if p.dim() == 1]
-    optimizer = torch.optim.AdamW(
-        [{"params": matrices, "weight_decay": 0.1},
-         {"params": vectors, "weight_decay": 0.0}],
-        lr=1e-3, betas=(0.9, 0.95), fused=True)
-    times = []
-    for step in range(steps):
-        start = time.perf_counter()
-        first = step * BATCH % (len(ids) - BATCH)
-        optimizer.zero_grad()
-        loss = model.loss(ids[first:first + BATCH])
-        loss.backward()
-        torch.nn.utils.clip_grad_norm_(model.parameters(), 1.0)
-        optimizer.step()
-        loss.item()
-        times.append(time.perf_counter() - start)
-    return statistics.median(times)
-
-
-def worker_step_seconds(worker, model, shard, steps):
-    run = subprocess.run(
-        [worker, "train-local", "--model", model, "--data", shard, "--steps",
-         str(steps), "--batch", str(BATCH), "--seq-len", str(SEQ), "--threads",
-         "1", "--log-every", "0", "--json"],
-        check=True, capture_output=True, text=True)
-    return json.loads(run.stdout.splitlines()[-1])["median_step_seconds"]
+def compare(args, model):
+    settings = dict(zip(KEYS, SHAPES[model], strict=True), lr=1e-4, threads=args.threads)
+    settings.update(device=args.device, precision=args.precision)
+    settings["steps"] = args.steps or settings["steps"]
+    with (
+        pytorch({**settings, "compile": False}) as eager,
+        pytorch({**settings, "compile": True}) as compiled,
+        worker(args.worker, settings) as ours,
+    ):
+        rounds = [(eager(), compiled(), ours()) for _ in range(args.rounds)]
+    print(f"{model}: {args.device}, {args.precision}, {args.threads} threads")
+    speed, memory = [], []
+    for i, name in enumerate(("PyTorch eager", "torch.compile", "diloco-worker")):
+        seconds = statistics.median(turn[i]["median_step_seconds"] for turn in rounds)
+        speed.append(settings["batch"] * settings["seq_len"] / seconds)
+        memory.append(max(turn[i]["device_memory_bytes"] for turn in rounds))
+        print(f"  {name:14} {speed[i]:9.0f} tokens/s {memory[i] / 1e6:8.0f} MB")
+    print(f"  {speed[2] / max(speed[:2]):.2f} times the speed of the faster peer")
+    print(f"  {memory[2] / memory[0]:.2f} times the memory of eager", flush=True)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("worker", help="the diloco-worker to measure")
-    parser.add_argument("--model", choices=SHAPES, default="tiny")
-    parser.add_argument("--steps", type=int, default=40)
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--model", choices=SHAPES, nargs="+", default=["tiny", "small"])
+    parser.add_argument("--device", choices=["cpu", "cuda"], default="cpu")
+    parser.add_argument("--precision", choices=["fp32", "bf16"], default="fp32")
+    parser.add_argument("--threads", type=int, default=2)
+    parser.add_argument("--steps", type=int, help="in a round; the first is not counted")
+    parser.add_argument("--rounds", type=int, default=3)
     args = parser.parse_args()
-    torch.set_num_threads(1)
-
-    draw = random.Random(1)
-    windows = 512
-    tokens = array("H", (draw.randrange(VOCAB)
-                         for _ in range(windows * (SEQ + 1))))
-    ids = torch.tensor(tokens.tolist()).view(windows, SEQ + 1)
-    ours, theirs = [], []
-    with tempfile.TemporaryDirectory() as folder:
-        shard = Path(folder, "tokens.bin")
-        shard.write_bytes(tokens.tobytes())
-        for _ in range(args.rounds):
-            theirs.append(
-                eager_step_seconds(SHAPES[args.model], ids, args.steps))
-            ours.append(worker_step_seconds(
-                args.worker, args.model, str(shard), args.steps))
-    batch_tokens = BATCH * SEQ
-    print(f"{args.model}, {batch_tokens} tokens a step, one thread, medians of "
-          f"{args.rounds} rounds of {args.steps} steps")
-    for name, times in ((f"PyTorch {torch.__version__} eager", theirs),
-                        ("diloco-worker train-local", ours)):
-        print(f"{name:32} {batch_tokens / statistics.median(times):9.0f} "
-              f"tokens/s  (best {batch_tokens / min(times):.0f})")
-    print(f"ratio {statistics.median(theirs) / statistics.median(ours):.2f}")
-    return 0
+    for model in args.model:
+        compare(args, model)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -320,25 +320,19 @@ FAULTS = [
           "worker/tools/unfinished.cc",
           "  visit(\"training\", state.training);\n", "", "unit_tools"),
     # The trainer.
-    fault("theta moves away from the workers",
-          "worker/train/torch_trainer.cc",
+    fault("theta moves away from the workers", "worker/sync/anchors.cc",
           "delta[i] = anchor[i] - delta[i];",
           "delta[i] = delta[i] - anchor[i];", "unit_train"),
-    fault("the anchor follows the local values",
-          "worker/train/torch_trainer.cc",
-          "    const absl::Span<const float> anchor = AnchorOf(fragment);\n"
-          "    delta.resize(anchor.size());\n",
-          "    const absl::Span<float> anchor = AnchorOf(fragment);\n"
-          "    RETURN_IF_ERROR(Guarded(\n"
-          "        \"take\", [&] { return CopyLocal(fragment, anchor); }));\n"
-          "    delta.resize(anchor.size());\n", "unit_train"),
-    fault("weight decay goes into the gradient", "worker/train/adamw.cc",
-          "  if (elements == 0) return;\n",
-          "  if (elements == 0) return;\n"
-          "  params_.grads().narrow(0, first, elements).add_(\n"
-          "      params_.values().narrow(0, first, elements), decay);\n"
-          "  decay = 0;\n", "unit_train"),
-    fault("AdamW's step count stands still", "worker/train/adamw.cc",
-          "  step_.fill_(static_cast<double>(steps_));",
-          "  step_.fill_(1.0);", "unit_train"),
+    fault("the anchor follows the local values", "worker/sync/anchors.cc",
+          "  taken_[fragment] = std::move(taken);
+",
+          "  taken_[fragment] = std::move(taken);
+"
+          "  RETURN_IF_ERROR(ReadLocal(fragment, Of(fragment)));
+", "unit_train"),
+    fault("weight decay goes into the gradient",
+          "worker/train/kernels/fused_ops.cc",
+          "at::_fused_adamw_(", "at::_fused_adam_(", "unit_train"),
+    fault("AdamW's step count stands still", "worker/train/torch_replica.cc",
+          "optimizer_.Step(steps_ + 1,", "optimizer_.Step(1,", "unit_train"),
 ]

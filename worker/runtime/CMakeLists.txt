@@ -1,2 +1,2 @@
 diloco_library(worker_runtime
-  PUBLIC worker_core worker_data worker_update worker_transport worker_config common_metrics)
+  PUBLIC worker_core worker_data worker_sync worker_update worker_transport worker_config common_metrics)

@@ -487,9 +487,15 @@ absl::Status Agent::TrainStep(const RunView& view) {
   progress_.loss = result.loss;
   progress_.grad_norm = result.grad_norm;
   progress_.lr = lr;
+  progress_.mfu = result.seconds_at_peak / std::max(seconds, 1e-9);
+  progress_.device_memory_bytes = result.memory_bytes;
+  progress_.device_memory_total_bytes = result.memory_total_bytes;
   metrics_.loss->Set(result.loss);
   metrics_.grad_norm->Set(result.grad_norm);
   metrics_.learning_rate->Set(lr);
+  metrics_.tokens_per_second->Set(tokens / std::max(seconds, 1e-9));
+  metrics_.mfu->Set(progress_.mfu);
+  metrics_.memory_bytes->Set(result.memory_bytes);
   metrics_.step_seconds->Observe(seconds);
   Report("training");
   const Instant now = options_.clock->Now();
@@ -502,11 +508,13 @@ absl::Status Agent::TrainStep(const RunView& view) {
     last_log_ = now;
     DILOCO_LOG(INFO) << absl::StrFormat(
         "inner step %d | round %d (%d/%d) | loss %.4f | gnorm %.3f | lr %.2e | "
-        "%.1f ms | %.0f tok/s | data %.1f%% | schedule at %.1f%%",
+        "%.1f ms | %.0f tok/s | data %.1f%% | schedule at %.1f%% | mfu %.1f%% "
+        "| mem %.2f GB",
         inner_steps_, window.round, window.steps_done, steps, result.loss,
         result.grad_norm, lr, seconds * 1e3,
         static_cast<double>(tokens) / std::max(seconds, 1e-9),
-        100 * data_seconds / std::max(seconds, 1e-9), 100 * progress);
+        100 * data_seconds / std::max(seconds, 1e-9), 100 * progress,
+        100 * progress_.mfu, result.memory_bytes / 1e9);
   }
   return absl::OkStatus();
 }

@@ -26,7 +26,7 @@
 #include "worker/runtime/job.h"
 #include "worker/runtime/link.h"
 #include "worker/runtime/worker_metrics.h"
-#include "worker/train/trainer.h"
+#include "worker/sync/trainer.h"
 #include "worker/transport/coordinator_port.h"
 #include "worker/update/checkpoint.h"
 #include "worker/update/identity.h"

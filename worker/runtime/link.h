@@ -14,7 +14,7 @@
 #include "common/base/mutex.h"
 #include "common/base/random_source.h"
 #include "common/base/threads.h"
-#include "worker/train/trainer.h"
+#include "worker/sync/trainer.h"
 #include "worker/transport/coordinator_port.h"
 
 namespace diloco {

@@ -31,6 +31,14 @@ struct WorkerMetrics {
             "Global gradient norm of the last step before clipping.")),
         learning_rate(registry->AddGauge("diloco_worker_learning_rate",
                                          "Learning rate of the last step.")),
+        tokens_per_second(
+            registry->AddGauge("diloco_worker_step_tokens_per_second",
+                               "Training speed of the last step.")),
+        mfu(registry->AddGauge("diloco_worker_step_mfu_ratio",
+                               "Model FLOPs utilisation of the last step.")),
+        memory_bytes(
+            registry->AddGauge("diloco_worker_peak_device_memory_bytes",
+                               "Peak memory in use on the training device.")),
         step_seconds(registry->AddHistogram(
             "diloco_worker_step_duration_seconds", "Time of one inner step.",
             {0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100})),
@@ -53,6 +61,9 @@ struct WorkerMetrics {
   Gauge* const loss;
   Gauge* const grad_norm;
   Gauge* const learning_rate;
+  Gauge* const tokens_per_second;
+  Gauge* const mfu;
+  Gauge* const memory_bytes;
   Histogram* const step_seconds;
   Histogram* const stall_seconds;
 };

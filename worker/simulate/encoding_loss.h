@@ -14,7 +14,7 @@
 
 #include "absl/status/statusor.h"
 #include "common/config/run_settings.h"
-#include "worker/train/trainer.h"
+#include "worker/sync/trainer.h"
 #include "worker/transport/coordinator_port.h"
 
 namespace diloco::sim {

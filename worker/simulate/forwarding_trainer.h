@@ -6,7 +6,7 @@
 #include <memory>
 #include <utility>
 
-#include "worker/train/trainer.h"
+#include "worker/sync/trainer.h"
 
 namespace diloco::sim {
 

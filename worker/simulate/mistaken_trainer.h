@@ -9,7 +9,7 @@
 
 #include "absl/status/statusor.h"
 #include "absl/strings/string_view.h"
-#include "worker/train/trainer.h"
+#include "worker/sync/trainer.h"
 
 namespace diloco::sim {
 

@@ -92,7 +92,7 @@ void DeclareFlags(Arguments& a, Flags& flags) {
   flags.Count("threads", &a.threads, "of LibTorch; 1 is reproducible", 1,
               kMaxThreads);
   flags.Count("micro-batch", &a.micro_batch, "windows at a time; 0: all");
-  flags.Text("device", &a.device, "cpu or cuda");
+  flags.Text("device", &a.device, "auto, cpu, cuda or cuda:N");
   flags.Text("log-level", &a.log_level, "debug, info, warning or error");
   for (const char* name : {"config", "data", "out"}) flags.Require(name);
 }

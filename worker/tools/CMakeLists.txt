@@ -1,5 +1,5 @@
 # Without LibTorch only what turns text into tokens is built.
-set(needs_torch eval.cc local_run.cc sample.cc train_local.cc)
+set(needs_torch doctor.cc eval.cc local_run.cc sample.cc train_local.cc)
 if(DILOCO_BUILD_WORKER_TORCH)
   diloco_library(worker_tools
     PUBLIC common_base common_io common_config common_model worker_data

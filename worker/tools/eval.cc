@@ -201,8 +201,9 @@ absl::StatusOr<EvalReport> EvaluateModel(
   std::vector<float> theta(static_cast<size_t>(layout.elements));
   RETURN_IF_ERROR(
       ReadHfWeights(fs, options.model, config, layout, absl::MakeSpan(theta)));
-  ASSIGN_OR_RETURN(const std::unique_ptr<Evaluator> evaluator,
-                   MakeEvaluator(config, layout, theta, options.threads));
+  ASSIGN_OR_RETURN(
+      const std::unique_ptr<Evaluator> evaluator,
+      MakeEvaluator(config, layout, theta, options.threads, options.device));
   uint64_t whole = windows.whole;
   uint64_t rest = windows.rest;
   std::vector<int32_t> rest_ids = windows.rest_ids;
@@ -265,6 +266,7 @@ int RunEval(int argc, char** argv) {
               "tokens a window; 0: the model's positions, at most 1024", 0,
               kMaxWindow);
   flags.Count("tokens", &options.tokens, "at most; 0: all");
+  flags.Text("device", &options.device, "auto, cpu, cuda or cuda:N");
   flags.Count("threads", &threads, "of LibTorch", 1, kMaxThreads);
   flags.Switch("json", &json, "one line of JSON");
   flags.Require("model");

@@ -25,6 +25,7 @@ struct EvalOptions {
   uint64_t seq_len = 0;  // 0: the model's positions, at most 1024.
   uint64_t tokens = 0;   // At most, from the beginning; 0: all.
   int threads = 1;
+  std::string device = "auto";
 };
 
 struct EvalReport {

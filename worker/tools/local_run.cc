@@ -40,6 +40,8 @@ class LocalRun {
       report.steps = step.step;
       report.tokens += train_.batch_tokens;
       report.train_loss = step.loss;
+      report.mfu = step.mfu;
+      report.memory_bytes = step.memory_bytes;
       report.eval = step.eval;
       seconds.push_back(step.seconds);
       on_step(step);
@@ -82,11 +84,12 @@ class LocalRun {
     train_.tokens = options_.steps * train_.batch_tokens;
     train_.warmup_tokens = options_.warmup_steps * train_.batch_tokens;
     ASSIGN_OR_RETURN(trainer_,
-                     MakeTorchTrainer(config_, layout_, train_,
+                     MakeTorchReplica(config_, layout_, train_,
                                       {.threads = options_.threads,
                                        .micro_batch = options_.micro_batch,
-                                       .device = options_.device}));
-    return trainer_->Load(0, theta_);
+                                       .device = options_.device,
+                                       .recompute = options_.recompute}));
+    return trainer_->WriteParameters(0, std::exchange(theta_, {}));
   }
 
   absl::Status PrepareModel() {
@@ -157,6 +160,8 @@ class LocalRun {
         ProgressAtStep(0, 1.0 / static_cast<double>(options_.steps), index));
     ASSIGN_OR_RETURN(const StepResult result, trainer_->Step(batch, step.lr));
     step.seconds = absl::ToDoubleSeconds(clock_->Now() - start);
+    step.mfu = result.seconds_at_peak / step.seconds;
+    step.memory_bytes = result.memory_bytes;
     step.loss = result.loss;
     step.grad_norm = result.grad_norm;
     step.skipped = result.skipped;
@@ -219,7 +224,8 @@ class LocalRun {
   }
 
   absl::Status Export() {
-    RETURN_IF_ERROR(trainer_->ReadLocal(0, absl::MakeSpan(theta_)));
+    theta_.resize(layout_.elements);
+    RETURN_IF_ERROR(trainer_->ReadParameters(0, absl::MakeSpan(theta_)));
     return WriteHfDirectory(fs_, options_.out, Contents());
   }
 
@@ -234,7 +240,7 @@ class LocalRun {
   std::optional<TokenDataset> eval_;
   std::optional<double> bytes_per_token_;
   std::string made_with_;  // The shards, as DatasetManifest::made_with.
-  std::unique_ptr<Trainer> trainer_;
+  std::unique_ptr<Replica> trainer_;
 };
 
 }  // namespace

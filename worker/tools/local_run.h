@@ -35,7 +35,8 @@ struct LocalRunOptions {
   std::vector<std::string> tokenizer_files;  // For `out`.
   int threads = 1;
   int64_t micro_batch = 0;
-  std::string device = "cpu";
+  std::string device = "auto";
+  bool recompute = false;
 };
 
 struct LocalEval {
@@ -51,6 +52,8 @@ struct LocalStep {
   double grad_norm = 0;
   double lr = 0;
   double seconds = 0;
+  double mfu = 0;
+  uint64_t memory_bytes = 0;  // The peak on the device so far.
   bool skipped = false;
   std::optional<LocalEval> eval;  // After the step.
 };
@@ -66,6 +69,8 @@ struct LocalReport {
   double tokens_per_second = 0;
   double median_step_seconds = 0;
   double train_seconds = 0;  // All steps.
+  double mfu = 0;            // Of the last step.
+  uint64_t memory_bytes = 0;
 };
 
 // Calls `on_step` after every step. FAILED_PRECONDITION when

@@ -30,6 +30,7 @@ struct SampleSettings {
   std::string prompt;
   std::string tokenizer;
   uint64_t threads = 1;
+  std::string device = "auto";
   SampleOptions options;
 };
 
@@ -61,7 +62,8 @@ absl::StatusOr<std::string> Sample(FileSystem* fs,
   }
   ASSIGN_OR_RETURN(
       const std::unique_ptr<Generator> generator,
-      MakeGenerator(config, layout, theta, static_cast<int>(settings.threads)));
+      MakeGenerator(config, layout, theta, static_cast<int>(settings.threads),
+                    settings.device));
   ASSIGN_OR_RETURN(const std::vector<int32_t> generated,
                    generator->Generate(prompt, options));
   // Decoded as one text: pieces at the seam share characters and spaces. The
@@ -89,6 +91,7 @@ int RunSample(int argc, char** argv) {
   flags.Real("top-p", &settings.options.top_p,
              "draw from the most likely tokens with this much probability");
   flags.Count("seed", &settings.options.seed, "the same seed, the same text");
+  flags.Text("device", &settings.device, "auto, cpu, cuda or cuda:N");
   flags.Count("threads", &settings.threads, "of LibTorch", 1, kMaxThreads);
   flags.Require("model");
   if (const auto code = flags.Parse(argc, argv)) return *code;

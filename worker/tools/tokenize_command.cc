@@ -9,6 +9,7 @@
 
 #include "absl/strings/str_format.h"
 #include "common/base/clock.h"
+#include "common/base/resources.h"
 #include "common/base/status_macros.h"
 #include "common/io/pattern.h"
 #include "worker/limits.h"
@@ -119,7 +120,7 @@ int RunTokenize(int argc, char** argv) {
   std::string separator;
   bool document_per_line = false;
   bool json_lines = false;
-  options.threads = std::max(1u, std::thread::hardware_concurrency());
+  options.threads = UsableCpus();
   Flags flags("tokenize", "Converts text into token shards.");
   flags.Text("in", &in,
              "text or JSON Lines, optionally gzip or Zstandard: "

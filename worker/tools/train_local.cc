@@ -35,6 +35,8 @@ struct Arguments {
   std::string data;
   std::string dtype = "uint16";
   std::string schedule = "wsd";
+  std::string precision = "fp32";
+  std::string recompute = "none";
   std::string tokenizer;
   uint64_t seq_len = 128;
   uint64_t threads = 1;
@@ -86,7 +88,11 @@ void DeclareFlags(Arguments& a, Flags& flags) {
               kMaxThreads);
   flags.Count("micro-batch", &a.micro_batch, "windows at a time; 0: all", 0,
               kMaxCount);
-  flags.Text("device", &a.run.device, "cpu or cuda");
+  flags.Text("device", &a.run.device, "auto, cpu, cuda or cuda:N");
+  flags.Text("precision", &a.precision,
+             "fp32, or bf16 with fp32 master weights");
+  flags.Text("recompute", &a.recompute,
+             "none, or full to recompute activations and save memory");
   flags.Count("log-every", &a.log_every, "steps between lines; 0: none");
   flags.Switch("json", &a.json, "end with one line of JSON");
   flags.Require("data");
@@ -100,6 +106,14 @@ absl::StatusOr<ScheduleShape> ParseShape(const std::string& name) {
   return absl::InvalidArgumentError(
       absl::StrCat("--schedule: \"", name,
                    "\" is not one of wsd, cosine, linear, constant"));
+}
+
+// Whether a flag with two values has the second.
+absl::StatusOr<bool> IsSecond(const char* flag, const std::string& value,
+                              const char* first, const char* second) {
+  if (value == first || value == second) return value == second;
+  return absl::InvalidArgumentError(absl::StrCat(
+      "--", flag, ": \"", value, "\" is not one of ", first, ", ", second));
 }
 
 absl::Status Resolve(Arguments& a) {
@@ -144,6 +158,11 @@ absl::Status Resolve(Arguments& a) {
   a.run.train.seq_len = static_cast<uint32_t>(a.seq_len);
   ASSIGN_OR_RETURN(a.run.train.schedule, ParseShape(a.schedule));
   ASSIGN_OR_RETURN(a.run.format, ParseTokenFormat(a.dtype));
+  ASSIGN_OR_RETURN(const bool bf16,
+                   IsSecond("precision", a.precision, "fp32", "bf16"));
+  if (bf16) a.run.train.precision = Precision::kBf16;
+  ASSIGN_OR_RETURN(a.run.recompute,
+                   IsSecond("recompute", a.recompute, "none", "full"));
   a.run.data = SplitPaths(FileSystem::Posix(), a.data);
   if (!a.tokenizer.empty()) a.run.tokenizer_files = {a.tokenizer};
   a.run.threads = static_cast<int>(a.threads);
@@ -168,7 +187,8 @@ void PrintStep(const Arguments& a, const LocalStep& step) {
       absl::FPrintF(stderr, " | bpb %.4f", *step.eval->bits_per_byte);
     }
   }
-  absl::FPrintF(stderr, "\n");
+  absl::FPrintF(stderr, " | mfu %.1f%% | mem %.2f GB\n", 100 * step.mfu,
+                step.memory_bytes / 1e9);
 }
 
 std::string ReportJson(const LocalReport& report) {
@@ -189,6 +209,8 @@ std::string ReportJson(const LocalReport& report) {
   json["tokens_per_second"] = report.tokens_per_second;
   json["median_step_seconds"] = report.median_step_seconds;
   json["train_seconds"] = report.train_seconds;
+  json["mfu"] = report.mfu;
+  json["device_memory_bytes"] = report.memory_bytes;
   return json.dump();
 }
 

@@ -38,10 +38,17 @@ foreach(library torch_cpu c10)
     INTERFACE_SYSTEM_INCLUDE_DIRECTORIES "${DILOCO_TORCH_DIR}/include")
 endforeach()
 
+# What a target that includes torch_headers.h links. Without OpenMP,
+# at::parallel_for runs on one thread.
+add_library(diloco_torch INTERFACE)
+target_link_libraries(diloco_torch INTERFACE torch_cpu c10 -fopenmp ${CMAKE_DL_LIBS})
+target_compile_options(diloco_torch INTERFACE -fopenmp)
+
+add_subdirectory(cpu)
 diloco_library(worker_train
-  PUBLIC common_base common_io common_tensor common_model common_config
-  PRIVATE torch_cpu c10 PRECOMPILED none)
+  PUBLIC common_model common_config worker_sync worker_train_cpu
+  PRIVATE diloco_torch PRECOMPILED none)
+file(GLOB kernels CONFIGURE_DEPENDS kernels/*.cc)
+target_sources(worker_train PRIVATE ${kernels})
 target_precompile_headers(worker_train PRIVATE torch_headers.h)
-# Plain loops without torch: vectorised, so -O3.
-set_source_files_properties(kernels_cpu.cc PROPERTIES
-  COMPILE_OPTIONS -O3 SKIP_PRECOMPILE_HEADERS ON)
+add_subdirectory(cuda)

@@ -1,50 +1,56 @@
-// Implements adamw.h.
 #include "worker/train/adamw.h"
 
-#include <cmath>
+#include <algorithm>
+#include <vector>
 
-#include "worker/train/kernels_cpu.h"
+#include "worker/train/weights.h"
 
 namespace diloco {
 
 AdamW::AdamW(const TrainSettings& settings, const Layout& layout,
-             const FlatParams& params)
-    : settings_(settings), layout_(layout), params_(params) {
-  exp_avg_ = at::zeros_like(params.values());
-  exp_avg_sq_ = at::zeros_like(params.values());
-  step_ = at::zeros({1}, params.values().options());
-}
-
-void AdamW::Step(double lr) {
-  ++steps_;
-  step_.fill_(static_cast<double>(steps_));
-  for (const FragmentSpec& fragment : layout_.fragments) {
-    StepRange(fragment.first, fragment.decayed_elements, lr,
-              settings_.weight_decay);
-    StepRange(fragment.first + fragment.decayed_elements,
-              fragment.elements - fragment.decayed_elements, lr, 0.0);
+             const Ops& ops, const at::Tensor& values, const at::Tensor& grads)
+    : settings_(settings),
+      ops_(ops),
+      grads_(grads),
+      moments_{ops.empty(values.sizes(), values).zero_(),
+               ops.empty(values.sizes(), values).zero_()} {
+  const auto add = [&](AdamWGroup& group, int64_t first, int64_t end) {
+    for (; first < end; first += kPieceElements) {
+      const int64_t count = std::min(kPieceElements, end - first);
+      group.values.push_back(values.narrow(0, first, count));
+      group.grads.push_back(grads.narrow(0, first, count));
+      group.exp_avg.push_back(moments_[0].narrow(0, first, count));
+      group.exp_avg_sq.push_back(moments_[1].narrow(0, first, count));
+    }
+  };
+  decayed_.weight_decay = settings.weight_decay;
+  for (const FragmentSpec& fragment : layout.fragments) {
+    const int64_t middle = fragment.first + fragment.decayed_elements;
+    add(decayed_, fragment.first, middle);
+    add(undecayed_, middle, fragment.first + fragment.elements);
   }
 }
 
-void AdamW::StepRange(int64_t first, int64_t elements, double lr,
-                      double decay) {
-  if (elements == 0) return;
-  at::_fused_adamw_({params_.values().narrow(0, first, elements)},
-                    {params_.grads().narrow(0, first, elements)},
-                    {exp_avg_.narrow(0, first, elements)},
-                    {exp_avg_sq_.narrow(0, first, elements)}, {}, {step_}, lr,
-                    settings_.beta1, settings_.beta2, decay, settings_.eps,
-                    /*amsgrad=*/false, /*maximize=*/false);
+at::Tensor AdamW::GradientNorm() const {
+  std::vector<at::Tensor> pieces = grads_.split(kPieceElements);
+  for (at::Tensor& piece : pieces) piece = ops_.sum_squares(piece);
+  return at::stack(pieces).sum().sqrt();
 }
 
-double GradientNorm(const at::Tensor& grads) {
-  if (grads.is_cpu()) {
-    return std::sqrt(
-        SumSquaresCpu(grads.numel(), grads.const_data_ptr<float>()));
-  }
-  return at::linalg_vector_norm(grads, 2, std::nullopt, /*keepdim=*/false,
-                                at::kDouble)
-      .item<double>();
+void AdamW::Step(uint64_t number, double lr, const at::Tensor& loss,
+                 const at::Tensor& norm) {
+  const double per_norm = settings_.clip > 0 ? 1 / settings_.clip : 0;
+  const AdamWStep step = {
+      .lr = lr,
+      .beta1 = settings_.beta1,
+      .beta2 = settings_.beta2,
+      .eps = settings_.eps,
+      .number = at::full({}, static_cast<double>(number), grads_.options()),
+      .divisor = ((norm + 1e-6) * per_norm).clamp_min(1).to(at::kFloat),
+      // Zero times a number is NaN unless the number is finite.
+      .skip = ((loss + norm) * 0).ne(0).to(at::kFloat)};
+  ops_.adamw(decayed_, step);
+  ops_.adamw(undecayed_, step);
 }
 
 }  // namespace diloco

@@ -1,5 +1,5 @@
-// AdamW on the flat buffers: one fused call for the decayed and one for the
-// other range of each fragment. Used by torch_trainer.cc.
+// AdamW on the flat buffers, with clipping by the global norm. The device
+// decides on clipping and on skipping, so the host need not wait for the norm.
 #ifndef WORKER_TRAIN_ADAMW_H_
 #define WORKER_TRAIN_ADAMW_H_
 
@@ -7,40 +7,32 @@
 
 #include "common/config/run_settings.h"
 #include "common/tensor/layout.h"
-#include "worker/train/flat_params.h"
-#include "worker/train/torch_headers.h"
+#include "worker/train/kernels/ops.h"
 
 namespace diloco {
 
 class AdamW {
  public:
-  // Moments start at zero. `params` and `layout` must outlive it.
-  AdamW(const TrainSettings& settings, const Layout& layout,
-        const FlatParams& params);
+  // Moments start at zero. `ops` must outlive it.
+  AdamW(const TrainSettings& settings, const Layout& layout, const Ops& ops,
+        const at::Tensor& values, const at::Tensor& grads);
 
-  // One step with the gradients as they are.
-  void Step(double lr);
+  // The gradients' L2 norm, as an fp64 scalar on the device.
+  at::Tensor GradientNorm() const;
+  // Takes step `number` (from 1), unless the loss or the norm is not finite.
+  void Step(uint64_t number, double lr, const at::Tensor& loss,
+            const at::Tensor& norm);
 
-  at::Tensor& exp_avg() { return exp_avg_; }
-  at::Tensor& exp_avg_sq() { return exp_avg_sq_; }
-  uint64_t steps() const { return steps_; }
-  void set_steps(uint64_t steps) { steps_ = steps; }
+  // 0 is exp_avg, and 1 is exp_avg_sq.
+  const at::Tensor& moment(size_t index) const { return moments_[index]; }
 
  private:
-  void StepRange(int64_t first, int64_t elements, double lr, double decay);
-
   const TrainSettings settings_;
-  const Layout& layout_;
-  const FlatParams& params_;
-  at::Tensor exp_avg_;
-  at::Tensor exp_avg_sq_;
-  at::Tensor step_;  // One float: what the kernel's bias correction reads.
-  uint64_t steps_ = 0;
+  const Ops& ops_;
+  const at::Tensor grads_;
+  const at::Tensor moments_[2];
+  AdamWGroup decayed_, undecayed_;
 };
-
-// The L2 norm of the flat gradients, summed in double; infinite or NaN when an
-// element is.
-double GradientNorm(const at::Tensor& grads);
 
 }  // namespace diloco
 

@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "absl/strings/str_cat.h"
+
 namespace diloco {
 
 absl::Status CheckBatch(const ModelConfig& model, const Batch& batch) {
@@ -58,30 +60,6 @@ bool Counts(const Batch& batch, int64_t window, int64_t time) {
   return !Ends(batch, window, time);
 }
 
-// The documents of windows [first, first + windows); windows in a row that are
-// of one document each are one span.
-std::vector<AttentionSpan> FindSpans(const Batch& batch, int64_t first,
-                                     int64_t windows) {
-  const int64_t time = batch.ids_per_window - 1;
-  if (batch.document_end < 0) return {{0, windows, 0, time}};
-  std::vector<AttentionSpan> spans;
-  for (int64_t window = 0; window < windows; ++window) {
-    int64_t begin = 0;
-    for (int64_t t = 0; t < time; ++t) {
-      if (t + 1 < time && !Ends(batch, first + window, t)) continue;
-      const AttentionSpan found = {window, 1, begin, t + 1 - begin};
-      begin = t + 1;
-      if (found.length == time && !spans.empty() &&
-          spans.back().length == time) {
-        ++spans.back().windows;
-      } else {
-        spans.push_back(found);
-      }
-    }
-  }
-  return spans;
-}
-
 }  // namespace
 
 uint64_t CountedPredictions(const Batch& batch, int64_t first,
@@ -99,25 +77,36 @@ uint64_t CountedPredictions(const Batch& batch, int64_t first,
 
 Transformer::Inputs MakeInputs(const Batch& batch, int64_t first,
                                int64_t windows, at::Device device) {
-  const int64_t width = batch.ids_per_window;
-  at::Tensor ids = at::empty({windows, width}, at::kLong);
-  std::copy_n(batch.ids.begin() + first * width, windows * width,
-              ids.data_ptr<int64_t>());
-  Transformer::Inputs inputs;
-  inputs.ids_BT = ids.narrow(1, 0, width - 1).contiguous().to(device);
-  inputs.target_BT = ids.narrow(1, 1, width - 1).contiguous().to(device);
-  at::Tensor weight = at::ones({windows, width - 1}, at::kFloat);
-  if (!batch.counted.empty() || batch.document_end >= 0) {
-    float* out = weight.data_ptr<float>();
-    for (int64_t window = first; window < first + windows; ++window) {
-      for (int64_t t = 0; t + 1 < width; ++t) {
-        *out++ = Counts(batch, window, t) ? 1.0f : 0.0f;
-      }
+  const int64_t length = batch.ids_per_window - 1;
+  const int64_t tokens = windows * length;
+  // One upload from pinned memory, for which the host does not wait. ATen
+  // reuses that memory only once the copy is done.
+  const at::Tensor host =
+      at::zeros({4 * tokens + 1},
+                at::TensorOptions(at::kInt).pinned_memory(!device.is_cpu()));
+  int32_t* const ids = host.data_ptr<int32_t>();
+  int32_t* const targets = ids + tokens;
+  int32_t* const positions = targets + tokens;
+  int32_t* const boundaries = positions + tokens;
+  int64_t documents = 0;
+  int32_t longest = 0;
+  for (int32_t i = 0; i < tokens; ++i) {
+    const int64_t window = first + i / length;
+    const int64_t time = i % length;
+    const int32_t* id = &batch.ids[window * batch.ids_per_window + time];
+    ids[i] = id[0];
+    targets[i] = Counts(batch, window, time) ? id[1] : -1;
+    positions[i] = i - boundaries[documents];
+    longest = std::max(longest, positions[i] + 1);
+    if (time + 1 == length || Ends(batch, window, time)) {
+      boundaries[++documents] = i + 1;
     }
   }
-  inputs.weight_BT = weight.to(device);
-  inputs.spans = FindSpans(batch, first, windows);
-  return inputs;
+  const at::Tensor all = host.to(device, /*non_blocking=*/true);
+  return {all.narrow(0, 0, tokens),
+          all.narrow(0, tokens, tokens),
+          {all.narrow(0, 2 * tokens, tokens),
+           all.narrow(0, 3 * tokens, documents + 1), longest, length}};
 }
 
 }  // namespace diloco

@@ -1,4 +1,4 @@
-// From a Batch to the tensors of a forward pass. Used by torch_trainer.cc and
+// From a Batch to the tensors of a forward pass. Used by torch_replica.cc and
 // probe.cc.
 #ifndef WORKER_TRAIN_BATCH_TENSORS_H_
 #define WORKER_TRAIN_BATCH_TENSORS_H_
@@ -7,7 +7,7 @@
 
 #include "absl/status/status.h"
 #include "common/model/model_config.h"
-#include "worker/train/trainer.h"
+#include "worker/sync/batch.h"
 #include "worker/train/transformer.h"
 
 namespace diloco {

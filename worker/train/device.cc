@@ -1,44 +1,67 @@
-// Implements device.h.
 #include "worker/train/device.h"
 
-#include <dlfcn.h>
-
-#include "absl/strings/match.h"
-#include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
-#include "absl/strings/strip.h"
+#include "common/base/logging.h"
+#include "common/base/status_macros.h"
+#include "worker/sync/device_name.h"
+#include "worker/train/cpu/simd.h"
 
 namespace diloco {
+namespace {
 
-absl::StatusOr<at::Device> OpenDevice(const std::string& name) {
-  if (name == "cpu") return at::Device(at::kCPU);
-  int index = 0;
-  absl::string_view rest = name;
-  if (!absl::ConsumePrefix(&rest, "cuda") ||
-      (!rest.empty() && (!absl::ConsumePrefix(&rest, ":") ||
-                         !absl::SimpleAtoi(rest, &index) || index < 0))) {
+absl::StatusOr<Device> OpenGpu(GpuPlatform& platform, int index) {
+  const absl::StatusOr<int> needed = platform.LoadLibraries();
+  ASSIGN_OR_RETURN(const GpuDriver driver, platform.Driver());
+  if (index >= std::ssize(driver.gpus)) {
+    return absl::FailedPreconditionError(
+        absl::StrCat("the driver shows ", driver.gpus.size(),
+                     " GPU(s), numbered from 0; check CUDA_VISIBLE_DEVICES and "
+                     "the job's allocation"));
+  }
+  RETURN_IF_ERROR(needed.status());
+  // Minor versions are compatible.
+  if (driver.version / 1000 < *needed / 1000) {
+    return absl::FailedPreconditionError(
+        absl::StrCat("the NVIDIA driver is too old: it supports CUDA ",
+                     CudaVersionText(driver.version), " and LibTorch needs ",
+                     CudaVersionText(*needed),
+                     "; update the driver, or build with a LibTorch for its "
+                     "CUDA version (DILOCO_LIBTORCH)"));
+  }
+  ASSIGN_OR_RETURN(const std::string torch_name, platform.Select(index));
+  return Device{absl::StrCat("cuda:", index), torch_name, driver.gpus[index]};
+}
+
+Device OpenBestDevice(GpuPlatform& platform) {
+  const absl::StatusOr<GpuDriver> driver = platform.Driver();
+  if (driver.ok() ? driver->gpus.empty() : absl::IsNotFound(driver.status())) {
+    return {};
+  }
+  const absl::StatusOr<Device> gpu = OpenGpu(platform, 0);
+  if (gpu.ok()) return *gpu;
+  DILOCO_LOG(WARNING) << "using the CPU instead of the GPU: "
+                      << gpu.status().message();
+  return {};
+}
+
+}  // namespace
+
+bool Device::HasBf16() const {
+  return gpu.has_value() ? gpu->capability >= 80 : cpu::HasBf16();
+}
+
+absl::StatusOr<Device> OpenDevice(const std::string& name) {
+  if (name == "cpu") return Device{};
+  if (name == "auto") return OpenBestDevice(*CurrentGpuPlatform());
+  const std::optional<int> index = GpuIndex(name);
+  if (!index.has_value()) {
     return absl::InvalidArgumentError(
-        absl::StrCat("device: \"", name, "\" is not one of cpu, cuda, cuda:N"));
+        absl::StrCat("device: \"", name, "\" is not one of ", kDeviceNames));
   }
-  // The kernels register themselves when the library is loaded.
-  if (!at::hasCUDA() &&
-      dlopen("libtorch_cuda.so", RTLD_NOW | RTLD_GLOBAL) == nullptr) {
-    return absl::FailedPreconditionError(
-        absl::StrCat("device: ", name,
-                     " is not available, LibTorch's CUDA library does not "
-                     "load: ",
-                     dlerror(),
-                     " (build with a LibTorch that has it, as "
-                     "deploy/README.md says of DILOCO_LIBTORCH, or use device: "
-                     "cpu)"));
-  }
-  if (!at::hasCUDA() || at::getNumGPUs() <= static_cast<size_t>(index)) {
-    return absl::FailedPreconditionError(
-        absl::StrCat("device: ", name, " is not available, the driver shows ",
-                     at::hasCUDA() ? at::getNumGPUs() : 0,
-                     " CUDA devices (use device: cpu)"));
-  }
-  return at::Device(at::kCUDA, static_cast<c10::DeviceIndex>(index));
+  absl::StatusOr<Device> gpu = OpenGpu(*CurrentGpuPlatform(), *index);
+  if (gpu.ok()) return gpu;
+  return absl::FailedPreconditionError(absl::StrCat(
+      "device ", name, " is not available: ", gpu.status().message()));
 }
 
 }  // namespace diloco

@@ -1,17 +1,27 @@
-// Opens the device a configuration names. Used by torch_trainer.cc.
+// Opens the device that a configuration names. No torch in this header.
 #ifndef WORKER_TRAIN_DEVICE_H_
 #define WORKER_TRAIN_DEVICE_H_
 
+#include <optional>
 #include <string>
 
 #include "absl/status/statusor.h"
-#include "worker/train/torch_headers.h"
+#include "worker/train/gpu_platform.h"
 
 namespace diloco {
 
-// "cpu", or "cuda" / "cuda:N", for which LibTorch's CUDA library is loaded.
-// FAILED_PRECONDITION says what is missing; INVALID_ARGUMENT for another name.
-absl::StatusOr<at::Device> OpenDevice(const std::string& name);
+struct Device {
+  std::string name = "cpu";        // cpu or cuda:N.
+  std::string torch_name = "cpu";  // As ATen knows it.
+  std::optional<GpuInfo> gpu = {};
+
+  bool HasBf16() const;
+};
+
+// "auto" is the first GPU, or the CPU if there is none. If there is a GPU that
+// cannot be used, a warning says why. FAILED_PRECONDITION gives cause and
+// remedy for a GPU that was asked for; INVALID_ARGUMENT is for an unknown name.
+absl::StatusOr<Device> OpenDevice(const std::string& name);
 
 }  // namespace diloco
 

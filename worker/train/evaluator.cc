@@ -5,8 +5,9 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
+#include "worker/train/backend.h"
 #include "worker/train/batch_tensors.h"
-#include "worker/train/flat_params.h"
+#include "worker/train/kernels/host_memory.h"
 #include "worker/train/torch_guard.h"
 #include "worker/train/transformer.h"
 
@@ -15,12 +16,11 @@ namespace {
 
 class TorchEvaluator final : public Evaluator {
  public:
-  TorchEvaluator(const ModelConfig& model, const Layout& layout,
-                 absl::Span<const float> params)
+  TorchEvaluator(const ModelConfig& model, const Backend& backend,
+                 ModelWeights weights)
       : model_(model),
-        layout_(layout),
-        params_(layout_, ValuesOver(params)),
-        transformer_(model, params_) {}
+        weights_(std::move(weights)),
+        transformer_(model, backend.ops, backend.activations.device()) {}
 
   absl::StatusOr<LossSum> Evaluate(const Batch& batch) override {
     return Guarded("evaluation", [&]() -> absl::StatusOr<LossSum> {
@@ -28,17 +28,17 @@ class TorchEvaluator final : public Evaluator {
       LossSum sum;
       sum.tokens = CountedPredictions(batch, 0, batch.windows);
       if (sum.tokens == 0) return sum;
-      sum.loss_sum =
-          transformer_.Loss(MakeInputs(batch, 0, batch.windows, at::kCPU))
-              .cross_entropy;
+      const Transformer::Inputs inputs = MakeInputs(
+          batch, 0, batch.windows, weights_.embedding.value.device());
+      sum.loss_sum = transformer_.Loss(weights_, inputs)[0].item<double>();
+      TrimHostCache();
       return sum;
     });
   }
 
  private:
   const ModelConfig model_;
-  const Layout layout_;
-  const FlatParams params_;
+  const ModelWeights weights_;
   Transformer transformer_;
 };
 
@@ -46,17 +46,20 @@ class TorchEvaluator final : public Evaluator {
 
 absl::StatusOr<std::unique_ptr<Evaluator>> MakeEvaluator(
     const ModelConfig& model, const Layout& layout,
-    absl::Span<const float> params, int threads) {
+    absl::Span<const float> params, int threads, const std::string& device) {
   if (static_cast<int64_t>(params.size()) != layout.elements) {
     return absl::InvalidArgumentError(absl::StrCat(
         params.size(), " parameter values for a layout of ", layout.elements));
   }
-  return Guarded("evaluator",
-                 [&]() -> absl::StatusOr<std::unique_ptr<Evaluator>> {
-                   at::set_num_threads(std::max(threads, 1));
-                   return std::unique_ptr<Evaluator>(
-                       std::make_unique<TorchEvaluator>(model, layout, params));
-                 });
+  return Guarded(
+      "evaluator", [&]() -> absl::StatusOr<std::unique_ptr<Evaluator>> {
+        ASSIGN_OR_RETURN(const Backend backend,
+                         OpenBackend(device, threads, model, Precision::kFp32));
+        return std::unique_ptr<Evaluator>(std::make_unique<TorchEvaluator>(
+            model, backend,
+            BindWeights(model, layout,
+                        ValuesOver(params).to(backend.activations))));
+      });
 }
 
 }  // namespace diloco

@@ -9,7 +9,7 @@
 #include "absl/types/span.h"
 #include "common/model/model_config.h"
 #include "common/tensor/layout.h"
-#include "worker/train/trainer.h"
+#include "worker/sync/batch.h"
 
 namespace diloco {
 
@@ -22,10 +22,11 @@ class Evaluator {
 };
 
 // `params` has layout.elements values, which are not copied: they outlive the
-// evaluator. On the CPU.
+// evaluator. A GPU gets a copy of them.
 absl::StatusOr<std::unique_ptr<Evaluator>> MakeEvaluator(
     const ModelConfig& model, const Layout& layout,
-    absl::Span<const float> params, int threads);
+    absl::Span<const float> params, int threads,
+    const std::string& device = "cpu");
 
 }  // namespace diloco
 

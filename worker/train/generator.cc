@@ -7,8 +7,8 @@
 #include <utility>
 
 #include "common/base/status_macros.h"
+#include "worker/train/backend.h"
 #include "worker/train/decoder.h"
-#include "worker/train/flat_params.h"
 #include "worker/train/torch_guard.h"
 
 namespace diloco {
@@ -62,12 +62,9 @@ int32_t PickToken(absl::Span<const float> logits, const SampleOptions& options,
 
 class TorchGenerator final : public Generator {
  public:
-  TorchGenerator(const ModelConfig& model, const Layout& layout,
-                 absl::Span<const float> params)
-      : model_(model),
-        layout_(layout),
-        params_(layout_, ValuesOver(params)),
-        decoder_(model, params_) {}
+  TorchGenerator(const ModelConfig& model, const Backend& backend,
+                 ModelWeights weights)
+      : model_(model), decoder_(model, backend, std::move(weights)) {}
 
   absl::StatusOr<std::vector<int32_t>> Generate(
       absl::Span<const int32_t> prompt, const SampleOptions& options) override {
@@ -129,8 +126,6 @@ class TorchGenerator final : public Generator {
   }
 
   const ModelConfig model_;
-  const Layout layout_;
-  const FlatParams params_;
   Decoder decoder_;
 };
 
@@ -138,17 +133,20 @@ class TorchGenerator final : public Generator {
 
 absl::StatusOr<std::unique_ptr<Generator>> MakeGenerator(
     const ModelConfig& model, const Layout& layout,
-    absl::Span<const float> params, int threads) {
+    absl::Span<const float> params, int threads, const std::string& device) {
   if (static_cast<int64_t>(params.size()) != layout.elements) {
     return absl::InvalidArgumentError(absl::StrCat(
         params.size(), " parameter values for a layout of ", layout.elements));
   }
-  return Guarded("generator",
-                 [&]() -> absl::StatusOr<std::unique_ptr<Generator>> {
-                   at::set_num_threads(std::max(threads, 1));
-                   return std::unique_ptr<Generator>(
-                       std::make_unique<TorchGenerator>(model, layout, params));
-                 });
+  return Guarded(
+      "generator", [&]() -> absl::StatusOr<std::unique_ptr<Generator>> {
+        ASSIGN_OR_RETURN(const Backend backend,
+                         OpenBackend(device, threads, model, Precision::kFp32));
+        return std::unique_ptr<Generator>(std::make_unique<TorchGenerator>(
+            model, backend,
+            BindWeights(model, layout,
+                        ValuesOver(params).to(backend.activations))));
+      });
 }
 
 }  // namespace diloco

@@ -37,10 +37,11 @@ class Generator {
 };
 
 // `params` has layout.elements values, which are not copied: they outlive the
-// generator. On the CPU.
+// generator. A GPU gets a copy of them.
 absl::StatusOr<std::unique_ptr<Generator>> MakeGenerator(
     const ModelConfig& model, const Layout& layout,
-    absl::Span<const float> params, int threads);
+    absl::Span<const float> params, int threads,
+    const std::string& device = "cpu");
 
 }  // namespace diloco
 

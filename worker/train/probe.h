@@ -10,7 +10,7 @@
 #include "absl/types/span.h"
 #include "common/model/model_config.h"
 #include "common/tensor/layout.h"
-#include "worker/train/trainer.h"
+#include "worker/train/torch_trainer.h"
 
 namespace diloco {
 
@@ -23,12 +23,12 @@ struct ForwardProbe {
   std::vector<float> grads;  // Of the loss; as the layout.
 };
 
-// `params` has layout.elements values. On the CPU with one
-// thread; costs a fresh model, not for hot paths. Errors as Trainer::Step.
-absl::StatusOr<ForwardProbe> RunForwardProbe(const ModelConfig& model,
-                                             const Layout& layout,
-                                             absl::Span<const float> params,
-                                             const Batch& batch);
+// `params` has layout.elements values. It
+// costs a fresh model, not for hot paths. Errors as Trainer::Step.
+absl::StatusOr<ForwardProbe> RunForwardProbe(
+    const ModelConfig& model, const Layout& layout,
+    absl::Span<const float> params, const Batch& batch,
+    const TorchOptions& options = {}, Precision precision = Precision::kFp32);
 
 }  // namespace diloco
 

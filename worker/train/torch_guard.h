@@ -7,11 +7,27 @@
 #include <new>
 
 #include "absl/status/status.h"
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/string_view.h"
 #include "worker/train/torch_headers.h"
 
 namespace diloco {
+
+// cuBLAS, the CUDA runtime and the CPU's allocator report a lack of memory as
+// plain errors.
+inline absl::Status StatusOfTorchError(absl::string_view what,
+                                       const c10::Error& error) {
+  absl::string_view text = error.what_without_backtrace();
+  text = text.substr(0, text.find('\n'));
+  for (const char* sign :
+       {"out of memory", "ALLOC_FAILED", "can't allocate memory"}) {
+    if (!absl::StrContains(text, sign)) continue;
+    return absl::ResourceExhaustedError(
+        absl::StrCat(what, ": out of memory: ", text));
+  }
+  return absl::InternalError(absl::StrCat(what, ": LibTorch: ", text));
+}
 
 // Calls `body`, which returns a Status or StatusOr. Out of memory is
 // RESOURCE_EXHAUSTED, anything else that torch throws INTERNAL; `what` names
@@ -20,18 +36,10 @@ template <typename Body>
 auto Guarded(absl::string_view what, Body&& body) -> decltype(body()) {
   try {
     return body();
-  } catch (const c10::OutOfMemoryError& e) {
-    return absl::ResourceExhaustedError(
-        absl::StrCat(what,
-                     ": out of device memory (a smaller micro_batch "
-                     "needs less): ",
-                     e.what_without_backtrace()));
   } catch (const c10::Error& e) {
-    return absl::InternalError(
-        absl::StrCat(what, ": LibTorch: ", e.what_without_backtrace()));
+    return StatusOfTorchError(what, e);
   } catch (const std::bad_alloc&) {
-    return absl::ResourceExhaustedError(absl::StrCat(
-        what, ": out of memory (a smaller micro_batch needs less)"));
+    return absl::ResourceExhaustedError(absl::StrCat(what, ": out of memory"));
   } catch (const std::exception& e) {
     return absl::InternalError(absl::StrCat(what, ": ", e.what()));
   }

@@ -4,7 +4,8 @@
 #define WORKER_TRAIN_TORCH_HEADERS_H_
 
 #include <ATen/ATen.h>
+#include <ATen/CPUGeneratorImpl.h>
 #include <ATen/Parallel.h>
-#include <c10/core/GradMode.h>
+#include <c10/core/CachingDeviceAllocator.h>
 
 #endif  // WORKER_TRAIN_TORCH_HEADERS_H_

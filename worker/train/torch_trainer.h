@@ -13,7 +13,8 @@
 #include "common/config/run_settings.h"
 #include "common/model/model_config.h"
 #include "common/tensor/layout.h"
-#include "worker/train/trainer.h"
+#include "worker/sync/replica.h"
+#include "worker/sync/trainer.h"
 
 namespace diloco {
 
@@ -22,7 +23,9 @@ struct TorchOptions {
   // Windows per forward and backward pass; 0: the whole batch at once. Bounds
   // memory, changes only rounding.
   int64_t micro_batch = 0;
-  std::string device = "cpu";  // Or "cuda", "cuda:N".
+  std::string device = "auto";  // Or "cpu", "cuda", "cuda:N".
+  bool recompute =
+      false;  // Keeps only each block's input for the backward pass.
 };
 
 // Parameters and anchors are zero until Load. `model` must be valid
@@ -31,6 +34,10 @@ struct TorchOptions {
 // INVALID_ARGUMENT for an unknown device name or a layout without one of the
 // model's tensors.
 absl::StatusOr<std::unique_ptr<Trainer>> MakeTorchTrainer(
+    const ModelConfig& model, const Layout& layout, const TrainSettings& train,
+    const TorchOptions& options);
+// The same without anchors, for training alone.
+absl::StatusOr<std::unique_ptr<Replica>> MakeTorchReplica(
     const ModelConfig& model, const Layout& layout, const TrainSettings& train,
     const TorchOptions& options);
 

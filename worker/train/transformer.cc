@@ -1,379 +1,235 @@
-// Implements transformer.h.
 #include "worker/train/transformer.h"
 
-#include <algorithm>
 #include <utility>
 
-#include "absl/strings/str_cat.h"
+#include "common/model/training_cost.h"
 
 namespace diloco {
 namespace {
 
-// Logits are made this many bytes at a time on a CPU: they stay in the cache
-// between the product, the softmax and the two products of the backward pass.
-constexpr int64_t kLogitBytes = 2 << 20;
+// The angles are position * theta^(-2i/d), with the frequencies scaled.
+RopeTable MakeRopeTable(const ModelConfig& config, at::Device device) {
+  const auto f64 = at::TensorOptions().dtype(at::kDouble);
+  const at::Tensor exponent_h = at::arange(config.head_dim / 2, f64) *
+                                (-2.0 / static_cast<double>(config.head_dim));
+  at::Tensor frequency_h = at::pow(config.rope_theta, exponent_h);
+  ScaleFrequencies(config.rope_scaling,
+                   {frequency_h.mutable_data_ptr<double>(),
+                    static_cast<size_t>(frequency_h.numel())});
+  const at::Tensor angle_Th =
+      at::outer(at::arange(config.max_positions, f64), frequency_h);
+  return {angle_Th.cos().to(at::kFloat).to(device),
+          angle_Th.sin().to(at::kFloat).to(device)};
+}
+
+// Calls visit(weight, columns) with the columns of y that each weight has.
+template <typename Visit>
+void ForColumns(const std::vector<Weight>& weights, const at::Tensor& y,
+                const Visit& visit) {
+  int64_t first = 0;
+  for (Weight weight : weights) {
+    at::Tensor columns = y.narrow(1, first, weight.value.size(0));
+    first += columns.size(1);
+    visit(weight, columns);
+  }
+}
+
+at::Tensor HeadsAsRows(const at::Tensor& x_NAd) {
+  return x_NAd.contiguous().flatten(0, 1);
+}
 
 }  // namespace
 
-ModelWeights BindWeights(const ModelConfig& config, const FlatParams& params) {
-  ModelWeights weights;
-  weights.embedding = params.Get("model.embed_tokens.weight");
-  for (int64_t layer = 0; layer < config.layers; ++layer) {
-    const auto get = [&](absl::string_view name) {
-      return params.Get(
-          absl::StrCat("model.layers.", layer, ".", name, ".weight"));
-    };
-    BlockWeights block;
-    block.input_norm = get("input_layernorm");
-    block.q = get("self_attn.q_proj");
-    block.k = get("self_attn.k_proj");
-    block.v = get("self_attn.v_proj");
-    if (config.attention_bias) {
-      const auto bias = [&](absl::string_view name) {
-        return params.Get(absl::StrCat("model.layers.", layer, ".self_attn.",
-                                       name, "_proj.bias"));
-      };
-      block.q_bias = bias("q");
-      block.k_bias = bias("k");
-      block.v_bias = bias("v");
-    }
-    if (config.qk_norm) {
-      block.q_norm = get("self_attn.q_norm");
-      block.k_norm = get("self_attn.k_norm");
-    }
-    block.o = get("self_attn.o_proj");
-    block.post_norm = get("post_attention_layernorm");
-    block.gate = get("mlp.gate_proj");
-    block.up = get("mlp.up_proj");
-    block.down = get("mlp.down_proj");
-    weights.blocks.push_back(block);
-  }
-  weights.final_norm = params.Get("model.norm.weight");
-  weights.head = config.tied ? weights.embedding : params.Get("lm_head.weight");
-  return weights;
-}
-
-// The graph of one span's attention.
-struct AttentionPiece {
-  at::Tensor q_leaf, k_leaf, v_leaf, out_BATd;
+struct Transformer::BlockState {
+  at::Tensor in_NH;
+  Normed attention_in;
+  Qkv projected;  // With qk_norm, before it.
+  Normed q_normed, k_normed;
+  Qkv rotated;
+  Attended attended;
+  at::Tensor mid_NH;
+  Normed mlp_in;
+  at::Tensor gate_up, activated_NF;
 };
 
-// What one block's forward pass leaves for its backward pass.
-struct BlockState {
-  at::Tensor h1_NH, rstd1_N1;     // Input of q, k, v.
-  at::Tensor q_NQ, k_NK, v_NK;    // After normalisation and rotation.
-  at::Tensor raw_q_NQ, raw_k_NK;  // Before normalisation (qk_norm).
-  at::Tensor q_rstd, k_rstd;
-  std::vector<AttentionPiece> attention;  // By span.
-  at::Tensor o_NQ;
-  at::Tensor h2_NH, rstd2_N1;  // Input of gate and up.
-  at::Tensor g_NF, u_NF, a_NF;
-};
-
-// Buffers for one batch shape, allocated once and used again every step.
-struct Transformer::Activations {
-  Activations(const ModelConfig& config, int64_t windows, int64_t time,
-              bool keep, at::Device device)
-      : windows(windows), time(time) {
-    const int64_t tokens = windows * time;
-    const int64_t q = config.heads * config.head_dim;
-    const int64_t k = config.kv_heads * config.head_dim;
-    const auto make = [&](int64_t rows, int64_t width) {
-      return at::empty({rows, width},
-                       at::TensorOptions().dtype(at::kFloat).device(device));
-    };
-    const int64_t states = keep ? config.layers : 1;
-    for (int64_t i = 0; i < 2 * states + 1; ++i) {
-      residual_NH.push_back(make(tokens, config.hidden));
-    }
-    for (int64_t i = 0; i < states; ++i) {
-      BlockState s;
-      s.h1_NH = make(tokens, config.hidden);
-      s.rstd1_N1 = make(tokens, 1);
-      s.q_NQ = make(tokens, q);
-      s.k_NK = make(tokens, k);
-      s.v_NK = make(tokens, k);
-      if (config.qk_norm) {
-        s.raw_q_NQ = make(tokens, q);
-        s.raw_k_NK = make(tokens, k);
-        s.q_rstd = make(tokens * config.heads, 1);
-        s.k_rstd = make(tokens * config.kv_heads, 1);
-      }
-      s.o_NQ = make(tokens, q);
-      s.h2_NH = make(tokens, config.hidden);
-      s.rstd2_N1 = make(tokens, 1);
-      s.g_NF = make(tokens, config.ffn);
-      s.u_NF = make(tokens, config.ffn);
-      s.a_NF = make(tokens, config.ffn);
-      blocks.push_back(s);
-    }
-    final_NH = make(tokens, config.hidden);
-    final_rstd_N1 = make(tokens, 1);
-    if (keep) {
-      dx_NH = make(tokens, config.hidden);
-      dh_NH = make(tokens, config.hidden);
-      dq_NQ = make(tokens, q);
-      dk_NK = make(tokens, k);
-      dv_NK = make(tokens, k);
-      do_NQ = make(tokens, q);
-      da_NF = make(tokens, config.ffn);
-    }
-    const int64_t fitting =
-        kLogitBytes / static_cast<int64_t>(sizeof(float)) / config.vocab;
-    logit_rows = device.is_cpu()
-                     ? std::min(tokens, std::max<int64_t>(fitting, 64))
-                     : tokens;
-    logits_RV = make(logit_rows, config.vocab);
-  }
-
-  // Of rows of the batch what a span has, [B, T, heads, d].
-  at::Tensor Of(const AttentionSpan& span, const at::Tensor& x_NA,
-                int64_t heads) const {
-    return x_NA.view({windows, time, heads, -1})
-        .narrow(0, span.window, span.windows)
-        .narrow(1, span.first, span.length);
-  }
-
-  const int64_t windows;
-  const int64_t time;
-  std::vector<AttentionSpan> spans;
-  // Before block 0, then after the attention and after the MLP of each block.
-  std::vector<at::Tensor> residual_NH;
-  std::vector<BlockState> blocks;
-  at::Tensor final_NH, final_rstd_N1;
-  at::Tensor dx_NH, dh_NH, dq_NQ, dk_NK, dv_NK, do_NQ, da_NF;
-  int64_t logit_rows = 0;
-  at::Tensor logits_RV;
-};
-
-Transformer::Transformer(const ModelConfig& config, const FlatParams& params)
+Transformer::Transformer(const ModelConfig& config, Ops ops, at::Device device)
     : config_(config),
-      weights_(BindWeights(config, params)),
-      rope_(MakeRopeTable(config, params.values().device())) {}
+      ops_(std::move(ops)),
+      rope_(MakeRopeTable(config, device)) {}
 
-Transformer::~Transformer() = default;
-
-Transformer::Activations& Transformer::Forward(const at::Tensor& ids_BT,
-                                               std::vector<AttentionSpan> spans,
-                                               bool keep) {
-  std::unique_ptr<Activations>& slot = keep ? train_ : eval_;
-  if (slot == nullptr || slot->windows != ids_BT.size(0) ||
-      slot->time != ids_BT.size(1)) {
-    slot.reset();  // First, so that both never exist at once.
-    slot = std::make_unique<Activations>(config_, ids_BT.size(0),
-                                         ids_BT.size(1), keep, ids_BT.device());
-  }
-  Activations& act = *slot;
-  act.spans = std::move(spans);
-  at::index_select_out(act.residual_NH[0], weights_.embedding.value, 0,
-                       ids_BT.view(-1));
-  for (int64_t i = 0; i < config_.layers; ++i) BlockForward(i, keep, act);
-  at::Tensor& last_NH = act.residual_NH[keep ? 2 * config_.layers : 0];
-  RmsNorm(last_NH, weights_.final_norm.value, config_.rms_norm_eps,
-          act.final_NH, act.final_rstd_N1);
-  return act;
+// A residual goes with a projection of one matrix only.
+at::Tensor Transformer::Project(const Projection& weights, In x,
+                                In residual) const {
+  int64_t width = 0;
+  for (const Weight& weight : weights) width += weight.value.size(0);
+  at::Tensor y = ops_.empty({x.size(0), width}, x);
+  ForColumns(weights, y, [&](Weight& weight, at::Tensor& columns) {
+    ops_.product(x, weight.value.t(), residual, columns);
+  });
+  return y;
 }
 
-void Transformer::BlockForward(int64_t index, bool keep, Activations& act) {
-  const BlockWeights& w = weights_.blocks[index];
-  BlockState& s = act.blocks[keep ? index : 0];
-  const at::Tensor& in_NH = act.residual_NH[keep ? 2 * index : 0];
-  at::Tensor& mid_NH = act.residual_NH[keep ? 2 * index + 1 : 1];
-  at::Tensor& out_NH = act.residual_NH[keep ? 2 * index + 2 : 0];
+at::Tensor Transformer::ProjectBackward(const Projection& weights, In x,
+                                        In dy) const {
+  at::Tensor dx = ops_.empty(x.sizes(), x);
+  at::Tensor so_far;
+  ForColumns(weights, dy, [&](Weight& weight, at::Tensor& columns) {
+    ops_.accumulate(columns.t(), x, weight.grad);
+    ops_.product(columns, weight.value, so_far, dx);
+    so_far = dx;
+  });
+  return dx;
+}
 
-  RmsNorm(in_NH, w.input_norm.value, config_.rms_norm_eps, s.h1_NH, s.rstd1_N1);
-  const auto project = [&](const Weight& weight, const Weight& bias,
-                           at::Tensor& out) {
-    if (config_.attention_bias) {
-      at::addmm_out(out, bias.value, s.h1_NH, weight.value.t());
-    } else {
-      at::mm_out(out, s.h1_NH, weight.value.t());
-    }
-  };
-  project(w.q, w.q_bias, s.q_NQ);
-  project(w.k, w.k_bias, s.k_NK);
-  project(w.v, w.v_bias, s.v_NK);
+Normed Transformer::Norm(const Weight& weight, In x) const {
+  return ops_.norm(x, weight.value, config_.rms_norm_eps);
+}
+
+at::Tensor Transformer::NormBackward(Weight weight, In x, const Normed& normed,
+                                     In dy, In residual) const {
+  return ops_.norm_backward(dy, x, weight.value, normed.rstd_N1, residual,
+                            weight.grad);
+}
+
+Qkv Transformer::SplitHeads(In qkv) const {
+  const std::vector<at::Tensor> parts =
+      qkv.unflatten(1, {-1, config_.head_dim})
+          .split_with_sizes({config_.heads, config_.kv_heads, config_.kv_heads},
+                            1);
+  return {parts[0], parts[1], parts[2]};
+}
+
+void Transformer::Rotate(const Packing& packing, float sign, Qkv& x) const {
+  ops_.rotate(rope_, packing.positions_N, sign, x.q_NAd);
+  ops_.rotate(rope_, packing.positions_N, sign, x.k_NKd);
+}
+
+at::Tensor Transformer::Embed(const ModelWeights& model,
+                              const Inputs& inputs) const {
+  In table = model.embedding.value;
+  at::Tensor x_NH = ops_.empty({inputs.ids_N.size(0), config_.hidden}, table);
+  return at::index_select_out(x_NH, table, 0, inputs.ids_N);
+}
+
+Transformer::BlockState Transformer::RunBlock(const BlockWeights& w, In x_NH,
+                                              const Packing& packing) const {
+  BlockState s;
+  s.in_NH = x_NH;
+  s.attention_in = Norm(w.input_norm, x_NH);
+  const at::Tensor qkv = Project(w.qkv, s.attention_in.y_ND);
+  ForColumns(w.biases, qkv,
+             [](Weight& bias, In columns) { columns.add_(bias.value); });
+  s.rotated = s.projected = SplitHeads(qkv);
   if (config_.qk_norm) {
-    const auto rows = [&](const at::Tensor& x) {
-      return x.view({-1, config_.head_dim});
+    s.q_normed = Norm(w.q_norm, HeadsAsRows(s.projected.q_NAd));
+    s.k_normed = Norm(w.k_norm, HeadsAsRows(s.projected.k_NKd));
+    s.rotated.q_NAd = s.q_normed.y_ND.view_as(s.projected.q_NAd);
+    s.rotated.k_NKd = s.k_normed.y_ND.view_as(s.projected.k_NKd);
+  }
+  Rotate(packing, 1, s.rotated);
+  s.attended = ops_.attend(s.rotated, packing);
+  s.mid_NH = Project(w.out, s.attended.out_NAd.flatten(1), x_NH);
+  s.mlp_in = Norm(w.post_norm, s.mid_NH);
+  s.gate_up = Project(w.gate_up, s.mlp_in.y_ND);
+  s.activated_NF = ops_.swiglu(s.gate_up);
+  return s;
+}
+
+at::Tensor Transformer::BlockBackward(const BlockWeights& w, BlockState s,
+                                      const Packing& packing, In dy_NH) const {
+  ops_.swiglu_backward(ProjectBackward(w.down, s.activated_NF, dy_NH),
+                       s.gate_up);
+  const at::Tensor dmid_NH =
+      NormBackward(w.post_norm, s.mid_NH, s.mlp_in,
+                   ProjectBackward(w.gate_up, s.mlp_in.y_ND, s.gate_up), dy_NH);
+  s.gate_up = s.activated_NF = at::Tensor();
+
+  In out_NAd = s.attended.out_NAd;
+  const int64_t width =
+      (config_.heads + 2 * config_.kv_heads) * config_.head_dim;
+  const at::Tensor dqkv = ops_.empty({dy_NH.size(0), width}, dy_NH);
+  Qkv d = SplitHeads(dqkv);
+  ops_.attend_backward(
+      ProjectBackward(w.out, out_NAd.flatten(1), dmid_NH).view_as(out_NAd),
+      s.rotated, s.attended, packing, d);
+  Rotate(packing, -1, d);
+  if (config_.qk_norm) {
+    const auto back = [&](const Weight& weight, In x, const Normed& y, In dy) {
+      dy.copy_(
+          NormBackward(weight, HeadsAsRows(x), y, HeadsAsRows(dy)).view_as(dy));
     };
-    s.raw_q_NQ.copy_(s.q_NQ);
-    s.raw_k_NK.copy_(s.k_NK);
-    at::Tensor q_rows = rows(s.q_NQ);
-    at::Tensor k_rows = rows(s.k_NK);
-    RmsNorm(rows(s.raw_q_NQ), w.q_norm.value, config_.rms_norm_eps, q_rows,
-            s.q_rstd);
-    RmsNorm(rows(s.raw_k_NK), w.k_norm.value, config_.rms_norm_eps, k_rows,
-            s.k_rstd);
+    back(w.q_norm, s.projected.q_NAd, s.q_normed, d.q_NAd);
+    back(w.k_norm, s.projected.k_NKd, s.k_normed, d.k_NKd);
   }
-  Attention(keep, act, s);
-  at::addmm_out(mid_NH, in_NH, s.o_NQ, w.o.value.t());
-
-  RmsNorm(mid_NH, w.post_norm.value, config_.rms_norm_eps, s.h2_NH, s.rstd2_N1);
-  at::mm_out(s.g_NF, s.h2_NH, w.gate.value.t());
-  at::mm_out(s.u_NF, s.h2_NH, w.up.value.t());
-  SwiGlu(s.g_NF, s.u_NF, s.a_NF);
-  at::addmm_out(out_NH, mid_NH, s.a_NF, w.down.value.t());
+  ForColumns(w.biases, dqkv, [](Weight& bias, In columns) {
+    bias.grad.add_(columns.sum(0, /*keepdim=*/false, at::kFloat));
+  });
+  return NormBackward(w.input_norm, s.in_NH, s.attention_in,
+                      ProjectBackward(w.qkv, s.attention_in.y_ND, dqkv),
+                      dmid_NH);
 }
 
-// From the projections in s to s.o_NQ. Span by span and not with a mask:
-// that would cost the fast kernel, and scores that nobody needs.
-void Transformer::Attention(bool keep, const Activations& act, BlockState& s) {
-  s.attention.clear();
-  // All of them first: a graph must not see its tensors change.
-  for (const AttentionSpan& span : act.spans) {
-    at::Tensor q_BTAd = act.Of(span, s.q_NQ, config_.heads);
-    at::Tensor k_BTAd = act.Of(span, s.k_NK, config_.kv_heads);
-    Rotate(rope_, 0, /*inverse=*/false, q_BTAd);
-    Rotate(rope_, 0, /*inverse=*/false, k_BTAd);
+at::Tensor Transformer::Forward(const ModelWeights& model,
+                                const Inputs& inputs) const {
+  at::Tensor x_NH = Embed(model, inputs);
+  for (const BlockWeights& w : model.blocks) {
+    const BlockState s = RunBlock(w, x_NH, inputs.packing);
+    x_NH = Project(w.down, s.activated_NF, s.mid_NH);
   }
-  for (const AttentionSpan& span : act.spans) {
-    AttentionPiece piece;
-    piece.q_leaf = act.Of(span, s.q_NQ, config_.heads).transpose(1, 2);
-    piece.k_leaf = act.Of(span, s.k_NK, config_.kv_heads).transpose(1, 2);
-    piece.v_leaf = act.Of(span, s.v_NK, config_.kv_heads).transpose(1, 2);
-    {
-      c10::AutoGradMode record(keep);
-      if (keep) {
-        piece.q_leaf = piece.q_leaf.detach().requires_grad_(true);
-        piece.k_leaf = piece.k_leaf.detach().requires_grad_(true);
-        piece.v_leaf = piece.v_leaf.detach().requires_grad_(true);
-      }
-      piece.out_BATd = at::scaled_dot_product_attention(
-          piece.q_leaf, piece.k_leaf, piece.v_leaf, /*attn_mask=*/{},
-          /*dropout_p=*/0.0, /*is_causal=*/true, /*scale=*/std::nullopt,
-          /*enable_gqa=*/config_.heads != config_.kv_heads);
-    }
-    act.Of(span, s.o_NQ, config_.heads)
-        .copy_(piece.out_BATd.detach().transpose(1, 2));
-    if (keep) s.attention.push_back(std::move(piece));
+  return Norm(model.final_norm, x_NH).y_ND;
+}
+
+at::Tensor Transformer::HeadLoss(const ModelWeights& model, In x_NH,
+                                 In targets_N, double scale, In dx_NH) const {
+  const int64_t rows = LogitRows(config_, !x_NH.is_cpu());
+  std::vector<at::Tensor> losses;
+  for (int64_t first = 0; first < x_NH.size(0); first += rows) {
+    const auto chunk = [&](In x) { return x.slice(0, first, first + rows); };
+    at::Tensor logits = Project(model.head, chunk(x_NH));
+    losses.push_back(
+        ops_.cross_entropy(chunk(targets_N), config_.z_loss, scale, logits));
+    if (!dx_NH.defined()) continue;
+    chunk(dx_NH).copy_(ProjectBackward(model.head, chunk(x_NH), logits));
   }
+  return at::cat(losses).sum(0, /*keepdim=*/false, at::kDouble);
 }
 
-at::Tensor Transformer::Logits(const at::Tensor& ids_BT) {
-  c10::NoGradGuard no_grad;
-  Activations& act =
-      Forward(ids_BT, {{0, ids_BT.size(0), 0, ids_BT.size(1)}}, /*keep=*/false);
-  return at::mm(act.final_NH, weights_.head.value.t());
+at::Tensor Transformer::Logits(const ModelWeights& model, const Inputs& inputs,
+                               int64_t count) const {
+  return Project(model.head, Forward(model, inputs).slice(0, -count));
 }
 
-LossTotals Transformer::Loss(const Inputs& inputs) {
-  c10::NoGradGuard no_grad;
-  Activations& act = Forward(inputs.ids_BT, inputs.spans, /*keep=*/false);
-  return HeadLoss(inputs, 1.0, /*backward=*/false, act);
+at::Tensor Transformer::Loss(const ModelWeights& model,
+                             const Inputs& inputs) const {
+  return HeadLoss(model, Forward(model, inputs), inputs.targets_N, 1, {});
 }
 
-LossTotals Transformer::HeadLoss(const Inputs& inputs, double scale,
-                                 bool backward, Activations& act) {
-  const at::Tensor target_N1 = inputs.target_BT.view({-1, 1});
-  const at::Tensor weight_N1 = inputs.weight_BT.view({-1, 1});
-  LossTotals totals;
-  const int64_t tokens = target_N1.size(0);
-  for (int64_t first = 0; first < tokens; first += act.logit_rows) {
-    const int64_t rows = std::min(act.logit_rows, tokens - first);
-    const at::Tensor final_RH = act.final_NH.narrow(0, first, rows);
-    at::Tensor logits_RV = act.logits_RV.narrow(0, 0, rows);
-    at::mm_out(logits_RV, final_RH, weights_.head.value.t());
-    const LossTotals part = CrossEntropy(
-        target_N1.narrow(0, first, rows), weight_N1.narrow(0, first, rows),
-        config_.z_loss, scale, backward, logits_RV);
-    totals.cross_entropy += part.cross_entropy;
-    totals.z_loss += part.z_loss;
-    if (!backward) continue;
-    at::Tensor head_grad = weights_.head.grad;
-    head_grad.addmm_(logits_RV.t(), final_RH);
-    at::Tensor dh_RH = act.dh_NH.narrow(0, first, rows);
-    at::mm_out(dh_RH, logits_RV, weights_.head.value);
-  }
-  return totals;
-}
-
-LossTotals Transformer::LossAndGradient(const Inputs& inputs, double scale) {
-  c10::NoGradGuard no_grad;
-  Activations& act = Forward(inputs.ids_BT, inputs.spans, /*keep=*/true);
-  const LossTotals totals = HeadLoss(inputs, scale, /*backward=*/true, act);
-  at::Tensor norm_grad = weights_.final_norm.grad;
-  RmsNormBackward(act.dh_NH, act.residual_NH[2 * config_.layers],
-                  weights_.final_norm.value, act.final_rstd_N1,
-                  /*accumulate=*/false, act.dx_NH, norm_grad);
-  for (int64_t i = config_.layers - 1; i >= 0; --i) BlockBackward(i, act);
-  at::Tensor embedding_grad = weights_.embedding.grad;
-  embedding_grad.index_add_(0, inputs.ids_BT.view(-1), act.dx_NH);
-  return totals;
-}
-
-// act.dx_NH holds the gradient of the block's output and then of its input.
-void Transformer::BlockBackward(int64_t index, Activations& act) {
-  const BlockWeights& w = weights_.blocks[index];
-  BlockState& s = act.blocks[index];
-  const auto add_outer = [](const Weight& weight, const at::Tensor& dy,
-                            const at::Tensor& x) {
-    at::Tensor grad = weight.grad;
-    grad.addmm_(dy.t(), x);
-  };
-  at::mm_out(act.da_NF, act.dx_NH, w.down.value);
-  add_outer(w.down, act.dx_NH, s.a_NF);
-  SwiGluBackward(act.da_NF, s.a_NF, s.g_NF, s.u_NF);  // a is used up.
-  add_outer(w.gate, s.g_NF, s.h2_NH);
-  add_outer(w.up, s.u_NF, s.h2_NH);
-  at::mm_out(act.dh_NH, s.g_NF, w.gate.value);
-  act.dh_NH.addmm_(s.u_NF, w.up.value);
-  at::Tensor post_grad = w.post_norm.grad;
-  RmsNormBackward(act.dh_NH, act.residual_NH[2 * index + 1], w.post_norm.value,
-                  s.rstd2_N1, /*accumulate=*/true, act.dx_NH, post_grad);
-
-  at::mm_out(act.do_NQ, act.dx_NH, w.o.value);
-  add_outer(w.o, act.dx_NH, s.o_NQ);
-  AttentionBackward(w, s, act);
-  add_outer(w.q, act.dq_NQ, s.h1_NH);
-  add_outer(w.k, act.dk_NK, s.h1_NH);
-  add_outer(w.v, act.dv_NK, s.h1_NH);
-  if (config_.attention_bias) {
-    for (const auto& [bias, dy] :
-         {std::pair(w.q_bias, act.dq_NQ), std::pair(w.k_bias, act.dk_NK),
-          std::pair(w.v_bias, act.dv_NK)}) {
-      at::Tensor grad = bias.grad;
-      grad.add_(dy.sum(0));
+at::Tensor Transformer::LossAndGradient(const ModelWeights& model,
+                                        const Inputs& inputs, double scale,
+                                        bool recompute) const {
+  std::vector<BlockState> kept(model.blocks.size());
+  at::Tensor x_NH = Embed(model, inputs);
+  for (size_t i = 0; i < kept.size(); ++i) {
+    BlockState s = RunBlock(model.blocks[i], x_NH, inputs.packing);
+    x_NH = Project(model.blocks[i].down, s.activated_NF, s.mid_NH);
+    if (recompute) {
+      kept[i].in_NH = s.in_NH;
+    } else {
+      kept[i] = std::move(s);
     }
   }
-  at::mm_out(act.dh_NH, act.dq_NQ, w.q.value);
-  act.dh_NH.addmm_(act.dk_NK, w.k.value);
-  act.dh_NH.addmm_(act.dv_NK, w.v.value);
-  at::Tensor input_grad = w.input_norm.grad;
-  RmsNormBackward(act.dh_NH, act.residual_NH[2 * index], w.input_norm.value,
-                  s.rstd1_N1, /*accumulate=*/true, act.dx_NH, input_grad);
-}
-
-// From act.do_NQ to the gradients of the three projections' outputs.
-void Transformer::AttentionBackward(const BlockWeights& w, BlockState& s,
-                                    Activations& act) {
-  for (size_t i = 0; i < act.spans.size(); ++i) {
-    const AttentionSpan& span = act.spans[i];
-    const AttentionPiece piece = std::move(s.attention[i]);
-    piece.out_BATd.backward(
-        act.Of(span, act.do_NQ, config_.heads).transpose(1, 2));
-    at::Tensor dq_BTAd = act.Of(span, act.dq_NQ, config_.heads);
-    at::Tensor dk_BTAd = act.Of(span, act.dk_NK, config_.kv_heads);
-    dq_BTAd.copy_(piece.q_leaf.grad().transpose(1, 2));
-    dk_BTAd.copy_(piece.k_leaf.grad().transpose(1, 2));
-    act.Of(span, act.dv_NK, config_.kv_heads)
-        .copy_(piece.v_leaf.grad().transpose(1, 2));
-    Rotate(rope_, 0, /*inverse=*/true, dq_BTAd);
-    Rotate(rope_, 0, /*inverse=*/true, dk_BTAd);
+  const Normed last = Norm(model.final_norm, x_NH);
+  at::Tensor dx_NH = ops_.empty(x_NH.sizes(), x_NH);
+  at::Tensor losses =
+      HeadLoss(model, last.y_ND, inputs.targets_N, scale, dx_NH);
+  dx_NH = NormBackward(model.final_norm, x_NH, last, dx_NH);
+  for (size_t i = kept.size(); i-- > 0;) {
+    const BlockWeights& w = model.blocks[i];
+    if (recompute) kept[i] = RunBlock(w, kept[i].in_NH, inputs.packing);
+    dx_NH = BlockBackward(w, std::move(kept[i]), inputs.packing, dx_NH);
   }
-  s.attention.clear();
-  if (!config_.qk_norm) return;
-  const auto rows = [&](const at::Tensor& x) {
-    return x.view({-1, config_.head_dim});
-  };
-  at::Tensor dq_rows = rows(act.dq_NQ);
-  at::Tensor dk_rows = rows(act.dk_NK);
-  at::Tensor q_grad = w.q_norm.grad;
-  at::Tensor k_grad = w.k_norm.grad;
-  RmsNormBackward(dq_rows.clone(), rows(s.raw_q_NQ), w.q_norm.value, s.q_rstd,
-                  /*accumulate=*/false, dq_rows, q_grad);
-  RmsNormBackward(dk_rows.clone(), rows(s.raw_k_NK), w.k_norm.value, s.k_rstd,
-                  /*accumulate=*/false, dk_rows, k_grad);
+  model.embedding.grad.index_add_(0, inputs.ids_N, dx_NH.to(at::kFloat));
+  return losses;
 }
 
 }  // namespace diloco

@@ -11,7 +11,7 @@
 #include <utility>
 #include <vector>
 
-#include "worker/train/trainer.h"
+#include "worker/sync/trainer.h"
 
 namespace diloco {
 

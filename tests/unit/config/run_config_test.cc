@@ -317,8 +317,8 @@ TEST_CASE("what this build does not have is refused by name") {
       with("seq_len: 64", "seq_len: 64, assignment: leased")[0],
       "run.yaml:3:21: data.assignment: leased hands out the training files of "
       "data.manifest"));
-  CHECK(absl::StrContains(with("512}", "512, precision: bf16}")[1],
-                          "bf16: it is not available yet"));
+  CHECK(absl::StrContains(with("512}", "512, precision: fp16}")[1],
+                          "one of fp32, bf16"));
 }
 
 TEST_CASE("cross-checks name both sides") {

@@ -108,7 +108,8 @@ TEST_CASE("C4.4 required keys, names and types of a worker's file") {
     const char* words;
   };
   const Case cases[] = {
-      {"device: cuda", "not available yet"},
+      {"device: cuda:x", "auto, cpu, cuda or cuda:N"},
+      {"recompute: some", "one of none, full"},
       {"device: tpu", "expected cpu"},
       {"threads: 0", "from 1 to 1024, or auto"},
       {"dtype: uint8", "expected one of uint16, uint32"},

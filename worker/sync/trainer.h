@@ -1,11 +1,11 @@
 // The trainer seam: one replica of the model, its optimiser and its anchors
-// (the last global copy of each fragment). No torch here. The LibTorch
-// implementation is torch_trainer.h; tests use a fake with known gradients.
+// (the last global copy of each fragment). No torch here. The
+// implementation is replica_trainer.h; tests use a fake with known gradients.
 //
 // One thread at a time, always the same one (LibTorch's memory grows when steps
 // run on fresh threads).
-#ifndef WORKER_TRAIN_TRAINER_H_
-#define WORKER_TRAIN_TRAINER_H_
+#ifndef WORKER_SYNC_TRAINER_H_
+#define WORKER_SYNC_TRAINER_H_
 
 #include <cstdint>
 #include <functional>
@@ -17,40 +17,9 @@
 #include "common/io/digest.h"
 #include "common/tensor/layout.h"
 #include "common/tensor/part_file.h"
+#include "worker/sync/batch.h"
 
 namespace diloco {
-
-// `windows` rows of `ids_per_window` token ids; each row gives
-// ids_per_window - 1 predictions.
-struct Batch {
-  std::vector<int32_t> ids;
-  int64_t windows = 0;
-  int64_t ids_per_window = 0;
-  // One flag per prediction, row after row: 0 leaves it out of loss and
-  // gradient. Empty: all count.
-  std::vector<uint8_t> counted;
-  // Id that ends a document; -1: none does. With it a window is what its
-  // documents, each cut off at the window's ends, would be alone: attention
-  // does not reach from one into another, positions begin anew in each, and the
-  // first id of one is not predicted from the last of the one before it.
-  int64_t document_end = -1;
-  // One flag per id: 1 for one that ends a document besides. Empty: none does.
-  // Without document_end they have no meaning.
-  std::vector<uint8_t> ends;
-};
-
-struct StepResult {
-  double loss = 0;       // Mean cross-entropy, nats per token, before the step.
-  double z_loss = 0;     // Mean of the z-loss term; not part of `loss`.
-  double grad_norm = 0;  // Before clipping.
-  bool skipped = false;  // Non-finite: parameters and moments are untouched.
-  uint64_t tokens = 0;   // Predictions that counted.
-};
-
-struct LossSum {
-  double loss_sum = 0;  // Nats.
-  uint64_t tokens = 0;
-};
 
 class Trainer {
  public:
@@ -114,4 +83,4 @@ class Trainer {
 
 }  // namespace diloco
 
-#endif  // WORKER_TRAIN_TRAINER_H_
+#endif  // WORKER_SYNC_TRAINER_H_

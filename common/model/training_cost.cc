@@ -1,0 +1,41 @@
+#include "common/model/training_cost.h"
+
+#include <algorithm>
+
+namespace diloco {
+
+double TrainingFlopsPerToken(const ModelConfig& model, int64_t seq_len) {
+  const int64_t q = model.heads * model.head_dim;
+  const int64_t kv = model.kv_heads * model.head_dim;
+  const int64_t block =
+      model.hidden * (2 * q + 2 * kv + 3 * model.ffn) + q * seq_len;
+  return 6 *
+         static_cast<double>(model.layers * block + model.hidden * model.vocab);
+}
+
+// Each chunk reads the head and rewrites its gradient, so it must not be small.
+int64_t LogitRows(const ModelConfig& model, bool gpu) {
+  const int64_t rows = (gpu ? 1 << 28 : 1 << 25) / model.vocab;
+  return rows < 256 ? rows : rows - rows % 128;
+}
+
+uint64_t TrainingStateBytes(int64_t elements, TrainingMode mode) {
+  return static_cast<uint64_t>(elements) * (mode.gpu && mode.bf16 ? 18 : 16);
+}
+
+uint64_t ActivationBytes(const ModelConfig& model, int64_t tokens,
+                         TrainingMode mode) {
+  const int64_t q = model.heads * model.head_dim;
+  const int64_t kv = model.kv_heads * model.head_dim;
+  const int64_t block = 4 * model.hidden + 2 * q + 2 * kv + 3 * model.ffn +
+                        (model.qk_norm ? q + kv : 0);
+  const int64_t kept = mode.recompute ? model.layers * model.hidden + block
+                                      : model.layers * block;
+  const int64_t gradients = 4 * model.hidden + model.ffn;
+  const int64_t logits =
+      std::min(tokens, LogitRows(model, mode.gpu)) * model.vocab;
+  return static_cast<uint64_t>(tokens * (kept + gradients) + logits) *
+         (mode.gpu && mode.bf16 ? 2 : 4);
+}
+
+}  // namespace diloco

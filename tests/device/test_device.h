@@ -1,0 +1,43 @@
+// A strict stand-in for a GPU, on ATen's PrivateUse1 back end. With
+// DILOCO_TEST_DEVICE=1 it takes CUDA's place in any program that links it.
+//
+// Its addresses fault when the host follows them, new memory holds NaN, and an
+// operation that mixes host and device tensors throws. The work itself is done
+// by CPU kernels, so it cannot show stream races, CUDA's rounding, or speed.
+#ifndef TESTS_DEVICE_TEST_DEVICE_H_
+#define TESTS_DEVICE_TEST_DEVICE_H_
+
+#include <cstdint>
+#include <set>
+#include <string>
+
+#include "worker/train/gpu_platform.h"
+
+namespace diloco::testing {
+
+struct TestDeviceState {
+  // What it pretends to be.
+  GpuInfo gpu = {"test device (as A100-SXM4)", 80, 4'000'000'000};
+  bool has_plugin = true;
+  std::string throwing_op;  // Such as "aten::_fused_rms_norm".
+  std::string wrong_op;     // Its first result is 10 % off.
+
+  // What it has seen.
+  int64_t ops = 0;
+  int64_t syncs = 0;  // Times that the host waited for the device.
+  uint64_t uploaded_bytes = 0;
+  uint64_t peak_bytes = 0;
+  std::set<std::string> op_names;
+};
+TestDeviceState& TestDevice();
+
+// Registers the back end with ATen, and returns ATen's name for the device.
+std::string RegisterTestDevice();
+// Where the bytes behind a device address lie. Throws for a host address.
+void* HostAddress(const void* device_address);
+// Counts the Meta device's allocations in `peak_bytes` as well.
+void CountMetaMemory();
+
+}  // namespace diloco::testing
+
+#endif  // TESTS_DEVICE_TEST_DEVICE_H_

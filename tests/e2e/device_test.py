@@ -1,0 +1,103 @@
+"""Whole runs on the code path of CUDA, and the messages about missing GPUs.
+
+The GPU is the test device, unless tests/gpu/run asks for the real one.
+"""
+
+import json
+import os
+import unittest
+
+import harness
+
+REAL = bool(os.environ.get("DILOCO_REAL_GPU"))
+GPU_WORKER = harness.WORKER if REAL else os.path.join(harness.BIN, "diloco-test-worker")
+GPU_ENV = {**os.environ, "DILOCO_TEST_DEVICE": "1"}
+
+
+def train_local(program, *flags, env=None):
+    shape = "--layers 2 --hidden 32 --heads 2 --kv-heads 1 --ffn 64 --vocab 256 --seq-len 32"
+    data = harness.data_dir()
+    files = ["--data", f"{data}/train-0.bin", "--eval", f"{data}/valid.bin"]
+    return harness.run([program, "train-local", *shape.split(), *files, "--json", *flags], env=env)
+
+
+class OnTheGpu(unittest.TestCase):
+    def test_a_gpu_worker_and_a_cpu_worker_finish_one_run(self):
+        for precision in ("fp32", "bf16"):
+            change = {
+                "train": {"precision": precision},
+                "eval": {"every": "2 rounds", "shard": f"{harness.data_dir()}/valid.bin"},
+            }
+            with self.subTest(precision), harness.Cluster(rounds=4, change=change) as cluster:
+                cluster.start_coordinator()
+                cluster.start_worker(0, change={"device": "cpu"})
+                gpu = cluster.workers[1] = cluster.start_program(
+                    [GPU_WORKER, "run", "--config", cluster.write_worker_file(1)], "gpu", GPU_ENV
+                )
+                cluster.finish()
+                self.assertIn("device=cuda:0", gpu.log())
+                self.assertRegex(gpu.log(), r"tok/s .* mfu [\d.]+% \| mem [\d.]+ GB")
+                self.assertNotRegex(gpu.log(), "self-test|damaged")
+                for worker in cluster.status()["workers"]:
+                    self.assertEqual(int(worker["rounds_folded"]), 4)
+                    self.assertGreater(worker["progress"]["mfu"], 0)
+                    self.assertLess(worker["progress"]["loss"], 4.5)
+
+    def test_bf16_ends_within_one_percent_of_fp32(self):
+        losses = []
+        for precision in ("fp32", "bf16"):
+            flags = ["--device=cuda", "--steps=200", "--warmup-steps=20", "--precision", precision]
+            done = train_local(GPU_WORKER, *flags, env=GPU_ENV)
+            self.assertEqual(done.returncode, 0, done.stderr)
+            losses.append(json.loads(done.stdout)["eval_loss"])
+        print("evaluation loss in fp32 and bf16:", losses)
+        self.assertLess(losses[0], 2.5)
+        self.assertNotEqual(losses[0], losses[1])
+        self.assertAlmostEqual(losses[1] / losses[0], 1, delta=0.01)
+
+    def test_doctor_tests_every_fast_operation(self):
+        done = harness.run([GPU_WORKER, "doctor"], env=GPU_ENV)
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+        self.assertIn("cuda:0 bf16: flash attention ok", done.stdout)
+        self.assertRegex(done.stdout, r"cuda:0 fp32: \d+ tokens/s, MFU")
+
+
+def fake_driver(version, init=0):
+    return {
+        **os.environ,
+        "LD_LIBRARY_PATH": os.path.join(harness.BIN, os.pardir, "fake-driver"),
+        "FAKE_CUDA_VERSION": str(version),
+        "FAKE_CUDA_INIT": str(init),
+    }
+
+
+class WithoutAUsableGpu(unittest.TestCase):
+    def test_each_cause_gets_one_line(self):
+        for device, env, cause in (
+            ("cuda", fake_driver(11040), "too old: it supports CUDA 11.4"),
+            ("cuda", fake_driver(13000, init=803), "error 803.*nvidia-smi"),
+            ("cuda:1", fake_driver(13000), "shows 1 GPU"),
+            ("gpu", None, "auto, cpu, cuda or cuda:N"),
+        ):
+            with self.subTest(cause):
+                done = train_local(harness.WORKER, "--device", device, env=env)
+                self.assertEqual(done.returncode, 2 if device == "gpu" else 1)
+                self.assertRegex(done.stderr, cause)
+                self.assertTrue(harness.one_line(done.stderr), done.stderr)
+
+    def test_auto_warns_once_and_trains_on_the_cpu(self):
+        done = train_local(harness.WORKER, "--steps=1", env=fake_driver(11040))
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertEqual(done.stderr.count("using the CPU instead of the GPU"), 1)
+
+    def test_the_shipped_worker_has_no_test_device_and_leaves_its_scratch_alone(self):
+        with harness.Cluster() as cluster:
+            env = {**GPU_ENV, "CUDA_VISIBLE_DEVICES": ""}
+            worker = cluster.start_worker(0, env=env, change={"device": "cuda"})
+            self.assertEqual(worker.wait(), 2)
+            self.assertRegex(worker.log(), "no NVIDIA driver|shows 0 GPU")
+            self.assertFalse(os.path.exists(cluster.path("scratch-0")))
+
+
+if __name__ == "__main__":
+    harness.main()

@@ -1,0 +1,1 @@
+diloco_library(worker_sync PUBLIC common_base common_io common_tensor)

@@ -1,0 +1,51 @@
+// The seam between training and synchronisation. No torch here.
+#ifndef WORKER_SYNC_REPLICA_H_
+#define WORKER_SYNC_REPLICA_H_
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "absl/types/span.h"
+#include "worker/sync/batch.h"
+
+namespace diloco {
+
+// All that synchronisation needs of a model: ranges of its fp32 master
+// parameters, in the order of the Layout.
+class Parameters {
+ public:
+  virtual ~Parameters() = default;
+  virtual absl::Status ReadParameters(int64_t first, absl::Span<float> out) = 0;
+  virtual absl::Status WriteParameters(int64_t first,
+                                       absl::Span<const float> values) = 0;
+};
+
+// One copy of the model with its optimiser. It is used from one thread, always
+// the same one.
+class Replica : public Parameters {
+ public:
+  // As Trainer::Step and Trainer::Evaluate.
+  virtual absl::StatusOr<StepResult> Step(const Batch& batch, double lr) = 0;
+  virtual absl::StatusOr<LossSum> Evaluate(const Batch& batch) = 0;
+  // The loss of other parameters; training is not affected. Calls with the same
+  // `revision` pass the same values.
+  virtual absl::StatusOr<LossSum> EvaluateAt(absl::Span<const float> theta,
+                                             uint64_t revision,
+                                             const Batch& batch) = 0;
+
+  // The optimiser's state is a step count, and buffers as long as the
+  // parameters. `buffer` is an index into their names.
+  virtual std::vector<std::string> optimizer_buffers() const = 0;
+  virtual absl::Status ReadOptimizer(size_t buffer, int64_t first,
+                                     absl::Span<float> out) = 0;
+  virtual absl::Status WriteOptimizer(size_t buffer, int64_t first,
+                                      absl::Span<const float> values) = 0;
+  virtual uint64_t optimizer_steps() const = 0;
+  virtual void set_optimizer_steps(uint64_t steps) = 0;
+};
+
+}  // namespace diloco
+
+#endif  // WORKER_SYNC_REPLICA_H_

@@ -1,0 +1,85 @@
+#include "worker/train/diagnosis.h"
+
+#include <torch/headeronly/version.h>
+
+#include "common/base/clock.h"
+#include "common/base/status_macros.h"
+#include "common/model/initialiser.h"
+#include "worker/train/torch_replica.h"
+
+namespace diloco {
+namespace {
+
+// Large enough to keep the device busy.
+ModelConfig TrialModel(const Device& device) {
+  const bool large = device.gpu.has_value() && device.gpu->memory_bytes > 7e9;
+  ModelConfig model;
+  model.layers = large ? 12 : 2;
+  model.heads = large ? 16 : 4;
+  model.kv_heads = model.heads / 2;
+  model.head_dim = 64;
+  model.hidden = model.heads * model.head_dim;
+  model.ffn = model.hidden * 11 / 4;
+  model.vocab = large ? 32000 : 1024;
+  model.max_positions = large ? 2048 : 128;
+  return model;
+}
+
+Batch TrialBatch(const ModelConfig& model) {
+  Batch batch;
+  batch.windows = 8;
+  batch.ids_per_window = model.max_positions + 1;
+  for (int64_t i = 0; i < batch.windows * batch.ids_per_window; ++i) {
+    batch.ids.push_back(static_cast<int32_t>(i * i % model.vocab));
+  }
+  return batch;
+}
+
+}  // namespace
+
+absl::StatusOr<Diagnosis> Diagnose(const Device& device, Precision precision,
+                                   int threads) {
+  at::set_num_threads(threads);
+  const ModelConfig model = TrialModel(device);
+  const Backend backend =
+      MakeBackend(device, model, precision, /*self_test=*/true);
+  ASSIGN_OR_RETURN(const Layout layout, BuildLayout(ModelTensors(model), 1));
+  std::vector<float> theta(layout.elements);
+  RETURN_IF_ERROR(InitialiseTheta(model, layout, 1, absl::MakeSpan(theta)));
+  ASSIGN_OR_RETURN(
+      const std::unique_ptr<Replica> replica,
+      MakeReplicaOn(backend, model, layout, {}, MemoryFit(0, false)));
+  RETURN_IF_ERROR(replica->WriteParameters(0, theta));
+
+  constexpr int kSteps = 5;
+  constexpr double kRate = 1e-4;
+  const Batch batch = TrialBatch(model);
+  ASSIGN_OR_RETURN(const StepResult first, replica->Step(batch, kRate));
+  StepResult last;
+  const Instant begin = Clock::Real()->Now();
+  for (int i = 0; i < kSteps; ++i) {
+    ASSIGN_OR_RETURN(last, replica->Step(batch, kRate));
+  }
+  const double seconds =
+      absl::ToDoubleSeconds(Clock::Real()->Now() - begin) / kSteps;
+  if (!(last.loss < first.loss)) {
+    return absl::InternalError(
+        absl::StrCat("training does not lower the loss: from ", first.loss,
+                     " to ", last.loss));
+  }
+
+  Diagnosis found;
+  for (const OpCheck& check : backend.checks) {
+    found.checks.emplace_back(check.name, check.result);
+  }
+  found.parameters = layout.parameters;
+  found.batch_tokens = batch.windows * model.max_positions;
+  found.tokens_per_second = found.batch_tokens / seconds;
+  found.mfu = last.seconds_at_peak / seconds;
+  found.memory_bytes = last.memory_bytes;
+  return found;
+}
+
+std::string TorchVersion() { return TORCH_VERSION; }
+
+}  // namespace diloco

@@ -1,0 +1,33 @@
+// Runs the self-test on a device and times some training steps, for
+// `diloco-worker doctor`. No torch in this header.
+#ifndef WORKER_TRAIN_DIAGNOSIS_H_
+#define WORKER_TRAIN_DIAGNOSIS_H_
+
+#include <cstdint>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "common/config/run_settings.h"
+#include "worker/train/device.h"
+
+namespace diloco {
+
+struct Diagnosis {
+  std::vector<std::pair<std::string, absl::Status>> checks;
+  int64_t parameters = 0;
+  int64_t batch_tokens = 0;
+  double tokens_per_second = 0;
+  double mfu = 0;
+  uint64_t memory_bytes = 0;
+};
+
+// INTERNAL when the steps fail, or do not lower the loss.
+absl::StatusOr<Diagnosis> Diagnose(const Device& device, Precision precision,
+                                   int threads);
+
+std::string TorchVersion();
+
+}  // namespace diloco
+
+#endif  // WORKER_TRAIN_DIAGNOSIS_H_

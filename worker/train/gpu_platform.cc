@@ -1,0 +1,142 @@
+#include "worker/train/gpu_platform.h"
+
+#include <dlfcn.h>
+
+#include <filesystem>
+
+#include "absl/strings/str_cat.h"
+#include "common/base/status_macros.h"
+#include "worker/train/torch_guard.h"
+
+namespace diloco {
+namespace {
+
+// The driver's C API, loaded at run time so that the worker starts without it.
+class DriverLibrary {
+ public:
+  absl::StatusOr<GpuDriver> Query() const {
+    if (library_ == nullptr) {
+      return absl::NotFoundError(
+          "no NVIDIA driver (libcuda.so.1 was not found); install one, give "
+          "the container a GPU, or use device cpu");
+    }
+    GpuDriver driver;
+    RETURN_IF_ERROR(Call("cuDriverGetVersion", &driver.version));
+    const absl::Status started = Call("cuInit", 0u);
+    if (absl::IsOutOfRange(started)) return driver;
+    RETURN_IF_ERROR(started);
+    int count = 0;
+    RETURN_IF_ERROR(Call("cuDeviceGetCount", &count));
+    for (int i = 0; i < count; ++i) {
+      ASSIGN_OR_RETURN(driver.gpus.emplace_back(), Describe(i));
+    }
+    return driver;
+  }
+
+ private:
+  // Values of CUresult and CUdevice_attribute.
+  static constexpr int kNoDevice = 100;
+  static constexpr int kCapabilityMajor = 75;
+  static constexpr int kCapabilityMinor = 76;
+
+  template <typename... Args>
+  absl::Status Call(const char* name, Args... args) const {
+    const auto function =
+        reinterpret_cast<int (*)(Args...)>(dlsym(library_, name));
+    const int result = function == nullptr ? -1 : function(args...);
+    if (result == 0) return absl::OkStatus();
+    if (result == kNoDevice) return absl::OutOfRangeError("no GPU is visible");
+    return absl::FailedPreconditionError(absl::StrCat(
+        "the NVIDIA driver does not work (", name, " returned CUDA error ",
+        result, "); check it with nvidia-smi"));
+  }
+
+  absl::StatusOr<GpuInfo> Describe(int index) const {
+    int device = 0, major = 0, minor = 0;
+    size_t bytes = 0;
+    char name[256] = {};
+    RETURN_IF_ERROR(Call("cuDeviceGet", &device, index));
+    RETURN_IF_ERROR(
+        Call("cuDeviceGetName", name, int{sizeof(name) - 1}, device));
+    RETURN_IF_ERROR(
+        Call("cuDeviceGetAttribute", &major, kCapabilityMajor, device));
+    RETURN_IF_ERROR(
+        Call("cuDeviceGetAttribute", &minor, kCapabilityMinor, device));
+    RETURN_IF_ERROR(Call("cuDeviceTotalMem_v2", &bytes, device));
+    return GpuInfo{name, 10 * major + minor, bytes};
+  }
+
+  void* const library_ = dlopen("libcuda.so.1", RTLD_NOW);
+};
+
+class Cuda final : public GpuPlatform {
+ public:
+  absl::StatusOr<GpuDriver> Driver() override {
+    return DriverLibrary().Query();
+  }
+
+  // ATen looks for its CUDA hooks only once, so nothing may ask it about CUDA
+  // before this.
+  absl::StatusOr<int> LoadLibraries() override {
+    if (dlopen("libtorch_cuda.so", RTLD_NOW) == nullptr) {
+      return absl::FailedPreconditionError(
+          absl::StrCat("the NVIDIA libraries are missing (", dlerror(),
+                       "); run deploy/setup --cuda"));
+    }
+    return Guarded("loading CUDA", []() -> absl::StatusOr<int> {
+      return static_cast<int>(at::detail::getCUDAHooks().versionCUDART());
+    });
+  }
+
+  absl::StatusOr<const cuda::Plugin*> LoadPlugin() override {
+    std::error_code ignored;
+    const std::filesystem::path path =
+        std::filesystem::read_symlink("/proc/self/exe", ignored)
+            .replace_filename("libdiloco_cuda.so");
+    void* library = dlopen(path.c_str(), RTLD_NOW);
+    void* entry =
+        library == nullptr ? nullptr : dlsym(library, cuda::kPluginEntry);
+    if (entry == nullptr) {
+      return absl::NotFoundError(absl::StrCat(
+          dlerror(), "; configure a fresh build with nvcc on the PATH"));
+    }
+    return reinterpret_cast<const cuda::Plugin* (*)()>(entry)();
+  }
+
+  absl::StatusOr<std::string> Select(int index) override {
+    return Guarded("starting CUDA", [&]() -> absl::StatusOr<std::string> {
+      const at::Device device(at::kCUDA, static_cast<c10::DeviceIndex>(index));
+      at::globalContext().lazyInitDevice(at::kCUDA);
+      c10::impl::getDeviceGuardImpl(at::kCUDA)->setDevice(device);
+      at::globalContext().setAllowTF32CuBLAS(true);
+      // This fails on a GPU that is taken, or that LibTorch has no kernels for.
+      at::ones({1}, device).item();
+      return device.str();
+    });
+  }
+
+  uint64_t PeakMemoryBytes(int index) override {
+    return c10::getDeviceAllocator(at::kCUDA)
+        ->getDeviceStats(static_cast<c10::DeviceIndex>(index))
+        .allocated_bytes[0]
+        .peak;
+  }
+};
+
+}  // namespace
+
+std::string CudaVersionText(int version) {
+  return absl::StrCat(version / 1000, ".", version % 1000 / 10);
+}
+
+GpuPlatform& CudaPlatform() {
+  static Cuda cuda;
+  return cuda;
+}
+
+GpuPlatform*& CurrentGpuPlatform() {
+  static GpuPlatform* platform = &CudaPlatform();
+  return platform;
+}
+
+}  // namespace diloco

@@ -53,13 +53,13 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
                .required = required});
   };
   add("coordinator", HostPort(&config->coordinator),
-      "Where the coordinator listens.", true);
+      "Address of the coordinator's `listen.control`.", true);
   add("name", Name(&config->name),
-      "This worker's name, unique in the run; its state is kept under it.",
-      true);
+      "Name of this worker; must be unique in the run.", true);
   add("run", OrNone(Name(&config->run), &config->run),
-      "Join only a run of this name.");
-  add("lineage", LineageId(&config->lineage), "Join only this lineage.");
+      "Refuse to join a run with any other name.");
+  add("lineage", LineageId(&config->lineage),
+      "Refuse to join any other lineage, such as after a rollback.");
   add("device",
       Text(&config->device, kDeviceNames,
            [](absl::string_view name) -> std::string {
@@ -73,50 +73,48 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
           [config] { config->threads = 0; }),
       "CPU threads. auto is the least of the CPU affinity, the cgroup quota "
       "and OMP_NUM_THREADS.");
-  add("data_dir", Path(&config->data_dir, base), "Where the data lies.");
+  add("data_dir", Path(&config->data_dir, base),
+      "Directory of the token shards.");
   add("shard", OrNone(Path(shard, ""), shard),
-      "Token ids to train on, relative to data_dir; a pattern draws from all "
-      "files that match. Without it the training "
-      "files of data_dir's dataset.json are offered to a run that leases its "
-      "data (data.assignment).");
+      "Shard or file pattern to train on, relative to `data_dir`. Omit it for "
+      "leased data.");
   add("mixture",
       OrNone(WeightMap(&config->mixture, kMaxSources), &config->mixture),
-      "Instead of shard: several files or patterns with their shares of what "
-      "is "
-      "trained on; one that is used up begins again.");
+      "Files or patterns with sampling weights, instead of `shard`. An "
+      "exhausted source starts again.");
   add("dtype",
       Choice<TokenFormat>(&config->dtype, {{"uint16", TokenFormat::kUint16},
                                            {"uint32", TokenFormat::kUint32}}),
-      "Width of the ids in a shard that neither a header nor a dataset.json "
-      "tells about.");
+      "Token id width, for shards with no header or manifest.");
   add("scratch", Path(&config->scratch, base),
-      "Session, checkpoints and outgoing updates; one per worker.");
+      "Directory for the session, checkpoints and outgoing updates. Each "
+      "worker needs its own.");
   add("micro_batch", Count(&config->micro_batch, 0u, 1u << 20),
-      "Windows computed at a time; less memory, same result; 0: the whole "
-      "batch.");
+      "Sequences per forward pass; 0 is the whole batch. Smaller values save "
+      "memory.");
   add("recompute",
       Choice<bool>(&config->recompute, {{"none", false}, {"full", true}}),
       "full recomputes each block's activations in the backward pass: less "
       "memory, more time, the same gradients.");
   add("connect_timeout",
       Duration(&config->connect_timeout, absl::Seconds(1), absl::Hours(24)),
-      "How long the first join may find nobody before the worker ends (75).");
+      "How long to keep trying to join at startup.");
   add("checkpoint.every",
       Duration(&config->checkpoint_every, absl::Seconds(1), absl::Hours(24)),
-      "Time between checkpoints in mid-window.");
+      "Time between checkpoints.");
   add("drain_timeout",
       Duration(&config->drain_timeout, absl::Seconds(1), absl::Hours(24)),
-      "How long a stopped or drained worker may take to hand in what is done; "
-      "then it ends and keeps the rest on disk.");
+      "Time that a stopping worker has to submit its work. Anything left stays "
+      "on disk.");
   add("bulk.max_rate",
       OrWord(
           ByteRate(&config->bulk_max_rate, kSlowestBulk), "none",
           [config] { return config->bulk_max_rate == 0; },
           [config] { config->bulk_max_rate = 0; }),
-      "Cap on uploads and on downloads.");
+      "Rate limit for uploads and for downloads.");
   add("listen.metrics",
       OrNone(MetricsAddress(&config->metrics), &config->metrics),
-      "Where /metrics is served.");
+      "HTTP address for metrics.");
   for (const char* key : kRunKeys) {
     table.Refuse(key,
                  "a setting of the run: it belongs in the coordinator's "

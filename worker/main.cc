@@ -29,19 +29,16 @@ struct Command {
 };
 
 constexpr Command kCommands[] = {
-    {"run", diloco::RunWorker, "train for a coordinator until its run ends"},
-    {"train-local", diloco::RunTrainLocal,
-     "train on this machine alone, with the same trainer"},
+    {"run", diloco::RunWorker, "join a run and train until it ends"},
+    {"train-local", diloco::RunTrainLocal, "train without a coordinator"},
     {"doctor", diloco::RunDoctor,
      "check the driver, the libraries and the speed of a device"},
-    {"simulate", diloco::RunSimulate,
-     "run a run file with simulated workers, in virtual time"},
+    {"simulate", diloco::RunSimulate, "simulate a whole run in virtual time"},
     {"train-tokenizer", diloco::RunTrainTokenizer,
      "train a SentencePiece BPE tokenizer on a text"},
-    {"tokenize", diloco::RunTokenize, "turn text into shards of token ids"},
+    {"tokenize", diloco::RunTokenize, "convert text into token shards"},
     {"sample", diloco::RunSample, "generate text from an exported model"},
-    {"eval", diloco::RunEval,
-     "the loss of an exported model on a shard or a text"},
+    {"eval", diloco::RunEval, "measure a model's loss on a shard or text"},
 };
 
 void PrintUsage(std::FILE* out) {

@@ -207,17 +207,16 @@ absl::Status RunPlanCommand(const Invocation& invocation) {
 CommandSpec PlanCommand() {
   CommandSpec command;
   command.name = "plan";
-  command.summary = "what a run file means in bytes, bandwidth and memory";
+  command.summary = "estimate a run's time, traffic and memory";
   command.positional = {"FILE"};
-  command.flags = {{"workers", "K", "how many; default: join.wait_for, or 2"},
-                   {"step", "TIME", "of an inner step, as 250ms; default: 1s"},
-                   {"port", "MBIT/S", "of the coordinator; default: 1000"}};
+  command.flags = {
+      {"workers", "K", "number of workers (default: join.wait_for, or 2)"},
+      {"step", "TIME", "time per inner step, such as 250ms (default: 1s)"},
+      {"port", "MBIT/S", "coordinator's bandwidth (default: 1000)"}};
   command.details =
-      "Nothing runs: sizes and offsets of the fragments, mean bandwidth over\n"
-      "an interval, peak bandwidth that moves the largest fragment up and "
-      "down\n"
-      "within the overlap, traffic of the whole run, memory, and beside the\n"
-      "file's settings those that are known to do well, with the reason.\n";
+      "Starts nothing. Prints fragment sizes and offsets, mean bandwidth, the\n"
+      "peak bandwidth needed to hide transfers in the overlap, total traffic\n"
+      "and memory. It also recommends settings and gives its reasons.\n";
   command.example =
       "  dilococtl plan run.yaml --workers 8 --step 400ms --port 10000\n";
   command.run = RunPlanCommand;

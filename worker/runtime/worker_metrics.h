@@ -16,14 +16,15 @@ struct WorkerMetrics {
             "diloco_worker_skipped_steps_total",
             "Steps skipped for a non-finite loss or gradient.",
             {{"reason", "nonfinite"}})),
-        data_wait_seconds(registry->AddCounter(
-            "diloco_worker_data_wait_seconds_total",
-            "How long steps waited for their training data.")),
+        data_wait_seconds(
+            registry->AddCounter("diloco_worker_data_wait_seconds_total",
+                                 "Time spent waiting for training data.")),
         rounds(registry->AddCounter("diloco_worker_rounds_total",
-                                    "Updates delivered and accepted.")),
-        digest_mismatches(registry->AddCounter(
-            "diloco_worker_digest_mismatches_total",
-            "Times the copy of theta differed from the published digest.")),
+                                    "Updates submitted and accepted.")),
+        digest_mismatches(
+            registry->AddCounter("diloco_worker_digest_mismatches_total",
+                                 "Times the worker's copy of the global model "
+                                 "failed its digest check.")),
         loss(registry->AddGauge("diloco_worker_train_loss",
                                 "Loss of the last step, nats per token.")),
         grad_norm(registry->AddGauge(
@@ -44,7 +45,7 @@ struct WorkerMetrics {
             {0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100})),
         stall_seconds(registry->AddHistogram(
             "diloco_worker_stall_seconds",
-            "How long training stood still for one synchronisation.",
+            "Time for which one synchronisation paused training.",
             {0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100})) {
     registry->AddDeprecatedName("diloco_worker_train_loss",
                                 "diloco_worker_loss");

@@ -59,39 +59,36 @@ struct Arguments {
 
 void DeclareFlags(Arguments& a, Flags& flags) {
   flags.Text("config", &a.config, "the run file");
-  flags.Text(
-      "data", &a.data,
-      "shards of token ids, separated by commas, or a directory with "
-      "dataset.json; the n-th worker has the n-th, then again the first");
-  flags.Text(
-      "dtype", &a.dtype,
-      "uint16 or uint32: of shards without a header that no dataset.json "
-      "lists");
-  flags.Text("out", &a.out,
-             "new directory for the run: state, scratch, rounds.json, "
-             "report.json");
-  flags.Count("workers", &a.workers, "0: as many as names, or as shards", 0,
-              kMaxWorkers);
+  flags.Text("data", &a.data,
+             "comma-separated shards, or a directory with dataset.json; "
+             "assigned to workers in turn");
+  flags.Text("dtype", &a.dtype,
+             "id width of headerless shards: uint16 or uint32");
+  flags.Text("out", &a.out, "output directory; must not exist");
+  flags.Count("workers", &a.workers,
+              "number of workers; 0 is one per name or shard", 0, kMaxWorkers);
   flags.Text("names", &a.names,
-             "of the workers, separated by commas; default w1, w2, ...");
+             "comma-separated worker names (default: w1,w2,...)");
   flags.Text("speeds", &a.speeds,
-             "of the workers, such as 1,0.5; the last one counts for the rest");
+             "relative worker speeds, such as 1,0.5; the last repeats");
   flags.Text("links", &a.links,
-             "bits per second each way, such as 100M,10M/20ms with a one-way "
-             "latency, or none: no time; the last one counts for the rest");
+             "worker links in bit/s with optional one-way latency, such as "
+             "100M,10M/20ms; the last repeats; none is unlimited");
   flags.Text("coordinator-link", &a.coordinator_link,
-             "likewise, without a latency: all workers share it");
-  flags.Text("step-time", &a.step_time, "of an inner step at speed 1");
+             "bit/s of the link that all workers share");
+  flags.Text("step-time", &a.step_time, "duration of an inner step at speed 1");
   flags.Text("kill", &a.kill,
-             "workers to kill in the middle of a round, such as w3@5,w1@9");
-  flags.Text("back-after", &a.back_after, "when a killed worker comes back");
+             "workers to kill, as NAME@ROUND, such as w3@5,w1@9");
+  flags.Text("back-after", &a.back_after,
+             "time until a killed worker restarts");
   flags.Text("decisions", &a.decisions,
-             "state directory or backup of a run whose rounds are taken again: "
-             "leases, members, and when each worker went over to a version");
-  flags.Text("checkpoint-every", &a.checkpoint_every, "as of a worker's file");
-  flags.Count("threads", &a.threads, "of LibTorch; 1 is reproducible", 1,
+             "state directory or backup whose rounds to replay");
+  flags.Text("checkpoint-every", &a.checkpoint_every,
+             "time between worker checkpoints");
+  flags.Count("threads", &a.threads, "compute threads; 1 is reproducible", 1,
               kMaxThreads);
-  flags.Count("micro-batch", &a.micro_batch, "windows at a time; 0: all");
+  flags.Count("micro-batch", &a.micro_batch,
+              "sequences per forward pass; 0 is the whole batch");
   flags.Text("device", &a.device, "auto, cpu, cuda or cuda:N");
   flags.Text("log-level", &a.log_level, "debug, info, warning or error");
   for (const char* name : {"config", "data", "out"}) flags.Require(name);
@@ -412,7 +409,7 @@ absl::Status RunAll(const Arguments& a) {
 int RunSimulate(int argc, char** argv) {
   Arguments a;
   Flags flags("simulate",
-              "Runs a run file with simulated workers, in virtual time.");
+              "Simulates a whole run: real training in virtual time.");
   DeclareFlags(a, flags);
   if (const auto code = flags.Parse(argc, argv)) return *code;
   LogLevel level;

@@ -251,24 +251,26 @@ int RunEval(int argc, char** argv) {
   std::string dtype = "uint16";
   uint64_t threads = 1;
   bool json = false;
-  Flags flags("eval", "The loss of a trained model on a shard or a text.");
+  Flags flags("eval", "Measures a model's loss on a shard or text.");
   flags.Text("model", &options.model, "Hugging Face directory");
   flags.Text("data", &options.data, "shard of token ids");
-  flags.Text("text", &options.text,
-             "instead of --data: UTF-8 text, or JSON lines (.jsonl, .ndjson, "
-             ".json), plain or packed");
+  flags.Text(
+      "text", &options.text,
+      "text or JSON Lines to use instead of --data, optionally compressed");
   flags.Text("field", &options.field, kFieldHelp);
   flags.Text("tokenizer", &options.tokenizer,
-             "of the text: tokenizer.json, SentencePiece model, or bytes; "
-             "default: MODEL's own");
-  flags.Text("dtype", &dtype, "of a shard without a header: uint16 or uint32");
+             "for --text: tokenizer.json, a SentencePiece model, or bytes "
+             "(default: the model's)");
+  flags.Text("dtype", &dtype,
+             "id width of a headerless shard: uint16 or uint32");
   flags.Count("seq-len", &options.seq_len,
-              "tokens a window; 0: the model's positions, at most 1024", 0,
+              "tokens per sequence; 0 is the model's limit, up to 1024", 0,
               kMaxWindow);
-  flags.Count("tokens", &options.tokens, "at most; 0: all");
+  flags.Count("tokens", &options.tokens,
+              "maximum tokens to evaluate; 0 is all");
   flags.Text("device", &options.device, "auto, cpu, cuda or cuda:N");
-  flags.Count("threads", &threads, "of LibTorch", 1, kMaxThreads);
-  flags.Switch("json", &json, "one line of JSON");
+  flags.Count("threads", &threads, "compute threads", 1, kMaxThreads);
+  flags.Switch("json", &json, "print one line of JSON");
   flags.Require("model");
   if (const auto code = flags.Parse(argc, argv)) return *code;
   const bool show = ::isatty(STDERR_FILENO) != 0;

@@ -83,16 +83,16 @@ int RunSample(int argc, char** argv) {
   flags.Text("prompt", &settings.prompt, "the text to continue");
   flags.Text(
       "tokenizer", &settings.tokenizer,
-      "tokenizer.json, SentencePiece model, or bytes; default: MODEL's own");
-  flags.Count("tokens", &settings.options.tokens, "new tokens at most", 1,
-              kMaxTokens);
+      "tokenizer.json, a SentencePiece model, or bytes (default: the model's)");
+  flags.Count("tokens", &settings.options.tokens,
+              "maximum number of new tokens", 1, kMaxTokens);
   flags.Real("temperature", &settings.options.temperature,
-             "0: always the most likely token");
+             "sampling temperature; 0 is greedy");
   flags.Real("top-p", &settings.options.top_p,
-             "draw from the most likely tokens with this much probability");
-  flags.Count("seed", &settings.options.seed, "the same seed, the same text");
+             "probability mass for nucleus sampling");
+  flags.Count("seed", &settings.options.seed, "sampling seed");
   flags.Text("device", &settings.device, "auto, cpu, cuda or cuda:N");
-  flags.Count("threads", &settings.threads, "of LibTorch", 1, kMaxThreads);
+  flags.Count("threads", &settings.threads, "compute threads", 1, kMaxThreads);
   flags.Require("model");
   if (const auto code = flags.Parse(argc, argv)) return *code;
   const absl::StatusOr<std::string> text =

@@ -48,53 +48,64 @@ struct Arguments {
 
 void DeclareFlags(Arguments& a, Flags& flags) {
   flags.Text("data", &a.data,
-             "shard of token ids; several, separated by commas, share a batch");
+             "comma-separated token shards, which share each batch");
   flags.Count("steps", &a.run.steps, "optimiser steps", 1, kMaxSteps);
-  flags.Text("model", &a.model, "tiny or small; the shape flags change it");
-  flags.Count("layers", &a.layers, "0: as the model says; likewise below", 0,
+  flags.Text("model", &a.model, "model shape: tiny or small");
+  flags.Count(
+      "layers", &a.layers,
+      "transformer blocks; 0 in a shape flag keeps the value of --model", 0,
+      kMaxCount);
+  flags.Count("hidden", &a.hidden, "width of the residual stream", 0,
               kMaxCount);
-  flags.Count("hidden", &a.hidden, "width", 0, kMaxCount);
   flags.Count("heads", &a.heads, "query heads", 0, kMaxCount);
   flags.Count("kv-heads", &a.kv_heads, "key/value heads", 0, kMaxCount);
   flags.Count("ffn", &a.ffn, "width of the MLP", 0, kMaxCount);
-  flags.Count("vocab", &a.vocab, "rows of the embedding", 1, kMaxCount);
-  flags.Switch("tied", &a.tied, "the head shares the embedding");
+  flags.Count("vocab", &a.vocab, "vocabulary size", 1, kMaxCount);
+  flags.Switch("tied", &a.tied, "tie the output head to the embedding");
   flags.Switch("qk-norm", &a.qk_norm, "normalise queries and keys");
   flags.Switch("attention-bias", &a.attention_bias,
-               "of queries, keys and values");
-  flags.Real("z-loss", &a.z_loss, "factor of the squared log-partition term");
+               "add biases to queries, keys and values");
+  flags.Real("z-loss", &a.z_loss, "z-loss coefficient");
   flags.Text("init-from", &a.run.init_dir,
-             "Hugging Face directory; default: from the seed");
-  flags.Count("seed", &a.run.seed, "initial values and order of the data");
-  flags.Count("batch", &a.run.batch, "windows a step", 1, kMaxCount);
-  flags.Count("seq-len", &a.seq_len, "tokens a window", 1, kMaxCount);
-  flags.Text("dtype", &a.dtype, "of shards without a header: uint16 or uint32");
+             "Hugging Face directory to start from");
+  flags.Count("seed", &a.run.seed,
+              "seed for the initial weights and the data order");
+  flags.Count("batch", &a.run.batch, "sequences per step", 1, kMaxCount);
+  flags.Count("seq-len", &a.seq_len, "tokens per sequence", 1, kMaxCount);
+  flags.Text("dtype", &a.dtype,
+             "id width of headerless shards: uint16 or uint32");
   flags.Real("lr", &a.run.train.lr, "peak learning rate");
   flags.Text("schedule", &a.schedule, "wsd, cosine, linear or constant");
-  flags.Count("warmup-steps", &a.run.warmup_steps, "of rising rate", 0,
+  flags.Count("warmup-steps", &a.run.warmup_steps, "steps of linear warm-up", 0,
               kMaxSteps);
   flags.Real("decay-share", &a.run.train.decay_share,
-             "wsd: the last share of the steps decays");
-  flags.Real("min-lr", &a.run.train.min_lr, "as a factor of lr");
-  flags.Real("weight-decay", &a.run.train.weight_decay, "of matrices");
-  flags.Real("clip", &a.run.train.clip, "gradient norm; 0: no clipping");
+             "wsd: fraction of the steps spent decaying");
+  flags.Real("min-lr", &a.run.train.min_lr,
+             "final learning rate, as a fraction of --lr");
+  flags.Real("weight-decay", &a.run.train.weight_decay,
+             "weight decay, for matrices only");
+  flags.Real("clip", &a.run.train.clip,
+             "maximum gradient norm; 0 disables clipping");
   flags.Text("eval", &a.run.eval, "shard to evaluate on");
-  flags.Count("eval-every", &a.run.eval_every, "steps; 0: only at the end");
-  flags.Count("eval-tokens", &a.run.eval_tokens, "at most; 0: all");
+  flags.Count("eval-every", &a.run.eval_every,
+              "steps between evaluations; 0 evaluates only at the end");
+  flags.Count("eval-tokens", &a.run.eval_tokens,
+              "maximum tokens to evaluate; 0 is all");
   flags.Text("out", &a.run.out, "Hugging Face directory to write");
   flags.Text("tokenizer", &a.tokenizer,
              "tokenizer.json or SentencePiece model to copy into --out");
-  flags.Count("threads", &a.threads, "of LibTorch; 1 is reproducible", 1,
+  flags.Count("threads", &a.threads, "compute threads; 1 is reproducible", 1,
               kMaxThreads);
-  flags.Count("micro-batch", &a.micro_batch, "windows at a time; 0: all", 0,
-              kMaxCount);
+  flags.Count("micro-batch", &a.micro_batch,
+              "sequences per forward pass; 0 is the whole batch", 0, kMaxCount);
   flags.Text("device", &a.run.device, "auto, cpu, cuda or cuda:N");
   flags.Text("precision", &a.precision,
              "fp32, or bf16 with fp32 master weights");
   flags.Text("recompute", &a.recompute,
              "none, or full to recompute activations and save memory");
-  flags.Count("log-every", &a.log_every, "steps between lines; 0: none");
-  flags.Switch("json", &a.json, "end with one line of JSON");
+  flags.Count("log-every", &a.log_every,
+              "steps between log lines; 0 disables them");
+  flags.Switch("json", &a.json, "print a summary as one line of JSON");
   flags.Require("data");
 }
 
@@ -220,7 +231,7 @@ int RunTrainLocal(int argc, char** argv) {
   Arguments a;
   a.run.train.lr = 3e-3;
   a.run.steps = 100;
-  Flags flags("train-local", "Trains on this machine alone.");
+  Flags flags("train-local", "Trains without a coordinator.");
   DeclareFlags(a, flags);
   if (const auto code = flags.Parse(argc, argv)) return *code;
   if (const absl::Status status = Resolve(a); !status.ok()) {

@@ -1,5 +1,5 @@
-# Real programs, real text: each *_test.py is one test, run alone, since its
-# processes use all cores. 77: nothing in it could run here.
+# Real programs, real text: each *_test.py is one test. They run side by side,
+# with one thread a process. 77: nothing in it could run here.
 find_package(Python3 REQUIRED COMPONENTS Interpreter)
 if(DILOCO_SANITIZE)
   # A sanitized coordinator among the release preset's programs.
@@ -8,26 +8,27 @@ if(DILOCO_SANITIZE)
     ENVIRONMENT "DILOCO_BIN=${CMAKE_SOURCE_DIR}/build/release/bin;DILOCO_COORDINATOR=$<TARGET_FILE:diloco-coordinator>")
   return()
 endif()
-file(GLOB tests CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*_test.py)
-foreach(test IN LISTS tests)
-  get_filename_component(name ${test} NAME_WE)
-  string(REGEX REPLACE "_test$" "" name ${name})
-  add_test(NAME e2e_${name} COMMAND ${Python3_EXECUTABLE} -B ${test})
-  set_tests_properties(e2e_${name} PROPERTIES LABELS e2e TIMEOUT 600 RUN_SERIAL ON SKIP_RETURN_CODE 77
-    ENVIRONMENT DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY})
-endforeach()
 
-# The long forms: more kills and other faults; three minutes of training and
-# its comparison; a line of 10 Mbit/s.
+# The long form of a test runs alone, under tests/run --all.
 function(diloco_long name test)
-  add_test(NAME ${name} COMMAND ${Python3_EXECUTABLE} -B ${CMAKE_CURRENT_SOURCE_DIR}/${test})
+  add_test(NAME ${name} COMMAND ${Python3_EXECUTABLE} ${CMAKE_CURRENT_SOURCE_DIR}/${test})
   set_tests_properties(${name} PROPERTIES LABELS long TIMEOUT 3600 RUN_SERIAL ON
-    ENVIRONMENT "DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY};${ARGN}")
+    ENVIRONMENT "DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY};DILOCO_E2E_LONG=1")
 endfunction()
-diloco_long(e2e_crash_long crash_test.py DILOCO_E2E_KILLS=200)
-diloco_long(e2e_chaos_long chaos_test.py DILOCO_E2E_FAULTS=100)
-diloco_long(e2e_quickstart_long quickstart_test.py DILOCO_E2E_LONG=1)
-diloco_long(e2e_slow_line_long slow_line_test.py DILOCO_E2E_LONG=1)
+
+file(GLOB tests RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} CONFIGURE_DEPENDS *_test.py)
+foreach(test IN LISTS tests)
+  string(REPLACE "_test.py" "" name ${test})
+  add_test(NAME e2e_${name} COMMAND ${Python3_EXECUTABLE} ${CMAKE_CURRENT_SOURCE_DIR}/${test})
+  set_tests_properties(e2e_${name} PROPERTIES LABELS e2e TIMEOUT 900 COST 50 SKIP_RETURN_CODE 77
+    ENVIRONMENT "DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY};OMP_NUM_THREADS=1")
+  file(STRINGS ${test} long_form REGEX "harness[.](long|LONG)|DILOCO_E2E_LONG")
+  if(long_form)
+    diloco_long(e2e_${name}_long ${test})
+  endif()
+endforeach()
+# ctest starts the highest COST first, so that no slow test ends the run alone.
+set_tests_properties(e2e_hugging_face e2e_leased e2e_quickstart e2e_stop PROPERTIES COST 200)
 
 # deploy/setup of this machine, which tests/run has just run.
 add_test(NAME setup_again COMMAND ${Python3_EXECUTABLE} -B ${CMAKE_CURRENT_SOURCE_DIR}/setup_again.py)

@@ -9,9 +9,9 @@ import harness
 class Agreement(unittest.TestCase):
 
     def test_two_runs_with_the_same_seed_end_with_the_same_digest(self):
-        first = harness.undisturbed_digest(rounds=5, seed=7)
-        second = harness.undisturbed_digest(rounds=5, seed=7)
-        other = harness.undisturbed_digest(rounds=5, seed=8)
+        first = harness.train(rounds=5, seed=7)
+        second = harness.train(rounds=5, seed=7)
+        other = harness.train(rounds=5, seed=8)
         self.assertEqual(first, second)
         self.assertNotEqual(first, other)
 

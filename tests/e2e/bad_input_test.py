@@ -286,10 +286,10 @@ class BadInputTest(bad_input.BadInput):
 
     @unittest.skipUnless(os.geteuid() == 0, "mounting a small disk needs root")
     def test_C7_1_full_disk_holds_the_run_and_loses_nothing(self):
-        rounds = 12
+        rounds = 30
         undisturbed = harness.undisturbed_digest(rounds=rounds)
         with harness.Cluster(rounds=rounds) as cluster, \
-                harness.SmallDisk(cluster.path("disk"), "4m") as disk:
+                harness.SmallDisk(cluster.path("disk"), "16m") as disk:
             http = f"127.0.0.1:{harness.free_port()}"
             cluster.settings["listen"]["metrics"] = http
             cluster.settings["state"]["dir"] = os.path.join(disk.path, "state")

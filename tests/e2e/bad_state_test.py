@@ -194,8 +194,8 @@ class BadState(bad_input.BadInput):
 
     def test_damaged_outgoing_update_is_encoded_again(self):
         # Windows so long that the coordinator dies in the midst of one.
-        change = {"sync": {"interval": 100},
-                  "train": {"tokens": 3 * 100 * harness.BATCH_TOKENS}}
+        change = {"sync": {"interval": 250},
+                  "train": {"tokens": 3 * 250 * harness.BATCH_TOKENS}}
         undisturbed = harness.undisturbed_digest(workers=1, change=change)
         for what in ("damaged", "missing"):
             with self.subTest(what), \

@@ -3,7 +3,8 @@ and SIGSTOP of coordinator and workers, a full disk, lines that are cut, stand
 still or are slow.
 
 The plan of faults is drawn up front from a seed and printed.
-DILOCO_E2E_FAULTS: how many (default 10); DILOCO_E2E_SEED: which plan."""
+DILOCO_E2E_FAULTS: how many (default 10, in the long form 100);
+DILOCO_E2E_SEED: which plan."""
 import json
 import os
 import random
@@ -16,7 +17,7 @@ import harness
 import journal
 import proxy
 
-FAULTS = int(os.environ.get("DILOCO_E2E_FAULTS", "10"))
+FAULTS = int(os.environ.get("DILOCO_E2E_FAULTS", 100 if harness.LONG else 10))
 SEED = int(os.environ.get("DILOCO_E2E_SEED", "1"))
 WORKERS = 3
 LONG = 100000  # Rounds: a run ends when it is told to.

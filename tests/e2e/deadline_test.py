@@ -4,7 +4,7 @@ import unittest
 
 import harness
 
-STEPS = 150  # Of the first windows: more than fit between a look and a kill.
+STEPS = 250  # Of the first windows: more than fit between a look and a kill.
 
 
 class Deadline(unittest.TestCase):
@@ -16,8 +16,7 @@ class Deadline(unittest.TestCase):
                 "sync": {"deadline": "10s", "interval_first": STEPS,
                          "rounds_first": 2}}) as cluster:
             cluster.start_all()
-            cluster.wait(lambda: self.open_round(cluster) == 2,
-                         "round 2 is open", pause=0.01)
+            cluster.wait_log(cluster.coordinator, "round 2 opened")
             cluster.workers[2].kill()
             cluster.wait_log(cluster.coordinator, "round 2 closed")
             folded = self.rounds_of(cluster, "worker-2")

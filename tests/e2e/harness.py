@@ -11,6 +11,7 @@ deadline; a missed one prints the status and the ends of all logs.
 import atexit
 import json
 import os
+import random
 import shutil
 import signal
 import socket
@@ -29,6 +30,13 @@ COORDINATOR = os.environ.get("DILOCO_COORDINATOR",
                              os.path.join(BIN, "diloco-coordinator"))
 WORKER = os.path.join(BIN, "diloco-worker")
 CTL = os.path.join(BIN, "dilococtl")
+FIXTURES = (os.environ.get("DILOCO_FIXTURES")
+            or os.path.join(ROOT, "tests", "fixtures", "data"))
+
+# The long form of a test runs under tests/run --all and has the machine to
+# itself, so only it may assert a duration.
+LONG = bool(os.environ.get("DILOCO_E2E_LONG"))
+long = unittest.skipUnless(LONG, "set DILOCO_E2E_LONG=1")
 
 VOCAB = 256
 SEQ_LEN = 32
@@ -38,12 +46,24 @@ INTERVAL = 8
 PATIENCE = 180
 
 _data_dir = None
+_digests = {}
 
 
 def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+    """A TCP port that stays free, even while its server restarts. It lies
+    below Linux's ephemeral range, and this process holds the UDP port of the
+    same number as a lock against concurrent tests."""
+    for port in random.SystemRandom().sample(range(20000, 32768), 1000):
+        with socket.socket(type=socket.SOCK_DGRAM) as lock, \
+                socket.socket() as probe:
+            try:
+                lock.bind(("127.0.0.1", port))
+                probe.bind(("127.0.0.1", port))
+            except OSError:
+                continue
+            lock.detach()
+            return port
+    raise AssertionError("no free port on 127.0.0.1")
 
 
 def run(command, timeout=PATIENCE, **more):
@@ -286,8 +306,7 @@ class Cluster:
             [COORDINATOR, "--config", self.write_run_file(), *flags],
             "coordinator")
         if ready:
-            self.wait(lambda: self.try_status() is not None,
-                      "the coordinator answers")
+            self.wait_status(lambda _: True, "the coordinator answers")
         return self.coordinator
 
     def start_worker(self, number, env=None, flags=(), change=None):
@@ -338,25 +357,46 @@ class Cluster:
 
     def wait_log(self, process, text, timeout=PATIENCE):
         self.wait(lambda: text in process.log(),
-                  f"'{text}' in {process.log_path}", timeout)
+                  f"'{text}' in {process.log_path}", timeout, pause=0.01)
+
+    def wait_status(self, condition, what, timeout=PATIENCE):
+        """Waits until `condition(status)` holds. Starting dilococtl costs as
+        much as a round of training, so this asks only when the coordinator has
+        logged something, and otherwise twice a second."""
+        asked = None
+
+        def holds():
+            nonlocal asked
+            now = (self.coordinator
+                   and os.path.getsize(self.coordinator.log_path),
+                   int(2 * time.monotonic()))
+            if now == asked:
+                return False
+            asked = now
+            status = self.try_status()
+            return status is not None and condition(status)
+        return self.wait(holds, what, timeout, pause=0.03)
 
     def wait_version(self, version, timeout=PATIENCE):
         """Returns when that version of theta, or a newer one, is published."""
-        return self.wait(
-            lambda: int((self.try_status() or {"rounds": [{}]})["rounds"][0]
-                        .get("version", 0)) >= version,
+        return self.wait_status(
+            lambda now: int(now["rounds"][0].get("version", 0)) >= version,
             f"version {version} is published", timeout)
 
     def finish(self, timeout=PATIENCE):
         """Waits until the run is over and all workers have ended well; the
         digest of the final theta."""
-        self.wait(lambda: "FINISHED" in str((self.try_status() or {})
-                                            .get("phase", "")).upper(),
-                  "the run is finished", timeout)
-        for number, worker in self.workers.items():
-            if worker.wait(timeout) != 0:
-                self.fail(f"worker {number} ended with code {worker.code()}")
-        return self.status()["rounds"][0]["digest"]
+        def workers_ended():
+            codes = {n: worker.code() for n, worker in self.workers.items()}
+            for number, code in codes.items():
+                if code:
+                    self.fail(f"worker {number} ended with code {code}")
+            return None not in codes.values()
+        self.wait(workers_ended, "all workers have ended", timeout)
+        return self.wait_status(
+            lambda now: ("FINISHED" in now["phase"].upper()
+                         and now["rounds"][0]["digest"]),
+            "the run is finished", timeout)
 
     def fail(self, why):
         status = self.ctl("status")
@@ -365,11 +405,20 @@ class Cluster:
             [tail(process.log_path) for process in self._started[-6:]]))
 
 
-def undisturbed_digest(**settings):
-    """The final digest of the same run when nothing happens to it."""
+def train(**settings):
+    """Runs a Cluster to its end; the final digest."""
     with Cluster(**settings) as cluster:
         cluster.start_all()
         return cluster.finish()
+
+
+def undisturbed_digest(**settings):
+    """The final digest of the same run when nothing happens to it. The tests
+    of one file share the result."""
+    key = repr(settings)
+    if key not in _digests:
+        _digests[key] = train(**settings)
+    return _digests[key]
 
 
 def main():

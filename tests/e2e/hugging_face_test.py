@@ -69,8 +69,8 @@ else:
 class Tables(unittest.TestCase):
 
     def test_the_readme_makes_json_lines_of_parquet(self):
-        """Runs the lines of worker/data/README.md."""
-        with open(os.path.join(harness.ROOT, "worker", "data", "README.md"),
+        """Runs the lines of docs/data.md."""
+        with open(os.path.join(harness.ROOT, "docs", "data.md"),
                   encoding="utf-8") as readme:
             code = readme.read().split("```python\n")[1].split("```")[0]
         texts = ["In the beginning", "caf\u00e9 \U0001f642\nsecond line", "x"]

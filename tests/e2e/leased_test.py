@@ -223,7 +223,7 @@ class Leased(unittest.TestCase):
                                       for r in fact["ranges"]])
 
     def assert_ends(self, worker, code, *words):
-        self.assertEqual(worker.wait(60), code, worker.log())
+        self.assertEqual(worker.wait(), code, worker.log())
         for word in words:
             self.assertIn(word, worker.log())
 

@@ -1,6 +1,7 @@
 """dilococtl against a live run, and a model that leaves it."""
 import json
 import os
+import signal
 import struct
 import unittest
 
@@ -35,8 +36,11 @@ class Operator(unittest.TestCase):
             held = self.version(cluster)
             self.ok(cluster, "resume")
             cluster.wait_version(held + 1)
+            # No round may slip in between reading the version and the stop.
+            cluster.workers[0].freeze()
             last = self.version(cluster) + 5
             self.ok(cluster, "stop", "--after-round", str(last))
+            cluster.workers[0].signal(signal.SIGCONT)
             cluster.finish()
             self.assertEqual(self.version(cluster), last)
 

@@ -95,7 +95,7 @@ class Simulate(unittest.TestCase):
         change = {"sync": {"quorum": 1, "grace": "200ms", "up": "e3m0",
                            "error_feedback": "on"},
                   "join": {"lease": "5s"}}
-        with harness.Cluster(workers=3, rounds=40, change=change) as cluster:
+        with harness.Cluster(workers=3, rounds=9999, change=change) as cluster:
             cluster.start_all()
             cluster.wait_version(3)
             cluster.workers[1].kill()
@@ -105,8 +105,10 @@ class Simulate(unittest.TestCase):
             cluster.wait_version(int(version) + 3)
             changed = cluster.ctl("set", "outer.lr", "0.5")
             self.assertEqual(changed.returncode, 0, changed.stderr)
-            cluster.start_worker(1)
-            cluster.start_worker(2)
+            for worker in [cluster.start_worker(number) for number in (1, 2)]:
+                cluster.wait(lambda: worker.log().count(" uploaded ") >= 3,
+                             "a restarted worker takes part again")
+            self.ok(cluster.ctl("decay", "--tokens", "10000"))
             digest = cluster.finish()
             done = self.ok(simulate(cluster, "again", "--decisions",
                                     cluster.path("state"), names=False))

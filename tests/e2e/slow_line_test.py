@@ -3,7 +3,6 @@ go on where it was, and workers on 10 Mbit/s are never taken for lost.
 
 DILOCO_E2E_LONG adds 25 M parameters in fp16 over 10 Mbit/s: about seven
 minutes."""
-import os
 import threading
 import time
 import unittest
@@ -39,7 +38,7 @@ class SlowLine(unittest.TestCase):
             self.assertEqual(cluster.finish(), undisturbed)
             self.assertLess(line.stats()["up"], 1.2 * 3 * UPDATE)
 
-    @unittest.skipUnless(os.environ.get("DILOCO_E2E_LONG"), "long")
+    @harness.long
     def test_25M_parameters_over_10_Mbit_never_lose_a_worker(self):
         change = {"model": {"hidden": 512, "heads": 8, "ffn": 1376,
                             "vocab": 36864},

@@ -1,6 +1,5 @@
 """SIGTERM: every daemon ends with exit code 0, nothing is lost, and the run
 goes on where it was."""
-import glob
 import re
 import signal
 import time
@@ -9,8 +8,8 @@ import unittest
 import harness
 
 ROUNDS = 40
-# Steps of a window that takes several seconds.
-LONG = 3000
+# Steps of a window that is long enough to interrupt.
+LONG = 1000
 
 
 def long_windows(rounds):
@@ -48,17 +47,24 @@ class Stop(unittest.TestCase):
             cluster.start_worker(1)
             cluster.finish()
 
-    def in_mid_window(self, cluster, number):
-        """Returns when that worker is in its first window for a second."""
-        cluster.wait(lambda: glob.glob(cluster.path(f"scratch-{number}",
-                                                    "checkpoint-*.ckpt")),
-                     f"worker-{number} has written a checkpoint")
+    def start_into_window(self, cluster, **change):
+        """Starts the run; returns worker 1 once it has taken a step."""
+        address = f"127.0.0.1:{harness.free_port()}"
+        cluster.start_coordinator()
+        cluster.start_worker(0)
+        worker = cluster.start_worker(
+            1, change={"listen": {"metrics": address}, **change})
+        cluster.wait_log(worker, "holds theta")
+        cluster.wait(
+            lambda: re.search(r"(?m)^diloco_worker_inner_steps_total [1-9]",
+                              harness.get(f"http://{address}/metrics")[1]),
+            "worker-1 has taken a step")
+        return worker
 
     def test_C5_4_worker_stopped_in_mid_window_hands_in_its_steps(self):
         change = long_windows(rounds=2)
         with harness.Cluster(change=change) as cluster:
-            cluster.start_all()
-            self.in_mid_window(cluster, 1)
+            self.start_into_window(cluster)
             self.assertEqual(cluster.workers[1].terminate(), 0)
             log = cluster.workers[1].log()
             steps = int(re.search(r"hands in (\d+) steps of round 1", log)[1])
@@ -85,16 +91,14 @@ class Stop(unittest.TestCase):
         for timeout, word in ((3, "ends at once"),
                               (30, "kept in a checkpoint")):
             with self.subTest(timeout), harness.Cluster(change=change) as cluster:
-                cluster.start_coordinator()
-                cluster.start_worker(0)
-                worker = cluster.start_worker(
-                    1, change={"drain_timeout": f"{timeout}s"})
-                self.in_mid_window(cluster, 1)
+                worker = self.start_into_window(
+                    cluster, drain_timeout=f"{timeout}s")
                 # It accepts connections and says nothing.
                 cluster.coordinator.freeze()
                 asked = time.monotonic()
                 self.assertEqual(worker.terminate(), 0)
-                self.assertLess(time.monotonic() - asked, timeout + 5)
+                if harness.LONG:
+                    self.assertLess(time.monotonic() - asked, timeout + 5)
                 self.assertIn(word, worker.log())
                 cluster.coordinator.signal(signal.SIGCONT)
                 cluster.start_worker(1)
@@ -109,7 +113,7 @@ class Stop(unittest.TestCase):
             cluster.workers[1].freeze()
             for number in (signal.SIGTERM, signal.SIGINT, signal.SIGCONT):
                 cluster.workers[1].signal(number)
-            self.assertIn(cluster.workers[1].wait(30),
+            self.assertIn(cluster.workers[1].wait(),
                           (128 + signal.SIGTERM, 128 + signal.SIGINT))
             cluster.start_worker(1)
             self.assertEqual(cluster.finish(), undisturbed)
@@ -142,7 +146,7 @@ class Stop(unittest.TestCase):
             cluster.coordinator.signal(signal.SIGTERM)
             cluster.coordinator.signal(signal.SIGINT)
             cluster.coordinator.signal(signal.SIGCONT)
-            self.assertIn(cluster.coordinator.wait(30),
+            self.assertIn(cluster.coordinator.wait(),
                           (128 + signal.SIGTERM, 128 + signal.SIGINT))
             cluster.start_coordinator()
             self.assertEqual(cluster.finish(), undisturbed)

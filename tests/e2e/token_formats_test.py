@@ -17,8 +17,9 @@ class TokenFormats(unittest.TestCase):
               vocab=harness.VOCAB):
         """Of a run of real processes, whose shard has these bytes; the same as
         the simulated one's."""
-        change = {"model": {"vocab": vocab}}
-        with harness.Cluster(workers=1, rounds=2, change=change) as cluster:
+        change = {"model": {"vocab": vocab}, "sync": {"interval": 2},
+                  "train": {"tokens": 4 * harness.BATCH_TOKENS}}
+        with harness.Cluster(workers=1, change=change) as cluster:
             os.makedirs(cluster.path("data"))
             shard = cluster.path("data", shard)
             write(shard, content)
@@ -121,7 +122,7 @@ class TokenFormats(unittest.TestCase):
             tokens = len(ids_of("train-0.bin")) + len(ids_of("train-2.bin"))
             self.assertIn(f"(2 files, {tokens} tokens", worker.log())
             worker = cluster.start_worker(0, change={"shard": "train-[7].bin"})
-            self.assertEqual(worker.wait(20), 2)
+            self.assertEqual(worker.wait(), 2)
             self.assertIn("train-[7].bin", worker.log())
             self.assertIn("none of the", worker.log())
 
@@ -138,14 +139,14 @@ class TokenFormats(unittest.TestCase):
                     path = cluster.path(name)
                     write(path, content)
                     worker = cluster.start_worker(0, change={"shard": path})
-                    self.assertEqual(worker.wait(20), 2)
+                    self.assertEqual(worker.wait(), 2)
                     self.assertIn(words, worker.log())
                     self.assertIn(path, worker.log())
             path = cluster.path("a.bin")
             write(path, ids.tobytes())
             write(cluster.path("a.idx"), megatron_index(8, 2, ids[:-1]))
             worker = cluster.start_worker(0, change={"shard": path})
-            self.assertEqual(worker.wait(20), 2)
+            self.assertEqual(worker.wait(), 2)
             self.assertIn("a.idx", worker.log())
 
 

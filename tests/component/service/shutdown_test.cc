@@ -28,9 +28,8 @@ TEST_CASE(
   REQUIRE(fixture.fake.WaitForUploaded(1));
 
   const int port = fixture.server->port();
-  const Instant start = Clock::Real()->Now();
-  fixture.server->Shutdown(absl::Seconds(20));
-  REQUIRE(Clock::Real()->Now() - start < absl::Seconds(10));
+  // A stop that waited for the poll would let it end with OK.
+  fixture.server->Shutdown(absl::Hours(1));
   watcher.join();
   REQUIRE(watched.code() == absl::StatusCode::kUnavailable);
 

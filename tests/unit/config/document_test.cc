@@ -1,12 +1,12 @@
 // Structure and encoding of config files: acceptance cases C4.2 and C4.3.
 #include "common/config/document.h"
 
+#include <ctime>
 #include <string>
 #include <vector>
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
-#include "common/base/clock.h"
 #include "tests/support/catch.h"
 
 namespace diloco {
@@ -149,9 +149,9 @@ TEST_CASE("of very many errors the first are shown and the others counted") {
   ConfigErrors errors("f");
   for (int i = 50000; i > 0; --i) errors.Add({i, 1}, "", "bad");
   // Comparing each with all the others would take minutes.
-  const Instant start = Clock::Real()->Now();
+  const std::clock_t start = std::clock();  // CPU time, whatever the load.
   const std::vector<std::string> lines = errors.Lines();
-  REQUIRE(Clock::Real()->Now() - start < absl::Seconds(10));
+  REQUIRE(std::clock() - start < 10 * CLOCKS_PER_SEC);
   REQUIRE(lines.size() == 21);
   REQUIRE(lines[0] == "f:1:1: bad");
   REQUIRE(lines[19] == "f:20:1: bad");

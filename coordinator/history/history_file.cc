@@ -72,12 +72,13 @@ SavedHistory LoadHistory(FileSystem* fs, const std::string& state_dir) {
   return {};
 }
 
-absl::Status SaveHistory(FileSystem* fs, const std::string& state_dir,
-                         const SavedHistory& saved) {
-  return WriteFileAtomic(fs, JoinPath(state_dir, kHistoryFile),
-                         DumpJson({{"format", kHistoryFormat},
-                                   {"history", saved.history.ToJson()},
-                                   {"timeline", saved.timeline.ToJson()}}));
+absl::StatusOr<size_t> SaveHistory(FileSystem* fs, const std::string& state_dir,
+                                   const SavedHistory& saved) {
+  const std::string text = DumpJson({{"format", kHistoryFormat},
+                                     {"history", saved.history.ToJson()},
+                                     {"timeline", saved.timeline.ToJson()}});
+  RETURN_IF_ERROR(WriteFileAtomic(fs, JoinPath(state_dir, kHistoryFile), text));
+  return text.size();
 }
 
 absl::Status CatchUpWithJournal(FileSystem* fs, const std::string& state_dir,

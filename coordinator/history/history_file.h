@@ -7,7 +7,7 @@
 #include <functional>
 #include <string>
 
-#include "absl/status/status.h"
+#include "absl/status/statusor.h"
 #include "common/io/file_system.h"
 #include "coordinator/history/run_history.h"
 #include "coordinator/history/timeline.h"
@@ -23,9 +23,9 @@ struct SavedHistory {
 // logs a warning.
 SavedHistory LoadHistory(FileSystem* fs, const std::string& state_dir);
 
-// Replaces the file atomically.
-absl::Status SaveHistory(FileSystem* fs, const std::string& state_dir,
-                         const SavedHistory& saved);
+// Replaces the file atomically, and returns its size.
+absl::StatusOr<size_t> SaveHistory(FileSystem* fs, const std::string& state_dir,
+                                   const SavedHistory& saved);
 
 // Adds the journal records that `history` lacks. If it turns out to belong to
 // another journal, it is rebuilt from the first record. Safe while the

@@ -1,5 +1,6 @@
 #include "coordinator/monitor/monitor.h"
 
+#include <algorithm>
 #include <future>
 #include <utility>
 
@@ -13,7 +14,11 @@ namespace diloco {
 namespace {
 
 constexpr absl::Duration kPollEvery = absl::Milliseconds(250);
-constexpr absl::Duration kSaveEvery = absl::Seconds(30);
+// A crash loses the timeline since the last save, so a small file is saved
+// more often than a large one.
+constexpr absl::Duration kSaveSoonest = absl::Seconds(2);
+constexpr absl::Duration kSaveLatest = absl::Seconds(30);
+constexpr size_t kSavedBytesPerSecond = 4096;
 // The sequencer does not answer while its disk is full or stuck.
 constexpr absl::Duration kAnswerWithin = absl::Seconds(2);
 constexpr absl::Duration kJournalRetry = absl::Minutes(1);
@@ -87,16 +92,17 @@ void RunMonitor::Loop() {
     MutexLock lock(&saved_mu_);
     saved_ = LoadHistory(options.fs, options.state_dir);
   }
-  Instant saved_at = options.clock->Now();
+  Instant save_at = options.clock->Now() + kSaveSoonest;
   bool end_saved = false;
   do {
     Poll();
     const std::shared_ptr<const RunSnapshot> run = snapshot();
     const bool ended =
         run != nullptr && run->status.phase == RunPhase::kFinished;
-    if (ended ? !end_saved : options.clock->Now() - saved_at >= kSaveEvery) {
-      Save();
-      saved_at = options.clock->Now();
+    if (ended ? !end_saved : options.clock->Now() >= save_at) {
+      const absl::Duration pause = absl::Seconds(Save() / kSavedBytesPerSecond);
+      save_at =
+          options.clock->Now() + std::clamp(pause, kSaveSoonest, kSaveLatest);
     }
     end_saved = ended;
   } while (Sleep(kPollEvery));
@@ -181,20 +187,22 @@ void RunMonitor::Publish(StatusReport status) {
   published_.SignalAll();
 }
 
-void RunMonitor::Save() {
+size_t RunMonitor::Save() {
   const CoordinatorOptions& options = coordinator_->options();
   // A copy, so that a slow disk does not block the page.
   const SavedHistory copy = [this] {
     MutexLock lock(&saved_mu_);
     return saved_;
   }();
-  const absl::Status saved = SaveHistory(options.fs, options.state_dir, copy);
+  const absl::StatusOr<size_t> saved =
+      SaveHistory(options.fs, options.state_dir, copy);
   if (!saved.ok() && !save_failed_) {
     DILOCO_LOG(WARNING) << "failed to save the status page's history; training "
                            "is not affected error=\""
-                        << saved.message() << "\"";
+                        << saved.status().message() << "\"";
   }
   save_failed_ = !saved.ok();
+  return saved.value_or(0);
 }
 
 RunHistory RunMonitor::CopyHistory() const {

@@ -45,7 +45,8 @@ class RunMonitor {
   absl::StatusOr<bool> FollowEvents(const StatusReport& status);
   void ReadJournal();
   void Publish(StatusReport status);
-  void Save();
+  // Returns the bytes written.
+  size_t Save();
   std::shared_ptr<const RunSnapshot> FreshSnapshot();
   RunHistory CopyHistory() const;
   std::shared_ptr<const RunSnapshot> snapshot() const;

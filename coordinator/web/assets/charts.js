@@ -46,13 +46,12 @@ class Chart {
     const axis = { axisLabelFormatter: (value) => formatTick(value), axisLabelFontSize: 11 };
     this.graph = new Dygraph(this.plot.appendChild(element('div')), file, {
       labels: ['tokens', ...this.series.map(({ color }) => color)],
-      connectSeparatedPoints: true,
       resizable: 'passive',
       pointSize: 2.5,
       gridLineWidth: 1,
       axisLineWidth: 1,
       axes: {
-        x: { ...axis, drawGrid: false, pixelsPerLabel: 60, axisLabelWidth: 44 },
+        x: { ...axis, drawGrid: false, pixelsPerLabel: 48, axisLabelWidth: 44 },
         y: { ...axis, axisLabelWidth: 38, pixelsPerLabel: 24 },
       },
       // Without the touch handlers, a finger scrolls the page.
@@ -99,7 +98,7 @@ class Curves {
       new Chart('loss', [
         { label: 'Training', column: POINT.trainLoss, color: 'training' },
         { label: 'Evaluation', column: POINT.evalLoss, color: 'eval' },
-      ], formatLoss, { zoomCallback }),
+      ], formatLoss, { zoomCallback, connectSeparatedPoints: true }),
       new Chart('throughput', [{ column: POINT.throughput, color: 'training' }], formatCount, area),
       new Chart('norm', [{ column: POINT.norm, color: 'training' }], formatCount, area),
     ];

@@ -28,7 +28,7 @@ function tile(label, value, note, share = null) {
 
 function lossTile(label, points, column) {
   const point = latestWith(points, column);
-  const note = point && `Perplexity ${formatCount(Math.exp(point[column]))}${DOT}round\u00a0${point[POINT.round]}`;
+  const note = point && `Perplexity ${formatCount(Math.exp(point[column]))}`;
   return tile(label, formatLoss(point?.[column]), note ?? 'Not measured yet');
 }
 

@@ -16,6 +16,9 @@ function levelForRounds(roundSeconds) {
   return level < 0 ? BUCKET_SECONDS.length - 1 : level;
 }
 
+// Edges between device pixels would show as seams.
+const snap = (position) => Math.round(position * devicePixelRatio) / devicePixelRatio;
+
 function prepareCanvas(canvas, width, height) {
   canvas.width = width * devicePixelRatio;
   canvas.height = height * devicePixelRatio;
@@ -62,7 +65,7 @@ class Timeline {
 
   x(time) {
     const share = (time - this.from) / (this.data.end - this.from);
-    return Math.round(this.left + Math.max(0, Math.min(1, share)) * (this.width - this.left));
+    return snap(this.left + Math.max(0, Math.min(1, share)) * (this.width - this.left));
   }
 
   // Returns the activities' shares of the time that was recorded in a bucket.
@@ -85,7 +88,7 @@ class Timeline {
     this.left = Math.ceil(Math.min(longest, clientWidth / 4)) + 16;
     const colors = Object.fromEntries([...ACTIVITIES, 'text', 'page'].map((c) => [c, themeColor(c)]));
     this.names.forEach((name, lane) => {
-      const top = lane * LANE_HEIGHT - Math.round(scrollTop);
+      const top = lane * LANE_HEIGHT - scrollTop;
       if (top > -LANE_HEIGHT && top < clientHeight) this.drawLane(context, colors, name, top);
     });
     this.drawAxis();
@@ -94,9 +97,9 @@ class Timeline {
   drawLane(context, colors, name, top) {
     const height = LANE_HEIGHT - LANE_GAP;
     const fill = (color, from, to, low = 0, high = 1) => {
-      const [upper, lower] = [high, low].map((share) => Math.round(height * (1 - share)));
+      const [upper, lower] = [high, low].map((share) => snap(top + height * (1 - share)));
       context.fillStyle = colors[color];
-      context.fillRect(this.x(from), top + upper, this.x(to) - this.x(from), lower - upper);
+      context.fillRect(this.x(from), upper, this.x(to) - this.x(from), lower - upper);
     };
     context.fillStyle = colors.text;
     context.fillText(fitName(context, name, this.left - 16), 0, top + height / 2);

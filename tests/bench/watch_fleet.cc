@@ -1,5 +1,5 @@
 // The workers of watch_bench.py. They speak the real protocol and send a
-// heartbeat every second, but do not train. Each line on stdin makes them
+// heartbeat every 2 seconds, but do not train. Each line on stdin makes them
 // complete one round, whose duration in seconds is then printed.
 //
 //   bench_watch_fleet HOST:PORT WORKERS UPDATE_FILE
@@ -12,6 +12,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/time/clock.h"
 #include "common/base/ids.h"
+#include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/tensor/layout.h"
 #include "tests/bench/fake_run.h"
@@ -24,8 +25,12 @@ using Fleet = std::vector<std::unique_ptr<CoordinatorPort>>;
 
 // Sets every figure, so that every series is exported.
 void SendHeartbeats(const Fleet& fleet) {
+  const absl::StatusOr<RunView> view = fleet[0]->Watch(0, absl::ZeroDuration());
+  if (!view.ok()) return;
   const double seconds = absl::ToDoubleSeconds(Clock::Real()->Now());
   ProgressReport beat;
+  beat.version = view->fragments[0].version;
+  beat.digest = view->fragments[0].digest;
   beat.state = "training";
   beat.loss = beat.grad_norm = beat.lr = beat.step_seconds = beat.mfu = 1.0 / 3;
   beat.encode_seconds = beat.apply_seconds = 1.0 / 3;
@@ -39,6 +44,9 @@ absl::StatusOr<RunView::Lease> NextLease(CoordinatorPort& port) {
   RunView view;
   while (view.leases.empty() || view.leases[0].delivered) {
     ASSIGN_OR_RETURN(view, port.Watch(view.revision, absl::Seconds(1)));
+    if (view.leases.empty() && view.fragments[0].open_round != 0) {
+      return absl::InternalError("a round opened without one of the workers");
+    }
   }
   return view.leases[0];
 }
@@ -83,7 +91,7 @@ absl::Status RunFleet(const char* address, int workers, const char* path) {
   ASSIGN_OR_RETURN(const FakeUpdate update,
                    MakeFakeUpdate(path, layout.elements));
   const std::jthread heartbeats([&](const std::stop_token& stop) {
-    for (; !stop.stop_requested(); absl::SleepFor(absl::Seconds(1))) {
+    for (; !stop.stop_requested(); absl::SleepFor(absl::Seconds(2))) {
       SendHeartbeats(fleet);
     }
   });
@@ -106,6 +114,7 @@ int main(int argc, char** argv) {
                stderr);
     return 2;
   }
+  diloco::SetLogLevel(diloco::LogLevel::kWarning);
   const absl::Status status = diloco::RunFleet(argv[1], workers, argv[3]);
   if (!status.ok()) std::fprintf(stderr, "%s\n", status.ToString().c_str());
   return status.ok() ? 0 : 1;

@@ -3,10 +3,15 @@
 #include <cstdio>
 #include <cstdlib>
 
+static int Setting(const char* name) {
+  const char* value = std::getenv(name);
+  return value == nullptr ? 0 : std::atoi(value);
+}
+
 extern "C" {
-int cuInit(unsigned) { return std::atoi(std::getenv("FAKE_CUDA_INIT")); }
+int cuInit(unsigned) { return Setting("FAKE_CUDA_INIT"); }
 int cuDriverGetVersion(int* version) {
-  *version = std::atoi(std::getenv("FAKE_CUDA_VERSION"));
+  *version = Setting("FAKE_CUDA_VERSION");
   return 0;
 }
 int cuDeviceGetCount(int* count) {

@@ -19,8 +19,10 @@ from pathlib import Path
 
 INCLUDE = re.compile(r'^\s*#\s*include\s*"([^"]+)"', re.MULTILINE)
 # At its default depth the static analyzer takes seconds for each function that
-# uses ATen or Catch2.
-ANALYZER_FLAGS = ["-Xclang", "-analyzer-config", "-Xclang", "mode=shallow,max-nodes=10000"]
+# uses ATen or Catch2. It also stays out of destructors, where Clang 14 takes the
+# tuple behind a structured binding for uninitialised.
+ANALYZER_CONFIG = "mode=shallow,max-nodes=10000,c++-inlining=constructors"
+ANALYZER_FLAGS = ["-Xclang", "-analyzer-config", "-Xclang", ANALYZER_CONFIG]
 
 
 @dataclass

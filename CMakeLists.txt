@@ -5,6 +5,7 @@ project(diloco VERSION 0.1.0 LANGUAGES CXX)
 
 option(DILOCO_BUILD_WORKER_TORCH "Build what links LibTorch: diloco-worker and its tests" ON)
 option(DILOCO_BUILD_TESTS "Build the tests and benches" ON)
+option(DILOCO_WERROR "Treat compiler warnings as errors" ON)
 option(DILOCO_UNITY "Compile the files of a directory together: a quarter of the time" ON)
 set(DILOCO_SANITIZE "" CACHE STRING "Sanitizers, as for -fsanitize= (presets asan and tsan set it)")
 option(DILOCO_FUZZ "Build the fuzz targets, with clang (preset fuzz sets it)" OFF)
@@ -63,7 +64,7 @@ find_package(ZLIB REQUIRED)
 
 # What every target of ours is compiled with; third-party headers are SYSTEM.
 add_library(diloco_options INTERFACE)
-target_compile_options(diloco_options INTERFACE -Wall -Wextra -Werror)
+target_compile_options(diloco_options INTERFACE -Wall -Wextra $<$<BOOL:${DILOCO_WERROR}>:-Werror>)
 if(DILOCO_UNITY AND CMAKE_CXX_COMPILER_ID STREQUAL GNU)
   # Warns of anonymous namespaces in what it takes for headers.
   target_compile_options(diloco_options INTERFACE -Wno-subobject-linkage)
@@ -124,3 +125,4 @@ add_subdirectory(worker)
 if(DILOCO_BUILD_TESTS)
   add_subdirectory(tests)
 endif()
+include(deploy/package/install.cmake)

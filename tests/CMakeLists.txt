@@ -1,6 +1,6 @@
 # tests/unit/<module>/*_test.cc is one binary unit_<module>; likewise for
 # component. ctest labels are the tier's name.
-find_package(Catch2 2 REQUIRED)
+find_package(Catch2 REQUIRED)
 # The environment that tests/setup creates. Building needs only a plain Python.
 if(EXISTS ${CMAKE_SOURCE_DIR}/.deps/python/bin/python)
   set(Python3_EXECUTABLE ${CMAKE_SOURCE_DIR}/.deps/python/bin/python)
@@ -9,6 +9,10 @@ find_package(Python3 REQUIRED COMPONENTS Interpreter)
 add_library(catch_main OBJECT support/catch_main.cc)
 target_link_libraries(catch_main PUBLIC Catch2::Catch2)
 target_compile_options(catch_main PRIVATE -O0)
+if(Catch2_VERSION VERSION_GREATER_EQUAL 3)
+  include_directories(support/catch3)
+  target_link_libraries(catch_main PUBLIC Catch2::Catch2WithMain)
+endif()
 # Tests themselves are compiled for a short build; what they test has -O2.
 add_library(diloco_test_options INTERFACE)
 target_compile_options(diloco_test_options INTERFACE $<$<CONFIG:Release>:-O1>)
@@ -37,6 +41,7 @@ add_subdirectory(fixtures)
 add_subdirectory(device)
 add_subdirectory(lint)
 add_subdirectory(docs)
+add_subdirectory(deploy)
 add_subdirectory(controls)
 add_subdirectory(fuzz)
 if(DILOCO_BUILD_WORKER_TORCH OR DILOCO_SANITIZE)

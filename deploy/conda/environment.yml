@@ -1,0 +1,24 @@
+# The compiler and libraries for a build without root. See docs/install.md.
+name: diloco
+channels: [conda-forge, nodefaults]
+dependencies:
+  # The compiler and gRPC are held at Debian 12's versions, which the tests run on.
+  - gxx_linux-64=12
+  - libgrpc=1.51
+  - sysroot_linux-64=2.28  # LibTorch needs this glibc.
+  - cmake>=3.25
+  - ninja
+  - pkg-config
+  - python=3.11
+  - pip
+  - libabseil
+  - libprotobuf
+  - libsentencepiece
+  - libutf8proc
+  - nlohmann_json>=3.11
+  - openssl=3
+  - pcre2
+  - prometheus-cpp
+  - yaml-cpp
+  - zlib
+  - zstd

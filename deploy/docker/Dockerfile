@@ -1,0 +1,43 @@
+# The images coordinator, worker-cpu and worker-cuda. The context is the directory of the .deb files:
+#
+#   docker build -f deploy/docker/Dockerfile --target coordinator -t diloco-coordinator \
+#     build/release/packages
+ARG BASE=debian:12-slim
+
+FROM ${BASE} AS coordinator
+RUN --mount=type=bind,target=/packages \
+    useradd --uid 10001 --user-group --home-dir /var/lib/diloco-coordinator diloco-coordinator \
+    && apt-get update \
+    && apt-get install -y --no-install-recommends \
+        /packages/dilococtl_*.deb /packages/diloco-coordinator_*.deb \
+    && rm -rf /var/lib/apt/lists/*
+USER 10001:10001
+WORKDIR /var/lib/diloco-coordinator
+ENV DILOCO_CREDENTIALS=/var/lib/diloco-coordinator/state/operator
+EXPOSE 7600
+ENTRYPOINT ["diloco-coordinator"]
+CMD ["--config", "/etc/diloco/run.yaml"]
+
+FROM ${BASE} AS worker-base
+RUN --mount=type=bind,target=/packages \
+    useradd --uid 10001 --user-group --home-dir /var/lib/diloco-worker diloco-worker \
+    && apt-get update \
+    && apt-get install -y --no-install-recommends /packages/diloco-worker_*.deb python3-pip \
+    && rm -rf /var/lib/apt/lists/*
+WORKDIR /data
+ENV DILOCO_SCRATCH=/var/lib/diloco-worker/scratch
+ENTRYPOINT ["diloco-worker"]
+CMD ["run"]
+
+FROM worker-base AS worker-cpu
+RUN diloco-libtorch fetch --cpu
+USER 10001:10001
+
+# The CUDA libraries come with LibTorch, and the container runtime mounts the driver. Some device
+# plug-ins mount it in /usr/local/nvidia without telling the dynamic linker.
+FROM worker-base AS worker-cuda
+RUN diloco-libtorch fetch --cuda
+USER 10001:10001
+ENV DILOCO_DEVICE=cuda \
+    NVIDIA_DRIVER_CAPABILITIES=compute,utility \
+    LD_LIBRARY_PATH=/usr/local/nvidia/lib64

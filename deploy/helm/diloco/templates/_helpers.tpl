@@ -1,0 +1,68 @@
+{{/* The labels that select one component. Takes (list $ COMPONENT). */}}
+{{- define "diloco.labels" -}}
+app.kubernetes.io/name: diloco
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+app.kubernetes.io/component: {{ last . }}
+{{- end }}
+
+{{- define "diloco.coordinatorHost" -}}
+{{ .Release.Name }}-coordinator.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{- define "diloco.runFile" -}}
+{{- $run := deepCopy (.Values.coordinator.run | default dict) }}
+{{- if not $run }}{{ fail "coordinator.run must hold the run file" }}{{ end }}
+{{- $hosts := append (dig "security" "hosts" list $run) (include "diloco.coordinatorHost" .) }}
+{{- mergeOverwrite $run (dict
+      "security" (dict "tls" "auto" "hosts" $hosts)
+      "listen" (dict "control" "0.0.0.0:7600" "metrics" "0.0.0.0:7601")
+      "state" (dict "dir" "/var/lib/diloco-coordinator/state")
+      "export" (dict "dir" "/var/lib/diloco-coordinator/export")) | toYaml }}
+{{- end }}
+
+{{/* What both pod specs share. Takes (list $ COMPONENT VALUES). */}}
+{{- define "diloco.pod" -}}
+{{- $root := first . -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+imagePullSecrets: {{ toJson $root.Values.imagePullSecrets }}
+{{ pick (last .) "terminationGracePeriodSeconds" "nodeSelector" "tolerations" "affinity" | toYaml }}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  # The default policy would make private keys group-readable at every mount.
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+volumes:
+  - {name: config, configMap: {name: {{ $root.Release.Name }}-{{ index . 1 }}}}
+  - {name: tmp, emptyDir: {}}
+  - {{ merge (dict "name" "data") ($root.Values.data | default (dict "emptyDir" dict)) | toJson }}
+{{- end }}
+
+{{/* What both containers share. Takes (list COMPONENT VALUES). */}}
+{{- define "diloco.container" -}}
+resources: {{ toJson (last .).resources }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+volumeMounts:
+  - {name: state, mountPath: /var/lib/diloco-{{ first . }}}
+  - {name: config, mountPath: /etc/diloco, readOnly: true}
+  - {name: data, mountPath: /data, readOnly: true}
+  - {name: tmp, mountPath: /tmp}
+{{- end }}
+
+{{/* Takes a component's storage values. */}}
+{{- define "diloco.claim" -}}
+- metadata: {name: state}
+  spec:
+    accessModes: [ReadWriteOnce]
+    resources: {requests: {storage: {{ quote .size }}}}
+    {{- with .className }}
+    storageClassName: {{ quote . }}
+    {{- end }}
+{{- end }}

@@ -1,0 +1,51 @@
+{{- if .Values.coordinator.enabled }}
+{{- $values := .Values.coordinator }}
+{{- $labels := include "diloco.labels" (list . "coordinator") }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name }}-coordinator
+  labels: {{- $labels | nindent 4 }}
+data:
+  run.yaml: | {{- include "diloco.runFile" . | nindent 4 }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}-coordinator
+  labels: {{- $labels | nindent 4 }}
+spec:
+  replicas: 1
+  serviceName: {{ .Release.Name }}-metrics
+  # With OrderedReady, a pod that fails on a bad run file would block the corrected one.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- $labels | nindent 6 }}
+  volumeClaimTemplates: {{- include "diloco.claim" $values.storage | nindent 4 }}
+  template:
+    metadata:
+      labels: {{- $labels | nindent 8 }}
+      annotations:
+        checksum/config: {{ include "diloco.runFile" . | sha256sum | quote }}
+    spec:
+      {{- include "diloco.pod" (list . "coordinator" $values) | nindent 6 }}
+      containers:
+        - name: coordinator
+          image: {{ required "coordinator.image must name your image" $values.image | quote }}
+          args: {{ concat (list "--config" "/etc/diloco/run.yaml") $values.extraArgs | toJson }}
+          ports:
+            - {name: tls, containerPort: 7600}
+            - {name: metrics, containerPort: 7601}
+          # Loading a large model can take minutes.
+          startupProbe:
+            httpGet: {path: /livez, port: metrics}
+            failureThreshold: 180
+          livenessProbe:
+            httpGet: {path: /livez, port: metrics}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics}
+            timeoutSeconds: 5
+          {{- include "diloco.container" (list "coordinator" $values) | nindent 10 }}
+{{- end }}

@@ -1,0 +1,56 @@
+# No images are published. Build them with deploy/docker/Dockerfile and push them to your registry.
+imagePullSecrets: []
+
+# A volume source that every pod mounts read-only at /data, for example
+# {persistentVolumeClaim: {claimName: tokens}}. Workers need it.
+data: {}
+
+coordinator:
+  enabled: true
+  image: ""
+  # The run file. The chart sets the listen addresses, state.dir, export.dir and security.tls, and
+  # appends the Service's name to security.hosts. For outside workers, put the public name there.
+  run: {}
+  # [--accept] applies an edited run file to an existing run.
+  extraArgs: []
+  # This Service carries only the TLS port. Use LoadBalancer for workers outside the cluster.
+  service: {type: ClusterIP, annotations: {}}
+  # `dilococtl plan` estimates the disk and memory.
+  storage: {size: 100Gi, className: ""}
+  resources:
+    requests: {cpu: "2", memory: 4Gi}
+  terminationGracePeriodSeconds: 120
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+
+workers:
+  # One worker for each GPU.
+  replicas: 0
+  image: ""
+  # A Secret whose key `token` holds a pool token. The pods wait until it exists.
+  tokenSecret: diloco-join
+  # The worker file. Omit `shard` for leased data, or use the pod's number, as in
+  # "train-${WORKER_INDEX}.bin" (Kubernetes 1.28 or later).
+  config: {device: cuda, data_dir: /data}
+  # For the worker's key and checkpoints.
+  storage: {size: 100Gi, className: ""}
+  resources:
+    requests: {cpu: "4", memory: 16Gi}
+    limits: {nvidia.com/gpu: 1}
+  # Keep this above drain_timeout.
+  terminationGracePeriodSeconds: 60
+  nodeSelector: {}
+  tolerations:
+    - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
+  affinity: {}
+
+monitoring:
+  # These two need the Prometheus Operator.
+  serviceMonitor: false
+  # Rules and dashboards cover every run, so enable them in only one release.
+  prometheusRule: false
+  # A ConfigMap for Grafana's dashboard sidecar.
+  dashboards: false
+  # Labels by which your Prometheus selects them, such as {release: kube-prometheus-stack}.
+  labels: {}

@@ -1,0 +1,41 @@
+# Run by CPack on the staged tarball: adds the shared libraries and their licences, and points
+# every binary at them by a relative path.
+if(CPACK_GENERATOR STREQUAL "DEB")
+  return()
+endif()
+find_program(patchelf patchelf)
+find_program(dpkg_query dpkg-query)
+if(NOT patchelf OR NOT dpkg_query)
+  message(FATAL_ERROR "The tarball is built on Debian and needs patchelf: apt-get install patchelf")
+endif()
+
+set(prefix ${CPACK_TEMPORARY_DIRECTORY})
+file(GLOB binaries ${prefix}/bin/diloco-coordinator ${prefix}/bin/dilococtl ${prefix}/libexec/diloco/*)
+# The C and C++ runtimes must be the host's, which its GPU driver uses too. LibTorch brings libgomp.
+file(GET_RUNTIME_DEPENDENCIES EXECUTABLES ${binaries} RESOLVED_DEPENDENCIES_VAR libraries
+  PRE_EXCLUDE_REGEXES "^ld-linux" "^lib(c|m|dl|rt|pthread|gcc_s|stdc[+][+]|gomp|torch_cpu|c10)[.]so")
+
+set(licences ${prefix}/share/doc/diloco-libraries)
+file(MAKE_DIRECTORY ${prefix}/lib/diloco ${licences})
+set(patterns "")
+foreach(library IN LISTS libraries)
+  cmake_path(GET library FILENAME name)
+  file(COPY_FILE ${library} ${prefix}/lib/diloco/${name})
+  list(APPEND binaries ${prefix}/lib/diloco/${name})
+  list(APPEND patterns "*-linux-gnu/${name}")
+endforeach()
+
+execute_process(COMMAND ${dpkg_query} --search ${patterns} COMMAND cut -d: -f1
+  OUTPUT_VARIABLE owners COMMAND_ERROR_IS_FATAL ANY)
+string(REGEX MATCHALL "[^\n]+" owners "${owners}")
+foreach(owner IN LISTS owners)
+  file(COPY_FILE /usr/share/doc/${owner}/copyright ${licences}/${owner}.copyright)
+endforeach()
+
+foreach(binary IN LISTS binaries)
+  cmake_path(GET binary PARENT_PATH directory)
+  file(RELATIVE_PATH relative ${directory} ${prefix}/lib/diloco)
+  # RPATH, unlike RUNPATH, wins over the LD_LIBRARY_PATH that a cluster's modules set.
+  execute_process(COMMAND ${patchelf} --force-rpath --set-rpath "$ORIGIN/${relative}" ${binary}
+    COMMAND_ERROR_IS_FATAL ANY)
+endforeach()

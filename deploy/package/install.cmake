@@ -1,0 +1,44 @@
+# Install rules. Each component becomes the Debian package of the same name. The layout under
+# the prefix is fixed, because the launcher and the tarball find their files by relative paths.
+set(deploy ${PROJECT_SOURCE_DIR}/deploy)
+set(DILOCO_COMPONENTS dilococtl diloco-coordinator)
+
+install(TARGETS dilococtl DESTINATION bin COMPONENT dilococtl)
+
+install(TARGETS diloco-coordinator DESTINATION bin COMPONENT diloco-coordinator)
+install(FILES ${deploy}/systemd/diloco-coordinator.service
+  DESTINATION lib/systemd/system COMPONENT diloco-coordinator)
+install(FILES ${deploy}/examples/run.yaml DESTINATION share/diloco COMPONENT diloco-coordinator)
+install(DIRECTORY ${deploy}/prometheus ${deploy}/grafana
+  DESTINATION share/diloco COMPONENT diloco-coordinator
+  PATTERN *.py EXCLUDE PATTERN __pycache__ EXCLUDE)
+
+if(DILOCO_BUILD_WORKER_TORCH)
+  list(APPEND DILOCO_COMPONENTS diloco-worker)
+  # The worker looks for diloco-simulate and its plug-ins in its own directory.
+  install(TARGETS diloco-worker diloco-simulate diloco_sentencepiece
+    DESTINATION libexec/diloco COMPONENT diloco-worker)
+  if(TARGET diloco_cuda)
+    install(FILES ${CMAKE_RUNTIME_OUTPUT_DIRECTORY}/libdiloco_cuda.so
+      DESTINATION libexec/diloco COMPONENT diloco-worker)
+  endif()
+
+  get_directory_property(torch DIRECTORY worker/train DEFINITION DILOCO_TORCH_DIR)
+  file(STRINGS ${torch}/share/cmake/Torch/TorchConfigVersion.cmake line REGEX "^set.PACKAGE_VERSION ")
+  string(REGEX MATCH "[0-9.]+" DILOCO_TORCH_VERSION "${line}")
+  configure_file(${deploy}/package/diloco-libtorch.in package/diloco-libtorch @ONLY)
+  install(PROGRAMS ${deploy}/package/diloco-worker ${PROJECT_BINARY_DIR}/package/diloco-libtorch
+    DESTINATION bin COMPONENT diloco-worker)
+
+  install(FILES ${deploy}/systemd/diloco-worker@.service
+    DESTINATION lib/systemd/system COMPONENT diloco-worker)
+  install(FILES ${deploy}/examples/worker.yaml ${deploy}/slurm/worker.sbatch
+    DESTINATION share/diloco COMPONENT diloco-worker)
+endif()
+
+foreach(component IN LISTS DILOCO_COMPONENTS)
+  install(FILES ${PROJECT_SOURCE_DIR}/LICENSE
+    DESTINATION share/doc/${component} RENAME copyright COMPONENT ${component})
+endforeach()
+
+include(${CMAKE_CURRENT_LIST_DIR}/cpack.cmake)

@@ -1,0 +1,42 @@
+#!/bin/bash
+# Runs one worker for each array task. Submit it from the data directory, with a pool token:
+#
+#   DILOCO_JOIN_TOKEN=... sbatch --array=0-7 --gpus=1 worker.sbatch [flags of diloco-worker run]
+#
+# The worker drains on pre-emption and before the time limit, and the job returns to the queue.
+#SBATCH --job-name=diloco
+#SBATCH --ntasks=1
+#SBATCH --requeue
+#SBATCH --open-mode=append
+#SBATCH --signal=B:USR1@120
+set -u
+
+readonly TEMPORARY_FAILURE=75
+
+# One task of an array has the array's own number as its SLURM_JOB_ID, which would address them all.
+job=$SLURM_JOB_ID
+[[ -z ${SLURM_ARRAY_JOB_ID:-} ]] || job=${SLURM_ARRAY_JOB_ID}_$SLURM_ARRAY_TASK_ID
+
+# The job may continue on another node, so its name and scratch directory do not depend on the host.
+export DILOCO_NAME=$SLURM_JOB_NAME-${SLURM_ARRAY_TASK_ID:-0}
+export DILOCO_SCRATCH=${DILOCO_SCRATCH_ROOT:-$PWD/scratch}/$DILOCO_NAME
+export DILOCO_DEVICE=${DILOCO_DEVICE:-cuda}
+
+# On pre-emption and scancel, Slurm itself sends SIGTERM to the worker, and a second one would cut
+# the drain short. The script only has to stay alive until the worker is done.
+out_of_time=0
+trap 'out_of_time=1; scancel --signal=TERM "$job"' USR1
+trap : TERM
+
+srun --cpus-per-task="$SLURM_CPUS_ON_NODE" diloco-worker run "$@" &
+step=$!
+while kill -0 "$step" 2>/dev/null; do
+  wait "$step" # Every trapped signal interrupts this.
+done
+wait "$step"
+status=$?
+
+if ((out_of_time || status == TEMPORARY_FAILURE)); then
+  scontrol requeue "$job"
+fi
+exit "$status"

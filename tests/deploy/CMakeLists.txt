@@ -1,0 +1,13 @@
+function(diloco_deploy_test name)
+  add_test(NAME deploy_${name} COMMAND ${Python3_EXECUTABLE} -B ${CMAKE_CURRENT_SOURCE_DIR}/${name}_test.py)
+  set_tests_properties(deploy_${name} PROPERTIES
+    ENVIRONMENT DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY} ${ARGN})
+endfunction()
+
+diloco_deploy_test(libtorch LABELS deploy TIMEOUT 300)
+if(DILOCO_BUILD_WORKER_TORCH)
+  # These need root, and install their own tools. 77: not root, or no micromamba.
+  foreach(name IN ITEMS chart compose images packages portability slurm)
+    diloco_deploy_test(${name} LABELS long TIMEOUT 3600 RUN_SERIAL ON SKIP_RETURN_CODE 77)
+  endforeach()
+endif()

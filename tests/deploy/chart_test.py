@@ -1,0 +1,130 @@
+"""A real kube-apiserver accepts the Helm chart, and the programs accept the files it renders."""
+
+import json
+import os
+
+import yaml
+from support import DEPLOY, SMALL, Case, harness, need_conda, need_debian, read_yaml, sh, write_yaml
+
+CHART = DEPLOY / "helm/diloco"
+VALUES = {
+    "data": {"persistentVolumeClaim": {"claimName": "tokens"}},
+    "coordinator": {
+        "image": "diloco-coordinator",
+        "service": {"type": "LoadBalancer"},
+        "run": harness.merged(
+            SMALL,
+            {
+                "run": {"name": "chart", "seed": 20000000},  # Helm holds numbers as floats.
+                "model": {"from": "config"},
+                "security": {"hosts": ["vm.example.org"]},
+            },
+        ),
+    },
+    "workers": {
+        "image": "diloco-worker-cuda",
+        "replicas": 2,
+        "config": {"shard": "train-${WORKER_INDEX}.bin"},
+    },
+    "monitoring": {"dashboards": True},
+}
+
+
+class Chart(Case):
+    def setUp(self):
+        super().setUp()
+        self.go_offline()
+        os.environ.update(KUBECONFIG=f"{self.dir}/kubeconfig", KUBECACHEDIR=f"{self.dir}/cache")
+        self.release = ["a", CHART, "-f", write_yaml(self.dir / "values.yaml", VALUES)]
+
+    def render(self, *settings):
+        text = sh("helm", "template", *self.release, *(f"--set={s}" for s in settings))
+        return {f"{o['kind']}/{o['metadata']['name']}": o for o in yaml.safe_load_all(text) if o}
+
+    def start_api_server(self):
+        key, tokens = self.dir / "key.pem", self.dir / "tokens.csv"
+        sh("openssl", "genrsa", "-out", key)
+        tokens.write_text("test,admin,1,system:masters\n")
+        self.start("etcd", "etcd", f"--data-dir={self.dir}/etcd")
+        server = self.start(
+            *("api", "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379"),
+            *("--bind-address=127.0.0.1", "--advertise-address=127.0.0.1"),
+            *("--endpoint-reconciler-type=none", f"--cert-dir={self.dir}"),
+            *(f"--token-auth-file={tokens}", "--authorization-mode=RBAC"),
+            *(f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}"),
+            "--service-account-issuer=https://localhost",
+        )
+        self.wait(lambda: "Serving securely" in server.log(), "the API server")
+        authority = f"--certificate-authority={self.dir}/apiserver.crt"
+        sh("kubectl", "config", "set-cluster", "t", "--server=https://127.0.0.1:6443", authority)
+        sh("kubectl", "config", "set-credentials", "t", "--token=test")
+        sh("kubectl", "config", "set-context", "t", "--cluster=t", "--user=t")
+        sh("kubectl", "config", "use-context", "t")
+        self.wait_for_success("kubectl", "get", "--raw=/readyz")
+
+    def test_install_and_upgrade_under_the_restricted_policy(self):
+        self.start_api_server()
+        sh("kubectl", "label", "namespace/default", "pod-security.kubernetes.io/warn=restricted")
+        apply = ["kubectl", "apply", "--dry-run=server", "--warnings-as-errors", "-f-"]
+        manifests = yaml.safe_dump_all(self.render().values())
+        sh(*apply, input=manifests)
+        with self.assertRaisesRegex(AssertionError, "PodSecurity"):
+            sh(*apply, input=manifests.replace("runAsNonRoot: true", "runAsNonRoot: false"))
+
+        sh("helm", "install", *self.release)
+        sh("helm", "upgrade", *self.release, "--set=workers.replicas=8")
+        self.assertEqual(sh("kubectl", "get", "sts/a-worker", "-ojsonpath={.spec.replicas}"), "8")
+        public = sh("kubectl", "get", "svc/a-coordinator", "-ojsonpath={.spec.ports[*].port}")
+        self.assertEqual(public, "7600")
+
+    def test_the_rendered_files_train_over_tls(self):
+        objects = self.render("workers.config.device=cpu")
+        run, worker = self.dir / "run.yaml", self.dir / "worker.yaml"
+        text = objects["ConfigMap/a-coordinator"]["data"]["run.yaml"]
+        run.write_text(text.replace("/var/lib/diloco-coordinator/", ""))
+        text = objects["ConfigMap/a-worker"]["data"]["worker.yaml"]
+        worker.write_text(text.replace("/data", harness.data_dir()))
+        hosts = read_yaml(run)["security"]["hosts"]
+        self.assertEqual(hosts, ["vm.example.org", "a-coordinator.default.svc"])
+
+        ctl = [harness.CTL, "--credentials", self.dir / "state/operator"]
+        token = self.start_coordinator([harness.COORDINATOR, "--config", run], ctl)
+        pod = objects["StatefulSet/a-coordinator"]["spec"]["template"]["spec"]
+        for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
+            path = pod["containers"][0][probe]["httpGet"]["path"]
+            self.assertEqual(harness.get(f"http://127.0.0.2:7601{path}")[0], 200)
+        variables = [f"DILOCO_JOIN_TOKEN={token}", "WORKER_INDEX=1", "OMP_NUM_THREADS=1"]
+        sh("env", *variables, harness.WORKER, "run", "--config", worker)
+        self.assert_trained(ctl)
+
+    def test_workers_alone_take_the_address_from_their_token(self):
+        objects = self.render("coordinator.enabled=false", "monitoring.dashboards=false")
+        self.assertEqual(set(objects), {"ConfigMap/a-worker", "StatefulSet/a-worker"})
+        self.assertNotIn("DILOCO_COORDINATOR", json.dumps(objects))
+
+    def test_a_missing_value_is_named(self):
+        for key in ("data", "coordinator.run", "coordinator.image", "workers.image"):
+            with self.subTest(key), self.assertRaisesRegex(AssertionError, f"{key} must"):
+                self.render(f"{key}=null")
+
+    def test_monitoring_carries_the_rules_and_dashboards_unchanged(self):
+        objects = self.render("monitoring.serviceMonitor=true", "monitoring.prometheusRule=true")
+        files = read_yaml(DEPLOY / "prometheus/prometheus.yml")["rule_files"]
+        groups = [g for name in files for g in read_yaml(DEPLOY / "prometheus" / name)["groups"]]
+        self.assertEqual(objects["PrometheusRule/a-rules"]["spec"]["groups"], groups)
+        self.assertEqual(
+            objects["ConfigMap/a-dashboards"]["data"],
+            {f"diloco-{p.name}": p.read_text() for p in DEPLOY.glob("grafana/dashboards/*")},
+        )
+        monitor = objects["ServiceMonitor/a-coordinator"]["spec"]
+        service = objects["Service/a-metrics"]
+        self.assertEqual(monitor["selector"]["matchLabels"], service["metadata"]["labels"])
+        self.assertEqual(monitor["endpoints"][0]["port"], service["spec"]["ports"][0]["name"])
+
+
+if __name__ == "__main__":
+    need_debian("openssl")
+    need_conda(
+        "kubernetes", "kubernetes-server=1.34", "kubernetes-client=1.34", "etcd", "kubernetes-helm"
+    )
+    harness.main()

@@ -1,0 +1,53 @@
+"""buildah builds the coordinator and CPU worker images, which train the compose file's run."""
+
+import json
+import shutil
+
+import artifacts
+from support import DEPLOY, SMALL, Case, harness, need_debian, read_yaml, sh, write_yaml
+
+
+class Images(Case):
+    def setUp(self):
+        super().setUp()
+        self.dir.chmod(0o755)
+        self.buildah = ["env", "BUILDAH_ISOLATION=chroot", "buildah", "--storage-driver=vfs"]
+        self.buildah += [f"--root={self.dir}/storage", f"--runroot={self.dir}/run"]
+        base = sh(*self.buildah, "from", "scratch")
+        sh(*self.buildah, "add", base, artifacts.debian_tarball(), "/")
+        sh(*self.buildah, "commit", "--rm", base, "localhost/base")
+        artifacts.make_packages("DEB", self.dir / "packages")
+        artifacts.make_wheels(self.dir / "wheels")
+        (self.dir / "pip.conf").write_text(artifacts.PIP_CONF)
+
+    def build(self, target):
+        """Returns a container of the image, and the image's command."""
+        sh(
+            *(*self.buildah, "bud", "--pull-never", "--build-arg=BASE=localhost/base"),
+            *(f"-v={self.dir}/wheels:/wheels:ro", f"-v={self.dir}/pip.conf:/etc/pip.conf:ro"),
+            *(f"-f={DEPLOY}/docker/Dockerfile", f"--target={target}", f"-t=localhost/{target}"),
+            self.dir / "packages",
+        )
+        container = sh(*self.buildah, "from", "--pull-never", f"localhost/{target}")
+        self.assertEqual(sh(*self.buildah, "run", container, "id", "-u"), "10001")
+        config = json.loads(sh(*self.buildah, "inspect", container))["OCIv1"]["config"]
+        return container, config["Entrypoint"] + config["Cmd"]
+
+    def test_the_images_train_over_tls(self):
+        coordinator, serve = self.build("coordinator")
+        worker, train = self.build("worker-cpu")
+        data = shutil.copytree(harness.data_dir(), self.dir / "data")
+        write_yaml(data / "run.yaml", harness.merged(read_yaml(DEPLOY / "compose/run.yaml"), SMALL))
+        sh("chmod", "-R", "a+rX", data)
+        self.go_offline()
+
+        run = [*self.buildah, "run", f"-v={data}:/data:ro", f"-v={data}:/etc/diloco:ro"]
+        ctl = [*run, coordinator, "dilococtl"]
+        token = self.start_coordinator([*run, coordinator, *serve], ctl)
+        sh(*run, f"--env=DILOCO_JOIN_TOKEN={token}", "--env=OMP_NUM_THREADS=1", worker, *train)
+        self.assert_trained(ctl)
+
+
+if __name__ == "__main__":
+    need_debian("buildah")
+    harness.main()

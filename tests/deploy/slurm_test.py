@@ -1,0 +1,102 @@
+"""A real Slurm runs the batch script with a worker from `cmake --install`."""
+
+import os
+from pathlib import Path
+
+from support import BUILD, LIBTORCH, SMALL, Case, harness, need_debian, sh, write_yaml
+
+
+JOINED = "joined run="
+DRAINED = "done worker="
+
+
+class Slurm(Case):
+    def setUp(self):
+        super().setUp()
+        self.go_offline()
+        self.start_slurm()
+        sh("cmake", "--install", BUILD, "--prefix", self.dir)
+        run = {
+            "run": {"name": "slurm"},
+            "model": {"from": "config"},
+            "train": {"tokens": "1B"},
+            "security": {"tls": "auto", "hosts": ["localhost"]},
+        }
+        run_file = write_yaml(self.dir / "run.yaml", harness.merged(SMALL, run))
+        self.ctl = [self.dir / "bin/dilococtl", "--credentials", self.dir / "state/operator"]
+        coordinator = [self.dir / "bin/diloco-coordinator", "--config", run_file]
+        self.token = self.start_coordinator(coordinator, self.ctl)
+
+    def start_slurm(self):
+        self.dir.chmod(0o755)
+        conf = Path(__file__).with_name("slurm.conf").read_text().replace("@DIR@", str(self.dir))
+        (self.dir / "slurm.conf").write_text(conf)
+        os.environ["SLURM_CONF"] = f"{self.dir}/slurm.conf"
+        sh("mungekey", "-c", "-k", self.dir / "munge.key")
+        files = [f"--{kind}-file={self.dir}/munge.{kind}" for kind in ("key", "pid", "seed")]
+        self.start("munged", "munged", "-F", f"--socket={self.dir}/munge.socket", *files)
+        self.wait((self.dir / "munge.socket").exists, "munged")
+        self.start("slurmctld", "slurmctld", "-D", "-c")
+        self.start("slurmd", "slurmd", "-D", "-N", "n1")
+        self.wait(lambda: "idle" in harness.run(["sinfo"]).stdout, "the node")
+        self.addCleanup(self.wait, lambda: not sh("squeue", "-h"), "an empty queue")
+        self.addCleanup(sh, "scancel", "--me")
+
+    def submit(self, *options, shard="train-${SLURM_ARRAY_TASK_ID}.bin"):
+        # The rate limit keeps the workers mostly idle, and makes a drain take some time.
+        settings = {"data_dir": harness.data_dir(), "shard": shard, "threads": 1}
+        config = write_yaml(self.dir / "worker.yaml", settings | {"bulk": {"max_rate": "64KiB/s"}})
+        return sh(
+            *("env", f"PATH={self.dir}/bin:{os.environ['PATH']}", f"PYTHONPATH={LIBTORCH}"),
+            *(f"DILOCO_JOIN_TOKEN={self.token}", "DILOCO_DEVICE=cpu"),
+            *("sbatch", "--parsable", "--output=task-%a.log", *options),
+            *(self.dir / "share/diloco/worker.sbatch", "--config", config),
+            cwd=self.dir,
+        )
+
+    def count(self, task, text):
+        log = self.dir / f"task-{task}.log"
+        return log.read_text().count(text) if log.exists() else 0
+
+    def wait_for_joins(self, *counts):
+        """Waits until each task has joined so often, with a complete drain in between."""
+        for task, joins in enumerate(counts):
+            self.wait(lambda t=task, n=joins: self.count(t, JOINED) == n, f"joins {counts}")
+            self.assertEqual(self.count(task, DRAINED), joins - 1)
+
+    def wait_for_state(self, job, state):
+        self.wait(lambda: sh("squeue", "-h", "-tall", "-o%T", "-j", job) == state, state)
+
+    def preempt(self):
+        sh("sbatch", "--partition=urgent", "--ntasks=2", "--output=/dev/null", "--wrap=true")
+
+    def test_an_array_survives_the_time_limit_and_preemption(self):
+        job = self.submit("--array=0-1")
+        self.wait_for_joins(1, 1)
+        sh("scontrol", "update", f"JobId={job}_1", "TimeLimit=2")  # The warning is due at once.
+        self.wait_for_state(f"{job}_1", "PENDING")
+        sh("scontrol", "update", f"JobId={job}_1", "TimeLimit=60")
+        self.wait_for_joins(1, 2)
+        self.preempt()
+        self.wait_for_joins(2, 3)
+        sh("scancel", f"{job}_0")
+        self.wait_for_state(f"{job}_0", "CANCELLED")
+        self.assertEqual(self.count(0, DRAINED), 2)
+        sh(*self.ctl, "stop")
+        self.wait_for_state(f"{job}_1", "COMPLETED")
+
+    def test_preemption_with_a_grace_time(self):
+        self.submit("--array=0", "--partition=graceful")
+        self.wait_for_joins(1)
+        self.preempt()
+        self.wait_for_joins(2)
+
+    def test_a_misconfigured_worker_is_not_requeued(self):
+        job = self.submit(shard="missing.bin")
+        self.wait_for_state(job, "FAILED")
+        self.assertIn("ExitCode=2:0", sh("scontrol", "show", "job", job))
+
+
+if __name__ == "__main__":
+    need_debian("slurmctld", "slurmd", "slurm-client", "munge")
+    harness.main()

@@ -1,9 +1,4 @@
-# The run file, for the daemon and for `config check`.
-add_library(coordinator_config STATIC config.cc config_data_fields.cc config_export_fields.cc config_fields.cc
-  config_policy.cc eval_shard.cc leased_files.cc presets.cc sync_advice.cc)
-target_link_libraries(coordinator_config
-  PUBLIC common_base common_config common_data common_io common_model coordinator_core
-  PRIVATE diloco_options)
+add_subdirectory(config)
 add_subdirectory(core)
 add_subdirectory(store)
 add_subdirectory(aggregate)

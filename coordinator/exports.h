@@ -20,7 +20,7 @@
 #include "common/base/mutex.h"
 #include "common/io/file_system.h"
 #include "common/metrics/metrics.h"
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 #include "coordinator/runtime/coordinator.h"
 
 namespace diloco {

@@ -30,6 +30,7 @@ absl::StatusOr<CoordinatorOptions> OptionsOfRun(FileSystem* fs,
                         MakeRunSettings(changed, layout),
                         SettingsText(changed)};
   };
+  options.max_parallel_uploads = static_cast<int>(config.listen.upload_slots);
   options.state_dir = config.state.dir;
   options.image_every = config.state.image_every;
   options.keep_images = static_cast<int>(config.keep.last);

@@ -5,7 +5,7 @@
 #define COORDINATOR_RUN_OPTIONS_H_
 
 #include "absl/status/statusor.h"
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 #include "coordinator/runtime/coordinator.h"
 
 namespace diloco {

@@ -3,18 +3,45 @@
 #include <utility>
 
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_format.h"
 #include "common/base/logging.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/metrics/process_metrics.h"
+#include "common/protocol/recovering.h"
+#include "common/rpc/holding_server.h"
 #include "common/rpc/server.h"
+#include "coordinator/config/disk_need.h"
 #include "coordinator/run_options.h"
+#include "coordinator/store/state_dir.h"
 
 namespace diloco {
 namespace {
 
 // Between two looks of a start that waits for disk space.
 constexpr absl::Duration kSpaceRetry = absl::Seconds(1);
+constexpr absl::Duration kQuickStart = absl::Seconds(1);
+
+// For a new run, whose files have taken nothing of the disk yet.
+void WarnOfSmallDisk(const RunConfig& config, const Layout& layout) {
+  FileSystem* const fs = FileSystem::Posix();
+  const std::string& dir = config.state.dir;
+  if (fs->Exists(JoinPath(dir, SegmentName(1)))) return;
+  const uint64_t free =
+      fs->FreeBytes(fs->Exists(dir) ? dir : DirName(dir)).value_or(UINT64_MAX);
+  const uint64_t workers = std::max(1u, config.join.wait_for);
+  const uint64_t rounds = config.train.tokens / config.train.batch_tokens /
+                              workers / config.sync.interval +
+                          1;
+  const DiskNeed need = DiskNeedOf(config, layout, workers, rounds);
+  if (free >= need.full + config.keep.free_space) return;
+  DILOCO_LOG(WARNING) << absl::StrFormat(
+      "%s has %.3g GB free. With %d workers the run needs at least %.3g GB, "
+      "and %.3g GB to keep all its history: %s",
+      dir, free / 1e9, workers, need.least / 1e9, need.full / 1e9,
+      free < need.least ? "it will stall, so use a larger disk"
+                        : "old files will be deleted early");
+}
 
 }  // namespace
 
@@ -54,8 +81,13 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
               return monitor->Serve(path);
             }));
   }
-  ASSIGN_OR_RETURN(server->coordinator_,
-                   Coordinator::Start(std::move(options)));
+  WarnOfSmallDisk(config, options.layout);
+  {
+    const HoldingServer holding(config.listen.control, kRecovering,
+                                kQuickStart);
+    ASSIGN_OR_RETURN(server->coordinator_,
+                     Coordinator::Start(std::move(options)));
+  }
   monitor->Start(server->coordinator_.get());
   ASSIGN_OR_RETURN(server->grpc_, GrpcServer::Start(server->coordinator_.get(),
                                                     config.listen.control));

@@ -11,7 +11,7 @@
 #include "absl/time/time.h"
 #include "common/base/mutex.h"
 #include "common/metrics/metrics.h"
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 #include "coordinator/exports.h"
 #include "coordinator/monitor/monitor.h"
 #include "coordinator/runtime/coordinator.h"

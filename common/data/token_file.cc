@@ -143,6 +143,7 @@ absl::StatusOr<TokenFile> TokenFile::Open(FileSystem* fs,
   ASSIGN_OR_RETURN(file.layout_,
                    FindTokenLayout(fs, path, *file.file_, format));
   ASSIGN_OR_RETURN(file.bytes_, file.file_->Map());
+  file.file_->ExpectRandomReads();
   const TokenLayout& layout = file.layout_;
   const uint64_t end =
       layout.start + layout.tokens * static_cast<uint64_t>(layout.width);
@@ -160,6 +161,8 @@ absl::Status TokenFile::ReadMap(
   const auto width = static_cast<uint64_t>(layout_.width);
   const uint64_t begin = layout_.start + first * width;
   const uint64_t end = begin + count * width;
+  // Without read-ahead, a long range would come from disk page by page.
+  if (end - begin >= (64 << 10)) file_->WillRead(begin, end - begin);
   // A map has zeros behind the end of a file that was cut.
   bool ends_in_zeros = true;
   const bool whole = ReadMapped([&] {
@@ -226,6 +229,8 @@ absl::StatusOr<TokenFile::Scan> TokenFile::ScanIds(uint64_t count) const {
   RETURN_IF_ERROR(ReadMap(0, end, [&](const char* ids) {
     WithIdType(layout_, [&](auto id) {
       for (uint64_t first = 0; first < end; first += kBlock) {
+        file_->WillRead(layout_.start + first * sizeof(id),
+                        std::min(4 * kBlock, end - first) * sizeof(id));
         scanner.Add<decltype(id)>(ids + first * sizeof(id), first,
                                   std::min(kBlock, end - first));
       }

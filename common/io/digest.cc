@@ -10,6 +10,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/ids.h"
 #include "common/base/logging.h"
+#include "common/base/parallel.h"
 #include "common/base/status_macros.h"
 #include "common/io/sha256_lanes.h"
 
@@ -46,6 +47,26 @@ Digest End(EVP_MD_CTX* context) {
   Digest digest;
   DILOCO_CHECK(EVP_DigestFinal_ex(context, digest.bytes.data(), nullptr) == 1);
   return digest;
+}
+
+// Whole blocks, on all cores.
+void HashBlocks(const char* bytes, absl::Span<Digest> digests) {
+  // Lanes pay unless they leave most cores idle.
+  const bool lanes =
+      HasSha256Lanes() && digests.size() >= 4u * ParallelThreads();
+  const size_t group = lanes ? kSha256Lanes : 2;
+  ParallelFor((digests.size() + group - 1) / group, [&](int64_t i) {
+    const char* first = bytes + i * group * kDigestBlockBytes;
+    const absl::Span<Digest> out = digests.subspan(i * group, group);
+    if (out.size() >= kFewestLanes) {
+      std::copy_n(Sha256Lanes(first, kDigestBlockBytes, out.size()).begin(),
+                  out.size(), out.begin());
+      return;
+    }
+    for (size_t j = 0; j < out.size(); ++j) {
+      out[j] = Sha256({first + j * kDigestBlockBytes, kDigestBlockBytes});
+    }
+  });
 }
 
 }  // namespace
@@ -97,13 +118,10 @@ BlockDigester& BlockDigester::operator=(BlockDigester&&) noexcept = default;
 
 void BlockDigester::Update(absl::string_view bytes) {
   while (!bytes.empty()) {
-    const size_t blocks =
-        std::min(kSha256Lanes, bytes.size() / kDigestBlockBytes);
-    if (blocks >= kFewestLanes && impl_->bytes % kDigestBlockBytes == 0 &&
-        HasSha256Lanes()) {
-      const auto digests = Sha256Lanes(bytes.data(), kDigestBlockBytes, blocks);
-      impl_->full.insert(impl_->full.end(), digests.begin(),
-                         digests.begin() + blocks);
+    const size_t blocks = bytes.size() / kDigestBlockBytes;
+    if (blocks > 1 && impl_->bytes % kDigestBlockBytes == 0) {
+      impl_->full.resize(impl_->full.size() + blocks);
+      HashBlocks(bytes.data(), absl::MakeSpan(impl_->full).last(blocks));
       impl_->bytes += blocks * kDigestBlockBytes;
       bytes.remove_prefix(blocks * kDigestBlockBytes);
       continue;
@@ -150,8 +168,10 @@ Digest DigestOfBlocks(absl::Span<const Digest> blocks) {
   return End(context.get());
 }
 
-absl::StatusOr<Digest> BlockDigestOfFile(const ReadableFile& file) {
-  ASSIGN_OR_RETURN(const uint64_t size, file.Size());
+absl::StatusOr<Digest> BlockDigestOfFile(const ReadableFile& file,
+                                         uint64_t limit) {
+  ASSIGN_OR_RETURN(uint64_t size, file.Size());
+  size = std::min(size, limit);
   BlockDigester digester;
   std::string buffer(std::min(size, kDigestRunBytes), '\0');
   while (digester.bytes() < size) {

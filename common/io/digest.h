@@ -63,7 +63,9 @@ class BlockDigester {
 Digest BlockDigest(absl::string_view bytes);
 // The block digest of the content whose blocks have these SHA-256s.
 Digest DigestOfBlocks(absl::Span<const Digest> blocks);
-absl::StatusOr<Digest> BlockDigestOfFile(const ReadableFile& file);
+// Of no more than the first `limit` bytes.
+absl::StatusOr<Digest> BlockDigestOfFile(const ReadableFile& file,
+                                         uint64_t limit = UINT64_MAX);
 
 }  // namespace diloco
 

@@ -34,6 +34,10 @@ class ReadableFile {
   // The whole file mapped read-only, valid while this object lives. The file
   // must not shrink meanwhile.
   virtual absl::StatusOr<absl::Span<const char>> Map() = 0;
+  // Hints. The first turns the mapping's read-ahead off; the second starts to
+  // read a range from disk.
+  virtual void ExpectRandomReads() {}
+  virtual void WillRead(uint64_t /*offset*/, uint64_t /*bytes*/) const {}
 };
 
 // A file open for writing. One thread at a time.
@@ -43,6 +47,8 @@ class WritableFile {
   virtual absl::Status WriteAt(uint64_t offset, absl::string_view bytes) = 0;
   // Bytes that were written are durable when this returns OK. After a failure
   // the content is unknown: the caller gives the file up, it never retries.
+  // NFS reports a full disk here: after RESOURCE_EXHAUSTED, everything since
+  // the last sync may be written again.
   virtual absl::Status Sync() = 0;
   // Starts write-back of what was written so far without waiting for it.
   virtual void StartWriteBack() = 0;

@@ -138,6 +138,15 @@ class PosixReadableFile : public ReadableFile {
     return map_;
   }
 
+  void ExpectRandomReads() override {
+    MutexLock lock(&mu_);
+    madvise(const_cast<char*>(map_.data()), map_.size(), MADV_RANDOM);
+  }
+
+  void WillRead(uint64_t offset, uint64_t bytes) const override {
+    posix_fadvise(fd_.get(), offset, bytes, POSIX_FADV_WILLNEED);
+  }
+
  private:
   const Descriptor fd_;
   const std::string path_;
@@ -168,8 +177,11 @@ class PosixWritableFile : public WritableFile {
 
   absl::Status Sync() override {
     if (Retry([&] { return fdatasync(fd_.get()); }) != 0) {
-      // Also for a full disk: what the kernel dropped is gone, and a second
-      // fsync would report success.
+      // What the kernel dropped is gone, and a second fsync would report
+      // success.
+      if (errno == ENOSPC || errno == EDQUOT) {
+        return Failure("sync", path_, errno);
+      }
       return absl::DataLossError(absl::StrCat("cannot sync ", path_, ": ",
                                               ErrorText(errno),
                                               "; its content is unknown now"));
@@ -384,6 +396,12 @@ class PosixFileSystem : public FileSystem {
     if (fd < 0) return Failure("open the lock file", path, errno);
     auto lock = std::make_unique<PosixFileLock>(fd);
     if (Retry([&] { return flock(fd, LOCK_EX | LOCK_NB); }) != 0) {
+      if (errno == ENOSYS || errno == ENOLCK || errno == EOPNOTSUPP) {
+        return absl::InternalError(absl::StrCat(
+            "cannot lock ", path,
+            ": its file system does not support flock; mount it with -o flock "
+            "(Lustre) or -o local_lock=flock (NFS), or use a local disk"));
+      }
       if (errno != EWOULDBLOCK) return Failure("lock", path, errno);
       char pid[32] = {};
       const ssize_t length = pread(fd, pid, sizeof(pid) - 1, 0);

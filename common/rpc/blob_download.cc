@@ -66,9 +66,8 @@ class Downloader {
       RETURN_IF_ERROR(blob_internal::PauseBeforeRetry(options_, what_, mismatch,
                                                       &backoff_, cancel_));
     }
-    RETURN_IF_ERROR(file_->Sync());
-    RETURN_IF_ERROR(options_.fs->Rename(part_, path_));
-    return options_.fs->SyncDir(DirName(path_));
+    // Not synced: after a crash it is downloaded or verified again.
+    return options_.fs->Rename(part_, path_);
   }
 
  private:

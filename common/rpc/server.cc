@@ -45,7 +45,8 @@ absl::Status CheckCanListen(const std::string& address) {
 }
 
 absl::StatusOr<std::unique_ptr<RpcServer>> RpcServer::Start(
-    const std::string& address, const std::vector<grpc::Service*>& services) {
+    const std::string& address, const std::vector<grpc::Service*>& services,
+    grpc::CallbackGenericService* others) {
   // gRPC would say no more than that it failed, and log lines of its own.
   RETURN_IF_ERROR(CheckCanListen(address));
 
@@ -67,6 +68,7 @@ absl::StatusOr<std::unique_ptr<RpcServer>> RpcServer::Start(
   int bound = 0;
   builder.AddListeningPort(address, grpc::InsecureServerCredentials(), &bound);
   for (grpc::Service* service : services) builder.RegisterService(service);
+  if (others != nullptr) builder.RegisterCallbackGenericService(others);
 
   auto server = std::unique_ptr<RpcServer>(new RpcServer);
   server->server_ = builder.BuildAndStart();

@@ -26,9 +26,11 @@ class RpcServer {
  public:
   // `address` is host:port, port 0 picks one. The services are not owned and
   // outlive the server. INVALID_ARGUMENT: malformed or no address of this
-  // machine; UNAVAILABLE: it is in use; the text names it.
+  // machine; UNAVAILABLE: it is in use; the text names it. `others` answers
+  // unknown methods.
   static absl::StatusOr<std::unique_ptr<RpcServer>> Start(
-      const std::string& address, const std::vector<grpc::Service*>& services);
+      const std::string& address, const std::vector<grpc::Service*>& services,
+      grpc::CallbackGenericService* others = nullptr);
   // Shutdown without grace, if not done yet.
   ~RpcServer();
 

@@ -2,6 +2,7 @@
 
 #include <string>
 
+#include "absl/strings/match.h"
 #include "absl/strings/string_view.h"
 
 namespace diloco {
@@ -44,6 +45,13 @@ grpc::Status ToGrpcStatus(const absl::Status& status) {
 
 absl::Status FromGrpcStatus(const grpc::Status& status) {
   if (status.ok()) return absl::OkStatus();
+  // gRPC turns a proxy's 401, 403 or 404 into codes that would read as the
+  // coordinator's verdict. The coordinator itself always answers with 200.
+  if (absl::StartsWith(status.error_message(),
+                       "Received http2 header with status")) {
+    return absl::UnavailableError("a proxy answered instead: " +
+                                  status.error_message());
+  }
   const int code = static_cast<int>(status.error_code());
   // A code outside the known range comes from a newer peer.
   const bool known = code >= 0 && code <= 16;

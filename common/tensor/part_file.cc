@@ -2,10 +2,12 @@
 #include "common/tensor/part_file.h"
 
 #include <algorithm>
+#include <cstring>
 #include <utility>
 
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
+#include "common/base/parallel.h"
 #include "common/base/status_macros.h"
 #include "common/io/crc32c.h"
 #include "common/tensor/error_feedback.h"
@@ -24,6 +26,8 @@ Digest DigestOfValues(absl::Span<const float> values) {
   return BlockDigest(AsBytes(values));
 }
 
+int64_t FramesAtOnce() { return std::min(2 * ParallelThreads(), 16); }
+
 PartWriter::PartWriter(WritableFile* file, PartHeader header,
                        PartEncoding encoding)
     : file_(file),
@@ -40,83 +44,92 @@ PartWriter::PartWriter(WritableFile* file, PartHeader header,
       (residuals == 0 || residuals == static_cast<size_t>(header.elements)) &&
       (encoding.error.empty() || encoding.error.size() == residuals))
       << residuals << " and " << encoding.error.size();
+  run_.resize(
+      std::min(file_bytes(),
+               kDigestRunBytes + EncodedBytes(header.codec, kFrameElements)));
 }
 
 uint64_t PartWriter::file_bytes() const {
   return PartFileBytes(header_.codec, header_.elements);
 }
 
-absl::string_view PartWriter::EncodeFrame(absl::Span<const float> values) {
-  if (header_.codec == Codec::kFp32 && encoding_.residual.empty()) {
-    return AsBytes(values);
-  }
-  const size_t first = frames_.size() * kFrameElements;
+void PartWriter::EncodeFrame(size_t index, absl::Span<const float> values,
+                             absl::Span<char> out) const {
+  thread_local std::vector<float> corrected, decoded;
+  const size_t first = index * kFrameElements;
   if (!encoding_.residual.empty()) {
-    corrected_.assign(values.begin(), values.end());
+    corrected.assign(values.begin(), values.end());
     AddResidual(encoding_.residual.subspan(first, values.size()),
-                absl::MakeSpan(corrected_));
-    values = corrected_;
+                absl::MakeSpan(corrected));
+    values = corrected;
   }
-  buffer_.resize(EncodedBytes(header_.codec, values.size()));
   Rounding rounding = encoding_.rounding;
-  rounding.stream = frames_.size();
-  Encode(header_.codec, values, absl::MakeSpan(&buffer_[0], buffer_.size()),
-         rounding);
+  rounding.stream = index;
+  Encode(header_.codec, values, out, rounding);
   if (!encoding_.error.empty()) {
-    decoded_.resize(values.size());
-    Decode(header_.codec, buffer_, absl::MakeSpan(decoded_));
-    KeepError(values, decoded_, encoding_.error.subspan(first, values.size()));
+    decoded.resize(values.size());
+    Decode(header_.codec, out, absl::MakeSpan(decoded));
+    KeepError(values, decoded, encoding_.error.subspan(first, values.size()));
   }
-  return buffer_;
 }
 
 absl::Status PartWriter::Append(absl::Span<const float> values) {
-  const int64_t done = static_cast<int64_t>(frames_.size()) * kFrameElements;
-  const int64_t expected = std::min(kFrameElements, header_.elements - done);
-  DILOCO_CHECK(static_cast<int64_t>(values.size()) == expected)
-      << "frame " << frames_.size() << " has " << values.size()
-      << " values, expected " << expected;
-  const absl::string_view encoded = EncodeFrame(values);
-  RETURN_IF_ERROR(file_->WriteAt(next_offset_, encoded));
-  frames_.push_back(
-      {next_offset_, static_cast<uint32_t>(encoded.size()), Crc32c(encoded)});
-  next_offset_ += encoded.size();
-  AddToDigest(encoded);
+  const int64_t left = header_.elements - std::ssize(frames_) * kFrameElements;
+  const int64_t given = std::ssize(values);
+  DILOCO_CHECK(given == left || (given < left && given % kFrameElements == 0))
+      << given << " values at frame " << frames_.size() << ", with " << left
+      << " left";
+  const uint64_t stride = EncodedBytes(header_.codec, kFrameElements);
+  while (!values.empty()) {
+    const size_t first = frames_.size();
+    const int64_t count = std::min<int64_t>(
+        FrameCount(values.size()), (kDigestRunBytes - filled_) / stride + 1);
+    char* const encoded = run_.data() + filled_;
+    frames_.resize(first + count);
+    ParallelFor(count, [&](int64_t i) {
+      const auto frame = values.subspan(i * kFrameElements, kFrameElements);
+      const absl::Span<char> out(encoded + i * stride,
+                                 EncodedBytes(header_.codec, frame.size()));
+      EncodeFrame(first + i, frame, out);
+      frames_[first + i] = {next_offset_ + i * stride,
+                            static_cast<uint32_t>(out.size()),
+                            Crc32c({out.data(), out.size()})};
+    });
+    const uint64_t bytes = (count - 1) * stride + frames_.back().bytes;
+    RETURN_IF_ERROR(file_->WriteAt(next_offset_, {encoded, bytes}));
+    next_offset_ += bytes;
+    filled_ += bytes;
+    values.remove_prefix(
+        std::min<size_t>(values.size(), count * kFrameElements));
+    if (filled_ < kDigestRunBytes) continue;
+    HashRun();
+    // So that a sync at the end finds most of the file on disk already.
+    if (encoding_.write_back) file_->StartWriteBack();
+  }
   return absl::OkStatus();
 }
 
-void PartWriter::AddToDigest(absl::string_view bytes) {
-  const uint64_t taken = prefix_bytes_ + head_.size();
-  if (taken % kDigestBlockBytes != 0) {
-    const absl::string_view shared =
-        bytes.substr(0, kDigestBlockBytes - taken % kDigestBlockBytes);
-    absl::StrAppend(&head_, shared);
-    bytes.remove_prefix(shared.size());
-  }
-  // At once: growing by doubling would hold two copies for a moment.
-  run_.reserve(kDigestRunBytes);
-  while (!bytes.empty()) {
-    const absl::string_view piece =
-        bytes.substr(0, kDigestRunBytes - run_.size());
-    absl::StrAppend(&run_, piece);
-    bytes.remove_prefix(piece.size());
-    if (run_.size() == kDigestRunBytes) {
-      rest_.Update(run_);
-      run_.clear();
-      // So that a sync at the end finds most of the file on disk already.
-      file_->StartWriteBack();
-    }
-  }
+// Leaves less than a block in run_.
+void PartWriter::HashRun() {
+  absl::string_view bytes(run_.data(), filled_);
+  const absl::string_view shared =
+      bytes.substr(0, -(prefix_bytes_ + head_.size()) % kDigestBlockBytes);
+  absl::StrAppend(&head_, shared);
+  bytes.remove_prefix(shared.size());
+  filled_ = bytes.size() % kDigestBlockBytes;
+  rest_.Update(bytes.substr(0, bytes.size() - filled_));
+  std::memmove(run_.data(), bytes.data() + bytes.size() - filled_, filled_);
 }
 
 absl::StatusOr<Digest> PartWriter::Finish() {
   const std::string prefix = SerializePartPrefix(header_, frames_);
   RETURN_IF_ERROR(file_->WriteAt(0, prefix));
+  HashRun();
   BlockDigester head;
   head.Update(prefix);
   head.Update(head_);
   std::vector<Digest> blocks = head.Blocks();
-  rest_.Update(run_);
+  rest_.Update({run_.data(), filled_});
   const std::vector<Digest> rest = rest_.Blocks();
   blocks.insert(blocks.end(), rest.begin(), rest.end());
   return DigestOfBlocks(blocks);
@@ -168,6 +181,21 @@ absl::Status PartReader::ReadFrame(int64_t index, absl::Span<float> out) const {
       index, Crc32c(absl::string_view(encoded.data(), encoded.size()))));
   Decode(header().codec, encoded, out);
   return absl::OkStatus();
+}
+
+absl::Status PartReader::Verify() const {
+  return TryParallelFor(frames(), [&](int64_t i) {
+    return CheckFrame(i, Crc32c({FrameBytes(i).data(), FrameBytes(i).size()}));
+  });
+}
+
+Values PartReader::values() const {
+  return {header().elements, [this](int64_t first, absl::Span<float> out) {
+            return TryParallelFor(FrameCount(out.size()), [&](int64_t i) {
+              return ReadFrame(first / kFrameElements + i,
+                               out.subspan(i * kFrameElements, kFrameElements));
+            });
+          }};
 }
 
 }  // namespace diloco

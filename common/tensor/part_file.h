@@ -26,6 +26,7 @@
 #include "common/io/digest.h"
 #include "common/io/file_system.h"
 #include "common/tensor/codec.h"
+#include "common/tensor/values.h"
 
 namespace diloco {
 
@@ -55,6 +56,8 @@ struct FrameEntry {
 Digest DigestOfValues(absl::Span<const float> values);
 
 int64_t FrameCount(int64_t elements);
+// So many frames keep all cores busy and still fit the cache.
+int64_t FramesAtOnce();
 // Bytes of header and table, and of the whole file.
 uint64_t PartPrefixBytes(int64_t elements);
 uint64_t PartFileBytes(Codec codec, int64_t elements);
@@ -81,36 +84,40 @@ struct PartEncoding {
   // `residual`.
   absl::Span<const float> residual;
   absl::Span<float> error;
+  // Starts writing to disk early, for a file that is going to be synced.
+  bool write_back = true;
 };
 
-// Writes a part file frame by frame in constant memory (18 MiB, 20 with error
-// feedback); the table is filled in at Finish, which does not sync. One thread.
+// Writes a part file frame by frame in constant memory (18 MiB, and 2 a core
+// with error feedback); the table is filled in at Finish, which does not sync.
+// One thread.
 class PartWriter {
  public:
   PartWriter(WritableFile* file, PartHeader header, PartEncoding encoding = {});
-  // The next frame's values: kFrameElements of them, fewer only in the last.
+  // The values of the next frames, which are encoded on all cores. Only the
+  // file's last frame may be partial.
   absl::Status Append(absl::Span<const float> values);
   // Writes header and table and returns the digest of the whole file.
   absl::StatusOr<Digest> Finish();
   uint64_t file_bytes() const;
 
  private:
-  absl::string_view EncodeFrame(absl::Span<const float> values);
-  void AddToDigest(absl::string_view bytes);
+  void EncodeFrame(size_t index, absl::Span<const float> values,
+                   absl::Span<char> out) const;
+  void HashRun();
 
   WritableFile* const file_;
   const PartHeader header_;
   const PartEncoding encoding_;
   const uint64_t prefix_bytes_;
   std::vector<FrameEntry> frames_;
-  std::string buffer_;                      // The encoded frame.
-  std::vector<float> corrected_, decoded_;  // With error feedback.
   uint64_t next_offset_;
   // The prefix is known last but hashed first: frame bytes that share a digest
   // block with it (less than a block) are kept until Finish. The bytes behind
   // are hashed in runs.
   std::string head_;
-  std::string run_;
+  std::vector<char> run_;
+  size_t filled_ = 0;  // Of run_.
   BlockDigester rest_;
 };
 
@@ -132,6 +139,10 @@ class PartReader {
   // Decodes a frame into `out` (FrameElements(index) values); DATA_LOSS when
   // its checksum does not match.
   absl::Status ReadFrame(int64_t index, absl::Span<float> out) const;
+  // Checks every frame.
+  absl::Status Verify() const;
+  // The decoded values, while this reader lives.
+  Values values() const;
   const ReadableFile& file() const { return *file_; }
 
  private:

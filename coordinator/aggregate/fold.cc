@@ -4,14 +4,15 @@
 #include <algorithm>
 #include <cmath>
 #include <limits>
+#include <numeric>
 #include <vector>
 
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
+#include "common/base/parallel.h"
 #include "common/base/status_macros.h"
 #include "common/io/crc32c.h"
 #include "common/tensor/scan.h"
-#include "coordinator/aggregate/fold_writer.h"
 #include "coordinator/aggregate/gram_stage.h"
 
 namespace diloco {
@@ -95,8 +96,8 @@ class Downlink {
   Downlink(Codec codec, absl::Span<float> residual)
       : codec_(codec), largest_(LargestChange(codec)), residual_(residual) {
     if (codec_ == Codec::kFp32) return;
-    encoded_.resize(EncodedBytes(codec_, kFrameElements));
-    decoded_.resize(kFrameElements);
+    decoded_.resize(std::min<size_t>(kFrameElements, residual.size()));
+    encoded_.resize(EncodedBytes(codec_, decoded_.size()));
   }
 
   bool lossy() const { return codec_ != Codec::kFp32; }
@@ -104,9 +105,11 @@ class Downlink {
   // encoded.
   void Apply(size_t first, absl::Span<float> change, absl::Span<float> theta) {
     const absl::Span<float> residual = residual_.subspan(first, change.size());
+    const float largest = largest_;
     for (size_t i = 0; i < change.size(); ++i) {
-      residual[i] += change[i];
-      change[i] = std::clamp(residual[i], -largest_, largest_);
+      const float sum = residual[i] + change[i];
+      residual[i] = sum;
+      change[i] = std::min(std::max(sum, -largest), largest);
     }
     const absl::Span<char> bytes =
         absl::MakeSpan(encoded_).first(EncodedBytes(codec_, change.size()));
@@ -239,20 +242,38 @@ absl::StatusOr<FoldResult> FoldTiles(uint32_t fragment,
                                      absl::Span<float> outer_state,
                                      const FoldOutput& output) {
   const absl::Span<float> momentum = outer_state.first(theta.size());
-  Downlink downlink(codec_down, outer_state.subspan(theta.size()));
-  FoldWriter writer(fragment, codec_down, theta, output.blob, output.threads);
-  double sum_squares = 0;
-  for (int64_t tile = 0; tile < FrameCount(theta.size()); ++tile) {
-    ASSIGN_OR_RETURN(const absl::Span<float> change, writer.NextChange());
-    const size_t first = tile * kFrameElements;
-    ASSIGN_OR_RETURN(const double squares,
-                     FoldFrame(members, tensors, tile, outer, downlink,
-                               theta.subspan(first, change.size()),
-                               momentum.subspan(first, change.size()), change));
-    sum_squares += squares;
-    writer.Submit();
+  const int64_t frames = FrameCount(theta.size());
+  const int64_t batch = std::min(frames, FramesAtOnce());
+  std::vector<float> changes(
+      std::min<size_t>(theta.size(), batch * kFrameElements));
+  std::vector<Downlink> downlinks(
+      batch, Downlink(codec_down, outer_state.subspan(theta.size())));
+  std::vector<double> squares(frames);
+  PartWriter blob(output.blob, {codec_down, fragment, 0, std::ssize(theta)});
+  // A frame's result does not depend on the thread that computes it.
+  for (int64_t begin = 0; begin < frames; begin += batch) {
+    const absl::Span<float> piece = absl::MakeSpan(changes).subspan(
+        0, theta.size() - begin * kFrameElements);
+    const auto fold = [&](int64_t i) -> absl::Status {
+      const absl::Span<float> change =
+          piece.subspan(i * kFrameElements, kFrameElements);
+      const size_t first = (begin + i) * kFrameElements;
+      ASSIGN_OR_RETURN(
+          squares[begin + i],
+          FoldFrame(members, tensors, begin + i, outer, downlinks[i],
+                    theta.subspan(first, change.size()),
+                    momentum.subspan(first, change.size()), change));
+      return absl::OkStatus();
+    };
+    RETURN_IF_ERROR(TryParallelFor(FrameCount(piece.size()), fold));
+    RETURN_IF_ERROR(blob.Append(piece));
   }
-  ASSIGN_OR_RETURN(FoldResult result, writer.Finish());
+  FoldResult result;
+  ASSIGN_OR_RETURN(result.blob_digest, blob.Finish());
+  result.blob_bytes = blob.file_bytes();
+  result.digest = DigestOfValues(theta);
+  const double sum_squares =
+      std::accumulate(squares.begin(), squares.end(), 0.0);
   result.mean_norm = std::sqrt(sum_squares);
   return result;
 }
@@ -321,10 +342,7 @@ absl::StatusOr<Digest> WriteImage(WritableFile* file, uint32_t fragment,
   header.fragment = fragment;
   header.elements = static_cast<int64_t>(values.size());
   PartWriter writer(file, header);
-  for (int64_t i = 0; i < FrameCount(header.elements); ++i) {
-    RETURN_IF_ERROR(
-        writer.Append(values.subspan(i * kFrameElements, kFrameElements)));
-  }
+  RETURN_IF_ERROR(writer.Append(values));
   return writer.Finish();
 }
 

@@ -22,7 +22,6 @@
 
 #include "absl/status/statusor.h"
 #include "absl/types/span.h"
-#include "common/base/threads.h"
 #include "common/io/digest.h"
 #include "common/io/file_system.h"
 #include "common/tensor/layout.h"
@@ -76,12 +75,10 @@ struct FoldOutput {
   WritableFile* blob = nullptr;
   WritableFile* theta_image = nullptr;     // Both or neither.
   WritableFile* momentum_image = nullptr;  // Of the whole outer state.
-  // Where the thread that writes comes from.
-  Threads* threads = Threads::Real();
 };
 
 // Folds `members` (not empty, equal headers) into theta and outer state in
-// place, on this thread and one more. Theta moves by what the blob decodes to.
+// place, on all cores. Theta moves by what the blob decodes to.
 // INVALID_ARGUMENT before anything is changed, naming the worker, when a header
 // disagrees with `fragment` and theta's size, a value is beyond
 // kMaxFoldMagnitude or not finite, the weights are zero or overflow, or the

@@ -1,6 +1,6 @@
 // `dilococtl config`: checks and prints a run file without a coordinator, with
 // the code that the daemon itself uses.
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 
 #include <cstdio>
 #include <string>
@@ -11,7 +11,7 @@
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/example_run.h"
 #include "coordinator/cli/run_file.h"
-#include "coordinator/presets.h"
+#include "coordinator/config/presets.h"
 
 namespace diloco {
 namespace {

@@ -26,7 +26,7 @@
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_file.h"
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 #include "coordinator/export/description.h"
 #include "coordinator/export/write_export.h"
 #include "coordinator/offline/run_archive.h"

@@ -13,7 +13,7 @@
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_file.h"
 #include "coordinator/cli/run_plan.h"
-#include "coordinator/presets.h"
+#include "coordinator/config/presets.h"
 
 namespace diloco {
 namespace {
@@ -120,6 +120,11 @@ std::string PlanText(const RunConfig& config, const RunPlan& plan,
       "host %s\n",
       FormatBytes(plan.device_bytes), PrecisionName(config.train.precision),
       FormatBytes(plan.device_bytes_recompute), FormatBytes(plan.host_bytes));
+  absl::StrAppendFormat(
+      &text, "  disk         coordinator %s (at least %s), worker %s\n",
+      FormatBytes(plan.disk.full),
+      FormatBytes(std::min(plan.disk.full, plan.disk.least)),
+      FormatBytes(plan.scratch_bytes));
   if (plan.cost_per_billion > 0) {
     absl::StrAppendFormat(
         &text,
@@ -179,6 +184,9 @@ nlohmann::ordered_json PlanJson(const RunConfig& config, const RunPlan& plan,
   json["device_bytes"] = plan.device_bytes;
   json["device_bytes_recompute"] = plan.device_bytes_recompute;
   json["host_bytes"] = plan.host_bytes;
+  json["disk_bytes"] = plan.disk.full;
+  json["disk_bytes_least"] = plan.disk.least;
+  json["scratch_bytes"] = plan.scratch_bytes;
   json["advice"] = nlohmann::ordered_json::array();
   for (const Advice& line : advice) {
     json["advice"].push_back({{"key", line.key},

@@ -17,7 +17,7 @@
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_file.h"
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 #include "coordinator/offline/replay.h"
 #include "coordinator/offline/run_archive.h"
 

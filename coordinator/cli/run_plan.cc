@@ -9,12 +9,13 @@
 #include "common/model/fragments.h"
 #include "common/model/training_cost.h"
 #include "common/tensor/part_file.h"
-#include "coordinator/presets.h"
+#include "coordinator/config/presets.h"
 
 namespace diloco {
 namespace {
 
 constexpr uint64_t kFixedMemory = 64 << 20;
+constexpr uint64_t kFixedWorkerMemory = 160 << 20;  // Mostly LibTorch.
 // What exchanging may cost of the training time.
 constexpr double kSyncShare = 0.05;
 
@@ -143,7 +144,14 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
   plan.coordinator_bytes =
       (config.sync.down == Codec::kFp32 ? 2 : 3) * fp32 + kFixedMemory;
   const bool residual = MakeRunSettings(config, layout).error_feedback;
-  plan.worker_bytes = (5 + (residual ? 1 : 0)) * fp32 + kFixedMemory;
+  plan.worker_bytes = (5 + (residual ? 1 : 0)) * fp32 + kFixedWorkerMemory;
+  // While a fragment is under way: its new residual and, with overlap, its
+  // copy; or the file that is being applied.
+  plan.worker_bytes +=
+      4 * largest * std::max(1, residual + (config.sync.overlap > 0));
+  plan.disk = DiskNeedOf(config, layout, input.workers, plan.rounds);
+  // Two checkpoints and a third that is being written.
+  plan.scratch_bytes = 3 * (4 + residual) * fp32 + plan.bytes_up + largest_down;
   const auto on_gpu = [&](bool recompute) {
     const TrainingMode mode = {true, config.train.precision == Precision::kBf16,
                                recompute};

@@ -9,7 +9,8 @@
 
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
+#include "coordinator/config/disk_need.h"
 
 namespace diloco {
 
@@ -63,6 +64,8 @@ struct RunPlan {
   uint64_t device_bytes = 0;
   uint64_t device_bytes_recompute = 0;
   uint64_t host_bytes = 0;
+  DiskNeed disk;               // The coordinator's.
+  uint64_t scratch_bytes = 0;  // A worker's disk.
 };
 absl::StatusOr<RunPlan> PlanOf(const RunConfig& config, const PlanInput& input);
 

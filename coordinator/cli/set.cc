@@ -13,7 +13,7 @@
 #include "coordinator/cli/client.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/message_json.h"
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 
 namespace diloco {
 namespace {

@@ -8,7 +8,10 @@
 #include <map>
 #include <numeric>
 #include <set>
+#include <string_view>
 #include <tuple>
+#include <unordered_map>
+#include <unordered_set>
 
 #include "absl/strings/str_cat.h"
 #include "coordinator/core/decide.h"
@@ -24,6 +27,14 @@ constexpr size_t kFilesAtOnce = 8;
 constexpr uint64_t kLeastMixed = 64;
 
 using Files = std::vector<uint32_t>;  // By index, in order.
+
+struct DigestHash {
+  size_t operator()(const Digest& digest) const {
+    return std::hash<std::string_view>()(
+        {reinterpret_cast<const char*>(digest.bytes.data()),
+         digest.bytes.size()});
+  }
+};
 
 bool Holds(const Files& files, uint32_t file) {
   return std::binary_search(files.begin(), files.end(), file);
@@ -261,7 +272,8 @@ absl::StatusOr<std::vector<uint32_t>> FilesHeld(const Policy& policy,
                                                 const JoinEvent& event) {
   std::vector<uint32_t> held;
   if (policy.files == nullptr) return held;
-  const std::set<Digest> offered(event.files.begin(), event.files.end());
+  const std::unordered_set<Digest, DigestHash> offered(event.files.begin(),
+                                                       event.files.end());
   for (uint32_t i = 0; i < policy.files->size(); ++i) {
     if (offered.count((*policy.files)[i].digest) != 0) held.push_back(i);
   }
@@ -279,7 +291,7 @@ std::vector<uint32_t> FileNumbers(const Policy& policy,
                                   const std::vector<Digest>& offered) {
   std::vector<uint32_t> numbers(offered.size(), 0);
   if (policy.files == nullptr) return numbers;
-  std::map<Digest, uint32_t> known;
+  std::unordered_map<Digest, uint32_t, DigestHash> known(policy.files->size());
   for (uint32_t i = 0; i < policy.files->size(); ++i) {
     known[(*policy.files)[i].digest] = i + 1;
   }

@@ -439,7 +439,7 @@ RoundPlan PlanOfSteps(const Policy& policy, const State& state,
   const FragmentState& of = state.fragments[fragment];
   const Shares shares(policy, soft, workers, steps);
   std::vector<Participant> candidates;
-  std::vector<double> finishes;
+  std::vector<double> finishes, measured;
   uint64_t tokens = 0;
   bool evaluating = false;
   for (const std::string& name : workers) {
@@ -453,6 +453,9 @@ RoundPlan PlanOfSteps(const Policy& policy, const State& state,
             window->second.carried_tokens > 0});
     if (worker.pace.measured()) {
       finishes.push_back(worker.pace.Finish(worker.steps));
+      measured.push_back(std::max(finishes.back(),
+                                  worker.steps * worker.pace.step +
+                                      soft.workers.at(name).overhead_seconds));
     }
     tokens += policy.batch_tokens *
               (uint64_t{worker.steps} + (worker.missed ? worker.held : 0));
@@ -460,6 +463,11 @@ RoundPlan PlanOfSteps(const Policy& policy, const State& state,
   }
   RoundPlan plan;
   AutoDeadline deadline = DeadlineOf(policy, of, finishes);
+  if (AutoDeadline longer = DeadlineOf(policy, of, measured);
+      longer.deadline > deadline.deadline) {
+    deadline = {longer.deadline,
+                longer.reason + ", measured from lease to commit"};
+  }
   plan.deadline = deadline.deadline;
   plan.deadline_reason = std::move(deadline.reason);
   if (!policy.deadline.has_value() && evaluating &&

@@ -23,7 +23,7 @@ absl::Status CheckValue(const Policy& policy, const FragmentState& fragment,
                         uint64_t expected_bytes) {
   const bool behind = value.base_version < fragment.open->base_version;
   if (value.base_version != fragment.open->base_version &&
-      !(behind && KeepsOldBase(policy.late))) {
+      !(behind && CountsWhenLate(policy.late))) {
     return absl::InvalidArgumentError(absl::StrCat(
         "update for round ", round, " is based on version ", value.base_version,
         ", but the round's base is version ", fragment.open->base_version));

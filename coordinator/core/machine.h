@@ -251,6 +251,8 @@ absl::StatusOr<std::string> WorkerOfSession(const State& state,
 struct FoldOrder {
   RoundClosed closed;
   uint64_t base_version = 0;
+  // Set by the runtime: write an image, so that the uploads can be deleted.
+  bool short_of_space = false;
 };
 std::optional<FoldOrder> PendingFold(const State& state, uint32_t fragment);
 

@@ -154,6 +154,26 @@ uint64_t LastRoundAtStop(const State& state, uint32_t fragment) {
   return *state.stop_after_round + (fragment > 0 ? 1 : 0);
 }
 
+// The longest wait for an upload slot among those the round still waits for.
+// The coordinator causes that wait, so it does not count against the deadline.
+absl::Duration QueueDelay(const State& state, const Soft& soft,
+                          uint32_t fragment, Instant now) {
+  // A queued worker asks again well within this time.
+  constexpr absl::Duration kStillQueued = absl::Minutes(1);
+  absl::Duration longest;
+  if (fragment >= soft.rounds.size()) return longest;
+  for (const auto& [name, wait] : soft.rounds[fragment].queued) {
+    const Instant until = wait.admitted
+                              ? wait.last_asked
+                              : std::min(now, wait.last_asked + kStillQueued);
+    if (until - wait.since > longest &&
+        !state.fragments[fragment].open->committed.contains(name)) {
+      longest = until - wait.since;
+    }
+  }
+  return longest;
+}
+
 }  // namespace
 
 uint32_t StepsOfRound(const Policy& policy, const State& state,
@@ -307,7 +327,11 @@ absl::Duration DeadlineLeft(const Policy& policy, const State& state,
                             const Soft& soft, uint32_t fragment, Instant now) {
   const FragmentState& of = state.fragments[fragment];
   absl::Duration left =
-      RoundTimes(soft, fragment).deadline_from + of.open->deadline - now;
+      (fragment < soft.rounds.size() ? soft.rounds[fragment].deadline_from
+                                     : soft.started_at) +
+      of.open->deadline - now;
+  if (!policy.deadline.has_value())
+    left += QueueDelay(state, soft, fragment, now);
   if (!policy.exact) return left;
   for (uint32_t i = 0; i < state.fragments.size(); ++i) {
     const FragmentState& other = state.fragments[i];
@@ -357,7 +381,8 @@ std::string WhyNoRound(const Policy& policy, const State& state,
           ? "waiting for workers: none is ready"
           : absl::StrCat("waiting for workers: ", eligibility.workers.size(),
                          " of ", needed, " ready");
-  for (const RoundOpened::Skipped& skipped : eligibility.skipped) {
+  for (const RoundOpened::Skipped& skipped :
+       absl::MakeConstSpan(eligibility.skipped).subspan(0, kMostNamed)) {
     absl::StrAppend(&why, ", ", skipped.worker, " is ", skipped.reason);
   }
   return why;

@@ -13,6 +13,9 @@
 
 namespace diloco {
 
+// Every worker is sent the notice, so it must not name them all.
+inline constexpr size_t kMostNamed = 8;
+
 // No round of this fragment opens any more.
 bool RoundsOver(const Policy& policy, const State& state, uint32_t fragment);
 // ... of all fragments, and none is open or being folded.

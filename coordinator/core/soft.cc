@@ -110,17 +110,43 @@ void NoteFact(Soft& soft, const Fact& fact, Instant now) {
     round.started_at = round.deadline_from = now;
     round.extended_at.reset();
     round.arrivals.clear();
+    round.queued.clear();
   } else if (const auto* extended = std::get_if<RoundExtended>(&fact)) {
     Soft::Round& round = MutableRound(soft, extended->fragment);
     round.deadline_from = now;
     if (!round.extended_at.has_value()) round.extended_at = now;
   } else if (const auto* closed = std::get_if<RoundClosed>(&fact)) {
     MutableRound(soft, closed->fragment).closed_at = now;
+    if (!closed->missing.empty()) soft.missed_at = now;
   } else if (const auto* update = std::get_if<UpdateCommitted>(&fact)) {
     MutableRound(soft, update->fragment).arrivals[update->worker] = now;
   } else if (std::holds_alternative<EvalOpened>(fact)) {
     soft.eval_opened_at = now;
   }
+}
+
+void NoteSlotRequest(Soft& soft, uint32_t fragment, const std::string& worker,
+                     bool admitted, Instant now) {
+  auto& queued = MutableRound(soft, fragment).queued;
+  if (admitted && !queued.contains(worker)) return;
+  auto& wait =
+      queued.try_emplace(worker, Soft::Round::SlotWait{now, now}).first->second;
+  if (!wait.admitted) wait = {wait.since, now, admitted};
+}
+
+void MeasureOverhead(Soft& soft, uint32_t fragment, const std::string& worker,
+                     uint32_t steps, Instant now) {
+  const Soft::Round& round = MutableRound(soft, fragment);
+  // It may have waited for a deadline, which must not lengthen the next one.
+  if (soft.missed_at > round.started_at || round.extended_at.has_value())
+    return;
+  absl::Duration taken = now - round.started_at;
+  if (const auto wait = round.queued.find(worker); wait != round.queued.end()) {
+    taken -= wait->second.last_asked - wait->second.since;
+  }
+  Soft::Worker& of = soft.workers[worker];
+  if (of.step_seconds <= 0) return;
+  of.overhead_seconds = absl::ToDoubleSeconds(taken) - steps * of.step_seconds;
 }
 
 void StandStill(Soft& soft, absl::Duration stall) {
@@ -131,6 +157,10 @@ void StandStill(Soft& soft, absl::Duration stall) {
     round.deadline_from += stall;
     if (round.extended_at.has_value()) *round.extended_at += stall;
     for (auto& [name, arrival] : round.arrivals) arrival += stall;
+    for (auto& [name, wait] : round.queued) {
+      wait.since += stall;
+      wait.last_asked += stall;
+    }
     round.closed_at += stall;
   }
   for (auto& [name, worker] : soft.workers) {

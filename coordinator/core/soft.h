@@ -21,6 +21,13 @@ Instant LastHeard(const Soft& soft, const std::string& worker);
 // The round's instants; the process's start when the fragment has none.
 Soft::Round RoundTimes(const Soft& soft, uint32_t fragment);
 
+// A worker has asked for an upload slot in the fragment's open round.
+void NoteSlotRequest(Soft& soft, uint32_t fragment, const std::string& worker,
+                     bool admitted, Instant now);
+// A worker's update of `steps` steps for the open round has arrived.
+void MeasureOverhead(Soft& soft, uint32_t fragment, const std::string& worker,
+                     uint32_t steps, Instant now);
+
 }  // namespace diloco
 
 #endif  // COORDINATOR_CORE_SOFT_H_

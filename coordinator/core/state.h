@@ -277,6 +277,9 @@ struct Soft {
     double upload_seconds = 0;  // Of its last update; 0: not measured yet.
     std::optional<Codec> upload_codec;  // Of that; absent: there was none yet.
     double download_seconds = 0;  // That training stood still for, each round.
+    // From its last lease to the commit, without steps and the wait for a slot.
+    // Unlike the two above, it includes encoding, merging and checkpoints.
+    double overhead_seconds = 0;
     // A call came under the newest session, so its Join's reply was not lost.
     bool session_used = false;
     bool probed = false;  // In that session.
@@ -295,10 +298,18 @@ struct Soft {
     std::optional<Instant> extended_at = std::nullopt;  // The first time.
     // Of the updates that were accepted since, by worker.
     std::map<std::string, Instant> arrivals = {};
+    struct SlotWait {
+      Instant since;
+      Instant last_asked;
+      bool admitted = false;
+    };
+    std::map<std::string, SlotWait> queued =
+        {};  // For an upload slot, by worker.
   };
   Instant started_at;  // Of this process; later by the time it stood still.
   std::map<std::string, Worker> workers;
   std::vector<Round> rounds;  // By fragment.
+  Instant missed_at;          // When a round last closed without someone.
   Instant eval_opened_at;
   std::string no_room;  // As the last tick said.
 };

@@ -47,7 +47,12 @@ void ShowFragment(const Policy& policy, const State& state, const Soft& soft,
     if (!absl::StrContains(view.notice, why)) Note(view.notice, why);
     return;
   }
-  const std::vector<std::string> waited = WaitedFor(state, *of.open);
+  std::vector<std::string> waited = WaitedFor(state, *of.open);
+  if (waited.size() > kMostNamed) {
+    waited[kMostNamed - 1] =
+        absl::StrCat(waited.size() - kMostNamed + 1, " others");
+    waited.resize(kMostNamed);
+  }
   Note(view.notice,
        absl::StrCat(RoundName(state, fragment, of.open->round), " waits for ",
                     waited.empty() ? "more workers" : NameList(waited)));

@@ -6,6 +6,7 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "coordinator/aggregate/fold.h"
+#include "coordinator/core/soft.h"
 #include "coordinator/runtime/coordinator_impl.h"
 
 namespace diloco {
@@ -28,6 +29,13 @@ FinishOutcome OutcomeOf(const UploadVerdict& verdict) {
     outcome.sequence = verdict.committed->sequence;
   }
   return outcome;
+}
+
+// Its round is open, and its lease dates from the round's start.
+bool IsAwaited(const State& state, const UploadKey& key) {
+  const std::optional<OpenRound>& open = state.fragments[key.fragment].open;
+  return open.has_value() && open->round == key.round &&
+         !open->late.contains(key.worker);
 }
 
 }  // namespace
@@ -85,6 +93,12 @@ absl::StatusOr<BeginOutcome> CoordinatorImpl::BeginUpload(
       uploads_.Open(*turn, value,
                     {value.codec, fragment, elements, kMaxFoldMagnitude,
                      &options_.layout, sketch}));
+  sequencer_->Post(
+      [this, key = turn->key(), admitted = upload != nullptr](bool alive) {
+        if (!alive || !IsAwaited(sequencer_->state(), key)) return;
+        NoteSlotRequest(sequencer_->soft(), key.fragment, key.worker, admitted,
+                        sequencer_->Now());
+      });
   if (upload == nullptr) {
     outcome.queued = true;
     outcome.reason = "too many uploads at once: ask again";
@@ -133,6 +147,11 @@ absl::StatusOr<FinishOutcome> CoordinatorImpl::FinishUpload(
   }
   if (upload->sync_failed()) Fatal(verified.status());
   RETURN_IF_ERROR(verified.status());
+  sequencer_->Post([this, key, steps = upload->value().steps](bool alive) {
+    if (!alive || !IsAwaited(sequencer_->state(), key)) return;
+    MeasureOverhead(sequencer_->soft(), key.fragment, key.worker, steps,
+                    sequencer_->Now());
+  });
   const absl::Status status =
       SubmitAndWait(UpdateVerifiedEvent{
                         worker, fragment, round, upload->value(),

@@ -209,12 +209,12 @@ void CoordinatorImpl::Watch(std::string session, Fencing fencing,
       return done(absl::UnavailableError("the coordinator is stopping"));
     const absl::StatusOr<std::string> worker = Caller(session, fencing);
     if (!worker.ok()) return done(worker.status());
-    if (sequencer_->state().revision != known_revision ||
+    if (view_changes_.IsStale(sequencer_->state(), *worker, known_revision) ||
         max_wait <= absl::ZeroDuration()) {
       return done(MakeView(*worker));
     }
-    watchers_.push_back(
-        {session, known_revision, options_.clock->Now() + max_wait, done});
+    watchers_.push_back({*worker, session, known_revision,
+                         options_.clock->Now() + max_wait, done});
   });
 }
 
@@ -419,6 +419,7 @@ void CoordinatorImpl::OnDurable(const std::vector<AppliedFact>& facts) {
   bool published = false;
   for (const AppliedFact& applied : facts) {
     metrics_.Count(applied.fact);
+    view_changes_.Note(sequencer_->state(), applied.fact);
     EventReport event{applied.sequence, wall, applied.fact, std::nullopt};
     if (const auto* version = std::get_if<VersionPublished>(&applied.fact)) {
       versions_.Learn(applied.fact);
@@ -475,7 +476,8 @@ void CoordinatorImpl::AfterBatch() {
   const State& state = sequencer_->state();
   std::vector<Watcher> due;
   std::erase_if(watchers_, [&](Watcher& watcher) {
-    if (watcher.known_revision == state.revision && now < watcher.answer_at) {
+    if (!view_changes_.IsStale(state, watcher.worker, watcher.known_revision) &&
+        now < watcher.answer_at) {
       return false;
     }
     due.push_back(std::move(watcher));

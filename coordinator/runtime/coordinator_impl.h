@@ -21,6 +21,8 @@
 #include "coordinator/runtime/sequencer.h"
 #include "coordinator/runtime/settings.h"
 #include "coordinator/runtime/upload_table.h"
+#include "coordinator/runtime/view_changes.h"
+#include "coordinator/store/journal_summary.h"
 #include "coordinator/store/unknown_files.h"
 
 namespace diloco {
@@ -84,6 +86,7 @@ class CoordinatorImpl final : public Coordinator {
 
  private:
   struct Watcher {
+    std::string worker;
     std::string session;
     uint64_t known_revision = 0;
     Instant answer_at;
@@ -109,7 +112,6 @@ class CoordinatorImpl final : public Coordinator {
   // A directory with work that the journal cannot have led to has lost its end,
   // or all of it.
   absl::Status CheckNotLost(bool fresh) const;
-  void LearnKnownFiles(const Fact& fact);
   absl::StatusOr<std::unique_ptr<Journal>> ReplayJournal(State& state);
 
   bool IsPast(const std::string& lineage) const;
@@ -179,6 +181,8 @@ class CoordinatorImpl final : public Coordinator {
   // The fold is durable: its version can be published.
   void SubmitFold(VersionPublished published);
   void FoldLoop();
+  // On the fold thread, when the journal has begun another segment.
+  void SummariseIfSealed();
   // On the fold thread, as RequestRoom.
   void MakeRoom(uint64_t free_bytes);
   void Fatal(const absl::Status& status);
@@ -208,6 +212,7 @@ class CoordinatorImpl final : public Coordinator {
   std::map<std::string, WorkerProgress> progress_;
   std::map<std::string, std::string> digest_alarms_;
   std::vector<Watcher> watchers_;
+  ViewChanges view_changes_;
   uint64_t kept_revision_ = 0;
   Instant kept_at_;
   std::vector<EventsWaiter> event_waiters_;
@@ -227,6 +232,7 @@ class CoordinatorImpl final : public Coordinator {
   // The fold thread and its mailbox. The engine belongs to that thread once it
   // runs.
   std::unique_ptr<FoldEngine> engine_;
+  uint32_t open_segment_ = 1;  // The first that is in no summary.
   std::unique_ptr<Threads::Thread> fold_thread_;
   mutable Mutex fold_mu_;
   WaitPoint fold_wake_{options_.threads};

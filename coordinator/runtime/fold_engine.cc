@@ -130,8 +130,9 @@ absl::Status FoldEngine::Rebuild(uint32_t index, uint64_t version) {
           image, " is the newest good one and the journal's record of version ",
           v, " is no longer kept"));
     }
-    RETURN_IF_ERROR(
-        FoldInto(index, it->second.closed, v, &it->second.version).status());
+    RETURN_IF_ERROR(FoldInto(index, it->second.closed, v, &it->second.version,
+                             it->second.version.theta_image.bytes > 0)
+                        .status());
   }
   fragment.version = version;
   fragment.valid = true;
@@ -140,7 +141,7 @@ absl::Status FoldEngine::Rebuild(uint32_t index, uint64_t version) {
 
 absl::StatusOr<VersionPublished> FoldEngine::FoldInto(
     uint32_t index, const RoundClosed& closed, uint64_t version,
-    const VersionPublished* recorded) {
+    const VersionPublished* recorded, bool with_image) {
   const std::string what =
       absl::StrCat("folding round ", closed.round, " of fragment ", index,
                    " into version ", version);
@@ -161,11 +162,6 @@ absl::StatusOr<VersionPublished> FoldEngine::FoldInto(
     if (known != fragment.max_abs.end()) fold_member.max_abs = known->second;
     members.push_back(fold_member);
   }
-  const bool with_image =
-      recorded != nullptr
-          ? recorded->theta_image.bytes > 0
-          // Never all fragments at once.
-          : version % options_.image_every == index % options_.image_every;
   ASSIGN_OR_RETURN(VersionStore::Pending pending,
                    options_.versions->Create(index, version, /*with_blob=*/true,
                                              with_image));
@@ -178,7 +174,6 @@ absl::StatusOr<VersionPublished> FoldEngine::FoldInto(
   output.blob = pending.blob.get();
   output.theta_image = pending.theta_image.get();
   output.momentum_image = pending.momentum_image.get();
-  output.threads = options_.threads;
   const std::vector<MergeTensor> tensors =
       MergeTensorsOf(*options_.layout, index);
   fragment.valid = false;
@@ -228,9 +223,13 @@ absl::Status FoldEngine::ReserveFiles(uint32_t index,
 absl::StatusOr<VersionPublished> FoldEngine::Run(uint32_t index,
                                                  const FoldOrder& order) {
   RETURN_IF_ERROR(Rebuild(index, order.base_version));
+  // Never all fragments at once.
+  const bool with_image =
+      order.short_of_space || (order.base_version + 1) % options_.image_every ==
+                                  index % options_.image_every;
   ASSIGN_OR_RETURN(VersionPublished published,
                    FoldInto(index, order.closed, order.base_version + 1,
-                            /*recorded=*/nullptr));
+                            /*recorded=*/nullptr, with_image));
   Fragment& fragment = fragments_[index];
   fragment.version = order.base_version + 1;
   fragment.valid = true;
@@ -284,6 +283,34 @@ void FoldEngine::MakeRoom(const std::function<bool()>& enough, Instant now) {
   }
   DropImages(Kept(), enough, now);
   if (options_.keep_every != 0) DropImages({}, enough, now);
+  for (uint32_t f = 0; f < fragments_.size() && !enough(); ++f) {
+    DropCoveredUploads(f);
+  }
+}
+
+// They are what rebuilds the newest image, so that is read back first.
+void FoldEngine::DropCoveredUploads(uint32_t index) {
+  Fragment& fragment = fragments_[index];
+  const auto newest = fragment.history.find(fragment.images.back());
+  if (newest == fragment.history.end() ||
+      std::exchange(fragment.uploads_dropped_at, newest->first) ==
+          newest->first) {
+    return;
+  }
+  const VersionPublished& version = newest->second.version;
+  for (const FileRef& image : {version.theta_image, version.momentum_image}) {
+    const auto found = options_.versions->Find(image.digest);
+    if (!found.has_value()) return;
+    const auto file = options_.fs->OpenForRead(found->path);
+    if (!file.ok() ||
+        BlockDigestOfFile(**file).value_or(Digest{}) != image.digest) {
+      return;
+    }
+  }
+  PruneSpools(index, version.round, /*evidence=*/0);
+  DILOCO_LOG(WARNING) << "deleted uploads for disk space; the newest snapshot "
+                         "cannot be rebuilt if it is damaged fragment="
+                      << index << " version=" << version.version;
 }
 
 void FoldEngine::DropImages(const KeptImages& spared,

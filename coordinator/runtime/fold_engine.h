@@ -29,7 +29,6 @@ class FoldEngine {
  public:
   struct Options {
     FileSystem* fs = nullptr;
-    Threads* threads = Threads::Real();
     VersionStore* versions = nullptr;  // Not owned.
     SpoolStore* spools = nullptr;      // Not owned.
     const Layout* layout = nullptr;    // Not owned.
@@ -65,13 +64,15 @@ class FoldEngine {
   void Prune(uint32_t fragment, Instant now);
   // The same for every fragment, and then the oldest images one by one, those
   // of keep.every after all others, until `enough` says so or only what a start
-  // needs is left: the newest image and the one before it.
+  // needs is left: the newest image and the one before it. Last go the uploads
+  // that the newest image covers.
   void MakeRoom(const std::function<bool()>& enough, Instant now);
 
  private:
   void PruneSpools(uint32_t index, uint64_t round, size_t evidence);
   absl::Status ReserveFiles(uint32_t index,
                             const VersionStore::Pending& pending);
+  void DropCoveredUploads(uint32_t index);
   KeptImages Kept() const;
   // MakeRoom without the images of `spared`.
   void DropImages(const KeptImages& spared, const std::function<bool()>& enough,
@@ -89,14 +90,16 @@ class FoldEngine {
     // Largest magnitude of each update, by round and worker: known from the
     // screen on arrival, so that a fold need not read everything twice.
     std::map<std::pair<uint64_t, std::string>, float> max_abs;
-    std::vector<uint64_t> images;  // Versions, ascending.
+    std::vector<uint64_t> images;     // Versions, ascending.
+    uint64_t uploads_dropped_at = 0;  // An image's version.
   };
 
   // `recorded` is what was published of this version; null: it is new.
   absl::StatusOr<VersionPublished> FoldInto(uint32_t index,
                                             const RoundClosed& closed,
                                             uint64_t version,
-                                            const VersionPublished* recorded);
+                                            const VersionPublished* recorded,
+                                            bool with_image);
 
   absl::Span<float> ThetaOf(uint32_t index);
   absl::Span<float> OuterStateOf(uint32_t index);

@@ -9,6 +9,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
 #include "coordinator/runtime/coordinator_impl.h"
+#include "coordinator/store/state_dir.h"
 
 namespace diloco {
 namespace {
@@ -25,6 +26,10 @@ void CoordinatorImpl::StartFolds() {
     std::optional<FoldOrder> order = PendingFold(sequencer_->state(), f);
     if (!order.has_value()) continue;
     fold_running_[f] = true;
+    free_read_at_.reset();
+    ReadFreeBytes();
+    order->short_of_space =
+        free_bytes_ < RoundBytes() + FoldBytes() + options_.keep_free_bytes;
     MutexLock lock(&fold_mu_);
     orders_.push_back({f, *std::move(order)});
     fold_wake_.Signal();
@@ -91,6 +96,7 @@ void CoordinatorImpl::FoldLoop() {
           fold_trouble_.clear();
         }
         SubmitFold(*std::move(published));
+        SummariseIfSealed();
         break;
       }
       if (!absl::IsResourceExhausted(published.status())) {
@@ -109,6 +115,19 @@ void CoordinatorImpl::FoldLoop() {
       if (fold_stop_) return;
     }
   }
+}
+
+void CoordinatorImpl::SummariseIfSealed() {
+  if (!options_.fs->Exists(
+          JoinPath(options_.state_dir, SegmentName(open_segment_ + 1)))) {
+    return;
+  }
+  const absl::StatusOr<JournalSummary> summary =
+      SummariseJournal(options_.fs, options_.state_dir, versions_);
+  open_segment_ = summary.ok() ? summary->end.segment : open_segment_ + 1;
+  if (summary.ok()) return;
+  DILOCO_LOG(ERROR) << "the journal cannot be read back error=\""
+                    << summary.status().message() << "\"";
 }
 
 uint64_t CoordinatorImpl::FoldBytes() const {

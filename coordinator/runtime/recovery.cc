@@ -151,6 +151,20 @@ absl::Status CoordinatorImpl::AcceptEdits(
 
 absl::StatusOr<std::unique_ptr<Journal>> CoordinatorImpl::ReplayJournal(
     State& state) {
+  ASSIGN_OR_RETURN(
+      JournalSummary summary,
+      SummariseJournal(options_.fs, options_.state_dir, versions_));
+  for (const Fact& fact : summary.facts) {
+    if (std::holds_alternative<RunCreated>(fact)) {
+      RETURN_IF_ERROR(Evolve(state, fact));
+      RETURN_IF_ERROR(CheckRun(state));
+    }
+    versions_.Learn(fact);
+    engine_->Learn(fact);
+  }
+  state = std::move(summary.state);
+  known_files_ = std::move(summary.known_files);
+  open_segment_ = summary.end.segment;
   absl::Status refused;
   absl::StatusOr<std::unique_ptr<Journal>> journal = Journal::Open(
       options_.fs, options_.state_dir,
@@ -163,31 +177,16 @@ absl::StatusOr<std::unique_ptr<Journal>> CoordinatorImpl::ReplayJournal(
         RETURN_IF_ERROR(refused);
         versions_.Learn(fact);
         engine_->Learn(fact);
-        LearnKnownFiles(fact);
+        LearnKnownFiles(fact, known_files_);
         EventReport event{record.sequence, std::nullopt, fact, std::nullopt};
         if (TellsStatus(state, fact)) event.status = ReplayedStatus(state);
         events_.Add(std::move(event));
         return absl::OkStatus();
       },
-      options_.journal_segment_bytes);
+      options_.journal_segment_bytes, summary.end);
   // Nothing is wrong with the record that the journal would name.
   if (!refused.ok()) return refused;
   return journal;
-}
-
-void CoordinatorImpl::LearnKnownFiles(const Fact& fact) {
-  if (const auto* opened = std::get_if<RoundOpened>(&fact)) {
-    known_files_[opened->fragment].round = opened->round;
-  } else if (const auto* published = std::get_if<VersionPublished>(&fact)) {
-    // A rollback leaves the files of versions that it undid. A fold has its
-    // files on disk before the journal tells of it.
-    uint64_t& version = known_files_[published->fragment].version;
-    version = std::max(version, published->version + 1);
-  } else if (const auto* created = std::get_if<RunCreated>(&fact)) {
-    for (uint32_t f = 0; f < created->fragments.size(); ++f) {
-      known_files_[f].version = 1;
-    }
-  }
 }
 
 absl::Status CoordinatorImpl::CheckNotLost(bool fresh) const {
@@ -290,7 +289,6 @@ absl::Status CoordinatorImpl::Recover() {
   RETURN_IF_ERROR(LoadServedFiles());
   FoldEngine::Options engine;
   engine.fs = fs;
-  engine.threads = options_.threads;
   engine.versions = &versions_;
   engine.spools = &spools_;
   engine.layout = &options_.layout;
@@ -350,6 +348,7 @@ absl::Status CoordinatorImpl::Recover() {
   sequencer.threads = options_.threads;
   sequencer.soft = StartSoft(state, options_.clock->Now());
   metrics_.Restore(state);
+  view_changes_.NoteForAll(state);
   sequencer.state = std::move(state);
   sequencer.journal = std::move(journal);
   sequencer.on_durable = [this](const std::vector<AppliedFact>& facts) {

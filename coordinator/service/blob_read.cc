@@ -30,6 +30,8 @@ class ReadCall final : public grpc::ServerWriteReactor<v1::ReadChunk>,
     return call.get();
   }
 
+  ~ReadCall() override { context_.downloads->GiveBack(budget_); }
+
   void OnWriteDone(bool ok) override {
     {
       MutexLock lock(&mu_);
@@ -122,7 +124,11 @@ class ReadCall final : public grpc::ServerWriteReactor<v1::ReadChunk>,
     // Only the first chunk tells the file's size.
     if (next_ != request_.offset()) chunk_.clear_total_bytes();
     std::string* const data = chunk_.mutable_data();
-    data->resize(std::min<uint64_t>(kMaxChunkBytes, end_ - next_));
+    context_.downloads->GiveBack(budget_);
+    budget_ = context_.downloads->Take(
+        std::min<uint64_t>(kMaxChunkBytes, end_ - next_));
+    data->resize(budget_);
+    data->shrink_to_fit();
     RETURN_IF_ERROR(
         file_->ReadAt(next_, absl::MakeSpan(data->data(), data->size())));
     chunk_.set_offset(next_);
@@ -159,6 +165,7 @@ class ReadCall final : public grpc::ServerWriteReactor<v1::ReadChunk>,
   v1::ReadChunk chunk_;
   uint64_t next_ = 0;
   uint64_t end_ = 0;
+  int64_t budget_ = 0;  // Taken for chunk_.
 
   Mutex mu_;
   std::shared_ptr<ReadCall> self_ ABSL_GUARDED_BY(mu_);

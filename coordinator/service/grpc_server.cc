@@ -18,7 +18,7 @@ namespace {
 // File work of all streams; each has at most one task, so the queue's limit is
 // one on streams.
 constexpr int kDiskThreads = 4;
-constexpr size_t kMaxQueued = 1024;
+constexpr size_t kMaxQueued = 16384;
 
 // For connections to end by themselves once no call is left.
 constexpr absl::Duration kGoAway = absl::Milliseconds(500);
@@ -31,7 +31,8 @@ class GrpcServerImpl final : public GrpcServer {
         context_{.coordinator = coordinator,
                  .tracker = &tracker_,
                  .disk = &disk_,
-                 .order = &order_},
+                 .order = &order_,
+                 .downloads = &downloads_},
         control_(context_),
         blob_(context_),
         admin_(context_) {}
@@ -59,6 +60,7 @@ class GrpcServerImpl final : public GrpcServer {
  private:
   CallTracker tracker_;
   WriteOrder order_;
+  DownloadBudget downloads_;
   ThreadPool disk_;
   const ServiceContext context_;
   ControlService control_;

@@ -15,6 +15,7 @@
 #include "common/base/status_macros.h"
 #include "common/rpc/unary_call.h"
 #include "coordinator/runtime/coordinator.h"
+#include "coordinator/service/download_budget.h"
 #include "coordinator/service/write_order.h"
 #include "google/protobuf/message_lite.h"
 
@@ -26,12 +27,13 @@ struct ServiceContext {
   CallTracker* tracker = nullptr;
   Executor* disk = nullptr;  // For what blocks.
   WriteOrder* order = nullptr;
+  DownloadBudget* downloads = nullptr;
 };
 
 // Largest requests, as in proto/README.md.
 inline constexpr size_t kSmallRequest = 4 << 10;
 inline constexpr size_t kBeatRequest = 16 << 10;
-inline constexpr size_t kJoinRequest = 1 << 20;
+inline constexpr size_t kJoinRequest = 7 << 19;  // Over 100,000 data files.
 
 inline absl::Status CheckRequestSize(
     const google::protobuf::MessageLite& request, size_t limit) {

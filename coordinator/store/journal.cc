@@ -56,6 +56,7 @@ class FileJournal final : public Journal {
     }
     if (status.ok()) {
       status = file_->WriteAt(end_, buffer_);
+      if (status.ok()) status = file_->Sync();
       if (absl::IsResourceExhausted(status)) {
         // What was written of the group goes, so that the file ends with a
         // whole record and the next attempt starts at the same place.
@@ -64,7 +65,6 @@ class FileJournal final : public Journal {
         status = cut;
       }
     }
-    if (status.ok()) status = file_->Sync();
     if (!status.ok()) {
       failed_ = absl::Status(
           absl::IsResourceExhausted(status) ? absl::StatusCode::kDataLoss
@@ -136,10 +136,9 @@ absl::Status Upgrade(FileSystem* fs, const std::string& dir,
 
 }  // namespace
 
-absl::StatusOr<std::unique_ptr<Journal>> Journal::Open(FileSystem* fs,
-                                                       const std::string& dir,
-                                                       const Visitor& visit,
-                                                       uint64_t segment_bytes) {
+absl::StatusOr<std::unique_ptr<Journal>> Journal::Open(
+    FileSystem* fs, const std::string& dir, const Visitor& visit,
+    uint64_t segment_bytes, const JournalPosition& from) {
   const std::string head = JoinPath(dir, kJournalHead);
   if (!fs->Exists(head) && !fs->Exists(JoinPath(dir, SegmentName(1)))) {
     RETURN_IF_ERROR(fs->CreateDirs(dir));
@@ -149,7 +148,7 @@ absl::StatusOr<std::unique_ptr<Journal>> Journal::Open(FileSystem* fs,
     RETURN_IF_ERROR(BeginSegment(fs, dir, SegmentHeader()));
   }
   // The mapping is gone before the file is cut.
-  ASSIGN_OR_RETURN(Scanned scanned, Scan(fs, dir, visit));
+  ASSIGN_OR_RETURN(Scanned scanned, ScanFrom(fs, dir, from, visit));
   const std::string path = JoinPath(dir, scanned.segments.back().name);
   if (scanned.tail_bytes > 0) {
     const uint64_t end = scanned.segments.back().good_bytes;

@@ -20,6 +20,14 @@
 
 namespace diloco {
 
+// The start of a segment, with the number and the checksum of the records
+// before it.
+struct JournalPosition {
+  uint32_t segment = 1;
+  uint64_t records = 0;
+  uint32_t chain = 0;
+};
+
 // One thread at a time.
 class Journal {
  public:
@@ -36,16 +44,16 @@ class Journal {
   // The next commit after a segment has this size begins another one.
   static constexpr uint64_t kSegmentBytes = 64ull << 20;
 
-  // Opens the journal of `dir`, or creates both, and visits every record. A
-  // torn or zero tail of the newest segment is cut with a warning that gives
-  // offset and bytes; a journal of format 1 becomes one of the format of today.
-  // A bad record with a good one behind it, a gap in the sequence, a segment
-  // that is missing, empty or of another journal, a foreign or newer format:
-  // DATA_LOSS or FAILED_PRECONDITION with file, offset and record number;
-  // nothing is changed.
+  // Opens the journal of `dir`, or creates both, and visits every record from
+  // `from` on. A torn or zero tail of the newest segment is cut with a warning
+  // that gives offset and bytes; a journal of format 1 becomes one of the
+  // format of today. A bad record with a good one behind it, a gap in the
+  // sequence, a segment that is missing, empty or of another journal, a foreign
+  // or newer format: DATA_LOSS or FAILED_PRECONDITION with file, offset and
+  // record number; nothing is changed.
   static absl::StatusOr<std::unique_ptr<Journal>> Open(
       FileSystem* fs, const std::string& dir, const Visitor& visit,
-      uint64_t segment_bytes = kSegmentBytes);
+      uint64_t segment_bytes = kSegmentBytes, const JournalPosition& from = {});
   virtual ~Journal() = default;
 
   struct Segment {
@@ -70,7 +78,19 @@ class Journal {
   static absl::StatusOr<Scanned> Scan(FileSystem* fs, const std::string& dir,
                                       const Visitor& visit);
 
-  // The same, but damage (DATA_LOSS) only ends it: for whoever accepts the loss
+  // The same from a segment on. The ones before it must exist, and are not
+  // read.
+  static absl::StatusOr<Scanned> ScanFrom(FileSystem* fs,
+                                          const std::string& dir,
+                                          const JournalPosition& from,
+                                          const Visitor& visit);
+  // The same up to the newest segment, whose start it returns.
+  static absl::StatusOr<JournalPosition> ScanSealed(FileSystem* fs,
+                                                    const std::string& dir,
+                                                    const JournalPosition& from,
+                                                    const Visitor& visit);
+
+  // As Scan, but damage (DATA_LOSS) only ends it: for whoever accepts the loss
   // of what is behind. DATA_LOSS when no record is before it.
   static absl::StatusOr<Scanned> ScanGood(FileSystem* fs,
                                           const std::string& dir,

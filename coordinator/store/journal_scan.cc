@@ -69,8 +69,26 @@ absl::Status CheckRecordSequence(uint64_t found, uint64_t expected,
 
 class Scanner {
  public:
-  Scanner(FileSystem* fs, std::string dir, const Journal::Visitor& visit)
-      : fs_(fs), dir_(std::move(dir)), visit_(visit) {}
+  Scanner(FileSystem* fs, std::string dir, const Journal::Visitor& visit,
+          const JournalPosition& from = {})
+      : fs_(fs), dir_(std::move(dir)), visit_(visit), first_(from.segment) {
+    scanned_.records = from.records;
+    scanned_.chain = from.chain;
+  }
+
+  // It stops at a gap, which a scan of the rest then reports.
+  absl::StatusOr<JournalPosition> RunSealed() {
+    const auto path = [this](uint32_t number) {
+      return JoinPath(dir_, SegmentName(number));
+    };
+    uint32_t number = first_;
+    for (; fs_->Exists(path(number)) && fs_->Exists(path(number + 1));
+         ++number) {
+      RETURN_IF_ERROR(WithContext(ReadSegment(number, /*newest=*/false),
+                                  "journal " + path(number)));
+    }
+    return JournalPosition{number, scanned_.records, scanned_.chain};
+  }
 
   absl::StatusOr<Journal::Scanned> Run() {
     // The head first: what it names is there before it is named, and a
@@ -113,9 +131,17 @@ class Scanner {
     for (size_t i = 0; i < numbers.size(); ++i) {
       const auto number = static_cast<uint32_t>(i + 1);
       if (numbers[i] != number) {
+        // Only a scan from the start knows which records are missing.
+        if (number < first_) {
+          return Journal::Scan(
+                     fs_, dir_,
+                     [](const Journal::Record&) { return absl::OkStatus(); })
+              .status();
+        }
         return Missing(dir_, number, scanned_.records + 1,
                        absl::StrCat(SegmentName(numbers[i]), " is there"));
       }
+      if (number < first_) continue;
       RETURN_IF_ERROR(WithContext(
           ReadSegment(number, number == numbers.size()),
           absl::StrCat("journal ", JoinPath(dir_, SegmentName(number)))));
@@ -211,6 +237,7 @@ class Scanner {
   FileSystem* const fs_;
   const std::string dir_;
   const Journal::Visitor& visit_;
+  const uint32_t first_;  // The first segment to read.
   Journal::Scanned scanned_;
   Journal::Segment segment_;  // Being read.
   bool visitor_failed_ = false;
@@ -228,6 +255,20 @@ absl::StatusOr<Journal::Scanned> Journal::ScanGood(FileSystem* fs,
                                                    const std::string& dir,
                                                    const Visitor& visit) {
   return Scanner(fs, dir, visit).RunToDamage();
+}
+
+absl::StatusOr<Journal::Scanned> Journal::ScanFrom(FileSystem* fs,
+                                                   const std::string& dir,
+                                                   const JournalPosition& from,
+                                                   const Visitor& visit) {
+  return Scanner(fs, dir, visit, from).Run();
+}
+
+absl::StatusOr<JournalPosition> Journal::ScanSealed(FileSystem* fs,
+                                                    const std::string& dir,
+                                                    const JournalPosition& from,
+                                                    const Visitor& visit) {
+  return Scanner(fs, dir, visit, from).RunSealed();
 }
 
 }  // namespace diloco

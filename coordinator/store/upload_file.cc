@@ -179,6 +179,12 @@ absl::Status UploadFile::Persist() {
   // Also one that had its final name already: a process may have died between
   // rename and fsync.
   absl::Status synced = file_->Sync();
+  if (absl::IsResourceExhausted(synced)) {
+    // Any part of it may be missing on disk, so all of it is sent again.
+    RETURN_IF_ERROR(CutTo(0));
+    RETURN_IF_ERROR(Screen(0));
+    return synced;
+  }
   if (synced.ok() && !renamed_) {
     const absl::Status named = fs_->Rename(paths_.part, paths_.complete);
     if (absl::IsResourceExhausted(named)) return named;

@@ -67,6 +67,12 @@ class VersionStore {
   // long ago may come again.
   void Learn(const Fact& fact);
 
+  // Whether the version's blob or image is on disk.
+  bool HasAnyFile(uint32_t fragment, uint64_t version) const {
+    return fs_->Exists(BlobPath({fragment, version})) ||
+           fs_->Exists(ThetaPath({fragment, version}));
+  }
+
   struct Found {
     std::string path;
     uint64_t bytes = 0;

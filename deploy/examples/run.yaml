@@ -132,6 +132,7 @@ join:
 # listen:
 #   control: 127.0.0.1:7600
 #   metrics: 127.0.0.1:7601  # or none
+#   upload_slots: 8          # uploads received at once
 
 # state:
 #   dir: state

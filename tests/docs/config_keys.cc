@@ -2,7 +2,7 @@
 // line: file, key, accepted values, default, when it may change, description.
 #include "absl/strings/str_format.h"
 #include "common/config/field_table.h"
-#include "coordinator/config_fields.h"
+#include "coordinator/config/config_fields.h"
 #include "worker/config.h"
 
 namespace diloco {

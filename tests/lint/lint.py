@@ -51,9 +51,11 @@ MAY_INCLUDE = {
     "coordinator/export": COMMON + [
         "coordinator/core", "coordinator/store", "coordinator/offline"],
     "coordinator/cli": COMMON + [
-        "coordinator", "coordinator/core", "coordinator/store",
+        "coordinator", "coordinator/config", "coordinator/core", "coordinator/store",
         "coordinator/offline", "coordinator/export", "coordinator/history", "coordinator/web"],
+    "coordinator/config": COMMON_NO_RPC + ["coordinator/core"],
     "coordinator": COMMON + [
+        "coordinator/config",
         "coordinator/core", "coordinator/store", "coordinator/aggregate",
         "coordinator/offline", "coordinator/export", "coordinator/runtime",
         "coordinator/service", "coordinator/monitor"],
@@ -82,13 +84,13 @@ MAY_INCLUDE = {
         "worker/train", "worker/train/cpu", "worker/runtime", "worker/sync"],
     # A whole run in one process: both sides, without what lies between them.
     "worker/simulate": COMMON_NO_RPC + [
-        "coordinator", "coordinator/core", "coordinator/offline",
+        "coordinator", "coordinator/config", "coordinator/core", "coordinator/offline",
         "coordinator/runtime", "worker", "worker/core", "worker/tools", "worker/train", "worker/runtime", "worker/transport",
         "worker/sync"],
     "worker": COMMON + [
         "worker/core", "worker/data", "worker/update", "worker/train",
         "worker/transport", "worker/runtime", "worker/tools",
-        "worker/simulate", "worker/sync"],
+        "worker/sync"],
 }
 TORCH_DIRS = {"worker/train", "worker/train/kernels", "worker/train/cuda"}
 GRPC_DIRS = {"common/rpc", "coordinator/service", "coordinator/cli",

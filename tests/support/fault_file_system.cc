@@ -113,6 +113,12 @@ class FaultFileSystem::Writable : public WritableFile {
       return absl::DataLossError(
           absl::StrCat("cannot sync ", path_, ": planted fault"));
     }
+    if (Fires(&fs_->full_at_sync_)) {
+      std::fill(inode_->content.begin() + static_cast<int64_t>(inode_->same),
+                inode_->content.end(), '\0');
+      return absl::ResourceExhaustedError("cannot sync " + path_ +
+                                          ": quota exceeded");
+    }
     if (fs_->sync_lies_) return absl::OkStatus();
     Inode& inode = *inode_;
     inode.durable.resize(inode.content.size());
@@ -202,6 +208,11 @@ void FaultFileSystem::FailSync(int n) {
   fail_sync_ = n;
 }
 
+void FaultFileSystem::FullAtSync(int n) {
+  MutexLock lock(&mu_);
+  full_at_sync_ = n;
+}
+
 void FaultFileSystem::FailWrite(int n, uint64_t keep_bytes) {
   MutexLock lock(&mu_);
   fail_write_ = n;
@@ -227,7 +238,7 @@ void FaultFileSystem::set_sync_lies(bool lies) {
 void FaultFileSystem::EndProcess() {
   ++process_;
   locks_.clear();
-  fail_sync_ = fail_write_ = fail_read_ = stop_after_ = 0;
+  full_at_sync_ = fail_sync_ = fail_write_ = fail_read_ = stop_after_ = 0;
   stopped_ = false;
   on_stop_ = nullptr;
 }

@@ -40,6 +40,9 @@ class FaultFileSystem : public FileSystem {
   // The n-th (from 1) Sync or SyncDir from now fails with DATA_LOSS and what
   // it should have made durable is lost at the next Crash. Once.
   void FailSync(int n);
+  // The n-th sync of a file reports a full disk, as NFS does, and zeroes what
+  // was not durable.
+  void FullAtSync(int n);
   // The n-th write from now keeps `keep_bytes` of its bytes and fails with
   // DATA_LOSS. Once.
   void FailWrite(int n, uint64_t keep_bytes = 0);
@@ -119,6 +122,7 @@ class FaultFileSystem : public FileSystem {
   uint64_t process_ ABSL_GUARDED_BY(mu_) = 0;  // Handles of older ones fail.
   uint64_t space_ ABSL_GUARDED_BY(mu_) = UINT64_MAX;
   std::string full_ ABSL_GUARDED_BY(mu_);
+  int full_at_sync_ ABSL_GUARDED_BY(mu_) = 0;
   int fail_sync_ ABSL_GUARDED_BY(mu_) = 0;
   int fail_write_ ABSL_GUARDED_BY(mu_) = 0;
   uint64_t fail_write_keep_ ABSL_GUARDED_BY(mu_) = 0;

@@ -1,6 +1,6 @@
 // What `dilococtl set` may do to a run's settings.
 #include "absl/strings/match.h"
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 #include "tests/support/catch.h"
 #include "tests/support/fault_file_system.h"
 

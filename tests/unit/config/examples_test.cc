@@ -4,8 +4,8 @@
 
 #include "absl/strings/str_split.h"
 #include "common/io/file_system.h"
-#include "coordinator/config.h"
-#include "coordinator/config_fields.h"
+#include "coordinator/config/config.h"
+#include "coordinator/config/config_fields.h"
 #include "tests/support/catch.h"
 #include "worker/config.h"
 

@@ -8,8 +8,8 @@
 #include "absl/strings/str_join.h"
 #include "absl/strings/str_replace.h"
 #include "absl/strings/str_split.h"
-#include "coordinator/config.h"
-#include "coordinator/presets.h"
+#include "coordinator/config/config.h"
+#include "coordinator/config/presets.h"
 #include "tests/support/catch.h"
 #include "tests/support/fault_file_system.h"
 

@@ -5,7 +5,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/data/dataset_manifest.h"
 #include "common/model/tokenizer_ids.h"
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 #include "tests/support/catch.h"
 #include "tests/support/fault_file_system.h"
 

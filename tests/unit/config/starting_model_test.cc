@@ -3,7 +3,7 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_replace.h"
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 #include "tests/support/catch.h"
 #include "tests/support/fault_file_system.h"
 

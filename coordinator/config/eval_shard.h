@@ -1,12 +1,12 @@
 // The evaluation shard that a run file names, checked against the run.
-#ifndef COORDINATOR_EVAL_SHARD_H_
-#define COORDINATOR_EVAL_SHARD_H_
+#ifndef COORDINATOR_CONFIG_EVAL_SHARD_H_
+#define COORDINATOR_CONFIG_EVAL_SHARD_H_
 
 #include <string>
 
 #include "absl/status/statusor.h"
 #include "common/io/file_system.h"
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 
 namespace diloco {
 
@@ -24,4 +24,4 @@ absl::StatusOr<EvalShard> ReadEvalShard(FileSystem* fs, const std::string& path,
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_EVAL_SHARD_H_
+#endif  // COORDINATOR_CONFIG_EVAL_SHARD_H_

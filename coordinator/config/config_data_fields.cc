@@ -1,5 +1,5 @@
 // The run file's section `data`.
-#include "coordinator/config_fields.h"
+#include "coordinator/config/config_fields.h"
 
 namespace diloco {
 

@@ -1,13 +1,13 @@
 // The keys of run.yaml as one table, bound to a RunConfig. Used by config.cc
 // and by the test of the example file.
-#ifndef COORDINATOR_CONFIG_FIELDS_H_
-#define COORDINATOR_CONFIG_FIELDS_H_
+#ifndef COORDINATOR_CONFIG_CONFIG_FIELDS_H_
+#define COORDINATOR_CONFIG_CONFIG_FIELDS_H_
 
 #include <string>
 #include <vector>
 
 #include "common/config/field_table.h"
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 
 namespace diloco {
 
@@ -31,4 +31,4 @@ void AddExportFields(FieldTable& table, RunConfig::Exports* exports,
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_CONFIG_FIELDS_H_
+#endif  // COORDINATOR_CONFIG_CONFIG_FIELDS_H_

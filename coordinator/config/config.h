@@ -6,8 +6,8 @@
 //   ASSIGN_OR_RETURN(LoadedRun loaded, LoadRunConfig(fs, "run.yaml"));
 //   for (const std::string& warning : loaded.warnings) ...
 //   Policy policy = MakePolicy(loaded.config);
-#ifndef COORDINATOR_CONFIG_H_
-#define COORDINATOR_CONFIG_H_
+#ifndef COORDINATOR_CONFIG_CONFIG_H_
+#define COORDINATOR_CONFIG_CONFIG_H_
 
 #include <cstdint>
 #include <map>
@@ -169,6 +169,7 @@ struct RunConfig {
   struct Listen {
     std::string control = "127.0.0.1:7600";
     std::string metrics = "127.0.0.1:7601";  // Empty: not served.
+    uint32_t upload_slots = 8;
   } listen;
 
   struct State {
@@ -223,4 +224,4 @@ RunSettings MakeRunSettings(const RunConfig& config, const Layout& layout);
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_CONFIG_H_
+#endif  // COORDINATOR_CONFIG_CONFIG_H_

@@ -1,4 +1,4 @@
-#include "coordinator/leased_files.h"
+#include "coordinator/config/leased_files.h"
 
 #include <algorithm>
 #include <set>

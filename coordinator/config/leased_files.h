@@ -1,6 +1,6 @@
 // The training files that a run leases, out of its manifest.
-#ifndef COORDINATOR_LEASED_FILES_H_
-#define COORDINATOR_LEASED_FILES_H_
+#ifndef COORDINATOR_CONFIG_LEASED_FILES_H_
+#define COORDINATOR_CONFIG_LEASED_FILES_H_
 
 #include <cstdint>
 #include <vector>
@@ -25,4 +25,4 @@ absl::StatusOr<std::vector<DataFile>> FilesToLease(
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_LEASED_FILES_H_
+#endif  // COORDINATOR_CONFIG_LEASED_FILES_H_

@@ -1,12 +1,12 @@
 // Ways to synchronise that are allowed, and waste work or do something else
 // than one may expect. Pure; used when a run file is checked.
-#ifndef COORDINATOR_SYNC_ADVICE_H_
-#define COORDINATOR_SYNC_ADVICE_H_
+#ifndef COORDINATOR_CONFIG_SYNC_ADVICE_H_
+#define COORDINATOR_CONFIG_SYNC_ADVICE_H_
 
 #include <string>
 #include <vector>
 
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 
 namespace diloco {
 
@@ -18,4 +18,4 @@ std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync);
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_SYNC_ADVICE_H_
+#endif  // COORDINATOR_CONFIG_SYNC_ADVICE_H_

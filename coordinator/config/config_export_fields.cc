@@ -3,7 +3,7 @@
 #include <utility>
 #include <vector>
 
-#include "coordinator/config_fields.h"
+#include "coordinator/config/config_fields.h"
 
 namespace diloco {
 

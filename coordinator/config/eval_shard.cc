@@ -1,4 +1,4 @@
-#include "coordinator/eval_shard.h"
+#include "coordinator/config/eval_shard.h"
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"

@@ -1,11 +1,11 @@
-#include "coordinator/config_fields.h"
+#include "coordinator/config/config_fields.h"
 
 #include <limits>
 #include <string>
 #include <utility>
 #include <vector>
 
-#include "coordinator/presets.h"
+#include "coordinator/config/presets.h"
 
 namespace diloco {
 namespace {
@@ -541,6 +541,12 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
                              &config->listen.metrics),
              .doc = "HTTP address for monitoring and health probes.",
              .change = local});
+  table.Add(
+      {.path = "listen.upload_slots",
+       .value = Count(&config->listen.upload_slots, 1u, 128u),
+       .doc = "Uploads received at once; the others wait their turn. Raise it "
+              "until the workers' links together fill the coordinator's.",
+       .change = local});
   table.Add({.path = "state.dir",
              .value = Path(&config->state.dir, base),
              .doc = "Directory for the journal, snapshots and uploads.",

@@ -1,4 +1,4 @@
-#include "coordinator/presets.h"
+#include "coordinator/config/presets.h"
 
 #include <algorithm>
 

@@ -2,7 +2,7 @@
 // MakePolicy and MakeRunSettings of config.h.
 #include <algorithm>
 
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 
 namespace diloco {
 

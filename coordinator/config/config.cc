@@ -1,4 +1,4 @@
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 
 #include <algorithm>
 #include <set>
@@ -14,11 +14,11 @@
 #include "common/data/dataset_manifest.h"
 #include "common/model/hf_directory.h"
 #include "common/model/tokenizer_ids.h"
-#include "coordinator/config_fields.h"
-#include "coordinator/eval_shard.h"
-#include "coordinator/leased_files.h"
-#include "coordinator/presets.h"
-#include "coordinator/sync_advice.h"
+#include "coordinator/config/config_fields.h"
+#include "coordinator/config/eval_shard.h"
+#include "coordinator/config/leased_files.h"
+#include "coordinator/config/presets.h"
+#include "coordinator/config/sync_advice.h"
 
 namespace diloco {
 namespace {

@@ -1,4 +1,4 @@
-#include "coordinator/sync_advice.h"
+#include "coordinator/config/sync_advice.h"
 
 #include "absl/strings/str_cat.h"
 

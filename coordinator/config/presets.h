@@ -2,15 +2,15 @@
 // table (README.md has their sources and numbers). A key in the run file
 // overrides what its preset says. Used by config.cc and by `dilococtl plan` and
 // `config check`, which tell what the preset stands for.
-#ifndef COORDINATOR_PRESETS_H_
-#define COORDINATOR_PRESETS_H_
+#ifndef COORDINATOR_CONFIG_PRESETS_H_
+#define COORDINATOR_CONFIG_PRESETS_H_
 
 #include <cstdint>
 #include <string>
 #include <vector>
 
 #include "absl/types/span.h"
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 
 namespace diloco {
 
@@ -61,4 +61,4 @@ const char* OuterRuleName(OuterRule rule);
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_PRESETS_H_
+#endif  // COORDINATOR_CONFIG_PRESETS_H_

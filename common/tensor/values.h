@@ -1,0 +1,47 @@
+// An array of floats that is read in ranges. It may lie in memory, on a device
+// or in a file, so a whole model can be passed on without a copy of it.
+#ifndef COMMON_TENSOR_VALUES_H_
+#define COMMON_TENSOR_VALUES_H_
+
+#include <cstdint>
+#include <functional>
+#include <utility>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "absl/types/span.h"
+
+namespace diloco {
+
+class Values {
+ public:
+  using Reader =
+      std::function<absl::Status(int64_t first, absl::Span<float> out)>;
+  using Visitor =
+      std::function<absl::Status(int64_t first, absl::Span<const float> piece)>;
+
+  Values() = default;
+  Values(int64_t size, Reader read) : size_(size), read_(std::move(read)) {}
+  // NOLINTBEGIN(google-explicit-constructor): converts as a span does.
+  // These two refer to memory that must outlive them.
+  Values(absl::Span<const float> values);
+  Values(const std::vector<float>& values)
+      : Values(absl::MakeConstSpan(values)) {}
+  // This one owns its memory.
+  Values(std::vector<float>&& values);
+  // NOLINTEND(google-explicit-constructor)
+  static Values Zeros(int64_t size);
+
+  int64_t size() const { return size_; }
+  // Visits everything in order, in pieces of FramesAtOnce() frames.
+  absl::Status ForEachPiece(const Visitor& visit) const;
+  absl::StatusOr<std::vector<float>> ToVector() const;
+
+ private:
+  int64_t size_ = 0;
+  Reader read_;
+};
+
+}  // namespace diloco
+
+#endif  // COMMON_TENSOR_VALUES_H_

@@ -1,0 +1,35 @@
+#include "coordinator/config/disk_need.h"
+
+#include <algorithm>
+
+#include "common/tensor/part_file.h"
+
+namespace diloco {
+
+DiskNeed DiskNeedOf(const RunConfig& config, const Layout& layout,
+                    uint64_t workers, uint64_t rounds) {
+  const uint64_t uploads =
+      workers * PartFileBytes(config.sync.up, layout.elements);
+  const uint64_t change = PartFileBytes(config.sync.down, layout.elements);
+  const uint64_t snapshot = (config.sync.down == Codec::kFp32 ? 2 : 3) *
+                            PartFileBytes(Codec::kFp32, layout.elements);
+  const uint64_t every = config.state.image_every;
+  // Old files go one round after a new snapshot makes them unnecessary.
+  const uint64_t recent = std::min(rounds, config.keep.last * every);
+  uint64_t snapshots = recent / every + 1;
+  if (config.keep.every > 0 && rounds > recent) {
+    snapshots +=
+        (rounds - recent) / std::max<uint64_t>(every, config.keep.every) + 1;
+  }
+  // All fragments but the first have their first snapshot early.
+  const uint64_t fragments = layout.fragments.size();
+  const uint64_t early =
+      rounds > recent
+          ? 0
+          : snapshot * std::min(rounds % every, fragments - 1) / fragments;
+  return {.least = uploads + 2 * change + 3 * snapshot + config.keep.free_space,
+          .full = std::min(rounds, 2 * every + 1) * uploads + recent * change +
+                  snapshots * snapshot + early};
+}
+
+}  // namespace diloco

@@ -1,0 +1,24 @@
+// The disk space of a run's state directory, for `dilococtl plan` and for the
+// coordinator's check at start. The journal comes on top.
+#ifndef COORDINATOR_CONFIG_DISK_NEED_H_
+#define COORDINATOR_CONFIG_DISK_NEED_H_
+
+#include <cstdint>
+
+#include "common/tensor/layout.h"
+#include "coordinator/config/config.h"
+
+namespace diloco {
+
+struct DiskNeed {
+  // With less than this the run cannot continue.
+  uint64_t least = 0;
+  // The peak if nothing has to be deleted early.
+  uint64_t full = 0;
+};
+DiskNeed DiskNeedOf(const RunConfig& config, const Layout& layout,
+                    uint64_t workers, uint64_t rounds);
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_CONFIG_DISK_NEED_H_

@@ -1,0 +1,119 @@
+#include "coordinator/store/journal_summary.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "common/base/logging.h"
+#include "common/base/status_macros.h"
+#include "coordinator/store/fact_codec.h"
+#include "coordinator/store/journal_format.h"
+#include "coordinator/store/state_dir.h"
+#include "coordinator/store/summary_codec.h"
+
+namespace diloco {
+namespace {
+
+constexpr char kSummaryFile[] = "journal.summary";
+// Recovery falls back by one snapshot, and the newest may not be pruned for
+// yet.
+constexpr int kSnapshotsToRefold = 3;
+
+absl::StatusOr<JournalSummary> LoadSummary(FileSystem* fs,
+                                           const std::string& dir) {
+  ASSIGN_OR_RETURN(const std::string bytes,
+                   ReadFile(fs, JoinPath(dir, kSummaryFile)));
+  ASSIGN_OR_RETURN(JournalSummary summary, DecodeSummary(bytes));
+  // The next segment's header has a checksum of all records before it.
+  const JournalPosition& end = summary.end;
+  ASSIGN_OR_RETURN(const auto segment,
+                   fs->OpenForRead(JoinPath(dir, SegmentName(end.segment))));
+  std::string header(kSegmentHeaderBytes, '\0');
+  RETURN_IF_ERROR(segment->ReadAt(0, absl::MakeSpan(header)));
+  if (header !=
+      EncodeSegmentHeader({end.segment, end.records + 1, end.chain})) {
+    return absl::DataLossError("the summary of another journal");
+  }
+  return summary;
+}
+
+bool ConcernsVersions(const Fact& fact) {
+  const auto* closed = std::get_if<RoundClosed>(&fact);
+  return (closed != nullptr && !closed->members.empty()) ||
+         std::holds_alternative<VersionPublished>(fact) ||
+         std::holds_alternative<RunCreated>(fact) ||
+         std::holds_alternative<LineageStarted>(fact);
+}
+
+// Walks back from the newest. A round's close shares the fate of its version.
+void DropOldRounds(const VersionStore& versions, std::vector<Fact>& facts) {
+  struct Walk {
+    int snapshots = 0;
+    bool keep = true;
+  };
+  std::map<uint32_t, Walk> fragments;
+  std::vector<Fact> kept;
+  for (auto fact = facts.rbegin(); fact != facts.rend(); ++fact) {
+    if (const auto* version = std::get_if<VersionPublished>(&*fact)) {
+      Walk& walk = fragments[version->fragment];
+      walk.keep = walk.snapshots < kSnapshotsToRefold ||
+                  versions.HasAnyFile(version->fragment, version->version);
+      walk.snapshots += version->theta_image.bytes > 0;
+      if (!walk.keep) continue;
+    } else if (const auto* closed = std::get_if<RoundClosed>(&*fact)) {
+      if (!fragments[closed->fragment].keep) continue;
+    }
+    kept.push_back(std::move(*fact));
+  }
+  std::reverse(kept.begin(), kept.end());
+  facts = std::move(kept);
+}
+
+}  // namespace
+
+absl::StatusOr<JournalSummary> SummariseJournal(FileSystem* fs,
+                                                const std::string& dir,
+                                                const VersionStore& versions) {
+  JournalSummary summary = LoadSummary(fs, dir).value_or(JournalSummary{});
+  const uint32_t first = summary.end.segment;
+  uint32_t segment = first;
+  const auto visit = [&](const Journal::Record& record) -> absl::Status {
+    if (std::exchange(segment, record.segment) != record.segment) {
+      DropOldRounds(versions, summary.facts);
+    }
+    ASSIGN_OR_RETURN(Fact fact, DecodeFact(record.type, record.payload));
+    RETURN_IF_ERROR(Evolve(summary.state, fact));
+    LearnKnownFiles(fact, summary.known_files);
+    if (ConcernsVersions(fact)) summary.facts.push_back(std::move(fact));
+    return absl::OkStatus();
+  };
+  ASSIGN_OR_RETURN(summary.end,
+                   Journal::ScanSealed(fs, dir, summary.end, visit));
+  if (summary.end.segment == first) return summary;
+  DropOldRounds(versions, summary.facts);
+  const absl::Status stored =
+      WriteFileAtomic(fs, JoinPath(dir, kSummaryFile), EncodeSummary(summary));
+  if (!stored.ok()) {
+    DILOCO_LOG(WARNING) << "failed to store the journal's summary; a restart "
+                           "will take longer error=\""
+                        << stored.message() << "\"";
+  }
+  return summary;
+}
+
+void LearnKnownFiles(const Fact& fact,
+                     std::map<uint32_t, KnownFiles>& known_files) {
+  if (const auto* opened = std::get_if<RoundOpened>(&fact)) {
+    known_files[opened->fragment].round = opened->round;
+  } else if (const auto* published = std::get_if<VersionPublished>(&fact)) {
+    // A rollback leaves the files of versions that it undid. A fold has its
+    // files on disk before the journal tells of it.
+    uint64_t& version = known_files[published->fragment].version;
+    version = std::max(version, published->version + 1);
+  } else if (const auto* created = std::get_if<RunCreated>(&fact)) {
+    for (uint32_t f = 0; f < created->fragments.size(); ++f) {
+      known_files[f].version = 1;
+    }
+  }
+}
+
+}  // namespace diloco

@@ -102,6 +102,10 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
   add("checkpoint.every",
       Duration(&config->checkpoint_every, absl::Seconds(1), absl::Hours(24)),
       "Time between checkpoints.");
+  add("checkpoint.with_update", Bool(&config->checkpoint_with_update),
+      "Also write a full checkpoint with every update. A killed CPU worker "
+      "then resumes bit for bit, at 16 bytes a parameter of disk writes for "
+      "each update.");
   add("drain_timeout",
       Duration(&config->drain_timeout, absl::Seconds(1), absl::Hours(24)),
       "Time that a stopping worker has to submit its work. Anything left stays "

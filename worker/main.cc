@@ -1,7 +1,11 @@
 // diloco-worker: dispatches to the sub-commands.
 
+#include <unistd.h>
+
+#include <cerrno>
 #include <cstdio>
 #include <cstring>
+#include <filesystem>
 #include <string>
 #include <vector>
 
@@ -11,7 +15,6 @@
 #include "common/base/utf8.h"
 #include "common/base/version.h"
 #include "worker/run_command.h"
-#include "worker/simulate/simulate_command.h"
 #include "worker/tools/doctor.h"
 #include "worker/tools/eval.h"
 #include "worker/tools/flags.h"
@@ -21,6 +24,19 @@
 #include "worker/tools/train_tokenizer.h"
 
 namespace {
+
+int StartSimulator(int, char** argv) {
+  std::error_code ignored;
+  std::string path = std::filesystem::read_symlink("/proc/self/exe", ignored)
+                         .replace_filename("diloco-simulate");
+  argv[0] = path.data();
+  execv(path.c_str(), argv);
+  std::fprintf(
+      stderr,
+      "diloco-worker: cannot start %s: %s; keep it beside diloco-worker\n",
+      path.c_str(), std::strerror(errno));
+  return diloco::kExitFailed;
+}
 
 struct Command {
   const char* name;
@@ -33,7 +49,7 @@ constexpr Command kCommands[] = {
     {"train-local", diloco::RunTrainLocal, "train without a coordinator"},
     {"doctor", diloco::RunDoctor,
      "check the driver, the libraries and the speed of a device"},
-    {"simulate", diloco::RunSimulate, "simulate a whole run in virtual time"},
+    {"simulate", StartSimulator, "simulate a whole run in virtual time"},
     {"train-tokenizer", diloco::RunTrainTokenizer,
      "train a SentencePiece BPE tokenizer on a text"},
     {"tokenize", diloco::RunTokenize, "convert text into token shards"},

@@ -61,27 +61,6 @@ int ExitCodeOf(const absl::Status& status) {
   }
 }
 
-// Test hook: DILOCO_TEST_FLIP_BIT_AT_VERSION=N flips the lowest bit of one
-// value of the copy of theta right after version N was applied.
-std::function<void(uint64_t, Trainer&)> FlipBitHook() {
-  const char* text = std::getenv("DILOCO_TEST_FLIP_BIT_AT_VERSION");
-  uint64_t wanted = 0;
-  if (text == nullptr || !absl::SimpleAtoi(text, &wanted)) return nullptr;
-  return [wanted](uint64_t version, Trainer& trainer) {
-    if (version != wanted) return;
-    std::vector<float> values(
-        static_cast<size_t>(trainer.layout().fragments[0].elements));
-    if (!trainer.ReadAnchor(0, absl::MakeSpan(values)).ok()) return;
-    uint32_t bits;
-    static_assert(sizeof(bits) == sizeof(values[0]));
-    std::memcpy(&bits, &values[0], sizeof(bits));
-    bits ^= 1;
-    std::memcpy(&values[0], &bits, sizeof(bits));
-    (void)trainer.Load(0, values);
-    DILOCO_LOG(WARNING) << "test hook: flipped a bit at version=" << version;
-  };
-}
-
 // Neither a step nor a write that takes longer may hold the machine up: what
 // lies in the scratch directory is whole at any moment.
 void EndWhenDrainIsOver(const WorkerConfig& config) {
@@ -93,10 +72,10 @@ void EndWhenDrainIsOver(const WorkerConfig& config) {
     CondVar never;
     MutexLock lock(&mu);
     while (clock->Now() < end) never.WaitFor(&mu, end - clock->Now());
-    DILOCO_LOG(WARNING) << "drain_timeout of " << absl::FormatDuration(limit)
-                        << " is over; ends at once worker=" << name
-                        << ": the next start goes on from the newest "
-                           "checkpoint and hands in the update on disk";
+    DILOCO_LOG(WARNING)
+        << "drain_timeout of " << absl::FormatDuration(limit)
+        << " is over; ends at once worker=" << name
+        << ": the next start resumes from the scratch directory";
     std::_Exit(kExitOk);
   }).detach();
 }
@@ -142,6 +121,7 @@ absl::Status RunAgent(const WorkerConfig& config, bool take_over) {
   options.take_over = take_over;
   options.connect_timeout = config.connect_timeout;
   options.checkpoint_every = config.checkpoint_every;
+  options.checkpoint_with_update = config.checkpoint_with_update;
   options.drain_timeout = config.drain_timeout;
   options.port = port.get();
   options.metrics = &metrics;
@@ -175,7 +155,7 @@ absl::Status RunAgent(const WorkerConfig& config, bool take_over) {
     return checkpoint_requested.exchange(false);
   };
   options.stop_requested = [] { return ShutdownRequested(); };
-  options.after_apply = FlipBitHook();
+  options.after_apply = after_apply_hook;
   Agent agent(std::move(options));
   return agent.Run();
 }

@@ -9,8 +9,8 @@
 #include <vector>
 
 #include "common/base/clock.h"
+#include "coordinator/config/presets.h"
 #include "coordinator/core/machine.h"
-#include "coordinator/presets.h"
 #include "worker/simulate/wire.h"
 
 namespace diloco::sim {

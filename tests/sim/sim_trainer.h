@@ -65,14 +65,19 @@ class SimTrainer final : public Trainer {
     taken_[fragment].clear();
     return inner_.Load(fragment, values);
   }
-  absl::Status Adopt(uint32_t fragment, absl::Span<const float> values,
-                     MergeMode mode, float mix) override {
+  absl::Status Adopt(uint32_t fragment, const Values& values, MergeMode mode,
+                     float mix) override {
     if (mode == MergeMode::kMix) Merged(fragment, mix);
     return inner_.Adopt(fragment, values, mode, mix);
   }
-  absl::StatusOr<Ticket> Take(uint32_t fragment) override {
+  absl::Status Rewind(uint32_t fragment) override {
+    windows_[fragment].clear();
+    taken_[fragment].clear();
+    return inner_.Rewind(fragment);
+  }
+  absl::StatusOr<Ticket> Take(uint32_t fragment, bool copy) override {
     taken_[fragment] = windows_[fragment];
-    return inner_.Take(fragment);
+    return inner_.Take(fragment, copy);
   }
   absl::Status Encode(Ticket ticket, PartWriter& writer) override {
     return inner_.Encode(ticket, writer);
@@ -107,14 +112,14 @@ class SimTrainer final : public Trainer {
     return absl::OkStatus();
   }
   absl::Status ImportState(absl::string_view name,
-                           absl::Span<const float> values) override {
+                           const Values& values) override {
     for (size_t f = 0; f < windows_.size(); ++f) {
       if (name == absl::StrCat("taken ", f)) {
-        taken_[f] = IdsOf(values);
+        taken_[f] = IdsOf(*values.ToVector());
         return absl::OkStatus();
       }
       if (name == absl::StrCat("steps ", f)) {
-        windows_[f] = IdsOf(values);
+        windows_[f] = IdsOf(*values.ToVector());
         hooks_.found(windows_[f]);
         return absl::OkStatus();
       }

@@ -419,6 +419,8 @@ void Simulation::RunAgent(int worker) {
   options.worker = WorkerName(worker);
   options.scratch = kScratch;
   options.checkpoint_every = plan_.checkpoint_every;
+  // Both recovery rules meet in most runs.
+  options.checkpoint_with_update = (options_.seed + worker) % 3 == 0;
   options.fs = machine.fs.get();
   options.clock = &world_;
   options.threads = &world_;
@@ -602,6 +604,7 @@ void Simulation::Strike(const Fault& fault) {
       });
       return;
     case FaultKind::kFailedSync:
+      if (fault.n % 3 == 0) return fs->FullAtSync(fault.n);
       fs->FailSync(fault.n);
       return;
     case FaultKind::kFailedWrite:
@@ -635,6 +638,11 @@ void Simulation::RotImage(const Fault& fault) {
   const std::string dir = JoinPath(kStateDir, kImageDir);
   absl::StatusOr<std::vector<std::string>> names = coordinator_fs_.List(dir);
   if (rotten_ || !names.ok()) return;
+  // Nor after a full disk, which may have cost the uploads that rebuild it.
+  for (const Fault& other : plan_.faults) {
+    const bool full = other.kind == FaultKind::kDiskFull;
+    if (full && other.worker < 0 && other.at <= world_.Now()) return;
+  }
   // Each fragment has images of its own.
   const std::string prefix =
       absl::StrFormat("f%02d-", fault.keep % options_.fragments);

@@ -69,9 +69,17 @@ struct Part {
   const ViewInput::Fragment& seen;
 };
 
+// Versions come faster than it downloads them. It would never train if it kept
+// catching up, so it makes an update on the version that it has.
+bool IsOutrun(const HeldFragment& held, const SyncRules& rules) {
+  constexpr uint32_t kAttempts = 3;
+  return held.outrun >= kAttempts && CountsWhenLate(rules.late) &&
+         !held.window.delivered;
+}
+
 // It has work of an older version that counts in the round that is open.
 bool StaysOnBase(const HeldFragment& held, const SyncRules& rules) {
-  return KeepsOldBase(rules.late) && HasUnsent(held);
+  return (KeepsOldBase(rules.late) && HasUnsent(held)) || IsOutrun(held, rules);
 }
 
 bool IsWorking(const Part& part, const SyncRules& rules) {
@@ -352,6 +360,11 @@ Action NextOfAll(const LocalState& local, const ViewInput& view,
     // With no seat in an open round it takes the version in, as under carry.
     if (StaysOnBase(held, rules) && IsWorking({held, view.fragments[i]}, rules))
       continue;
+    // Between two rounds, it waits for its next lease.
+    if (IsOutrun(held, rules) && !lease.has_value() && view.evals.empty() &&
+        view.phase == ViewInput::Phase::kRunning) {
+      continue;
+    }
     const bool unsent = HasUnsent(held);
     action.kind = Kind::kCatchUp;
     action.fragment = i;

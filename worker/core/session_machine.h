@@ -60,6 +60,8 @@ struct HeldFragment {
   std::vector<Stretch> stretches;
   // Its update or its result is on the way beside training, in this process.
   bool busy = false;
+  // Downloads in a row that a newer version overtook, in this process.
+  uint32_t outrun = 0;
 };
 
 struct LocalState {

@@ -1,20 +1,20 @@
 #include "worker/runtime/agent.h"
 
 #include <algorithm>
-#include <cmath>
 #include <utility>
 
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_format.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
-#include "worker/core/schedule.h"
+#include "common/model/fragments.h"
 
 namespace diloco {
 namespace {
 
 constexpr absl::Duration kIdleWait = absl::Seconds(5);
 constexpr absl::Duration kRetryWait = absl::Milliseconds(500);
+// A call that fails may be a line that broke; a second one tells.
+constexpr absl::Duration kSecondCall = absl::Milliseconds(300);
 
 // What another try may mend: the coordinator is away, a file was replaced.
 bool MayRetry(const absl::Status& status) {
@@ -51,44 +51,39 @@ const RunView::Lease& LeaseOf(const RunView& view, uint32_t fragment) {
 }  // namespace
 
 Agent::Agent(AgentOptions options)
-    : options_(std::move(options)),
-      metrics_(options_.metrics),
-      checkpoints_(options_.fs, options_.scratch),
-      writer_(std::make_unique<BackgroundWriter>(&checkpoints_,
-                                                 options_.threads)) {}
+    : s_(std::move(options)),
+      outbox_(s_,
+              {[this](uint32_t fragment) {
+                 return checkpoints_.PrepareRecord(fragment);
+               },
+               [this](uint64_t bytes) { return checkpoints_.Save(bytes); }}) {}
 
 Agent::~Agent() = default;
 
 absl::Status Agent::Run() {
-  RETURN_IF_ERROR(AsConfigured(OpenScratch()));
-  absl::StatusOr<std::unique_ptr<BatchSource>> data = options_.open_data();
-  RETURN_IF_ERROR(AsConfigured(data.status()));
-  data_ = *std::move(data);
-  DILOCO_LOG(INFO) << "data " << data_->Describe()
-                   << " worker=" << options_.worker;
-  absl::Status status = JoinRun();
-  if (absl::IsCancelled(status) && options_.stop_requested()) {
+  RETURN_IF_ERROR(AsConfigured(membership_.OpenScratch()));
+  RETURN_IF_ERROR(AsConfigured(checkpoints_.Open(membership_.lineage())));
+  RETURN_IF_ERROR(AsConfigured(steps_.OpenData()));
+  absl::Status status = JoinRun(/*fresh=*/!checkpoints_.found_current());
+  if (absl::IsCancelled(status) && s_.options.stop_requested()) {
     return absl::OkStatus();
   }
   RETURN_IF_ERROR(status);
   status = PrepareTraining();
-  if (status.ok()) status = RestoreCheckpoint();
-  if (status.ok()) {
-    last_checkpoint_ = last_log_ = options_.clock->Now();
-    status = Loop();
-  }
+  if (status.ok()) status = StartTrainer();
+  if (status.ok()) status = Loop();
   // The coordinator does not know the session: once in each lineage, a new one
   // may help.
   bool may_join = true;
   while (absl::IsUnauthenticated(status) && may_join) {
-    DILOCO_LOG(WARNING) << "joins again worker=" << options_.worker
+    DILOCO_LOG(WARNING) << "joins again worker=" << s_.options.worker
                         << " cause=\"" << status.message() << "\"";
-    const std::string lineage = identity_->fencing.lineage;
-    status = JoinRun();
-    may_join = status.ok() && joined_.fencing.lineage != lineage;
-    if (may_join) status = StartAfresh();
+    const std::string lineage = membership_.lineage();
+    status = JoinRun(/*fresh=*/false);
+    may_join = status.ok() && s_.joined.fencing.lineage != lineage;
+    if (may_join) status = StartTrainer();
     if (status.ok()) status = Loop();
-    if (absl::IsCancelled(status) && options_.stop_requested()) {
+    if (absl::IsCancelled(status) && s_.options.stop_requested()) {
       status = absl::OkStatus();
     }
   }
@@ -96,67 +91,65 @@ absl::Status Agent::Run() {
   return status;
 }
 
-uint32_t Agent::FragmentAtWork() const {
-  uint32_t nearest = 0;
-  for (uint32_t i = 1; i < local_.fragments.size(); ++i) {
-    const HeldFragment& other = local_.fragments[nearest];
-    const HeldFragment& fragment = local_.fragments[i];
-    const bool idle = other.window.delivered && !fragment.window.delivered;
-    if (fragment.window.delivered == other.window.delivered
-            ? fragment.window.steps > other.window.steps
-            : idle) {
-      nearest = i;
-    }
+absl::Status Agent::JoinRun(bool fresh) {
+  if (s_.link != nullptr) {
+    // What it knows is of the session before, and not for the next one.
+    s_.link->Stop();
+    EndJobs();
   }
-  return nearest;
+  const std::string lineage = membership_.lineage();
+  RETURN_IF_ERROR(membership_.Join(steps_.data(), fresh));
+  if (membership_.lineage() != lineage) DropHeld();
+  s_.Report("starting");
+  s_.link->Start();
+  return absl::OkStatus();
 }
 
-bool Agent::HoldsAll() const {
-  return !local_.fragments.empty() &&
-         std::all_of(local_.fragments.begin(), local_.fragments.end(),
-                     [](const HeldFragment& fragment) {
-                       return fragment.version.has_value();
-                     });
+absl::Status Agent::PrepareTraining() {
+  const RunSettings& settings = s_.joined.settings;
+  RETURN_IF_ERROR(ValidateModel(settings.model));
+  ASSIGN_OR_RETURN(s_.layout, ModelLayout(settings.model, settings.fragments));
+  if (s_.layout.ComputeDigest() != settings.layout_digest) {
+    return absl::FailedPreconditionError(absl::StrCat(
+        "this worker lays the model out as ", s_.layout.ComputeDigest().Short(),
+        ", the coordinator as ", settings.layout_digest.Short(),
+        ": run the same build on both sides"));
+  }
+  RETURN_IF_ERROR(steps_.data().Prepare(settings, s_.joined.data_numbers));
+
+  HoldNothing();
+  return absl::OkStatus();
 }
 
-void Agent::Report(const std::string& state) {
-  progress_.state = state;
-  progress_.inner_steps = inner_steps_;
-  // Until this window is timed, the rate of the one before stands.
-  if (window_timed_ > 0) {
-    progress_.step_seconds = window_seconds_ / window_timed_;
+absl::Status Agent::StartTrainer() {
+  s_.trainer.reset();  // A device may not have room for two.
+  ASSIGN_OR_RETURN(s_.trainer,
+                   s_.options.make_trainer(s_.joined.settings, s_.layout));
+  return checkpoints_.Restore();
+}
+
+void Agent::HoldNothing() {
+  EndJobs();
+  s_.local = LocalState{};
+  s_.local.fragments.resize(s_.layout.fragments.size());
+  s_.digests.assign(s_.layout.fragments.size(), std::nullopt);
+  outbox_.Reset();
+  inbox_.Reset();
+}
+
+void Agent::DropHeld() {
+  const bool holds = std::any_of(
+      s_.local.fragments.begin(), s_.local.fragments.end(),
+      [](const HeldFragment& held) { return held.version.has_value(); });
+  if (holds || checkpoints_.found_any()) {
+    DILOCO_LOG(WARNING) << "the run was rolled back or restored; this worker "
+                           "drops what it holds and pulls theta worker="
+                        << s_.options.worker;
   }
-  progress_.others.clear();
-  for (uint32_t i = 0; i < local_.fragments.size(); ++i) {
-    const HeldFragment& held = local_.fragments[i];
-    const Window& window = held.window;
-    ProgressReport::FragmentProgress own;
-    own.fragment = i;
-    own.round = window.round;
-    own.window_step = window.steps_done;
-    own.unsent_steps = window.delivered ? 0 : window.steps;
-    own.unsent_tokens = window.delivered ? 0 : window.tokens;
-    own.version = held.version.value_or(0);
-    if (held.version.has_value()) own.digest = copies_[i].digest;
-    if (i > 0) {
-      progress_.others.push_back(own);
-      continue;
-    }
-    progress_.round = own.round;
-    progress_.window_step = own.window_step;
-    progress_.unsent_steps = own.unsent_steps;
-    progress_.unsent_tokens = own.unsent_tokens;
-    if (!held.version.has_value()) continue;
-    progress_.version = own.version;
-    progress_.digest = own.digest;
-  }
-  progress_.data_wanted = 0;
-  if (joined_.settings.leased_data) {
-    progress_.data_wanted =
-        (cursor_ + steps_ahead_ * static_cast<uint64_t>(BatchWindows())) *
-        joined_.settings.train.seq_len;
-  }
-  link_->SetProgress(progress_);
+  checkpoints_.ForgetFound();
+  HoldNothing();
+  s_.progress.version = 0;
+  s_.progress.digest.reset();
 }
 
 ViewInput Agent::ToInput(const RunView& view, Leaving leaving) const {
@@ -176,15 +169,15 @@ ViewInput Agent::ToInput(const RunView& view, Leaving leaving) const {
       input.phase = ViewInput::Phase::kFinished;
       break;
   }
-  input.has_data = data_->Has(cursor_, BatchWindows());
-  input.fragments.resize(local_.fragments.size());
+  input.has_data = steps_.HasData();
+  input.fragments.resize(s_.local.fragments.size());
   for (const RunView::Fragment& seen : view.fragments) {
     if (seen.fragment >= input.fragments.size()) continue;
     ViewInput::Fragment& fragment = input.fragments[seen.fragment];
     fragment.version = seen.version;
     fragment.damaged =
-        local_.fragments[seen.fragment].version == seen.version &&
-        copies_[seen.fragment].digest != seen.digest;
+        s_.local.fragments[seen.fragment].version == seen.version &&
+        s_.digests[seen.fragment] != seen.digest;
   }
   for (const RunView::Lease& lease : view.leases) {
     if (lease.fragment >= input.fragments.size()) continue;
@@ -197,104 +190,51 @@ ViewInput Agent::ToInput(const RunView& view, Leaving leaving) const {
 }
 
 SyncRules Agent::Rules() const {
-  const RunSettings& settings = joined_.settings;
+  const RunSettings& settings = s_.joined.settings;
   return {settings.late, settings.overlap, settings.merge == MergeMode::kSlip};
-}
-
-void Agent::TakeOverSettings(const RunView& view) {
-  if (view.settings_revision == joined_.settings_revision) return;
-  joined_.settings_revision = view.settings_revision;
-  joined_.settings = view.settings;
-  const TrainSettings& train = joined_.settings.train;
-  DILOCO_LOG(INFO) << "takes over changed settings worker=" << options_.worker
-                   << " revision=" << view.settings_revision
-                   << " tokens=" << train.tokens
-                   << " batch_tokens=" << train.batch_tokens
-                   << " lr=" << train.lr
-                   << " warmup_tokens=" << train.warmup_tokens
-                   << " decay_share=" << train.decay_share
-                   << " min_lr=" << train.min_lr
-                   << " up=" << CodecName(joined_.settings.codec_up);
-}
-
-int64_t Agent::BatchWindows() const {
-  const TrainSettings& train = joined_.settings.train;
-  return static_cast<int64_t>(train.batch_tokens) /
-         static_cast<int64_t>(train.seq_len);
-}
-
-void Agent::FollowData(const RunView& view) {
-  if (!joined_.settings.leased_data) return;
-  data_->SetGrants(view.data.grants);
-  uint64_t unsent = 0;
-  for (const HeldFragment& held : local_.fragments) {
-    unsent = std::max(unsent, (held.window.delivered ? 0 : held.window.tokens) +
-                                  held.ahead.tokens);
-  }
-  uint64_t start = view.data.revoked;
-  bool other = cursor_ < start + unsent / joined_.settings.train.seq_len;
-  // Under this worker's name another stream begins: it was forgotten.
-  if (!view.data.grants.empty()) {
-    start = std::max(start, view.data.grants.front().first);
-    other |= cursor_ < start || cursor_ > EndOf(view.data.grants.back());
-  }
-  if (!other) return;
-  DILOCO_LOG(WARNING) << "what this worker was leased went to others while it "
-                         "was away; it keeps its optimiser's state, drops "
-                      << unsent << " tokens of steps and pulls theta worker="
-                      << options_.worker << " data_window=" << start;
-  for (Copy& copy : copies_) EndJobs(copy);
-  HoldNothing();
-  cursor_ = start;
 }
 
 absl::Status Agent::Loop() {
   using Kind = Action::Kind;
   while (true) {
-    RETURN_IF_ERROR(link_->fatal());
-    std::optional<RunView> view = link_->view();
+    RETURN_IF_ERROR(s_.link->fatal());
+    std::optional<RunView> view = s_.link->view();
     const std::optional<Leaving> leaving = LookWhetherToLeave(view);
     if (!leaving.has_value()) return absl::OkStatus();
-    RETURN_IF_ERROR(SaveInBackground());
+    RETURN_IF_ERROR(checkpoints_.SaveIfDue());
     if (!view.has_value()) {
-      link_->WaitForChange(0, absl::Milliseconds(200));
+      s_.link->WaitForChange(0, absl::Milliseconds(200));
       continue;
     }
-    if (view->fencing.epoch > joined_.fencing.epoch) {
-      joined_.fencing = identity_->fencing = view->fencing;
-      RETURN_IF_ERROR(SaveIdentity(options_.fs, options_.scratch, *identity_));
-    }
-    TakeOverSettings(*view);
-    FollowData(*view);
-    const Instant begin = options_.clock->Now();
+    RETURN_IF_ERROR(membership_.Follow(*view));
+    if (steps_.FollowData(*view)) HoldNothing();
+    const Instant begin = s_.options.clock->Now();
     absl::Status status = CollectJobs(*view, *leaving);
-    for (size_t i = 0; i < copies_.size(); ++i) {
-      const Copy& copy = copies_[i];
-      HeldFragment& held = local_.fragments[i];
-      held.taken_round =
-          copy.spooled.has_value() ? copy.spooled->round : copy.spooling_round;
-      held.busy = copy.spooling != nullptr || copy.sending != nullptr ||
-                  copy.fetching != nullptr;
+    for (uint32_t i = 0; i < s_.local.fragments.size(); ++i) {
+      HeldFragment& held = s_.local.fragments[i];
+      held.taken_round = outbox_.taken_round(i);
+      held.busy = outbox_.busy(i) || inbox_.busy(i);
     }
-    stalled_ += options_.clock->Now() - begin;
+    stalled_ += s_.options.clock->Now() - begin;
     Action action;
     using Direction = AgentOptions::Direction;
-    const Direction direction = options_.direct(
-        cursor_ * joined_.settings.train.seq_len, local_, &*view);
+    const Direction direction =
+        s_.options.direct(steps_.position(), s_.local, &*view);
     ViewInput input = ToInput(*view, *leaving);
     input.has_data &= direction != Direction::kNoStep;
     if (status.ok()) {
-      action = NextAction(local_, input, Rules());
+      action = NextAction(s_.local, input, Rules());
       if (action.kind == Action::Kind::kWait && input.has_data &&
           direction == Direction::kStep) {
         action = Action{};
         action.kind = Action::Kind::kStep;
       }
     }
-    steps_ahead_ = StepsAhead(local_, input, Rules());
+    steps_.WantData(std::max<uint32_t>(StepsAhead(s_.local, input, Rules()),
+                                       action.wants_data));
     if (!action.reason.empty() && action.reason != last_reason_) {
       last_reason_ = action.reason;
-      DILOCO_LOG(INFO) << action.reason << " worker=" << options_.worker;
+      DILOCO_LOG(INFO) << action.reason << " worker=" << s_.options.worker;
     }
     if (action.kind == Kind::kLeave || action.kind == Kind::kFinish) {
       return absl::OkStatus();
@@ -302,58 +242,77 @@ absl::Status Agent::Loop() {
     if (status.ok()) status = Perform(action, *view);
     if (!status.ok()) {
       if (!MayRetry(status)) return status;
-      RETURN_IF_ERROR(link_->fatal());
+      RETURN_IF_ERROR(s_.link->fatal());
       // Cancelled: a transfer that nobody wants any more; the next view says
       // what is wanted instead.
       if (!absl::IsCancelled(status) && last_reason_ != status.message()) {
         last_reason_ = std::string(status.message());
-        DILOCO_LOG(WARNING) << "trying again worker=" << options_.worker
+        DILOCO_LOG(WARNING) << "trying again worker=" << s_.options.worker
                             << " error=\"" << status.message() << "\"";
       }
-      link_->WaitForChange(view->revision, kRetryWait);
+      s_.link->WaitForChange(view->revision, kRetryWait);
     }
+  }
+}
+
+absl::Status Agent::CollectJobs(const RunView& view, Leaving leaving) {
+  for (uint32_t i = 0; i < s_.local.fragments.size(); ++i) {
+    RETURN_IF_ERROR(outbox_.CollectHandIn(i));
+    RETURN_IF_ERROR(inbox_.CollectJob(i, leaving));
+  }
+  if (leaving == Leaving::kNo) inbox_.StartJobs(view);
+  return absl::OkStatus();
+}
+
+void Agent::EndJobs() {
+  for (uint32_t i = 0; i < s_.local.fragments.size(); ++i) {
+    outbox_.EndJobs(i);
+    inbox_.EndJob(i);
   }
 }
 
 absl::Status Agent::Perform(const Action& action, const RunView& view) {
   using Kind = Action::Kind;
-  const Instant begin = options_.clock->Now();
+  const Instant begin = s_.options.clock->Now();
   absl::Status status;
   switch (action.kind) {
     case Kind::kPull:
-      if (local_.fragments[action.fragment].version.has_value()) {
+      if (s_.local.fragments[action.fragment].version.has_value()) {
         Alarm(action.fragment, action.version, action.reason);
       }
-      Report("downloading");
-      status = Pull(action.fragment, action.version);
+      s_.Report("downloading");
+      status = inbox_.Pull(action.fragment);
+      // At the start of a run nobody is warm.
+      if (status.ok() && action.version == 0) steps_.set_ramp_left(0);
       break;
     case Kind::kCatchUp: {
-      const HeldFragment& fragment = local_.fragments[action.fragment];
-      status = Settle(action.fragment);
+      const HeldFragment& fragment = s_.local.fragments[action.fragment];
+      status = outbox_.Settle(action.fragment);
       // However long that takes, rounds are planned with its pace.
-      if (status.ok() && local_.probe_due) status = TimeSteps();
+      if (status.ok() && s_.local.probe_due) status = steps_.TimeSteps();
       if (!status.ok()) break;
-      Report("downloading");
+      s_.Report("downloading");
       status = CatchUp(action.fragment, action.version,
                        action.carry && !fragment.window.delivered);
-      stalled_ += options_.clock->Now() - begin;
+      stalled_ += s_.options.clock->Now() - begin;
       if (!status.ok()) break;
-      Report("applied");
-      metrics_.stall_seconds->Observe(absl::ToDoubleSeconds(stalled_));
+      s_.Report("applied");
+      s_.metrics.stall_seconds->Observe(absl::ToDoubleSeconds(stalled_));
       stalled_ = absl::ZeroDuration();
       break;
     }
     case Kind::kProbe:
-      Report("probing");
-      status = Probe(view);
+      s_.Report("probing");
+      status = steps_.TimeSteps();
+      if (status.ok()) status = evaluator_.Probe(view);
       break;
     case Kind::kEvaluate:
-      Report("evaluating");
-      status = EvaluateSlice(view, action.version, action.slice);
+      s_.Report("evaluating");
+      status = evaluator_.EvaluateSlice(view, action.version, action.slice);
       break;
     case Kind::kBegin: {
-      const HeldFragment& fragment = local_.fragments[action.fragment];
-      status = Settle(action.fragment);
+      const HeldFragment& fragment = s_.local.fragments[action.fragment];
+      status = outbox_.Settle(action.fragment);
       if (!status.ok()) break;
       const RunView::Lease& lease = LeaseOf(view, action.fragment);
       // It was in its round after all, whose result comes first.
@@ -364,24 +323,24 @@ absl::Status Agent::Perform(const Action& action, const RunView& view) {
       break;
     }
     case Kind::kStep:
-      status = TrainStep(view);
+      status = steps_.TrainStep(view);
       break;
     case Kind::kSubmit:
-      status = Submit(LeaseOf(view, action.fragment));
-      if (status.ok()) Report("waiting");
-      stalled_ += options_.clock->Now() - begin;
+      status =
+          outbox_.Submit(LeaseOf(view, action.fragment), steps_.position());
+      if (status.ok()) s_.Report("waiting");
+      stalled_ += s_.options.clock->Now() - begin;
       break;
     case Kind::kWait: {
-      if (action.wants_data) steps_ahead_ = std::max(steps_ahead_, 1u);
-      Report("waiting");
-      if (action.wants_data) link_->BeatNow();
-      link_->WaitForChange(view.revision, kIdleWait);
-      const absl::Duration waited = options_.clock->Now() - begin;
+      s_.Report("waiting");
+      if (action.wants_data) s_.link->BeatNow();
+      s_.link->WaitForChange(view.revision, kIdleWait);
+      const absl::Duration waited = s_.options.clock->Now() - begin;
       // A pause is nobody's waste.
       if (view.phase != RunView::Phase::kPaused) {
-        progress_.wait_seconds += absl::ToDoubleSeconds(waited);
+        s_.progress.wait_seconds += absl::ToDoubleSeconds(waited);
       }
-      if (std::any_of(local_.fragments.begin(), local_.fragments.end(),
+      if (std::any_of(s_.local.fragments.begin(), s_.local.fragments.end(),
                       IsTaken)) {
         stalled_ += waited;
       }
@@ -395,128 +354,159 @@ absl::Status Agent::Perform(const Action& action, const RunView& view) {
 }
 
 absl::Status Agent::Begin(const RunView::Lease& lease, bool carry) {
-  HeldFragment& fragment = local_.fragments[lease.fragment];
+  HeldFragment& fragment = s_.local.fragments[lease.fragment];
   if (!carry && fragment.window.steps > 0) {
-    std::vector<float> anchor(
-        static_cast<size_t>(layout_.fragments[lease.fragment].elements));
-    RETURN_IF_ERROR(
-        trainer_->ReadAnchor(lease.fragment, absl::MakeSpan(anchor)));
-    RETURN_IF_ERROR(trainer_->Load(lease.fragment, anchor));
+    RETURN_IF_ERROR(s_.trainer->Rewind(lease.fragment));
   }
   BeginWindow(fragment, ToLease(lease), carry);
-  ForgetSpooled(lease.fragment);
-  if (fragment.window.steps_done == 0) {
-    window_seconds_ = 0;
-    window_timed_ = 0;
-  }
+  outbox_.ForgetSpooled(lease.fragment);
+  if (fragment.window.steps_done == 0) steps_.RestartTiming();
   return absl::OkStatus();
 }
 
-absl::Status Agent::TrainStep(const RunView& view) {
-  const TrainSettings& train = joined_.settings.train;
-  uint32_t leased = 0;
-  double pace = 0;
-  for (const RunView::Lease& lease : view.leases) {
-    leased = std::max(leased, lease.steps);
-    pace = std::max(pace, lease.progress_step);
-    // Settings that were changed may have moved it.
-    Window& window = local_.fragments[lease.fragment].window;
-    if (lease.round != window.round) continue;
-    window.progress = lease.progress;
-    window.progress_step = lease.progress_step;
+absl::Status Agent::CatchUp(uint32_t fragment, uint64_t version, bool carry) {
+  HeldFragment& held = s_.local.fragments[fragment];
+  RETURN_IF_ERROR(inbox_.FetchChanges(fragment));
+  const absl::Status applied = inbox_.ApplyChanges(fragment, carry);
+  outbox_.ForgetSpooled(fragment);
+  if (absl::IsDataLoss(applied)) {
+    // The copy in memory, or what came over the wire, is damaged; the loop
+    // pulls it afresh.
+    Alarm(fragment, version, std::string(applied.message()));
+    return absl::OkStatus();
   }
-  const int64_t windows = BatchWindows();
-  const Instant begin = options_.clock->Now();
-  for (HeldFragment& fragment : local_.fragments) {
-    MarkPlace(fragment, cursor_ * train.seq_len);
-  }
-  ASSIGN_OR_RETURN(Batch batch, data_->Read(cursor_, windows));
-  batch.document_end = joined_.settings.document_end;
-  const double data_seconds =
-      absl::ToDoubleSeconds(options_.clock->Now() - begin);
-  metrics_.data_wait_seconds->Increment(data_seconds);
-  const double progress =
-      FollowProgress(local_.progress, ProgressOfNextStep(local_), pace, leased);
-  double lr = LearningRate(train, progress);
-  if (ramp_left_ > 0) {
-    const uint32_t ramp = joined_.settings.join_ramp_steps;
-    lr *= JoinRamp(ramp - ramp_left_, ramp);
-    --ramp_left_;
-  }
-  ASSIGN_OR_RETURN(const StepResult result, trainer_->Step(batch, lr));
-  cursor_ += static_cast<uint64_t>(windows);
-  steps_ahead_ -= std::min(steps_ahead_, 1u);
-  ++inner_steps_;
-  local_.progress = progress;
-  // Those that it drew: the run's account is of them, whatever did not count.
-  const uint64_t tokens = static_cast<uint64_t>(windows) * train.seq_len;
-  progress_.tokens += tokens;
-  CountStep(local_, tokens, lr,
-            result.skipped ? std::nullopt : std::make_optional(result.loss));
-  metrics_.inner_steps->Increment();
-  metrics_.tokens->Increment(static_cast<double>(tokens));
-  if (result.skipped) {
-    metrics_.skipped->Increment();
-    ++progress_.skipped_steps;
-    ++skipped_in_a_row_;
-    DILOCO_LOG(WARNING) << "step skipped: loss or gradient is not finite step="
-                        << inner_steps_ << " loss=" << result.loss
-                        << " grad_norm=" << result.grad_norm
-                        << " in_a_row=" << skipped_in_a_row_;
-    if (skipped_in_a_row_ >= train.max_skipped_steps) {
-      return absl::InternalError(absl::StrCat(
-          skipped_in_a_row_,
-          " steps in a row had a non-finite loss or "
-          "gradient, the last at step ",
-          inner_steps_, " with loss ", result.loss, " and gradient norm ",
-          result.grad_norm,
-          ": check the data and the learning rate; nothing was sent"));
-    }
-  } else {
-    skipped_in_a_row_ = 0;
-  }
-  const double seconds = absl::ToDoubleSeconds(options_.clock->Now() - begin);
-  progress_.train_seconds += seconds;
-  const uint32_t at_work = FragmentAtWork();
-  const Window& window = local_.fragments[at_work].window;
-  // A window's first step warms caches and is left out of the rate.
-  if (window.steps_done > 1) {
-    window_seconds_ += seconds;
-    ++window_timed_;
-  }
-  progress_.loss = result.loss;
-  progress_.grad_norm = result.grad_norm;
-  progress_.lr = lr;
-  progress_.mfu = result.seconds_at_peak / std::max(seconds, 1e-9);
-  progress_.device_memory_bytes = result.memory_bytes;
-  progress_.device_memory_total_bytes = result.memory_total_bytes;
-  metrics_.loss->Set(result.loss);
-  metrics_.grad_norm->Set(result.grad_norm);
-  metrics_.learning_rate->Set(lr);
-  metrics_.tokens_per_second->Set(tokens / std::max(seconds, 1e-9));
-  metrics_.mfu->Set(progress_.mfu);
-  metrics_.memory_bytes->Set(result.memory_bytes);
-  metrics_.step_seconds->Observe(seconds);
-  Report("training");
-  const Instant now = options_.clock->Now();
-  const RunView::Lease* lease = nullptr;
-  for (const RunView::Lease& one : view.leases) {
-    if (one.fragment == at_work && one.round == window.round) lease = &one;
-  }
-  const uint32_t steps = lease == nullptr ? 0 : lease->steps;
-  if (now - last_log_ >= options_.log_every || window.steps_done == steps) {
-    last_log_ = now;
-    DILOCO_LOG(INFO) << absl::StrFormat(
-        "inner step %d | round %d (%d/%d) | loss %.4f | gnorm %.3f | lr %.2e | "
-        "%.1f ms | %.0f tok/s | data %.1f%% | schedule at %.1f%% | mfu %.1f%% "
-        "| mem %.2f GB",
-        inner_steps_, window.round, window.steps_done, steps, result.loss,
-        result.grad_norm, lr, seconds * 1e3,
-        static_cast<double>(tokens) / std::max(seconds, 1e-9),
-        100 * data_seconds / std::max(seconds, 1e-9), 100 * progress,
-        100 * progress_.mfu, result.memory_bytes / 1e9);
-  }
+  RETURN_IF_ERROR(applied);
+  const bool behind =
+      s_.link->view()->fragments[fragment].version > *held.version;
+  held.outrun = behind ? held.outrun + 1 : 0;
+  MarkPlace(held, steps_.position());
+  if (s_.options.after_apply)
+    s_.options.after_apply(*held.version, *s_.trainer);
   return absl::OkStatus();
+}
+
+void Agent::Alarm(uint32_t fragment, uint64_t version, const std::string& why) {
+  s_.metrics.digest_mismatches->Increment();
+  DILOCO_LOG(ERROR) << "this copy of theta is damaged and is downloaded afresh"
+                    << " worker=" << s_.options.worker << " version=" << version
+                    << " fragment=" << fragment << " error=\"" << why << "\"";
+  s_.Report("repairing");
+  ProgressReport alarm = s_.progress;
+  if (fragment == 0) {
+    alarm.version = version;
+    alarm.digest = s_.digests[0];
+  } else {
+    alarm.others[fragment - 1].version = version;
+    alarm.others[fragment - 1].digest = s_.digests[fragment];
+  }
+  s_.link->SetProgress(alarm);
+  s_.link->BeatNow();
+  outbox_.EndJobs(fragment);
+  inbox_.EndJob(fragment);
+  s_.local.fragments[fragment] = HeldFragment{};
+  outbox_.ForgetSpooled(fragment);
+}
+
+std::optional<Leaving> Agent::LookWhetherToLeave(
+    const std::optional<RunView>& view) {
+  const std::optional<Instant> until = s_.link->hand_in_by();
+  if (!until.has_value()) return Leaving::kNo;
+  if (!leaving_) {
+    leaving_ = true;
+    last_reason_ = s_.options.stop_requested() ? "asked to stop" : "drained";
+    DILOCO_LOG(INFO) << "leaves worker=" << s_.options.worker << " reason=\""
+                     << last_reason_ << "\" round=" << s_.progress.round
+                     << " window_step=" << s_.progress.window_step
+                     << " drain_timeout="
+                     << absl::FormatDuration(s_.options.drain_timeout);
+    // Whether there is anybody to hand it in to: a part of a window that is
+    // taken can only be handed in, a window that is left alone goes on.
+    s_.Report("draining");
+    s_.link->BeatNow();
+  }
+  if (s_.link->away()) {
+    s_.link->WaitForChange(view.has_value() ? view->revision : 0, kSecondCall);
+    s_.link->BeatNow();
+  }
+  const absl::Duration left = *until - s_.options.clock->Now();
+  if (s_.link->away() || left <= absl::ZeroDuration()) return std::nullopt;
+  if (!view.has_value() || view->leases.empty()) return Leaving::kWithSteps;
+  // The windows are trained side by side and handed in one after the other.
+  uint32_t to_go = 0;
+  const ViewInput seen = ToInput(*view, Leaving::kNo);
+  for (size_t i = 0; i < s_.local.fragments.size(); ++i) {
+    const std::optional<ViewInput::Lease>& lease = seen.fragments[i].lease;
+    if (!lease.has_value() || IsTaken(s_.local.fragments[i])) continue;
+    to_go = std::max(to_go, StepsToGo(s_.local.fragments[i], *lease));
+  }
+  const double hand_in =
+      outbox_.hand_in_seconds() * static_cast<double>(view->leases.size());
+  return WindowFits(to_go, s_.progress.step_seconds, hand_in, left)
+             ? Leaving::kAfterWindow
+             : Leaving::kWithSteps;
+}
+
+void Agent::TellWhatIsKept() {
+  std::string kept;
+  for (size_t i = 0; i < s_.local.fragments.size(); ++i) {
+    const Window& window = s_.local.fragments[i].window;
+    if (window.delivered || window.steps == 0) continue;
+    if (!kept.empty()) kept += "; ";
+    if (s_.local.fragments.size() > 1)
+      absl::StrAppend(&kept, "fragment ", i, ": ");
+    const std::optional<SpooledUpdate>& spooled = outbox_.spooled(i);
+    if (spooled.has_value() && spooled->round == window.round) {
+      absl::StrAppend(&kept, "the update of ", spooled->steps,
+                      " steps of round ", spooled->round, " (", spooled->bytes,
+                      " bytes) and a checkpoint are kept: the next start "
+                      "hands it in, or goes on with its steps");
+    } else if (checkpoints_.IsSaved()) {
+      absl::StrAppend(&kept, window.steps, " steps of round ", window.round,
+                      " are kept in a checkpoint: the next start goes on "
+                      "with them");
+    } else {
+      absl::StrAppend(&kept, "no checkpoint has all of the ", window.steps,
+                      " steps of round ", window.round,
+                      ": the next start goes on with those of the newest one");
+    }
+  }
+  if (kept.empty()) kept = "nothing is left to hand in";
+  DILOCO_LOG(INFO) << kept << " worker=" << s_.options.worker
+                   << " scratch=" << s_.options.scratch;
+}
+
+void Agent::Finish(const absl::Status& status) {
+  // A checkpoint has every update that was taken.
+  outbox_.FinishSpooling();
+  // A superseded session must not touch the run, nor the scratch of the process
+  // that took it over.
+  if (!absl::IsPermissionDenied(status)) {
+    // Past its time, a checkpoint that has all steps must do.
+    const bool written =
+        checkpoints_.IsSaved() && leaving_ &&
+        s_.options.clock->Now() >= s_.link->hand_in_by().value_or(Instant());
+    if (!absl::IsInternal(status) && !written) {
+      const absl::Status saved = checkpoints_.Save();
+      // A process that a simulation has killed writes nothing.
+      if (!saved.ok() && !absl::IsCancelled(saved)) {
+        DILOCO_LOG(ERROR) << "the last checkpoint was not written error=\""
+                          << saved.message() << "\"";
+      }
+    }
+    if (leaving_ && status.ok()) TellWhatIsKept();
+    if (status.ok() && !s_.link->away()) {
+      // The run's report counts the last upload and window, too.
+      s_.Report("leaving");
+      s_.link->BeatNow();
+    }
+    if (!s_.link->away()) {
+      (void)s_.options.port->Leave(status.ok() ? last_reason_
+                                               : std::string(status.message()));
+    }
+  }
+  s_.options.port->Shutdown();
+  s_.link->Stop();
+  EndJobs();
 }
 
 }  // namespace diloco

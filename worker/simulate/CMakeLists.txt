@@ -2,10 +2,8 @@
 diloco_library(worker_simulate
   PUBLIC coordinator_offline coordinator_runtime worker_runtime
   PRIVATE nlohmann_json::nlohmann_json
-  EXCLUDE simulate_command.cc)
+  EXCLUDE main.cc simulate_command.cc)
 if(DILOCO_BUILD_WORKER_TORCH)
-  add_library(worker_simulate_command STATIC simulate_command.cc)
-  target_link_libraries(worker_simulate_command
-    PUBLIC worker_simulate
-    PRIVATE diloco_options coordinator_run_options worker_tools worker_train nlohmann_json::nlohmann_json)
+  diloco_program(diloco-simulate SOURCES main.cc simulate_command.cc
+    LIBS worker_simulate coordinator_run_options worker_tools worker_train nlohmann_json::nlohmann_json)
 endif()

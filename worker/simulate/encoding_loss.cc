@@ -57,7 +57,7 @@ class EncodingLoss::WatchedTrainer final : public ForwardingTrainer {
   WatchedTrainer(EncodingLoss* loss, std::unique_ptr<Trainer> trainer)
       : ForwardingTrainer(std::move(trainer)), loss_(loss) {}
 
-  absl::StatusOr<Ticket> Take(uint32_t fragment) override {
+  absl::StatusOr<Ticket> Take(uint32_t fragment, bool copy) override {
     const auto elements =
         static_cast<size_t>(layout().fragments[fragment].elements);
     std::vector<float> local(elements);
@@ -66,7 +66,7 @@ class EncodingLoss::WatchedTrainer final : public ForwardingTrainer {
     RETURN_IF_ERROR(ReadAnchor(fragment, absl::MakeSpan(taken)));
     RETURN_IF_ERROR(ReadLocal(fragment, absl::MakeSpan(local)));
     for (size_t i = 0; i < elements; ++i) taken[i] -= local[i];
-    return ForwardingTrainer::Take(fragment);
+    return ForwardingTrainer::Take(fragment, copy);
   }
 
  private:

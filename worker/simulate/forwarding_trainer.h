@@ -29,8 +29,11 @@ class ForwardingTrainer : public Trainer {
                     absl::Span<const float> values) override {
     return to_->Load(fragment, values);
   }
-  absl::StatusOr<Ticket> Take(uint32_t fragment) override {
-    return to_->Take(fragment);
+  absl::Status Rewind(uint32_t fragment) override {
+    return to_->Rewind(fragment);
+  }
+  absl::StatusOr<Ticket> Take(uint32_t fragment, bool copy) override {
+    return to_->Take(fragment, copy);
   }
   absl::Status Encode(Ticket ticket, PartWriter& writer) override {
     return to_->Encode(ticket, writer);
@@ -39,8 +42,8 @@ class ForwardingTrainer : public Trainer {
                      MergeMode mode, float mix) override {
     return to_->Merge(fragment, change, mode, mix);
   }
-  absl::Status Adopt(uint32_t fragment, absl::Span<const float> values,
-                     MergeMode mode, float mix) override {
+  absl::Status Adopt(uint32_t fragment, const Values& values, MergeMode mode,
+                     float mix) override {
     return to_->Adopt(fragment, values, mode, mix);
   }
   Digest AnchorDigest(uint32_t fragment) override {
@@ -56,7 +59,7 @@ class ForwardingTrainer : public Trainer {
     return to_->ExportState(sink);
   }
   absl::Status ImportState(absl::string_view name,
-                           absl::Span<const float> values) override {
+                           const Values& values) override {
     return to_->ImportState(name, values);
   }
   uint64_t optimizer_steps() const override { return to_->optimizer_steps(); }

@@ -23,8 +23,8 @@ class MistakenTrainer final : public ForwardingTrainer {
     RETURN_IF_ERROR(ForwardingTrainer::Merge(fragment, change, mode, mix));
     return AfterMerge();
   }
-  absl::Status Adopt(uint32_t fragment, absl::Span<const float> values,
-                     MergeMode mode, float mix) override {
+  absl::Status Adopt(uint32_t fragment, const Values& values, MergeMode mode,
+                     float mix) override {
     Spoil(fragment, mode, mix);
     RETURN_IF_ERROR(ForwardingTrainer::Adopt(fragment, values, mode, mix));
     return AfterMerge();

@@ -19,7 +19,7 @@
 #include "common/config/numbers.h"
 #include "common/data/dataset_manifest.h"
 #include "common/io/pattern.h"
-#include "coordinator/config.h"
+#include "coordinator/config/config.h"
 #include "coordinator/run_options.h"
 #include "nlohmann/json.hpp"
 #include "worker/limits.h"

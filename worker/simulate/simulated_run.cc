@@ -419,6 +419,8 @@ void SimulatedRun::RunAgent(Machine& machine) {
     };
   }
   options.checkpoint_every = options_.checkpoint_every;
+  // A worker that is to be killed resumes bit for bit.
+  options.checkpoint_with_update = !options_.kills.empty();
   options.fs = machine.files.get();
   options.clock = &world_;
   options.threads = &world_;

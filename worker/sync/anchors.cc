@@ -5,18 +5,28 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
+#include "common/base/parallel.h"
 #include "common/base/status_macros.h"
-#include "common/io/crc32c.h"
 #include "common/tensor/flat_math.h"
 
 namespace diloco {
+namespace {
+
+// Calls body(first, count) for each frame of a range, on all cores.
+template <typename Body>
+void ForFrames(int64_t elements, const Body& body) {
+  ParallelFor(FrameCount(elements), [&](int64_t frame) {
+    const int64_t first = frame * kFrameElements;
+    body(first, std::min(kFrameElements, elements - first));
+  });
+}
+
+}  // namespace
 
 Anchors::Anchors(const Layout& layout, Parameters* local)
     : layout_(layout),
       local_(local),
       values_(layout.elements),
-      change_frame_(std::min(kFrameElements, layout.elements)),
-      local_frame_(change_frame_.size()),
       taken_(layout.fragments.size()) {}
 
 absl::Status Anchors::Check(uint32_t fragment) const {
@@ -38,43 +48,71 @@ absl::Span<float> Anchors::Of(uint32_t fragment) const {
   return values_.span().subspan(spec.first, spec.elements);
 }
 
-void Anchors::Restore(int64_t first, absl::Span<const float> values) {
+void Anchors::Set(int64_t first, absl::Span<const float> values) {
   ++revision_;
   std::copy(values.begin(), values.end(), values_.data() + first);
 }
 
 absl::Status Anchors::Load(uint32_t fragment, absl::Span<const float> values) {
   RETURN_IF_ERROR(Check(fragment, values.size()));
-  Restore(layout_.fragments[fragment].first, values);
+  Set(layout_.fragments[fragment].first, values);
   return local_->WriteParameters(layout_.fragments[fragment].first, values);
 }
 
-absl::StatusOr<Trainer::Ticket> Anchors::Take(uint32_t fragment) {
+absl::Status Anchors::Restore(const Values& values) {
+  return values.ForEachPiece([&](int64_t first, absl::Span<const float> piece) {
+    Set(first, piece);
+    return absl::OkStatus();
+  });
+}
+
+absl::Status Anchors::Rewind(uint32_t fragment) {
+  RETURN_IF_ERROR(Check(fragment));
+  return local_->WriteParameters(layout_.fragments[fragment].first,
+                                 Of(fragment));
+}
+
+absl::Status Anchors::Subtract(int64_t first, absl::Span<float> delta) const {
+  RETURN_IF_ERROR(local_->ReadParameters(first, delta));
+  const float* anchor = values_.data() + first;
+  ForFrames(delta.size(), [=](size_t begin, size_t count) {
+    for (size_t i = begin; i < begin + count; ++i) {
+      delta[i] = anchor[i] - delta[i];
+    }
+  });
+  return absl::OkStatus();
+}
+
+absl::StatusOr<Trainer::Ticket> Anchors::Take(uint32_t fragment, bool copy) {
   RETURN_IF_ERROR(Check(fragment));
   if (!taken_[fragment].empty()) {
     return absl::FailedPreconditionError(absl::StrCat(
         "fragment ", fragment, " is taken already and not yet encoded"));
   }
-  const absl::Span<const float> anchor = Of(fragment);
-  PageBuffer taken(anchor.size());
-  const absl::Span<float> delta = taken.span();
-  RETURN_IF_ERROR(ReadLocal(fragment, delta));
-  for (size_t i = 0; i < delta.size(); ++i) delta[i] = anchor[i] - delta[i];
+  if (!copy) return Trainer::Ticket{fragment, false};
+  PageBuffer taken(Of(fragment).size());
+  RETURN_IF_ERROR(Subtract(layout_.fragments[fragment].first, taken.span()));
   taken_[fragment] = std::move(taken);
   return Trainer::Ticket{fragment};
 }
 
 absl::Status Anchors::Encode(Trainer::Ticket ticket, PartWriter& writer) {
   RETURN_IF_ERROR(Check(ticket.fragment));
+  if (!ticket.copied) {
+    const FragmentSpec& spec = layout_.fragments[ticket.fragment];
+    const Values delta(spec.elements, [&](int64_t at, absl::Span<float> out) {
+      return Subtract(spec.first + at, out);
+    });
+    return delta.ForEachPiece([&](int64_t, absl::Span<const float> piece) {
+      return writer.Append(piece);
+    });
+  }
   const PageBuffer delta = std::move(taken_[ticket.fragment]);
   if (delta.empty()) {
     return absl::FailedPreconditionError(
         absl::StrCat("fragment ", ticket.fragment, " is not taken"));
   }
-  for (size_t at = 0; at < delta.size(); at += kFrameElements) {
-    RETURN_IF_ERROR(writer.Append(delta.span().subspan(at, kFrameElements)));
-  }
-  return absl::OkStatus();
+  return writer.Append(delta.span());
 }
 
 absl::Status Anchors::Follow(int64_t first, absl::Span<const float> change,
@@ -83,7 +121,8 @@ absl::Status Anchors::Follow(int64_t first, absl::Span<const float> change,
   if (mode == Trainer::MergeMode::kMix && mix == 0) {
     return local_->WriteParameters(first, anchor);
   }
-  const absl::Span<float> local(local_frame_.data(), change.size());
+  local_piece_.resize(change.size());
+  const absl::Span<float> local(local_piece_);
   RETURN_IF_ERROR(local_->ReadParameters(first, local));
   if (mode == Trainer::MergeMode::kMix) {
     MixInto(mix, anchor, local);
@@ -103,38 +142,31 @@ absl::Status Anchors::Merge(uint32_t fragment, const PartReader& change,
                      " from element ", header.first_element,
                      ", expected fragment ", fragment, " from element 0"));
   }
-  for (int64_t i = 0; i < change.frames(); ++i) {
-    RETURN_IF_ERROR(change.ReadFrame(
-        i, absl::MakeSpan(change_frame_.data(), change.FrameElements(i))));
-  }
+  RETURN_IF_ERROR(change.Verify());
   ++revision_;
-  for (int64_t i = 0; i < change.frames(); ++i) {
-    const absl::Span<float> frame(change_frame_.data(),
-                                  change.FrameElements(i));
-    const int64_t first =
-        layout_.fragments[fragment].first + i * kFrameElements;
-    RETURN_IF_ERROR(change.ReadFrame(i, frame));
-    AddInto(frame, values_.span().subspan(first, frame.size()));
-    RETURN_IF_ERROR(Follow(first, frame, mode, mix));
-  }
-  return absl::OkStatus();
+  return change.values().ForEachPiece(
+      [&](int64_t at, absl::Span<const float> piece) {
+        const int64_t first = layout_.fragments[fragment].first + at;
+        ForFrames(piece.size(), [&](size_t begin, size_t count) {
+          AddInto(piece.subspan(begin, count),
+                  values_.span().subspan(first + begin, count));
+        });
+        return Follow(first, piece, mode, mix);
+      });
 }
 
-absl::Status Anchors::Adopt(uint32_t fragment, absl::Span<const float> values,
+absl::Status Anchors::Adopt(uint32_t fragment, const Values& values,
                             Trainer::MergeMode mode, float mix) {
   RETURN_IF_ERROR(Check(fragment, values.size()));
-  for (size_t at = 0; at < values.size(); at += kFrameElements) {
-    const absl::Span<const float> frame = values.subspan(at, kFrameElements);
+  std::vector<float> change;
+  return values.ForEachPiece([&](int64_t at, absl::Span<const float> piece) {
     const int64_t first = layout_.fragments[fragment].first + at;
     const float* anchor = values_.data() + first;
-    for (size_t i = 0; i < frame.size(); ++i) {
-      change_frame_[i] = frame[i] - anchor[i];
-    }
-    Restore(first, frame);
-    RETURN_IF_ERROR(
-        Follow(first, {change_frame_.data(), frame.size()}, mode, mix));
-  }
-  return absl::OkStatus();
+    change.resize(piece.size());
+    for (size_t i = 0; i < piece.size(); ++i) change[i] = piece[i] - anchor[i];
+    Set(first, piece);
+    return Follow(first, change, mode, mix);
+  });
 }
 
 Digest Anchors::AnchorDigest(uint32_t fragment) const {

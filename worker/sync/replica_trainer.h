@@ -32,8 +32,11 @@ class ReplicaTrainer : public Trainer {
                     absl::Span<const float> values) override {
     return anchors_.Load(fragment, values);
   }
-  absl::StatusOr<Ticket> Take(uint32_t fragment) override {
-    return anchors_.Take(fragment);
+  absl::Status Rewind(uint32_t fragment) override {
+    return anchors_.Rewind(fragment);
+  }
+  absl::StatusOr<Ticket> Take(uint32_t fragment, bool copy) override {
+    return anchors_.Take(fragment, copy);
   }
   absl::Status Encode(Ticket ticket, PartWriter& writer) override {
     return anchors_.Encode(ticket, writer);
@@ -42,8 +45,8 @@ class ReplicaTrainer : public Trainer {
                      MergeMode mode, float mix) override {
     return anchors_.Merge(fragment, change, mode, mix);
   }
-  absl::Status Adopt(uint32_t fragment, absl::Span<const float> values,
-                     MergeMode mode, float mix) override {
+  absl::Status Adopt(uint32_t fragment, const Values& values, MergeMode mode,
+                     float mix) override {
     return anchors_.Adopt(fragment, values, mode, mix);
   }
   Digest AnchorDigest(uint32_t fragment) override {
@@ -57,7 +60,7 @@ class ReplicaTrainer : public Trainer {
   }
   absl::Status ExportState(const StateSink& sink) override;
   absl::Status ImportState(absl::string_view name,
-                           absl::Span<const float> values) override;
+                           const Values& values) override;
   uint64_t optimizer_steps() const override {
     return replica_->optimizer_steps();
   }

@@ -21,6 +21,12 @@
 
 namespace diloco {
 
+inline constexpr char kAnchorBuffer[] = "anchor";
+inline constexpr char kLocalBuffer[] = "local";
+inline bool IsOptimizerBuffer(absl::string_view name) {
+  return name != kAnchorBuffer && name != kLocalBuffer;
+}
+
 class Trainer {
  public:
   virtual ~Trainer() = default;
@@ -41,12 +47,16 @@ class Trainer {
   // Sets anchor and local values of a fragment (elements as in the layout).
   virtual absl::Status Load(uint32_t fragment,
                             absl::Span<const float> values) = 0;
-  // Copies anchor - local of a fragment and returns; the copy is independent
-  // of later steps. At most one ticket per fragment.
+  // Sets the local values of a fragment back to the anchor.
+  virtual absl::Status Rewind(uint32_t fragment) = 0;
+  // Takes anchor - local of a fragment. With `copy` the result is independent
+  // of later steps, and there is at most one ticket per fragment. Without it no
+  // memory is needed, but Encode must be the next call, on the same thread.
   struct Ticket {
     uint32_t fragment = 0;
+    bool copied = true;
   };
-  virtual absl::StatusOr<Ticket> Take(uint32_t fragment) = 0;
+  virtual absl::StatusOr<Ticket> Take(uint32_t fragment, bool copy) = 0;
   // Encodes what was taken, frame by frame, and releases the ticket. The caller
   // finishes the writer. On any thread, also while others are in other calls.
   virtual absl::Status Encode(Ticket ticket, PartWriter& writer) = 0;
@@ -62,7 +72,7 @@ class Trainer {
   virtual absl::Status Merge(uint32_t fragment, const PartReader& change,
                              MergeMode mode, float mix) = 0;
   // The same where the new anchor comes whole.
-  virtual absl::Status Adopt(uint32_t fragment, absl::Span<const float> values,
+  virtual absl::Status Adopt(uint32_t fragment, const Values& values,
                              MergeMode mode, float mix) = 0;
 
   virtual Digest AnchorDigest(uint32_t fragment) = 0;
@@ -71,12 +81,14 @@ class Trainer {
   virtual absl::Status ReadLocal(uint32_t fragment, absl::Span<float> out) = 0;
 
   // Everything a bit-exact continuation needs, as named flat buffers ("local",
-  // "anchor", "exp_avg", "exp_avg_sq") plus the optimiser's step count.
-  using StateSink = std::function<absl::Status(absl::string_view name,
-                                               absl::Span<const float>)>;
+  // "anchor", "exp_avg", "exp_avg_sq") plus the optimiser's step count. The
+  // values are read when the sink asks for them, at the latest before the next
+  // step.
+  using StateSink =
+      std::function<absl::Status(absl::string_view name, const Values&)>;
   virtual absl::Status ExportState(const StateSink& sink) = 0;
   virtual absl::Status ImportState(absl::string_view name,
-                                   absl::Span<const float> values) = 0;
+                                   const Values& values) = 0;
   virtual uint64_t optimizer_steps() const = 0;
   virtual void set_optimizer_steps(uint64_t steps) = 0;
 };

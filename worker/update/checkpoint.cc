@@ -17,6 +17,7 @@ namespace {
 using nlohmann::json;
 
 constexpr char kMagic[] = "DILOCKPT";
+constexpr char kRecordSuffix[] = ".record";
 constexpr uint32_t kFormat = 2;
 constexpr uint32_t kOneFragment = 1;  // The format before.
 constexpr size_t kPrefixBytes = 16;
@@ -248,50 +249,89 @@ absl::StatusOr<ParsedHeader> ParseHeader(const std::string& text) {
   }
 }
 
+absl::StatusOr<std::string> ReadBytes(const ReadableFile& file, uint64_t offset,
+                                      uint64_t size) {
+  std::string bytes(size, '\0');
+  RETURN_IF_ERROR(file.ReadAt(offset, absl::MakeSpan(bytes)));
+  return bytes;
+}
+
 absl::StatusOr<Checkpoint> Read(FileSystem* fs, const std::string& path) {
-  ASSIGN_OR_RETURN(std::unique_ptr<ReadableFile> file, fs->OpenForRead(path));
-  ASSIGN_OR_RETURN(const absl::Span<const char> bytes, file->Map());
-  const absl::string_view all(bytes.data(), bytes.size());
-  if (all.size() < kPrefixBytes + kDigestBytes ||
-      all.substr(0, 8) != absl::string_view(kMagic, 8)) {
+  ASSIGN_OR_RETURN(const std::shared_ptr<ReadableFile> file,
+                   fs->OpenForRead(path));
+  ASSIGN_OR_RETURN(const uint64_t size, file->Size());
+  ASSIGN_OR_RETURN(const std::string prefix,
+                   ReadBytes(*file, 0, std::min(size, kPrefixBytes)));
+  if (size < kPrefixBytes + kDigestBytes || !absl::StartsWith(prefix, kMagic)) {
     return absl::DataLossError("no checkpoint magic");
   }
-  if (GetU32(all, 8) != kFormat && GetU32(all, 8) != kOneFragment) {
+  if (GetU32(prefix, 8) != kFormat && GetU32(prefix, 8) != kOneFragment) {
     return absl::FailedPreconditionError(absl::StrCat(
-        "format ", GetU32(all, 8), ", this build reads ", kOneFragment, " and ",
-        kFormat,
+        "format ", GetU32(prefix, 8), ", this build reads ", kOneFragment,
+        " and ", kFormat,
         ": use the build that wrote it, or another scratch directory to join "
         "afresh"));
   }
-  const absl::string_view content = all.substr(0, all.size() - kDigestBytes);
-  ASSIGN_OR_RETURN(const Digest stored,
-                   Digest::FromBytes(all.substr(content.size())));
-  if (BlockDigest(content) != stored) {
+  const uint64_t end = size - kDigestBytes;
+  ASSIGN_OR_RETURN(const std::string stored,
+                   ReadBytes(*file, end, kDigestBytes));
+  ASSIGN_OR_RETURN(const Digest found, BlockDigestOfFile(*file, end));
+  if (found.ToBytes() != stored) {
     return absl::DataLossError("digest does not match");
   }
-  const uint64_t header_bytes = GetU32(all, 12);
-  if (header_bytes > content.size() - kPrefixBytes) {
-    return absl::DataLossError("header longer than the file");
-  }
-  ASSIGN_OR_RETURN(
-      ParsedHeader parsed,
-      ParseHeader(std::string(content.substr(kPrefixBytes, header_bytes))));
+  uint64_t offset = kPrefixBytes + GetU32(prefix, 12);
+  if (offset > end) return absl::DataLossError("header longer than the file");
+  ASSIGN_OR_RETURN(const std::string text,
+                   ReadBytes(*file, kPrefixBytes, offset - kPrefixBytes));
+  ASSIGN_OR_RETURN(ParsedHeader parsed, ParseHeader(text));
   Checkpoint checkpoint;
   checkpoint.header = std::move(parsed.header);
-  absl::string_view rest = content.substr(kPrefixBytes + header_bytes);
   for (const auto& [name, elements] : parsed.buffers) {
-    if (elements > rest.size() / sizeof(float)) {
+    if (elements > (end - offset) / sizeof(float)) {
       return absl::DataLossError(
           absl::StrCat("buffer ", name, " is cut short"));
     }
-    std::vector<float> values(elements);
-    if (elements > 0) {
-      std::memcpy(values.data(), rest.data(), elements * sizeof(float));
-    }
-    rest.remove_prefix(elements * sizeof(float));
-    checkpoint.buffers.push_back({name, std::move(values)});
+    const auto read = [file, offset](int64_t first, absl::Span<float> out) {
+      return file->ReadAt(
+          offset + first * sizeof(float),
+          {reinterpret_cast<char*>(out.data()), out.size() * sizeof(float)});
+    };
+    checkpoint.buffers.emplace_back(name, Values(elements, read));
+    offset += elements * sizeof(float);
   }
   return checkpoint;
+}
+
+std::string Preamble(const CheckpointHeader& header,
+                     absl::Span<const NamedBuffer> buffers) {
+  const std::string text = ToJson(header, buffers).dump();
+  std::string prefix(kMagic, 8);
+  PutU32(prefix, kFormat);
+  PutU32(prefix, static_cast<uint32_t>(text.size()));
+  return prefix + text;
+}
+
+absl::StatusOr<std::shared_ptr<WritableFile>> WriteUnsynced(
+    FileSystem* fs, const std::string& path, const CheckpointHeader& header,
+    absl::Span<const NamedBuffer> buffers) {
+  ASSIGN_OR_RETURN(std::shared_ptr<WritableFile> file, fs->OpenForWrite(path));
+  RETURN_IF_ERROR(file->Truncate(0));
+  BlockDigester digester;
+  const auto put = [&](absl::string_view bytes) -> absl::Status {
+    RETURN_IF_ERROR(file->WriteAt(digester.bytes(), bytes));
+    digester.Update(bytes);
+    return absl::OkStatus();
+  };
+  RETURN_IF_ERROR(put(Preamble(header, buffers)));
+  for (const NamedBuffer& buffer : buffers) {
+    RETURN_IF_ERROR(
+        buffer.second.ForEachPiece([&](int64_t, absl::Span<const float> piece) {
+          return put({reinterpret_cast<const char*>(piece.data()),
+                      piece.size() * sizeof(float)});
+        }));
+  }
+  RETURN_IF_ERROR(put(digester.Finish().ToBytes()));
+  return file;
 }
 
 // "checkpoint-000012.ckpt" gives 12; 0 for any other name.
@@ -321,43 +361,73 @@ std::string CheckpointStore::Path(uint64_t sequence) const {
 
 absl::Status CheckpointStore::Write(CheckpointHeader header,
                                     absl::Span<const NamedBuffer> buffers) {
-  header.sequence = next_sequence_;
-  const std::string text = ToJson(header, buffers).dump();
-  std::string prefix(kMagic, 8);
-  PutU32(prefix, kFormat);
-  PutU32(prefix, static_cast<uint32_t>(text.size()));
-  const std::string path = Path(next_sequence_);
-  const std::string temp = absl::StrCat(path, ".tmp");
-  {
-    ASSIGN_OR_RETURN(std::unique_ptr<WritableFile> file,
-                     fs_->OpenForWrite(temp));
-    RETURN_IF_ERROR(file->Truncate(0));
-    BlockDigester digester;
-    uint64_t offset = 0;
-    const auto put = [&](absl::string_view bytes) -> absl::Status {
-      RETURN_IF_ERROR(file->WriteAt(offset, bytes));
-      digester.Update(bytes);
-      offset += bytes.size();
-      return absl::OkStatus();
-    };
-    RETURN_IF_ERROR(put(prefix));
-    RETURN_IF_ERROR(put(text));
-    for (const NamedBuffer& buffer : buffers) {
-      RETURN_IF_ERROR(put({reinterpret_cast<const char*>(buffer.second.data()),
-                           buffer.second.size() * sizeof(float)}));
-    }
-    RETURN_IF_ERROR(file->WriteAt(offset, digester.Finish().ToBytes()));
-    RETURN_IF_ERROR(file->Sync());
+  return Prepare(std::move(header), buffers)();
+}
+
+CheckpointStore::Commit CheckpointStore::Prepare(
+    CheckpointHeader header, absl::Span<const NamedBuffer> buffers) {
+  header.sequence = next_sequence_++;
+  const std::string temp = JoinPath(dir_, "checkpoint.tmp");
+  return [this, temp, path = Path(header.sequence),
+          file = WriteUnsynced(fs_, temp, header, buffers)] {
+    const absl::Status written = file.ok() ? (*file)->Sync() : file.status();
+    // Half a checkpoint must not keep the disk full.
+    if (!written.ok()) fs_->Remove(temp).IgnoreError();
+    RETURN_IF_ERROR(written);
+    RETURN_IF_ERROR(fs_->Rename(temp, path));
+    RETURN_IF_ERROR(fs_->SyncDir(dir_));
+    return RemoveOld();
+  };
+}
+
+absl::Status CheckpointStore::RemoveOld() const {
+  ASSIGN_OR_RETURN(const std::vector<std::string> names, fs_->List(dir_));
+  std::vector<uint64_t> sequences;
+  for (const std::string& name : names) {
+    if (SequenceOf(name) > 0) sequences.push_back(SequenceOf(name));
   }
-  RETURN_IF_ERROR(fs_->Rename(temp, path));
-  RETURN_IF_ERROR(fs_->SyncDir(dir_));
-  if (next_sequence_ > 2) {
-    // The two newest stay.
-    const std::string old = Path(next_sequence_ - 2);
-    if (fs_->Exists(old)) RETURN_IF_ERROR(fs_->Remove(old));
+  std::sort(sequences.rbegin(), sequences.rend());
+  for (size_t i = 2; i < sequences.size(); ++i) {
+    RETURN_IF_ERROR(fs_->Remove(Path(sequences[i])));
   }
-  ++next_sequence_;
   return absl::OkStatus();
+}
+
+CheckpointStore::Commit CheckpointStore::PrepareRecord(
+    uint32_t fragment, CheckpointHeader header) const {
+  header.sequence = next_sequence_;
+  return [fs = fs_,
+          path =
+              JoinPath(dir_, absl::StrCat("update-", fragment, kRecordSuffix)),
+          content = Preamble(header, {})] {
+    return WriteFileAtomic(fs, path, content + BlockDigest(content).ToBytes());
+  };
+}
+
+absl::StatusOr<std::optional<CheckpointHeader>>
+CheckpointStore::LoadRecordAfter(uint64_t sequence,
+                                 const std::string& lineage) {
+  ASSIGN_OR_RETURN(const std::vector<std::string> names, fs_->List(dir_));
+  std::optional<CheckpointHeader> newest;
+  for (const std::string& name : names) {
+    if (!absl::EndsWith(name, kRecordSuffix)) continue;
+    const absl::StatusOr<Checkpoint> record = Read(fs_, JoinPath(dir_, name));
+    if (!record.ok()) {
+      DILOCO_LOG(WARNING) << "an update record is damaged, so only the "
+                             "optimiser state is restored file="
+                          << JoinPath(dir_, name) << " error=\""
+                          << record.status().message() << "\"";
+      if (!newest.has_value()) newest.emplace();
+      continue;
+    }
+    const CheckpointHeader& header = record->header;
+    next_sequence_ = std::max(next_sequence_, header.sequence);
+    if (header.lineage == lineage && header.sequence > sequence &&
+        (!newest.has_value() || header.inner_steps > newest->inner_steps)) {
+      newest = header;
+    }
+  }
+  return newest;
 }
 
 absl::StatusOr<std::optional<Checkpoint>> CheckpointStore::LoadNewest() {

@@ -24,6 +24,7 @@
 #include "common/io/digest.h"
 #include "common/io/file_system.h"
 #include "common/tensor/codec.h"
+#include "common/tensor/values.h"
 #include "worker/core/session_machine.h"
 
 namespace diloco {
@@ -78,11 +79,11 @@ struct CheckpointHeader {
   std::vector<std::optional<SpooledUpdate>> spooled;
 };
 
-using NamedBuffer = std::pair<std::string, std::vector<float>>;
+using NamedBuffer = std::pair<std::string, Values>;
 
 struct Checkpoint {
   CheckpointHeader header;
-  std::vector<NamedBuffer> buffers;
+  std::vector<NamedBuffer> buffers;  // Read from the file on demand.
 };
 
 // One thread at a time.
@@ -97,7 +98,23 @@ class CheckpointStore {
   // a warning and passed over.
   absl::StatusOr<std::optional<Checkpoint>> LoadNewest();
 
+  // Write in two halves. This one reads the buffers. The result makes the file
+  // durable or returns the error, on any thread, before the next Prepare.
+  using Commit = std::function<absl::Status()>;
+  Commit Prepare(CheckpointHeader header,
+                 absl::Span<const NamedBuffer> buffers);
+
+  // A fragment's update record is a checkpoint without buffers. It outdates
+  // every checkpoint prepared before it.
+  Commit PrepareRecord(uint32_t fragment, CheckpointHeader header) const;
+  // After LoadNewest: the newest record that outdates checkpoint `sequence`. A
+  // damaged record outdates all, and comes back as an empty header.
+  absl::StatusOr<std::optional<CheckpointHeader>> LoadRecordAfter(
+      uint64_t sequence, const std::string& lineage);
+
  private:
+  // Keeps the two newest checkpoints.
+  absl::Status RemoveOld() const;
   std::string Path(uint64_t sequence) const;
 
   FileSystem* const fs_;

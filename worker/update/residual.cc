@@ -4,7 +4,9 @@
 #include <string>
 #include <utility>
 
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
+#include "common/base/status_macros.h"
 
 namespace diloco {
 namespace {
@@ -59,10 +61,15 @@ void Residual::Export(uint32_t fragment,
   if (!after_.empty()) buffers->push_back({NameOf(kAfter, fragment), after_});
 }
 
-bool Residual::Import(uint32_t fragment, const NamedBuffer& buffer) {
+bool Residual::IsResidual(absl::string_view name) {
+  return absl::StartsWith(name, kBefore);
+}
+
+absl::StatusOr<bool> Residual::Import(uint32_t fragment,
+                                      const NamedBuffer& buffer) {
   const bool before = buffer.first == NameOf(kBefore, fragment);
   if (!before && buffer.first != NameOf(kAfter, fragment)) return false;
-  (before ? before_ : after_) = buffer.second;
+  ASSIGN_OR_RETURN((before ? before_ : after_), buffer.second.ToVector());
   return true;
 }
 

@@ -46,7 +46,9 @@ class Residual {
   // Appends none to two buffers, named after the fragment.
   void Export(uint32_t fragment, std::vector<NamedBuffer>* buffers) const;
   // False: not a buffer of this fragment's.
-  bool Import(uint32_t fragment, const NamedBuffer& buffer);
+  absl::StatusOr<bool> Import(uint32_t fragment, const NamedBuffer& buffer);
+  // Of any fragment.
+  static bool IsResidual(absl::string_view name);
 
  private:
   std::vector<float> before_;  // Empty: all zero.

@@ -137,7 +137,9 @@ TEST_CASE("C6.5 a copy of another base is dropped before it is trained on") {
   absl::StatusOr<std::optional<Checkpoint>> checkpoint = store.LoadNewest();
   REQUIRE(checkpoint.ok());
   for (NamedBuffer& buffer : (*checkpoint)->buffers) {
-    if (buffer.first == "anchor") buffer.second[3] += 0.5f;
+    std::vector<float> values = *buffer.second.ToVector();
+    if (buffer.first == "anchor") values[3] += 0.5f;
+    buffer.second = std::move(values);
   }
   REQUIRE(store.Write((*checkpoint)->header, (*checkpoint)->buffers).ok());
   Worker again(fixture, 0);

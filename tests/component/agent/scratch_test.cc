@@ -74,14 +74,16 @@ TEST_CASE("only a checkpoint that is on disk counts as written") {
   header.lineage = std::string(16, 'l');
   header.local.fragments.emplace_back().version = 1;
   header.inner_steps = 5;
-  REQUIRE(writer.Write(writer.Reserve(), header, {}).ok());
+  writer.Start(header, {});
+  REQUIRE(writer.Wait().ok());
   CHECK(writer.durable_steps() == 5);
   header.inner_steps = 8;
   disk.set_full("scratch");
   writer.Start(header, {});
   CHECK_FALSE(writer.Wait().ok());
   CHECK(writer.durable_steps() == 5);
-  CHECK_FALSE(writer.Write(writer.Reserve(), header, {}).ok());
+  writer.Start(header, {});
+  CHECK_FALSE(writer.Wait().ok());
   CHECK(writer.durable_steps() == 5);
   disk.set_full("");
   writer.Start(header, {});

@@ -78,9 +78,9 @@ absl::Status FakeTrainer::Load(uint32_t fragment,
   return absl::OkStatus();
 }
 
-absl::Status FakeTrainer::Adopt(uint32_t fragment,
-                                absl::Span<const float> values, MergeMode mode,
-                                float mix) {
+absl::Status FakeTrainer::Adopt(uint32_t fragment, const Values& given,
+                                MergeMode mode, float mix) {
+  ASSIGN_OR_RETURN(const std::vector<float> values, given.ToVector());
   const absl::Span<float> local = Range(fragment, local_);
   const absl::Span<float> anchor = Range(fragment, anchor_);
   if (values.size() != local.size()) {
@@ -97,7 +97,7 @@ absl::Status FakeTrainer::Adopt(uint32_t fragment,
   return absl::OkStatus();
 }
 
-absl::StatusOr<Trainer::Ticket> FakeTrainer::Take(uint32_t fragment) {
+absl::StatusOr<Trainer::Ticket> FakeTrainer::Take(uint32_t fragment, bool) {
   const absl::Span<float> local = Range(fragment, local_);
   const absl::Span<float> anchor = Range(fragment, anchor_);
   if (takes_ != nullptr) takes_->push_back(steps_off_anchor_);
@@ -160,7 +160,8 @@ absl::Status FakeTrainer::ExportState(const StateSink& sink) {
 }
 
 absl::Status FakeTrainer::ImportState(absl::string_view name,
-                                      absl::Span<const float> values) {
+                                      const Values& given) {
+  ASSIGN_OR_RETURN(const std::vector<float> values, given.ToVector());
   for (const auto& [known, buffer] :
        {std::pair{"local", &local_}, std::pair{"anchor", &anchor_},
         std::pair{"average", &average_}}) {

@@ -71,9 +71,13 @@ class FakeTrainer final : public Trainer {
   absl::StatusOr<LossSum> Evaluate(const Batch& batch) override;
   absl::StatusOr<LossSum> EvaluateAnchor(const Batch& batch) override;
   absl::Status Load(uint32_t fragment, absl::Span<const float> values) override;
-  absl::Status Adopt(uint32_t fragment, absl::Span<const float> values,
-                     MergeMode mode, float mix) override;
-  absl::StatusOr<Ticket> Take(uint32_t fragment) override;
+  absl::Status Adopt(uint32_t fragment, const Values& values, MergeMode mode,
+                     float mix) override;
+  absl::Status Rewind(uint32_t fragment) override {
+    const absl::Span<float> anchor = Range(fragment, anchor_);
+    return Load(fragment, std::vector<float>(anchor.begin(), anchor.end()));
+  }
+  absl::StatusOr<Ticket> Take(uint32_t fragment, bool copy) override;
   absl::Status Encode(Ticket ticket, PartWriter& writer) override;
   absl::Status Merge(uint32_t fragment, const PartReader& change,
                      MergeMode mode, float mix) override;
@@ -82,7 +86,7 @@ class FakeTrainer final : public Trainer {
   absl::Status ReadLocal(uint32_t fragment, absl::Span<float> out) override;
   absl::Status ExportState(const StateSink& sink) override;
   absl::Status ImportState(absl::string_view name,
-                           absl::Span<const float> values) override;
+                           const Values& values) override;
   uint64_t optimizer_steps() const override { return steps_; }
   void set_optimizer_steps(uint64_t steps) override { steps_ = steps; }
 

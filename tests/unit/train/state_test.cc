@@ -49,8 +49,8 @@ TEST_CASE("a take is anchor minus local and independent of later steps") {
   auto trainer = MakeTrainer(config, theta);
   Must(trainer->Step(testing::RandomBatch(config, 2, 2), 1e-2));
   const std::vector<float> local = LocalOf(*trainer);
-  const Trainer::Ticket ticket = Must(trainer->Take(0));
-  REQUIRE(trainer->Take(0).status().code() ==
+  const Trainer::Ticket ticket = Must(trainer->Take(0, /*copy=*/true));
+  REQUIRE(trainer->Take(0, /*copy=*/true).status().code() ==
           absl::StatusCode::kFailedPrecondition);
   Must(trainer->Step(testing::RandomBatch(config, 2, 3), 1e-2));
 
@@ -65,7 +65,7 @@ TEST_CASE("a take is anchor minus local and independent of later steps") {
   for (size_t i = 0; i < theta.size(); ++i) {
     REQUIRE(delta[i] == theta[i] - local[i]);
   }
-  REQUIRE(trainer->Take(0).ok());
+  REQUIRE(trainer->Take(0, /*copy=*/true).ok());
 }
 
 TEST_CASE("merge adds the change to the anchor and replaces or carries local") {
@@ -163,11 +163,10 @@ TEST_CASE("a damaged or foreign update blob changes nothing") {
 
 std::map<std::string, std::vector<float>> Export(Trainer& trainer) {
   std::map<std::string, std::vector<float>> state;
-  Must(trainer.ExportState(
-      [&](absl::string_view name, absl::Span<const float> values) {
-        state[std::string(name)].assign(values.begin(), values.end());
-        return absl::OkStatus();
-      }));
+  Must(trainer.ExportState([&](absl::string_view name, const Values& values) {
+    state[std::string(name)] = Must(values.ToVector());
+    return absl::OkStatus();
+  }));
   return state;
 }
 

@@ -51,7 +51,16 @@ CheckpointHeader SampleHeader(uint64_t version) {
 
 std::vector<NamedBuffer> SampleBuffers(uint64_t version) {
   const auto start = static_cast<float>(version);
-  return {{"local", {start, -0.0f, 1e-40f}}, {"anchor", {start + 1, 2, 3}}};
+  return {{"local", std::vector<float>{start, -0.0f, 1e-40f}},
+          {"anchor", std::vector<float>{start + 1, 2, 3}}};
+}
+
+auto Loaded(const std::vector<NamedBuffer>& buffers) {
+  std::vector<std::pair<std::string, std::vector<float>>> loaded;
+  for (const auto& [name, values] : buffers) {
+    loaded.emplace_back(name, *values.ToVector());
+  }
+  return loaded;
 }
 
 SpooledUpdate SampleSpool() {
@@ -97,7 +106,7 @@ uint64_t NewestVersion(FileSystem* fs) {
   REQUIRE(checkpoint.header.data_cursor == expected.data_cursor);
   REQUIRE(checkpoint.header.inner_steps == expected.inner_steps);
   REQUIRE(checkpoint.header.totals == expected.totals);
-  REQUIRE(checkpoint.buffers == SampleBuffers(version));
+  REQUIRE(Loaded(checkpoint.buffers) == Loaded(SampleBuffers(version)));
   return version;
 }
 
@@ -265,7 +274,7 @@ TEST_CASE("C7.4 a checkpoint of format 1 is read: it has one fragment") {
                                     .losses = 3});
   REQUIRE(fragment.ahead == Window{});
   REQUIRE(header.spooled.at(0).value().digest == SampleSpool().digest);
-  REQUIRE((*loaded)->buffers == SampleBuffers(2));
+  REQUIRE(Loaded((*loaded)->buffers) == Loaded(SampleBuffers(2)));
 }
 
 }  // namespace

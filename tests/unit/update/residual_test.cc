@@ -55,7 +55,7 @@ struct Sender {
     std::vector<NamedBuffer> buffers;
     residual.Export(0, &buffers);
     for (const NamedBuffer& buffer : buffers) {
-      if (buffer.first == name) return buffer.second;
+      if (buffer.first == name) return *buffer.second.ToVector();
     }
     return {};
   }
@@ -126,9 +126,9 @@ TEST_CASE("a checkpoint between encoding and verdict goes on bit for bit") {
   whole.residual.Export(0, &buffers);
   CHECK(buffers.size() == 2);
   for (const NamedBuffer& buffer : buffers) {
-    CHECK(restored.residual.Import(0, buffer));
+    CHECK(*restored.residual.Import(0, buffer));
   }
-  CHECK_FALSE(restored.residual.Import(0, {"local", {}}));
+  CHECK_FALSE(*restored.residual.Import(0, {"local", {}}));
   whole.residual.Accepted();
   restored.residual.Accepted();
   CHECK((whole.Encode(3) == restored.Encode(3)));

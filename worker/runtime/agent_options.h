@@ -1,0 +1,65 @@
+// An agent's settings and its environment.
+#ifndef WORKER_RUNTIME_AGENT_OPTIONS_H_
+#define WORKER_RUNTIME_AGENT_OPTIONS_H_
+
+#include <functional>
+#include <memory>
+#include <string>
+
+#include "common/base/clock.h"
+#include "common/base/random_source.h"
+#include "common/base/threads.h"
+#include "common/metrics/metrics.h"
+#include "worker/core/session_machine.h"
+#include "worker/runtime/batch_source.h"
+#include "worker/sync/trainer.h"
+#include "worker/transport/coordinator_port.h"
+
+namespace diloco {
+
+struct AgentOptions {
+  std::string worker;
+  std::string run;  // Pinned run and lineage; empty: whatever is served.
+  std::string lineage;
+  std::string scratch;
+  bool take_over = false;
+  absl::Duration checkpoint_every = absl::Minutes(5);
+  bool checkpoint_with_update = false;
+  // How long joining may find nobody, no room, or the name held by another live
+  // process, before the agent gives up.
+  absl::Duration connect_timeout = absl::Minutes(2);
+  // How long a worker that is to leave may take.
+  absl::Duration drain_timeout = absl::Seconds(30);
+  absl::Duration log_every = absl::Seconds(10);
+
+  // Environment.
+  FileSystem* fs = FileSystem::Posix();
+  Clock* clock = Clock::Real();
+  Threads* threads = Threads::Real();
+  RandomSource random_bytes = RandomBytes;
+  CoordinatorPort* port = nullptr;     // Not owned; required.
+  MetricsRegistry* metrics = nullptr;  // Not owned; required.
+  std::function<absl::StatusOr<std::unique_ptr<Trainer>>(const RunSettings&,
+                                                         const Layout&)>
+      make_trainer;
+  std::function<absl::StatusOr<std::unique_ptr<BatchSource>>()> open_data;
+  // Polled between steps; true writes a checkpoint now.
+  std::function<bool()> checkpoint_requested = [] { return false; };
+  // Polled between steps; once true, the agent hands in what is done and ends,
+  // within `drain_timeout` unless a step or a write takes longer.
+  std::function<bool()> stop_requested = [] { return false; };
+  // Simulation only: changes what this worker sees `position` tokens into its
+  // data, and says whether it makes a step there now.
+  enum class Direction { kAsItSees, kStep, kNoStep };
+  std::function<Direction(uint64_t position, const LocalState& local,
+                          RunView* view)>
+      direct = [](uint64_t, const LocalState&, RunView*) {
+        return Direction::kAsItSees;
+      };
+  // Test hook: called with each version right after it was applied.
+  std::function<void(uint64_t version, Trainer&)> after_apply;
+};
+
+}  // namespace diloco
+
+#endif  // WORKER_RUNTIME_AGENT_OPTIONS_H_

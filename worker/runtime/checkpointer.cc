@@ -1,0 +1,230 @@
+#include "worker/runtime/checkpointer.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "absl/strings/str_cat.h"
+#include "common/base/logging.h"
+#include "common/base/status_macros.h"
+
+namespace diloco {
+
+Checkpointer::Checkpointer(AgentSession& session, InnerSteps& steps,
+                           Outbox& outbox)
+    : s_(session),
+      steps_(steps),
+      outbox_(outbox),
+      store_(session.options.fs, session.options.scratch),
+      writer_(&store_, session.options.threads) {}
+
+absl::Status Checkpointer::Open(const std::string& lineage) {
+  ASSIGN_OR_RETURN(checkpoint_, store_.LoadNewest());
+  if (checkpoint_.has_value() && checkpoint_->header.lineage != lineage) {
+    DILOCO_LOG(WARNING) << "the checkpoint is of another run and not used";
+    checkpoint_.reset();
+  }
+  ASSIGN_OR_RETURN(
+      record_,
+      store_.LoadRecordAfter(
+          checkpoint_.has_value() ? checkpoint_->header.sequence : 0, lineage));
+  if (!found_any()) return absl::OkStatus();
+  // Before the first beat: what it says does not go back.
+  const CheckpointHeader& newest =
+      record_.has_value() ? *record_ : checkpoint_->header;
+  ProgressReport& progress = s_.progress;
+  progress.tokens = newest.totals.tokens;
+  progress.skipped_steps = newest.totals.skipped_steps;
+  progress.train_seconds = newest.totals.train_seconds;
+  progress.transfer_seconds = newest.totals.transfer_seconds;
+  progress.wait_seconds = newest.totals.wait_seconds;
+  progress.earlier_bytes_sent = newest.totals.bytes_sent;
+  progress.earlier_bytes_received = newest.totals.bytes_received;
+  progress.inner_steps = newest.inner_steps;
+  // Until steps are timed again: with it an open round has a place for this
+  // worker.
+  progress.step_seconds = newest.step_seconds;
+  if (found_current()) writer_.set_durable_steps(newest.inner_steps);
+  return absl::OkStatus();
+}
+
+void Checkpointer::ForgetFound() {
+  checkpoint_.reset();
+  record_.reset();
+}
+
+absl::Status Checkpointer::Restore() {
+  const RunSettings& settings = s_.joined.settings;
+  bool resumes = found_current();
+  // Where the coordinator leases the data: handed in since, or leased to others
+  // while this worker was away.
+  if (resumes && settings.leased_data &&
+      checkpoint_->header.data_cursor * settings.train.seq_len <
+          s_.joined.data_end) {
+    DILOCO_LOG(WARNING)
+        << "what the checkpoint was to go on with is not this worker's any "
+           "more; it keeps its optimiser's state and pulls theta worker="
+        << s_.options.worker;
+    resumes = false;
+  }
+  if (checkpoint_.has_value()) RETURN_IF_ERROR(Import(*checkpoint_, !resumes));
+  // A cold AdamW in a run that has moved on starts with a ramp.
+  steps_.set_ramp_left(checkpoint_.has_value()
+                           ? checkpoint_->header.ramp_steps_left
+                           : settings.join_ramp_steps);
+  if (resumes) {
+    Resume(checkpoint_->header);
+  } else {
+    StartWithoutModel();
+  }
+  ForgetFound();
+  last_checkpoint_ = s_.options.clock->Now();
+  return absl::OkStatus();
+}
+
+absl::Status Checkpointer::Import(const Checkpoint& checkpoint,
+                                  bool optimizer_only) {
+  const CheckpointHeader& header = checkpoint.header;
+  const size_t fragments = s_.layout.fragments.size();
+  if (header.layout_digest != s_.joined.settings.layout_digest) {
+    return absl::FailedPreconditionError(absl::StrCat(
+        s_.options.scratch,
+        " holds a checkpoint of another model; remove it to join afresh"));
+  }
+  if (header.local.fragments.size() != fragments) {
+    return absl::DataLossError(absl::StrCat(
+        s_.options.scratch, " holds a checkpoint of ",
+        header.local.fragments.size(), " fragments, the model's layout has ",
+        fragments, "; remove it to join afresh"));
+  }
+  for (const NamedBuffer& buffer : checkpoint.buffers) {
+    if (Residual::IsResidual(buffer.first)) {
+      for (uint32_t i = 0; i < fragments && !optimizer_only; ++i) {
+        RETURN_IF_ERROR(outbox_.residual(i).Import(i, buffer).status());
+      }
+    } else if (!optimizer_only || IsOptimizerBuffer(buffer.first)) {
+      RETURN_IF_ERROR(s_.trainer->ImportState(buffer.first, buffer.second));
+    }
+  }
+  s_.trainer->set_optimizer_steps(header.optimizer_steps);
+  return absl::OkStatus();
+}
+
+void Checkpointer::Resume(const CheckpointHeader& header) {
+  s_.local = header.local;
+  steps_.Seek(header.data_cursor);
+  for (uint32_t i = 0; i < s_.digests.size(); ++i) {
+    outbox_.spooled(i) = header.spooled[i];
+    s_.digests[i] = s_.trainer->AnchorDigest(i);
+  }
+  const HeldFragment& held = s_.local.fragments[s_.FragmentAtWork()];
+  DILOCO_LOG(INFO) << "goes on from a checkpoint version="
+                   << held.version.value_or(0) << " round=" << held.window.round
+                   << " window_step=" << held.window.steps_done
+                   << " inner_steps=" << header.inner_steps;
+}
+
+void Checkpointer::StartWithoutModel() {
+  const RunSettings& settings = s_.joined.settings;
+  // What was folded of its data is not drawn again, whatever was lost here.
+  steps_.Seek(
+      std::max(steps_.cursor(), s_.joined.data_end / settings.train.seq_len));
+  s_.local.probe_due = settings.join_probe && !found_current();
+  if (!record_.has_value()) return;
+  // The last update may still be counted. Where data is leased, the coordinator
+  // keeps that account.
+  if (!settings.leased_data) {
+    steps_.Seek(std::max(steps_.cursor(), record_->data_cursor));
+  }
+  DILOCO_LOG(INFO)
+      << "resumes after its last update, from the newest global model worker="
+      << s_.options.worker << " data_position=" << steps_.position()
+      << " optimizer_steps=" << s_.trainer->optimizer_steps();
+}
+
+CheckpointHeader Checkpointer::MakeHeader() const {
+  const ProgressReport& progress = s_.progress;
+  CheckpointHeader header;
+  header.run = s_.joined.settings.run;
+  header.lineage = s_.joined.fencing.lineage;
+  header.settings_digest = s_.joined.settings_digest;
+  header.layout_digest = s_.joined.settings.layout_digest;
+  header.data_cursor = steps_.cursor();
+  header.inner_steps = progress.inner_steps;
+  header.optimizer_steps = s_.trainer->optimizer_steps();
+  header.ramp_steps_left = steps_.ramp_left();
+  header.step_seconds = progress.step_seconds;
+  const CoordinatorPort::Traffic traffic = s_.options.port->traffic();
+  header.totals = {
+      .tokens = progress.tokens,
+      .skipped_steps = progress.skipped_steps,
+      .train_seconds = progress.train_seconds,
+      .transfer_seconds = progress.transfer_seconds,
+      .wait_seconds = progress.wait_seconds,
+      .bytes_sent = progress.earlier_bytes_sent + traffic.sent,
+      .bytes_received = progress.earlier_bytes_received + traffic.received};
+  return header;
+}
+
+std::function<absl::Status()> Checkpointer::PrepareRecord(uint32_t fragment) {
+  outdated_ = true;
+  CheckpointHeader header = MakeHeader();
+  // A process that resumes from here mostly finds the update sent.
+  header.totals.bytes_sent += PartFileBytes(
+      s_.joined.settings.codec_up, s_.layout.fragments[fragment].elements);
+  return store_.PrepareRecord(fragment, std::move(header));
+}
+
+// A start that has not passed its probe is to be as cold the next time.
+bool Checkpointer::MaySave() const {
+  return s_.HoldsAll() && !s_.local.probe_due;
+}
+
+bool Checkpointer::HasAllSteps() const {
+  return !outdated_ && writer_.durable_steps() == s_.progress.inner_steps;
+}
+
+bool Checkpointer::IsSaved() { return writer_.Wait().ok() && HasAllSteps(); }
+
+absl::Status Checkpointer::Start(uint64_t bytes_to_send) {
+  CheckpointHeader header = MakeHeader();
+  header.totals.bytes_sent += bytes_to_send;
+  header.local = s_.local;
+  std::vector<NamedBuffer> buffers;
+  RETURN_IF_ERROR(s_.trainer->ExportState(
+      [&](absl::string_view name, const Values& values) {
+        buffers.emplace_back(name, values);
+        return absl::OkStatus();
+      }));
+  for (uint32_t i = 0; i < s_.layout.fragments.size(); ++i) {
+    header.spooled.push_back(outbox_.spooled(i));
+    outbox_.residual(i).Export(i, &buffers);
+  }
+  writer_.Start(header, buffers);
+  outdated_ = false;
+  last_checkpoint_ = s_.options.clock->Now();
+  return absl::OkStatus();
+}
+
+absl::Status Checkpointer::Save(uint64_t bytes_to_send) {
+  if (!MaySave()) return absl::OkStatus();
+  RETURN_IF_ERROR(Start(bytes_to_send));
+  return WithContext(writer_.Wait(), "checkpoint");
+}
+
+absl::Status Checkpointer::SaveIfDue() {
+  asked_ = s_.options.checkpoint_requested() || asked_;
+  const bool due =
+      !HasAllSteps() &&
+      s_.options.clock->Now() - last_checkpoint_ >= s_.options.checkpoint_every;
+  // What was taken and is not spooled yet is in no checkpoint.
+  if (!(due || asked_) || outbox_.spooling() || writer_.busy() || !MaySave()) {
+    return absl::OkStatus();
+  }
+  if (std::exchange(asked_, false)) {
+    DILOCO_LOG(INFO) << "checkpoint asked for worker=" << s_.options.worker
+                     << " inner_steps=" << s_.progress.inner_steps;
+  }
+  return Start(0);
+}
+
+}  // namespace diloco

@@ -1,0 +1,70 @@
+// Saves and restores a worker's state.
+//
+// A checkpoint is current until the next update is submitted, which writes only
+// a small record. A current checkpoint resumes bit for bit. An outdated one
+// holds steps and a residual that may have been counted, so only its optimiser
+// state is used; the record gives the data position, and the model is pulled.
+#ifndef WORKER_RUNTIME_CHECKPOINTER_H_
+#define WORKER_RUNTIME_CHECKPOINTER_H_
+
+#include <functional>
+#include <optional>
+#include <string>
+
+#include "worker/runtime/background_writer.h"
+#include "worker/runtime/delivery.h"
+#include "worker/runtime/inner_loop.h"
+#include "worker/runtime/session.h"
+
+namespace diloco {
+
+class Checkpointer {
+ public:
+  Checkpointer(AgentSession& session, InnerSteps& steps, Outbox& outbox);
+
+  // Looks for what the scratch directory has of this lineage.
+  absl::Status Open(const std::string& lineage);
+  bool found_any() const {
+    return checkpoint_.has_value() || record_.has_value();
+  }
+  bool found_current() const {
+    return checkpoint_.has_value() && !record_.has_value();
+  }
+  void ForgetFound();
+  // Loads what was found into a new trainer.
+  absl::Status Restore();
+
+  // The two hooks of Outbox::Durability.
+  std::function<absl::Status()> PrepareRecord(uint32_t fragment);
+  absl::Status Save(uint64_t bytes_to_send = 0);
+  // Starts a checkpoint if one is due or was asked for.
+  absl::Status SaveIfDue();
+  // Waits for a checkpoint in flight, and says whether the newest has all
+  // steps.
+  bool IsSaved();
+
+ private:
+  bool HasAllSteps() const;
+  bool MaySave() const;
+  CheckpointHeader MakeHeader() const;
+  absl::Status Start(uint64_t bytes_to_send);
+  absl::Status Import(const Checkpoint& checkpoint, bool optimizer_only);
+  void Resume(const CheckpointHeader& header);
+  void StartWithoutModel();
+
+  AgentSession& s_;
+  InnerSteps& steps_;
+  Outbox& outbox_;
+  CheckpointStore store_;
+  BackgroundWriter writer_;
+  // Until Restore. The record is kept only if it outdates the checkpoint.
+  std::optional<Checkpoint> checkpoint_;
+  std::optional<CheckpointHeader> record_;
+  bool outdated_ = false;  // An update was taken since the last checkpoint.
+  bool asked_ = false;
+  Instant last_checkpoint_;
+};
+
+}  // namespace diloco
+
+#endif  // WORKER_RUNTIME_CHECKPOINTER_H_

@@ -1,0 +1,117 @@
+#include "worker/runtime/evaluation.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "absl/strings/str_cat.h"
+#include "common/base/logging.h"
+#include "common/base/status_macros.h"
+
+namespace diloco {
+
+absl::StatusOr<LossSum> SliceEvaluator::EvaluateWindows(
+    const RunView::Eval& eval) {
+  const TokenFormat format = s_.joined.settings.eval_format;
+  const std::string wanted =
+      absl::StrCat(eval.shard_digest.ToHex(), " ", TokenFormatName(format));
+  if (eval_shard_ != wanted) {
+    ASSIGN_OR_RETURN(
+        const std::string path,
+        inbox_.Fetch(eval.shard_digest, eval.shard_bytes, "eval.bin"));
+    ASSIGN_OR_RETURN(TokenFile file,
+                     TokenFile::Open(s_.options.fs, path, format));
+    eval_file_.emplace(std::move(file));
+    eval_shard_ = wanted;
+  }
+  const int64_t seq_len = s_.joined.settings.train.seq_len;
+  const int64_t ids = static_cast<int64_t>(eval_file_->tokens());
+  const int64_t total = ids < seq_len + 1 ? 0 : (ids - 1) / seq_len;
+  const int64_t end = static_cast<int64_t>(eval.first_window + eval.windows);
+  if (end > total) {
+    return absl::InternalError(
+        absl::StrCat("slice ", eval.slice, " ends at window ", end,
+                     ", the evaluation shard has ", total));
+  }
+  const int64_t per_batch = std::max<int64_t>(
+      1, static_cast<int64_t>(s_.joined.settings.train.batch_tokens) / seq_len);
+  LossSum sum;
+  for (int64_t w = static_cast<int64_t>(eval.first_window); w < end;
+       w += per_batch) {
+    // The coordinator gives the slice to another.
+    if (s_.link->hand_in_by().has_value()) {
+      return absl::CancelledError("leaving");
+    }
+    Batch batch;
+    batch.windows = std::min(per_batch, end - w);
+    batch.ids_per_window = seq_len + 1;
+    batch.document_end = s_.joined.settings.document_end;
+    batch.ids.resize(static_cast<size_t>(batch.windows * batch.ids_per_window));
+    for (int64_t row = 0; row < batch.windows; ++row) {
+      RETURN_IF_ERROR(
+          eval_file_->Read(static_cast<uint64_t>((w + row) * seq_len),
+                           absl::MakeSpan(batch.ids).subspan(
+                               static_cast<size_t>(row * batch.ids_per_window),
+                               static_cast<size_t>(batch.ids_per_window))));
+    }
+    ASSIGN_OR_RETURN(const LossSum part, s_.trainer->EvaluateAnchor(batch));
+    sum.loss_sum += part.loss_sum;
+    sum.tokens += part.tokens;
+  }
+  return sum;
+}
+
+absl::Status SliceEvaluator::EvaluateSlice(const RunView& view,
+                                           uint64_t version, uint32_t slice) {
+  for (const RunView::Eval& eval : view.evals) {
+    if (eval.version != version || eval.slice != slice) continue;
+    const std::string what =
+        absl::StrCat(" worker=", s_.options.worker, " version=", eval.version,
+                     " slice=", slice, " windows=", eval.windows);
+    DILOCO_LOG(INFO) << "evaluates" << what;
+    const Instant begin = s_.options.clock->Now();
+    ASSIGN_OR_RETURN(const LossSum sum, EvaluateWindows(eval));
+    DILOCO_LOG(INFO) << "evaluated" << what << " seconds="
+                     << absl::ToDoubleSeconds(s_.options.clock->Now() - begin)
+                     << " tokens=" << sum.tokens << " loss="
+                     << sum.loss_sum / static_cast<double>(sum.tokens);
+    s_.link->AddEval(eval.version, slice, sum);
+    s_.local.evaluated.push_back(slice);
+    return absl::OkStatus();
+  }
+  return absl::OkStatus();
+}
+
+absl::Status SliceEvaluator::Probe(const RunView& view) {
+  if (!s_.progress.probe.has_value() ||
+      s_.progress.probe->version != ThetaVersion(s_.local)) {
+    ProgressReport::Probe probe;
+    probe.version = ThetaVersion(s_.local);
+    if (view.probe.has_value() &&
+        view.probe->version == ThetaVersion(s_.local)) {
+      ASSIGN_OR_RETURN(const LossSum sum, EvaluateWindows(*view.probe));
+      probe.first_window = view.probe->first_window;
+      probe.windows = view.probe->windows;
+      probe.loss_sum = sum.loss_sum;
+      probe.tokens = sum.tokens;
+    }
+    s_.progress.probe = probe;
+  }
+  ProgressReport::Probe probe = *s_.progress.probe;
+  RETURN_IF_ERROR(s_.options.port->Report(s_.progress).status());
+  s_.local.probe_due = false;
+  s_.progress.probe.reset();
+  if (probe.tokens == 0) {
+    DILOCO_LOG(INFO) << "probe passed worker=" << s_.options.worker
+                     << " version=" << probe.version
+                     << " step_seconds=" << s_.progress.step_seconds
+                     << " loss=\"not compared: no evaluation of this version\"";
+  } else {
+    DILOCO_LOG(INFO) << "probe passed worker=" << s_.options.worker
+                     << " version=" << probe.version
+                     << " step_seconds=" << s_.progress.step_seconds << " loss="
+                     << probe.loss_sum / static_cast<double>(probe.tokens);
+  }
+  return absl::OkStatus();
+}
+
+}  // namespace diloco

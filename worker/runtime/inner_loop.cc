@@ -1,0 +1,207 @@
+#include "worker/runtime/inner_loop.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "absl/strings/str_cat.h"
+#include "absl/strings/str_format.h"
+#include "common/base/logging.h"
+#include "common/base/status_macros.h"
+#include "worker/core/schedule.h"
+
+namespace diloco {
+namespace {
+
+// Rounds are planned with what is found here until a whole one was measured:
+// two steps can mislead by a fifth.
+constexpr size_t kFewestTimed = 3;
+constexpr size_t kMostTimed = 10;
+constexpr absl::Duration kLongEnough = absl::Seconds(2);
+
+absl::Status ResetOptimizer(Trainer& trainer) {
+  trainer.set_optimizer_steps(0);
+  return trainer.ExportState([&](absl::string_view name, const Values& values) {
+    if (!IsOptimizerBuffer(name)) return absl::OkStatus();
+    return trainer.ImportState(name, Values::Zeros(values.size()));
+  });
+}
+
+}  // namespace
+
+absl::Status InnerSteps::OpenData() {
+  ASSIGN_OR_RETURN(data_, s_.options.open_data());
+  DILOCO_LOG(INFO) << "data " << data_->Describe()
+                   << " worker=" << s_.options.worker;
+  return absl::OkStatus();
+}
+
+void InnerSteps::WantData(uint32_t steps) {
+  if (!s_.joined.settings.leased_data) return;
+  s_.progress.data_wanted =
+      position() + steps * BatchWindows() * s_.joined.settings.train.seq_len;
+}
+
+int64_t InnerSteps::BatchWindows() const {
+  const TrainSettings& train = s_.joined.settings.train;
+  return static_cast<int64_t>(train.batch_tokens) /
+         static_cast<int64_t>(train.seq_len);
+}
+
+bool InnerSteps::FollowData(const RunView& view) {
+  if (!s_.joined.settings.leased_data) return false;
+  data_->SetGrants(view.data.grants);
+  uint64_t unsent = 0;
+  for (const HeldFragment& held : s_.local.fragments) {
+    unsent = std::max(unsent, (held.window.delivered ? 0 : held.window.tokens) +
+                                  held.ahead.tokens);
+  }
+  uint64_t start = view.data.revoked;
+  bool other = cursor_ < start + unsent / s_.joined.settings.train.seq_len;
+  // Under this worker's name another stream begins: it was forgotten.
+  if (!view.data.grants.empty()) {
+    start = std::max(start, view.data.grants.front().first);
+    other |= cursor_ < start || cursor_ > EndOf(view.data.grants.back());
+  }
+  if (!other) return false;
+  DILOCO_LOG(WARNING) << "what this worker was leased went to others while it "
+                         "was away; it keeps its optimiser's state, drops "
+                      << unsent << " tokens of steps and pulls theta worker="
+                      << s_.options.worker << " data_window=" << start;
+  cursor_ = start;
+  return true;
+}
+
+absl::Status InnerSteps::TrainStep(const RunView& view) {
+  const TrainSettings& train = s_.joined.settings.train;
+  uint32_t leased = 0;
+  double pace = 0;
+  for (const RunView::Lease& lease : view.leases) {
+    leased = std::max(leased, lease.steps);
+    pace = std::max(pace, lease.progress_step);
+    // Settings that were changed may have moved it.
+    Window& window = s_.local.fragments[lease.fragment].window;
+    if (lease.round != window.round) continue;
+    window.progress = lease.progress;
+    window.progress_step = lease.progress_step;
+  }
+  const int64_t windows = BatchWindows();
+  const Instant begin = s_.options.clock->Now();
+  for (HeldFragment& fragment : s_.local.fragments) {
+    MarkPlace(fragment, cursor_ * train.seq_len);
+  }
+  ASSIGN_OR_RETURN(Batch batch, data_->Read(cursor_, windows));
+  batch.document_end = s_.joined.settings.document_end;
+  const double data_seconds =
+      absl::ToDoubleSeconds(s_.options.clock->Now() - begin);
+  s_.metrics.data_wait_seconds->Increment(data_seconds);
+  const double progress = FollowProgress(
+      s_.local.progress, ProgressOfNextStep(s_.local), pace, leased);
+  double lr = LearningRate(train, progress);
+  if (ramp_left_ > 0) {
+    const uint32_t ramp = s_.joined.settings.join_ramp_steps;
+    lr *= JoinRamp(ramp - ramp_left_, ramp);
+    --ramp_left_;
+  }
+  ASSIGN_OR_RETURN(const StepResult result, s_.trainer->Step(batch, lr));
+  cursor_ += static_cast<uint64_t>(windows);
+  ++s_.progress.inner_steps;
+  s_.local.progress = progress;
+  // Those that it drew: the run's account is of them, whatever did not count.
+  const uint64_t tokens = static_cast<uint64_t>(windows) * train.seq_len;
+  s_.progress.tokens += tokens;
+  CountStep(s_.local, tokens, lr,
+            result.skipped ? std::nullopt : std::make_optional(result.loss));
+  s_.metrics.inner_steps->Increment();
+  s_.metrics.tokens->Increment(static_cast<double>(tokens));
+  if (result.skipped) {
+    s_.metrics.skipped->Increment();
+    ++s_.progress.skipped_steps;
+    ++skipped_in_a_row_;
+    DILOCO_LOG(WARNING) << "step skipped: loss or gradient is not finite step="
+                        << s_.progress.inner_steps << " loss=" << result.loss
+                        << " grad_norm=" << result.grad_norm
+                        << " in_a_row=" << skipped_in_a_row_;
+    if (skipped_in_a_row_ >= train.max_skipped_steps) {
+      return absl::InternalError(absl::StrCat(
+          skipped_in_a_row_,
+          " steps in a row had a non-finite loss or "
+          "gradient, the last at step ",
+          s_.progress.inner_steps, " with loss ", result.loss,
+          " and gradient norm ", result.grad_norm,
+          ": check the data and the learning rate; nothing was sent"));
+    }
+  } else {
+    skipped_in_a_row_ = 0;
+  }
+  const double seconds = absl::ToDoubleSeconds(s_.options.clock->Now() - begin);
+  s_.progress.train_seconds += seconds;
+  const uint32_t at_work = s_.FragmentAtWork();
+  const Window& window = s_.local.fragments[at_work].window;
+  // A window's first step warms caches and is left out of the rate.
+  if (window.steps_done > 1) {
+    window_seconds_ += seconds;
+    ++window_timed_;
+    s_.progress.step_seconds = window_seconds_ / window_timed_;
+  }
+  s_.progress.loss = result.loss;
+  s_.progress.grad_norm = result.grad_norm;
+  s_.progress.lr = lr;
+  s_.progress.mfu = result.seconds_at_peak / std::max(seconds, 1e-9);
+  s_.progress.device_memory_bytes = result.memory_bytes;
+  s_.progress.device_memory_total_bytes = result.memory_total_bytes;
+  s_.metrics.loss->Set(result.loss);
+  s_.metrics.grad_norm->Set(result.grad_norm);
+  s_.metrics.learning_rate->Set(lr);
+  s_.metrics.tokens_per_second->Set(tokens / std::max(seconds, 1e-9));
+  s_.metrics.mfu->Set(s_.progress.mfu);
+  s_.metrics.memory_bytes->Set(result.memory_bytes);
+  s_.metrics.step_seconds->Observe(seconds);
+  s_.Report("training");
+  const Instant now = s_.options.clock->Now();
+  const RunView::Lease* lease = nullptr;
+  for (const RunView::Lease& one : view.leases) {
+    if (one.fragment == at_work && one.round == window.round) lease = &one;
+  }
+  const uint32_t steps = lease == nullptr ? 0 : lease->steps;
+  if (now - last_log_ >= s_.options.log_every || window.steps_done == steps) {
+    last_log_ = now;
+    DILOCO_LOG(INFO) << absl::StrFormat(
+        "inner step %d | round %d (%d/%d) | loss %.4f | gnorm %.3f | lr %.2e | "
+        "%.1f ms | %.0f tok/s | data %.1f%% | schedule at %.1f%% | mfu %.1f%% "
+        "| mem %.2f GB",
+        s_.progress.inner_steps, window.round, window.steps_done, steps,
+        result.loss, result.grad_norm, lr, seconds * 1e3,
+        static_cast<double>(tokens) / std::max(seconds, 1e-9),
+        100 * data_seconds / std::max(seconds, 1e-9), 100 * progress,
+        100 * s_.progress.mfu, result.memory_bytes / 1e9);
+  }
+  return absl::OkStatus();
+}
+
+absl::Status InnerSteps::TimeSteps() {
+  // Only a new optimiser can be put back without a copy of it.
+  if (s_.progress.step_seconds > 0 || s_.trainer->optimizer_steps() > 0) {
+    return absl::OkStatus();
+  }
+  std::vector<absl::Duration> taken;
+  absl::Duration total;
+  for (bool first = true; taken.size() < kFewestTimed ||
+                          (taken.size() < kMostTimed && total < kLongEnough);
+       first = false) {
+    const Instant begin = s_.options.clock->Now();
+    ASSIGN_OR_RETURN(Batch batch, data_->Sample(BatchWindows()));
+    batch.document_end = s_.joined.settings.document_end;
+    RETURN_IF_ERROR(s_.trainer->Step(batch, /*lr=*/0).status());
+    // It warms caches and reserves memory.
+    if (first) continue;
+    taken.push_back(s_.options.clock->Now() - begin);
+    total += taken.back();
+  }
+  RETURN_IF_ERROR(ResetOptimizer(*s_.trainer));
+  const auto median = taken.begin() + static_cast<ptrdiff_t>(taken.size() / 2);
+  std::nth_element(taken.begin(), median, taken.end());
+  s_.progress.step_seconds = absl::ToDoubleSeconds(*median);
+  return absl::OkStatus();
+}
+
+}  // namespace diloco

@@ -1,0 +1,59 @@
+#include "worker/runtime/session.h"
+
+#include <algorithm>
+
+namespace diloco {
+
+uint32_t AgentSession::FragmentAtWork() const {
+  uint32_t nearest = 0;
+  for (uint32_t i = 1; i < local.fragments.size(); ++i) {
+    const HeldFragment& other = local.fragments[nearest];
+    const HeldFragment& fragment = local.fragments[i];
+    const bool idle = other.window.delivered && !fragment.window.delivered;
+    if (fragment.window.delivered == other.window.delivered
+            ? fragment.window.steps > other.window.steps
+            : idle) {
+      nearest = i;
+    }
+  }
+  return nearest;
+}
+
+bool AgentSession::HoldsAll() const {
+  return !local.fragments.empty() &&
+         std::all_of(local.fragments.begin(), local.fragments.end(),
+                     [](const HeldFragment& fragment) {
+                       return fragment.version.has_value();
+                     });
+}
+
+void AgentSession::Report(const std::string& state) {
+  progress.state = state;
+  progress.others.clear();
+  for (uint32_t i = 0; i < local.fragments.size(); ++i) {
+    const HeldFragment& held = local.fragments[i];
+    const Window& window = held.window;
+    ProgressReport::FragmentProgress own;
+    own.fragment = i;
+    own.round = window.round;
+    own.window_step = window.steps_done;
+    own.unsent_steps = window.delivered ? 0 : window.steps;
+    own.unsent_tokens = window.delivered ? 0 : window.tokens;
+    own.version = held.version.value_or(0);
+    if (held.version.has_value()) own.digest = digests[i];
+    if (i > 0) {
+      progress.others.push_back(own);
+      continue;
+    }
+    progress.round = own.round;
+    progress.window_step = own.window_step;
+    progress.unsent_steps = own.unsent_steps;
+    progress.unsent_tokens = own.unsent_tokens;
+    if (!held.version.has_value()) continue;
+    progress.version = own.version;
+    progress.digest = own.digest;
+  }
+  link->SetProgress(progress);
+}
+
+}  // namespace diloco

@@ -36,7 +36,7 @@ std::vector<RoundRow> RoundTable::Feed(const v1::AdminEvent& event) {
   }
   if (record.has_worker_joined() && record.worker_joined().fresh() &&
       event.unix_ms() > 0) {
-    totals_[record.worker_joined().worker()] = {};
+    totals_.try_emplace(record.worker_joined().worker());
   }
   if (record.has_round_closed()) {
     CloseRound(record.round_closed());

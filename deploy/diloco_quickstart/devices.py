@@ -4,7 +4,7 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
-from .console import QuickstartError
+from .console import QuickstartError, printable, say
 from .processes import Processes
 
 
@@ -32,4 +32,6 @@ def detect(processes: Processes, worker: Path) -> Devices:
         listed = processes.output("listing the devices", [worker, "doctor", "--list-devices"])
     except QuickstartError:
         return Devices()
+    for reason in re.findall(r"^# (.*)$", listed, re.MULTILINE):
+        say(printable(reason))
     return Devices(tuple(re.findall(r"^cuda:\d+$", listed, re.MULTILINE)))

@@ -7,6 +7,8 @@ ROUNDS_FIRST = 10
 INTERVAL_FIRST = 10
 INTERVAL = 25
 WARMUP_DIVISOR = 36
+# On a GPU, evaluation and transfer take longer than the steps, and the text soon repeats.
+MOST_ROUNDS_A_MINUTE = 30
 
 
 def steps_in_rounds(rounds: int) -> int:
@@ -23,4 +25,4 @@ def rounds_in_steps(steps: int) -> int:
 def steps_in_minutes(minutes: int, steps_per_second: float) -> int:
     """Leaves a tenth of the time for evaluation and transfer, then completes the round."""
     steps = int(0.9 * 60 * minutes * steps_per_second)
-    return steps_in_rounds(rounds_in_steps(steps) + 1)
+    return steps_in_rounds(min(rounds_in_steps(steps) + 1, MOST_ROUNDS_A_MINUTE * minutes))

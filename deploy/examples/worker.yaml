@@ -17,7 +17,7 @@ shard: train.bin             # a file or pattern in data_dir; omit it for leased
 # scratch: scratch           # session, checkpoints, outgoing updates; one per worker
 # micro_batch: 0             # sequences per forward pass; 0 is the whole batch
 # connect_timeout: 2m        # how long to keep trying to join at startup
-# checkpoint: {every: 5m}
+# checkpoint: {every: 5m, with_update: false}
 # drain_timeout: 30s         # time allowed to submit work after SIGTERM
 # bulk: {max_rate: none}     # or 10MiB/s
 # listen: {metrics: none}    # or HOST:PORT

@@ -8,7 +8,7 @@ set_source_files_properties(fold_bench.cc codec_bench.cc PROPERTIES COMPILE_OPTI
 
 add_library(bench_fake_run STATIC EXCLUDE_FROM_ALL daemon.cc fake_run.cc)
 target_link_libraries(bench_fake_run PRIVATE diloco_options PUBLIC worker_transport common_model common_tensor)
-foreach(bench memory blob line restart durability reconnect)
+foreach(bench memory blob line restart durability reconnect swarm)
   add_executable(bench_${bench} EXCLUDE_FROM_ALL ${bench}_bench.cc)
   target_link_libraries(bench_${bench} PRIVATE diloco_options bench_fake_run)
   # It runs the one beside it.

@@ -48,8 +48,9 @@ std::string FakeRunFile(const ModelConfig& model, int workers,
                       ", vocab: ", model.vocab, ", tied: true}\n",          //
                       "data: {seq_len: ", model.max_positions, "}\n",       //
                       "train: {tokens: 1000000000, batch_tokens: 1024}\n",  //
-                      "sync: {interval: 10, deadline: 1h, up: ", up, "}\n",
-                      "join: {wait_for: ", workers, ", lease: 1h}\n",         //
+                      "sync: {interval: 10, deadline: 1h, down: fp32, up: ", up,
+                      "}\n", "join: {wait_for: ", workers,
+                      ", max_workers: ", workers, ", lease: 1h}\n",           //
                       "listen: {control: \"127.0.0.1:0\", metrics: none}\n",  //
                       "state: {dir: state, image_every: ", image_every, "}\n");
 }
@@ -104,7 +105,7 @@ absl::StatusOr<RunView> FakeWorker::WatchUntil(Done done) {
   while (Clock::Real()->Now() < give_up) {
     if (*cancel_) return absl::CancelledError("another worker failed");
     ASSIGN_OR_RETURN(const RunView view,
-                     port_->Watch(revision, absl::Seconds(1)));
+                     port_->Watch(revision, absl::Seconds(20)));
     revision = view.revision;
     if (!view.fragments.empty() && done(view)) return view;
   }

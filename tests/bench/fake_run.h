@@ -56,6 +56,11 @@ class FakeWorker {
   // Downloads what leads from `version` to the newest one, through `path`.
   absl::Status Fetch(uint64_t version, const std::string& path);
 
+  // Of all calls and transfers, in both directions.
+  uint64_t wire_bytes() const {
+    return port_->traffic().sent + port_->traffic().received;
+  }
+
  private:
   FakeWorker(std::unique_ptr<CoordinatorPort> port, const FakeUpdate* update,
              const CancelFlag* cancel)

@@ -24,6 +24,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_split.h"
 #include "absl/synchronization/notification.h"
+#include "common/base/clock.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/tensor/layout.h"
@@ -121,6 +122,7 @@ absl::StatusOr<std::array<int64_t, kPhases>> Measure(const Flags& flags,
   Sampler sampler(&daemon);
   ASSIGN_OR_RETURN(const int port, daemon.WaitForPort());
   sampler.listening = true;
+  const Instant begin = Clock::Real()->Now();
 
   CancelFlag failed{false};
   std::vector<absl::Status> results(workers);
@@ -139,6 +141,9 @@ absl::StatusOr<std::array<int64_t, kPhases>> Measure(const Flags& flags,
   for (const absl::Status& result : results) {
     if (!absl::IsCancelled(result)) RETURN_IF_ERROR(result);
   }
+  std::printf(
+      "%7d %.2f s a round\n", workers,
+      absl::ToDoubleSeconds(Clock::Real()->Now() - begin) / flags.rounds);
   return sampler.Stop();
 }
 

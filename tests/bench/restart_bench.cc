@@ -5,8 +5,9 @@
 //
 //   bench_restart [--parameters N] [--times N] [--dir DIR]
 //
-// Then 200,000 facts more in the journal, for what the replay of one costs.
-// Each time is the shortest of N starts; what is read was taken out of the page
+// Then 5 million more journal records, which may add 3 s. The first start on
+// them writes the summary that a running coordinator keeps up to date. Each
+// time is the shortest of N starts; what is read was taken out of the page
 // cache before. DIR (default: the temporary directory) takes 20 bytes a
 // parameter.
 #include <fcntl.h>
@@ -36,7 +37,7 @@ namespace diloco {
 namespace {
 
 constexpr int kWorkers = 2;
-constexpr int kFacts = 200'000;
+constexpr int kFacts = 5'000'000;
 constexpr double kLimit = 3;      // Seconds, beside the reading.
 constexpr double kFoldLimit = 5;  // More, for the updates.
 
@@ -155,6 +156,7 @@ absl::Status AppendFacts(const std::string& state) {
       const EncodedFact encoded = EncodeFact(fact);
       journal->Append(encoded.type, encoded.payload);
     }
+    if (i % 10000 == 0) RETURN_IF_ERROR(journal->Commit());
   }
   return journal->Commit();
 }
@@ -189,10 +191,11 @@ absl::StatusOr<bool> Bench(const Flags& flags, const std::string& dir) {
               over <= kLimit ? "ok" : "OVER");
   std::printf("with updates %.2f s: %.2f more (limit %.0f) %s\n", folds.start,
               more, kFoldLimit, more <= kFoldLimit ? "ok" : "OVER");
+  const double long_run = facts.start - facts.read - more;
   std::printf(
-      "a fact: %.1f us\n",
-      (facts.start - facts.read - folds.start + folds.read) / kFacts * 1e6);
-  return over <= kLimit && more <= kFoldLimit;
+      "with a long journal %.2f s beside reading and updates (limit %.0f)\n",
+      long_run, kLimit);
+  return over <= kLimit && more <= kFoldLimit && long_run <= kLimit;
 }
 
 bool ParseFlags(int argc, char** argv, Flags* flags) {

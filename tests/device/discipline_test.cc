@@ -92,7 +92,8 @@ TEST_CASE_METHOD(DeviceCase,
   }
   const absl::Status refused =
       step({}, TestDevice().peak_bytes - 1000).status();
-  CHECK(absl::IsInvalidArgument(refused));
+  // The model is far smaller than the device, so a restart may help.
+  CHECK(absl::IsUnavailable(refused));
   CHECK_THAT(refused.ToString(), Catch::Contains("does not fit on cuda:0"));
 }
 

@@ -20,7 +20,8 @@ class Agreement(unittest.TestCase):
             cluster.start_coordinator()
             cluster.start_worker(0)
             cluster.start_worker(
-                1, env={"DILOCO_TEST_FLIP_BIT_AT_VERSION": "3"})
+                1, env={"DILOCO_TEST_FLIP_BIT_AT_VERSION": "3"},
+                program=harness.BIN + "/diloco-test-worker")
             cluster.finish()
             alarms = [line for line in cluster.coordinator.log().splitlines()
                       if "digest differs" in line]

@@ -297,7 +297,8 @@ class Cluster:
             "data_dir": data_dir(),
             "shard": "none" if self.leases else f"train-{number % 3}.bin",
             "scratch": f"scratch-{number}",
-            "checkpoint": {"every": "1s"},
+            # Many tests compare a disturbed run with an undisturbed one.
+            "checkpoint": {"every": "1s", "with_update": True},
         }, change or {}))
 
     def start_coordinator(self, ready=True, flags=()):
@@ -309,9 +310,10 @@ class Cluster:
             self.wait_status(lambda _: True, "the coordinator answers")
         return self.coordinator
 
-    def start_worker(self, number, env=None, flags=(), change=None):
+    def start_worker(self, number, env=None, flags=(), change=None,
+                     program=None):
         self.workers[number] = self.start_program(
-            [WORKER, "run", "--config",
+            [program or WORKER, "run", "--config",
              self.write_worker_file(number, change), *flags],
             f"worker-{number}", env)
         return self.workers[number]

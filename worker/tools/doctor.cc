@@ -52,8 +52,11 @@ void PrintUsableDevices(GpuPlatform& platform) {
     if (device.ok()) {
       absl::PrintF("%s\n", device->name);
     } else {
-      absl::FPrintF(stderr, "doctor: %s\n", device.status().message());
+      absl::PrintF("# %s\n", device.status().message());
     }
+  }
+  if (!driver.ok() && !absl::IsNotFound(driver.status())) {
+    absl::PrintF("# %s\n", driver.status().message());
   }
   absl::PrintF("cpu\n");
 }
@@ -95,7 +98,8 @@ int RunDoctor(int argc, char** argv) {
       "Checks the driver, the libraries and a device, and times a few steps.");
   flags.Text("device", &name, "the device to test: auto, cpu, cuda or cuda:N");
   flags.Switch("list-devices", &list,
-               "only print the usable devices, one a line");
+               "only print the usable devices, one a line, and after # why "
+               "others are not");
   if (const auto code = flags.Parse(argc, argv)) return *code;
   if (list) {
     PrintUsableDevices(*CurrentGpuPlatform());

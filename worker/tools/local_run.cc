@@ -89,6 +89,7 @@ class LocalRun {
                                        .micro_batch = options_.micro_batch,
                                        .device = options_.device,
                                        .recompute = options_.recompute}));
+    RETURN_IF_ERROR(LoadTheta());
     return trainer_->WriteParameters(0, std::exchange(theta_, {}));
   }
 
@@ -111,6 +112,10 @@ class LocalRun {
                                                      PositionsText(config_)));
     }
     ASSIGN_OR_RETURN(layout_, BuildLayout(ModelTensors(config_), 1));
+    return absl::OkStatus();
+  }
+
+  absl::Status LoadTheta() {
     theta_.resize(layout_.elements);
     return options_.init_dir.empty()
                ? InitialiseTheta(config_, layout_, options_.seed,

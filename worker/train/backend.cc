@@ -184,7 +184,13 @@ absl::StatusOr<Backend> OpenBackend(const std::string& device, int threads,
                                     Precision wanted) {
   ASSIGN_OR_RETURN(const Device opened, OpenDevice(device));
   at::set_num_threads(std::max(threads, 1));
-  return MakeBackend(opened, model, wanted, opened.gpu.has_value());
+  Backend backend = MakeBackend(opened, model, wanted, opened.gpu.has_value());
+  // A busy GPU must not leave the run with slow kernels.
+  for (const auto& [kernel, result] : backend.checks) {
+    if (absl::IsResourceExhausted(result))
+      return WithContext(result, "self-test of " + kernel);
+  }
+  return backend;
 }
 
 }  // namespace diloco

@@ -79,9 +79,9 @@ class Cuda final : public GpuPlatform {
   // before this.
   absl::StatusOr<int> LoadLibraries() override {
     if (dlopen("libtorch_cuda.so", RTLD_NOW) == nullptr) {
-      return absl::FailedPreconditionError(
-          absl::StrCat("the NVIDIA libraries are missing (", dlerror(),
-                       "); run deploy/setup --cuda"));
+      return absl::FailedPreconditionError(absl::StrCat(
+          "the NVIDIA libraries are missing (", dlerror(),
+          "); run deploy/setup --cuda or diloco-libtorch fetch --cuda"));
     }
     return Guarded("loading CUDA", []() -> absl::StatusOr<int> {
       return static_cast<int>(at::detail::getCUDAHooks().versionCUDART());

@@ -39,9 +39,16 @@ class MemoryBudget {
     return absl::ResourceExhaustedError("out of memory");
   }
 
-  // Running out with nothing left to try is final: a restart would not help.
+  // Running out with nothing left to try is final, unless another process holds
+  // the memory.
   absl::Status Explain(const absl::Status& status, int64_t seq_len) const {
     if (!absl::IsResourceExhausted(status)) return status;
+    if (gpu_ && Need(seq_len, true) < total_ / 2) {
+      return absl::UnavailableError(absl::StrFormat(
+          "out of memory: the model does not fit on %s, although it needs only "
+          "about %.3g of %.3g GB; see nvidia-smi for other processes",
+          device_, Need(seq_len, true) / 1e9, total_ / 1e9));
+    }
     return absl::InvalidArgumentError(absl::StrFormat(
         "out of memory: the model does not fit on %s. One sequence of %d "
         "tokens with recomputation needs about %.3g GB, and the device has "

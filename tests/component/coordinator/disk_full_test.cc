@@ -49,6 +49,25 @@ std::vector<absl::Status> Insist(TestRun& run, const std::string& worker,
   }
 }
 
+TEST_CASE("a full disk that is reported at fsync loses nothing") {
+  const Digest expected = CalmDigest(2);
+  const int sync = GENERATE(range(1, 9));
+  CAPTURE(sync);
+  TestRun run(2);
+  REQUIRE(run.Start().ok());
+  run.JoinAll();
+  Advance(run, 1);
+  const TestUpdate a = run.NextUpdate("a"), b = run.NextUpdate("b");
+  run.fs.FullAtSync(sync);
+  Insist(run, "a", a);
+  Insist(run, "b", b);
+  REQUIRE(run.AwaitVersion(2).ok());
+  run.End();
+  run.fs.Crash();
+  REQUIRE(run.Start().ok());
+  CHECK(run.digest() == expected);
+}
+
 TEST_CASE("C7.1 a full disk at any write is told, and is over by itself") {
   const std::string file = GENERATE(as<std::string>(), "journal-", ".part",
                                     ".blob", ".theta", ".momentum");

@@ -110,7 +110,7 @@ TEST_CASE("C4.4 required keys, names and types of a worker's file") {
   const Case cases[] = {
       {"device: cuda:x", "auto, cpu, cuda or cuda:N"},
       {"recompute: some", "one of none, full"},
-      {"device: tpu", "expected cpu"},
+      {"device: tpu", "expected auto, cpu"},
       {"threads: 0", "from 1 to 1024, or auto"},
       {"dtype: uint8", "expected one of uint16, uint32"},
       {"micro_batch: -1", "must not be negative"},

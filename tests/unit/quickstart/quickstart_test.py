@@ -136,7 +136,7 @@ class Schedule(unittest.TestCase):
             self.assertEqual(schedule.rounds_in_steps(steps), rounds)
 
     def test_minutes_become_whole_rounds(self):
-        for speed, steps in ((0.001, 10), (1, 60), (1.86, 125), (4, 225)):
+        for speed, steps in ((0.001, 10), (1, 60), (1.86, 125), (4, 225), (300, 600)):
             self.assertEqual(schedule.steps_in_minutes(1, speed), steps)
 
 

@@ -11,6 +11,7 @@
 #include "common/protocol/recovering.h"
 #include "common/rpc/holding_server.h"
 #include "common/rpc/server.h"
+#include "common/security/tls_probe.h"
 #include "coordinator/config/disk_need.h"
 #include "coordinator/run_options.h"
 #include "coordinator/store/state_dir.h"
@@ -41,6 +42,24 @@ void WarnOfSmallDisk(const RunConfig& config, const Layout& layout) {
       dir, free / 1e9, workers, need.least / 1e9, need.full / 1e9,
       free < need.least ? "it will stall, so use a larger disk"
                         : "old files will be deleted early");
+}
+
+absl::StatusOr<std::unique_ptr<AccessControl>> OpenAccess(
+    const RunConfig& config, MetricsRegistry* metrics) {
+  SecurityConfig security = config.security;
+  if (security.tls == TlsMode::kOff) return nullptr;
+  const std::string host = HostOfAddress(config.listen.control);
+  if (host != "0.0.0.0" && host != "::") {
+    security.hosts.push_back(host);
+  } else if (security.hosts.empty()) {
+    DILOCO_LOG(WARNING)
+        << "security.hosts is empty, so tokens lead only to this machine";
+  }
+  RETURN_IF_ERROR(CheckMayGoOn(FileSystem::Posix(), config.state.dir));
+  ASSIGN_OR_RETURN(auto access, AccessControl::Open(security, config.state.dir,
+                                                    Clock::Real(), metrics));
+  RETURN_IF_ERROR(access->SetListenAddress(config.listen.control));
+  return access;
 }
 
 }  // namespace
@@ -82,15 +101,24 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
             }));
   }
   WarnOfSmallDisk(config, options.layout);
+  ASSIGN_OR_RETURN(server->access_, OpenAccess(config, &server->metrics_));
+  AccessControl* const access = server->access_.get();
   {
-    const HoldingServer holding(config.listen.control, kRecovering,
-                                kQuickStart);
+    const HoldingServer holding(
+        config.listen.control, kRecovering, kQuickStart,
+        access == nullptr ? nullptr : &access->server());
     ASSIGN_OR_RETURN(server->coordinator_,
                      Coordinator::Start(std::move(options)));
   }
   monitor->Start(server->coordinator_.get());
-  ASSIGN_OR_RETURN(server->grpc_, GrpcServer::Start(server->coordinator_.get(),
-                                                    config.listen.control));
+  ASSIGN_OR_RETURN(server->grpc_,
+                   GrpcServer::Start(server->coordinator_.get(),
+                                     config.listen.control, access));
+  if (const std::string& address = config.listen.control;
+      access != nullptr && address.ends_with(":0")) {
+    RETURN_IF_ERROR(access->SetListenAddress(absl::StrCat(
+        address.substr(0, address.size() - 1), server->grpc_->port())));
+  }
   server->serving_ = server->coordinator_.get();
   if (config.exports.every > 0) {
     server->exports_ = std::make_unique<Exports>(

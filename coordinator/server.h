@@ -11,6 +11,7 @@
 #include "absl/time/time.h"
 #include "common/base/mutex.h"
 #include "common/metrics/metrics.h"
+#include "coordinator/access/access_control.h"
 #include "coordinator/config/config.h"
 #include "coordinator/exports.h"
 #include "coordinator/monitor/monitor.h"
@@ -50,6 +51,7 @@ class CoordinatorServer {
   mutable Mutex mu_;
   std::string start_waits_ ABSL_GUARDED_BY(mu_);  // Why; empty: it does not.
   std::unique_ptr<Exports> exports_;              // Null without export.every.
+  std::unique_ptr<AccessControl> access_;         // Null in plain text.
   std::unique_ptr<GrpcServer> grpc_;
   std::unique_ptr<MetricsServer> http_;
 };

@@ -1,6 +1,6 @@
 # The local file of a worker.
 add_library(worker_config STATIC config.cc)
-target_link_libraries(worker_config PUBLIC common_base common_config common_io PRIVATE diloco_options)
+target_link_libraries(worker_config PUBLIC common_base common_config common_io common_security PRIVATE diloco_options)
 add_subdirectory(core)
 add_subdirectory(data)
 add_subdirectory(sync)

@@ -4,8 +4,10 @@
 #include "common/base/ids.h"
 #include "common/base/status_macros.h"
 #include "common/config/document.h"
+#include "common/config/expand.h"
 #include "common/config/field_table.h"
 #include "common/data/data_range.h"
+#include "common/security/credentials.h"
 #include "worker/limits.h"
 #include "worker/sync/device_name.h"
 
@@ -39,23 +41,62 @@ Value LineageId(std::string* target) {
   return OrNone(std::move(value), target);
 }
 
+// Paths expand by themselves.
+Value Expanding(Value value) {
+  value.read = [read = std::move(value.read)](Node node) {
+    const absl::StatusOr<std::string> text = ExpandVariables(node.text);
+    if (!text.ok()) return std::string(text.status().message());
+    if (*text != node.text) node.quoted = false;
+    node.text = *text;
+    return read(node);
+  };
+  return value;
+}
+
+void Override(const WorkerOverrides& overrides, Node& root) {
+  for (const auto& [key, text] : overrides.values) {
+    Node::Entry given;
+    given.key = key;
+    given.value.kind = Node::Kind::kScalar;
+    given.value.text = text;
+    std::erase_if(root.entries, [&given](const Node::Entry& entry) {
+      return entry.key == given.key ||
+             (given.key == "shard" && entry.key == "mixture");
+    });
+    root.entries.push_back(std::move(given));
+  }
+}
+
 }  // namespace
+
+std::string CredentialsDirOf(const WorkerConfig& config) {
+  return config.credentials.empty() ? JoinPath(config.scratch, "credentials")
+                                    : config.credentials;
+}
 
 FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
                            const std::string& base) {
   FieldTable table;
-  const auto add = [&](std::string path, Value value, std::string doc,
-                       bool required = false) {
+  const auto add_path = [&](std::string path, Value value, std::string doc) {
     table.Add({.path = std::move(path),
                .value = std::move(value),
                .doc = std::move(doc),
-               .change = Change::kLocal,
-               .required = required});
+               .change = Change::kLocal});
+  };
+  const auto add = [&](std::string path, Value value, std::string doc) {
+    add_path(std::move(path), Expanding(std::move(value)), std::move(doc));
   };
   add("coordinator", HostPort(&config->coordinator),
-      "Address of the coordinator's `listen.control`.", true);
+      "Address of the coordinator's `listen.control`. Required unless a token "
+      "or credentials give it.");
   add("name", Name(&config->name),
-      "Name of this worker; must be unique in the run.", true);
+      "Name of this worker; must be unique in the run. Defaults to the host's. "
+      "With TLS the invitation decides, and this tells the members of a pool "
+      "apart.");
+  add_path("credentials",
+           OrNone(Path(&config->credentials, base), &config->credentials),
+           "Directory of the key and certificates, instead of `credentials` in "
+           "`scratch`.");
   add("run", OrNone(Name(&config->run), &config->run),
       "Refuse to join a run with any other name.");
   add("lineage", LineageId(&config->lineage),
@@ -73,9 +114,10 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
           [config] { config->threads = 0; }),
       "CPU threads. auto is the least of the CPU affinity, the cgroup quota "
       "and OMP_NUM_THREADS.");
-  add("data_dir", Path(&config->data_dir, base),
-      "Directory of the token shards.");
-  add("shard", OrNone(Path(shard, ""), shard),
+  add_path("data_dir", Path(&config->data_dir, base),
+           "Directory of the token shards.");
+  add_path(
+      "shard", OrNone(Path(shard, ""), shard),
       "Shard or file pattern to train on, relative to `data_dir`. Omit it for "
       "leased data.");
   add("mixture",
@@ -86,9 +128,9 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
       Choice<TokenFormat>(&config->dtype, {{"uint16", TokenFormat::kUint16},
                                            {"uint32", TokenFormat::kUint32}}),
       "Token id width, for shards with no header or manifest.");
-  add("scratch", Path(&config->scratch, base),
-      "Directory for the session, checkpoints and outgoing updates. Each "
-      "worker needs its own.");
+  add_path("scratch", Path(&config->scratch, base),
+           "Directory for the session, checkpoints and outgoing updates. Each "
+           "worker needs its own.");
   add("micro_batch", Count(&config->micro_batch, 0u, 1u << 20),
       "Sequences per forward pass; 0 is the whole batch. Smaller values save "
       "memory.");
@@ -124,14 +166,13 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
                  "a setting of the run: it belongs in the coordinator's "
                  "run.yaml, which hands it to every worker; remove it here");
   }
-  for (const char* later : {"certificates"}) {
-    table.Refuse(later, "not available yet in this build; remove it");
-  }
+  table.Refuse("certificates", "the key is called `credentials`");
   return table;
 }
 
-absl::StatusOr<LoadedWorker> ParseWorkerConfig(const std::string& path,
-                                               absl::string_view text) {
+absl::StatusOr<LoadedWorker> ParseWorkerConfig(
+    const std::string& path, absl::string_view text,
+    const WorkerOverrides& overrides) {
   ConfigErrors errors(path);
   Node root;
   if (!ParseDocument(text, &errors, &root)) return errors.ToStatus();
@@ -144,7 +185,21 @@ absl::StatusOr<LoadedWorker> ParseWorkerConfig(const std::string& path,
   }
   std::string shard;
   FieldTable table = WorkerFileTable(&config, &shard, base);
+  Override(overrides, root);
   table.Read(root, &errors);
+  if (root.Find("coordinator") == nullptr && !overrides.has_token &&
+      !HasCredentials(CredentialsDirOf(config))) {
+    errors.Add(table.Where("coordinator"), "coordinator",
+               "required key is missing; expected HOST:PORT here or in "
+               "--coordinator, or a token in DILOCO_JOIN_TOKEN");
+  }
+  for (auto& [name, weight] : config.mixture) {
+    const absl::StatusOr<std::string> expanded = ExpandVariables(name);
+    if (!expanded.ok())
+      errors.Add(table.Where("mixture"), "mixture",
+                 expanded.status().message());
+    name = expanded.value_or(name);
+  }
   if (!shard.empty() && !config.mixture.empty()) {
     errors.Add(
         table.Where("mixture"), "mixture",
@@ -162,10 +217,12 @@ absl::StatusOr<LoadedWorker> ParseWorkerConfig(const std::string& path,
   return loaded;
 }
 
-absl::StatusOr<LoadedWorker> LoadWorkerConfig(FileSystem* fs,
-                                              const std::string& path) {
+absl::StatusOr<LoadedWorker> LoadWorkerConfig(
+    FileSystem* fs, const std::string& path, const WorkerOverrides& overrides) {
+  if (path.empty())
+    return ParseWorkerConfig("no --config file", "device: auto", overrides);
   ASSIGN_OR_RETURN(const std::string text, ReadConfigFile(fs, path));
-  return ParseWorkerConfig(path, text);
+  return ParseWorkerConfig(path, text, overrides);
 }
 
 std::string PrintWorkerConfig(const WorkerConfig& config) {

@@ -7,6 +7,7 @@
 #define WORKER_CONFIG_H_
 
 #include <cstdint>
+#include <map>
 #include <string>
 #include <vector>
 
@@ -23,8 +24,9 @@ namespace diloco {
 // Paths are absolute or relative to the process's directory (those in the file
 // are relative to the file).
 struct WorkerConfig {
-  std::string coordinator;  // HOST:PORT.
-  std::string name;
+  std::string coordinator;  // HOST:PORT. Empty: from token or credentials.
+  std::string name;         // Empty: the certificate's or the host's.
+  std::string credentials;  // Empty: inside `scratch`.
   std::string run;      // Joins only this run; empty: whatever is served there.
   std::string lineage;  // Likewise, 16 bytes; empty: not pinned.
   std::string device = "auto";
@@ -49,17 +51,28 @@ struct WorkerConfig {
   std::string metrics;         // HOST:PORT to serve /metrics on; empty: not.
 };
 
+std::string CredentialsDirOf(const WorkerConfig& config);
+
+// What flags and the environment add to the file.
+struct WorkerOverrides {
+  std::map<std::string, std::string> values;  // By key; paths are absolute.
+  bool has_token = false;
+};
+
 struct LoadedWorker {
   WorkerConfig config;
   std::vector<std::string> warnings;  // "file:line:col: key: message".
 };
 
 // INVALID_ARGUMENT with all errors, one a line as "file:line:col: path.to.key:
-// message". Does not look at the data: the shard is opened at start.
-absl::StatusOr<LoadedWorker> LoadWorkerConfig(FileSystem* fs,
-                                              const std::string& path);
-absl::StatusOr<LoadedWorker> ParseWorkerConfig(const std::string& path,
-                                               absl::string_view text);
+// message". Does not look at the data: the shard is opened at start. An empty
+// `path` means no file.
+absl::StatusOr<LoadedWorker> LoadWorkerConfig(
+    FileSystem* fs, const std::string& path,
+    const WorkerOverrides& overrides = {});
+absl::StatusOr<LoadedWorker> ParseWorkerConfig(
+    const std::string& path, absl::string_view text,
+    const WorkerOverrides& overrides = {});
 
 // `config` and `shard` outlive the table. `base` is the file's directory.
 FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,

@@ -5,14 +5,18 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
+#include <filesystem>
 #include <memory>
 #include <optional>
 #include <string>
 #include <thread>
 #include <utility>
 
+#include "absl/strings/ascii.h"
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_replace.h"
+#include "common/base/host_name.h"
 #include "common/base/ids.h"
 #include "common/base/log_output.h"
 #include "common/base/logging.h"
@@ -22,6 +26,8 @@
 #include "common/base/status_macros.h"
 #include "common/data/token_files.h"
 #include "common/metrics/process_metrics.h"
+#include "common/security/credentials.h"
+#include "common/security/token.h"
 #include "worker/config.h"
 #include "worker/runtime/agent.h"
 #include "worker/runtime/read_ahead.h"
@@ -30,6 +36,7 @@
 #include "worker/train/device.h"
 #include "worker/train/torch_trainer.h"
 #include "worker/transport/grpc_port.h"
+#include "worker/transport/identity.h"
 
 namespace diloco {
 namespace {
@@ -83,7 +90,52 @@ void EndWhenDrainIsOver(const WorkerConfig& config) {
 // SIGUSR1 sets it, the agent takes it.
 std::atomic<bool> checkpoint_requested{false};
 
-absl::Status RunAgent(const WorkerConfig& config, bool take_over) {
+std::string Variable(const std::string& name) {
+  const char* value = std::getenv(name.c_str());
+  return value == nullptr ? "" : value;
+}
+
+// A key of the worker file that a flag or a DILOCO_ variable can set.
+struct KeyFlag {
+  const char* name;
+  bool is_path;
+  const char* help;
+  std::string value = "";
+};
+
+WorkerOverrides OverridesOf(absl::Span<const KeyFlag> flags) {
+  WorkerOverrides overrides;
+  overrides.has_token = !Variable(kTokenVariable).empty();
+  for (const KeyFlag& flag : flags) {
+    const std::string key = absl::StrReplaceAll(flag.name, {{"-", "_"}});
+    std::string value = flag.value.empty()
+                            ? Variable("DILOCO_" + absl::AsciiStrToUpper(key))
+                            : flag.value;
+    if (value.empty()) continue;
+    std::error_code ignored;
+    if (flag.is_path && value[0] != '~' && value[0] != '$')
+      value = std::filesystem::absolute(value, ignored);
+    overrides.values[key] = value;
+  }
+  return overrides;
+}
+
+// Completes the name and the address. Null in plain text.
+absl::StatusOr<std::unique_ptr<WorkerIdentity>> Identify(WorkerConfig& config) {
+  const IdentityOptions options = {CredentialsDirOf(config),
+                                   Variable(kTokenVariable), config.coordinator,
+                                   config.name, config.connect_timeout};
+  if (config.name.empty()) config.name = ShortHostName();
+  if (options.token.empty() && config.credentials.empty() &&
+      !HasCredentials(options.dir))
+    return nullptr;
+  ASSIGN_OR_RETURN(auto identity, WorkerIdentity::Establish(options));
+  config.name = identity->name();
+  config.coordinator = identity->coordinator();
+  return identity;
+}
+
+absl::Status RunAgent(WorkerConfig& config, bool take_over) {
   FileSystem* const fs = FileSystem::Posix();
   Weights sources = config.mixture;
   if (!config.shard.empty()) sources = {{config.shard, 1}};
@@ -109,6 +161,9 @@ absl::Status RunAgent(const WorkerConfig& config, bool take_over) {
     ASSIGN_OR_RETURN(http, MetricsServer::Start(config.metrics, &metrics,
                                                 [] { return std::string(); }));
   }
+  const auto identity = Identify(config);
+  if (!identity.ok())
+    return ShutdownRequested() ? absl::OkStatus() : identity.status();
   ASSIGN_OR_RETURN(std::unique_ptr<CoordinatorPort> port,
                    MakeGrpcPort({.coordinator = config.coordinator,
                                  .bulk_rate = config.bulk_max_rate,
@@ -167,7 +222,9 @@ int RunWorker(int argc, char** argv) {
   std::string log_level = "info";
   std::string log_format = "text";
   bool take_over = false;
-  Flags flags("run", "Joins a run and trains until it ends.");
+  Flags flags("run",
+              "Joins a run and trains until it ends. An invitation goes in "
+              "DILOCO_JOIN_TOKEN.");
   flags.Text("config", &config_path,
              "worker file (see deploy/examples/worker.yaml)");
   flags.Text("log-level", &log_level, "debug, info, warning or error");
@@ -175,7 +232,15 @@ int RunWorker(int argc, char** argv) {
              "text, or json for one object per line");
   flags.Switch("take-over", &take_over,
                "replace a running worker that has the same name");
-  flags.Require("config");
+  KeyFlag keys[] = {
+      {"coordinator", false, "HOST:PORT (or DILOCO_COORDINATOR)"},
+      {"name", false, "this worker's name (or DILOCO_NAME)"},
+      {"device", false, "auto, cpu, cuda or cuda:N (or DILOCO_DEVICE)"},
+      {"shard", true, "token file or quoted pattern (or DILOCO_SHARD)"},
+      {"data-dir", true, "directory of leased data (or DILOCO_DATA_DIR)"},
+      {"scratch", true,
+       "directory for state and credentials (or DILOCO_SCRATCH)"}};
+  for (KeyFlag& key : keys) flags.Text(key.name, &key.value, key.help);
   if (const std::optional<int> code = flags.Parse(argc, argv)) return *code;
   LogLevel level;
   if (!ParseLogLevel(log_level, &level)) {
@@ -190,8 +255,8 @@ int RunWorker(int argc, char** argv) {
   SetLogLevel(level);
   SetLogComponent("worker");
   InstallShutdownHandler([] { checkpoint_requested = true; });
-  const absl::StatusOr<LoadedWorker> loaded =
-      LoadWorkerConfig(FileSystem::Posix(), config_path);
+  absl::StatusOr<LoadedWorker> loaded =
+      LoadWorkerConfig(FileSystem::Posix(), config_path, OverridesOf(keys));
   if (!loaded.ok()) {
     PrintStartupError(loaded.status().message());
     return kExitUsage;

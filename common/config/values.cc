@@ -10,6 +10,7 @@
 #include "absl/strings/str_format.h"
 #include "absl/strings/strip.h"
 #include "common/base/ids.h"
+#include "common/config/expand.h"
 #include "common/config/numbers.h"
 
 namespace diloco {
@@ -121,9 +122,24 @@ std::string Resolve(const std::string& base, const std::string& path) {
   return path == "." ? base : JoinPath(base, path);
 }
 
+// Returns the problem, or "". A path that exists as written is not expanded.
+std::string ReadPath(const Node& node, const std::string& base,
+                     std::string* path) {
+  if (std::string problem = NotText(node); !problem.empty()) return problem;
+  absl::StatusOr<std::string> text = node.text;
+  if (!FileSystem::Posix()->Exists(Resolve(base, node.text)))
+    text = ExpandVariables(node.text);
+  if (text.ok()) *path = Resolve(base, *text);
+  return std::string(text.status().message());
+}
+
 }  // namespace
 
 std::string HostPortProblem(absl::string_view text) {
+  if (const size_t end = text.find("://"); end != absl::string_view::npos) {
+    return absl::StrCat("it is a URL: remove \"", text.substr(0, end + 3),
+                        "\" and any path");
+  }
   const size_t colon = text.rfind(':');
   if (colon == absl::string_view::npos) return "the port is missing";
   const absl::string_view host = text.substr(0, colon);
@@ -153,7 +169,8 @@ std::string HostPortProblem(absl::string_view text) {
   if (std::string problem = ParseCount(port, &number); !problem.empty()) {
     return absl::StrCat("the port: ", problem);
   }
-  if (number > 65535 || !absl::ascii_isdigit(port.back())) {
+  if (number > 65535 ||
+      !std::all_of(port.begin(), port.end(), absl::ascii_isdigit)) {
     return "the port is out of bounds";
   }
   return "";
@@ -316,8 +333,9 @@ Value Bool(bool* target) {
   value.read = [target](const Node& node) -> std::string {
     std::string problem = NotPlain(node, "true or false");
     if (!problem.empty()) return problem;
-    if (node.text != "true" && node.text != "false") return "it is neither";
-    *target = node.text == "true";
+    const std::string word = absl::AsciiStrToLower(node.text);
+    if (word != "true" && word != "false") return "it is neither";
+    *target = word == "true";
     return "";
   };
   value.print = [target]() -> std::string {
@@ -372,9 +390,7 @@ Value HostPort(std::string* target) {
 Value Path(std::string* target, std::string base) {
   Value value = Text(target, "a path");
   value.read = [target, base = std::move(base)](const Node& node) {
-    std::string problem = NotText(node);
-    if (problem.empty()) *target = Resolve(base, node.text);
-    return problem;
+    return ReadPath(node, base, target);
   };
   return value;
 }
@@ -472,15 +488,15 @@ Value PathList(std::vector<std::string>* target, std::string base) {
                 base = std::move(base)](const Node& node) -> std::string {
     std::vector<std::string> paths;
     if (node.kind != Node::Kind::kList) {
-      if (std::string problem = NotText(node); !problem.empty()) return problem;
-      paths.push_back(Resolve(base, node.text));
+      std::string problem = ReadPath(node, base, &paths.emplace_back());
+      if (!problem.empty()) return problem;
     }
     for (size_t i = 0; i < node.items.size(); ++i) {
       const Node& item = node.items[i];
-      if (std::string problem = NotText(item); !problem.empty()) {
+      if (std::string problem = ReadPath(item, base, &paths.emplace_back());
+          !problem.empty()) {
         return absl::StrCat("item ", i + 1, ": ", problem);
       }
-      paths.push_back(Resolve(base, item.text));
     }
     if (paths.empty()) return "the list is empty";
     *target = std::move(paths);

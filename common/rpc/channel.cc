@@ -6,11 +6,18 @@
 #include <grpcpp/support/channel_arguments.h>
 
 #include "common/rpc/keepalive.h"
+#include "common/rpc/tls.h"
 
 namespace diloco {
 
 std::shared_ptr<grpc::Channel> MakeChannel(const std::string& target,
                                            ChannelKind kind) {
+  return MakeChannelAs(CredentialsInUse().get(), target, kind);
+}
+
+std::shared_ptr<grpc::Channel> MakeChannelAs(const Credentials* credentials,
+                                             const std::string& target,
+                                             ChannelKind kind) {
   KeepGrpc();
   grpc::ChannelArguments args;
   // gRPC would send even loopback connections through http_proxy.
@@ -30,8 +37,14 @@ std::shared_ptr<grpc::Channel> MakeChannel(const std::string& target,
   // A coordinator may come back at another address; gRPC would wait 30 s.
   args.SetInt(GRPC_ARG_DNS_MIN_TIME_BETWEEN_RESOLUTIONS_MS, 2000);
   if (kind == ChannelKind::kBulk) args.SetInt(GRPC_ARG_ENABLE_RETRIES, 0);
-  return grpc::CreateCustomChannel(target, grpc::InsecureChannelCredentials(),
-                                   args);
+  return grpc::CreateCustomChannel(
+      target,
+      credentials == nullptr
+          ? grpc::InsecureChannelCredentials()
+          : grpc::SslCredentials({credentials->authority,
+                                  credentials->identity.key,
+                                  credentials->identity.chain}),
+      args);
 }
 
 void KeepGrpc() {

@@ -1,5 +1,5 @@
 // Client channels, all made here so that limits, keepalive and proxy rules hold
-// everywhere. Plaintext; certificates come with common/rpc/tls.
+// everywhere. Plain text, unless the process has credentials (tls.h).
 //
 //   auto channel = MakeChannel("10.0.0.5:7600", ChannelKind::kControl);
 //

@@ -28,12 +28,13 @@ class RefusingService final : public grpc::CallbackGenericService {
 }  // namespace
 
 HoldingServer::HoldingServer(const std::string& address,
-                             const std::string& reason, absl::Duration delay)
-    : thread_([this, address, reason, delay] {
+                             const std::string& reason, absl::Duration delay,
+                             const CertifiedKey* tls)
+    : thread_([this, address, reason, delay, tls] {
         if (WaitForEnd(delay)) return;
         RefusingService service(reason);
         // If the address is unusable, the real server will say so.
-        const auto server = RpcServer::Start(address, {}, &service);
+        const auto server = RpcServer::Start(address, {}, &service, tls);
         if (server.ok()) (*server)->SetNotServing();
         while (!WaitForEnd(absl::Hours(1))) continue;
       }) {}

@@ -11,11 +11,13 @@
 
 namespace diloco {
 
+struct CertifiedKey;
+
 class HoldingServer {
  public:
   // Listens from `delay` on, so a quick start never opens it.
   HoldingServer(const std::string& address, const std::string& reason,
-                absl::Duration delay);
+                absl::Duration delay, const CertifiedKey* tls = nullptr);
   // The address is free again when this returns.
   ~HoldingServer();
 

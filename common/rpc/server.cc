@@ -15,6 +15,7 @@
 #include "common/rpc/channel.h"
 #include "common/rpc/cut_connections.h"
 #include "common/rpc/keepalive.h"
+#include "common/security/certificate.h"
 
 namespace diloco {
 namespace {
@@ -33,6 +34,24 @@ constexpr int kStreamWindowBytes = 2 << 20;
 // Calls have so long to end once they are cancelled.
 constexpr absl::Duration kCancelTime = absl::Seconds(1);
 
+// Limits for a port that strangers can reach.
+constexpr int kHandshakeMs = 10'000;
+constexpr int kIdleMs = 300'000;
+constexpr int kStreamsPerConnection = 32;
+
+std::shared_ptr<grpc::ServerCredentials> Secure(const CertifiedKey& tls,
+                                                grpc::ServerBuilder& builder) {
+  builder.AddChannelArgument(GRPC_ARG_SERVER_HANDSHAKE_TIMEOUT_MS,
+                             kHandshakeMs);
+  builder.AddChannelArgument(GRPC_ARG_MAX_CONNECTION_IDLE_MS, kIdleMs);
+  builder.AddChannelArgument(GRPC_ARG_MAX_CONCURRENT_STREAMS,
+                             kStreamsPerConnection);
+  grpc::SslServerCredentialsOptions options(
+      GRPC_SSL_REQUEST_CLIENT_CERTIFICATE_BUT_DONT_VERIFY);
+  options.pem_key_cert_pairs = {{tls.key, tls.chain}};
+  return grpc::SslServerCredentials(options);
+}
+
 }  // namespace
 
 absl::Status CheckCanListen(const std::string& address) {
@@ -46,7 +65,7 @@ absl::Status CheckCanListen(const std::string& address) {
 
 absl::StatusOr<std::unique_ptr<RpcServer>> RpcServer::Start(
     const std::string& address, const std::vector<grpc::Service*>& services,
-    grpc::CallbackGenericService* others) {
+    grpc::CallbackGenericService* others, const CertifiedKey* tls) {
   // gRPC would say no more than that it failed, and log lines of its own.
   RETURN_IF_ERROR(CheckCanListen(address));
 
@@ -66,7 +85,10 @@ absl::StatusOr<std::unique_ptr<RpcServer>> RpcServer::Start(
   quota.Resize(kQuotaBytes);
   builder.SetResourceQuota(quota);
   int bound = 0;
-  builder.AddListeningPort(address, grpc::InsecureServerCredentials(), &bound);
+  builder.AddListeningPort(address,
+                           tls == nullptr ? grpc::InsecureServerCredentials()
+                                          : Secure(*tls, builder),
+                           &bound);
   for (grpc::Service* service : services) builder.RegisterService(service);
   if (others != nullptr) builder.RegisterCallbackGenericService(others);
 

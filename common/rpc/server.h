@@ -18,6 +18,8 @@
 
 namespace diloco {
 
+struct CertifiedKey;
+
 // Whether a server could be started on `address` now; errors as
 // RpcServer::Start's. For who wants to know before doing anything else.
 absl::Status CheckCanListen(const std::string& address);
@@ -27,10 +29,12 @@ class RpcServer {
   // `address` is host:port, port 0 picks one. The services are not owned and
   // outlive the server. INVALID_ARGUMENT: malformed or no address of this
   // machine; UNAVAILABLE: it is in use; the text names it. `others` answers
-  // unknown methods.
+  // unknown methods. With `tls`, any client certificate passes the handshake:
+  // the services must verify it, and can then say why they refuse it.
   static absl::StatusOr<std::unique_ptr<RpcServer>> Start(
       const std::string& address, const std::vector<grpc::Service*>& services,
-      grpc::CallbackGenericService* others = nullptr);
+      grpc::CallbackGenericService* others = nullptr,
+      const CertifiedKey* tls = nullptr);
   // Shutdown without grace, if not done yet.
   ~RpcServer();
 

@@ -54,7 +54,8 @@ CommandSpec BackupCommand() {
   command.details =
       "Safe while the coordinator runs. The copy is consistent, and appears\n"
       "only after it has been verified. Leftovers of an interrupted backup\n"
-      "are removed. To run from a backup, use restore.\n";
+      "are removed. To run from a backup, use restore. With TLS, a backup\n"
+      "holds the run's private keys.\n";
   command.example = "  dilococtl backup state --out /backup/state-monday\n";
   command.run = RunBackup;
   return command;

@@ -6,6 +6,7 @@
 #include "common/base/status_macros.h"
 #include "common/rpc/channel.h"
 #include "common/rpc/status_codec.h"
+#include "common/rpc/tls.h"
 
 namespace diloco {
 namespace {
@@ -16,7 +17,8 @@ constexpr absl::Duration kDescribeDeadline = absl::Seconds(60);
 absl::Status FromGrpc(const grpc::Status& status,
                       const std::string& coordinator) {
   if (status.ok()) return absl::OkStatus();
-  const absl::Status error = FromGrpcStatus(status);
+  const absl::Status error = ExplainTlsFailure(
+      FromGrpcStatus(status), CredentialsInUse().get(), coordinator);
   if (absl::IsUnavailable(error)) {
     return absl::Status(error.code(),
                         absl::StrCat("coordinator ", coordinator,

@@ -78,6 +78,8 @@ const std::vector<FlagSpec>& GlobalFlags() {
   static const auto* const kFlags = new std::vector<FlagSpec>{
       {"coordinator", "HOST:PORT",
        "coordinator address (default: 127.0.0.1:7600)"},
+      {"credentials", "DIR",
+       "for TLS, such as STATE/operator (or DILOCO_CREDENTIALS)"},
       {"json", "", "print JSON instead of text"},
       {"help", "", "show this help"},
   };
@@ -134,7 +136,7 @@ absl::StatusOr<Invocation> ParseInvocation(const CommandSpec& command,
     } else if (name == "json") {
       invocation.json = true;
     } else if (name == "coordinator") {
-      invocation.coordinator = value;
+      invocation.coordinator = invocation.flags[name] = value;
     } else {
       invocation.flags[name] = value;
     }

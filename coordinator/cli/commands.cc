@@ -8,6 +8,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/edit_distance.h"
 #include "common/base/utf8.h"
+#include "coordinator/cli/access.h"
 
 namespace diloco {
 namespace {
@@ -39,7 +40,9 @@ absl::StatusOr<Invocation> TakeGlobals(std::vector<std::string>& args,
   globals.flags = {{"version", "", ""}};
   std::vector<std::string> before;
   while (!args.empty() && !args[0].empty() && args[0][0] == '-') {
-    const bool takes_value = args[0] == "--coordinator" && args.size() > 1;
+    const bool takes_value =
+        (args[0] == "--coordinator" || args[0] == "--credentials") &&
+        args.size() > 1;
     before.push_back(args[0]);
     args.erase(args.begin());
     if (takes_value) {
@@ -66,14 +69,16 @@ absl::Status FlushOutput() {
 }
 
 std::vector<CommandSpec> AllCommands() {
-  return {
-      StatusCommand(),   WatchCommand(),   ReportCommand(), PauseCommand(),
-      ResumeCommand(),   StopCommand(),    DrainCommand(),  EvictCommand(),
-      SetCommand(),      DecayCommand(),   ExportCommand(), ConfigCommand(),
-      PlanCommand(),     InspectCommand(), VerifyCommand(), HistoryCommand(),
-      LedgerCommand(),   DataCommand(),    BackupCommand(), RestoreCommand(),
-      RollbackCommand(), ForkCommand(),    RefoldCommand(), RepairCommand(),
-      VersionCommand()};
+  return {StatusCommand(),   WatchCommand(),      ReportCommand(),
+          PauseCommand(),    ResumeCommand(),     StopCommand(),
+          DrainCommand(),    EvictCommand(),      InviteCommand(),
+          RevokeCommand(),   IdentitiesCommand(), LoginCommand(),
+          SetCommand(),      DecayCommand(),      ExportCommand(),
+          ConfigCommand(),   PlanCommand(),       InspectCommand(),
+          VerifyCommand(),   HistoryCommand(),    LedgerCommand(),
+          DataCommand(),     BackupCommand(),     RestoreCommand(),
+          RollbackCommand(), ForkCommand(),       RefoldCommand(),
+          RepairCommand(),   VersionCommand()};
 }
 
 int RunDilococtl(const std::vector<std::string>& args) {
@@ -100,6 +105,10 @@ int RunDilococtl(const std::vector<std::string>& args) {
         ParseInvocation(command, *globals, rest, &help);
     if (!invocation.ok()) return Complain(invocation.status());
     if (help) return Print(CommandHelp(command));
+    if (!command.local) {
+      const absl::Status applied = ApplyCredentials(*invocation);
+      if (!applied.ok()) return Complain(applied);
+    }
     return Finish(command.run(*invocation));
   }
   const std::string nearest = NearestName(rest[0], names);

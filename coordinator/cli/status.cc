@@ -142,6 +142,9 @@ std::string StatusText(const v1::StatusResponse& status) {
           ? "ready"
           : absl::StrCat("not ready: ", Printable(status.not_ready_reason())),
       "\n");
+  if (!status.warning().empty()) {
+    absl::StrAppend(&text, "  warning   ", Printable(status.warning()), "\n");
+  }
   if (status.workers_size() == 0) return text + "  no worker has joined\n";
   absl::StrAppend(&text,
                   absl::StrFormat("  %-14s %-10s %7s %9s %8s %8s %9s  %s\n",

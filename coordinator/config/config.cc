@@ -74,6 +74,11 @@ class Checker {
     CheckData();
     CheckEval();
     CheckExports();
+    CheckSecurityFields(table_, config.security, &errors_);
+    if (config.security.tls != TlsMode::kOff &&
+        !config.security.hosts.empty() && !table_.IsSet("listen.control")) {
+      config.listen.control = "0.0.0.0:7600";
+    }
     RETURN_IF_ERROR(errors_.ToStatus());
     loaded_.warnings = table_.warnings();
     return std::move(loaded_);

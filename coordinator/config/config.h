@@ -28,6 +28,7 @@
 #include "common/model/model_config.h"
 #include "common/model/safetensors.h"
 #include "common/tensor/layout.h"
+#include "coordinator/config/security_config.h"
 #include "coordinator/core/machine.h"
 
 namespace diloco {
@@ -171,6 +172,8 @@ struct RunConfig {
     std::string metrics = "127.0.0.1:7601";  // Empty: not served.
     uint32_t upload_slots = 8;
   } listen;
+
+  SecurityConfig security;
 
   struct State {
     std::string dir = "state";

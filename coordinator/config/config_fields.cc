@@ -532,6 +532,7 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
              .value = NotYet(Only(&extras->only, "pause"), {"rollback"}),
              .doc = "Action when a guard trips.",
              .change = at_once});
+  AddSecurityFields(table, &config->security, base);
   table.Add({.path = "listen.control",
              .value = HostPort(&config->listen.control),
              .doc = "Address that workers and `dilococtl` connect to.",

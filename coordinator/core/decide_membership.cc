@@ -228,6 +228,9 @@ absl::StatusOr<std::string> WorkerOfSession(const State& state,
       if (worker.membership == Membership::kEvicted) return Evicted(name);
       return name;
     }
+  }
+  // Only now: a worker could claim another's live session as its previous one.
+  for (const auto& [name, worker] : state.workers) {
     if (session == worker.replaced_session ||
         session == worker.previous_session) {
       return absl::PermissionDeniedError(absl::StrCat(

@@ -1,1 +1,1 @@
-diloco_library(coordinator_offline PUBLIC coordinator_core coordinator_store coordinator_aggregate)
+diloco_library(coordinator_offline PUBLIC coordinator_core coordinator_store coordinator_aggregate PRIVATE common_security)

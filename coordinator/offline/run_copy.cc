@@ -10,6 +10,7 @@
 #include "common/base/status_macros.h"
 #include "common/io/path.h"
 #include "common/io/remove_tree.h"
+#include "common/security/credentials.h"
 #include "coordinator/offline/copy.h"
 #include "coordinator/offline/run_archive.h"
 #include "coordinator/offline/verify.h"
@@ -84,6 +85,23 @@ absl::StatusOr<RunCopy> CopyFiles(FileSystem* fs, const std::string& state_dir,
   return result;
 }
 
+// Keys, identities and audit logs, which only their owner may read.
+absl::Status CopyPrivateFiles(FileSystem* fs, const std::string& from,
+                              const std::string& to) {
+  for (const char* dir : {"security", "operator"}) {
+    if (!fs->Exists(JoinPath(from, dir))) continue;
+    ASSIGN_OR_RETURN(const auto names, fs->List(JoinPath(from, dir)));
+    for (const std::string& name : names) {
+      if (name.starts_with('.')) continue;
+      const std::string path = JoinPath(dir, name);
+      ASSIGN_OR_RETURN(const std::string content,
+                       ReadFile(fs, JoinPath(from, path)));
+      RETURN_IF_ERROR(WritePrivateFile(JoinPath(to, path), content));
+    }
+  }
+  return absl::OkStatus();
+}
+
 absl::Status Verify(FileSystem* fs, const std::string& dir) {
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                    RunArchive::Read(fs, dir));
@@ -132,6 +150,7 @@ absl::StatusOr<RunCopy> CopyRun(
     TreeCopy copy(fs, state_dir, partial, progress);
     absl::StatusOr<RunCopy> result = CopyFiles(fs, state_dir, options, copy);
     last = result.status();
+    if (last.ok()) last = CopyPrivateFiles(fs, state_dir, partial);
     // First, as a run with losses may have to go back to be whole.
     if (last.ok()) last = finish(partial, *result);
     if (last.ok()) last = Verify(fs, partial);

@@ -8,6 +8,7 @@
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/security/session_tag.h"
 #include "coordinator/core/auto_codec.h"
 #include "coordinator/core/soft.h"
 #include "coordinator/store/state_dir.h"
@@ -162,7 +163,7 @@ void CoordinatorImpl::Join(JoinEvent event, Fencing last_seen,
   }
   const absl::Status fencing = CheckFencing(last_seen);
   if (!fencing.ok()) return done(fencing);
-  event.new_session = options_.random_bytes(16);
+  event.new_session = TagSession(options_.random_bytes(16), event.worker);
   sequencer_->Post([this, event = std::move(event), settings_digest,
                     done = std::move(done)](bool alive) {
     if (!alive)

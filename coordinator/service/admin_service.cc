@@ -20,13 +20,14 @@ constexpr size_t kMaxEventsBytes = 3 << 20;
 }  // namespace
 
 grpc::ServerUnaryReactor* AdminService::GetStatus(
-    grpc::CallbackServerContext*, const v1::StatusRequest* request,
+    grpc::CallbackServerContext* context, const v1::StatusRequest* request,
     v1::StatusResponse* response) {
-  return HandleUnary(context_, "GetStatus", *request, kSmallRequest,
+  return HandleUnary(context_, *context, "GetStatus", *request, kSmallRequest,
                      [&](const std::shared_ptr<UnaryCall>& call) {
-                       Coordinator* const coordinator = context_.coordinator;
-                       coordinator->GetStatus(Answer<StatusReport>(
-                           call, [response](const StatusReport& report) {
+                       context_.coordinator->GetStatus(Answer<StatusReport>(
+                           call, [response, warning = context_.warning](
+                                     const StatusReport& report) {
+                             response->set_warning(warning);
                              EncodeStatus(report, response);
                            }));
                        return absl::OkStatus();
@@ -34,10 +35,10 @@ grpc::ServerUnaryReactor* AdminService::GetStatus(
 }
 
 grpc::ServerUnaryReactor* AdminService::GetEvents(
-    grpc::CallbackServerContext*, const v1::EventsRequest* request,
+    grpc::CallbackServerContext* context, const v1::EventsRequest* request,
     v1::EventsResponse* response) {
   return HandleUnary(
-      context_, "GetEvents", *request, kSmallRequest,
+      context_, *context, "GetEvents", *request, kSmallRequest,
       [&](const std::shared_ptr<UnaryCall>& call) {
         Coordinator* const coordinator = context_.coordinator;
         const absl::Duration max_wait =
@@ -53,10 +54,11 @@ grpc::ServerUnaryReactor* AdminService::GetEvents(
 }
 
 grpc::ServerUnaryReactor* AdminService::Change(
-    const char* method, const google::protobuf::MessageLite& request,
-    Event event, std::string message, v1::AdminReply* response) {
+    grpc::CallbackServerContext* context, const char* method,
+    const google::protobuf::Message& request, Event event, std::string message,
+    v1::AdminReply* response) {
   return HandleUnary(
-      context_, method, request, kSmallRequest,
+      context_, *context, method, request, kSmallRequest,
       [&](const std::shared_ptr<UnaryCall>& call) {
         Coordinator* const coordinator = context_.coordinator;
         coordinator->Admin(
@@ -74,17 +76,17 @@ grpc::ServerUnaryReactor* AdminService::Change(
 }
 
 grpc::ServerUnaryReactor* AdminService::SetPaused(
-    grpc::CallbackServerContext*, const v1::SetPausedRequest* request,
+    grpc::CallbackServerContext* context, const v1::SetPausedRequest* request,
     v1::AdminReply* response) {
   return Change(
-      "SetPaused", *request,
+      context, "SetPaused", *request,
       PauseEvent{.paused = request->paused(), .reason = request->reason()},
       request->paused() ? "paused: no round opens until resume" : "resumed",
       response);
 }
 
 grpc::ServerUnaryReactor* AdminService::StopRun(
-    grpc::CallbackServerContext*, const v1::StopRunRequest* request,
+    grpc::CallbackServerContext* context, const v1::StopRunRequest* request,
     v1::AdminReply* response) {
   StopEvent event{.after_round = std::nullopt, .reason = request->reason()};
   std::string message = "the run ends after the current round";
@@ -92,14 +94,14 @@ grpc::ServerUnaryReactor* AdminService::StopRun(
     event.after_round = request->after_round();
     message = absl::StrCat("the run ends after round ", request->after_round());
   }
-  return Change("StopRun", *request, std::move(event), std::move(message),
-                response);
+  return Change(context, "StopRun", *request, std::move(event),
+                std::move(message), response);
 }
 
 grpc::ServerUnaryReactor* AdminService::DrainWorker(
-    grpc::CallbackServerContext*, const v1::WorkerRequest* request,
+    grpc::CallbackServerContext* context, const v1::WorkerRequest* request,
     v1::AdminReply* response) {
-  return Change("DrainWorker", *request,
+  return Change(context, "DrainWorker", *request,
                 DrainEvent{.worker = request->worker()},
                 absl::StrCat("worker ", request->worker(),
                              " finishes its window and leaves"),
@@ -107,10 +109,10 @@ grpc::ServerUnaryReactor* AdminService::DrainWorker(
 }
 
 grpc::ServerUnaryReactor* AdminService::EvictWorker(
-    grpc::CallbackServerContext*, const v1::WorkerRequest* request,
+    grpc::CallbackServerContext* context, const v1::WorkerRequest* request,
     v1::AdminReply* response) {
   return Change(
-      "EvictWorker", *request,
+      context, "EvictWorker", *request,
       EvictEvent{.worker = request->worker(), .reason = request->reason()},
       absl::StrCat("worker ", request->worker(),
                    " is out and may not join again"),
@@ -121,7 +123,7 @@ grpc::ServerUnaryReactor* AdminService::ChangeSettings(
     grpc::CallbackServerContext* context,
     const v1::ChangeSettingsRequest* request, v1::AdminReply* response) {
   return HandleUnary(
-      context_, "ChangeSettings", *request, kSmallRequest,
+      context_, *context, "ChangeSettings", *request, kSmallRequest,
       [&](const std::shared_ptr<UnaryCall>& call) -> absl::Status {
         ASSIGN_OR_RETURN(SettingsChange change,
                          DecodeSettingsChange(*request, context->peer()));
@@ -139,9 +141,9 @@ grpc::ServerUnaryReactor* AdminService::ChangeSettings(
 }
 
 grpc::ServerUnaryReactor* AdminService::GetSettings(
-    grpc::CallbackServerContext*, const v1::SettingsRequest* request,
+    grpc::CallbackServerContext* context, const v1::SettingsRequest* request,
     v1::SettingsResponse* response) {
-  return HandleUnary(context_, "GetSettings", *request, kSmallRequest,
+  return HandleUnary(context_, *context, "GetSettings", *request, kSmallRequest,
                      [&](const std::shared_ptr<UnaryCall>& call) {
                        context_.coordinator->GetSettings(Answer<SettingsReport>(
                            call, [response](const SettingsReport& report) {
@@ -152,10 +154,10 @@ grpc::ServerUnaryReactor* AdminService::GetSettings(
 }
 
 grpc::ServerUnaryReactor* AdminService::DescribeExport(
-    grpc::CallbackServerContext*, const v1::ExportRequest* request,
+    grpc::CallbackServerContext* context, const v1::ExportRequest* request,
     v1::ExportDescription* response) {
   return HandleUnary(
-      context_, "DescribeExport", *request, kSmallRequest,
+      context_, *context, "DescribeExport", *request, kSmallRequest,
       [&](const std::shared_ptr<UnaryCall>& call) {
         std::optional<uint64_t> version;
         if (request->has_version()) version = request->version();
@@ -175,10 +177,10 @@ grpc::ServerUnaryReactor* AdminService::DescribeExport(
 }
 
 grpc::ServerUnaryReactor* AdminService::GetReport(
-    grpc::CallbackServerContext*, const v1::ReportRequest* request,
+    grpc::CallbackServerContext* context, const v1::ReportRequest* request,
     v1::ReportResponse* response) {
   return HandleUnary(
-      context_, "GetReport", *request, kSmallRequest,
+      context_, *context, "GetReport", *request, kSmallRequest,
       [&](const std::shared_ptr<UnaryCall>& call) {
         const auto& report = context_.coordinator->options().report_json;
         if (!report) return absl::UnimplementedError("no history is kept");

@@ -45,8 +45,9 @@ class AdminService final : public v1::Admin::CallbackService {
 
  private:
   // Hands `event` to the coordinator; success is answered with `message`.
-  grpc::ServerUnaryReactor* Change(const char* method,
-                                   const google::protobuf::MessageLite& request,
+  grpc::ServerUnaryReactor* Change(grpc::CallbackServerContext* context,
+                                   const char* method,
+                                   const google::protobuf::Message& request,
                                    Event event, std::string message,
                                    v1::AdminReply* response);
 

@@ -22,8 +22,9 @@ class ReadCall final : public grpc::ServerWriteReactor<v1::ReadChunk>,
                        public StoppableCall {
  public:
   static ReadCall* Start(const ServiceContext& context,
+                         const grpc::CallbackServerContext& caller,
                          const v1::ReadRequest& request) {
-    std::shared_ptr<ReadCall> call(new ReadCall(context, request));
+    std::shared_ptr<ReadCall> call(new ReadCall(context, caller, request));
     call->self_ = call;
     context.tracker->Add(call);
     call->Schedule();
@@ -66,8 +67,12 @@ class ReadCall final : public grpc::ServerWriteReactor<v1::ReadChunk>,
   }
 
  private:
-  ReadCall(const ServiceContext& context, const v1::ReadRequest& request)
-      : context_(context), request_(request) {}
+  ReadCall(const ServiceContext& context,
+           const grpc::CallbackServerContext& caller,
+           const v1::ReadRequest& request)
+      : context_(context),
+        gate_(context.access, caller, "Read"),
+        request_(request) {}
 
   void Schedule() {
     std::shared_ptr<ReadCall> call;
@@ -87,8 +92,8 @@ class ReadCall final : public grpc::ServerWriteReactor<v1::ReadChunk>,
       MutexLock lock(&mu_);
       if (finished_) return;
     }
-    absl::Status status = absl::OkStatus();
-    if (file_ == nullptr) status = Open();
+    absl::Status status = gate_.Admit(request_);
+    if (status.ok() && file_ == nullptr) status = Open();
     const bool more = next_ < end_;
     if (status.ok() && more) status = Fill();
     MutexLock lock(&mu_);
@@ -157,6 +162,7 @@ class ReadCall final : public grpc::ServerWriteReactor<v1::ReadChunk>,
   }
 
   const ServiceContext context_;
+  const Gate gate_;
   const v1::ReadRequest request_;
   // Owned by the pending write or by the task.
   std::unique_ptr<ReadableFile> file_;
@@ -178,8 +184,9 @@ class ReadCall final : public grpc::ServerWriteReactor<v1::ReadChunk>,
 }  // namespace
 
 grpc::ServerWriteReactor<v1::ReadChunk>* StartReadCall(
-    const ServiceContext& context, const v1::ReadRequest& request) {
-  return ReadCall::Start(context, request);
+    const ServiceContext& context, const grpc::CallbackServerContext& caller,
+    const v1::ReadRequest& request) {
+  return ReadCall::Start(context, caller, request);
 }
 
 }  // namespace diloco

@@ -9,7 +9,8 @@
 namespace diloco {
 
 grpc::ServerWriteReactor<v1::ReadChunk>* StartReadCall(
-    const ServiceContext& context, const v1::ReadRequest& request);
+    const ServiceContext& context, const grpc::CallbackServerContext& caller,
+    const v1::ReadRequest& request);
 
 }  // namespace diloco
 

@@ -25,10 +25,10 @@ absl::Status OnDisk(const ServiceContext& context,
 }  // namespace
 
 grpc::ServerUnaryReactor* BlobService::BeginUpload(
-    grpc::CallbackServerContext*, const v1::BeginUploadRequest* request,
+    grpc::CallbackServerContext* context, const v1::BeginUploadRequest* request,
     v1::BeginUploadResponse* response) {
   return HandleUnary(
-      context_, "BeginUpload", *request, kSmallRequest,
+      context_, *context, "BeginUpload", *request, kSmallRequest,
       [&](const std::shared_ptr<UnaryCall>& call) -> absl::Status {
         Coordinator* const coordinator = context_.coordinator;
         RETURN_IF_ERROR(CheckRun(request->key().run(), *coordinator));
@@ -54,15 +54,16 @@ grpc::ServerUnaryReactor* BlobService::BeginUpload(
 }
 
 grpc::ServerReadReactor<v1::WriteChunk>* BlobService::Write(
-    grpc::CallbackServerContext*, v1::WriteResponse* response) {
-  return StartWriteCall(context_, response);
+    grpc::CallbackServerContext* context, v1::WriteResponse* response) {
+  return StartWriteCall(context_, *context, response);
 }
 
 grpc::ServerUnaryReactor* BlobService::FinishUpload(
-    grpc::CallbackServerContext*, const v1::FinishUploadRequest* request,
+    grpc::CallbackServerContext* context,
+    const v1::FinishUploadRequest* request,
     v1::FinishUploadResponse* response) {
   return HandleUnary(
-      context_, "FinishUpload", *request, kSmallRequest,
+      context_, *context, "FinishUpload", *request, kSmallRequest,
       [&](const std::shared_ptr<UnaryCall>& call) -> absl::Status {
         Coordinator* const coordinator = context_.coordinator;
         RETURN_IF_ERROR(CheckRun(request->key().run(), *coordinator));
@@ -85,8 +86,8 @@ grpc::ServerUnaryReactor* BlobService::FinishUpload(
 }
 
 grpc::ServerWriteReactor<v1::ReadChunk>* BlobService::Read(
-    grpc::CallbackServerContext*, const v1::ReadRequest* request) {
-  return StartReadCall(context_, *request);
+    grpc::CallbackServerContext* context, const v1::ReadRequest* request) {
+  return StartReadCall(context_, *context, *request);
 }
 
 }  // namespace diloco

@@ -21,12 +21,15 @@ class WriteCall final : public grpc::ServerReadReactor<v1::WriteChunk>,
                         public StoppableCall {
  public:
   static WriteCall* Start(const ServiceContext& context,
+                          const grpc::CallbackServerContext& caller,
                           v1::WriteResponse* response) {
-    std::shared_ptr<WriteCall> call(new WriteCall(context, response));
+    std::shared_ptr<WriteCall> call(new WriteCall(context, caller, response));
     context.tracker->Add(call);
     context.order->Opened();
+    const absl::Status admitted = call->gate_.Admit();
     MutexLock lock(&call->mu_);
     call->self_ = call;
+    if (!admitted.ok()) call->FinishLocked(admitted);
     call->ReadLocked();
     return call.get();
   }
@@ -60,8 +63,12 @@ class WriteCall final : public grpc::ServerReadReactor<v1::WriteChunk>,
   }
 
  private:
-  WriteCall(const ServiceContext& context, v1::WriteResponse* response)
-      : context_(context), response_(response) {}
+  WriteCall(const ServiceContext& context,
+            const grpc::CallbackServerContext& caller,
+            v1::WriteResponse* response)
+      : context_(context),
+        gate_(context.access, caller, "Write"),
+        response_(response) {}
 
   void ReadLocked() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_) {
     if (finished_ || reading_ || full_ || at_end_) return;
@@ -141,6 +148,7 @@ class WriteCall final : public grpc::ServerReadReactor<v1::WriteChunk>,
   }
 
   absl::Status Check(v1::WriteChunk& chunk) {
+    RETURN_IF_ERROR(gate_.Admit(chunk));
     if (upload_ == nullptr) RETURN_IF_ERROR(Open(chunk));
     const std::string& data = chunk.data();
     if (data.size() > kMaxChunkBytes) {
@@ -224,6 +232,7 @@ class WriteCall final : public grpc::ServerReadReactor<v1::WriteChunk>,
   }
 
   const ServiceContext context_;
+  const Gate gate_;
   v1::WriteResponse* const response_;
   // One is owned by the pending read or waits, the other by the task.
   v1::WriteChunk chunks_[2];
@@ -244,8 +253,9 @@ class WriteCall final : public grpc::ServerReadReactor<v1::WriteChunk>,
 }  // namespace
 
 grpc::ServerReadReactor<v1::WriteChunk>* StartWriteCall(
-    const ServiceContext& context, v1::WriteResponse* response) {
-  return WriteCall::Start(context, response);
+    const ServiceContext& context, const grpc::CallbackServerContext& caller,
+    v1::WriteResponse* response) {
+  return WriteCall::Start(context, caller, response);
 }
 
 }  // namespace diloco

@@ -10,7 +10,8 @@
 namespace diloco {
 
 grpc::ServerReadReactor<v1::WriteChunk>* StartWriteCall(
-    const ServiceContext& context, v1::WriteResponse* response);
+    const ServiceContext& context, const grpc::CallbackServerContext& caller,
+    v1::WriteResponse* response);
 
 }  // namespace diloco
 

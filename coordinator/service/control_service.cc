@@ -82,7 +82,7 @@ grpc::ServerUnaryReactor* ControlService::Join(
     grpc::CallbackServerContext* context, const v1::JoinRequest* request,
     v1::JoinResponse* response) {
   return HandleUnary(
-      context_, "Join", *request, kJoinRequest,
+      context_, *context, "Join", *request, kJoinRequest,
       [&](const std::shared_ptr<UnaryCall>& call) -> absl::Status {
         Coordinator* const coordinator = context_.coordinator;
         ASSIGN_OR_RETURN(JoinEvent event,
@@ -102,11 +102,11 @@ grpc::ServerUnaryReactor* ControlService::Join(
       });
 }
 
-grpc::ServerUnaryReactor* ControlService::Watch(grpc::CallbackServerContext*,
-                                                const v1::WatchRequest* request,
-                                                v1::RunView* response) {
+grpc::ServerUnaryReactor* ControlService::Watch(
+    grpc::CallbackServerContext* context, const v1::WatchRequest* request,
+    v1::RunView* response) {
   return HandleUnary(
-      context_, "Watch", *request, kSmallRequest,
+      context_, *context, "Watch", *request, kSmallRequest,
       [&](const std::shared_ptr<UnaryCall>& call) -> absl::Status {
         Coordinator* const coordinator = context_.coordinator;
         ASSIGN_OR_RETURN(Fencing fencing, DecodeFencing(request->fencing()));
@@ -123,10 +123,10 @@ grpc::ServerUnaryReactor* ControlService::Watch(grpc::CallbackServerContext*,
 }
 
 grpc::ServerUnaryReactor* ControlService::ReportProgress(
-    grpc::CallbackServerContext*, const v1::ProgressReport* request,
+    grpc::CallbackServerContext* context, const v1::ProgressReport* request,
     v1::ProgressReply* response) {
   return HandleUnary(
-      context_, "ReportProgress", *request, kBeatRequest,
+      context_, *context, "ReportProgress", *request, kBeatRequest,
       [&](const std::shared_ptr<UnaryCall>& call) -> absl::Status {
         Coordinator* const coordinator = context_.coordinator;
         ASSIGN_OR_RETURN(Fencing fencing, DecodeFencing(request->fencing()));
@@ -143,10 +143,10 @@ grpc::ServerUnaryReactor* ControlService::ReportProgress(
 }
 
 grpc::ServerUnaryReactor* ControlService::ResolveFragment(
-    grpc::CallbackServerContext*, const v1::ResolveRequest* request,
+    grpc::CallbackServerContext* context, const v1::ResolveRequest* request,
     v1::ResolveResponse* response) {
   return HandleUnary(
-      context_, "ResolveFragment", *request, kSmallRequest,
+      context_, *context, "ResolveFragment", *request, kSmallRequest,
       [&](const std::shared_ptr<UnaryCall>& call) -> absl::Status {
         ASSIGN_OR_RETURN(Fencing fencing, DecodeFencing(request->fencing()));
         std::optional<uint64_t> have;
@@ -161,10 +161,10 @@ grpc::ServerUnaryReactor* ControlService::ResolveFragment(
 }
 
 grpc::ServerUnaryReactor* ControlService::ReportEval(
-    grpc::CallbackServerContext*, const v1::EvalReport* request,
+    grpc::CallbackServerContext* context, const v1::EvalReport* request,
     v1::EvalReply* response) {
   return HandleUnary(
-      context_, "ReportEval", *request, kSmallRequest,
+      context_, *context, "ReportEval", *request, kSmallRequest,
       [&](const std::shared_ptr<UnaryCall>& call) -> absl::Status {
         Coordinator* const coordinator = context_.coordinator;
         ASSIGN_OR_RETURN(Fencing fencing, DecodeFencing(request->fencing()));
@@ -176,11 +176,11 @@ grpc::ServerUnaryReactor* ControlService::ReportEval(
       });
 }
 
-grpc::ServerUnaryReactor* ControlService::Leave(grpc::CallbackServerContext*,
-                                                const v1::LeaveRequest* request,
-                                                v1::LeaveResponse* response) {
+grpc::ServerUnaryReactor* ControlService::Leave(
+    grpc::CallbackServerContext* context, const v1::LeaveRequest* request,
+    v1::LeaveResponse* response) {
   return HandleUnary(
-      context_, "Leave", *request, kSmallRequest,
+      context_, *context, "Leave", *request, kSmallRequest,
       [&](const std::shared_ptr<UnaryCall>& call) -> absl::Status {
         Coordinator* const coordinator = context_.coordinator;
         ASSIGN_OR_RETURN(Fencing fencing, DecodeFencing(request->fencing()));

@@ -4,9 +4,12 @@
 #include <utility>
 
 #include "common/base/executor.h"
+#include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/rpc/call_tracker.h"
 #include "common/rpc/server.h"
+#include "common/security/tls_probe.h"
+#include "coordinator/service/access_service.h"
 #include "coordinator/service/admin_service.h"
 #include "coordinator/service/blob_service.h"
 #include "coordinator/service/control_service.h"
@@ -23,24 +26,40 @@ constexpr size_t kMaxQueued = 16384;
 // For connections to end by themselves once no call is left.
 constexpr absl::Duration kGoAway = absl::Milliseconds(500);
 
+std::string PlainTextWarning(const std::string& address) {
+  const std::string host = HostOfAddress(address);
+  if (host.starts_with("127.") || host == "localhost" || host == "::1")
+    return "";
+  return "plain text on " + address +
+         ": anyone who reaches it can read the model and control the run; set "
+         "security.tls";
+}
+
 class GrpcServerImpl final : public GrpcServer {
  public:
-  explicit GrpcServerImpl(Coordinator* coordinator)
+  GrpcServerImpl(Coordinator* coordinator, AccessControl* access,
+                 std::string warning)
       : tracker_("diloco_coordinator", coordinator->options().metrics),
         disk_("bulk", kDiskThreads, kMaxQueued),
         context_{.coordinator = coordinator,
                  .tracker = &tracker_,
                  .disk = &disk_,
                  .order = &order_,
-                 .downloads = &downloads_},
+                 .downloads = &downloads_,
+                 .access = access,
+                 .warning = std::move(warning)},
         control_(context_),
         blob_(context_),
-        admin_(context_) {}
+        admin_(context_),
+        access_(context_) {}
   ~GrpcServerImpl() override { Shutdown(absl::ZeroDuration()); }
 
   absl::Status Listen(const std::string& address) {
-    ASSIGN_OR_RETURN(server_,
-                     RpcServer::Start(address, {&control_, &blob_, &admin_}));
+    ASSIGN_OR_RETURN(
+        server_,
+        RpcServer::Start(
+            address, {&control_, &blob_, &admin_, &access_}, nullptr,
+            context_.access == nullptr ? nullptr : &context_.access->server()));
     return absl::OkStatus();
   }
 
@@ -66,14 +85,21 @@ class GrpcServerImpl final : public GrpcServer {
   ControlService control_;
   BlobService blob_;
   AdminService admin_;
+  AccessService access_;
   std::unique_ptr<RpcServer> server_;  // First to go.
 };
 
 }  // namespace
 
 absl::StatusOr<std::unique_ptr<GrpcServer>> GrpcServer::Start(
-    Coordinator* coordinator, const std::string& address) {
-  auto server = std::make_unique<GrpcServerImpl>(coordinator);
+    Coordinator* coordinator, const std::string& address,
+    AccessControl* access) {
+  const std::string warning =
+      access == nullptr ? PlainTextWarning(address) : "";
+  if (!warning.empty()) {
+    DILOCO_LOG(WARNING) << warning;
+  }
+  auto server = std::make_unique<GrpcServerImpl>(coordinator, access, warning);
   RETURN_IF_ERROR(server->Listen(address));
   return std::unique_ptr<GrpcServer>(std::move(server));
 }

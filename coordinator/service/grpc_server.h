@@ -17,12 +17,16 @@
 
 namespace diloco {
 
+class AccessControl;
+
 class GrpcServer {
  public:
   // `coordinator` is not owned and outlives the server. Errors as
-  // RpcServer::Start: an address in use is UNAVAILABLE and named.
+  // RpcServer::Start: an address in use is UNAVAILABLE and named. Without
+  // `access` it serves anyone, in plain text.
   static absl::StatusOr<std::unique_ptr<GrpcServer>> Start(
-      Coordinator* coordinator, const std::string& address);
+      Coordinator* coordinator, const std::string& address,
+      AccessControl* access = nullptr);
   virtual ~GrpcServer() = default;
 
   virtual int port() const = 0;

@@ -16,6 +16,7 @@
 #include "common/rpc/unary_call.h"
 #include "coordinator/runtime/coordinator.h"
 #include "coordinator/service/download_budget.h"
+#include "coordinator/service/gate.h"
 #include "coordinator/service/write_order.h"
 #include "google/protobuf/message_lite.h"
 
@@ -28,6 +29,8 @@ struct ServiceContext {
   Executor* disk = nullptr;  // For what blocks.
   WriteOrder* order = nullptr;
   DownloadBudget* downloads = nullptr;
+  AccessControl* access = nullptr;  // Null in plain text.
+  std::string warning = "";         // For the status.
 };
 
 // Largest requests, as in proto/README.md.
@@ -53,15 +56,19 @@ inline absl::Status CheckRun(const std::string& run,
                    "\", this coordinator has run \"", ours, "\""));
 }
 
-// Opens a call, checks the request's size and runs `start`, which hands the
-// call on to whoever finishes it; an error it returns ends the call at once.
+// Opens a call, checks the request's size and its caller, and runs `start`,
+// which hands the call on to whoever finishes it; an error it returns ends the
+// call at once.
 template <typename Start>
-grpc::ServerUnaryReactor* HandleUnary(
-    const ServiceContext& context, const char* method,
-    const google::protobuf::MessageLite& request, size_t limit, Start start) {
+grpc::ServerUnaryReactor* HandleUnary(const ServiceContext& context,
+                                      const grpc::CallbackServerContext& caller,
+                                      const char* method,
+                                      const google::protobuf::Message& request,
+                                      size_t limit, Start start) {
   const std::shared_ptr<UnaryCall> call =
       UnaryCall::Start(context.tracker, method);
   absl::Status status = CheckRequestSize(request, limit);
+  if (status.ok()) status = Gate(context.access, caller, method).Admit(request);
   if (status.ok()) status = start(call);
   if (!status.ok()) call->Finish(status);
   return call->reactor();

@@ -129,8 +129,17 @@ join:
 #   norm_jump: never         # or a multiple of the recent median norm, such as 5
 #   action: pause            # to undo rounds, use `dilococtl rollback`
 
+security:
+  tls: auto                  # or files, for your own CA; or off
+  # hosts: none              # for workers elsewhere, such as [vm.example.org]
+  # certificate_lifetime: 720h
+  # ca: none                 # these four are for `tls: files`
+  # ca_key: none
+  # certificate: none
+  # key: none
+
 # listen:
-#   control: 127.0.0.1:7600
+#   control: 127.0.0.1:7600  # 0.0.0.0:7600 if security.hosts is set
 #   metrics: 127.0.0.1:7601  # or none
 #   upload_slots: 8          # uploads received at once
 

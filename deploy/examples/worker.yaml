@@ -1,11 +1,14 @@
 # An example worker file. It holds only machine-local settings; the rest comes
 # from the coordinator. Commented-out keys show their defaults. Paths are
 # relative to this file. See docs/reference/configuration.md for details.
+# `~` and ${VARIABLE} are expanded. For a run with TLS, pass the invitation in
+# DILOCO_JOIN_TOKEN, which also gives the coordinator and the name.
 
 coordinator: 127.0.0.1:7600
 name: worker-1               # unique in the run
 shard: train.bin             # a file or pattern in data_dir; omit it for leased data
 
+# credentials: none          # for TLS; by default kept in scratch
 # run: none                  # join only a run of this name
 # lineage: none              # join only this lineage (32 hexadecimal digits)
 # device: auto               # or cpu, cuda, cuda:N

@@ -20,7 +20,7 @@ CODE_SUFFIXES = (".h", ".cc", ".cu", ".py", ".proto", ".cmake", ".sh")
 # Which directories of ours each directory may include, besides itself.
 COMMON_NO_RPC = ["common/base", "common/io", "common/config", "common/tensor",
                  "common/model", "common/metrics", "common/data",
-                 "common/protocol"]
+                 "common/protocol", "common/security"]
 COMMON = COMMON_NO_RPC + ["common/rpc"]
 MAY_INCLUDE = {
     "common/base": [],
@@ -33,6 +33,8 @@ MAY_INCLUDE = {
     "common/config": ["common/base", "common/io", "common/data",
                       "common/tensor", "common/model"],
     "common/protocol": ["common/io"],
+    "common/security": ["common/base", "common/io"],
+    "coordinator/access": COMMON_NO_RPC + ["coordinator/config"],
     "common/metrics": ["common/base"],
     "common/rpc": COMMON_NO_RPC,
     "coordinator/core": ["common/base", "common/io", "common/data",
@@ -46,7 +48,7 @@ MAY_INCLUDE = {
         "coordinator/core", "coordinator/store", "coordinator/aggregate"],
     "coordinator/service": COMMON + [
         "coordinator/core", "coordinator/store", "coordinator/runtime",
-        "coordinator/offline", "coordinator/export"],
+        "coordinator/offline", "coordinator/export", "coordinator/access"],
     # Any version as a Hugging Face directory; knows neither network nor run.
     "coordinator/export": COMMON + [
         "coordinator/core", "coordinator/store", "coordinator/offline"],
@@ -55,7 +57,7 @@ MAY_INCLUDE = {
         "coordinator/offline", "coordinator/export", "coordinator/history", "coordinator/web"],
     "coordinator/config": COMMON_NO_RPC + ["coordinator/core"],
     "coordinator": COMMON + [
-        "coordinator/config",
+        "coordinator/access", "coordinator/config",
         "coordinator/core", "coordinator/store", "coordinator/aggregate",
         "coordinator/offline", "coordinator/export", "coordinator/runtime",
         "coordinator/service", "coordinator/monitor"],
@@ -79,7 +81,7 @@ MAY_INCLUDE = {
     "worker/runtime": COMMON_NO_RPC + [
         "worker/core", "worker/data", "worker/update", "worker/train",
         "worker/transport", "worker/sync"],
-    "worker/tools": COMMON_NO_RPC + [
+    "worker/tools": COMMON + [
         "worker", "worker/core", "worker/data", "worker/update",
         "worker/train", "worker/train/cpu", "worker/runtime", "worker/sync"],
     # A whole run in one process: both sides, without what lies between them.

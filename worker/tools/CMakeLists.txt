@@ -11,3 +11,6 @@ else()
     EXCLUDE ${needs_torch})
 endif()
 target_link_libraries(worker_tools PRIVATE PkgConfig::ZSTD ZLIB::ZLIB)
+if(DILOCO_BUILD_WORKER_TORCH)
+  target_link_libraries(worker_tools INTERFACE $<LINK_ONLY:common_rpc>)  # For doctor.
+endif()

@@ -6,6 +6,8 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "common/base/resources.h"
+#include "common/io/file_system.h"
+#include "common/rpc/enrolment.h"
 #include "worker/tools/flags.h"
 #include "worker/train/cpu/simd.h"
 #include "worker/train/diagnosis.h"
@@ -88,6 +90,33 @@ bool PrintDiagnosis(const Device& device, Precision precision) {
   return passed;
 }
 
+// Returns whether everything passed.
+bool PrintSite(const std::string& scratch, const std::string& coordinator) {
+  const absl::StatusOr<uint64_t> free = FileSystem::Posix()->FreeBytes(scratch);
+  PrintFinding("scratch",
+               free.ok() ? absl::StrFormat("%.1f GB free", *free / 1e9)
+                         : absl::StrCat("FAILED: ", free.status().message()));
+  const std::string dir = JoinPath(scratch, "credentials");
+  if (!HasCredentials(dir)) {
+    PrintFinding("connection", "not checked: this worker has not enrolled");
+    return free.ok();
+  }
+  const absl::StatusOr<Enrolled> answer = RenewCredentials(dir, coordinator);
+  if (!answer.ok()) {
+    PrintFinding("connection",
+                 absl::StrCat("FAILED: ", answer.status().message()));
+    return false;
+  }
+  PrintFinding("connection",
+               absl::StrCat(answer->credentials.coordinator, " accepts ",
+                            answer->certificate.name, " until ",
+                            UtcText(answer->certificate.not_after)));
+  PrintFinding("clock",
+               absl::StrFormat("%+.1f s from the coordinator's",
+                               absl::ToDoubleSeconds(answer->clock_ahead)));
+  return free.ok();
+}
+
 }  // namespace
 
 int RunDoctor(int argc, char** argv) {
@@ -97,6 +126,12 @@ int RunDoctor(int argc, char** argv) {
       "doctor",
       "Checks the driver, the libraries and a device, and times a few steps.");
   flags.Text("device", &name, "the device to test: auto, cpu, cuda or cuda:N");
+  std::string scratch, coordinator;
+  flags.Text(
+      "scratch", &scratch,
+      "also check this worker's disk, connection, certificate and clock");
+  flags.Text("coordinator", &coordinator,
+             "HOST:PORT, instead of the address stored in --scratch");
   flags.Switch("list-devices", &list,
                "only print the usable devices, one a line, and after # why "
                "others are not");
@@ -105,13 +140,14 @@ int RunDoctor(int argc, char** argv) {
     PrintUsableDevices(*CurrentGpuPlatform());
     return kExitOk;
   }
+  bool passed = scratch.empty() || PrintSite(scratch, coordinator);
   PrintMachine(*CurrentGpuPlatform());
   const absl::StatusOr<Device> device = OpenDevice(name);
   if (!device.ok()) {
     absl::FPrintF(stderr, "doctor: %s\n", device.status().message());
     return ExitCodeOfTool(device.status());
   }
-  bool passed = PrintDiagnosis(*device, Precision::kFp32);
+  passed &= PrintDiagnosis(*device, Precision::kFp32);
   if (device->HasBf16()) passed &= PrintDiagnosis(*device, Precision::kBf16);
   return passed ? kExitOk : kExitFailed;
 }

@@ -15,6 +15,7 @@
 #include "common/rpc/channel.h"
 #include "common/rpc/message_codec.h"
 #include "common/rpc/status_codec.h"
+#include "common/rpc/tls.h"
 #include "diloco/v1/blob.grpc.pb.h"
 #include "diloco/v1/control.grpc.pb.h"
 #include "worker/transport/fencing_guard.h"
@@ -59,8 +60,14 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
     v1::JoinRequest request;
     EncodeJoin(call, &request);
     v1::JoinResponse response;
-    RETURN_IF_ERROR(Call(&v1::Control::Stub::Join, request, &response,
-                         options_.control_deadline));
+    const absl::Status joined = Call(&v1::Control::Stub::Join, request,
+                                     &response, options_.control_deadline);
+    if (session().empty() && CredentialsInUse() == nullptr) {
+      const absl::Status cause =
+          ExplainTlsFailure(joined, nullptr, options_.coordinator);
+      if (cause != joined) return Named(cause);
+    }
+    RETURN_IF_ERROR(joined);
     absl::StatusOr<JoinReply> reply = DecodeJoinReply(response);
     if (!reply.ok()) return Named(reply.status());
     RETURN_IF_ERROR(Named(guard_.ObserveJoin(asked, reply->fencing)));

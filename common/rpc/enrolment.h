@@ -1,0 +1,34 @@
+// Obtains and renews the credentials in a directory. Each function makes one
+// attempt, and is safe to repeat.
+#ifndef COMMON_RPC_ENROLMENT_H_
+#define COMMON_RPC_ENROLMENT_H_
+
+#include <string>
+
+#include "absl/status/statusor.h"
+#include "absl/time/time.h"
+#include "common/security/credentials.h"
+#include "common/security/token.h"
+
+namespace diloco {
+
+struct Enrolled {
+  Credentials credentials;
+  CertificateInfo certificate;
+  absl::Duration valid_for;    // By the coordinator's clock.
+  absl::Duration clock_ahead;  // Of this machine.
+};
+
+// Sends the secret only to a server that the token's CA has certified. `name`
+// tells the members of a pool apart.
+absl::StatusOr<Enrolled> Enrol(const JoinToken& token, const std::string& name,
+                               const std::string& dir);
+
+// An empty `address` means the stored one. A certificate from the operator's
+// own CA is only checked.
+absl::StatusOr<Enrolled> RenewCredentials(const std::string& dir,
+                                          const std::string& address);
+
+}  // namespace diloco
+
+#endif  // COMMON_RPC_ENROLMENT_H_

@@ -1,0 +1,310 @@
+#include "coordinator/access/access_control.h"
+
+#include "absl/strings/match.h"
+#include "absl/strings/str_cat.h"
+#include "common/base/ids.h"
+#include "common/base/status_macros.h"
+#include "common/config/values.h"
+#include "common/security/credentials.h"
+#include "common/security/tls_probe.h"
+#include "coordinator/access/registry_file.h"
+#include "coordinator/access/rules.h"
+
+namespace diloco {
+namespace {
+
+constexpr char kRegistryName[] = "registry.json";
+constexpr size_t kMostCachedCertificates = 8192;
+constexpr uint64_t kMostUses = 10000;
+constexpr absl::Duration kCountsAsConnected = absl::Seconds(30);
+
+std::string HashOf(const std::string& text) { return Sha256(text).ToHex(); }
+
+Identity IdentityOf(const CertificateInfo& certificate) {
+  return {certificate.role, HashOf(certificate.public_key), "",
+          absl::ToUnixSeconds(certificate.not_after)};
+}
+
+std::string WithPortOf(const std::string& address, const std::string& host) {
+  return (absl::StrContains(host, ':') ? "[" + host + "]" : host) +
+         address.substr(address.rfind(':'));
+}
+
+}  // namespace
+
+AccessControl::AccessControl(SecurityConfig config,
+                             const std::string& state_dir, Clock* clock,
+                             MetricsRegistry* metrics)
+    : config_(std::move(config)),
+      dir_(JoinPath(state_dir, "security")),
+      operator_dir_(JoinPath(state_dir, kLocalOperator)),
+      clock_(clock),
+      audit_(dir_, clock, metrics) {}
+
+absl::StatusOr<std::unique_ptr<AccessControl>> AccessControl::Open(
+    const SecurityConfig& config, const std::string& state_dir, Clock* clock,
+    MetricsRegistry* metrics) {
+  std::unique_ptr<AccessControl> access(
+      new AccessControl(config, state_dir, clock, metrics));
+  FileSystem* const fs = FileSystem::Posix();
+  const std::string& dir = access->dir_;
+  RETURN_IF_ERROR(fs->CreateDirs(dir));
+  ASSIGN_OR_RETURN(access->lock_, fs->Lock(JoinPath(dir, ".lock")));
+  const std::string path = JoinPath(dir, kRegistryName);
+  const auto lost = [&](const char* name) {
+    return absl::DataLossError(
+        absl::StrCat(JoinPath(dir, name),
+                     " is missing; restore it from a backup, or delete ", dir,
+                     " and invite everyone again"));
+  };
+  const bool has_ca = fs->Exists(JoinPath(dir, "ca.crt"));
+  if (!fs->Exists(path)) {
+    // An empty registry would forget the revocations.
+    if (has_ca) return lost(kRegistryName);
+    RETURN_IF_ERROR(WriteRegistry(path, {}));
+  }
+  ASSIGN_OR_RETURN(Registry registry, ReadRegistry(path));
+  if (config.tls == TlsMode::kAuto && !has_ca && !registry.identities.empty())
+    return lost("ca.crt");
+  ASSIGN_OR_RETURN(access->authority_,
+                   OpenAuthority(config, dir, access->now()));
+  metrics
+      ->AddGauge("diloco_coordinator_certificate_expiry_timestamp_seconds",
+                 "When the server's or the CA's certificate expires, whichever "
+                 "is first. Only with TLS.")
+      ->Set(static_cast<double>(absl::ToUnixSeconds(std::min(
+          access->authority_.ca_expires, access->authority_.server_expires))));
+  MutexLock lock(&access->mu_);
+  access->registry_ = std::make_shared<const Registry>(std::move(registry));
+  return access;
+}
+
+absl::Status AccessControl::SetListenAddress(const std::string& address) {
+  std::string local = HostOfAddress(address);
+  if (local == "0.0.0.0" || local == "::") local = "127.0.0.1";
+  const std::string announced =
+      config_.hosts.empty() ? local : config_.hosts[0];
+  if (!CertifiesHost(server().chain, local)) local = announced;
+  {
+    MutexLock lock(&change_mu_);
+    public_address_ = WithPortOf(address, announced);
+  }
+  if (authority_.ca.key.empty()) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const CertifiedKey key, OperatorKey());
+  return SaveCredentials(
+      operator_dir_, {authority_.ca.chain, key, WithPortOf(address, local)});
+}
+
+absl::StatusOr<CertifiedKey> AccessControl::OperatorKey() {
+  if (const auto kept = LoadCredentials(operator_dir_); kept.ok()) {
+    const absl::StatusOr<CertificateInfo> caller =
+        Identify(kept->identity.chain);
+    if (caller.ok() && Authorise(*caller, "Invite").ok()) return kept->identity;
+  }
+  ASSIGN_OR_RETURN(
+      CertifiedKey key,
+      IssueKey(&authority_.ca, {.name = kLocalOperator,
+                                .role = "operator",
+                                .not_before = now() - kBackdate,
+                                .not_after = authority_.ca_expires}));
+  ASSIGN_OR_RETURN(const CertificateInfo issued, InspectKey(key));
+  MutexLock lock(&change_mu_);
+  Registry changed = *registry();
+  changed.identities[kLocalOperator] = IdentityOf(issued);
+  RETURN_IF_ERROR(Commit(changed));
+  return key;
+}
+
+absl::StatusOr<CertificateInfo> AccessControl::Identify(
+    const std::string& certificate) {
+  if (certificate.empty()) {
+    return absl::PermissionDeniedError(
+        "this call needs a client certificate; enrol with a token from "
+        "`dilococtl invite`");
+  }
+  {
+    MutexLock lock(&mu_);
+    if (const auto found = verified_.find(certificate);
+        found != verified_.end())
+      return found->second;
+  }
+  const absl::Status trusted =
+      VerifyChain(certificate, authority_.ca.chain, CertificateUse::kClient)
+          .status();
+  if (!trusted.ok()) {
+    return absl::PermissionDeniedError(absl::StrCat(
+        "the certificate is not a client certificate of this run's CA (",
+        trusted.message(), ")"));
+  }
+  ASSIGN_OR_RETURN(CertificateInfo caller, InspectCertificate(certificate));
+  if (!ValidateName("name", caller.name).ok() ||
+      RoleNamed(caller.role) == kNoRole) {
+    return absl::PermissionDeniedError(
+        "the certificate's subject needs a lower-case name as CN, and worker, "
+        "operator or viewer as OU");
+  }
+  MutexLock lock(&mu_);
+  if (verified_.size() >= kMostCachedCertificates) verified_.clear();
+  verified_.emplace(certificate, caller);
+  return caller;
+}
+
+absl::Status AccessControl::Authorise(const CertificateInfo& caller,
+                                      absl::string_view method) {
+  if (now() < caller.not_before) {
+    return absl::PermissionDeniedError(absl::StrCat(
+        "the certificate is valid from ", UtcText(caller.not_before),
+        ", but the coordinator's clock says ", UtcText(now())));
+  }
+  RETURN_IF_ERROR(registry()->Check(caller.name, IdentityOf(caller),
+                                    absl::ToUnixSeconds(now())));
+  if ((RuleOf(method).roles & RoleNamed(caller.role)) == 0) {
+    return absl::PermissionDeniedError(
+        absl::StrCat(caller.name, " has the role ", caller.role,
+                     ", which may not call ", method));
+  }
+  MutexLock lock(&mu_);
+  last_call_[caller.name] = clock_->Now();
+  return absl::OkStatus();
+}
+
+absl::Status AccessControl::CheckSecret(const std::string& secret) const {
+  // The lookup's timing can reveal only hashes.
+  if (registry()->invitations.contains(HashOf(secret))) return absl::OkStatus();
+  return absl::PermissionDeniedError(
+      "this coordinator does not know the token; ask the operator for a new "
+      "one");
+}
+
+absl::StatusOr<JoinToken> AccessControl::Invite(const Invitation& invitation,
+                                                std::string address) {
+  if (authority_.ca.key.empty()) {
+    return absl::FailedPreconditionError(
+        "invitations need security.ca_key; without it, issue certificates with "
+        "your own CA");
+  }
+  RETURN_IF_ERROR(ValidateName("name", invitation.name));
+  if (invitation.name == kLocalOperator) {
+    return absl::InvalidArgumentError(
+        "the name operator belongs to STATE/operator; choose another");
+  }
+  if (RoleNamed(invitation.role) == kNoRole)
+    return absl::InvalidArgumentError(
+        "--role: expected worker, operator or viewer");
+  if (invitation.uses < 1 || invitation.uses > kMostUses) {
+    return absl::InvalidArgumentError(
+        absl::StrCat("--uses: expected 1 to ", kMostUses));
+  }
+  MutexLock lock(&change_mu_);
+  if (address.empty()) address = public_address_;
+  if (!HostPortProblem(address).empty() ||
+      !CertifiesHost(server().chain, HostOfAddress(address))) {
+    return absl::InvalidArgumentError(absl::StrCat(
+        "the server's certificate does not cover ", QuoteText(address),
+        "; give --address HOST:PORT with one of security.hosts"));
+  }
+  JoinToken token = {authority_.root, RandomBytes(kTokenSecretBytes),
+                     std::move(address)};
+  Registry changed = *registry();
+  changed.invitations[HashOf(token.secret)] = invitation;
+  RETURN_IF_ERROR(Commit(changed));
+  return token;
+}
+
+absl::StatusOr<std::string> AccessControl::Enrol(
+    const std::string& secret, const std::string& signing_request,
+    const std::string& member) {
+  RETURN_IF_ERROR(CheckSecret(secret));
+  ASSIGN_OR_RETURN(const std::string public_key,
+                   PublicKeyOfRequest(signing_request));
+  const Identity wanted = {
+      "", HashOf(public_key), HashOf(secret),
+      absl::ToUnixSeconds(now() + config_.certificate_lifetime)};
+  MutexLock lock(&change_mu_);
+  const std::shared_ptr<const Registry> before = registry();
+  Registry changed = *before;
+  ASSIGN_OR_RETURN(const std::string name,
+                   changed.Enrol(wanted, member, absl::ToUnixSeconds(now())));
+  // Two workers on one host would otherwise lock each other out. A restarted
+  // one succeeds on a later attempt.
+  if (changed != *before &&
+      before->invitations.at(wanted.invitation).uses > 1 && IsConnected(name)) {
+    return absl::UnavailableError(absl::StrCat(
+        "the name ", name, " is in use; give each worker its own with --name"));
+  }
+  ASSIGN_OR_RETURN(std::string certificate,
+                   Certify(name, changed.identities[name], public_key));
+  RETURN_IF_ERROR(Commit(changed));
+  MutexLock calls(&mu_);
+  last_call_[name] = clock_->Now();
+  return certificate;
+}
+
+absl::StatusOr<std::string> AccessControl::Renew(
+    const CertificateInfo& caller) {
+  MutexLock lock(&change_mu_);
+  RETURN_IF_ERROR(Authorise(caller, "Renew"));
+  Registry changed = *registry();
+  const auto [entry, unknown] =
+      changed.identities.try_emplace(caller.name, IdentityOf(caller));
+  if (authority_.ca.key.empty() || (unknown && config_.tls == TlsMode::kFiles))
+    return "";
+  Identity& identity = entry->second;
+  // Frequent calls cost no write.
+  if (absl::FromUnixSeconds(identity.expires) - now() <
+      0.9 * config_.certificate_lifetime) {
+    identity.expires =
+        absl::ToUnixSeconds(now() + config_.certificate_lifetime);
+  }
+  RETURN_IF_ERROR(Commit(changed));
+  if (identity.expires <= absl::ToUnixSeconds(caller.not_after)) return "";
+  return Certify(caller.name, identity, caller.public_key);
+}
+
+absl::StatusOr<std::vector<std::string>> AccessControl::Revoke(
+    const std::string& name) {
+  RETURN_IF_ERROR(ValidateName("name", name));
+  MutexLock lock(&change_mu_);
+  Registry changed = *registry();
+  std::vector<std::string> known = changed.Revoke(name);
+  RETURN_IF_ERROR(Commit(changed));
+  if (!known.empty()) return known;
+  if (config_.tls == TlsMode::kFiles) return std::vector{name};
+  return absl::NotFoundError(absl::StrCat(
+      "nobody has enrolled or been invited as ", name,
+      "; the name is now barred, but check it with `dilococtl identities`"));
+}
+
+std::shared_ptr<const Registry> AccessControl::registry() const {
+  MutexLock lock(&mu_);
+  return registry_;
+}
+
+absl::Status AccessControl::Commit(const Registry& changed) {
+  if (changed == *registry()) return absl::OkStatus();
+  RETURN_IF_ERROR(WriteRegistry(JoinPath(dir_, kRegistryName), changed));
+  auto published = std::make_shared<const Registry>(changed);
+  MutexLock lock(&mu_);
+  registry_.swap(published);
+  return absl::OkStatus();
+}
+
+absl::StatusOr<std::string> AccessControl::Certify(
+    const std::string& name, const Identity& identity,
+    const std::string& public_key) const {
+  return IssueCertificate(
+      authority_.ca, public_key,
+      {.name = name,
+       .role = identity.role,
+       .not_before = now() - kBackdate,
+       .not_after = absl::FromUnixSeconds(identity.expires)});
+}
+
+bool AccessControl::IsConnected(const std::string& name) const {
+  MutexLock lock(&mu_);
+  const auto last = last_call_.find(name);
+  return last != last_call_.end() &&
+         clock_->Now() - last->second < kCountsAsConnected;
+}
+
+}  // namespace diloco

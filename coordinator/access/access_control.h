@@ -1,0 +1,84 @@
+// Admits calls, and issues and revokes certificates. Every change is durable
+// before it is answered.
+#ifndef COORDINATOR_ACCESS_ACCESS_CONTROL_H_
+#define COORDINATOR_ACCESS_ACCESS_CONTROL_H_
+
+#include <map>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "common/base/clock.h"
+#include "common/base/mutex.h"
+#include "common/io/file_system.h"
+#include "common/security/token.h"
+#include "coordinator/access/audit_log.h"
+#include "coordinator/access/authority.h"
+#include "coordinator/access/registry.h"
+
+namespace diloco {
+
+// Thread-safe. Refusals are PERMISSION_DENIED and say what to do.
+class AccessControl {
+ public:
+  static absl::StatusOr<std::unique_ptr<AccessControl>> Open(
+      const SecurityConfig& config, const std::string& state_dir, Clock* clock,
+      MetricsRegistry* metrics);
+
+  // Call before serving, and again if the port was 0. Writes STATE/operator
+  // unless it holds valid credentials for this address.
+  absl::Status SetListenAddress(const std::string& address);
+
+  // These three never wait for the disk. The TLS handshake has proved that the
+  // caller holds the certificate's key, and nothing more.
+  absl::StatusOr<CertificateInfo> Identify(const std::string& certificate);
+  absl::Status Authorise(const CertificateInfo& caller,
+                         absl::string_view method);
+  absl::Status CheckSecret(const std::string& secret) const;
+
+  // An empty `address` means the first of security.hosts.
+  absl::StatusOr<JoinToken> Invite(const Invitation& invitation,
+                                   std::string address);
+  // Both return a certificate. Renew's is empty if the caller should keep its
+  // own.
+  absl::StatusOr<std::string> Enrol(const std::string& secret,
+                                    const std::string& signing_request,
+                                    const std::string& member);
+  absl::StatusOr<std::string> Renew(const CertificateInfo& caller);
+  absl::StatusOr<std::vector<std::string>> Revoke(const std::string& name);
+
+  std::shared_ptr<const Registry> registry() const;
+  const CertifiedKey& server() const { return authority_.server; }
+  AuditLog& audit() { return audit_; }
+  absl::Time now() const { return clock_->WallTime(); }
+
+ private:
+  AccessControl(SecurityConfig config, const std::string& state_dir,
+                Clock* clock, MetricsRegistry* metrics);
+
+  absl::Status Commit(const Registry& changed)
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(change_mu_);
+  absl::StatusOr<std::string> Certify(const std::string& name,
+                                      const Identity& identity,
+                                      const std::string& public_key) const;
+  absl::StatusOr<CertifiedKey> OperatorKey();
+  bool IsConnected(const std::string& name) const;
+
+  const SecurityConfig config_;
+  const std::string dir_, operator_dir_;
+  Clock* const clock_;
+  AuditLog audit_;
+  std::unique_ptr<FileLock> lock_;
+  Authority authority_;
+
+  Mutex change_mu_;  // Held while the registry is written.
+  std::string public_address_ ABSL_GUARDED_BY(change_mu_);
+  mutable Mutex mu_;
+  std::shared_ptr<const Registry> registry_ ABSL_GUARDED_BY(mu_);
+  std::map<std::string, CertificateInfo> verified_ ABSL_GUARDED_BY(mu_);
+  std::map<std::string, Instant> last_call_ ABSL_GUARDED_BY(mu_);
+};
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_ACCESS_ACCESS_CONTROL_H_

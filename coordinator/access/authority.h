@@ -1,0 +1,30 @@
+// The run's CA and the server's certificate.
+#ifndef COORDINATOR_ACCESS_AUTHORITY_H_
+#define COORDINATOR_ACCESS_AUTHORITY_H_
+
+#include <string>
+
+#include "absl/status/statusor.h"
+#include "common/security/certificate.h"
+#include "coordinator/config/security_config.h"
+
+namespace diloco {
+
+// Certificates start this early, for clients whose clocks are behind.
+inline constexpr absl::Duration kBackdate = absl::Hours(24);
+
+struct Authority {
+  CertifiedKey ca;      // The key is empty if the operator keeps it.
+  CertifiedKey server;  // Its chain ends with the root.
+  Digest root;          // What tokens pin.
+  absl::Time ca_expires, server_expires;
+};
+
+// With `tls: auto`, creates the CA in `dir` if there is none, and certifies a
+// new server key that is never stored.
+absl::StatusOr<Authority> OpenAuthority(const SecurityConfig& config,
+                                        const std::string& dir, absl::Time now);
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_ACCESS_AUTHORITY_H_

@@ -1,0 +1,105 @@
+#include "coordinator/access/registry.h"
+
+#include <algorithm>
+
+#include "absl/strings/str_cat.h"
+#include "common/base/ids.h"
+#include "common/base/status_macros.h"
+#include "common/security/certificate.h"
+
+namespace diloco {
+namespace {
+
+template <typename... Parts>
+absl::Status NeedsInvitation(const Parts&... parts) {
+  return absl::PermissionDeniedError(absl::StrCat(
+      parts..., "; ask the operator for a new token (dilococtl invite)"));
+}
+
+}  // namespace
+
+absl::StatusOr<std::string> Registry::Enrol(Identity wanted,
+                                            const std::string& member,
+                                            int64_t now) {
+  Invitation& invitation = invitations.at(wanted.invitation);
+  if (invitation.cancelled) return NeedsInvitation("the token was revoked");
+  for (const auto& [name, known] : identities) {
+    if (known.invitation != wanted.invitation || known.key != wanted.key)
+      continue;
+    // The first reply was lost.
+    RETURN_IF_ERROR(Check(name, known, now));
+    return name;
+  }
+  if (invitation.used >= invitation.uses) {
+    return NeedsInvitation("the token has already been used",
+                           invitation.uses > 1
+                               ? absl::StrCat(" ", invitation.uses, " times")
+                               : "");
+  }
+  if (now >= invitation.expires) {
+    return NeedsInvitation("the token expired at ",
+                           UtcText(absl::FromUnixSeconds(invitation.expires)));
+  }
+  std::string name = invitation.name;
+  if (invitation.uses > 1) {
+    name = member.starts_with(name + "-") ? member : name + "-" + member;
+    RETURN_IF_ERROR(ValidateName("the name in the pool", name));
+    // A pool may replace only its own members.
+    if (const auto taken = identities.find(name); taken != identities.end()) {
+      const auto origin = invitations.find(taken->second.invitation);
+      if (origin == invitations.end() ||
+          origin->second.name != invitation.name ||
+          taken->second.role != invitation.role) {
+        return absl::AlreadyExistsError(absl::StrCat(
+            "the name ", name, " is taken; choose another with --name"));
+      }
+    }
+  }
+  ++invitation.used;
+  wanted.role = invitation.role;
+  identities[name] = std::move(wanted);
+  return name;
+}
+
+std::vector<std::string> Registry::Revoke(const std::string& name) {
+  std::vector<std::string> known;
+  std::vector<std::string> invited_as = {name};
+  for (auto& [member, identity] : identities) {
+    const auto origin = invitations.find(identity.invitation);
+    const std::string pool =
+        origin == invitations.end() ? member : origin->second.name;
+    if (member != name && pool != name) continue;
+    identity.revoked = true;
+    if (!identity.key.empty()) known.push_back(member);
+    if (pool != name) invited_as.push_back(pool);
+  }
+  for (auto& [hash, invitation] : invitations) {
+    if (std::ranges::count(invited_as, invitation.name) == 0) continue;
+    invitation.cancelled = true;
+    if (known.empty()) known.push_back(name);
+  }
+  identities[name].revoked = true;
+  return known;
+}
+
+absl::Status Registry::Check(const std::string& name, const Identity& presented,
+                             int64_t now) const {
+  int64_t expires = presented.expires;
+  if (const auto found = identities.find(name); found != identities.end()) {
+    const Identity& known = found->second;
+    if (known.revoked)
+      return NeedsInvitation("the certificate of ", name, " was revoked");
+    if (known.key != presented.key || known.role != presented.role) {
+      return NeedsInvitation(
+          "the certificate of ", name,
+          " was replaced by a later enrolment under that name");
+    }
+    // A connection keeps the certificate that it was opened with.
+    expires = std::max(expires, known.expires);
+  }
+  if (now <= expires) return absl::OkStatus();
+  return NeedsInvitation("the certificate of ", name, " expired at ",
+                         UtcText(absl::FromUnixSeconds(expires)));
+}
+
+}  // namespace diloco

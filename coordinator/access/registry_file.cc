@@ -1,0 +1,39 @@
+#include "coordinator/access/registry_file.h"
+
+#include <nlohmann/json.hpp>
+
+#include "absl/strings/str_cat.h"
+#include "common/base/status_macros.h"
+#include "common/io/file_system.h"
+#include "common/security/credentials.h"
+
+namespace diloco {
+
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(Invitation, name, role, uses, used, expires,
+                                   cancelled)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(Identity, role, key, invitation, expires,
+                                   revoked)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(Registry, invitations, identities)
+
+constexpr int kRegistryFormat = 1;
+
+absl::StatusOr<Registry> ReadRegistry(const std::string& path) {
+  ASSIGN_OR_RETURN(const std::string text, ReadFile(FileSystem::Posix(), path));
+  try {
+    const auto json = nlohmann::json::parse(text);
+    if (json.at("format") == kRegistryFormat) return json.get<Registry>();
+    return absl::FailedPreconditionError(
+        path + " has a newer format; update the coordinator");
+  } catch (const nlohmann::json::exception& error) {
+    return absl::DataLossError(absl::StrCat(path, " is damaged (", error.what(),
+                                            "); restore it from a backup"));
+  }
+}
+
+absl::Status WriteRegistry(const std::string& path, const Registry& registry) {
+  nlohmann::json json = registry;
+  json["format"] = kRegistryFormat;
+  return WritePrivateFile(path, json.dump(1) + "\n");
+}
+
+}  // namespace diloco

@@ -1,0 +1,16 @@
+// registry.json, format 1. It holds hashes, never a secret.
+#ifndef COORDINATOR_ACCESS_REGISTRY_FILE_H_
+#define COORDINATOR_ACCESS_REGISTRY_FILE_H_
+
+#include <string>
+
+#include "coordinator/access/registry.h"
+
+namespace diloco {
+
+absl::StatusOr<Registry> ReadRegistry(const std::string& path);
+absl::Status WriteRegistry(const std::string& path, const Registry& registry);
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_ACCESS_REGISTRY_FILE_H_

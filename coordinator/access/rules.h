@@ -1,0 +1,68 @@
+// Who may call each RPC. A method without a rule is denied.
+#ifndef COORDINATOR_ACCESS_RULES_H_
+#define COORDINATOR_ACCESS_RULES_H_
+
+#include "absl/strings/string_view.h"
+
+namespace diloco {
+
+enum Role : unsigned {
+  kNoRole = 0,
+  kWorkerRole = 1,
+  kViewerRole = 2,
+  kOperatorRole = 4
+};
+
+inline Role RoleNamed(absl::string_view name) {
+  if (name == "worker") return kWorkerRole;
+  if (name == "viewer") return kViewerRole;
+  return name == "operator" ? kOperatorRole : kNoRole;
+}
+
+struct AccessRule {
+  absl::string_view method;
+  unsigned roles = kNoRole;
+  bool anonymous = false;  // Needs no certificate.
+};
+
+inline constexpr AccessRule kAccessRules[] = {
+    {"Enrol", kNoRole, /*anonymous=*/true},
+    {"Renew", kWorkerRole | kViewerRole | kOperatorRole},
+
+    {"Join", kWorkerRole},
+    {"Watch", kWorkerRole},
+    {"ReportProgress", kWorkerRole},
+    {"ResolveFragment", kWorkerRole},
+    {"ReportEval", kWorkerRole},
+    {"Leave", kWorkerRole},
+    {"BeginUpload", kWorkerRole},
+    {"Write", kWorkerRole},
+    {"FinishUpload", kWorkerRole},
+    {"Read", kWorkerRole | kOperatorRole},
+
+    {"GetStatus", kViewerRole | kOperatorRole},
+    {"GetEvents", kViewerRole | kOperatorRole},
+    {"GetSettings", kViewerRole | kOperatorRole},
+    {"GetReport", kViewerRole | kOperatorRole},
+
+    {"SetPaused", kOperatorRole},
+    {"StopRun", kOperatorRole},
+    {"DrainWorker", kOperatorRole},
+    {"EvictWorker", kOperatorRole},
+    {"ChangeSettings", kOperatorRole},
+    {"DescribeExport", kOperatorRole},
+    {"Invite", kOperatorRole},
+    {"Revoke", kOperatorRole},
+    {"ListIdentities", kOperatorRole},
+};
+
+inline AccessRule RuleOf(absl::string_view method) {
+  for (const AccessRule& rule : kAccessRules) {
+    if (rule.method == method) return rule;
+  }
+  return {method};
+}
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_ACCESS_RULES_H_

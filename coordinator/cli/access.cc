@@ -1,0 +1,207 @@
+#include "coordinator/cli/access.h"
+
+#include <cstdlib>
+
+#include "absl/strings/str_format.h"
+#include "common/base/clock.h"
+#include "common/base/host_name.h"
+#include "common/base/status_macros.h"
+#include "common/base/utf8.h"
+#include "common/config/field_table.h"
+#include "common/rpc/enrolment.h"
+#include "common/rpc/status_codec.h"
+#include "common/rpc/tls.h"
+#include "coordinator/cli/message_json.h"
+#include "diloco/v1/access.grpc.pb.h"
+
+namespace diloco {
+namespace {
+
+std::string CredentialsDir(const Invocation& invocation) {
+  const char* variable = std::getenv("DILOCO_CREDENTIALS");
+  return invocation.Has("credentials") || variable == nullptr
+             ? invocation.Get("credentials")
+             : variable;
+}
+
+template <typename Request, typename Response>
+absl::StatusOr<Response> CallAccess(
+    const Invocation& invocation,
+    grpc::Status (v1::Access::Stub::*method)(grpc::ClientContext*,
+                                             const Request&, Response*),
+    const Request& request) {
+  v1::Access::Stub stub(
+      MakeChannel(invocation.coordinator, ChannelKind::kControl));
+  grpc::ClientContext context;
+  SetTimeout(&context, kControlDeadline);
+  Response response;
+  const absl::Status status =
+      FromGrpcStatus((stub.*method)(&context, request, &response));
+  RETURN_IF_ERROR(
+      WithContext(ExplainTlsFailure(status, CredentialsInUse().get(),
+                                    invocation.coordinator),
+                  "coordinator " + invocation.coordinator));
+  return response;
+}
+
+absl::Status PrintIdentities(const Invocation& invocation,
+                             const absl::StatusOr<v1::IdentityList>& list) {
+  RETURN_IF_ERROR(list.status());
+  if (invocation.json) {
+    absl::PrintF("%s\n", JsonLine(MessageToJson(*list)));
+    return absl::OkStatus();
+  }
+  for (const auto& entry : list->identities()) {
+    absl::PrintF("%s\n", Printable(absl::StrFormat(
+                             "%-24s %-9s %-9s %s", entry.name(), entry.role(),
+                             entry.state(), entry.expires())));
+  }
+  return absl::OkStatus();
+}
+
+absl::Status RunInvite(const Invocation& invocation) {
+  uint64_t uses = 1;
+  if (invocation.Has("uses")) {
+    ASSIGN_OR_RETURN(uses, ParseCount("uses", invocation.Get("uses")));
+  }
+  absl::Duration valid = absl::Hours(24);
+  if (invocation.Has("expires")) {
+    FieldTable table;
+    table.Add(
+        {.path = "expires",
+         .value = Duration(&valid, absl::Seconds(1), absl::Hours(24 * 365))});
+    const std::string problem =
+        table.Assign("expires", invocation.Get("expires"));
+    if (!problem.empty())
+      return absl::InvalidArgumentError("--expires: " + problem);
+  }
+  v1::InviteRequest request;
+  request.set_name(invocation.positional[0]);
+  request.set_role(invocation.Has("role") ? Printable(invocation.Get("role"))
+                                          : "worker");
+  request.set_uses(uses);
+  request.set_valid_seconds(absl::ToInt64Seconds(valid));
+  request.set_address(Printable(invocation.Get("address")));
+  ASSIGN_OR_RETURN(const v1::InviteReply reply,
+                   CallAccess(invocation, &v1::Access::Stub::Invite, request));
+  absl::PrintF(
+      "%s\n", invocation.json ? JsonLine(MessageToJson(reply)) : reply.token());
+  if (!invocation.json) {
+    absl::FPrintF(stderr,
+                  "Leads to %s and expires at %s. Pass it privately, as %s.\n",
+                  reply.address(), reply.expires(), kTokenVariable);
+  }
+  return absl::OkStatus();
+}
+
+absl::Status RunRevoke(const Invocation& invocation) {
+  v1::RevokeRequest request;
+  request.set_name(invocation.positional[0]);
+  return PrintIdentities(
+      invocation, CallAccess(invocation, &v1::Access::Stub::Revoke, request));
+}
+
+absl::Status RunIdentities(const Invocation& invocation) {
+  return PrintIdentities(
+      invocation, CallAccess(invocation, &v1::Access::Stub::ListIdentities,
+                             v1::ListIdentitiesRequest()));
+}
+
+absl::Status RunLogin(const Invocation& invocation) {
+  const std::string& dir = invocation.positional[0];
+  const char* text = std::getenv(kTokenVariable);
+  if (text == nullptr)
+    return absl::InvalidArgumentError(
+        "login needs a token in DILOCO_JOIN_TOKEN");
+  if (HasCredentials(dir))
+    return absl::AlreadyExistsError(
+        dir + " already holds credentials; name a new directory");
+  ASSIGN_OR_RETURN(JoinToken token, ParseToken(text));
+  if (invocation.Has("coordinator")) token.address = invocation.coordinator;
+  ASSIGN_OR_RETURN(const Enrolled enrolled, Enrol(token, ShortHostName(), dir));
+  absl::PrintF("enrolled as %s (%s); use --credentials %s\n",
+               enrolled.certificate.name, enrolled.certificate.role, dir);
+  return absl::OkStatus();
+}
+
+}  // namespace
+
+absl::Status ApplyCredentials(Invocation& invocation) {
+  const std::string dir = CredentialsDir(invocation);
+  if (dir.empty()) return absl::OkStatus();
+  absl::StatusOr<Credentials> credentials = LoadCredentials(dir);
+  // The variable may name a state directory that `restore` has yet to create.
+  if (!invocation.Has("credentials") && !HasCredentials(dir))
+    return absl::OkStatus();
+  RETURN_IF_ERROR(WithContext(credentials.status(), "--credentials"));
+  if (!invocation.Has("coordinator") && !credentials->coordinator.empty()) {
+    invocation.coordinator = credentials->coordinator;
+  }
+  ASSIGN_OR_RETURN(const CertificateInfo info,
+                   InspectCertificate(credentials->identity.chain));
+  if (Clock::Real()->WallTime() >
+      info.not_before + (info.not_after - info.not_before) / 3) {
+    // The command itself reports a coordinator that refuses or is away.
+    const absl::StatusOr<Enrolled> renewed =
+        RenewCredentials(dir, invocation.coordinator);
+    if (renewed.ok()) credentials = renewed->credentials;
+  }
+  UseCredentials(*credentials);
+  return absl::OkStatus();
+}
+
+CommandSpec InviteCommand() {
+  CommandSpec command;
+  command.name = "invite";
+  command.summary = "print a token that lets a worker or a person join";
+  command.positional = {"NAME"};
+  command.flags = {
+      {"uses", "N", "make a pool of N workers, named NAME-HOST (default: 1)"},
+      {"expires", "TIME", "how long the token is valid (default: 24h)"},
+      {"role", "ROLE", "worker (default), operator or viewer"},
+      {"address", "HOST:PORT",
+       "where to connect (default: the first of security.hosts)"}};
+  command.details =
+      "Enrolling under a name that exists replaces its certificate.\n";
+  command.example = "  dilococtl --credentials state/operator invite site-a\n";
+  command.run = RunInvite;
+  return command;
+}
+
+CommandSpec RevokeCommand() {
+  CommandSpec command;
+  command.name = "revoke";
+  command.summary = "withdraw the certificates and tokens of a name or pool";
+  command.positional = {"NAME"};
+  command.details =
+      "Takes effect on open connections. Revoking one member of a pool "
+      "also\ncancels the pool's tokens; the other members stay.\n";
+  command.example = "  dilococtl --credentials state/operator revoke site-a\n";
+  command.run = RunRevoke;
+  return command;
+}
+
+CommandSpec IdentitiesCommand() {
+  CommandSpec command;
+  command.name = "identities";
+  command.summary = "list certificates and open invitations with their expiry";
+  command.example = "  dilococtl --credentials state/operator identities\n";
+  command.run = RunIdentities;
+  return command;
+}
+
+CommandSpec LoginCommand() {
+  CommandSpec command;
+  command.name = "login";
+  command.summary = "exchange DILOCO_JOIN_TOKEN for credentials in DIR";
+  command.positional = {"DIR"};
+  command.flags = {{"coordinator", "HOST:PORT",
+                    "connect here instead of the token's address"}};
+  command.local = true;
+  command.example =
+      "  DILOCO_JOIN_TOKEN=... dilococtl login ~/.diloco/my-run\n";
+  command.run = RunLogin;
+  return command;
+}
+
+}  // namespace diloco

@@ -1,0 +1,21 @@
+// The commands invite, revoke, identities and login, and the flag
+// --credentials.
+#ifndef COORDINATOR_CLI_ACCESS_H_
+#define COORDINATOR_CLI_ACCESS_H_
+
+#include "coordinator/cli/command.h"
+
+namespace diloco {
+
+CommandSpec InviteCommand();
+CommandSpec RevokeCommand();
+CommandSpec IdentitiesCommand();
+CommandSpec LoginCommand();
+
+// Makes the process use the credentials that the flag or DILOCO_CREDENTIALS
+// names, and their address unless another is given.
+absl::Status ApplyCredentials(Invocation& invocation);
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_CLI_ACCESS_H_

@@ -1,0 +1,158 @@
+#include "coordinator/service/access_service.h"
+
+#include <type_traits>
+
+namespace diloco {
+namespace {
+
+constexpr uint64_t kLongestInvitationSeconds = 365ull * 24 * 3600;
+
+v1::CertificateReply CertificateReplyOf(const AccessControl& access,
+                                        const std::string& certificate) {
+  v1::CertificateReply reply;
+  reply.set_certificate(certificate);
+  reply.set_unix_ms(absl::ToUnixMillis(access.now()));
+  return reply;
+}
+
+void AddEntry(const std::string& name, const std::string& role,
+              const char* state, int64_t expires, v1::IdentityList& list) {
+  v1::IdentityList::Entry* entry = list.add_identities();
+  entry->set_name(name);
+  entry->set_role(role);
+  entry->set_state(state);
+  if (expires != 0) entry->set_expires(UtcText(absl::FromUnixSeconds(expires)));
+}
+
+absl::StatusOr<v1::CertificateReply> Serve(AccessControl& access,
+                                           const Gate& gate,
+                                           const v1::EnrolRequest& request) {
+  const absl::StatusOr<std::string> certificate =
+      access.Enrol(request.secret(), request.signing_request(), request.name());
+  RETURN_IF_ERROR(gate.Audited(certificate.status()));
+  ASSIGN_OR_RETURN(const CertificateInfo issued,
+                   InspectCertificate(*certificate));
+  access.audit().Allowed({"Enrol", gate.peer(), issued.name, issued.role});
+  return CertificateReplyOf(access, *certificate);
+}
+
+absl::StatusOr<v1::CertificateReply> Serve(AccessControl& access,
+                                           const Gate& gate,
+                                           const v1::RenewRequest&) {
+  ASSIGN_OR_RETURN(const std::string certificate, access.Renew(gate.caller()));
+  return CertificateReplyOf(access, certificate);
+}
+
+absl::StatusOr<v1::InviteReply> Serve(AccessControl& access, const Gate&,
+                                      const v1::InviteRequest& request) {
+  if (request.valid_seconds() < 1 ||
+      request.valid_seconds() > kLongestInvitationSeconds) {
+    return absl::InvalidArgumentError(
+        "--expires: expected one second to one year");
+  }
+  const absl::Time expires =
+      access.now() + absl::Seconds(request.valid_seconds());
+  ASSIGN_OR_RETURN(const JoinToken token,
+                   access.Invite({.name = request.name(),
+                                  .role = request.role(),
+                                  .uses = request.uses(),
+                                  .expires = absl::ToUnixSeconds(expires)},
+                                 request.address()));
+  v1::InviteReply reply;
+  reply.set_token(EncodeToken(token));
+  reply.set_address(token.address);
+  reply.set_expires(UtcText(expires));
+  return reply;
+}
+
+absl::StatusOr<v1::IdentityList> Serve(AccessControl& access, const Gate&,
+                                       const v1::RevokeRequest& request) {
+  ASSIGN_OR_RETURN(const auto names, access.Revoke(request.name()));
+  v1::IdentityList list;
+  for (const std::string& name : names) {
+    AddEntry(name, access.registry()->identities.at(name).role, "revoked", 0,
+             list);
+  }
+  return list;
+}
+
+absl::StatusOr<v1::IdentityList> Serve(AccessControl& access, const Gate&,
+                                       const v1::ListIdentitiesRequest&) {
+  const std::shared_ptr<const Registry> registry = access.registry();
+  const int64_t now = absl::ToUnixSeconds(access.now());
+  v1::IdentityList list;
+  for (const auto& [name, identity] : registry->identities) {
+    const char* state = identity.expires < now ? "expired" : "enrolled";
+    AddEntry(name, identity.role, identity.revoked ? "revoked" : state,
+             identity.expires, list);
+  }
+  for (const auto& [hash, open] : registry->invitations) {
+    if (open.cancelled || open.used >= open.uses || open.expires <= now)
+      continue;
+    AddEntry(open.name, open.role, "invited", open.expires, list);
+  }
+  return list;
+}
+
+}  // namespace
+
+template <typename Request, typename Response>
+grpc::ServerUnaryReactor* AccessService::Handle(
+    grpc::CallbackServerContext* context, const char* method,
+    const Request& request, Response* response) {
+  return HandleUnary(
+      context_, *context, method, request, kSmallRequest,
+      [&](const std::shared_ptr<UnaryCall>& call) -> absl::Status {
+        AccessControl* const access = context_.access;
+        if (access == nullptr) {
+          return absl::FailedPreconditionError(
+              "this run is in plain text; add `security: {tls: auto}` to its "
+              "run file and restart the coordinator");
+        }
+        const Gate gate(access, *context, method);
+        // A stranger costs one hash, and no place in the queue.
+        if constexpr (std::is_same_v<Request, v1::EnrolRequest>) {
+          RETURN_IF_ERROR(gate.Audited(access->CheckSecret(request.secret())));
+        }
+        const Done<Response> done = Answer<Response>(
+            call, [response](const Response& reply) { *response = reply; });
+        return signer_.Run([access, gate, request, done] {
+          // The caller may have been revoked while it waited.
+          const absl::Status admitted = gate.Admit();
+          if (!admitted.ok()) return done(admitted);
+          done(Serve(*access, gate, request));
+        });
+      });
+}
+
+grpc::ServerUnaryReactor* AccessService::Enrol(
+    grpc::CallbackServerContext* context, const v1::EnrolRequest* request,
+    v1::CertificateReply* response) {
+  return Handle(context, "Enrol", *request, response);
+}
+
+grpc::ServerUnaryReactor* AccessService::Renew(
+    grpc::CallbackServerContext* context, const v1::RenewRequest* request,
+    v1::CertificateReply* response) {
+  return Handle(context, "Renew", *request, response);
+}
+
+grpc::ServerUnaryReactor* AccessService::Invite(
+    grpc::CallbackServerContext* context, const v1::InviteRequest* request,
+    v1::InviteReply* response) {
+  return Handle(context, "Invite", *request, response);
+}
+
+grpc::ServerUnaryReactor* AccessService::Revoke(
+    grpc::CallbackServerContext* context, const v1::RevokeRequest* request,
+    v1::IdentityList* response) {
+  return Handle(context, "Revoke", *request, response);
+}
+
+grpc::ServerUnaryReactor* AccessService::ListIdentities(
+    grpc::CallbackServerContext* context,
+    const v1::ListIdentitiesRequest* request, v1::IdentityList* response) {
+  return Handle(context, "ListIdentities", *request, response);
+}
+
+}  // namespace diloco

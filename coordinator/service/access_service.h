@@ -1,0 +1,45 @@
+// Invitations and certificates over gRPC.
+#ifndef COORDINATOR_SERVICE_ACCESS_SERVICE_H_
+#define COORDINATOR_SERVICE_ACCESS_SERVICE_H_
+
+#include "coordinator/service/handler.h"
+#include "diloco/v1/access.grpc.pb.h"
+
+namespace diloco {
+
+class AccessService final : public v1::Access::CallbackService {
+ public:
+  explicit AccessService(ServiceContext context)
+      : context_(std::move(context)) {}
+
+  grpc::ServerUnaryReactor* Enrol(grpc::CallbackServerContext* context,
+                                  const v1::EnrolRequest* request,
+                                  v1::CertificateReply* response) override;
+  grpc::ServerUnaryReactor* Renew(grpc::CallbackServerContext* context,
+                                  const v1::RenewRequest* request,
+                                  v1::CertificateReply* response) override;
+  grpc::ServerUnaryReactor* Invite(grpc::CallbackServerContext* context,
+                                   const v1::InviteRequest* request,
+                                   v1::InviteReply* response) override;
+  grpc::ServerUnaryReactor* Revoke(grpc::CallbackServerContext* context,
+                                   const v1::RevokeRequest* request,
+                                   v1::IdentityList* response) override;
+  grpc::ServerUnaryReactor* ListIdentities(
+      grpc::CallbackServerContext* context,
+      const v1::ListIdentitiesRequest* request,
+      v1::IdentityList* response) override;
+
+ private:
+  template <typename Request, typename Response>
+  grpc::ServerUnaryReactor* Handle(grpc::CallbackServerContext* context,
+                                   const char* method, const Request& request,
+                                   Response* response);
+
+  const ServiceContext context_;
+  // Its own thread, so that a crowd that enrols cannot delay transfers.
+  ThreadPool signer_{"access", 1, 1024};
+};
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_SERVICE_ACCESS_SERVICE_H_

@@ -1,0 +1,69 @@
+#include "coordinator/service/gate.h"
+
+#include <grpc/grpc_security_constants.h>
+
+#include "common/base/status_macros.h"
+#include "common/security/session_tag.h"
+#include "coordinator/access/rules.h"
+
+namespace diloco {
+namespace {
+
+std::string TextField(const google::protobuf::Message& message,
+                      const char* name) {
+  const auto* field = message.GetDescriptor()->FindFieldByName(name);
+  return field == nullptr ? ""
+                          : message.GetReflection()->GetString(message, field);
+}
+
+}  // namespace
+
+Gate::Gate(AccessControl* access, const grpc::CallbackServerContext& call,
+           const char* method)
+    : access_(access), method_(method) {
+  if (access == nullptr) return;
+  peer_ = call.peer();
+  if (RuleOf(method).anonymous) return;
+  const auto tls = call.auth_context();
+  const auto presented =
+      tls->FindPropertyValues(GRPC_X509_PEM_CERT_PROPERTY_NAME);
+  caller_ =
+      access->Identify(presented.empty() ? ""
+                                         : std::string(presented[0].data(),
+                                                       presented[0].size()));
+}
+
+absl::Status Gate::Admit() const {
+  if (access_ == nullptr || RuleOf(method_).anonymous) return absl::OkStatus();
+  return Audited(caller_.ok() ? access_->Authorise(*caller_, method_)
+                              : caller_.status());
+}
+
+absl::Status Gate::Admit(const google::protobuf::Message& request) const {
+  RETURN_IF_ERROR(Admit());
+  if (!caller_.ok()) return absl::OkStatus();
+  const std::string& name = caller_->name;
+  const bool joins = absl::string_view(method_) == "Join";
+  const std::string session = TextField(request, "session");
+  if ((joins && TextField(request, "worker") != name) ||
+      (!session.empty() && !IsSessionOf(session, name))) {
+    return Audited(absl::PermissionDeniedError(
+        "the certificate of " + name + " cannot act for another worker"));
+  }
+  if (joins || RuleOf(method_).roles == kOperatorRole) {
+    access_->audit().Allowed(
+        {method_, peer_, name,
+         joins ? "" : request.ShortDebugString().substr(0, 4096)});
+  }
+  return absl::OkStatus();
+}
+
+absl::Status Gate::Audited(absl::Status status) const {
+  if (!status.ok()) {
+    access_->audit().Refused({method_, peer_, caller_.ok() ? caller_->name : "",
+                              std::string(status.message())});
+  }
+  return status;
+}
+
+}  // namespace diloco

@@ -1,0 +1,138 @@
+#include "worker/transport/identity.h"
+
+#include <algorithm>
+#include <optional>
+
+#include "absl/strings/match.h"
+#include "common/base/clock.h"
+#include "common/base/host_name.h"
+#include "common/base/logging.h"
+#include "common/base/shutdown.h"
+#include "common/base/status_macros.h"
+#include "common/io/file_system.h"
+#include "common/protocol/recovering.h"
+#include "common/rpc/enrolment.h"
+#include "common/rpc/tls.h"
+
+namespace diloco {
+namespace {
+
+bool MayPass(const absl::Status& status) {
+  return absl::IsUnavailable(status) || absl::IsDeadlineExceeded(status) ||
+         absl::IsResourceExhausted(status);
+}
+
+absl::StatusOr<Enrolled> RenewOrEnrol(const IdentityOptions& options,
+                                      const std::optional<JoinToken>& token) {
+  if (!token.has_value())
+    return RenewCredentials(options.dir, options.coordinator);
+  if (const auto stored = LoadCredentials(options.dir); stored.ok()) {
+    const auto authority = InspectCertificate(stored->authority);
+    if (authority.ok() && authority->fingerprint != token->authority) {
+      return absl::InvalidArgumentError(
+          options.dir +
+          " belongs to another CA than the token; choose another --scratch for "
+          "a new run, or delete that directory");
+    }
+    absl::StatusOr<Enrolled> renewed =
+        RenewCredentials(options.dir, token->address);
+    if (!absl::IsPermissionDenied(renewed.status())) return renewed;
+    DILOCO_LOG(WARNING) << "stored credentials refused, trying the token: "
+                        << renewed.status().message();
+  }
+  // Two workers that share the directory would overwrite each other's key.
+  RETURN_IF_ERROR(FileSystem::Posix()->CreateDirs(options.dir));
+  ASSIGN_OR_RETURN(const auto lock,
+                   FileSystem::Posix()->Lock(JoinPath(options.dir, ".lock")));
+  return Enrol(*token, options.name.empty() ? ShortHostName() : options.name,
+               options.dir);
+}
+
+absl::StatusOr<Enrolled> KeepTrying(const IdentityOptions& options) {
+  std::optional<JoinToken> token;
+  if (!options.token.empty()) {
+    const absl::StatusOr<JoinToken> parsed = ParseToken(options.token);
+    RETURN_IF_ERROR(WithContext(parsed.status(), kTokenVariable));
+    token = *parsed;
+    if (!options.coordinator.empty()) token->address = options.coordinator;
+  }
+  Instant since = Clock::Real()->Now();
+  for (absl::Status last;;) {
+    absl::StatusOr<Enrolled> enrolled = RenewOrEnrol(options, token);
+    if (!MayPass(enrolled.status())) return enrolled;
+    if (absl::StrContains(enrolled.status().message(), kRecovering))
+      since = Clock::Real()->Now();
+    if (Clock::Real()->Now() - since >= options.connect_timeout)
+      return enrolled;
+    if (last != enrolled.status()) {
+      DILOCO_LOG(WARNING) << "cannot connect yet, trying again: "
+                          << enrolled.status().message();
+    }
+    last = enrolled.status();
+    if (WaitForShutdown(absl::Seconds(1)))
+      return absl::CancelledError("asked to stop");
+  }
+}
+
+}  // namespace
+
+absl::StatusOr<std::unique_ptr<WorkerIdentity>> WorkerIdentity::Establish(
+    const IdentityOptions& options) {
+  ASSIGN_OR_RETURN(const Enrolled enrolled, KeepTrying(options));
+  UseCredentials(enrolled.credentials);
+  std::unique_ptr<WorkerIdentity> identity(new WorkerIdentity);
+  identity->name_ = enrolled.certificate.name;
+  identity->coordinator_ = enrolled.credentials.coordinator;
+  DILOCO_LOG(INFO) << "certificate accepted worker=" << identity->name_
+                   << " expires=" << UtcText(enrolled.certificate.not_after);
+  if (!identity->name_.ends_with(options.name)) {
+    DILOCO_LOG(WARNING) << "the certificate's name " << identity->name_
+                        << " replaces the configured name " << options.name;
+  }
+  if (absl::AbsDuration(enrolled.clock_ahead) > absl::Minutes(5)) {
+    DILOCO_LOG(WARNING)
+        << "this machine's clock differs from the coordinator's by "
+        << absl::FormatDuration(
+               absl::Trunc(enrolled.clock_ahead, absl::Seconds(1)));
+  }
+  identity->renewer_ =
+      std::thread(&WorkerIdentity::KeepRenewing, identity.get(), options.dir,
+                  enrolled.valid_for);
+  return identity;
+}
+
+WorkerIdentity::~WorkerIdentity() {
+  {
+    MutexLock lock(&mu_);
+    ending_ = true;
+    changed_.SignalAll();
+  }
+  renewer_.join();
+}
+
+void WorkerIdentity::KeepRenewing(const std::string& dir,
+                                  absl::Duration valid_for) {
+  Instant expires = Clock::Real()->Now() + valid_for;
+  // After a failure, the attempts come closer together as time runs out.
+  while (Pause(std::clamp((expires - Clock::Real()->Now()) / 5,
+                          absl::Seconds(1), absl::Hours(6)))) {
+    const absl::StatusOr<Enrolled> renewed =
+        RenewCredentials(dir, coordinator_);
+    if (renewed.ok()) {
+      UseCredentials(renewed->credentials);
+      expires = Clock::Real()->Now() + renewed->valid_for;
+    } else {
+      DILOCO_LOG(WARNING) << "certificate not renewed: "
+                          << renewed.status().message();
+      if (Clock::Real()->Now() > expires) Pause(absl::Minutes(1));
+    }
+  }
+}
+
+bool WorkerIdentity::Pause(absl::Duration time) {
+  MutexLock lock(&mu_);
+  if (!ending_) changed_.WaitFor(&mu_, time);
+  return !ending_;
+}
+
+}  // namespace diloco

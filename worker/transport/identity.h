@@ -1,0 +1,49 @@
+// Gets a worker its certificate and keeps it valid.
+#ifndef WORKER_TRANSPORT_IDENTITY_H_
+#define WORKER_TRANSPORT_IDENTITY_H_
+
+#include <memory>
+#include <string>
+#include <thread>
+
+#include "absl/status/statusor.h"
+#include "absl/time/time.h"
+#include "common/base/mutex.h"
+
+namespace diloco {
+
+struct IdentityOptions {
+  std::string dir;
+  // Each of these may be empty.
+  std::string token, coordinator, name;
+  absl::Duration connect_timeout;
+};
+
+class WorkerIdentity {
+ public:
+  // Uses the stored credentials if the coordinator accepts them, and otherwise
+  // the token. All later connections of the process present the result.
+  // CANCELLED: asked to stop.
+  static absl::StatusOr<std::unique_ptr<WorkerIdentity>> Establish(
+      const IdentityOptions& options);
+  ~WorkerIdentity();
+
+  const std::string& name() const { return name_; }
+  const std::string& coordinator() const { return coordinator_; }
+
+ private:
+  WorkerIdentity() = default;
+  void KeepRenewing(const std::string& dir, absl::Duration valid_for);
+  // Returns false when it is time to end.
+  bool Pause(absl::Duration time);
+
+  std::string name_, coordinator_;
+  Mutex mu_;
+  CondVar changed_;
+  bool ending_ ABSL_GUARDED_BY(mu_) = false;
+  std::thread renewer_;
+};
+
+}  // namespace diloco
+
+#endif  // WORKER_TRANSPORT_IDENTITY_H_

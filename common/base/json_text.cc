@@ -1,6 +1,13 @@
 #include "common/base/json_text.h"
 
+#include <algorithm>
+#include <nlohmann/json.hpp>
+
+#include "absl/strings/ascii.h"
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
+#include "common/base/lfs_pointer.h"
+#include "common/base/status_macros.h"
 
 namespace diloco {
 namespace {
@@ -10,6 +17,7 @@ constexpr int kDeepest = 100;
 }  // namespace
 
 absl::Status CheckJsonText(absl::string_view text) {
+  RETURN_IF_ERROR(RefuseLfsPointer(text));
   if (const size_t nul = text.find('\0'); nul != absl::string_view::npos) {
     return absl::InvalidArgumentError(
         absl::StrCat("no valid JSON: a NUL at byte ", nul));
@@ -33,6 +41,52 @@ absl::Status CheckJsonText(absl::string_view text) {
     }
   }
   return absl::OkStatus();
+}
+
+std::string JsonErrorPlace(absl::string_view text) {
+  size_t at = 0;
+  try {
+    [[maybe_unused]] const auto parsed =
+        nlohmann::json::parse(text.begin(), text.end());
+  } catch (const nlohmann::json::parse_error& error) {
+    at = std::min(error.byte - 1, text.size());
+  } catch (const nlohmann::json::out_of_range&) {
+    return "because a number is too large";
+  }
+  const absl::string_view before = text.substr(0, at);
+  std::string place = "at ";
+  if (absl::StrContains(text, '\n')) {
+    absl::StrAppend(&place, "line ",
+                    1 + std::count(before.begin(), before.end(), '\n'), ", ");
+  }
+  absl::StrAppend(&place, "column ", at + 1 - (before.rfind('\n') + 1));
+  if (at == text.size()) return place + " (unexpected end)";
+  if ((text[at] == '}' || text[at] == ']') &&
+      absl::EndsWith(absl::StripTrailingAsciiWhitespace(before), ",")) {
+    return place + " (remove the comma before it)";
+  }
+  return place;
+}
+
+std::string MaskNonFinite(absl::string_view text) {
+  std::string masked(text);
+  bool in_string = false;
+  for (size_t i = 0; i < text.size(); ++i) {
+    if (text[i] == '"') in_string = !in_string;
+    if (in_string) {
+      if (text[i] == '\\') ++i;
+      continue;
+    }
+    for (const absl::string_view word : {"NaN", "Infinity", "-Infinity"}) {
+      if (!absl::StartsWith(text.substr(i), word)) continue;
+      masked.replace(i, word.size(), word.size(), ' ');
+      masked[i] = '[';
+      i += word.size() - 1;
+      masked[i] = ']';
+      break;
+    }
+  }
+  return masked;
 }
 
 }  // namespace diloco

@@ -24,7 +24,7 @@ bool NormaliseEncoding(absl::string_view bytes, ConfigErrors* errors,
   bool indentation = true;
   while (!bytes.empty()) {
     const size_t length = Utf8Length(bytes);
-    const uint8_t byte = static_cast<uint8_t>(bytes[0]);
+    uint8_t byte = static_cast<uint8_t>(bytes[0]);
     if (length == 0) {
       errors->Add(position, "",
                   absl::StrFormat("byte 0x%02x is not UTF-8; save the file as "
@@ -36,6 +36,7 @@ bool NormaliseEncoding(absl::string_view bytes, ConfigErrors* errors,
       bytes.remove_prefix(1);
       continue;
     }
+    if (byte == '\r') byte = '\n';
     if (byte == '\t' && indentation) {
       errors->Add(position, "", "tab used as indentation; use spaces");
       ok = false;
@@ -54,7 +55,7 @@ bool NormaliseEncoding(absl::string_view bytes, ConfigErrors* errors,
       position.column += static_cast<int>(length);
       if (byte != ' ') indentation = false;
     }
-    text->append(bytes.data(), length);
+    text->append(byte == '\n' ? "\n" : bytes.data(), length);
     bytes.remove_prefix(length);
   }
   return ok;

@@ -5,6 +5,7 @@
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/match.h"
+#include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "absl/types/span.h"
 
@@ -96,7 +97,7 @@ std::string ParseScaled(absl::string_view text, absl::Span<const Unit> units,
                : absl::StrCat("\"", rest, "\" is no unit (", what, ")");
   }
   while (absl::EndsWith(fraction, "0")) fraction.remove_suffix(1);
-  // 20 digits times 2^40 stay far below 2^128.
+  // 20 digits times 10^18 stay below 2^128.
   constexpr size_t kMaxDigits = 20;
   if (whole + fraction.size() > kMaxDigits) return "it has too many digits";
   unsigned __int128 scaled = 0;
@@ -160,6 +161,18 @@ std::string ParseReal(absl::string_view text, double* value) {
 }
 
 std::string ParseCount(absl::string_view text, uint64_t* value) {
+  // An exponent is treated as a unit, which keeps 4e18 exact.
+  constexpr uint32_t kLargestExponent = 18;
+  const size_t e = text.find_first_of("eE");
+  uint32_t exponent = 0;
+  if (e != absl::string_view::npos && !absl::StrContains(text, ' ') &&
+      absl::SimpleAtoi(text.substr(e + 1), &exponent)) {
+    if (exponent > kLargestExponent) return "it is too large";
+    Unit power = {"", 1};
+    for (uint32_t i = 0; i < exponent; ++i) power.factor *= 10;
+    return ParseScaled(text.substr(0, e), {power}, "none before an exponent",
+                       value);
+  }
   return ParseScaled(text, kCountUnits, "k, M, G or B, T", value);
 }
 

@@ -152,7 +152,8 @@ absl::StatusOr<DatasetManifest> ParseManifest(const std::string& path,
   RETURN_IF_ERROR(WithContext(CheckJsonText(text), path));
   const Json json = Json::parse(text, nullptr, /*allow_exceptions=*/false);
   if (json.is_discarded()) {
-    return absl::InvalidArgumentError(absl::StrCat(path, ": not valid JSON"));
+    return absl::InvalidArgumentError(
+        absl::StrCat(path, ": not valid JSON ", JsonErrorPlace(text)));
   }
   DatasetManifest manifest;
   Members members(json, path);

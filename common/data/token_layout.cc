@@ -13,6 +13,7 @@
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/strip.h"
+#include "common/base/lfs_pointer.h"
 #include "common/base/status_macros.h"
 
 namespace diloco {
@@ -71,6 +72,7 @@ absl::StatusOr<Subject> Inspect(const std::string& path,
   ASSIGN_OR_RETURN(subject.size, file.Size());
   ASSIGN_OR_RETURN(subject.head,
                    subject.Read(0, std::min(subject.size, kHeadBytes)));
+  RETURN_IF_ERROR(WithContext(RefuseLfsPointer(subject.head), path));
   return subject;
 }
 
@@ -428,8 +430,11 @@ absl::StatusOr<TokenLayout> ReadMegatron(FileSystem* fs,
     return Wrong(of.path, "has ", of.size, " bytes; ", index_path, " tells of ",
                  end, " (", end / width, " ids of ", width, " bytes)");
   }
-  RETURN_IF_ERROR(CheckDocuments(index, sequences, entries));
   layout.tokens = end / width;
+  // GPT-NeoX merges indexes without their documents, which leaves only the
+  // first entry.
+  if (entries == 1) return layout;
+  RETURN_IF_ERROR(CheckDocuments(index, sequences, entries));
   layout.documents = std::make_unique<DocumentIndex>(
       std::move(file),
       DocumentIndex::Arrays{
@@ -450,9 +455,8 @@ absl::StatusOr<bool> HasMegatronIndex(FileSystem* fs,
                  " bytes, too few for a Megatron index: copy it again, or "
                  "remove it if the ids beside it have no header");
   }
-  std::string magic(kMegatronMagic.size(), '\0');
-  RETURN_IF_ERROR(file->ReadAt(0, absl::MakeSpan(magic)));
-  return magic == kMegatronMagic;
+  ASSIGN_OR_RETURN(const Subject subject, Inspect(index, *file));
+  return absl::StartsWith(subject.head, kMegatronMagic);
 }
 
 absl::StatusOr<TokenLayout> WithoutHeader(const std::string& path,

@@ -287,8 +287,13 @@ void ReadRope(ConfigReader& in, ModelConfig* model) {
 absl::StatusOr<Json> ParseObject(const std::string& name,
                                  absl::string_view text) {
   RETURN_IF_ERROR(WithContext(CheckJsonText(text), name));
-  Json root = Json::parse(text.begin(), text.end(), nullptr, false);
-  if (root.is_discarded() || !root.is_object()) {
+  const std::string masked = MaskNonFinite(text);
+  Json root = Json::parse(masked, nullptr, false);
+  if (root.is_discarded()) {
+    return absl::InvalidArgumentError(absl::StrCat(
+        name, ": not a JSON object: syntax error ", JsonErrorPlace(masked)));
+  }
+  if (!root.is_object()) {
     return absl::InvalidArgumentError(
         absl::StrCat(name, ": not a JSON object"));
   }

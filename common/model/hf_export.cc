@@ -8,6 +8,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "common/base/ids.h"
+#include "common/base/json_text.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/io/path.h"
@@ -234,6 +235,37 @@ absl::StatusOr<SpecialTokenIds> WriteTokenizer(FileSystem* fs,
   return ids;
 }
 
+// For a qwen2 model, transformers 5 ignores tokenizer_class and splits text by
+// Qwen's rules, unless the tokenizer has an auto_map. It imports the module
+// named there only under trust_remote_code.
+absl::Status KeepTokenizerClass(FileSystem* fs, const std::string& dir) {
+  constexpr char kQwenPattern[] = R"(\\p{L}+|\\p{N}| ?)";
+  constexpr char kModule[] =
+      "\"\"\"Makes AutoTokenizer use tokenizer.json as it is.\"\"\"\n"
+      "from transformers import PreTrainedTokenizerFast\n\n\n"
+      "class PlainTokenizerFast(PreTrainedTokenizerFast):\n"
+      "    pass\n";
+  const std::string tokenizer_path = JoinPath(dir, "tokenizer.json");
+  const std::string config_path = JoinPath(dir, "tokenizer_config.json");
+  if (!fs->Exists(tokenizer_path) || !fs->Exists(config_path)) {
+    return absl::OkStatus();
+  }
+  ASSIGN_OR_RETURN(const std::string tokenizer, ReadFile(fs, tokenizer_path));
+  ASSIGN_OR_RETURN(const std::string text, ReadFile(fs, config_path));
+  if (absl::StrContains(tokenizer, kQwenPattern) ||
+      absl::StrContains(text, "\"Qwen2Tokenizer") ||
+      !CheckJsonText(text).ok()) {
+    return absl::OkStatus();
+  }
+  OrderedJson config = OrderedJson::parse(text, nullptr, false);
+  if (!config.is_object()) return absl::OkStatus();
+  config.emplace("tokenizer_class", "PreTrainedTokenizerFast");
+  const char* const plain = "tokenization_plain.PlainTokenizerFast";
+  config["auto_map"] = {{"AutoTokenizer", OrderedJson::array({plain, plain})}};
+  RETURN_IF_ERROR(WriteText(fs, dir, "tokenization_plain.py", kModule));
+  return WriteFileAtomic(fs, config_path, Dump(config));
+}
+
 // By name, as many to a file as fit.
 std::vector<std::vector<SafetensorsTensor>> ToShards(const HfExport& contents) {
   std::vector<SafetensorsTensor> tensors;
@@ -292,6 +324,9 @@ absl::Status WriteContents(FileSystem* fs, const std::string& dir,
                            const HfExport& contents) {
   ASSIGN_OR_RETURN(const SpecialTokenIds ids,
                    WriteTokenizer(fs, dir, contents));
+  if (contents.config.attention_bias) {
+    RETURN_IF_ERROR(KeepTokenizerClass(fs, dir));
+  }
   RETURN_IF_ERROR(
       WriteText(fs, dir, "config.json",
                 Dump(ConfigJson(contents.config, ids, contents.type))));
@@ -306,18 +341,36 @@ absl::Status WriteContents(FileSystem* fs, const std::string& dir,
   return fs->SyncDir(dir);
 }
 
-// The directory that becomes `dir` when it is complete.
+// The directory that becomes `dir` when it is complete. An existing `dir` may
+// be a mount point or the working directory, so it is filled from inside.
 absl::StatusOr<std::string> MakeBeside(FileSystem* fs, const std::string& dir) {
-  if (fs->Exists(dir)) {
+  if (!IsVacant(fs, dir)) {
     return absl::AlreadyExistsError(
         absl::StrCat(dir,
                      " exists; an export never replaces anything: name another "
                      "directory or remove it"));
   }
   RemoveLeftBeside(fs, dir);
-  std::string temporary = NewNameBeside(fs, dir);
+  std::string temporary =
+      NewNameBeside(fs, fs->Exists(dir) ? JoinPath(dir, "export") : dir);
   RETURN_IF_ERROR(fs->CreateDirs(temporary));
   return temporary;
+}
+
+// config.json moves last: without it, nothing takes `dir` for a model.
+absl::Status MoveFiles(FileSystem* fs, const std::string& from,
+                       const std::string& dir) {
+  const auto move = [&](const std::string& name) {
+    return fs->Rename(JoinPath(from, name), JoinPath(dir, name));
+  };
+  ASSIGN_OR_RETURN(const std::vector<std::string> names, fs->List(from));
+  for (const std::string& name : names) {
+    if (name != "config.json") RETURN_IF_ERROR(move(name));
+  }
+  RETURN_IF_ERROR(fs->SyncDir(dir));
+  RETURN_IF_ERROR(move("config.json"));
+  RETURN_IF_ERROR(fs->Remove(from));
+  return fs->SyncDir(dir);
 }
 
 }  // namespace
@@ -349,7 +402,10 @@ absl::Status WriteHfDirectory(FileSystem* fs, const std::string& path,
   }
   ASSIGN_OR_RETURN(const std::string temporary, MakeBeside(fs, dir));
   absl::Status written = WriteContents(fs, temporary, contents);
-  if (written.ok()) written = fs->Rename(temporary, dir);
+  if (written.ok()) {
+    written = DirName(temporary) == dir ? MoveFiles(fs, temporary, dir)
+                                        : fs->Rename(temporary, dir);
+  }
   if (!written.ok()) {
     RemoveTree(fs, temporary);
     return written;

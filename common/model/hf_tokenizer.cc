@@ -556,12 +556,13 @@ void ListTokens(const Node& root, HfTokenizer* out) {
 absl::StatusOr<Json> ParseJson(const std::string& name,
                                absl::string_view text) {
   RETURN_IF_ERROR(WithContext(CheckJsonText(text), name));
+  const std::string masked = MaskNonFinite(text);
   try {
-    return Json::parse(text.begin(), text.end());
-  } catch (const Json::parse_error& error) {
+    return Json::parse(masked);
+  } catch (const Json::parse_error&) {
     // Its message would quote the file.
     return absl::InvalidArgumentError(
-        absl::StrCat(name, ": no valid JSON at byte ", error.byte));
+        absl::StrCat(name, ": not valid JSON ", JsonErrorPlace(masked)));
   } catch (const Json::out_of_range&) {
     return absl::InvalidArgumentError(
         absl::StrCat(name, ": a number is too large"));

@@ -1,14 +1,19 @@
 // The weights of a Hugging Face directory, one file or sharded, matched by name
 // against a layout.
+#include "common/model/hf_weights.h"
+
 #include <algorithm>
 #include <cmath>
 #include <map>
 #include <nlohmann/json.hpp>
 #include <set>
 
+#include "absl/functional/function_ref.h"
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_join.h"
+#include "absl/strings/str_replace.h"
+#include "absl/strings/strip.h"
 #include "common/base/json_text.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
@@ -41,8 +46,11 @@ absl::StatusOr<std::map<std::string, std::set<std::string>>> ReadIndex(
   const auto fail = [&](absl::string_view why) {
     return absl::InvalidArgumentError(absl::StrCat(path, ": ", why));
   };
-  if (root.is_discarded() || !root.is_object() ||
-      !root.contains("weight_map") || !root["weight_map"].is_object()) {
+  if (root.is_discarded()) {
+    return fail("no index: not valid JSON " + JsonErrorPlace(text));
+  }
+  if (!root.is_object() || !root.contains("weight_map") ||
+      !root["weight_map"].is_object()) {
     return fail("no index: expected an object with a weight_map");
   }
   std::map<std::string, std::set<std::string>> files;
@@ -63,6 +71,16 @@ absl::Status OpenShard(FileSystem* fs, const std::string& path,
   ASSIGN_OR_RETURN(SafetensorsReader reader, SafetensorsReader::Open(fs, path));
   shards->readers.push_back(std::move(reader));
   return absl::OkStatus();
+}
+
+// Drops what torch.compile, DDP, FSDP and activation checkpointing add to a
+// tensor's name.
+std::string UnwrappedName(const std::string& name) {
+  const std::string inner =
+      absl::StrReplaceAll(name, {{"_orig_mod.", ""},
+                                 {"_fsdp_wrapped_module.", ""},
+                                 {"_checkpoint_wrapped_module.", ""}});
+  return std::string(absl::StripPrefix(inner, "module."));
 }
 
 absl::StatusOr<Shards> OpenShards(FileSystem* fs, const std::string& dir) {
@@ -98,8 +116,8 @@ absl::StatusOr<Shards> OpenShards(FileSystem* fs, const std::string& dir) {
   // Only now: entries must not move any more.
   for (size_t i = 0; i < shards.readers.size(); ++i) {
     for (const SafetensorsEntry& entry : shards.readers[i].tensors()) {
-      const auto [known, fresh] =
-          shards.tensors.emplace(entry.name, std::pair(i, &entry));
+      const auto [known, fresh] = shards.tensors.emplace(
+          UnwrappedName(entry.name), std::pair(i, &entry));
       if (fresh) continue;
       return absl::InvalidArgumentError(
           absl::StrCat("tensor \"", Printable(entry.name), "\" is in ",
@@ -188,6 +206,28 @@ absl::Status CheckTiedHead(const Shards& shards, const TensorSpec& embedding,
                    kEmbedding, ", but config.json ties them"));
 }
 
+absl::Status ReadTensors(
+    FileSystem* fs, const std::string& dir, const ModelConfig& config,
+    const Layout& layout,
+    absl::FunctionRef<absl::Span<float>(const TensorSpec&)> destination) {
+  ASSIGN_OR_RETURN(Shards shards, OpenShards(fs, dir));
+  // A tied matrix may be stored under either of its names.
+  if (config.tied && shards.tensors.contains(kHead) &&
+      !shards.tensors.contains(kEmbedding)) {
+    shards.tensors[kEmbedding] = shards.tensors.at(kHead);
+    shards.tensors.erase(kHead);
+  }
+  RETURN_IF_ERROR(MatchNames(dir, shards, config, layout));
+  for (const TensorSpec& tensor : layout.tensors) {
+    const absl::Span<float> out = destination(tensor);
+    RETURN_IF_ERROR(ReadTensor(shards, tensor, layout, out));
+    if (config.tied && tensor.decl.name == kEmbedding) {
+      RETURN_IF_ERROR(CheckTiedHead(shards, tensor, out));
+    }
+  }
+  return absl::OkStatus();
+}
+
 }  // namespace
 
 absl::Status ReadHfWeights(FileSystem* fs, const std::string& dir,
@@ -197,17 +237,19 @@ absl::Status ReadHfWeights(FileSystem* fs, const std::string& dir,
     return absl::InvalidArgumentError(absl::StrCat(
         "theta has ", theta.size(), " values, the layout ", layout.elements));
   }
-  ASSIGN_OR_RETURN(const Shards shards, OpenShards(fs, dir));
-  RETURN_IF_ERROR(MatchNames(dir, shards, config, layout));
   std::fill(theta.begin(), theta.end(), 0.0f);
-  for (const TensorSpec& tensor : layout.tensors) {
-    const absl::Span<float> out = theta.subspan(tensor.offset, tensor.elements);
-    RETURN_IF_ERROR(ReadTensor(shards, tensor, layout, out));
-    if (config.tied && tensor.decl.name == kEmbedding) {
-      RETURN_IF_ERROR(CheckTiedHead(shards, tensor, out));
-    }
-  }
-  return absl::OkStatus();
+  return ReadTensors(fs, dir, config, layout, [&](const TensorSpec& tensor) {
+    return theta.subspan(tensor.offset, tensor.elements);
+  });
+}
+
+absl::Status CheckHfWeights(FileSystem* fs, const std::string& dir,
+                            const ModelConfig& config, const Layout& layout) {
+  std::vector<float> values;
+  return ReadTensors(fs, dir, config, layout, [&](const TensorSpec& tensor) {
+    values.resize(tensor.elements);
+    return absl::MakeSpan(values);
+  });
 }
 
 std::vector<std::string> HfTokenizerFiles(FileSystem* fs,

@@ -6,6 +6,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_join.h"
+#include "common/base/lfs_pointer.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/model/safetensors_header.h"
@@ -86,6 +87,10 @@ absl::StatusOr<SafetensorsReader> SafetensorsReader::Open(
   const uint64_t length =
       LoadLe64(absl::string_view(length_bytes, kLengthBytes));
   if (length > reader.file_bytes_ - kLengthBytes) {
+    std::string head(
+        std::min<uint64_t>(reader.file_bytes_, kLfsPointerStart.size()), '\0');
+    RETURN_IF_ERROR(reader.ReadAt(0, absl::MakeSpan(head)));
+    RETURN_IF_ERROR(WithContext(RefuseLfsPointer(head), path));
     return absl::InvalidArgumentError(
         absl::StrCat(path, ": header length ", length, ", file has ",
                      reader.file_bytes_, " bytes"));

@@ -219,6 +219,9 @@ std::string TokenizerConfigJson(const SpecialTokenNames& names,
                       {"pad_token", token(names.pad)},
                       {"clean_up_tokenization_spaces", false},
                       {"model_max_length", max_positions}};
+  // Otherwise transformers 4 adds token_type_ids, which generate() rejects.
+  root["model_input_names"] =
+      OrderedJson::array({"input_ids", "attention_mask"});
   // llama.cpp puts both in front of every text unless it is told otherwise.
   root["add_bos_token"] = false;
   if (!names.dummy_prefix) root["add_prefix_space"] = false;

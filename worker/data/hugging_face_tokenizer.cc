@@ -87,6 +87,18 @@ class HuggingFaceTokenizer final : public Tokenizer {
     return std::nullopt;
   }
   std::vector<int32_t> prefix() const override { return file_.prefix; }
+  std::optional<int32_t> bos_id() const override {
+    if (file_.prefix.size() == 1) return file_.prefix[0];
+    return special_.bos < 0 ? std::nullopt
+                            : std::optional<int32_t>(special_.bos);
+  }
+  std::vector<std::string> special_tokens() const override {
+    std::vector<std::string> tokens;
+    for (const HfTokenizer::AddedToken& token : file_.added) {
+      if (token.special) tokens.push_back(token.text);
+    }
+    return tokens;
+  }
 
  private:
   struct Scratch {

@@ -95,6 +95,17 @@ class SentencePieceTokenizer final : public Tokenizer {
     const int32_t id = engine_.eos_id();
     return id < 0 ? std::nullopt : std::optional<int32_t>(id);
   }
+  std::optional<int32_t> bos_id() const override {
+    return model_.bos_id < 0 ? std::nullopt
+                             : std::optional<int32_t>(model_.bos_id);
+  }
+  std::vector<std::string> special_tokens() const override {
+    std::vector<std::string> tokens;
+    for (const TokenFinder::Token& token : ControlTokens(model_, {})) {
+      tokens.push_back(token.text);
+    }
+    return tokens;
+  }
   std::optional<int32_t> IdOf(absl::string_view token) const override {
     for (size_t id = 0; id < model_.pieces.size(); ++id) {
       if (model_.pieces[id].text == token) return static_cast<int32_t>(id);

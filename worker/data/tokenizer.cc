@@ -3,6 +3,8 @@
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/match.h"
+#include "absl/strings/strip.h"
+#include "common/base/lfs_pointer.h"
 #include "common/base/status_macros.h"
 #include "common/model/hf_tokenizer.h"
 #include "worker/data/hugging_face_tokenizer.h"
@@ -42,7 +44,9 @@ absl::StatusOr<std::string> ReadIfThere(FileSystem* fs,
 absl::StatusOr<std::unique_ptr<Tokenizer>> OpenFile(
     FileSystem* fs, const std::string& path, const TokenizerOptions& options) {
   ASSIGN_OR_RETURN(const std::string content, ReadFile(fs, path));
-  if (!absl::StartsWith(absl::StripLeadingAsciiWhitespace(content), "{")) {
+  RETURN_IF_ERROR(WithContext(RefuseLfsPointer(content), path));
+  const absl::string_view text = absl::StripPrefix(content, "\xEF\xBB\xBF");
+  if (!absl::StartsWith(absl::StripLeadingAsciiWhitespace(text), "{")) {
     return MakeSentencePieceTokenizer(path, content, options);
   }
   ASSIGN_OR_RETURN(HfTokenizer file, ParseHfTokenizer(path, content));

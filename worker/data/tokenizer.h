@@ -42,6 +42,9 @@ class Tokenizer {
   virtual std::optional<int32_t> IdOf(absl::string_view token) const = 0;
   // What a text begins with where a model continues it, such as a begin token.
   virtual std::vector<int32_t> prefix() const { return {}; }
+  virtual std::optional<int32_t> bos_id() const { return std::nullopt; }
+  // The spellings that TokenizerOptions::special_tokens applies to.
+  virtual std::vector<std::string> special_tokens() const { return {}; }
 };
 
 // INVALID_ARGUMENT for the first id outside [0, size).

@@ -9,6 +9,8 @@
 #include "absl/strings/ascii.h"
 #include "absl/strings/match.h"
 #include "absl/strings/numbers.h"
+#include "absl/strings/str_replace.h"
+#include "absl/strings/str_split.h"
 #include "absl/strings/strip.h"
 #include "common/base/json_text.h"
 #include "common/base/status_macros.h"
@@ -50,22 +52,70 @@ std::optional<size_t> RepairSurrogates(std::string* json) {
   return first;
 }
 
+// Whether `text` starts with `prefix` when white space is ignored.
+bool OpensWith(absl::string_view text, absl::string_view prefix) {
+  for (const char c : prefix) {
+    text = absl::StripLeadingAsciiWhitespace(text);
+    if (text.empty() || text[0] != c) return false;
+    text.remove_prefix(1);
+  }
+  return true;
+}
+
+// The first line may be cut off, as after `split -b`, so the others count too.
+bool LooksLikeJson(absl::string_view head) {
+  if (OpensWith(head, "{\"") || OpensWith(head, "[{\"")) return true;
+  size_t lines = 0;
+  size_t objects = 0;
+  for (const absl::string_view line :
+       absl::StrSplit(head, absl::ByAnyChar("\r\n"), absl::SkipWhitespace())) {
+    ++lines;
+    if (OpensWith(line, "{\"")) ++objects;
+  }
+  return 2 * objects > lines;
+}
+
+std::string FieldAdvice(const nlohmann::json& object) {
+  constexpr size_t kLongestList = 200;
+  std::string keys;
+  for (const auto& [key, value] : object.items()) {
+    if (!value.is_string() || keys.size() + key.size() > kLongestList) continue;
+    absl::StrAppend(&keys, keys.empty() ? "" : ", ", Printable(key));
+  }
+  return keys.empty()
+             ? "JSON Lines need a string field with the text"
+             : "choose a field of these JSON Lines with --field: " + keys;
+}
+
 // Messages of the JSON library quote the text, so they are not passed on.
 absl::StatusOr<std::string> TextOfObject(const std::string& line,
                                          const std::string& field) {
   RETURN_IF_ERROR(CheckJsonText(line));
-  const nlohmann::json json =
+  constexpr char kConvert[] =
+      "; JSON Lines have one object per line: convert with `jq -c .`, or `jq "
+      "-c '.[]'` for an array";
+  nlohmann::json json =
       nlohmann::json::parse(line, nullptr, /*allow_exceptions=*/false);
   if (json.is_discarded()) {
-    return absl::InvalidArgumentError("not one JSON object");
+    const std::string masked = MaskNonFinite(line);
+    json = nlohmann::json::parse(masked, nullptr, /*allow_exceptions=*/false);
+    if (json.is_discarded()) {
+      const bool multiline =
+          OpensWith(line, "[") || absl::StripAsciiWhitespace(line) == "{";
+      return absl::InvalidArgumentError(
+          absl::StrCat("not one JSON object: syntax error ",
+                       JsonErrorPlace(masked), multiline ? kConvert : ""));
+    }
   }
   if (!json.is_object()) {
     return absl::InvalidArgumentError(
-        absl::StrCat("a JSON ", json.type_name(), ", expected an object"));
+        absl::StrCat("a JSON ", json.type_name(), ", expected an object",
+                     json.is_array() ? kConvert : ""));
   }
   const auto text = json.find(field);
   if (text == json.end()) {
-    return absl::InvalidArgumentError(absl::StrCat("missing key ", field));
+    return absl::InvalidArgumentError(
+        absl::StrCat("missing key ", field, "; ", FieldAdvice(json)));
   }
   if (!text->is_string()) {
     return absl::InvalidArgumentError(absl::StrCat(field, ": not a string"));
@@ -117,14 +167,18 @@ DocumentForm FormOf(const std::string& path, const std::string& field,
 absl::StatusOr<DocumentReader> DocumentReader::Open(FileSystem* fs,
                                                     const std::string& path,
                                                     DocumentForm form,
-                                                    const TextPlace& from) {
+                                                    const TextPlace& from,
+                                                    bool detect_json) {
   DocumentReader reader;
   reader.path_ = path;
   reader.form_ = form;
   ASSIGN_OR_RETURN(reader.source_, TextSource::Open(fs, path));
+  RETURN_IF_ERROR(reader.ReadHead(detect_json));
   while (reader.taken_ < from.bytes) {
-    RETURN_IF_ERROR(reader.Fill());
-    if (reader.ended_) {
+    if (reader.buffer_at_ == reader.buffer_.size()) {
+      RETURN_IF_ERROR(reader.Fill());
+    }
+    if (reader.buffer_.empty()) {
       return absl::OutOfRangeError(absl::StrCat(
           path, ": ends at byte ", reader.taken_, ", before ", from.bytes));
     }
@@ -134,6 +188,34 @@ absl::StatusOr<DocumentReader> DocumentReader::Open(FileSystem* fs,
   }
   reader.lines_ = from.lines;
   return reader;
+}
+
+absl::Status DocumentReader::ReadHead(bool detect_json) {
+  constexpr size_t kDetectionBytes = 1 << 20;
+  std::string more;
+  while (!ended_ && buffer_.size() < kDetectionBytes) {
+    RETURN_IF_ERROR(source_->Next(&more));
+    ended_ = more.empty();
+    buffer_ += more;
+  }
+  const absl::string_view head = absl::StripPrefix(
+      absl::string_view(buffer_).substr(0, kDetectionBytes), kByteOrderMark);
+  if (detect_json && LooksLikeJson(head)) form_ = DocumentForm::kJsonLines;
+  // Among LF line ends, a stray CR is part of the text.
+  cr_ends_lines_ =
+      absl::StrContains(head, '\r') && !absl::StrContains(head, '\n');
+  return absl::OkStatus();
+}
+
+absl::StatusOr<std::string> DocumentReader::ReadWhole() {
+  std::string text;
+  if (!ended_) {
+    ASSIGN_OR_RETURN(text, ReadText(source_.get(), path_));
+  }
+  text.insert(0, std::string(absl::StripPrefix(buffer_, kByteOrderMark)));
+  absl::StrReplaceAll({{"\r\n", "\n"}}, &text);
+  if (cr_ends_lines_) std::replace(text.begin(), text.end(), '\r', '\n');
+  return text;
 }
 
 absl::Status DocumentReader::Error(const std::string& reason) const {
@@ -153,7 +235,9 @@ absl::StatusOr<bool> DocumentReader::NextLine(std::string* line) {
   line->clear();
   ++lines_;
   while (true) {
-    const size_t end = buffer_.find('\n', buffer_at_);
+    const size_t end = cr_ends_lines_
+                           ? buffer_.find_first_of("\r\n", buffer_at_)
+                           : buffer_.find('\n', buffer_at_);
     const bool found = end != std::string::npos;
     const size_t stop = found ? end : buffer_.size();
     line->append(buffer_, buffer_at_, stop - buffer_at_);
@@ -163,6 +247,13 @@ absl::StatusOr<bool> DocumentReader::NextLine(std::string* line) {
     if (line->size() > kMaxDocumentBytes) {
       return Error(
           absl::StrCat("line longer than ", kMaxDocumentBytes, " bytes"));
+    }
+    if (found && buffer_[end] == '\r') {  // An LF may belong to it.
+      if (buffer_at_ == buffer_.size()) RETURN_IF_ERROR(Fill());
+      if (buffer_[buffer_at_] == '\n') {
+        ++buffer_at_;
+        ++taken_;
+      }
     }
     if (found) break;
     RETURN_IF_ERROR(Fill());

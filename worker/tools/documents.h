@@ -36,19 +36,23 @@ struct TextPlace {
   uint64_t lines = 0;
 };
 
-// A byte order mark at the start, CRLF, blank lines and a missing last newline
-// are accepted. One thread.
+// A byte order mark at the start, CRLF or CR, blank lines and a missing last
+// newline are accepted. One thread.
 class DocumentReader {
  public:
-  // From the beginning, or from a place() that a reader had before.
+  // From the beginning, or from a place() that a reader had before. With
+  // `detect_json`, content that looks like JSON overrides `form`.
   static absl::StatusOr<DocumentReader> Open(FileSystem* fs,
                                              const std::string& path,
                                              DocumentForm form,
-                                             const TextPlace& from = {});
+                                             const TextPlace& from = {},
+                                             bool detect_json = true);
 
   // True with the next document, never empty; false at the end.
   // INVALID_ARGUMENT "file:line: reason" when it is too long.
   absl::StatusOr<bool> Next(DocumentRecord* record);
+  // The whole text with LF line ends, instead of any call of Next.
+  absl::StatusOr<std::string> ReadWhole();
   // Behind the last document.
   TextPlace place() const { return {taken_, lines_}; }
   const std::string& path() const { return path_; }
@@ -63,11 +67,14 @@ class DocumentReader {
   absl::Status Error(const std::string& reason) const;
   // Replaces the buffer by what follows; it stays empty at the end.
   absl::Status Fill();
+  // Fills the buffer with the start of the text, and detects its format.
+  absl::Status ReadHead(bool detect_json);
 
   std::string path_;
   DocumentForm form_ = DocumentForm::kParagraphs;
   std::unique_ptr<TextSource> source_;
   bool ended_ = false;
+  bool cr_ends_lines_ = false;
   std::string buffer_;
   size_t buffer_at_ = 0;
   uint64_t taken_ = 0;

@@ -10,21 +10,21 @@
 #include <utility>
 #include <vector>
 
-#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
-#include "absl/strings/str_replace.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/io/pattern.h"
 #include "common/model/hf_directory.h"
 #include "common/model/tokenizer_ids.h"
 #include "common/tensor/layout.h"
 #include "worker/data/token_dataset.h"
 #include "worker/data/tokenizer.h"
-#include "worker/limits.h"
 #include "worker/tools/bytes_per_token.h"
 #include "worker/tools/documents.h"
 #include "worker/tools/flags.h"
+#include "worker/tools/marker_finder.h"
+#include "worker/tools/text_inputs.h"
 #include "worker/train/evaluator.h"
 
 namespace diloco {
@@ -47,8 +47,9 @@ struct Windows {
 
 absl::StatusOr<Windows> OfShard(FileSystem* fs, const EvalOptions& options,
                                 uint32_t seq_len, int64_t vocab) {
+  const std::vector<std::string> paths = SplitPaths(fs, options.data);
   ASSIGN_OR_RETURN(std::vector<TokenShard> shards,
-                   OpenTokenShards(fs, {options.data}, options.format));
+                   OpenTokenShards(fs, paths, options.format));
   // The model's files may be large: read only where the shard's is known.
   std::vector<Digest> tokenizers;
   if (!shards[0].made_with.empty()) {
@@ -66,13 +67,14 @@ absl::StatusOr<Windows> OfShard(FileSystem* fs, const EvalOptions& options,
   windows.read = [dataset](uint64_t first, uint64_t count) {
     return dataset->InOrder(first, count);
   };
-  windows.bytes_per_token = BytesPerToken(fs, options.data);
+  if (paths.size() == 1) windows.bytes_per_token = BytesPerToken(fs, paths[0]);
   return windows;
 }
 
 class TextEncoder {
  public:
-  explicit TextEncoder(const Tokenizer& tokenizer) : tokenizer_(tokenizer) {}
+  explicit TextEncoder(const Tokenizer& tokenizer)
+      : tokenizer_(tokenizer), markers_(tokenizer) {}
 
   // `ends`: as tokenize ends a document.
   absl::Status Add(const std::string& where,
@@ -82,6 +84,14 @@ class TextEncoder {
     if (!read->repaired.empty() && ++repaired_ == 1) {
       DILOCO_LOG(WARNING) << where << ": " << read->repaired
                           << "; U+FFFD instead, here and wherever else";
+    }
+    const std::string warning =
+        marker_reported_ ? "" : markers_.Warning(read->text);
+    if (!warning.empty()) {
+      marker_reported_ = true;
+      DILOCO_LOG(WARNING) << where << ": " << warning
+                          << "; for chat data, run tokenize --special-tokens "
+                             "and pass its shard as --data";
     }
     const std::optional<int32_t> eos = tokenizer_.eos_id();
     const std::string text =
@@ -98,33 +108,33 @@ class TextEncoder {
 
  private:
   const Tokenizer& tokenizer_;
+  const MarkerFinder markers_;
+  bool marker_reported_ = false;
   uint64_t repaired_ = 0;
 };
 
 // A text is one document, in JSON lines each has its own.
-absl::Status EncodeFile(FileSystem* fs, const EvalOptions& options,
+absl::Status EncodeFile(FileSystem* fs, const std::string& path,
+                        const std::string& field, bool last,
                         TextEncoder& encoder) {
-  const DocumentForm form =
-      FormOf(options.text, options.field, DocumentForm::kParagraphs);
+  ASSIGN_OR_RETURN(
+      DocumentReader reader,
+      DocumentReader::Open(fs, path,
+                           FormOf(path, field, DocumentForm::kParagraphs)));
+  const DocumentForm form = reader.form();
   if (form != DocumentForm::kJsonLines) {
     DocumentRecord whole;
-    ASSIGN_OR_RETURN(whole.content, ReadText(fs, options.text));
-    if (absl::StartsWith(whole.content, kByteOrderMark)) {
-      whole.content.erase(0, kByteOrderMark.size());
-    }
-    absl::StrReplaceAll({{"\r\n", "\n"}}, &whole.content);
-    return encoder.Add(options.text, TextOf(std::move(whole), form, ""),
-                       /*ends=*/false);
+    ASSIGN_OR_RETURN(whole.content, reader.ReadWhole());
+    return encoder.Add(path, TextOf(std::move(whole), form, ""),
+                       /*ends=*/!last);
   }
-  ASSIGN_OR_RETURN(DocumentReader reader,
-                   DocumentReader::Open(fs, options.text, form));
   while (true) {
     DocumentRecord record;
     ASSIGN_OR_RETURN(const bool more, reader.Next(&record));
     if (!more) return absl::OkStatus();
-    const std::string where = absl::StrCat(options.text, ":", record.line);
-    RETURN_IF_ERROR(encoder.Add(
-        where, TextOf(std::move(record), form, options.field), /*ends=*/true));
+    const std::string where = absl::StrCat(path, ":", record.line);
+    RETURN_IF_ERROR(encoder.Add(where, TextOf(std::move(record), form, field),
+                                /*ends=*/true));
   }
 }
 
@@ -135,7 +145,16 @@ absl::StatusOr<Windows> OfText(FileSystem* fs, const EvalOptions& options,
       OpenTokenizer(
           fs, options.tokenizer.empty() ? options.model : options.tokenizer));
   TextEncoder encoder(*tokenizer);
-  RETURN_IF_ERROR(EncodeFile(fs, options, encoder));
+  const auto warn = [](const std::string& note) {
+    DILOCO_LOG(WARNING) << note;
+  };
+  ASSIGN_OR_RETURN(const auto paths, FindTextInputs(fs, options.text, warn));
+  for (const std::string& path : paths) {
+    const uint64_t before = encoder.bytes;
+    RETURN_IF_ERROR(
+        EncodeFile(fs, path, options.field, &path == &paths.back(), encoder));
+    if (encoder.bytes == before && paths.size() > 1) warn(path + kNoTextNote);
+  }
   std::vector<int32_t> encoded = std::move(encoder.ids);
   if (encoded.size() < 2) {
     return absl::InvalidArgumentError(
@@ -253,10 +272,8 @@ int RunEval(int argc, char** argv) {
   bool json = false;
   Flags flags("eval", "Measures a model's loss on a shard or text.");
   flags.Text("model", &options.model, "Hugging Face directory");
-  flags.Text("data", &options.data, "shard of token ids");
-  flags.Text(
-      "text", &options.text,
-      "text or JSON Lines to use instead of --data, optionally compressed");
+  flags.List("data", &options.data, "shards of token ids, instead of --text");
+  flags.List("text", &options.text, kTextInputsHelp);
   flags.Text("field", &options.field, kFieldHelp);
   flags.Text("tokenizer", &options.tokenizer,
              "for --text: tokenizer.json, a SentencePiece model, or bytes "
@@ -269,7 +286,7 @@ int RunEval(int argc, char** argv) {
   flags.Count("tokens", &options.tokens,
               "maximum tokens to evaluate; 0 is all");
   flags.Text("device", &options.device, "auto, cpu, cuda or cuda:N");
-  flags.Count("threads", &threads, "compute threads", 1, kMaxThreads);
+  flags.Threads(&threads, "compute threads, or auto");
   flags.Switch("json", &json, "print one line of JSON");
   flags.Require("model");
   if (const auto code = flags.Parse(argc, argv)) return *code;

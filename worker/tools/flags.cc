@@ -9,6 +9,9 @@
 #include "absl/strings/strip.h"
 #include "common/base/edit_distance.h"
 #include "common/base/logging.h"
+#include "common/base/resources.h"
+#include "common/config/numbers.h"
+#include "worker/limits.h"
 
 namespace diloco {
 
@@ -34,6 +37,12 @@ Flags::Flags(std::string command, std::string summary)
 void Flags::Text(const char* name, std::string* value, const char* help) {
   flags_.push_back({Kind::kText, name, value, help});
 }
+void Flags::List(const char* name, std::string* value, const char* help) {
+  flags_.push_back({Kind::kList, name, value, help});
+}
+void Flags::Threads(uint64_t* value, const char* help) {
+  flags_.push_back({Kind::kThreads, "threads", value, help, 1, kMaxThreads});
+}
 void Flags::Count(const char* name, uint64_t* value, const char* help,
                   uint64_t min, uint64_t max) {
   flags_.push_back({Kind::kCount, name, value, help, min, max});
@@ -47,7 +56,7 @@ void Flags::Switch(const char* name, bool* value, const char* help) {
 
 void Flags::Require(const char* name) {
   Flag* flag = Find(name);
-  DILOCO_CHECK(flag != nullptr && flag->kind == Kind::kText) << name;
+  DILOCO_CHECK(flag != nullptr) << name;
   flag->required = true;
 }
 
@@ -101,6 +110,9 @@ std::string Flags::ParseAll(int argc, char** argv) {
     const std::string error = Store(*flag, value);
     if (!error.empty()) return error;
     flag->set = true;
+    while (flag->kind == Kind::kList && i + 1 < argc && argv[i + 1][0] != '-') {
+      Store(*flag, argv[++i]);
+    }
   }
   for (const Flag& flag : flags_) {
     if (flag.required && !flag.set) {
@@ -114,13 +126,30 @@ std::string Flags::Store(Flag& flag, absl::string_view text) {
   bool good = true;
   const char* expected = "";
   switch (flag.kind) {
-    case Kind::kText:
-      static_cast<std::string*>(flag.value)->assign(text.data(), text.size());
+    case Kind::kText: {
+      std::string& value = *static_cast<std::string*>(flag.value);
+      if (flag.set && value != text) {
+        absl::FPrintF(stderr, "%s: --%s takes one value; ignoring \"%s\"\n",
+                      command_, flag.name, value);
+      }
+      value = std::string(text);
       break;
+    }
+    case Kind::kList: {
+      std::string& value = *static_cast<std::string*>(flag.value);
+      value = flag.set ? absl::StrCat(value, ",", text) : std::string(text);
+      break;
+    }
+    case Kind::kThreads:
+      if (text == "auto") {
+        *static_cast<uint64_t*>(flag.value) = AutoThreads();
+        break;
+      }
+      [[fallthrough]];
     case Kind::kCount: {
       uint64_t& value = *static_cast<uint64_t*>(flag.value);
       expected = "a whole number from 0";
-      good = absl::SimpleAtoi(text, &value);
+      good = absl::SimpleAtoi(text, &value) || ParseCount(text, &value).empty();
       if (good && (value < flag.min || value > flag.max)) {
         return absl::StrCat("--", flag.name, " is ", value, ", expected ",
                             flag.min, " to ", flag.max);
@@ -153,9 +182,11 @@ void Flags::PrintHelp() const {
   for (const Flag& flag : flags_) {
     std::string shown;
     switch (flag.kind) {
+      case Kind::kList:
       case Kind::kText:
         shown = *static_cast<const std::string*>(flag.value);
         break;
+      case Kind::kThreads:
       case Kind::kCount:
         shown = absl::StrCat(*static_cast<const uint64_t*>(flag.value));
         break;

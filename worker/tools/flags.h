@@ -34,6 +34,11 @@ class Flags {
   Flags(std::string command, std::string summary);
 
   void Text(const char* name, std::string* value, const char* help);
+  // A comma-separated list. Repeating the flag adds to it, as do further
+  // arguments, such as those that a shell makes of a pattern.
+  void List(const char* name, std::string* value, const char* help);
+  // --threads: a count, or "auto".
+  void Threads(uint64_t* value, const char* help);
   void Count(const char* name, uint64_t* value, const char* help,
              uint64_t min = 0, uint64_t max = UINT64_MAX);
   void Real(const char* name, double* value, const char* help);
@@ -48,7 +53,7 @@ class Flags {
   bool WasSet(absl::string_view name) const;
 
  private:
-  enum class Kind { kText, kCount, kReal, kSwitch };
+  enum class Kind { kText, kList, kCount, kThreads, kReal, kSwitch };
   struct Flag {
     Kind kind;
     std::string name;

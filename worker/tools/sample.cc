@@ -15,8 +15,8 @@
 #include "common/model/hf_directory.h"
 #include "common/tensor/layout.h"
 #include "worker/data/tokenizer.h"
-#include "worker/limits.h"
 #include "worker/tools/flags.h"
+#include "worker/tools/marker_finder.h"
 #include "worker/train/generator.h"
 
 namespace diloco {
@@ -29,6 +29,7 @@ struct SampleSettings {
   std::string model;
   std::string prompt;
   std::string tokenizer;
+  bool special_tokens = false;
   uint64_t threads = 1;
   std::string device = "auto";
   SampleOptions options;
@@ -43,11 +44,20 @@ absl::StatusOr<std::string> Sample(FileSystem* fs,
       ReadHfWeights(fs, settings.model, config, layout, absl::MakeSpan(theta)));
   ASSIGN_OR_RETURN(
       const std::unique_ptr<Tokenizer> tokenizer,
-      OpenTokenizer(fs, settings.tokenizer.empty() ? settings.model
-                                                   : settings.tokenizer));
+      OpenTokenizer(
+          fs, settings.tokenizer.empty() ? settings.model : settings.tokenizer,
+          {.special_tokens = settings.special_tokens}));
+  const std::string warning = MarkerFinder(*tokenizer).Warning(settings.prompt);
+  if (!settings.special_tokens && !warning.empty()) {
+    absl::FPrintF(stderr,
+                  "sample: %s; pass --special-tokens for a chat prompt\n",
+                  warning);
+  }
   ASSIGN_OR_RETURN(const std::vector<int32_t> own,
                    tokenizer->Encode(settings.prompt));
   std::vector<int32_t> prompt = tokenizer->prefix();
+  // A chat template may have put it there already.
+  if (prompt.size() == 1 && !own.empty() && own[0] == prompt[0]) prompt.clear();
   prompt.insert(prompt.end(), own.begin(), own.end());
   SampleOptions options = settings.options;
   ASSIGN_OR_RETURN(options.stop_ids, ReadHfEndIds(fs, settings.model));
@@ -84,6 +94,8 @@ int RunSample(int argc, char** argv) {
   flags.Text(
       "tokenizer", &settings.tokenizer,
       "tokenizer.json, a SentencePiece model, or bytes (default: the model's)");
+  flags.Switch("special-tokens", &settings.special_tokens,
+               "encode text such as </s> as a special token");
   flags.Count("tokens", &settings.options.tokens,
               "maximum number of new tokens", 1, kMaxTokens);
   flags.Real("temperature", &settings.options.temperature,
@@ -92,7 +104,7 @@ int RunSample(int argc, char** argv) {
              "probability mass for nucleus sampling");
   flags.Count("seed", &settings.options.seed, "sampling seed");
   flags.Text("device", &settings.device, "auto, cpu, cuda or cuda:N");
-  flags.Count("threads", &settings.threads, "compute threads", 1, kMaxThreads);
+  flags.Threads(&settings.threads, "compute threads, or auto");
   flags.Require("model");
   if (const auto code = flags.Parse(argc, argv)) return *code;
   const absl::StatusOr<std::string> text =

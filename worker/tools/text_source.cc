@@ -11,13 +11,16 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
+#include "common/base/lfs_pointer.h"
 #include "common/base/status_macros.h"
 
 namespace diloco {
 namespace {
 
 constexpr uint64_t kReadBytes = 1 << 20;
-constexpr uint64_t kMagicBytes = 8;
+constexpr uint64_t kMagicBytes = kLfsPointerStart.size();
+// That of `zstd --long=31`. Memory is taken only as a file asks for it.
+constexpr int kZstdWindowLog = 31;
 
 class FileSource final : public TextSource {
  public:
@@ -184,9 +187,12 @@ class ZstdSource final : public PackedSource {
 
  private:
   absl::Status Unpack(absl::string_view in, char* out, size_t* made) override {
-    if (context_ == nullptr) context_ = ZSTD_createDCtx();
     if (context_ == nullptr) {
-      return absl::ResourceExhaustedError("no memory to unpack with");
+      context_ = ZSTD_createDCtx();
+      if (context_ == nullptr) {
+        return absl::ResourceExhaustedError("no memory to unpack with");
+      }
+      ZSTD_DCtx_setParameter(context_, ZSTD_d_windowLogMax, kZstdWindowLog);
     }
     ZSTD_inBuffer input = {in.data(), in.size(), 0};
     ZSTD_outBuffer output = {out, *made, 0};
@@ -268,6 +274,7 @@ absl::StatusOr<std::unique_ptr<TextSource>> TextSource::Open(
     RETURN_IF_ERROR(file->ReadAt(0, absl::MakeSpan(magic)));
     plain = std::make_unique<FileSource>(std::move(file), size);
   }
+  RETURN_IF_ERROR(WithContext(RefuseLfsPointer(magic), path));
   RETURN_IF_ERROR(RefuseOtherKinds(path, magic));
   if (absl::StartsWith(magic, "\x1f\x8b")) {
     return std::make_unique<GzipSource>(path, std::move(plain));
@@ -278,10 +285,8 @@ absl::StatusOr<std::unique_ptr<TextSource>> TextSource::Open(
   return plain;
 }
 
-absl::StatusOr<std::string> ReadText(FileSystem* fs, const std::string& path,
-                                     uint64_t limit) {
-  ASSIGN_OR_RETURN(const std::unique_ptr<TextSource> source,
-                   TextSource::Open(fs, path));
+absl::StatusOr<std::string> ReadText(TextSource* source,
+                                     const std::string& path, uint64_t limit) {
   std::string all;
   std::string some;
   do {

@@ -1,5 +1,5 @@
 // The bytes of a text file in order, unpacked when it is compressed. Used by
-// documents.cc and eval.cc.
+// documents.cc.
 #ifndef WORKER_TOOLS_TEXT_SOURCE_H_
 #define WORKER_TOOLS_TEXT_SOURCE_H_
 
@@ -31,8 +31,10 @@ class TextSource {
   virtual uint64_t position() const = 0;
 };
 
-// All of them. INVALID_ARGUMENT when they are more than `limit`.
-absl::StatusOr<std::string> ReadText(FileSystem* fs, const std::string& path,
+// The rest of `source`, which is the file `path`. INVALID_ARGUMENT when it is
+// more than `limit`.
+absl::StatusOr<std::string> ReadText(TextSource* source,
+                                     const std::string& path,
                                      uint64_t limit = uint64_t{1} << 30);
 
 }  // namespace diloco

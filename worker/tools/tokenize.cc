@@ -4,6 +4,7 @@
 #include "worker/tools/tokenize.h"
 
 #include <algorithm>
+#include <atomic>
 #include <memory>
 #include <thread>
 #include <utility>
@@ -15,8 +16,11 @@
 #include "common/base/status_macros.h"
 #include "common/io/digest.h"
 #include "common/io/pattern.h"
+#include "common/model/tokenizer_files.h"
 #include "common/model/tokenizer_ids.h"
+#include "worker/tools/marker_finder.h"
 #include "worker/tools/shard_writer.h"
+#include "worker/tools/text_inputs.h"
 #include "worker/tools/unfinished.h"
 
 namespace diloco {
@@ -29,9 +33,6 @@ constexpr uint64_t kNotes = 10;
 constexpr uint64_t kSamples = 64;
 constexpr uint64_t kSampleBytes = 4 << 10;
 constexpr char kLockName[] = ".tokenize.lock";
-// What says which token of a tokenizer.json ends a text.
-constexpr const char* kBesideJson[] = {"tokenizer_config.json",
-                                       "special_tokens_map.json"};
 
 absl::StatusOr<TokenFormat> ChooseFormat(const Tokenizer& tokenizer,
                                          std::optional<TokenFormat> asked) {
@@ -59,7 +60,9 @@ class Job {
         tokenizer_(tokenizer),
         options_(options),
         separator_(options.separator.has_value() ? options.separator
-                                                 : tokenizer.eos_id()) {}
+                                                 : tokenizer.eos_id()),
+        markers_(tokenizer),
+        find_markers_(!options.special_tokens) {}
 
   absl::StatusOr<DatasetManifest> Run() {
     // Each is an open file.
@@ -124,6 +127,7 @@ class Job {
     uint64_t line = 0;
     absl::Status status;
     std::string repaired;
+    std::string marker_warning;
     uint64_t text_bytes = 0;  // 0: there is none.
     std::vector<int32_t> ids;
   };
@@ -161,7 +165,7 @@ class Job {
     state_.dataset.tokenizer_digest =
         (ids.ok() ? ids->digest : BlockDigest(content)).ToHex();
     tokenizer_files_.emplace_back(state_.dataset.tokenizer, std::move(content));
-    for (const char* name : kBesideJson) {
+    for (const char* name : kTokenizerCompanions) {
       const std::string beside = JoinPath(DirName(file), name);
       if (!json || !fs_->Exists(beside)) continue;
       ASSIGN_OR_RETURN(content, ReadFile(fs_, beside));
@@ -179,7 +183,9 @@ class Job {
         " ", options_.special_tokens, " ", state_.dataset.eos_id, " ",
         TokenFormatName(state_.dataset.dtype), " ", options_.valid_every, " ",
         options_.parts, " ", static_cast<int>(options_.form), " ",
-        options_.field.empty() ? "text" : "field " + options_.field);
+        options_.field.empty() ? "text" : "field " + options_.field,
+        options_.bos.has_value() ? absl::StrCat(" bos ", *options_.bos) : "",
+        options_.detect_json ? "" : " plain");
     for (const std::string& path : options_.in) {
       before_.push_back(all_bytes_);
       if (path == kStandardInput) continue;
@@ -236,8 +242,9 @@ class Job {
           absl::StrCat(InOut(name), " ", what,
                        ", and stays: name another directory, or remove it"));
     };
-    for (const char* name :
-         {kTokenizerJson, kTokenizerModel, kBesideJson[0], kBesideJson[1]}) {
+    std::vector<const char*> copied = {kTokenizerJson, kTokenizerModel};
+    for (const char* name : kTokenizerCompanions) copied.push_back(name);
+    for (const char* name : copied) {
       if (!fs_->Exists(InOut(name))) continue;
       ASSIGN_OR_RETURN(const std::string content, ReadFile(fs_, InOut(name)));
       if (std::count(tokenizer_files_.begin(), tokenizer_files_.end(),
@@ -318,6 +325,7 @@ class Job {
   absl::Status OpenInput() {
     MutexLock lock(&read_mutex_);
     input_ = state_.input;
+    input_has_text_ = state_.place.bytes > 0;
     return OpenNext(state_.place);
   }
 
@@ -326,8 +334,11 @@ class Job {
     const std::string& path = options_.in[input_];
     ASSIGN_OR_RETURN(
         reader_,
-        DocumentReader::Open(
-            fs_, path, FormOf(path, options_.field, options_.form), place));
+        DocumentReader::Open(fs_, path,
+                             options_.detect_json
+                                 ? FormOf(path, options_.field, options_.form)
+                                 : options_.form,
+                             place, options_.detect_json));
     return absl::OkStatus();
   }
 
@@ -387,6 +398,12 @@ class Job {
     if (text.text.empty()) return absl::OkStatus();
     if (!separator_.has_value()) text.text.push_back('\n');
     ASSIGN_OR_RETURN(document->ids, tokenizer_.Encode(text.text));
+    if (find_markers_) document->marker_warning = markers_.Warning(text.text);
+    // A chat template may have put it there already.
+    if (options_.bos.has_value() &&
+        (document->ids.empty() || document->ids[0] != *options_.bos)) {
+      document->ids.insert(document->ids.begin(), *options_.bos);
+    }
     if (separator_.has_value()) document->ids.push_back(*separator_);
     document->text_bytes = text.text.size();
     document->repaired = std::move(text.repaired);
@@ -421,13 +438,23 @@ class Job {
         note(&progress.skipped, document.status.message(), "; left out");
         continue;
       }
-      if (document.text_bytes == 0) continue;
+      if (document.text_bytes == 0) {
+        ++empty_records_;
+        continue;
+      }
+      input_has_text_ = true;
+      if (!document.marker_warning.empty() && find_markers_.exchange(false)) {
+        options_.on_note(absl::StrCat(chunk.path, ":", document.line, ": ",
+                                      document.marker_warning,
+                                      "; pass --special-tokens for chat data"));
+      }
       if (!document.repaired.empty()) {
         note(&progress.repaired, document.repaired, "; U+FFFD instead");
       }
       RETURN_IF_ERROR(Append(document));
     }
     RETURN_IF_ERROR(chunk.status);
+    if (chunk.input != state_.input) EndInput(chunk.path);
     progress.file = chunk.path;
     progress.read = chunk.read;
     progress.all = FromStandardInput() ? 0 : all_bytes_;
@@ -437,6 +464,17 @@ class Job {
     // Behind the last one there is only publishing left.
     return chunk.input < options_.in.size() ? SaveNowAndThen()
                                             : absl::OkStatus();
+  }
+
+  void EndInput(const std::string& path) {
+    if (!input_has_text_) {
+      options_.on_note(path + kNoTextNote);
+    } else if (empty_records_ > 0) {
+      options_.on_note(
+          absl::StrCat(path, ": records with an empty text: ", empty_records_));
+    }
+    input_has_text_ = false;
+    empty_records_ = 0;
   }
 
   absl::Status Append(const Document& document)
@@ -506,6 +544,8 @@ class Job {
   const Tokenizer& tokenizer_;
   const TokenizeOptions& options_;
   const std::optional<int32_t> separator_;
+  const MarkerFinder markers_;
+  std::atomic<bool> find_markers_;  // Until one has been reported.
   std::vector<std::pair<std::string, std::string>> tokenizer_files_;
   std::vector<uint64_t> before_;            // Bytes of the inputs before each.
   std::vector<std::string> shards_before_;  // Of the dataset that is in OUT.
@@ -522,6 +562,8 @@ class Job {
   uint64_t written_ ABSL_GUARDED_BY(write_mutex_) = 0;  // Chunks.
   absl::Status status_ ABSL_GUARDED_BY(write_mutex_);
   Unfinished state_;
+  bool input_has_text_ = false;
+  uint64_t empty_records_ = 0;  // Of the current input.
   std::vector<std::unique_ptr<ShardWriter>> shards_;
   Instant next_save_ = absl::ZeroDuration();
 };

@@ -25,15 +25,17 @@ inline constexpr char kUnfinishedName[] = "unfinished.json";
 struct TokenizeOptions {
   std::vector<std::string> in;  // Files, in this order; or "-".
   std::string out;              // Directory; made when missing.
-  // Of a file whose name does not say JSON lines.
+  // Of a file whose name and content do not say JSON lines.
   DocumentForm form = DocumentForm::kParagraphs;
-  std::string field;  // As FormOf and TextOf take it.
+  bool detect_json = true;  // False: `form` holds for every file.
+  std::string field;        // As FormOf and TextOf take it.
   // Where the tokenizer is from, copied to OUT with the files that belong to
   // it; or "bytes".
   std::string tokenizer_file = kBytesTokenizer;
   bool special_tokens = false;  // As the tokenizer was opened.
   // The id behind each document; unset: the tokenizer's own.
   std::optional<int32_t> separator;
+  std::optional<int32_t> bos;        // The id in front of each document.
   std::optional<TokenFormat> dtype;  // Unset: what the tokenizer's size needs.
   uint64_t valid_every = 0;  // Every n-th document is validation; 0: none.
   uint64_t parts = 1;        // Training documents go to the parts in turn.

@@ -11,9 +11,8 @@
 #include "common/base/clock.h"
 #include "common/base/resources.h"
 #include "common/base/status_macros.h"
-#include "common/io/pattern.h"
-#include "worker/limits.h"
 #include "worker/tools/flags.h"
+#include "worker/tools/text_inputs.h"
 #include "worker/tools/tokenize.h"
 
 namespace diloco {
@@ -70,21 +69,6 @@ class ProgressLine {
   bool open_ = false;
 };
 
-absl::StatusOr<std::vector<std::string>> FindInputs(FileSystem* fs,
-                                                    const std::string& in) {
-  std::vector<std::string> all;
-  for (const std::string& path : SplitPaths(fs, in)) {
-    if (path == kStandardInput) {
-      all.push_back(path);
-      continue;
-    }
-    ASSIGN_OR_RETURN(const std::vector<std::string> files,
-                     FilesMatching(fs, path));
-    all.insert(all.end(), files.begin(), files.end());
-  }
-  return all;
-}
-
 absl::StatusOr<int32_t> SeparatorOf(const Tokenizer& tokenizer,
                                     const std::string& token) {
   const std::optional<int32_t> id = tokenizer.IdOf(token);
@@ -120,11 +104,10 @@ int RunTokenize(int argc, char** argv) {
   std::string separator;
   bool document_per_line = false;
   bool json_lines = false;
+  bool bos = false;
   options.threads = UsableCpus();
   Flags flags("tokenize", "Converts text into token shards.");
-  flags.Text("in", &in,
-             "text or JSON Lines, optionally gzip or Zstandard: "
-             "comma-separated files, a pattern, or - for stdin");
+  flags.List("in", &in, kTextInputsHelp);
   flags.Text("out", &options.out, "directory for the shards and dataset.json");
   flags.Text(
       "tokenizer", &options.tokenizer_file,
@@ -133,16 +116,19 @@ int RunTokenize(int argc, char** argv) {
   flags.Switch("document-per-line", &document_per_line,
                "split documents at every line, not at blank lines");
   flags.Switch("json-lines", &json_lines,
-               "read JSON Lines regardless of the file extension");
+               "skip format detection: read JSON Lines, or plain text with "
+               "--json-lines=false");
   flags.Text("field", &options.field, kFieldHelp);
   flags.Text(
       "separator", &separator,
       "token to append to each document (default: the tokenizer's end token)");
+  flags.Switch("bos", &bos,
+               "put the tokenizer's BOS token before each document");
   flags.Switch("special-tokens", &options.special_tokens,
                "encode text such as </s> as a special token");
   flags.Switch("skip-bad", &options.skip_bad,
                "skip malformed records instead of stopping");
-  flags.Count("threads", &options.threads, "encoding threads", 1, kMaxThreads);
+  flags.Threads(&options.threads, "encoding threads");
   flags.Count("valid-every", &options.valid_every,
               "send every n-th document to valid.bin; 0 disables it");
   flags.Count("parts", &options.parts, "number of training shards");
@@ -152,6 +138,8 @@ int RunTokenize(int argc, char** argv) {
   options.form = json_lines          ? DocumentForm::kJsonLines
                  : document_per_line ? DocumentForm::kLines
                                      : DocumentForm::kParagraphs;
+  options.detect_json =
+      json_lines || !flags.WasSet("json-lines") || !options.field.empty();
   FileSystem* const fs = FileSystem::Posix();
   ProgressLine line;
   TokenizeOptions::Progress last;
@@ -169,7 +157,8 @@ int RunTokenize(int argc, char** argv) {
       if (!format.ok()) return WithContext(format.status(), "--dtype");
       options.dtype = *format;
     }
-    absl::StatusOr<std::vector<std::string>> inputs = FindInputs(fs, in);
+    absl::StatusOr<std::vector<std::string>> inputs =
+        FindTextInputs(fs, in, options.on_note);
     if (!inputs.ok()) return WithContext(inputs.status(), "--in");
     options.in = *std::move(inputs);
     ASSIGN_OR_RETURN(const std::unique_ptr<Tokenizer> tokenizer,
@@ -182,6 +171,18 @@ int RunTokenize(int argc, char** argv) {
       options.on_note(
           "the tokenizer does not say which token ends a text: a newline "
           "separates documents; --separator names a token");
+    }
+    if (bos) {
+      options.bos = tokenizer->bos_id();
+      if (!options.bos.has_value()) {
+        return absl::InvalidArgumentError(absl::StrCat("--bos: the tokenizer ",
+                                                       options.tokenizer_file,
+                                                       " has no BOS token"));
+      }
+    } else if (!flags.WasSet("bos") && !tokenizer->prefix().empty()) {
+      options.on_note(
+          "this tokenizer starts every prompt with a BOS token; pass --bos to "
+          "start every document with it too");
     }
     return Tokenize(fs, *tokenizer, options);
   }();

@@ -13,6 +13,8 @@
 #include "common/base/status_macros.h"
 #include "common/io/file_system.h"
 #include "common/io/pattern.h"
+#include "common/model/hf_directory.h"
+#include "common/model/tokenizer_files.h"
 #include "worker/limits.h"
 #include "worker/tools/flags.h"
 #include "worker/tools/local_run.h"
@@ -47,7 +49,7 @@ struct Arguments {
 };
 
 void DeclareFlags(Arguments& a, Flags& flags) {
-  flags.Text("data", &a.data,
+  flags.List("data", &a.data,
              "comma-separated token shards, which share each batch");
   flags.Count("steps", &a.run.steps, "optimiser steps", 1, kMaxSteps);
   flags.Text("model", &a.model, "model shape: tiny or small");
@@ -93,9 +95,9 @@ void DeclareFlags(Arguments& a, Flags& flags) {
               "maximum tokens to evaluate; 0 is all");
   flags.Text("out", &a.run.out, "Hugging Face directory to write");
   flags.Text("tokenizer", &a.tokenizer,
-             "tokenizer.json or SentencePiece model to copy into --out");
-  flags.Count("threads", &a.threads, "compute threads; 1 is reproducible", 1,
-              kMaxThreads);
+             "tokenizer file or directory to copy into --out (default: that of "
+             "--init-from)");
+  flags.Threads(&a.threads, "compute threads, or auto; 1 is reproducible");
   flags.Count("micro-batch", &a.micro_batch,
               "sequences per forward pass; 0 is the whole batch", 0, kMaxCount);
   flags.Text("device", &a.run.device, "auto, cpu, cuda or cuda:N");
@@ -175,7 +177,13 @@ absl::Status Resolve(Arguments& a) {
   ASSIGN_OR_RETURN(a.run.recompute,
                    IsSecond("recompute", a.recompute, "none", "full"));
   a.run.data = SplitPaths(FileSystem::Posix(), a.data);
-  if (!a.tokenizer.empty()) a.run.tokenizer_files = {a.tokenizer};
+  std::vector<std::string> named;
+  if (!a.tokenizer.empty()) {
+    named = HfTokenizerFiles(FileSystem::Posix(), a.tokenizer);
+    if (named.empty()) named.push_back(a.tokenizer);
+  }
+  a.run.tokenizer_files =
+      CompleteTokenizerFiles(FileSystem::Posix(), named, a.run.init_dir);
   a.run.threads = static_cast<int>(a.threads);
   a.run.micro_batch = static_cast<int64_t>(a.micro_batch);
   return absl::OkStatus();

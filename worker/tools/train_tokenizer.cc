@@ -3,9 +3,12 @@
 
 #include <algorithm>
 #include <cstdio>
+#include <optional>
+#include <vector>
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
+#include "absl/strings/strip.h"
 #include "common/base/clock.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
@@ -13,6 +16,7 @@
 #include "worker/data/tokenizer.h"
 #include "worker/tools/documents.h"
 #include "worker/tools/flags.h"
+#include "worker/tools/text_inputs.h"
 
 namespace diloco {
 namespace {
@@ -27,8 +31,9 @@ constexpr uint64_t kMaxVocab = 1 << 24;
 // what went wrong while reading.
 class SentenceSource {
  public:
-  SentenceSource(DocumentReader reader, std::string field)
-      : reader_(std::move(reader)), field_(std::move(field)) {}
+  SentenceSource(FileSystem* fs, std::vector<std::string> paths,
+                 std::string field)
+      : fs_(fs), paths_(std::move(paths)), field_(std::move(field)) {}
 
   bool Next(std::string* sentence) {
     while (at_ >= text_.size()) {
@@ -57,13 +62,33 @@ class SentenceSource {
   uint64_t bytes() const { return bytes_; }
 
  private:
+  absl::StatusOr<bool> NextRecord(DocumentRecord* record) {
+    for (; input_ < paths_.size(); ++input_) {
+      const std::string& path = paths_[input_];
+      if (!reader_.has_value()) {
+        ASSIGN_OR_RETURN(
+            reader_,
+            DocumentReader::Open(
+                fs_, path, FormOf(path, field_, DocumentForm::kParagraphs)));
+        bytes_before_ = bytes_;
+      }
+      ASSIGN_OR_RETURN(const bool more, reader_->Next(record));
+      if (more) return true;
+      if (bytes_ == bytes_before_ && paths_.size() > 1) {
+        DILOCO_LOG(WARNING) << path << kNoTextNote;
+      }
+      reader_.reset();
+    }
+    return false;
+  }
+
   absl::StatusOr<bool> NextText() {
     DocumentRecord record;
-    ASSIGN_OR_RETURN(const bool more, reader_.Next(&record));
+    ASSIGN_OR_RETURN(const bool more, NextRecord(&record));
     if (!more) return false;
-    const std::string where = absl::StrCat(reader_.path(), ":", record.line);
+    const std::string where = absl::StrCat(reader_->path(), ":", record.line);
     absl::StatusOr<DocumentText> text =
-        TextOf(std::move(record), reader_.form(), field_);
+        TextOf(std::move(record), reader_->form(), field_);
     if (!text.ok()) return WithContext(text.status(), where);
     if (!text->repaired.empty() && ++repaired_ == 1) {
       DILOCO_LOG(WARNING) << where << ": " << text->repaired
@@ -73,7 +98,11 @@ class SentenceSource {
     return true;
   }
 
-  DocumentReader reader_;
+  FileSystem* const fs_;
+  const std::vector<std::string> paths_;
+  size_t input_ = 0;
+  std::optional<DocumentReader> reader_;
+  uint64_t bytes_before_ = 0;  // Of earlier inputs.
   const std::string field_;
   uint64_t repaired_ = 0;
   std::string text_;
@@ -122,17 +151,18 @@ absl::Status Explain(const TrainTokenizerOptions& options, uint64_t bytes,
 
 absl::Status TrainTokenizer(FileSystem* fs,
                             const TrainTokenizerOptions& options) {
-  ASSIGN_OR_RETURN(const std::string in, fs->FollowLinks(options.in));
+  ASSIGN_OR_RETURN(std::vector<std::string> paths,
+                   FindTextInputs(fs, options.in, [](const std::string& note) {
+                     DILOCO_LOG(WARNING) << note;
+                   }));
   ASSIGN_OR_RETURN(const std::string out, fs->FollowLinks(options.out));
-  if (in == out) {
+  for (const std::string& path : paths) {
+    ASSIGN_OR_RETURN(const std::string in, fs->FollowLinks(path));
+    if (absl::StripPrefix(in, "./") != absl::StripPrefix(out, "./")) continue;
     return absl::InvalidArgumentError(absl::StrCat(
         options.out, ": the model would replace the text: name another --out"));
   }
-  ASSIGN_OR_RETURN(DocumentReader reader,
-                   DocumentReader::Open(fs, options.in,
-                                        FormOf(options.in, options.field,
-                                               DocumentForm::kParagraphs)));
-  SentenceSource source(std::move(reader), options.field);
+  SentenceSource source(fs, std::move(paths), options.field);
   std::string model;
   const std::string error = TrainSentencePiece(
       {{"model_type", "bpe"},
@@ -157,8 +187,7 @@ absl::Status TrainTokenizer(FileSystem* fs,
 int RunTrainTokenizer(int argc, char** argv) {
   TrainTokenizerOptions options;
   Flags flags("train-tokenizer", "Trains a SentencePiece BPE model on text.");
-  flags.Text("in", &options.in,
-             "text or JSON Lines, optionally gzip or Zstandard");
+  flags.List("in", &options.in, kTextInputsHelp);
   flags.Text("out", &options.out, "model file to write, e.g. tokenizer.model");
   flags.Text("field", &options.field, kFieldHelp);
   flags.Count("vocab", &options.vocab, "vocabulary size", 1, kMaxVocab);

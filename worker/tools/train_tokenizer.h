@@ -12,7 +12,7 @@
 namespace diloco {
 
 struct TrainTokenizerOptions {
-  std::string in;     // Text, or JSON lines as FormOf tells.
+  std::string in;     // As FindTextInputs takes it.
   std::string field;  // As FormOf and TextOf take it.
   std::string out;
   uint64_t vocab = 2048;

@@ -55,7 +55,7 @@ TEST_CASE("C4.3 broken structure is one error with position and hint") {
       {"open quote over lines", "a: 'x\nb: 1\n\n",
        "run.yaml:1:4: ", "never closed"},
       {"control character", "a: \x01\n", "run.yaml:1:4: ", "0x01"},
-      {"carriage return alone", "a: 1\rb: 2\n", "run.yaml:1:5: ", "0x0d"},
+      {"form feed after a CR", "a: 1\rb: 2\f\n", "run.yaml:2:5: ", "0x0c"},
       {"list key", "? [a]\n: 1\n", "run.yaml:1:3: ", "a key must be a word"},
       {"anchor", "a: &x 1\n", "run.yaml:1:4: ", "anchors"},
       {"alias", "a: &x 1\nb: *x\n", "run.yaml:1:4: ", "anchors"},

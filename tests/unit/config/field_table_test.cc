@@ -137,7 +137,7 @@ TEST_CASE(
       {"flag: y", "f.yaml:3:7: flag: got y: ", "true or false"},
       {"flag: yes", "f.yaml:3:7: flag: ", "true or false"},
       {"flag: on", "f.yaml:3:7: flag: ", "true or false"},
-      {"flag: True", "f.yaml:3:7: flag: ", "true or false"},
+      {"flag: Truth", "f.yaml:3:7: flag: ", "true or false"},
       {"flag: 1", "f.yaml:3:7: flag: ", "true or false"},
       {"flag: \"true\"", "f.yaml:3:7: flag: ", "quotes"},
       {"mode: three", "f.yaml:3:7: mode: got three: ", "not available yet"},

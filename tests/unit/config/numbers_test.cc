@@ -67,8 +67,13 @@ TEST_CASE("counts take powers of 1000 and stay exact") {
   }
 }
 
-TEST_CASE("C4.1 C4.4 counts refuse exponents, separators, signs and parts") {
-  for (const char* text : {"1e3",
+TEST_CASE("C4.1 C4.4 counts refuse separators, signs and parts") {
+  for (const char* text : {"1e-3",
+                           "1.25e1",
+                           "1e",
+                           "1ke3",
+                           "19e18",
+                           "1e99",
                            "1,000",
                            "1_000",
                            "010",

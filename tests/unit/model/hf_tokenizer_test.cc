@@ -96,7 +96,7 @@ TEST_CASE("C2.2 what is not supported is refused by path and name") {
   CHECK_THAT(
       std::string(
           ParseHfTokenizer("t.json", "{\"model\": }").status().message()),
-      Catch::Equals("t.json: no valid JSON at byte 11"));
+      Catch::Equals("t.json: not valid JSON at column 11"));
   CHECK_THAT(
       std::string(
           ParseHfTokenizer("t.json", "{\"model\": 1e9999}").status().message()),

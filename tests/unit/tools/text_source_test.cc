@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/status_macros.h"
 #include "tests/support/catch.h"
 #include "tests/support/temp_dir.h"
 #include "worker/tools/tokenize.h"
@@ -47,7 +48,9 @@ std::string Zstd(const std::string& text) {
 }
 
 absl::StatusOr<std::string> Unpacked(const std::string& path) {
-  return ReadText(FileSystem::Posix(), path);
+  ASSIGN_OR_RETURN(const auto source,
+                   TextSource::Open(FileSystem::Posix(), path));
+  return ReadText(source.get(), path);
 }
 
 // More than one buffer of output from little input, and the other way round.
@@ -76,11 +79,13 @@ TEST_CASE("packed files are read as what is in them, in several parts too") {
   CHECK(*Unpacked(dir.Write("h", Gzip(text) + std::string(5000, '\0'))) ==
         text);
   CHECK(*Unpacked(dir.Write("g", Zstd(""))) == "");
-  CHECK_THAT(std::string(ReadText(FileSystem::Posix(), dir.File("a.gz"),
-                                  text.size() - 1)
-                             .status()
-                             .message()),
-             Catch::Contains("a.gz has more than 4499999 bytes"));
+  const auto limited = TextSource::Open(FileSystem::Posix(), dir.File("a.gz"));
+  REQUIRE(limited.ok());
+  CHECK_THAT(
+      std::string(ReadText(limited->get(), dir.File("a.gz"), text.size() - 1)
+                      .status()
+                      .message()),
+      Catch::Contains("a.gz has more than 4499999 bytes"));
 }
 
 // As standard input, whose first read gives only the first byte.

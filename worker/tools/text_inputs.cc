@@ -1,0 +1,102 @@
+#include "worker/tools/text_inputs.h"
+
+#include <algorithm>
+#include <set>
+
+#include "absl/strings/ascii.h"
+#include "absl/strings/str_cat.h"
+#include "common/base/status_macros.h"
+#include "common/io/pattern.h"
+#include "worker/tools/text_source.h"
+
+namespace diloco {
+namespace {
+
+using InputNote = absl::FunctionRef<void(const std::string&)>;
+
+// What accompanies a corpus, and what tokenize may have written next to it.
+bool IsCorpusMetadata(const std::string& name) {
+  static constexpr const char* kPatterns[] = {".*",
+                                              "README",
+                                              "README.*",
+                                              "LICENSE",
+                                              "LICENSE.*",
+                                              "dataset_info*.json",
+                                              "dataset.json",
+                                              "unfinished.json*",
+                                              "train-*.bin*",
+                                              "valid.bin*",
+                                              "tokenizer*.json",
+                                              "*.model",
+                                              "special_tokens_map.json",
+                                              "chat_template.jinja"};
+  return std::ranges::any_of(kPatterns, [&](const char* pattern) {
+    return MatchesPattern(pattern, name);
+  });
+}
+
+void AddTree(FileSystem* fs, const std::string& path, InputNote note,
+             std::vector<std::string>& files) {
+  const auto names = fs->List(path);
+  if (!names.ok()) {
+    files.push_back(path);
+    return;
+  }
+  if (names->empty()) note(path + kNoTextNote);
+  for (const std::string& name : *names) {
+    const std::string entry = JoinPath(path, name);
+    if (IsCorpusMetadata(name)) {
+      note(entry + ": skipped; name it explicitly if it is part of the corpus");
+    } else {
+      AddTree(fs, entry, note, files);
+    }
+  }
+}
+
+void NoteMatchedDirectories(FileSystem* fs, const std::string& pattern,
+                            InputNote note) {
+  const auto names = fs->List(DirName(pattern));
+  if (!names.ok()) return;
+  for (const std::string& name : *names) {
+    const std::string path = JoinPath(DirName(pattern), name);
+    if (MatchesPattern(pattern.substr(pattern.rfind('/') + 1), name) &&
+        fs->List(path).ok()) {
+      note(path + ": skipped, because a pattern matches only files");
+    }
+  }
+}
+
+}  // namespace
+
+absl::StatusOr<std::vector<std::string>> FindTextInputs(FileSystem* fs,
+                                                        const std::string& list,
+                                                        InputNote note) {
+  std::vector<std::string> files;
+  for (const std::string& path : SplitPaths(fs, list)) {
+    if (path == kStandardInput) {
+      files.push_back(path);
+    } else if (fs->Exists(path)) {
+      AddTree(fs, path, note, files);
+    } else {
+      NoteMatchedDirectories(fs, path, note);
+      ASSIGN_OR_RETURN(const auto matches, FilesMatching(fs, path));
+      files.insert(files.end(), matches.begin(), matches.end());
+    }
+  }
+  if (files.empty()) return absl::NotFoundError(list + kNoTextNote);
+  std::set<std::string> seen;
+  for (const std::string& path : files) {
+    if (!seen.insert(path).second) note(path + ": is read more than once");
+    const std::string name =
+        absl::AsciiStrToLower(path.substr(path.rfind('/') + 1));
+    if (MatchesPattern("*.[ct]sv", name) ||
+        MatchesPattern("*.[ct]sv.[gz]*", name)) {
+      note(path +
+           ": a table is read as plain text, with all its columns; convert it "
+           "to JSON Lines to select one");
+    }
+  }
+  return files;
+}
+
+}  // namespace diloco

@@ -4,6 +4,7 @@
 #include "common/model/fragments.h"
 #include "common/model/hf_directory.h"
 #include "common/model/initialiser.h"
+#include "coordinator/config/run_inputs.h"
 
 namespace diloco {
 
@@ -53,9 +54,8 @@ absl::StatusOr<CoordinatorOptions> OptionsOfRun(FileSystem* fs,
     options.eval_shard = config.eval.shard->path;
     options.bytes_per_token = config.data.bytes_per_token;
   }
-  for (const ContentFile& file : config.data.tokenizer_files) {
-    options.tokenizer_files.push_back(
-        {file.path.substr(file.path.rfind('/') + 1), file.path});
+  for (const std::string& path : ExportFilesOf(fs, config)) {
+    options.tokenizer_files.push_back({path.substr(path.rfind('/') + 1), path});
   }
   options.model_json = HfConfigJson(config.model);
   return options;

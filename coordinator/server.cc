@@ -7,12 +7,14 @@
 #include "common/base/logging.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
+#include "common/io/remove_tree.h"
 #include "common/metrics/process_metrics.h"
 #include "common/protocol/recovering.h"
 #include "common/rpc/holding_server.h"
 #include "common/rpc/server.h"
 #include "common/security/tls_probe.h"
 #include "coordinator/config/disk_need.h"
+#include "coordinator/config/run_inputs.h"
 #include "coordinator/run_options.h"
 #include "coordinator/store/state_dir.h"
 
@@ -62,6 +64,41 @@ absl::StatusOr<std::unique_ptr<AccessControl>> OpenAccess(
   return access;
 }
 
+// Starts the coordinator on the copies of its inputs, so that the originals may
+// vanish while it runs. Existing copies change only after the run file has
+// proved to be this run's.
+absl::StatusOr<std::unique_ptr<Coordinator>> StartWithSavedInputs(
+    const RunConfig& config, CoordinatorOptions options) {
+  FileSystem* const fs = options.fs;
+  const std::string& dir = config.state.dir;
+  const std::string lock_path = JoinPath(dir, kLockName);
+  // Whatever fails here fails again below, and is reported there.
+  const bool first = !fs->Exists(RunInputsDir(dir)) &&
+                     fs->CreateDirs(dir).ok() && CheckMayGoOn(fs, dir).ok();
+  if (first) {
+    const auto lock = fs->Lock(lock_path);
+    if (lock.ok()) SaveRunInputs(fs, config).IgnoreError();
+  }
+  for (auto& [name, path] : options.tokenizer_files) {
+    path = PreferSavedInput(fs, dir, path);
+  }
+  if (!options.eval_shard.empty()) {
+    options.eval_shard = PreferSavedInput(fs, dir, options.eval_shard);
+  }
+  auto coordinator = Coordinator::Start(std::move(options));
+  if (coordinator.ok()) {
+    if (const absl::Status saved = SaveRunInputs(fs, config); !saved.ok()) {
+      DILOCO_LOG(WARNING) << "keep the files that the run file names, because "
+                             "copying them failed: "
+                          << saved.message();
+    }
+  } else if (first) {
+    const auto lock = fs->Lock(lock_path);
+    if (lock.ok()) RemoveTree(fs, RunInputsDir(dir));
+  }
+  return coordinator;
+}
+
 }  // namespace
 
 absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
@@ -108,7 +145,7 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
         config.listen.control, kRecovering, kQuickStart,
         access == nullptr ? nullptr : &access->server());
     ASSIGN_OR_RETURN(server->coordinator_,
-                     Coordinator::Start(std::move(options)));
+                     StartWithSavedInputs(config, std::move(options)));
   }
   monitor->Start(server->coordinator_.get());
   ASSIGN_OR_RETURN(server->grpc_,

@@ -49,8 +49,7 @@ CommandSpec BackupCommand() {
   command.name = "backup";
   command.summary = "back up a state directory";
   command.positional = {"DIR"};
-  command.flags = {
-      {"out", "DIR", "output directory; must not exist (required)"}};
+  command.flags = {{"out", "DIR", "output directory; new or empty (required)"}};
   command.details =
       "Safe while the coordinator runs. The copy is consistent, and appears\n"
       "only after it has been verified. Leftovers of an interrupted backup\n"

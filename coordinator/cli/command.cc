@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <cstdio>
 #include <utility>
 
 #include "absl/strings/match.h"
@@ -131,6 +132,10 @@ absl::StatusOr<Invocation> ParseInvocation(const CommandSpec& command,
           absl::StrCat("--", name, " needs a value: ", flag->value));
     }
     RETURN_IF_ERROR(CheckValue(*flag, value));
+    if (invocation.Has(name) && invocation.Get(name) != value) {
+      std::fprintf(stderr, "dilococtl: --%s takes one value; ignoring \"%s\"\n",
+                   name.c_str(), Printable(invocation.Get(name)).c_str());
+    }
     if (name == "help") {
       *help = true;
     } else if (name == "json") {

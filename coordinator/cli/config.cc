@@ -8,6 +8,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/io/file_system.h"
+#include "coordinator/check_start.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/example_run.h"
 #include "coordinator/cli/run_file.h"
@@ -50,6 +51,14 @@ absl::Status RunConfigCommand(const Invocation& invocation) {
     std::fputs(PrintRunConfig(loaded.config).c_str(), stdout);
     return absl::OkStatus();
   }
+  const auto start = CheckStart(FileSystem::Posix(), loaded.config);
+  if (!start.ok()) {
+    return absl::InvalidArgumentError(
+        absl::StrCat(invocation.positional[1], ": ", start.status().message()));
+  }
+  for (const std::string& warning : *start) {
+    std::fprintf(stderr, "%s\n", warning.c_str());
+  }
   std::printf("%s: good, run %s, settings digest %s\n%s\n",
               invocation.positional[1].c_str(), loaded.config.run.c_str(),
               SettingsDigest(loaded.config).Short().c_str(),
@@ -67,8 +76,10 @@ CommandSpec ConfigCommand() {
   command.local = true;
   command.details =
       "check lists errors as FILE:LINE:COLUMN: KEY: MESSAGE and exits with 2\n"
-      "if there are any. print shows the effective value of every key. init\n"
-      "writes an annotated example.\n";
+      "if there are any. It also checks the starting weights, or the run in\n"
+      "state.dir. print shows the effective value of every key. init writes "
+      "an\n"
+      "annotated example.\n";
   command.example =
       "  dilococtl config init run.yaml\n"
       "  dilococtl config check run.yaml\n"

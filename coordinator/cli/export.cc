@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <atomic>
 #include <cstdio>
+#include <filesystem>
 #include <iterator>
 #include <map>
 #include <memory>
@@ -16,6 +17,7 @@
 #include "common/base/status_macros.h"
 #include "common/config/numbers.h"
 #include "common/io/file_system.h"
+#include "common/io/path.h"
 #include "common/io/remove_tree.h"
 #include "common/model/fragments.h"
 #include "common/model/hf_directory.h"
@@ -27,6 +29,7 @@
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_file.h"
 #include "coordinator/config/config.h"
+#include "coordinator/config/run_inputs.h"
 #include "coordinator/export/description.h"
 #include "coordinator/export/write_export.h"
 #include "coordinator/offline/run_archive.h"
@@ -115,8 +118,9 @@ absl::StatusOr<v1::ExportDescription> ExportFromDisk(
     const Invocation& invocation, const Wanted& wanted,
     const std::string& scratch) {
   FileSystem* const fs = FileSystem::Posix();
-  ASSIGN_OR_RETURN(const LoadedRun loaded,
-                   LoadRunFile(invocation.Get("config")));
+  ASSIGN_OR_RETURN(
+      const LoadedRun loaded,
+      LoadRunFile(invocation.Get("config"), invocation.Get("state")));
   const RunConfig& config = loaded.config;
   const std::string dir =
       invocation.Has("state") ? invocation.Get("state") : config.state.dir;
@@ -136,10 +140,10 @@ absl::StatusOr<v1::ExportDescription> ExportFromDisk(
                      dir, " has: give the run file of that run"));
   }
   std::map<std::string, std::string> tokenizer;
-  for (const ContentFile& file : config.data.tokenizer_files) {
-    const std::string name = file.path.substr(file.path.rfind('/') + 1);
-    tokenizer[name] = file.path;
-    run.tokenizer.push_back({name, FileRef{file.digest, 0}});
+  for (const std::string& path : ExportFilesOf(fs, config)) {
+    const std::string name = path.substr(path.rfind('/') + 1);
+    tokenizer[name] = path;
+    run.tokenizer.push_back({name, FileRef()});  // Found by name below.
   }
   ASSIGN_OR_RETURN(
       const VersionSource source,
@@ -172,9 +176,9 @@ absl::StatusOr<Wanted> ParseWanted(const Invocation& invocation) {
   while (out.size() > 1 && out.back() == '/') out.pop_back();
   if (out.empty()) {
     return absl::InvalidArgumentError(
-        "export needs --out DIR, a directory that does not exist yet");
+        "export needs --out DIR, a new or empty directory");
   }
-  if (FileSystem::Posix()->Exists(out)) {
+  if (!IsVacant(FileSystem::Posix(), out)) {
     return absl::AlreadyExistsError(absl::StrCat(
         out, " exists; export writes a new directory, give another name"));
   }
@@ -215,7 +219,10 @@ absl::Status RunExport(const Invocation& invocation) {
   const std::string& out = wanted.out;
   FileSystem* const fs = FileSystem::Posix();
   // Under a name of its own: writing the model clears what is left beside it.
-  const std::string fetched = absl::StrCat(out, ".fetched");
+  // Beside the real path, as that of "." would lie inside it.
+  std::error_code missing;
+  const std::string real = std::filesystem::canonical(out, missing);
+  const std::string fetched = absl::StrCat(missing ? out : real, ".fetched");
   RemoveLeftBeside(fs, fetched);
   const auto attempt =
       invocation.Has("config") ? ExportFromDisk : ExportFromCoordinator;
@@ -257,7 +264,7 @@ CommandSpec ExportCommand() {
   command.name = "export";
   command.summary = "export the model as a Hugging Face directory";
   command.flags = {
-      {"out", "DIR", "output directory; must not exist (required)"},
+      {"out", "DIR", "output directory; new or empty (required)"},
       {"version", "N", "version to export (default: the newest)"},
       {"dtype", "TYPE", "weight type: fp32 (default), bf16 or fp16"},
       {"shard-size", "SIZE", "maximum size of a weights file (default: 5GB)"},

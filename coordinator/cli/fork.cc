@@ -11,6 +11,7 @@
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_file.h"
 #include "coordinator/config/config.h"
+#include "coordinator/config/run_inputs.h"
 #include "coordinator/offline/lineage.h"
 
 namespace diloco {
@@ -24,8 +25,9 @@ absl::Status RunFork(const Invocation& invocation) {
   }
   ASSIGN_OR_RETURN(const uint64_t version,
                    ParseCount("at", invocation.Get("at")));
-  ASSIGN_OR_RETURN(const LoadedRun loaded,
-                   LoadRunFile(invocation.Get("config")));
+  ASSIGN_OR_RETURN(
+      const LoadedRun loaded,
+      LoadRunFile(invocation.Get("config"), invocation.positional[0]));
   const RunConfig& config = loaded.config;
   ASSIGN_OR_RETURN(const Layout layout,
                    ModelLayout(config.model, config.sync.fragments));
@@ -39,6 +41,7 @@ absl::Status RunFork(const Invocation& invocation) {
   ASSIGN_OR_RETURN(const RunCreated created,
                    Fork(FileSystem::Posix(), invocation.positional[0], version,
                         target, RandomBytes(16)));
+  RETURN_IF_ERROR(SaveRunInputs(FileSystem::Posix(), config));
   if (invocation.json) {
     nlohmann::ordered_json json;
     json["state"] = target.state_dir;
@@ -66,7 +69,7 @@ CommandSpec ForkCommand() {
                    {"config", "FILE", "run file of the new run (required)"}};
   command.details =
       "Copies the global model and outer momentum into the state.dir of FILE,\n"
-      "which must not exist. Then start a coordinator with FILE. Any setting\n"
+      "a new or empty one. Then start a coordinator with FILE. Any setting\n"
       "except the model may differ. The run in DIR is not changed and can\n"
       "keep running.\n";
   command.example = "  dilococtl fork state --at 40 --config lower-lr.yaml\n";

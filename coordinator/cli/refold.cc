@@ -18,6 +18,7 @@
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_file.h"
 #include "coordinator/config/config.h"
+#include "coordinator/config/run_inputs.h"
 #include "coordinator/offline/replay.h"
 #include "coordinator/offline/run_archive.h"
 
@@ -119,9 +120,7 @@ absl::Status RunRefold(const Invocation& invocation) {
   contents.config = config.model;
   contents.layout = &layout;
   contents.theta = refolded.theta;
-  for (const ContentFile& file : config.data.tokenizer_files) {
-    contents.tokenizer_files.push_back(file.path);
-  }
+  contents.tokenizer_files = ExportFilesOf(fs, config);
   contents.model_card = absl::StrFormat(
       "# %s\n\nTheta as version %d of run %s would have been without %s in "
       "round %d.\n",
@@ -155,7 +154,7 @@ CommandSpec RefoldCommand() {
       {"round", "R", "round to recompute (required)"},
       {"fragment", "F", "fragment that the round belongs to (default: 0)"},
       {"without", "WORKER[,...]", "workers to leave out (required)"},
-      {"out", "DIR", "output directory; must not exist (required)"}};
+      {"out", "DIR", "output directory; new or empty (required)"}};
   command.details =
       "Aggregates one round again from the retained updates and exports the\n"
       "resulting model. The run is not changed. To undo the round, roll back\n"

@@ -36,7 +36,7 @@ CommandSpec RestoreCommand() {
   command.summary = "create a state directory from a backup";
   command.positional = {"BACKUP"};
   command.flags = {
-      {"out", "DIR", "output directory; must not exist (required)"},
+      {"out", "DIR", "output directory; new or empty (required)"},
       {"accept-loss", "", "drop the journal from the first damage onwards"}};
   command.details =
       "Stop the old coordinator first. The run gets a new lineage, so workers\n"

@@ -3,11 +3,14 @@
 #include <cstdio>
 
 #include "common/io/file_system.h"
+#include "coordinator/config/run_inputs.h"
 
 namespace diloco {
 
-absl::StatusOr<LoadedRun> LoadRunFile(const std::string& path) {
-  absl::StatusOr<LoadedRun> loaded = LoadRunConfig(FileSystem::Posix(), path);
+absl::StatusOr<LoadedRun> LoadRunFile(const std::string& path,
+                                      const std::string& state_dir) {
+  absl::StatusOr<LoadedRun> loaded =
+      LoadRunConfig(FileSystem::Posix(), path, state_dir);
   if (!loaded.ok()) {
     std::fprintf(stderr, "%s\n",
                  std::string(loaded.status().message()).c_str());

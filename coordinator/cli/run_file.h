@@ -10,8 +10,10 @@
 
 namespace diloco {
 
-// INVALID_ARGUMENT without words once the errors are printed.
-absl::StatusOr<LoadedRun> LoadRunFile(const std::string& path);
+// INVALID_ARGUMENT without words once the errors are printed. `state_dir` has
+// the copies of missing inputs; empty means the file's own.
+absl::StatusOr<LoadedRun> LoadRunFile(const std::string& path,
+                                      const std::string& state_dir = "");
 
 }  // namespace diloco
 

@@ -8,6 +8,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/types/span.h"
 #include "common/base/edit_distance.h"
+#include "common/base/lfs_pointer.h"
 #include "common/base/status_macros.h"
 #include "common/config/document.h"
 #include "common/config/field_table.h"
@@ -18,6 +19,7 @@
 #include "coordinator/config/eval_shard.h"
 #include "coordinator/config/leased_files.h"
 #include "coordinator/config/presets.h"
+#include "coordinator/config/run_inputs.h"
 #include "coordinator/config/sync_advice.h"
 
 namespace diloco {
@@ -54,7 +56,8 @@ class Checker {
         errors_(path),
         table_(RunFileTable(&loaded_.config, &extras_, base_)) {}
 
-  absl::StatusOr<LoadedRun> Run(absl::string_view text) {
+  absl::StatusOr<LoadedRun> Run(absl::string_view text,
+                                const std::string& state_dir = "") {
     Node root;
     if (!ParseDocument(text, &errors_, &root)) return errors_.ToStatus();
     RunConfig& config = loaded_.config;
@@ -66,6 +69,9 @@ class Checker {
     table_.ReadAhead(root, "sync.preset");
     ApplyPreset(config.sync.preset, &config);
     table_.Read(root, &errors_);
+    loaded_.warnings =
+        UseSavedInputs(fs_, state_dir.empty() ? config.state.dir : state_dir,
+                       &config, &extras_);
     CheckModel();
     ResolveFragments();
     ResolveDown();
@@ -80,7 +86,9 @@ class Checker {
       config.listen.control = "0.0.0.0:7600";
     }
     RETURN_IF_ERROR(errors_.ToStatus());
-    loaded_.warnings = table_.warnings();
+    for (const std::string& warning : table_.warnings()) {
+      loaded_.warnings.push_back(warning);
+    }
     return std::move(loaded_);
   }
 
@@ -358,7 +366,8 @@ class Checker {
       table_.Warn(errors_, "sync.grace",
                   "set, but sync.quorum all waits for every worker");
     }
-    for (const SyncAdvice& advice : AdviceOn(config.sync)) {
+    for (const SyncAdvice& advice :
+         AdviceOn(config.sync, config.join.wait_for)) {
       table_.Warn(errors_, advice.key, advice.text);
     }
     if (config.sync.late != LatePolicy::kDiscount &&
@@ -405,6 +414,9 @@ class Checker {
   void AddTokenizerFile(absl::string_view key, const std::string& path) {
     absl::StatusOr<std::string> content =
         ReadFile(fs_, path, kMaxTokenizerBytes);
+    if (content.ok() && !RefuseLfsPointer(*content).ok()) {
+      content = WithContext(RefuseLfsPointer(*content), path);
+    }
     if (!content.ok()) {
       Error(key, content.status().message());
       return;
@@ -681,8 +693,13 @@ absl::StatusOr<LoadedRun> ParseRunConfig(FileSystem* fs,
 
 absl::StatusOr<LoadedRun> LoadRunConfig(FileSystem* fs,
                                         const std::string& path) {
+  return LoadRunConfig(fs, path, "");
+}
+
+absl::StatusOr<LoadedRun> LoadRunConfig(FileSystem* fs, const std::string& path,
+                                        const std::string& state_dir) {
   ASSIGN_OR_RETURN(const std::string text, ReadConfigFile(fs, path));
-  return ParseRunConfig(fs, path, text);
+  return Checker(fs, path).Run(text, state_dir);
 }
 
 std::string PrintRunConfig(const RunConfig& config) {

@@ -4,7 +4,8 @@
 
 namespace diloco {
 
-std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync) {
+std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync,
+                                 uint32_t wait_for) {
   std::vector<SyncAdvice> advice;
   if (sync.steps_by_speed && (sync.quorum > 0 || sync.quorum_share > 0)) {
     advice.push_back(
@@ -22,6 +23,20 @@ std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync) {
     advice.push_back(
         {"sync.quorum", absl::StrCat("a round waits for sync.min_updates ",
                                      sync.min_updates, " all the same")});
+  }
+  // The default of 1 says nothing about how many workers will come.
+  if (wait_for > 1 && sync.min_updates > wait_for) {
+    advice.push_back(
+        {"sync.min_updates",
+         absl::StrCat(sync.min_updates, " is more than join.wait_for ",
+                      wait_for,
+                      ": rounds fall short until more workers join")});
+  }
+  if (wait_for > 1 && sync.quorum > wait_for) {
+    advice.push_back(
+        {"sync.quorum",
+         absl::StrCat(sync.quorum, " is more than join.wait_for ", wait_for,
+                      ": rounds wait for every worker until more join")});
   }
   if (sync.mix >= 1) {
     advice.push_back(

@@ -14,7 +14,8 @@ struct SyncAdvice {
   const char* key;  // Of the run file.
   std::string text;
 };
-std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync);
+std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync,
+                                 uint32_t wait_for);
 
 }  // namespace diloco
 

@@ -56,6 +56,12 @@ void ShowFragment(const Policy& policy, const State& state, const Soft& soft,
   Note(view.notice,
        absl::StrCat(RoundName(state, fragment, of.open->round), " waits for ",
                     waited.empty() ? "more workers" : NameList(waited)));
+  if (waited.empty() && of.open->committed.size() < policy.min_updates &&
+      policy.min_updates > 1) {
+    absl::StrAppend(&view.notice, ": sync.min_updates is ", policy.min_updates,
+                    " and it has ", of.open->committed.size(),
+                    "; start a worker or lower that setting");
+  }
   const auto refused = of.open->refused.find(worker);
   if (refused != of.open->refused.end()) {
     TellRefused(refused->second, view.notice);

@@ -150,7 +150,7 @@ absl::StatusOr<LineageStarted> RestoreBackup(
     FileSystem* fs, const std::string& backup, const std::string& out,
     const std::string& lineage, bool accept_loss,
     const std::function<void(uint64_t)>& progress) {
-  if (fs->Exists(out)) {
+  if (!IsVacant(fs, out)) {
     return absl::AlreadyExistsError(absl::StrCat(
         out,
         " exists; restore writes a new directory: move it away, or give "
@@ -193,7 +193,7 @@ absl::StatusOr<RunCreated> Fork(FileSystem* fs, const std::string& state_dir,
                                 uint64_t version, const ForkTarget& target,
                                 const std::string& lineage) {
   const std::string out = WithoutSlash(target.state_dir);
-  if (fs->Exists(out)) {
+  if (!IsVacant(fs, out)) {
     return absl::AlreadyExistsError(
         absl::StrCat(out,
                      " exists; a fork is a new run in a new directory: give "

@@ -47,6 +47,17 @@ std::vector<std::string> NamedFiles(RunArchive& archive) {
   return paths;
 }
 
+absl::Status CopyIfPresent(FileSystem* fs, const std::string& path,
+                           TreeCopy& copy) {
+  if (!fs->Exists(path)) return absl::OkStatus();
+  const auto names = fs->List(path);
+  if (!names.ok()) return copy.File(copy.Relative(path), std::nullopt);
+  for (const std::string& name : *names) {
+    RETURN_IF_ERROR(CopyIfPresent(fs, JoinPath(path, name), copy));
+  }
+  return absl::OkStatus();
+}
+
 absl::StatusOr<RunCopy> CopyFiles(FileSystem* fs, const std::string& state_dir,
                                   const CopyOptions& options, TreeCopy& copy) {
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
@@ -72,6 +83,7 @@ absl::StatusOr<RunCopy> CopyFiles(FileSystem* fs, const std::string& state_dir,
     if (!fs->Exists(JoinPath(state_dir, file))) continue;
     RETURN_IF_ERROR(copy.File(file, std::nullopt));
   }
+  RETURN_IF_ERROR(CopyIfPresent(fs, JoinPath(state_dir, "inputs"), copy));
   for (const std::string& path : named) {
     RETURN_IF_ERROR(copy.File(path, std::nullopt));
   }
@@ -138,7 +150,7 @@ absl::StatusOr<RunCopy> CopyRun(
         finish) {
   const std::string state_dir = WithoutSlash(from);
   const std::string out = WithoutSlash(to);
-  if (fs->Exists(out)) {
+  if (!IsVacant(fs, out)) {
     return absl::AlreadyExistsError(
         absl::StrCat(out, " exists; give the name of a new directory"));
   }

@@ -2,6 +2,7 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_replace.h"
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
@@ -21,7 +22,8 @@ std::string PeerAddress(absl::string_view peer) {
   for (absl::string_view scheme : {"ipv4:", "ipv6:", "unix:"}) {
     if (absl::StartsWith(peer, scheme)) peer.remove_prefix(scheme.size());
   }
-  return std::string(peer);
+  // gRPC gives a URI, in which IPv6 brackets and zones are escaped.
+  return absl::StrReplaceAll(peer, {{"%5B", "["}, {"%5D", "]"}, {"%25", "%"}});
 }
 
 // At most kMaxText bytes, not cut inside a character.

@@ -59,7 +59,7 @@ struct Arguments {
 
 void DeclareFlags(Arguments& a, Flags& flags) {
   flags.Text("config", &a.config, "the run file");
-  flags.Text("data", &a.data,
+  flags.List("data", &a.data,
              "comma-separated shards, or a directory with dataset.json; "
              "assigned to workers in turn");
   flags.Text("dtype", &a.dtype,
@@ -67,17 +67,17 @@ void DeclareFlags(Arguments& a, Flags& flags) {
   flags.Text("out", &a.out, "output directory; must not exist");
   flags.Count("workers", &a.workers,
               "number of workers; 0 is one per name or shard", 0, kMaxWorkers);
-  flags.Text("names", &a.names,
+  flags.List("names", &a.names,
              "comma-separated worker names (default: w1,w2,...)");
-  flags.Text("speeds", &a.speeds,
+  flags.List("speeds", &a.speeds,
              "relative worker speeds, such as 1,0.5; the last repeats");
-  flags.Text("links", &a.links,
+  flags.List("links", &a.links,
              "worker links in bit/s with optional one-way latency, such as "
              "100M,10M/20ms; the last repeats; none is unlimited");
   flags.Text("coordinator-link", &a.coordinator_link,
              "bit/s of the link that all workers share");
   flags.Text("step-time", &a.step_time, "duration of an inner step at speed 1");
-  flags.Text("kill", &a.kill,
+  flags.List("kill", &a.kill,
              "workers to kill, as NAME@ROUND, such as w3@5,w1@9");
   flags.Text("back-after", &a.back_after,
              "time until a killed worker restarts");
@@ -85,8 +85,7 @@ void DeclareFlags(Arguments& a, Flags& flags) {
              "state directory or backup whose rounds to replay");
   flags.Text("checkpoint-every", &a.checkpoint_every,
              "time between worker checkpoints");
-  flags.Count("threads", &a.threads, "compute threads; 1 is reproducible", 1,
-              kMaxThreads);
+  flags.Threads(&a.threads, "compute threads, or auto; 1 is reproducible");
   flags.Count("micro-batch", &a.micro_batch,
               "sequences per forward pass; 0 is the whole batch");
   flags.Text("device", &a.device, "auto, cpu, cuda or cuda:N");

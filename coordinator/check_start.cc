@@ -1,0 +1,56 @@
+#include "coordinator/check_start.h"
+
+#include "absl/strings/str_cat.h"
+#include "common/base/status_macros.h"
+#include "common/io/path.h"
+#include "common/model/hf_weights.h"
+#include "coordinator/offline/run_archive.h"
+#include "coordinator/run_options.h"
+#include "coordinator/runtime/settings.h"
+#include "coordinator/store/state_dir.h"
+
+namespace diloco {
+
+absl::StatusOr<std::vector<std::string>> CheckStart(FileSystem* fs,
+                                                    const RunConfig& config) {
+  const std::string& dir = config.state.dir;
+  std::vector<std::string> warnings;
+  ASSIGN_OR_RETURN(const CoordinatorOptions options, OptionsOfRun(fs, config));
+  if (fs->Exists(dir)) {
+    RETURN_IF_ERROR(WithContext(fs->List(dir).status(), "state.dir"));
+  }
+  RETURN_IF_ERROR(CheckMayGoOn(fs, dir));
+  // A start that failed leaves a journal, but no snapshot.
+  if (IsVacant(fs, JoinPath(dir, kImageDir))) {
+    if (config.model_dir.empty()) return warnings;
+    RETURN_IF_ERROR(WithContext(
+        CheckHfWeights(fs, config.model_dir, config.model, options.layout),
+        "model.from"));
+    return warnings;
+  }
+  ASSIGN_OR_RETURN(const auto archive, RunArchive::Read(fs, dir));
+  std::string created = options.settings_text;
+  if (archive->created().settings_digest != options.settings_digest) {
+    ASSIGN_OR_RETURN(created, ReadFile(fs, JoinPath(dir, kSettingsFile)));
+  }
+  Settings settings(
+      {0, options.policy, options.settings, options.settings_text},
+      options.changes);
+  if (const absl::Status same = settings.SetCreated(created); !same.ok()) {
+    return absl::FailedPreconditionError(
+        absl::StrCat(dir, " was made with other run settings: ", same.message(),
+                     ". Restore these values, or use another state.dir"));
+  }
+  const auto edits = settings.Recover(
+      archive->state(),
+      ReadFile(fs, JoinPath(dir, kRunFileSettings)).value_or(created),
+      /*accept=*/false);
+  if (!edits.ok()) {
+    warnings.push_back(
+        absl::StrCat("the coordinator will start only with --accept: ",
+                     edits.status().message()));
+  }
+  return warnings;
+}
+
+}  // namespace diloco

@@ -1,0 +1,148 @@
+#include "coordinator/config/run_inputs.h"
+
+#include <algorithm>
+#include <set>
+
+#include "absl/strings/str_cat.h"
+#include "common/base/status_macros.h"
+#include "common/data/dataset_manifest.h"
+#include "common/model/hf_directory.h"
+#include "common/model/tokenizer_files.h"
+#include "coordinator/config/config_fields.h"
+
+namespace diloco {
+namespace {
+
+constexpr char kSavedModel[] = "model";
+constexpr char kSavedTokenizer[] = "tokenizer";
+constexpr char kSavedManifest[] = "manifest";
+constexpr char kSavedEval[] = "eval";
+
+std::string SavedDir(const std::string& state_dir, const char* kind) {
+  return JoinPath(RunInputsDir(state_dir), kind);
+}
+
+std::string SameNameIn(const std::string& dir, const std::string& path) {
+  return JoinPath(dir, path.substr(path.rfind('/') + 1));
+}
+
+std::vector<std::string> NamedTokenizerFiles(const RunConfig& config) {
+  std::vector<std::string> paths;
+  paths.reserve(config.data.tokenizer_files.size());
+  for (const ContentFile& file : config.data.tokenizer_files) {
+    paths.push_back(file.path);
+  }
+  return paths;
+}
+
+// Makes `dir` hold exactly those of `paths` that exist.
+absl::Status Mirror(FileSystem* fs, const std::vector<std::string>& paths,
+                    const std::string& dir) {
+  std::set<std::string> copies;
+  for (const std::string& path : paths) {
+    if (!fs->Exists(path)) continue;
+    const std::string copy = SameNameIn(dir, path);
+    copies.insert(copy);
+    const absl::StatusOr<std::string> content = ReadFile(fs, path);
+    RETURN_IF_ERROR(content.status());
+    if (ReadFile(fs, copy) == content) continue;
+    RETURN_IF_ERROR(fs->CreateDirs(dir));
+    RETURN_IF_ERROR(WriteFileAtomic(fs, copy, *content));
+  }
+  if (!fs->Exists(dir)) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const std::vector<std::string> names, fs->List(dir));
+  for (const std::string& name : names) {
+    const std::string copy = JoinPath(dir, name);
+    if (!copies.contains(copy)) RETURN_IF_ERROR(fs->Remove(copy));
+  }
+  return absl::OkStatus();
+}
+
+// A cache may be cleared file by file.
+bool LostModelFiles(FileSystem* fs, const std::string& original,
+                    const std::string& saved) {
+  if (!fs->Exists(JoinPath(saved, "config.json"))) return false;
+  std::vector<std::string> copies = HfTokenizerFiles(fs, saved);
+  copies.emplace_back("config.json");
+  return std::ranges::any_of(copies, [&](const std::string& copy) {
+    return !fs->Exists(SameNameIn(original, copy));
+  });
+}
+
+}  // namespace
+
+std::string RunInputsDir(const std::string& state_dir) {
+  return JoinPath(state_dir, "inputs");
+}
+
+std::vector<std::string> ExportFilesOf(FileSystem* fs,
+                                       const RunConfig& config) {
+  return CompleteTokenizerFiles(fs, NamedTokenizerFiles(config),
+                                config.model_dir);
+}
+
+absl::Status SaveRunInputs(FileSystem* fs, const RunConfig& config) {
+  const auto save = [&](const char* kind,
+                        const std::vector<std::string>& paths) {
+    return Mirror(fs, paths, SavedDir(config.state.dir, kind));
+  };
+  if (!config.model_dir.empty()) {
+    std::vector<std::string> files = HfTokenizerFiles(fs, config.model_dir);
+    files.push_back(JoinPath(config.model_dir, kHfGenerationConfig));
+    files.push_back(JoinPath(config.model_dir, "config.json"));
+    RETURN_IF_ERROR(save(kSavedModel, files));
+  }
+  RETURN_IF_ERROR(
+      save(kSavedTokenizer,
+           CompleteTokenizerFiles(fs, NamedTokenizerFiles(config), "")));
+  if (config.data.manifest.has_value()) {
+    RETURN_IF_ERROR(save(kSavedManifest, {config.data.manifest->path}));
+  }
+  if (!config.eval.shard.has_value()) return absl::OkStatus();
+  // The manifest next to a shard gives the width of its ids.
+  const std::string& shard = config.eval.shard->path;
+  return save(kSavedEval, {JoinPath(DirName(shard), kManifestName), shard});
+}
+
+std::string PreferSavedInput(FileSystem* fs, const std::string& state_dir,
+                             const std::string& path) {
+  for (const char* kind : {kSavedModel, kSavedTokenizer, kSavedEval}) {
+    std::string copy = SameNameIn(SavedDir(state_dir, kind), path);
+    if (fs->Exists(copy) && ReadFile(fs, copy) == ReadFile(fs, path)) {
+      return copy;
+    }
+  }
+  return path;
+}
+
+std::vector<std::string> UseSavedInputs(FileSystem* fs,
+                                        const std::string& state_dir,
+                                        RunConfig* config,
+                                        RunFileExtras* extras) {
+  std::vector<std::string> warnings;
+  const auto use = [&](std::string& path, const std::string& copy) {
+    warnings.push_back(absl::StrCat(
+        path, " is missing or incomplete; using the run's copy, ", copy));
+    path = copy;
+  };
+  const auto use_file = [&](std::string& path, const char* kind) {
+    const std::string copy = SameNameIn(SavedDir(state_dir, kind), path);
+    if (!path.empty() && !fs->Exists(path) && fs->Exists(copy)) use(path, copy);
+  };
+  const std::string model = SavedDir(state_dir, kSavedModel);
+  if (!config->model_dir.empty() &&
+      LostModelFiles(fs, config->model_dir, model)) {
+    use(config->model_dir, model);
+  }
+  use_file(extras->manifest, kSavedManifest);
+  use_file(extras->eval_shard, kSavedEval);
+  const std::string tokenizer = SavedDir(state_dir, kSavedTokenizer);
+  for (std::string& path : extras->tokenizer) {
+    use_file(path, kSavedTokenizer);
+    // What is still missing was a directory.
+    if (!fs->Exists(path) && fs->Exists(tokenizer)) use(path, tokenizer);
+  }
+  return warnings;
+}
+
+}  // namespace diloco

@@ -1,0 +1,45 @@
+// Copies of the files that a run file names, in the state directory. With them
+// a run restarts and exports after the originals are gone. The starting weights
+// need no copy: they are version 0.
+#ifndef COORDINATOR_CONFIG_RUN_INPUTS_H_
+#define COORDINATOR_CONFIG_RUN_INPUTS_H_
+
+#include <string>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "common/io/file_system.h"
+#include "coordinator/config/config.h"
+
+namespace diloco {
+
+struct RunFileExtras;
+
+std::string RunInputsDir(const std::string& state_dir);
+
+// The tokenizer and generation files of every export.
+std::vector<std::string> ExportFilesOf(FileSystem* fs, const RunConfig& config);
+
+// Brings the copies up to date. Only the owner of the state directory may call
+// it.
+absl::Status SaveRunInputs(FileSystem* fs, const RunConfig& config);
+
+// The copy of the file `path` if there is an identical one, or else `path`.
+std::string PreferSavedInput(FileSystem* fs, const std::string& state_dir,
+                             const std::string& path);
+
+// Replaces the paths of missing inputs with those of their copies. Returns a
+// warning for each.
+std::vector<std::string> UseSavedInputs(FileSystem* fs,
+                                        const std::string& state_dir,
+                                        RunConfig* config,
+                                        RunFileExtras* extras);
+
+// LoadRunConfig, with the copies of `state_dir` if that is not empty.
+absl::StatusOr<LoadedRun> LoadRunConfig(FileSystem* fs, const std::string& path,
+                                        const std::string& state_dir);
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_CONFIG_RUN_INPUTS_H_

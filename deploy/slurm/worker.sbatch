@@ -36,7 +36,12 @@ done
 wait "$step"
 status=$?
 
-if ((out_of_time || status == TEMPORARY_FAILURE)); then
-  scontrol requeue "$job"
+# A job that exits within a pre-emption's grace time would count as completed. A job that is no
+# longer running has been cancelled, or requeued by Slurm.
+record=$(SLURM_TIME_FORMAT=standard scontrol show job "$job")
+if [[ $record == *JobState=RUNNING* ]]; then
+  if [[ $record == *PreemptTime=[0-9]* ]] || ((out_of_time || status == TEMPORARY_FAILURE)); then
+    scontrol requeue "$job"
+  fi
 fi
 exit "$status"

@@ -86,10 +86,12 @@ class Slurm(Case):
         self.wait_for_state(f"{job}_1", "COMPLETED")
 
     def test_preemption_with_a_grace_time(self):
-        self.submit("--array=0", "--partition=graceful")
+        job = self.submit("--array=0", "--partition=graceful")
         self.wait_for_joins(1)
         self.preempt()
         self.wait_for_joins(2)
+        sh(*self.ctl, "stop")
+        self.wait_for_state(job, "COMPLETED")
 
     def test_a_misconfigured_worker_is_not_requeued(self):
         job = self.submit(shard="missing.bin")

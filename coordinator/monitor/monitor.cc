@@ -112,10 +112,22 @@ void RunMonitor::Loop() {
 
 void RunMonitor::Poll() {
   absl::StatusOr<StatusReport> status = AskStatus(coordinator_);
-  if (!status.ok()) return;
+  if (!status.ok()) return PublishUnanswered();
+  last_status_ = *status;
   const absl::StatusOr<bool> followed = FollowEvents(*status);
   Publish(*std::move(status));
   if (followed.ok() && !*followed) ReadJournal();
+}
+
+void RunMonitor::PublishUnanswered() {
+  if (!last_status_.has_value()) return;
+  StatusReport status = *last_status_;
+  status.not_ready = coordinator_->NotReady();
+  if (status.not_ready.empty()) {
+    status.not_ready =
+        "the coordinator is not processing requests; check its disk and load";
+  }
+  Publish(std::move(status));
 }
 
 absl::StatusOr<bool> RunMonitor::FollowEvents(const StatusReport& status) {

@@ -40,6 +40,8 @@ class RunMonitor {
   // Waits for `duration`. Returns false once the monitor is to stop.
   bool Sleep(absl::Duration duration);
   void Poll();
+  // Keeps the time and the free space current while the sequencer is stuck.
+  void PublishUnanswered();
   // Returns false if the coordinator no longer has all the missing records in
   // memory, or if the history is not that of its journal.
   absl::StatusOr<bool> FollowEvents(const StatusReport& status);
@@ -54,6 +56,7 @@ class RunMonitor {
   // These belong to the thread.
   Coordinator* coordinator_ = nullptr;
   std::unique_ptr<RunMeter> meter_;
+  std::optional<StatusReport> last_status_;
   Instant next_journal_read_;
   bool save_failed_ = false;
 

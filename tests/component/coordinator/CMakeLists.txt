@@ -1,2 +1,2 @@
-diloco_test(component coordinator LIBS coordinator_runtime coordinator_offline test_support)
+diloco_test(component coordinator LIBS coordinator_monitor coordinator_runtime coordinator_offline test_support)
 target_sources(component_coordinator PRIVATE ${CMAKE_CURRENT_SOURCE_DIR}/coordinator/test_run.cc)

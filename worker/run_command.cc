@@ -121,7 +121,7 @@ WorkerOverrides OverridesOf(absl::Span<const KeyFlag> flags) {
 }
 
 // Completes the name and the address. Null in plain text.
-absl::StatusOr<std::unique_ptr<WorkerIdentity>> Identify(WorkerConfig& config) {
+absl::StatusOr<std::unique_ptr<TlsIdentity>> Identify(WorkerConfig& config) {
   const IdentityOptions options = {CredentialsDirOf(config),
                                    Variable(kTokenVariable), config.coordinator,
                                    config.name, config.connect_timeout};
@@ -129,7 +129,7 @@ absl::StatusOr<std::unique_ptr<WorkerIdentity>> Identify(WorkerConfig& config) {
   if (options.token.empty() && config.credentials.empty() &&
       !HasCredentials(options.dir))
     return nullptr;
-  ASSIGN_OR_RETURN(auto identity, WorkerIdentity::Establish(options));
+  ASSIGN_OR_RETURN(auto identity, TlsIdentity::Establish(options));
   config.name = identity->name();
   config.coordinator = identity->coordinator();
   return identity;

@@ -31,8 +31,11 @@ absl::StatusOr<Enrolled> RequestCertificate(Method method,
                                             Credentials credentials,
                                             const std::string& dir) {
   const std::string address = credentials.coordinator;
-  v1::Access::Stub stub(
-      MakeChannelAs(&credentials, address, ChannelKind::kControl));
+  // gRPC refuses a key that has no certificate yet.
+  const Credentials anonymous = {credentials.authority, {}, address};
+  v1::Access::Stub stub(MakeChannelAs(
+      credentials.identity.chain.empty() ? &anonymous : &credentials, address,
+      ChannelKind::kControl));
   grpc::ClientContext context;
   SetTimeout(&context, kControlDeadline);
   v1::CertificateReply reply;

@@ -29,6 +29,7 @@ void CoordinatorImpl::StartFolds() {
     free_read_at_.reset();
     ReadFreeBytes();
     order->short_of_space =
+        free_bytes_ >= FoldBytes() &&
         free_bytes_ < RoundBytes() + FoldBytes() + options_.keep_free_bytes;
     MutexLock lock(&fold_mu_);
     orders_.push_back({f, *std::move(order)});

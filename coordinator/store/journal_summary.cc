@@ -33,6 +33,12 @@ absl::StatusOr<JournalSummary> LoadSummary(FileSystem* fs,
       EncodeSegmentHeader({end.segment, end.records + 1, end.chain})) {
     return absl::DataLossError("the summary of another journal");
   }
+  // Cheap to notice. Finding damage inside them is left to `dilococtl verify`.
+  for (uint32_t number = 1; number < end.segment; ++number) {
+    ASSIGN_OR_RETURN(const auto sealed,
+                     fs->OpenForRead(JoinPath(dir, SegmentName(number))));
+    RETURN_IF_ERROR(sealed->ReadAt(0, absl::MakeSpan(header)));
+  }
   return summary;
 }
 

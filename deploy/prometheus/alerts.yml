@@ -105,3 +105,11 @@ groups:
         annotations:
           summary: The state disk at {{ $labels.instance }} has no room for another round.
           runbook_url: "{{ $externalLabels.diloco_docs }}/runbook.md#dilocodiskfull"
+
+      - alert: DilocoCertificateExpiring
+        expr: diloco_coordinator_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: A certificate of {{ $labels.instance }} expires within two weeks.
+          runbook_url: "{{ $externalLabels.diloco_docs }}/runbook.md#dilococertificateexpiring"

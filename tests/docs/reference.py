@@ -3,6 +3,7 @@
 
 import argparse
 import difflib
+import os
 import re
 import subprocess
 import sys
@@ -120,6 +121,7 @@ def scrape_tiny_run() -> dict[str, str]:
         "listen": {"metrics": addresses["Coordinator"]},
         "eval": {"shard": Path(harness.data_dir(), "valid.bin"), "every": "1 round", "tokens": 64},
         "export": {"every": 1_000_000},
+        "security": {"tls": "auto"},
     }
     scraped = dict.fromkeys(addresses, "")
     missing = {name for name in metric_names_in_sources() if not GPU_METRIC.search(name)}
@@ -132,8 +134,10 @@ def scrape_tiny_run() -> dict[str, str]:
         return not missing
 
     with harness.Cluster(workers=1, rounds=1_000_000, change=settings) as cluster:
+        os.environ["DILOCO_CREDENTIALS"] = cluster.path("state", "operator")
         cluster.start_coordinator()
-        cluster.start_worker(0, change={"listen": {"metrics": addresses["Worker"]}})
+        token = {"DILOCO_JOIN_TOKEN": cluster.ctl("invite", "worker-0").stdout}
+        cluster.start_worker(0, token, change={"listen": {"metrics": addresses["Worker"]}})
         cluster.wait_version(2)
         try:
             cluster.wait(scrape, "every metric is exported", timeout=45, pause=0.25)

@@ -5,7 +5,7 @@ if(DILOCO_SANITIZE)
   # A sanitized coordinator among the release preset's programs.
   add_test(NAME chaos_sanitized COMMAND ${Python3_EXECUTABLE} -B ${CMAKE_CURRENT_SOURCE_DIR}/chaos_test.py)
   set_tests_properties(chaos_sanitized PROPERTIES LABELS sanitized TIMEOUT 1200 RUN_SERIAL ON
-    ENVIRONMENT "DILOCO_BIN=${CMAKE_SOURCE_DIR}/build/release/bin;DILOCO_COORDINATOR=$<TARGET_FILE:diloco-coordinator>")
+    ENVIRONMENT "DILOCO_BIN=${CMAKE_SOURCE_DIR}/build/release/bin;DILOCO_COORDINATOR_BIN=$<TARGET_FILE:diloco-coordinator>")
   return()
 endif()
 

@@ -245,3 +245,19 @@ tests:
             exp_annotations:
               summary: The state disk at bad has no room for another round.
               runbook_url: docs/runbook.md#dilocodiskfull
+
+  - name: a certificate fires two weeks before it expires
+    interval: 1m
+    external_labels: {diloco_docs: docs}
+    input_series:
+      - series: diloco_coordinator_certificate_expiry_timestamp_seconds{instance="bad"}
+        values: "1210200x30"
+    alert_rule_test:
+      - {alertname: DilocoCertificateExpiring, eval_time: 8m, exp_alerts: []}
+      - alertname: DilocoCertificateExpiring
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: A certificate of bad expires within two weeks.
+              runbook_url: docs/runbook.md#dilococertificateexpiring

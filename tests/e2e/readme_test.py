@@ -63,7 +63,7 @@ class Readme(unittest.TestCase):
             self.assertIn("usage: tests/run", printed)
 
     def test_several_machines_as_written(self):
-        prepare, check, serve, train, use = blocks("sh", GUIDE)
+        prepare, check, serve, invite, train, use = blocks("sh", GUIDE)
         run_file, worker_file = blocks("yaml", GUIDE)
         with harness.Cluster() as cluster:
             address = f"127.0.0.1:{cluster.port}"
@@ -73,26 +73,30 @@ class Readme(unittest.TestCase):
             copy_data(cluster, "coordinator")
             # Two rounds of one step on one sequence.
             Path(cluster.path("coordinator", "run.yaml")).write_text(self.replaced(run_file, {
-                "0.0.0.0:7600": address + ", metrics: none",
+                "[10.0.0.5]}": f"[127.0.0.1]}}\nlisten: {{control: {address}, metrics: none}}",
                 "tokens: 4M, batch_tokens: 1024": "tokens: 512, batch_tokens: 128",
                 "interval: 25": "interval: 1", "tokens: 32k": "tokens: 256"}))
             self.assertIn("sync.interval", self.shell(check, cluster.path("coordinator")))
             cluster.coordinator = start(cluster, "coordinator", serve)
+            cluster.wait_log(cluster.coordinator, "serving run=")
+            home = cluster.path("coordinator")
 
             for number, site in enumerate(("site-a", "site-b")):
                 copy_data(cluster, site)
                 Path(cluster.path(site, "worker.yaml")).write_text(self.replaced(worker_file, {
-                    "10.0.0.5:7600": address, "site-a": site, "threads: auto": "threads: 1",
+                    "threads: auto": "threads: 1",
                     "train-0.bin": f"train-{number}.bin"}))
-                cluster.workers[number] = start(cluster, site, train)
-            cluster.finish()
+                token = self.shell(self.replaced(invite, {"site-a": site}), home).strip()
+                cluster.workers[number] = start(cluster, site, train.replace("...", token))
+            for worker in cluster.workers.values():
+                self.assertEqual(worker.wait(), 0, worker.log())
 
-            printed = self.shell(self.replaced(use, {"10.0.0.5:7600": address}), cluster.dir)
+            printed = self.shell(use, home)
             # Round, tokens, updates, losses, and bits per byte: a number.
             self.assertRegex(printed, r"(?m)^ +2  \S+ +2 +[\d.]+ +[\d.]+ +[\d.]+ ")
             self.assertRegex(printed, r"In the beginning\s*\S")
             self.assertEqual(
-                sorted(os.listdir(cluster.path("model"))),
+                sorted(os.listdir(cluster.path("coordinator", "model"))),
                 ["README.md", "config.json", "generation_config.json",
                  "model.safetensors", "tokenizer.json", "tokenizer.model",
                  "tokenizer_config.json"])

@@ -21,7 +21,8 @@
 #define DILOCO_FUZZ_TARGETS(X) \
   X(token_file)                \
   X(safetensors)               \
-  X(hf_config) X(tokenizer) X(tokenizer_json) X(manifest) X(text) X(part_file)
+  X(hf_config)                 \
+  X(tokenizer) X(tokenizer_json) X(manifest) X(text) X(part_file) X(enrolment)
 #define DILOCO_DECLARE(name) \
   extern "C" int Fuzz_##name(const uint8_t* data, size_t size);
 DILOCO_FUZZ_TARGETS(DILOCO_DECLARE)

@@ -76,11 +76,11 @@ absl::StatusOr<Enrolled> KeepTrying(const IdentityOptions& options) {
 
 }  // namespace
 
-absl::StatusOr<std::unique_ptr<WorkerIdentity>> WorkerIdentity::Establish(
+absl::StatusOr<std::unique_ptr<TlsIdentity>> TlsIdentity::Establish(
     const IdentityOptions& options) {
   ASSIGN_OR_RETURN(const Enrolled enrolled, KeepTrying(options));
   UseCredentials(enrolled.credentials);
-  std::unique_ptr<WorkerIdentity> identity(new WorkerIdentity);
+  std::unique_ptr<TlsIdentity> identity(new TlsIdentity);
   identity->name_ = enrolled.certificate.name;
   identity->coordinator_ = enrolled.credentials.coordinator;
   DILOCO_LOG(INFO) << "certificate accepted worker=" << identity->name_
@@ -95,13 +95,12 @@ absl::StatusOr<std::unique_ptr<WorkerIdentity>> WorkerIdentity::Establish(
         << absl::FormatDuration(
                absl::Trunc(enrolled.clock_ahead, absl::Seconds(1)));
   }
-  identity->renewer_ =
-      std::thread(&WorkerIdentity::KeepRenewing, identity.get(), options.dir,
-                  enrolled.valid_for);
+  identity->renewer_ = std::thread(&TlsIdentity::KeepRenewing, identity.get(),
+                                   options.dir, enrolled.valid_for);
   return identity;
 }
 
-WorkerIdentity::~WorkerIdentity() {
+TlsIdentity::~TlsIdentity() {
   {
     MutexLock lock(&mu_);
     ending_ = true;
@@ -110,8 +109,8 @@ WorkerIdentity::~WorkerIdentity() {
   renewer_.join();
 }
 
-void WorkerIdentity::KeepRenewing(const std::string& dir,
-                                  absl::Duration valid_for) {
+void TlsIdentity::KeepRenewing(const std::string& dir,
+                               absl::Duration valid_for) {
   Instant expires = Clock::Real()->Now() + valid_for;
   // After a failure, the attempts come closer together as time runs out.
   while (Pause(std::clamp((expires - Clock::Real()->Now()) / 5,
@@ -129,7 +128,7 @@ void WorkerIdentity::KeepRenewing(const std::string& dir,
   }
 }
 
-bool WorkerIdentity::Pause(absl::Duration time) {
+bool TlsIdentity::Pause(absl::Duration time) {
   MutexLock lock(&mu_);
   if (!ending_) changed_.WaitFor(&mu_, time);
   return !ending_;

@@ -19,20 +19,20 @@ struct IdentityOptions {
   absl::Duration connect_timeout;
 };
 
-class WorkerIdentity {
+class TlsIdentity {
  public:
   // Uses the stored credentials if the coordinator accepts them, and otherwise
   // the token. All later connections of the process present the result.
   // CANCELLED: asked to stop.
-  static absl::StatusOr<std::unique_ptr<WorkerIdentity>> Establish(
+  static absl::StatusOr<std::unique_ptr<TlsIdentity>> Establish(
       const IdentityOptions& options);
-  ~WorkerIdentity();
+  ~TlsIdentity();
 
   const std::string& name() const { return name_; }
   const std::string& coordinator() const { return coordinator_; }
 
  private:
-  WorkerIdentity() = default;
+  TlsIdentity() = default;
   void KeepRenewing(const std::string& dir, absl::Duration valid_for);
   // Returns false when it is time to end.
   bool Pause(absl::Duration time);

@@ -233,7 +233,11 @@ TEST_CASE("C7.2 what is before damage of the journal is saved on demand") {
   const std::string path = JoinPath(
       kStateDir, SegmentName(static_cast<uint32_t>(segments.size() - 3)));
   const std::string content = ReadFile(&run.fs, path).value();
-  SECTION("a bit flipped") { run.fs.FlipBit(path, content.size() / 2, 1); }
+  SECTION("a bit flipped") {
+    run.fs.FlipBit(path, content.size() / 2, 1);
+    // With the summary, a start does not read old segments.
+    REQUIRE(run.fs.Remove(JoinPath(kStateDir, "journal.summary")).ok());
+  }
   SECTION("a segment gone") { REQUIRE(run.fs.Remove(path).ok()); }
   SECTION("an empty segment") {
     REQUIRE(WriteFileAtomic(&run.fs, path, "").ok());

@@ -199,6 +199,7 @@ TEST_CASE("a round of one fragment closes and folds beside the others'") {
   REQUIRE(run.Fold(1).status.ok());
   CHECK(ThetaVersions(run.state) == std::vector<uint64_t>{0, 1, 1});
   // An update is judged by its own fragment's round and version.
+  run.policy.late = LatePolicy::kReject;
   CHECK(run.Do(run.Verified("a", run.Value("a", 0, 0), 1)).status.code() ==
         absl::StatusCode::kInvalidArgument);
   const WorkerView view = run.View("a");

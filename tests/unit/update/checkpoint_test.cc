@@ -163,8 +163,7 @@ TEST_CASE("C7.1 a full disk is named and the old checkpoint stays") {
   fs.set_space(fs.bytes_used() + 100);
   const absl::Status status = WriteVersion(store, 3);
   REQUIRE(absl::IsResourceExhausted(status));
-  REQUIRE(status.message().find("scratch/checkpoint-000003.ckpt") !=
-          std::string::npos);
+  REQUIRE(status.message().find("scratch/checkpoint.tmp") != std::string::npos);
   REQUIRE(NewestVersion(&fs) == 2);
   fs.set_space(UINT64_MAX);
   REQUIRE(WriteVersion(store, 3).ok());

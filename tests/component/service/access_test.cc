@@ -1,0 +1,244 @@
+// Every RPC against every kind of caller, over real TLS.
+#include <grpcpp/generic/generic_stub.h>
+
+#include <future>
+#include <set>
+
+#include "common/rpc/status_codec.h"
+#include "common/rpc/tls.h"
+#include "common/security/session_tag.h"
+#include "coordinator/access/access_control.h"
+#include "coordinator/access/rules.h"
+#include "diloco/v1/access.pb.h"
+#include "diloco/v1/admin.pb.h"
+#include "diloco/v1/blob.pb.h"
+#include "diloco/v1/control.pb.h"
+#include "tests/component/service/service_fixture.h"
+#include "tests/support/catch.h"
+
+namespace diloco {
+namespace {
+
+using RpcMethod = google::protobuf::MethodDescriptor;
+
+std::vector<const RpcMethod*> EveryMethod() {
+  std::vector<const RpcMethod*> methods;
+  const auto files =
+      FileSystem::Posix()->List(DILOCO_SOURCE_DIR "/proto/diloco/v1");
+  for (const std::string& name : files.value()) {
+    const auto* file =
+        google::protobuf::DescriptorPool::generated_pool()->FindFileByName(
+            "diloco/v1/" + name);
+    REQUIRE(file != nullptr);
+    for (int s = 0; s < file->service_count(); ++s) {
+      for (int m = 0; m < file->service(s)->method_count(); ++m) {
+        methods.push_back(file->service(s)->method(m));
+      }
+    }
+  }
+  return methods;
+}
+
+class SecureServer {
+ public:
+  SecureServer() {
+    config.tls = TlsMode::kAuto;
+    access = Open().value();
+    REQUIRE(access->SetListenAddress("127.0.0.1:1").ok());
+    ca = OpenAuthority(config, dir.File("state/security"), access->now())
+             .value()
+             .ca;
+    server = GrpcServer::Start(&fake, "127.0.0.1:0", access.get()).value();
+  }
+
+  absl::StatusOr<std::unique_ptr<AccessControl>> Open() {
+    return AccessControl::Open(config, dir.File("state"), Clock::Real(),
+                               &metrics);
+  }
+
+  CertifiedKey Issue(const CertifiedKey* issuer, const std::string& name,
+                     const std::string& role, int valid_hours = 1) const {
+    return IssueKey(issuer,
+                    {.name = name,
+                     .role = role,
+                     .not_before = access->now() - absl::Hours(2),
+                     .not_after = access->now() + absl::Hours(valid_hours)})
+        .value();
+  }
+
+  // Calls every method on behalf of worker "a", and returns those that are not
+  // refused with `refusal`.
+  std::set<std::string> Reached(const CertifiedKey& identity,
+                                absl::string_view refusal) const {
+    const Credentials credentials = {ca.chain, identity, ""};
+    grpc::GenericStub stub(
+        MakeChannelAs(&credentials, absl::StrCat("127.0.0.1:", server->port()),
+                      ChannelKind::kControl));
+    std::set<std::string> reached;
+    for (const RpcMethod* method : EveryMethod()) {
+      const absl::Status status = Call(stub, *method);
+      CAPTURE(method->name(), status);
+      REQUIRE_FALSE(absl::IsUnavailable(status));
+      if (!absl::IsPermissionDenied(status) || !Has(status.message(), refusal))
+        reached.emplace(method->name());
+    }
+    return reached;
+  }
+
+  std::string Invite(const std::string& name, uint64_t uses) const {
+    return access
+        ->Invite({.name = name,
+                  .role = "worker",
+                  .uses = uses,
+                  .expires = absl::ToUnixSeconds(access->now()) + 600},
+                 "")
+        .value()
+        .secret;
+  }
+
+  absl::StatusOr<CertificateInfo> Enrol(
+      const std::string& secret, const std::string& member = "",
+      const std::string& key = NewPrivateKey()) const {
+    const auto certificate =
+        access->Enrol(secret, MakeSigningRequest(key).value(), member);
+    if (!certificate.ok()) return certificate.status();
+    return access->Identify(*certificate);
+  }
+
+  TempDir dir;
+  SecurityConfig config;
+  MetricsRegistry metrics;
+  FakeCoordinator fake;
+  std::unique_ptr<AccessControl> access;
+  CertifiedKey ca;
+  std::unique_ptr<GrpcServer> server;
+
+ private:
+  // On the wire, a stream of one message is a unary call.
+  static absl::Status Call(grpc::GenericStub& stub, const RpcMethod& method) {
+    const std::unique_ptr<google::protobuf::Message> request(
+        google::protobuf::MessageFactory::generated_factory()
+            ->GetPrototype(method.input_type())
+            ->New());
+    const auto set = [&](const char* name, const std::string& value) {
+      if (const auto* field = method.input_type()->FindFieldByName(name)) {
+        request->GetReflection()->SetString(request.get(), field, value);
+      }
+    };
+    set("worker", "a");
+    set("session", TagSession("12345678", "a"));
+    const grpc::Slice bytes(request->SerializeAsString());
+    grpc::ByteBuffer in(&bytes, 1), out;
+    grpc::ClientContext context;
+    SetTimeout(&context, absl::Minutes(1));
+    std::promise<grpc::Status> done;
+    stub.UnaryCall(
+        &context,
+        absl::StrCat("/", method.service()->full_name(), "/", method.name()),
+        {}, &in, &out,
+        [&](const grpc::Status& status) { done.set_value(status); });
+    return FromGrpcStatus(done.get_future().get());
+  }
+};
+
+TEST_CASE("every RPC has exactly one access rule") {
+  CHECK(EveryMethod().size() == std::size(kAccessRules));
+  for (const RpcMethod* method : EveryMethod()) {
+    CAPTURE(method->name());
+    const AccessRule rule = RuleOf(method->name());
+    CHECK((rule.roles != kNoRole || rule.anonymous));
+  }
+}
+
+TEST_CASE_METHOD(SecureServer,
+                 "a bad certificate reaches nothing but enrolment") {
+  const std::set<std::string> open = {"Enrol"};
+  CHECK(Reached({}, "needs a client certificate") == open);
+  CHECK(Reached(access->server(), "not a client certificate") == open);
+  CHECK(Reached(Issue(&ca, "a", "root"), "as OU") == open);
+  const CertifiedKey foreign =
+      OpenAuthority(config, dir.File("foreign"), access->now()).value().ca;
+  const CertifiedKey leaf = Issue(&ca, "leaf", "worker");
+  access->Revoke("gone").IgnoreError();
+  for (const char* role : {"worker", "operator"}) {
+    CHECK(Reached(Issue(&ca, "a", role, -1), "expired") == open);
+    CHECK(Reached(Issue(&ca, "gone", role), "revoked") == open);
+    CHECK(Reached(Issue(&foreign, "a", role), "this run's CA") == open);
+    CertifiedKey forged = Issue(&leaf, "a", role);
+    forged.chain += leaf.chain;
+    CHECK(Reached(forged, "this run's CA") == open);
+  }
+}
+
+TEST_CASE_METHOD(SecureServer, "each role reaches only its own calls") {
+  using Names = std::set<std::string>;
+  const Names of_workers = {"Enrol",      "Renew",          "Join",
+                            "Watch",      "ReportProgress", "ResolveFragment",
+                            "ReportEval", "Leave",          "BeginUpload",
+                            "Write",      "FinishUpload",   "Read"};
+  const CertifiedKey worker = Issue(&ca, "a", "worker");
+  CHECK(Reached(worker, "may not call") == of_workers);
+  CHECK(Reached(worker, "another worker").size() == EveryMethod().size());
+  CHECK(Reached(Issue(&ca, "v", "viewer"), "may not call") ==
+        Names{"Enrol", "Renew", "GetStatus", "GetEvents", "GetSettings",
+              "GetReport"});
+  const Names by_operator =
+      Reached(Issue(&ca, "o", "operator"), "may not call");
+  const Names by_other = Reached(Issue(&ca, "b", "worker"), "another worker");
+  for (const RpcMethod* method : EveryMethod()) {
+    const std::string name(method->name());
+    CAPTURE(name);
+    const bool personal =
+        of_workers.contains(name) && name != "Enrol" && name != "Renew";
+    CHECK(by_other.contains(name) == !personal);
+    CHECK(by_operator.contains(name) == (!personal || name == "Read"));
+  }
+}
+
+TEST_CASE_METHOD(SecureServer,
+                 "a token is spent on one key, also after a restart") {
+  const std::string secret = Invite("a", 1), key = NewPrivateKey();
+  CHECK_FALSE(access->Enrol(secret, "no request", "").ok());
+  const CertificateInfo first = Enrol(secret, "", key).value();
+  server.reset();
+  access.reset();
+  access = Open().value();
+  REQUIRE(access->SetListenAddress("127.0.0.1:1").ok());
+  CHECK(Enrol(secret, "", key).ok());
+  CHECK(Has(Enrol(secret).status().message(), "already been used"));
+  REQUIRE(Enrol(Invite("a", 1)).ok());
+  CHECK(Has(access->Authorise(first, "Join").message(), "replaced"));
+}
+
+TEST_CASE_METHOD(SecureServer,
+                 "a pool stays within its own names and is revoked whole") {
+  const CertificateInfo outsider = Enrol(Invite("site-b", 1)).value();
+  const std::string secret = Invite("site", 5);
+  CHECK(Has(Enrol(secret, "b").status().message(), "is taken"));
+  CHECK_FALSE(Enrol(secret, "../x").ok());
+  const CertificateInfo one = Enrol(secret, "one").value();
+  const CertificateInfo two = Enrol(secret, "site-two").value();
+  CHECK(one.name == "site-one");
+  CHECK(two.name == "site-two");
+  CHECK(Has(Enrol(secret, "one").status().message(), "in use"));
+  REQUIRE(access->Revoke("site-one").ok());
+  CHECK(Has(Enrol(secret, "three").status().message(), "revoked"));
+  CHECK(access->Authorise(two, "Join").ok());
+  REQUIRE(access->Revoke("site").ok());
+  CHECK_FALSE(access->Authorise(two, "Join").ok());
+  CHECK(access->Authorise(outsider, "Join").ok());
+}
+
+TEST_CASE_METHOD(SecureServer, "a lost registry does not forget revocations") {
+  server.reset();
+  access.reset();
+  const std::string path = dir.File("state/security/registry.json");
+  REQUIRE(WritePrivateFile(path, "{\"format\": 1").ok());
+  CHECK(absl::IsDataLoss(Open().status()));
+  REQUIRE(FileSystem::Posix()->Remove(path).ok());
+  CHECK(absl::IsDataLoss(Open().status()));
+}
+
+}  // namespace
+
+}  // namespace diloco

@@ -1,0 +1,218 @@
+"""TLS with real processes: invitations, renewal, revocation, backups and messages."""
+
+import base64
+import json
+import shutil
+import time
+import unittest
+from pathlib import Path
+
+import harness
+from proxy import Proxy
+
+
+class SecureCluster(harness.Cluster):
+    def __init__(self, security=None, change=None, **settings):
+        change = {"security": {"tls": "auto", **(security or {})}, **(change or {})}
+        super().__init__(change=change, **settings)
+        self.operator = self.path("state", "operator")
+
+    def ctl(self, *arguments, timeout=harness.PATIENCE):
+        return super().ctl("--credentials", self.operator, *arguments, timeout=timeout)
+
+    def invite(self, *arguments):
+        done = self.ctl("invite", "--json", *arguments)
+        if done.returncode:
+            self.fail(done.stderr)
+        return json.loads(done.stdout)["token"]
+
+    def join(self, number, token, *flags, wrapper=()):
+        """Starts a worker without a file."""
+        shard = f"{harness.data_dir()}/train-{number % 3}*.bin"
+        env = {
+            "DILOCO_JOIN_TOKEN": token,
+            "DILOCO_SCRATCH": self.path(f"scratch-{number}"),
+            "OMP_NUM_THREADS": "1",
+        }
+        command = [*wrapper, harness.WORKER, "run", "--shard", shard, *flags]
+        self.workers[number] = self.start_program(command, f"worker-{number}", env)
+        return self.workers[number]
+
+    def login(self, token, name):
+        command = [harness.CTL, "login", self.path(name)]
+        return harness.run(command, env={"DILOCO_JOIN_TOKEN": token})
+
+    def wait_progress(self):
+        self.wait_version(self.status()["rounds"][0]["version"] + 2)
+
+    def audit(self, name):
+        lines = Path(self.path("state", "security", name)).read_text().splitlines()
+        return {(entry["method"], entry["name"]) for entry in map(json.loads, lines)}
+
+
+class Security(unittest.TestCase):
+    def ends(self, worker, code, words):
+        self.assertEqual(worker.wait(), code, worker.log())
+        self.assertIn(words, worker.log())
+
+    def test_a_pool_trains_the_same_model_as_in_plain_text(self):
+        with SecureCluster() as cluster:
+            cluster.start_coordinator()
+            token = cluster.invite("worker", "--uses", "2")
+            for number in (0, 1):
+                cluster.join(number, token, "--name", str(number))
+            self.assertEqual(cluster.finish(), harness.undisturbed_digest())
+            self.assertEqual(cluster.ctl("export", "--out", cluster.path("model")).returncode, 0)
+            self.assertLessEqual(
+                {("Invite", "operator"), ("Enrol", "worker-0"), ("Join", "worker-1")},
+                cluster.audit("audit.log"),
+            )
+            secret = base64.urlsafe_b64decode(token.split(".")[1] + "==")[32:56]
+            for path in filter(Path.is_file, Path(cluster.dir).rglob("*")):
+                content = path.read_bytes()
+                for form in (token.encode(), secret, secret.hex().encode()):
+                    self.assertNotIn(form, content, path)
+                if b"PRIVATE KEY" in content:
+                    self.assertEqual((path.suffix, path.stat().st_mode & 0o777), (".key", 0o600))
+
+    def test_a_worker_outlives_its_certificate_and_restarts(self):
+        with SecureCluster({"certificate_lifetime": "20s"}, workers=1, rounds=9000) as cluster:
+            cluster.start_coordinator()
+            cluster.ctl("pause")
+            self.assertEqual(cluster.login(cluster.invite("idle"), "idle").returncode, 0)
+            cluster.wait_log(cluster.join(0, cluster.invite("a")), "joined")
+            time.sleep(22)
+            refused = harness.run([harness.CTL, "status", "--credentials", cluster.path("idle")])
+            self.assertIn("expired", refused.stderr)
+            cluster.ctl("resume")
+            cluster.wait_progress()
+            cluster.coordinator.kill()
+            cluster.start_coordinator()
+            cluster.wait_progress()
+            cluster.workers[0].kill()
+            cluster.wait_log(cluster.join(0, ""), "joined")
+            cluster.wait_progress()
+
+    def test_revocation_ends_an_upload_and_a_new_token_readmits(self):
+        large = {"model": {"hidden": 256, "ffn": 1024}, "sync": {"up": "fp32"}}
+        with SecureCluster(workers=1, change=large) as cluster:
+            cluster.start_coordinator()
+            cluster.ctl("pause")
+            with Proxy(cluster.port) as proxy:
+                token = cluster.invite("a", "--address", proxy.address)
+                worker = cluster.join(0, token)
+                cluster.wait_log(worker, "holds theta")
+                proxy.set("rate", 300_000)
+                cluster.ctl("resume")
+                cluster.wait(lambda: proxy.stats()["up"] > 200_000, "the upload has begun")
+                self.assertEqual(cluster.ctl("revoke", "a").returncode, 0)
+                proxy.set("rate", 100_000_000)
+                self.ends(worker, 3, "was revoked")
+                self.ends(cluster.join(0, token), 3, "was revoked")
+            self.assertEqual(cluster.status()["rounds"][0]["version"], 0)
+            self.assertIn(("Renew", "a"), cluster.audit("refused.log"))
+            cluster.join(0, cluster.invite("a"))
+            cluster.wait_version(1)
+
+    def test_a_lost_enrolment_reply_costs_no_token(self):
+        with SecureCluster(workers=1, rounds=1) as cluster:
+            cluster.start_coordinator()
+            with Proxy(cluster.port, delay_ms=500) as proxy:
+                token = cluster.invite("a")
+                worker = cluster.join(0, token, "--coordinator", proxy.address)
+                cluster.wait(lambda: ("Enrol", "a") in cluster.audit("audit.log"), "enrolment")
+                worker.kill()
+            cluster.join(0, token)
+            cluster.finish()
+
+    def test_each_failure_names_its_cause(self):
+        with SecureCluster() as cluster, SecureCluster() as other, harness.Cluster() as plain:
+            for run in (cluster, other, plain):
+                run.start_coordinator()
+            expired = cluster.invite("late", "--expires", "1s")
+            used, good = cluster.invite("used"), cluster.invite("good")
+            self.assertEqual(cluster.login(used, "used").returncode, 0)
+            time.sleep(1)
+            for number, (token, address, code, words) in enumerate(
+                (
+                    (used, "", 3, "already been used"),
+                    (expired, "", 3, "token expired"),
+                    (good[:-9], "", 2, "cut short"),
+                    (good, f"127.1:{cluster.port}", 3, "not for the host name 127.1"),
+                    (good, f"127.0.0.1:{other.port}", 3, "another CA"),
+                    ("", f"127.0.0.1:{cluster.port}", 3, "requires TLS"),
+                )
+            ):
+                flags = ("--coordinator", address) if address else ()
+                self.ends(cluster.join(number, token, *flags), code, words)
+            self.assertFalse(Path(other.path("state/security/refused.log")).exists())
+            behind = ("faketime", "-m", "--exclude-monotonic", "-f", "-3d")
+            self.ends(cluster.join(7, good, wrapper=behind), 3, "this machine's clock")
+            self.assertIn("requires TLS", harness.Cluster.ctl(cluster, "status").stderr)
+            done = plain.ctl("status", "--credentials", cluster.operator)
+            self.assertIn("does not answer in TLS", done.stderr)
+            self.assertIn("plain text", plain.ctl("invite", "a").stderr)
+            self.assertEqual(cluster.ctl("revoke", "typo").returncode, 1)
+
+    def test_a_restored_run_keeps_identities(self):
+        with SecureCluster() as cluster:
+            cluster.start_coordinator()
+            for name in ("kept", "gone"):
+                cluster.login(cluster.invite(name, "--role", "viewer"), name)
+            cluster.ctl("revoke", "gone")
+            state, backup = cluster.path("state"), cluster.path("backup")
+            self.assertEqual(cluster.ctl("backup", state, "--out", backup).returncode, 0)
+            self.assertEqual(Path(backup, "security/ca.key").stat().st_mode & 0o777, 0o600)
+            cluster.coordinator.kill()
+            shutil.rmtree(state)
+            harness.run([harness.CTL, "restore", backup, "--out", state], check=True)
+            cluster.start_coordinator()
+            cases = (("kept", "status", 0), ("kept", "stop", 3), ("gone", "status", 3))
+            for name, command, code in cases:
+                done = harness.run([harness.CTL, "--credentials", cluster.path(name), command])
+                self.assertEqual(done.returncode, code, done.stderr)
+
+    def test_an_operators_own_ca_works_with_and_without_its_key(self):
+        files = {"tls": "files", "ca": "ca/tls.crt", "certificate": "s/tls.crt", "key": "s/tls.key"}
+        with SecureCluster(files, rounds=1) as cluster:
+            signed = "-CA ca/tls.crt -CAkey ca/tls.key -addext basicConstraints=CA:FALSE"
+            for name, more in (
+                ("ca", "-subj /CN=ours"),
+                ("s", f"-subj /CN=server {signed} -addext subjectAltName=IP:127.0.0.1"),
+                ("o", f"-subj /CN=admin/OU=operator {signed}"),
+                ("w", f"-subj /CN=worker-0/OU=worker {signed}"),
+            ):
+                Path(cluster.path(name)).mkdir()
+                command = f"req -x509 -newkey rsa -nodes -keyout {name}/tls.key -out {name}/tls.crt"
+                harness.run(f"openssl {command} {more}".split(), cwd=cluster.dir, check=True)
+                shutil.copy(cluster.path("ca/tls.crt"), cluster.path(name, "ca.crt"))
+            cluster.operator = cluster.path("o")
+            cluster.start_coordinator()
+            cluster.wait_log(cluster.start_worker(0, change={"credentials": "w"}), "joined")
+            self.assertIn("security.ca_key", cluster.ctl("invite", "b").stderr)
+            cluster.coordinator.kill()
+            cluster.settings["security"]["ca_key"] = "ca/tls.key"
+            cluster.start_coordinator()
+            cluster.join(1, cluster.invite("b"))
+            cluster.finish()
+
+    def test_plain_text_beyond_loopback_warns(self):
+        with harness.Cluster() as cluster:
+            cluster.settings["listen"]["control"] = f"0.0.0.0:{cluster.port}"
+            self.assertIn("plain text on", cluster.start_coordinator().log())
+            self.assertIn("plain text on", cluster.ctl("status").stdout)
+
+    def test_one_worker_file_serves_many_nodes(self):
+        with harness.Cluster(rounds=1) as cluster:
+            cluster.start_coordinator()
+            shared = {"name": "node-${RANK}", "scratch": "~/s-$RANK", "shard": "train-${RANK}.bin"}
+            self.ends(cluster.start_worker(0, {"RANK": ""}, change=shared), 2, "RANK is not set")
+            for rank in (0, 1):
+                cluster.start_worker(rank, {"RANK": str(rank), "HOME": cluster.dir}, change=shared)
+            cluster.finish()
+            self.assertEqual([w["name"] for w in cluster.status()["workers"]], ["node-0", "node-1"])
+            self.assertTrue(Path(cluster.path("s-1")).is_dir())
+
+
+if __name__ == "__main__":
+    harness.main()

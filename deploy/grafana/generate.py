@@ -199,15 +199,16 @@ def worker_rows() -> dict[str, list[Panel]]:
 def coordinator_rows() -> dict[str, list[Panel]]:
     outer_step = run("round_phase_seconds", 'phase="outer_step"')
     calls = f"sum by (code) ({rate(run('grpc_handled_total'))})"
+    expiry = f"{run('certificate_expiry_timestamp_seconds')} - time()"
     files = f"{series('process_open_fds')} / {series('process_max_fds')}"
     return {
         "Now": [
             label("Build", "version", series("diloco_build_info")),
             number("Uptime", "s", f"time() - {series('process_start_time_seconds')}"),
             number("Restarts", "none", f"{run('epoch')} - 1"),
-            number("Model version", "none", run("version")),
             number("Model age", "s", f"time() - {run('last_outer_step_timestamp_seconds')}"),
             number("Disk headroom", "decbytes", series("instance:diloco_disk_headroom:bytes")),
+            number("Certificate expires in", "s", expiry).description("Blank without TLS."),
         ],
         "Rounds": [
             graph("Rounds per hour", "short", {"{{result}}": hourly(run("rounds_total"))}),

@@ -15,6 +15,7 @@ from pathlib import Path
 import harness
 import yaml
 from browser import Browser
+from security_test import SecureCluster
 from selenium.webdriver import ActionChains
 from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
 
@@ -53,7 +54,7 @@ class Monitoring(unittest.TestCase):
             "listen": {"metrics": self.address},
             "keep": {"last": 1000},
         }
-        self.cluster = self.enterContext(harness.Cluster(rounds=10000, change=settings))
+        self.cluster = self.enterContext(SecureCluster(rounds=10000, change=settings))
         self.state = self.cluster.path("state")
         self.cluster.start_coordinator(flags=JSON_LOGS)
         self.start_prometheus()
@@ -135,7 +136,8 @@ class Monitoring(unittest.TestCase):
         # The slow link keeps the run from using much CPU time.
         for number, metrics in enumerate((self.worker_address, "none")):
             change = {"listen": {"metrics": metrics}, "bulk": {"max_rate": "200KiB/s"}}
-            self.cluster.start_worker(number, flags=JSON_LOGS, change=change)
+            env = {"DILOCO_JOIN_TOKEN": self.cluster.invite(f"worker-{number}")}
+            self.cluster.start_worker(number, env, flags=JSON_LOGS, change=change)
 
     def tiles(self):
         return dict(

@@ -357,7 +357,7 @@ TEST_CASE("cross-checks name both sides") {
 TEST_CASE("C4.1 to C4.4 a file full of mistakes reports them all at once") {
   const std::vector<std::string> errors =
       RunErrors(R"(run: {name: null, seed: -1}
-model: {layers: 010, hidden: 64, heads: 4, ffn: 172, vocab: 5e2, tied: y}
+model: {layers: 010, hidden: 64, heads: 4, ffn: 172, vocab: 5e-2, tied: y}
 data: {seq_len: "64"}
 train:
   tokens: 1,000

@@ -205,7 +205,9 @@ TEST_CASE("an export that could not be written is refused before any step") {
   options.out = data.File("model");
   absl::StatusCode expected = absl::StatusCode::kAlreadyExists;
   std::string named = options.out;
-  SECTION("the directory exists") { Must(kFs->CreateDirs(options.out)); }
+  SECTION("the directory is not empty") {
+    Must(kFs->CreateDirs(options.out + "/other"));
+  }
   SECTION("its parent is a file") {
     options.out = data.File("a.bin/model");
     expected = absl::StatusCode::kInternal;

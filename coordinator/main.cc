@@ -49,7 +49,10 @@ int main(int argc, char** argv) {
   // The memory bound counts what malloc keeps: few arenas, and large buffers go
   // back to the system at once.
   mallopt(M_ARENA_MAX, 2);
-  mallopt(M_MMAP_THRESHOLD, 1 << 20);
+  // Chunks of 1 MiB are reused, though: new pages for each would cost more than
+  // the copy.
+  mallopt(M_MMAP_THRESHOLD, 2 << 20);
+  mallopt(M_TRIM_THRESHOLD, 8 << 20);
   PrepareProcess();
   std::string config_path;
   bool accept = false;

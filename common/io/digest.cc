@@ -63,6 +63,11 @@ void HashBlocks(const char* bytes, absl::Span<Digest> digests) {
                   out.size(), out.begin());
       return;
     }
+    if (const auto pair = out.size() == 2 ? Sha256Pair(first, kDigestBlockBytes)
+                                          : std::nullopt) {
+      std::copy_n(pair->begin(), 2, out.begin());
+      return;
+    }
     for (size_t j = 0; j < out.size(); ++j) {
       out[j] = Sha256({first + j * kDigestBlockBytes, kDigestBlockBytes});
     }

@@ -10,6 +10,7 @@
 // GCC 12 warns of its own intrinsics (GCC bug 105593).
 #pragma GCC diagnostic ignored "-Wuninitialized"
 #pragma GCC diagnostic ignored "-Wmaybe-uninitialized"
+#include <cpuid.h>
 #include <immintrin.h>
 #endif
 
@@ -36,6 +37,15 @@ constexpr uint32_t kRoundConstants[64] = {
     0x19a4c116, 0x1e376c08, 0x2748774c, 0x34b0bcb5, 0x391c0cb3, 0x4ed8aa4a,
     0x5b9cca4f, 0x682e6ff3, 0x748f82ee, 0x78a5636f, 0x84c87814, 0x8cc70208,
     0x90befffa, 0xa4506ceb, 0xbef9a3f7, 0xc67178f2};
+
+// A one bit, zeros, the length in bits.
+std::array<char, kChunk> Padding(size_t bytes) {
+  std::array<char, kChunk> padding = {static_cast<char>(0x80)};
+  for (int i = 0; i < 8; ++i) {
+    padding[kChunk - 1 - i] = static_cast<char>(uint64_t{8} * bytes >> (8 * i));
+  }
+  return padding;
+}
 
 #define DILOCO_LANES_TARGET __attribute__((target("avx512f,avx512bw")))
 #define DILOCO_LANES_INLINE \
@@ -140,13 +150,7 @@ DILOCO_LANES_TARGET std::array<Digest, kSha256Lanes> HashLanes(
   for (size_t at = 0; at < bytes; at += kChunk) {
     Compress(first + at, bytes, count - 1, state);
   }
-  // Padding: a one bit, zeros, the length in bits.
-  char padding[kChunk] = {};
-  padding[0] = static_cast<char>(0x80);
-  for (int i = 0; i < 8; ++i) {
-    padding[kChunk - 1 - i] = static_cast<char>(uint64_t{8} * bytes >> (8 * i));
-  }
-  Compress(padding, /*stride=*/0, /*last=*/0, state);
+  Compress(Padding(bytes).data(), /*stride=*/0, /*last=*/0, state);
   std::array<Digest, kSha256Lanes> digests;
   for (size_t i = 0; i < 8; ++i) {
     alignas(64) uint32_t words[kSha256Lanes];
@@ -161,7 +165,74 @@ DILOCO_LANES_TARGET std::array<Digest, kSha256Lanes> HashLanes(
   return digests;
 }
 
+// Where the SHA instructions keep the variables a to h, in two vectors.
+constexpr int kPairSlot[8] = {3, 2, 7, 6, 1, 0, 5, 4};
+
+// Each instruction waits for the one before, so a second input is nearly free.
+__attribute__((target("sha,ssse3"))) void CompressPair(
+    const char* first, size_t stride, size_t bytes, uint32_t (&state)[2][8]) {
+  const auto load = [](const void* from) {
+    return _mm_loadu_si128(static_cast<const __m128i*>(from));
+  };
+  const __m128i big_endian =
+      _mm_set_epi8(12, 13, 14, 15, 8, 9, 10, 11, 4, 5, 6, 7, 0, 1, 2, 3);
+  for (const char* chunk = first; chunk < first + bytes; chunk += kChunk) {
+    __m128i abef[2] = {load(state[0]), load(state[1])};
+    __m128i cdgh[2] = {load(state[0] + 4), load(state[1] + 4)};
+    __m128i words[2][4];
+#pragma GCC unroll 16
+    for (int t = 0; t < 16; ++t) {
+#pragma GCC unroll 2
+      for (int lane = 0; lane < 2; ++lane) {
+        __m128i* const w = words[lane];
+        if (t < 4) {
+          w[t] = _mm_shuffle_epi8(load(chunk + lane * stride + 16 * t),
+                                  big_endian);
+        } else {
+          const __m128i early = _mm_sha256msg1_epu32(w[t & 3], w[(t + 1) & 3]);
+          const __m128i middle =
+              _mm_alignr_epi8(w[(t + 3) & 3], w[(t + 2) & 3], 4);
+          w[t & 3] = _mm_sha256msg2_epu32(_mm_add_epi32(early, middle),
+                                          w[(t + 3) & 3]);
+        }
+        const __m128i input =
+            _mm_add_epi32(w[t & 3], load(kRoundConstants + 4 * t));
+        cdgh[lane] = _mm_sha256rnds2_epu32(cdgh[lane], abef[lane], input);
+        abef[lane] = _mm_sha256rnds2_epu32(abef[lane], cdgh[lane],
+                                           _mm_shuffle_epi32(input, 0x0e));
+      }
+    }
+    for (int lane = 0; lane < 2; ++lane) {
+      auto* const sums = reinterpret_cast<__m128i*>(state[lane]);
+      _mm_storeu_si128(sums, _mm_add_epi32(load(sums), abef[lane]));
+      _mm_storeu_si128(sums + 1, _mm_add_epi32(load(sums + 1), cdgh[lane]));
+    }
+  }
+}
+
 }  // namespace
+
+std::optional<std::array<Digest, 2>> Sha256Pair(const char* first,
+                                                size_t bytes) {
+  static const bool has = [] {
+    unsigned a = 0, b = 0, c = 0, d = 0;
+    return __get_cpuid_count(7, 0, &a, &b, &c, &d) && (b & bit_SHA) != 0;
+  }();
+  if (!has) return std::nullopt;
+  uint32_t state[2][8];
+  for (int i = 0; i < 8; ++i)
+    state[0][kPairSlot[i]] = state[1][kPairSlot[i]] = kInitial[i];
+  CompressPair(first, bytes, bytes, state);
+  CompressPair(Padding(bytes).data(), /*stride=*/0, kChunk, state);
+  std::array<Digest, 2> digests;
+  for (int lane = 0; lane < 2; ++lane) {
+    for (int i = 0; i < 32; ++i) {
+      digests[lane].bytes[i] = static_cast<uint8_t>(
+          state[lane][kPairSlot[i / 4]] >> (24 - i % 4 * 8));
+    }
+  }
+  return digests;
+}
 
 bool HasSha256Lanes() {
   static const bool has =
@@ -177,6 +248,10 @@ std::array<Digest, kSha256Lanes> Sha256Lanes(const char* first, size_t bytes,
   return HashLanes(first, bytes, count);
 }
 #else
+std::optional<std::array<Digest, 2>> Sha256Pair(const char*, size_t) {
+  return std::nullopt;
+}
+
 bool HasSha256Lanes() { return false; }
 
 std::array<Digest, kSha256Lanes> Sha256Lanes(const char*, size_t, size_t) {

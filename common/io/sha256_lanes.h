@@ -6,6 +6,7 @@
 
 #include <array>
 #include <cstddef>
+#include <optional>
 
 #include "common/io/digest.h"
 
@@ -22,6 +23,10 @@ bool HasSha256Lanes();
 // meaning.
 std::array<Digest, kSha256Lanes> Sha256Lanes(const char* first, size_t bytes,
                                              size_t count);
+
+// The same for two inputs, with the SHA instructions. Absent without them.
+std::optional<std::array<Digest, 2>> Sha256Pair(const char* first,
+                                                size_t bytes);
 
 }  // namespace diloco
 

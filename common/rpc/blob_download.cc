@@ -56,6 +56,7 @@ class Downloader {
         if (have_ == bytes_) break;
         RETURN_IF_ERROR(PauseOrGiveUp(status));
       }
+      RETURN_IF_ERROR(DigestTo(bytes_));
       const Digest got = digester_.Finish();
       if (got == digest_) break;
       const absl::Status mismatch = absl::DataLossError(absl::StrCat(
@@ -75,14 +76,18 @@ class Downloader {
     ASSIGN_OR_RETURN(file_, options_.fs->OpenForWrite(part_));
     ASSIGN_OR_RETURN(have_, file_->Size());
     if (have_ > bytes_) return StartOver();
+    return DigestTo(have_ - have_ % kDigestRunBytes);
+  }
+
+  // From the page cache, in runs that the digester can spread over lanes and
+  // cores.
+  absl::Status DigestTo(uint64_t end) {
+    if (end == digester_.bytes()) return absl::OkStatus();
     ASSIGN_OR_RETURN(const auto reader, options_.fs->OpenForRead(part_));
-    std::vector<char> buffer(std::min<uint64_t>(have_, kDigestBlockBytes));
-    for (uint64_t at = 0; at < have_;) {
-      const absl::Span<char> piece = absl::MakeSpan(buffer).subspan(
-          0, std::min<uint64_t>(buffer.size(), have_ - at));
-      RETURN_IF_ERROR(reader->ReadAt(at, piece));
-      digester_.Update(absl::string_view(piece.data(), piece.size()));
-      at += piece.size();
+    while (digester_.bytes() < end) {
+      run_.resize(std::min(kDigestRunBytes, end - digester_.bytes()));
+      RETURN_IF_ERROR(reader->ReadAt(digester_.bytes(), absl::MakeSpan(run_)));
+      digester_.Update(run_);
     }
     return absl::OkStatus();
   }
@@ -194,12 +199,12 @@ class Downloader {
           "a chunk of ", chunk.data().size(), " bytes at offset ",
           chunk.offset(), " came, expected offset ", have_, " of ", bytes_));
     }
-    const absl::Status written = file_->WriteAt(have_, chunk.data());
+    absl::Status written = file_->WriteAt(have_, chunk.data());
+    if (written.ok()) written = DigestTo(have_ - have_ % kDigestRunBytes);
     if (!written.ok()) {
       broken_ = true;
       return written;
     }
-    digester_.Update(chunk.data());
     have_ += chunk.data().size();
     progress_.Update(have_);
     if (options_.down != nullptr &&
@@ -249,6 +254,7 @@ class Downloader {
   TransferProgress progress_;
   std::unique_ptr<WritableFile> file_;
   BlockDigester digester_;
+  std::string run_;
   uint64_t have_ = 0;
   bool broken_ = false;  // Our own disk failed.
   int misfits_ = 0;      // Streams that did not have the expected bytes.

@@ -1,7 +1,6 @@
 #include "common/rpc/server.h"
 
 #include <grpcpp/health_check_service_interface.h>
-#include <grpcpp/resource_quota.h>
 #include <grpcpp/security/server_credentials.h>
 #include <grpcpp/server_builder.h>
 
@@ -19,13 +18,6 @@
 
 namespace diloco {
 namespace {
-
-// Buffers of all connections together. gRPC probes for the line's bandwidth and
-// widens the windows for it, which a long line needs: without that one
-// connection carries 8 MB/s over 100 ms, with it 100 MB/s. On a fast line the
-// probe finds no end and windows grow until four fifths of this are in use; so
-// this, not the line, bounds the memory of many uploads at once.
-constexpr size_t kQuotaBytes = 20 << 20;
 
 // How far a sender may be ahead of what reads its stream before the probe has
 // found anything.
@@ -81,9 +73,8 @@ absl::StatusOr<std::unique_ptr<RpcServer>> RpcServer::Start(
   builder.AddChannelArgument(GRPC_ARG_KEEPALIVE_TIMEOUT_MS, kPingTimeoutMs);
   builder.AddChannelArgument(GRPC_ARG_HTTP2_STREAM_LOOKAHEAD_BYTES,
                              kStreamWindowBytes);
-  grpc::ResourceQuota quota("server");
-  quota.Resize(kQuotaBytes);
-  builder.SetResourceQuota(quota);
+  auto server = std::unique_ptr<RpcServer>(new RpcServer);
+  builder.SetResourceQuota(server->quota_.get());
   int bound = 0;
   builder.AddListeningPort(address,
                            tls == nullptr ? grpc::InsecureServerCredentials()
@@ -92,7 +83,6 @@ absl::StatusOr<std::unique_ptr<RpcServer>> RpcServer::Start(
   for (grpc::Service* service : services) builder.RegisterService(service);
   if (others != nullptr) builder.RegisterCallbackGenericService(others);
 
-  auto server = std::unique_ptr<RpcServer>(new RpcServer);
   server->server_ = builder.BuildAndStart();
   if (server->server_ == nullptr || bound <= 0) {
     return absl::UnavailableError(absl::StrCat(

@@ -15,6 +15,7 @@
 
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "common/rpc/buffer_quota.h"
 
 namespace diloco {
 
@@ -50,6 +51,7 @@ class RpcServer {
  private:
   RpcServer() = default;
 
+  BufferQuota quota_;
   std::unique_ptr<grpc::Server> server_;
   int port_ = 0;
 };

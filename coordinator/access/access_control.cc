@@ -89,6 +89,12 @@ absl::Status AccessControl::SetListenAddress(const std::string& address) {
     MutexLock lock(&change_mu_);
     public_address_ = WithPortOf(address, announced);
   }
+  {
+    // Everyone may be about to reconnect.
+    MutexLock lock(&mu_);
+    for (const auto& [name, identity] : registry_->identities)
+      last_call_[name] = clock_->Now();
+  }
   if (authority_.ca.key.empty()) return absl::OkStatus();
   ASSIGN_OR_RETURN(const CertifiedKey key, OperatorKey());
   return SaveCredentials(

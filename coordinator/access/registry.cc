@@ -85,7 +85,17 @@ std::vector<std::string> Registry::Revoke(const std::string& name) {
 absl::Status Registry::Check(const std::string& name, const Identity& presented,
                              int64_t now) const {
   int64_t expires = presented.expires;
-  if (const auto found = identities.find(name); found != identities.end()) {
+  const auto found = identities.find(name);
+  // Without a record of its invitation, the name tells the pool.
+  if (found == identities.end() || found->second.invitation.empty()) {
+    for (size_t dash = name.find('-'); dash != std::string::npos;
+         dash = name.find('-', dash + 1)) {
+      const auto pool = identities.find(name.substr(0, dash));
+      if (pool != identities.end() && pool->second.revoked)
+        return NeedsInvitation("the pool ", pool->first, " was revoked");
+    }
+  }
+  if (found != identities.end()) {
     const Identity& known = found->second;
     if (known.revoked)
       return NeedsInvitation("the certificate of ", name, " was revoked");

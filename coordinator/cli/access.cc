@@ -198,8 +198,7 @@ CommandSpec LoginCommand() {
   command.flags = {{"coordinator", "HOST:PORT",
                     "connect here instead of the token's address"}};
   command.local = true;
-  command.example =
-      "  DILOCO_JOIN_TOKEN=... dilococtl login ~/.diloco/my-run\n";
+  command.example = "  dilococtl login ~/.diloco/my-run\n";
   command.run = RunLogin;
   return command;
 }

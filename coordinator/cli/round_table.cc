@@ -36,7 +36,7 @@ std::vector<RoundRow> RoundTable::Feed(const v1::AdminEvent& event) {
   }
   if (record.has_worker_joined() && record.worker_joined().fresh() &&
       event.unix_ms() > 0) {
-    totals_.try_emplace(record.worker_joined().worker());
+    totals_[record.worker_joined().worker()].rejoined = true;
   }
   if (record.has_round_closed()) {
     CloseRound(record.round_closed());
@@ -126,7 +126,8 @@ void RoundTable::Measure(const v1::StatusResponse& status, RoundRow& row) {
     const WorkerTotals now = {beat.train_seconds(), beat.transfer_seconds(),
                               beat.wait_seconds()};
     const auto it = totals_.emplace(worker.name(), now).first;
-    const WorkerTotals before = std::exchange(it->second, now);
+    WorkerTotals before = std::exchange(it->second, now);
+    if (before.rejoined && now.train < before.train) before = {};
     // A crash takes what the worker's last checkpoint does not tell.
     row.train_seconds += std::max(0.0, now.train - before.train);
     row.transfer_seconds += std::max(0.0, now.transfer - before.transfer);

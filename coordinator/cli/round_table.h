@@ -63,6 +63,7 @@ class RoundTable {
     double train = 0;
     double transfer = 0;
     double wait = 0;
+    bool rejoined = false;  // Its totals may have begun again.
   };
   void CloseRound(const v1::RoundClosedFact& fact);
   void Publish(const v1::AdminEvent& event);

@@ -80,6 +80,12 @@ class Checker {
     CheckData();
     CheckEval();
     CheckExports();
+    if (!table_.IsSet("security.tls") &&
+        fs_->Exists(JoinPath(config.state.dir, "security"))) {
+      errors_.Add({1, 1}, "security.tls",
+                  "is missing, but this run has used TLS; set it to auto, "
+                  "files or off");
+    }
     CheckSecurityFields(table_, config.security, &errors_);
     if (config.security.tls != TlsMode::kOff &&
         !config.security.hosts.empty() && !table_.IsSet("listen.control")) {

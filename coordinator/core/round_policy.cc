@@ -94,11 +94,12 @@ std::vector<std::string> Undelivered(const State& state, const OpenRound& open,
                                      bool late) {
   std::vector<std::string> names;
   for (const auto& [name, lease] : open.leases) {
+    if (open.late.contains(name) != late || open.committed.contains(name))
+      continue;
     const auto worker = state.workers.find(name);
     if (worker != state.workers.end() &&
         worker->second.membership == Membership::kActive &&
-        (open.late.count(name) != 0) == late &&
-        open.committed.count(name) == 0 && open.refused.count(name) == 0) {
+        open.refused.count(name) == 0) {
       names.push_back(name);
     }
   }

@@ -120,7 +120,14 @@ absl::Status CoordinatorImpl::Superseded(const std::string& why) {
 
 absl::StatusOr<std::string> CoordinatorImpl::Caller(const std::string& session,
                                                     const Fencing& fencing) {
-  RETURN_IF_ERROR(CheckFencing(fencing));
+  const absl::Status current = CheckFencing(fencing);
+  if (superseded_) {
+    DILOCO_LOG(ERROR)
+        << "refused worker="
+        << WorkerOfSession(sequencer_->state(), session).value_or("unknown")
+        << ": " << current.message();
+  }
+  RETURN_IF_ERROR(current);
   ASSIGN_OR_RETURN(std::string worker,
                    WorkerOfSession(sequencer_->state(), session));
   HearEvent(sequencer_->soft(), BeatEvent{worker}, options_.clock->Now());
@@ -162,7 +169,13 @@ void CoordinatorImpl::Join(JoinEvent event, Fencing last_seen,
     last_seen = Fencing{};
   }
   const absl::Status fencing = CheckFencing(last_seen);
-  if (!fencing.ok()) return done(fencing);
+  if (!fencing.ok()) {
+    if (superseded_) {
+      DILOCO_LOG(ERROR) << "refused worker=" << event.worker << ": "
+                        << fencing.message();
+    }
+    return done(fencing);
+  }
   event.new_session = TagSession(options_.random_bytes(16), event.worker);
   sequencer_->Post([this, event = std::move(event), settings_digest,
                     done = std::move(done)](bool alive) {

@@ -153,8 +153,13 @@ bool Sequencer::CommitOrWait() {
   return durable;
 }
 
+absl::Duration Sequencer::PauseBetweenScans() const {
+  return options_.state.workers.size() / 100 * absl::Milliseconds(10);
+}
+
 void Sequencer::Loop() {
   bool broken = false;  // What was decided last is not durable.
+  Instant next_tick = options_.clock->Now();
   while (true) {
     std::deque<Item> batch;
     bool stopping = false;
@@ -189,7 +194,9 @@ void Sequencer::Loop() {
                                          : applied.back().sequence});
     }
     // What was just decided may have made more of it.
-    if (!stopping && (!looked || !applied.empty())) {
+    if (!stopping && (!looked || !applied.empty()) &&
+        options_.clock->Now() >= next_tick) {
+      next_tick = options_.clock->Now() + PauseBetweenScans();
       const absl::Status ticked =
           Apply(TickEvent{options_.soft.no_room}, applied);
       DILOCO_CHECK(ticked.ok()) << ticked.message();

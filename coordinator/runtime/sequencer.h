@@ -78,6 +78,10 @@ class Sequencer {
   // UNAVAILABLE, with that, once it has lasted longer than a caller waits.
   absl::Status Stalled() const;
 
+  // Work that visits every worker must not follow each call when there are
+  // hundreds. Zero for fewer.
+  absl::Duration PauseBetweenScans() const;
+
  private:
   struct Item {
     std::optional<Event> event;

@@ -123,6 +123,7 @@ void CoordinatorImpl::KeepStatus() {
   const Instant now = options_.clock->Now();
   const uint64_t revision = sequencer_->state().revision;
   if (revision == kept_revision_ && now - kept_at_ < kKeepEvery) return;
+  if (now - kept_at_ < sequencer_->PauseBetweenScans()) return;
   kept_revision_ = revision;
   kept_at_ = now;
   auto status = std::make_shared<const StatusReport>(MakeStatus());

@@ -63,8 +63,6 @@ state: {{dir: state}}
 """
 
     def worker_yaml(self, index: int, control: str, gpu: str | None) -> str:
-        # Cheap for a small model, and a killed worker then loses nothing.
-        exact = "checkpoint: {with_update: true}\n" if self.model.name == "tiny" else ""
         device = f"\ndevice: {gpu}" if gpu else ""
         return f"""\
 # deploy/quickstart writes this file at every start. All keys: deploy/examples/worker.yaml.
@@ -76,4 +74,5 @@ data_dir: ../{self.settings.data_name}
 shard: train-{index}.bin
 dtype: {self.model.dtype}
 scratch: scratch-{index}
-{exact}"""
+checkpoint: {{with_update: true}}  # a killed worker resumes bit for bit
+"""

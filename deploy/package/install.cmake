@@ -16,8 +16,18 @@ install(DIRECTORY ${deploy}/prometheus ${deploy}/grafana
 if(DILOCO_BUILD_WORKER_TORCH)
   list(APPEND DILOCO_COMPONENTS diloco-worker)
   # The worker looks for diloco-simulate and its plug-ins in its own directory.
-  install(TARGETS diloco-worker diloco-simulate diloco_sentencepiece
-    DESTINATION libexec/diloco COMPONENT diloco-worker)
+  install(TARGETS diloco_sentencepiece DESTINATION libexec/diloco COMPONENT diloco-worker)
+  # install(TARGETS) would pad their RUNPATH in the build tree with an empty entry,
+  # which loads libraries from the working directory.
+  foreach(program diloco-worker diloco-simulate)
+    install(PROGRAMS $<TARGET_FILE:${program}> DESTINATION libexec/diloco COMPONENT diloco-worker)
+    install(CODE "
+      set(installed \"\$ENV{DESTDIR}\${CMAKE_INSTALL_PREFIX}/libexec/diloco/${program}\")
+      file(RPATH_REMOVE FILE \"\${installed}\")
+      if(CMAKE_INSTALL_DO_STRIP)
+        execute_process(COMMAND \"${CMAKE_STRIP}\" \"\${installed}\" COMMAND_ERROR_IS_FATAL ANY)
+      endif()" COMPONENT diloco-worker)
+  endforeach()
   if(TARGET diloco_cuda)
     install(FILES ${CMAKE_RUNTIME_OUTPUT_DIRECTORY}/libdiloco_cuda.so
       DESTINATION libexec/diloco COMPONENT diloco-worker)

@@ -49,8 +49,9 @@ std::string FakeRunFile(const ModelConfig& model, int workers,
                       "data: {seq_len: ", model.max_positions, "}\n",       //
                       "train: {tokens: 1000000000, batch_tokens: 1024}\n",  //
                       "sync: {interval: 10, deadline: 1h, down: fp32, up: ", up,
-                      "}\n", "join: {wait_for: ", workers,
-                      ", max_workers: ", workers, ", lease: 1h}\n",           //
+                      "}\n", "screen: {replay: false}\n",  //
+                      "join: {wait_for: ", workers, ", max_workers: ", workers,
+                      ", lease: 1h}\n",                                       //
                       "listen: {control: \"127.0.0.1:0\", metrics: none}\n",  //
                       "state: {dir: state, image_every: ", image_every, "}\n");
 }
@@ -120,7 +121,9 @@ absl::StatusOr<RunView::Lease> FakeWorker::WaitForLease() {
   return view.leases[0];
 }
 
-absl::Status FakeWorker::Beat() { return port_->Report({}).status(); }
+absl::Status FakeWorker::Beat(const ProgressReport& report) {
+  return port_->Report(report).status();
+}
 
 absl::Status FakeWorker::Upload(const RunView::Lease& lease) {
   UpdateOffer offer;

@@ -48,7 +48,7 @@ class FakeWorker {
   // Until a round waits for this worker's update.
   absl::StatusOr<RunView::Lease> WaitForLease();
   // Another thread may.
-  absl::Status Beat();
+  absl::Status Beat(const ProgressReport& report = {});
   // Until it is accepted.
   absl::Status Upload(const RunView::Lease& lease);
   // Until fragment 0 has a version above `version`.

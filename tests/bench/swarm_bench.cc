@@ -1,6 +1,6 @@
 // Ten rounds of many light workers against the real coordinator, each with its
 // own gRPC connections. Every update must count, with under 20 KB of control
-// traffic for each worker and round. They send no heartbeats.
+// traffic for each worker and round. That includes their heartbeats.
 //
 //   bench_swarm [WORKERS]
 #include <atomic>
@@ -12,8 +12,10 @@
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
+#include "absl/time/clock.h"
 #include "common/base/clock.h"
 #include "common/base/logging.h"
+#include "common/base/mutex.h"
 #include "common/base/process.h"
 #include "common/base/status_macros.h"
 #include "common/tensor/layout.h"
@@ -32,9 +34,22 @@ absl::StatusOr<uint64_t> Work(const std::string& name, int port,
                               const CancelFlag& cancel) {
   ASSIGN_OR_RETURN(FakeWorker worker,
                    FakeWorker::Join(name, port, &update, &cancel));
+  Mutex mu;
+  ProgressReport held;
+  const std::jthread heartbeats([&](const std::stop_token& stop) {
+    for (; !stop.stop_requested(); absl::SleepFor(absl::Seconds(2))) {
+      MutexLock lock(&mu);
+      worker.Beat(held).IgnoreError();
+    }
+  });
   for (uint64_t round = 1; round <= kRounds; ++round) {
     ASSIGN_OR_RETURN(const RunView::Lease lease, worker.WaitForLease());
     if (lease.round != round) return absl::InternalError("missed a round");
+    {
+      MutexLock lock(&mu);
+      held.version = lease.base_version;
+      held.digest = lease.base_digest;
+    }
     RETURN_IF_ERROR(worker.Upload(lease));
     RETURN_IF_ERROR(worker.WaitForVersionAfter(lease.base_version));
     RETURN_IF_ERROR(worker.Fetch(lease.base_version, JoinPath(dir, name)));

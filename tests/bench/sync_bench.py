@@ -30,17 +30,21 @@ def gloo_rank(rank, parameters, store):
 
     torch.set_num_threads(1)
     dist.init_process_group("gloo", f"file://{store}", rank=rank, world_size=2)
-    theta, local = torch.ones(parameters), torch.zeros(parameters)
-    outer = torch.optim.SGD([theta], lr=0.7, momentum=0.9, nesterov=True)
+    # Cache-sized tensors are faster than one flat buffer.
+    thetas, locals_ = (torch.ones(parameters).split(1 << 20) for _ in range(2))
+    for theta in thetas:
+        theta.grad = torch.zeros_like(theta)
+    outer = torch.optim.SGD(thetas, lr=0.7, momentum=0.9, nesterov=True)
     times = []
     for _ in range(WARM_UP + 5):
         dist.barrier()
         begin = time.perf_counter()
-        theta.grad = theta - local
-        dist.all_reduce(theta.grad)
-        theta.grad /= 2
+        for theta, local in zip(thetas, locals_, strict=True):
+            dist.all_reduce(torch.sub(theta, local, out=theta.grad))
+            theta.grad /= 2
         outer.step()
-        local.copy_(theta)
+        for theta, local in zip(thetas, locals_, strict=True):
+            local.copy_(theta)
         times.append(time.perf_counter() - begin)
     dist.destroy_process_group()
     print(statistics.median(times[WARM_UP:]))
@@ -100,6 +104,10 @@ def time_syncs(cluster, ports, interval, rounds):
 
 
 def print_footprint(cluster, written):
+    cluster.ctl("pause")
+    cluster.wait_status(lambda s: not any(r["round"] or r["folding"] for r in s["rounds"]), "pause")
+    cluster.settings["train"]["tokens"] = cluster.status()["folded_tokens"]
+    cluster.write_run_file()
     plan = json.loads(cluster.ctl("plan", cluster.path("run.yaml"), "--json").stdout)
     count = plan["parameters"]
     peak = 1024 * proc(cluster.workers[0], "status", "VmHWM")
@@ -108,6 +116,8 @@ def print_footprint(cluster, written):
     print(f"  worker writes {written / count:.1f} an interval")
     print(f"  worker peak {peak / count:.1f} (plan {plan['worker_bytes'] / count:.1f})")
     print(f"  coordinator {held / count:.1f} (plan {plan['coordinator_bytes'] / count:.1f})")
+    stored = sum(f.stat().st_size for f in Path(cluster.path("state")).rglob("*") if f.is_file())
+    print(f"  state directory {stored / count:.1f} (plan {plan['disk_bytes'] / count:.1f})")
     return count
 
 

@@ -327,12 +327,9 @@ FAULTS = [
           "delta[i] = anchor[i] - delta[i];",
           "delta[i] = delta[i] - anchor[i];", "unit_train"),
     fault("the anchor follows the local values", "worker/sync/anchors.cc",
-          "  taken_[fragment] = std::move(taken);
-",
-          "  taken_[fragment] = std::move(taken);
-"
-          "  RETURN_IF_ERROR(ReadLocal(fragment, Of(fragment)));
-", "unit_train"),
+          "  taken_[fragment] = std::move(taken);\n",
+          "  taken_[fragment] = std::move(taken);\n"
+          "  RETURN_IF_ERROR(ReadLocal(fragment, Of(fragment)));\n", "unit_train"),
     fault("weight decay goes into the gradient",
           "worker/train/kernels/fused_ops.cc",
           "at::_fused_adamw_(", "at::_fused_adam_(", "unit_train"),

@@ -46,6 +46,22 @@ class Recovery(unittest.TestCase):
                 self.assertEqual(verified.returncode, 0, verified.stdout + verified.stderr)
 
 
+class SmallDisk(unittest.TestCase):
+    def test_covered_uploads_make_room_for_later_rounds(self):
+        # 40 rounds upload 9 MB, and no snapshot is due.
+        change = {"state": {"dir": "disk/state", "image_every": 100}, "sync": {"up": "fp32"}}
+        with (
+            harness.Cluster(rounds=40, change=change) as cluster,
+            harness.SmallDisk(cluster.path("disk"), "4m"),
+        ):
+            cluster.start_all()
+            digest = cluster.finish()
+            self.assertIn("deleted uploads for disk space", cluster.coordinator.log())
+            cluster.coordinator.kill()
+            cluster.start_coordinator()
+            self.assertEqual(cluster.finish(), digest)
+
+
 class ErrorPage(socketserver.StreamRequestHandler):
     """Just enough HTTP/2 to answer every request with the server's `status`."""
 

@@ -167,6 +167,8 @@ class Security(unittest.TestCase):
             shutil.rmtree(state)
             harness.run([harness.CTL, "restore", backup, "--out", state], check=True)
             cluster.start_coordinator()
+            listed = json.loads(cluster.ctl("identities", "--json").stdout)["identities"]
+            self.assertEqual([i["state"] for i in listed], ["revoked", "enrolled", "enrolled"])
             cases = (("kept", "status", 0), ("kept", "stop", 3), ("gone", "status", 3))
             for name, command, code in cases:
                 done = harness.run([harness.CTL, "--credentials", cluster.path(name), command])
@@ -195,6 +197,19 @@ class Security(unittest.TestCase):
             cluster.start_coordinator()
             cluster.join(1, cluster.invite("b"))
             cluster.finish()
+
+    def test_a_corrected_token_replaces_a_wrong_one(self):
+        with SecureCluster(workers=1, rounds=1) as cluster:
+            cluster.start_coordinator()
+            self.ends(cluster.join(0, cluster.invite("v", "--role", "viewer")), 3, "role viewer")
+            cluster.join(0, cluster.invite("a"))
+            cluster.finish()
+
+    def test_a_run_does_not_fall_back_to_plain_text(self):
+        with SecureCluster() as cluster:
+            cluster.start_coordinator().kill()
+            del cluster.settings["security"]
+            self.ends(cluster.start_coordinator(ready=False), 2, "has used TLS")
 
     def test_plain_text_beyond_loopback_warns(self):
         with harness.Cluster() as cluster:

@@ -299,7 +299,12 @@ void Oracle::OnPublished(const VersionPublished& published) {
   }
   std::vector<char> encoded(EncodedBytes(down_, change.size()));
   std::vector<float> decoded(change.size());
-  Encode(down_, change, absl::MakeSpan(encoded));
+  // A diverging run can exceed fp16's range; the excess stays in the residual.
+  std::vector<float> sent = change;
+  if (down_ == Codec::kFp16) {
+    for (float& value : sent) value = std::clamp(value, -65504.0f, 65504.0f);
+  }
+  Encode(down_, sent, absl::MakeSpan(encoded));
   Decode(down_, encoded, absl::MakeSpan(decoded));
   for (size_t i = 0; i < theta.size(); ++i) {
     residual[i] = change[i] - decoded[i];

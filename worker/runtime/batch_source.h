@@ -1,3 +1,4 @@
+// Where a worker's training batches come from.
 #ifndef WORKER_RUNTIME_BATCH_SOURCE_H_
 #define WORKER_RUNTIME_BATCH_SOURCE_H_
 

@@ -199,7 +199,9 @@ absl::Status Checkpointer::Start(uint64_t bytes_to_send) {
     header.spooled.push_back(outbox_.spooled(i));
     outbox_.residual(i).Export(i, &buffers);
   }
+  const Instant begin = s_.options.clock->Now();
   writer_.Start(header, buffers);
+  paused_ = s_.options.clock->Now() - begin;
   outdated_ = false;
   last_checkpoint_ = s_.options.clock->Now();
   return absl::OkStatus();
@@ -214,8 +216,8 @@ absl::Status Checkpointer::Save(uint64_t bytes_to_send) {
 absl::Status Checkpointer::SaveIfDue() {
   asked_ = s_.options.checkpoint_requested() || asked_;
   const bool due =
-      !HasAllSteps() &&
-      s_.options.clock->Now() - last_checkpoint_ >= s_.options.checkpoint_every;
+      !HasAllSteps() && s_.options.clock->Now() - last_checkpoint_ >=
+                            std::max(s_.options.checkpoint_every, 20 * paused_);
   // What was taken and is not spooled yet is in no checkpoint.
   if (!(due || asked_) || outbox_.spooling() || writer_.busy() || !MaySave()) {
     return absl::OkStatus();

@@ -63,6 +63,8 @@ class Checkpointer {
   bool outdated_ = false;  // An update was taken since the last checkpoint.
   bool asked_ = false;
   Instant last_checkpoint_;
+  // By the last write. Timed ones are spaced to cost 5% at most.
+  absl::Duration paused_;
 };
 
 }  // namespace diloco

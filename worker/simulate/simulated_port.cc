@@ -265,6 +265,9 @@ absl::StatusOr<std::optional<UploadOutcome>> SimulatedPort::TryUpload(
   if (begin.kind != UploadVerdict::Kind::kSend) {
     return Outcome(OutcomeOf(begin.kind, begin.reason));
   }
+  *permanent = content.empty();
+  if (*permanent)
+    return absl::DataLossError("the update is wanted but cannot be read");
   for (uint64_t at = begin.offset; at < offer.bytes;
        at += options_.chunk_bytes) {
     std::string chunk = content.substr(at, options_.chunk_bytes);
@@ -312,7 +315,8 @@ absl::StatusOr<UploadOutcome> SimulatedPort::Upload(const UpdateOffer& offer,
                                                     const CancelFlag& cancel) {
   const Busy busy(&busy_);
   std::string content(offer.bytes, '\0');
-  RETURN_IF_ERROR(file.ReadAt(0, absl::MakeSpan(&content[0], content.size())));
+  // As with the real port, asking for a verdict needs no bytes.
+  if (!file.ReadAt(0, absl::MakeSpan(content)).ok()) content.clear();
   if (options_.offered) options_.offered(offer, content);
   Backoff backoff;
   int refusals = 0;

@@ -22,6 +22,26 @@ bool MayPass(const absl::Status& status) {
          absl::IsResourceExhausted(status);
 }
 
+// Holds a hash of the token that the credentials came from.
+std::string TokenMark(const IdentityOptions& options) {
+  return JoinPath(options.dir, "token.sha256");
+}
+
+absl::StatusOr<Enrolled> SpendToken(const IdentityOptions& options,
+                                    const JoinToken& token) {
+  // Two workers that share the directory would overwrite each other's key.
+  RETURN_IF_ERROR(FileSystem::Posix()->CreateDirs(options.dir));
+  ASSIGN_OR_RETURN(const auto lock,
+                   FileSystem::Posix()->Lock(JoinPath(options.dir, ".lock")));
+  ASSIGN_OR_RETURN(
+      Enrolled enrolled,
+      Enrol(token, options.name.empty() ? ShortHostName() : options.name,
+            options.dir));
+  RETURN_IF_ERROR(
+      WritePrivateFile(TokenMark(options), Sha256(token.secret).ToHex()));
+  return enrolled;
+}
+
 absl::StatusOr<Enrolled> RenewOrEnrol(const IdentityOptions& options,
                                       const std::optional<JoinToken>& token) {
   if (!token.has_value())
@@ -34,18 +54,18 @@ absl::StatusOr<Enrolled> RenewOrEnrol(const IdentityOptions& options,
           " belongs to another CA than the token; choose another --scratch for "
           "a new run, or delete that directory");
     }
-    absl::StatusOr<Enrolled> renewed =
-        RenewCredentials(options.dir, token->address);
-    if (!absl::IsPermissionDenied(renewed.status())) return renewed;
-    DILOCO_LOG(WARNING) << "stored credentials refused, trying the token: "
-                        << renewed.status().message();
+    if (ReadPemFile(TokenMark(options)).value_or("") ==
+        Sha256(token->secret).ToHex()) {
+      return RenewCredentials(options.dir, token->address);
+    }
   }
-  // Two workers that share the directory would overwrite each other's key.
-  RETURN_IF_ERROR(FileSystem::Posix()->CreateDirs(options.dir));
-  ASSIGN_OR_RETURN(const auto lock,
-                   FileSystem::Posix()->Lock(JoinPath(options.dir, ".lock")));
-  return Enrol(*token, options.name.empty() ? ShortHostName() : options.name,
-               options.dir);
+  absl::StatusOr<Enrolled> enrolled = SpendToken(options, *token);
+  if (!absl::IsPermissionDenied(enrolled.status()) ||
+      !HasCredentials(options.dir))
+    return enrolled;
+  DILOCO_LOG(WARNING) << "token refused, trying the stored credentials: "
+                      << enrolled.status().message();
+  return RenewCredentials(options.dir, token->address);
 }
 
 absl::StatusOr<Enrolled> KeepTrying(const IdentityOptions& options) {

@@ -21,9 +21,9 @@ struct IdentityOptions {
 
 class TlsIdentity {
  public:
-  // Uses the stored credentials if the coordinator accepts them, and otherwise
-  // the token. All later connections of the process present the result.
-  // CANCELLED: asked to stop.
+  // Uses the token if it is new, and otherwise the stored credentials. All
+  // later connections of the process present the result. CANCELLED: asked to
+  // stop.
   static absl::StatusOr<std::unique_ptr<TlsIdentity>> Establish(
       const IdentityOptions& options);
   ~TlsIdentity();

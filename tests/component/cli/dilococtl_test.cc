@@ -297,6 +297,7 @@ TEST_CASE("every command prints JSON under --json, a line each") {
       continue;
     }
     if (command.name == "refold") continue;
+    if (command.name == "identities") continue;  // In security_test.py.
     if (command.name == "config") {
       CHECK(Run(coordinator, {"config", "--json", "check", "run.yaml"}).code ==
             kExitUsage);

@@ -121,6 +121,8 @@ TEST_CASE("a stop while the disk is full ends, and the next start goes on") {
 
 TEST_CASE("a round opens only when its files have room, and then by itself") {
   TestRun run(2);
+  run.options.keep_free_bytes =
+      1 << 20;  // Deleting uploads cannot free that much.
   REQUIRE(run.Start().ok());
   run.JoinAll();
   run.DeliverAll();

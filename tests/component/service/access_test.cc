@@ -227,6 +227,8 @@ TEST_CASE_METHOD(SecureServer,
   REQUIRE(access->Revoke("site").ok());
   CHECK_FALSE(access->Authorise(two, "Join").ok());
   CHECK(access->Authorise(outsider, "Join").ok());
+  // It enrolled after the backup that the registry came from.
+  CHECK(Reached(Issue(&ca, "site-late", "worker"), "revoked").size() == 1);
 }
 
 TEST_CASE_METHOD(SecureServer, "a lost registry does not forget revocations") {

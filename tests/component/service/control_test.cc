@@ -119,7 +119,7 @@ TEST_CASE("names, attempts, digests and fencing of a wrong form are refused") {
   SECTION("session") { request.set_previous_session("short"); }
   SECTION("digest") { request.set_settings_digest("short"); }
   SECTION("fencing") { request.mutable_last_seen()->set_lineage("short"); }
-  SECTION("too large") { request.set_build(std::string((1 << 20) + 1, 'x')); }
+  SECTION("too large") { request.set_build(std::string((7 << 19) + 1, 'x')); }
   REQUIRE(raw.Join(request).code() == absl::StatusCode::kInvalidArgument);
   REQUIRE_FALSE(fixture.fake.joined().has_value());
 }

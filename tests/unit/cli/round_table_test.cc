@@ -230,6 +230,9 @@ TEST_CASE("a worker's life before the first event is not the first row's") {
   // It begins a new life.
   table.Feed(Joined(true));
   CHECK(TrainSeconds(table, Worked(5, 4)) == 4);
+  // It resumes from an update record, which keeps its totals.
+  table.Feed(Joined(true));
+  CHECK(TrainSeconds(table, Worked(6, 7)) == 3);
   RoundTable later;
   later.BeginAt(Worked(5, 4).status());
   CHECK(TrainSeconds(later, Worked(6, 6)) == 2);

@@ -102,7 +102,7 @@ TEST_CASE("C7.4 run settings in a worker's file say where they belong") {
 
 TEST_CASE("C4.4 required keys, names and types of a worker's file") {
   CHECK(WorkerErrors("name: w\n").size() == 1);
-  CHECK(WorkerErrors("").size() == 3);
+  CHECK(WorkerErrors("").size() == 2);
   struct Case {
     const char* line;
     const char* words;
@@ -118,7 +118,7 @@ TEST_CASE("C4.4 required keys, names and types of a worker's file") {
       {"bulk: {max_rate: 10}", "per second"},
       {"bulk: {max_rate: 1KiB/s}", "from 64KiB/s"},
       {"lineage: abc", "32 hexadecimal digits"},
-      {"certificates: x", "not available yet"},
+      {"certificates: x", "is called `credentials`"},
       {"listen: {metrics: \"[::1]:7601\"}", "over IPv4 only"},
       {"thread: 2", "nearest known one is threads"},
       {"scratch:", "got no value"},

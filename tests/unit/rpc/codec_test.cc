@@ -102,8 +102,8 @@ TEST_CASE(
     field = "sync.late: this build does not know \"later\"";
   }
   SECTION("precision") {
-    wire.mutable_train()->set_precision("bf16");
-    field = "train.precision: this build does not know \"bf16\"";
+    wire.mutable_train()->set_precision("fp8");
+    field = "train.precision: this build does not know \"fp8\"";
   }
   const auto decoded = DecodeRunSettings(wire);
   REQUIRE(decoded.status().code() == absl::StatusCode::kInvalidArgument);

@@ -1,0 +1,32 @@
+// The memory that gRPC may use for a server's buffers. It follows the number of
+// connections, because gRPC charges each to the quota and closes some when that
+// runs out.
+#ifndef COMMON_RPC_BUFFER_QUOTA_H_
+#define COMMON_RPC_BUFFER_QUOTA_H_
+
+#include <grpcpp/resource_quota.h>
+
+#include <thread>
+
+#include "common/base/mutex.h"
+
+namespace diloco {
+
+class BufferQuota {
+ public:
+  BufferQuota();
+  ~BufferQuota();
+
+  const grpc::ResourceQuota& get() const { return quota_; }
+
+ private:
+  grpc::ResourceQuota quota_{"server"};
+  Mutex mu_;
+  CondVar changed_;
+  bool ending_ ABSL_GUARDED_BY(mu_) = false;
+  std::thread thread_;
+};
+
+}  // namespace diloco
+
+#endif  // COMMON_RPC_BUFFER_QUOTA_H_

@@ -286,6 +286,12 @@ void FoldEngine::MakeRoom(const std::function<bool()>& enough, Instant now) {
   for (uint32_t f = 0; f < fragments_.size() && !enough(); ++f) {
     DropCoveredUploads(f);
   }
+  // Last, what is kept for readers: most have finished, and the others can
+  // resolve again.
+  for (uint32_t f = 0; f < fragments_.size() && !enough(); ++f) {
+    options_.versions->Prune(f, kImagesForStart, {}, absl::InfiniteDuration())
+        .IgnoreError();
+  }
 }
 
 // They are what rebuilds the newest image, so that is read back first.

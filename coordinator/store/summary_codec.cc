@@ -127,14 +127,15 @@ class Archive {
   }
   template <typename K, typename V>
   void Visit(std::map<K, V>& map) {
-    VisitSorted<std::pair<K, V>>(map);
+    VisitSorted(map, std::pair<K, V>(K{}, V{}));
   }
-  void Visit(std::set<std::string>& set) { VisitSorted<std::string>(set); }
+  void Visit(std::set<std::string>& set) { VisitSorted(set, std::string()); }
 
-  template <typename Item, typename Container>
-  void VisitSorted(Container& container) {
+  template <typename Container, typename Item>
+  void VisitSorted(Container& container, const Item& blank) {
     std::vector<Item> items(container.begin(), container.end());
-    Visit(items);
+    items.resize(Count(items.size()), blank);
+    for (Item& item : items) Visit(item);
     container.insert(items.begin(), items.end());
   }
 

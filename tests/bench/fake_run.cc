@@ -105,8 +105,7 @@ absl::StatusOr<RunView> FakeWorker::WatchUntil(Done done) {
   const Instant give_up = Clock::Real()->Now() + kBenchPatience;
   while (Clock::Real()->Now() < give_up) {
     if (*cancel_) return absl::CancelledError("another worker failed");
-    ASSIGN_OR_RETURN(const RunView view,
-                     port_->Watch(revision, absl::Seconds(20)));
+    ASSIGN_OR_RETURN(const RunView view, port_->Watch(revision, watch_wait));
     revision = view.revision;
     if (!view.fragments.empty() && done(view)) return view;
   }

@@ -61,6 +61,9 @@ class FakeWorker {
     return port_->traffic().sent + port_->traffic().received;
   }
 
+  // Short, so that a worker without heartbeats does not become suspect.
+  absl::Duration watch_wait = absl::Seconds(1);
+
  private:
   FakeWorker(std::unique_ptr<CoordinatorPort> port, const FakeUpdate* update,
              const CancelFlag* cancel)

@@ -34,6 +34,7 @@ absl::StatusOr<uint64_t> Work(const std::string& name, int port,
                               const CancelFlag& cancel) {
   ASSIGN_OR_RETURN(FakeWorker worker,
                    FakeWorker::Join(name, port, &update, &cancel));
+  worker.watch_wait = absl::Seconds(20);
   Mutex mu;
   ProgressReport held;
   const std::jthread heartbeats([&](const std::stop_token& stop) {

@@ -92,7 +92,7 @@ def time_syncs(cluster, ports, interval, rounds):
         for number, seen in enumerate(marks):
             page = harness.get(f"http://127.0.0.1:{ports[number]}/metrics")[1]
             steps = number_after("diloco_worker_step_duration_seconds_count", page)
-            if steps > (WARM_UP + len(seen)) * interval:
+            if steps > (1 + len(seen)) * interval:
                 busy = number_after("diloco_worker_step_duration_seconds_sum", page)
                 written = proc(cluster.workers[number], "io", "write_bytes")
                 seen.append((time.monotonic() - busy, written))
@@ -104,8 +104,8 @@ def time_syncs(cluster, ports, interval, rounds):
 
 
 def print_footprint(cluster, written):
-    cluster.ctl("pause")
-    cluster.wait_status(lambda s: not any(r["round"] or r["folding"] for r in s["rounds"]), "pause")
+    for worker in cluster.workers.values():
+        worker.freeze()
     cluster.settings["train"]["tokens"] = cluster.status()["folded_tokens"]
     cluster.write_run_file()
     plan = json.loads(cluster.ctl("plan", cluster.path("run.yaml"), "--json").stdout)

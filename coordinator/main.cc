@@ -52,7 +52,7 @@ int main(int argc, char** argv) {
   // Chunks of 1 MiB are reused, though: new pages for each would cost more than
   // the copy.
   mallopt(M_MMAP_THRESHOLD, 2 << 20);
-  mallopt(M_TRIM_THRESHOLD, 8 << 20);
+  mallopt(M_TRIM_THRESHOLD, 4 << 20);
   PrepareProcess();
   std::string config_path;
   bool accept = false;

@@ -215,7 +215,7 @@ FAULTS = [
     # Rounds and schedules.
     fault("a round waits for workers that came in mid-round",
           "coordinator/core/round_policy.cc",
-          "(open.late.count(name) != 0) == late &&", "!late &&", "unit_core"),
+          "open.late.contains(name) != late ||", "late ||", "unit_core"),
     fault("one slow machine sets everybody's deadline",
           "coordinator/core/eligibility.cc",
           "const double median = MedianOf(finishes);",

@@ -153,6 +153,8 @@ class BadState(bad_input.BadInput):
             http = f"127.0.0.1:{harness.free_port()}"
             cluster.settings["listen"]["metrics"] = http
             cluster.settings["state"]["dir"] = os.path.join(disk.path, "state")
+            # With a later snapshot, a start would make room by deleting uploads.
+            cluster.settings["state"]["image_every"] = 1000
             self.stopped_run(cluster, 2)
             disk.fill()
             waiting = self.start_that_waits(cluster)
@@ -163,6 +165,7 @@ class BadState(bad_input.BadInput):
             # A stop ends it as any other.
             waiting.signal(signal.SIGTERM)
             self.assertEqual(waiting.wait(), 0)
+            disk.fill()
             self.start_that_waits(cluster)
             disk.empty()
             cluster.wait(lambda: cluster.try_status() is not None,

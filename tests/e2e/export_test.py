@@ -190,17 +190,19 @@ class Exports(unittest.TestCase):
                 disk.fill()
                 cluster.settings["export"] = {
                     "every": 1, "dir": "small/export",
-                    "on_export": '"exec sleep 1000 #"'}
+                    "on_export": '"touch started; exec sleep 1000 #"'}
                 cluster.start_all()
                 cluster.finish()
                 cluster.wait_log(cluster.coordinator,
                                  "no export, the run goes on")
                 self.assertEqual(self.exports(cluster, "small/export"), [])
-                disk.empty()
                 cluster.coordinator.terminate()
+                disk.empty()
                 # Now there is room, and the command that hangs is ended.
                 cluster.start_coordinator()
                 cluster.wait_log(cluster.coordinator, "exported run=genesis")
+                cluster.wait(lambda: os.path.exists(cluster.path("started")),
+                             "the command runs")
                 self.assertEqual(cluster.coordinator.terminate(), 0)
                 self.assertIn("exit_code=-1", cluster.coordinator.log())
 

@@ -293,6 +293,8 @@ class BadInputTest(bad_input.BadInput):
             http = f"127.0.0.1:{harness.free_port()}"
             cluster.settings["listen"]["metrics"] = http
             cluster.settings["state"]["dir"] = os.path.join(disk.path, "state")
+            # With a later snapshot, it would make room by deleting uploads.
+            cluster.settings["state"]["image_every"] = 1000
             cluster.start_all()
             cluster.wait_version(3)
             self.assertEqual(harness.get(f"http://{http}/readyz")[0], 200)

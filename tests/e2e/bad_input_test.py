@@ -3,6 +3,7 @@ do, the documented exit code, and a run that goes on where it can."""
 import json
 import math
 import os
+import signal
 import random
 import shutil
 import socket
@@ -298,7 +299,16 @@ class BadInputTest(bad_input.BadInput):
             cluster.start_all()
             cluster.wait_version(3)
             self.assertEqual(harness.get(f"http://{http}/readyz")[0], 200)
+            # Within a round: between two, the run waits before a write fails.
+            for worker in cluster.workers.values():
+                worker.freeze()
+            cluster.wait_status(
+                lambda now: (now["rounds"][0]["open_seconds"] > 2
+                             and now["rounds"][0]["delivered"] < 2),
+                "a round waits for a frozen worker")
             disk.fill()
+            for worker in cluster.workers.values():
+                worker.signal(signal.SIGCONT)
             status = cluster.wait(
                 lambda: (lambda status: status and
                          "No space left" in

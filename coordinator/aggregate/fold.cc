@@ -90,8 +90,11 @@ absl::Status CheckMembers(uint32_t fragment,
 // something, by what it decodes to, while the loss waits for the next change.
 class Downlink {
  public:
-  Downlink(Codec codec, absl::Span<float> residual)
-      : codec_(codec), largest_(TraitsOf(codec).largest), residual_(residual) {
+  Downlink(Codec codec, float decay, absl::Span<float> residual)
+      : codec_(codec),
+        largest_(TraitsOf(codec).largest),
+        kept_(1 - decay),
+        residual_(residual) {
     if (codec_ == Codec::kFp32) return;
     decoded_.resize(std::min<size_t>(kFrameElements, residual.size()));
     encoded_.resize(EncodedBytes(codec_, decoded_.size()));
@@ -107,9 +110,9 @@ class Downlink {
   void Apply(size_t first, absl::Span<float> change, absl::Span<float> theta) {
     const absl::Span<float> residual = residual_.subspan(first, change.size());
     // What exceeds the codec's range waits like any other loss.
-    const float largest = largest_;
+    const float largest = largest_, kept = kept_;
     for (size_t i = 0; i < change.size(); ++i) {
-      const float sum = residual[i] + change[i];
+      const float sum = kept * residual[i] + change[i];
       residual[i] = sum;
       change[i] = std::min(std::max(sum, -largest), largest);
     }
@@ -126,6 +129,7 @@ class Downlink {
  private:
   const Codec codec_;
   const float largest_;
+  const float kept_;
   const absl::Span<float> residual_;
   std::vector<char> encoded_;
   std::vector<float> decoded_;
@@ -259,8 +263,9 @@ absl::StatusOr<FoldResult> FoldTiles(
   const int64_t batch = std::min(frames, FramesAtOnce());
   std::vector<float> changes(
       std::min<size_t>(theta.size(), batch * kFrameElements));
-  std::vector<Downlink> downlinks(
-      batch, Downlink(codec_down, outer_state.subspan(theta.size())));
+  std::vector<Downlink> downlinks(batch,
+                                  Downlink(codec_down, outer.down_decay,
+                                           outer_state.subspan(theta.size())));
   std::vector<double> squares(frames);
   PartWriter blob(output.blob, {codec_down, fragment, 0, std::ssize(theta)});
   // A frame's result does not depend on the thread that computes it.

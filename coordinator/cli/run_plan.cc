@@ -213,12 +213,19 @@ std::vector<Advice> AdviceFor(const RunConfig& config, const RunPlan& plan,
                    : k >= 8                  ? "0.8"
                    : exchange.interval < 100 ? "0.6"
                                              : "0.7";
+  const uint64_t enough = StepsForHighMomentum(k);
+  if (sparse && sync.merge_rule == preset.merge_rule) {
+    advice.push_back({"outer.lr", absl::StrCat(config.outer.lr),
+                      absl::StrCat(exchange.rounds < enough ? kShortSparseRate
+                                                            : preset.outer_lr),
+                      absl::StrFormat("%s; with %d workers, %g needs %d", steps,
+                                      k, preset.outer_lr, enough)});
+  }
   if (config.outer.rule == OuterRule::kNesterov && !sparse) {
     advice.push_back({"outer.lr", absl::StrCat(config.outer.lr), lr,
                       sync.preset == Preset::kStreaming
                           ? cause + "; published for streaming: 0.4"
                           : cause});
-    const uint64_t enough = StepsForHighMomentum(k);
     advice.push_back({"outer.momentum", absl::StrCat(config.outer.momentum),
                       exchange.rounds < enough ? "0.5" : "0.9",
                       absl::StrFormat("%s; with %d workers, 0.9 needs %d",

@@ -99,8 +99,8 @@ class Checker {
       CheckMixture();
       CheckEvalTokens();
       // Nobody would see a warning here.
-      const auto risk = SparseWithMomentum(loaded_.config);
-      if (risk && !SparseWithMomentum(config)) Error(risk->key, risk->text);
+      const auto risk = SparseInstability(loaded_.config);
+      if (risk && !SparseInstability(config)) Error(risk->key, risk->text);
     }
     if (!errors_.empty()) return absl::InvalidArgumentError(errors_.Words());
     return std::move(loaded_.config);
@@ -278,7 +278,7 @@ class Checker {
   void CheckSync() {
     RunConfig& config = loaded_.config;
     CheckFragments();
-    if (const auto risk = SparseWithMomentum(config)) {
+    if (const auto risk = SparseInstability(config)) {
       table_.Warn(errors_, risk->key, risk->text);
     }
     if ((config.sync.interval_first == 0) != (config.sync.rounds_first == 0)) {
@@ -336,15 +336,27 @@ class Checker {
               "the rule sgd has no momentum: set it to 0, or "
               "outer.rule to nesterov");
       }
-    } else if (config.outer.momentum >= 0.9 && errors_.empty() &&
-               OuterSteps() < StepsForHighMomentum(config.join.wait_for)) {
+    }
+    if (errors_.empty()) CheckShortRun();
+  }
+
+  void CheckShortRun() {
+    const RunConfig& config = loaded_.config;
+    const uint64_t enough = StepsForHighMomentum(config.join.wait_for);
+    if (OuterSteps() >= enough) return;
+    const auto warn = [&](const char* key, double value, double advised) {
       table_.Warn(
-          errors_, "outer.momentum",
-          absl::StrCat("momentum ", config.outer.momentum,
-                       " in a run of about ", OuterSteps(),
+          errors_, absl::StrCat("outer.", key),
+          absl::StrCat(key, " ", value, " in a run of about ", OuterSteps(),
                        " outer steps is likely too high; with join.wait_for ",
-                       config.join.wait_for, ", use 0.5 below ",
-                       StepsForHighMomentum(config.join.wait_for)));
+                       config.join.wait_for, ", use ", advised, " below ",
+                       enough));
+    };
+    if (config.outer.momentum >= 0.9)
+      warn("momentum", config.outer.momentum, 0.5);
+    if (config.sync.preset == Preset::kSparse &&
+        config.outer.lr > kShortSparseRate) {
+      warn("lr", config.outer.lr, kShortSparseRate);
     }
   }
 

@@ -405,7 +405,8 @@ void AddSync(FieldTable& table, RunConfig* config) {
              .doc = "Outer optimiser."});
   table.Add({.path = "outer.lr",
              .value = Real(&config->outer.lr, kRate),
-             .doc = "Outer learning rate.",
+             .doc = "Outer learning rate. The `sparse` preset has 7, because "
+                    "it has no momentum.",
              .change = boundary});
   table.Add({.path = "outer.momentum",
              .value = Real(&config->outer.momentum, kDecayRate),

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "coordinator/config/config.h"
+#include "coordinator/config/presets.h"
 
 namespace diloco {
 
@@ -31,6 +32,7 @@ Policy MakePolicy(const RunConfig& config) {
   policy.outer_lr = config.outer.lr;
   policy.outer_momentum = config.outer.momentum;
   policy.nesterov = config.outer.rule == OuterRule::kNesterov;
+  policy.down_decay = RowOf(config.sync.preset).down_decay;
   policy.outer_schedule = config.outer.schedule;
   policy.merge = config.sync.merge_rule;
   policy.exact = config.sync.merge == MergeMode::kExact;

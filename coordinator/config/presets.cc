@@ -52,11 +52,11 @@ constexpr PresetRow kPresets[] = {
      .name = "sparse",
      .interval = 30,
      .rule = OuterRule::kSgd,
-     .outer_lr = 0.6,  // The paper's 1 does worse with a sparse downlink.
+     .outer_lr = 7,  // As Nesterov at 0.7 and 0.9 amplifies a steady update.
      .outer_momentum = 0,
-     .merge_rule = MergeRule::kSenderMean,
      .up = Codec::kTopk2,
      .down = Codec::kTopk4,
+     .down_decay = 0.2,
      .source = "SparseLoCo, arXiv 2508.15706",
      .published = "1 to 3 % of the values at 2 bits each reach a lower loss "
                   "than dense DiLoCo"},

@@ -31,6 +31,7 @@ struct PresetRow {
   MergeRule merge_rule = MergeRule::kMean;
   Codec up = Codec::kFp16;
   Codec down = Codec::kFp32;   // fp32 becomes fp16 for a large model.
+  double down_decay = 0;       // As in OuterSettings. No key overrides it.
   const char* source = "";     // Name and arXiv number.
   const char* published = "";  // What it was shown to do, in words.
 };

@@ -57,7 +57,21 @@ std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync,
   return advice;
 }
 
-std::optional<SyncAdvice> SparseWithMomentum(const RunConfig& config) {
+std::optional<SyncAdvice> SparseInstability(const RunConfig& config) {
+  // Beyond twice a dense update, a step overshoots by more than it corrects.
+  constexpr double kLargestDenseRate = 2;
+  const RunConfig::Sync& sync = config.sync;
+  if (sync.preset == Preset::kSparse && config.outer.lr > kLargestDenseRate &&
+      (sync.up != Codec::kTopk2 || sync.up_auto || sync.mix > 0 ||
+       sync.merge_rule == MergeRule::kSenderMean ||
+       sync.merge_rule == MergeRule::kRadialDirectional)) {
+    return SyncAdvice{
+        "outer.lr",
+        absl::StrCat(config.outer.lr,
+                     " can diverge unless sync.up is topk2, sync.mix is 0 and "
+                     "sync.merge_rule is mean or norm_clipped; restore those, "
+                     "or set outer.lr to 1")};
+  }
   if (config.outer.rule == OuterRule::kSgd || config.outer.momentum == 0) {
     return std::nullopt;
   }

@@ -18,12 +18,17 @@ std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync,
                                  uint32_t wait_for);
 
 // A sparse codec delays most values by many rounds, and outer momentum on top
-// of that delay is unstable.
-std::optional<SyncAdvice> SparseWithMomentum(const RunConfig& config);
+// of that delay is unstable. So is the sparse preset's large outer rate when
+// updates are dense, or are divided by their senders alone.
+std::optional<SyncAdvice> SparseInstability(const RunConfig& config);
 
 // The length of run, in outer steps, from which momentum 0.9 is recommended
 // over 0.5. docs/results.md has the measurements.
 uint64_t StepsForHighMomentum(uint32_t workers);
+
+// The sparse preset's outer rate stands in for momentum 0.9. This one stands in
+// for 0.5, in the same short runs.
+inline constexpr double kShortSparseRate = 3;
 
 }  // namespace diloco
 

@@ -97,6 +97,7 @@ void Close(Draft& draft, uint32_t fragment, absl::string_view why,
       policy.outer_lr * OuterLrFactor(policy.outer_schedule, open.round);
   closed.outer_momentum = policy.outer_momentum;
   closed.nesterov = policy.nesterov;
+  closed.down_decay = policy.down_decay;
   closed.merge = policy.merge;
   closed.duration = WholeMilliseconds(
       draft.now() - RoundTimes(draft.soft(), fragment).started_at);

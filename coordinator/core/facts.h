@@ -264,6 +264,7 @@ struct RoundClosed {
   bool nesterov = true;
   std::string reason;
   MergeRule merge = MergeRule::kMean;
+  double down_decay = 0;  // As in OuterSettings.
   friend bool operator==(const RoundClosed&, const RoundClosed&) = default;
 };
 

@@ -63,6 +63,7 @@ struct Policy {
   double outer_lr = 0.7;
   double outer_momentum = 0.9;
   bool nesterov = true;
+  double down_decay = 0;  // As in OuterSettings.
   OuterSchedule outer_schedule;
   MergeRule merge = MergeRule::kMean;
   bool exact = true;       // Workers train on only once they have a result.

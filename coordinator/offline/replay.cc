@@ -148,6 +148,7 @@ absl::StatusOr<FoldResult> FoldRound(RunArchive& archive,
   outer.lr = static_cast<float>(closed.outer_lr);
   outer.momentum = static_cast<float>(closed.outer_momentum);
   outer.nesterov = closed.nesterov;
+  outer.down_decay = static_cast<float>(closed.down_decay);
   const std::vector<MergeTensor>& tensors =
       archive.created().fragments[closed.fragment].tensors;
   if (closed.merge != MergeRule::kMean && tensors.empty()) {

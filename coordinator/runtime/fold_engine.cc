@@ -170,6 +170,7 @@ absl::StatusOr<VersionPublished> FoldEngine::FoldInto(
   outer.lr = static_cast<float>(closed.outer_lr);
   outer.momentum = static_cast<float>(closed.outer_momentum);
   outer.nesterov = closed.nesterov;
+  outer.down_decay = static_cast<float>(closed.down_decay);
   FoldOutput output;
   output.blob = pending.blob.get();
   output.theta_image = pending.theta_image.get();

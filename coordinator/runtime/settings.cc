@@ -30,6 +30,17 @@ void Say(std::string& text, const std::string& key, const std::string& file,
                   " in the run file, ", run, " in the state directory");
 }
 
+// The sparse preset has had other defaults. A run that began with them keeps
+// them, although its unedited run file now resolves to other values.
+bool IsChangedDefault(const SettingValues& seen, const std::string& key,
+                      const std::string& file) {
+  if (ValueOf(seen, "sync.preset") != "sparse") return false;
+  const std::string change =
+      absl::StrCat(key, " ", ValueOf(seen, key), " ", file);
+  return change == "sync.merge_rule sender_mean mean" ||
+         change == "outer.lr 0.6 7.0";
+}
+
 // Tokens that will be folded once the open round has closed.
 uint64_t TokensAtBoundary(const State& state) {
   uint64_t tokens = 0;
@@ -102,7 +113,8 @@ absl::StatusOr<SettingValues> Settings::Recover(const State& state,
                                 : ValueOf(created_, key);
     // A key that is new in this build begins with what the run file says.
     if (file == run || run == kNotSet) continue;
-    if (ValueOf(seen_values, key) == file) {
+    if (ValueOf(seen_values, key) == file ||
+        IsChangedDefault(seen_values, key, file)) {
       DILOCO_LOG(INFO)
           << "a setting was changed since the run file was written "
              "run="

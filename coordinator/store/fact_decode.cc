@@ -242,6 +242,7 @@ absl::StatusOr<Fact> From(const v1::RoundClosedFact& in) {
   fact.outer_lr = in.outer_lr();
   fact.outer_momentum = in.outer_momentum();
   fact.nesterov = in.nesterov();
+  fact.down_decay = in.down_decay();
   fact.reason = in.reason();
   ASSIGN_OR_RETURN(fact.merge,
                    OneOf(kMergeRules, in.merge_rule(), "merge rule"));

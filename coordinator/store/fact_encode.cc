@@ -215,6 +215,7 @@ struct ToRecord {
     out->set_outer_lr(fact.outer_lr);
     out->set_outer_momentum(fact.outer_momentum);
     out->set_nesterov(fact.nesterov);
+    out->set_down_decay(fact.down_decay);
     out->set_reason(Text(fact.reason));
     out->set_merge_rule(static_cast<uint32_t>(fact.merge));
   }

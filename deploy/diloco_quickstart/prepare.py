@@ -73,8 +73,15 @@ def create(processes: Processes, base: Path, options: Options) -> tuple[Machine,
     if options.hf:
         local.measure_initial_loss(machine, run)
     tokens = steps * schedule.BATCH_TOKENS * workers
-    momentum = settings.outer_momentum(options.sync, workers, schedule.rounds_in_steps(steps))
-    run = replace(run, settings=replace(draft, steps=steps, tokens=tokens, momentum=momentum))
+    rounds = schedule.rounds_in_steps(steps)
+    sized = replace(
+        draft,
+        steps=steps,
+        tokens=tokens,
+        momentum=settings.outer_momentum(options.sync, workers, rounds),
+        outer_lr=settings.outer_lr(options.sync, workers, rounds),
+    )
+    run = replace(run, settings=sized)
     settings.save(run.settings, directory / "settings")
     say(f"run {directory.name} in {directory}: {steps} steps per worker, {tokens} tokens in total")
     return machine, run

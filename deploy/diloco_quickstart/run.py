@@ -39,6 +39,8 @@ class Run:
         # The outer learning rate of the streaming preset is too low for a short run.
         nesterov = settings.sync not in ("fedavg", "sparse")
         outer = f"\nouter: {{lr: 0.7, momentum: {settings.momentum}}}" if nesterov else ""
+        if settings.outer_lr:
+            outer = f"\nouter: {{lr: {settings.outer_lr}}}"
         return f"""\
 # deploy/quickstart writes this file at every start. All keys: deploy/examples/run.yaml.
 run: {{name: {self.dir.name}, seed: 1}}

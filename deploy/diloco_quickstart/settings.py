@@ -29,11 +29,17 @@ class Settings:
     precision: str | None = None  # None selects the programs' default, fp32.
     ranks: int = 1
     momentum: float = 0.5
+    outer_lr: float | None = None  # Of a preset without momentum. None selects its default.
 
 
 def outer_momentum(sync: str, workers: int, rounds: int) -> float:
     """Returns 0.9 only where it beats 0.5 at the same inner learning rate (docs/results.md)."""
     return 0.9 if sync == "diloco" and workers >= 8 and rounds >= 100 else 0.5
+
+
+def outer_lr(sync: str, workers: int, rounds: int) -> float | None:
+    """Lowers the sparse preset's rate where `dilococtl plan` recommends it."""
+    return 3.0 if sync == "sparse" and rounds < (100 if workers >= 4 else 200) else None
 
 
 def _quote(text: str) -> str:
@@ -76,6 +82,7 @@ def load(path: Path) -> Settings:
             precision=values.get("precision"),
             ranks=int(values.get("ranks", 1)),
             momentum=float(values.get("momentum", Settings.momentum)),
+            outer_lr=float(values["outer_lr"]) if "outer_lr" in values else None,
         )
     except KeyError as error:
         raise QuickstartError(f"{path}: the key {error} is missing; {advice}") from error

@@ -67,6 +67,10 @@ class Simulate(unittest.TestCase):
     def test_theta_is_that_of_real_processes_with_small_updates(self):
         self.same_theta({"sync": {"up": "e3m0", "error_feedback": "on"}})
 
+    def test_theta_is_that_of_real_processes_with_sparse_updates(self):
+        self.same_theta({"sync": {"preset": "sparse"},
+                         "outer": {"momentum": 0}})
+
     def test_theta_is_that_of_real_processes_with_overlap(self):
         # Real processes take, send and fetch beside training; what arrives when
         # does not matter.

@@ -16,6 +16,7 @@ class StoredRun(harness.Cluster):
 
     def __init__(self, source):
         super().__init__(workers=2)
+        self.flags = ["--ranks=2", "--island-shard=gradients"] if source.name == "islands" else []
         shutil.copytree(source, self.dir, dirs_exist_ok=True)
         shutil.copytree(source.parent / "data", self.path("data"))
         for path in Path(self.dir).glob("*.yaml"):
@@ -24,6 +25,9 @@ class StoredRun(harness.Cluster):
     def start_program(self, command, name, env=None):
         # Relative paths keep the temporary directory's name out of the state.
         return super().start_program(["env", "--chdir", self.dir, *command], name, env)
+
+    def start_worker(self, number):
+        return super().start_worker(number, flags=self.flags)
 
     def write_run_file(self):
         return "run.yaml"

@@ -14,7 +14,16 @@ class Upgrade(unittest.TestCase):
     def test_a_streaming_run_with_error_feedback_that_was_killed(self):
         self.resume(RUNS / "f32423b/streaming")
 
-    def resume(self, source):
+    def test_islands_with_sharded_checkpoints(self):
+        self.resume(RUNS / "ccb183b/islands")
+
+    def test_a_sparse_run_keeps_the_outer_settings_that_it_began_with(self):
+        # Today's workers train on their residuals, so the loss is not the stored one.
+        rounds = self.resume(RUNS / "ccb183b/sparse", same_loss=False)
+        self.assertEqual({(r["outer_lr"], r["merge_rule"]) for r in rounds}, {(0.6, 3)})
+
+    def resume(self, source, same_loss=True):
+        """Returns the journal's records of closed rounds."""
         expected = json.loads((source / "expected.json").read_text())
         with StoredRun(source) as run:
             run.start_coordinator()
@@ -29,10 +38,12 @@ class Upgrade(unittest.TestCase):
             self.assertEqual(status["folded_tokens"], status["train_tokens"])
             self.check_pending_updates_count_once(source, run)
             # Other kernels round differently, so the final digest cannot be compared.
-            self.assertAlmostEqual(run.final_loss() / expected["final_loss"], 1, delta=0.005)
+            if same_loss:
+                self.assertAlmostEqual(run.final_loss() / expected["final_loss"], 1, delta=0.005)
             for command in ("verify", "ledger"):
                 done = run.ctl(command, run.path("state"))
                 self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+            return run.records("round_closed")
 
     def check_pending_updates_count_once(self, source, run):
         command = [harness.CTL, "inspect", source / "state", "--records", "--json"]

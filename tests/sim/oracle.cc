@@ -274,6 +274,7 @@ void Oracle::OnPublished(const VersionPublished& published) {
   }
   const auto lr = static_cast<float>(policy_.outer_lr);
   const auto mu = static_cast<float>(policy_.outer_momentum);
+  const float left = 1 - static_cast<float>(policy_.down_decay);
   const double share = 1.0 / static_cast<double>(divisor);
   const absl::Span<float> theta = absl::MakeSpan(theta_).subspan(
       static_cast<size_t>(of.first), static_cast<size_t>(of.elements));
@@ -298,7 +299,7 @@ void Oracle::OnPublished(const VersionPublished& published) {
                                                                : sum * share);
     momentum[i] = mu * momentum[i] + mean;
     const float step = policy_.nesterov ? mean + mu * momentum[i] : momentum[i];
-    change[i] = -(lr * step) + residual[i];
+    change[i] = -(lr * step) + left * residual[i];
   }
   std::vector<char> encoded(EncodedBytes(down_, change.size()));
   std::vector<float> decoded(change.size());

@@ -198,6 +198,7 @@ void FollowPreset(const PresetRow& row, Plan& plan) {
   policy.outer_momentum = row.outer_momentum;
   policy.merge = row.merge_rule;
   policy.codec_up = row.up;
+  policy.down_decay = row.down_decay;
   if (row.down != Codec::kFp32) plan.down = row.down;
   policy.quorum = row.quorum;
   policy.quorum_share = 0;

@@ -75,6 +75,10 @@ class SimTrainer final : public Trainer {
     taken_[fragment].clear();
     return inner_.Rewind(fragment);
   }
+  absl::Status Advance(uint32_t fragment,
+                       absl::Span<const float> update) override {
+    return inner_.Advance(fragment, update);
+  }
   absl::StatusOr<Ticket> Take(uint32_t fragment, bool copy) override {
     taken_[fragment] = windows_[fragment];
     return inner_.Take(fragment, copy);

@@ -368,7 +368,7 @@ absl::Status Agent::Begin(const RunView::Lease& lease, bool carry) {
   BeginWindow(fragment, ToLease(lease), carry);
   outbox_.ForgetSpooled(lease.fragment);
   if (fragment.window.steps_done == 0) steps_.RestartTiming();
-  return absl::OkStatus();
+  return outbox_.ReturnResidual(lease.fragment);
 }
 
 absl::Status Agent::CatchUp(uint32_t fragment, uint64_t version, bool carry) {

@@ -50,6 +50,24 @@ std::unique_ptr<ReadableFile> OpenUpdate(FileSystem* fs,
 
 }  // namespace
 
+Residual& Outbox::ResidualWithoutBuffers(uint32_t fragment) {
+  Residual& kept = residual(fragment);
+  kept.DropFrom(FirstBufferElement(s_.layout, fragment) -
+                s_.layout.fragments[fragment].first);
+  return kept;
+}
+
+absl::Status Outbox::ReturnResidual(uint32_t fragment) {
+  const RunSettings& settings = s_.joined.settings;
+  const float kept = TraitsOf(settings.codec_up).error_decay;
+  // Mixing keeps a share of the local values too, so the residual would grow.
+  if (kept == 1 || settings.mix > 0) return absl::OkStatus();
+  const std::vector<float> unsent =
+      ResidualWithoutBuffers(fragment).Release(kept);
+  return unsent.empty() ? absl::OkStatus()
+                        : s_.trainer->Advance(fragment, unsent);
+}
+
 PartEncoding Outbox::MakeEncoding(uint32_t fragment, uint64_t round) {
   const RunSettings& settings = s_.joined.settings;
   Rounding rounding;
@@ -60,9 +78,7 @@ PartEncoding Outbox::MakeEncoding(uint32_t fragment, uint64_t round) {
   if (fragment > 0) absl::StrAppend(&key, " ", fragment);
   const Digest digest = Sha256(key);
   std::memcpy(&rounding.seed, digest.bytes.data(), sizeof(rounding.seed));
-  copies_[fragment].residual.DropFrom(FirstBufferElement(s_.layout, fragment) -
-                                      s_.layout.fragments[fragment].first);
-  return copies_[fragment].residual.Begin(
+  return ResidualWithoutBuffers(fragment).Begin(
       settings.error_feedback,
       static_cast<size_t>(s_.layout.fragments[fragment].elements), rounding);
 }

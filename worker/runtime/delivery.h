@@ -38,6 +38,10 @@ class Outbox {
   absl::Status Settle(uint32_t fragment);
   // The update that was under way is not any more.
   void ForgetSpooled(uint32_t fragment);
+  // Moves a sparse codec's residual back into the local values. A value waits
+  // for many rounds there. If training did not see it, every round would make
+  // the same move again, and their sum would overshoot.
+  absl::Status ReturnResidual(uint32_t fragment);
   void FinishSpooling();
   void EndJobs(uint32_t fragment);
 
@@ -72,6 +76,7 @@ class Outbox {
     Instant hand_in_begin;
   };
 
+  Residual& ResidualWithoutBuffers(uint32_t fragment);
   PartEncoding MakeEncoding(uint32_t fragment, uint64_t round);
   absl::Status StartSpooling(const RunView::Lease& lease, uint64_t data_end);
   // Of one that was spooled before: it must still be whole.

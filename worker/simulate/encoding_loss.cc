@@ -69,6 +69,14 @@ class EncodingLoss::WatchedTrainer final : public ForwardingTrainer {
     return ForwardingTrainer::Take(fragment, copy);
   }
 
+  // What returns to the local values is taken again, so it is not lost.
+  absl::Status Advance(uint32_t fragment,
+                       absl::Span<const float> update) override {
+    std::vector<float>& lost = loss_->fragments_[fragment].lost;
+    for (size_t i = 0; i < lost.size(); ++i) lost[i] -= update[i];
+    return ForwardingTrainer::Advance(fragment, update);
+  }
+
  private:
   EncodingLoss* const loss_;
 };

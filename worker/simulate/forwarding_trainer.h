@@ -32,6 +32,10 @@ class ForwardingTrainer : public Trainer {
   absl::Status Rewind(uint32_t fragment) override {
     return to_->Rewind(fragment);
   }
+  absl::Status Advance(uint32_t fragment,
+                       absl::Span<const float> update) override {
+    return to_->Advance(fragment, update);
+  }
   absl::StatusOr<Ticket> Take(uint32_t fragment, bool copy) override {
     return to_->Take(fragment, copy);
   }

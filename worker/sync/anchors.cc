@@ -73,6 +73,20 @@ absl::Status Anchors::Rewind(uint32_t fragment) {
                                  Of(fragment));
 }
 
+absl::Status Anchors::Advance(uint32_t fragment,
+                              absl::Span<const float> update) {
+  RETURN_IF_ERROR(Check(fragment, update.size()));
+  return Values(update).ForEachPiece(
+      [&](int64_t at, absl::Span<const float> piece) -> absl::Status {
+        const int64_t first = layout_.fragments[fragment].first + at;
+        local_piece_.resize(piece.size());
+        const absl::Span<float> local(local_piece_);
+        RETURN_IF_ERROR(local_->ReadParameters(first, local));
+        for (size_t i = 0; i < local.size(); ++i) local[i] -= piece[i];
+        return local_->WriteParameters(first, local);
+      });
+}
+
 absl::Status Anchors::Subtract(int64_t first, absl::Span<float> delta) const {
   RETURN_IF_ERROR(local_->ReadParameters(first, delta));
   const float* anchor = values_.data() + first;

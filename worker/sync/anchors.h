@@ -22,6 +22,7 @@ class Anchors {
 
   absl::Status Load(uint32_t fragment, absl::Span<const float> values);
   absl::Status Rewind(uint32_t fragment);
+  absl::Status Advance(uint32_t fragment, absl::Span<const float> update);
   absl::StatusOr<Trainer::Ticket> Take(uint32_t fragment, bool copy);
   absl::Status Encode(Trainer::Ticket ticket, PartWriter& writer);
   absl::Status Merge(uint32_t fragment, const PartReader& change,

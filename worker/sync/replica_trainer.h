@@ -35,6 +35,10 @@ class ReplicaTrainer : public Trainer {
   absl::Status Rewind(uint32_t fragment) override {
     return anchors_.Rewind(fragment);
   }
+  absl::Status Advance(uint32_t fragment,
+                       absl::Span<const float> update) override {
+    return anchors_.Advance(fragment, update);
+  }
   absl::StatusOr<Ticket> Take(uint32_t fragment, bool copy) override {
     return anchors_.Take(fragment, copy);
   }

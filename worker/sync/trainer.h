@@ -49,6 +49,10 @@ class Trainer {
                             absl::Span<const float> values) = 0;
   // Sets the local values of a fragment back to the anchor.
   virtual absl::Status Rewind(uint32_t fragment) = 0;
+  // Subtracts a pseudo-gradient from the local values of a fragment, as if
+  // training had produced it.
+  virtual absl::Status Advance(uint32_t fragment,
+                               absl::Span<const float> update) = 0;
   // Takes anchor - local of a fragment. With `copy` the result is independent
   // of later steps, and there is at most one ticket per fragment. Without it no
   // memory is needed, but Encode must be the next call, on the same thread.

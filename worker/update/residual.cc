@@ -54,6 +54,11 @@ void Residual::DropFrom(size_t first) {
   }
 }
 
+std::vector<float> Residual::Release(float kept) {
+  for (float& value : before_) value *= kept;
+  return std::exchange(before_, {});
+}
+
 void Residual::Clear() {
   before_.clear();
   after_.clear();

@@ -40,6 +40,9 @@ class Residual {
   void Lost();
   // Drops what earlier updates have lost from that element on.
   void DropFrom(size_t first);
+  // Gives up what earlier updates have lost, times `kept`. Empty if there is
+  // nothing. No update may be pending.
+  std::vector<float> Release(float kept);
   // Of another lineage.
   void Clear();
   // An update is under way whose fate decides what the residual is.

@@ -1,5 +1,6 @@
 // What a run must be equal to, by arithmetic.
 
+#include <algorithm>
 #include <cmath>
 
 #include "tests/component/agent/agent_run.h"
@@ -187,7 +188,8 @@ TEST_CASE("C7.3 error feedback survives a restart, and it matters") {
     REQUIRE(fixture.Status().fragments[0].version == 6);
     return fixture.Status().fragments[0].digest;
   };
-  for (Codec codec : {Codec::kInt8, Codec::kInt8Buckets, Codec::kE3m0}) {
+  for (Codec codec :
+       {Codec::kInt8, Codec::kInt8Buckets, Codec::kE3m0, Codec::kTopk2}) {
     INFO(CodecName(codec));
     const Digest whole = run(codec, true, false);
     CHECK(run(codec, true, true) == whole);
@@ -197,6 +199,26 @@ TEST_CASE("C7.3 error feedback survives a restart, and it matters") {
     // This trainer's updates have so few values that buckets lose nothing.
     if (codec != Codec::kInt8Buckets) CHECK(without != whole);
   }
+}
+
+TEST_CASE("a value that waits in a sparse residual does not overshoot") {
+  Fixture fixture(1);
+  MakePlain(fixture);
+  fixture.policy.codec_up = fixture.settings.codec_up = Codec::kTopk2;
+  fixture.settings.error_feedback = true;
+  fixture.settings.train.lr = 1;  // Every step reaches the target of about 0.5.
+  fixture.StartCoordinator();
+  Worker worker(fixture, 0);
+  std::vector<float> theta;
+  worker.prepare = [&](FakeTrainer& trainer) {
+    trainer.UsePlainSgd();
+    trainer.KeepAnchor(&theta);
+  };
+  worker.Start();
+  worker.Join();
+  REQUIRE(worker.status.ok());
+  // Six rounds of the same move would add up to more than 2.
+  CHECK(std::abs(std::ranges::max(theta) - 0.5) < 0.1);
 }
 
 TEST_CASE("a refused update does not get those after it refused") {

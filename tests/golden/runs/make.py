@@ -1,4 +1,4 @@
-"""Stores two interrupted runs of a release for tests/e2e/upgrade_test.py.
+"""Stores interrupted runs of a release for tests/e2e/upgrade_test.py.
 
     DILOCO_BIN=PROGRAMS_OF_THE_RELEASE PYTHONPATH=tests/e2e python3 tests/golden/runs/make.py NAME
 
@@ -17,20 +17,25 @@ RUN_FILE = """\
 run: {name: genesis, seed: 1}
 model: {from: config, layers: 2, hidden: 8, heads: 1, ffn: 16, vocab: 256, tied: true}
 train: {tokens: 76800, batch_tokens: 64, optimizer: {lr: 0.003}}
-outer: {momentum: 0.5}
 join: {wait_for: 2, lease: 2m}
 listen: {control: 127.0.0.1:7600, metrics: none}
 state: {dir: state, image_every: 2}
 keep: {free_space: 0}
 """
 DILOCO = """\
+outer: {momentum: 0.5}
 data: {seq_len: 32}
 sync: {interval: 100, deadline: 10m}
 """
 STREAMING = """\
+outer: {momentum: 0.5}
 data: {seq_len: 32, assignment: leased, manifest: data/dataset.json}
 sync: {interval: 100, deadline: 10m, fragments: 2, overlap: 2, mix: 0.5, up: e3m0,
        error_feedback: on}
+"""
+SPARSE = """\
+data: {seq_len: 32}
+sync: {preset: sparse, interval: 100, deadline: 10m}
 """
 WORKER_FILE = """\
 coordinator: 127.0.0.1:7600
@@ -95,8 +100,11 @@ def main():
     release = RUNS / sys.argv[1]
     release.mkdir()
     write_dataset(release)
-    store(release / "diloco", DILOCO, ["train-0.bin", "train-1.bin"], stop_gracefully)
+    shards = ["train-0.bin", "train-1.bin"]
+    store(release / "diloco", DILOCO, shards, stop_gracefully)
     store(release / "streaming", STREAMING, ["none", "none"], kill_with_updates_pending)
+    store(release / "sparse", SPARSE, shards, stop_gracefully)
+    store(release / "islands", DILOCO, shards, stop_gracefully)
 
 
 if __name__ == "__main__":

@@ -77,6 +77,12 @@ class FakeTrainer final : public Trainer {
     const absl::Span<float> anchor = Range(fragment, anchor_);
     return Load(fragment, std::vector<float>(anchor.begin(), anchor.end()));
   }
+  absl::Status Advance(uint32_t fragment,
+                       absl::Span<const float> update) override {
+    const absl::Span<float> local = Range(fragment, local_);
+    for (size_t i = 0; i < local.size(); ++i) local[i] -= update[i];
+    return absl::OkStatus();
+  }
   absl::StatusOr<Ticket> Take(uint32_t fragment, bool copy) override;
   absl::Status Encode(Ticket ticket, PartWriter& writer) override;
   absl::Status Merge(uint32_t fragment, const PartReader& change,

@@ -145,6 +145,10 @@ TEST_CASE("plan: what is known to do well follows workers and length") {
 TEST_CASE("plan: the sparse preset keeps its codecs and a shorter interval") {
   auto sparse = Advised(Load("preset: sparse", "1G"), 8, 1e5);
   auto dense = Advised(Load("", "1G"), 8, 1e5);
+  CHECK(Advised(Load("preset: sparse", "1M"), 8, 1e5)["outer.lr"].advised ==
+        "3");
+  CHECK(Advised(Load("preset: sparse", "100G"), 8, 1e5)["outer.lr"].advised ==
+        "7");
   CHECK(sparse["sync.up"].advised == "topk2");
   CHECK(sparse["sync.down"].advised == "topk4");
   CHECK(std::stoi(sparse["sync.interval"].advised) <

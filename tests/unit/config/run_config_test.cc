@@ -410,6 +410,18 @@ TEST_CASE("a way to synchronise that wastes work gives a warning") {
   CHECK(absl::StrContains(warnings("down: topk4"), "with outer momentum"));
   CHECK(warnings("preset: sparse").empty());
   CHECK_FALSE(ChangeSettings(Good(kRunBase), {{"sync.up", "topk2"}}).ok());
+  for (const char* sync :
+       {"preset: sparse, up: fp16", "preset: sparse, mix: 0.5",
+        "preset: sparse, merge_rule: sender_mean"}) {
+    CHECK(absl::StrContains(warnings(sync), "7 can diverge"));
+  }
+  CHECK(absl::StrContains(
+      warnings("preset: sparse, interval_first: 100000, rounds_first: 9"),
+      "use 3 below 200"));
+  const RunConfig sparse =
+      Good(absl::StrCat(kRunBase, "sync: {preset: sparse}\n"));
+  CHECK_FALSE(ChangeSettings(sparse, {{"sync.up", "int8"}}).ok());
+  CHECK(ChangeSettings(sparse, {{"sync.up", "int8"}, {"outer.lr", "1"}}).ok());
 }
 
 TEST_CASE("keys that others leave without effect give a warning") {

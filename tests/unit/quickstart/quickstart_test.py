@@ -98,6 +98,9 @@ class Files(Case):
         self.assertIn("momentum: 0.5}", run_file())
         settings.save(replace(SETTINGS, sync="sparse"), path)
         self.assertNotIn("outer", run_file())
+        short = settings.outer_lr("sparse", workers=2, rounds=40)
+        settings.save(replace(SETTINGS, sync="sparse", outer_lr=short), path)
+        self.assertIn("outer: {lr: 3.0}", run_file())
 
     def test_settings_keep_any_path_as_we_or_bash_quote_it(self):
         path = self.dir / "settings"

@@ -9,13 +9,16 @@ machine can only lower it. Exits with 1 if a setting misses its target.
 
 import argparse
 import contextlib
+import importlib.util
 import re
 import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "e2e"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "experiments"))
 import harness
 import proxy
+from report import Panel, Report
 
 SETTINGS = {  # Keys of `sync`, and the target.
     "diloco": ({"preset": "diloco"}, 0.90),
@@ -28,8 +31,8 @@ LAYERS, HIDDEN, FFN = 12, 64, 176
 PARAMETERS = HIDDEN * (LAYERS * (4 * HIDDEN + 3 * FFN + 2) + harness.VOCAB + 1)
 
 
-def utilisation(sync: dict[str, object], rate: int, args: argparse.Namespace) -> list[float]:
-    """Returns each worker's utilisation over whole rounds, leaving out the first."""
+def measure(sync: dict[str, object], rate: int, args: argparse.Namespace) -> list[float]:
+    """Returns when the slowest worker began each step of whole rounds, leaving out the first."""
     steps = args.rounds * args.interval
     change = {
         "model": {"layers": LAYERS, "hidden": HIDDEN, "ffn": FFN},
@@ -60,7 +63,8 @@ def utilisation(sync: dict[str, object], rate: int, args: argparse.Namespace) ->
             timeout=harness.PATIENCE + 3 * training,
             pause=2,
         )
-        return [training / (times[steps] - times[0]) for times in map(step_times, workers)]
+        slowest = max(map(step_times, workers), key=lambda times: times[steps] - times[0])
+        return [time - slowest[0] for time in slowest[: steps + 1]]
 
 
 def main() -> int:
@@ -70,16 +74,25 @@ def main() -> int:
     parser.add_argument("--step-ms", type=int, default=1000, help="duration of a step")
     parser.add_argument("--delay-ms", type=int, default=50, help="one-way latency")
     parser.add_argument("--only", nargs="+", choices=SETTINGS, help="settings to measure")
+    parser.add_argument("--plot", type=Path, help="SVG file to write; needs matplotlib")
     args = parser.parse_args()
+    if args.plot and not importlib.util.find_spec("matplotlib"):
+        parser.error("matplotlib is missing: pip install -r tests/experiments/requirements.txt")
     transfer_seconds = TRANSFER_RATIO * args.interval * args.step_ms / 1000
     rate = round(2 * 2 * PARAMETERS / transfer_seconds)
     print(f"{PARAMETERS} parameters, {8 * rate / 1e6:.1f} Mbit/s, {args.delay_ms} ms each way")
     missed = False
+    waiting = Panel("Time lost to synchronisation", {}, y_label="Seconds, cumulative")
     for name in args.only or SETTINGS:
         sync, target = SETTINGS[name]
-        shares = utilisation(sync, rate, args)
-        print(f"{name}: {min(shares):.1%} to {max(shares):.1%}, target {target:.0%}", flush=True)
-        missed |= min(shares) < target
+        times = measure(sync, rate, args)
+        lost = [time - step * args.step_ms / 1000 for step, time in enumerate(times)]
+        waiting.lines[name] = list(enumerate(lost))[::5]
+        share = 1 - lost[-1] / times[-1]
+        print(f"{name}: {share:.1%}, target {target:.0%}", flush=True)
+        missed |= share < target
+    if args.plot:
+        Report([], [], [waiting]).plot(args.plot)
     return int(missed)
 
 

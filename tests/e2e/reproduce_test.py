@@ -23,7 +23,7 @@ class Reproduce(unittest.TestCase):
     def test_a_run_trains_from_a_pretrained_model_once(self):
         for name, source in (("pretrain", "train-0"), ("mixed-0", "train-1"), ("valid", "valid")):
             (self.dir / f"{name}.bin").symlink_to(Path(harness.data_dir(), f"{source}.bin"))
-        run = runs.Run(workers=2, interval=2, rounds=2, pretrain_steps=60)
+        run = papers.TINY.but(workers=2, interval=2, rounds=2, pretrain_steps=60)
         file = self.dir / "results.jsonl"
         loss = Lab(file, lambda run: runs.train(run, self.dir)).loss(run)
         self.assertLess(loss, 4)  # Random weights give 6.2.
@@ -48,10 +48,9 @@ class Reproduce(unittest.TestCase):
 
     def test_the_longest_run_repeats_no_text(self):
         block = len(corpus.KINDS) * corpus.BLOCK_BYTES // 2
-        self.assertLess(papers.LONG.tokens, corpus.TRAIN_BLOCKS * block)
-        self.assertLess(
-            papers.LONG.pretrain_steps * runs.BATCH_TOKENS, corpus.PRETRAIN_BLOCKS * block
-        )
+        for run in (papers.SHORT, papers.LONG):
+            self.assertLess(run.tokens, corpus.TRAIN_BLOCKS * block)
+            self.assertLess(run.pretrain_steps * run.batch_tokens, corpus.PRETRAIN_BLOCKS * block)
 
 
 if __name__ == "__main__":

@@ -1,17 +1,29 @@
 """The experiments. Each asks the lab for its runs and returns a table and a plot."""
 
+import itertools
 import statistics
 from collections.abc import Callable
 
 from lab import Lab
 from report import Panel, Report
-from runs import Run
+from runs import Result, Run
 
 SHORT = Run()
-LONG = Run(interval=500, pretrain_steps=24_000)
+TINY = Run(size="tiny")
+LONG = TINY.but(interval=500, pretrain_steps=24_000)
 AVERAGING = {"sync.preset": "fedavg"}
 LOW_MOMENTUM = {"outer.momentum": 0.5}
-ALONE, SYNCHRONOUS, DILOCO = "One worker", "Synchronous, 8 times the batch", "DiLoCo, 8 workers"
+HIGH_BETA2 = {"train.optimizer.betas": [0.9, 0.999]}
+ALONE, SYNCHRONOUS = "One worker", "Synchronous, 8 times the batch"
+DILOCO, TUNED = "DiLoCo, the paper's settings", "DiLoCo, tuned"
+
+
+def outer(lr: float, momentum: float) -> dict[str, float]:
+    return {"outer.lr": lr, "outer.momentum": momentum}
+
+
+def sparsified(run: Run, outer_lr: float = 7) -> Run:
+    return run.but({"sync.preset": "sparse", "outer.lr": outer_lr})
 
 
 def baseline(run: Run, batch: int = 1) -> Run:
@@ -25,18 +37,28 @@ def sweep(run: Run, *rates: float) -> list[Run]:
 
 SWEEPS = {
     50: {
-        ALONE: sweep(baseline(SHORT), 0.002, 0.004, 0.008),
-        SYNCHRONOUS: sweep(baseline(SHORT, 8), 0.002, 0.004, 0.008, 0.016),
+        ALONE: sweep(baseline(SHORT), 0.002, 0.004, 0.008)
+        + sweep(baseline(SHORT).but(HIGH_BETA2), 0.004),
+        SYNCHRONOUS: sweep(baseline(SHORT, 8), 0.004, 0.008, 0.016)
+        + sweep(baseline(SHORT, 8).but(HIGH_BETA2), 0.008),
         DILOCO: sweep(SHORT, 0.001, 0.002, 0.004),
+        TUNED: sweep(SHORT.but(outer(1.0, 0.8)), 0.002, 0.004)
+        + sweep(SHORT.but(outer(1.0, 0.8)).but(HIGH_BETA2), 0.004)
+        + sweep(SHORT.but(outer(1.4, 0.65)), 0.004),
     },
     500: {
-        ALONE: sweep(baseline(LONG), 0.0005, 0.001, 0.002),
-        SYNCHRONOUS: sweep(baseline(LONG, 8), 0.002, 0.004),
+        ALONE: sweep(baseline(LONG), 0.0005, 0.001, 0.002)
+        + sweep(baseline(LONG).but(HIGH_BETA2), 0.001, 0.002),
+        SYNCHRONOUS: sweep(baseline(LONG, 8), 0.002, 0.004, 0.008)
+        + sweep(baseline(LONG, 8).but(HIGH_BETA2), 0.004),
         DILOCO: sweep(LONG, 0.00025, 0.0005, 0.001),
+        TUNED: sweep(LONG.but(outer(1.0, 0.7)), 0.001)
+        + sweep(LONG.but(outer(1.0, 0.7)).but(HIGH_BETA2), 0.001),
     },
 }
 SEEDS = {50: (1, 2, 3), 500: (1,)}
-PUBLISHED_PERPLEXITY = {ALONE: "16.23", SYNCHRONOUS: "15.30", DILOCO: "15.02"}
+PUBLISHED_PERPLEXITY = {ALONE: "16.23", SYNCHRONOUS: "15.30", DILOCO: "15.02", TUNED: ""}
+TRAFFIC = "MB per worker, up / down"
 
 
 def tuned(lab: Lab, method: str = DILOCO, interval: int = 50) -> Run:
@@ -57,15 +79,18 @@ def mean_and_spread(values: list[float], digits: int) -> str:
     return f"{mean} \N{PLUS-MINUS SIGN} {spread:.{digits}f}" if spread else mean
 
 
+def traffic(result: Result) -> str:
+    return f"{result.sent / 1e6:.2f} / {result.received / 1e6:.2f}"
+
+
 def against_first(lab: Lab, title: str, runs: dict[str, Run]) -> Report:
     first = lab.loss(next(iter(runs.values())))
     rows = []
     for label, run in runs.items():
         result = lab.result(run)
         change = f"{result.loss / first - 1:+.2%}" if rows else ""
-        traffic = f"{result.sent / 1e6:.2f} / {result.received / 1e6:.2f}"
-        rows.append([label, str(run.lr), result.loss, change, traffic])
-    header = ["Setting", "Inner rate", "Loss", "Change", "MB per worker, up / down"]
+        rows.append([label, str(run.lr), result.loss, change, traffic(result)])
+    header = ["Setting", "Inner rate", "Loss", "Change", TRAFFIC]
     return Report(header, rows, [curves(lab, title, runs)])
 
 
@@ -81,45 +106,44 @@ def main_table(lab: Lab) -> Report:
             rows.append(
                 [interval, method, mean_and_spread(own, 3), mean_and_spread(shares, 2), paper]
             )
-        panels.append(curves(lab, f"H = {interval}", runs))
+        panels.append(curves(lab, f"H = {interval}, {runs[ALONE].size} model", runs))
     return Report(["H", "Method", "Loss", "G", "Perplexity in the paper"], rows, panels)
 
 
+def variant(run: Run) -> str:
+    """Names the optimiser settings that differ from the defaults."""
+    parts = []
+    if "outer.momentum" in run.keys:
+        parts.append(f"outer {run.keys['outer.lr']} / {run.keys['outer.momentum']}")
+    if betas := run.keys.get("train.optimizer.betas"):
+        parts.append(f"beta2 {betas[1]}")
+    return ", ".join(parts) or "defaults"
+
+
 def tuning(lab: Lab) -> Report:
-    rates = sorted(
-        {run.lr for sweeps in SWEEPS.values() for runs in sweeps.values() for run in runs}
-    )
     rows, panels = [], []
     for interval, sweeps in SWEEPS.items():
-        lines = {name: [(run.lr, lab.loss(run)) for run in runs] for name, runs in sweeps.items()}
-        for method, points in lines.items():
-            rows.append([interval, method, *(dict(points).get(lr, "") for lr in rates)])
+        lines: dict[str, list[tuple[float, float]]] = {}
+        for method, runs in sweeps.items():
+            for settings, group in itertools.groupby(runs, variant):
+                points = [(run.lr, lab.loss(run)) for run in group]
+                losses = ", ".join(f"{loss:.3f} at {lr}" for lr, loss in points)
+                rows.append([interval, method, settings, losses])
+                if settings == "defaults":
+                    lines[method] = points
         panels.append(Panel(f"H = {interval}", lines, "Inner learning rate", log_x=True))
-    return Report(["H", "Method", *map(str, rates)], rows, panels)
-
-
-def larger_batch(lab: Lab) -> Report:
-    sweeps = {
-        ALONE: sweep(baseline(SHORT, 4), 0.004, 0.008),
-        SYNCHRONOUS: sweep(baseline(SHORT, 32), 0.008, 0.016),
-        DILOCO: sweep(SHORT.but(batch=4), 0.002, 0.004),
-    }
-    runs = {method: min(tried, key=lab.loss) for method, tried in sweeps.items()}
-    alone, best = lab.loss(runs[ALONE]), lab.loss(runs[SYNCHRONOUS])
-    rows = []
-    for method, run in runs.items():
-        losses = ", ".join(f"{lab.loss(tried):.3f} at {tried.lr}" for tried in sweeps[method])
-        rows.append([method, losses, f"{(alone - lab.loss(run)) / (alone - best):.2f}"])
-    panel = curves(lab, "256 tokens per worker and step", runs)
-    return Report(["Method", "Loss by inner rate", "G"], rows, [panel])
+    return Report(["H", "Method", "Settings", "Loss by inner rate"], rows, panels)
 
 
 def workers(lab: Lab) -> Report:
     published = {1: "16.23", 2: "", 4: "15.23", 8: "15.08"}
-    runs = {"Momentum 0.9": tuned(lab), "Momentum 0.5": SHORT.but(LOW_MOMENTUM)}
-    lines = {
-        f"{label}, inner rate {run.lr}": [(k, lab.loss(run.but(workers=k))) for k in published]
-        for label, run in runs.items()
+    runs = {
+        "Small model": tuned(lab),
+        "Tiny model": TINY.but(lr=0.002),
+        "Tiny model, momentum 0.5": TINY.but(LOW_MOMENTUM),
+    }
+    lines: dict[str, list[tuple[float, float]]] = {
+        label: [(k, lab.loss(run.but(workers=k))) for k in published] for label, run in runs.items()
     }
     rows = [[k, *(dict(line)[k] for line in lines.values()), published[k]] for k in published]
     panel = Panel("Number of workers", lines, "Workers", log_x=True)
@@ -127,9 +151,19 @@ def workers(lab: Lab) -> Report:
 
 
 def shards(lab: Lab) -> Report:
-    labels = {"mixed": "iid", "half": "Half of each shard is one kind", "kind": "One kind each"}
-    runs = {label: tuned(lab).but(shards=name) for name, label in labels.items()}
-    return against_first(lab, "Different text on each worker", runs)
+    labels = {"half": "Half mixed", "kind": "One kind each"}
+    cases = [(tuned(lab), "half"), (tuned(lab), "kind")]
+    cases.append((tuned(lab, TUNED).but(HIGH_BETA2), "kind"))
+    cases += [(TINY.but(keys, lr=0.002), "kind") for keys in ({}, HIGH_BETA2)]
+    rows, runs = [], {"iid, defaults": tuned(lab)}
+    for iid, split in cases:
+        run = iid.but(shards=split)
+        change = f"{lab.loss(run) / lab.loss(iid) - 1:+.2%}"
+        rows.append([run.size, labels[split], variant(run), lab.loss(iid), lab.loss(run), change])
+        if run.size == SHORT.size:
+            runs[f"{labels[split]}, {variant(run)}"] = run
+    panel = curves(lab, "Different text on each worker", runs)
+    return Report(["Model", "Shards", "Settings", "iid", "Non-iid", "Change"], rows, [panel])
 
 
 def precision(lab: Lab) -> Report:
@@ -138,8 +172,8 @@ def precision(lab: Lab) -> Report:
 
 
 def pool(lab: Lab) -> Report:
-    constant = tuned(lab).but(workers=6)
-    changing = tuned(lab).but({"train.tokens": constant.tokens})
+    constant = TINY.but(workers=6, lr=0.002)
+    changing = constant.but({"train.tokens": constant.tokens}, workers=8)
     halfway = ",".join(f"w{number}@{constant.rounds // 2 + 1}" for number in range(5, 9))
     runs = {
         "6 workers": constant,
@@ -155,7 +189,7 @@ def momentum(lab: Lab) -> Report:
     cases += [(128, 2, True), (128, 8, False), (128, 8, True)]
     rows, panels = [], []
     for rounds, count, pretrained in cases:
-        run = Run(workers=count, rounds=rounds, pretrain_steps=Run.pretrain_steps * pretrained)
+        run = TINY.but(workers=count, rounds=rounds, pretrain_steps=Run.pretrain_steps * pretrained)
         runs = [baseline(run), run.but(LOW_MOMENTUM), run]
         if rounds < Run.rounds:
             runs += [run.but({"outer.schedule.warmup_rounds": 8}), run.but(AVERAGING)]
@@ -167,31 +201,38 @@ def momentum(lab: Lab) -> Report:
 
 
 def sparse(lab: Lab) -> Report:
-    dense = tuned(lab)
-    frequent = dense.but(interval=16, rounds=400)
-    preset = {"sync.preset": "sparse", "outer.lr": 0.6}
-    full_step = preset | {"outer.lr": 1}
-    runs = {
-        "diloco, H = 50": dense,
-        "sparse, H = 50": dense.but(preset),
-        "sparse, H = 50, twice the inner rate": dense.but(preset, lr=2 * dense.lr),
-        "sparse, H = 50, outer rate 1, fp32 down": dense.but(full_step | {"sync.down": "fp32"}),
-        "diloco, H = 16": frequent,
-        "sparse, H = 16": frequent.but(preset),
-        "sparse, H = 16, outer rate 1": frequent.but(full_step),
-        "sparse, H = 16, outer rate 0.4": frequent.but(preset | {"outer.lr": 0.4}),
-    }
-    return against_first(lab, "Sparse updates", runs)
+    cases = [tuned(lab).but(seed=seed) for seed in SEEDS[50]]
+    cases += [TINY.but(lr=0.002), TINY.but(lr=0.002, interval=30, workers=32, shards="all")]
+    rows = []
+    for run in cases:
+        dense, result = lab.loss(run), lab.result(sparsified(run))
+        case = [run.size, run.workers, run.interval, run.seed]
+        change = f"{result.loss / dense - 1:+.2%}"
+        rows.append([*case, dense, result.loss, change, traffic(result)])
+    header = ["Model", "Workers", "H", "Seed", "`diloco`", "`sparse`", "Change", TRAFFIC]
+    runs = {"diloco": cases[0], "sparse": sparsified(cases[0]), ALONE: tuned(lab, ALONE)}
+    return Report(header, rows, [curves(lab, "Sparse updates", runs)])
+
+
+def sparse_rate(lab: Lab) -> Report:
+    rows, panels = [], []
+    for rounds, count in itertools.product((32, 128), (2, 8)):
+        run = TINY.but(rounds=rounds, workers=count)
+        runs = {f"Outer rate {rate}": sparsified(run, rate) for rate in (3, 7)}
+        rows.append([rounds, count, *map(lab.loss, runs.values())])
+        if rounds == Run.rounds:
+            panels.append(curves(lab, f"{count} workers", runs))
+    return Report(["Outer steps", "Workers", *runs], rows, panels)
 
 
 EXPERIMENTS: dict[str, Callable[[Lab], Report]] = {
     "main": main_table,
     "tuning": tuning,
-    "batch": larger_batch,
     "workers": workers,
     "shards": shards,
     "precision": precision,
     "pool": pool,
     "momentum": momentum,
     "sparse": sparse,
+    "sparse-rate": sparse_rate,
 }

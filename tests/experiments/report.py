@@ -8,9 +8,10 @@ from pathlib import Path
 @dataclasses.dataclass(frozen=True)
 class Panel:
     title: str
-    lines: dict[str, list[tuple[float, float]]]  # By label; each point is (x, loss).
+    lines: dict[str, list[tuple[float, float]]]  # By label; each point is (x, y).
     x_label: str = "Inner steps per worker"
     log_x: bool = False
+    y_label: str = "Evaluation loss"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -39,10 +40,10 @@ class Report:
                 ticks = sorted({x for points in panel.lines.values() for x, _ in points})
                 axes.set_xscale("log", base=2)
                 axes.set_xticks(ticks, [f"{tick:g}" for tick in ticks])
-            axes.set(title=panel.title, xlabel=panel.x_label, ylabel="Evaluation loss")
+            axes.set(title=panel.title, xlabel=panel.x_label, ylabel=panel.y_label)
             axes.spines[["top", "right"]].set_visible(False)
         handles, labels = figure.axes[0].get_legend_handles_labels()  # The same in all panels.
-        figure.legend(handles, labels, loc="outside lower center", ncols=count + 1, frameon=False)
+        figure.legend(handles, labels, loc="outside lower center", ncols=2 * count, frameon=False)
         with matplotlib.rc_context({"svg.fonttype": "none", "svg.hashsalt": "diloco"}):
             figure.savefig(file, metadata={"Date": None})
 

@@ -9,22 +9,39 @@ from typing import Any
 import corpus
 import programs
 
-MODEL = {"layers": 2, "hidden": 32, "heads": 2, "ffn": 96, "vocab": corpus.VOCAB}
-SEQ_LEN = 32
-BATCH_TOKENS = 64
 PRETRAIN_LR = 0.004
 EVALUATIONS = 8
+
+
+@dataclasses.dataclass(frozen=True)
+class Size:
+    hidden: int
+    ffn: int
+    seq_len: int
+    batch_tokens: int
+
+    @property
+    def model(self) -> dict[str, int]:
+        shared = {"layers": 2, "heads": 2, "vocab": corpus.VOCAB}
+        return shared | {"hidden": self.hidden, "ffn": self.ffn}
+
+
+SIZES = {
+    "small": Size(hidden=64, ffn=176, seq_len=64, batch_tokens=256),
+    "tiny": Size(hidden=32, ffn=96, seq_len=32, batch_tokens=64),
+}
 
 
 @dataclasses.dataclass(frozen=True)
 class Run:
     """The defaults are DiLoCo's protocol at H = 50."""
 
+    size: str = "small"
     workers: int = 8
     interval: int = 50
     rounds: int = 128
     pretrain_steps: int = 2400
-    batch: int = 1  # In units of BATCH_TOKENS.
+    batch: int = 1  # A multiple of the size's batch.
     lr: float = 0.004
     seed: int = 1
     shards: str = "mixed"  # A prefix of the corpus's files.
@@ -37,8 +54,12 @@ class Run:
         return dataclasses.replace(self, keys=self.keys | (keys or {}), **fields)
 
     @property
+    def batch_tokens(self) -> int:
+        return self.batch * SIZES[self.size].batch_tokens
+
+    @property
     def tokens(self) -> int:
-        return self.workers * self.rounds * self.interval * self.batch * BATCH_TOKENS
+        return self.workers * self.rounds * self.interval * self.batch_tokens
 
 
 @dataclasses.dataclass(frozen=True)
@@ -53,16 +74,17 @@ class Result:
 
 def pretrained(run: Run, data: Path) -> Path:
     """Returns the model that all runs with this seed start from, training it if necessary."""
-    model = data / f"pretrained-{run.pretrain_steps}-{run.seed}"
+    size = SIZES[run.size]
+    model = data / f"pretrained-{run.size}-{run.pretrain_steps}-{run.seed}"
     if not model.exists():
         with tempfile.TemporaryDirectory(dir=data) as scratch:
             flags = {
-                **MODEL,
-                "kv-heads": MODEL["heads"],
+                **size.model,
+                "kv-heads": size.model["heads"],
                 "data": data / "pretrain.bin",
                 "steps": run.pretrain_steps,
-                "batch": BATCH_TOKENS // SEQ_LEN,
-                "seq-len": SEQ_LEN,
+                "batch": size.batch_tokens // size.seq_len,
+                "seq-len": size.seq_len,
                 "lr": PRETRAIN_LR,
                 "schedule": "constant",
                 "warmup-steps": run.pretrain_steps // 24,
@@ -83,14 +105,15 @@ def to_yaml(value: object) -> str:
 
 
 def run_file(run: Run, data: Path) -> str:
-    model = {"from": pretrained(run, data)} if run.pretrain_steps else MODEL | {"tied": True}
+    size = SIZES[run.size]
+    model = {"from": pretrained(run, data)} if run.pretrain_steps else size.model | {"tied": True}
     keys = {
         "run.name": "experiment",
         "run.seed": run.seed,
         "model": model,
-        "data.seq_len": SEQ_LEN,
+        "data.seq_len": size.seq_len,
         "train.tokens": run.tokens,
-        "train.batch_tokens": run.batch * BATCH_TOKENS,
+        "train.batch_tokens": run.batch_tokens,
         "train.optimizer.lr": run.lr,
         "train.schedule": {"shape": "cosine", "warmup_tokens": run.tokens // 64, "min_lr": 0},
         "sync.interval": run.interval,

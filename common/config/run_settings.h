@@ -49,7 +49,8 @@ struct TrainSettings {
   double beta2 = 0.95;
   double eps = 1e-8;
   double weight_decay = 0.1;
-  double clip = 1.0;  // Global gradient norm; 0: no clipping.
+  double clip = 1.0;          // Global gradient norm; 0: no clipping.
+  bool coupled_head = false;  // The output head has one second moment.
   ScheduleShape schedule = ScheduleShape::kWsd;
   uint64_t warmup_tokens = 0;
   double decay_share = 0.2;         // wsd: the last share of the run decays.

@@ -156,6 +156,7 @@ void EncodeTrain(const TrainSettings& train, v1::TrainSettings* out) {
   out->set_eps(train.eps);
   out->set_weight_decay(train.weight_decay);
   out->set_clip(train.clip);
+  out->set_coupled_head(train.coupled_head);
   out->set_schedule(NameOf(kShapes, train.schedule));
   out->set_warmup_tokens(train.warmup_tokens);
   out->set_decay_share(train.decay_share);
@@ -179,6 +180,7 @@ absl::StatusOr<TrainSettings> DecodeTrain(const v1::TrainSettings& in) {
   train.eps = in.eps();
   train.weight_decay = in.weight_decay();
   train.clip = in.clip();
+  train.coupled_head = in.coupled_head();
   ASSIGN_OR_RETURN(train.schedule,
                    ValueOf(kShapes, "train.schedule.shape", in.schedule()));
   train.warmup_tokens = in.warmup_tokens();

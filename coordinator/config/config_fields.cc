@@ -154,6 +154,11 @@ void AddTrain(FieldTable& table, RunConfig* config, RunFileExtras* extras) {
   table.Add({.path = "train.optimizer.clip",
              .value = Real(&train->clip, {0, 1e6}),
              .doc = "Maximum global gradient norm; 0 disables clipping."});
+  table.Add({.path = "train.optimizer.coupled_head",
+             .value = Bool(&train->coupled_head),
+             .doc = "Average AdamW's second moment over the output head (the "
+                    "embedding, if tied) before each step. Use it when workers "
+                    "have different kinds of text."});
   table.Add({.path = "train.schedule.shape",
              .value = Choice<ScheduleShape>(
                  &train->schedule, {{"wsd", ScheduleShape::kWsd},

@@ -50,6 +50,7 @@ train:
     # eps: 1.0e-8
     # weight_decay: 0.1
     # clip: 1.0              # 0: no clipping
+    # coupled_head: false    # true if workers have different kinds of text
   schedule:
     # shape: wsd             # or cosine, linear, constant
     warmup_tokens: 50k       # default: 0

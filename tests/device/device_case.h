@@ -14,10 +14,10 @@ struct DeviceCase {
 
   std::unique_ptr<Trainer> OnGpu(Precision precision,
                                  TorchOptions options = {}) const {
-    TrainSettings train = SmallTrain();
-    train.precision = precision;
+    TrainSettings settings = train;
+    settings.precision = precision;
     options.device = "cuda";
-    return MakeTrainer(model, Theta(), train, options);
+    return MakeTrainer(model, Theta(), settings, options);
   }
   // A GPU without values or a memory limit, whose allocations are counted.
   static Device CountingMetaDevice() {
@@ -40,6 +40,7 @@ struct DeviceCase {
   }
 
   ModelConfig model = SmallConfig();
+  TrainSettings train = SmallTrain();
 };
 
 }  // namespace diloco::testing

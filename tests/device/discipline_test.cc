@@ -12,6 +12,7 @@ namespace {
 TEST_CASE_METHOD(DeviceCase,
                  "a step waits once, however many documents it has") {
   TestDevice().has_plugin = GENERATE(true, false);
+  train.coupled_head = GENERATE(false, true);
   const Precision precision = GENERATE(Precision::kFp32, Precision::kBf16);
   const auto trainer = OnGpu(precision, {.micro_batch = 2});
   std::set<int64_t> op_counts;
@@ -131,7 +132,7 @@ TEST_CASE_METHOD(DeviceCase, "CUDA loads, and has a kernel for every operation",
   }
   for (const Precision precision : {Precision::kFp32, Precision::kBf16}) {
     model.qk_norm = precision == Precision::kBf16;
-    model.attention_bias = !model.qk_norm;
+    model.attention_bias = train.coupled_head = !model.qk_norm;
     model.head_dim = model.qk_norm ? 8 : 6;
     const auto trainer = OnGpu(precision);
     Must(trainer->Step(Packed(2, 7), 1e-3));

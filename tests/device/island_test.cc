@@ -35,9 +35,8 @@ struct IslandCase : DeviceCase {
     at::set_num_threads(1);
     Backend backend = MakeBackend({}, model, Precision::kFp32, false);
     if (rank.rank == rank.ranks - 1) spoil(backend.ops);
-    const auto replica =
-        Must(MakeReplicaOn(backend, model, layout, SmallTrain(),
-                           MemoryFit(micro_batch, false), rank));
+    const auto replica = Must(MakeReplicaOn(
+        backend, model, layout, train, MemoryFit(micro_batch, false), rank));
     const std::vector<float> start = RandomTheta(layout, 1);
     const float* theta = rank.rank == 0 ? start.data() : nullptr;
     Must(replica->Write(0, 0, layout.elements, theta));
@@ -109,8 +108,17 @@ TEST_CASE_METHOD(IslandCase, "ranks follow the loss of one process",
     CHECK(CheckAgainstOneProcess(ranks, sharding).skipped == 0);
 }
 
+TEST_CASE_METHOD(IslandCase, "ranks agree on a coupled head's second moment",
+                 "[island]") {
+  train.coupled_head = true;
+  model.tied = GENERATE(false, true);
+  for (const Sharding sharding : kShardings)
+    CHECK(CheckAgainstOneProcess(3, sharding).skipped == 0);
+}
+
 TEST_CASE_METHOD(IslandCase, "all ranks retry when one runs out of memory",
                  "[island]") {
+  train.coupled_head = GENERATE(false, true);
   // In the middle of the backward pass, with buckets under way.
   spoil = [](Ops& ops) {
     ops.swiglu_backward = [real = ops.swiglu_backward, calls = 0](

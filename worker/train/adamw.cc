@@ -1,6 +1,7 @@
 #include "worker/train/adamw.h"
 
 #include <algorithm>
+#include <utility>
 #include <vector>
 
 #include "worker/train/weights.h"
@@ -8,8 +9,8 @@
 namespace diloco {
 
 AdamW::AdamW(const TrainSettings& settings, const Ops& ops,
-             const std::vector<OptimizerSlice>& slices)
-    : settings_(settings), ops_(ops) {
+             const std::vector<OptimizerSlice>& slices, CoupledMoments coupled)
+    : settings_(settings), ops_(ops), coupled_(std::move(coupled)) {
   decayed_.weight_decay = settings.weight_decay;
   for (const OptimizerSlice& slice : slices) {
     const auto add = [&](AdamWGroup& group, int64_t first, int64_t end) {
@@ -26,8 +27,14 @@ AdamW::AdamW(const TrainSettings& settings, const Ops& ops,
   }
 }
 
+void AdamW::AddCoupledMean(const at::Tensor& mean) const {
+  for (const at::Tensor& part : coupled_.parts) {
+    mean.add_(part.sum(), 1.0 / static_cast<double>(coupled_.elements));
+  }
+}
+
 void AdamW::Step(uint64_t number, double lr, const at::Tensor& loss,
-                 const at::Tensor& norm) {
+                 const at::Tensor& norm, const at::Tensor& coupled_mean) {
   const double per_norm = settings_.clip > 0 ? 1 / settings_.clip : 0;
   const AdamWStep step = {
       .lr = lr,
@@ -39,6 +46,9 @@ void AdamW::Step(uint64_t number, double lr, const at::Tensor& loss,
       .divisor = ((norm + 1e-6) * per_norm).clamp_min(1).to(at::kFloat),
       // Zero times a number is NaN unless the number is finite.
       .skip = ((loss + norm) * 0).ne(0).to(at::kFloat)};
+  for (at::Tensor part : coupled_.parts) {
+    at::where_out(part, step.skip.ne(0), part, coupled_mean.to(at::kFloat));
+  }
   for (const AdamWGroup* group : {&decayed_, &undecayed_}) {
     if (!group->values.empty()) ops_.adamw(*group, step);
   }

@@ -19,19 +19,28 @@ struct OptimizerSlice {
   int64_t decayed = 0;  // Weight decay applies to so many from the start.
 };
 
+// Second moments that are replaced by their mean before each step.
+struct CoupledMoments {
+  std::vector<at::Tensor> parts;  // This rank's views of exp_avg_sq.
+  int64_t elements = 0;           // In the parts of all ranks.
+};
+
 class AdamW {
  public:
   // `ops` must outlive it.
   AdamW(const TrainSettings& settings, const Ops& ops,
-        const std::vector<OptimizerSlice>& slices);
+        const std::vector<OptimizerSlice>& slices, CoupledMoments coupled);
 
+  // Adds this rank's term of the mean of the coupled moments to `mean`.
+  void AddCoupledMean(const at::Tensor& mean) const;
   // Takes step `number` (from 1), unless the loss or the norm is not finite.
   void Step(uint64_t number, double lr, const at::Tensor& loss,
-            const at::Tensor& norm);
+            const at::Tensor& norm, const at::Tensor& coupled_mean);
 
  private:
   const TrainSettings settings_;
   const Ops& ops_;
+  const CoupledMoments coupled_;
   AdamWGroup decayed_, undecayed_;
 };
 

@@ -62,6 +62,19 @@ std::vector<OptimizerSlice> ModelState::OwnedSlices() const {
   return slices;
 }
 
+CoupledMoments ModelState::HeadMoments(const Layout& layout) const {
+  const TensorSpec& head = *layout.Find(
+      model_.tied ? "model.embed_tokens.weight" : "lm_head.weight");
+  CoupledMoments moments;
+  moments.elements = head.elements * (rank_.ranks / shards_);
+  for (const Partition::Range& range :
+       partition_.Find(head.offset, head.elements, shard_, shards_)) {
+    const at::Tensor& slice = buckets_[range.bucket].owned.state.back();
+    moments.parts.push_back(slice.narrow(0, range.offset, range.count));
+  }
+  return moments;
+}
+
 const ModelWeights& ModelState::Weights() {
   if (std::exchange(loaded_revision_, {}).has_value() &&
       rank_.sharding == Sharding::kGradients)

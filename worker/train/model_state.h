@@ -28,6 +28,8 @@ class ModelState {
   const Partition& partition() const { return partition_; }
   const std::vector<Bucket>& buckets() const { return buckets_; }
   std::vector<OptimizerSlice> OwnedSlices() const;
+  // The second moments of the output head, which is the embedding if tied.
+  CoupledMoments HeadMoments(const Layout& layout) const;
 
   // The weights under training. Ends the use of WeightsAt's result.
   const ModelWeights& Weights();

@@ -94,7 +94,9 @@ class TorchReplica final : public RankReplica {
         peak_flops_(backend.PeakFlops() * rank.ranks),
         state_(backend, model, layout, rank),
         transformer_(model, backend.ops, backend.activations.device()),
-        optimizer_(train, backend_.ops, state_.OwnedSlices()) {}
+        optimizer_(train, backend_.ops, state_.OwnedSlices(),
+                   train.coupled_head ? state_.HeadMoments(layout)
+                                      : CoupledMoments()) {}
 
   absl::StatusOr<BatchTotals> Measure(const Batch& batch) const override {
     RETURN_IF_ERROR(CheckBatch(model_, batch));
@@ -117,8 +119,10 @@ class TorchReplica final : public RankReplica {
           },
           [&] { reducer.PassDone(); });
       sums.narrow(0, kSquares, 1).add_(reducer.SumSquares(backend_.ops));
+      optimizer_.AddCoupledMean(sums[kCoupledMean]);
       SumOverRanks(sums);
-      optimizer_.Step(number, lr, sums[kLoss], sums[kSquares].sqrt());
+      optimizer_.Step(number, lr, sums[kLoss], sums[kSquares].sqrt(),
+                      sums[kCoupledMean]);
       state_.Publish();
       return sums;
     };
@@ -186,7 +190,7 @@ class TorchReplica final : public RankReplica {
  private:
   // What the ranks add up. One that ran out of memory contributes NaN to all of
   // them. Every rank then skips the step, and learns why from kFits.
-  enum { kLoss, kZLoss, kSquares, kFits, kSums };
+  enum { kLoss, kZLoss, kSquares, kCoupledMean, kFits, kSums };
   using Sums = std::array<double, kSums>;
 
   struct Passes {

@@ -37,6 +37,7 @@ RunSettings Sample() {
   settings.train.beta2 = 0.99;
   settings.train.eps = 1e-9;
   settings.train.weight_decay = 0.01;
+  settings.train.coupled_head = true;
   settings.train.clip = 0.5;
   settings.train.schedule = ScheduleShape::kLinear;
   settings.train.warmup_tokens = 50000;

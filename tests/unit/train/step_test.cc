@@ -1,6 +1,7 @@
 // One optimiser step: accumulation, skipping, decay, bad batches, determinism.
 #include <cmath>
 #include <limits>
+#include <numeric>
 #include <vector>
 
 #include "tests/support/catch.h"
@@ -68,7 +69,9 @@ TEST_CASE("C8.3 a non-finite step is skipped and the next one is normal") {
   std::vector<float> poisoned = theta;
   poisoned[layout.Find("model.layers.1.mlp.up_proj.weight")->offset + 5] = bad;
 
-  auto trainer = MakeTrainer(config, theta);
+  TrainSettings train = testing::SmallTrain();
+  train.coupled_head = GENERATE(false, true);
+  auto trainer = MakeTrainer(config, theta, train);
   Must(trainer->Step(batch, 1e-3));
   const std::vector<float> before = LocalOf(*trainer);
   Must(trainer->ImportState("local", poisoned));
@@ -79,7 +82,7 @@ TEST_CASE("C8.3 a non-finite step is skipped and the next one is normal") {
 
   // As if the skipped step had not been.
   Must(trainer->ImportState("local", before));
-  auto undisturbed = MakeTrainer(config, theta);
+  auto undisturbed = MakeTrainer(config, theta, train);
   Must(undisturbed->Step(batch, 1e-3));
   Must(trainer->Step(batch, 1e-3));
   Must(undisturbed->Step(batch, 1e-3));
@@ -117,12 +120,16 @@ TEST_CASE("weight decay moves matrices and leaves vectors and padding") {
 // Loshchilov and Hutter, arXiv 1711.05101, algorithm 2, in double, from the
 // gradients that a pass of its own gives.
 TEST_CASE("several steps follow AdamW's formula") {
-  const ModelConfig config = testing::SmallConfig();
+  ModelConfig config = testing::SmallConfig();
+  config.tied = GENERATE(false, true);
   const Layout layout = LayoutOf(config);
   const std::vector<float> theta = testing::RandomTheta(layout, 1);
   TrainSettings train = testing::SmallTrain();
   train.clip = 0;
   train.weight_decay = 0.1;
+  train.coupled_head = GENERATE(false, true);
+  const TensorSpec& head = *layout.Find(
+      config.tied ? "model.embed_tokens.weight" : "lm_head.weight");
   constexpr double kLr = 1e-2;
   auto trainer = MakeTrainer(config, theta, train);
   std::vector<double> m(theta.size(), 0), v(theta.size(), 0);
@@ -133,6 +140,10 @@ TEST_CASE("several steps follow AdamW's formula") {
         Must(RunForwardProbe(config, layout, before, batch));
     Must(trainer->Step(batch, kLr));
     const std::vector<float> after = LocalOf(*trainer);
+    if (train.coupled_head) {
+      const auto first = v.begin() + head.offset, end = first + head.elements;
+      std::fill(first, end, std::accumulate(first, end, 0.0) / head.elements);
+    }
     for (const TensorSpec& tensor : layout.tensors) {
       const double decay =
           tensor.decl.shape.size() < 2 ? 0 : train.weight_decay;

@@ -3,6 +3,7 @@
 import itertools
 import statistics
 from collections.abc import Callable
+from typing import Any
 
 from lab import Lab
 from report import Panel, Report
@@ -14,12 +15,19 @@ LONG = TINY.but(interval=500, pretrain_steps=24_000)
 AVERAGING = {"sync.preset": "fedavg"}
 LOW_MOMENTUM = {"outer.momentum": 0.5}
 HIGH_BETA2 = {"train.optimizer.betas": [0.9, 0.999]}
+COUPLED = {"train.optimizer.coupled_head": True}
+FRAGMENTS = {"sync.fragments": 5, "sync.pattern": "balanced"}
 ALONE, SYNCHRONOUS = "One worker", "Synchronous, 8 times the batch"
 DILOCO, TUNED = "DiLoCo, the paper's settings", "DiLoCo, tuned"
+FRAGMENTED = "DiLoCo, tuned, 5 fragments"
 
 
 def outer(lr: float, momentum: float) -> dict[str, float]:
     return {"outer.lr": lr, "outer.momentum": momentum}
+
+
+def decay(weight_decay: float) -> dict[str, float]:
+    return {"train.optimizer.weight_decay": weight_decay}
 
 
 def sparsified(run: Run, outer_lr: float = 7) -> Run:
@@ -31,33 +39,76 @@ def baseline(run: Run, batch: int = 1) -> Run:
     return run.but(AVERAGING | {"sync.up": "fp32"}, workers=1, batch=batch, shards="all")
 
 
-def sweep(run: Run, *rates: float) -> list[Run]:
-    return [run.but(lr=lr) for lr in rates]
+def sweep(run: Run, *settings: tuple[dict[str, Any], list[float]]) -> list[Run]:
+    """Returns the run with each set of keys, at each of its inner rates."""
+    return [run.but(keys, lr=lr) for keys, rates in settings for lr in rates]
 
 
+FAST_OUTER = outer(1.1, 0.85) | HIGH_BETA2
 SWEEPS = {
     50: {
-        ALONE: sweep(baseline(SHORT), 0.002, 0.004, 0.008)
-        + sweep(baseline(SHORT).but(HIGH_BETA2), 0.004),
-        SYNCHRONOUS: sweep(baseline(SHORT, 8), 0.004, 0.008, 0.016)
-        + sweep(baseline(SHORT, 8).but(HIGH_BETA2), 0.008),
-        DILOCO: sweep(SHORT, 0.001, 0.002, 0.004),
-        TUNED: sweep(SHORT.but(outer(1.0, 0.8)), 0.002, 0.004)
-        + sweep(SHORT.but(outer(1.0, 0.8)).but(HIGH_BETA2), 0.004)
-        + sweep(SHORT.but(outer(1.4, 0.65)), 0.004),
+        ALONE: sweep(
+            baseline(SHORT),
+            ({}, [0.002, 0.004, 0.008]),
+            (HIGH_BETA2, [0.004]),
+            (HIGH_BETA2 | decay(0.05), [0.004]),
+            (HIGH_BETA2 | decay(0.02), [0.004, 0.008]),
+        ),
+        SYNCHRONOUS: sweep(
+            baseline(SHORT, 8),
+            ({}, [0.004, 0.008, 0.016]),
+            (decay(0.2), [0.008]),
+            (HIGH_BETA2, [0.008]),
+            (HIGH_BETA2 | decay(0.05), [0.008, 0.016]),
+            (HIGH_BETA2 | decay(0.02), [0.008]),
+        ),
+        DILOCO: sweep(SHORT, ({}, [0.001, 0.002, 0.004])),
+        TUNED: sweep(
+            SHORT,
+            (outer(1.0, 0.8), [0.002, 0.004]),
+            (outer(1.0, 0.8) | HIGH_BETA2, [0.004]),
+            (FAST_OUTER | decay(0.04), [0.003]),
+            (FAST_OUTER | decay(0.02), [0.003]),
+        ),
+        FRAGMENTED: sweep(
+            SHORT.but(FRAGMENTS),
+            (FAST_OUTER | decay(0.04), [0.003]),
+            (FAST_OUTER | decay(0.02), [0.003]),
+        ),
     },
     500: {
-        ALONE: sweep(baseline(LONG), 0.0005, 0.001, 0.002)
-        + sweep(baseline(LONG).but(HIGH_BETA2), 0.001, 0.002),
-        SYNCHRONOUS: sweep(baseline(LONG, 8), 0.002, 0.004, 0.008)
-        + sweep(baseline(LONG, 8).but(HIGH_BETA2), 0.004),
-        DILOCO: sweep(LONG, 0.00025, 0.0005, 0.001),
-        TUNED: sweep(LONG.but(outer(1.0, 0.7)), 0.001)
-        + sweep(LONG.but(outer(1.0, 0.7)).but(HIGH_BETA2), 0.001),
+        ALONE: sweep(
+            baseline(LONG),
+            ({}, [0.0005, 0.001, 0.002]),
+            (HIGH_BETA2, [0.001, 0.002]),
+            (HIGH_BETA2 | decay(0.02), [0.001, 0.002]),
+            (HIGH_BETA2 | decay(0.01), [0.002]),
+            (HIGH_BETA2 | decay(0.005), [0.004]),
+        ),
+        SYNCHRONOUS: sweep(
+            baseline(LONG, 8),
+            ({}, [0.002, 0.004, 0.008]),
+            (HIGH_BETA2, [0.004]),
+            (HIGH_BETA2 | decay(0.04), [0.004]),
+            (HIGH_BETA2 | decay(0.02), [0.004, 0.008]),
+        ),
+        DILOCO: sweep(LONG, ({}, [0.00025, 0.0005, 0.001])),
+        TUNED: sweep(
+            LONG,
+            (outer(1.0, 0.7) | HIGH_BETA2, [0.001]),
+            (FAST_OUTER | decay(0.01), [0.0007]),
+            (outer(1.1, 0.88) | HIGH_BETA2 | decay(0.015), [0.001]),
+        ),
+        FRAGMENTED: sweep(
+            LONG.but(FRAGMENTS),
+            (outer(1.1, 0.8) | HIGH_BETA2 | decay(0.005), [0.0015]),
+            (FAST_OUTER | decay(0.01), [0.001]),
+            (outer(1.1, 0.88) | HIGH_BETA2 | decay(0.015), [0.001]),
+        ),
     },
 }
 SEEDS = {50: (1, 2, 3), 500: (1,)}
-PUBLISHED_PERPLEXITY = {ALONE: "16.23", SYNCHRONOUS: "15.30", DILOCO: "15.02", TUNED: ""}
+PUBLISHED_PERPLEXITY = {ALONE: "16.23", SYNCHRONOUS: "15.30", DILOCO: "15.02"}
 TRAFFIC = "MB per worker, up / down"
 
 
@@ -102,7 +153,7 @@ def main_table(lab: Lab) -> Report:
         for method, own in losses.items():
             paired = zip(own, losses[ALONE], losses[SYNCHRONOUS], strict=True)
             shares = [(alone - loss) / (alone - best) for loss, alone, best in paired]
-            paper = PUBLISHED_PERPLEXITY[method] if interval == LONG.interval else ""
+            paper = PUBLISHED_PERPLEXITY.get(method, "") if interval == LONG.interval else ""
             rows.append(
                 [interval, method, mean_and_spread(own, 3), mean_and_spread(shares, 2), paper]
             )
@@ -117,6 +168,10 @@ def variant(run: Run) -> str:
         parts.append(f"outer {run.keys['outer.lr']} / {run.keys['outer.momentum']}")
     if betas := run.keys.get("train.optimizer.betas"):
         parts.append(f"beta2 {betas[1]}")
+    if weight_decay := run.keys.get("train.optimizer.weight_decay"):
+        parts.append(f"decay {weight_decay}")
+    if COUPLED.items() <= run.keys.items():
+        parts.append("`coupled_head`")
     return ", ".join(parts) or "defaults"
 
 
@@ -151,17 +206,22 @@ def workers(lab: Lab) -> Report:
 
 
 def shards(lab: Lab) -> Report:
+    small, tiny = SHORT.but(FAST_OUTER | decay(0.02), lr=0.003), TINY.but(lr=0.002)
+    untied = tiny.but({"model.tied": False}, pretrain_steps=0)
+    cases = [("Small", tuned(lab), "half"), ("Small", tuned(lab), "kind")]
+    for model, run in {"Small": small, "Tiny": tiny, "Tiny, untied": untied}.items():
+        cases += [(model, run, "kind"), (model, run.but(COUPLED), "kind")]
     labels = {"half": "Half mixed", "kind": "One kind each"}
-    cases = [(tuned(lab), "half"), (tuned(lab), "kind")]
-    cases.append((tuned(lab, TUNED).but(HIGH_BETA2), "kind"))
-    cases += [(TINY.but(keys, lr=0.002), "kind") for keys in ({}, HIGH_BETA2)]
-    rows, runs = [], {"iid, defaults": tuned(lab)}
-    for iid, split in cases:
-        run = iid.but(shards=split)
-        change = f"{lab.loss(run) / lab.loss(iid) - 1:+.2%}"
-        rows.append([run.size, labels[split], variant(run), lab.loss(iid), lab.loss(run), change])
-        if run.size == SHORT.size:
-            runs[f"{labels[split]}, {variant(run)}"] = run
+    rows = []
+    for model, iid, split in cases:
+        before, after = lab.loss(iid), lab.loss(iid.but(shards=split))
+        change = f"{after / before - 1:+.2%}"
+        rows.append([model, labels[split], variant(iid), before, after, change])
+    runs = {
+        "iid": small,
+        "Non-iid": small.but(shards="kind"),
+        "Non-iid, coupled_head": small.but(COUPLED, shards="kind"),
+    }
     panel = curves(lab, "Different text on each worker", runs)
     return Report(["Model", "Shards", "Settings", "iid", "Non-iid", "Change"], rows, [panel])
 
@@ -203,13 +263,14 @@ def momentum(lab: Lab) -> Report:
 def sparse(lab: Lab) -> Report:
     cases = [tuned(lab).but(seed=seed) for seed in SEEDS[50]]
     cases += [TINY.but(lr=0.002), TINY.but(lr=0.002, interval=30, workers=32, shards="all")]
+    cases.append(TINY.but(batch=16, interval=15))
     rows = []
     for run in cases:
         dense, result = lab.loss(run), lab.result(sparsified(run))
-        case = [run.size, run.workers, run.interval, run.seed]
+        case = [run.size, run.batch_tokens, run.workers, run.interval, run.seed]
         change = f"{result.loss / dense - 1:+.2%}"
         rows.append([*case, dense, result.loss, change, traffic(result)])
-    header = ["Model", "Workers", "H", "Seed", "`diloco`", "`sparse`", "Change", TRAFFIC]
+    header = ["Model", "Batch", "Workers", "H", "Seed", "`diloco`", "`sparse`", "Change", TRAFFIC]
     runs = {"diloco": cases[0], "sparse": sparsified(cases[0]), ALONE: tuned(lab, ALONE)}
     return Report(header, rows, [curves(lab, "Sparse updates", runs)])
 

@@ -43,7 +43,7 @@ class Report:
             axes.set(title=panel.title, xlabel=panel.x_label, ylabel=panel.y_label)
             axes.spines[["top", "right"]].set_visible(False)
         handles, labels = figure.axes[0].get_legend_handles_labels()  # The same in all panels.
-        figure.legend(handles, labels, loc="outside lower center", ncols=2 * count, frameon=False)
+        figure.legend(handles, labels, loc="outside lower center", ncols=count + 1, frameon=False)
         with matplotlib.rc_context({"svg.fonttype": "none", "svg.hashsalt": "diloco"}):
             figure.savefig(file, metadata={"Date": None})
 

@@ -2,24 +2,14 @@
 #include "absl/strings/match.h"
 #include "coordinator/config/config.h"
 #include "tests/support/catch.h"
-#include "tests/support/fault_file_system.h"
+#include "tests/unit/config/parse_run.h"
 
 namespace diloco {
 namespace {
 
 using Code = absl::StatusCode;
 
-RunConfig Base() {
-  FaultFileSystem fs;
-  const auto loaded = ParseRunConfig(
-      &fs, "run.yaml",
-      "run: {name: kjv}\n"
-      "model: {layers: 2, hidden: 64, heads: 4, ffn: 172, vocab: 512}\n"
-      "data: {seq_len: 64}\n"
-      "train: {tokens: 100M, batch_tokens: 512}\n");
-  REQUIRE(loaded.ok());
-  return loaded->config;
-}
+RunConfig Base() { return Good(kRunBase); }
 
 void Refused(const std::string& key, const std::string& value, Code code,
              const std::string& words) {

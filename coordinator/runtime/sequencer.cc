@@ -1,6 +1,7 @@
 #include "coordinator/runtime/sequencer.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
@@ -122,12 +123,20 @@ absl::Status Sequencer::Apply(const Event& event,
   if (options_.state.settings.applied != settings) {
     options_.policy = options_.policy_of(options_.state);
   }
-  if (trouble && !decision.reason.empty()) {
-    DILOCO_LOG(WARNING) << decision.reason << " run=" << options_.state.run;
-  } else if (!decision.reason.empty()) {
-    DILOCO_LOG(INFO) << decision.reason << " run=" << options_.state.run;
+  if (!decision.reason.empty()) {
+    unlogged_.push_back({std::move(decision.reason), trouble});
   }
   return absl::OkStatus();
+}
+
+void Sequencer::LogDecisions() {
+  for (const auto& [reason, trouble] : std::exchange(unlogged_, {})) {
+    if (trouble) {
+      DILOCO_LOG(WARNING) << reason << " run=" << options_.state.run;
+    } else {
+      DILOCO_LOG(INFO) << reason << " run=" << options_.state.run;
+    }
+  }
 }
 
 bool Sequencer::CommitOrWait() {
@@ -232,6 +241,7 @@ void Sequencer::Loop() {
       stopping_ = true;
       stopping = true;
     }
+    if (!broken) LogDecisions();
     if (!broken && !applied.empty()) options_.on_durable(applied);
     for (Answer& answer : answers) {
       if (!answer.reply) continue;

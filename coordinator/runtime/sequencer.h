@@ -107,6 +107,11 @@ class Sequencer {
     std::function<void(bool)> closure;
   };
 
+  struct LogLine {
+    std::string reason;
+    bool trouble = false;
+  };
+
   // Calls start(done), and returns what another thread then gives to `done`.
   template <typename T>
   T Await(const std::function<void(std::function<void(T)>)>& start);
@@ -118,8 +123,12 @@ class Sequencer {
   // Whoever waits for this process has not been silent for that time, and no
   // deadline ran: soft instants move along.
   bool CommitOrWait();
+  // Scripts act on these lines, so a decision is logged only once it is
+  // durable.
+  void LogDecisions();
 
   Options options_;
+  std::vector<LogLine> unlogged_;  // It belongs to the thread.
   std::unique_ptr<Threads::Thread> thread_;
   mutable Mutex mu_;
   WaitPoint wake_{options_.threads};

@@ -7,6 +7,7 @@
 #include "common/base/clock.h"
 #include "tests/component/coordinator/test_run.h"
 #include "tests/support/catch.h"
+#include "tests/support/logged_by.h"
 
 namespace diloco {
 namespace {
@@ -62,6 +63,26 @@ TEST_CASE("C7.1 while the disk is full the run stays on its round") {
   }
   CHECK(CountFacts<WorkerDeparted>(run) == 0);
   CHECK(CountFacts<RoundClosed>(run) == 0);
+}
+
+TEST_CASE("a decision is logged only once it is durable") {
+  TestRun run(2);
+  REQUIRE(run.Start().ok());
+  run.JoinAll();
+  run.fs.set_space(run.fs.bytes_used());
+  std::promise<absl::Status> paused;
+  const std::string before = testing::LoggedBy([&] {
+    run.coordinator->Admin(
+        PauseEvent{true, "lunch"},
+        [&](const absl::Status& status) { paused.set_value(status); });
+    run.AwaitTrouble();
+  });
+  const std::string after = testing::LoggedBy([&] {
+    run.fs.set_space(UINT64_MAX);
+    paused.get_future().wait();
+  });
+  CHECK_FALSE(absl::StrContains(before, "lunch"));
+  CHECK(absl::StrContains(after, "lunch"));
 }
 
 TEST_CASE("a beat that waited for the disk counts before silence does") {

@@ -2,17 +2,14 @@
 #ifndef TESTS_UNIT_DATA_DATA_FILES_H_
 #define TESTS_UNIT_DATA_DATA_FILES_H_
 
-#include <fcntl.h>
-#include <unistd.h>
-
 #include <cstdint>
 #include <cstring>
-#include <functional>
 #include <string>
 #include <vector>
 
 #include "common/base/logging.h"
 #include "common/io/file_system.h"
+#include "tests/support/logged_by.h"
 #include "tests/support/temp_dir.h"
 
 namespace diloco::testing {
@@ -40,19 +37,6 @@ inline std::string LlmCHeader(int32_t magic, int32_t version, int32_t count) {
   header[1] = version;
   header[2] = count;
   return Bytes(header);
-}
-
-// What `work` writes to stderr.
-inline std::string LoggedBy(const std::function<void()>& work) {
-  const TempDir dir;
-  const int kept = dup(STDERR_FILENO);
-  const int file = open(dir.File("log").c_str(), O_WRONLY | O_CREAT, 0600);
-  DILOCO_CHECK(dup2(file, STDERR_FILENO) >= 0);
-  work();
-  DILOCO_CHECK(dup2(kept, STDERR_FILENO) >= 0);
-  close(file);
-  close(kept);
-  return *ReadFile(kFs, dir.File("log"));
 }
 
 }  // namespace diloco::testing

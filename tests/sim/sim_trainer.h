@@ -60,7 +60,7 @@ class SimTrainer final : public FakeTrainer {
   }
   absl::Status Adopt(uint32_t fragment, const Values& values, MergeMode mode,
                      float mix) override {
-    if (mode == MergeMode::kMix) Merged(fragment, mix);
+    Merged(fragment, mode, mix);
     return FakeTrainer::Adopt(fragment, values, mode, mix);
   }
   absl::Status Rewind(uint32_t fragment) override {
@@ -75,7 +75,7 @@ class SimTrainer final : public FakeTrainer {
   absl::Status Merge(uint32_t fragment, const PartReader& change,
                      MergeMode mode, float mix) override {
     if (hooks_.keep_delivered) mode = MergeMode::kCarry;
-    if (mode == MergeMode::kMix) Merged(fragment, mix);
+    Merged(fragment, mode, mix);
     return FakeTrainer::Merge(fragment, change, mode, mix);
   }
   // The numbers travel with the checkpoint, in two exact halves each.
@@ -111,11 +111,12 @@ class SimTrainer final : public FakeTrainer {
  private:
   // What was taken is folded; with no share of the local values nothing of
   // what came after it is left either.
-  void Merged(uint32_t fragment, float mix) {
-    if (mix == 1) return;  // Of local values all is left.
+  void Merged(uint32_t fragment, MergeMode mode, float mix) {
+    // Of local values all is left.
+    if (mode == MergeMode::kCarry || mix == 1) return;
     StepIds& window = windows_[fragment];
     StepIds& taken = taken_[fragment];
-    if (mix > 0 && !taken.empty()) {
+    if ((mix > 0 || mode == MergeMode::kMixTaken) && !taken.empty()) {
       window.erase(window.begin(),
                    window.begin() + static_cast<int64_t>(taken.size()));
     } else {

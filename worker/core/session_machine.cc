@@ -98,6 +98,20 @@ struct Standing {
   std::pair<uint64_t, uint32_t> waits_for{0, 0};
 };
 
+// Returns how far `steps` of this worker take it on the run's axis. A lease
+// that began in mid-round has few steps for a whole round and would overstate
+// that.
+uint64_t RunSteps(const ViewInput& view, uint64_t steps) {
+  uint64_t least = std::numeric_limits<uint64_t>::max();
+  for (const ViewInput::Fragment& fragment : view.fragments) {
+    const std::optional<LeaseView>& lease = fragment.lease;
+    if (!lease.has_value() || lease->steps == 0) continue;
+    least = std::min(least,
+                     steps * std::max(1u, lease->round_steps) / lease->steps);
+  }
+  return least;
+}
+
 Standing StandingOf(const LocalState& local, const ViewInput& view,
                     const SyncRules& rules) {
   Standing standing;
@@ -111,7 +125,7 @@ Standing StandingOf(const LocalState& local, const ViewInput& view,
     const auto due = static_cast<int64_t>(lease->due_step);
     const uint64_t pace = std::max<uint64_t>(1, lease->round_steps);
     if (IsTaken(held)) {
-      const uint64_t since = held.ahead.steps * pace / lease->steps;
+      const uint64_t since = RunSteps(view, held.ahead.steps);
       standing.step =
           std::max(standing.step, due + static_cast<int64_t>(since));
       if (!MayRunAhead(held, rules) && !IsThrough(held, rules)) {
@@ -280,6 +294,12 @@ bool IsTaken(const HeldFragment& fragment) {
   return fragment.window.round != 0 &&
          (fragment.window.delivered ||
           fragment.taken_round == fragment.window.round);
+}
+
+bool KeepsStepsAhead(const HeldFragment& fragment) {
+  return fragment.window.delivered && !fragment.window.last &&
+         fragment.overwritable.has_value() &&
+         fragment.ahead.steps > *fragment.overwritable;
 }
 
 bool WindowFits(uint32_t steps, double step_seconds, double hand_in_seconds,
@@ -461,6 +481,7 @@ void BeginWindow(HeldFragment& fragment, const LeaseView& lease, bool carry) {
 
 void FinishCatchUp(HeldFragment& fragment, uint64_t version, bool carry) {
   fragment.version = version;
+  fragment.overwritable.reset();
   Window& window = fragment.window;
   if (carry) {
     Append(window, fragment.ahead);

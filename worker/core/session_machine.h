@@ -64,6 +64,10 @@ struct HeldFragment {
   bool only_downloading = false;  // It is busy, but not with its update.
   // Downloads in a row that a newer version overtook, in this process.
   uint32_t outrun = 0;
+  // Where merges slip, the merge overwrites at most so many steps of `ahead`.
+  // If there are more, it keeps them all. This is absent unless the trainer of
+  // this process has kept the values of the take.
+  std::optional<uint32_t> overwritable = std::nullopt;
 };
 
 struct LocalState {
@@ -142,6 +146,10 @@ bool AwaitsResult(const HeldFragment& fragment, uint64_t version);
 // The update of the fragment's window was taken; what is trained goes into
 // `ahead`.
 bool IsTaken(const HeldFragment& fragment);
+
+// Returns whether the merge of the fragment's own round keeps all steps that
+// were trained since the take.
+bool KeepsStepsAhead(const HeldFragment& fragment);
 
 // Whether `steps` more inner steps, and handing their update in, are predicted
 // to be done within `left`. What was not measured yet is not predicted.

@@ -376,7 +376,7 @@ absl::Status Agent::Begin(const LeaseView& lease, bool carry) {
   }
   BeginWindow(fragment, lease, carry);
   outbox_.ForgetSpooled(lease.fragment);
-  if (fragment.window.steps_done == 0) steps_.RestartTiming();
+  if (lease.fragment == 0) steps_.RestartTiming();
   return outbox_.ReturnResidual(lease.fragment);
 }
 

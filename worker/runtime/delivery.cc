@@ -110,10 +110,20 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
   spooled.data_end = data_end;
   spooled.stretches = s_.local.fragments[lease.fragment].stretches;
   // Without overlap no step is trained meanwhile, so a copy would gain nothing.
-  const Trainer::TakeOptions take = {.copy = s_.joined.settings.overlap > 0,
-                                     .flatten = s_.joined.settings.flatten};
+  const RunSettings& settings = s_.joined.settings;
+  const Trainer::TakeOptions take = {
+      .copy = settings.overlap > 0,
+      .flatten = settings.flatten,
+      .keep = settings.merge == MergeMode::kSlip};
   ASSIGN_OR_RETURN(const Trainer::Ticket ticket,
                    s_.trainer->Take(lease.fragment, take));
+  std::optional<uint32_t>& overwritable =
+      s_.local.fragments[lease.fragment].overwritable;
+  overwritable.reset();
+  // The overlap would be too large a part of a slow worker's shorter lease.
+  if (take.keep) {
+    overwritable = lease.steps < lease.round_steps ? 0 : settings.overlap;
+  }
   const PartHeader header{spooled.codec, lease.fragment, 0,
                           s_.layout.fragments[lease.fragment].elements};
   PartEncoding encoding = MakeEncoding(lease.fragment, lease.round);
@@ -321,6 +331,8 @@ absl::Status Outbox::TakeOverOutcome(uint32_t fragment, const Sent& sent) {
                         << spooled.round << " worker=" << s_.options.worker
                         << " reason=\"" << outcome.reason << "\"";
       window.delivered = true;
+      // What was trained on top of it is no better.
+      s_.local.fragments[fragment].overwritable.reset();
       copy.residual.NotCounted();
       break;
     case UploadOutcome::Kind::kLate:

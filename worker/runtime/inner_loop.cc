@@ -148,7 +148,10 @@ absl::Status InnerSteps::TrainStep(const RunView& view) {
   if (window.steps_done > 1) {
     window_seconds_ += seconds;
     ++window_timed_;
-    s_.progress.step_seconds = window_seconds_ / window_timed_;
+    // Leases follow this rate, which a few steps would make too noisy.
+    if (2 * window_timed_ >= timed_before_) {
+      s_.progress.step_seconds = window_seconds_ / window_timed_;
+    }
   }
   s_.progress.loss = result.loss;
   s_.progress.grad_norm = result.grad_norm;

@@ -32,7 +32,10 @@ class InnerSteps {
   uint32_t ramp_left() const { return ramp_left_; }
   void set_ramp_left(uint32_t steps) { ramp_left_ = steps; }
 
-  void RestartTiming() { window_seconds_ = window_timed_ = 0; }
+  void RestartTiming() {
+    timed_before_ = window_timed_;
+    window_seconds_ = window_timed_ = 0;
+  }
   absl::Status TrainStep(const RunView& view);
   // Measures the step time of a new worker with steps at learning rate 0.
   absl::Status TimeSteps();
@@ -48,6 +51,7 @@ class InnerSteps {
   Instant last_log_;
   double window_seconds_ = 0;  // Of steps after the window's first.
   uint32_t window_timed_ = 0;
+  uint32_t timed_before_ = 0;  // The window before had so many.
 };
 
 }  // namespace diloco

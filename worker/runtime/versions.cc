@@ -115,12 +115,14 @@ absl::Status Inbox::ApplyFiles(uint32_t fragment,
       s_.local.evaluated.clear();
       continue;
     }
-    RETURN_IF_ERROR(ApplyFile(
-        fragment, fetched,
-        carry ? Trainer::MergeMode::kCarry : Trainer::MergeMode::kMix, mix));
-    // Where merges slip any number of steps may have been made since the take.
-    // Of those that are overwritten now there is nothing to hand in.
-    if (s_.joined.settings.merge == MergeMode::kSlip && mix == 0 && !carry) {
+    const Trainer::MergeMode mode = carry ? Trainer::MergeMode::kCarry
+                                    : KeepsStepsAhead(held)
+                                        ? Trainer::MergeMode::kMixTaken
+                                        : Trainer::MergeMode::kMix;
+    RETURN_IF_ERROR(ApplyFile(fragment, fetched, mode, mix));
+    // Where merges slip, the steps that are overwritten now are not submitted.
+    if (s_.joined.settings.merge == MergeMode::kSlip && mix == 0 &&
+        mode == Trainer::MergeMode::kMix) {
       held.ahead = Window{};
     }
     FinishCatchUp(held, fetched.file.version, carry);

@@ -40,7 +40,23 @@ void AddFrame(const PartReader& reader, int64_t frame, absl::Span<float> sums,
 }
 
 bool KeepsLocal(Trainer::MergeMode mode, float mix) {
-  return mode == Trainer::MergeMode::kCarry || mix != 0;
+  return mode != Trainer::MergeMode::kMix || mix != 0;
+}
+
+// Moves `local` by as much as mixing would move `taken`.
+void MixTaken(float mix, absl::Span<const float> anchor,
+              absl::Span<const float> taken, absl::Span<float> local) {
+  std::array<float, 2048> tile;
+  for (size_t at = 0; at < local.size(); at += tile.size()) {
+    const absl::Span<float> part = local.subspan(at, tile.size());
+    const absl::Span<float> move(tile.data(), part.size());
+    Difference(anchor.subspan(at, part.size()), taken.subspan(at, part.size()),
+               move);
+    if (mix != 0) {
+      for (float& value : move) value *= 1 - mix;
+    }
+    AddInto(move, part);
+  }
 }
 
 }  // namespace
@@ -51,7 +67,8 @@ Anchors::Anchors(const Layout& layout, Parameters* local)
       values_(layout.elements),
       pinned_(local->Pin(values_.span())),
       staging_(layout, local),
-      taken_(layout.fragments.size()) {}
+      taken_(layout.fragments.size()),
+      kept_(layout.fragments.size()) {}
 
 absl::Status Anchors::Check(uint32_t fragment) const {
   if (fragment < layout_.fragments.size()) return absl::OkStatus();
@@ -77,6 +94,14 @@ absl::Status Anchors::Check(uint32_t fragment, const PartReader& change) const {
                      ", expected fragment ", fragment, " from element 0"));
   }
   return change.Verify();
+}
+
+absl::Status Anchors::Check(uint32_t fragment, Trainer::MergeMode mode) const {
+  if (mode != Trainer::MergeMode::kMixTaken || kept_[fragment] != nullptr) {
+    return absl::OkStatus();
+  }
+  return absl::FailedPreconditionError(
+      absl::StrCat("the values of fragment ", fragment, " were not kept"));
 }
 
 absl::Span<float> Anchors::Of(uint32_t fragment) const {
@@ -167,14 +192,22 @@ absl::StatusOr<Trainer::Ticket> Anchors::Take(uint32_t fragment,
     return absl::FailedPreconditionError(absl::StrCat(
         "fragment ", fragment, " is taken already and not yet encoded"));
   }
-  if (!options.copy) return Trainer::Ticket{fragment, options};
   const FragmentSpec& spec = layout_.fragments[fragment];
-  std::unique_ptr<StagingPool::Buffer> buffer = staging_.Acquire();
-  const absl::Span<float> taken = buffer->values.span().first(spec.elements);
-  std::vector<float> matrix;
-  RETURN_IF_ERROR(options.flatten ? ReadFlattened(spec.first, taken, matrix)
-                                  : local_->ReadParameters(spec.first, taken));
-  taken_[fragment] = std::move(buffer);
+  kept_[fragment].reset();
+  std::shared_ptr<StagingPool::Buffer> buffer;
+  if (options.keep || (options.copy && !options.flatten)) {
+    buffer = staging_.Acquire();
+    RETURN_IF_ERROR(local_->ReadParameters(
+        spec.first, buffer->values.span().first(spec.elements)));
+    if (options.keep) kept_[fragment] = buffer;
+  }
+  if (options.copy && options.flatten) {
+    buffer = staging_.Acquire();
+    std::vector<float> matrix;
+    RETURN_IF_ERROR(ReadFlattened(
+        spec.first, buffer->values.span().first(spec.elements), matrix));
+  }
+  if (options.copy) taken_[fragment] = std::move(buffer);
   return Trainer::Ticket{fragment, options};
 }
 
@@ -195,22 +228,20 @@ absl::Status Anchors::Encode(Trainer::Ticket ticket, PartWriter& writer) {
                  : ReadDelta(spec.first + at, delta);
     });
   }
-  std::unique_ptr<StagingPool::Buffer> buffer =
+  const std::shared_ptr<StagingPool::Buffer> buffer =
       std::move(taken_[ticket.fragment]);
   if (buffer == nullptr) {
     return absl::FailedPreconditionError(
         absl::StrCat("fragment ", ticket.fragment, " is not taken"));
   }
   const absl::Span<float> taken = buffer->values.span().first(spec.elements);
-  absl::Status status =
-      ticket.options.flatten
-          ? writer.Append(taken)
-          : append([&](int64_t at, absl::Span<float> delta) {
-              Subtract(spec.first + at, taken.subspan(at, delta.size()), delta);
-              return absl::OkStatus();
-            });
-  staging_.Release(std::move(buffer));
-  return status;
+  return ticket.options.flatten
+             ? writer.Append(taken)
+             : append([&](int64_t at, absl::Span<float> delta) {
+                 Subtract(spec.first + at, taken.subspan(at, delta.size()),
+                          delta);
+                 return absl::OkStatus();
+               });
 }
 
 template <typename Move>
@@ -229,15 +260,27 @@ absl::Status Anchors::MovePiece(uint32_t fragment, int64_t first, size_t count,
   const absl::Span<float> local(local_piece_);
   RETURN_IF_ERROR(local_->ReadParameters(first, local));
   const int64_t trained = FirstBufferElement(layout_, fragment) - first;
+  const int64_t in_fragment = first - layout_.fragments[fragment].first;
   ForFrames(count, [&](size_t begin, size_t size) {
     move(begin, size, [&](size_t in_frame, absl::Span<const float> change) {
       const size_t at = begin + in_frame;
-      if (mode == Trainer::MergeMode::kMix)
-        return MixInto(mix, anchor.subspan(at, change.size()),
-                       local.subspan(at, change.size()));
-      change = change.subspan(
-          0, std::max<int64_t>(0, trained - static_cast<int64_t>(at)));
-      AddInto(change, local.subspan(at, change.size()));
+      // A buffer is a statistic, to which no difference may be added.
+      const size_t moved =
+          mode == Trainer::MergeMode::kMix
+              ? 0
+              : std::clamp<int64_t>(trained - static_cast<int64_t>(at), 0,
+                                    std::ssize(change));
+      if (mode == Trainer::MergeMode::kCarry) {
+        return AddInto(change.first(moved), local.subspan(at, moved));
+      }
+      if (moved > 0) {
+        MixTaken(
+            mix, anchor.subspan(at, moved),
+            kept_[fragment]->values.span().subspan(in_fragment + at, moved),
+            local.subspan(at, moved));
+      }
+      MixInto(mix, anchor.subspan(at + moved, change.size() - moved),
+              local.subspan(at + moved, change.size() - moved));
     });
   });
   return local_->WriteParameters(first, local);
@@ -246,6 +289,7 @@ absl::Status Anchors::MovePiece(uint32_t fragment, int64_t first, size_t count,
 absl::Status Anchors::Merge(uint32_t fragment, const PartReader& change,
                             Trainer::MergeMode mode, float mix) {
   RETURN_IF_ERROR(Check(fragment, change));
+  RETURN_IF_ERROR(Check(fragment, mode));
   const absl::Span<float> all = Of(fragment);
   const size_t stride = FramesAtOnce() * kFrameElements;
   for (size_t at = 0; at < all.size(); at += stride) {
@@ -257,6 +301,7 @@ absl::Status Anchors::Merge(uint32_t fragment, const PartReader& change,
                               std::min(stride, all.size() - at), mode, mix,
                               add));
   }
+  if (mix < 1) kept_[fragment].reset();
   return absl::OkStatus();
 }
 
@@ -283,7 +328,8 @@ absl::StatusOr<Digest> Anchors::DigestAfter(uint32_t fragment,
 absl::Status Anchors::Adopt(uint32_t fragment, const Values& values,
                             Trainer::MergeMode mode, float mix) {
   RETURN_IF_ERROR(Check(fragment, values.size()));
-  return values.ForEachPiece([&](int64_t at, absl::Span<const float> piece) {
+  RETURN_IF_ERROR(Check(fragment, mode));
+  const auto adopt = [&](int64_t at, absl::Span<const float> piece) {
     const int64_t first = layout_.fragments[fragment].first + at;
     change_piece_.resize(piece.size());
     const auto replace = [&](size_t begin, size_t count, const auto& follow) {
@@ -295,7 +341,10 @@ absl::Status Anchors::Adopt(uint32_t fragment, const Values& values,
       follow(0, change);
     };
     return MovePiece(fragment, first, piece.size(), mode, mix, replace);
-  });
+  };
+  RETURN_IF_ERROR(values.ForEachPiece(adopt));
+  if (mix < 1) kept_[fragment].reset();
+  return absl::OkStatus();
 }
 
 Digest Anchors::AnchorDigest(uint32_t fragment) const {

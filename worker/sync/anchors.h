@@ -48,6 +48,7 @@ class Anchors {
   absl::Status Check(uint32_t fragment) const;
   absl::Status Check(uint32_t fragment, size_t elements) const;
   absl::Status Check(uint32_t fragment, const PartReader& change) const;
+  absl::Status Check(uint32_t fragment, Trainer::MergeMode mode) const;
   absl::Span<float> Of(uint32_t fragment) const;
   void Set(int64_t first, absl::Span<const float> values);
   // `local` and `delta` may be the same memory.
@@ -74,7 +75,10 @@ class Anchors {
   StagingPool staging_;
   // By fragment; null without a ticket. Each holds the local parameters, or a
   // flattened update.
-  std::vector<std::unique_ptr<StagingPool::Buffer>> taken_;
+  std::vector<std::shared_ptr<StagingPool::Buffer>> taken_;
+  // These are the local parameters that TakeOptions::keep asked for. Only the
+  // training thread uses them.
+  std::vector<std::shared_ptr<StagingPool::Buffer>> kept_;
 };
 
 }  // namespace diloco

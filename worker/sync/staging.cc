@@ -10,24 +10,24 @@ StagingPool::StagingPool(const Layout& layout, Parameters* local)
                     .elements),
       local_(local) {}
 
-std::unique_ptr<StagingPool::Buffer> StagingPool::Acquire() {
+std::shared_ptr<StagingPool::Buffer> StagingPool::Acquire() {
+  std::unique_ptr<Buffer> buffer;
   {
     MutexLock lock(&mu_);
     if (!free_.empty()) {
-      std::unique_ptr<Buffer> buffer = std::move(free_.back());
+      buffer = std::move(free_.back());
       free_.pop_back();
-      return buffer;
     }
   }
-  auto buffer = std::make_unique<Buffer>();
-  buffer->values = PageBuffer(elements_);
-  buffer->pinned = local_->Pin(buffer->values.span());
-  return buffer;
-}
-
-void StagingPool::Release(std::unique_ptr<Buffer> buffer) {
-  MutexLock lock(&mu_);
-  free_.push_back(std::move(buffer));
+  if (buffer == nullptr) {
+    buffer = std::make_unique<Buffer>();
+    buffer->values = PageBuffer(elements_);
+    buffer->pinned = local_->Pin(buffer->values.span());
+  }
+  return {buffer.release(), [this](Buffer* returned) {
+            MutexLock lock(&mu_);
+            free_.emplace_back(returned);
+          }};
 }
 
 }  // namespace diloco

@@ -23,10 +23,9 @@ class StagingPool {
   // Each buffer holds the layout's largest fragment. `local` outlives the pool.
   StagingPool(const Layout& layout, Parameters* local);
 
-  // On the training thread.
-  std::unique_ptr<Buffer> Acquire();
-  // On any thread.
-  void Release(std::unique_ptr<Buffer> buffer);
+  // This runs on the training thread. The buffer returns to the pool when its
+  // last owner drops it, on any thread, and must not outlive the pool.
+  std::shared_ptr<Buffer> Acquire();
 
  private:
   const int64_t elements_;

@@ -59,6 +59,7 @@ class Trainer {
     // must be the next call, on the same thread.
     bool copy = false;
     bool flatten = false;  // As Parameters::Flatten.
+    bool keep = false;     // The local values are kept for kMixTaken.
   };
   struct Ticket {
     uint32_t fragment = 0;
@@ -76,6 +77,10 @@ class Trainer {
   enum class MergeMode {
     kMix,    // local = mix * local + (1 - mix) * anchor (MixInto).
     kCarry,  // local += change.
+    // As kMix for the values that the last Take kept, and what was trained
+    // since stays on top. FAILED_PRECONDITION if it kept none, or if a merge
+    // with a `mix` below 1 came between.
+    kMixTaken,
   };
   // Applies a decoded update blob. `mix`, 0..1, is the share of the local
   // values that kMix keeps: at 0 they are replaced. All frames are verified

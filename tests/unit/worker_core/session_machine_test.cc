@@ -525,6 +525,18 @@ TEST_CASE("nobody waits for a round while an earlier one waits for him") {
   CHECK(next.fragment == 0);
 }
 
+TEST_CASE("steps after a short late lease make no other fragment due") {
+  DueSteps run;
+  run.rules.slip = true;
+  run.lease(1).steps = 1;
+  run.lease(0).due_step = run.lease(1).due_step + 3;
+  run.Done(0, 1);
+  run.Done(1, 1);
+  run.Deliver(1);
+  CountStep(run.local, 10, 0.1, 1.0);
+  CHECK(run.Next().kind != Kind::kSubmit);
+}
+
 TEST_CASE("an empty window and a later round are not handed in early") {
   DueSteps run;
   run.lease(0).window_steps = 9;

@@ -26,7 +26,7 @@ void AdaptiveStep(const StepSpec& spec, const OuterTile& tile, double lr,
   constexpr float kLargestChange = 0x1p96f;
   const auto share = static_cast<float>(1 - spec.momentum);
   const auto eps = static_cast<float>(kAdaptiveParams[1].In(spec));
-  const auto rate = static_cast<float>(lr);
+  const auto rate = static_cast<float>(spec.share * lr);
   const auto bias = static_cast<float>(root_bias);
   const float* const __restrict g = tile.gradient.data();
   float* const __restrict m = tile.state[0].data();

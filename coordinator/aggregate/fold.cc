@@ -182,7 +182,7 @@ class OuterStep {
       : rule_(rule),
         spec_(spec),
         sgd_{static_cast<float>(spec.lr), static_cast<float>(spec.momentum),
-             spec.optimizer == "nesterov"},
+             spec.optimizer == "nesterov", spec.share},
         number_(layout.CountStep(state)) {
     for (int i = 0; i < rule.buffers; ++i) {
       buffers_.push_back(layout.Buffer(state, i));
@@ -350,7 +350,8 @@ absl::StatusOr<FoldResult> Fold(uint32_t fragment,
   {
     PartWriter blob(output.blob,
                     {codec_down, fragment, scope.first, std::ssize(theta)});
-    const Downlink downlink(codec_down, static_cast<float>(step.down_decay),
+    const Downlink downlink(codec_down,
+                            static_cast<float>(step.share * step.down_decay),
                             layout.Residual(outer_state));
     ASSIGN_OR_RETURN(result, FoldTiles({members, step, *merge, tensors, outer,
                                         downlink, scope.first},

@@ -27,18 +27,28 @@ struct Job {
   Job(absl::Span<const FoldInput> all, const OuterSettings& outer,
       uint64_t total_weight)
       : inputs(all),
-        divisor(1.0 / static_cast<double>(total_weight)),
+        divisor(outer.share / static_cast<double>(total_weight)),
         lr(outer.lr),
         mu(outer.momentum),
         mean_share(outer.nesterov ? 1.0f : 0.0f),
-        momentum_share(outer.nesterov ? outer.momentum : 1.0f) {}
+        momentum_share(outer.nesterov ? outer.momentum : 1.0f) {
+    if (outer.share == 1) return;
+    // The divisor has scaled the mean by the share already.
+    const double kept = 1 - outer.share * (1.0 - outer.momentum);
+    const double applied =
+        outer.share * outer.momentum / (outer.nesterov ? 1 : kept);
+    mu = static_cast<float>(kept);
+    mean_share = static_cast<float>(outer.nesterov ? 1 : 1 - applied);
+    momentum_share = static_cast<float>(applied);
+  }
 
   const absl::Span<const FoldInput> inputs;
   const double divisor;
-  const float lr, mu;
+  const float lr;
+  float mu;
   // One formula for both kinds of momentum, so that the loop has no branch:
   // Nesterov takes the mean plus mu times m, the plain kind m itself.
-  const float mean_share, momentum_share;
+  float mean_share, momentum_share;
 };
 
 // `n` is a multiple of kBlock.
@@ -161,7 +171,7 @@ double FoldTileOnPath(CpuPath path, absl::Span<const FoldInput> inputs,
   FoldRest(job, whole, momentum, change, lanes);
   double squares = 0;
   for (double lane : lanes) squares += lane;
-  return squares;
+  return squares / (outer.share * outer.share);
 }
 
 double FoldTile(absl::Span<const FoldInput> inputs, const OuterSettings& outer,

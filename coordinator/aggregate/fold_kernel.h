@@ -15,6 +15,7 @@ struct OuterSettings {
   float lr = 0.7f;
   float momentum = 0.9f;
   bool nesterov = true;
+  double share = 1;  // As in StepSpec.
 };
 
 struct FoldInput {
@@ -33,6 +34,15 @@ struct FoldInput {
 // order of inputs; mean = float(S * (1 / W)) with 1 / W rounded once per call;
 // then the outer step in float, each operation rounded. For fp16 deltas of
 // equal weight S is exact up to 2^12 inputs, whatever their order.
+//
+// A step of share s below 1 moves the momentum by s times what a whole step
+// would, and the model by s times the whole step's formula:
+//
+//   m' = m + s (mean - (1 - mu) m)
+//   c  = -s lr (mean + mu m')     with Nesterov, otherwise with m for m'
+//
+// A steady mean thus has the same momentum, and the same change for each whole
+// step, however the steps are divided.
 double FoldTile(absl::Span<const FoldInput> inputs, const OuterSettings& outer,
                 absl::Span<float> momentum, absl::Span<float> change);
 double FoldTileOnPath(CpuPath path, absl::Span<const FoldInput> inputs,

@@ -109,6 +109,11 @@ std::string Text(const v1::RoundExtendedFact& fact) {
   return text;
 }
 
+std::string Text(const v1::UpdatesRequestedFact& fact) {
+  return absl::StrCat(RoundText(fact), ": last call for ",
+                      absl::StrJoin(fact.workers(), ", "));
+}
+
 std::string Text(const v1::UpdateCommittedFact& fact) {
   return absl::StrFormat(
       "%s: update of %s accepted, %s tokens, loss %s, norm %.3g, %s",
@@ -228,6 +233,8 @@ std::string FactText(const v1::Record& record) {
       return Text(record.round_opened());
     case v1::Record::kRoundExtended:
       return Text(record.round_extended());
+    case v1::Record::kUpdatesRequested:
+      return Text(record.updates_requested());
     case v1::Record::kLeaseAdded:
       return Text(record.lease_added());
     case v1::Record::kDataLeased:

@@ -177,6 +177,7 @@ nlohmann::ordered_json HistoryJson(const RoundRecord& round) {
   }
   json["merge_rule"] = round.closed->step.merge;
   json["outer_lr"] = round.closed->step.lr;
+  json["step_share"] = round.closed->step.share;
   json["members"] = nlohmann::ordered_json::array();
   for (const RoundMember& member : round.closed->members) {
     json["members"].push_back({{"worker", member.worker},

@@ -7,17 +7,6 @@ namespace diloco {
 std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync,
                                  uint32_t wait_for) {
   std::vector<SyncAdvice> advice;
-  if (sync.steps_by_speed && (sync.quorum > 0 || sync.quorum_share > 0)) {
-    advice.push_back(
-        {"sync.quorum",
-         absl::StrCat("with sync.steps by_speed all workers finish together, "
-                      "so one that is a moment late misses each round",
-                      CountsWhenLate(sync.late)
-                          ? ""
-                          : ", and sync.late reject discards its work, even if "
-                            "it is the fastest",
-                      ": use all, or a grace of some steps")});
-  }
   if (sync.quorum > 0 && sync.min_updates > sync.quorum) {
     advice.push_back(
         {"sync.quorum", absl::StrCat("a round waits for sync.min_updates ",

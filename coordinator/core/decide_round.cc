@@ -3,9 +3,11 @@
 #include "absl/strings/str_cat.h"
 #include "coordinator/core/decide.h"
 #include "coordinator/core/evolve_round.h"
+#include "coordinator/core/quorum.h"
 #include "coordinator/core/round_policy.h"
 #include "coordinator/core/screen.h"
 #include "coordinator/core/soft.h"
+#include "coordinator/core/step_share.h"
 
 namespace diloco {
 namespace {
@@ -118,6 +120,11 @@ void Close(Draft& draft, uint32_t fragment, absl::string_view why,
       loss_tokens += static_cast<double>(member.tokens);
     }
   }
+  const RoundScript::Round* const script =
+      Scripted(policy, fragment, open.round, open.base_version);
+  closed.step.share = script != nullptr ? script->share
+                                        : StepShare(draft.state(), draft.soft(),
+                                                    open, closed.members);
   if (loss_tokens > 0) closed.loss = loss_sum / loss_tokens;
   std::vector<std::string> missing;
   for (const auto& [name, lease] : open.leases) {
@@ -192,9 +199,17 @@ bool RefusedWorkerIsActive(const State& state, const OpenRound& open) {
 }
 
 bool GraceIsOver(const Draft& draft, uint32_t fragment) {
-  const std::optional<Instant> ends =
-      GraceEnds(draft.policy(), draft.state(), draft.soft(), fragment);
-  return ends.has_value() && draft.now() >= *ends;
+  return QuorumCloses(draft.policy(), draft.state(), draft.soft(), fragment,
+                      draft.now());
+}
+
+void MakeLastCall(Draft& draft, uint32_t fragment) {
+  std::vector<std::string> workers = WhomToCall(
+      draft.policy(), draft.state(), draft.soft(), fragment, draft.now());
+  if (workers.empty()) return;
+  draft.Add(UpdatesRequested{fragment,
+                             draft.state().fragments[fragment].open->round,
+                             std::move(workers)});
 }
 
 // Those that compare updates judge them once the round could close.
@@ -231,6 +246,7 @@ void CloseIfDue(Draft& draft, uint32_t fragment) {
   const bool overdue =
       DeadlineLeft(policy, draft.state(), draft.soft(), fragment,
                    draft.now()) <= absl::ZeroDuration();
+  if (!overdue) MakeLastCall(draft, fragment);
   if (waited.empty() || overdue || GraceIsOver(draft, fragment)) {
     Screen(draft, fragment);
   }

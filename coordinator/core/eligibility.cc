@@ -2,10 +2,11 @@
 
 #include <algorithm>
 #include <cmath>
-#include <limits>
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
+#include "coordinator/core/pace.h"
+#include "coordinator/core/quorum.h"
 #include "coordinator/core/round_policy.h"
 #include "coordinator/core/soft.h"
 
@@ -54,24 +55,6 @@ AutoDeadline OfPrediction(double seconds, std::string reason) {
     absl::StrAppend(&reason, ", at least ", Figure(kShortestDeadline));
   }
   return {deadline, std::move(reason)};
-}
-
-struct Pace {
-  double step = 0;  // Seconds; 0: not measured.
-  double upload = 0;
-  double download = 0;    // Of the version that the round begins with.
-  double evaluation = 0;  // Of slices that come before the steps.
-
-  bool measured() const { return step > 0; }
-  double BesideSteps() const { return download + evaluation + upload; }
-  double Finish(uint32_t steps) const { return steps * step + BesideSteps(); }
-};
-
-Pace PaceOf(const Soft& soft, const std::string& worker) {
-  const auto found = soft.workers.find(worker);
-  if (found == soft.workers.end()) return {};
-  return {found->second.step_seconds, found->second.upload_seconds,
-          found->second.download_seconds};
 }
 
 // Windows of the newest version that the worker is yet to evaluate, before it
@@ -191,12 +174,6 @@ Beyond BeyondDeadline(Seat seat, const Pace& pace, absl::Duration deadline) {
   return {std::move(seat), finish, std::move(reason)};
 }
 
-uint32_t StepsThatFit(double seconds, const Pace& pace, uint32_t most) {
-  const double steps = std::floor((seconds - pace.BesideSteps()) / pace.step);
-  return static_cast<uint32_t>(
-      std::clamp(steps, 0.0, static_cast<double>(most)));
-}
-
 // A worker that needs longer for `steps` is too slow for whole windows in the
 // open round, whose own deadline may be longer for others.
 absl::Duration SlowFrom(const Policy& policy, const Soft& soft,
@@ -210,70 +187,6 @@ absl::Duration SlowFrom(const Policy& policy, const Soft& soft,
   }
   return AutoDeadlineOf(std::move(finishes)).deadline;
 }
-
-// To the nearest: who is as fast as the fastest makes all.
-uint32_t StepsUntil(double finish, const Pace& pace, uint32_t most) {
-  return std::max(1u, StepsThatFit(finish + pace.step / 2, pace, most));
-}
-
-// Share of its time that one of them waits for the last, when all aim at
-// `finish`.
-double LongestWait(double finish, const std::vector<Pace>& paces,
-                   uint32_t steps) {
-  double first = std::numeric_limits<double>::infinity();
-  double last = 0;
-  for (const Pace& pace : paces) {
-    const double own = pace.Finish(StepsUntil(finish, pace, steps));
-    first = std::min(first, own);
-    last = std::max(last, own);
-  }
-  return 1 - first / last;
-}
-
-// When steps follow speed, how many each worker makes in a round: until the
-// fastest has made all, or somewhat earlier where whole steps fit better (of 10
-// steps, one at a third of the speed makes 3 while the others make 9).
-class Shares {
- public:
-  Shares(const Policy& policy, const Soft& soft,
-         const std::vector<std::string>& workers, uint32_t steps)
-      : soft_(soft), steps_(steps) {
-    if (!policy.steps_by_speed) return;
-    std::vector<Pace> paces;
-    for (const std::string& name : workers) {
-      const Pace pace = PaceOf(soft, name);
-      if (!pace.measured()) continue;
-      const double own = pace.Finish(steps);
-      finish_ = paces.empty() ? own : std::min(finish_, own);
-      paces.push_back(pace);
-    }
-    if (paces.size() < 2) return;
-    const double soonest = finish_;
-    double least = LongestWait(soonest, paces, steps);
-    for (int i = 1; i <= kFinishes && least > kEvenEnough; ++i) {
-      const double finish = soonest * (1 - kShortest * i / kFinishes);
-      const double longest = LongestWait(finish, paces, steps);
-      if (longest >= least) continue;
-      least = longest;
-      finish_ = finish;
-    }
-  }
-
-  uint32_t Of(const std::string& worker) const {
-    const Pace pace = PaceOf(soft_, worker);
-    return finish_ > 0 && pace.measured() ? StepsUntil(finish_, pace, steps_)
-                                          : steps_;
-  }
-
- private:
-  static constexpr double kEvenEnough = 0.02;
-  static constexpr double kShortest = 0.2;  // Of the time, at most cut away.
-  static constexpr int kFinishes = 64;      // That are tried.
-
-  const Soft& soft_;
-  const uint32_t steps_;
-  double finish_ = 0;  // Seconds; 0: all make all.
-};
 
 // As RoundSteps, for workers that make different numbers of them.
 uint32_t StepsBySpeed(const Policy& policy, const State& state,
@@ -298,9 +211,10 @@ uint32_t StepsBySpeed(const Policy& policy, const State& state,
 struct Participant {
   std::string name;
   Pace pace;
-  uint32_t steps = 0;   // A whole window's.
-  uint32_t held = 0;    // In its window already.
-  bool missed = false;  // The last rounds closed without it.
+  uint32_t steps = 0;    // A whole window's.
+  uint32_t held = 0;     // In its window already.
+  bool missed = false;   // The last rounds closed without it.
+  bool rejoins = false;  // So, but it gets a lease like the others.
 };
 
 // Predicted, in seconds from the round's start.
@@ -312,10 +226,6 @@ struct Outlook {
   // Of the run. It waits for all, and what is in windows after it is lost.
   bool last = false;
 };
-
-bool HasQuorum(const Policy& policy) {
-  return policy.quorum > 0 || policy.quorum_share > 0;
-}
 
 Outlook OutlookOf(const Policy& policy, absl::Duration deadline,
                   std::vector<double> finishes, size_t workers, bool last) {
@@ -347,7 +257,7 @@ Seat SeatInTime(const Policy& policy, const Participant& worker,
                 const Outlook& outlook) {
   Seat seat{worker.name, worker.steps};
   if (!CountsWhenLate(policy.late)) return seat;
-  if (worker.missed) {
+  if (worker.missed && !worker.rejoins) {
     // Every round may close before it is through: it finishes the window that
     // it is in, or it would never hand one in.
     seat = RestOfWindow(worker.name, worker.steps, worker.held);
@@ -446,11 +356,16 @@ RoundPlan PlanOfSteps(const Policy& policy, const State& state,
     const uint64_t windows =
         WindowsToEvaluate(policy, state, name, workers.size());
     const auto window = of.windows.find(name);
+    const uint64_t carried =
+        CountsWhenLate(policy.late) && window != of.windows.end()
+            ? window->second.carried_tokens
+            : 0;
     const Participant& worker = candidates.emplace_back(Participant{
         name, WithEvaluation(policy, state, PaceOf(soft, name), windows),
-        shares.Of(name), StepsHeld(state, soft, fragment, name),
-        CountsWhenLate(policy.late) && window != of.windows.end() &&
-            window->second.carried_tokens > 0});
+        shares.Of(name), StepsHeld(state, soft, fragment, name), carried > 0,
+        // One miss is an accident. After more, its update may need the whole
+        // round to arrive.
+        FitsLeases(policy) && carried <= steps * policy.batch_tokens});
     if (worker.pace.measured()) {
       finishes.push_back(worker.pace.Finish(worker.steps));
       measured.push_back(std::max(finishes.back(),
@@ -542,7 +457,7 @@ AutoDeadline AutoDeadlineOf(std::vector<double> finishes) {
 RoundPlan PlanRound(const Policy& policy, const State& state, const Soft& soft,
                     uint32_t fragment, const std::vector<std::string>& workers,
                     uint64_t round) {
-  if (policy.steps_by_speed) {
+  if (policy.steps_by_speed || FitsLeases(policy)) {
     return PlanOfSteps(
         policy, state, soft, fragment, workers, round,
         StepsBySpeed(policy, state, soft, fragment, workers, round));

@@ -209,6 +209,10 @@ absl::Status EvolveRound(State& state, const RoundExtended& fact) {
   return absl::OkStatus();
 }
 
+absl::Status EvolveRound(State& state, const UpdatesRequested& fact) {
+  return FindOpen(state, fact).status();
+}
+
 absl::Status EvolveRound(State& state, const LeaseAdded& fact) {
   ASSIGN_OR_RETURN(FragmentState * fragment, FindOpen(state, fact));
   OpenRound& open = *fragment->open;

@@ -132,6 +132,16 @@ struct RoundExtended {
   friend bool operator==(const RoundExtended&, const RoundExtended&) = default;
 };
 
+// The round's last call: these workers are to submit the steps that they have.
+// It changes only their views, so a restarted coordinator calls them again.
+struct UpdatesRequested {
+  uint32_t fragment = 0;
+  uint64_t round = 0;
+  std::vector<std::string> workers;  // In name order.
+  friend bool operator==(const UpdatesRequested&,
+                         const UpdatesRequested&) = default;
+};
+
 // A worker that the round was opened without takes part after all. The round
 // does not wait for it: what it has not delivered by the close it carries on.
 struct LeaseAdded {
@@ -368,12 +378,14 @@ struct LineageStarted {
                          const LineageStarted&) = default;
 };
 
-using Fact = std::variant<
-    RunCreated, EpochStarted, WorkerJoined, WorkerReturned, WorkerDeparted,
-    DrainRequested, RoundOpened, RoundExtended, UpdateCommitted, UpdateRefused,
-    RoundClosed, VersionPublished, EvalOpened, EvalReassigned, EvalReported,
-    EvalAbandoned, PauseChanged, StopRequested, RunFinished, LineageStarted,
-    SettingsChanged, LeaseAdded, DataLeased, DataReclaimed, SnapshotWritten>;
+using Fact =
+    std::variant<RunCreated, EpochStarted, WorkerJoined, WorkerReturned,
+                 WorkerDeparted, DrainRequested, RoundOpened, RoundExtended,
+                 UpdateCommitted, UpdateRefused, RoundClosed, VersionPublished,
+                 EvalOpened, EvalReassigned, EvalReported, EvalAbandoned,
+                 PauseChanged, StopRequested, RunFinished, LineageStarted,
+                 SettingsChanged, LeaseAdded, DataLeased, DataReclaimed,
+                 SnapshotWritten, UpdatesRequested>;
 
 }  // namespace diloco
 

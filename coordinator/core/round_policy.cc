@@ -1,7 +1,6 @@
 #include "coordinator/core/round_policy.h"
 
 #include <algorithm>
-#include <cmath>
 
 #include "absl/strings/str_cat.h"
 #include "common/model/fragments.h"
@@ -397,82 +396,6 @@ std::string WhyNoRound(const Policy& policy, const State& state,
     absl::StrAppend(&why, ", ", skipped.worker, " is ", skipped.reason);
   }
   return why;
-}
-
-namespace {
-
-// Those that fill a quorum: not those of who came in mid-round nor, where
-// unfinished work is lost, the shorter ones of slow workers.
-std::vector<std::string> WholeLeases(const Policy& policy,
-                                     const OpenRound& open) {
-  const bool shorter = !CountsWhenLate(policy.late) && !policy.steps_by_speed;
-  std::vector<std::string> names;
-  for (const auto& [name, lease] : open.leases) {
-    if (open.late.count(name) == 0 && (!shorter || lease.steps >= open.steps)) {
-      names.push_back(name);
-    }
-  }
-  return names;
-}
-
-std::vector<std::string> WholeOnesIn(const Policy& policy,
-                                     const OpenRound& open) {
-  std::vector<std::string> names = WholeLeases(policy, open);
-  std::erase_if(names, [&open](const std::string& name) {
-    return open.committed.count(name) == 0;
-  });
-  return names;
-}
-
-size_t WholeOnesNeeded(const Policy& policy, const OpenRound& open) {
-  return std::min(WholeLeases(policy, open).size(),
-                  QuorumOf(policy, open.leases.size() - open.late.size()));
-}
-
-}  // namespace
-
-size_t QuorumOf(const Policy& policy, size_t workers) {
-  if (policy.quorum == 0 && policy.quorum_share <= 0) return workers;
-  if (policy.quorum > 0) return std::min<size_t>(policy.quorum, workers);
-  return static_cast<size_t>(
-      std::ceil(policy.quorum_share * static_cast<double>(workers) - 1e-9));
-}
-
-std::optional<size_t> QuorumMissing(const Policy& policy, const State& state,
-                                    uint32_t fragment) {
-  if (policy.quorum == 0 && policy.quorum_share <= 0) return std::nullopt;
-  if (IsLastRound(policy, state, fragment)) return std::nullopt;
-  const OpenRound& open = *state.fragments[fragment].open;
-  const size_t needed = WholeOnesNeeded(policy, open);
-  const size_t in = WholeOnesIn(policy, open).size();
-  const size_t least = std::max<size_t>(1, policy.min_updates);
-  return std::max(needed - std::min(needed, in),
-                  least - std::min(least, open.committed.size()));
-}
-
-std::optional<Instant> GraceEnds(const Policy& policy, const State& state,
-                                 const Soft& soft, uint32_t fragment) {
-  if (QuorumMissing(policy, state, fragment) != 0) return std::nullopt;
-  const OpenRound& open = *state.fragments[fragment].open;
-  const Soft::Round times = RoundTimes(soft, fragment);
-  // When the n-th of them came. Those from before a restart count as if they
-  // had come with it.
-  const auto nth = [&times](const std::vector<std::string>& names, size_t n) {
-    std::vector<Instant> came;
-    for (const std::string& name : names) {
-      const auto found = times.arrivals.find(name);
-      came.push_back(found == times.arrivals.end() ? times.started_at
-                                                   : found->second);
-    }
-    std::sort(came.begin(), came.end());
-    return n == 0 ? times.started_at : came[n - 1];
-  };
-  std::vector<std::string> all;
-  for (const auto& [name, update] : open.committed) all.push_back(name);
-  const Instant in =
-      std::max(nth(WholeOnesIn(policy, open), WholeOnesNeeded(policy, open)),
-               nth(all, std::max<size_t>(1, policy.min_updates)));
-  return in + policy.grace + policy.grace_share * (in - times.started_at);
 }
 
 std::vector<std::string> WaitedFor(const State& state, const OpenRound& open) {

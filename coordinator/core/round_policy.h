@@ -74,21 +74,6 @@ absl::Duration DeadlineLeft(const Policy& policy, const State& state,
 std::string WhyNoRound(const Policy& policy, const State& state,
                        const Soft& soft, uint32_t fragment, Instant now);
 
-// Updates that close a round of so many workers before its deadline: all of
-// them without sync.quorum.
-size_t QuorumOf(const Policy& policy, size_t workers);
-
-// Updates that are missing until the round need not wait for the others any
-// longer than `sync.grace`; absent: it waits for all. The last round of the
-// fragment does: what others have in their windows when the run ends is lost.
-// Whoever came in mid-round fills no quorum, nor does under `late: reject` a
-// slow worker, whose lease is shorter.
-std::optional<size_t> QuorumMissing(const Policy& policy, const State& state,
-                                    uint32_t fragment);
-// When that grace is over; absent: the quorum is not in, or there is none.
-std::optional<Instant> GraceEnds(const Policy& policy, const State& state,
-                                 const Soft& soft, uint32_t fragment);
-
 // Leased, active workers on whose update the round still waits, in name order.
 std::vector<std::string> WaitedFor(const State& state, const OpenRound& open);
 // Likewise those with a late lease, which it does not wait for.

@@ -112,6 +112,11 @@ void NoteFact(Soft& soft, const Fact& fact, Instant now) {
     round.extended_at.reset();
     round.arrivals.clear();
     round.queued.clear();
+    round.called.clear();
+  } else if (const auto* requested = std::get_if<UpdatesRequested>(&fact)) {
+    Soft::Round& round = MutableRound(soft, requested->fragment);
+    round.called = requested->workers;
+    round.called_at = now;
   } else if (const auto* extended = std::get_if<RoundExtended>(&fact)) {
     Soft::Round& round = MutableRound(soft, extended->fragment);
     round.deadline_from = now;
@@ -163,6 +168,7 @@ void StandStill(Soft& soft, absl::Duration stall) {
       wait.last_asked += stall;
     }
     round.closed_at += stall;
+    round.called_at += stall;
   }
   for (auto& [name, worker] : soft.workers) {
     if (worker.last_heard.has_value()) *worker.last_heard += stall;

@@ -136,6 +136,9 @@ struct Apply {
   absl::Status operator()(const RoundExtended& fact) {
     return EvolveRound(state, fact);
   }
+  absl::Status operator()(const UpdatesRequested& fact) {
+    return EvolveRound(state, fact);
+  }
   absl::Status operator()(const LeaseAdded& fact) {
     return EvolveRound(state, fact);
   }

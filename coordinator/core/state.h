@@ -305,6 +305,9 @@ struct Soft {
     };
     std::map<std::string, SlotWait> queued =
         {};  // For an upload slot, by worker.
+    // The workers of the last call, in name order, and when it was made.
+    std::vector<std::string> called = {};
+    Instant called_at = {};
   };
   Instant started_at;  // Of this process; later by the time it stood still.
   std::map<std::string, Worker> workers;

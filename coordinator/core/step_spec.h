@@ -19,6 +19,8 @@ struct StepSpec {
   double down_decay = 0;
   // The parameters of the two rules, by their keys in the run file.
   std::map<std::string, double> params = {};
+  // The part of a whole outer step that the round takes, above 0 and up to 1.
+  double share = 1;
 
   friend bool operator==(const StepSpec&, const StepSpec&) = default;
 };

@@ -3,6 +3,7 @@
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "coordinator/core/machine.h"
+#include "coordinator/core/quorum.h"
 #include "coordinator/core/round_policy.h"
 #include "coordinator/core/soft.h"
 
@@ -75,7 +76,9 @@ void ShowFragment(const Policy& policy, const State& state, const Soft& soft,
   shown.base_version = of.open->base_version;
   shown.base_digest = of.digest;
   shown.steps = lease->second.steps;
-  shown.window_steps = lease->second.window_steps;
+  // A window of one step is over as soon as it holds anything.
+  shown.window_steps =
+      IsCalled(soft, fragment, worker) ? 1 : lease->second.window_steps;
   shown.progress = lease->second.progress;
   shown.progress_step = lease->second.progress_step;
   shown.deadline_left = std::max(

@@ -195,6 +195,11 @@ absl::StatusOr<Fact> From(const v1::RoundExtendedFact& in) {
   return fact;
 }
 
+absl::StatusOr<Fact> From(const v1::UpdatesRequestedFact& in) {
+  return UpdatesRequested{
+      in.fragment(), in.round(), {in.workers().begin(), in.workers().end()}};
+}
+
 absl::StatusOr<Fact> From(const v1::LeaseAddedFact& in) {
   return LeaseAdded{in.fragment(), in.round(), ToLease(in.lease()),
                     in.reason()};
@@ -386,6 +391,8 @@ absl::StatusOr<Fact> FromRecord(const v1::Record& record) {
       return From(record.data_reclaimed());
     case v1::Record::kSnapshotWritten:
       return From(record.snapshot_written());
+    case v1::Record::kUpdatesRequested:
+      return From(record.updates_requested());
     case v1::Record::FACT_NOT_SET:
       break;
   }
@@ -407,7 +414,7 @@ absl::StatusOr<Fact> DecodeFact(uint32_t type, absl::string_view payload) {
     return Damaged(absl::StrCat("a ", name, " record of ", payload.size(),
                                 " bytes cannot be parsed"));
   }
-  if (static_cast<uint32_t>(record.fact_case()) != (type & ~kNamedRulesFlag)) {
+  if (static_cast<uint32_t>(record.fact_case()) != (type & ~kStepFlags)) {
     return Damaged(absl::StrCat("a ", name, " record has content of type ",
                                 static_cast<uint32_t>(record.fact_case())));
   }

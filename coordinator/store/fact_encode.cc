@@ -167,6 +167,12 @@ struct ToRecord {
     for (const Lease& lease : fact.added) Put(lease, out->add_added());
     out->set_reason(Text(fact.reason));
   }
+  void operator()(const UpdatesRequested& fact) {
+    v1::UpdatesRequestedFact* out = record.mutable_updates_requested();
+    out->set_fragment(fact.fragment);
+    out->set_round(fact.round);
+    for (const std::string& name : fact.workers) out->add_workers(Text(name));
+  }
   void operator()(const LeaseAdded& fact) {
     v1::LeaseAddedFact* out = record.mutable_lease_added();
     out->set_fragment(fact.fragment);
@@ -318,7 +324,7 @@ EncodedFact EncodeFact(const Fact& fact) {
   std::visit(ToRecord{record}, fact);
   EncodedFact encoded;
   encoded.type = static_cast<uint32_t>(record.fact_case());
-  if (NamesRules(record)) encoded.type |= kNamedRulesFlag;
+  encoded.type |= StepFlagsOf(record);
   {
     google::protobuf::io::StringOutputStream bytes(&encoded.payload);
     google::protobuf::io::CodedOutputStream out(&bytes);
@@ -329,9 +335,9 @@ EncodedFact EncodeFact(const Fact& fact) {
 }
 
 std::string FactTypeName(uint32_t type) {
-  if (type == (v1::Record::kRoundClosed | kNamedRulesFlag) ||
+  if ((type & ~kStepFlags) == v1::Record::kRoundClosed ||
       type == (v1::Record::kSettingsChanged | kNamedRulesFlag)) {
-    type &= ~kNamedRulesFlag;
+    type &= ~kStepFlags;
   }
   const auto* field =
       v1::Record::descriptor()->FindFieldByNumber(static_cast<int>(type));

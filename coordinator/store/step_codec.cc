@@ -12,8 +12,6 @@ namespace {
 constexpr absl::string_view kNumberedMerges[] = {
     "mean", "norm_clipped", "radial_directional", "sender_mean"};
 
-}  // namespace
-
 bool NamesRules(const v1::Record& record) {
   for (const auto& change : record.settings_changed().changes()) {
     if (change.key() == "sync.merge_rule" &&
@@ -25,10 +23,18 @@ bool NamesRules(const v1::Record& record) {
          closed.parameters_size() > 0;
 }
 
+}  // namespace
+
+uint32_t StepFlagsOf(const v1::Record& record) {
+  return (NamesRules(record) ? kNamedRulesFlag : 0) |
+         (record.round_closed().has_step_share() ? kPartialStepFlag : 0);
+}
+
 void EncodeStepSpec(const StepSpec& step, v1::RoundClosedFact* out) {
   out->set_outer_lr(step.lr);
   out->set_outer_momentum(step.momentum);
   out->set_down_decay(step.down_decay);
+  if (step.share != 1) out->set_step_share(step.share);
   const auto* const numbered = std::ranges::find(kNumberedMerges, step.merge);
   if (numbered == std::end(kNumberedMerges)) {
     out->set_merge(step.merge);
@@ -55,6 +61,10 @@ absl::StatusOr<StepSpec> DecodeStepSpec(const v1::RoundClosedFact& in) {
                    .lr = in.outer_lr(),
                    .momentum = in.outer_momentum(),
                    .down_decay = in.down_decay()};
+  if (in.has_step_share()) step.share = in.step_share();
+  if (!(step.share > 0 && step.share <= 1)) {
+    return absl::DataLossError(absl::StrCat("step share ", step.share));
+  }
   if (in.has_merge()) step.merge = in.merge();
   if (in.has_optimizer()) step.optimizer = in.optimizer();
   for (const v1::RoundClosedFact::Parameter& parameter : in.parameters()) {

@@ -11,10 +11,13 @@
 
 namespace diloco {
 
-// Added to the type of a record that names a rule. A release that would ignore
-// the names then refuses the record instead of applying another rule.
+// These are added to the type of a record that names a rule, or that takes part
+// of a step. A release that would ignore those fields then refuses the record
+// instead of taking another step.
 inline constexpr uint32_t kNamedRulesFlag = 256;
-bool NamesRules(const v1::Record& record);
+inline constexpr uint32_t kPartialStepFlag = 512;
+inline constexpr uint32_t kStepFlags = kNamedRulesFlag | kPartialStepFlag;
+uint32_t StepFlagsOf(const v1::Record& record);
 
 void EncodeStepSpec(const StepSpec& step, v1::RoundClosedFact* out);
 // DATA_LOSS for a number that no release writes.

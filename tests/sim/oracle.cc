@@ -238,6 +238,18 @@ void Oracle::OnClosed(const RoundClosed& closed) {
     }
   }
   if (closed.members.empty()) return;
+  const bool partial = std::ranges::any_of(of.leases, [&](const auto& lease) {
+    return !members.contains(lease.first) &&
+           !state_.fragments[closed.fragment].last_refused.contains(
+               lease.first) &&
+           state_.workers[lease.first].membership == Membership::kActive;
+  });
+  if (partial ? closed.step.share == 1
+              : closed.step.share < 1 && members.size() == of.leases.size()) {
+    Break(absl::StrCat("round ", closed.round, " with ", members.size(), " of ",
+                       of.leases.size(), " updates takes ", closed.step.share,
+                       " of a step"));
+  }
   for (const auto& [worker, update] : of.committed) {
     if (members.count(worker) == 0 &&
         state_.workers[worker].membership != Membership::kEvicted) {
@@ -334,8 +346,16 @@ void Oracle::OnPublished(const VersionPublished& published) {
   }
   const auto lr = static_cast<float>(policy_.step.lr);
   const auto mu = static_cast<float>(policy_.step.momentum);
-  const float left = 1 - static_cast<float>(policy_.step.down_decay);
-  const double share = 1.0 / static_cast<double>(divisor);
+  const double part = closed.step.share;
+  const float left = 1 - static_cast<float>(part * policy_.step.down_decay);
+  const double share = part / static_cast<double>(divisor);
+  // A partial step, with the share of the mean taken first.
+  const bool nesterov = policy_.step.optimizer == "nesterov";
+  const double kept_share = part == 1 ? mu : 1 - part * (1.0 - mu);
+  const double applied = nesterov    ? part * mu
+                         : part == 1 ? 1
+                                     : part * mu / kept_share;
+  const auto of_mean = static_cast<float>(nesterov ? 1 : 1 - applied);
   const absl::Span<float> theta = absl::MakeSpan(theta_).subspan(
       static_cast<size_t>(of.first), static_cast<size_t>(of.elements));
   const absl::Span<float> momentum = absl::MakeSpan(momentum_).subspan(
@@ -354,13 +374,13 @@ void Oracle::OnPublished(const VersionPublished& published) {
       sum += static_cast<double>(inputs[k].first) * factors[tensor][k] *
              (*inputs[k].second)[i];
     }
-    const auto mean = static_cast<float>(
-        policy_.step.merge == "sender_mean" && senders > 0 ? sum / senders
-                                                           : sum * share);
-    momentum[i] = mu * momentum[i] + mean;
-    const float step = policy_.step.optimizer == "nesterov"
-                           ? mean + mu * momentum[i]
-                           : momentum[i];
+    const auto mean =
+        static_cast<float>(policy_.step.merge == "sender_mean" && senders > 0
+                               ? part * static_cast<float>(sum / senders)
+                               : sum * share);
+    momentum[i] = static_cast<float>(kept_share) * momentum[i] + mean;
+    const float step =
+        of_mean * mean + static_cast<float>(applied) * momentum[i];
     change[i] = -(lr * step) + left * residual[i];
   }
   std::vector<char> encoded(EncodedBytes(down_, change.size()));

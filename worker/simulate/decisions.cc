@@ -43,6 +43,7 @@ void Decisions::AddRound(const RoundRecord& record) {
   std::sort(round.opened.leases.begin(), round.opened.leases.end(),
             [](const Lease& a, const Lease& b) { return a.worker < b.worker; });
   round.added = record.late;
+  round.share = record.closed->step.share;
   for (const RoundMember& member : record.closed->members) {
     round.members.insert(member.worker);
   }

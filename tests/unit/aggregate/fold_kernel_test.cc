@@ -47,6 +47,26 @@ void Reference(const std::vector<double>& deltas,
   *theta -= lr * (nesterov ? mean + mu * *momentum : *momentum);
 }
 
+TEST_CASE("partial steps follow their formula, in blocks and behind them") {
+  const float mu = GENERATE(0.0f, 0.9f);
+  const bool nesterov = GENERATE(true, false);
+  State state(std::vector<float>(33, 1.0f));
+  double theta = 1, momentum = 0;
+  for (const auto& [share, delta] :
+       {std::pair(1.0, 0.5f), {0.25, -0.3f}, {0.75, 0.2f}, {1.0, 0.1f}}) {
+    const double squares = state.Fold({Fp32(std::vector<float>(33, delta), 3)},
+                                      {0.7f, mu, nesterov, share});
+    const double before = momentum;
+    momentum += share * (delta - (1 - mu) * momentum);
+    theta -= share * 0.7 * (delta + mu * (nesterov ? momentum : before));
+    CHECK(squares == Approx(33 * delta * delta));
+    for (const size_t i : {0, 32}) {
+      CHECK(state.momentum[i] == Approx(momentum).margin(1e-6));
+      CHECK(state.theta[i] == Approx(theta).margin(1e-6));
+    }
+  }
+}
+
 TEST_CASE("C6.8 three scalars, four rounds, equal to the double reference") {
   const double deltas[4][3] = {
       {0.5, -0.25, 0.1}, {0.3, 0.2, -0.7}, {-0.05, 0.6, 0.9}, {1e-4, -2, 0.33}};

@@ -49,7 +49,8 @@ TEST_CASE("who misses the quorum finishes its window in the next round") {
   for (const std::string& name : kFour) run.Beat(name, 1.0, 4);
   run.Deliver("a");
   run.Deliver("b");
-  run.Pass(absl::Seconds(1), kFour);
+  // The last call goes unanswered.
+  for (int i = 0; i < 5; ++i) run.Pass(absl::Seconds(1), kFour);
   run.Fold();
   REQUIRE(run.round() == 2);
   const auto lease = [&run](const char* name) {
@@ -57,17 +58,17 @@ TEST_CASE("who misses the quorum finishes its window in the next round") {
   };
   CHECK(lease("a").steps == 10);
   CHECK(lease("a").window_steps == 0);
-  // On the old base no more than that. Else it makes as many as fit before the
-  // others are through, and hands them all in.
+  // On the old base no more than that. Else it trains until the others are
+  // through, and hands in all its steps.
   const bool carries = run.policy.late == LatePolicy::kCarry;
-  CHECK(lease("c").steps == (carries ? 9 : 6));
-  CHECK(lease("c").window_steps == (carries ? 13 : 10));
+  CHECK(lease("c").steps == (carries ? 10 : 6));
+  CHECK(lease("c").window_steps == (carries ? 0 : 10));
   CHECK(lease("c").tokens >= 1000);
   // If it misses again it hands in what it has, or it never would.
   for (const std::string& name : kFour) run.Beat(name, 1.0, carries ? 13 : 10);
   run.Deliver("a");
   run.Deliver("b");
-  run.Pass(absl::Seconds(1), kFour);
+  for (int i = 0; i < 5; ++i) run.Pass(absl::Seconds(1), kFour);
   run.Fold();
   REQUIRE(run.round() == 3);
   CHECK(lease("c").steps == 1);

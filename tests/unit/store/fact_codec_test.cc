@@ -1,5 +1,6 @@
 #include "coordinator/store/fact_codec.h"
 
+#include <cmath>
 #include <cstdlib>
 #include <set>
 
@@ -56,6 +57,19 @@ TEST_CASE("a rule without a number is stored by name, under another type") {
   CHECK(encoded.type == plain + 256);
   CHECK(FactTypeName(encoded.type) == "round_closed");
   CHECK(*DecodeFact(encoded.type, encoded.payload) == Fact(closed));
+}
+
+TEST_CASE("a partial step has a record type that older releases refuse") {
+  RoundClosed closed;
+  const uint32_t plain = EncodeFact(closed).type;
+  closed.step.share = 0.75;
+  EncodedFact encoded = EncodeFact(closed);
+  CHECK(encoded.type == plain + 512);
+  CHECK(*DecodeFact(encoded.type, encoded.payload) == Fact(closed));
+  closed.step.share = GENERATE(0.0, 1.5, std::nan(""));
+  encoded = EncodeFact(closed);
+  CHECK(DecodeFact(encoded.type, encoded.payload).status().code() ==
+        Code::kDataLoss);
 }
 
 TEST_CASE("every departure has its own value") {

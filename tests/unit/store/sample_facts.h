@@ -112,8 +112,15 @@ inline std::vector<Fact> SampleFacts() {
                    {0, 3, 4}},
       DataLeased{"a", {800, {{3, 1, 90, 10}, {0, 2, 0, 30}}}, 128},
       DataReclaimed{"a"},
-      SnapshotWritten{
-          1, 8, {SampleDigest(17), 4096}, {SampleDigest(18), 8192}}};
+      SnapshotWritten{1, 8, {SampleDigest(17), 4096}, {SampleDigest(18), 8192}},
+      UpdatesRequested{1, 12, {"a", "b"}},
+      RoundClosed{.fragment = 1,
+                  .round = 13,
+                  .members = {{"a", 25'600, SampleDigest(2), 25'600}},
+                  .missing = {"b"},
+                  .duration = absl::Seconds(1),
+                  .step = {.share = 0.5},
+                  .reason = "quorum"}};
 }
 
 }  // namespace diloco

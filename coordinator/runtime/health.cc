@@ -172,6 +172,8 @@ std::vector<HealthFinding> Health::Findings(const Host& host) const {
   }
   if (!host.store.empty())
     findings.push_back({HealthFinding::kStore, "", host.store});
+  if (!host.waiting.empty())
+    findings.push_back({HealthFinding::kWaiting, "", host.waiting});
   if (host.certificate_left < kCertificateNotice) {
     findings.push_back(
         {HealthFinding::kCertificate, "",

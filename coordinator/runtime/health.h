@@ -20,11 +20,12 @@ struct HealthFinding {
     kOddWorker,
     kDisk,
     kCertificate,
-    kStore
+    kStore,
+    kWaiting
   };
-  static constexpr const char* kNames[] = {"diverging",   "not_advancing",
-                                           "odd_worker",  "disk",
-                                           "certificate", "store"};
+  static constexpr const char* kNames[] = {
+      "diverging",   "not_advancing", "odd_worker", "disk",
+      "certificate", "store",         "waiting"};
 
   Kind kind = kDiverging;
   std::string worker;  // For kOddWorker.
@@ -49,6 +50,7 @@ class Health {
     absl::Duration idle = absl::ZeroDuration();
     std::string store =
         "";  // Trouble with the store, aggregators or the standby.
+    std::string waiting = "";  // As WaitingWatch::finding.
   };
   std::vector<HealthFinding> Findings(const Host& host) const;
 

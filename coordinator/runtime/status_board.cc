@@ -192,7 +192,8 @@ std::vector<HealthFinding> StatusBoard::Findings() const {
       {from_.space.alarm(),
        options.certificate_expires() - options.clock->WallTime(),
        now - idle_since_.value_or(now),
-       from_.run.store == nullptr ? "" : from_.run.store->trouble()});
+       from_.run.store == nullptr ? "" : from_.run.store->trouble(),
+       waiting_.finding()});
 }
 
 void StatusBoard::NoteWork(const StatusReport& status, Instant now) {
@@ -244,6 +245,7 @@ void StatusBoard::KeepStatus() {
   kept_at_ = now;
   auto status = std::make_shared<const StatusReport>(MakeStatus());
   NoteWork(*status, now);
+  waiting_.Observe(from_.sequencer.policy(), *status, now);
   FollowHealth(/*after_result=*/false);
   MutexLock lock(&mu_);
   kept_ = std::move(status);

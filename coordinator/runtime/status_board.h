@@ -15,6 +15,7 @@
 #include "coordinator/runtime/event_log.h"
 #include "coordinator/runtime/sessions.h"
 #include "coordinator/runtime/space_guard.h"
+#include "coordinator/runtime/waiting_watch.h"
 
 namespace diloco {
 
@@ -77,6 +78,7 @@ class StatusBoard {
   // These belong to the sequencer's thread.
   EventLog events_;
   Health health_;
+  WaitingWatch waiting_;
   std::set<std::pair<HealthFinding::Kind, std::string>> logged_findings_;
   std::set<HealthFinding::Kind> paused_for_;
   std::optional<Instant> idle_since_;

@@ -51,6 +51,13 @@ int64_t FragmentsInFlight(const RunConfig::Sync& sync, uint32_t fragments) {
       1, CeilDiv(uint64_t{sync.overlap} * fragments, sync.interval));
 }
 
+// A merge that slips needs the values of the take, which a flattened update no
+// longer holds.
+int CopiesOfTake(const RunConfig::Sync& sync) {
+  if (sync.merge != MergeMode::kSlip) return sync.overlap > 0 ? 1 : 0;
+  return sync.overlap > 0 && sync.flatten ? 2 : 1;
+}
+
 StorePlan StorePlanOfRun(const RunConfig& config, const PlanInput& input,
                          const RunPlan& plan, Codec up, Codec down) {
   StorePlanInput store;
@@ -255,7 +262,7 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
   const int64_t in_flight = FragmentsInFlight(config.sync, count);
   plan.worker_bytes +=
       4 * std::max(largest, std::min(in_flight * largest, layout.elements) *
-                                (residual + (config.sync.overlap > 0)));
+                                (residual + CopiesOfTake(config.sync)));
   if (config.sync.overlap > 0 || !config.sync.stagger) {
     plan.worker_bytes += kBackgroundMemory;
   }
@@ -316,6 +323,11 @@ std::vector<Advice> AdviceFor(const RunConfig& config, const RunPlan& plan,
   const std::string cause = brief ? absl::StrFormat("a short run: %s, under %d",
                                                     steps, kShortRunSteps)
                                   : absl::StrCat(k, " workers");
+  if (sync.preset == Preset::kStreaming || sync.preset == Preset::kDecoupled) {
+    advice.push_back(
+        {"sync.preset", preset.name, absl::StrCat("spectral_", preset.name),
+         "the same rounds with derived settings reach a lower loss"});
+  }
   const bool any_short = brief && exchange.interval <= 50;
   advice.push_back(
       {"sync.interval", absl::StrCat(sync.interval),
@@ -375,13 +387,15 @@ std::vector<Advice> AdviceFor(const RunConfig& config, const RunPlan& plan,
                           " million parameters; each worker downloads it, and "
                           "its rounding error is carried into the next one")});
   const bool many = !brief && k >= 32;
+  const bool decoupled = preset.quorum > 0;
   advice.push_back({"sync.quorum", QuorumText(sync.quorum, sync.quorum_share),
-                    many ? "90%" : "all",
-                    sync.preset == Preset::kDecoupled
-                        ? "published for decoupled: 1, with a grace"
-                    : many ? "with many workers, some are always late; "
-                             "sync.grace 5% for the others"
-                           : cause});
+                    decoupled ? QuorumText(preset.quorum, 0)
+                    : many    ? "90%"
+                              : "all",
+                    decoupled ? "published for decoupled: 1, with a grace"
+                    : many    ? "with many workers, some are always late; "
+                                "sync.grace 5% for the others"
+                              : cause});
   advice.push_back({"sync.min_updates", absl::StrCat(sync.min_updates),
                     brief || k < 8 ? "1" : absl::StrCat(k / 2),
                     "half of the workers, in a long run with 8 or more"});

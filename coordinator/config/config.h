@@ -45,7 +45,9 @@ enum class Preset {
   kStreaming,
   kDecoupled,
   kSparse,
-  kSpectral
+  kSpectral,
+  kSpectralStreaming,
+  kSpectralDecoupled
 };
 // kAuto: for codecs whose published recipes have it, or that none has tried
 // without: not for e3m0.

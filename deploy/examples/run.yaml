@@ -58,7 +58,9 @@ train:
     # min_lr: 0.1            # fraction of the peak learning rate
 
 sync:
-  preset: spectral           # or diloco (default), fedavg, streaming, decoupled, sparse
+  preset: spectral           # or diloco (default), fedavg, streaming, decoupled, sparse;
+                             # spectral_streaming hides transfers, and spectral_decoupled
+                             # also suits unequal sites
   # flatten: true            # equalise the singular values of updates; other presets have false
   # fragments: 1             # parts of the model that synchronise in turn
   # stagger: true            # false: all fragments are due together, and their transfers overlap

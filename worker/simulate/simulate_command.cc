@@ -53,6 +53,7 @@ struct Arguments {
   std::string checkpoint_every = "5m";
   std::string device = "cpu";
   std::string log_level = "warning";
+  double jitter = 0;
   uint64_t workers = 0;
   uint64_t threads = 1;
   uint64_t micro_batch = 0;
@@ -78,6 +79,8 @@ void DeclareFlags(Arguments& a, Flags& flags) {
   flags.Text("coordinator-link", &a.coordinator_link,
              "bit/s of the link that all workers share");
   flags.Text("step-time", &a.step_time, "duration of an inner step at speed 1");
+  flags.Real("jitter", &a.jitter,
+             "share by which a step's duration varies at random, such as 0.1");
   flags.List("join", &a.join, "workers that start late, as NAME@ROUND");
   flags.List("leave", &a.leave, "workers that stop for good, as NAME@ROUND");
   flags.List("kill", &a.kill,
@@ -280,6 +283,12 @@ absl::StatusOr<sim::SimulationOptions> MakeOptions(FileSystem* fs,
     options.kills.push_back({worker, round});
   }
   ASSIGN_OR_RETURN(options.step_time, ParseTime("step-time", a.step_time));
+  if (!(a.jitter >= 0 && a.jitter < 1)) {
+    return FlagError(
+        "jitter",
+        absl::StrCat(a.jitter, ", expected at least 0 and less than 1"));
+  }
+  options.jitter = a.jitter;
   ASSIGN_OR_RETURN(options.back_after, ParseTime("back-after", a.back_after));
   ASSIGN_OR_RETURN(options.checkpoint_every,
                    ParseTime("checkpoint-every", a.checkpoint_every));

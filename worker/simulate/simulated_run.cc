@@ -27,11 +27,11 @@ constexpr absl::Duration kStandstill = absl::Hours(1);
 class PacedData final : public BatchSource {
  public:
   PacedData(std::unique_ptr<BatchSource> data, FiberWorld* world,
-            absl::Duration step)
+            std::function<absl::Duration()> step)
       : data_(std::move(data)),
         world_(world),
         group_(world->current_group()),
-        step_(step) {}
+        step_(std::move(step)) {}
 
   uint64_t tokens() const override { return data_->tokens(); }
   uint32_t max_token() const override { return data_->max_token(); }
@@ -58,7 +58,7 @@ class PacedData final : public BatchSource {
 
  private:
   absl::Status Step() {
-    world_->Sleep(step_);
+    world_->Sleep(step_());
     if (!world_->ended(group_)) return absl::OkStatus();
     return absl::CancelledError("the process was killed");
   }
@@ -66,7 +66,7 @@ class PacedData final : public BatchSource {
   const std::unique_ptr<BatchSource> data_;
   FiberWorld* const world_;
   const FiberWorld::Group group_;
-  const absl::Duration step_;
+  const std::function<absl::Duration()> step_;
 };
 
 // Refuses joins and departures that would leave the run waiting forever.
@@ -126,10 +126,12 @@ class SimulatedRun {
     Machine(const SimulatedWorker& worker, uint64_t seed, size_t number)
         : worker(worker),
           number(static_cast<int>(number)),
-          random(seed, worker.name) {}
+          random(seed, worker.name),
+          jitter(seed, "steps of " + worker.name) {}
     const SimulatedWorker worker;
     const int number;
     Stream random;
+    Stream jitter;
     bool ended = false;      // By itself.
     bool take_over = false;  // From a process whose scratch directory is gone.
     bool yet_to_join = worker.join_round != 0;
@@ -502,8 +504,11 @@ void SimulatedRun::RunAgent(Machine& machine) {
       [this, &machine]() -> absl::StatusOr<std::unique_ptr<BatchSource>> {
     ASSIGN_OR_RETURN(std::unique_ptr<BatchSource> data,
                      machine.worker.open_data());
-    return std::make_unique<PacedData>(std::move(data), &world_,
-                                       StepTime(machine));
+    return std::make_unique<PacedData>(
+        std::move(data), &world_, [this, &machine] {
+          return StepTime(machine) *
+                 (1 + options_.jitter * (2 * machine.jitter.Uniform() - 1));
+        });
   };
   options.stop_requested = [&machine] {
     return machine.stop || machine.leaving;

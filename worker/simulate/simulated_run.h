@@ -54,6 +54,8 @@ struct SimulationOptions {
   std::vector<SimulatedWorker> workers;
   Line coordinator;  // All workers' files pass it; without latency.
   absl::Duration step_time = absl::Seconds(1);
+  // Each step takes up to this share more or less time, drawn uniformly.
+  double jitter = 0;
   std::vector<PlannedKill> kills;
   absl::Duration back_after = absl::Seconds(30);  // After a kill.
   // Rounds are as this recorded run had them; null: they are decided here.

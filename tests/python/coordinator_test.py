@@ -63,6 +63,12 @@ class Coordinator(unittest.TestCase):
             runpy.run_path(example, run_name="__main__")
         self.assertEqual(output.getvalue(), "1 + 2 + ... + 8 = 36.0\n")
 
+    def test_the_outer_rate_is_derived_with_the_momentum(self) -> None:
+        for outer, rate in (({}, "0.8"), ({"momentum": 0.5}, "0.7"), ({"lr": 0.3}, "0.3")):
+            with self.subTest(outer), coordinator(outer=outer) as run:
+                settings = (run.directory / "state/settings.txt").read_text()
+                self.assertIn(f"outer.lr = {rate}\n", settings)
+
     def test_a_run_is_loaded_after_the_block_and_resumed(self):
         with coordinator() as run:
             self.assertRegex(run.address, r"^127\.0\.0\.1:[1-9]")

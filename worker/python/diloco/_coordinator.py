@@ -232,7 +232,8 @@ def _with_arguments(
             raise TypeError(f"set {name}.{key} with the argument `{argument}`")
         merged[name][key] = value
     merged.setdefault("run", {}).setdefault("name", "experiment")
-    merged.setdefault("outer", {}).setdefault("momentum", "auto")
+    if merged.setdefault("outer", {}).setdefault("momentum", "auto") == "auto":
+        merged["outer"].setdefault("lr", "auto")  # A preset's rate suits only its own momentum.
     merged.setdefault("listen", {}).setdefault("metrics", "none")
     if not merged.get("security", {}).get("hosts"):  # Workers elsewhere need a fixed port.
         merged["listen"].setdefault("control", "127.0.0.1:0")

@@ -70,6 +70,9 @@ struct RunSettings {
   Fragmentation fragments;
   bool stagger = true;   // Otherwise all fragments are due at the same step.
   bool flatten = false;  // Updates of hidden matrices are flattened.
+  // Python workers recognise those matrices by their role, not by their names,
+  // and leave unchanged entries alone. Runs that began without it keep false.
+  bool flatten_by_role = false;
   uint32_t overlap = 0;  // tau: inner steps between take and merge.
   MergeMode merge = MergeMode::kExact;
   double mix = 0;  // alpha: share of the local value that a merge keeps.

@@ -213,6 +213,7 @@ void EncodeRunSettings(const RunSettings& settings, v1::RunSettings* out) {
     out->add_fragment_names(names);
   }
   out->set_flatten(settings.flatten);
+  out->set_flatten_by_role(settings.flatten_by_role);
   out->set_unstaggered(!settings.stagger);
   out->set_overlap(settings.overlap);
   out->set_merge(NameOf(kMerges, settings.merge));
@@ -248,6 +249,7 @@ absl::StatusOr<RunSettings> DecodeRunSettings(const v1::RunSettings& in) {
   ASSIGN_OR_RETURN(settings.train, DecodeTrain(in.train()));
   ASSIGN_OR_RETURN(settings.fragments, DecodeFragments(in));
   settings.flatten = in.flatten();
+  settings.flatten_by_role = in.flatten_by_role();
   settings.stagger = !in.unstaggered();
   settings.overlap = in.overlap();
   ASSIGN_OR_RETURN(settings.merge, ValueOf(kMerges, "sync.merge", in.merge()));

@@ -128,6 +128,8 @@ Exchange AdvisedExchange(const RunConfig& config, const RunPlan& plan,
 void AddDerived(const RunConfig& config, uint32_t workers,
                 std::vector<Advice>& advice) {
   const auto value = [](const RunConfig& of, const std::string& key) {
+    if (key == kFlattenKey)
+      return std::string(of.sync.flatten ? "true" : "false");
     return absl::StrCat(key == kBetasKey         ? of.train.beta2
                         : key == kWeightDecayKey ? of.train.weight_decay
                         : key == kOuterLrKey     ? of.outer.lr

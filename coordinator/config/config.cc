@@ -469,6 +469,7 @@ std::string SettingsText(const RunConfig& config) {
     }
     absl::StrAppend(&text, field.path, " = ", field.value.print(), "\n");
   }
+  if (config.sync.flatten_by_role) text += kFlattenByRoleLine;
   if (config.model.named_tensors) {
     absl::StrAppend(&text,
                     "model.tensors = ", Sha256(ModelJson(config.model)).ToHex(),

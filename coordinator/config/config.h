@@ -92,10 +92,11 @@ struct RunConfig {
     Fragmentation fragments;
     bool stagger = true;
     bool flatten = false;
-    uint32_t interval = 100;      // H, inner steps.
-    uint32_t interval_first = 0;  // H of the first `rounds_first` rounds.
-    uint32_t rounds_first = 0;    // 0: `interval` from the start.
-    uint32_t overlap = 0;         // tau, inner steps.
+    bool flatten_by_role = false;  // As in RunSettings. No key sets it.
+    uint32_t interval = 100;       // H, inner steps.
+    uint32_t interval_first = 0;   // H of the first `rounds_first` rounds.
+    uint32_t rounds_first = 0;     // 0: `interval` from the start.
+    uint32_t overlap = 0;          // tau, inner steps.
     MergeMode merge = MergeMode::kExact;
     double mix = 0;       // alpha: share of the local value that a merge keeps.
     uint32_t quorum = 0;  // Updates that close a round;

@@ -167,9 +167,11 @@ void AddSync(FieldTable& table, RunConfig* config) {
                     "that upload, outer step and download overlap. The default "
                     "is then 16 `balanced` fragments."});
   table.Add({.path = "sync.flatten",
-             .value = Bool(&sync->flatten),
-             .doc = "Each worker gives the hidden matrices of its update equal "
-                    "singular values. The `spectral` preset sets it."});
+             .value = OrDerived(Bool(&sync->flatten), kFlattenKey, config),
+             .doc =
+                 "Each worker gives the hidden matrices of its update equal "
+                 "singular values. `auto`, which the `spectral` preset has, "
+                 "does so if the run is long enough for the model's width."});
   table.Add(
       {.path = "sync.pattern",
        .value = Choice<FragmentPattern>(

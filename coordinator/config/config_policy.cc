@@ -65,6 +65,7 @@ RunSettings MakeRunSettings(const RunConfig& config, const Layout& layout) {
   settings.fragments = config.sync.fragments;
   settings.stagger = config.sync.stagger;
   settings.flatten = config.sync.flatten;
+  settings.flatten_by_role = config.sync.flatten_by_role;
   settings.overlap = config.sync.overlap;
   settings.merge = config.sync.merge;
   settings.mix = config.sync.mix;

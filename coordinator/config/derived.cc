@@ -3,10 +3,12 @@
 #include <algorithm>
 #include <cmath>
 
+#include "absl/strings/match.h"
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_format.h"
 #include "absl/strings/str_split.h"
 #include "absl/strings/strip.h"
+#include "common/model/model_config.h"
 #include "coordinator/aggregate/outer_rules.h"
 #include "coordinator/config/model_keys.h"
 #include "coordinator/store/state_dir.h"
@@ -102,6 +104,64 @@ std::string DeriveWeightDecay(uint32_t workers, RunConfig& config) {
       train.weight_decay == most ? "; the upper limit" : "");
 }
 
+// Returns the most singular values that any matrix of the model has.
+int64_t WidthOf(const ModelConfig& model) {
+  int64_t width = 1;
+  for (const TensorDecl& tensor : ModelTensors(model)) {
+    if (tensor.tensor_class != TensorClass::kMatrix || tensor.shape.size() != 2)
+      continue;
+    width = std::max(width, std::min(tensor.shape[0], tensor.shape[1]));
+  }
+  return width;
+}
+
+// Flattening spreads an update's norm over all n singular values, which shrinks
+// the leading ones by up to sqrt(n). Progress in their directions then takes
+// that many times as many rounds. A fine-tune consists mostly of such progress,
+// while a run from random weights soon needs the other directions too.
+uint64_t StepsForFlattening(const RunConfig& config) {
+  const double multiple = config.model_dir.empty() ? 1 : 5;
+  return static_cast<uint64_t>(std::ceil(
+      multiple * std::sqrt(static_cast<double>(WidthOf(config.model)))));
+}
+
+std::string DeriveFlatten(uint32_t workers, RunConfig& config) {
+  const uint64_t steps = OuterStepsOf(config, workers);
+  const uint64_t enough = StepsForFlattening(config);
+  config.sync.flatten = steps >= enough;
+  return absl::StrFormat("for %d whole rounds; this model needs %d", steps,
+                         enough);
+}
+
+void WarnOfShortFlattenedRun(const RunFile& file) {
+  const RunConfig& config = file.config;
+  if (!config.sync.flatten || config.derived.contains(kFlattenKey)) return;
+  const uint64_t steps = OuterStepsOf(config, config.join.wait_for);
+  const uint64_t enough = StepsForFlattening(config);
+  if (steps >= enough) return;
+  file.Warn(kFlattenKey,
+            absl::StrFormat("true in a run of about %d outer steps can end "
+                            "worse than training alone; with this model, use "
+                            "auto or false below %d",
+                            steps, enough));
+}
+
+// Returns the settings that the run in `state_dir` began with, or "" if there
+// is no run or they are unreadable.
+std::string SettingsAtStart(FileSystem* fs, const std::string& state_dir) {
+  // The settings are written first, and count only once the journal has begun.
+  if (!fs->Exists(JoinPath(state_dir, kJournalHead)) &&
+      !fs->Exists(JoinPath(state_dir, SegmentName(1))))
+    return "";
+  std::string text =
+      ReadFile(fs, JoinPath(state_dir, kSettingsFile)).value_or("");
+  if (!absl::StrContains(text, "\nouter.lr = ")) return "";
+  // SettingsText leaves this default out.
+  if (!absl::StrContains(text, "\nsync.flatten = "))
+    text += "sync.flatten = false\n";
+  return text;
+}
+
 }  // namespace
 
 Value OrDerived(Value value, const char* key, RunConfig* config) {
@@ -129,7 +189,8 @@ uint64_t OuterStepsOf(const RunConfig& config, uint32_t workers) {
 }
 
 void Derive(const std::string& key, uint32_t workers, RunConfig& config) {
-  config.derived[key] = key == kBetasKey ? DeriveBeta2(config.train)
+  config.derived[key] = key == kFlattenKey ? DeriveFlatten(workers, config)
+                        : key == kBetasKey ? DeriveBeta2(config.train)
                         : key == kWeightDecayKey
                             ? DeriveWeightDecay(workers, config)
                             : DeriveOuter(key, workers, config);
@@ -140,13 +201,8 @@ void ResolveDerived(const RunFile& file, const std::string& state_dir) {
   std::erase_if(config.derived, [&](const auto& entry) {
     return !KeyApplies(config, entry.first);
   });
-  if (config.derived.empty() || !file.errors.empty()) return;
-  // The settings are written first, and count only once the journal has begun.
-  const std::string began =
-      file.fs->Exists(JoinPath(state_dir, kJournalHead)) ||
-              file.fs->Exists(JoinPath(state_dir, SegmentName(1)))
-          ? ReadFile(file.fs, JoinPath(state_dir, kSettingsFile)).value_or("")
-          : "";
+  if (!file.errors.empty()) return;
+  const std::string began = SettingsAtStart(file.fs, state_dir);
   for (const std::string key : kDerivedKeys) {
     if (!config.derived.contains(key)) continue;
     Derive(key, config.join.wait_for, config);
@@ -164,6 +220,10 @@ void ResolveDerived(const RunFile& file, const std::string& state_dir) {
                                 line, today, key));
     }
   }
+  config.sync.flatten_by_role =
+      config.sync.flatten && config.model.named_tensors &&
+      (began.empty() || absl::StrContains(began, kFlattenByRoleLine));
+  WarnOfShortFlattenedRun(file);
   if (!file.table.IsSet("join.wait_for") &&
       config.derived.contains(kOuterMomentumKey)) {
     file.Warn("join.wait_for",

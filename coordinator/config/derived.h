@@ -15,13 +15,16 @@ namespace diloco {
 
 inline constexpr char kBetasKey[] = "train.optimizer.betas";
 inline constexpr char kWeightDecayKey[] = "train.optimizer.weight_decay";
+inline constexpr char kFlattenKey[] = "sync.flatten";
 inline constexpr char kOuterLrKey[] = "outer.lr";
 inline constexpr char kOuterMomentumKey[] = "outer.momentum";
 // A later one may depend on the earlier ones.
-inline constexpr const char* kDerivedKeys[] = {kOuterMomentumKey, kOuterLrKey,
-                                               kBetasKey, kWeightDecayKey};
+inline constexpr const char* kDerivedKeys[] = {
+    kFlattenKey, kOuterMomentumKey, kOuterLrKey, kBetasKey, kWeightDecayKey};
+// This line of a run's settings records RunSettings::flatten_by_role.
+inline constexpr char kFlattenByRoleLine[] = "sync.flatten_rule = by_role\n";
 
-// Lets `value`, which belongs to `key`, also be `auto`. It prints as a number.
+// Lets `value`, which belongs to `key`, also be `auto`. It prints its value.
 Value OrDerived(Value value, const char* key, RunConfig* config);
 
 // The outer steps that so many workers take.
@@ -32,7 +35,7 @@ void Derive(const std::string& key, uint32_t workers, RunConfig& config);
 
 // Gives each `auto` key of a run file its value. A run that exists in
 // `state_dir` keeps the values that it began with, whatever has changed since
-// in the file or in the rules.
+// in the file or in the rules. It also keeps its rule of flattening.
 void ResolveDerived(const RunFile& file, const std::string& state_dir);
 
 }  // namespace diloco

@@ -175,8 +175,10 @@ std::vector<PresetKey> PresetKeys(const RunConfig& config) {
       outer("outer.momentum", row.outer_momentum, config.outer.momentum),
   };
   if (row.flatten || sync.flatten) {
-    keys.push_back({"sync.flatten", row.flatten ? "true" : "false",
-                    sync.flatten ? "true" : "false"});
+    keys.push_back({kFlattenKey, row.flatten ? "auto" : "false",
+                    config.derived.contains(kFlattenKey) ? "auto"
+                    : sync.flatten                       ? "true"
+                                                         : "false"});
   }
   return keys;
 }

@@ -61,7 +61,7 @@ sync:
   preset: spectral           # or diloco (default), fedavg, streaming, decoupled, sparse;
                              # spectral_streaming hides transfers, and spectral_decoupled
                              # also suits unequal sites
-  # flatten: true            # equalise the singular values of updates; other presets have false
+  # flatten: auto            # equalise singular values in long runs; other presets have false
   # fragments: 1             # parts of the model that synchronise in turn
   # stagger: true            # false: all fragments are due together, and their transfers overlap
   # pattern: whole           # or sequential, balanced, names, strided (default if fragments > 1)

@@ -24,7 +24,7 @@ PRESETS = {
         "merge": "exact",
     },
     "sparse": {},
-    "spectral": {},
+    "spectral": {"flatten": True},
 }
 PYTHON_WORKER = [sys.executable, "-B", Path(__file__).with_name("store_python_worker.py")]
 

@@ -32,7 +32,7 @@ def final_loss(base, sequences, flatten: bool, rate: float, seed: int) -> float:
     local = [parameter for parameter in model.parameters() if parameter.requires_grad]
     theta = [parameter.detach().clone() for parameter in local]
     inner = [torch.optim.AdamW(local, rate, weight_decay=0, fused=True) for _ in range(WORKERS)]
-    outer = torch.optim.SGD(theta, lr=1.2, momentum=0.41, nesterov=True)  # As `auto` gives.
+    outer = torch.optim.SGD(theta, lr=1.2, momentum=0.41, nesterov=True)  # `auto`, if flattening.
     held_out, training = sequences[:1024], sequences[1024:]
     batches = iter(training[torch.randperm(len(training))].split(BATCH))
 

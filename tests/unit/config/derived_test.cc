@@ -5,6 +5,7 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_format.h"
+#include "coordinator/store/state_dir.h"
 #include "tests/unit/config/parse_run.h"
 
 namespace diloco {
@@ -73,6 +74,51 @@ TEST_CASE("auto warns when it does not know the number of workers") {
   REQUIRE(loaded.ok());
   REQUIRE(loaded->warnings.size() == 1);
   CHECK(absl::StrContains(loaded->warnings[0], "join.wait_for"));
+}
+
+TEST_CASE("auto flattens only in a run that is long for the model's width") {
+  const RunConfig brief = Good(SpectralRun(2, 7));
+  CHECK_FALSE(brief.sync.flatten);
+  CHECK(brief.outer.lr == 0.9);
+  CHECK(absl::StrContains(
+      PrintRunConfig(brief),
+      "flatten: false  # auto: for 7 whole rounds; this model needs 8"));
+  RunConfig config = Good(SpectralRun(2, 8));
+  CHECK(config.sync.flatten);
+  CHECK(config.outer.lr == 1);
+
+  for (const uint64_t rounds : {39, 40}) {
+    config = Good(SpectralRun(2, rounds));
+    config.model_dir = "pretrained";
+    Derive(kFlattenKey, 2, config);
+    CHECK(config.sync.flatten == (rounds == 40));
+  }
+}
+
+TEST_CASE("flattening that is asked for in a short run raises a warning") {
+  const auto loaded = Parse(SpectralRun(2, 7, 512, ", flatten: true"));
+  REQUIRE(loaded.ok());
+  CHECK(loaded->config.sync.flatten);
+  REQUIRE(loaded->warnings.size() == 1);
+  CHECK(absl::StrContains(loaded->warnings[0], "auto or false below 8"));
+  CHECK(Parse(SpectralRun(2, 8, 512, ", flatten: true"))->warnings.empty());
+}
+
+TEST_CASE("a run that exists flattens as it did when it began") {
+  const bool flatten = GENERATE(false, true);
+  const RunConfig began = Good(SpectralRun(2, flatten ? 100 : 2));
+  FaultFileSystem fs;
+  const std::string& dir = began.state.dir;
+  REQUIRE(fs.CreateDirs(dir).ok());
+  REQUIRE(WriteFileAtomic(&fs, JoinPath(dir, kJournalHead), "").ok());
+  REQUIRE(
+      WriteFileAtomic(&fs, JoinPath(dir, kSettingsFile), SettingsText(began))
+          .ok());
+  const auto loaded =
+      ParseRunConfig(&fs, "run.yaml", SpectralRun(2, flatten ? 2 : 100));
+  REQUIRE(loaded.ok());
+  CHECK(loaded->config.sync.flatten == flatten);
+  CHECK(loaded->config.outer.lr == began.outer.lr);
 }
 
 TEST_CASE("flattening is refused with a sparse codec") {

@@ -80,6 +80,9 @@ absl::StatusOr<DaemonEnd> Serve(PythonClient& client, int memory) {
   };
   options.make_trainer = [&client](const RunSettings& settings,
                                    const Layout& layout) {
+    client.flatten = !settings.flatten          ? "off"
+                     : settings.flatten_by_role ? "by_role"
+                                                : "by_name";
     return std::make_unique<ReplicaTrainer>(
         layout,
         std::make_unique<PythonReplica>(client, layout, settings.codec_up));

@@ -56,7 +56,8 @@ absl::Status PythonReplica::Transfer(const char* op, int64_t first,
     slices.push_back(
         {tensor->decl.name, first + at - tensor->offset, at, size});
   }
-  RETURN_IF_ERROR(client_.link.Send({{"op", op}, {"slices", slices}}));
+  RETURN_IF_ERROR(client_.link.Send(
+      {{"op", op}, {"slices", slices}, {"flatten", client_.flatten}}));
   return client_.link.Receive().status();
 }
 

@@ -20,9 +20,10 @@ namespace diloco {
 struct PythonClient {
   ClientLink link;
   std::map<std::string, std::string> dtypes = {};  // PyTorch's, by tensor.
-  std::set<std::string> hidden =
-      {};               // The tensors that sync.flatten applies to.
-  bool in_loop = true;  // False once the user's loop has ended.
+  // These are the tensors that each rule of sync.flatten applies to.
+  std::map<std::string, std::set<std::string>> hidden = {};
+  std::string flatten = "off";  // The run's rule: off, by_name or by_role.
+  bool in_loop = true;          // False once the user's loop has ended.
 };
 
 class PythonReplica final : public Replica {
@@ -39,7 +40,7 @@ class PythonReplica final : public Replica {
   void DiscountRounding(int64_t first, absl::Span<const float> anchor,
                         absl::Span<float> delta) override;
   bool IsHiddenMatrix(const TensorSpec& tensor) const override {
-    return client_.hidden.contains(tensor.decl.name);
+    return client_.hidden.at(client_.flatten).contains(tensor.decl.name);
   }
   absl::Status Flatten(const TensorSpec& tensor,
                        absl::Span<float> update) override;

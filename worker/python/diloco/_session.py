@@ -37,6 +37,7 @@ class Options:
     resume: bool
     settings: Message
     environment: dict[str, str]
+    flatten: list[str] | None = None
 
 
 class Session:
@@ -47,6 +48,7 @@ class Session:
         self.position = 0
         self.running = False
         self.finished = False
+        self.flattened: tuple[str, ...] = ()
         self.drift: Drift | None = None  # The leader's.
         self.resume: Resume | None = None
         # Asked from another thread. If it says yes, the worker leaves without submitting.
@@ -67,6 +69,9 @@ class Session:
             selection = self._select(ranks)
             selection = self._introduce(ranks, selection)
             self._joined = True
+            self.flattened = tuple(self._flattener.names[ranks.collect(self._flattener.rule)[0]])
+            if ranks.leads:
+                self._flattener.report()
             scratch = ranks.collect(self._bridge and self._bridge.scratch())[0]
             if self._options.resume and self.running and isinstance(scratch, Path):
                 self.resume = Resume(scratch / "python", selection, self._options.optimizers, ranks)
@@ -158,7 +163,7 @@ class Session:
         mismatch = None
         while True:
             self._parameters = Parameters(selection, ranks)
-            self._flattener = Flattener(selection)
+            self._flattener = Flattener(selection, self._options.flatten)
             settings["hidden"] = self._flattener.names
             self.drift = Drift(selection, self._options.optimizers) if ranks.leads else None
             try:
@@ -235,6 +240,7 @@ class Session:
         bridge.send(message)
         request = bridge.receive()
         if "slices" in request:
+            self._flattener.rule = request["flatten"]
             self._parameters.reshard()
             if self._joined:
                 self._membership.check()

@@ -10,6 +10,7 @@ import torch
 from ._bridge import Message, logger
 from ._data import Batch, Epochs, Place, repeated
 from ._errors import DilocoError
+from ._flatten import Patterns, flatten_patterns
 from ._optimizers import OneOrMore, Optimizers
 from ._session import Options, Session
 from ._signals import on_sigterm
@@ -41,6 +42,8 @@ class Worker:
         exclude: Tensors that stay local: names, patterns such as "*.bias", tensors or modules.
             Give `save_initial` the same.
         resume: Keep the optimiser's state and the place in the data in `scratch` for a restart.
+        flatten: Names or patterns of the matrices that `sync.flatten` applies to. Defaults to the
+            hidden linear layers. Give every worker the same.
     """
 
     def __init__(
@@ -59,6 +62,7 @@ class Worker:
         proxy: str | None = None,
         exclude: Exclude = (),
         resume: bool = True,
+        flatten: Patterns = None,
     ) -> None:
         if not isinstance(model, torch.nn.Module):
             raise TypeError(f"model must be a torch.nn.Module, not {type(model).__name__}")
@@ -71,7 +75,13 @@ class Worker:
         secrets = {"DILOCO_JOIN_TOKEN": token, "DILOCO_PROXY": proxy}
         environment = {key: value for key, value in secrets.items() if value}
         self._options = Options(
-            model, Optimizers(optimizer), exclusions(exclude), resume, settings, environment
+            model,
+            Optimizers(optimizer),
+            exclusions(exclude),
+            resume,
+            settings,
+            environment,
+            flatten=flatten_patterns(flatten),
         )
         self._cleanup: contextlib.ExitStack | None = None
         self._listeners: list[Callable[[], None]] = []  # Called when `progress` has changed.
@@ -112,6 +122,11 @@ class Worker:
     def finished(self) -> bool:
         """Whether the run has ended, and the model is its final version."""
         return self._session.finished
+
+    @property
+    def flattened(self) -> tuple[str, ...]:
+        """The names of the matrices whose updates are flattened. It is empty until joining."""
+        return self._session.flattened
 
     def __enter__(self) -> "Worker":
         if self._cleanup:

@@ -1,0 +1,1 @@
+# Written by diloco.Coordinator at every start. Edits are lost.

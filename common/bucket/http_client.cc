@@ -1,7 +1,10 @@
 #include "common/bucket/http_client.h"
 
 #include <curl/curl.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <openssl/evp.h>
+#include <sys/socket.h>
 
 #include <algorithm>
 #include <memory>
@@ -30,7 +33,21 @@ namespace diloco {
 namespace {
 
 constexpr int kStoreAttempts = 4;
-constexpr long kConnectSeconds = 10;
+// This includes the lookup, and libcurl gives each address half of what is
+// left. A small request fails sooner, because the leader's lease depends on it.
+constexpr long kSmallConnectSeconds = 10;
+constexpr long kLargeConnectSeconds = 20;
+// A connection whose packets or keepalive probes go unacknowledged for this
+// long is dead, as after a change of address.
+constexpr int kUnacknowledgedMs = 20'000;
+constexpr long kKeepaliveSeconds = 5;
+// The kernel sends what it holds at any rate, so it gets little in advance.
+constexpr int kUnsentBytes = 64 << 10;
+// A body is handed over in pieces that take about this long, so that a flow can
+// measure and pace a slow link.
+constexpr absl::Duration kPieceTime = absl::Milliseconds(50);
+constexpr size_t kLeastPieceBytes = 8 << 10;
+constexpr size_t kMostPieceBytes = 256 << 10;
 // Without progress. A slice may lie in the buffers of a slow link for long.
 constexpr long kSmallStallSeconds = 15;
 constexpr long kLargeStallSeconds = 60;
@@ -52,12 +69,16 @@ class Exchange {
     Set(CURLOPT_HTTP_VERSION, static_cast<long>(CURL_HTTP_VERSION_1_1));
     Set(CURLOPT_NOSIGNAL, 1L);
     Set(CURLOPT_TCP_KEEPALIVE, 1L);
-    Set(CURLOPT_CONNECTTIMEOUT, kConnectSeconds);
+    Set(CURLOPT_TCP_KEEPIDLE, kKeepaliveSeconds);
+    Set(CURLOPT_TCP_KEEPINTVL, kKeepaliveSeconds);
+    Set(CURLOPT_SOCKOPTFUNCTION, &OnSocket);
+    Set(CURLOPT_CONNECTTIMEOUT,
+        request.flow ? kLargeConnectSeconds : kSmallConnectSeconds);
     Set(CURLOPT_LOW_SPEED_LIMIT, 1L);
     Set(CURLOPT_LOW_SPEED_TIME,
         request.flow ? kLargeStallSeconds : kSmallStallSeconds);
     Set(CURLOPT_BUFFERSIZE, 256L << 10);
-    Set(CURLOPT_UPLOAD_BUFFERSIZE, 256L << 10);
+    Set(CURLOPT_UPLOAD_BUFFERSIZE, static_cast<long>(kMostPieceBytes));
     Set(CURLOPT_WRITEFUNCTION, &OnReceive);
     Set(CURLOPT_WRITEDATA, this);
     Set(CURLOPT_XFERINFOFUNCTION, &OnIdle);
@@ -220,12 +241,27 @@ class Exchange {
     return Pass(bytes.size());
   }
 
+  size_t NextPiece() {
+    const Instant now = Clock::Real()->Now();
+    const absl::Duration took = now - std::exchange(piece_at_, now);
+    if (took < kPieceTime / 2) piece_ = std::min(2 * piece_, kMostPieceBytes);
+    if (took > kPieceTime) piece_ = std::max(piece_ / 4, kLeastPieceBytes);
+    return piece_;
+  }
+
+  static int OnSocket(void*, curl_socket_t fd, curlsocktype) {
+    setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &kUnacknowledgedMs,
+               sizeof(int));
+    setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &kUnsentBytes, sizeof(int));
+    return CURL_SOCKOPT_OK;
+  }
   static size_t OnReceive(char* data, size_t, size_t size, void* self) {
     return static_cast<Exchange*>(self)->Receive({data, size}) ? size : 0;
   }
   static size_t OnSend(char* out, size_t, size_t room, void* self) {
     Exchange& exchange = *static_cast<Exchange*>(self);
-    const size_t size = exchange.unsent_.copy(out, room);
+    const size_t size =
+        exchange.unsent_.copy(out, std::min(room, exchange.NextPiece()));
     exchange.unsent_.remove_prefix(size);
     return exchange.Pass(size) ? size : CURL_READFUNC_ABORT;
   }
@@ -246,6 +282,8 @@ class Exchange {
   HeaderList headers_{nullptr, curl_slist_free_all};
   HeaderList proxy_headers_{nullptr, curl_slist_free_all};
   absl::string_view unsent_;
+  size_t piece_ = kLeastPieceBytes;
+  Instant piece_at_ = Clock::Real()->Now();
   std::string& reply_;
   std::string error_;  // The body of a refusal.
   bool receiving_ = false;

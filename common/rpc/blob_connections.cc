@@ -1,30 +1,40 @@
 #include "common/rpc/blob_connections.h"
 
-#include "common/rpc/channel.h"
+#include <utility>
+
+#include "common/base/status_macros.h"
 
 namespace diloco {
 
-std::shared_ptr<v1::Blob::StubInterface> BlobConnections::Get(size_t number) {
+absl::StatusOr<std::shared_ptr<grpc::Channel>> BlobConnections::Connect(
+    const Cancellation& cancel) {
+  ASSIGN_OR_RETURN(std::shared_ptr<grpc::Channel> channel,
+                   first_.Get(absl::InfiniteDuration(),
+                              [&cancel] { return cancel.requested(); }));
   MutexLock lock(&mu_);
-  if (stubs_.size() <= number) stubs_.resize(number + 1);
-  if (stubs_[number] == nullptr) {
-    stubs_[number] =
-        v1::Blob::NewStub(MakeChannel(target_, ChannelKind::kBulk));
-  }
-  return stubs_[number];
+  if (std::exchange(channel_, channel) != channel) others_.clear();
+  return channel;
 }
 
-std::shared_ptr<grpc::Channel> BlobConnections::StoreChannel() {
+std::shared_ptr<v1::Blob::StubInterface> BlobConnections::Get(size_t number) {
   MutexLock lock(&mu_);
-  if (store_ == nullptr) store_ = MakeChannel(target_, ChannelKind::kControl);
-  return store_;
+  if (number == 0) return v1::Blob::NewStub(channel_);
+  while (others_.size() < number) others_.push_back(first_.Another());
+  return v1::Blob::NewStub(others_[number - 1]);
 }
 
 void BlobConnections::Renew() {
-  std::vector<std::shared_ptr<v1::Blob::StubInterface>> old;
   MutexLock lock(&mu_);
-  old.swap(stubs_);
-  store_.reset();
+  first_.Drop(channel_);
+}
+
+void BlobConnections::Doubt() {
+  ++doubts_;
+  first_.Forget();
+}
+
+std::function<bool()> BlobConnections::DoubtedFromNow() const {
+  return [this, before = doubts_.load()] { return doubts_ != before; };
 }
 
 }  // namespace diloco

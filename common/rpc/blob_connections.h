@@ -4,11 +4,15 @@
 #ifndef COMMON_RPC_BLOB_CONNECTIONS_H_
 #define COMMON_RPC_BLOB_CONNECTIONS_H_
 
+#include <atomic>
+#include <functional>
 #include <memory>
 #include <string>
 #include <vector>
 
 #include "common/base/mutex.h"
+#include "common/rpc/connection.h"
+#include "common/rpc/transfer_watch.h"
 #include "diloco/v1/blob.grpc.pb.h"
 
 namespace diloco {
@@ -17,22 +21,31 @@ namespace diloco {
 class BlobConnections {
  public:
   // `target` is host:port.
-  explicit BlobConnections(std::string target) : target_(std::move(target)) {}
+  explicit BlobConnections(std::string target)
+      : first_(std::move(target), ChannelKind::kBulk) {}
 
-  const std::string& target() const { return target_; }
+  // Waits for the first connection and returns it. Errors are those of
+  // Connection::Get.
+  absl::StatusOr<std::shared_ptr<grpc::Channel>> Connect(
+      const Cancellation& cancel);
+  // Call it only after Connect has succeeded. All lead to the same address.
   std::shared_ptr<v1::Blob::StubInterface> Get(size_t number);
-  // For the calls that accompany transfers to and from a store.
-  std::shared_ptr<grpc::Channel> StoreChannel();
+
   // Something on the way may swallow what is sent without closing: the next
-  // Get opens new ones.
+  // Connect opens new ones.
   void Renew();
+  // Another connection to the peer has fallen silent, so these may have too.
+  void Doubt();
+  // Returns a test of whether Doubt has been called since now.
+  std::function<bool()> DoubtedFromNow() const;
 
  private:
-  const std::string target_;
+  Connection first_;
+  std::atomic<uint64_t> doubts_ = 0;
   Mutex mu_;
-  std::shared_ptr<grpc::Channel> store_ ABSL_GUARDED_BY(mu_);
-  std::vector<std::shared_ptr<v1::Blob::StubInterface>> stubs_
-      ABSL_GUARDED_BY(mu_);
+  std::shared_ptr<grpc::Channel> channel_ ABSL_GUARDED_BY(mu_);  // The first.
+  // The others, from number 1 on.
+  std::vector<std::shared_ptr<grpc::Channel>> others_ ABSL_GUARDED_BY(mu_);
 };
 
 }  // namespace diloco

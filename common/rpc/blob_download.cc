@@ -118,7 +118,9 @@ class Downloader {
 
   // Appends what comes until the file is whole or a stream fails.
   absl::Status Receive() {
-    TransferWatch watch(options_.progress_limit, options_.clock, cancel_);
+    RETURN_IF_ERROR(connections_->Connect(cancel_).status());
+    TransferWatch watch(options_.progress_limit, options_.clock, cancel_,
+                        connections_->DoubtedFromNow());
     std::deque<Range> ranges;
     const uint64_t start = have_;
     uint64_t asked = have_;
@@ -150,9 +152,8 @@ class Downloader {
     watch.End();
     ranges.clear();
     if (watch.stalled()) {
-      return absl::DeadlineExceededError(absl::StrCat(
-          "no progress for ", absl::FormatDuration(options_.progress_limit),
-          " at ", have_, " of ", bytes_, " bytes"));
+      return absl::DeadlineExceededError(
+          absl::StrCat("no progress at ", have_, " of ", bytes_, " bytes"));
     }
     return status;
   }

@@ -63,6 +63,7 @@ class Uploader {
  private:
   // One pass: a verdict, nothing (begin again at once) or what went wrong.
   absl::StatusOr<std::optional<UploadResult>> Try() {
+    RETURN_IF_ERROR(connections_->Connect(cancel_).status());
     ASSIGN_OR_RETURN(const v1::BeginUploadResponse begun, Begin());
     if (begun.verdict() == v1::VERDICT_QUEUED) {
       if (begun.waited()) return std::optional<UploadResult>();
@@ -132,7 +133,8 @@ class Uploader {
 
   // Streams from `offset` to the end of the file.
   absl::Status Send(uint64_t offset) {
-    TransferWatch watch(options_.progress_limit, options_.clock, cancel_);
+    TransferWatch watch(options_.progress_limit, options_.clock, cancel_,
+                        connections_->DoubtedFromNow());
     // Chunks go over them in turn, as the other side takes them in order.
     std::vector<std::unique_ptr<ChunkStream>> streams;
     v1::WriteChunk chunk;
@@ -184,8 +186,7 @@ class Uploader {
     if (!read_status.ok()) return Permanent(read_status);
     if (watch.stalled()) {
       return absl::DeadlineExceededError(absl::StrCat(
-          "no progress for ", absl::FormatDuration(options_.progress_limit),
-          " at ", offset, " of ", value_.bytes(), " bytes"));
+          "no progress at ", offset, " of ", value_.bytes(), " bytes"));
     }
     RETURN_IF_ERROR(status);
     for (const auto& stream : streams) {

@@ -9,6 +9,7 @@
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
+#include "absl/strings/str_replace.h"
 #include "common/rpc/keepalive.h"
 #include "common/rpc/tls.h"
 #include "common/security/http_proxy.h"
@@ -29,19 +30,21 @@ void FilterGrpcLog(gpr_log_func_args* line) {
                     : line->message);
 }
 
-// Returns the address to dial. These are the arguments that gRPC derives from
-// GRPC_ARG_HTTP_PROXY, which we avoid: it obeys no_proxy, and cannot take a
-// password that contains '@'.
-std::string RouteThrough(const HttpProxy& proxy, const std::string& target,
-                         grpc::ChannelArguments& args) {
+// These are the arguments that gRPC derives from GRPC_ARG_HTTP_PROXY, which we
+// avoid: it obeys no_proxy, and cannot take a password that contains '@'.
+void RouteThrough(const HttpProxy& proxy, const std::string& target,
+                  grpc::ChannelArguments& args) {
   args.SetString("grpc.http_connect_server", target);
-  // The server's certificate is checked against this name.
-  args.SetString(GRPC_ARG_DEFAULT_AUTHORITY, target);
   if (!proxy.authorization.empty()) {
     args.SetString("grpc.http_connect_headers",
                    absl::StrCat(kProxyAuthorization, ":", proxy.authorization));
   }
-  return "dns:///" + proxy.address;
+}
+
+std::string UriOfAddress(const std::string& address) {
+  return address.starts_with('[')
+             ? "ipv6:" + absl::StrReplaceAll(address, {{"%", "%25"}})
+             : "ipv4:" + address;
 }
 
 }  // namespace
@@ -53,7 +56,8 @@ std::shared_ptr<grpc::Channel> MakeChannel(const std::string& target,
 
 std::shared_ptr<grpc::Channel> MakeChannelAs(const Credentials* credentials,
                                              const std::string& target,
-                                             ChannelKind kind) {
+                                             ChannelKind kind,
+                                             const std::string& address) {
   KeepGrpc();
   gpr_set_log_function(FilterGrpcLog);
   grpc::ChannelArguments args;
@@ -69,13 +73,19 @@ std::shared_ptr<grpc::Channel> MakeChannelAs(const Credentials* credentials,
   // without trying. The second one is how long a connection may take to come
   // about.
   args.SetInt(GRPC_ARG_INITIAL_RECONNECT_BACKOFF_MS, 200);
-  args.SetInt(GRPC_ARG_MIN_RECONNECT_BACKOFF_MS, 5000);
+  args.SetInt(GRPC_ARG_MIN_RECONNECT_BACKOFF_MS,
+              static_cast<int>(absl::ToInt64Milliseconds(kConnectTime)));
   args.SetInt(GRPC_ARG_MAX_RECONNECT_BACKOFF_MS, 1000);
   // A coordinator may come back at another address; gRPC would wait 30 s.
   args.SetInt(GRPC_ARG_DNS_MIN_TIME_BETWEEN_RESOLUTIONS_MS, 2000);
   if (kind == ChannelKind::kBulk) args.SetInt(GRPC_ARG_ENABLE_RETRIES, 0);
   const std::optional<HttpProxy> proxy = ProxyInUse();
-  const std::string peer = proxy ? RouteThrough(*proxy, target, args) : target;
+  if (proxy) RouteThrough(*proxy, target, args);
+  std::string peer = proxy ? "dns:///" + proxy->address : target;
+  if (!address.empty()) peer = UriOfAddress(address);
+  // The server's certificate is checked against this name.
+  args.SetString(GRPC_ARG_DEFAULT_AUTHORITY,
+                 absl::StrReplaceAll(target, {{"dns:///", ""}}));
   return grpc::CreateCustomChannel(
       peer,
       credentials == nullptr

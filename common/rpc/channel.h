@@ -23,7 +23,11 @@ enum class ChannelKind {
   kBulk,     // Streams of chunks; resumed by us, so gRPC never retries them.
 };
 
-// Deadlines of the control plane (proto/README.md).
+// An attempt to connect may take this long, and a server allows as much for a
+// handshake. TCP needs up to half of it to get around an MTU black hole.
+inline constexpr absl::Duration kConnectTime = absl::Seconds(30);
+// Deadlines of the control plane (proto/README.md). They start once there is a
+// connection.
 inline constexpr absl::Duration kControlDeadline = absl::Seconds(10);
 // The longest a server keeps a long poll.
 inline constexpr absl::Duration kMaxLongPoll = absl::Seconds(45);
@@ -33,7 +37,7 @@ inline constexpr uint64_t kMaxChunkBytes = 1 << 20;
 
 // `target` is host:port. Goes through a proxy only after UseProxy, whatever the
 // environment says. Connects when first used and again after failures, at most
-// 1 s apart while a call waits.
+// 1 s apart while a call waits. Programs use a Connection instead.
 std::shared_ptr<grpc::Channel> MakeChannel(const std::string& target,
                                            ChannelKind kind);
 

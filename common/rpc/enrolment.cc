@@ -1,8 +1,10 @@
 #include "common/rpc/enrolment.h"
 
 #include "common/base/clock.h"
+#include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/io/file_system.h"
+#include "common/rpc/connection.h"
 #include "common/rpc/status_codec.h"
 #include "common/rpc/tls.h"
 #include "common/security/tls_probe.h"
@@ -19,14 +21,19 @@ absl::StatusOr<Enrolled> RequestCertificate(Method method,
   const std::string address = credentials.coordinator;
   // gRPC refuses a key that has no certificate yet.
   const Credentials anonymous = {credentials.authority, {}, address};
-  v1::Access::Stub stub(MakeChannelAs(
-      credentials.identity.chain.empty() ? &anonymous : &credentials, address,
-      ChannelKind::kControl));
-  grpc::ClientContext context;
-  SetTimeout(&context, kControlDeadline);
+  Connection connection(
+      address, ChannelKind::kControl,
+      credentials.identity.chain.empty() ? &anonymous : &credentials);
   v1::CertificateReply reply;
-  const absl::Status status =
-      FromGrpcStatus((stub.*method)(&context, request, &reply));
+  const absl::Status status = [&]() -> absl::Status {
+    ASSIGN_OR_RETURN(
+        const auto channel,
+        connection.Get(absl::InfiniteDuration(), ShutdownRequested));
+    v1::Access::Stub stub(channel);
+    grpc::ClientContext context;
+    SetTimeout(&context, kControlDeadline);
+    return FromGrpcStatus((stub.*method)(&context, request, &reply));
+  }();
   RETURN_IF_ERROR(WithContext(ExplainTlsFailure(status, &credentials, address),
                               "coordinator " + address));
   const absl::Time now = absl::FromUnixMillis(reply.unix_ms());
@@ -43,7 +50,7 @@ absl::StatusOr<Enrolled> RequestCertificate(Method method,
 
 absl::StatusOr<std::string> FetchPinnedAuthority(const JoinToken& token) {
   ASSIGN_OR_RETURN(const auto chain,
-                   FetchServerChain(token.address, kControlDeadline));
+                   FetchServerChain(token.address, kConnectTime));
   std::string authority;
   for (const std::string& certificate : chain) {
     const auto info = InspectCertificate(certificate);

@@ -14,6 +14,13 @@ constexpr absl::Duration kInterval = absl::Milliseconds(500);
 
 // Of a call, beyond the way's own time.
 constexpr absl::Duration kLate = absl::Milliseconds(100);
+// A queue this deep takes too long to drain at the usual pace, and the
+// measurement that the pace follows from may be too high.
+constexpr absl::Duration kVeryLate = absl::Seconds(1);
+// Of what was measured. Calls may also be late because of other traffic.
+constexpr double kLeastShare = 0.125;
+// Bytes a second. Below this, the pause for one chunk would outlast the queue.
+constexpr double kLeastPace = 16 << 10;
 // On a faster line a queue of a MiB delays nobody: something else was late.
 constexpr double kFastLine = 12.5e6;
 // Of what the line carries; the rest drains the queue in front of it.
@@ -41,12 +48,17 @@ void Line::NoteRoundTrip(absl::Duration took) {
   MutexLock lock(&mu_);
   round_trips_[next_round_trip_] = took;
   next_round_trip_ = (next_round_trip_ + 1) % round_trips_.size();
-  if (took >= RoundTrip() + kLate) {
+  if (took >= RoundTrip() + kVeryLate && rate_ < kFastLine) {
+    const double usual = kShare * rate_;
+    const double halved = (pace_ > 0 ? std::min(pace_, usual) : usual) / 2;
+    SetPace(
+        std::min(usual, std::max({halved, kLeastShare * rate_, kLeastPace})));
+  } else if (took >= RoundTrip() + kLate) {
     SetPace(rate_ < kFastLine ? kShare * rate_ : 0);
   } else if (pace_ > kUnpaced * rate_) {
     SetPace(0);
   } else {
-    SetPace(kRaise * pace_);
+    SetPace(pace_ == 0 ? 0 : std::max(kRaise * pace_, kShare * rate_));
   }
 }
 

@@ -39,8 +39,9 @@ class Line {
 
   // Of a small call. The smallest of the last 16 is the way's; one that took
   // much longer stood in a queue that bulk had filled: from then on bulk has 90
-  // % of what was measured, and more after each call that is on time. Lines of
-  // 100 Mbit/s and more are not paced.
+  // % of what was measured, and more after each call that is on time. Each call
+  // that is a second late halves the pace, to drain the queue. Lines of 100
+  // Mbit/s and more are not paced.
   void NoteRoundTrip(absl::Duration took);
 
   // A stream begins: nothing is on its way.

@@ -5,14 +5,22 @@
 #include <future>
 #include <vector>
 
+#include "absl/strings/str_cat.h"
 #include "common/base/clock.h"
 #include "common/base/status_macros.h"
+#include "common/rpc/connection.h"
 #include "common/rpc/status_codec.h"
 #include "common/rpc/tls.h"
+#include "common/security/tls_probe.h"
 #include "diloco/v1/access.grpc.pb.h"
 
 namespace diloco {
 namespace {
+
+// A worker gives its heartbeat this long, and two round trips.
+constexpr absl::Duration kHeartbeatDeadline = absl::Seconds(4);
+// A call of this size fills whole packets, as a worker's join does.
+constexpr uint64_t kLargeCallBytes = 16 << 10;
 
 class LinkProber {
  public:
@@ -21,10 +29,18 @@ class LinkProber {
   explicit LinkProber(const ProbeTarget& target)
       : target_(target),
         credentials_(target.credentials ? &*target.credentials : nullptr),
-        stub_(MakeChannelAs(credentials_, target.address, ChannelKind::kBulk)) {
+        connection_(target.address, ChannelKind::kBulk, credentials_) {}
+
+  absl::Status Connect() {
+    const auto channel = connection_.Get();
+    RETURN_IF_ERROR(
+        ExplainTlsFailure(channel.status(), credentials_, target_.address));
+    stub_ = v1::Access::NewStub(*channel);
+    return absl::OkStatus();
   }
 
-  absl::StatusOr<v1::ProbeReply> Call(Direction direction = Direction::kUp,
+  absl::StatusOr<v1::ProbeReply> Call(absl::Duration deadline,
+                                      Direction direction = Direction::kUp,
                                       uint64_t bytes = 0) {
     v1::ProbeRequest request;
     request.set_secret(target_.secret);
@@ -34,18 +50,28 @@ class LinkProber {
       request.set_reply_bytes(bytes);
     }
     grpc::ClientContext context;
-    SetTimeout(&context, bytes == 0 ? kControlDeadline : absl::Minutes(1));
+    SetTimeout(&context, deadline);
     v1::ProbeReply reply;
     const grpc::Status status =
         target_.secret.empty()
-            ? stub_.Probe(&context, request, &reply)
-            : stub_.ProbeWithToken(&context, request, &reply);
+            ? stub_->Probe(&context, request, &reply)
+            : stub_->ProbeWithToken(&context, request, &reply);
     if (status.error_code() == grpc::StatusCode::UNIMPLEMENTED)
       return absl::UnimplementedError(
           "it answers, but is too old to measure the link");
     RETURN_IF_ERROR(ExplainTlsFailure(FromGrpcStatus(status), credentials_,
                                       target_.address));
     return reply;
+  }
+
+  absl::Status CheckLargePackets(Direction direction) {
+    absl::Status status =
+        Call(kControlDeadline, direction, kLargeCallBytes).status();
+    if (!absl::IsDeadlineExceeded(status)) return status;
+    return absl::DeadlineExceededError(
+        absl::StrCat("it answers small calls, but ", kLargeCallBytes >> 10,
+                     " KiB ", direction == Direction::kUp ? "to" : "from",
+                     " it timed out; ", kMtuAdvice));
   }
 
   absl::StatusOr<double> Rate(Direction direction) {
@@ -55,7 +81,7 @@ class LinkProber {
     const auto keep_calling = [&]() -> absl::Status {
       uint64_t bytes = kFirstBytes;
       do {
-        RETURN_IF_ERROR(Call(direction, bytes).status());
+        RETURN_IF_ERROR(Call(absl::Minutes(1), direction, bytes).status());
         moved += bytes;
         bytes = std::min(2 * bytes, kMaxChunkBytes);
       } while (moved < kEnoughBytes &&
@@ -77,16 +103,22 @@ class LinkProber {
 
   const ProbeTarget& target_;
   const Credentials* const credentials_;
-  v1::Access::Stub stub_;
+  Connection connection_;
+  std::unique_ptr<v1::Access::Stub> stub_;
 };
 
 }  // namespace
 
 absl::StatusOr<LinkReport> ProbeLink(const ProbeTarget& target) {
   LinkProber prober(target);
-  RETURN_IF_ERROR(prober.Call().status());  // Pays for the handshake.
+  RETURN_IF_ERROR(prober.Connect());
+  const Instant first = Clock::Real()->Now();
+  RETURN_IF_ERROR(prober.Call(kControlDeadline).status());
   const Instant asked = Clock::Real()->Now();
-  ASSIGN_OR_RETURN(const v1::ProbeReply reply, prober.Call());
+  ASSIGN_OR_RETURN(
+      const v1::ProbeReply reply,
+      prober.Call(std::min(kControlDeadline,
+                           kHeartbeatDeadline + 2 * (asked - first))));
   LinkReport report;
   report.round_trip = Clock::Real()->Now() - asked;
   report.clock_ahead = Clock::Real()->WallTime() - report.round_trip / 2 -
@@ -94,6 +126,8 @@ absl::StatusOr<LinkReport> ProbeLink(const ProbeTarget& target) {
   report.invited_name = reply.invitation().name();
   report.invited_role = reply.invitation().role();
   report.token_expires = reply.invitation().expires();
+  RETURN_IF_ERROR(prober.CheckLargePackets(LinkProber::Direction::kUp));
+  RETURN_IF_ERROR(prober.CheckLargePackets(LinkProber::Direction::kDown));
   ASSIGN_OR_RETURN(report.up, prober.Rate(LinkProber::Direction::kUp));
   ASSIGN_OR_RETURN(report.down, prober.Rate(LinkProber::Direction::kDown));
   return report;

@@ -30,13 +30,13 @@ constexpr int kStreamWindowBytes = 2 << 20;
 constexpr absl::Duration kCancelTime = absl::Seconds(1);
 
 // Limits for a port that strangers can reach.
-constexpr int kHandshakeMs = 10'000;
 constexpr int kIdleMs = 300'000;
 constexpr int kStreamsPerConnection = 32;
 
 void LimitStrangers(grpc::ServerBuilder& builder) {
-  builder.AddChannelArgument(GRPC_ARG_SERVER_HANDSHAKE_TIMEOUT_MS,
-                             kHandshakeMs);
+  builder.AddChannelArgument(
+      GRPC_ARG_SERVER_HANDSHAKE_TIMEOUT_MS,
+      static_cast<int>(absl::ToInt64Milliseconds(kConnectTime)));
   builder.AddChannelArgument(GRPC_ARG_MAX_CONNECTION_IDLE_MS, kIdleMs);
   builder.AddChannelArgument(GRPC_ARG_MAX_CONCURRENT_STREAMS,
                              kStreamsPerConnection);

@@ -1,5 +1,6 @@
 #include "common/rpc/store_transfer.h"
 
+#include <optional>
 #include <utility>
 #include <vector>
 
@@ -37,9 +38,12 @@ class StoreTransfer {
         what_(std::move(what)),
         cancel_(&cancel, options.shutdown),
         backoff_(options.backoff),
+        line_(up ? options.up : options.down),
         progress_(up ? "uploading" : "downloading", bytes, options.clock) {}
 
+  // Call it whenever slices are about to move.
   SliceRoute route() {
+    if (line_ != nullptr) line_->Start();
     // Its connections stay open from one transfer to the next.
     static HttpClient* const client = new HttpClient;
     return {client, Threads::Real(),
@@ -50,7 +54,8 @@ class StoreTransfer {
   absl::Status Call(grpc::Status (v1::Store::Stub::*method)(
                         grpc::ClientContext*, const Request&, Response*),
                     const Request& request, Response* response) {
-    const auto stub = v1::Store::NewStub(connections_->StoreChannel());
+    ASSIGN_OR_RETURN(const auto channel, connections_->Connect(cancel_));
+    const auto stub = v1::Store::NewStub(channel);
     grpc::ClientContext context;
     SetTimeout(&context, options_.control_deadline);
     TransferWatch watch(absl::InfiniteDuration(), options_.clock, cancel_);
@@ -90,13 +95,16 @@ class StoreTransfer {
   bool Pass(uint64_t bytes) {
     if (bytes == 0) return !cancel_.requested();
     Count(up_ ? bytes : 0, up_ ? 0 : bytes);
+    absl::Duration waited;
     {
       MutexLock lock(&mu_);
       progress_.Update(passed_ += bytes);
+      const Instant now = options_.clock->Now();
+      waited = now - std::exchange(passed_at_, now).value_or(now);
     }
-    Line* const line = up_ ? options_.up : options_.down;
-    return Pause(line == nullptr ? absl::ZeroDuration() : line->TakeLast(bytes))
-        .ok();
+    if (line_ == nullptr) return !cancel_.requested();
+    line_->Passed(bytes, waited);
+    return Pause(line_->Take(bytes)).ok();
   }
 
   BlobConnections* const connections_;
@@ -105,9 +113,11 @@ class StoreTransfer {
   const std::string what_;
   const Cancellation cancel_;
   Backoff backoff_;
+  Line* const line_;
   Mutex mu_;
   TransferProgress progress_ ABSL_GUARDED_BY(mu_);
   uint64_t passed_ ABSL_GUARDED_BY(mu_) = 0;
+  std::optional<Instant> passed_at_ ABSL_GUARDED_BY(mu_);
 };
 
 absl::StatusOr<v1::SendSlicesResponse> ReportSlices(

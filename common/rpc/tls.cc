@@ -10,6 +10,9 @@
 namespace diloco {
 namespace {
 
+// This is enough for a handshake at a round trip of a second.
+constexpr absl::Duration kDiagnosisTime = absl::Seconds(5);
+
 struct ProcessIdentity {
   Mutex mu;
   std::shared_ptr<const Credentials> credentials ABSL_GUARDED_BY(mu);
@@ -48,7 +51,7 @@ absl::Status ExplainTlsFailure(const absl::Status& status,
       !absl::StrContains(status.message(), "failed to connect")) {
     return status;
   }
-  const auto chain = FetchServerChain(target, absl::Seconds(2));
+  const auto chain = FetchServerChain(target, kDiagnosisTime);
   if (credentials == nullptr) {
     if (!chain.ok()) return status;
     return absl::PermissionDeniedError(

@@ -16,10 +16,12 @@ void UseCredentials(const Credentials& credentials);
 // Null in plain text.
 std::shared_ptr<const Credentials> CredentialsInUse();
 
-// With other credentials than the process's. Null is plain text.
+// With other credentials than the process's. Null is plain text. If `address`
+// is given, only that IP:PORT of the target, or of the proxy, is dialled.
 std::shared_ptr<grpc::Channel> MakeChannelAs(const Credentials* credentials,
                                              const std::string& target,
-                                             ChannelKind kind);
+                                             ChannelKind kind,
+                                             const std::string& address = "");
 
 // If a call failed because TLS did, returns the cause. Otherwise returns
 // `status`. May connect to `target`.

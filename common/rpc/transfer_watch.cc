@@ -1,6 +1,7 @@
 #include "common/rpc/transfer_watch.h"
 
 #include <algorithm>
+#include <utility>
 
 namespace diloco {
 namespace {
@@ -8,6 +9,7 @@ namespace {
 // How soon a cancellation is noticed.
 constexpr absl::Duration kLook = absl::Milliseconds(50);
 constexpr absl::Duration kLongestLook = absl::Milliseconds(400);
+constexpr absl::Duration kLimitInDoubt = absl::Seconds(10);
 
 }  // namespace
 
@@ -26,10 +28,12 @@ bool PauseUnlessCancelled(absl::Duration pause, const Cancellation& cancel,
 }
 
 TransferWatch::TransferWatch(absl::Duration limit, Clock* clock,
-                             const Cancellation& cancel)
+                             const Cancellation& cancel,
+                             std::function<bool()> doubted)
     : limit_(limit),
       clock_(clock),
       cancel_(cancel),
+      doubted_(std::move(doubted)),
       last_(clock->Now()),
       thread_([this] { Run(); }) {}
 
@@ -73,7 +77,8 @@ void TransferWatch::Run() {
   MutexLock lock(&mu_);
   while (!done_ && !ended_) {
     if (cancel_.requested()) return EndLocked();
-    if (clock_->Now() - last_ >= limit_) {
+    const absl::Duration still = clock_->Now() - last_;
+    if (still >= limit_ || (still >= kLimitInDoubt && doubted_ && doubted_())) {
       stalled_ = true;
       return EndLocked();
     }

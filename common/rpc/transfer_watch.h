@@ -13,6 +13,7 @@
 #include <grpcpp/client_context.h>
 
 #include <atomic>
+#include <functional>
 #include <set>
 #include <thread>
 
@@ -42,8 +43,10 @@ class Cancellation {
 class TransferWatch {
  public:
   // The calls are cancelled when `limit` passes between two calls of Progress
-  // or `cancel` is requested.
-  TransferWatch(absl::Duration limit, Clock* clock, const Cancellation& cancel);
+  // or `cancel` is requested. While `doubted` returns true, the limit is ten
+  // seconds at most.
+  TransferWatch(absl::Duration limit, Clock* clock, const Cancellation& cancel,
+                std::function<bool()> doubted = nullptr);
   ~TransferWatch();
 
   // A call that this ends; `context` lives until Remove or longer than this.
@@ -62,6 +65,7 @@ class TransferWatch {
   const absl::Duration limit_;
   Clock* const clock_;
   const Cancellation cancel_;
+  const std::function<bool()> doubted_;
   std::atomic<bool> stalled_{false};
   Mutex mu_;
   CondVar changed_;

@@ -11,8 +11,25 @@
 
 namespace diloco {
 
-// The certificates that HOST:PORT presents, its own first. UNAVAILABLE: no
-// answer, or none in TLS.
+inline constexpr char kMtuAdvice[] =
+    "the path probably drops large packets (an MTU black hole), so lower the "
+    "MTU of this host or clamp the MSS on its router";
+
+// What one IP address of a server, or of the proxy, did.
+struct AddressReport {
+  std::string address;
+  // The certificates that it presents, its own first. UNAVAILABLE tells a
+  // refusal, a timeout and a handshake that stalls apart.
+  absl::StatusOr<std::vector<std::string>> chain;
+};
+
+// Tries all addresses of HOST:PORT at once, and waits for each. Without `tls`,
+// it only connects.
+absl::StatusOr<std::vector<AddressReport>> ProbeAddresses(
+    const std::string& address, bool tls, absl::Duration timeout);
+
+// The certificates of the first address that presents any. UNAVAILABLE says
+// what each address did instead.
 absl::StatusOr<std::vector<std::string>> FetchServerChain(
     const std::string& address, absl::Duration timeout);
 

@@ -12,6 +12,7 @@
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/config/field_table.h"
+#include "common/rpc/connection.h"
 #include "common/rpc/enrolment.h"
 #include "common/rpc/status_codec.h"
 #include "common/rpc/tls.h"
@@ -35,13 +36,15 @@ absl::StatusOr<Response> CallAccess(
     grpc::Status (v1::Access::Stub::*method)(grpc::ClientContext*,
                                              const Request&, Response*),
     const Request& request) {
-  v1::Access::Stub stub(
-      MakeChannel(invocation.coordinator, ChannelKind::kControl));
-  grpc::ClientContext context;
-  SetTimeout(&context, kControlDeadline);
+  Connection connection(invocation.coordinator, ChannelKind::kControl);
   Response response;
-  const absl::Status status =
-      FromGrpcStatus((stub.*method)(&context, request, &response));
+  const absl::Status status = [&]() -> absl::Status {
+    ASSIGN_OR_RETURN(const auto channel, connection.Get());
+    v1::Access::Stub stub(channel);
+    grpc::ClientContext context;
+    SetTimeout(&context, kControlDeadline);
+    return FromGrpcStatus((stub.*method)(&context, request, &response));
+  }();
   RETURN_IF_ERROR(
       WithContext(ExplainTlsFailure(status, CredentialsInUse().get(),
                                     invocation.coordinator),

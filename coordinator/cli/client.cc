@@ -15,11 +15,10 @@ namespace {
 // The coordinator reads its whole journal for it.
 constexpr absl::Duration kDescribeDeadline = absl::Seconds(60);
 
-absl::Status FromGrpc(const grpc::Status& status,
-                      const std::string& coordinator) {
-  if (status.ok()) return absl::OkStatus();
-  const absl::Status error = ExplainTlsFailure(
-      FromGrpcStatus(status), CredentialsInUse().get(), coordinator);
+absl::Status Explained(const absl::Status& status,
+                       const std::string& coordinator) {
+  const absl::Status error =
+      ExplainTlsFailure(status, CredentialsInUse().get(), coordinator);
   // A proxy's failure comes with its own advice.
   if (absl::IsUnavailable(error) &&
       !absl::StartsWith(error.message(), "the proxy ")) {
@@ -43,15 +42,20 @@ absl::Status FromGrpc(const grpc::Status& status,
 // Calls `method` of the stub with a deadline.
 template <typename Request, typename Response>
 absl::StatusOr<Response> Call(
-    v1::Admin::Stub* stub, const std::string& coordinator,
+    Connection& connection, const std::string& coordinator,
     grpc::Status (v1::Admin::Stub::*method)(grpc::ClientContext*,
                                             const Request&, Response*),
     const Request& request, absl::Duration deadline = kControlDeadline) {
+  const auto channel = connection.Get();
+  if (!channel.ok()) return Explained(channel.status(), coordinator);
+  v1::Admin::Stub stub(*channel);
   grpc::ClientContext context;
   SetTimeout(&context, deadline);
   Response response;
-  const grpc::Status status = (stub->*method)(&context, request, &response);
-  if (!status.ok()) return FromGrpc(status, coordinator);
+  const absl::Status status =
+      FromGrpcStatus((stub.*method)(&context, request, &response));
+  if (absl::IsDeadlineExceeded(status)) connection.Drop(*channel);
+  if (!status.ok()) return Explained(status, coordinator);
   return response;
 }
 
@@ -67,11 +71,10 @@ v1::WorkerRequest MakeWorkerRequest(const std::string& worker,
 
 AdminClient::AdminClient(const std::string& coordinator)
     : coordinator_(coordinator),
-      channel_(MakeChannel(coordinator, ChannelKind::kControl)),
-      stub_(v1::Admin::NewStub(channel_)) {}
+      connection_(coordinator, ChannelKind::kControl) {}
 
 absl::StatusOr<v1::StatusResponse> AdminClient::GetStatus() {
-  return Call(stub_.get(), coordinator_, &v1::Admin::Stub::GetStatus,
+  return Call(connection_, coordinator_, &v1::Admin::Stub::GetStatus,
               v1::StatusRequest());
 }
 
@@ -80,7 +83,7 @@ absl::StatusOr<v1::EventsResponse> AdminClient::GetEvents(
   v1::EventsRequest request;
   request.set_after_sequence(after_sequence);
   request.set_max_wait_ms(absl::ToInt64Milliseconds(max_wait));
-  return Call(stub_.get(), coordinator_, &v1::Admin::Stub::GetEvents, request,
+  return Call(connection_, coordinator_, &v1::Admin::Stub::GetEvents, request,
               max_wait + kControlDeadline);
 }
 
@@ -89,39 +92,39 @@ absl::StatusOr<v1::AdminReply> AdminClient::SetPaused(
   v1::SetPausedRequest request;
   request.set_paused(paused);
   request.set_reason(reason);
-  return Call(stub_.get(), coordinator_, &v1::Admin::Stub::SetPaused, request);
+  return Call(connection_, coordinator_, &v1::Admin::Stub::SetPaused, request);
 }
 
 absl::StatusOr<v1::AdminReply> AdminClient::StopRun(
     const v1::StopRunRequest& request) {
-  return Call(stub_.get(), coordinator_, &v1::Admin::Stub::StopRun, request);
+  return Call(connection_, coordinator_, &v1::Admin::Stub::StopRun, request);
 }
 
 absl::StatusOr<v1::AdminReply> AdminClient::DrainWorker(
     const std::string& worker, const std::string& reason) {
-  return Call(stub_.get(), coordinator_, &v1::Admin::Stub::DrainWorker,
+  return Call(connection_, coordinator_, &v1::Admin::Stub::DrainWorker,
               MakeWorkerRequest(worker, reason));
 }
 
 absl::StatusOr<v1::AdminReply> AdminClient::EvictWorker(
     const std::string& worker, const std::string& reason) {
-  return Call(stub_.get(), coordinator_, &v1::Admin::Stub::EvictWorker,
+  return Call(connection_, coordinator_, &v1::Admin::Stub::EvictWorker,
               MakeWorkerRequest(worker, reason));
 }
 
 absl::StatusOr<v1::AdminReply> AdminClient::ChangeSettings(
     const v1::ChangeSettingsRequest& request) {
-  return Call(stub_.get(), coordinator_, &v1::Admin::Stub::ChangeSettings,
+  return Call(connection_, coordinator_, &v1::Admin::Stub::ChangeSettings,
               request);
 }
 
 absl::StatusOr<v1::SettingsResponse> AdminClient::GetSettings() {
-  return Call(stub_.get(), coordinator_, &v1::Admin::Stub::GetSettings,
+  return Call(connection_, coordinator_, &v1::Admin::Stub::GetSettings,
               v1::SettingsRequest());
 }
 
 absl::StatusOr<v1::ReportResponse> AdminClient::GetReport() {
-  return Call(stub_.get(), coordinator_, &v1::Admin::Stub::GetReport,
+  return Call(connection_, coordinator_, &v1::Admin::Stub::GetReport,
               v1::ReportRequest());
 }
 
@@ -129,7 +132,7 @@ absl::StatusOr<v1::ExportDescription> AdminClient::DescribeExport(
     std::optional<uint64_t> version) {
   v1::ExportRequest request;
   if (version.has_value()) request.set_version(*version);
-  return Call(stub_.get(), coordinator_, &v1::Admin::Stub::DescribeExport,
+  return Call(connection_, coordinator_, &v1::Admin::Stub::DescribeExport,
               request, kDescribeDeadline);
 }
 

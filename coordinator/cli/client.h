@@ -3,8 +3,6 @@
 #ifndef COORDINATOR_CLI_CLIENT_H_
 #define COORDINATOR_CLI_CLIENT_H_
 
-#include <grpcpp/channel.h>
-
 #include <cstdint>
 #include <memory>
 #include <optional>
@@ -13,6 +11,7 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "common/rpc/connection.h"
 #include "diloco/v1/admin.grpc.pb.h"
 
 namespace diloco {
@@ -45,8 +44,7 @@ class AdminClient {
 
  private:
   const std::string coordinator_;
-  const std::shared_ptr<grpc::Channel> channel_;
-  const std::unique_ptr<v1::Admin::Stub> stub_;
+  Connection connection_;
 };
 
 }  // namespace diloco

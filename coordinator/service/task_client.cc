@@ -13,10 +13,11 @@
 #include "common/base/mutex.h"
 #include "common/base/periodic_task.h"
 #include "common/base/shutdown.h"
+#include "common/base/status_macros.h"
 #include "common/base/threads.h"
 #include "common/base/version.h"
 #include "common/bucket/http_client.h"
-#include "common/rpc/channel.h"
+#include "common/rpc/connection.h"
 #include "common/rpc/status_codec.h"
 #include "common/rpc/tls.h"
 #include "coordinator/remote/run_task.h"
@@ -30,7 +31,8 @@ class TaskClient {
  public:
   TaskClient(std::string coordinator, const std::string& name)
       : coordinator_(std::move(coordinator)),
-        name_(absl::StrCat(name.substr(0, 54), "-", ToHex(RandomBytes(4)))) {}
+        name_(absl::StrCat(name.substr(0, 54), "-", ToHex(RandomBytes(4)))),
+        connection_(coordinator_, ChannelKind::kControl) {}
 
   absl::Status Run() {
     const PeriodicTask canceller(absl::Milliseconds(100), [this] {
@@ -76,28 +78,30 @@ class TaskClient {
     return absl::OkStatus();
   }
 
-  absl::Status Call(const v1::TakeTaskRequest& request,
-                    v1::TakeTaskResponse* response) {
+  absl::Status TakeTask(const v1::TakeTaskRequest& request,
+                        v1::TakeTaskResponse* response) {
+    ASSIGN_OR_RETURN(
+        const auto channel,
+        connection_.Get(absl::InfiniteDuration(), ShutdownRequested));
     grpc::ClientContext context;
     SetTimeout(&context, TaskQueue::kLongestWait + kControlDeadline);
-    std::shared_ptr<v1::Store::Stub> stub;
     {
       MutexLock lock(&mu_);
-      // A channel would present its first certificate for ever.
-      if (stub_ == nullptr || credentials_ != CredentialsInUse()) {
-        credentials_ = CredentialsInUse();
-        stub_ = v1::Store::NewStub(
-            MakeChannel(coordinator_, ChannelKind::kControl));
-      }
-      stub = stub_;
       calls_.insert(&context);
     }
-    absl::Status status =
-        FromGrpcStatus(stub->TakeTask(&context, request, response));
+    absl::Status status = FromGrpcStatus(
+        v1::Store::Stub(channel).TakeTask(&context, request, response));
+    // The next connection may find a new leader.
+    if (!status.ok()) connection_.Drop(channel);
     MutexLock lock(&mu_);
     calls_.erase(&context);
-    // The next channel resolves the name again, and may find a new leader.
-    if (!status.ok() && stub_ == stub) stub_.reset();
+    return status;
+  }
+
+  absl::Status Call(const v1::TakeTaskRequest& request,
+                    v1::TakeTaskResponse* response) {
+    absl::Status status = TakeTask(request, response);
+    MutexLock lock(&mu_);
     if (ShutdownRequested() ||
         std::exchange(last_code_, status.code()) == status.code())
       return status;
@@ -107,7 +111,7 @@ class TaskClient {
     } else if (!absl::IsPermissionDenied(status)) {
       DILOCO_LOG(WARNING) << "cannot take tasks from " << coordinator_
                           << "; trying again error=\""
-                          << ExplainTlsFailure(status, credentials_.get(),
+                          << ExplainTlsFailure(status, CredentialsInUse().get(),
                                                coordinator_)
                                  .message()
                           << "\"";
@@ -117,9 +121,8 @@ class TaskClient {
 
   const std::string coordinator_, name_;
   HttpClient http_;
+  Connection connection_;
   Mutex mu_;
-  std::shared_ptr<v1::Store::Stub> stub_ ABSL_GUARDED_BY(mu_);
-  std::shared_ptr<const Credentials> credentials_ ABSL_GUARDED_BY(mu_);
   std::set<grpc::ClientContext*> calls_ ABSL_GUARDED_BY(mu_);
   std::optional<absl::StatusCode> last_code_ ABSL_GUARDED_BY(mu_);
 };

@@ -15,6 +15,7 @@
 #include "common/rpc/enrolment.h"
 #include "common/rpc/link_probe.h"
 #include "common/security/http_proxy.h"
+#include "common/security/tls_probe.h"
 
 namespace diloco {
 namespace {
@@ -43,6 +44,20 @@ void PrintLink(const std::string& connection, const LinkReport& link) {
           absl::ToDoubleMilliseconds(link.round_trip)));
 }
 
+// One address that answers is enough, but the others may be needed later.
+void PrintAddresses(const std::string& address, bool tls) {
+  if (ProxyInUse().has_value()) return;
+  const auto reports = ProbeAddresses(address, tls, absl::Seconds(5));
+  if (!reports.ok() || reports->size() < 2) return;
+  for (const AddressReport& report : *reports) {
+    PrintFinding(
+        "address",
+        absl::StrCat(
+            report.address, ": ",
+            report.chain.ok() ? "answers" : report.chain.status().message()));
+  }
+}
+
 absl::Status CheckWorkerRole(const std::string& name, const std::string& role) {
   if (role == "worker") return absl::OkStatus();
   return absl::PermissionDeniedError(
@@ -53,6 +68,7 @@ absl::Status CheckWorkerRole(const std::string& name, const std::string& role) {
 absl::Status PrintPlainLink(const std::string& address) {
   ASSIGN_OR_RETURN(const LinkReport link, ProbeLink({address}));
   PrintLink(address + " answers in plain text", link);
+  PrintAddresses(address, /*tls=*/false);
   return absl::OkStatus();
 }
 
@@ -65,6 +81,7 @@ absl::Status PrintInvitedLink(const JoinToken& token) {
   PrintLink(absl::StrCat(token.address, " accepts the token for ",
                          link.invited_name, " until ", link.token_expires),
             link);
+  PrintAddresses(token.address, /*tls=*/true);
   return absl::OkStatus();
 }
 
@@ -79,6 +96,7 @@ absl::Status PrintEnrolledLink(const std::string& dir,
   PrintLink(absl::StrCat(address, " accepts ", certificate.name, " until ",
                          UtcText(certificate.not_after)),
             link);
+  PrintAddresses(address, /*tls=*/true);
   return absl::OkStatus();
 }
 

@@ -2,7 +2,7 @@
 
 #include <algorithm>
 #include <atomic>
-#include <set>
+#include <map>
 #include <utility>
 
 #include "absl/strings/ascii.h"
@@ -15,7 +15,7 @@
 #include "common/base/status_macros.h"
 #include "common/rpc/blob_download.h"
 #include "common/rpc/blob_upload.h"
-#include "common/rpc/channel.h"
+#include "common/rpc/connection.h"
 #include "common/rpc/message_codec.h"
 #include "common/rpc/status_codec.h"
 #include "common/rpc/store_transfer.h"
@@ -31,10 +31,9 @@ namespace {
 
 // A long poll is given this much longer than the wait it asks for.
 constexpr absl::Duration kPollSlack = absl::Seconds(15);
-// A beat that is not answered within two intervals means a dead connection.
+// A heartbeat that is not answered within two intervals, and twice the time
+// that the last one took, means a dead connection.
 constexpr int kBeatsToAnswer = 2;
-// What a call waits at most for a line that has failed.
-constexpr absl::Duration kTimeToConnect = absl::Seconds(1);
 
 class GrpcPort final : public CoordinatorPort, public CallerIdentity {
  public:
@@ -45,8 +44,8 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
         down_(options_.clock, &limiter_),
         blob_(options_.coordinator),
         duplex_(options_.coordinator),
-        beat_deadline_(options_.control_deadline),
-        control_(NewControl()) {
+        control_(options_.coordinator, ChannelKind::kControl),
+        beat_deadline_(options_.control_deadline) {
     blob_options_.peer = options_.coordinator;
     blob_options_.control_deadline = options_.control_deadline;
     blob_options_.progress_limit = options_.progress_limit;
@@ -116,12 +115,11 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
     absl::Duration deadline;
     {
       MutexLock lock(&mu_);
-      deadline = beat_deadline_;
+      deadline = std::min(options_.control_deadline,
+                          beat_deadline_ + 2 * last_round_trip_);
     }
-    const Instant start = options_.clock->Now();
     RETURN_IF_ERROR(CallInSession(&v1::Control::Stub::ReportProgress, &request,
-                                  &response, deadline));
-    NoteRoundTrip(start);
+                                  &response, deadline, Timing::kRoundTrip));
     return response.revision();
   }
 
@@ -131,10 +129,9 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
     request.set_fragment(fragment);
     if (have_version.has_value()) request.set_have_version(*have_version);
     v1::ResolveResponse response;
-    const Instant start = options_.clock->Now();
     RETURN_IF_ERROR(CallInSession(&v1::Control::Stub::ResolveFragment, &request,
-                                  &response, options_.control_deadline));
-    NoteRoundTrip(start);
+                                  &response, options_.control_deadline,
+                                  Timing::kRoundTrip));
     absl::StatusOr<std::vector<RemoteFile>> files = DecodeFiles(response);
     if (!files.ok()) return Named(files.status());
     return files;
@@ -202,7 +199,7 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
   void Shutdown() override {
     shutdown_ = true;
     MutexLock lock(&mu_);
-    for (grpc::ClientContext* context : calls_) context->TryCancel();
+    for (const auto& [context, channel] : calls_) context->TryCancel();
   }
 
   Traffic traffic() const override {
@@ -222,26 +219,9 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
   }
 
  private:
-  struct ControlLine {
-    std::shared_ptr<grpc::Channel> channel;
-    std::unique_ptr<v1::Control::Stub> stub;
-    std::shared_ptr<const Credentials> credentials = CredentialsInUse();
-  };
-  std::shared_ptr<const ControlLine> NewControl() const {
-    auto line = std::make_shared<ControlLine>();
-    line->channel = MakeChannel(options_.coordinator, ChannelKind::kControl);
-    line->stub = v1::Control::NewStub(line->channel);
-    return line;
-  }
-
-  // A call on a line that has failed would fail at once, and gRPC, with nobody
-  // waiting, looks only every 5 s what became of its own next try.
-  static void GiveTimeToConnect(const ControlLine& line) {
-    if (line.channel->GetState(/*try_to_connect=*/true) ==
-        GRPC_CHANNEL_TRANSIENT_FAILURE) {
-      line.channel->WaitForConnected(TimeSpan(kTimeToConnect));
-    }
-  }
+  // Whether the coordinator answers a call at once, so that it measures the
+  // link.
+  enum class Timing { kNone, kRoundTrip };
 
   absl::Status Named(const absl::Status& status) const {
     return WithContext(status,
@@ -255,42 +235,41 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
   // A call that carries the session and whose reply is judged by its fencing.
   template <typename Request, typename Response>
   absl::Status CallInSession(Method<Request, Response> method, Request* request,
-                             Response* response, absl::Duration deadline) {
+                             Response* response, absl::Duration deadline,
+                             Timing timing = Timing::kNone) {
     const Fencing asked = guard_.current();
     request->set_session(session());
     EncodeFencing(asked, request->mutable_fencing());
-    RETURN_IF_ERROR(Call(method, *request, response, deadline));
+    RETURN_IF_ERROR(Call(method, *request, response, deadline, timing));
     return Named(Observe(asked, response->fencing()));
   }
 
   template <typename Request, typename Response>
   absl::Status Call(Method<Request, Response> method, const Request& request,
-                    Response* response, absl::Duration deadline) {
+                    Response* response, absl::Duration deadline,
+                    Timing timing = Timing::kNone) {
     RETURN_IF_ERROR(Named(guard_.verdict()));
+    const auto channel =
+        control_.Get(deadline, [this] { return shutdown_.load(); });
+    RETURN_IF_ERROR(Named(channel.status()));
     grpc::ClientContext context;
-    std::shared_ptr<const ControlLine> control;
     {
       MutexLock lock(&mu_);
       if (shutdown_) return absl::CancelledError("shutting down");
-      // A channel would present its first certificate for ever.
-      if (control_->credentials != CredentialsInUse()) {
-        control_ = NewControl();
-        blob_.Renew();
-        duplex_.Renew();
-      }
-      control = control_;
-      calls_.insert(&context);
+      calls_.emplace(&context, channel->get());
     }
-    GiveTimeToConnect(*control);
     SetTimeout(&context, deadline);
-    absl::Status status =
-        FromGrpcStatus(((*control->stub).*method)(&context, request, response));
+    const Instant start = options_.clock->Now();
+    absl::Status status = FromGrpcStatus(
+        (v1::Control::Stub(*channel).*method)(&context, request, response));
+    const bool unanswered = absl::IsDeadlineExceeded(status);
+    // A call without an answer may be standing behind this worker's transfer.
+    if (timing == Timing::kRoundTrip && (status.ok() || unanswered))
+      NoteRoundTrip(options_.clock->Now() - start);
     {
       MutexLock lock(&mu_);
       calls_.erase(&context);
-      if (status.code() == absl::StatusCode::kDeadlineExceeded) {
-        Renew(control);
-      }
+      if (unanswered) Renew(*channel);
       // Nobody cancels these calls but Renew and Shutdown.
       if (status.code() == absl::StatusCode::kCancelled && !shutdown_) {
         status = absl::UnavailableError("the connection was dropped");
@@ -303,13 +282,16 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
 
   // Something on the way may swallow what is sent without closing: the next
   // call gets a new connection and those that wait on the old one end.
-  void Renew(const std::shared_ptr<const ControlLine>& failed)
+  void Renew(const std::shared_ptr<grpc::Channel>& failed)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_) {
-    if (control_ != failed) return;
+    for (const auto& [context, channel] : calls_) {
+      if (channel == failed.get()) context->TryCancel();
+    }
+    if (!control_.Drop(failed)) return;
     DILOCO_LOG(WARNING) << "dropped the connection coordinator="
                         << options_.coordinator << " cause=\"no answer\"";
-    control_ = NewControl();
-    for (grpc::ClientContext* context : calls_) context->TryCancel();
+    blob_.Doubt();
+    duplex_.Doubt();
   }
 
   // Says once why TLS fails. That is not final: the run may yet be restored.
@@ -327,11 +309,11 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
                            "worker keeps trying";
   }
 
-  // Of a small call that is answered at once.
-  void NoteRoundTrip(Instant start) {
-    const absl::Duration took = options_.clock->Now() - start;
+  void NoteRoundTrip(absl::Duration took) {
     up_.NoteRoundTrip(took);
     down_.NoteRoundTrip(took);
+    MutexLock lock(&mu_);
+    last_round_trip_ = took;
   }
 
   BlobClientOptions OptionsOfTransfer() const {
@@ -377,6 +359,7 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
   // For downloads during an upload. On its connection, their requests and flow
   // control would wait behind its bytes.
   BlobConnections duplex_;
+  Connection control_;
   std::atomic<bool> pipelined_ = false;
   std::atomic<bool> store_ = false;
   std::atomic<bool> explained_ = false;
@@ -386,8 +369,9 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
   std::string run_ ABSL_GUARDED_BY(mu_);
   bool zstd_ ABSL_GUARDED_BY(mu_) = false;
   absl::Duration beat_deadline_ ABSL_GUARDED_BY(mu_);
-  std::shared_ptr<const ControlLine> control_ ABSL_GUARDED_BY(mu_);
-  std::set<grpc::ClientContext*> calls_ ABSL_GUARDED_BY(mu_);
+  absl::Duration last_round_trip_ ABSL_GUARDED_BY(mu_);
+  std::map<grpc::ClientContext*, const grpc::Channel*> calls_
+      ABSL_GUARDED_BY(mu_);
 };
 
 }  // namespace

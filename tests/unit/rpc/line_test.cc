@@ -102,6 +102,21 @@ TEST_CASE("a late answer paces bulk at nine tenths of what was measured") {
   REQUIRE(line.MaxPiece() > 1 << 20);
 }
 
+TEST_CASE("each answer that is a second late halves the pace, to an eighth") {
+  ManualClock clock;
+  Line line(&clock, nullptr);
+  line.NoteRoundTrip(absl::Milliseconds(20));
+  line.Start();
+  Carry(&clock, &line, 1 * kMega, 1);
+  for (const double share : {0.45, 0.225, 0.125, 0.125}) {
+    line.NoteRoundTrip(absl::Seconds(4));
+    REQUIRE(line.pace() == Approx(share * kMega));
+  }
+  // The queue has drained.
+  line.NoteRoundTrip(absl::Milliseconds(20));
+  REQUIRE(line.pace() == Approx(0.9 * kMega));
+}
+
 TEST_CASE("a fast line is not paced, and bulk.max_rate holds besides") {
   ManualClock clock;
   RateLimiter limit(1'000'000, &clock);

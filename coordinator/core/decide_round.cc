@@ -8,6 +8,7 @@
 #include "coordinator/core/screen.h"
 #include "coordinator/core/soft.h"
 #include "coordinator/core/step_share.h"
+#include "coordinator/core/stuck_workers.h"
 
 namespace diloco {
 namespace {
@@ -55,7 +56,9 @@ std::string WhyMissing(const Draft& draft, const OpenRound& open,
         return absl::StrCat(name, " (its update is discarded)");
       }
       if (!IsSuspect(draft.policy(), draft.soft(), name, draft.now())) {
-        return absl::StrCat(name, " (still at work)");
+        return absl::StrCat(name, IsStuck(draft.soft(), name)
+                                      ? " (stuck)"
+                                      : " (still at work)");
       }
       return NameWithSilence(draft.soft(), name, draft.now());
     case Membership::kLost:
@@ -242,12 +245,16 @@ void CloseIfDue(Draft& draft, uint32_t fragment) {
     return CloseAsScripted(draft, fragment, *script);
   }
   const std::vector<std::string> waited = WaitedFor(draft.state(), open);
+  const bool without_stuck = AllPassedOver(draft.soft(), waited) &&
+                             Usable(draft, fragment).size() >=
+                                 std::max<uint32_t>(1, policy.min_updates);
   const std::vector<std::string> late = LateWorkers(draft.state(), open);
   const bool overdue =
       DeadlineLeft(policy, draft.state(), draft.soft(), fragment,
                    draft.now()) <= absl::ZeroDuration();
   if (!overdue) MakeLastCall(draft, fragment);
-  if (waited.empty() || overdue || GraceIsOver(draft, fragment)) {
+  if (waited.empty() || without_stuck || overdue ||
+      GraceIsOver(draft, fragment)) {
     Screen(draft, fragment);
   }
   const size_t usable = Usable(draft, fragment).size();
@@ -256,7 +263,7 @@ void CloseIfDue(Draft& draft, uint32_t fragment) {
       usable, " of ", open.leases.size() - late.size(), " updates in");
 
   if (usable >= needed) {
-    if (waited.empty()) {
+    if (waited.empty() || without_stuck) {
       Close(draft, fragment, so_far, /*discard=*/false);
     } else if (overdue) {
       Close(draft, fragment, absl::StrCat("deadline, ", so_far),

@@ -5,6 +5,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
 #include "coordinator/core/soft.h"
+#include "coordinator/core/stuck_workers.h"
 
 namespace diloco {
 
@@ -14,6 +15,7 @@ void Draft::Add(Fact fact) {
   const absl::Status status = Evolve(state_, fact);
   DILOCO_CHECK(status.ok())
       << "internal error: invalid journal record: " << status.ToString();
+  NoteMisses(policy(), state_, soft_, fact, now_);
   NoteFact(soft_, fact, now_);
   decision_.facts.push_back(std::move(fact));
 }

@@ -2,6 +2,8 @@
 
 #include <cmath>
 
+#include "coordinator/core/stuck_workers.h"
+
 namespace diloco {
 namespace {
 
@@ -38,6 +40,7 @@ struct Hear {
       Measure(*event.download_seconds, worker.download_seconds);
     }
     if (!event.window.has_value()) return;
+    NoteMovement(worker, *event.window, now);
     worker.windows = {{event.window->fragment, *event.window}};
     for (const WindowReport& other : event.others) {
       worker.windows[other.fragment] = other;
@@ -173,6 +176,9 @@ void StandStill(Soft& soft, absl::Duration stall) {
   for (auto& [name, worker] : soft.workers) {
     if (worker.last_heard.has_value()) *worker.last_heard += stall;
     worker.windows_at += stall;
+    worker.stall.moved_at += stall;
+    worker.stall.cleared_at += stall;
+    worker.stall.missed_at += stall;
   }
 }
 

@@ -288,8 +288,15 @@ struct Soft {
     std::map<uint32_t, WindowReport> windows;  // By fragment.
     // The first versions that it held in that session, by fragment.
     std::map<uint32_t, uint64_t> pulled;
-    uint64_t data_wanted = 0;  // As its newest beat says; 0: it was leased.
-    Instant windows_at;        // When they came.
+    uint64_t data_wanted = 0;   // As its newest beat says; 0: it was leased.
+    Instant windows_at;         // When they came.
+    struct Stall {              // See stuck_workers.h.
+      Instant moved_at = {};    // When its reports last changed.
+      Instant cleared_at = {};  // When it last joined or had an update judged.
+      Instant missed_at = {};
+      uint32_t misses = 0;  // In a row.
+      uint32_t rounds_to_pass = 0;
+    } stall;
   };
   struct Round {
     Instant started_at;     // Opening or restart.

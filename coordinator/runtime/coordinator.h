@@ -74,6 +74,7 @@ struct WorkerProgress : WorkerStatus {
   std::optional<ProbeEvent> probe;  // Its worker is the caller.
   // The fragments from 1 on.
   std::vector<WindowReport> others;
+  std::string peer;  // The address that the heartbeat came from.
 };
 
 struct ResolveOutcome {

@@ -21,14 +21,15 @@ struct HealthFinding {
     kDisk,
     kCertificate,
     kStore,
-    kWaiting
+    kWaiting,
+    kStuckWorker
   };
   static constexpr const char* kNames[] = {
       "diverging",   "not_advancing", "odd_worker", "disk",
-      "certificate", "store",         "waiting"};
+      "certificate", "store",         "waiting",    "stuck_worker"};
 
   Kind kind = kDiverging;
-  std::string worker;  // For kOddWorker.
+  std::string worker;  // For kOddWorker and kStuckWorker.
   std::string text;    // The cause and the next step.
 };
 

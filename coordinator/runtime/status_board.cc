@@ -112,8 +112,10 @@ StatusReport StatusBoard::MakeStatus() const {
   const auto& progress = from_.sessions.progress();
   for (const auto& [name, worker] : state.workers) {
     report.workers.push_back(WorkerStatusOf(policy, state, soft, name, now));
-    if (const auto it = progress.find(name); it != progress.end())
-      report.workers.back().progress = it->second;
+    const auto it = progress.find(name);
+    if (it == progress.end()) continue;
+    report.workers.back().progress = it->second;
+    if (!it->second.peer.empty()) report.workers.back().peer = it->second.peer;
   }
   report.health = Findings();
   report.bulk_bytes_received = bulk_received_;
@@ -188,12 +190,15 @@ void StatusBoard::OnDurable(const AppliedFact& applied, absl::Time wall_time) {
 std::vector<HealthFinding> StatusBoard::Findings() const {
   const CoordinatorOptions& options = from_.run.options;
   const Instant now = options.clock->Now();
-  return health_.Findings(
+  std::vector<HealthFinding> findings = health_.Findings(
       {from_.space.alarm(),
        options.certificate_expires() - options.clock->WallTime(),
        now - idle_since_.value_or(now),
        from_.run.store == nullptr ? "" : from_.run.store->trouble(),
        waiting_.finding()});
+  findings.insert(findings.end(), stuck_.findings().begin(),
+                  stuck_.findings().end());
+  return findings;
 }
 
 void StatusBoard::NoteWork(const StatusReport& status, Instant now) {
@@ -246,6 +251,7 @@ void StatusBoard::KeepStatus() {
   auto status = std::make_shared<const StatusReport>(MakeStatus());
   NoteWork(*status, now);
   waiting_.Observe(from_.sequencer.policy(), *status, now);
+  stuck_.Observe(status->workers, from_.sequencer.soft(), now);
   FollowHealth(/*after_result=*/false);
   MutexLock lock(&mu_);
   kept_ = std::move(status);

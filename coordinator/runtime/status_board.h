@@ -15,6 +15,7 @@
 #include "coordinator/runtime/event_log.h"
 #include "coordinator/runtime/sessions.h"
 #include "coordinator/runtime/space_guard.h"
+#include "coordinator/runtime/stuck_findings.h"
 #include "coordinator/runtime/waiting_watch.h"
 
 namespace diloco {
@@ -79,6 +80,7 @@ class StatusBoard {
   EventLog events_;
   Health health_;
   WaitingWatch waiting_;
+  StuckFindings stuck_;
   std::set<std::pair<HealthFinding::Kind, std::string>> logged_findings_;
   std::set<HealthFinding::Kind> paused_for_;
   std::optional<Instant> idle_since_;

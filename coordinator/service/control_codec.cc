@@ -18,14 +18,6 @@ constexpr size_t kMaxText = 256;
 // More than any shard that is handed out holds.
 constexpr uint64_t kMaxEvalTokens = uint64_t{1} << 32;
 
-std::string PeerAddress(absl::string_view peer) {
-  for (absl::string_view scheme : {"ipv4:", "ipv6:", "unix:"}) {
-    if (absl::StartsWith(peer, scheme)) peer.remove_prefix(scheme.size());
-  }
-  // gRPC gives a URI, in which IPv6 brackets and zones are escaped.
-  return absl::StrReplaceAll(peer, {{"%5B", "["}, {"%5D", "]"}, {"%25", "%"}});
-}
-
 // At most kMaxText bytes, not cut inside a character.
 std::string ShortText(const std::string& text) {
   if (text.size() <= kMaxText) return text;
@@ -66,6 +58,14 @@ void EncodeData(const DataView& data, v1::DataView* out) {
 }
 
 }  // namespace
+
+std::string PeerAddress(absl::string_view peer) {
+  for (absl::string_view scheme : {"ipv4:", "ipv6:", "unix:"}) {
+    if (absl::StartsWith(peer, scheme)) peer.remove_prefix(scheme.size());
+  }
+  // gRPC gives a URI, in which IPv6 brackets and zones are escaped.
+  return absl::StrReplaceAll(peer, {{"%5B", "["}, {"%5D", "]"}, {"%25", "%"}});
+}
 
 absl::StatusOr<JoinEvent> DecodeJoin(const v1::JoinRequest& request,
                                      const std::string& peer) {

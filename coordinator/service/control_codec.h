@@ -21,6 +21,9 @@ void EncodeProtocol(const ProtocolRange& range, v1::ProtocolRange* out);
 void EncodeView(const ViewOutcome& view,
                 const std::optional<FileRef>& eval_shard, v1::RunView* out);
 
+// IP:PORT of a call's peer, which gRPC gives as a URI.
+std::string PeerAddress(absl::string_view peer);
+
 absl::StatusOr<WorkerProgress> DecodeProgress(const v1::ProgressReport& report);
 // Session and fencing stay unset.
 void EncodeProgress(const WorkerProgress& progress, v1::ProgressReport* out);

@@ -145,6 +145,7 @@ grpc::ServerUnaryReactor* ControlService::ReportProgress(
         Coordinator* const coordinator = context_.coordinator;
         ASSIGN_OR_RETURN(Fencing fencing, DecodeFencing(request->fencing()));
         ASSIGN_OR_RETURN(WorkerProgress progress, DecodeProgress(*request));
+        progress.peer = PeerAddress(context->peer());
         RETURN_IF_ERROR(
             CheckWorkerFeatures(coordinator->options().settings, *request));
         coordinator->Beat(

@@ -115,7 +115,7 @@ void Simulation::ReadHealth() {
   server_->coordinator->GetStatus([this](absl::StatusOr<StatusReport> status) {
     if (!status.ok()) return;
     for (const HealthFinding& finding : status->health) {
-      if (finding.kind == HealthFinding::kOddWorker) continue;
+      if (!finding.worker.empty()) continue;
       if (findings_.insert(finding.kind).second) Say("health", finding.text);
       if (oracle_->diverged()) verdict_ = finding.text;
     }

@@ -1,0 +1,67 @@
+#include "coordinator/runtime/stuck_findings.h"
+
+#include <utility>
+
+#include "absl/strings/str_cat.h"
+#include "common/base/utf8.h"
+#include "coordinator/core/stuck_workers.h"
+
+namespace diloco {
+namespace {
+
+// Heartbeats and views alone stay below this within kLongestStandstill.
+constexpr uint64_t kTransferBytes = 1 << 20;
+
+bool Transfers(const std::string& state) {
+  return state == "uploading" || state == "downloading";
+}
+
+HealthFinding Finding(const WorkerReport& worker, const std::string& what) {
+  const std::string& state = worker.progress.state;
+  return {HealthFinding::kStuckWorker, worker.name,
+          absl::StrCat("worker ", worker.name,
+                       " is stuck: its heartbeats arrive, but ", what,
+                       ". Check its log and its devices, and run diloco-worker "
+                       "doctor there, since its path may drop large packets. "
+                       "Its state is ",
+                       Printable(state))};
+}
+
+}  // namespace
+
+void StuckFindings::Observe(const std::vector<WorkerReport>& workers,
+                            const Soft& soft, Instant now) {
+  std::map<std::string, Mark> before = std::exchange(marks_, {});
+  findings_.clear();
+  for (const WorkerReport& worker : workers) {
+    if (worker.membership != "active" && worker.membership != "suspect")
+      continue;
+    const WorkerProgress& progress = worker.progress;
+    Mark mark = {now, progress.state, progress.inner_steps, progress.version,
+                 progress.bytes_sent + progress.bytes_received};
+    const auto old = before.find(worker.name);
+    if (old != before.end() && old->second.state == mark.state &&
+        old->second.steps == mark.steps &&
+        old->second.version == mark.version &&
+        mark.bytes - old->second.bytes < kTransferBytes) {
+      mark = std::move(old->second);
+    }
+    const absl::Duration still = now - mark.at;
+    const bool busy = Transfers(mark.state) || mark.state == "training" ||
+                      mark.state == "applied";
+    marks_.emplace(worker.name, std::move(mark));
+    if (IsStuck(soft, worker.name)) {
+      findings_.push_back(
+          Finding(worker,
+                  "its updates do not, so rounds that have enough others no "
+                  "longer wait for it"));
+    } else if (busy && still >= kLongestStandstill +
+                                    absl::Seconds(10 * progress.step_seconds)) {
+      findings_.push_back(Finding(
+          worker, absl::StrCat("it has made no step and moved no data for ",
+                               absl::ToInt64Minutes(still), " minutes")));
+    }
+  }
+}
+
+}  // namespace diloco

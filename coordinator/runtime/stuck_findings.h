@@ -1,0 +1,41 @@
+// Names the workers whose heartbeats arrive while their work does not: those
+// that keep missing rounds (coordinator/core/stuck_workers.h), and those that
+// have been busy for minutes without a step or a transfer to show for it.
+#ifndef COORDINATOR_RUNTIME_STUCK_FINDINGS_H_
+#define COORDINATOR_RUNTIME_STUCK_FINDINGS_H_
+
+#include <cstdint>
+#include <map>
+#include <string>
+#include <vector>
+
+#include "coordinator/runtime/coordinator.h"
+
+namespace diloco {
+
+// One thread at a time.
+class StuckFindings {
+ public:
+  // A worker may be busy without a result for this long, and ten of its steps.
+  static constexpr absl::Duration kLongestStandstill = absl::Minutes(5);
+
+  // Call it regularly with the workers of a fresh status.
+  void Observe(const std::vector<WorkerReport>& workers, const Soft& soft,
+               Instant now);
+  const std::vector<HealthFinding>& findings() const { return findings_; }
+
+ private:
+  // What a worker had done when it was last seen to move.
+  struct Mark {
+    Instant at;
+    std::string state;
+    uint64_t steps = 0, version = 0, bytes = 0;
+  };
+
+  std::map<std::string, Mark> marks_;
+  std::vector<HealthFinding> findings_;
+};
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_RUNTIME_STUCK_FINDINGS_H_

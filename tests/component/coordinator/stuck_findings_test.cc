@@ -1,0 +1,47 @@
+// Workers that are busy for long without a result, whatever the rounds do.
+#include "coordinator/runtime/stuck_findings.h"
+
+#include <functional>
+#include <string>
+#include <vector>
+
+#include "tests/support/catch.h"
+
+namespace diloco {
+namespace {
+
+// Whether a worker in `state` is named after `minutes`, in each of which its
+// heartbeats add some bytes and `change` is applied.
+bool IsNamed(const std::string& state, int minutes,
+             const std::function<void(WorkerProgress&)>& change = nullptr) {
+  std::vector<WorkerReport> workers(1);
+  workers[0].name = "w";
+  workers[0].membership = "active";
+  workers[0].progress.state = state;
+  StuckFindings stuck;
+  for (int minute = 0; minute <= minutes; ++minute) {
+    workers[0].progress.bytes_sent += 10'000;
+    if (change) change(workers[0].progress);
+    stuck.Observe(workers, Soft(), absl::Minutes(minute));
+  }
+  return !stuck.findings().empty() && stuck.findings()[0].worker == "w";
+}
+
+TEST_CASE("a busy worker without steps or bytes is named after five minutes") {
+  for (const char* state : {"training", "uploading", "downloading"}) {
+    CHECK(!IsNamed(state, 4));
+    CHECK(IsNamed(state, 5));
+    CHECK(IsNamed(state, 60));
+  }
+}
+
+TEST_CASE("a worker that waits, steps or transfers is not named") {
+  CHECK(!IsNamed("waiting", 60));
+  CHECK(!IsNamed("training", 60, [](auto& now) { ++now.inner_steps; }));
+  CHECK(!IsNamed("training", 14, [](auto& now) { now.step_seconds = 60; }));
+  CHECK(!IsNamed("downloading", 60,
+                 [](auto& now) { now.bytes_received += 500'000; }));
+}
+
+}  // namespace
+}  // namespace diloco

@@ -100,6 +100,20 @@ AgentOptions TrainOnIsland(Island& island) {
   return options;
 }
 
+// Only rank 0 talks to the coordinator, so the other nodes of an island need
+// neither its address nor a token.
+absl::StatusOr<LoadedWorker> LoadForRank(const std::string& path,
+                                         WorkerOverrides overrides,
+                                         const RankFlags& ranks) {
+  auto loaded = LoadWorkerConfig(FileSystem::Posix(), path, overrides);
+  if (loaded.ok()) return loaded;
+  overrides.has_token = true;
+  auto follower = LoadWorkerConfig(FileSystem::Posix(), path, overrides);
+  if (!follower.ok()) return loaded;
+  const auto place = FindPlacement(follower->config.island.launcher, ranks);
+  return place.ok() && place->rank > 0 ? follower : loaded;
+}
+
 // Null for a single process.
 Island* FormIsland(const Placement& place, const WorkerConfig& config) {
   if (place.ranks == 1) return nullptr;
@@ -194,7 +208,7 @@ int RunWorker(int argc, char** argv) {
   SetLogLevel(level);
   SetLogComponent("worker");
   absl::StatusOr<LoadedWorker> loaded =
-      LoadWorkerConfig(FileSystem::Posix(), config_path, OverridesOf(keys));
+      LoadForRank(config_path, OverridesOf(keys), ranks);
   if (!loaded.ok()) {
     PrintStartupError(loaded.status().message());
     return kExitUsage;

@@ -1,6 +1,7 @@
 #include "worker/island/island.h"
 
 #include <algorithm>
+#include <optional>
 
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
@@ -8,6 +9,7 @@
 #include "common/base/status_macros.h"
 #include "common/base/version.h"
 #include "common/rpc/settings_bytes.h"
+#include "worker/island/collective_watch.h"
 #include "worker/island/rank_server.h"
 #include "worker/island/rendezvous.h"
 #include "worker/train/diagnosis.h"
@@ -35,14 +37,16 @@ absl::StatusOr<RankMessage> ReplyOf(RankLinks& links, int rank) {
 // the ranks are out of step, so it ends the island.
 class LeadingReplica final : public RankReplica {
  public:
-  LeadingReplica(RankLinks& links, int ranks, RankReplica& own)
-      : links_(links), ranks_(ranks), own_(own) {}
+  LeadingReplica(RankLinks& links, CollectiveWatch& watch, int ranks,
+                 RankReplica& own)
+      : links_(links), watch_(watch), ranks_(ranks), own_(own) {}
 
   absl::StatusOr<BatchTotals> Measure(const Batch& batch) const override {
     return own_.Measure(batch);
   }
   absl::StatusOr<StepResult> Step(const Batch& batch, BatchTotals totals,
                                   uint64_t number, double lr) override {
+    const CollectiveWatch::Operation watched(watch_, "step");
     const Batch part = Scatter({{"op", "step"}, {"number", number}, {"lr", lr}},
                                batch, totals);
     absl::StatusOr<StepResult> result = own_.Step(part, totals, number, lr);
@@ -52,6 +56,7 @@ class LeadingReplica final : public RankReplica {
   absl::StatusOr<LossSum> Evaluate(const Batch& batch, BatchTotals totals,
                                    std::optional<uint64_t> revision,
                                    const float* theta) override {
+    const CollectiveWatch::Operation watched(watch_, "evaluation");
     RankMessage request = {{"op", "evaluate"}};
     if (revision.has_value()) request["revision"] = *revision;
     absl::StatusOr<LossSum> sum =
@@ -61,11 +66,13 @@ class LeadingReplica final : public RankReplica {
   }
   absl::Status Read(size_t buffer, int64_t first, int64_t count,
                     float* out) override {
+    const CollectiveWatch::Operation watched(watch_, "gathering of the model");
     Announce("read", buffer, first, count);
     return OrFail(own_.Read(buffer, first, count, out));
   }
   absl::Status Write(size_t buffer, int64_t first, int64_t count,
                      const float* values) override {
+    const CollectiveWatch::Operation watched(watch_, "broadcast of the model");
     Announce("write", buffer, first, count);
     return OrFail(own_.Write(buffer, first, count, values));
   }
@@ -101,6 +108,7 @@ class LeadingReplica final : public RankReplica {
   }
 
   RankLinks& links_;
+  CollectiveWatch& watch_;
   const int ranks_;
   RankReplica& own_;
 };
@@ -146,8 +154,10 @@ class RemoteShare final : public ReadableFile {
 
 class RankZero final : public Island {
  public:
-  RankZero(RankLinks& links, int ranks, Device device, RankServer server)
+  RankZero(RankLinks& links, CollectiveWatch& watch, int ranks, Device device,
+           RankServer server)
       : links_(links),
+        watch_(watch),
         ranks_(ranks),
         device_(std::move(device)),
         server_(std::move(server)) {}
@@ -165,13 +175,14 @@ class RankZero final : public Island {
           " sequences; start fewer ranks, or raise train.batch_tokens (--batch "
           "in train-local)"));
     }
+    const CollectiveWatch::Operation watched(watch_, "setup of the model");
     const std::string bytes = SerializeRunSettings(settings);
     RETURN_IF_ERROR(AskAll({{"op", "make"},
                             {"settings", RankMessage::binary(
                                              {bytes.begin(), bytes.end()})}})
                         .status());
-    return AsReplica(
-        std::make_unique<LeadingReplica>(links_, ranks_, server_.replica()));
+    return AsReplica(std::make_unique<LeadingReplica>(links_, watch_, ranks_,
+                                                      server_.replica()));
   }
 
   absl::StatusOr<ShareIndex> Write(uint64_t sequence,
@@ -201,6 +212,7 @@ class RankZero final : public Island {
   }
 
   absl::StatusOr<double> AllReduceBandwidth() override {
+    const CollectiveWatch::Operation watched(watch_, "trial all-reduce");
     ASSIGN_OR_RETURN(const auto replies, AskAll({{"op", "bandwidth"}}));
     return replies[0].at("bytes_per_second").get<double>();
   }
@@ -223,6 +235,7 @@ class RankZero final : public Island {
   }
 
   RankLinks& links_;
+  CollectiveWatch& watch_;
   const int ranks_;
   const Device device_;
   RankServer server_;
@@ -259,8 +272,14 @@ Island& Island::Form(IslandOptions options) {
                  device.status(), *links);
   if (absl::IsCancelled(address.status())) links->Exit(0);
   if (!address.ok()) links->Fail(address.status());
-  auto group = device->gpu ? CurrentGpuPlatform()->Connect(*address)
-                           : ConnectGloo(*address);
+  static auto* const watch =
+      new CollectiveWatch(*links, options.settings.timeout);
+  auto group = [&] {
+    std::optional<CollectiveWatch::Operation> watched;
+    if (place.rank == 0) watched.emplace(*watch, "first connection");
+    return device->gpu ? CurrentGpuPlatform()->Connect(*address)
+                       : ConnectGloo(*address);
+  }();
   if (!group.ok()) links->Fail(group.status());
 
   options.torch.device = device->name;
@@ -277,7 +296,7 @@ Island& Island::Form(IslandOptions options) {
                     options.scratch);
   if (place.rank != 0) server.Serve(*links);
   static auto* const island =
-      new RankZero(*links, place.ranks, *device, std::move(server));
+      new RankZero(*links, *watch, place.ranks, *device, std::move(server));
   return *island;
 }
 

@@ -5,11 +5,14 @@
 #include <cstdio>
 #include <thread>
 
+#include "absl/strings/ascii.h"
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "absl/time/clock.h"
 #include "common/base/logging.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
+#include "worker/train/island/c10d_group.h"
 
 namespace diloco {
 namespace {
@@ -19,6 +22,17 @@ constexpr absl::Duration kRankHeartbeat = absl::Milliseconds(200);
 // Another thread is about to end the process.
 [[noreturn]] void AwaitExit() {
   while (true) pause();
+}
+
+// Gloo's errors name a line of its source and a system call, and little else.
+std::string WithGlooAdvice(absl::string_view error) {
+  if (!absl::StrContains(absl::AsciiStrToLower(error), "gloo"))
+    return std::string(error);
+  return absl::StrCat(
+      error,
+      "; Gloo connects every pair of ranks on random TCP ports, so open all "
+      "ports between the nodes, give them the same MTU, and name the interface "
+      "that joins them in GLOO_SOCKET_IFNAME");
 }
 
 }  // namespace
@@ -69,9 +83,10 @@ void RankLinks::Add(int peer, Socket socket) {
     }
     End(exit_code_(failure), failure.message());
   }).detach();
-  std::thread([&link] {
+  std::thread([this, &link] {
     while (true) {
-      link.Send({{"op", ShutdownRequested() ? "stop" : "heartbeat"}});
+      link.Send({{"op", ShutdownRequested() ? "stop" : "heartbeat"},
+                 {"activity", OwnActivity()}});
       absl::SleepFor(kRankHeartbeat);
     }
   }).detach();
@@ -107,7 +122,10 @@ absl::Status RankLinks::Listen(int peer, Link& link) {
       std::_Exit(message["code"]);
     }
     if (op == "stop") RequestShutdown();
-    if (op == "stop" || op == "heartbeat") continue;
+    if (op == "stop" || op == "heartbeat") {
+      link.activity = message.value("activity", RankActivity::kBusy);
+      continue;
+    }
     MutexLock lock(&mu_);
     link.received.push_back(std::move(message));
     changed_.SignalAll();
@@ -126,10 +144,24 @@ void RankLinks::Send(int peer, const RankMessage& message) {
 RankMessage RankLinks::Receive(int peer) {
   Link& link = LinkTo(peer);
   MutexLock lock(&mu_);
+  receiving_ = true;
   while (link.received.empty()) changed_.Wait(&mu_);
+  receiving_ = false;
   RankMessage message = std::move(link.received.front());
   link.received.pop_front();
   return message;
+}
+
+RankActivity RankLinks::OwnActivity() const {
+  if (WaitsInCollective()) return RankActivity::kInCollective;
+  return receiving_ ? RankActivity::kIdle : RankActivity::kBusy;
+}
+
+std::map<RankActivity, std::vector<int>> RankLinks::Activities() {
+  std::map<RankActivity, std::vector<int>> ranks = {{OwnActivity(), {rank_}}};
+  MutexLock lock(&mu_);
+  for (const auto& [peer, link] : links_) ranks[link.activity].push_back(peer);
+  return ranks;
 }
 
 void RankLinks::Fail(absl::Status status) {
@@ -137,7 +169,7 @@ void RankLinks::Fail(absl::Status status) {
   if (absl::IsInternal(status)) {
     absl::SleepFor(absl::Seconds(3));
     // Otherwise a device or the network failed, and a restart may help.
-    status = absl::UnavailableError(status.message());
+    status = absl::UnavailableError(WithGlooAdvice(status.message()));
   }
   const bool linked = [&] {
     MutexLock lock(&mu_);

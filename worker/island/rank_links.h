@@ -10,6 +10,7 @@
 #include <functional>
 #include <map>
 #include <nlohmann/json.hpp>
+#include <vector>
 
 #include "common/base/mutex.h"
 #include "worker/island/socket.h"
@@ -24,6 +25,8 @@ RankMessage ErrorMessage(const absl::Status& status);
 // OK unless the message came from ErrorMessage.
 absl::Status StatusOfMessage(const RankMessage& message);
 
+enum class RankActivity { kBusy, kInCollective, kIdle };
+
 class RankLinks {
  public:
   RankLinks(int rank, absl::Duration timeout,
@@ -33,6 +36,9 @@ class RankLinks {
   void Add(int peer, Socket socket);
   void Send(int peer, const RankMessage& message);
   RankMessage Receive(int peer);
+
+  // On rank 0: all ranks, by what their last heartbeats said.
+  std::map<RankActivity, std::vector<int>> Activities();
 
   // Rank 0 logs the island's first failure, and all ranks exit with its code.
   [[noreturn]] void Fail(absl::Status status);
@@ -48,9 +54,11 @@ class RankLinks {
     const Socket socket;
     Mutex sending;
     std::deque<RankMessage> received;  // Guarded by mu_.
+    std::atomic<RankActivity> activity = RankActivity::kBusy;  // The peer's.
   };
 
   Link& LinkTo(int peer);
+  RankActivity OwnActivity() const;
   // Returns the failure that ended the link.
   absl::Status Listen(int peer, Link& link);
   [[noreturn]] void End(int code, absl::string_view error);
@@ -59,6 +67,7 @@ class RankLinks {
   const absl::Duration timeout_;
   const std::function<int(const absl::Status&)> exit_code_;
   std::atomic<bool> ending_ = false;
+  std::atomic<bool> receiving_ = false;
   Mutex mu_;
   CondVar changed_;
   // Two processes may claim one rank, and both must hear of the refusal.

@@ -1,5 +1,6 @@
 #include "worker/train/island/c10d_group.h"
 
+#include <atomic>
 #include <cstdlib>
 #include <torch/csrc/distributed/c10d/ProcessGroupGloo.hpp>
 #include <torch/csrc/distributed/c10d/TCPStore.hpp>
@@ -13,9 +14,16 @@
 namespace diloco {
 namespace {
 
-// Heartbeats find a dead or stopped rank much sooner. This is for a device that
-// hangs under a live process.
+// The island's heartbeats and its watch over collectives end it much sooner,
+// unless a device hangs in the very first step.
 constexpr std::chrono::minutes kCollectiveTimeout(30);
+
+std::atomic<int> waiting_threads = 0;
+
+struct Waiting {
+  Waiting() { ++waiting_threads; }
+  ~Waiting() { --waiting_threads; }
+};
 
 using MakeBackend = decltype(&DilocoMakeNccl);
 
@@ -24,6 +32,7 @@ class C10dGroup final : public Collectives {
   C10dGroup(const GroupAddress& address,
             const std::function<decltype(DilocoMakeNccl)>& make,
             at::DeviceType device) {
+    const Waiting waiting;
     c10d::TCPStoreOptions options;
     options.port = static_cast<uint16_t>(address.port);
     options.isServer = address.rank == 0;
@@ -61,7 +70,10 @@ class C10dGroup final : public Collectives {
 
  private:
   static Wait WaitFor(c10::intrusive_ptr<c10d::Work> work) {
-    return [work = std::move(work)] { work->wait(); };
+    return [work = std::move(work)] {
+      const Waiting waiting;
+      work->wait();
+    };
   }
   at::Tensor SliceOf(const at::Tensor& flat) const {
     return flat.view({backend_->getSize(), -1})[backend_->getRank()];
@@ -112,6 +124,8 @@ absl::StatusOr<std::unique_ptr<Collectives>> ConnectNccl(
                    return std::make_unique<C10dGroup>(address, make, at::kCUDA);
                  });
 }
+
+bool WaitsInCollective() { return waiting_threads > 0; }
 
 absl::Status CheckNccl() { return LoadNccl().status(); }
 

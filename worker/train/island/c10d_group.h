@@ -19,6 +19,10 @@ absl::StatusOr<std::unique_ptr<Collectives>> ConnectNccl(
 // Whether that plug-in loads.
 absl::Status CheckNccl();
 
+// Whether a thread of this process is connecting a group or waiting for one of
+// its collectives. On a GPU, the waiting happens elsewhere.
+bool WaitsInCollective();
+
 // torchrun's agent holds MASTER_PORT, so rank 0 announces its own port in the
 // agent's store. A `port` of 0 reads it instead: the result is then 0 if there
 // is none yet, and may be that of an earlier attempt.

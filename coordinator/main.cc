@@ -11,6 +11,7 @@
 #include "common/base/environment.h"
 #include "common/base/log_output.h"
 #include "common/base/logging.h"
+#include "common/base/notify_ready.h"
 #include "common/base/process.h"
 #include "common/base/shutdown.h"
 #include "common/base/version.h"
@@ -136,6 +137,7 @@ int Coordinate(const std::string& config_path, bool accept, bool standby) {
   }
   auto server = CoordinatorServer::Start(loaded->config, accept, store.get());
   if (!server.ok()) return CannotStart(server.status());
+  NotifyReady();
   while (!WaitForShutdown(absl::Hours(1))) {
   }
   // Every caller is refused by now; for so long, that all of them hear why.

@@ -8,6 +8,7 @@
 
 #include "common/base/ids.h"
 #include "common/base/logging.h"
+#include "common/base/notify_ready.h"
 #include "common/base/status_macros.h"
 #include "common/io/file_system.h"
 #include "common/metrics/process_metrics.h"
@@ -103,6 +104,7 @@ absl::Status WaitToLead(StoreRun& store, const RunConfig& config,
                          MetricsServer::Start(config.listen.metrics, &metrics,
                                               [] { return "standing by"; }));
       }
+      NotifyReady();
       DILOCO_LOG(INFO) << "standing by store=" << store.bucket->name()
                        << " takeover_after=" << config.store.takeover_after
                        << (store.mirror->HasRun()

@@ -9,6 +9,7 @@
 #include "common/tensor/layout.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/message_json.h"
+#include "coordinator/cli/new_owner.h"
 #include "coordinator/cli/run_file.h"
 #include "coordinator/cli/run_source.h"
 #include "coordinator/config/config.h"
@@ -57,6 +58,7 @@ absl::Status RunFork(const Invocation& invocation) {
   const RunConfig& config = loaded.config;
   ASSIGN_OR_RETURN(const Layout layout,
                    ModelLayout(config.model, config.sync.fragments));
+  const NewOwner owner(config.state.dir);
   ForkTarget target;
   target.state_dir = config.state.dir;
   target.run = config.run;
@@ -73,6 +75,7 @@ absl::Status RunFork(const Invocation& invocation) {
       Fork(FileSystem::Posix(), source->dir(), version, target, RandomBytes(16),
            source->store() == nullptr ? nullptr
                                       : source->store()->bucket.get()));
+  RETURN_IF_ERROR(owner.Apply());
   RETURN_IF_ERROR(SaveRunInputs(FileSystem::Posix(), config));
   if (store != nullptr) RETURN_IF_ERROR(store->SaveFiles());
   if (invocation.json) {

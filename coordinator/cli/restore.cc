@@ -6,6 +6,7 @@
 #include "common/base/status_macros.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/lineage_text.h"
+#include "coordinator/cli/new_owner.h"
 #include "coordinator/cli/progress.h"
 #include "coordinator/offline/lineage.h"
 
@@ -19,12 +20,14 @@ absl::Status RunRestore(const Invocation& invocation) {
         "restore needs --out DIR, the state.dir of the run file, which must "
         "not exist yet");
   }
+  const NewOwner owner(out);
   const CopyProgress progress;
   ASSIGN_OR_RETURN(
       const LineageStarted fact,
       RestoreBackup(FileSystem::Posix(), invocation.positional[0], out,
                     /*lineage=*/"", invocation.Has("accept-loss"),
                     progress.callback()));
+  RETURN_IF_ERROR(owner.Apply());
   PrintLineage(invocation, out, fact);
   std::fputs(
       "Settings, evictions and data positions are those of the backup. Running "

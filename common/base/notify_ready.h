@@ -1,0 +1,12 @@
+// Reports to systemd that a service of Type=notify has started.
+#ifndef COMMON_BASE_NOTIFY_READY_H_
+#define COMMON_BASE_NOTIFY_READY_H_
+
+namespace diloco {
+
+// Does nothing unless NOTIFY_SOCKET is set. It may be called more than once.
+void NotifyReady();
+
+}  // namespace diloco
+
+#endif  // COMMON_BASE_NOTIFY_READY_H_

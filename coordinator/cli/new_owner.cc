@@ -1,0 +1,54 @@
+#include "coordinator/cli/new_owner.h"
+
+#include <dirent.h>
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <memory>
+#include <string_view>
+#include <utility>
+
+#include "common/io/file_system.h"
+
+namespace diloco {
+namespace {
+
+// Follows no link, because the new owner may be changing the directories above.
+// Returns false with errno set.
+// NOLINTNEXTLINE(misc-no-recursion): a state directory is a shallow tree.
+bool GiveTree(int parent, const char* name, const struct stat& owner) {
+  const int fd =
+      openat(parent, name, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+  if (fd >= 0) {
+    const std::unique_ptr<DIR, int (*)(DIR*)> dir(fdopendir(fd), closedir);
+    if (dir == nullptr) return false;
+    while (const dirent* entry = readdir(dir.get())) {
+      const std::string_view child = entry->d_name;
+      if (child != "." && child != ".." && !GiveTree(fd, entry->d_name, owner))
+        return false;
+    }
+  }
+  return fchownat(parent, name, owner.st_uid, owner.st_gid,
+                  AT_SYMLINK_NOFOLLOW) == 0;
+}
+
+}  // namespace
+
+NewOwner::NewOwner(std::string dir) : dir_(std::move(dir)) {
+  std::string at = dir_;
+  while (stat(at.c_str(), &owner_) != 0 && DirName(at) != at) at = DirName(at);
+}
+
+absl::Status NewOwner::Apply() const {
+  if (geteuid() != 0 || owner_.st_uid == 0 ||
+      GiveTree(AT_FDCWD, dir_.c_str(), owner_)) {
+    return absl::OkStatus();
+  }
+  return absl::ErrnoToStatus(
+      errno, dir_ +
+                 " is complete, but still belongs to root; give it to the "
+                 "coordinator's user with chown -R");
+}
+
+}  // namespace diloco

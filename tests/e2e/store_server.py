@@ -76,7 +76,7 @@ class Server:
     def __enter__(self):
         self.dir = Path(tempfile.mkdtemp(prefix="diloco-store-"))
         (self.dir / "data").mkdir()
-        arguments, settings = self._minio() if self.kind == "minio" else self._seaweedfs()
+        arguments, settings = self.minio_command() if self.kind == "minio" else self._seaweedfs()
         settings |= {"HOME": self.dir, "AWS_EC2_METADATA_DISABLED": "true"}
         # An empty environment keeps the user's proxies and cloud settings from the server.
         command = ["env", "-i", "-C", self.dir, *(f"{k}={v}" for k, v in settings.items())]
@@ -96,7 +96,7 @@ class Server:
             path.unlink(missing_ok=True)
         shutil.rmtree(self.dir, ignore_errors=True)
 
-    def _minio(self):
+    def minio_command(self):
         return ["data", "--quiet", "--address", f"127.0.0.1:{self.port}"], {
             "MINIO_ROOT_USER": ACCESS_KEY,
             "MINIO_ROOT_PASSWORD": SECRET_KEY,

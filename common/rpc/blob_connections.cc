@@ -3,6 +3,7 @@
 #include <utility>
 
 #include "common/base/status_macros.h"
+#include "common/bucket/http_client.h"
 
 namespace diloco {
 
@@ -23,6 +24,12 @@ std::shared_ptr<v1::Blob::StubInterface> BlobConnections::Get(size_t number) {
   return v1::Blob::NewStub(others_[number - 1]);
 }
 
+std::shared_ptr<HttpClient> BlobConnections::StoreClient() {
+  MutexLock lock(&mu_);
+  if (store_ == nullptr) store_ = std::make_shared<HttpClient>();
+  return store_;
+}
+
 void BlobConnections::Renew() {
   MutexLock lock(&mu_);
   first_.Drop(channel_);
@@ -31,6 +38,8 @@ void BlobConnections::Renew() {
 void BlobConnections::Doubt() {
   ++doubts_;
   first_.Forget();
+  MutexLock lock(&mu_);
+  store_.reset();
 }
 
 std::function<bool()> BlobConnections::DoubtedFromNow() const {

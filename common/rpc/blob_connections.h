@@ -17,6 +17,8 @@
 
 namespace diloco {
 
+class HttpClient;
+
 // Thread-safe.
 class BlobConnections {
  public:
@@ -30,6 +32,8 @@ class BlobConnections {
       const Cancellation& cancel);
   // Call it only after Connect has succeeded. All lead to the same address.
   std::shared_ptr<v1::Blob::StubInterface> Get(size_t number);
+  // Its connections to a store stay open from one transfer to the next.
+  std::shared_ptr<HttpClient> StoreClient();
 
   // Something on the way may swallow what is sent without closing: the next
   // Connect opens new ones.
@@ -44,6 +48,7 @@ class BlobConnections {
   std::atomic<uint64_t> doubts_ = 0;
   Mutex mu_;
   std::shared_ptr<grpc::Channel> channel_ ABSL_GUARDED_BY(mu_);  // The first.
+  std::shared_ptr<HttpClient> store_ ABSL_GUARDED_BY(mu_);
   // The others, from number 1 on.
   std::vector<std::shared_ptr<grpc::Channel>> others_ ABSL_GUARDED_BY(mu_);
 };

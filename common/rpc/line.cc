@@ -19,8 +19,9 @@ constexpr absl::Duration kLate = absl::Milliseconds(100);
 constexpr absl::Duration kVeryLate = absl::Seconds(1);
 // Of what was measured. Calls may also be late because of other traffic.
 constexpr double kLeastShare = 0.125;
-// Bytes a second. Below this, the pause for one chunk would outlast the queue.
-constexpr double kLeastPace = 16 << 10;
+// A download's chunk may take many seconds on a slow link. A halved pace does
+// not stretch its pause beyond this, since the queue has drained by then.
+constexpr absl::Duration kLongestDrain = absl::Seconds(4);
 // On a faster line a queue of a MiB delays nobody: something else was late.
 constexpr double kFastLine = 12.5e6;
 // Of what the line carries; the rest drains the queue in front of it.
@@ -51,8 +52,7 @@ void Line::NoteRoundTrip(absl::Duration took) {
   if (took >= RoundTrip() + kVeryLate && rate_ < kFastLine) {
     const double usual = kShare * rate_;
     const double halved = (pace_ > 0 ? std::min(pace_, usual) : usual) / 2;
-    SetPace(
-        std::min(usual, std::max({halved, kLeastShare * rate_, kLeastPace})));
+    SetPace(std::max(halved, kLeastShare * rate_));
   } else if (took >= RoundTrip() + kLate) {
     SetPace(rate_ < kFastLine ? kShare * rate_ : 0);
   } else if (pace_ > kUnpaced * rate_) {
@@ -100,8 +100,18 @@ void Line::Measure(Instant now) {
   connections_ = ConnectionsFor(round_trip, rate_);
 }
 
+uint64_t Line::Charge(uint64_t bytes) const {
+  MutexLock lock(&mu_);
+  const double usual = kShare * rate_;
+  if (pace_ == 0 || pace_ >= usual) return bytes;
+  const double at_usual_pace = static_cast<double>(bytes) * pace_ / usual;
+  return std::min(
+      bytes, static_cast<uint64_t>(std::max(
+                 at_usual_pace, pace_ * absl::ToDoubleSeconds(kLongestDrain))));
+}
+
 absl::Duration Line::Take(uint64_t bytes) {
-  absl::Duration pause = bucket_.Take(bytes);
+  absl::Duration pause = bucket_.Take(Charge(bytes));
   if (limit_ != nullptr) pause = std::max(pause, limit_->Take(bytes));
   if (pause > absl::ZeroDuration()) {
     MutexLock lock(&mu_);

@@ -69,6 +69,8 @@ class Line {
   double pace() const;
 
  private:
+  // What `bytes` cost at the current pace.
+  uint64_t Charge(uint64_t bytes) const;
   void Measure(Instant now) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   void SetPace(double pace) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   absl::Duration RoundTrip() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);

@@ -1,6 +1,7 @@
 #include "common/rpc/store_transfer.h"
 
-#include <optional>
+#include <functional>
+#include <memory>
 #include <utility>
 #include <vector>
 
@@ -44,9 +45,11 @@ class StoreTransfer {
   // Call it whenever slices are about to move.
   SliceRoute route() {
     if (line_ != nullptr) line_->Start();
-    // Its connections stay open from one transfer to the next.
-    static HttpClient* const client = new HttpClient;
-    return {client, Threads::Real(),
+    client_ = connections_->StoreClient();
+    doubted_ = connections_->DoubtedFromNow();
+    MutexLock lock(&mu_);
+    passed_at_ = options_.clock->Now();
+    return {client_.get(), Threads::Real(),
             [this](uint64_t bytes) { return Pass(bytes); }};
   }
 
@@ -92,15 +95,20 @@ class StoreTransfer {
     options_.traffic->AddReceived(received);
   }
 
+  bool SeemsDead() {
+    MutexLock lock(&mu_);
+    return doubted_() && options_.clock->Now() - passed_at_ >= kLimitInDoubt;
+  }
+
   bool Pass(uint64_t bytes) {
-    if (bytes == 0) return !cancel_.requested();
+    if (bytes == 0) return !cancel_.requested() && !SeemsDead();
     Count(up_ ? bytes : 0, up_ ? 0 : bytes);
     absl::Duration waited;
     {
       MutexLock lock(&mu_);
       progress_.Update(passed_ += bytes);
       const Instant now = options_.clock->Now();
-      waited = now - std::exchange(passed_at_, now).value_or(now);
+      waited = now - std::exchange(passed_at_, now);
     }
     if (line_ == nullptr) return !cancel_.requested();
     line_->Passed(bytes, waited);
@@ -114,10 +122,13 @@ class StoreTransfer {
   const Cancellation cancel_;
   Backoff backoff_;
   Line* const line_;
+  // These are of the last route.
+  std::shared_ptr<HttpClient> client_;
+  std::function<bool()> doubted_;
   Mutex mu_;
   TransferProgress progress_ ABSL_GUARDED_BY(mu_);
   uint64_t passed_ ABSL_GUARDED_BY(mu_) = 0;
-  std::optional<Instant> passed_at_ ABSL_GUARDED_BY(mu_);
+  Instant passed_at_ ABSL_GUARDED_BY(mu_);
 };
 
 absl::StatusOr<v1::SendSlicesResponse> ReportSlices(

@@ -9,7 +9,6 @@ namespace {
 // How soon a cancellation is noticed.
 constexpr absl::Duration kLook = absl::Milliseconds(50);
 constexpr absl::Duration kLongestLook = absl::Milliseconds(400);
-constexpr absl::Duration kLimitInDoubt = absl::Seconds(10);
 
 }  // namespace
 

@@ -23,6 +23,10 @@
 
 namespace diloco {
 
+// A transfer whose connections may be dead is given up after this long without
+// progress.
+inline constexpr absl::Duration kLimitInDoubt = absl::Seconds(10);
+
 // Set by another thread to end a transfer early.
 using TransferCancel = std::atomic<bool>;
 
@@ -43,8 +47,8 @@ class Cancellation {
 class TransferWatch {
  public:
   // The calls are cancelled when `limit` passes between two calls of Progress
-  // or `cancel` is requested. While `doubted` returns true, the limit is ten
-  // seconds at most.
+  // or `cancel` is requested. While `doubted` returns true, kLimitInDoubt
+  // applies too.
   TransferWatch(absl::Duration limit, Clock* clock, const Cancellation& cancel,
                 std::function<bool()> doubted = nullptr);
   ~TransferWatch();

@@ -157,7 +157,6 @@ class Soak(unittest.TestCase):
             run.stop()
             verified = spare.run(harness.CTL, "verify", run.path("spare.yaml"), env=KEYS)
             self.assertEqual(verified.returncode, 0, verified.stdout + verified.stderr)
-            print(verified.stdout)
 
 
 if __name__ == "__main__":

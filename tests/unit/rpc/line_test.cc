@@ -112,6 +112,9 @@ TEST_CASE("each answer that is a second late halves the pace, to an eighth") {
     line.NoteRoundTrip(absl::Seconds(4));
     REQUIRE(line.pace() == Approx(share * kMega));
   }
+  // The pause for a large chunk is no longer than at the usual pace.
+  line.Take(9'000'000);
+  REQUIRE(absl::ToDoubleSeconds(line.Take(1)) == Approx(9.75));
   // The queue has drained.
   line.NoteRoundTrip(absl::Milliseconds(20));
   REQUIRE(line.pace() == Approx(0.9 * kMega));

@@ -5,6 +5,7 @@
 #define COMMON_PROTOCOL_WORKER_STATUS_H_
 
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
 
@@ -47,6 +48,9 @@ struct WorkerStatus {
   double wait_seconds = 0;
 
   uint64_t data_wanted = 0;  // How far it may soon be in its data, in tokens.
+
+  // The newest value of each metric that a Python loop has logged by name.
+  std::map<std::string, double> metrics = {};
 };
 
 }  // namespace diloco

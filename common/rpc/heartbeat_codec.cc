@@ -1,9 +1,16 @@
 #include "common/rpc/heartbeat_codec.h"
 
+#include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/rpc/message_codec.h"
 
 namespace diloco {
+namespace {
+
+constexpr int kMostMetrics = 32;
+constexpr size_t kLongestMetricName = 64;
+
+}  // namespace
 
 // clang-format off
 #define DILOCO_HEARTBEAT_FIELDS(X)                                        \
@@ -20,6 +27,11 @@ void EncodeWorkerStatus(const WorkerStatus& from, v1::ProgressReport* to) {
   DILOCO_HEARTBEAT_FIELDS(DILOCO_ENCODE)
 #undef DILOCO_ENCODE
   if (from.digest.has_value()) to->set_digest(from.digest->ToBytes());
+  for (const auto& [name, value] : from.metrics) {
+    v1::ProgressReport::Metric* metric = to->add_metrics();
+    metric->set_name(name);
+    metric->set_value(value);
+  }
 }
 
 absl::Status DecodeWorkerStatus(const v1::ProgressReport& from,
@@ -29,6 +41,15 @@ absl::Status DecodeWorkerStatus(const v1::ProgressReport& from,
 #undef DILOCO_DECODE
   ASSIGN_OR_RETURN(to->digest,
                    DecodeOptionalDigest("digest of the copy", from.digest()));
+  for (const v1::ProgressReport::Metric& metric : from.metrics()) {
+    if (from.metrics_size() > kMostMetrics ||
+        metric.name().size() > kLongestMetricName) {
+      return absl::InvalidArgumentError(absl::StrCat(
+          "a heartbeat takes at most ", kMostMetrics,
+          " metrics, with names of at most ", kLongestMetricName, " bytes"));
+    }
+    to->metrics[metric.name()] = metric.value();
+  }
   return absl::OkStatus();
 }
 

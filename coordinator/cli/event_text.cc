@@ -165,6 +165,10 @@ std::string Text(const v1::EvalReassignedFact& fact) {
 }
 
 std::string Text(const v1::EvalReportedFact& fact) {
+  if (fact.tokens() == 0) {
+    return absl::StrCat("evaluation of version ", fact.version(),
+                        ": nothing from ", fact.worker());
+  }
   const double tokens = static_cast<double>(fact.tokens());
   return absl::StrFormat(
       "evaluation of version %d: slice %d by %s, loss %.4f over %s tokens",

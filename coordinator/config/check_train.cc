@@ -65,7 +65,8 @@ void CheckEval(const RunFile& file) {
   if (path.empty()) {
     for (const char* key :
          {"eval.dtype", "eval.every", "eval.tokens", "guard.eval_rise"}) {
-      if (file.table.IsSet(key)) {
+      // A Python loop reports a validation loss of its own.
+      if (file.table.IsSet(key) && !file.config.model.named_tensors) {
         file.Warn(key, "set, but nothing is evaluated without eval.shard");
       }
     }

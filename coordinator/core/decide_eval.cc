@@ -2,6 +2,7 @@
 #include <bit>
 
 #include "absl/strings/str_cat.h"
+#include "common/protocol/own_evaluation.h"
 #include "coordinator/core/decide.h"
 #include "coordinator/core/eligibility.h"
 #include "coordinator/core/evolve_round.h"
@@ -132,9 +133,81 @@ bool SameReport(const EvalSlice& slice, const EvalReportEvent& event) {
          slice.tokens == event.tokens;
 }
 
+// Whether the open evaluation is on the workers' own data. Such an evaluation
+// has one empty slice for each worker, and nothing ever waits for it.
+bool OwnEvalIsOpen(const State& state) {
+  return state.eval.has_value() && state.eval->slices.front().windows == 0;
+}
+
+// Completes that evaluation without the workers that have not reported.
+void ConcludeOwnEval(Draft& draft) {
+  const EvalState eval = *draft.state().eval;
+  for (uint32_t i = 0; i < eval.slices.size(); ++i) {
+    if (eval.slices[i].loss_sum.has_value()) continue;
+    draft.Add(EvalReported{eval.version, i, eval.slices[i].worker, 0, 0});
+  }
+}
+
+// A worker reports on a version before it trains on, so no report is expected
+// once a whole round has passed.
+void AdvanceOwnEval(Draft& draft) {
+  const State& state = draft.state();
+  const auto may_report = [&state](const EvalSlice& slice) {
+    const auto worker = state.workers.find(slice.worker);
+    return !slice.loss_sum.has_value() && worker != state.workers.end() &&
+           worker->second.membership == Membership::kActive;
+  };
+  if (ThetaVersion(state) >= state.eval->version + state.fragments.size() ||
+      std::ranges::none_of(state.eval->slices, may_report)) {
+    ConcludeOwnEval(draft);
+  }
+}
+
+// The first report on a version opens its evaluation for all active workers.
+// The result is the mean of their reports, weighted by tokens.
+absl::Status OnOwnReport(Draft& draft, const EvalReportEvent& event) {
+  const State& state = draft.state();
+  if (draft.policy().eval_windows > 0 ||
+      (state.eval.has_value() && !OwnEvalIsOpen(state))) {
+    return absl::FailedPreconditionError("this run evaluates on eval.shard");
+  }
+  if (event.tokens == 0 || event.version > ThetaVersion(state)) {
+    return absl::InvalidArgumentError(
+        absl::StrCat("an evaluation of version ", event.version, " on ",
+                     event.tokens, " tokens is impossible"));
+  }
+  if (!state.evaluated_until.has_value() ||
+      event.version > *state.evaluated_until) {
+    if (state.eval.has_value()) ConcludeOwnEval(draft);
+    EvalOpened opened;
+    opened.version = event.version;
+    for (const auto& [name, worker] : state.workers) {
+      if (worker.membership == Membership::kActive || name == event.worker) {
+        opened.slices.push_back({.worker = name});
+      }
+    }
+    draft.Add(std::move(opened));
+  }
+  if (state.eval.has_value() && state.eval->version == event.version) {
+    const std::vector<EvalSlice>& slices = state.eval->slices;
+    for (uint32_t i = 0; i < slices.size(); ++i) {
+      if (slices[i].worker != event.worker || slices[i].loss_sum.has_value()) {
+        continue;
+      }
+      draft.Add(EvalReported{event.version, i, event.worker, event.loss_sum,
+                             event.tokens});
+      return absl::OkStatus();
+    }
+  }
+  return absl::FailedPreconditionError(
+      absl::StrCat("the evaluation of version ", event.version,
+                   " takes no further report from ", event.worker));
+}
+
 }  // namespace
 
 absl::Status OnEvent(Draft& draft, const EvalReportEvent& event) {
+  if (event.slice == kOwnSlice) return OnOwnReport(draft, event);
   const State& state = draft.state();
   const std::vector<EvalSlice>* slices = nullptr;
   if (state.eval.has_value() && state.eval->version == event.version) {
@@ -178,7 +251,9 @@ absl::Status OnEvent(Draft& draft, const EvalReportEvent& event) {
 
 void AdvanceEval(Draft& draft) {
   if (draft.state().fragments.empty()) return;
-  if (draft.state().eval.has_value()) {
+  if (OwnEvalIsOpen(draft.state())) {
+    AdvanceOwnEval(draft);
+  } else if (draft.state().eval.has_value()) {
     // Fragments in flight are merged one after the other: each worker holds
     // these versions at some step, at the latest a whole round after they were
     // published.
@@ -204,7 +279,7 @@ void FinishRunWhenDone(Draft& draft) {
   const State& state = draft.state();
   const Policy& policy = draft.policy();
   if (state.finished || !AllRoundsDone(policy, state)) return;
-  if (state.eval.has_value()) {
+  if (state.eval.has_value() && !OwnEvalIsOpen(state)) {
     if (EverybodyGone(draft)) {
       Abandon(draft, "no worker is left");
     } else if (draft.now() - draft.soft().eval_opened_at >=

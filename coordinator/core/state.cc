@@ -202,7 +202,8 @@ struct Apply {
 
   absl::Status operator()(const EvalReported& fact) {
     ASSIGN_OR_RETURN(EvalSlice * slice, FindSlice(fact.version, fact.slice));
-    if (fact.tokens == 0) {
+    // A worker that evaluates on its own data may skip a version.
+    if (fact.tokens == 0 && slice->windows > 0) {
       return absl::InvalidArgumentError(
           absl::StrCat("slice ", fact.slice, " was evaluated on no tokens"));
     }

@@ -127,6 +127,7 @@ WorkerView ViewFor(const Policy& policy, const State& state, const Soft& soft,
     for (uint32_t i = 0; i < state.eval->slices.size(); ++i) {
       const EvalSlice& slice = state.eval->slices[i];
       if (slice.worker != worker || slice.loss_sum.has_value()) continue;
+      if (slice.windows == 0) continue;  // The worker has its own data.
       view.evals.push_back({state.eval->version, i, slice.first_window,
                             slice.windows, state.eval->versions});
     }

@@ -290,8 +290,44 @@ absl::Status KeepTokenizerClass(FileSystem* fs, const std::string& dir) {
   return WriteFileAtomic(fs, config_path, Dump(config));
 }
 
-// By name, as many to a file as fit.
-std::vector<std::vector<SafetensorsTensor>> ToShards(const HfExport& contents) {
+// Tensors that the run does not train, but that the model's library would save.
+struct FrozenTensor {
+  std::string name;
+  std::vector<int64_t> shape;
+  std::vector<float> values;
+};
+
+// The attachments frozen-0.safetensors, frozen-1.safetensors and so on hold
+// them. A large tensor continues in the next file, with its further rows.
+absl::StatusOr<std::vector<FrozenTensor>> TakeFrozen(FileSystem* fs,
+                                                     const std::string& dir) {
+  std::vector<FrozenTensor> tensors;
+  for (int number = 0;; ++number) {
+    const std::string path =
+        JoinPath(dir, absl::StrCat("frozen-", number, ".safetensors"));
+    if (!fs->Exists(path)) return tensors;
+    ASSIGN_OR_RETURN(const auto file, SafetensorsReader::Open(fs, path));
+    for (const SafetensorsEntry& entry : file.tensors()) {
+      auto tensor = std::ranges::find(tensors, entry.name, &FrozenTensor::name);
+      if (tensor == tensors.end()) {
+        tensor = tensors.insert(
+            tensor, {entry.name, {entry.shape.begin(), entry.shape.end()}, {}});
+      } else if (entry.shape.empty() || tensor->shape.empty()) {
+        return absl::InvalidArgumentError(
+            absl::StrCat(path, " repeats the scalar ", entry.name));
+      } else {
+        tensor->shape[0] += static_cast<int64_t>(entry.shape[0]);
+      }
+      tensor->values.resize(tensor->values.size() + entry.elements);
+      RETURN_IF_ERROR(file.ReadFloats(
+          entry, absl::MakeSpan(tensor->values).last(entry.elements)));
+    }
+    RETURN_IF_ERROR(fs->Remove(path));
+  }
+}
+
+std::vector<SafetensorsTensor> AllTensors(
+    const HfExport& contents, const std::vector<FrozenTensor>& frozen) {
   std::vector<SafetensorsTensor> tensors;
   for (const TensorSpec& tensor : contents.layout->tensors) {
     tensors.push_back(
@@ -299,6 +335,16 @@ std::vector<std::vector<SafetensorsTensor>> ToShards(const HfExport& contents) {
          .shape = tensor.decl.shape,
          .values = contents.theta.subspan(tensor.offset, tensor.elements)});
   }
+  for (const FrozenTensor& tensor : frozen) {
+    tensors.push_back(
+        {.name = tensor.name, .shape = tensor.shape, .values = tensor.values});
+  }
+  return tensors;
+}
+
+// By name, as many to a file as fit.
+std::vector<std::vector<SafetensorsTensor>> ToShards(
+    const HfExport& contents, std::vector<SafetensorsTensor> tensors) {
   std::sort(tensors.begin(), tensors.end(),
             [](const SafetensorsTensor& a, const SafetensorsTensor& b) {
               return a.name < b.name;
@@ -318,8 +364,9 @@ std::vector<std::vector<SafetensorsTensor>> ToShards(const HfExport& contents) {
 }
 
 absl::Status WriteWeights(FileSystem* fs, const std::string& dir,
-                          const HfExport& contents) {
-  std::vector<std::vector<SafetensorsTensor>> shards = ToShards(contents);
+                          const HfExport& contents,
+                          const std::vector<SafetensorsTensor>& all) {
+  std::vector<std::vector<SafetensorsTensor>> shards = ToShards(contents, all);
   if (shards.size() == 1) {
     return WriteSafetensors(fs, JoinPath(dir, "model.safetensors"),
                             std::move(shards[0]), contents.type,
@@ -345,22 +392,26 @@ absl::Status WriteWeights(FileSystem* fs, const std::string& dir,
 }
 
 // PEFT wants an adapter in one file, and without the adapter's name in its
-// keys. The attachment adapter_names.json maps the run's names to PEFT's.
+// keys. The attachment adapter_names.json maps the run's names to PEFT's. A
+// tied tensor has a list of them.
 absl::Status WriteAdapter(FileSystem* fs, const std::string& dir,
-                          const HfExport& contents) {
+                          const HfExport& contents,
+                          const std::vector<SafetensorsTensor>& all) {
   const std::string path = JoinPath(dir, "adapter_names.json");
   if (!fs->Exists(path)) return absl::OkStatus();
   ASSIGN_OR_RETURN(const std::string text, ReadFile(fs, path));
   RETURN_IF_ERROR(WithContext(CheckJsonText(text), "adapter_names.json"));
   const auto names = nlohmann::json::parse(text, nullptr, false);
   std::vector<SafetensorsTensor> tensors;
-  for (const TensorSpec& tensor : contents.layout->tensors) {
-    const auto name = names.find(tensor.decl.name);
-    if (name == names.end() || !name->is_string()) continue;
-    tensors.push_back(
-        {.name = name->get<std::string>(),
-         .shape = tensor.decl.shape,
-         .values = contents.theta.subspan(tensor.offset, tensor.elements)});
+  for (const SafetensorsTensor& tensor : all) {
+    const auto keys = names.find(tensor.name);
+    if (keys == names.end()) continue;
+    // A single string iterates as a list of one.
+    for (const nlohmann::json& key : *keys) {
+      if (!key.is_string()) continue;
+      tensors.push_back(tensor);
+      tensors.back().name = key.get<std::string>();
+    }
   }
   RETURN_IF_ERROR(fs->Remove(path));
   return WriteSafetensors(fs, JoinPath(dir, "adapter_model.safetensors"),
@@ -386,8 +437,10 @@ absl::Status WriteContents(FileSystem* fs, const std::string& dir,
   if (!contents.model_card.empty()) {
     RETURN_IF_ERROR(WriteText(fs, dir, "README.md", contents.model_card));
   }
-  RETURN_IF_ERROR(WriteWeights(fs, dir, contents));
-  RETURN_IF_ERROR(WriteAdapter(fs, dir, contents));
+  ASSIGN_OR_RETURN(const std::vector<FrozenTensor> frozen, TakeFrozen(fs, dir));
+  const std::vector<SafetensorsTensor> all = AllTensors(contents, frozen);
+  RETURN_IF_ERROR(WriteWeights(fs, dir, contents, all));
+  RETURN_IF_ERROR(WriteAdapter(fs, dir, contents, all));
   return fs->SyncDir(dir);
 }
 

@@ -21,6 +21,8 @@
 namespace diloco {
 namespace {
 
+constexpr absl::string_view kAttachmentPrefix = "diloco.file.";
+
 bool IsTensorListFile(const std::string& path) {
   return absl::EndsWith(path, absl::StrCat("/", kTensorListFile));
 }
@@ -39,6 +41,7 @@ std::string NaturalSortKey(const std::string& name) {
 absl::StatusOr<ModelConfig> ModelOfHeader(const SafetensorsReader& file) {
   std::multimap<std::string, const SafetensorsEntry*> sorted;
   for (const SafetensorsEntry& entry : file.tensors()) {
+    if (absl::StartsWith(entry.name, kAttachmentPrefix)) continue;
     sorted.emplace(NaturalSortKey(entry.name), &entry);
   }
   std::vector<TensorDecl> tensors;
@@ -105,8 +108,19 @@ absl::StatusOr<std::map<std::string, std::string>> ReadTensorFileAttachments(
   ASSIGN_OR_RETURN(const auto file, SafetensorsReader::Open(fs, path));
   for (const auto& [key, content] : file.metadata()) {
     absl::string_view name = key;
-    if (absl::ConsumePrefix(&name, "diloco.file.") && IsPlainFileName(name)) {
+    if (absl::ConsumePrefix(&name, kAttachmentPrefix) &&
+        IsPlainFileName(name)) {
       files.emplace(name, content);
+    }
+  }
+  // A binary attachment is the bytes of a tensor with such a name.
+  for (const SafetensorsEntry& entry : file.tensors()) {
+    absl::string_view name = entry.name;
+    if (absl::ConsumePrefix(&name, kAttachmentPrefix) &&
+        IsPlainFileName(name)) {
+      std::string& content = files[std::string(name)];
+      content.resize(entry.end - entry.begin);
+      RETURN_IF_ERROR(file.ReadBytes(entry, absl::MakeSpan(content)));
     }
   }
   return files;

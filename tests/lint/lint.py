@@ -90,7 +90,8 @@ MAY_INCLUDE = {
         "worker/sync", "worker/train", "worker/train/cpu", "worker/train/cuda"],
     "worker/train/cpu": [],
     "worker/train/cuda": [],
-    "worker/python/bridge": COMMON_NO_RPC + ["worker", "worker/sync", "worker/update"],
+    "worker/python/bridge": COMMON_NO_RPC + [
+        "worker", "worker/runtime", "worker/sync", "worker/update"],
     "worker/transport": COMMON + ["worker/core"],
     "worker/runtime": COMMON_NO_RPC + [
         "worker/core", "worker/data", "worker/update", "worker/train",

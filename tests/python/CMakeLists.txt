@@ -3,21 +3,23 @@ set(unittest ${Python3_EXECUTABLE} -B -m unittest -v)
 add_test(NAME python
   COMMAND ${unittest} equivalence_test run_test failure_test loops_test examples_test
   behind_proxy_test checks_test tensors_test restart_test waiting_test trainer_test coordinator_test
-  export_test flatten_test roles_test)
+  export_test flatten_test roles_test seek_test resume_test global_model_test)
+add_test(NAME python_adapters COMMAND ${unittest} export_test -k adapters)
 add_test(NAME python_inductor COMMAND ${unittest} equivalence_test -k compiled)
 add_test(NAME python_install COMMAND ${unittest} install_test)
 add_test(NAME python_torchrun COMMAND ${unittest} torchrun_test)
-set_tests_properties(python python_inductor python_install python_torchrun PROPERTIES
+set_tests_properties(python python_adapters python_inductor python_install python_torchrun PROPERTIES
   WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}
   ENVIRONMENT DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY})
 add_test(NAME python_frameworks_setup COMMAND ${PROJECT_SOURCE_DIR}/tests/setup --frameworks)
 add_test(NAME python_frameworks COMMAND ${unittest} frameworks_test)
+add_test(NAME python_restarts COMMAND ${unittest} random_restarts_test)
 set_tests_properties(python_frameworks_setup PROPERTIES LABELS long FIXTURES_SETUP frameworks)
-set_tests_properties(python_frameworks PROPERTIES
+set_tests_properties(python_frameworks python_restarts PROPERTIES
   LABELS long TIMEOUT 3600 FIXTURES_REQUIRED frameworks
   WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}
   ENVIRONMENT
   "DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY};PYTHONPATH=${PROJECT_SOURCE_DIR}/.deps/frameworks")
 set_tests_properties(python PROPERTIES LABELS e2e TIMEOUT 3600 COST 200)
-set_tests_properties(python_inductor python_install python_torchrun PROPERTIES
+set_tests_properties(python_adapters python_inductor python_install python_torchrun PROPERTIES
   LABELS long TIMEOUT 3600 RUN_SERIAL ON ENVIRONMENT_MODIFICATION DILOCO_E2E_LONG=set:1)

@@ -50,6 +50,16 @@ class Averaged(torch.optim.SGD):
             parameter.lerp_(fast.sub_(0.1 * parameter.grad), 0.1)
 
 
+class Sharp(torch.optim.SGD):
+    """Like SAM: each step copies the weights, and then returns to that copy."""
+
+    @torch.no_grad()
+    def step(self):
+        for parameter in self.param_groups[0]["params"]:
+            self.state[parameter]["before"] = parameter.clone()
+            parameter.copy_(self.state[parameter]["before"] - 0.1 * parameter.grad)
+
+
 class Checks(unittest.TestCase):
     def setUp(self):
         self.model = net()
@@ -215,6 +225,35 @@ class Checks(unittest.TestCase):
     def test_a_second_set_of_weights_in_the_state(self):
         self.optimizer = Averaged(self.model.parameters())
         self.warned("Averaged keeps a second set of weights .'z' of 0.weight")
+
+    def test_a_copy_that_every_step_makes_anew_is_no_second_set(self):
+        self.optimizer = Sharp(self.model.parameters())
+        self.accepted(steps=3 * INTERVAL)
+
+    def test_noise_is_at_most_a_warning_whenever_it_comes(self):
+        def noise(steps):
+            def change(step):
+                for parameter in self.model.parameters() if step in steps else ():
+                    parameter.add_(torch.randn_like(parameter), alpha=0.02)
+
+            return change
+
+        self.optimizer = torch.optim.SGD(self.model.parameters(), lr=0.01)
+        self.accepted(noise(range(INTERVAL + 1, 99)))
+        self.warned("right if the loop means to", noise(range(2 * INTERVAL - 1, 99)))
+
+    def test_a_return_to_earlier_weights_is_refused_however_small(self):
+        def change(step):
+            if step == 1:
+                self.earlier = copy.deepcopy(self.model.state_dict())
+            elif step == 2 * INTERVAL + 2:
+                self.model.load_state_dict(self.earlier)
+
+        self.refused("as if a checkpoint", 2, between=change, steps=3 * INTERVAL)
+
+    def test_a_learning_rate_that_stays_at_zero(self):
+        self.optimizer.param_groups[0]["lr"] = 0
+        self.warned("because the learning rate is 0")
 
     def test_a_loop_without_backward(self):
         self.warned("has seen no gradient", trained=net())

@@ -3,11 +3,14 @@
 import os
 import unittest
 from pathlib import Path
+from unittest import mock
+from warnings import catch_warnings
 
+import peft
 import torch
 from examples_test import tiny_llama
 from peft import LoraConfig, PeftModel, get_peft_model
-from support import Net, Run, adam, data, diloco, step
+from support import Net, Run, adam, data, diloco, harness, load_file, step
 from transformers import AutoModelForCausalLM, AutoTokenizer
 
 IDS = torch.arange(8).view(1, -1)
@@ -65,12 +68,89 @@ class Exports(unittest.TestCase):
         self.assert_same(PeftModel.from_pretrained(self.load(), self.out), model)
         self.assertEqual(AutoTokenizer.from_pretrained(self.out)("a").input_ids, [97])
 
-    def test_a_partly_frozen_model_gets_no_configuration_that_would_hide_the_gaps(self):
-        model = self.load()
+    def test_a_partly_frozen_model_loads_whole_in_its_dtype(self):
+        model = self.load(dtype=torch.bfloat16).float()
         model.lm_head.requires_grad_(False)
-        self.start(model)
+        model.model.norm.requires_grad_(False).weight.mul_(2)
+        with mock.patch("diloco._initial._ATTACHMENT_BYTES", 5000):
+            self.start(model)
+        train(self.cluster, model)
+        self.cluster.export()
+        self.assert_same(AutoModelForCausalLM.from_pretrained(self.out), model)
+        self.assertEqual([name for name in os.listdir(self.out) if "frozen" in name], [])
+
+    def test_a_model_with_gaps_gets_no_configuration_that_would_hide_them(self):
+        model = self.load()
+        with self.assertLogs("diloco", "WARNING") as logs:
+            self.start(model, exclude="lm_head")
+            model.lm_head.requires_grad_(False)
+            with mock.patch("diloco._pretrained._MOST_FROZEN_BYTES", 1):
+                diloco.save_initial(model, self.cluster.path("large.safetensors"))
+            prompts = peft.PromptEncoderConfig(task_type="CAUSAL_LM", num_virtual_tokens=2)
+            diloco.save_initial(get_peft_model(model, prompts), self.cluster.path("p.safetensors"))
+        for words, line in zip(("exclude=", "GiB", "PEFT computes"), logs.output, strict=True):
+            self.assertRegex(line, f"from_pretrained will not load.*{words}")
         self.cluster.export()
         self.assertNotIn("config.json", os.listdir(self.out))
+
+    def test_adapters_load_as_those_of_save_pretrained(self):
+        def base(tokens=0, tie=False):
+            model = self.load()
+            if tie:
+                model.config.tie_word_embeddings = True
+                model.lm_head.weight = model.get_input_embeddings().weight
+            if tokens:
+                model.resize_token_embeddings(model.config.vocab_size + tokens, None, False)
+            return model
+
+        def lora(**options):
+            return LoraConfig(**{"r": 2, "target_modules": ["q_proj"], **options})
+
+        def freeze_a(model):
+            for name, parameter in model.named_parameters():
+                parameter.requires_grad &= "lora_A" not in name
+
+        def add_second(model):
+            model.add_adapter("unused", lora())
+
+        tied = {"tie": True}
+        kept = lora(modules_to_save=["embed_tokens"], ensure_weight_tying=True)
+        prompts = peft.PromptTuningConfig(task_type="CAUSAL_LM", num_virtual_tokens=2)
+        setups = {
+            "added tokens": (lora(), {"tokens": 4}, None),
+            "tied copies": (kept, tied, None),
+            "frozen factor": (lora(), {}, freeze_a),
+            "added by transformers": (lora(), {}, None),
+            "embeddings": (lora(target_modules=["embed_tokens"]), {}, None),
+            "trainable tokens": (lora(trainable_token_indices=[1, 2]), tied, None),
+            "second adapter": (lora(), {}, add_second),
+            "prompt tuning": (prompts, {}, None),
+            "ia3": (peft.IA3Config(), {}, None),
+            "vera": (peft.VeraConfig(r=2, target_modules=["q_proj"]), {}, None),
+        }
+        for name, (config, options, change) in list(setups.items())[: None if harness.LONG else 4]:
+            with self.subTest(name), Run(rounds=1) as run, catch_warnings(action="ignore"):
+                if name == "added by transformers":
+                    (model := base()).add_adapter(config)
+                else:
+                    model = get_peft_model(base(**options), config)
+                if change:
+                    change(model)
+                diloco.save_initial(model, run.initial)
+                run.start_coordinator()
+                train(run, model)
+                run.export()
+                model.save_pretrained(run.path("own"))
+                ours, own = (run.path(directory) for directory in ("export", "own"))
+                keys = [set(load_file(f"{path}/adapter_model.safetensors")) for path in (ours, own)]
+                self.assertEqual(*keys)
+                loaded = [PeftModel.from_pretrained(base(**options), path) for path in (ours, own)]
+                for other in (loaded[1], model.eval()):
+                    torch.testing.assert_close(
+                        loaded[0](IDS).logits, other(IDS).logits, rtol=0, atol=0
+                    )
+                if name == "frozen factor":  # It has no task_type.
+                    self.assert_same(peft.AutoPeftModel.from_pretrained(ours), model)
 
     def test_frozen_weights_must_be_the_same_in_any_precision(self):
         def join(dtype, change=lambda weight: None, **options):

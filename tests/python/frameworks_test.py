@@ -47,10 +47,9 @@ def fit(run, module, loader, site=0, schedule=None, **settings):
     )
     trainer = lightning.Trainer(
         accelerator="cpu",
-        barebones=True,
         callbacks=[callback],
         default_root_dir=run.dir,
-        **{"max_epochs": -1, **settings},
+        **{"max_epochs": -1, "barebones": True, **settings},
     )
     with warnings.catch_warnings(action="ignore"):
         trainer.fit(module, loader)
@@ -102,6 +101,24 @@ class Lightning(unittest.TestCase):
         self.assertEqual(seen, wanted[: len(seen)])
         self.assertEqual(next(iter(trainer.optimizers[0].state.values()))["step"], len(seen))
         torch.testing.assert_close(first.rates, [0.01 * (15 - n) / 16 for n in range(8)])
+
+    def test_a_continued_epoch_is_validated_and_its_last_accumulation_stepped(self):
+        class Validated(Module):
+            def val_dataloader(self):
+                return DataLoader(ROWS, 10)
+
+            def validation_step(self, batch):
+                self.log("val_loss", float(len(self.seen)))
+
+        settings = {"accumulate_grad_batches": 2, "barebones": False, "logger": False}
+        settings |= {"enable_progress_bar": False, "enable_model_summary": False}
+        with Run(Validated(), rounds=9) as run:
+            fit(run, Validated(), DataLoader(ROWS, 2), max_steps=1, **settings)
+            module = Validated()
+            trainer, _ = fit(run, module, loader := DataLoader(ROWS, 2), max_epochs=1, **settings)
+            self.assertEqual(run.status()["eval"]["loss"], 3)
+        self.assertEqual((module.seen, trainer.global_step), ([[4, 5], [6, 7], [8, 9]], 2))
+        self.assertIs(trainer.train_dataloader, loader)
 
     def test_fabric_is_not_in_the_names(self):
         inner = Net()

@@ -51,7 +51,7 @@ class Restarts(unittest.TestCase):
                 options = {"config": run.write_worker_file(0), "scratch": None}
                 options["exclude"] = "blocks.2"
                 parts = [train(run, lambda _: shuffled(), n, **options) for n in stops]
-                self.assertFalse(os.path.exists(run.path("scratch-0", "python")))
+                self.assertTrue(os.path.exists(run.path("scratch-0", "python", "finished")))
             return parts[-1][0], [batch for part in parts for batch in part[2]]
 
         (model, batches), (wanted, wanted_batches) = (
@@ -70,7 +70,7 @@ class Restarts(unittest.TestCase):
         for epoch in range(4):
             loader.sampler.set_epoch(epoch)
             wanted += [batch.tolist() for batch in loader]
-        with Run(Net(), rounds=3) as run, mock.patch("diloco._data._MOST_REPLAYED", 0):
+        with Run(Net(), rounds=3) as run, mock.patch("diloco._seek._MOST_REPLAYED", 0):
             run.fork(train, run, lambda _: sampled(), None, Net, die).join()
             lock = run.path("site-0", "LOCK")
             run.wait(lambda: os.system(f"flock -n {lock} true") == 0, "the bridge has ended")
@@ -92,7 +92,7 @@ class Restarts(unittest.TestCase):
                 self.assertEqual(steps_of(optimizer), 1)
             _, optimizer, batches = train(run, lambda _: data(0), 1, resume=False)
             self.assertEqual((steps_of(optimizer), batches), (1, wanted[:1]))
-            Path(run.path("site-0", "python", "optimizer.pt")).write_text("damaged")
+            Path(run.path("site-0", "python", "state-0.pt")).write_text("damaged")
             with self.assertLogs("diloco", "WARNING") as logs:
                 self.assertEqual(steps_of(train(run, lambda _: data(1), 2)[1]), 2)
             self.assertIn("cannot read the state for restarts", logs.output[0])

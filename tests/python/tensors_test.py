@@ -93,7 +93,7 @@ class Tensors(unittest.TestCase):
         optimizer = adam(model)
         with Run(model, rounds=2) as run, self.assertNoLogs("diloco", "WARNING"):
             for site in range(2):  # The observers have changed their shapes by the second time.
-                with run.worker(model, optimizer) as worker:
+                with run.worker(model, optimizer, resume="state") as worker:
                     for _, batch in zip(range(INTERVAL), worker.batches(data(site)), strict=False):
                         step(model, optimizer, batch)
             self.assertTrue(worker.finished)

@@ -42,7 +42,7 @@ def trainer(run, site=0, interrupt_at=None, **changes):
         **settings,
     )
     rows = [{"labels": torch.tensor([row, 1.0])} for row in range(5)]
-    result = Trainer(Regression(), arguments, train_dataset=rows)
+    result = Trainer(Regression(), arguments, train_dataset=rows, eval_dataset=rows)
     result.remove_callback(PrinterCallback)
     result.watch = Watch(interrupt_at)
     result.add_callback(result.watch)
@@ -84,6 +84,19 @@ class Callback(unittest.TestCase):
         endless.train()
         wanted = [0.01 * min(1, step / 2) * (11 - step) / 12 for step in range(3 * INTERVAL)]
         torch.testing.assert_close(endless.watch.rates, wanted, rtol=0, atol=1e-6)
+
+    def test_the_validation_loss_and_metrics_reach_the_run(self):
+        first = trainer(
+            self.cluster, eval_strategy="steps", eval_steps=INTERVAL, max_steps=INTERVAL
+        )
+        first.train()
+        (logs,) = (each for each in first.state.log_history if "eval_loss" in each)
+        status = self.cluster.status()
+        self.assertEqual(
+            (status["eval"]["version"], status["eval"]["loss"]), (1, logs["eval_loss"])
+        )
+        names = [metric["name"] for metric in status["workers"][0]["progress"]["metrics"]]
+        self.assertEqual(names, ["eval_loss", "grad_norm"])
 
     def test_a_limit_that_ends_before_the_run_is_reported(self):
         with self.assertLogs("diloco", "WARNING") as logs:

@@ -1,5 +1,6 @@
 diloco_program(diloco-bridge
-  SOURCES bridge/client_link.cc bridge/main.cc bridge/python_replica.cc
+  SOURCES bridge/client_link.cc bridge/global_model.cc bridge/main.cc
+    bridge/python_replica.cc
   LIBS worker_daemon nlohmann_json::nlohmann_json)
 # Its copy loops are vectorised, which -O2 does not do here.
 target_compile_options(diloco-bridge PRIVATE $<$<CONFIG:Release>:-O3>)

@@ -246,7 +246,13 @@ absl::Status Agent::Loop() {
         DILOCO_LOG(INFO) << action.reason << " worker=" << s_.options.worker;
       }
     }
-    if (action.kind == Kind::kLeave || action.kind == Kind::kFinish) {
+    const bool finished = action.kind == Kind::kFinish;
+    if (s_.options.between_steps && s_.HoldsAll() &&
+        (finished || action.kind == Kind::kStep)) {
+      RETURN_IF_ERROR(
+          s_.options.between_steps(s_, steps_.position(), finished));
+    }
+    if (action.kind == Kind::kLeave || finished) {
       return absl::OkStatus();
     }
     if (status.ok()) status = Perform(action, *view);

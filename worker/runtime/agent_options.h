@@ -18,6 +18,8 @@
 
 namespace diloco {
 
+struct AgentSession;
+
 struct AgentOptions {
   std::string worker;
   std::string run;  // Pinned run and lineage; empty: whatever is served.
@@ -62,6 +64,10 @@ struct AgentOptions {
   std::function<bool()> stop_requested = [] { return false; };
   // False once the trainer can make no more steps, not even to finish a window.
   std::function<bool()> may_step = [] { return true; };
+  // If set, this is called before each step, and once more when the run has
+  // finished. `position` is the number of tokens that this worker has drawn.
+  std::function<absl::Status(AgentSession&, uint64_t position, bool finished)>
+      between_steps;
   // Simulation only: changes what this worker sees `position` tokens into its
   // data, and says whether it makes a step there now.
   enum class Direction { kAsItSees, kStep, kNoStep };

@@ -21,7 +21,10 @@ Checkpointer::Checkpointer(AgentSession& session, InnerSteps& steps,
 absl::Status Checkpointer::Open(const std::string& lineage) {
   ASSIGN_OR_RETURN(checkpoint_, store_.LoadNewest());
   if (checkpoint_.has_value() && checkpoint_->header.lineage != lineage) {
-    DILOCO_LOG(WARNING) << "ignoring a checkpoint from another run";
+    // A directory has no lineage once its finished run has freed it.
+    if (!lineage.empty()) {
+      DILOCO_LOG(WARNING) << "ignoring a checkpoint from another run";
+    }
     checkpoint_.reset();
   }
   ASSIGN_OR_RETURN(

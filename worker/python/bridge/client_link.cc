@@ -21,7 +21,7 @@ constexpr int kParentPollMs = 200;
 constexpr unsigned kFarewellSeconds = 2;
 
 absl::Status ClientGone() {
-  return absl::InternalError("the Python process has failed or died");
+  return absl::InternalError("the Python loop was interrupted or has failed");
 }
 
 }  // namespace

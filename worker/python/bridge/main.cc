@@ -1,6 +1,7 @@
 // diloco-bridge: the worker process that the Python package starts.
 
 #include <cstdio>
+#include <functional>
 #include <memory>
 #include <string>
 #include <utility>
@@ -15,6 +16,7 @@
 #include "common/base/version.h"
 #include "common/model/named_tensors.h"
 #include "worker/daemon.h"
+#include "worker/python/bridge/global_model.h"
 #include "worker/python/bridge/python_replica.h"
 #include "worker/sync/replica_trainer.h"
 #include "worker/update/identity.h"
@@ -88,6 +90,9 @@ absl::StatusOr<DaemonEnd> Serve(PythonClient& client, int memory) {
         std::make_unique<PythonReplica>(client, layout, settings.codec_up));
   };
   options.may_step = [&client] { return client.in_loop; };
+  GlobalModel global_model(client);
+  options.between_steps =
+      std::bind_front(&GlobalModel::Announce, &global_model);
   absl::StatusOr<DaemonEnd> end = RunDaemon(config, std::move(options));
   // Most scripts never name the directory, and use it for one run after
   // another.

@@ -167,6 +167,7 @@ absl::StatusOr<StepResult> PythonReplica::Step(const Batch& batch, double) {
                          {"position", batch.position},
                          {"tokens", batch.windows}}));
   ASSIGN_OR_RETURN(const nlohmann::json reply, client_.link.Receive());
+  client_.forward_figures(reply);
   if (reply.contains("leave")) {
     client_.in_loop = false;
     RequestShutdown();

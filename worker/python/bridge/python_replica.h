@@ -3,6 +3,7 @@
 #define WORKER_PYTHON_BRIDGE_PYTHON_REPLICA_H_
 
 #include <atomic>
+#include <functional>
 #include <map>
 #include <set>
 #include <string>
@@ -24,6 +25,9 @@ struct PythonClient {
   std::map<std::string, std::set<std::string>> hidden = {};
   std::string flatten = "off";  // The run's rule: off, by_name or by_role.
   bool in_loop = true;          // False once the user's loop has ended.
+  // Takes the metrics and the validation loss from one of Python's answers.
+  std::function<void(const nlohmann::json&)> forward_figures =
+      [](const nlohmann::json&) {};
 };
 
 class PythonReplica final : public Replica {

@@ -4,6 +4,19 @@ from ._coordinator import Coordinator
 from ._errors import DilocoError
 from ._initial import load_export, save_initial
 from ._scheduler import scheduler
-from ._worker import Worker
+from ._status import Round, Status, Validation, WorkerStatus
+from ._worker import Sync, Worker
 
-__all__ = ["Coordinator", "DilocoError", "Worker", "load_export", "save_initial", "scheduler"]
+__all__ = [
+    "Coordinator",
+    "DilocoError",
+    "Round",
+    "Status",
+    "Sync",
+    "Validation",
+    "Worker",
+    "WorkerStatus",
+    "load_export",
+    "save_initial",
+    "scheduler",
+]

@@ -2,6 +2,10 @@
 
 import os
 import threading
+from collections.abc import Mapping
+from numbers import Real
+
+import torch
 
 from ._bridge import logger
 from ._errors import DilocoError
@@ -18,6 +22,23 @@ def enter(worker: Worker) -> None:
     if earlier := _entered.pop(key, None):
         earlier.__exit__(DilocoError)
     _entered[key] = worker.__enter__()
+
+
+def log_metrics(worker: Worker, metrics: Mapping[str, object]) -> None:
+    """Passes on as many of a framework's scalars as a worker can report."""
+    figures = worker._session.figures
+    for name, value in metrics.items():
+        if not figures.has_room_for(name):
+            continue
+        if isinstance(value, torch.Tensor) and value.numel() == 1:
+            figures.add_metric(name, value)
+        elif isinstance(value, Real):
+            figures.add_metric(name, float(value))
+
+
+def leave_data_alone(worker: Worker, reason: str, is_fault: bool = False) -> None:
+    if worker._session.resume:
+        worker._session.resume.leave_data_alone(reason, is_fault)
 
 
 def leave(worker: Worker, failure: type[BaseException] | None, limits: str) -> None:

@@ -7,7 +7,7 @@ import secrets
 import subprocess
 import tempfile
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -18,8 +18,10 @@ from ._bridge import logger
 from ._daemon import Daemon
 from ._errors import DilocoError
 from ._initial import load_export, save_initial
+from ._local_workers import Result, run_forked
 from ._programs import find_program
 from ._run_file import HEADER, run_file_text
+from ._status import Round, Status, parse_history, parse_status
 from ._tensors import Exclude
 
 _LONGEST_PAUSE_SECONDS = 2.0
@@ -143,6 +145,41 @@ class Coordinator:
                 quiet_since = now
                 logger.warning("still waiting: %s", report)
             time.sleep(min(0.1 + (now - start) / 10, _LONGEST_PAUSE_SECONDS))
+
+    def run_workers(
+        self, function: Callable[[int], Result], count: int | None = None
+    ) -> list[Result]:
+        """Calls function(0), function(1) and so on in forked processes, and returns the results.
+
+        In each process, `diloco.Worker(model, optimizer)` joins this run as worker-0, worker-1 and
+        so on. If one raises, the others are stopped, and its traceback is raised here.
+
+        Args:
+            count: The number of processes. Defaults to `workers`.
+        """
+        count = self._sections["join"]["wait_for"] if count is None else count
+        if not isinstance(count, int) or count < 1:
+            raise ValueError(f"count={count!r}: expected a number of workers, at least 1")
+        if self._sections.get("security", {}).get("tls", "off") != "off":
+            raise DilocoError("a run with TLS admits only invited workers; start them as scripts")
+        environments = [
+            {
+                "DILOCO_COORDINATOR": self.address,
+                "DILOCO_NAME": f"worker-{number}",
+                "DILOCO_SCRATCH": str(self.directory / "scratch" / f"worker-{number}"),
+            }
+            for number in range(count)
+        ]
+        return run_forked(function, environments, self.directory)
+
+    def status(self) -> Status:
+        """The run's progress, its newest validation loss, and its workers with their metrics."""
+        return parse_status(self.ctl("status", "--json"))
+
+    def history(self) -> list[Round]:
+        """One entry for each version of the global model. Also works after the block."""
+        self._require_state()
+        return parse_history(_ctl("history", self._run_file, "--csv"))
 
     def export(self, out: str | os.PathLike[str]) -> None:
         """Writes the newest global model to a new directory. Also works after the block."""

@@ -2,7 +2,8 @@
 
 Samples are taken before and after every step, and stay on their device until a sync. A gap is the
 time between two steps. Many correct loops change weights there, for example by clipping them, so
-only a change that is rare, broad and large counts as an overwrite.
+only a change that is rare, broad and large is suspected of being an overwrite. It is certain to be
+one if it comes before the first step, replaces most of the values or brings earlier ones back.
 """
 
 from dataclasses import dataclass, field
@@ -21,6 +22,7 @@ _WATCHED_AT_FIRST = 256
 _WATCHED = 4  # Each costs two small kernels a step.
 _HABIT = 3  # A loop that changes a tensor in this many gaps does so on purpose.
 _MOST_SAMPLES = 128
+_MOST_REMEMBERED = 1 << 16
 
 
 @dataclass(eq=False)
@@ -37,6 +39,9 @@ class _Track:
     trained: Values | float = 0.0  # The sum of the steps since the last sync.
     trained_before: float = 0.0  # The norm of that sum in the interval before.
     jump: float = 0.0  # The largest broad change in a gap since the last sync.
+    was_replaced: bool = False  # That change was no mere noise.
+    seen: set[int] = field(default_factory=set)  # Hashes of the values after earlier steps.
+    steps: int = 0
     changed_gaps: int = 0
     moved: bool = False
 
@@ -55,8 +60,12 @@ class _Track:
             # An optimiser with master weights may write them back in the gap.
             step = rows[-1] - rows[-3]
             self.last_step = step if step.any() else rows[-3] - rows[-4]
+        if len(self.seen) > _MOST_REMEMBERED:
+            self.seen.clear()
+        self.seen.update(map(hash, map(np.ndarray.tobytes, rows[0::2])))
         if gaps.any():
             self._judge(gaps, rows[1::2])
+        self.steps += (len(rows) - 1) // 2
 
     def _judge(self, gaps: Values, results: Values) -> None:
         self.changed_gaps += int(gaps.any(1).sum())
@@ -67,6 +76,9 @@ class _Track:
         sizes = np.sqrt(np.linalg.norm(gaps, axis=1) ** 2 - along**2)
         broad = ((gaps != 0).mean(1) > 0.5) & (sizes > torch.finfo(self.tensor.dtype).eps * norms)
         self.jump = max(self.jump, float(np.where(broad, sizes, 0).max()))
+        certain = (sizes > norms / 2) | [hash(row.tobytes()) in self.seen for row in results]
+        certain[0] |= self.steps == 0
+        self.was_replaced = self.was_replaced or bool((broad & certain).any())
 
     def is_overwritten(self) -> bool:
         training = max(_norm(self.trained), self.trained_before)
@@ -96,7 +108,9 @@ class Drift:
         self._tracks = _spread(tracks, _WATCHED_AT_FIRST)
         self._steps = 0
         self._saw_gradient = False
+        self._saw_rate = False
         self._after_sync = False
+        self._copies: list[tuple[_Track, str, Values]] = []  # States that looked like weights.
         self._warned: set[str] = set()
         for track in self._tracks:
             track.restart()
@@ -109,6 +123,9 @@ class Drift:
         self._steps += 1
         if not self._saw_gradient:
             self._saw_gradient = any(each.grad is not None for each in self._optimizers.tensors())
+        self._saw_rate = self._saw_rate or any(
+            group.get("lr") != 0 for group in self._optimizers.groups()
+        )
 
     def check_step(self) -> None:
         """Raises if the step that is about to be reported has shown a fault."""
@@ -117,6 +134,7 @@ class Drift:
         if self._after_sync:
             self._after_sync = False
             self._check_sync_was_kept()
+            self._check_copies()
         if self._steps == _FIRST_STEPS or len(self._tracks[0].samples) > _MOST_SAMPLES:
             self._digest()
         if self._steps == _FIRST_STEPS:
@@ -132,7 +150,7 @@ class Drift:
         self._check_gaps()
         self._check_training()
         if self._optimizers.custom and "copies" not in self._warned:
-            self._check_state()
+            self._find_copies()
 
     def take_back(self, written: bool) -> None:
         for track in self._tracks:
@@ -164,19 +182,27 @@ class Drift:
         self._tracks = [track for track in self._tracks if track in kept]
 
     def _check_gaps(self) -> None:
-        changed = [track.slot for track in self._tracks if track.is_overwritten()]
+        changed = [track for track in self._tracks if track.is_overwritten()]
+        replaced = [track for track in changed if track.was_replaced]
         for track in self._tracks:
-            track.jump = 0.0
+            track.jump, track.was_replaced = 0.0, False
         if not changed or not self._owns:
             return
-        problem = (
-            f"{listed(changed)} changed outside optimizer.step(), as if a checkpoint had been "
-            "loaded, and the other sites would get that change as this worker's training. Load "
-            "checkpoints before the `with` block: joining replaces them with the run's model"
+        problem = f"{listed([track.slot for track in changed])} changed outside optimizer.step()"
+        effect = "the other sites would get that change as this worker's training"
+        advice = "before the `with` block: joining replaces them with the run's model"
+        moved = [track for track in self._tracks if track.moved]
+        # An initialisation from the first batch sets scales and biases, but a checkpoint sets all.
+        if 2 * len(replaced) >= len(moved) and _has_most_matrices(replaced, moved):
+            raise DilocoError(
+                f"{problem}, as if a checkpoint had been loaded, and {effect}. Load checkpoints "
+                f"{advice}"
+            )
+        self._warn(
+            "gap",
+            f"{problem}, and {effect}. That is right if the loop means to change them, as with "
+            f"noise or an initialisation from the first batch. Otherwise set weights {advice}",
         )
-        if 2 * len(changed) >= sum(track.moved for track in self._tracks):
-            raise DilocoError(problem)
-        self._warn("gap", problem)
 
     def _check_training(self) -> None:
         if any(track.moved for track in self._tracks):
@@ -192,6 +218,12 @@ class Drift:
                 "gradient",
                 f"{names} have not changed in {self._steps} steps, because the optimiser has seen "
                 "no gradient; call backward() before step(), and zero_grad() after it",
+            )
+        elif not self._saw_rate:
+            self._warn(
+                "rate",
+                f"{names} have not changed in {self._steps} steps, because the learning rate is "
+                "0; if an earlier schedule has left it there, set it again",
             )
 
     def _check_sync_was_kept(self) -> None:
@@ -217,25 +249,41 @@ class Drift:
                 "for speed), or copy them to the masters before each step"
             )
 
-    def _check_state(self) -> None:
+    def _find_copies(self) -> None:
         """Looks for state that follows the weights, as a schedule-free optimiser's does."""
+        self._copies = []
         for track in self._tracks:
-            for key, value in self._optimizers.state_of(track.tensor).items():
-                if not isinstance(value, torch.Tensor) or value.shape != track.tensor.shape:
-                    continue
-                if not has_values(value) or len(track.own) < 8:
-                    continue
-                kept = on_host([sample(value)])[0]
-                if kept.shape != track.own.shape:
+            for key in self._optimizers.state_of(track.tensor):
+                kept = self._state_sample(track, key)
+                if kept is None:
                     continue
                 distance = _norm(kept - track.own)
                 if distance < min(_norm(kept - track.start), _norm(track.own) / 2):
-                    self._warn(
-                        "copies",
-                        f"the optimiser {self._optimizers.custom} keeps a second set of weights "
-                        f"({key!r} of {track.slot.name}), which the run does not synchronise. It "
-                        "pulls each site back to its own model; prefer one without, such as AdamW",
-                    )
+                    self._copies.append((track, key, kept))
+
+    def _check_copies(self) -> None:
+        """A copy does no harm if the step after a sync has made it anew, as SAM's does."""
+        copies, self._copies = self._copies, []
+        for track, key, before in copies:
+            kept, now = self._state_sample(track, key), on_host([sample(track.tensor)])[0]
+            if kept is None or kept.shape != now.shape:
+                continue
+            if _norm(kept - before) < min(_norm(kept - track.start), _norm(kept - now)):
+                self._warn(
+                    "copies",
+                    f"the optimiser {self._optimizers.custom} keeps a second set of weights "
+                    f"({key!r} of {track.slot.name}), which the run does not synchronise. It "
+                    "pulls each site back to its own model; prefer one without, such as AdamW",
+                )
+
+    def _state_sample(self, track: _Track, key: str) -> Values | None:
+        value = self._optimizers.state_of(track.tensor).get(key)
+        if not isinstance(value, torch.Tensor) or value.shape != track.tensor.shape:
+            return None
+        if not has_values(value) or len(track.own) < 8:
+            return None
+        kept: Values = on_host([sample(value)])[0]
+        return kept if kept.shape == track.own.shape else None
 
     def _warn(self, topic: str, text: str) -> None:
         if topic not in self._warned:
@@ -245,6 +293,11 @@ class Drift:
 
 def _norm(values: Values | float) -> float:
     return float(np.linalg.norm(values))
+
+
+def _has_most_matrices(some: list[_Track], tracks: list[_Track]) -> bool:
+    matrices = [track for track in tracks if sum(size > 1 for size in track.tensor.shape) > 1]
+    return not matrices or 2 * sum(track in some for track in matrices) > len(matrices)
 
 
 def _spread(tracks: list[_Track], count: int) -> list[_Track]:

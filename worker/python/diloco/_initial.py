@@ -2,13 +2,15 @@
 
 import json
 import os
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import torch
 import torch.distributed as dist
 from safetensors import safe_open
-from safetensors.torch import save_file
+from safetensors.torch import save, save_file
+from torch.distributed.tensor import DTensor
 
 from ._bridge import logger
 from ._errors import DilocoError
@@ -18,6 +20,7 @@ from ._tensors import (
     Exclude,
     Names,
     Selection,
+    Slot,
     as_real,
     check_finite,
     gathered,
@@ -25,6 +28,8 @@ from ._tensors import (
     listed,
     store,
 )
+
+_ATTACHMENT_BYTES = 64 << 20  # An export reads no attachment above 256 MiB.
 
 
 def save_initial(
@@ -61,10 +66,15 @@ def save_initial(
             metadata[f"diloco.kind.{slot.name}"] = slot.kind
     if checksums := frozen_checksums(selection.frozen, writes):
         metadata["diloco.file.frozen.json"] = json.dumps(checksums)
+    if not (writes or any(isinstance(slot.held, DTensor) for slot in selection.slots())):
+        return
+    files, frozen = pretrained_files(selection, tokenizer)
+    for name, text in files.items():
+        metadata[f"diloco.file.{name}"] = text
+    for number, attachment in enumerate(_frozen_attachments(frozen, writes)):
+        values[f"diloco.file.frozen-{number}.safetensors"] = attachment
     if not writes:
         return
-    for name, text in pretrained_files(selection, tokenizer).items():
-        metadata[f"diloco.file.{name}"] = text
     target.parent.mkdir(parents=True, exist_ok=True)
     partial = target.with_name(f".{target.name}.{os.getpid()}")
     try:
@@ -72,6 +82,29 @@ def save_initial(
         partial.replace(target)
     finally:
         partial.unlink(missing_ok=True)
+
+
+def _frozen_attachments(frozen: list[Slot], writes: bool) -> Iterator[torch.Tensor]:
+    """Yields the bytes of safetensors files. A large tensor's rows continue in the next one."""
+
+    def packed() -> torch.Tensor:
+        return torch.frombuffer(bytearray(save(pieces)), dtype=torch.uint8)
+
+    pieces: dict[str, torch.Tensor] = {}
+    for slot in frozen:
+        tensor = gathered(slot.tensor)
+        if not writes:
+            continue
+        dtype = torch.float32 if tensor.dtype == torch.float64 else tensor.dtype
+        rows = _ATTACHMENT_BYTES * len(tensor) // tensor.nbytes if tensor.ndim else 0
+        for piece in torch.split(tensor, max(rows, 1)) if tensor.ndim else [tensor]:
+            size = piece.nbytes + sum(each.nbytes for each in pieces.values())
+            if pieces and (slot.name in pieces or size > _ATTACHMENT_BYTES):
+                yield packed()
+                pieces.clear()
+            pieces[slot.name] = piece.to("cpu", dtype, copy=True)
+    if pieces:
+        yield packed()
 
 
 def load_export(model: torch.nn.Module, directory: str | os.PathLike[str]) -> None:

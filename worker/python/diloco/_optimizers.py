@@ -9,6 +9,9 @@ from torch.optim import Optimizer
 
 OneOrMore = Optimizer | Sequence[Optimizer]
 
+# A group's rate, its peak, and the rate that diloco.scheduler has last written.
+RATE_KEYS = ("lr", "initial_lr", "diloco_lr")
+
 # Their wrappers pass a step on, and keep no weights of their own.
 _FRAMEWORKS = ("torch", "accelerate", "lightning", "lightning_fabric", "pytorch_lightning")
 

@@ -1,15 +1,17 @@
-"""The text files with which transformers and PEFT load an export."""
+"""The files with which transformers and PEFT load an export."""
 
 import copy
-import json
 import sys
 import tempfile
+from collections.abc import Hashable
 from pathlib import Path
 from typing import Any
 
+from ._adapter import NotExportableError, adapter_files
 from ._bridge import logger
-from ._tensors import Selection
+from ._tensors import Selection, Slot, has_values, identity, listed
 
+_MOST_FROZEN_BYTES = 4 << 30  # The coordinator and each export hold them in memory.
 _TOKENIZER_FILES = (
     "tokenizer.json",
     "tokenizer_config.json",
@@ -19,51 +21,67 @@ _TOKENIZER_FILES = (
 )
 
 
-def pretrained_files(selection: Selection, tokenizer: Any) -> dict[str, str]:
-    """Returns the files by name. Any other kind of model has only the tokenizer's."""
+def pretrained_files(selection: Selection, tokenizer: Any) -> tuple[dict[str, str], list[Slot]]:
+    """Returns the text files by name, and the frozen tensors that the library would save too.
+
+    Any other kind of model has only the tokenizer's files.
+    """
     files = {} if tokenizer is None else _tokenizer_files(tokenizer)
     outermost = [module for prefix, module in selection.modules() if not prefix]
-    for library, name, describe in (
-        ("peft", "PeftModel", _adapter_files),
-        ("transformers.modeling_utils", "PreTrainedModel", _model_files),
+    for library, name in (
+        ("peft", "PeftModel"),
+        ("transformers.modeling_utils", "PreTrainedModel"),
     ):
         # A library that nobody has imported has made no model.
         kind = getattr(sys.modules.get(library), name, ())
         for model in (module for module in outermost if isinstance(module, kind)):
             if tokenizer is None:
                 files = _source_tokenizer_files(getattr(model, "name_or_path", ""))
-            return files | describe(model, selection)
-    return files
+            has_adapter = library == "peft" or getattr(model, "_hf_peft_config_loaded", False)
+            try:
+                described, frozen = (adapter_files if has_adapter else _model_files)(
+                    model, selection
+                )
+                _check_size(frozen)
+            except NotExportableError as reason:
+                # With a configuration, from_pretrained would fill the gaps with random values.
+                logger.warning(
+                    "from_pretrained will not load this run's exports, because %s; build the "
+                    "model as for training and call diloco.load_export",
+                    reason,
+                )
+                return files, []
+            return files | described, frozen
+    return files, []
 
 
-def _model_files(model: Any, selection: Selection) -> dict[str, str]:
-    if selection.frozen or selection.excluded or getattr(model, "is_quantized", False):
-        return {}  # With a configuration, from_pretrained would fill those with random values.
+def _model_files(model: Any, selection: Selection) -> tuple[dict[str, str], list[Slot]]:
+    if getattr(model, "is_quantized", False):
+        raise NotExportableError("the model is quantised")
+    if local := [slot for slot in selection.excluded if slot.held.requires_grad]:
+        raise NotExportableError(f"exclude= keeps {listed(local)} out of the run")
     config = copy.deepcopy(model.config)
     config.architectures = [type(model).__name__.removeprefix("FSDP")]
+    # Its attribute was torch_dtype until transformers 4.56.
+    setattr(config, "dtype" if hasattr(config, "dtype") else "torch_dtype", model.dtype)
     files = {"config.json": config.to_json_string()}
     if generation := getattr(model, "generation_config", None):
         files["generation_config.json"] = generation.to_json_string()
-    return files
+    unsaved = model._keys_to_ignore_on_save or ()
+    frozen: dict[Hashable, Slot] = {}
+    for slot in selection.frozen + selection.excluded:
+        if slot.name not in unsaved and has_values(slot.held) and slot.held.numel():
+            frozen.setdefault(identity(slot.held), slot)
+    return files, list(frozen.values())
 
 
-def _adapter_files(model: Any, selection: Selection) -> dict[str, str]:
-    from peft import get_peft_model_state_dict
-
-    if len(model.peft_config) != 1:
-        return {}
-    ((adapter, config),) = model.peft_config.items()
-    if config.is_prompt_learning:  # PEFT saves the prompt that such an adapter computes.
-        return {}
-    tensors = {slot.name: slot.held for slot in selection.slots()}
-    saved = get_peft_model_state_dict(model, tensors, adapter, save_embedding_layers=False)
-    keys = {id(tensor): key for key, tensor in saved.items()}
-    if any(id(slot.held) in keys for slot in selection.frozen + selection.excluded):
-        return {}  # The run has only a part of the adapter.
-    names = {slot.name: keys.get(id(slot.held), slot.name) for slot in selection.synced}
-    config = copy.deepcopy(config)
-    config.inference_mode = True
-    return _saved_files(config) | {"adapter_names.json": json.dumps(names)}
+def _check_size(frozen: list[Slot]) -> None:
+    size = sum(slot.held.numel() * slot.held.element_size() for slot in frozen)
+    if size > _MOST_FROZEN_BYTES:
+        raise NotExportableError(
+            f"the frozen {listed(frozen)} take {size / 2**30:.1f} GiB, and the initial file "
+            f"carries at most {_MOST_FROZEN_BYTES / 2**30:g}"
+        )
 
 
 def _tokenizer_files(tokenizer: Any) -> dict[str, str]:

@@ -19,7 +19,8 @@ class Order(IntEnum):
     END = 3
     FAIL = 4
     MARK = 5
-    SAVE = 6
+    VERSION = 6
+    SHOW = 7
 
 
 class Ranks:

@@ -1,171 +1,286 @@
-"""Keeps the optimiser's state and the place in the data in the scratch directory."""
+"""Keeps what a restart needs in the scratch directory, and reports what a restart got back."""
 
 import contextlib
-import json
 import os
 import shutil
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import torch
-from torch.distributed.tensor import DTensor
-from torch.optim import Optimizer
 
 from ._bridge import logger
-from ._data import Place
+from ._data import Place, Reader
+from ._local_state import LocalState
+from ._marks import FORMAT, Marks, load_saved
+from ._optimizer_state import OptimizerState
 from ._optimizers import Optimizers
 from ._ranks import Ranks
-from ._tensors import Selection, local_part
+from ._seek import OldPlace, Outcome, seek, seek_old
+from ._tensors import Selection, listed_names
+from ._watchdog import notify
 
-_MOST_MARKS = 32
+Parts = bool | Literal["state", "data"]
+
 _SMALL_BYTES = 1 << 20  # So little is saved at every sync.
 _BYTES_PER_SECOND = 200e6  # Until a save has been timed.
 _PAUSE_FACTOR = 50  # Saving takes at most 2% of the time.
+_OPTIMIZER, _LOCAL, _DATA = "the optimiser's state", "local tensors", "the place in the data"
 
 
 class Resume:
     """Every rank makes the same calls. A failure to save or load is a warning, and no more."""
 
     def __init__(
-        self, directory: Path, selection: Selection, optimizers: Optimizers, ranks: Ranks
+        self,
+        directory: Path,
+        parts: Parts,
+        selection: Selection,
+        optimizers: Optimizers,
+        ranks: Ranks,
     ) -> None:
-        self.place: Place | None = None  # After the last step.
+        self.reader: Reader[Any] | None = None  # The one that served the last step.
         self._directory = directory
         self._ranks = ranks
-        # ZeroRedundancyOptimizer keeps this rank's share in another optimiser.
-        self._optimizers = [
-            inner if isinstance(inner := getattr(member, "optim", None), Optimizer) else member
-            for member in optimizers.members
-        ]
-        self._local = {
-            slot.name: slot.held for slot in selection.excluded if slot.held.requires_grad
-        }
-        sharded = self._optimizers != optimizers.members or any(
-            isinstance(tensor, DTensor) for tensor in optimizers.tensors()
-        )
-        own = f"{ranks.rank}-of-{ranks.size}"
-        self._marks_path = directory / f"data-{own}.json"
-        self._state_path = directory / (f"optimizer-{own}.pt" if sharded else "optimizer.pt")
+        self._keeps_state, self._keeps_data = parts != "data", parts != "state"
+        self._optimizer = OptimizerState(selection, optimizers)
+        self._local = LocalState(selection, self._optimizer.named())
+        self._is_sharded = self._optimizer.is_sharded or self._local.is_sharded
+        self._state_path = directory / f"state-{ranks.rank if self._is_sharded else 0}.pt"
+        self._finished_path = directory / "finished"
         # Replicas have equal states, so one for each machine is enough.
-        self._writes = sharded or os.environ.get("LOCAL_RANK", str(ranks.rank)) == "0"
-        self._first_settings = [[_settings(g) for g in o.param_groups] for o in self._optimizers]
-        self._marks: list[tuple[int, Place]] = []
-        self._pending: Place | None = None
+        self._writes = self._is_sharded or os.environ.get("LOCAL_RANK", str(ranks.rank)) == "0"
+        self._marks = Marks(directory, ranks.rank, ranks.size)
+        self._pending: Place | OldPlace | None = None
+        self._position = 0  # At the restart, until that has been reported.
+        self._restored: list[str] = []
+        self._left_out: list[str] = []
+        self._outcome: Outcome | None = None
+        self._where = ""
+        self._seeks = self._has_stepped = False
         self._saved_at = time.monotonic()
         self._save_seconds: float | None = None
-        self._warned = False
+        self._failed: set[str] = set()
 
-    def restore(self, position: int) -> None:
-        if position == 0:
-            self.discard()
-            return
+    def restore(self, position: int, lineage: str, finished: bool) -> None:
+        # A finished run frees its scratch directory for another, but may also be extended.
+        is_foreign = False
         with self._reported("read"):
-            marks = json.loads(self._marks_path.read_text()) if self._marks_path.exists() else []
-            self._marks = [(at, Place(*place)) for at, place in marks if at <= position]
-        at, place = self._marks[-1] if self._marks else (0, None)
-        if len(set(self._ranks.collect(at))) == 1:
-            self._pending = place
-        saved = None
-        if all(map(_is_unused, self._optimizers)) and self._state_path.exists():
-            with self._reported("read"):
-                saved = self._read_state()
-        if all(self._ranks.collect(saved is not None)) and saved:
-            self._apply(saved)
-            logger.info("resumed the optimiser's state from %s", self._state_path)
+            path = self._finished_path
+            is_foreign = path.exists() and path.read_text() != lineage
+        if any(self._ranks.collect(position == 0 or is_foreign)):
+            shutil.rmtree(self._directory, ignore_errors=True)
+            self._ranks.collect(None)  # No rank writes before all have finished deleting.
+        elif not finished:
+            with self._reported("write"):
+                self._finished_path.unlink(missing_ok=True)
+        self._position = position
+        if not self._keeps_state:
+            self._left_out.append(f'{_OPTIMIZER} and {_LOCAL} (resume="data")')
+        elif position:
+            self._restore_state(position, finished)
+        elif finished and self._local.trainable:
+            self._warn(f"the run has finished without this worker; {self._untrained()}")
+        if position and not finished and self._keeps_data:
+            self._find_place(position)
+        elif not self._keeps_data:
+            self._left_out.append(f'{_DATA} (resume="state")')
+        self._seeks = self._keeps_data and not finished
 
-    def place_in(self, data: str) -> Place | None:
-        """Where the last process stopped, if it read the same data. Answers once."""
-        place = self._pending
-        if place is None or data not in (place.data, place.data.partition("+")[0]):
-            return None
-        self._pending = None
-        logger.info("resuming the data at batch %d of epoch %d", place.batches, place.epoch)
-        return place
+    def seek(self, reader: Reader[Any], framework: str = "") -> None:
+        """Returns the reader to the saved place. `framework` describes its data for format 1.
+
+        A script may look at other batches first, so the last call before the first step counts.
+        """
+        if not (self._position and self._seeks):
+            return
+        if isinstance(self._pending, Place):
+            self._outcome = seek(reader, self._pending, self._ranks.rank)
+        elif self._pending:
+            self._outcome = seek_old(reader, self._pending, framework)
+        else:
+            self._outcome = Outcome("no place in the data was saved")
+        self._where = f"epoch {reader.epoch}, batch {reader.used}"
+
+    def leave_data_alone(self, reason: str, is_fault: bool = False) -> None:
+        if is_fault and self._seeks:
+            self._outcome = Outcome(reason)
+        elif self._seeks:
+            self._left_out.append(f"{_DATA} ({reason})")
+        self._seeks = False
+
+    def note_step(self, reader: Reader[Any] | None) -> None:
+        if not self._has_stepped:
+            self._has_stepped = True
+            if self._outcome is None:
+                self.leave_data_alone("the loop does not use batches()", bool(self._pending))
+            self.report()
+        if reader and self._keeps_data:
+            reader.note_step()
+            self.reader = reader
+
+    def report(self) -> None:
+        """Prints the one line that says what was restored, after any warnings about the data."""
+        position, self._position, self._pending = self._position, 0, None
+        if position and self._outcome:
+            self._report_data(self._outcome)
+        if position and self._ranks.leads:
+            restored = ", ".join(self._restored) or "only the global model"
+            left_out = f"; not restored: {', '.join(self._left_out)}" * bool(self._left_out)
+            notify(f"resumed at {position} tokens with {restored}{left_out}")
+
+    def _report_data(self, outcome: Outcome) -> None:
+        if outcome.refusal:
+            self._left_out.append(_DATA)
+            self._warn(
+                f"the loader is not moved to where this worker stopped, because {outcome.refusal}, "
+                "so the data may be repeated. If the script finds its own place, pass "
+                'resume="state"',
+                on_every_rank=True,
+            )
+        else:
+            self._restored.append(f"{_DATA} ({self._where})")
+        for difference in outcome.differences:
+            self._warn(f"the data does not continue exactly: {difference}", on_every_rank=True)
 
     def mark(self, position: int) -> None:
         """Records the place before each update and checkpoint: a restart may be from either."""
-        if self.place is None:
-            return
-        earlier = [mark for mark in self._marks if mark[0] < position]
-        self._marks = [*earlier[-_MOST_MARKS:], (position, self.place)]
-        text = json.dumps(self._marks)
-        self._write(self._marks_path, lambda path: path.write_text(text))
+        if place := self.reader and self.reader.place():
+            self._write(self._marks.path(position), lambda: self._marks.contents(place))
+            with self._reported("write"):
+                self._marks.prune(position)
 
     def save_is_due(self) -> bool:
-        size = sum(
-            local_part(value).nbytes
-            for optimizer in self._optimizers
-            for state in optimizer.state.values()
-            if isinstance(state, dict)
-            for value in state.values()
-            if isinstance(value, torch.Tensor) and value.layout == torch.strided
-        )
+        size = self._optimizer.nbytes() + self._local.nbytes()
         seconds = self._save_seconds or size / _BYTES_PER_SECOND
         return size < _SMALL_BYTES or time.monotonic() - self._saved_at > _PAUSE_FACTOR * seconds
 
-    def save(self) -> None:
+    def save(self, position: int) -> None:
+        """A start without a step leaves the earlier state, which it may have failed to use."""
         begin = time.monotonic()
-        if self._writes:
-            self._write(self._state_path, lambda path: torch.save(self._state(), path))
+        if self._writes and self._keeps_state and self._has_stepped:
+            self._write(self._state_path, lambda: self._state(position))
+            if self._state_path.exists():
+                with self._reported("write"):
+                    self._old_state_path().unlink(missing_ok=True)
         self._saved_at = time.monotonic()
         self._save_seconds = self._saved_at - begin
 
-    def discard(self) -> None:
-        shutil.rmtree(self._directory, ignore_errors=True)
+    def note_finish(self, lineage: str) -> None:
+        if self._directory.exists():
+            with self._reported("write"):
+                self._finished_path.write_text(lineage)
 
-    def _outline(self) -> list[Any]:
-        return [
-            (type(optimizer).__name__, [list(each.shape) for each in group["params"]])
-            for optimizer in self._optimizers
-            for group in optimizer.param_groups
-        ] + [(name, list(tensor.shape)) for name, tensor in self._local.items()]
+    def _state(self, position: int) -> dict[str, Any]:
+        return {
+            "format": FORMAT,
+            "position": position,
+            "shards": self._shards(),
+            "optimizers": self._optimizer.state(),
+            "local": self._local.state(),
+        }
 
-    def _state(self) -> dict[str, Any]:
-        states = []
-        for optimizer, first in zip(self._optimizers, self._first_settings, strict=True):
-            state = optimizer.state_dict()
-            state["state"] = {key: _unsharded(each) for key, each in state["state"].items()}
-            # Some optimisers count in their groups. The rest is the script's to set.
-            state["param_groups"] = [
-                {key: value for key, value in _settings(group).items() if before.get(key) != value}
-                for group, before in zip(optimizer.param_groups, first, strict=False)
-            ]
-            states.append(state)
-        local = {name: local_part(tensor).detach() for name, tensor in self._local.items()}
-        return {"outline": self._outline(), "optimizers": states, "local": local}
+    def _shards(self) -> int:
+        return self._ranks.size if self._is_sharded else 1
 
-    def _read_state(self) -> dict[str, Any]:
-        saved: dict[str, Any] = torch.load(self._state_path, "cpu", weights_only=True)
-        if saved["outline"] != self._outline():
-            raise ValueError("it is of another optimiser, or of other parameter groups")
-        for optimizer, state in zip(self._optimizers, saved["optimizers"], strict=True):
-            tensors = [tensor for group in optimizer.param_groups for tensor in group["params"]]
-            for key, each in state["state"].items():
-                if isinstance(key, int):
-                    state["state"][key] = _resharded(each, tensors[key])
-        return saved
+    def _old_state_path(self) -> Path:
+        own = f"-{self._ranks.rank}-of-{self._ranks.size}" if self._optimizer.is_sharded else ""
+        return self._directory / f"optimizer{own}.pt"
 
-    def _apply(self, saved: dict[str, Any]) -> None:
-        for optimizer, state in zip(self._optimizers, saved["optimizers"], strict=True):
-            groups = list(optimizer.param_groups)
-            counters = state["param_groups"]
-            state["param_groups"] = optimizer.state_dict()["param_groups"]
-            optimizer.load_state_dict(state)
-            # Loading replaces the groups, but wrappers and scripts hold on to them.
-            optimizer.param_groups = groups
-            for group, values in zip(groups, counters, strict=False):
-                group.update(values)
-        for name, tensor in self._local.items():
-            local_part(tensor).detach().copy_(saved["local"][name])
+    def _read_state(self) -> dict[str, Any] | None:
+        if self._state_path.exists():
+            return load_saved(self._state_path)
+        if not self._old_state_path().exists():
+            return None
+        old = load_saved(self._old_state_path())
+        return {
+            "position": None,
+            "shards": self._shards(),
+            "optimizers": self._optimizer.from_format_1(old),
+            "local": {name: {"values": v, "first_shape": None} for name, v in old["local"].items()},
+        }
 
-    def _write(self, path: Path, write: Callable[[Path], object]) -> None:
+    def _restore_state(self, position: int, finished: bool) -> None:
+        if not all(self._ranks.collect(self._optimizer.is_unused())):
+            self._left_out.append(
+                f"{_OPTIMIZER} and {_LOCAL} (the script has loaded or stepped the optimiser)"
+            )
+            return
+        saved = None
+        with self._reported("read"):
+            saved = self._read_state()
+        found = self._ranks.collect(saved and (saved["shards"], saved["position"]))
+        if not saved or len(set(found)) > 1 or saved["shards"] != self._shards():
+            self._report_missing_state(found[0][0] if found[0] else None, finished)
+            return
+        problems: list[str] = []
+        if not finished:
+            is_warm = False
+            with self._reported("read"):
+                is_warm, problems = self._optimizer.restore(saved["optimizers"])
+            (self._restored if is_warm else self._left_out).append(_OPTIMIZER)
+        names, lost = self._local.restore(saved["local"])
+        self._restored += [f"{_LOCAL} ({listed_names(names)})"] * bool(names)
+        self._left_out += [f"some {_LOCAL}"] * bool(lost)
+        if saved["position"] is None and not finished:
+            problems.append(
+                "an earlier release saved the optimiser's state without names or options, so it "
+                "is matched by position; that is right only if the optimiser is built as before"
+            )
+        elif saved["position"] != position and not finished:
+            problems.append(
+                f"{_OPTIMIZER} and {_LOCAL} were saved at {saved['position']} tokens, but the "
+                f"worker continues at {position}"
+            )
+        for problem in problems + lost:
+            self._warn(problem, on_every_rank=self._is_sharded)
+
+    def _report_missing_state(self, shards: int | None, finished: bool) -> None:
+        self._left_out.append(f"{_OPTIMIZER} and {_LOCAL}")
+        if shards is None:
+            cause = f"{self._directory} has no usable state"
+        elif shards != self._shards():
+            cause = f"the number of ranks that share it changed from {shards} to {self._shards()}"
+        else:
+            cause = "the ranks do not all have the same save"
+        losses = ["the optimiser starts without its state"] * (not finished)
+        losses += [self._untrained()] * bool(self._local.trainable)
+        if losses:
+            self._warn(f"{' and '.join(losses)}, because {cause}")
+
+    def _untrained(self) -> str:
+        return f"{listed_names(self._local.trainable)} (exclude=) keep the script's values"
+
+    def _find_place(self, position: int) -> None:
+        own = None
+        with self._reported("read"):
+            self._marks.prune(position)
+            own = self._marks.newest(position)
+        first = self._ranks.collect(own if self._ranks.leads else None)[0]
+        if first is None:
+            return
+        at, ranks, place = first
+        if ranks != self._ranks.size:
+            self._pending = place
+        elif own and own[:2] == (at, ranks):
+            self._pending = own[2]
+        if at != position:
+            self._warn(
+                f"{_DATA} was saved at {at} tokens, but the worker continues at {position}, so "
+                "the data in between may be repeated"
+            )
+
+    def _warn(self, text: str, on_every_rank: bool = False) -> None:
+        if on_every_rank or self._ranks.leads:
+            logger.warning("%s", text)
+
+    def _write(self, path: Path, contents: Callable[[], object]) -> None:
         partial = path.with_name(f".{path.name}.{self._ranks.rank}")
         with self._reported("write"):
             path.parent.mkdir(parents=True, exist_ok=True)
             try:
-                write(partial)
+                torch.save(contents(), partial)
                 partial.replace(path)
             finally:
                 partial.unlink(missing_ok=True)
@@ -175,7 +290,7 @@ class Resume:
         try:
             yield
         except Exception as error:  # An optimiser's state may hold anything.
-            if not self._warned:
+            if verb not in self._failed:
                 logger.warning(
                     "cannot %s the state for restarts in %s; training continues without it "
                     "(resume=False turns it off): %s",
@@ -183,47 +298,4 @@ class Resume:
                     self._directory,
                     error,
                 )
-            self._warned = True
-
-
-def _is_unused(optimizer: Optimizer) -> bool:
-    """Whether the script has neither stepped nor loaded it. Adagrad has a state from the start."""
-    return all(
-        not state or (isinstance(state, dict) and "step" in state and state["step"] == 0)
-        for state in optimizer.state.values()
-    )
-
-
-def _settings(group: dict[str, Any]) -> dict[str, Any]:
-    return {
-        key: value
-        for key, value in group.items()
-        if type(value) in (int, float) and key not in ("lr", "initial_lr")
-    }
-
-
-def _unsharded(state: Any) -> Any:
-    """Replaces each DTensor by this rank's part, because a device mesh ends with its process."""
-    if not isinstance(state, dict):
-        return state
-    return {
-        key: {"shard": value.to_local()} if isinstance(value, DTensor) else value
-        for key, value in state.items()
-    }
-
-
-def _resharded(state: Any, like: torch.Tensor) -> Any:
-    if not isinstance(state, dict):
-        return state
-    for key, value in state.items():
-        if isinstance(value, dict) and "shard" in value:
-            if not isinstance(like, DTensor) or value["shard"].shape != like.to_local().shape:
-                raise ValueError(f"its {key} is not sharded like its parameter")
-            state[key] = DTensor.from_local(
-                value["shard"].to(like.device),
-                like.device_mesh,
-                like.placements,
-                shape=like.shape,
-                stride=like.stride(),
-            )
-    return state
+            self._failed.add(verb)

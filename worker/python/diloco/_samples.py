@@ -17,7 +17,8 @@ _GOLDEN_RATIO = 0.6180339887
 
 def sample(tensor: torch.Tensor) -> torch.Tensor:
     """Copies the same elements of this rank's part each time, and does not wait for a GPU."""
-    values = local_part(tensor).data
+    # This runs eight times a step, and the test for a DTensor is slow.
+    values = (tensor if type(tensor) is torch.nn.Parameter else local_part(tensor)).data
     if values.dtype is torch.complex32:  # It has no take().
         values = torch.view_as_real(values.conj() if values.is_conj() else values)
     return values.take(_indices(values.numel(), values.device))

@@ -13,13 +13,14 @@ from torch.distributed.tensor import DTensor
 from ._bridge import Bridge, Message, logger
 from ._drift import Drift
 from ._errors import DilocoError
+from ._figures import Figures
 from ._flatten import Flattener
 from ._frozen import Checksums, frozen_checksums
 from ._membership import Membership
 from ._optimizers import Optimizers
 from ._parameters import Parameters
 from ._ranks import Order, Ranks
-from ._resume import Resume
+from ._resume import Parts, Resume
 from ._scratch import default_scratch, set_aside_if_stale
 from ._tensors import Exclude, Selection, check_finite, local_part
 from ._watchdog import Watchdog
@@ -34,7 +35,7 @@ class Options:
     model: torch.nn.Module
     optimizers: Optimizers
     exclude: Exclude
-    resume: bool
+    resume: Parts
     settings: Message
     environment: dict[str, str]
     flatten: list[str] | None = None
@@ -49,6 +50,10 @@ class Session:
         self.running = False
         self.finished = False
         self.flattened: tuple[str, ...] = ()
+        self.version = 0
+        self.figures = Figures()
+        # Given the version before, it returns what is to run on the new global model, if anything.
+        self.hooks_for: Callable[[int, bool], Callable[[], None] | None] = lambda *_: None
         self.drift: Drift | None = None  # The leader's.
         self.resume: Resume | None = None
         # Asked from another thread. If it says yes, the worker leaves without submitting.
@@ -58,8 +63,13 @@ class Session:
         self._bridge: Bridge | None = None
         self._watchdog: Watchdog | None = None
         self._joined = False
+        self._scratch: Path | None = None
         self.stopping = False
         self._loss = 0.0
+        self._lineage = ""
+        self._reached = 0  # The position after the last step.
+        self._was_saved = False  # In this exchange.
+        self._hooks: Callable[[], None] | None = None
         self._batch_tokens = 0
         self._warned_of_tokens = False
 
@@ -72,17 +82,23 @@ class Session:
             self.flattened = tuple(self._flattener.names[ranks.collect(self._flattener.rule)[0]])
             if ranks.leads:
                 self._flattener.report()
-            scratch = ranks.collect(self._bridge and self._bridge.scratch())[0]
-            if self._options.resume and self.running and isinstance(scratch, Path):
-                self.resume = Resume(scratch / "python", selection, self._options.optimizers, ranks)
-                self.resume.restore(self.position)
+            scratch = ranks.collect(self._scratch)[0]
+            self._lineage, self.position = ranks.collect((self._lineage, self.position))[0]
+            parts, optimizers = self._options.resume, self._options.optimizers
+            if parts and (self.running or self.finished) and isinstance(scratch, Path):
+                self.resume = Resume(scratch / "python", parts, selection, optimizers, ranks)
+                self.resume.restore(self.position, self._lineage, self.finished)
+                if self.finished:
+                    self.resume.note_finish(self._lineage)
+                    self.resume.report()
 
     def step(self, losses: list[float], tokens: list[int], lr: float) -> None:
         assert self._ranks
         # The losses include those of any batches that a GradScaler has skipped.
         losses = list(filter(math.isfinite, losses)) or losses
-        loss_sum, loss_count, token_sum, token_count, stopping = self._ranks.sum(
-            [sum(losses), len(losses), sum(tokens), len(tokens), self.stopping]
+        own = [sum(losses), len(losses), sum(tokens), len(tokens), self.stopping]
+        loss_sum, loss_count, token_sum, token_count, stopping, *validation = self._ranks.sum(
+            own + self.figures.take_validation()
         )
         if stopping and not self.stopping:
             self.stop()
@@ -99,7 +115,13 @@ class Session:
                 counted,
                 self._batch_tokens,
             )
-        self._exchange({"loss": loss if math.isfinite(loss) else None, "tokens": counted, "lr": lr})
+        report = {"loss": loss if math.isfinite(loss) else None, "tokens": counted, "lr": lr}
+        self._exchange(report | self.figures.take_message(self.version, *validation))
+
+    @property
+    def ranks(self) -> Ranks:
+        assert self._ranks
+        return self._ranks
 
     def poll(self) -> None:
         """Notices between steps that the bridge has gone. Several ranks meet only at a step."""
@@ -109,7 +131,8 @@ class Session:
 
     def leave(self) -> None:
         while self.running:
-            self._exchange({"leave": True})
+            validation = self.figures.take_validation()
+            self._exchange({"leave": True} | self.figures.take_message(self.version, *validation))
 
     def stop(self) -> None:
         self.stopping = True
@@ -118,6 +141,8 @@ class Session:
 
     def close(self) -> None:
         self.running = False
+        if self.resume:
+            self.resume.report()
         self.drift = self.resume = None
         self._close_bridge()
         if self._ranks:
@@ -202,7 +227,7 @@ class Session:
                 return self._exchange(message)
         ranks = self._ranks
         assert ranks
-        self.running = False
+        self.running = self._was_saved = False
         order, first, second = self._lead(ranks, message) if ranks.leads else self._follow(ranks)
         if order == Order.STEP:
             self.running, self.progress, self.position = True, first, int(second)
@@ -211,8 +236,10 @@ class Session:
             self._watchdog.close()
         if first:
             self.finished, self.progress = True, 1.0
-        if self.resume:
-            (self.resume.discard if self.finished else self.resume.save)()
+        if self.resume and not self._was_saved:
+            self._mark(int(second), saves=True)
+        if self.resume and self.finished:
+            self.resume.note_finish(self._lineage)
 
     def _lead(self, ranks: Ranks, message: Message) -> tuple[Order, float, float]:
         try:
@@ -225,7 +252,7 @@ class Session:
             self._batch_tokens = request["tokens"]
             outcome = Order.STEP, request["progress"], request["position"]
         else:
-            outcome = Order.END, request["finished"], 0
+            outcome = Order.END, request["finished"], self._reached
         ranks.order(*outcome)
         return outcome
 
@@ -236,36 +263,71 @@ class Session:
         assert drift and watchdog
         if "lr" in message:
             drift.check_step()
+        self._reached = self.position + message.get("tokens", 0)
         watchdog.begin(waiting=True)
         bridge.send(message)
-        request = bridge.receive()
-        if "slices" in request:
+        copies: dict[str, Callable[[str, int, torch.Tensor], None]] = {}
+        written = False
+        while (request := bridge.receive())["op"] not in ("step", "end"):
+            if request["op"] == "version":
+                bridge.send({"show": self._announce(ranks, bridge, request)})
+                continue
+            if request["op"] == "show":
+                self._parameters.release()
+                ranks.order(Order.SHOW)
+                watchdog.begin(waiting=False)
+                bridge.send(self._show(ranks))
+                watchdog.begin(waiting=True)
+                continue
             self._flattener.rule = request["flatten"]
-            self._parameters.reshard()
-            if self._joined:
-                self._membership.check()
-            drift.lend()
-            self._order_resume(ranks, Order.MARK, self.position + message.get("tokens", 0))
-            written = False
-            copies: dict[str, Callable[[str, int, torch.Tensor], None]] = {
-                "read": self._parameters.read,
-                "write": self._parameters.write,
-                "put_update": self._flattener.put,
-                "get_flattened": self._flattener.get,
-            }
-            while "slices" in request:
-                written = written or request["op"] == "write"
-                copy = copies[request["op"]]
-                for name, first, at, count in request["slices"]:
-                    copy(name, first, bridge.window[at : at + count])
-                bridge.send({})
-                request = bridge.receive()
+            copies = copies or self._lend(ranks, drift)
+            written = written or request["op"] == "write"
+            copy = copies[request["op"]]
+            for name, first, at, count in request["slices"]:
+                copy(name, first, bridge.window[at : at + count])
+            bridge.send({})
+        if copies:
             self._parameters.release()
             drift.take_back(written)
-            if request["op"] == "step" and self.resume and self.resume.save_is_due():
-                self._order_resume(ranks, Order.SAVE)
         watchdog.begin(waiting=False)
         return request
+
+    def _lend(
+        self, ranks: Ranks, drift: Drift
+    ) -> dict[str, Callable[[str, int, torch.Tensor], None]]:
+        """Prepares the model for the bridge, and returns the function for each transfer."""
+        self._parameters.reshard()
+        if self._joined:
+            self._membership.check()
+        drift.lend()
+        if self.resume:
+            saves = self.resume.save_is_due()
+            ranks.order(Order.MARK, self._reached, saves)
+            self._mark(self._reached, saves)
+        return {
+            "read": self._parameters.read,
+            "write": self._parameters.write,
+            "put_update": self._flattener.put,
+            "get_flattened": self._flattener.get,
+        }
+
+    def _announce(self, ranks: Ranks, bridge: Bridge, request: Message) -> bool:
+        """Returns whether a hook wants to see the new version."""
+        self._lineage = request["lineage"]
+        if not self._joined:
+            self._scratch, self.position = bridge.scratch(), request["position"]
+        ranks.order(Order.VERSION, request["version"], request["finished"])
+        self._note_version(request["version"], request["finished"])
+        return self._hooks is not None
+
+    def _note_version(self, version: int, finished: bool) -> None:
+        before, self.version = self.version, version
+        self._hooks = self.hooks_for(before, finished) if self._joined else None
+
+    def _show(self, ranks: Ranks) -> Message:
+        if self._hooks:
+            self._hooks()
+        return self.figures.take_message(self.version, *ranks.sum(self.figures.take_validation()))
 
     def _start_bridge(self) -> Bridge:
         bridge = self._bridge = Bridge(self._options.environment)
@@ -281,15 +343,13 @@ class Session:
         watchdog = self._watchdog = Watchdog(lambda: bridge.status, leave_if_abandoned)
         return bridge
 
-    def _order_resume(self, ranks: Ranks, order: Order, position: int = 0) -> None:
-        if not self.resume:
-            return
-        if ranks.leads:
-            ranks.order(order, position)
-        if order == Order.MARK:
-            self.resume.mark(position)
-        else:
-            self.resume.save()
+    def _mark(self, position: int, saves: bool) -> None:
+        assert self.resume
+        self.resume.mark(position)
+        if saves:
+            self._parameters.reshard()
+            self.resume.save(position)
+            self._was_saved = True
 
     def _follow(self, ranks: Ranks) -> tuple[Order, float, float]:
         while True:
@@ -299,8 +359,13 @@ class Session:
             if order in (Order.STEP, Order.END):
                 self._parameters.release()
                 return order, first, second
-            if order in (Order.MARK, Order.SAVE):
-                self._order_resume(ranks, order, int(first))
+            if order == Order.MARK:
+                self._mark(int(first), bool(second))
+            elif order == Order.VERSION:
+                self._note_version(int(first), bool(second))
+            elif order == Order.SHOW:
+                self._parameters.release()
+                self._show(ranks)
             else:
                 self._parameters.follow(order, int(first))
 

@@ -177,8 +177,12 @@ def synced_tensors(model: nn.Module) -> list[Slot]:
 
 
 def listed(slots: list[Slot]) -> str:
-    names = ", ".join(slot.name for slot in slots[:3])
-    return f"{names} and {len(slots) - 3} more" if len(slots) > 3 else names
+    return listed_names([slot.name for slot in slots])
+
+
+def listed_names(names: list[str]) -> str:
+    first = ", ".join(names[:3])
+    return f"{first} and {len(names) - 3} more" if len(names) > 3 else first
 
 
 def has_values(tensor: torch.Tensor) -> bool:

@@ -4,20 +4,46 @@ import contextlib
 import os
 import threading
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import Any
 
 import torch
 
 from ._bridge import Message, logger
-from ._data import Batch, Epochs, Place, repeated
+from ._data import Batch, Reader, repeated
 from ._errors import DilocoError
+from ._figures import Number
 from ._flatten import Patterns, flatten_patterns
+from ._loader import Loader
 from ._optimizers import OneOrMore, Optimizers
+from ._random import random_state, set_random_state
+from ._resume import Parts
 from ._session import Options, Session
 from ._signals import on_sigterm
 from ._tensors import Exclude, check_finite, exclusions, local_part
 
 _STALLED_COUNT = 1000
 _LATE_STEPS = 10
+
+
+@dataclass(frozen=True)
+class Sync:
+    """What a hook gets just after a sync.
+
+    Attributes:
+        version: The number of outer steps in the global model, summed over its fragments.
+        model: The worker's model, which holds that version until the hook returns.
+        finished: The run has ended, so this is its final version.
+        worker: For `log`, `progress` and `stop`.
+    """
+
+    version: int
+    model: torch.nn.Module
+    finished: bool
+    worker: "Worker"
+
+
+SyncHook = Callable[[Sync], object]
 
 
 class Worker:
@@ -41,7 +67,9 @@ class Worker:
         proxy: The URL of a proxy for the connection. Defaults to DILOCO_PROXY.
         exclude: Tensors that stay local: names, patterns such as "*.bias", tensors or modules.
             Give `save_initial` the same.
-        resume: Keep the optimiser's state and the place in the data in `scratch` for a restart.
+        resume: What `scratch` keeps for a restart: "state" for the optimiser's state and the local
+            tensors, "data" for the place in the data, or True for both.
+        on_sync: A hook for every version of the global model, as for the method `on_sync`.
         flatten: Names or patterns of the matrices that `sync.flatten` applies to. Defaults to the
             hidden linear layers. Give every worker the same.
     """
@@ -61,11 +89,14 @@ class Worker:
         take_over: bool = False,
         proxy: str | None = None,
         exclude: Exclude = (),
-        resume: bool = True,
+        resume: Parts = True,
+        on_sync: SyncHook | None = None,
         flatten: Patterns = None,
     ) -> None:
         if not isinstance(model, torch.nn.Module):
             raise TypeError(f"model must be a torch.nn.Module, not {type(model).__name__}")
+        if isinstance(resume, str) and resume not in ("state", "data"):
+            raise ValueError(f'resume={resume!r}: expected True, False, "state" or "data"')
         given = {"coordinator": coordinator, "name": name, "scratch": scratch, "config": config}
         settings: Message = {key: str(value) for key, value in given.items() if value}
         settings["take_over"] = bool(take_over)
@@ -85,16 +116,23 @@ class Worker:
         )
         self._cleanup: contextlib.ExitStack | None = None
         self._listeners: list[Callable[[], None]] = []  # Called when `progress` has changed.
+        self._on_leaving: list[Callable[[], None]] = []
+        self._sync_hooks: list[tuple[SyncHook, int]] = []
+        if on_sync is not None:
+            self.on_sync(on_sync)
         self._reset()
 
     def _reset(self) -> None:
         self._session = Session(self._options)
+        self._session.hooks_for = self._hooks_for
+        self._in_hook = False
         self._thread = threading.get_ident()
         self._losses: list[float | torch.Tensor] = []
         self._tokens: list[int | torch.Tensor] = []
         self._unreported_lr: float | None = None
         self._reporter: object = None  # Reports a step after its batch, instead of the hook.
-        self._place: Callable[[], Place] | None = None
+        self._reader: Reader[Any] | None = None
+        self._stepped_lr: float | None = None
         self._stepping = False
         self._idle: dict[str, int] = {}  # What has happened since the last step, and how often.
         self._warned_of_stall = False
@@ -113,8 +151,15 @@ class Worker:
         return self._session.position
 
     @property
+    def version(self) -> int:
+        """The version of the global model that this worker has last received."""
+        return self._session.version
+
+    @property
     def running(self) -> bool:
         """Whether the run wants another step from this worker."""
+        if self._in_hook:
+            return True
         self._count_idle("checks of worker.running")
         return self._session.running
 
@@ -135,6 +180,7 @@ class Worker:
         optimizer = self._options.optimizers.last
         with contextlib.ExitStack() as cleanup:
             cleanup.callback(self._session.close)
+            cleanup.callback(self._announce_leaving)
             cleanup.enter_context(on_sigterm(self.stop))
             for register, hook in (
                 (optimizer.register_step_pre_hook, self._before_step),
@@ -159,7 +205,7 @@ class Worker:
         """Yields batches, epoch after epoch, until the run ends or this worker is stopped.
 
         An iterator, which cannot be restarted, also ends the loop when it is exhausted. After a
-        restart, a loader that begins as it did before is advanced to where the worker stopped.
+        restart, a loader with the same data is advanced to where the worker stopped.
         """
         if not self._cleanup:
             raise DilocoError("call batches() inside `with diloco.Worker(...) as worker:`")
@@ -167,10 +213,14 @@ class Worker:
         if not self._session.running:
             return
         # The report waits for the end of the loop's body, which may call log() after the step.
-        epochs = self._reporter = Epochs(loader)
-        self._place = epochs.place
+        reader: Reader[Batch] = Reader(Loader(loader, self._session.ranks.size))
+        self._reporter = reader
         try:
-            for batch in repeated(epochs, loader, self._place_in, self._may_seek):
+            self._read_with(reader)
+            usual = reader.most_per_step if reader.is_resumed else -1
+            for taken, batch in enumerate(repeated(reader, self._may_seek)):
+                if 0 < taken == usual and not self._position_was_read:
+                    self._check_for_second_seek()
                 self._count_idle("batches")
                 yield batch
                 self._report_step()
@@ -178,13 +228,54 @@ class Worker:
                     return
         finally:
             # A notebook keeps an interrupted loop alive, perhaps until the next one has begun.
-            if self._reporter is epochs:
+            if self._reporter is reader:
                 self._reporter = None
 
+    def on_sync(self, hook: SyncHook, every: int = 1) -> SyncHook:
+        """Calls `hook` after each sync, while the model is the global one that all sites share.
+
+        The hook runs on every rank, in evaluation mode and without gradients. Afterwards the
+        synchronised tensors, the mode and the random generators are as they were before.
+
+        Args:
+            every: Call it only for every so many versions, and for the final one.
+        """
+        if not callable(hook):
+            raise TypeError(f"the hook must be a function of a diloco.Sync, not {hook!r}")
+        if not isinstance(every, int) or every < 1:
+            raise ValueError(f"every={every!r}: expected a number of versions, at least 1")
+        self._sync_hooks.append((hook, every))
+        return hook
+
     def log(
-        self, loss: float | torch.Tensor | None = None, tokens: int | torch.Tensor | None = None
+        self,
+        loss: Number | None = None,
+        tokens: int | torch.Tensor | None = None,
+        *,
+        validation_loss: Number | None = None,
+        validation_tokens: int | torch.Tensor | None = None,
+        **metrics: Number,
     ) -> None:
-        """Describes this rank's batch. Within a step, losses are averaged and tokens summed."""
+        """Describes this rank's batch. Within a step, losses are averaged and tokens summed.
+
+        Args:
+            validation_loss: A mean loss on held-out data, which counts for `version`. Log it in
+                a hook of `on_sync`, where the model is that version.
+            validation_tokens: Its weight among the calls, ranks and sites. The default is 1.
+            metrics: Further numbers, which the run's status shows for this worker.
+        """
+        if validation_loss is not None:
+            self._session.figures.add_validation(validation_loss, validation_tokens)
+        elif validation_tokens is not None:
+            raise ValueError("log(validation_tokens=...) needs the validation_loss that it weighs")
+        for name, value in metrics.items():
+            self._session.figures.add_metric(name, value)
+        if self._in_hook and not (loss is None and tokens is None):
+            raise ValueError(
+                "loss= and tokens= describe a training step; in a sync hook, log validation_loss="
+            )
+        if loss is None and tokens is None and (metrics or validation_loss is not None):
+            return
         self._count_idle("calls of log()")
         # Reducing a tensor also copies it: the loop or a CUDA graph may overwrite the original.
         if isinstance(loss, torch.Tensor):
@@ -220,6 +311,8 @@ class Worker:
             )
 
     def _before_step(self, *_: object) -> None:
+        if self._in_hook:
+            raise DilocoError("a sync hook must not step the optimiser; train a copy of the model")
         if self._unreported_lr is not None:  # This loop makes several steps on a batch.
             self._reporter = None
             self._report_step()
@@ -238,9 +331,9 @@ class Worker:
             self._count_late_step()
         elif session.drift:
             session.drift.after_step()
-        if session.resume and self._place:
-            session.resume.place = self._place()
-        self._unreported_lr = self._options.optimizers.learning_rate()
+        if session.resume and session.running:
+            session.resume.note_step(self._reader)
+        self._unreported_lr = self._stepped_lr = self._options.optimizers.learning_rate()
         if self._reporter is None:
             self._report_step()
 
@@ -269,10 +362,50 @@ class Worker:
         for listener in self._listeners:
             listener()
 
-    def _may_seek(self) -> bool:
-        if self._has_stepped or not self._position_was_read:
-            return False
-        return all(tensor.grad is None for tensor in self._options.optimizers.tensors())
+    def _announce_leaving(self) -> None:
+        for listener in self._on_leaving:
+            listener()
 
-    def _place_in(self, data: str) -> Place | None:
-        return self._session.resume.place_in(data) if self._session.resume else None
+    def _hooks_for(self, before: int, finished: bool) -> Callable[[], None] | None:
+        due = [
+            hook
+            for hook, every in self._sync_hooks
+            if finished or self.version // every != before // every
+        ]
+        sync = Sync(self.version, self._options.model, finished, self)
+        return (lambda: self._run_hooks(due, sync)) if due else None
+
+    def _run_hooks(self, hooks: list[SyncHook], sync: Sync) -> None:
+        modes = [(module, module.training) for module in sync.model.modules()]
+        generators, self._in_hook = random_state(), True
+        try:
+            sync.model.eval()
+            with torch.no_grad():
+                for hook in hooks:
+                    hook(sync)
+        finally:
+            self._in_hook = False
+            set_random_state(generators)
+            sync.model.train(modes[0][1])
+            for module, mode in modes:
+                module.training = mode
+
+    def _read_with(self, reader: Reader[Any], framework: str = "") -> None:
+        self._reader = reader
+        if self._session.resume:
+            self._session.resume.seek(reader, framework)
+
+    def _is_untrained(self) -> bool:
+        tensors = self._options.optimizers.tensors()
+        return not self._has_stepped and all(tensor.grad is None for tensor in tensors)
+
+    def _may_seek(self) -> bool:
+        return self._position_was_read and self._is_untrained()
+
+    def _check_for_second_seek(self) -> None:
+        if self._is_untrained():
+            logger.warning(
+                "the loop passes over batches without training, although batches() has already "
+                "skipped the data that was trained on. If the script skips it too, data is lost: "
+                'pass resume="state"'
+            )

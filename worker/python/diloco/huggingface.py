@@ -1,6 +1,7 @@
 """Joins a run from Hugging Face's Trainer, or from one that derives from it, such as TRL's."""
 
 import inspect
+import re
 import sys
 import threading
 import traceback
@@ -9,11 +10,17 @@ from typing import Any
 
 from transformers import TrainerCallback, TrainerControl, TrainerState, TrainingArguments
 
-from ._callback import enter, leave
-from ._data import Place
+from ._bridge import logger
+from ._callback import enter, leave, leave_data_alone, log_metrics
+from ._data import Reader
 from ._errors import DilocoError
-from ._scheduler import scheduler
+from ._loader import Loader
+from ._optimizers import Optimizers
+from ._scheduler import RunScheduler
 from ._worker import Worker
+
+# The run has these figures already, or they describe only the Trainer's speed.
+_OWN_LOGS = re.compile(r"^(loss|learning_rate|epoch)$|_(runtime|time|per_second)$")
 
 
 class DilocoCallback(TrainerCallback):
@@ -32,22 +39,17 @@ class DilocoCallback(TrainerCallback):
         enter(worker)
         worker._session.is_abandoned = _has_returned("_inner_training_loop")
         _follow_run(worker, kwargs["optimizer"], kwargs.get("lr_scheduler"), args, state)
-        self._reader = _Reader(worker, kwargs.get("train_dataloader"), args, state)
-
-    def on_epoch_begin(
-        self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kwargs: Any
-    ) -> None:
-        self._reader.begin_epoch()
+        self._data = _Data(worker, kwargs.get("train_dataloader"), args, state)
 
     def on_substep_end(
         self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kwargs: Any
     ) -> None:
-        self._reader.count_batch()
+        self._data.count_batch()
 
     def on_pre_optimizer_step(
         self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kwargs: Any
     ) -> None:
-        self._reader.count_batch()
+        self._data.count_batch()
         # Trainer makes one step even if the run was already over. It must change nothing.
         if self.worker and not self.worker._session.running:
             kwargs["model"].zero_grad(set_to_none=True)
@@ -67,7 +69,7 @@ class DilocoCallback(TrainerCallback):
             # The last event before load_best_model_at_end, whose weights must not be submitted.
             self.on_train_end(args, state, control)
         elif self.worker:
-            self.worker.log(loss=kwargs["logs"].get("loss"))
+            _pass_on(self.worker, kwargs["logs"])
 
     def on_train_end(
         self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kwargs: Any
@@ -76,42 +78,69 @@ class DilocoCallback(TrainerCallback):
             leave(self.worker, None, "max_steps or num_train_epochs")
 
 
-class _Reader:
-    """Counts the Trainer's batches, and makes its loader continue after a restart."""
+def _pass_on(worker: Worker, logs: dict[str, Any]) -> None:
+    worker.log(loss=logs.get("loss"), validation_loss=logs.get("eval_loss"))
+    log_metrics(worker, {key: value for key, value in logs.items() if not _OWN_LOGS.search(key)})
+
+
+class _Data:
+    """Puts a Reader under the Trainer's loader, and counts the batches that are trained on."""
 
     def __init__(
         self, worker: Worker, loader: Any, args: TrainingArguments, state: TrainerState
     ) -> None:
-        self._loader = loader
-        self._epoch, self._batches, self._skip = -1, 0, 0
-        self._resumed = False
-        # A Trainer that resumes from its own checkpoint finds the place itself.
-        if state.global_step or not hasattr(loader, "skip_batches"):
-            return
-        size = len(loader.dataset) if hasattr(loader.dataset, "__len__") else None
-        self._data = f"Trainer {size} {args.train_batch_size} {args.seed} {args.data_seed}"
-        worker._place = self._place
-        if place := worker._place_in(self._data):
-            self._epoch, self._skip = place.epoch - 1, place.batches
-            self._resumed, set_epoch = True, loader.set_epoch
-
-            def set_later_epoch(_: int) -> None:
-                set_epoch(self._epoch)
-
-            loader.set_epoch = set_later_epoch
-
-    def begin_epoch(self) -> None:
-        if self._resumed:
-            self._loader.skip_batches = self._skip
-        self._epoch, self._batches, self._skip = self._epoch + 1, self._skip, 0
+        self._reader: Reader[Any] | None = None
+        base = getattr(loader, "base_dataloader", None)
+        # Rank 0 then reads one batch for each rank, and sends it there.
+        is_dispatched = hasattr(loader, "split_batches")
+        ranks = worker._session.ranks
+        self._reads = ranks.size if is_dispatched and not loader.split_batches else 1
+        if state.global_step:
+            leave_data_alone(worker, "the Trainer resumes from its own checkpoint")
+        elif getattr(loader, "skip_batches", 0):
+            leave_data_alone(worker, "the script skips batches itself")
+        elif base is None:
+            leave_data_alone(worker, "the Trainer's loader is not Accelerate's", is_fault=True)
+        elif is_dispatched and not ranks.leads:
+            leave_data_alone(worker, "rank 0 reads it")
+        elif worker._session.resume:
+            reader = self._reader = _interpose(loader, 1 if is_dispatched else ranks.size)
+            length = reader.loader.layout.length
+            name = f"Trainer {length} {args.train_batch_size} {args.seed} {args.data_seed}"
+            worker._read_with(reader, name)
+            self._check_accumulation(reader, loader, args.gradient_accumulation_steps)
 
     def count_batch(self) -> None:
-        self._batches += 1
+        if self._reader:
+            self._reader.use(self._reads)
 
-    def _place(self) -> Place:
-        if self._loader.end_of_dataloader:
-            return Place(self._data, self._epoch + 1, 0, 0)
-        return Place(self._data, self._epoch, self._batches, 0)
+    def _check_accumulation(self, reader: Reader[Any], loader: Any, steps: int) -> None:
+        """The Trainer steps an incomplete accumulation only at the end of a whole epoch."""
+        if not reader.used or reader.loader.layout.length is None:
+            return
+        if rest := (len(loader) - reader.used // self._reads) % steps:
+            logger.warning(
+                "the data does not continue exactly: the last %d batches of this epoch do not "
+                "fill an accumulation, so the Trainer adds them to the next epoch's first step",
+                rest,
+            )
+
+
+def _interpose(loader: Any, ranks: int) -> Reader[Any]:
+    """Makes Accelerate's loader draw its batches from a Reader, which draws them from its base."""
+    base = loader.base_dataloader
+    kind = getattr(type(base), "diloco_base", type(base))  # An earlier train() has been here.
+
+    def set_epoch(epoch: int) -> None:
+        loader.set_epoch(epoch)
+        inner = getattr(loader.batch_sampler, "batch_sampler", None)
+        if inner is not None and hasattr(inner, "set_epoch"):
+            inner.set_epoch(epoch)
+
+    reader: Reader[Any] = Reader(Loader(base, ranks), lambda: kind.__iter__(base), set_epoch)
+    members = {"__iter__": lambda _: iter(reader), "diloco_base": kind}
+    base.__class__ = type(kind.__name__, (kind,), members)
+    return reader
 
 
 def _follow_run(
@@ -126,7 +155,10 @@ def _follow_run(
     is_ratio = 0 < args.warmup_steps < 1 or bool(getattr(args, "warmup_ratio", None))
     factor = _Factor(worker, shape, state.max_steps, is_ratio)
     own.lr_lambdas = [factor.at_step()] * len(own.lr_lambdas)
-    own._last_lr = scheduler(optimizer, worker, decay=factor).get_last_lr()
+    follower = RunScheduler(
+        Optimizers(optimizer), worker, lambda: factor(worker.progress), is_shared=True
+    )
+    own._last_lr = follower.get_last_lr()
 
 
 class _Factor:

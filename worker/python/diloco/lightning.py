@@ -1,14 +1,17 @@
 """Joins a run from Lightning's Trainer."""
 
+import itertools
+import math
 import sys
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 import torch
 
-from ._callback import enter, leave
-from ._data import Epochs, Place
+from ._callback import enter, leave, leave_data_alone, log_metrics
+from ._data import Reader
 from ._errors import DilocoError
+from ._loader import Loader
 from ._scheduler import scheduler
 from ._worker import Worker
 
@@ -28,13 +31,21 @@ class DilocoCallback(Callback):
 
     Args:
         schedule: Keyword arguments of `diloco.scheduler`, which then sets the learning rates.
+        validation_metric: The name under which the module logs its validation loss.
     """
 
-    def __init__(self, *, schedule: Mapping[str, Any] | None = None, **options: Any) -> None:
+    def __init__(
+        self,
+        *,
+        schedule: Mapping[str, Any] | None = None,
+        validation_metric: str = "val_loss",
+        **options: Any,
+    ) -> None:
+        self._validation_metric = validation_metric
         self._schedule = schedule
         self._options = options
         self.worker: Worker | None = None
-        self._epoch = self._batches = self._skipped = 0
+        self._data: _Data | None = None
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
         if "DeepSpeed" in type(trainer.strategy).__name__:
@@ -49,13 +60,11 @@ class DilocoCallback(Callback):
         worker._reporter = self
         if self._schedule is not None:
             scheduler(trainer.optimizers, worker, **self._schedule)
-        self._resume_data(trainer, worker)
-
-    def on_train_epoch_start(self, trainer: Any, module: Any) -> None:
-        self._epoch, self._batches, self._skipped = self._epoch + 1, self._skipped, 0
+        self._data = _data_of(trainer, worker)
 
     def on_train_batch_start(self, trainer: Any, module: Any, batch: Any, index: int) -> None:
-        self._batches += 1
+        if self._data:
+            self._data.reader.use()
 
     def on_before_optimizer_step(self, trainer: Any, module: Any, optimizer: Any) -> None:
         # Lightning makes one step even if the run was already over. It must change nothing.
@@ -75,46 +84,120 @@ class DilocoCallback(Callback):
             trainer.should_stop = True
             trainer.fit_loop.min_epochs = trainer.fit_loop.epoch_loop.min_steps = None
 
-    def on_train_end(self, trainer: Any, module: Any) -> None:
+    def on_validation_end(self, trainer: Any, module: Any) -> None:
+        if self.worker and self.worker._session.running and not trainer.sanity_checking:
+            metrics = trainer.callback_metrics
+            if (loss := metrics.get(self._validation_metric)) is not None:
+                self.worker.log(validation_loss=loss)
+            log_metrics(self.worker, metrics)
+
+    def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
         if self.worker:
-            leave(self.worker, None, _LIMITS)
+            log_metrics(self.worker, trainer.callback_metrics)
+
+    def on_train_end(self, trainer: Any, module: Any) -> None:
+        self._leave(None)
 
     def on_exception(self, trainer: Any, module: Any, exception: BaseException) -> None:
         # Lightning raises this between two batches, so the steps are whole.
         drained = type(exception).__name__ == "SIGTERMException"
+        self._leave(None if drained else type(exception))
+
+    def _leave(self, failure: type[BaseException] | None) -> None:
+        if self._data:
+            self._data.remove()
+        self._data = None
         if self.worker:
-            leave(self.worker, None if drained else type(exception), _LIMITS)
-
-    def _resume_data(self, trainer: Any, worker: Worker) -> None:
-        self._epoch, self._batches, self._skipped = -1, 0, 0
-        loaders = trainer.fit_loop._combined_loader
-        # A Trainer that resumes from its own checkpoint keeps its own count.
-        if trainer.global_step or len(loaders.flattened) != 1:
-            return
-        data, length = f"Lightning {trainer.num_training_batches}", trainer.num_training_batches
-
-        def place() -> Place:
-            if self._batches >= length:
-                return Place(data, self._epoch + 1, 0, 0)
-            return Place(data, self._epoch, self._batches, 0)
-
-        worker._place = place
-        if saved := worker._place_in(data):
-            self._epoch, self._skipped = saved.epoch - 1, saved.batches
-            loaders.flattened = [_Resumed(loaders.flattened[0], saved)]
-            iter(trainer.fit_loop._data_fetcher)
+            leave(self.worker, failure, _LIMITS)
 
 
-class _Resumed:
-    """A loader whose first epoch begins at a place."""
+def _data_of(trainer: Any, worker: Worker) -> "_Data | None":
+    if trainer.global_step:
+        leave_data_alone(worker, "the Trainer resumes from its own checkpoint")
+    elif len(trainer.fit_loop._combined_loader.flattened) != 1:
+        leave_data_alone(worker, "there are several training loaders", is_fault=True)
+    elif trainer.reload_dataloaders_every_n_epochs:
+        leave_data_alone(worker, "the Trainer reloads its loaders", is_fault=True)
+    elif not hasattr(trainer.fit_loop._data_fetcher, "batches"):
+        leave_data_alone(worker, "training_step reads from dataloader_iter", is_fault=True)
+    elif worker._session.resume:
+        return _Data(trainer, worker)
+    return None
 
-    def __init__(self, loader: Any, place: Place) -> None:
+
+class _Data:
+    """Puts a Reader between Lightning's fetcher and its one training loader."""
+
+    def __init__(self, trainer: Any, worker: Worker) -> None:
+        self._combined, fetcher = trainer.fit_loop._combined_loader, trainer.fit_loop._data_fetcher
+        (self._loader,) = self._combined.flattened
+        # Lightning has made the first iterator, and has read from it if it has no length.
+        ahead = self._prefetched(fetcher)
+        self._first = [itertools.chain(ahead, self._combined._iterator.iterators[0])]
+        loader = Loader(self._loader, worker._session.ranks.size)
+        self.reader: Reader[Any] = Reader(loader, self._iterate, self._set_epoch)
+        self.reader.has_begun_unseen = bool(ahead or loader.layout.processes)
+        if math.isfinite(trainer.num_training_batches):
+            self.reader.limit = trainer.num_training_batches
+        worker._read_with(self.reader, f"Lightning {trainer.num_training_batches}")
+        # The public setter would also replace trainer.train_dataloader.
+        kind = _SizedEpochs if fetcher.length is not None else _Epochs
+        self._combined._flattened = [kind(self._loader, self.reader)]
+        iter(fetcher)
+        if self.reader.used:
+            _count_as_done(trainer.fit_loop.epoch_loop, self.reader.used)
+
+    def remove(self) -> None:
+        self._combined._flattened = [self._loader]
+
+    def _prefetched(self, fetcher: Any) -> list[Any]:
+        """The fetcher keeps each batch in the structure that the loader was given in."""
+        return [self._combined._spec.flatten_up_to(batch)[0] for batch, *_ in fetcher.batches]
+
+    def _iterate(self) -> Iterator[Any]:
+        return self._first.pop() if self._first else iter(self._loader)
+
+    def _set_epoch(self, epoch: int) -> None:
+        """Reaches the same samplers as Lightning does."""
+        for owner in (self._loader, getattr(self._loader, "batch_sampler", None)):
+            if set_epoch := getattr(getattr(owner, "sampler", None), "set_epoch", None):
+                set_epoch(epoch)
+
+
+class _Epochs:
+    """Stands in for the loader, whose other attributes Lightning still finds."""
+
+    def __init__(self, loader: Any, reader: Reader[Any]) -> None:
         self._loader = loader
-        self._epochs: Epochs[Any] = Epochs(loader)
-        self._epochs.seek(place)
+        self._reader = reader
+        # Lightning looks for these two without __getattr__ when it writes a checkpoint.
+        for name in ("state_dict", "load_state_dict"):
+            if hasattr(loader, name):
+                setattr(self, name, getattr(loader, name))
 
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        return getattr(self._loader, name)
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(self._reader)
+
+
+class _SizedEpochs(_Epochs):
     def __len__(self) -> int:
         return len(self._loader)
 
-    def __iter__(self) -> Iterator[Any]:
-        return iter(self._epochs)
+
+def _count_as_done(loop: Any, batches: int) -> None:
+    """Lightning's count of an epoch's batches decides when it validates and ends an accumulation.
+
+    The loop resets that count after the last hook before the epoch, so this follows the reset.
+    """
+
+    def reset() -> None:
+        del loop.reset
+        loop.reset()
+        loop.batch_progress.increment_by(batches)
+
+    loop.reset = reset

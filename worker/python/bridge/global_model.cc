@@ -1,0 +1,77 @@
+#include "worker/python/bridge/global_model.h"
+
+#include <cmath>
+#include <functional>
+#include <utility>
+#include <vector>
+
+#include "common/base/ids.h"
+#include "common/base/logging.h"
+#include "common/base/status_macros.h"
+#include "common/protocol/own_evaluation.h"
+
+namespace diloco {
+namespace {
+
+// JSON has no NaN, so Python sends null instead.
+double NumberOrNan(const nlohmann::json& value) {
+  return value.is_null() ? std::nan("") : value.get<double>();
+}
+
+// Passes on what the loop has logged. A lost figure never stops training.
+void ForwardFigures(AgentSession& session, const nlohmann::json& reply) {
+  if (const auto metrics = reply.find("metrics"); metrics != reply.end()) {
+    for (const auto& [name, value] : metrics->items()) {
+      session.progress.metrics[name] = NumberOrNan(value);
+    }
+  }
+  const auto validation = reply.find("validation");
+  if (validation == reply.end() || session.link->away()) return;
+  const auto version = validation->at("version").get<uint64_t>();
+  const absl::Status status = session.options.port->ReportEval(
+      version, kOwnSlice, NumberOrNan(validation->at("loss_sum")),
+      validation->at("tokens").get<uint64_t>());
+  if (!status.ok()) {
+    DILOCO_LOG(INFO) << "the validation loss was not recorded version="
+                     << version << " error=\"" << status.message() << "\"";
+  }
+}
+
+}  // namespace
+
+absl::Status GlobalModel::Announce(AgentSession& session, uint64_t position,
+                                   bool finished) {
+  const uint64_t version = ThetaVersion(session.local);
+  const std::string& lineage = session.joined.fencing.lineage;
+  if (!finished && version == version_ && lineage == lineage_) {
+    return absl::OkStatus();
+  }
+  version_ = version;
+  lineage_ = lineage;
+  client_.forward_figures = std::bind_front(ForwardFigures, std::ref(session));
+  RETURN_IF_ERROR(client_.link.Send({{"op", "version"},
+                                     {"version", version},
+                                     {"lineage", ToHex(lineage)},
+                                     {"position", position},
+                                     {"finished", finished}}));
+  ASSIGN_OR_RETURN(const nlohmann::json reply, client_.link.Receive());
+  return reply.value("show", false) ? Show(session) : absl::OkStatus();
+}
+
+absl::Status GlobalModel::Show(AgentSession& session) {
+  Trainer& trainer = *session.trainer;
+  std::vector<float> local(session.layout.elements);
+  for (uint32_t i = 0; i < session.layout.fragments.size(); ++i) {
+    const auto& fragment = session.layout.fragments[i];
+    RETURN_IF_ERROR(trainer.ReadLocal(
+        i, absl::MakeSpan(local).subspan(fragment.first, fragment.elements)));
+    RETURN_IF_ERROR(trainer.Rewind(i));
+  }
+  session.Report("evaluating");
+  RETURN_IF_ERROR(client_.link.Send({{"op", "show"}}));
+  ASSIGN_OR_RETURN(const nlohmann::json reply, client_.link.Receive());
+  ForwardFigures(session, reply);
+  return trainer.ImportState(kLocalBuffer, std::move(local));
+}
+
+}  // namespace diloco

@@ -5,6 +5,7 @@
 
 #include "coordinator/core/pace.h"
 #include "coordinator/core/round_policy.h"
+#include "coordinator/core/stuck_workers.h"
 
 namespace diloco {
 
@@ -26,6 +27,7 @@ double StepShare(const State& state, const Soft& soft, const OpenRound& open,
   double absent = 0;
   for (const auto& names : {WaitedFor(state, open), LateWorkers(state, open)}) {
     for (const std::string& name : names) {
+      if (IsStuck(soft, name)) continue;
       // A straggler counts only with what it trains meanwhile.
       const Pace pace = PaceOf(soft, name);
       absent += pace.measured() && interval_seconds > 0

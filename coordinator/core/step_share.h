@@ -12,7 +12,7 @@ namespace diloco {
 
 // Returns the members' share of the steps that all leased workers take in an
 // interval. It is exactly 1 if no active worker is missing: one that has left,
-// is lost or whose update was rejected does not count.
+// is lost or stuck, or whose update was rejected does not count.
 double StepShare(const State& state, const Soft& soft, const OpenRound& open,
                  const std::vector<RoundMember>& members);
 

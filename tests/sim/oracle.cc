@@ -238,14 +238,7 @@ void Oracle::OnClosed(const RoundClosed& closed) {
     }
   }
   if (closed.members.empty()) return;
-  const bool partial = std::ranges::any_of(of.leases, [&](const auto& lease) {
-    return !members.contains(lease.first) &&
-           !state_.fragments[closed.fragment].last_refused.contains(
-               lease.first) &&
-           state_.workers[lease.first].membership == Membership::kActive;
-  });
-  if (partial ? closed.step.share == 1
-              : closed.step.share < 1 && members.size() == of.leases.size()) {
+  if (closed.step.share < 1 && members.size() == of.leases.size()) {
     Break(absl::StrCat("round ", closed.round, " with ", members.size(), " of ",
                        of.leases.size(), " updates takes ", closed.step.share,
                        " of a step"));

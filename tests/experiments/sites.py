@@ -45,7 +45,7 @@ class Trial:
     quorum: str = "all"
     sites: str = "equal"
     seed: int = 1
-    rounds: int = 40
+    rounds: int = 30
     sync: tuple[tuple[str, Any], ...] = ()  # These are further keys of that section.
 
     @property
@@ -80,8 +80,10 @@ class Outcome:
     log: str
 
 
-def prepare(data: Path) -> None:
+def prepare(data: Path, own_text: bool = False) -> None:
     """Deals the King James Bible's verses as bytes, and pretrains the model.
+
+    With `own_text`, every fourth shard and validation verse is in capitals.
 
     From random weights, momentum 0.9 makes the loss differ by more between seeds than sites do.
     """
@@ -89,7 +91,12 @@ def prepare(data: Path) -> None:
     random.Random(0).shuffle(verses)
     texts = {f"train-{n:02}": b"".join(verses[400 + n :: SHARDS + 1]) for n in range(SHARDS)}
     texts["pretrain"] = b"".join(verses[400 + SHARDS :: SHARDS + 1])
-    texts["valid"] = b"".join(verses[:400])
+    for number in range(3, SHARDS, 4) if own_text else ():
+        texts[f"train-{number:02}"] = texts[f"train-{number:02}"].upper()
+    texts["valid"] = b"".join(
+        verse.upper() if own_text and number % 4 == 3 else verse
+        for number, verse in enumerate(verses[:400])
+    )
     for name, text in texts.items():
         (data / f"{name}.bin").write_bytes(struct.pack(f"<{len(text)}H", *text))
     flags = {"data": data / "pretrain.bin", "out": data / "model", "device": "cpu", "threads": 1}
@@ -146,12 +153,13 @@ def main() -> int:
     parser.add_argument("--sites", nargs="+", default=SITES, choices=SITES)
     parser.add_argument("--seeds", nargs="+", type=int, default=[1])
     parser.add_argument("--by-speed", action="store_true", help="set sync.steps: by_speed")
+    parser.add_argument("--own-text", action="store_true", help="give slow sites another text")
     arguments = parser.parse_args()
     sync = (("steps", "by_speed"),) if arguments.by_speed else ()
     worst = 0.0
     with tempfile.TemporaryDirectory() as scratch:
         data = Path(scratch)
-        prepare(data)
+        prepare(data, arguments.own_text)
         print("A cell has the change in loss, the time over the ideal, and the full rounds.\n")
         print("| Preset | Workers | Loss if equal | Quorum |", " | ".join(arguments.sites), "|")
         print("|---" * (4 + len(arguments.sites)) + "|")

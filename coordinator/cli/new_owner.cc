@@ -36,13 +36,26 @@ bool GiveTree(int parent, const char* name, const struct stat& owner) {
 }  // namespace
 
 NewOwner::NewOwner(std::string dir) : dir_(std::move(dir)) {
-  std::string at = dir_;
-  while (stat(at.c_str(), &owner_) != 0 && DirName(at) != at) at = DirName(at);
+  for (std::string at = dir_; parent_ < 0; at = DirName(at)) {
+    // A slash at the end would make the kernel follow a link.
+    while (at.size() > 1 && at.back() == '/') at.pop_back();
+    if (DirName(at) == at) return;
+    name_ = at.substr(at.rfind('/') + 1);
+    const std::string above = DirName(at);
+    parent_ = open(above.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (parent_ < 0 && errno != ENOENT) return;
+  }
+  if (fstatat(parent_, name_.c_str(), &owner_, AT_SYMLINK_NOFOLLOW) != 0)
+    fstat(parent_, &owner_);
+}
+
+NewOwner::~NewOwner() {
+  if (parent_ >= 0) close(parent_);
 }
 
 absl::Status NewOwner::Apply() const {
   if (geteuid() != 0 || owner_.st_uid == 0 ||
-      GiveTree(AT_FDCWD, dir_.c_str(), owner_)) {
+      GiveTree(parent_, name_.c_str(), owner_)) {
     return absl::OkStatus();
   }
   return absl::ErrnoToStatus(

@@ -75,9 +75,9 @@ absl::Status RunFork(const Invocation& invocation) {
       Fork(FileSystem::Posix(), source->dir(), version, target, RandomBytes(16),
            source->store() == nullptr ? nullptr
                                       : source->store()->bucket.get()));
-  RETURN_IF_ERROR(owner.Apply());
   RETURN_IF_ERROR(SaveRunInputs(FileSystem::Posix(), config));
   if (store != nullptr) RETURN_IF_ERROR(store->SaveFiles());
+  RETURN_IF_ERROR(owner.Apply());
   if (invocation.json) {
     nlohmann::ordered_json json;
     json["state"] = target.state_dir;

@@ -24,15 +24,21 @@ class ServiceManager(unittest.TestCase):
             self.assertEqual(cluster.ctl("invite", "a").returncode, 0)
 
     @unittest.skipUnless(os.geteuid() == 0, "only root can give files away")
-    def test_a_restore_as_root_belongs_to_the_owner_of_its_directory(self):
+    def test_a_restore_or_fork_as_root_belongs_to_the_owner_of_its_directory(self):
         with SecureCluster() as cluster:
             cluster.start_coordinator().terminate()
             home = Path(cluster.path("home"))
             home.mkdir()
             os.chown(home, NOBODY, NOBODY)
+            # A fork also copies its inputs, such as this shard, into the state.
+            shard = Path(harness.data_dir(), "valid.bin")
+            change = {"state": {"dir": "home/forked"}, "eval": {"shard": shard, "every": "1 round"}}
+            fork = Path(cluster.path("fork.yaml"))
+            fork.write_text(harness.yaml(harness.merged(cluster.settings, change)))
             for command in (
                 ["backup", cluster.path("state"), "--out", cluster.path("copy")],
-                ["restore", cluster.path("copy"), "--out", home / "state"],
+                ["restore", cluster.path("copy"), "--out", f"{home}/state/"],
+                ["fork", cluster.path("state"), "--at=0", f"--config={fork}"],
             ):
                 done = harness.run([harness.CTL, *command])
                 self.assertEqual(done.returncode, 0, done.stderr)

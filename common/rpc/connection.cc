@@ -167,8 +167,14 @@ class Attempt {
                "DNS resolution failed for ", name_, ": ",
                known.looking ? "no name server answers" : known.error)});
     }
-    if (ProxyInUse().has_value() && !failures_.empty())
+    if (ProxyInUse().has_value() && !failures_.empty()) {
+      // An address of the proxy that answered says more than one that did not.
+      for (const auto& [address, failure] : failures_) {
+        if (absl::StrContains(failure.error_message(), "HTTP proxy returned"))
+          return FromGrpcStatus(failure);
+      }
       return FromGrpcStatus(failures_.begin()->second);
+    }
     std::vector<std::string> outcomes;
     for (const std::string& address : known.list) {
       const auto failure = failures_.find(address);

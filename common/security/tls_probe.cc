@@ -12,6 +12,7 @@
 #include <cstring>
 #include <thread>
 
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_join.h"
 #include "common/base/clock.h"
@@ -193,7 +194,16 @@ absl::StatusOr<std::vector<std::string>> FetchServerChain(
     outcomes.push_back(absl::StrCat(report.address, " (",
                                     report.chain.status().message(), ")"));
   }
-  if (ProxyInUse().has_value()) return reports[0].chain;
+  if (ProxyInUse().has_value()) {
+    // An address of the proxy that answered says more than one that did not.
+    for (const AddressReport& report : reports) {
+      if (!absl::StrContains(report.chain.status().message(),
+                             "cannot be reached")) {
+        return report.chain;
+      }
+    }
+    return reports[0].chain;
+  }
   return WithProxyNote(absl::UnavailableError("failed to connect to " +
                                               absl::StrJoin(outcomes, ", ")));
 }

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <deque>
+#include <functional>
 #include <memory>
 #include <utility>
 #include <vector>
@@ -119,8 +120,13 @@ class Downloader {
   // Appends what comes until the file is whole or a stream fails.
   absl::Status Receive() {
     RETURN_IF_ERROR(connections_->Connect(cancel_).status());
+    // On a slow link, one chunk may take longer than kLimitInDoubt and delay a
+    // heartbeat in every pass. So a fruitless pass is followed by a patient
+    // one.
+    std::function<bool()> doubted;
+    if (!fruitless_) doubted = connections_->DoubtedFromNow();
     TransferWatch watch(options_.progress_limit, options_.clock, cancel_,
-                        connections_->DoubtedFromNow());
+                        std::move(doubted));
     std::deque<Range> ranges;
     const uint64_t start = have_;
     uint64_t asked = have_;
@@ -151,6 +157,7 @@ class Downloader {
     }
     watch.End();
     ranges.clear();
+    fruitless_ = watch.stalled() && have_ == start;
     if (watch.stalled()) {
       return absl::DeadlineExceededError(
           absl::StrCat("no progress at ", have_, " of ", bytes_, " bytes"));
@@ -272,6 +279,8 @@ class Downloader {
   uint64_t have_ = 0;
   bool broken_ = false;  // Our own disk failed.
   int misfits_ = 0;      // Streams that did not have the expected bytes.
+  // The last pass stalled before its first chunk.
+  bool fruitless_ = false;
 };
 
 }  // namespace

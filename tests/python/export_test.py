@@ -11,7 +11,7 @@ import torch
 from examples_test import tiny_llama
 from peft import LoraConfig, PeftModel, get_peft_model
 from support import Net, Run, adam, data, diloco, harness, load_file, step
-from transformers import AutoModelForCausalLM, AutoTokenizer
+from transformers import AutoModelForCausalLM, AutoTokenizer, ResNetConfig, ResNetModel
 
 IDS = torch.arange(8).view(1, -1)
 
@@ -92,6 +92,13 @@ class Exports(unittest.TestCase):
             self.assertRegex(line, f"from_pretrained will not load.*{words}")
         self.cluster.export()
         self.assertNotIn("config.json", os.listdir(self.out))
+
+    def test_an_export_has_no_initial_values_of_local_statistics(self):
+        model = ResNetModel(ResNetConfig(embedding_size=4, hidden_sizes=[4], depths=[1]))
+        with self.assertLogs("diloco", "WARNING") as logs:
+            self.start(model, exclude="*.running_*")
+        self.assertRegex(logs.output[0], "from_pretrained will not load.*running_mean")
+        self.assertEqual([name for name in self.cluster.export() if "running" in name], [])
 
     def test_adapters_load_as_those_of_save_pretrained(self):
         def base(tokens=0, tie=False):

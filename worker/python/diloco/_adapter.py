@@ -44,7 +44,7 @@ def adapter_files(model: Any, selection: Selection) -> tuple[dict[str, str], lis
     frozen = []
     for key, values in saved.items():
         slot = _source(key, values, slots)
-        if id(slot.held) in selection.excluded_ids and slot.held.requires_grad:
+        if id(slot.held) in selection.excluded_ids:
             raise NotExportableError(f"exclude= keeps {slot.name} of the adapter out of the run")
         if identity(slot.held) not in owners:
             if not has_values(slot.held) or slot.held.is_complex():

@@ -58,8 +58,9 @@ def pretrained_files(selection: Selection, tokenizer: Any) -> tuple[dict[str, st
 def _model_files(model: Any, selection: Selection) -> tuple[dict[str, str], list[Slot]]:
     if getattr(model, "is_quantized", False):
         raise NotExportableError("the model is quantised")
-    if local := [slot for slot in selection.excluded if slot.held.requires_grad]:
-        raise NotExportableError(f"exclude= keeps {listed(local)} out of the run")
+    # Each site has its own values of these, even if they are not trainable.
+    if selection.excluded:
+        raise NotExportableError(f"exclude= keeps {listed(selection.excluded)} out of the run")
     config = copy.deepcopy(model.config)
     config.architectures = [type(model).__name__.removeprefix("FSDP")]
     # Its attribute was torch_dtype until transformers 4.56.
@@ -69,7 +70,7 @@ def _model_files(model: Any, selection: Selection) -> tuple[dict[str, str], list
         files["generation_config.json"] = generation.to_json_string()
     unsaved = model._keys_to_ignore_on_save or ()
     frozen: dict[Hashable, Slot] = {}
-    for slot in selection.frozen + selection.excluded:
+    for slot in selection.frozen:
         if slot.name not in unsaved and has_values(slot.held) and slot.held.numel():
             frozen.setdefault(identity(slot.held), slot)
     return files, list(frozen.values())

@@ -117,6 +117,19 @@ class GlobalModel(unittest.TestCase):
             wanted = model(next(data(9))).item() + 0.5
             self.assertAlmostEqual(run.status()["eval"]["loss"], wanted, places=5)
 
+    def test_a_hook_that_fails_on_the_leader_ends_every_rank(self):
+        def rank_main(_, rank):
+            def hook(sync):
+                if rank == 0:
+                    raise diloco.DilocoError("the export has failed")
+
+            with self.assertRaises(RuntimeError if rank else diloco.DilocoError):
+                train(Net(), hook, coordinator=run.address, scratch=run.path("a"))
+
+        with Run(Net(), rounds=2) as run:
+            run.fork_ranks(rank_main, 0, 2)
+            run.join_forks()
+
     def test_bad_input_and_a_failing_worker_are_named(self):
         model = Net()
         worker = diloco.Worker(model, adam(model))

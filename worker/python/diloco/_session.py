@@ -70,6 +70,7 @@ class Session:
         self._reached = 0  # The position after the last step.
         self._was_saved = False  # In this exchange.
         self._hooks: Callable[[], None] | None = None
+        self._is_showing = False  # It stays set if a hook raises.
         self._batch_tokens = 0
         self._warned_of_tokens = False
 
@@ -245,8 +246,10 @@ class Session:
         try:
             request = self._serve_transfers(ranks, message)
         except DilocoError as error:
-            ranks.order(Order.FAIL)
-            ranks.collect(str(error))
+            # The followers take no orders during a hook, so they learn of it when the group closes.
+            if not self._is_showing:
+                ranks.order(Order.FAIL)
+                ranks.collect(str(error))
             raise
         if request["op"] == "step":
             self._batch_tokens = request["tokens"]
@@ -326,7 +329,9 @@ class Session:
 
     def _show(self, ranks: Ranks) -> Message:
         if self._hooks:
+            self._is_showing = True
             self._hooks()
+            self._is_showing = False
         return self.figures.take_message(self.version, *ranks.sum(self.figures.take_validation()))
 
     def _start_bridge(self) -> Bridge:

@@ -117,6 +117,14 @@ class State(unittest.TestCase):
                 with self.assertNoLogs("diloco", "WARNING"):
                     self.assertEqual(site(other.address, None)[2], ROWS[:32].tolist())
 
+    def test_the_state_outlives_a_rollback_of_the_finished_run(self):
+        with Run(Net(), rounds=2) as run:
+            before = start(run, None)[1]
+            run.coordinator.kill()
+            run.must("rollback", run.path("state"), "--to", "1")
+            run.start_coordinator()
+            torch.testing.assert_close(start(run, 0)[1], before, rtol=0, atol=0)
+
     def test_what_is_missing_or_old_is_reported(self):
         with Run(Net()) as run:
             saved, copy = run.path("site-0", "python"), run.path("copy")

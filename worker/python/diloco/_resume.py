@@ -26,6 +26,7 @@ Parts = bool | Literal["state", "data"]
 _SMALL_BYTES = 1 << 20  # So little is saved at every sync.
 _BYTES_PER_SECOND = 200e6  # Until a save has been timed.
 _PAUSE_FACTOR = 50  # Saving takes at most 2% of the time.
+_RUN_DIGITS = 12  # A rollback or a restore keeps this much of the lineage.
 _OPTIMIZER, _LOCAL, _DATA = "the optimiser's state", "local tensors", "the place in the data"
 
 
@@ -68,7 +69,7 @@ class Resume:
         is_foreign = False
         with self._reported("read"):
             path = self._finished_path
-            is_foreign = path.exists() and path.read_text() != lineage
+            is_foreign = path.exists() and path.read_text()[:_RUN_DIGITS] != lineage[:_RUN_DIGITS]
         if any(self._ranks.collect(position == 0 or is_foreign)):
             shutil.rmtree(self._directory, ignore_errors=True)
             self._ranks.collect(None)  # No rank writes before all have finished deleting.

@@ -232,7 +232,7 @@ void AddSync(FieldTable& table, RunConfig* config) {
            [sync] { return sync->quorum == 0 && sync->quorum_share == 0; },
            [sync] { sync->quorum = sync->quorum_share = 0; }),
        .doc = "Number or percentage of updates that closes a round early, "
-              "after the grace period.",
+              "after the grace period and a last call to slower workers.",
        .change = boundary});
   table.Add(
       {.path = "sync.grace",

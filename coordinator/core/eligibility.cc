@@ -365,7 +365,8 @@ RoundPlan PlanOfSteps(const Policy& policy, const State& state,
         shares.Of(name), StepsHeld(state, soft, fragment, name), carried > 0,
         // One miss is an accident. After more, its update may need the whole
         // round to arrive.
-        FitsLeases(policy) && carried <= steps * policy.batch_tokens});
+        FitsLeases(policy) &&
+            carried < 2 * uint64_t{shares.Of(name)} * policy.batch_tokens});
     if (worker.pace.measured()) {
       finishes.push_back(worker.pace.Finish(worker.steps));
       measured.push_back(std::max(finishes.back(),

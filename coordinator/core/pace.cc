@@ -106,6 +106,11 @@ Shares::Shares(const Policy& policy, const Soft& soft,
     // ever further ahead. It gets a step too many, which the last call ends.
     fitted_[name] = policy.exact ? StepsUntil(finish, pace, steps)
                                  : StepsThatFit(finish, pace, steps - 1) + 1;
+    // Workers of release 0.3.0 time no first step, and would never recover from
+    // one slow measurement.
+    if (!policy.steps_by_speed) {
+      fitted_[name] = std::max(fitted_[name], std::min(2U, steps));
+    }
   }
 }
 

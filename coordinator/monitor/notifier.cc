@@ -16,16 +16,23 @@ constexpr absl::Duration kLongestRetry = absl::Minutes(5);
 constexpr size_t kMostFindingsInText = 5;
 constexpr char kHealthy[] = "healthy";
 
+// Waiting costs time, but the run is sound.
+bool IsAlarming(const HealthFinding& finding) {
+  return finding.kind != HealthFinding::kWaiting;
+}
+
 std::string StateOf(const StatusReport& status) {
   if (status.phase == RunPhase::kFinished) return "finished";
   if (status.phase == RunPhase::kPaused) return "paused";
-  return status.health.empty() ? kHealthy : "unhealthy";
+  return std::ranges::any_of(status.health, IsAlarming) ? "unhealthy"
+                                                        : kHealthy;
 }
 
 // Leaves out the figures, which change with every round.
 std::string NewsOf(const StatusReport& status) {
   std::string news = StateOf(status);
   for (const HealthFinding& finding : status.health) {
+    if (!IsAlarming(finding)) continue;
     absl::StrAppend(&news, " ", HealthFinding::kNames[finding.kind],
                     finding.worker);
   }

@@ -198,6 +198,10 @@ std::vector<HealthFinding> StatusBoard::Findings() const {
        waiting_.finding()});
   findings.insert(findings.end(), stuck_.findings().begin(),
                   stuck_.findings().end());
+  // The first finding is the headline.
+  std::ranges::stable_partition(findings, [](const HealthFinding& finding) {
+    return finding.kind != HealthFinding::kWaiting;
+  });
   return findings;
 }
 

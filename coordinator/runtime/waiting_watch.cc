@@ -16,7 +16,7 @@ constexpr double kClearBelow = 0.15;
 const char* Remedy(const Policy& policy) {
   if (policy.exact && !policy.steps_by_speed) {
     return "Run dilococtl set sync.steps by_speed, so that slower workers take "
-           "fewer steps";
+           "fewer steps; their data then weighs less";
   }
   if (!HasQuorum(policy)) {
     return "Run dilococtl set sync.quorum 1, so that rounds do not wait for a "

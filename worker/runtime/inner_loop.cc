@@ -144,8 +144,9 @@ absl::Status InnerSteps::TrainStep(const RunView& view) {
   s_.progress.train_seconds += seconds;
   const uint32_t at_work = s_.FragmentAtWork();
   const Window& window = s_.local.fragments[at_work].window;
-  // A window's first step warms caches and is left out of the rate.
-  if (window.steps_done > 1) {
+  // A window's first step warms caches and is left out of the rate, unless the
+  // lease has no other.
+  if (window.steps_done > 1 || leased == 1) {
     window_seconds_ += seconds;
     ++window_timed_;
     // Leases follow this rate, which a few steps would make too noisy.

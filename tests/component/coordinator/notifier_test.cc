@@ -24,6 +24,8 @@ struct NotifierCase {
 
 TEST_CASE_METHOD(NotifierCase, "only news is posted, and once a minute") {
   CHECK(At(0) == 0);
+  status.health = {{HealthFinding::kWaiting, "", "workers wait"}};
+  CHECK(At(0) == 0);
   status.health = {{HealthFinding::kOddWorker, "w", "<!channel> \xff"}};
   REQUIRE(At(1) == 1);
   CHECK(posts[0]["state"] == "unhealthy");

@@ -41,7 +41,7 @@ TEST_CASE("waiting for slower workers is a finding until it ends") {
   CHECK(run.After(1, 7, 1) ==
         "workers wait for slower ones, such as slow, 30% of the time. Run "
         "dilococtl set sync.steps by_speed, so that slower workers take fewer "
-        "steps");
+        "steps; their data then weighs less");
   run.policy.steps_by_speed = true;
   CHECK(absl::StrContains(run.After(4, 4.5, 1), "sync.quorum 1"));
   CHECK(run.After(4, 1, 1).empty());

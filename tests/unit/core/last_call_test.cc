@@ -96,6 +96,10 @@ TEST_CASE("under a quorum, slower workers get the steps that fit") {
   CHECK(steps(SitesRun(sites, false, 0)) == Steps{20, 17, 11, 6});
 }
 
+TEST_CASE("a fitted lease has two steps, so that its worker is timed again") {
+  CHECK(SitesRun({{"a", 1}, {"b", 30}}).StepsOf("b") == 2);
+}
+
 TEST_CASE("where merges slip, the first update brings the last call") {
   SitesRun run({{"a", 1}, {"b", 1.25}}, /*exact=*/false, /*quorum=*/0);
   run.Deliver("a");
@@ -116,7 +120,7 @@ TEST_CASE("only a whole interval starts the grace") {
 }
 
 TEST_CASE("a worker that keeps missing rounds is neither called nor a quorum") {
-  SitesRun run({{"a", 1}, {"b", 1}});
+  SitesRun run({{"a", 1}, {"b", GENERATE(1, 4)}});
   for (int miss = 0; miss < 2; ++miss) {
     run.Deliver("a");
     run.Wait(8);

@@ -34,7 +34,8 @@ class _Layer:
     def weights(self) -> Iterator[torch.Tensor]:
         # Pruning and parametrisations keep the weight under another name.
         shapes = (self.outputs, self.inputs), (self.inputs, self.outputs)
-        return (weight for weight in self.module.parameters() if weight.shape in shapes)
+        known = (each for each in self.module.parameters() if not nn.parameter.is_lazy(each))
+        return (weight for weight in known if weight.shape in shapes)
 
 
 def hidden_weights(selection: Selection) -> set[Hashable]:

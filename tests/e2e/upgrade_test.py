@@ -45,6 +45,11 @@ class Upgrade(unittest.TestCase):
     def test_a_store_run_on_a_new_machine(self):
         self.resume(RUNS / "134b5c9/store")
 
+    def test_partial_steps_and_last_calls_replay(self):
+        done = harness.run([harness.CTL, "verify", RUNS.parent / "partial_rounds/state"])
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+        self.assertIn("up to 7 again gives the published digests", done.stdout)
+
     def resume(self, source, same_loss=True):
         """Returns the journal's records of closed rounds."""
         expected = json.loads((source / "expected.json").read_text())

@@ -230,7 +230,16 @@ absl::Status EvolveRound(State& state, const UpdateCommitted& fact) {
   fragment->open->committed[fact.worker] = {fact, state.revision + 1};
   uint64_t& data_end = state.workers[fact.worker].data_end;
   data_end = std::max(data_end, fact.value.data_end);
-  BeginWindowData(fragment->windows[fact.worker], fact.value.data_end);
+  WindowState& window = fragment->windows[fact.worker];
+  BeginWindowData(window, fact.value.data_end);
+  // A worker that leaves early has not crossed the rest of its lease, and must
+  // not skip that part of the schedule when it returns. Windows that a merge
+  // has shortened are longer than this.
+  const Lease& lease = fragment->open->leases.at(fact.worker);
+  if (2 * uint64_t{fact.value.steps} < lease.steps) {
+    window.progress_reached =
+        lease.progress + fact.value.steps * lease.progress_step;
+  }
   return absl::OkStatus();
 }
 

@@ -456,6 +456,11 @@ std::optional<Leaving> Agent::LookWhetherToLeave(
   if (s_.link->away() || left <= absl::ZeroDuration()) return std::nullopt;
   if (!view.has_value() || view->leases.empty()) return Leaving::kWithSteps;
   if (!s_.options.may_step()) return Leaving::kWithSteps;
+  // Staggered windows never end together. The steps until the last one ends
+  // would be overwritten in the fragments that were submitted before.
+  if (s_.layout.fragments.size() > 1 && !s_.Pipelined()) {
+    return Leaving::kWithSteps;
+  }
   // The windows are trained side by side and handed in one after the other.
   uint32_t to_go = 0;
   const ViewInput seen = ToInput(*view, Leaving::kNo);

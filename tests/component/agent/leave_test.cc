@@ -2,6 +2,7 @@
 
 #include <future>
 
+#include "common/model/fragments.h"
 #include "tests/component/agent/agent_run.h"
 
 namespace diloco {
@@ -124,6 +125,26 @@ TEST_CASE("C5.4 a worker whose window fits in drain_timeout finishes it") {
   REQUIRE(worker.status.ok());
   REQUIRE(worker.port.offers().size() == 2);
   CHECK(worker.port.offers()[1].steps == kSteps);
+}
+
+TEST_CASE("a stopped worker submits every step of staggered fragments") {
+  LongRounds fixture(1);
+  fixture.settings.fragments.pattern = FragmentPattern::kBalanced;
+  fixture.settings.fragments.count = 2;
+  fixture.layout =
+      *ModelLayout(fixture.settings.model, fixture.settings.fragments);
+  fixture.settings.layout_digest = fixture.layout.ComputeDigest();
+  fixture.StartCoordinator();
+  Worker worker(fixture, 0);
+  const StopAt stop(worker, kSteps + 3);
+  worker.Start();
+  worker.Join();
+  REQUIRE(worker.status.ok());
+  // Its checkpoint has no steps that the next merge would overwrite.
+  for (const HeldFragment& held : KeptBy(fixture, worker).local.fragments) {
+    CHECK(held.window.delivered);
+    CHECK(held.ahead.steps == 0);
+  }
 }
 
 TEST_CASE("C5.4 a drained worker hands in its steps and leaves") {

@@ -144,6 +144,15 @@ TEST_CASE("the quorum does not wait for a fastest worker that has left") {
   CHECK(run.folding());
 }
 
+TEST_CASE("an update of a few steps does not skip the rest of the schedule") {
+  SitesRun run({{"a", 1}}, true, 0);
+  UpdateValue early = run.Value("a", 200);
+  early.steps = 2;
+  run.Do(run.Verified("a", early));
+  run.Fold();
+  CHECK(run.open_round().leases.at("a").progress == Approx(0.002));
+}
+
 TEST_CASE("the step's share counts what the missing workers train meanwhile") {
   SitesRun run({{"a", 1}, {"b", 1}, {"c", 1}, {"slow", 10}}, true, 0);
   run.Deliver("a");

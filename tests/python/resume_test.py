@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import re
 import runpy
 import shutil
 import unittest
@@ -114,8 +115,26 @@ class State(unittest.TestCase):
                 r"num_batches_tracked.*\), the place in the data \(epoch 0, batch 4\)$",
             )
             with coordinator(1, run.path("second")) as other:
-                with self.assertNoLogs("diloco", "WARNING"):
+                with self.warns(r"blocks.3.bias \(exclude=\) keep the script's values.* moved to"):
                     self.assertEqual(site(other.address, None)[2], ROWS[:32].tolist())
+
+    def test_another_run_sets_local_tensors_aside_and_discards_any_other_state(self):
+        def trained(directory, **local):
+            settings = {"batch_tokens": TOKENS, "sync": {"interval": INTERVAL}, **local}
+            with diloco.Coordinator(
+                Net(), tokens=INTERVAL * TOKENS, directory=run.path(directory), **settings
+            ) as coordinator:
+                return start(run, None, coordinator=coordinator.address, **local)[0].state_dict()
+
+        with Run() as run:
+            trained("first")
+            with self.assertNoLogs("diloco", "WARNING"):
+                own = trained("second", exclude="blocks.3")
+            with self.assertLogs("diloco", "WARNING") as logs:
+                trained("third")
+            saved = torch.load(re.search(r'torch.load\("(.*?)"', logs.output[0])[1])["local"]
+        for name in ("blocks.3.weight", "blocks.3.bias"):
+            self.assertTrue(saved[name]["values"].equal(own[name]))
 
     def test_the_state_outlives_a_rollback_of_the_finished_run(self):
         with Run(Net(), rounds=2) as run:

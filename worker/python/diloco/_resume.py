@@ -4,6 +4,7 @@ import contextlib
 import os
 import shutil
 import time
+import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Literal
@@ -12,6 +13,7 @@ import torch
 
 from ._bridge import logger
 from ._data import Place, Reader
+from ._errors import DilocoError
 from ._local_state import LocalState
 from ._marks import FORMAT, Marks, load_saved
 from ._optimizer_state import OptimizerState
@@ -28,6 +30,14 @@ _BYTES_PER_SECOND = 200e6  # Until a save has been timed.
 _PAUSE_FACTOR = 50  # Saving takes at most 2% of the time.
 _RUN_DIGITS = 12  # A rollback or a restore keeps this much of the lineage.
 _OPTIMIZER, _LOCAL, _DATA = "the optimiser's state", "local tensors", "the place in the data"
+
+
+def _has_local_tensors(directory: Path) -> bool:
+    paths = [*directory.glob("state-*.pt"), *directory.glob("optimizer*.pt")]
+    try:
+        return any(torch.load(path, "cpu", weights_only=True, mmap=True)["local"] for path in paths)
+    except Exception:  # A file that this release cannot read may have some.
+        return True
 
 
 class Resume:
@@ -71,8 +81,7 @@ class Resume:
             path = self._finished_path
             is_foreign = path.exists() and path.read_text()[:_RUN_DIGITS] != lineage[:_RUN_DIGITS]
         if any(self._ranks.collect(position == 0 or is_foreign)):
-            shutil.rmtree(self._directory, ignore_errors=True)
-            self._ranks.collect(None)  # No rank writes before all have finished deleting.
+            self._clear()
         elif not finished:
             with self._reported("write"):
                 self._finished_path.unlink(missing_ok=True)
@@ -172,6 +181,39 @@ class Resume:
         if self._directory.exists():
             with self._reported("write"):
                 self._finished_path.write_text(lineage)
+
+    def _clear(self) -> None:
+        """Makes room for a new start. The run has no copy of local tensors, so they are kept."""
+        names = self._ranks.collect(_has_local_tensors(self._directory) and uuid.uuid4().hex[:8])
+        problem = ""
+        if name := next(filter(None, names), None):
+            problem = self._set_aside(self._directory.with_suffix(f".old-{name}"))
+        else:
+            shutil.rmtree(self._directory, ignore_errors=True)
+        # No rank writes before all have finished clearing.
+        if problem := max(self._ranks.collect(problem)):
+            raise DilocoError(problem)
+
+    def _set_aside(self, kept: Path) -> str:
+        """Returns what went wrong, if anything."""
+        try:
+            self._directory.rename(kept)
+        except FileNotFoundError:
+            return ""  # Another rank has moved it, or this machine has none.
+        except OSError as error:
+            return (
+                f"{self._directory} holds {_LOCAL} of an earlier start, and cannot be renamed "
+                f"({error}); move it away, or pass another scratch="
+            )
+        untrained = f", so {self._untrained()}" * bool(self._local.trainable)
+        self._warn(
+            f"the saved {_LOCAL} are from another run or an earlier start{untrained}. They have "
+            f"been moved to {kept}. To get them back, load the entry "
+            f'["local"][NAME]["values"] of torch.load("{kept / self._state_path.name}") into each '
+            "tensor before the `with` block; otherwise delete that directory",
+            on_every_rank=True,
+        )
+        return ""
 
     def _state(self, position: int) -> dict[str, Any]:
         return {

@@ -85,6 +85,21 @@ class GlobalModel(unittest.TestCase):
         self.assertEqual(versions[:2], [2, 4])
         assert_holds(models[0], models[1].state_dict())
 
+    def test_a_worker_that_starts_after_the_end_shows_each_hook_the_final_model_once(self):
+        def hook(sync):
+            seen.append((sync.version, sync.finished, sync.model.training))
+            assert_holds(sync.model, final)
+            sync.model.embed.weight.zero_()
+
+        seen = []
+        with Run(Net(), rounds=2) as run:
+            options = {"coordinator": run.address, "name": "a", "scratch": run.path("a")}
+            final = train(Net(), None, **options).state_dict()
+            assert_holds(train(Net(), hook, every=5, on_sync=hook, **options), final)
+            with diloco.Worker(model := Net(), adam(model), **options) as worker:
+                worker.on_sync(hook)
+        self.assertEqual(seen, [(2, True, False)] * 3)
+
     def test_a_rising_validation_loss_pauses_the_run(self):
         def hook(sync):
             sync.worker.log(validation_loss=[None, 2.0, 1.0, 1.6][sync.version])

@@ -79,7 +79,7 @@ class Session:
         with torch.inference_mode(False):
             selection = self._select(ranks)
             selection = self._introduce(ranks, selection)
-            self._joined = True
+            self._joined, self._synced = True, selection.synced
             self.flattened = tuple(self._flattener.names[ranks.collect(self._flattener.rule)[0]])
             if ranks.leads:
                 self._flattener.report()
@@ -118,6 +118,19 @@ class Session:
             )
         report = {"loss": loss if math.isfinite(loss) else None, "tokens": counted, "lr": lr}
         self._exchange(report | self.figures.take_message(self.version, *validation))
+
+    def show_final(self, hooks: Callable[[], None]) -> None:
+        """Runs hooks without the bridge, on a model that already holds the final version."""
+        with torch.inference_mode(False):
+            self._parameters.reshard()
+            kept = [local_part(slot.held).detach().to("cpu", copy=True) for slot in self._synced]
+            self._parameters.release()
+            hooks()
+            self._parameters.reshard()
+            for slot, values in zip(self._synced, kept, strict=True):
+                with torch.inference_mode(slot.held.is_inference()):
+                    local_part(slot.held).detach().copy_(values)
+            self._parameters.release()
 
     @property
     def ranks(self) -> Ranks:

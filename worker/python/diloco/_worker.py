@@ -126,6 +126,7 @@ class Worker:
         self._session = Session(self._options)
         self._session.hooks_for = self._hooks_for
         self._in_hook = False
+        self._caught_up: int | None = None  # Counts hooks if the run had ended on entering.
         self._thread = threading.get_ident()
         self._losses: list[float | torch.Tensor] = []
         self._tokens: list[int | torch.Tensor] = []
@@ -190,6 +191,9 @@ class Worker:
                 cleanup.enter_context(register(eager))
             self._session.join()
             self._announce_progress()
+            if self._session.finished:
+                self._caught_up = 0
+                self._catch_up()
             self._cleanup = cleanup.pop_all()
         return self
 
@@ -200,6 +204,7 @@ class Worker:
             if failure is None:
                 self._report_step()
                 self._session.leave()
+                self._catch_up()
 
     def batches(self, loader: Iterable[Batch]) -> Iterator[Batch]:
         """Yields batches, epoch after epoch, until the run ends or this worker is stopped.
@@ -211,6 +216,7 @@ class Worker:
             raise DilocoError("call batches() inside `with diloco.Worker(...) as worker:`")
         self._report_step()
         if not self._session.running:
+            self._catch_up()
             return
         # The report waits for the end of the loop's body, which may call log() after the step.
         reader: Reader[Batch] = Reader(Loader(loader, self._session.ranks.size))
@@ -374,6 +380,16 @@ class Worker:
         ]
         sync = Sync(self.version, self._options.model, finished, self)
         return (lambda: self._run_hooks(due, sync)) if due else None
+
+    def _catch_up(self) -> None:
+        """Shows the final version to each hook once, if the run ended before this worker began."""
+        if self._caught_up is None:
+            return
+        due = [hook for hook, _ in self._sync_hooks[self._caught_up :]]
+        self._caught_up = len(self._sync_hooks)
+        if due:
+            sync = Sync(self.version, self._options.model, True, self)
+            self._session.show_final(lambda: self._run_hooks(due, sync))
 
     def _run_hooks(self, hooks: list[SyncHook], sync: Sync) -> None:
         modes = [(module, module.training) for module in sync.model.modules()]

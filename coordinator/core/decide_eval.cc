@@ -1,5 +1,6 @@
 #include <algorithm>
 #include <bit>
+#include <cmath>
 
 #include "absl/strings/str_cat.h"
 #include "common/protocol/own_evaluation.h"
@@ -139,9 +140,39 @@ bool OwnEvalIsOpen(const State& state) {
   return state.eval.has_value() && state.eval->slices.front().windows == 0;
 }
 
-// Completes that evaluation without the workers that have not reported.
+// Returns an active worker whose loss is part of the last result but not of the
+// open evaluation, or an empty string if there is none.
+std::string MissingEvaluator(const State& state) {
+  if (!state.last_eval.has_value()) return "";
+  for (const EvalSlice& before : state.last_eval->slices) {
+    const auto worker = state.workers.find(before.worker);
+    if (before.tokens == 0 || worker == state.workers.end() ||
+        worker->second.membership != Membership::kActive) {
+      continue;
+    }
+    const auto has_reported = [&before](const EvalSlice& slice) {
+      return slice.worker == before.worker && slice.loss_sum.has_value();
+    };
+    if (std::ranges::none_of(state.eval->slices, has_reported)) {
+      return before.worker;
+    }
+  }
+  return "";
+}
+
+// Completes that evaluation without the workers that have not reported. Each
+// has its own data, so a mean that lacks one of the usual workers is dropped,
+// unless it is not finite, which no further report would change.
 void ConcludeOwnEval(Draft& draft) {
   const EvalState eval = *draft.state().eval;
+  const auto is_finite = [](const EvalSlice& slice) {
+    return std::isfinite(slice.loss_sum.value_or(0.0));
+  };
+  const std::string missing = MissingEvaluator(draft.state());
+  if (!missing.empty() && std::ranges::all_of(eval.slices, is_finite)) {
+    Abandon(draft, absl::StrCat(missing, " has reported no loss for it"));
+    return;
+  }
   for (uint32_t i = 0; i < eval.slices.size(); ++i) {
     if (eval.slices[i].loss_sum.has_value()) continue;
     draft.Add(EvalReported{eval.version, i, eval.slices[i].worker, 0, 0});

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cmath>
+#include <set>
 #include <variant>
 
 #include "absl/strings/str_cat.h"
@@ -11,6 +12,15 @@
 
 namespace diloco {
 namespace {
+
+// Returns the workers whose losses are part of the result.
+std::set<std::string> Contributors(const EvalResult& result) {
+  std::set<std::string> names;
+  for (const EvalSlice& slice : result.slices) {
+    if (slice.tokens > 0) names.insert(slice.worker);
+  }
+  return names;
+}
 
 absl::StatusOr<WorkerState*> FindWorker(State& state, const std::string& name) {
   const auto found = state.workers.find(name);
@@ -220,6 +230,12 @@ struct Apply {
     result.version = state.eval->version;
     result.loss = loss_sum / static_cast<double>(result.tokens);
     result.slices = state.eval->slices;
+    // Losses on the workers' own data compare only among the same workers.
+    if (slice->windows == 0 && std::isfinite(result.loss) &&
+        state.last_eval.has_value() &&
+        Contributors(*state.last_eval) != Contributors(result)) {
+      state.guard.lowest.reset();
+    }
     if (std::isfinite(result.loss) &&
         (!state.guard.lowest.has_value() ||
          result.loss < state.guard.lowest->loss)) {

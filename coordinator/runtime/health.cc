@@ -75,6 +75,14 @@ void Health::Learn(const Fact& fact, const State& state) {
              state.last_eval.has_value() &&
              std::exchange(evaluated_version_, state.last_eval->version) !=
                  state.last_eval->version) {
+    // The guard's lowest loss starts afresh when other workers evaluate on
+    // their own data, and this one follows it.
+    const EvalResult& result = *state.last_eval;
+    if (!result.slices.empty() && result.slices.front().windows == 0 &&
+        state.guard.lowest.has_value() &&
+        state.guard.lowest->version == result.version) {
+      lowest_evaluation_ = 0;
+    }
     evaluation_.Note(TooHigh(state.last_eval->loss, lowest_evaluation_));
   }
 }

@@ -64,7 +64,7 @@ class GlobalModel(unittest.TestCase):
         run.load(final := Net())
         assert_holds(final, first[3, True])
         history = [(each.version, each.tokens, each.validation_loss) for each in run.history()]
-        self.assertEqual(history, [(1, 64, 4), (2, 128, 2), (3, 192, 6)])
+        self.assertEqual(history, [(1, 64, 4), (2, 128, None), (3, 192, 6)])
         self.assertEqual((status.phase, status.version, status.tokens), ("finished", 3, 192))
         self.assertEqual(status.validation, diloco.Validation(3, 6, 4))
         metrics = status.workers["worker-1"].metrics

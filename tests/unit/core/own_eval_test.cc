@@ -1,4 +1,5 @@
 // Validation losses that workers report on their own data.
+#include <cmath>
 #include <string>
 
 #include "common/protocol/own_evaluation.h"
@@ -53,6 +54,44 @@ TEST_CASE("nothing waits for a worker that reports no loss of its own") {
   REQUIRE_FALSE(run.state.eval.has_value());
   REQUIRE(run.state.last_eval->loss == 2);
   REQUIRE(run.state.last_eval->tokens == 1);
+}
+
+TEST_CASE("a mean that lacks one of the usual workers is dropped") {
+  SelfEvaluatingRun run;
+  run.policy.guard_eval_rise = 0.5;
+  REQUIRE(run.Report("a", 1, 1).ok());
+  REQUIRE(run.Report("b", 1, 3).ok());
+  run.Round();
+  REQUIRE(run.Report("b", 2, 3).ok());
+  run.Round();
+  REQUIRE(run.Count<EvalAbandoned>() == 1);
+  REQUIRE(run.state.last_eval->version == 1);
+  REQUIRE_FALSE(run.state.paused);
+  SECTION("a rise of the whole mean still pauses the run") {
+    REQUIRE(run.Report("a", 3, 2).ok());
+    REQUIRE(run.Report("b", 3, 4).ok());
+  }
+  SECTION("so does one loss that is no number") {
+    REQUIRE(run.Report("a", 3, std::nan("")).ok());
+    run.Round();
+  }
+  REQUIRE(run.state.paused);
+}
+
+TEST_CASE("the guard starts afresh when other workers evaluate") {
+  SelfEvaluatingRun run;
+  run.policy.guard_eval_rise = 0.5;
+  REQUIRE(run.Report("a", 1, 1).ok());
+  run.Round();
+  REQUIRE(run.Report("a", 2, 1).ok());
+  REQUIRE(run.Report("b", 2, 3).ok());
+  REQUIRE(run.state.last_eval->loss == 2);
+  REQUIRE_FALSE(run.state.paused);
+  run.Round();
+  REQUIRE(run.Report("b", 3, 3).ok());
+  run.Do(LeaveEvent{"a", "done"});
+  REQUIRE(run.state.last_eval->loss == 3);
+  REQUIRE_FALSE(run.state.paused);
 }
 
 TEST_CASE("an own loss that is repeated, late or impossible is refused") {

@@ -153,6 +153,16 @@ bool IsOverdue(const HeldFragment& held, uint32_t fragment,
          standing.step >= static_cast<int64_t>(lease.due_step);
 }
 
+// Its window is empty, and due before a result that this worker waits for. Only
+// a step lets it be submitted, which the other workers may be waiting for.
+bool HoldsUpAwaited(const Part& part, uint32_t fragment,
+                    const Standing& standing) {
+  const std::optional<LeaseView>& lease = part.seen.lease;
+  return lease.has_value() && lease->due_step != 0 && !IsTaken(part.held) &&
+         part.held.window.steps == 0 &&
+         std::make_pair(lease->due_step, fragment) < standing.waits_for;
+}
+
 // It takes on nothing new: no version, evaluation or round.
 Action NextOfLeaving(const LocalState& local, const ViewInput& view,
                      const SyncRules& rules) {
@@ -425,12 +435,14 @@ Action NextOfAll(const LocalState& local, const ViewInput& view,
   action.kind = Kind::kStep;
   const Standing standing = StandingOf(local, view, rules);
   bool steps = false;
+  bool must_step = false;
   std::optional<Action> idle;
   for (uint32_t i = 0; i < fragments; ++i) {
     const Part part{local.fragments[i], view.fragments[i]};
     Action next = NextOfWindow(part, i, view, rules, standing);
     if (next.kind == Kind::kStep) {
       steps = true;
+      must_step |= HoldsUpAwaited(part, i, standing);
       continue;
     }
     if (next.kind == Kind::kWait && action.kind == Kind::kWait) continue;
@@ -445,6 +457,7 @@ Action NextOfAll(const LocalState& local, const ViewInput& view,
     action = std::move(next);
     if (action.kind != Kind::kWait) return action;
   }
+  if (must_step) return Action{.kind = Kind::kStep, .reason = ""};
   if (action.kind == Kind::kStep && !steps && idle.has_value()) return *idle;
   return action;
 }

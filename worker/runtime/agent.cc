@@ -381,6 +381,11 @@ absl::Status Agent::Begin(const LeaseView& lease, bool carry) {
     RETURN_IF_ERROR(s_.trainer->Rewind(lease.fragment));
   }
   BeginWindow(fragment, lease, carry);
+  // This count bounds how far it runs ahead, which must not grow each round.
+  if (Rules().slip) {
+    fragment.window.steps_done =
+        std::min(fragment.window.steps_done, lease.steps);
+  }
   outbox_.ForgetSpooled(lease.fragment);
   if (lease.fragment == 0) steps_.RestartTiming();
   return outbox_.ReturnResidual(lease.fragment);

@@ -544,9 +544,16 @@ TEST_CASE("an empty window and a later round are not handed in early") {
   REQUIRE(run.Next().fragment == 1);
   run.Deliver(1);
   REQUIRE(run.Next().kind == Kind::kSubmit);
-  SECTION("nothing in it") { run.Done(0, 0); }
-  SECTION("due after the one waited for") { run.lease(0).due_step = 12; }
-  CHECK(run.Next().kind == Kind::kWait);
+  SECTION("nothing in it") {
+    // Others may wait for this fragment, so it gets a step and is submitted.
+    run.Done(0, 0);
+    CHECK(run.Train(9).kind == Kind::kSubmit);
+    CHECK(run.local.fragments[0].window.steps == 1);
+  }
+  SECTION("due after the one waited for") {
+    run.lease(0).due_step = 12;
+    CHECK(run.Next().kind == Kind::kWait);
+  }
 }
 
 TEST_CASE("a last window is filled, unless somebody could wait for it") {

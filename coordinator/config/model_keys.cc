@@ -163,7 +163,9 @@ uint32_t DefaultFragments(const RunConfig& config) {
   const PresetRow& row = RowOf(config.sync.preset);
   const auto& named = config.model.named_tensors;
   const bool pipelined = !config.sync.stagger && row.fragments == 1;
-  if (!named && !pipelined) return FragmentsOf(row, config.model.layers);
+  // The older presets refuse a model that has too few tensors.
+  const bool fits = named || (row.derives && row.fragments > 1);
+  if (!fits && !pipelined) return FragmentsOf(row, config.model.layers);
   const std::vector<TensorDecl> tensors = ModelTensors(config.model);
   // A bias alone is not worth a round.
   const auto matrices =

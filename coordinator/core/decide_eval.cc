@@ -9,6 +9,7 @@
 #include "coordinator/core/evolve_round.h"
 #include "coordinator/core/round_policy.h"
 #include "coordinator/core/soft.h"
+#include "coordinator/core/stuck_workers.h"
 
 namespace diloco {
 namespace {
@@ -62,6 +63,10 @@ std::vector<std::string> Evaluators(const Draft& draft) {
              !AllRoundsDone(draft.policy(), draft.state())) {
     names.clear();
   }
+  const auto stuck = [&draft](const std::string& name) {
+    return IsStuck(draft.soft(), name);
+  };
+  if (!std::ranges::all_of(names, stuck)) std::erase_if(names, stuck);
   return names;
 }
 
@@ -82,7 +87,8 @@ void OpenEval(Draft& draft, const std::vector<std::string>& evaluators) {
   draft.Add(std::move(opened));
 }
 
-// Slices of workers that are gone go to the evaluator with the least to do.
+// Slices of workers that are gone or stuck go to the evaluator with the least
+// to do.
 void Reassign(Draft& draft) {
   const std::vector<std::string> evaluators = Evaluators(draft);
   if (evaluators.empty()) return;
@@ -90,9 +96,10 @@ void Reassign(Draft& draft) {
     const EvalSlice& slice = draft.state().eval->slices[i];
     const Membership membership =
         draft.state().workers.at(slice.worker).membership;
-    if (slice.loss_sum.has_value() || membership == Membership::kActive) {
-      continue;
-    }
+    const bool active = membership == Membership::kActive;
+    const bool stuck = IsStuck(draft.soft(), slice.worker) &&
+                       !IsStuck(draft.soft(), evaluators.front());
+    if (slice.loss_sum.has_value() || (active && !stuck)) continue;
     const auto load = [&](const std::string& name) {
       const std::vector<EvalSlice>& slices = draft.state().eval->slices;
       return std::count_if(
@@ -107,7 +114,8 @@ void Reassign(Draft& draft) {
                          });
     draft.Add(EvalReassigned{
         draft.state().eval->version, i, *least,
-        absl::StrCat(slice.worker, " is ", MembershipName(membership))});
+        absl::StrCat(slice.worker, " is ",
+                     active ? "stuck" : MembershipName(membership))});
   }
 }
 

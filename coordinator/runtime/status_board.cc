@@ -195,7 +195,8 @@ std::vector<HealthFinding> StatusBoard::Findings() const {
        options.certificate_expires() - options.clock->WallTime(),
        now - idle_since_.value_or(now),
        from_.run.store == nullptr ? "" : from_.run.store->trouble(),
-       waiting_.finding()});
+       // No setting helps against waiting for a stuck worker.
+       stuck_.findings().empty() ? waiting_.finding() : ""});
   findings.insert(findings.end(), stuck_.findings().begin(),
                   stuck_.findings().end());
   // The first finding is the headline.

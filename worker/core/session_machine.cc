@@ -407,8 +407,9 @@ Action NextOfAll(const LocalState& local, const ViewInput& view,
     action.version = version;
     action.carry = unsent && CountsWhenLate(rules.late);
     action.reason =
-        Named(unsent ? FateOf(held, action.carry)
-                     : absl::StrCat("version ", version, " is published"),
+        Named(unsent && held.window.round != 0
+                  ? FateOf(held, action.carry)
+                  : absl::StrCat("version ", version, " is published"),
               i, fragments);
     return action;
   }

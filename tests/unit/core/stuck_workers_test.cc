@@ -59,6 +59,17 @@ TEST_CASE("rounds wait ever more rarely for a worker whose uploads hang") {
         "WW..W....W........W................W................W");
 }
 
+TEST_CASE("evaluations do without a stuck worker") {
+  StuckRun run;
+  run.policy.eval_every = 1;
+  run.policy.eval_windows = 4;
+  run.Play(4, /*steps=*/false);
+  REQUIRE(IsStuck(run.soft, "b"));
+  REQUIRE(run.state.eval.has_value());
+  for (const EvalSlice& slice : run.state.eval->slices)
+    CHECK(slice.worker == "a");
+}
+
 TEST_CASE("a straggler that keeps making steps is not stuck") {
   StuckRun run;
   for (int round = 0; round < 4; ++round) {

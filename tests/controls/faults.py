@@ -317,8 +317,8 @@ FAULTS = [
           "anchor.subspan(begin, count), local.subspan(begin, count),",
           "local.subspan(begin, count), anchor.subspan(begin, count),", "unit_train"),
     fault("the anchor follows the local values", "worker/sync/anchors.cc",
-          "  taken_[fragment] = std::move(buffer);\n",
-          "  taken_[fragment] = std::move(buffer);\n"
+          "  if (options.copy) taken_[fragment] = std::move(buffer);\n",
+          "  if (options.copy) taken_[fragment] = std::move(buffer);\n"
           "  RETURN_IF_ERROR(ReadLocal(fragment, Of(fragment)));\n", "unit_train"),
     fault("weight decay goes into the gradient",
           "worker/train/kernels/fused_ops.cc",

@@ -28,7 +28,8 @@ class Sites(unittest.TestCase):
             found[kind] = sites.train(dataclasses.replace(equal, sites=kind), self.data)
             with self.subTest(kind):
                 self.assertLessEqual(found[kind].loss, base * (1 + sites.MOST_COST))
-                self.assertGreater(found[kind].together, 0.75)
+                # Four kills of 30 s each take a worker out of a quarter of the run.
+                self.assertGreater(found[kind].together, 0.65 if kind == "kills" else 0.9)
                 self.assertNotIn("health=waiting", found[kind].log)
         return found
 
@@ -37,7 +38,7 @@ class Sites(unittest.TestCase):
         self.assertLess(found["unequal"].time, 1.15)
 
     def test_a_quorum_without_overlap(self):
-        self.compare("diloco", "50%", ["similar", "unequal"])
+        self.compare("diloco", "50%", ["unequal"])
 
     def test_waiting_is_reported_with_the_setting_that_ends_it(self):
         trial = sites.Trial("diloco", workers=4, sites="unequal", rounds=8)

@@ -19,6 +19,11 @@ struct QuorumRun : CoreRun {
     for (const std::string& name : kFour) REQUIRE(Join(name).status.ok());
     REQUIRE(open());
   }
+
+  // The interval takes 10 s, so three eighths of it are over after this.
+  void PassLastCall() {
+    for (int i = 0; i < 5; ++i) Pass(absl::Seconds(1), kFour);
+  }
 };
 
 TEST_CASE("a round closes with its quorum, once the grace is over") {
@@ -49,8 +54,7 @@ TEST_CASE("who misses the quorum finishes its window in the next round") {
   for (const std::string& name : kFour) run.Beat(name, 1.0, 4);
   run.Deliver("a");
   run.Deliver("b");
-  // The last call goes unanswered.
-  for (int i = 0; i < 5; ++i) run.Pass(absl::Seconds(1), kFour);
+  run.PassLastCall();
   run.Fold();
   REQUIRE(run.round() == 2);
   const auto lease = [&run](const char* name) {
@@ -68,7 +72,7 @@ TEST_CASE("who misses the quorum finishes its window in the next round") {
   for (const std::string& name : kFour) run.Beat(name, 1.0, carries ? 13 : 10);
   run.Deliver("a");
   run.Deliver("b");
-  for (int i = 0; i < 5; ++i) run.Pass(absl::Seconds(1), kFour);
+  run.PassLastCall();
   run.Fold();
   REQUIRE(run.round() == 3);
   CHECK(lease("c").steps == 1);
@@ -95,10 +99,12 @@ struct RejectingRun : QuorumRun {
   }
 };
 
-TEST_CASE("under late: reject a slow worker's short lease holds nobody up") {
+TEST_CASE(
+    "under late: reject a slow worker's short lease ends at the last call") {
   RejectingRun run;
   run.Deliver("a");
   run.Pass(absl::Seconds(3), kFour);
+  run.PassLastCall();
   REQUIRE(run.folding());
   CHECK(MemberNames(run.closed()) == Names{"a"});
 }
@@ -140,10 +146,10 @@ TEST_CASE("who comes in mid-round fills no quorum") {
   run.Do(beat);
   REQUIRE(run.open_round().late.count("e") == 1);
   run.Deliver("e");
-  run.Pass(absl::Seconds(1), kFour);
+  run.PassLastCall();
   REQUIRE(run.open());
   run.Deliver("a");
-  run.Pass(absl::Seconds(1), kFour);
+  run.PassLastCall();
   REQUIRE(run.folding());
   CHECK(MemberNames(run.closed()) == Names{"a", "e"});
 }
@@ -153,11 +159,13 @@ TEST_CASE(
   RejectingRun run;
   run.Deliver("d");
   run.Pass(absl::Seconds(4), kFour);
+  run.PassLastCall();
   REQUIRE(run.open());
   run.Deliver("a");
   run.Pass(absl::Seconds(2), kFour);
   run.Deliver("b");
   run.Pass(absl::Seconds(1), kFour);
+  run.PassLastCall();
   REQUIRE(run.folding());
   CHECK(MemberNames(run.closed()) == Names{"a", "b", "d"});
 }

@@ -124,7 +124,7 @@ TEST_CASE("a wrong command line is refused by its flag") {
           "--workers 0: a whole number from 1 to 64");
   REQUIRE(refused({"--preset", "gossip"}) ==
           "--preset gossip: one of all, diloco, fedavg, streaming, decoupled, "
-          "sparse, spectral");
+          "sparse, spectral, spectral_streaming, spectral_decoupled");
   REQUIRE(refused({"--seed"}).find("--seed needs a value") == 0);
   REQUIRE(refused({"--sed", "1"}) == "unknown flag --sed");
   REQUIRE(refused({"--faults-per-hour", "-1"}) ==

@@ -155,10 +155,11 @@ TEST_CASE("slip: steps that a merge overwrites are in no update") {
   uint64_t merges = 0;
   for (const RoundRow& row : report->rounds) merges += row.updates;
   CHECK(merges >= 2 * 10);
-  // The fast one waits for nobody, and makes more than two each time.
-  CHECK(steps -
-            static_cast<double>(report->status.folded_tokens / kBatchTokens) >=
-        2.0 * static_cast<double>(merges - 2));
+  // Results that come within the overlap overwrite its steps, and no others.
+  const double uncounted =
+      steps - static_cast<double>(report->status.folded_tokens / kBatchTokens);
+  CHECK(uncounted >= 2.0 * 10);
+  CHECK(uncounted <= 2.0 * static_cast<double>(merges));
 }
 
 // Windows that missed a quorum lie unlike those of the others, so that each of

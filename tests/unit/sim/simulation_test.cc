@@ -70,16 +70,18 @@ TEST_CASE("a worker drops its steps on data that went to others") {
   CHECK(trace.find("data_reclaimed worker-02") != std::string::npos);
 }
 
-// Rounds close on one stale update each, with full momentum. Later every update
-// is rejected as infinite, and the run would never end.
+// Each outer step overshoots. Later every update is rejected as infinite, and
+// the run would never end.
 TEST_CASE("a run that diverges ends with the coordinator's verdict") {
   SimOptions options;
   options.seed = 92;
   options.workers = 8;
   options.fragments = 3;
   options.rounds = 12;
-  options.faults_per_hour = 53.2;
-  const SimResult result = RunQuiet(options);
+  options.faults_per_hour = 0;
+  Plan plan = DrawPlan(options);
+  plan.policy.step.lr = 20;
+  const SimResult result = RunQuiet(options, plan);
   CHECK(result.broken == "");
   CHECK_THAT(result.verdict, Catch::StartsWith("the run is diverging"));
 }

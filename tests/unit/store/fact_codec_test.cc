@@ -27,7 +27,7 @@ TEST_CASE("every kind of fact survives the journal") {
     REQUIRE(*decoded == fact);
     REQUIRE(EncodeFact(*decoded).payload == encoded.payload);
     kinds.insert(fact.index());
-    types.insert(encoded.type);
+    types.insert(encoded.type % 256);
   }
   REQUIRE(kinds.size() == std::variant_size_v<Fact>);
   REQUIRE(types.size() == std::variant_size_v<Fact>);

@@ -153,13 +153,18 @@ bool IsOverdue(const HeldFragment& held, uint32_t fragment,
          standing.step >= static_cast<int64_t>(lease.due_step);
 }
 
-// Its window is empty, and due before a result that this worker waits for. Only
-// a step lets it be submitted, which the other workers may be waiting for.
+// Its round is due before one whose result this worker waits for, and it cannot
+// be submitted without another step. The other workers may be waiting for it.
 bool HoldsUpAwaited(const Part& part, uint32_t fragment,
                     const Standing& standing) {
   const std::optional<LeaseView>& lease = part.seen.lease;
-  return lease.has_value() && lease->due_step != 0 && !IsTaken(part.held) &&
-         part.held.window.steps == 0 &&
+  if (!lease.has_value() || lease->due_step == 0) return false;
+  // The overlap of its round before is not over yet.
+  if (IsTaken(part.held)) {
+    return lease->round != part.held.window.round &&
+           lease->due_step < standing.waits_for.first;
+  }
+  return part.held.window.steps == 0 &&
          std::make_pair(lease->due_step, fragment) < standing.waits_for;
 }
 

@@ -20,7 +20,7 @@ struct QuorumRun : CoreRun {
     REQUIRE(open());
   }
 
-  // The interval takes 10 s, so three eighths of it are over after this.
+  // The interval takes 10 s, so the last call is made and over after this.
   void PassLastCall() {
     for (int i = 0; i < 5; ++i) Pass(absl::Seconds(1), kFour);
   }

@@ -550,6 +550,13 @@ TEST_CASE("an empty window and a later round are not handed in early") {
     CHECK(run.Train(9).kind == Kind::kSubmit);
     CHECK(run.local.fragments[0].window.steps == 1);
   }
+  SECTION("the overlap of its round before is not over") {
+    run.rules.overlap = 1;
+    run.local.fragments[1].window.last = true;
+    run.local.fragments[0].window.delivered = true;
+    ++run.lease(0).round;
+    CHECK(run.Next().kind == Kind::kStep);
+  }
   SECTION("due after the one waited for") {
     run.lease(0).due_step = 12;
     CHECK(run.Next().kind == Kind::kWait);

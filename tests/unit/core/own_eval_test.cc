@@ -74,6 +74,7 @@ TEST_CASE("a mean that lacks one of the usual workers is dropped") {
   SECTION("so does one loss that is no number") {
     REQUIRE(run.Report("a", 3, std::nan("")).ok());
     run.Round();
+    run.Tick();
   }
   REQUIRE(run.state.paused);
 }

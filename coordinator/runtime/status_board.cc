@@ -200,9 +200,10 @@ std::vector<HealthFinding> StatusBoard::Findings() const {
   findings.insert(findings.end(), stuck_.findings().begin(),
                   stuck_.findings().end());
   // The first finding is the headline.
-  std::ranges::stable_partition(findings, [](const HealthFinding& finding) {
-    return finding.kind != HealthFinding::kWaiting;
-  });
+  std::stable_partition(findings.begin(), findings.end(),
+                        [](const HealthFinding& finding) {
+                          return finding.kind != HealthFinding::kWaiting;
+                        });
   return findings;
 }
 

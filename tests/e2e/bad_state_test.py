@@ -237,7 +237,16 @@ class BadState(bad_input.BadInput):
             cluster.start_coordinator()
             worker = cluster.start_worker(0, change={"scratch": scratch})
             cluster.wait_version(2)
-            worker.freeze()
+            # A third checkpoint would free enough room for all later ones.
+            def frozen_between_checkpoints():
+                worker.freeze()
+                files = [name for name in os.listdir(scratch)
+                         if name.startswith("checkpoint")]
+                between = len(files) <= 2 and "checkpoint.tmp" not in files
+                if not between:
+                    worker.signal(signal.SIGCONT)
+                return between
+            cluster.wait(frozen_between_checkpoints, "no checkpoint is written")
             cluster.require_rounds_left(3)
             disk.fill()
             worker.signal(signal.SIGCONT)

@@ -11,11 +11,8 @@
 #include <optional>
 #include <utility>
 
-#include "absl/strings/ascii.h"
 #include "absl/strings/escaping.h"
-#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_replace.h"
 #include "absl/time/time.h"
 #include "common/base/backoff.h"
 #include "common/base/clock.h"
@@ -24,8 +21,8 @@
 #include "common/base/random_source.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
-#include "common/base/utf8.h"
 #include "common/base/version.h"
+#include "common/bucket/store_reply.h"
 #include "common/hub/hub_environment.h"
 #include "common/security/http_proxy.h"
 
@@ -54,7 +51,6 @@ constexpr long kLargeStallSeconds = 60;
 // From this size the store is asked first whether it will take the body.
 constexpr uint64_t kLargeBodyBytes = 1 << 20;
 constexpr size_t kMostErrorBytes = 16 << 10;
-constexpr absl::Duration kNotableSkew = absl::Minutes(5);
 
 // One request and its reply.
 class Exchange {
@@ -165,53 +161,16 @@ class Exchange {
                : "";
   }
 
-  std::string Advice(const std::string& error) const {
-    const time_t date = curl_getdate(Header("Date").c_str(), nullptr);
-    const absl::Duration skew =
-        absl::AbsDuration(absl::FromTimeT(date) - Clock::Real()->WallTime());
-    const std::string region = Header("x-amz-bucket-region");
-    if (error == "NoSuchBucket")
-      return "create the bucket, or correct store.url";
-    // Only the message counts: any error may have a field <Region>.
-    const std::vector<std::string> message = XmlTexts(error_, "Message");
-    if (Code() < 400 ||
-        (!message.empty() &&
-         absl::StrContains(absl::AsciiStrToLower(message[0]), "region"))) {
-      return absl::StrCat("correct store.region and store.endpoint",
-                          region.empty() ? "" : "; the bucket is in ",
-                          Printable(region));
-    }
-    if (date > 0 && skew > kNotableSkew) {
-      return absl::StrCat("this machine's clock differs from the store's by ",
-                          absl::ToInt64Minutes(skew), " minutes; correct it");
-    }
-    if (absl::StrContains(error_, "expired"))
-      return "the URL or the session token has expired";
-    return "check the coordinator's access key, its secret and its permissions";
-  }
-
-  // The store's own message is left out, because it may quote the signature.
   absl::Status Refusal() const {
-    const long code = Code();
-    const std::vector<std::string> errors = XmlTexts(error_, "Code");
-    const std::string error =
-        errors.empty() ? "" : Printable(errors[0].substr(0, 64));
-    const std::string answer = absl::StrCat("the store answered HTTP ", code,
-                                            error.empty() ? "" : " ", error);
-    if (code == 412) return absl::AlreadyExistsError(answer);
-    if (code == 404 && error == "NoSuchKey")
-      return absl::NotFoundError("the object is missing");
-    // 409 is a race of two creators.
-    if (code == 408 || code == 409 || code == 429 ||
-        (code >= 500 && code != 501) || error == "RequestTimeout" ||
-        error == "BadDigest") {
-      return absl::UnavailableError(answer);
+    StoreRefusal refusal = {Code(), error_,
+                            absl::string_view(request_.method) != "GET",
+                            Header("x-amz-bucket-region")};
+    if (const time_t date = curl_getdate(Header("Date").c_str(), nullptr);
+        date > 0) {
+      refusal.skew =
+          absl::AbsDuration(absl::FromTimeT(date) - Clock::Real()->WallTime());
     }
-    // AWS refuses an expired session token with 400.
-    return {code == 401 || code == 403 || absl::StrContains(error, "Token")
-                ? absl::StatusCode::kPermissionDenied
-                : absl::StatusCode::kFailedPrecondition,
-            absl::StrCat(answer, "; ", Advice(error))};
+    return StatusOfRefusal(refusal);
   }
 
   bool Pass(uint64_t bytes) {
@@ -361,22 +320,6 @@ std::string ContentMd5(absl::string_view body) {
              reinterpret_cast<unsigned char*>(md5.data()), nullptr, EVP_md5(),
              nullptr);
   return absl::Base64Escape(md5);
-}
-
-std::vector<std::string> XmlTexts(absl::string_view xml,
-                                  absl::string_view name) {
-  const std::string open = absl::StrCat("<", name, ">");
-  std::vector<std::string> texts;
-  for (size_t at = 0; (at = xml.find(open, at)) != absl::string_view::npos;) {
-    at += open.size();
-    texts.push_back(absl::StrReplaceAll(xml.substr(at, xml.find('<', at) - at),
-                                        {{"&amp;", "&"},
-                                         {"&lt;", "<"},
-                                         {"&gt;", ">"},
-                                         {"&quot;", "\""},
-                                         {"&apos;", "'"}}));
-  }
-  return texts;
 }
 
 }  // namespace diloco

@@ -49,10 +49,6 @@ class HttpClient final : public UrlClient {
 // The value of the header of that name.
 std::string ContentMd5(absl::string_view body);
 
-// The text of each <name> element. S3's replies need no more of XML.
-std::vector<std::string> XmlTexts(absl::string_view xml,
-                                  absl::string_view name);
-
 }  // namespace diloco
 
 #endif  // COMMON_BUCKET_HTTP_CLIENT_H_

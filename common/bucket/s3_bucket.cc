@@ -21,6 +21,7 @@
 #include "common/base/status_macros.h"
 #include "common/bucket/http_client.h"
 #include "common/bucket/sigv4.h"
+#include "common/bucket/store_reply.h"
 
 namespace diloco {
 namespace {
@@ -94,18 +95,11 @@ class S3Bucket final : public Bucket {
     while (true) {
       ASSIGN_OR_RETURN(const std::string xml,
                        http_.Send({.url = Sign(request)}));
-      if (!absl::StrContains(xml, "</ListBucketResult>")) {
-        return absl::FailedPreconditionError(
-            origin_ +
-            " does not answer as an S3 store; correct store.endpoint");
-      }
-      Page page = XmlTexts(xml, "Key");
-      for (std::string& key : page) key.erase(0, prefix_.size());
-      RETURN_IF_ERROR(visit(page));
-      const Page next = XmlTexts(xml, "NextContinuationToken");
-      if (XmlTexts(xml, "IsTruncated") != Page{"true"} || next.empty())
-        return absl::OkStatus();
-      request.query["continuation-token"] = next[0];
+      const absl::StatusOr<StoreListing> page = ParseListing(xml, prefix_);
+      RETURN_IF_ERROR(WithContext(page.status(), origin_));
+      RETURN_IF_ERROR(visit(page->keys));
+      if (page->next.empty()) return absl::OkStatus();
+      request.query["continuation-token"] = page->next;
     }
   }
 

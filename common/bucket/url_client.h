@@ -2,9 +2,10 @@
 // more than this.
 //
 // Errors never contain a URL's signature. UNAVAILABLE: the store did not
-// answer, or asked for a retry. PERMISSION_DENIED: it refused the signature,
-// which may have expired. FAILED_PRECONDITION: a wrong bucket, region or
-// certificate.
+// answer, asked for a retry, or a proxy has no route to it. RESOURCE_EXHAUSTED,
+// only of a write: the bucket is full or over its quota. PERMISSION_DENIED: it
+// refused the signature, which may have expired. FAILED_PRECONDITION: a wrong
+// bucket, region or certificate, or a request that this store never takes.
 #ifndef COMMON_BUCKET_URL_CLIENT_H_
 #define COMMON_BUCKET_URL_CLIENT_H_
 

@@ -35,7 +35,8 @@ void ListFiles(FileSystem* fs, const std::string& dir, const std::string& name,
 }  // namespace
 
 bool IsStoreOutage(const absl::Status& status) {
-  return absl::IsUnavailable(status) || absl::IsPermissionDenied(status);
+  return absl::IsUnavailable(status) || absl::IsPermissionDenied(status) ||
+         absl::IsResourceExhausted(status);
 }
 
 class Leadership::ReplicatedJournal final : public Journal {

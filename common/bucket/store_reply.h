@@ -1,0 +1,48 @@
+// Interprets what an S3-compatible store, or a proxy in front of it, answers.
+// These functions do no I/O, and accept any bytes.
+#ifndef COMMON_BUCKET_STORE_REPLY_H_
+#define COMMON_BUCKET_STORE_REPLY_H_
+
+#include <string>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "absl/status/statusor.h"
+#include "absl/strings/string_view.h"
+#include "absl/time/time.h"
+
+namespace diloco {
+
+// A reply with an HTTP status of 300 or more.
+struct StoreRefusal {
+  long http_status = 0;
+  absl::string_view body = {};
+  bool of_write = false;
+  std::string region = "";  // The header x-amz-bucket-region.
+  // How far the header Date is from this machine's clock.
+  absl::Duration skew = absl::ZeroDuration();
+};
+
+// Returns one of the errors of url_client.h, with advice that follows the
+// store's error code. It never quotes the store's own message, which may hold
+// the signature.
+absl::Status StatusOfRefusal(const StoreRefusal& refusal);
+
+// One page of ListObjectsV2.
+struct StoreListing {
+  std::vector<std::string> keys;  // Without the run's prefix.
+  std::string next;               // The token of the next page, if any.
+};
+
+// Refuses a reply that is cut off, or that has keys outside `prefix`, because a
+// caller would take the keys that it lacks for deleted.
+absl::StatusOr<StoreListing> ParseListing(absl::string_view xml,
+                                          absl::string_view prefix);
+
+// The text of each <name> element. S3's replies need no more of XML.
+std::vector<std::string> XmlTexts(absl::string_view xml,
+                                  absl::string_view name);
+
+}  // namespace diloco
+
+#endif  // COMMON_BUCKET_STORE_REPLY_H_

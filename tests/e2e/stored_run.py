@@ -5,6 +5,7 @@ import re
 import shutil
 import struct
 import sys
+import zipfile
 from pathlib import Path
 
 import harness
@@ -88,14 +89,16 @@ class TensorsRun(StoredRun):
 
 
 class BucketRun(StoredRun):
-    """A store run. The files in `objects` are put into a new server, and `state` starts empty."""
+    """A store run. `objects` or `objects.zip` is put into a new server, and `state` is empty."""
 
     def __init__(self, source):
         self.server = store_server.Server("minio").__enter__()
         super().__init__(source)
-        self.objects = Path(self.dir, "objects")
-        for path in filter(Path.is_file, self.objects.rglob("*")):
-            self.server.put(f"genesis/{path.relative_to(self.objects)}", path.read_bytes())
+        objects = Path(self.dir, "objects")
+        if (source / "objects.zip").exists():
+            shutil.unpack_archive(source / "objects.zip", objects)
+        for path in filter(Path.is_file, objects.rglob("*")):
+            self.server.put(f"genesis/{path.relative_to(objects)}", path.read_bytes())
         with open(self.path("run.yaml"), "a", encoding="utf-8") as out:
             store = {"url": f"s3://{store_server.BUCKET}/genesis", "endpoint": self.server.endpoint}
             out.write(f"store: {json.dumps(store | {'credentials': self.path('keys')})}\n")
@@ -110,10 +113,9 @@ class BucketRun(StoredRun):
 
     def keep_only_objects(self):
         shutil.rmtree(self.path("state"))
-        for key in self.server.keys("genesis/"):
-            path = self.objects / key.removeprefix("genesis/")
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_bytes(self.server.get(key))
+        with zipfile.ZipFile(self.path("objects.zip"), "w", zipfile.ZIP_DEFLATED) as archive:
+            for key in self.server.keys("genesis/"):
+                archive.writestr(key.removeprefix("genesis/"), self.server.get(key))
 
 
 def openssl(*arguments):

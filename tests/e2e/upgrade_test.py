@@ -4,7 +4,7 @@ import json
 import unittest
 
 import harness
-from stored_run import RUNS, checkpoint_header, open_run
+from stored_run import RUNS, BucketRun, checkpoint_header, open_run
 
 
 class Upgrade(unittest.TestCase):
@@ -45,6 +45,9 @@ class Upgrade(unittest.TestCase):
     def test_a_store_run_on_a_new_machine(self):
         self.resume(RUNS / "134b5c9/store")
 
+    def test_a_store_run_whose_journal_has_a_pack(self):
+        self.resume(RUNS / "86d00b5/store")
+
     def test_partial_steps_and_last_calls_replay(self):
         done = harness.run([harness.CTL, "verify", RUNS.parent / "partial_rounds/state"])
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
@@ -55,6 +58,9 @@ class Upgrade(unittest.TestCase):
         expected = json.loads((source / "expected.json").read_text())
         with open_run(source) as run:
             stored_journal = self.stored_journal(source, run)
+            if isinstance(run, BucketRun):
+                done = harness.run([harness.CTL, "verify", run.path("run.yaml")])
+                self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
             run.start_coordinator()
             digests = [fragment["digest"] for fragment in run.status()["rounds"]]
             self.assertEqual(digests, expected["stored_digests"])

@@ -48,6 +48,9 @@ outer: {rule: adam}
 data: {seq_len: 32}
 sync: {interval: 100, deadline: 10m, merge_rule: trimmed_mean}
 """
+STORE = RUN_FILE.replace("layers: 2", "layers: 1") + DILOCO
+# The journal's first pack, of 128 objects, then ends within the first rounds.
+STORE_COMMITS = 120
 TLS = DILOCO + "security: {tls: auto}\n"
 TENSORS = """\
 run: {name: genesis, seed: 1}
@@ -98,6 +101,14 @@ def stop_and_lose_the_disk(run):
     run.keep_only_objects()
 
 
+def lengthen_journal(run):
+    """Starts the coordinator, and makes commits that need no training."""
+    run.start_coordinator()
+    for _ in range(STORE_COMMITS // 2):
+        for command in ("pause", "resume"):
+            run.ctl(command).check_returncode()
+
+
 def enrol(run):
     """Starts two workers from one pool's token, and leaves a revoked viewer in `revoked`."""
     run.start_coordinator()
@@ -119,12 +130,18 @@ def store(out, run_file, worker_file, interrupt):
     with open_run(out) as run:
         if out.name == "tls":
             enrol(run)
+        elif out.name == "store":
+            lengthen_journal(run)
+            for number in range(run.count):
+                run.start_worker(number)
         else:
             run.start_all()
         run.wait_version(3)
         interrupt(run)
         for path in Path(run.dir).iterdir():
-            if path.is_dir() and path.name != "data":
+            if path.name == "objects.zip":
+                shutil.copy(path, out)
+            elif path.is_dir() and path.name != "data":
                 # A lock file names a process and a host.
                 locks = shutil.ignore_patterns("LOCK", ".lock")
                 shutil.copytree(path, out / path.name, ignore=locks)
@@ -148,7 +165,7 @@ def main():
         "adam": (RUN_FILE + ADAM, OWN_SHARD, stop_gracefully),
         "islands": (RUN_FILE + DILOCO, OWN_SHARD, stop_gracefully),
         "tls": (RUN_FILE + TLS, OWN_SHARD, stop_gracefully),
-        "store": (RUN_FILE + DILOCO, OWN_SHARD, stop_and_lose_the_disk),
+        "store": (STORE, OWN_SHARD, stop_and_lose_the_disk),
         "tensors": (TENSORS, WORKER_FILE, stop_gracefully),
     }
     if len(sys.argv) < 2 or not runs.keys() >= set(sys.argv[2:]):

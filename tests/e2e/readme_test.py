@@ -24,7 +24,7 @@ def copy_data(cluster, machine):
 class Readme(guide.Case):
 
     def test_readme_commands(self):
-        (commands,) = blocks("sh", README)
+        commands, _ = blocks("sh", README)
         with harness.Cluster() as cluster:
             corpus = guide.write_corpus(cluster.path("corpus.txt"))
             printed = self.shell(self.replaced(commands, {
@@ -35,6 +35,12 @@ class Readme(guide.Case):
                 "tests/run ": "tests/run --help "}), harness.ROOT)
             self.assertEqual(len(list(Path(cluster.dir).glob("out/*/model/*.safetensors"))), 1)
             self.assertIn("usage: tests/run", printed)
+
+    def test_readme_joins_a_machine_as_the_guide_does(self):
+        _, commands = blocks("sh", README)
+        self.assertEqual(
+            [line.partition("#")[0].strip() for line in commands.splitlines()],
+            [block.strip() for block in blocks("sh", GUIDE)[3:6]])
 
     def test_several_machines_as_written(self):
         prepare, measure, check, serve, invite, train, watch, use = blocks("sh", GUIDE)

@@ -84,7 +84,7 @@ sync:
   # merge_rule: mean         # or norm_clipped, radial_directional, sender_mean, trimmed_mean
   # trim: 0.25               # share of the updates that trimmed_mean drops at each end
   # up: fp16                 # upload codec; or fp32, bf16, int8, int8_buckets, e3m0, topk2, topk4, auto
-  # error_feedback: auto     # or on, off; auto enables it for int8 and int8_buckets
+  # error_feedback: auto     # or on, off; auto enables it for the int8 and topk codecs
   # rounding: nearest        # or stochastic, for int8 and e3m0
   # down: fp32               # download codec; the default is fp16 from 100 M parameters
   # lossless: none           # or zstd, to compress transfers

@@ -42,7 +42,8 @@ class Guides(guide.Case):
         return {name: NAME}
 
     def test_operations_and_monitoring(self):
-        change, back_up, salvage = blocks("sh", guide.page("docs/operations.md"))
+        change, salvage = blocks("sh", guide.page("docs/operations.md"))
+        back_up = blocks("sh", guide.page("docs/recovery.md"))[0]
         # The page's other blocks start ssh and Docker.
         (reports,) = (b for b in blocks("sh", guide.page("docs/monitoring.md")) if "dilococtl" in b)
         self.cluster.settings["train"]["tokens"] = "1B"

@@ -26,7 +26,7 @@ organizationalUnitName = optional
 
 class Recovery(guide.Case):
     def test_a_lost_vm_and_a_new_address(self):
-        back_up, restore, serve, move = guide.blocks("sh", guide.page("docs/recovery.md"))
+        _, back_up, restore, serve, move = guide.blocks("sh", guide.page("docs/recovery.md"))
         with SecureCluster(workers=1, rounds=harness.ENDLESS) as cluster:
             cluster.start_coordinator()
             token = cluster.invite("site", "--reusable", "720h")

@@ -56,6 +56,7 @@ class Readme(guide.Case):
             Path(home, "run.yaml").write_text(self.replaced(run_file, {
                 **guide.on_loopback(cluster),
                 "tokens: 4M, batch_tokens: 1024": "tokens: 512, batch_tokens: 128",
+                "warmup_tokens: 200k": "warmup_tokens: 128",
                 "interval: 25": "interval: 1", "tokens: 32k": "tokens: 256"}))
             brief = self.replaced(measure, {"--batch 8": "--batch 1", "--steps 10": "--steps 1"})
             self.assertRegex(self.shell("exec 2>&1; " + brief, cluster.path("site-a")), r"\d ms")

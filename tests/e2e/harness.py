@@ -378,6 +378,14 @@ class Cluster:
             self.fail("dilococtl watch failed: " + done.stderr)
         return [json.loads(line) for line in done.stdout.splitlines()]
 
+    def records(self):
+        """All records of the journal; events() has only the recent ones."""
+        done = self.ctl("inspect", self.path(self.settings["state"]["dir"]),
+                        "--records", "--json")
+        if done.returncode != 0:
+            self.fail("dilococtl inspect failed: " + done.stderr)
+        return [json.loads(line) for line in done.stdout.splitlines()]
+
     def wait(self, condition, what, timeout=PATIENCE, pause=0.05):
         """Polls until `condition` gives a true value, which is returned."""
         end = time.monotonic() + timeout

@@ -174,6 +174,9 @@ class StoreRun(LocalRun):
             self.fail(f"{arguments} ended with {done.returncode}: {done.stdout}{done.stderr}")
         return [json.loads(line) for line in done.stdout.splitlines()]
 
+    def records(self):
+        return self.json("inspect", self.write_run_file(), "--records")
+
     def keys(self, below=""):
         return self.server.keys(f"{self.prefix}/{below}")
 

@@ -6,9 +6,9 @@
 #include "common/io/path.h"
 #include "common/model/hf_weights.h"
 #include "common/model/tensor_file.h"
-#include "coordinator/offline/run_archive.h"
 #include "coordinator/run_options.h"
 #include "coordinator/runtime/settings.h"
+#include "coordinator/store/journal_summary.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
@@ -41,9 +41,9 @@ absl::StatusOr<std::vector<std::string>> CheckStart(FileSystem* fs,
         "model.from"));
     return warnings;
   }
-  ASSIGN_OR_RETURN(const auto archive, RunArchive::Read(fs, dir));
+  ASSIGN_OR_RETURN(const JournalSummary run, SummariseWholeJournal(fs, dir));
   std::string created = options.settings_text;
-  if (archive->created().settings_digest != options.settings_digest) {
+  if (run.state.settings_digest != options.settings_digest) {
     ASSIGN_OR_RETURN(created, ReadFile(fs, JoinPath(dir, kSettingsFile)));
   }
   Settings settings(
@@ -55,7 +55,7 @@ absl::StatusOr<std::vector<std::string>> CheckStart(FileSystem* fs,
                      ". Restore these values, or use another state.dir"));
   }
   const auto edits = settings.Recover(
-      archive->state(),
+      run.state,
       ReadFile(fs, JoinPath(dir, kRunFileSettings)).value_or(created),
       /*accept=*/false);
   if (!edits.ok()) {

@@ -28,7 +28,6 @@ namespace {
 // Between two looks of a start that waits for disk space.
 constexpr absl::Duration kSpaceRetry = absl::Seconds(1);
 constexpr absl::Duration kNotifyEvery = absl::Milliseconds(250);
-constexpr absl::Duration kReloadEvery = absl::Seconds(2);
 constexpr absl::Duration kQuickStart = absl::Seconds(1);
 
 // For a new run, whose files have taken nothing of the disk yet.
@@ -154,8 +153,9 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
         MetricsServer::Start(
             config.listen.metrics, &server->metrics_,
             [serving = server.get()] { return serving->NotReady(); },
-            [monitor](const std::string& path) {
-              return monitor->Serve(path);
+            [monitor, serving = server.get()](const std::string& path) {
+              const auto probe = ServeLeaderProbe(path, serving->NotLeading());
+              return probe.has_value() ? probe : monitor->Serve(path);
             }));
   }
   if (store == nullptr) WarnOfSmallDisk(config, options.layout);
@@ -193,19 +193,13 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
                              [](const absl::Status&) {});
         });
   }
-  ASSIGN_OR_RETURN(server->grpc_,
-                   GrpcServer::Start(server->coordinator_.get(),
+  ASSIGN_OR_RETURN(server->port_,
+                   ControlPort::Open(server->coordinator_.get(),
                                      config.listen.control, access));
   if (const std::string& address = config.listen.control;
       access != nullptr && address.ends_with(":0")) {
     RETURN_IF_ERROR(access->SetListenAddress(absl::StrCat(
-        address.substr(0, address.size() - 1), server->grpc_->port())));
-  }
-  if (config.security.tls == TlsMode::kFiles) {
-    server->reloading_ = std::make_unique<PeriodicTask>(
-        kReloadEvery, [access, grpc = server->grpc_.get()] {
-          if (access->ReloadServer()) grpc->RefreshCertificate();
-        });
+        address.substr(0, address.size() - 1), server->port_->port())));
   }
   server->serving_ = server->coordinator_.get();
   if (config.exports.every > 0) {
@@ -221,7 +215,7 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
   }
   DILOCO_LOG(INFO) << "serving run=" << config.run
                    << " control=" << config.listen.control
-                   << " port=" << server->grpc_->port()
+                   << " port=" << server->port_->port()
                    << " metrics=" << metrics;
   if (server->http_ != nullptr) {
     DILOCO_LOG(INFO) << "status page url=http://" << metrics << "/";
@@ -234,9 +228,16 @@ void CoordinatorServer::Notify() {
     notifier_->Observe(run->status, Clock::Real()->Now());
 }
 
+std::string CoordinatorServer::NotLeading() const {
+  if (serving_ == nullptr) return "starting";
+  return port_->is_open() ? "" : "the control port is closed";
+}
+
 std::string CoordinatorServer::NotReady() const {
-  const Coordinator* const coordinator = serving_;
-  if (coordinator != nullptr) return coordinator->NotReady();
+  if (const Coordinator* const coordinator = serving_) {
+    const std::string trouble = coordinator->NotReady();
+    return trouble.empty() ? NotLeading() : trouble;
+  }
   MutexLock lock(&mu_);
   return start_waits_.empty() ? "starting" : start_waits_;
 }
@@ -244,8 +245,7 @@ std::string CoordinatorServer::NotReady() const {
 CoordinatorServer::~CoordinatorServer() { Shutdown(absl::ZeroDuration()); }
 
 void CoordinatorServer::Shutdown(absl::Duration grace) {
-  reloading_.reset();
-  if (grpc_ != nullptr) grpc_->Shutdown(grace);
+  if (port_ != nullptr) port_->Shutdown(grace);
   http_.reset();
   monitor_.Stop();
   if (notifying_ != nullptr) {

@@ -14,11 +14,11 @@
 #include "common/metrics/metrics.h"
 #include "coordinator/access/access_control.h"
 #include "coordinator/config/config.h"
+#include "coordinator/control_port.h"
 #include "coordinator/export/exports.h"
 #include "coordinator/monitor/monitor.h"
 #include "coordinator/monitor/notifier.h"
 #include "coordinator/runtime/coordinator.h"
-#include "coordinator/service/grpc_server.h"
 
 namespace diloco {
 
@@ -36,7 +36,7 @@ class CoordinatorServer {
       StoreRun* store = nullptr);
   ~CoordinatorServer();
 
-  int control_port() const { return grpc_->port(); }
+  int control_port() const { return port_->port(); }
   Coordinator* coordinator() { return coordinator_.get(); }
   // Asked to stop because another coordinator has gone on with the run.
   bool superseded() const { return superseded_; }
@@ -52,6 +52,8 @@ class CoordinatorServer {
   std::unique_ptr<Coordinator> coordinator_;
   // What /readyz says.
   std::string NotReady() const;
+  // What /leaderz says.
+  std::string NotLeading() const;
 
   // coordinator_ once everything listens; read by http_'s thread.
   std::atomic<const Coordinator*> serving_{nullptr};
@@ -59,9 +61,8 @@ class CoordinatorServer {
   std::string start_waits_ ABSL_GUARDED_BY(mu_);  // Why; empty: it does not.
   std::unique_ptr<Exports> exports_;              // Null without export.every.
   std::unique_ptr<AccessControl> access_;         // Null in plain text.
-  std::unique_ptr<GrpcServer> grpc_;
+  std::unique_ptr<ControlPort> port_;
   std::unique_ptr<MetricsServer> http_;
-  std::unique_ptr<PeriodicTask> reloading_;  // Null without `tls: files`.
   // Both null without notify.url.
   std::unique_ptr<Notifier> notifier_;
   std::unique_ptr<PeriodicTask> notifying_;

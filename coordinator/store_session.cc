@@ -10,10 +10,8 @@
 #include "common/base/logging.h"
 #include "common/base/notify_ready.h"
 #include "common/base/status_macros.h"
-#include "common/io/file_system.h"
 #include "common/metrics/process_metrics.h"
-#include "coordinator/check_start.h"
-#include "coordinator/store/state_dir.h"
+#include "coordinator/standby_check.h"
 
 namespace diloco {
 namespace {
@@ -24,52 +22,6 @@ void ExitAsDeposed(const absl::Status& why) {
   // At once, because it must not answer or delete anything more.
   std::_Exit(1);
 }
-
-// Finds a run file that does not fit the run while it can still be corrected,
-// and not when the leader has failed.
-class RunFileCheck {
- public:
-  RunFileCheck(Mirror& mirror, const StartFlags& flags)
-      : mirror_(mirror), flags_(flags) {}
-
-  // Checks again if this run file or the leader's has changed.
-  void Repeat() {
-    const std::string files =
-        ReadFile(fs_, flags_.config_path).value_or("") +
-        ReadFile(fs_, JoinPath(mirror_.options().dir, kRunFileSettings))
-            .value_or("");
-    if (files == checked_ || !mirror_.CopyManifests().ok()) return;
-    const bool first = !std::exchange(checked_, files).has_value();
-    const absl::Status status = Check();
-    passed_ = status.ok();
-    if (first && !absl::IsAborted(status)) first_failure_ = status;
-    if (passed_ || !first_failure_.ok()) return;
-    DILOCO_LOG(ERROR)
-        << "this standby could not take over; give it the leader's run file: "
-        << status.message();
-  }
-
-  bool passed() const { return passed_; }
-  const absl::Status& first_failure() const { return first_failure_; }
-
- private:
-  // ABORTED if the file differs only in keys that may change.
-  absl::Status Check() const {
-    ASSIGN_OR_RETURN(const LoadedRun loaded,
-                     LoadRunConfig(fs_, flags_.config_path));
-    ASSIGN_OR_RETURN(const std::vector<std::string> edits,
-                     CheckStart(fs_, loaded.config));
-    return edits.empty() || flags_.accept ? absl::OkStatus()
-                                          : absl::AbortedError(edits[0]);
-  }
-
-  FileSystem* const fs_ = FileSystem::Posix();
-  Mirror& mirror_;
-  const StartFlags& flags_;
-  std::optional<std::string> checked_;
-  bool passed_ = true;
-  absl::Status first_failure_;
-};
 
 // Exit code 75 says that a later start may succeed.
 absl::Status AsTemporary(const absl::Status& status) {
@@ -82,7 +34,8 @@ absl::Status AsTemporary(const absl::Status& status) {
 
 absl::StatusOr<std::unique_ptr<StoreRun>> FetchStoreRun(
     const StoreSection& section) {
-  auto store = StoreRun::Open(section.store, section.state_dir, section.run);
+  auto store =
+      StoreRun::OpenToServe(section.store, section.state_dir, section.run);
   RETURN_IF_ERROR(AsTemporary(store.status()));
   RETURN_IF_ERROR(AsTemporary((*store)->bucket->Probe(RandomBytes)));
   return store;
@@ -93,16 +46,20 @@ absl::Status WaitToLead(StoreRun& store, const RunConfig& config,
   Leadership& leadership = *store.leadership;
   MetricsRegistry metrics;
   std::unique_ptr<MetricsServer> http;
-  RunFileCheck check(*store.mirror, flags);
+  StandbyCheck check(*store.mirror, config, flags.config_path, flags.accept);
   bool waiting = false, warned = flags.standby && !flags.accept;
   const auto while_waiting = [&](bool active) -> absl::Status {
     if (!std::exchange(waiting, true)) {
       if (!config.listen.metrics.empty()) {
         AddProcessMetrics(&metrics);
         AddLeadershipMetrics(leadership, &metrics);
-        ASSIGN_OR_RETURN(http,
-                         MetricsServer::Start(config.listen.metrics, &metrics,
-                                              [] { return "standing by"; }));
+        ASSIGN_OR_RETURN(
+            http,
+            MetricsServer::Start(
+                config.listen.metrics, &metrics, [] { return "standing by"; },
+                [](const std::string& path) {
+                  return ServeLeaderProbe(path, "standing by");
+                }));
       }
       NotifyReady();
       DILOCO_LOG(INFO) << "standing by store=" << store.bucket->name()
@@ -117,16 +74,24 @@ absl::Status WaitToLead(StoreRun& store, const RunConfig& config,
           << (flags.accept ? ", so --accept has no effect until that one stops"
                            : "");
     }
-    if (store.mirror->HasRun()) check.Repeat();
-    RETURN_IF_ERROR(check.first_failure());
+    RETURN_IF_ERROR(check.Repeat());
     // The leader then reports that it has no standby to rely on.
     if (check.passed()) leadership.AnnounceStandby();
     return absl::OkStatus();
   };
-  RETURN_IF_ERROR(AsTemporary(
-      leadership.Acquire({!flags.standby, while_waiting, ExitAsDeposed})));
+  // Without --standby, the start itself reports what is wrong.
+  const auto could_serve = [&] { return !flags.standby || check.passed(); };
+  RETURN_IF_ERROR(AsTemporary(leadership.Acquire(
+      {!flags.standby, while_waiting, ExitAsDeposed, could_serve})));
   DILOCO_LOG(INFO) << "leading store=" << store.bucket->name();
   return absl::OkStatus();
+}
+
+std::optional<HttpResponse> ServeLeaderProbe(const std::string& path,
+                                             const std::string& why_not) {
+  if (path != "/leaderz") return std::nullopt;
+  if (why_not.empty()) return HttpResponse{200, "text/plain", "ok\n"};
+  return HttpResponse{503, "text/plain", "not leading: " + why_not + "\n"};
 }
 
 void AddLeadershipMetrics(const Leadership& leadership,

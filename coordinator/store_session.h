@@ -4,6 +4,7 @@
 #define COORDINATOR_STORE_SESSION_H_
 
 #include <memory>
+#include <optional>
 #include <string>
 
 #include "absl/status/status.h"
@@ -28,6 +29,11 @@ struct StartFlags {
 // serves metrics and probes. The process exits with 1 if it is deposed later.
 absl::Status WaitToLead(StoreRun& store, const RunConfig& config,
                         const StartFlags& flags);
+
+// Answers /leaderz, and nothing for another path. `why_not` is empty while
+// workers should come to this process, even if its store or disk holds them up.
+std::optional<HttpResponse> ServeLeaderProbe(const std::string& path,
+                                             const std::string& why_not);
 
 void AddLeadershipMetrics(const Leadership& leadership,
                           MetricsRegistry* metrics);

@@ -47,6 +47,11 @@ void CallTracker::StopAll(const absl::Status& status) {
   for (const auto& call : calls) call->Stop(status);
 }
 
+void CallTracker::Resume() {
+  MutexLock lock(&mu_);
+  stopped_ = absl::OkStatus();
+}
+
 void CallTracker::WaitUntilIdle(absl::Duration limit) {
   const Instant end = Clock::Real()->Now() + limit;
   MutexLock lock(&mu_);

@@ -36,6 +36,8 @@ class CallTracker {
   void Done(const StoppableCall* call, const char* method,
             absl::StatusCode code);
   void StopAll(const absl::Status& status);
+  // Takes calls again after StopAll.
+  void Resume();
   // Returns when no call is left, or after `limit`.
   void WaitUntilIdle(absl::Duration limit);
 

@@ -9,6 +9,7 @@
 #include "common/io/remove_tree.h"
 #include "coordinator/config/store_config.h"
 #include "coordinator/remote/store_log.h"
+#include "coordinator/store/partial_journal.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
@@ -27,7 +28,7 @@ absl::StatusOr<std::unique_ptr<RunSource>> RunSource::Open(
       return source;
     ASSIGN_OR_RETURN(section, read);
     source->dir_ = section.state_dir;
-  } else if (need == kObjects) {
+  } else if (need == kObjects || MissingEarlyRecords(fs, path) > 0) {
     ASSIGN_OR_RETURN(const std::optional<StoreLocation> location,
                      StoreOfStateDir(fs, path));
     section.store = location.value_or(StoreLocation());

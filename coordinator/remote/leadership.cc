@@ -18,8 +18,10 @@ namespace diloco {
 namespace {
 
 constexpr absl::Duration kLongestLook = absl::Seconds(1);
-// A standby that stops on purpose leaves this as its heartbeat.
-constexpr char kStandbyLeft[] = "left";
+// One slow request must not cost a leader its workers.
+constexpr absl::Duration kShortestCutOff = absl::Seconds(10);
+// A process that stops on purpose leaves this as its heartbeat.
+constexpr char kLeft[] = "left";
 
 void ListFiles(FileSystem* fs, const std::string& dir, const std::string& name,
                std::vector<std::string>& files) {
@@ -30,6 +32,11 @@ void ListFiles(FileSystem* fs, const std::string& dir, const std::string& name,
   }
   for (const std::string& entry : *entries)
     ListFiles(fs, dir, JoinPath(name, entry), files);
+}
+
+// A wrong bucket or region is also what a proxy reports for a while.
+bool MayPass(const absl::Status& status) {
+  return IsStoreOutage(status) || absl::IsFailedPrecondition(status);
 }
 
 }  // namespace
@@ -52,6 +59,7 @@ class Leadership::ReplicatedJournal final : public Journal {
   }
 
   absl::Status Commit() override {
+    leadership_.NoteCommit(/*pending=*/true);
     if (!group_.records().empty()) leadership_.Queue(std::exchange(group_, {}));
     absl::Status status = leadership_.Flush();
     if (absl::IsAborted(status)) return status;
@@ -59,6 +67,7 @@ class Leadership::ReplicatedJournal final : public Journal {
     RETURN_IF_ERROR(local_->Commit());
     // Without it, the next start only reads more.
     leadership_.mirror_.SaveProgress().IgnoreError();
+    leadership_.NoteCommit(/*pending=*/false);
     return absl::OkStatus();
   }
 
@@ -79,9 +88,10 @@ Leadership::~Leadership() {
     v1::JournalGroup release;
     release.set_released(true);
     Queue(std::move(release));
-    Flush().IgnoreError();
+    // A changed heartbeat makes the standby look closely.
+    if (Flush().ok()) bucket().Overwrite(kLeaderObject, kLeft).IgnoreError();
   } else if (claim_ == 0 && announced_at_.has_value()) {
-    bucket().Overwrite(kStandbyObject, kStandbyLeft).IgnoreError();
+    bucket().Overwrite(kStandbyObject, kLeft).IgnoreError();
   }
 }
 
@@ -90,38 +100,78 @@ Leadership::Report Leadership::report() const {
   return report_;
 }
 
-absl::Status Leadership::Noted(absl::Status status) {
+void Leadership::NoteTrouble(const absl::Status& status) {
   MutexLock lock(&mu_);
-  if (IsStoreOutage(status) || absl::IsFailedPrecondition(status)) {
-    ++report_.errors;
-    if (report_.trouble.empty()) {
-      DILOCO_LOG(ERROR)
-          << "the store fails; retrying, and nothing is lost error=\""
-          << status.message() << "\"";
-    }
-    report_.trouble = std::string(status.message());
-  } else if (status.ok() && !std::exchange(report_.trouble, "").empty()) {
+  const bool known =
+      !std::exchange(report_.trouble, std::string(status.message())).empty();
+  report_.errors += status.ok() ? 0 : 1;
+  if (status.ok() && known) {
     DILOCO_LOG(INFO) << "the store answers again";
+  } else if (!status.ok() && !known) {
+    DILOCO_LOG(ERROR) << (MayPass(status)
+                              ? "the store fails; retrying, and nothing is lost"
+                              : "cannot follow the run; retrying")
+                      << " error=\"" << status.message() << "\"";
   }
+}
+
+absl::Status Leadership::Noted(absl::Status status) {
+  if (status.ok() || MayPass(status)) NoteTrouble(status);
   return status;
 }
 
+void Leadership::NoteDamage(const absl::Status& status) {
+  MutexLock lock(&mu_);
+  const std::string damage(status.message());
+  if (std::exchange(report_.damage, damage) == damage || status.ok()) return;
+  DILOCO_LOG(ERROR) << "the store has lost what another coordinator would need "
+                       "error=\""
+                    << damage << "\"";
+}
+
+void Leadership::NoteCommit(bool pending) {
+  MutexLock lock(&mu_);
+  if (!pending) {
+    committing_since_.reset();
+  } else if (!committing_since_.has_value()) {
+    committing_since_ = Now();
+  }
+}
+
+bool Leadership::IsCutOff() const {
+  MutexLock lock(&mu_);
+  return unsure_since_.has_value() &&
+         Now() - *unsure_since_ >=
+             std::max(kShortestCutOff,
+                      mirror_.options().location.takeover_after);
+}
+
+bool Leadership::CanWork() const {
+  if (IsCutOff()) return false;
+  MutexLock lock(&mu_);
+  return !committing_since_.has_value() ||
+         Now() - *committing_since_ < mirror_.options().location.takeover_after;
+}
+
 void Leadership::AnnounceStandby() {
-  if (announced_at_.has_value() && Now() - *announced_at_ < BeatEvery()) return;
-  announced_at_ = Now();
-  bucket()
-      .Overwrite(kStandbyObject, ToHex(mirror_.options().random_bytes(8)))
-      .IgnoreError();
+  if (!follows_ ||
+      (announced_at_.has_value() && Now() - *announced_at_ < BeatEvery()))
+    return;
+  announcement_ = bucket().Overwrite(kStandbyObject,
+                                     ToHex(mirror_.options().random_bytes(8)));
+  if (announcement_.ok()) announced_at_ = Now();
 }
 
 absl::StatusOr<bool> Leadership::Follow(Pulse& leader) {
-  const uint64_t before = mirror_.log().end().objects();
-  RETURN_IF_ERROR(mirror_.CatchUp());
+  const uint64_t before = mirror_.log().size();
   const absl::StatusOr<std::string> beat = bucket().Read(kLeaderObject);
   if (!absl::IsNotFound(beat.status())) RETURN_IF_ERROR(beat.status());
   const bool beaten = leader.seen != beat.value_or("");
+  RETURN_IF_ERROR(beaten || leader.just_changed ? mirror_.CatchUp()
+                                                : mirror_.Glance());
   const bool first = !std::exchange(leader.seen, beat.value_or("")).has_value();
-  if (!beaten && mirror_.log().end().objects() == before) return false;
+  leader.just_changed = mirror_.log().size() != before;
+  if (!beaten && !leader.just_changed) return false;
   leader.changed_at = Now();
   // So that little is left to do at a takeover.
   if (beaten && !first) {
@@ -133,50 +183,67 @@ absl::StatusOr<bool> Leadership::Follow(Pulse& leader) {
 
 bool Leadership::MayClaim(const Candidacy& candidacy, const Pulse& leader) {
   if (!candidacy.may_create && !mirror_.HasRun()) return false;
+  if (!candidacy.could_serve()) return false;
   const v1::JournalPoint end = mirror_.log().end();
+  // The leader beats at the pace of its own setting.
+  const absl::Duration patience =
+      std::max(mirror_.options().location.takeover_after,
+               absl::Milliseconds(end.takeover_ms()));
   // This process holds the lock of the directory that `writer` names.
   return end.objects() == 0 || end.released() ||
          end.writer() == mirror_.writer() ||
-         Now() - leader.changed_at >= mirror_.options().location.takeover_after;
+         Now() - leader.changed_at >= patience;
 }
 
 absl::Status Leadership::Patiently(absl::FunctionRef<absl::Status()> attempt) {
   absl::Status status;
-  while (IsStoreOutage(status = Noted(attempt()))) {
+  while (MayPass(status = Noted(attempt()))) {
     if (!stop_.Pause(kLongestLook) || ShutdownRequested())
       return absl::CancelledError("asked to stop");
   }
   return status;
 }
 
+// If the claim was written although this fails, the next look finds it, and the
+// process then claims again at once.
 absl::Status Leadership::Claim() {
+  const uint64_t judged = mirror_.log().size();
+  mirror_.Reopen();
+  RETURN_IF_ERROR(mirror_.CatchUp());
   StoreLog& log = mirror_.log();
-  RETURN_IF_ERROR(log.CheckNoGap());
+  if (log.size() != judged) return TakenOver(bucket());
   v1::JournalGroup claim;
-  if (log.end().objects() == 0) claim.set_run(mirror_.options().run);
+  if (judged == 0) claim.set_run(mirror_.options().run);
+  claim.set_takeover_ms(
+      absl::ToInt64Milliseconds(mirror_.options().location.takeover_after));
+  log.DropQueued();
   Queue(std::move(claim));
-  // The claim may have been written, so only its outcome ends this.
-  RETURN_IF_ERROR(Patiently([&log] { return log.Flush(); }));
-  claim_ = log.end().objects();
+  RETURN_IF_ERROR(log.Flush());
+  claim_ = log.size();
   return absl::OkStatus();
 }
 
 absl::Status Leadership::Acquire(const Candidacy& candidacy) {
   on_deposed_ = candidacy.on_deposed;
   Pulse leader;
-  while (claim_ == 0) {
+  for (bool waited = false;; waited |= leader.seen.has_value()) {
     const absl::StatusOr<bool> active = Follow(leader);
-    // Another run's store is no failure of the store.
-    absl::Status status = absl::IsFailedPrecondition(active.status())
-                              ? active.status()
-                              : Noted(active.status());
+    follows_ = active.ok();
+    absl::Status status = active.status();
+    status.Update(std::exchange(announcement_, absl::OkStatus()));
     if (status.ok() && MayClaim(candidacy, leader)) status = Claim();
-    if (claim_ != 0) break;
+    if (absl::IsCancelled(status)) return status;
     if (!status.ok()) {
-      if (!IsStoreOutage(status) && !absl::IsAborted(status)) return status;
       // The leader could not write during an outage either.
       leader.changed_at = Now();
+      leader.just_changed = true;
     }
+    // Another candidate has come first, or the leader is back.
+    if (absl::IsAborted(status)) status = absl::OkStatus();
+    // Whoever starts the process still sees an error at the first look.
+    if (!waited && !status.ok() && !IsStoreOutage(status)) return status;
+    NoteTrouble(status);
+    if (claim_ != 0) break;
     {
       MutexLock lock(&mu_);
       report_.leader_silence = Now() - leader.changed_at;
@@ -192,7 +259,7 @@ absl::Status Leadership::Acquire(const Candidacy& candidacy) {
     report_.leader_silence = absl::ZeroDuration();
   }
   if (announced_at_.has_value())
-    bucket().Overwrite(kStandbyObject, kStandbyLeft).IgnoreError();
+    bucket().Overwrite(kStandbyObject, kLeft).IgnoreError();
   heartbeat_ = mirror_.options().threads->Start([this] { KeepBeating(); });
   RETURN_IF_ERROR(Patiently([this] { return mirror_.Adopt(); }));
   return Patiently([this] { return mirror_.CopyManifests(); });
@@ -223,10 +290,10 @@ absl::Status Leadership::Flush() {
 void Leadership::WatchStandby(Pulse& standby) {
   const absl::StatusOr<std::string> beat = bucket().Read(kStandbyObject);
   if (!beat.ok() && !absl::IsNotFound(beat.status())) return;
-  const std::string now = beat.value_or(kStandbyLeft);
+  const std::string now = beat.value_or(kLeft);
   const std::optional<std::string> before = std::exchange(standby.seen, now);
   MutexLock lock(&mu_);
-  if (now == kStandbyLeft) {
+  if (now == kLeft) {
     report_.standby = Report::kNone;
   } else if (before.has_value() && before != now) {
     standby.changed_at = Now();
@@ -239,14 +306,33 @@ void Leadership::WatchStandby(Pulse& standby) {
 
 void Leadership::KeepBeating() {
   Pulse standby;
+  bool worked = true;
   do {
-    if (mirror_.log().IsOvertaken().value_or(false)) {
+    {
+      MutexLock lock(&mu_);
+      unsure_since_ = unsure_since_.value_or(Now());
+    }
+    const absl::StatusOr<bool> overtaken = mirror_.log().IsOvertaken();
+    if (overtaken.value_or(false)) {
       Depose(TakenOver(bucket())).IgnoreError();
       return;
     }
-    const absl::Status beat = Noted(bucket().Overwrite(
-        kLeaderObject, ToHex(mirror_.options().random_bytes(8))));
-    if (beat.ok()) {
+    if (overtaken.ok()) {
+      MutexLock lock(&mu_);
+      unsure_since_.reset();
+    }
+    const bool works = CanWork();
+    if (std::exchange(worked, works) && !works) {
+      DILOCO_LOG(WARNING) << "this leader cannot work, and sends no heartbeats "
+                             "until it can, so that a standby may take over";
+    }
+    absl::Status status = overtaken.status();
+    if (works) {
+      status.Update(bucket().Overwrite(
+          kLeaderObject, ToHex(mirror_.options().random_bytes(8))));
+    }
+    if (works || !status.ok()) Noted(status).IgnoreError();
+    if (status.ok()) {
       WatchStandby(standby);
     } else {
       standby.changed_at = Now();
@@ -278,11 +364,12 @@ absl::Status Leadership::SaveFiles(const std::vector<std::string>& names) {
                      ReadFile(options.fs, JoinPath(options.dir, file)));
     const Digest digest = Sha256(content);
     if (stored[file] != digest.ToBytes()) {
-      RETURN_IF_ERROR(
-          Noted(bucket().CreateOrCompare(CopyObject(digest), content)));
       v1::StoredCopy* copy = group.add_files();
       copy->set_path(file);
       copy->set_sha256(digest.ToBytes());
+      copy->set_serial(end.objects() + 1);
+      RETURN_IF_ERROR(Noted(bucket().CreateOrCompare(
+          CopyObject(copy->sha256(), copy->serial()), content)));
     }
     stored.erase(file);
   }

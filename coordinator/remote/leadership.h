@@ -34,6 +34,8 @@ class Leadership {
     std::function<absl::Status(bool active)> while_waiting;
     // Told once, on any thread, that another process has taken over.
     std::function<void(const absl::Status&)> on_deposed = nullptr;
+    // The process claims nothing while this returns false.
+    std::function<bool()> could_serve = [] { return true; };
   };
 
   explicit Leadership(Mirror& mirror)
@@ -42,11 +44,13 @@ class Leadership {
   ~Leadership();
 
   // Returns when this process leads and the mirror is complete. It outlasts an
-  // outage of the store.
+  // outage of the store, and any failure once it has followed the run.
   absl::Status Acquire(const Candidacy& candidacy);
   // Ends the wait in Acquire, and the heartbeats.
   void Stop() { stop_.Stop(); }
-  // Tells the leader that this process stands by.
+  // Tells the leader that this process stands by, if it can follow the run.
+  // While the write fails, the leader's silence does not count, since it may be
+  // unable to write for the same reason.
   void AnnounceStandby();
 
   // Wraps the local journal so that each commit goes to the store first. Its
@@ -58,6 +62,11 @@ class Leadership {
   // Copies these files and directories of the state directory to the store.
   absl::Status SaveFiles(const std::vector<std::string>& names);
 
+  // Returns whether this leader has been unable to find out whether it still
+  // leads for so long that another one may have taken over.
+  bool IsCutOff() const;
+
+  Mirror& mirror() const { return mirror_; }
   Bucket& bucket() const { return *mirror_.options().bucket; }
   // The number of the object that made this process the leader.
   uint64_t claim() const { return claim_; }
@@ -67,11 +76,14 @@ class Leadership {
     absl::Duration leader_silence;  // While it waits.
     enum { kNone, kPresent, kSilent } standby = kNone;
     std::string trouble;  // Why the store fails, if it does.
+    std::string damage;   // What it has lost for good, if anything.
     uint64_t errors = 0;
   };
   Report report() const;
   // Counts a failed request for the report, and returns its status.
   absl::Status Noted(absl::Status status);
+  // Sets the report's damage, or clears it with OK.
+  void NoteDamage(const absl::Status& status);
 
  private:
   class ReplicatedJournal;
@@ -79,12 +91,18 @@ class Leadership {
   struct Pulse {
     std::optional<std::string> seen;
     Instant changed_at;
+    bool just_changed = true;
   };
 
   // Returns whether the leader has just been seen at work.
   absl::StatusOr<bool> Follow(Pulse& leader);
   bool MayClaim(const Candidacy& candidacy, const Pulse& leader);
   absl::Status Claim();
+  // Records a failure, or the end of one with OK.
+  void NoteTrouble(const absl::Status& status);
+  void NoteCommit(bool pending);
+  // Returns whether a standby should go on counting on this leader.
+  bool CanWork() const;
   void Queue(v1::JournalGroup group);
   absl::Status Flush();
   absl::Status Depose(absl::Status why);
@@ -100,10 +118,15 @@ class Leadership {
   std::function<void(const absl::Status&)> on_deposed_;
   uint64_t claim_ = 0;
   std::optional<Instant> announced_at_;
+  absl::Status announcement_;
+  bool follows_ = false;  // Its last look at the run has worked.
   std::unique_ptr<Threads::Thread> heartbeat_;
   mutable Mutex mu_;
   Report report_ ABSL_GUARDED_BY(mu_);
   absl::Status deposed_ ABSL_GUARDED_BY(mu_);
+  // These say since when a commit, and the question who leads, have been open.
+  std::optional<Instant> committing_since_ ABSL_GUARDED_BY(mu_);
+  std::optional<Instant> unsure_since_ ABSL_GUARDED_BY(mu_);
 };
 
 // Whether a failure is the store's and may pass, as after a change of keys.

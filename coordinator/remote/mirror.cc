@@ -6,6 +6,7 @@
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/concurrently.h"
+#include "common/base/logging.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
@@ -14,7 +15,10 @@
 #include "coordinator/remote/manifest.h"
 #include "coordinator/remote/sealed.h"
 #include "coordinator/remote/store_log.h"
+#include "coordinator/remote/stored_summary.h"
+#include "coordinator/store/journal_format.h"
 #include "coordinator/store/journal_summary.h"
+#include "coordinator/store/partial_journal.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
@@ -22,6 +26,13 @@ namespace {
 
 // A running coordinator takes kLockName itself.
 constexpr char kMirrorLock[] = "STORE.lock";
+// The directory's journal and mark are synced once in so many objects.
+constexpr uint64_t kSyncEvery = 128;
+
+uint32_t ChecksumOf(uint32_t type, absl::string_view payload) {
+  std::string record;
+  return AppendRecord(type, 0, payload, &record);
+}
 
 absl::StatusOr<v1::StoreMark> ReadMark(FileSystem* fs, const std::string& dir) {
   const std::string path = JoinPath(dir, kStoreMark);
@@ -44,7 +55,10 @@ absl::Status WriteCached(FileSystem* fs, const std::string& dir,
 }  // namespace
 
 Mirror::Mirror(MirrorOptions options)
-    : options_(std::move(options)), mark_(std::make_unique<v1::StoreMark>()) {}
+    : options_(std::move(options)),
+      mark_(std::make_unique<v1::StoreMark>()),
+      objects_(std::make_unique<JournalObjects>(*options_.bucket, options_.fs,
+                                                options_.dir)) {}
 
 Mirror::~Mirror() = default;
 
@@ -61,12 +75,15 @@ absl::StatusOr<std::unique_ptr<Mirror>> Mirror::Open(MirrorOptions options) {
   } else {
     mark.set_writer(mirror->options_.random_bytes(16));
   }
+  mirror->writer_ = mark.writer();
+  if (const auto& identify = mirror->options_.identify_lock) {
+    mirror->writer_ =
+        Sha256(mark.writer() + identify(JoinPath(dir, kMirrorLock))).ToBytes();
+  }
   mirror->log_ = std::make_unique<StoreLog>(
-      *mirror->options_.bucket, mirror->options_.threads, mark.point());
+      *mirror->objects_, mirror->options_.threads, mark.point());
   return mirror;
 }
-
-const std::string& Mirror::writer() const { return mark_->writer(); }
 
 bool Mirror::HasRun() const { return files_.contains(kSettingsFile); }
 
@@ -82,22 +99,36 @@ absl::Status Mirror::SaveMark() {
 }
 
 absl::Status Mirror::SaveProgress() {
-  v1::JournalPoint packed = log_->packed();
-  if (packed.objects() == mark_->point().objects()) return absl::OkStatus();
-  *mark_->mutable_point() = std::move(packed);
+  if (log_->size() < mark_->point().objects() + kSyncEvery)
+    return absl::OkStatus();
+  *mark_->mutable_point() = log_->end();
   return SaveMark();
 }
 
 absl::StatusOr<bool> Mirror::Identify() {
   if (identified_) return true;
   Bucket& bucket = *options_.bucket;
-  const absl::StatusOr<std::string> object = bucket.Read(JournalObject(1));
-  if (!absl::IsNotFound(object.status())) RETURN_IF_ERROR(object.status());
-  const std::string first = object.ok() ? Sha256(*object).ToBytes() : "";
-  if (object.ok()) {
+  auto objects = objects_->Read(SingleObject(1), JournalObjects::kStore);
+  if (absl::IsNotFound(objects.status())) {
+    ASSIGN_OR_RETURN(JournalSurvey survey, objects_->Survey());
+    // An empty prefix is left alone, because its user may have emptied it.
+    if (options_.of_coordinator && survey.Gap().has_value()) {
+      ASSIGN_OR_RETURN(survey, objects_->Repair());
+    }
+    RETURN_IF_ERROR(objects_->CheckNoGap(survey));
+    const ObjectRange* const pack = survey.PackOf(1);
+    if (survey.Last() > 0) {
+      objects = objects_->Read(pack != nullptr ? *pack : SingleObject(1),
+                               JournalObjects::kStore);
+    }
+  }
+  if (!absl::IsNotFound(objects.status())) RETURN_IF_ERROR(objects.status());
+  const std::string first =
+      objects.ok() ? Sha256(objects->front()).ToBytes() : "";
+  if (objects.ok()) {
     ASSIGN_OR_RETURN(
         const v1::JournalGroup group,
-        StoreLog::Decode(*object, bucket.name() + "/" + JournalObject(1)));
+        DecodeGroup(objects->front(), bucket.name() + "/" + JournalObject(1)));
     if (!options_.run.empty() && group.run() != options_.run) {
       return absl::FailedPreconditionError(
           absl::StrCat(bucket.name(), " holds the run \"",
@@ -111,40 +142,97 @@ absl::StatusOr<bool> Mirror::Identify() {
         bucket.name(),
         " does not hold; correct store.url, or use an empty state.dir"));
   }
-  if (!object.ok()) return false;
+  if (!objects.ok()) return false;
   mark_->set_first(first);
   RETURN_IF_ERROR(SaveMark());
   identified_ = true;
   return true;
 }
 
-absl::Status Mirror::CopyRecords() {
+absl::Status Mirror::OpenJournal() {
+  const uint64_t read = log_->end().records();
+  unconfirmed_.clear();
+  const auto note = [&](const Journal::Record& record) {
+    if (record.sequence > read)
+      unconfirmed_[record.sequence] = ChecksumOf(record.type, record.payload);
+    return absl::OkStatus();
+  };
+  const auto summary = LoadSummary(options_.fs, options_.dir);
+  ASSIGN_OR_RETURN(
+      std::unique_ptr<Journal> journal,
+      Journal::Open(options_.fs, options_.dir, note, options_.segment_bytes,
+                    summary.ok() ? summary->end : JournalPosition()));
+  if (journal->last_sequence() < read)
+    return absl::DataLossError("its journal has lost records");
+  journal_ = std::move(journal);
+  return absl::OkStatus();
+}
+
+absl::Status Mirror::StartJournal() {
+  SummaryAtPoint start;
+  if (options_.of_coordinator) {
+    ASSIGN_OR_RETURN(start, ReadStoredSummary(*objects_, options_.threads,
+                                              JournalObjects::kStore));
+  }
+  journal_.reset();
+  open_segment_ = 1;
+  log_ = std::make_unique<StoreLog>(*objects_, options_.threads, start.point);
+  // After a crash in between, the journal is behind the mark and starts again.
+  RETURN_IF_ERROR(RemoveJournal(options_.fs, options_.dir));
+  *mark_->mutable_point() = start.point;
+  RETURN_IF_ERROR(SaveMark());
+  if (start.point.records() > 0) {
+    RETURN_IF_ERROR(
+        BeginJournalAfter(options_.fs, options_.dir, std::move(start.summary)));
+  }
+  return OpenJournal();
+}
+
+absl::Status Mirror::AddRecords(const v1::JournalGroup& group,
+                                uint64_t& sequence) {
+  for (const v1::JournalGroup::Entry& record : group.records()) {
+    if (++sequence > journal_->last_sequence()) {
+      journal_->Append(record.type(), record.payload());
+    } else if (const auto local = unconfirmed_.extract(sequence);
+               local &&
+               local.mapped() != ChecksumOf(record.type(), record.payload())) {
+      return absl::DataLossError(absl::StrCat(
+          options_.bucket->name(), " lost the journal from record ", sequence,
+          " on, and another coordinator continued without it. ", options_.dir,
+          " has the lost records; use an empty state.dir"));
+    }
+  }
+  return absl::OkStatus();
+}
+
+absl::Status Mirror::CopyRecords(bool quick) {
+  RETURN_IF_ERROR(diverged_);
   if (journal_ == nullptr) {
-    ASSIGN_OR_RETURN(
-        journal_, Journal::Open(
-                      options_.fs, options_.dir,
-                      [](const Journal::Record&) { return absl::OkStatus(); },
-                      options_.segment_bytes));
+    const absl::Status opened = OpenJournal();
+    if (absl::IsDataLoss(opened)) {
+      DILOCO_LOG(INFO) << "fetching the journal again, because the cache "
+                          "cannot be used dir="
+                       << options_.dir;
+    } else {
+      RETURN_IF_ERROR(opened);
+    }
+    if (!opened.ok() || journal_->last_sequence() == 0)
+      RETURN_IF_ERROR(StartJournal());
   }
   uint64_t sequence = log_->end().records();
-  if (journal_->last_sequence() < sequence) {
-    return absl::DataLossError(
-        options_.dir +
-        " has lost journal records; it is only a cache, so delete it");
-  }
   for (uint64_t unsynced = 1;; ++unsynced) {
-    const auto groups = log_->ReadMore();
-    if (groups.ok()) {
-      for (const v1::JournalGroup& group : *groups) {
-        for (const v1::JournalGroup::Entry& record : group.records()) {
-          if (++sequence > journal_->last_sequence())
-            journal_->Append(record.type(), record.payload());
-        }
-      }
-    }
+    const auto groups = log_->ReadMore(quick);
     const bool more = groups.ok() && !groups->empty();
-    if (!more || groups->size() > 1 || unsynced % StoreLog::kPackObjects == 0)
-      RETURN_IF_ERROR(journal_->Commit());
+    for (size_t i = 0; more && i < groups->size(); ++i) {
+      diverged_ = AddRecords((*groups)[i], sequence);
+      RETURN_IF_ERROR(diverged_);
+    }
+    if (!more || groups->size() > 1 || unsynced % kSyncEvery == 0) {
+      const absl::Status committed = journal_->Commit();
+      // Most failures are final for this object, so the next attempt reopens.
+      if (!committed.ok()) journal_.reset();
+      RETURN_IF_ERROR(committed);
+    }
     RETURN_IF_ERROR(groups.status());
     if (!more) break;
     if (ShutdownRequested()) return absl::CancelledError("asked to stop");
@@ -153,7 +241,7 @@ absl::Status Mirror::CopyRecords() {
   return absl::DataLossError(absl::StrCat(
       options_.bucket->name(), " has ", sequence, " journal records, but ",
       options_.dir, " has seen ", journal_->last_sequence(), "; restore ",
-      JournalObject(log_->end().objects() + 1),
+      JournalObject(log_->size() + 1),
       " from the bucket's versions or a copy"));
 }
 
@@ -164,23 +252,27 @@ absl::Status Mirror::CopyFiles() {
     if (!options_.with_secrets && copy.path().starts_with("security/"))
       continue;
     const auto known = files_.find(copy.path());
-    if (known != files_.end() && known->second == copy.sha256()) continue;
     const std::string path = JoinPath(options_.dir, copy.path());
+    if (known != files_.end() && known->second == copy.sha256() &&
+        (copy.sha256().empty() || fs->Exists(path)))
+      continue;
     const absl::StatusOr<std::string> local = ReadFile(fs, path);
     const std::string found = local.ok() ? Sha256(*local).ToBytes() : "";
     if (found != copy.sha256() && copy.sha256().empty()) {
       // Only a file that this mirror has written, whose path is thus checked.
       if (known != files_.end()) RETURN_IF_ERROR(fs->Remove(path));
     } else if (found != copy.sha256()) {
-      ASSIGN_OR_RETURN(const Digest digest, Digest::FromBytes(copy.sha256()));
-      ASSIGN_OR_RETURN(const std::string content,
-                       options_.bucket->Read(CopyObject(digest)));
-      if (Sha256(content) != digest) {
+      const std::string key = CopyObject(copy.sha256(), copy.serial());
+      const absl::StatusOr<std::string> content = options_.bucket->Read(key);
+      if (!absl::IsNotFound(content.status()))
+        RETURN_IF_ERROR(content.status());
+      if (!content.ok() || Sha256(*content).ToBytes() != copy.sha256()) {
         return absl::DataLossError(
-            absl::StrCat(options_.bucket->name(), "/", CopyObject(digest),
-                         " is damaged; it holds ", Printable(copy.path())));
+            absl::StrCat(options_.bucket->name(), "/", key, " is ",
+                         content.ok() ? "damaged" : "missing", "; it holds ",
+                         Printable(copy.path())));
       }
-      RETURN_IF_ERROR(WriteCached(fs, options_.dir, copy.path(), content));
+      RETURN_IF_ERROR(WriteCached(fs, options_.dir, copy.path(), *content));
     }
     files_[copy.path()] = copy.sha256();
   }
@@ -190,8 +282,32 @@ absl::Status Mirror::CopyFiles() {
 absl::Status Mirror::CatchUp() {
   ASSIGN_OR_RETURN(const bool exists, Identify());
   if (!exists) return absl::OkStatus();
-  RETURN_IF_ERROR(CopyRecords());
-  return CopyFiles();
+  ASSIGN_OR_RETURN(const JournalSurvey survey, options_.of_coordinator
+                                                   ? objects_->Repair()
+                                                   : objects_->Survey());
+  RETURN_IF_ERROR(objects_->CheckNoGap(survey));
+  if (survey.Last() < log_->size()) {
+    return absl::DataLossError(absl::StrCat(
+        options_.bucket->name(), " has lost the end of the journal, which ",
+        options_.dir, " has seen; restore ", JournalObject(survey.Last() + 1),
+        " and what follows from the bucket's versions or a copy"));
+  }
+  RETURN_IF_ERROR(CopyRecords(/*quick=*/false));
+  while (true) {
+    absl::Status status = CopyFiles();
+    if (!absl::IsDataLoss(status)) return status;
+    // The leader may have replaced that copy, and deleted it.
+    const uint64_t before = log_->size();
+    RETURN_IF_ERROR(CopyRecords(/*quick=*/false));
+    if (log_->size() == before) return status;
+  }
+}
+
+absl::Status Mirror::Glance() {
+  if (journal_ == nullptr) return CatchUp();
+  RETURN_IF_ERROR(CopyRecords(/*quick=*/true));
+  const absl::Status status = CopyFiles();
+  return absl::IsDataLoss(status) ? CatchUp() : status;
 }
 
 void Mirror::Summarise() {

@@ -6,6 +6,7 @@
 #define COORDINATOR_REMOTE_MIRROR_H_
 
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -24,6 +25,7 @@
 
 namespace diloco {
 
+class JournalObjects;
 class StoreLog;
 namespace v1 {
 class JournalGroup;
@@ -41,6 +43,12 @@ struct MirrorOptions {
   Threads* threads = Threads::Real();
   RandomSource random_bytes = RandomBytes;
   bool with_secrets = true;  // Whether to fetch the directory `security`.
+  // A coordinator's mirror starts from the stored summary if it is empty, and
+  // puts back what the store has lost. A tool's has the whole journal, and
+  // writes nothing.
+  bool of_coordinator = false;
+  // Given the directory's lock file, this tells it from any copy.
+  std::function<std::string(const std::string& path)> identify_lock = nullptr;
 };
 
 // One thread at a time.
@@ -52,8 +60,14 @@ class Mirror {
 
   // Copies what the store has gained. It may be repeated after UNAVAILABLE or
   // PERMISSION_DENIED. FAILED_PRECONDITION: the store or the directory belongs
-  // to another run.
+  // to another run. DATA_LOSS: the journal has a gap, or is damaged.
   absl::Status CatchUp();
+  // The same with as little as one request. It sees no gap, and may stop at an
+  // object that has been packed.
+  absl::Status Glance();
+  // Makes the next CatchUp read the directory's journal again, which something
+  // may have deleted meanwhile.
+  void Reopen() { journal_.reset(); }
   // The same for the manifests.
   absl::Status CopyManifests();
   // Summarises the segments that have been sealed. The manifests must be
@@ -62,14 +76,15 @@ class Mirror {
   // Follows this process's claim, and leaves the local journal to the caller.
   // CatchUp must not be called again, as later objects would be a successor's.
   absl::Status Adopt();
-  // Lets the next start skip whole packs. The local journal must have all the
-  // records that the log has.
+  // Lets the next start skip most of the journal. The local journal must have
+  // all the records that the log has.
   absl::Status SaveProgress();
 
   // Whether a coordinator has finished creating the run.
   bool HasRun() const;
-  // This directory's name in the journal.
-  const std::string& writer() const;
+  // The name in the journal of whoever holds this very directory's lock.
+  const std::string& writer() const { return writer_; }
+  const JournalObjects& objects() const { return *objects_; }
   StoreLog& log() { return *log_; }
   const MirrorOptions& options() const { return options_; }
 
@@ -78,15 +93,25 @@ class Mirror {
 
   // Returns false while the store has no journal.
   absl::StatusOr<bool> Identify();
-  absl::Status CopyRecords();
+  absl::Status OpenJournal();
+  // Empties the directory's journal, and may continue the stored summary.
+  absl::Status StartJournal();
+  absl::Status CopyRecords(bool quick);
+  absl::Status AddRecords(const v1::JournalGroup& group, uint64_t& sequence);
   absl::Status CopyFiles();
   absl::Status SaveMark();
 
   const MirrorOptions options_;
   std::unique_ptr<FileLock> lock_;
   const std::unique_ptr<v1::StoreMark> mark_;
+  std::string writer_;
+  const std::unique_ptr<JournalObjects> objects_;
   std::unique_ptr<StoreLog> log_;
   std::unique_ptr<Journal> journal_;
+  // These are the checksums of the local records that the log has yet to read,
+  // by sequence number.
+  std::map<uint64_t, uint32_t> unconfirmed_;
+  absl::Status diverged_;  // It is set once one of them has differed.
   bool identified_ = false;
   uint32_t open_segment_ = 1;  // The first that is in no summary.
   // What is known to be in the directory, by path: a SHA-256, and a key.

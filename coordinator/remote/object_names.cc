@@ -4,12 +4,15 @@
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_format.h"
 #include "absl/strings/strip.h"
+#include "common/base/ids.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
 namespace {
 
 constexpr const char* kPartNames[] = {"theta", "state", "change"};
+// Release 0.3.0 named a pack of this many objects after the last one alone.
+constexpr uint64_t kOldPackSize = 128;
 
 // Consumes `before` and the digits that follow it.
 template <typename Number>
@@ -33,12 +36,39 @@ std::string JournalObject(uint64_t number) {
   return absl::StrFormat("%s%012d", kJournalObjects, number);
 }
 
-std::string PackObject(uint64_t number) {
-  return absl::StrFormat("packs/%012d", number);
+std::string PackObject(uint64_t first, uint64_t last) {
+  return absl::StrFormat("%s%012d-%012d", kPackObjects, last, first);
 }
 
-std::string CopyObject(const Digest& sha256) {
-  return "files/" + sha256.ToHex();
+std::optional<ObjectRange> ObjectRange::Parse(const std::string& key) {
+  ObjectRange range = {key};
+  absl::string_view rest = key;
+  if (ConsumeNumber(rest, kJournalObjects, range.last)) {
+    range.first = range.last;
+  } else if (ConsumeNumber(rest, kPackObjects, range.last)) {
+    range.first = range.last - (kOldPackSize - 1);
+    if (!rest.empty() && !ConsumeNumber(rest, "-", range.first))
+      return std::nullopt;
+  }
+  if (!rest.empty() || range.first == 0 || range.first > range.last)
+    return std::nullopt;
+  return range;
+}
+
+std::string CopyObject(absl::string_view sha256, uint64_t serial) {
+  const std::string key = kCopyObjects + ToHex(sha256);
+  return serial == 0 ? key : absl::StrFormat("%s.%d", key, serial);
+}
+
+std::optional<uint64_t> SerialOfCopy(absl::string_view key) {
+  constexpr size_t kHexDigits = 2 * sizeof(Digest);
+  if (!absl::ConsumePrefix(&key, kCopyObjects) || key.size() < kHexDigits)
+    return std::nullopt;
+  key.remove_prefix(kHexDigits);
+  uint64_t serial = 0;
+  if (key.empty() || (ConsumeNumber(key, ".", serial) && key.empty()))
+    return serial;
+  return std::nullopt;
 }
 
 std::string UploadName(uint32_t fragment, uint64_t round,

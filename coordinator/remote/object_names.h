@@ -14,15 +14,34 @@ namespace diloco {
 
 inline constexpr char kLeaderObject[] = "leader";
 inline constexpr char kStandbyObject[] = "standby";
+inline constexpr char kSummaryObject[] = "summary";
 inline constexpr char kJournalObjects[] = "journal/";
+inline constexpr char kPackObjects[] = "packs/";
+inline constexpr char kCopyObjects[] = "files/";
 inline constexpr char kManifestObjects[] = "manifests/";
 inline constexpr char kVersionObjects[] = "versions/";
 inline constexpr char kUploadObjects[] = "uploads/";
 
 std::string JournalObject(uint64_t number);
-// The pack that ends with that object of the journal.
-std::string PackObject(uint64_t number);
-std::string CopyObject(const Digest& sha256);
+// A pack's key sorts after those of the packs that it replaces.
+std::string PackObject(uint64_t first, uint64_t last);
+
+// The numbers of the journal's objects that one key holds.
+struct ObjectRange {
+  std::string key;
+  uint64_t first = 0, last = 0;
+
+  // Takes a key below kJournalObjects or kPackObjects.
+  static std::optional<ObjectRange> Parse(const std::string& key);
+
+  uint64_t size() const { return last - first + 1; }
+  bool Has(uint64_t number) const { return first <= number && number <= last; }
+  bool operator==(const ObjectRange&) const = default;
+};
+
+// Release 0.3.0 wrote keys without a serial number, which 0 stands for.
+std::string CopyObject(absl::string_view sha256, uint64_t serial);
+std::optional<uint64_t> SerialOfCopy(absl::string_view key);
 
 inline constexpr char kManifestSuffix[] = ".manifest";
 // The directory of an update's slices, or with that suffix its manifest.

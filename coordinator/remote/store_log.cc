@@ -1,8 +1,8 @@
 #include "coordinator/remote/store_log.h"
 
+#include <cstddef>
 #include <utility>
 
-#include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/io/digest.h"
 #include "coordinator/remote/object_names.h"
@@ -10,8 +10,6 @@
 
 namespace diloco {
 namespace {
-
-constexpr uint32_t kGroupFormat = 1;
 
 void NoteCopy(const v1::StoredCopy& copy, v1::JournalPoint& point) {
   for (v1::StoredCopy& known : *point.mutable_files()) {
@@ -22,89 +20,126 @@ void NoteCopy(const v1::StoredCopy& copy, v1::JournalPoint& point) {
   *point.add_files() = copy;
 }
 
-}  // namespace
-
-absl::StatusOr<v1::JournalGroup> StoreLog::Decode(const std::string& object,
-                                                  const std::string& name) {
-  ASSIGN_OR_RETURN(auto group, Unseal<v1::JournalGroup>(object, name));
-  if (group.format() == kGroupFormat) return group;
-  return absl::FailedPreconditionError(
-      name + " has a newer format; use a newer release");
+bool HoldsClaim(const std::string& object) {
+  const auto group = DecodeGroup(object, "");
+  return group.ok() && IsClaim(*group);
 }
 
-std::string StoreLog::Advance(const v1::JournalGroup& group,
-                              std::string object) {
+}  // namespace
+
+void StoreLog::Advance(const v1::JournalGroup& group,
+                       const std::string& object) {
   end_.set_objects(end_.objects() + 1);
   end_.set_last(Sha256(object).ToBytes());
   end_.set_records(end_.records() + group.records_size());
   end_.set_writer(group.writer());
   end_.set_released(group.released());
+  if (IsClaim(group)) end_.set_takeover_ms(group.takeover_ms());
   for (const v1::StoredCopy& copy : group.files()) NoteCopy(copy, end_);
-  pack_.add_objects(std::move(object));
-  if (end_.objects() % kPackObjects != 0) return "";
-  packed_ = end_;
-  return Seal(std::exchange(pack_, {}));
 }
 
-absl::StatusOr<std::vector<std::string>> StoreLog::ReadObjects(uint64_t next) {
-  if (next % kPackObjects == 1) {
-    // A pack is only a copy, so any trouble with it is passed over.
-    const auto pack = Unseal<v1::JournalPack>(
-        bucket_.Read(PackObject(next - 1 + kPackObjects)).value_or(""), "");
-    if (pack.ok() && !pack->objects().empty())
-      return std::vector<std::string>(pack->objects().begin(),
-                                      pack->objects().end());
-  }
-  absl::StatusOr<std::string> object = bucket_.Read(JournalObject(next));
-  if (absl::IsNotFound(object.status())) return std::vector<std::string>();
-  RETURN_IF_ERROR(object.status());
-  return std::vector<std::string>{*std::move(object)};
-}
-
-absl::StatusOr<std::vector<v1::JournalGroup>> StoreLog::ReadMore() {
+absl::StatusOr<std::vector<std::string>> StoreLog::ReadPacked(
+    uint64_t next) const {
+  const ObjectRange* const pack = listed_.PackOf(next);
+  if (pack == nullptr) return absl::NotFoundError("no pack has the object");
   ASSIGN_OR_RETURN(std::vector<std::string> objects,
-                   ReadObjects(end().objects() + 1));
+                   objects_.Read(*pack, source_));
+  objects.erase(objects.begin(),
+                objects.begin() + static_cast<ptrdiff_t>(next - pack->first));
+  return objects;
+}
+
+absl::StatusOr<std::vector<std::string>> StoreLog::ReadFrom(uint64_t next,
+                                                            bool quick) {
+  while (true) {
+    auto packed = ReadPacked(next);
+    if (!absl::IsNotFound(packed.status()) &&
+        !absl::IsDataLoss(packed.status()))
+      return packed;
+    // Release 0.3.0 kept the single objects, which stand in for a damaged pack.
+    auto single = objects_.Read(SingleObject(next), source_);
+    if (!absl::IsNotFound(single.status())) RETURN_IF_ERROR(single.status());
+    // A claim is void if a pack has another object of that number.
+    if (single.ok() ? !HoldsClaim(single->front()) : quick)
+      return single.value_or(std::vector<std::string>());
+    ASSIGN_OR_RETURN(std::vector<ObjectRange> packs, objects_.ListPacks());
+    const bool changed = packs != listed_.packs;
+    listed_.packs = std::move(packs);
+    if (changed && listed_.PackOf(next) != nullptr) continue;
+    if (!single.ok() && absl::IsDataLoss(packed.status())) return packed;
+    return single.value_or(std::vector<std::string>());
+  }
+}
+
+absl::StatusOr<std::vector<v1::JournalGroup>> StoreLog::ReadMore(bool quick) {
+  uint64_t number = size() + 1;
+  ASSIGN_OR_RETURN(const std::vector<std::string> objects,
+                   ReadFrom(number, quick));
   std::vector<v1::JournalGroup> groups;
-  MutexLock lock(&mu_);
-  queued_.clear();
-  for (std::string& object : objects) {
-    const std::string name =
-        bucket_.name() + "/" + JournalObject(end_.objects() + 1);
-    ASSIGN_OR_RETURN(v1::JournalGroup group, Decode(object, name));
-    if (group.previous() != end_.last())
+  std::string previous = end().last();
+  for (const std::string& object : objects) {
+    const std::string key = JournalObject(number++);
+    const std::string name = objects_.bucket().name() + "/" + key;
+    ASSIGN_OR_RETURN(groups.emplace_back(), DecodeGroup(object, name));
+    if (groups.back().previous() !=
+        std::exchange(previous, Sha256(object).ToBytes()))
       return absl::DataLossError(name +
                                  " does not continue the object before it");
-    Advance(group, std::move(object));
-    groups.push_back(std::move(group));
+    if (objects.size() == 1) objects_.Cache(key, object);
   }
+  MutexLock lock(&mu_);
+  for (size_t i = 0; i < groups.size(); ++i) Advance(groups[i], objects[i]);
   return groups;
 }
 
+absl::StatusOr<std::vector<v1::JournalGroup>> StoreLog::ReadNext() {
+  auto groups = ReadMore();
+  if (!groups.ok() || !groups->empty()) return groups;
+  return absl::DataLossError(objects_.bucket().name() + "/" +
+                             JournalObject(size() + 1) + " is missing");
+}
+
+absl::StatusOr<bool> StoreLog::HasEnd() {
+  const v1::JournalPoint point = end();
+  ASSIGN_OR_RETURN(const std::vector<std::string> objects,
+                   ReadFrom(point.objects(), /*quick=*/false));
+  return !objects.empty() && Sha256(objects[0]).ToBytes() == point.last();
+}
+
 void StoreLog::Add(v1::JournalGroup group) {
-  group.set_format(kGroupFormat);
+  group.set_format(kJournalGroupFormat);
   MutexLock lock(&mu_);
   queued_.push_back(std::move(group));
 }
 
+void StoreLog::DropQueued() {
+  MutexLock lock(&mu_);
+  queued_.clear();
+}
+
 absl::Status StoreLog::WriteFirstQueued() {
-  uint64_t number = 0;
-  std::string object, pack;
+  Bucket& bucket = objects_.bucket();
+  std::string key, object;
+  bool claim = false;
   {
     MutexLock lock(&mu_);
-    number = end_.objects() + 1;
+    key = JournalObject(end_.objects() + 1);
     queued_.front().set_previous(end_.last());
     object = Seal(queued_.front());
+    claim = IsClaim(queued_.front());
   }
-  const absl::Status created =
-      bucket_.CreateOrCompare(JournalObject(number), object);
-  {
-    MutexLock lock(&mu_);
-    if (absl::IsDataLoss(created)) return TakenOver(bucket_);
-    RETURN_IF_ERROR(created);
-    pack = Advance(queued_.front(), std::move(object));
-    queued_.pop_front();
+  const absl::Status created = bucket.CreateOrCompare(key, object);
+  if (absl::IsDataLoss(created)) return TakenOver(bucket);
+  RETURN_IF_ERROR(created);
+  if (claim) {
+    ASSIGN_OR_RETURN(const Bucket::Page later,
+                     bucket.List(kJournalObjects, key));
+    if (!later.empty()) return TakenOver(bucket);
   }
-  if (!pack.empty()) bucket_.Create(PackObject(number), pack).IgnoreError();
+  objects_.Cache(key, object);
+  MutexLock lock(&mu_);
+  Advance(queued_.front(), object);
+  queued_.pop_front();
   return absl::OkStatus();
 }
 
@@ -124,25 +159,27 @@ absl::Status StoreLog::Flush() {
 }
 
 absl::StatusOr<bool> StoreLog::IsOvertaken() {
-  const uint64_t known = end().objects();
-  const absl::Status next = bucket_.Read(JournalObject(known + 1)).status();
-  if (absl::IsNotFound(next)) return false;
-  RETURN_IF_ERROR(next);
-  MutexLock lock(&mu_);
-  return queued_.empty() && end_.objects() == known;
+  Bucket& bucket = objects_.bucket();
+  const uint64_t known = size();
+  ASSIGN_OR_RETURN(const Bucket::Page later,
+                   bucket.List(kJournalObjects, JournalObject(known)));
+  if (later.empty()) return false;
+  std::string own;
+  {
+    MutexLock lock(&mu_);
+    if (end_.objects() != known) return false;
+    if (queued_.empty() || later.back() != JournalObject(known + 1))
+      return true;
+    own = Seal(queued_.front());
+  }
+  // This process may have written it, and not have had the reply.
+  ASSIGN_OR_RETURN(const std::string next, bucket.Read(later.back()));
+  return next != own;
 }
 
 absl::Status StoreLog::CheckNoGap() {
-  const uint64_t known = end().objects();
-  ASSIGN_OR_RETURN(const Bucket::Page later,
-                   bucket_.List(kJournalObjects, JournalObject(known)));
-  if (later.empty()) return absl::OkStatus();
-  // A leader may have written it a moment ago.
-  absl::Status next = bucket_.Read(JournalObject(known + 1)).status();
-  if (!absl::IsNotFound(next)) return next;
-  return absl::DataLossError(absl::StrCat(
-      bucket_.name(), "/", JournalObject(known + 1), " is missing, but ",
-      later[0], " is there; restore it from the bucket's versions or a copy"));
+  ASSIGN_OR_RETURN(const JournalSurvey survey, objects_.Survey());
+  return objects_.CheckNoGap(survey);
 }
 
 v1::JournalPoint StoreLog::end() const {
@@ -150,9 +187,9 @@ v1::JournalPoint StoreLog::end() const {
   return end_;
 }
 
-v1::JournalPoint StoreLog::packed() const {
+uint64_t StoreLog::size() const {
   MutexLock lock(&mu_);
-  return packed_;
+  return end_.objects();
 }
 
 }  // namespace diloco

@@ -1,7 +1,11 @@
 #include "coordinator/remote/store_run.h"
 
+#include <sys/stat.h>
+
+#include <fstream>
 #include <utility>
 
+#include "absl/strings/str_cat.h"
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
@@ -10,20 +14,48 @@
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
+namespace {
 
-absl::StatusOr<std::unique_ptr<StoreRun>> StoreRun::Open(
-    const StoreLocation& location, const std::string& dir,
-    const std::string& run, bool with_secrets) {
+// Whoever holds the lock of a file knows that its last holder has ended. That
+// does not hold for a copy of the file or a clone of the machine, whose path
+// and machine id may be the same. A reboot cannot be told from a clone.
+std::string IdentifyLock(const std::string& path) {
+  std::string boot;
+  std::ifstream("/proc/sys/kernel/random/boot_id") >> boot;
+  struct stat file = {};
+  if (boot.empty() || stat(path.c_str(), &file) != 0) return RandomBytes(16);
+  return absl::StrCat(boot, " ", file.st_dev, " ", file.st_ino);
+}
+
+absl::StatusOr<std::unique_ptr<StoreRun>> OpenStoreRun(MirrorOptions options) {
   auto store = std::make_unique<StoreRun>();
-  ASSIGN_OR_RETURN(store->bucket, OpenS3Bucket(location));
-  MirrorOptions options = {store->bucket.get(), location, dir, run};
-  options.with_secrets = with_secrets;
+  ASSIGN_OR_RETURN(store->bucket, OpenS3Bucket(options.location));
+  options.bucket = store->bucket.get();
+  options.identify_lock = IdentifyLock;
   ASSIGN_OR_RETURN(store->mirror, Mirror::Open(std::move(options)));
   RETURN_IF_ERROR(store->mirror->CatchUp());
   if (store->mirror->log().end().records() > 0)
     RETURN_IF_ERROR(store->mirror->CopyManifests());
   store->leadership = std::make_unique<Leadership>(*store->mirror);
   return store;
+}
+
+}  // namespace
+
+absl::StatusOr<std::unique_ptr<StoreRun>> StoreRun::Open(
+    const StoreLocation& location, const std::string& dir,
+    const std::string& run, bool with_secrets) {
+  return OpenStoreRun({.location = location,
+                       .dir = dir,
+                       .run = run,
+                       .with_secrets = with_secrets});
+}
+
+absl::StatusOr<std::unique_ptr<StoreRun>> StoreRun::OpenToServe(
+    const StoreLocation& location, const std::string& dir,
+    const std::string& run) {
+  return OpenStoreRun(
+      {.location = location, .dir = dir, .run = run, .of_coordinator = true});
 }
 
 absl::Status StoreRun::LeadIfIdle() {

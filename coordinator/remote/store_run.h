@@ -18,6 +18,11 @@ struct StoreRun {
   static absl::StatusOr<std::unique_ptr<StoreRun>> Open(
       const StoreLocation& location, const std::string& dir,
       const std::string& run, bool with_secrets = true);
+  // The same for a coordinator. `dir` may then lack the journal's early
+  // records, and what the store has lost is put back from it.
+  static absl::StatusOr<std::unique_ptr<StoreRun>> OpenToServe(
+      const StoreLocation& location, const std::string& dir,
+      const std::string& run);
 
   // For tools. FAILED_PRECONDITION if a coordinator leads the run.
   absl::Status LeadIfIdle();

@@ -7,6 +7,7 @@
 
 #include "common/base/status_macros.h"
 #include "coordinator/core/soft.h"
+#include "coordinator/remote/journal_keeper.h"
 #include "coordinator/runtime/recovery.h"
 #include "coordinator/runtime/served_files.h"
 #include "coordinator/runtime/settings_changes.h"
@@ -36,6 +37,8 @@ class CoordinatorImpl final : public Coordinator {
                 [this] { return NotReady(); }},
                std::move(recovered.events), std::move(recovered.health)) {
     run_->metrics.Restore(sequencer_.state());
+    if (Leadership* const store = run_->options.store)
+      keeper_.emplace(*store, run_->versions);
     steps_.Start(recovered.made);
     sequencer_.Start();
   }
@@ -191,6 +194,7 @@ class CoordinatorImpl final : public Coordinator {
     steps_.Join();
     sessions_.CancelWatchers();
     board_.CancelWaiters();
+    if (keeper_.has_value()) keeper_->Stop();
   }
 
  private:
@@ -241,6 +245,7 @@ class CoordinatorImpl final : public Coordinator {
       published |= std::holds_alternative<VersionPublished>(applied.fact);
     }
     run_->metrics.SetState(sequencer_.state());
+    if (keeper_.has_value()) keeper_->OnCommit();
     if (published) PickUplink(run_->settings, sequencer_);
   }
 
@@ -261,6 +266,7 @@ class CoordinatorImpl final : public Coordinator {
   SliceUploads slice_uploads_;
   Sessions sessions_;
   StatusBoard board_;
+  std::optional<JournalKeeper> keeper_;  // Only a store run has one.
 };
 
 }  // namespace

@@ -180,6 +180,8 @@ std::string StoreAggregator::trouble() const {
   if (!report.trouble.empty())
     return absl::StrCat("the store fails (", report.trouble,
                         "). The run waits for it");
+  if (!report.damage.empty())
+    return "no other coordinator could take over, because " + report.damage;
   {
     MutexLock lock(&mu_);
     if (!trouble_.empty()) return trouble_;

@@ -1,6 +1,7 @@
 #include "coordinator/service/grpc_server.h"
 
 #include <algorithm>
+#include <atomic>
 #include <optional>
 #include <utility>
 
@@ -70,11 +71,18 @@ class GrpcServerImpl final : public GrpcServer {
         server_, RpcServer::Start(
                      address, {&control_, &blob_, &admin_, &access_, &store_},
                      nullptr, secure ? &tls : nullptr));
+    port_ = server_->port();
+    host_ = address.substr(0, address.rfind(':') + 1);
     if (secure) sweeper_.emplace(&context_.access->connections(), port());
     return absl::OkStatus();
   }
 
-  int port() const override { return server_->port(); }
+  absl::Status Reopen() override {
+    tracker_.Resume();
+    return Listen(host_ + std::to_string(port_));
+  }
+
+  int port() const override { return port_; }
 
   void RefreshCertificate() override {
     server_->UseCertificate(context_.access->server());
@@ -103,6 +111,8 @@ class GrpcServerImpl final : public GrpcServer {
   AdminService admin_;
   AccessService access_;
   StoreService store_;
+  std::string host_;  // It ends with the colon.
+  std::atomic<int> port_ = 0;
   std::optional<ConnectionSweeper> sweeper_;
   std::unique_ptr<RpcServer> server_;  // First to go.
 };

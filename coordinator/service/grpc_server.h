@@ -36,6 +36,8 @@ class GrpcServer {
   // (callers come back and resume), what is left after `grace` is cancelled.
   // Returns when every handler has finished. Idempotent.
   virtual void Shutdown(absl::Duration grace) = 0;
+  // Listens on the same port again after Shutdown. Errors are those of Start.
+  virtual absl::Status Reopen() = 0;
 };
 
 }  // namespace diloco

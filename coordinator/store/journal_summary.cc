@@ -19,6 +19,17 @@ constexpr char kSummaryFile[] = "journal.summary";
 // yet.
 constexpr int kSnapshotsToRefold = 3;
 
+bool ConcernsVersions(const Fact& fact) {
+  const auto* closed = std::get_if<RoundClosed>(&fact);
+  return (closed != nullptr && !closed->members.empty()) ||
+         std::holds_alternative<VersionPublished>(fact) ||
+         std::holds_alternative<SnapshotWritten>(fact) ||
+         std::holds_alternative<RunCreated>(fact) ||
+         std::holds_alternative<LineageStarted>(fact);
+}
+
+}  // namespace
+
 absl::StatusOr<JournalSummary> LoadSummary(FileSystem* fs,
                                            const std::string& dir) {
   ASSIGN_OR_RETURN(const std::string bytes,
@@ -43,13 +54,10 @@ absl::StatusOr<JournalSummary> LoadSummary(FileSystem* fs,
   return summary;
 }
 
-bool ConcernsVersions(const Fact& fact) {
-  const auto* closed = std::get_if<RoundClosed>(&fact);
-  return (closed != nullptr && !closed->members.empty()) ||
-         std::holds_alternative<VersionPublished>(fact) ||
-         std::holds_alternative<SnapshotWritten>(fact) ||
-         std::holds_alternative<RunCreated>(fact) ||
-         std::holds_alternative<LineageStarted>(fact);
+absl::Status SaveSummary(FileSystem* fs, const std::string& dir,
+                         const JournalSummary& summary) {
+  return WriteFileAtomic(fs, JoinPath(dir, kSummaryFile),
+                         EncodeSummary(summary));
 }
 
 absl::Status AddToSummary(const Journal::Record& record,
@@ -97,8 +105,6 @@ void DropOldRounds(const VersionStore& versions, std::vector<Fact>& facts) {
   facts = std::move(kept);
 }
 
-}  // namespace
-
 absl::StatusOr<JournalSummary> SummariseJournal(FileSystem* fs,
                                                 const std::string& dir,
                                                 const VersionStore& versions) {
@@ -115,8 +121,7 @@ absl::StatusOr<JournalSummary> SummariseJournal(FileSystem* fs,
                    Journal::ScanSealed(fs, dir, summary.end, visit));
   if (summary.end.segment == first) return summary;
   DropOldRounds(versions, summary.facts);
-  const absl::Status stored =
-      WriteFileAtomic(fs, JoinPath(dir, kSummaryFile), EncodeSummary(summary));
+  const absl::Status stored = SaveSummary(fs, dir, summary);
   if (!stored.ok()) {
     DILOCO_LOG(WARNING) << "failed to store the journal's summary; a restart "
                            "will take longer error=\""

@@ -39,6 +39,17 @@ absl::StatusOr<JournalSummary> SummariseJournal(FileSystem* fs,
 absl::StatusOr<JournalSummary> SummariseWholeJournal(FileSystem* fs,
                                                      const std::string& dir);
 
+// The stored summary as it is. An error says that there is no usable one.
+absl::StatusOr<JournalSummary> LoadSummary(FileSystem* fs,
+                                           const std::string& dir);
+absl::Status SaveSummary(FileSystem* fs, const std::string& dir,
+                         const JournalSummary& summary);
+// Continues a summary by the next record, and leaves `end` to the caller.
+absl::Status AddToSummary(const Journal::Record& record,
+                          JournalSummary& summary);
+// Drops the records of the versions that `versions` no longer retains.
+void DropOldRounds(const VersionStore& versions, std::vector<Fact>& facts);
+
 // Notes how far the files of a state directory may go after this record.
 void LearnKnownFiles(const Fact& fact,
                      std::map<uint32_t, KnownFiles>& known_files);

@@ -325,4 +325,21 @@ FAULTS = [
           "at::_fused_adamw_(", "at::_fused_adam_(", "unit_train"),
     fault("AdamW's step count stands still", "worker/train/torch_replica.cc",
           "optimizer_.Step(number,", "optimizer_.Step(1,", "unit_train"),
+    # Leadership in a store.
+    fault("claims are deleted with the other packed objects",
+          "coordinator/remote/journal_packing.cc",
+          "if (!IsClaim(group)) keys.insert(key);", "keys.insert(key);",
+          "unit_remote"),
+    fault("a claim in a packed part counts", "coordinator/remote/store_log.cc",
+          "if (!later.empty()) return TakenOver(bucket);", "", "unit_remote"),
+    fault("a leader takes its successor's object for its own",
+          "coordinator/remote/store_log.cc",
+          "if (absl::IsDataLoss(created)) return TakenOver(bucket);\n"
+          "  RETURN_IF_ERROR(created);",
+          "if (!absl::IsDataLoss(created)) RETURN_IF_ERROR(created);",
+          "unit_remote"),
+    fault("a stale leader deletes its successor's files",
+          "coordinator/remote/stored_files.cc",
+          "SerialOfCopy(key).value_or(newest) < newest",
+          "SerialOfCopy(key).has_value()", "unit_remote"),
 ]

@@ -11,7 +11,7 @@ import threading
 import harness
 import journal
 import store_run
-from store_proxies import DROP, LOSE_REPLY, Switch
+from store_proxies import DROP, LOSE_REPLY, Balancer
 from store_run import StoreRun, local_digests
 
 SECOND_UPLOAD = r"PUT .*/uploads/f00/r000002/worker-1"
@@ -38,6 +38,20 @@ class Faults(store_run.StoreTest):
         run.wait_log(standby, "standing by")
         return leader, standby
 
+    def start_behind_balancer(self, run):
+        """Starts the leader and the workers, and holds the run in its second round. The next
+        coordinator gets a port of its own."""
+        balancer = run.stack.enter_context(Balancer())
+        balancer.add(run)
+        hold = run.front.hold(SECOND_UPLOAD)
+        run.start_coordinator()
+        run.start_workers(change={"coordinator": balancer.address})
+        run.wait_held(hold)
+        first_files = json.loads(json.dumps(run.settings))
+        run.port = harness.free_port()
+        run.settings["listen"]["control"] = f"127.0.0.1:{run.port}"
+        return balancer, hold, first_files
+
     def require_leading(self, leader, standby):
         undisturbed = leader.code() is None and standby.code() is None
         harness.require(undisturbed and "serving" not in standby.log(), "the leader still leads")
@@ -49,11 +63,11 @@ class Faults(store_run.StoreTest):
             run.wait_held(hold)
             leader, standby = self.start_standby(run)
             try:
-                pages = [run.page(path) for path in ("/livez", "/readyz")]
+                pages = [run.page(path) for path in ("/livez", "/readyz", "/leaderz")]
                 leading = run.metric("leader")
             finally:
                 self.require_leading(leader, standby)
-            self.assertEqual([code for code, _ in pages], [200, 503])
+            self.assertEqual([code for code, _ in pages], [200, 503, 503])
             self.assertIn("standing by", pages[1][1])
             self.assertEqual(leading, 0)
             leader.kill()
@@ -98,15 +112,9 @@ class Faults(store_run.StoreTest):
     @harness.margins(3, 15, 90)
     def test_a_paused_leader_wakes_after_the_takeover(self, seconds):
         with StoreRun(self.server, front=True, change=takeover_after(seconds)) as run:
-            switch = run.stack.enter_context(Switch(run.port))
-            hold = run.front.hold(SECOND_UPLOAD)
-            run.start_coordinator()
-            run.start_workers(change={"coordinator": switch.address})
-            run.wait_held(hold)
-            first_files = json.loads(json.dumps(run.settings))
-            run.port = harness.free_port()
-            run.settings["listen"]["control"] = f"127.0.0.1:{run.port}"
+            balancer, hold, first_files = self.start_behind_balancer(run)
             leader, standby = self.start_standby(run)
+            balancer.add(run)
             leader.freeze()
             self.require_leading(leader, standby)
             # The paused leader will find an update waiting, which it must not acknowledge.
@@ -116,11 +124,51 @@ class Faults(store_run.StoreTest):
             self.assertEqual(leader.wait(), 1, leader.log())
             self.assertEqual(leader.log().count(DEPOSED), 1, leader.log())
             self.assertNotIn("round 2 closed", leader.log())
-            switch.turn_to(run.port)
             self.assert_unharmed(run)
 
             run.settings = first_files
             run.wait_log(run.start_coordinator(ready=False), "standing by")
+
+    @harness.long
+    @harness.margins(3, 15, 90)
+    def test_workers_leave_a_leader_that_is_cut_off_from_the_store(self, seconds):
+        with StoreRun(self.server, front=True, change=takeover_after(seconds)) as run:
+            balancer, hold, _ = self.start_behind_balancer(run)
+            run.settings["store"]["endpoint"] = self.server.endpoint
+            leader, standby = self.start_standby(run)
+            balancer.add(run)
+            self.require_leading(leader, standby)
+            run.front.rule = lambda request: DROP
+            hold.release(DROP)
+            run.wait_log(standby, "serving run=")
+            self.assert_unharmed(run)
+            self.assertIsNone(leader.code(), leader.log())
+            run.front.rule = lambda request: None
+            self.assertEqual(leader.wait(), 1, leader.log())
+
+    def test_a_leader_opens_its_port_again_after_an_outage(self):
+        change = takeover_after(2) | {"security": {"tls": "auto"}}
+        with StoreRun(self.server, front=True, change=change) as run:
+            run.start_coordinator()
+            run.front.rule = lambda request: 404
+            run.wait(lambda: run.page("/leaderz")[0] == 503, "the leader lets go", pause=0.5)
+            self.assertEqual(run.page("/readyz")[0], 503)
+            run.front.rule = lambda request: None
+            run.wait(lambda: run.page("/leaderz")[0] == 200, "it serves again", pause=0.5)
+            self.assertEqual(run.ctl("invite", "site").returncode, 0)
+            self.assertEqual(run.status()["fencing"]["epoch"], 1)
+
+    def test_a_standby_checks_its_machine_in_advance(self):
+        with StoreRun(self.server, change=takeover_after(3600)) as run:
+            run.start_coordinator()
+            # This address is reserved for documentation, so no machine can listen on it.
+            run.settings["listen"]["control"] = "192.0.2.1:7600"
+            leader, standby = self.start_standby(run)
+            run.wait_log(standby, "could not take over; listen.control")
+            self.assertEqual(leader.terminate(), 0)
+            run.settings["listen"]["control"] = run.address
+            run.write_run_file()
+            run.wait_for(standby, "serving run=")
 
     @harness.long
     def test_a_standby_takes_over_at_once_after_a_clean_stop(self):

@@ -153,24 +153,26 @@ def relay(near, port, greeting=b""):
         back.join()
 
 
-class Switched(socketserver.BaseRequestHandler):
+class Balanced(socketserver.BaseRequestHandler):
     def handle(self):
-        self.server.clients.append(self.request)
-        relay(self.request, self.server.target)
+        for port, metrics in self.server.backends:
+            with contextlib.suppress(OSError):
+                if harness.get(f"http://{metrics}/leaderz")[0] == 200:
+                    relay(self.request, port)
+                    return
 
 
-class Switch(Background):
-    """One address for whichever coordinator leads, like a Kubernetes Service."""
+class Balancer(Background):
+    """Gives each new connection to a coordinator whose /leaderz passes. Like a Kubernetes Service,
+    it never touches an open connection."""
 
-    def __init__(self, target):
-        self.target = target
-        self.clients = []
-        super().__init__(Switched)
+    def __init__(self):
+        self.backends = []
+        super().__init__(Balanced)
 
-    def turn_to(self, target):
-        """Also ends the connections to the previous port."""
-        self.target = target
-        hang_up(*self.clients)
+    def add(self, run):
+        """Adds the coordinator that the run's settings describe now."""
+        self.backends.append((run.port, run.settings["listen"]["metrics"]))
 
 
 class Tunnel(socketserver.StreamRequestHandler):

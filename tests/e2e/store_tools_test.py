@@ -125,7 +125,6 @@ class Tools(store_run.StoreTest):
             hold = run.front.hold("PUT .*/uploads/f00/r000008/")
             run.start_all()
             run.wait_held(hold)
-            journal = run.keys("journal/")
             # A restart ends the pins on what the worker has read.
             run.coordinator.terminate()
             run.start_coordinator()
@@ -133,7 +132,6 @@ class Tools(store_run.StoreTest):
             run.finish()
             # Retention runs before an outer step, so the newest version comes on top.
             run.wait(lambda: snapshots(run) == {0, 4, 6, 7, 8}, "old versions go", pause=0.5)
-            self.assertLessEqual(set(journal), set(run.keys("journal/")))
             self.export(run, "kept", "--version", "4")
             gone = run.ctl("export", "--version", "2", "--out", run.path("gone"))
             self.assertNotEqual(gone.returncode, 0)

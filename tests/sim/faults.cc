@@ -12,6 +12,7 @@ namespace {
 
 // A crash that waits for a change of the files comes after so long anyhow.
 constexpr absl::Duration kCrashPatience = absl::Seconds(20);
+constexpr absl::Duration kRepairPatience = absl::Seconds(40);
 constexpr uint64_t kRoomOfFullDisk = 300;
 
 }  // namespace
@@ -121,6 +122,10 @@ void Simulation::Strike(const Fault& fault) {
       return NewCoordinatorMachine();
     case FaultKind::kLeaderPaused:
       return PauseLeader(fault);
+    case FaultKind::kLeaderCutOff:
+      return CutOffLeader(fault);
+    case FaultKind::kLostJournal:
+      return LoseJournalObject(fault);
     case FaultKind::kStoreDown:
     case FaultKind::kStoreThrottles:
     case FaultKind::kLostStoreReply:
@@ -130,20 +135,83 @@ void Simulation::Strike(const Fault& fault) {
   }
 }
 
+std::shared_ptr<Server> Simulation::StartSecondCoordinator() {
+  std::shared_ptr<Server> first = std::exchange(server_, nullptr);
+  coordinator_fs_->StopAfter(0);
+  end_paused_ = [this, first, candidate = candidate_] {
+    EndProcess(*first, candidate.get());
+  };
+  NewCoordinatorMachine();
+  StartCoordinator();
+  return first;
+}
+
+void Simulation::CutOffLeader(const Fault& fault) {
+  if (!IsServing() || end_paused_) return;
+  SimStore::Candidate* const leader = candidate_.get();  // end_paused_ owns it.
+  leader->access->cut_off = true;
+  cut_off_ = StartSecondCoordinator();
+  WatchCutOffLeader(leader, world_.Now(), fault.lasts);
+}
+
+// This does for the leader what its ControlPort does, and no more.
+void Simulation::WatchCutOffLeader(SimStore::Candidate* leader, Instant since,
+                                   absl::Duration delay) {
+  if (cut_off_ != nullptr &&
+      (!cut_off_->alive || leader->leadership->IsCutOff())) {
+    Say("plan", "the cut-off leader closes its port");
+    Server connections;
+    network_.ServerEnded(connections);
+    cut_off_.reset();
+    Route();
+  }
+  if (cut_off_ != nullptr &&
+      world_.Now() - since > 2 * StoreLocation().takeover_after)
+    return oracle_->Break("a leader that is cut off keeps its workers");
+  if (cut_off_ != nullptr || !IsServing()) {
+    return world_.After(absl::Seconds(1),
+                        [=, this] { WatchCutOffLeader(leader, since, delay); });
+  }
+  world_.After(delay, [this, leader] {
+    Say("plan", "the cut-off leader reaches the store again");
+    leader->access->cut_off = false;
+    world_.After(absl::Seconds(10), [this, leader] {
+      const bool went_on =
+          leader->leadership->report().leads && !leader->leadership->IsCutOff();
+      std::exchange(end_paused_, nullptr)();
+      if (went_on) oracle_->Break("a deposed leader has opened its port again");
+    });
+  });
+}
+
+// A former leader that is still running could take the place of a lost claim.
+void Simulation::LoseJournalObject(const Fault& fault) {
+  if (!IsServing() || end_paused_) return;
+  const std::string key =
+      store_->LoseJournalObject(fault, coordinator_fs_.get(), state_dir_);
+  if (key.empty()) return;
+  Say("plan", "the store loses " + key);
+  WatchLostObject(absl::ZeroDuration());
+}
+
+void Simulation::WatchLostObject(absl::Duration waited) {
+  if (!store_->IsJournalObjectLost()) return;
+  if (!IsServing() || store_->WasImpairedSince(world_.Now()))
+    waited = absl::ZeroDuration();
+  if (waited > kRepairPatience)
+    return oracle_->Break("a lost part of the journal was not put back");
+  world_.After(absl::Seconds(1),
+               [this, waited] { WatchLostObject(waited + absl::Seconds(1)); });
+}
+
 // Its threads go on until they need the store, which is the worst place to wake
 // up in. When it does wake, the workers' calls reach it again for a while.
 void Simulation::PauseLeader(const Fault& fault) {
   if (!IsServing() || end_paused_) return;
-  const std::shared_ptr<Server> paused = std::exchange(server_, nullptr);
   const auto access = candidate_->access;
   access->frozen_until = absl::InfiniteDuration();
-  coordinator_fs_->StopAfter(0);
-  end_paused_ = [this, paused, candidate = candidate_] {
-    EndProcess(*paused, candidate.get());
-  };
-  network_.set_server(nullptr);
-  NewCoordinatorMachine();
-  StartCoordinator();
+  const std::shared_ptr<Server> paused = StartSecondCoordinator();
+  Route();
   WakeAfterTakeover(paused, access, fault.lasts);
 }
 
@@ -156,9 +224,7 @@ void Simulation::WakeAfterTakeover(
     Say("plan", "the paused leader wakes");
     access->frozen_until = world_.Now() + absl::Seconds(1);
     network_.set_server(paused);
-    world_.After(absl::Seconds(3), [this] {
-      network_.set_server(IsServing() ? server_ : nullptr);
-    });
+    world_.After(absl::Seconds(3), [this] { Route(); });
     world_.After(absl::Seconds(10), [this, paused] {
       const bool went_on = paused->alive;
       std::exchange(end_paused_, nullptr)();

@@ -36,6 +36,7 @@ constexpr FaultKind kKinds[] = {
 
 constexpr FaultKind kStoreKinds[] = {
     FaultKind::kLeaderLost,     FaultKind::kLeaderPaused,
+    FaultKind::kLeaderCutOff,   FaultKind::kLostJournal,
     FaultKind::kStoreDown,      FaultKind::kStoreThrottles,
     FaultKind::kLostStoreReply, FaultKind::kLostStoreReply,
     FaultKind::kDamagedSlice,   FaultKind::kSlowAggregator};
@@ -235,6 +236,13 @@ std::string Describe(const Fault& fault) {
       break;
     case FaultKind::kLeaderPaused:
       what = absl::StrCat("is paused until ", lasts, " after a takeover");
+      break;
+    case FaultKind::kLeaderCutOff:
+      what = absl::StrCat("is cut off from the store until ", lasts,
+                          " after a takeover");
+      break;
+    case FaultKind::kLostJournal:
+      what = "finds a part of the journal lost";
       break;
     case FaultKind::kStoreDown:
       what = absl::StrCat("finds the store down for ", lasts);

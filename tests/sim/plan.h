@@ -75,6 +75,8 @@ enum class FaultKind {
   // Only with a store.
   kLeaderLost,    // For good; another machine takes over.
   kLeaderPaused,  // It wakes `lasts` after another machine has taken over.
+  kLeaderCutOff,  // From the store alone, until `lasts` after a takeover.
+  kLostJournal,   // The store loses an object that the leader has cached.
   kStoreDown,
   kStoreThrottles,  // Many requests get a 503.
   kLostStoreReply,  // To the next write of some kind, mostly of the journal.

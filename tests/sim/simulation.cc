@@ -9,6 +9,7 @@
 #include "common/base/status_macros.h"
 #include "coordinator/store/fact_codec.h"
 #include "coordinator/store/journal.h"
+#include "coordinator/store/partial_journal.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco::sim {
@@ -231,7 +232,14 @@ bool Simulation::IsServing() const {
          server_->alive;
 }
 
+void Simulation::Route() {
+  network_.set_server(cut_off_ != nullptr ? cut_off_
+                      : IsServing()       ? server_
+                                          : nullptr);
+}
+
 void Simulation::NewCoordinatorMachine() {
+  if (store_ != nullptr) store_->RestoreJournalObject();
   coordinator_fs_ = std::make_shared<FaultFileSystem>();
   // Ids of two bytes, all 0.
   const absl::Status shard = WriteFileAtomic(
@@ -259,7 +267,9 @@ absl::StatusOr<std::shared_ptr<Coordinator>> Simulation::RecoverOrTakeOver(
                                    options.fs,
                                    &world_,
                                    &world_,
-                                   options.random_bytes}));
+                                   options.random_bytes,
+                                   /*with_secrets=*/true,
+                                   /*of_coordinator=*/true}));
     candidate->leadership = std::make_unique<Leadership>(*candidate->mirror);
     options.store = candidate->leadership.get();
     RETURN_IF_ERROR(options.store->Acquire(
@@ -280,6 +290,7 @@ void Simulation::StartCoordinator() {
   server_ = server;
   if (store_ != nullptr) {
     candidate_ = std::make_shared<SimStore::Candidate>();
+    candidate_->fs = coordinator_fs_;
     candidate_->access = store_->Connect();
   }
   world_.Spawn(server->group, [this, server, life] {
@@ -309,7 +320,7 @@ void Simulation::StartCoordinator() {
     CheckJournal();
     lineage_pending_ = false;
     oracle_->Restarted(world_.Now());
-    network_.set_server(server);
+    Route();
     ReadFacts(server);
   });
 }
@@ -329,11 +340,12 @@ void Simulation::EndCoordinator(bool power_cut, uint64_t keep,
   const std::shared_ptr<Server> server = std::exchange(server_, nullptr);
   if (server == nullptr) return;
   ++coordinator_life_;
-  network_.set_server(nullptr);
+  Route();
   network_.ServerEnded(*server);
   coordinator_fs_->StopAfter(1);
   EndProcess(*server, std::exchange(candidate_, nullptr).get());
   if (power_cut) {
+    if (store_ != nullptr) store_->RestoreJournalObject();
     coordinator_fs_->CrashKeeping(keep);
   } else {
     coordinator_fs_->KillProcess();
@@ -348,18 +360,20 @@ void Simulation::EndCoordinator(bool power_cut, uint64_t keep,
 // Everything that the journal holds at a start, against what was seen.
 void Simulation::CheckJournal() {
   uint64_t last = 0;
-  const absl::StatusOr<Journal::Scanned> scanned = Journal::Scan(
-      coordinator_fs_.get(), state_dir_, [&](const Journal::Record& record) {
-        const absl::StatusOr<Fact> fact =
-            DecodeFact(record.type, record.payload);
-        if (!fact.ok()) return fact.status();
-        last = record.sequence;
-        oracle_->Durable(record.sequence, *fact, world_.Now());
-        return absl::OkStatus();
-      });
+  const auto visit = [&](const Journal::Record& record) -> absl::Status {
+    ASSIGN_OR_RETURN(const Fact fact, DecodeFact(record.type, record.payload));
+    last = record.sequence;
+    oracle_->Durable(record.sequence, fact, world_.Now());
+    return absl::OkStatus();
+  };
+  FileSystem* const fs = coordinator_fs_.get();
+  const absl::Status scanned =
+      MissingEarlyRecords(fs, state_dir_) > 0
+          ? store_->ScanJournal(visit)
+          : Journal::Scan(fs, state_dir_, visit).status();
   if (!scanned.ok()) {
-    oracle_->Break(absl::StrCat("the journal cannot be read: ",
-                                std::string(scanned.status().message())));
+    oracle_->Break(
+        absl::StrCat("the journal cannot be read: ", scanned.message()));
   }
   oracle_->Recovered(last);
 }
@@ -603,7 +617,8 @@ bool Simulation::AllDone() const {
 void Simulation::Look() {
   const absl::Duration passed = world_.Now() - looked_;
   looked_ = world_.Now();
-  const bool served = server_ != nullptr && server_->coordinator != nullptr &&
+  const bool served = cut_off_ == nullptr && server_ != nullptr &&
+                      server_->coordinator != nullptr &&
                       server_->coordinator->NotReady().empty() &&
                       (candidate_ == nullptr ||
                        candidate_->leadership->report().trouble.empty());

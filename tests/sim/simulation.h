@@ -104,6 +104,13 @@ class Simulation {
   void Strike(const Fault& fault);
   void RotImage(const Fault& fault);
   void PauseLeader(const Fault& fault);
+  // Starts another machine, and leaves the leader's process running.
+  std::shared_ptr<Server> StartSecondCoordinator();
+  void CutOffLeader(const Fault& fault);
+  void WatchCutOffLeader(SimStore::Candidate* leader, Instant since,
+                         absl::Duration delay);
+  void LoseJournalObject(const Fault& fault);
+  void WatchLostObject(absl::Duration waited);
   void WakeAfterTakeover(const std::shared_ptr<Server>& paused,
                          const std::shared_ptr<SimStore::Access>& access,
                          absl::Duration delay);
@@ -123,6 +130,8 @@ class Simulation {
 
   // The coordinator's machine.
   bool IsServing() const;
+  // Workers stay with a coordinator for as long as it keeps its port open.
+  void Route();
   void NewCoordinatorMachine();
   void StartCoordinator();
   absl::StatusOr<std::shared_ptr<Coordinator>> RecoverOrTakeOver(
@@ -159,7 +168,8 @@ class Simulation {
   std::string state_dir_ = "state";
   std::shared_ptr<Server> server_;
   std::shared_ptr<SimStore::Candidate> candidate_;  // Its way to the store.
-  std::function<void()> end_paused_;  // Ends a leader that was paused.
+  std::function<void()> end_paused_;  // Ends a paused or cut-off leader.
+  std::shared_ptr<Server> cut_off_;   // It is set while it keeps the workers.
   std::shared_ptr<MetricsRegistry> metrics_;
   uint64_t coordinator_life_ = 0;
   int starts_ = 0;

@@ -6,7 +6,9 @@
 #include "absl/strings/str_cat.h"
 #include "coordinator/remote/object_names.h"
 #include "coordinator/remote/run_task.h"
+#include "coordinator/remote/store_log.h"
 #include "coordinator/remote/task_queue.h"
+#include "tests/support/fault_file_system.h"
 
 namespace diloco::sim {
 
@@ -57,6 +59,7 @@ absl::Status SimStore::Pass(Access& access, MemoryBucket::Stage stage,
   while (!ended() && world_->Now() < access.frozen_until)
     world_->Sleep(absl::Seconds(1));
   if (ended()) return absl::UnavailableError("the process has ended");
+  if (access.cut_off) return absl::UnavailableError("no route to the store");
   if (world_->Now() < down_until_ ||
       (world_->Now() < throttled_until_ && stream_.Chance(0.4)))
     return absl::UnavailableError("the store answered HTTP 503 SlowDown");
@@ -86,6 +89,57 @@ void SimStore::Aggregate(const std::string& name, Access& access) {
     const auto task = std::any_cast<std::optional<v1::Task>>(*reply);
     if (task.has_value())
       result = RunTask(*task, {access.bucket.get(), world_});
+  }
+}
+
+std::string SimStore::LoseJournalObject(const Fault& fault, FileSystem* cache,
+                                        const std::string& state_dir) {
+  if (IsJournalObjectLost()) return "";
+  std::vector<std::string> cached;
+  for (const auto& [key, bytes] : objects_.by_key) {
+    if (ObjectRange::Parse(key).has_value() &&
+        ReadFile(cache, JoinPath(state_dir, "objects/" + key)).value_or("") ==
+            bytes)
+      cached.push_back(key);
+  }
+  if (cached.empty()) return "";
+  // The newest ones are lost most often, and packs sort last.
+  lost_key_ =
+      cached[cached.size() - 1 -
+             (fault.power_cut ? fault.n % 3 : fault.keep) % cached.size()];
+  lost_bytes_ = std::move(objects_.by_key.extract(lost_key_).mapped());
+  return lost_key_;
+}
+
+bool SimStore::IsJournalObjectLost() {
+  const std::optional<ObjectRange> lost = ObjectRange::Parse(lost_key_);
+  if (!lost.has_value()) return false;
+  for (const auto& [key, bytes] : objects_.by_key) {
+    const std::optional<ObjectRange> range = ObjectRange::Parse(key);
+    if (range.has_value() && range->Has(lost->first) && range->Has(lost->last))
+      lost_key_.clear();
+  }
+  return !lost_key_.empty();
+}
+
+void SimStore::RestoreJournalObject() {
+  if (IsJournalObjectLost())
+    objects_.by_key[std::exchange(lost_key_, "")] = lost_bytes_;
+}
+
+absl::Status SimStore::ScanJournal(const Journal::Visitor& visit) {
+  MemoryBucket bucket(objects_);
+  FaultFileSystem no_cache;
+  const JournalObjects journal(bucket, &no_cache, "state");
+  StoreLog log(journal, world_, {});
+  RETURN_IF_ERROR(log.CheckNoGap());
+  for (uint64_t sequence = 0;;) {
+    ASSIGN_OR_RETURN(const auto groups, log.ReadMore());
+    if (groups.empty()) return absl::OkStatus();
+    for (const v1::JournalGroup& group : groups) {
+      for (const v1::JournalGroup::Entry& record : group.records())
+        RETURN_IF_ERROR(visit({record.type(), ++sequence, record.payload()}));
+    }
   }
 }
 

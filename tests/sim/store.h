@@ -26,9 +26,11 @@ class SimStore {
   struct Access {
     Client process;
     Instant frozen_until;  // Its requests and their replies wait.
+    bool cut_off = false;  // They fail.
     std::unique_ptr<MemoryBucket> bucket;
   };
   struct Candidate {
+    std::shared_ptr<FileSystem> fs;
     std::shared_ptr<Access> access;
     std::unique_ptr<Mirror> mirror;
     std::unique_ptr<Leadership> leadership;
@@ -50,6 +52,16 @@ class SimStore {
     return std::max(down_until_, throttled_until_) > since;
   }
 
+  // Deletes a single object or a pack of which `cache` has a copy, unless one
+  // is missing already. Returns its key, or the empty text.
+  std::string LoseJournalObject(const Fault& fault, FileSystem* cache,
+                                const std::string& state_dir);
+  bool IsJournalObjectLost();
+  // The operator restores it, since nothing could once the cache is gone.
+  void RestoreJournalObject();
+  // Visits all records at once, and without faults.
+  absl::Status ScanJournal(const Journal::Visitor& visit);
+
  private:
   absl::Status Pass(Access& access, MemoryBucket::Stage stage,
                     const std::string& key);
@@ -66,6 +78,7 @@ class SimStore {
   // The next write below this prefix loses its reply; empty: none does.
   std::string lose_reply_;
   bool damage_slice_ = false;
+  std::string lost_key_, lost_bytes_;
 };
 
 }  // namespace diloco::sim

@@ -1,4 +1,5 @@
-// The journal in a store: takeovers, lost replies, and damage.
+// Who leads a run in a store: takeovers, lost replies, and leaders that cannot
+// work.
 
 #include "coordinator/remote/leadership.h"
 
@@ -11,81 +12,14 @@
 
 #include "absl/status/status.h"
 #include "absl/strings/str_cat.h"
-#include "common/base/status_macros.h"
 #include "common/io/file_system.h"
 #include "coordinator/remote/object_names.h"
-#include "coordinator/remote/store_log.h"
 #include "coordinator/store/state_dir.h"
 #include "tests/support/catch.h"
-#include "tests/support/fault_file_system.h"
-#include "tests/support/memory_bucket.h"
+#include "tests/unit/remote/store_machine.h"
 
 namespace diloco {
 namespace {
-
-// One coordinator's machine. Its clock passes the time of a takeover with each
-// look, and no second heartbeat is due in real time.
-struct StoreMachine {
-  explicit StoreMachine(StoredObjects& objects, std::string run = "run")
-      : bucket(objects,
-               [this](MemoryBucket::Stage stage, const std::string& key) {
-                 const bool lost = stage == MemoryBucket::kWritten &&
-                                   key.starts_with(kJournalObjects) &&
-                                   lose_reply.exchange(false);
-                 return lost ? absl::UnavailableError("the reply was lost")
-                             : absl::OkStatus();
-               }),
-        run(std::move(run)) {}
-
-  absl::Status Lead() {
-    journal.reset();
-    leadership.reset();
-    mirror.reset();
-    ASSIGN_OR_RETURN(mirror, Mirror::Open({&bucket,
-                                           {"", "", "", "", absl::Hours(1)},
-                                           "state",
-                                           run,
-                                           4096,
-                                           &fs,
-                                           &clock}));
-    leadership = std::make_unique<Leadership>(*mirror);
-    RETURN_IF_ERROR(leadership->Acquire({.while_waiting = [this](bool) {
-      ++looks;
-      clock.Advance(absl::Hours(1));
-      return absl::OkStatus();
-    }}));
-    payloads.clear();
-    ASSIGN_OR_RETURN(
-        journal,
-        Journal::Open(&fs, "state", [this](const Journal::Record& record) {
-          payloads.emplace_back(record.payload);
-          return absl::OkStatus();
-        }));
-    journal = leadership->Replicate(std::move(journal));
-    return absl::OkStatus();
-  }
-
-  absl::Status Commit(const std::string& payload) const {
-    journal->Append(1, payload);
-    return journal->Commit();
-  }
-
-  std::atomic<bool> lose_reply = false;
-  MemoryBucket bucket;
-  const std::string run;
-  FaultFileSystem fs;
-  ManualClock clock;
-  int looks = 0;
-  std::vector<std::string> payloads;
-  std::unique_ptr<Mirror> mirror;
-  std::unique_ptr<Leadership> leadership;
-  std::unique_ptr<Journal> journal;
-};
-
-struct TwoMachines {
-  StoredObjects objects;
-  StoreMachine first{objects}, second{objects};
-};
 
 TEST_CASE_METHOD(
     TwoMachines,
@@ -112,27 +46,6 @@ TEST_CASE_METHOD(
   REQUIRE(first.Lead().ok());
   CHECK(first.looks == 0);
   CHECK(first.payloads == std::vector<std::string>{"a", "b"});
-}
-
-TEST_CASE_METHOD(TwoMachines,
-                 "packs stand in for their objects, and are not needed") {
-  REQUIRE(first.Lead().ok());
-  std::vector<std::string> all;
-  for (int i = 0; i < 300; ++i) {
-    // A restart in the middle of a pack still completes it.
-    if (i == 200) REQUIRE(first.Lead().ok());
-    REQUIRE(first.Commit(all.emplace_back(absl::StrCat(i))).ok());
-  }
-  first.journal.reset();
-  first.leadership.reset();
-  if (GENERATE(false, true)) {
-    for (uint64_t i = 2; i <= 2 * StoreLog::kPackObjects; ++i)
-      objects.by_key.erase(JournalObject(i));
-  } else {
-    objects.by_key.at(PackObject(StoreLog::kPackObjects)).back() ^= 1;
-  }
-  REQUIRE(second.Lead().ok());
-  CHECK(second.payloads == all);
 }
 
 TEST_CASE_METHOD(
@@ -171,6 +84,109 @@ TEST_CASE_METHOD(TwoMachines,
   objects.by_key.clear();
   CHECK_THAT(first.Lead().ToString(),
              Catch::Contains("is the cache of a run in"));
+}
+
+TEST_CASE_METHOD(TwoMachines, "a copy of the leader's cache has to wait") {
+  REQUIRE(first.Lead().ok());
+  REQUIRE(first.Commit("a").ok());
+  REQUIRE(second.fs.CreateDirs("state").ok());
+  const std::string mark = JoinPath("state", kStoreMark);
+  REQUIRE(WriteFileAtomic(&second.fs, mark, *ReadFile(&first.fs, mark)).ok());
+  REQUIRE(second.Lead().ok());
+  CHECK(second.looks > 0);
+
+  // The directory itself does not, also after a crash.
+  second.Crash();
+  second.looks = 0;
+  REQUIRE(second.Lead().ok());
+  CHECK(second.looks == 0);
+}
+
+TEST_CASE_METHOD(TwoMachines, "a standby is as patient as the leader") {
+  first.takeover_after = absl::Hours(5);
+  REQUIRE(first.Lead().ok());
+  first.Crash();
+  second.takeover_after = absl::Milliseconds(6);
+  REQUIRE(second.Lead().ok());
+  CHECK(second.looks == 5);
+}
+
+TEST_CASE_METHOD(TwoMachines, "a standby waits out whatever goes wrong") {
+  REQUIRE(first.Lead().ok());
+  first.Crash();
+  const absl::Status trouble = GENERATE(
+      absl::FailedPreconditionError("HTTP 404"),
+      absl::ResourceExhaustedError("quota"), absl::InternalError("unknown"));
+  // With only writes failing, it sees a silence that is not the leader's fault.
+  const bool reads_too = GENERATE(false, true);
+  second.takeover_after = absl::Milliseconds(6);
+  second.on_look = [&] {
+    second.FailRequests(
+        [&, failing = second.looks < 5](MemoryBucket::Stage stage) {
+          return failing && (reads_too || stage != MemoryBucket::kRead)
+                     ? trouble
+                     : absl::OkStatus();
+        });
+    second.leadership->AnnounceStandby();
+  };
+  REQUIRE(second.Lead().ok());
+  CHECK(second.looks >= 5);
+  CHECK(second.journal_writes == 1);
+  CHECK(second.leadership->report().errors > 0);
+  CHECK(second.leadership->report().trouble.empty());
+}
+
+TEST_CASE_METHOD(TwoMachines, "a standby that could not serve claims nothing") {
+  REQUIRE(first.Lead().ok());
+  first.Stop();
+  second.takeover_after = absl::Milliseconds(6);
+  second.could_serve = [&] { return second.looks >= 3; };
+  REQUIRE(second.Lead().ok());
+  CHECK(second.looks == 3);
+}
+
+TEST_CASE_METHOD(TwoMachines, "a leader that cannot commit stops beating") {
+  first.takeover_after = absl::Milliseconds(6);
+  REQUIRE(first.Lead().ok());
+  first.fs.set_space(0);
+  REQUIRE(absl::IsResourceExhausted(first.Commit("a")));
+  first.clock.Advance(absl::Hours(1));
+  first.AwaitRequests(8);
+  const int beats = first.beats;
+  first.AwaitRequests(8);
+  CHECK(first.beats == beats);
+
+  first.fs.set_space(UINT64_MAX);
+  REQUIRE(first.journal->Commit().ok());
+  first.AwaitRequests(8);
+  CHECK(first.beats > beats);
+}
+
+TEST_CASE_METHOD(TwoMachines,
+                 "a leader lets go only if it cannot tell whether it leads") {
+  first.takeover_after = absl::Milliseconds(6);
+  REQUIRE(first.Lead().ok());
+  const bool reads_too = GENERATE(false, true);
+  first.FailRequests([reads_too](MemoryBucket::Stage stage) {
+    return reads_too || stage != MemoryBucket::kRead
+               ? absl::PermissionDeniedError("refused")
+               : absl::OkStatus();
+  });
+  CHECK(absl::IsDeadlineExceeded(first.Commit("never")));
+  first.AwaitRequests(8);
+  first.clock.Advance(absl::Hours(1));
+  first.AwaitRequests(8);
+  CHECK(first.leadership->IsCutOff() == reads_too);
+
+  if (reads_too) {
+    first.FailRequests(nullptr);
+    first.AwaitRequests(8);
+    CHECK(!first.leadership->IsCutOff());
+  } else {
+    // It learns of a successor although its own commit never gets an answer.
+    REQUIRE(second.Lead().ok());
+    StoreMachine::Await([&] { return !first.leadership->report().leads; });
+  }
 }
 
 }  // namespace

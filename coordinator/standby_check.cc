@@ -1,0 +1,87 @@
+#include "coordinator/standby_check.h"
+
+#include <vector>
+
+#include "common/base/listen_address.h"
+#include "common/base/logging.h"
+#include "common/base/status_macros.h"
+#include "common/config/expand.h"
+#include "common/io/file_system.h"
+#include "coordinator/access/authority.h"
+#include "coordinator/check_start.h"
+#include "coordinator/store/state_dir.h"
+
+namespace diloco {
+namespace {
+
+constexpr absl::Duration kRetryRunFile = absl::Seconds(30);
+
+// A standby writes only what the leader commits, which may be nothing for
+// hours.
+absl::Status CheckWritable(FileSystem* fs, const std::string& dir) {
+  const std::string path = JoinPath(dir, "STANDBY");
+  ASSIGN_OR_RETURN(const auto file, fs->OpenForWrite(path));
+  const absl::Status written = file->WriteAt(0, "\n");
+  fs->Remove(path).IgnoreError();
+  return written;
+}
+
+// These can change while the run file stays the same.
+absl::Status CheckMachine(const RunConfig& config) {
+  RETURN_IF_ERROR(CheckWritable(FileSystem::Posix(), config.state.dir));
+  if (config.security.tls == TlsMode::kFiles) {
+    RETURN_IF_ERROR(
+        OpenAuthority(config.security, "", Clock::Real()->WallTime()).status());
+  }
+  RETURN_IF_ERROR(
+      WithContext(ExpandVariables(config.notify_url).status(), "notify.url"));
+  // Port 0 is tried, because a leader on this machine may have the real one.
+  const std::string& address = config.listen.control;
+  return WithContext(
+      UsableListenAddress(address.substr(0, address.rfind(':')) + ":0")
+          .status(),
+      "listen.control");
+}
+
+}  // namespace
+
+absl::Status StandbyCheck::CheckRunFile() {
+  FileSystem* const fs = FileSystem::Posix();
+  ASSIGN_OR_RETURN(LoadedRun loaded, LoadRunConfig(fs, config_path_));
+  config_ = std::move(loaded.config);
+  ASSIGN_OR_RETURN(const std::vector<std::string> edits,
+                   CheckStart(fs, config_));
+  return edits.empty() || accept_ ? absl::OkStatus()
+                                  : absl::AbortedError(edits[0]);
+}
+
+absl::Status StandbyCheck::Repeat() {
+  FileSystem* const fs = FileSystem::Posix();
+  const std::string files =
+      ReadFile(fs, config_path_).value_or("") +
+      ReadFile(fs, JoinPath(mirror_.options().dir, kRunFileSettings))
+          .value_or("");
+  const Instant now = mirror_.options().clock->Now();
+  if (mirror_.HasRun() &&
+      (files != checked_ || (!run_file_.ok() && now >= retry_at_))) {
+    const bool first = !std::exchange(checked_, files).has_value();
+    run_file_ = CheckRunFile();
+    if (first && !absl::IsAborted(run_file_)) RETURN_IF_ERROR(run_file_);
+    // The cause may also be the cache, or a file that the run file names.
+    if (!run_file_.ok()) mirror_.Reopen();
+    retry_at_ = now + kRetryRunFile;
+  }
+  const absl::Status verdict =
+      run_file_.ok() ? CheckMachine(config_)
+                     : WithContext(run_file_, "give it the leader's run file");
+  if (std::exchange(verdict_, verdict) == verdict) return absl::OkStatus();
+  if (verdict.ok()) {
+    DILOCO_LOG(INFO) << "this standby can take over again";
+  } else {
+    DILOCO_LOG(ERROR) << "this standby could not take over; "
+                      << verdict.message();
+  }
+  return absl::OkStatus();
+}
+
+}  // namespace diloco

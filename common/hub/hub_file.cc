@@ -109,7 +109,8 @@ absl::Status Resume(FileSystem* fs, const Blob& blob, const std::string& path) {
     return file->WriteAt(at, bytes);
   };
   if (have < blob.bytes || blob.bytes == 0) {
-    RETURN_IF_ERROR(HubGet(blob.url_path, blob.bytes > 0 ? have : 0, write));
+    RETURN_IF_ERROR(
+        HubGet(blob.url_path, blob.bytes > 0 ? have : 0, blob.bytes, write));
   }
   return file->Sync();
 }

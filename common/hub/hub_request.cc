@@ -29,6 +29,7 @@ constexpr long kHttpOk = 200;
 constexpr long kHttpPartial = 206;
 constexpr long kHttpTooManyRequests = 429;
 constexpr uint64_t kMaxPageBytes = 64 << 20;
+constexpr uint64_t kLongestRange = uint64_t{16} << 30;
 
 // Retries in a row without progress. A server that answers gets as many as from
 // huggingface_hub. A host without a network should not wait that long.
@@ -132,10 +133,12 @@ class Request {
     return headers_.contains("x-linked-size") ? absl::OkStatus() : status;
   }
 
-  absl::Status Get(uint64_t offset, HubSink sink) {
+  absl::Status Get(uint64_t offset, HubSink sink, bool bounded = false) {
     offset_ = offset;
     sink_ = std::move(sink);
-    if (offset > 0) Set(CURLOPT_RANGE, absl::StrCat(offset, "-").c_str());
+    std::string range = absl::StrCat(offset, "-");
+    if (bounded) absl::StrAppend(&range, offset + kLongestRange - 1);
+    if (offset > 0 || bounded) Set(CURLOPT_RANGE, range.c_str());
     Set(CURLOPT_WRITEFUNCTION, &OnBody);
     Set(CURLOPT_WRITEDATA, this);
     return Perform();
@@ -313,15 +316,23 @@ absl::StatusOr<HubPage> HubGetPage(const std::string& path,
   return page;
 }
 
-absl::Status HubGet(const std::string& path, uint64_t offset,
+absl::Status HubGet(const std::string& path, uint64_t offset, uint64_t size,
                     const HubSink& sink) {
-  const auto resume = [&sink](Request& request, uint64_t& have) {
-    return request.Get(have, [&](uint64_t at, absl::string_view bytes) {
-      have = std::max(have, at + bytes.size());
+  const bool bounded = size > kLongestRange;
+  const auto resume = [&](Request& request, uint64_t& have) {
+    const HubSink advance = [&](uint64_t at, absl::string_view bytes) {
+      offset = have = std::max(have, at + bytes.size());
       return sink(at, bytes);
-    });
+    };
+    return request.Get(have, advance, bounded);
   };
-  return SendWithRetries(path, HubPatience::kWait, resume, offset).status();
+  for (;;) {
+    const uint64_t before = offset;
+    RETURN_IF_ERROR(
+        SendWithRetries(path, HubPatience::kWait, resume, offset).status());
+    // The caller's checksum finds a file that has ended early.
+    if (!bounded || offset >= size || offset == before) return absl::OkStatus();
+  }
 }
 
 }  // namespace diloco

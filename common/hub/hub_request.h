@@ -42,8 +42,10 @@ absl::StatusOr<HubPage> HubGetPage(const std::string& path,
                                    HubPatience patience = HubPatience::kWait);
 
 // Fetches the bytes from `offset` on, and resumes after an interruption. The
-// server may start from 0 instead.
-absl::Status HubGet(const std::string& path, uint64_t offset,
+// server may start from 0 instead. `size` is the file's, or 0 if it is unknown.
+// The hub refuses to send more than 50 GB at once, so a large file is fetched
+// in several ranges.
+absl::Status HubGet(const std::string& path, uint64_t offset, uint64_t size,
                     const HubSink& sink);
 
 }  // namespace diloco

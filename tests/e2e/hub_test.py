@@ -125,6 +125,11 @@ class HubNames(Case):
             self.assertEqual((self.snapshot / WEIGHTS).read_bytes(), self.files[WEIGHTS])
             shutil.rmtree(self.cache)
 
+    def test_a_huge_file_comes_in_bounded_ranges(self):
+        self.hub.huge = True
+        self.check()
+        self.assertEqual((self.snapshot / WEIGHTS).read_bytes(), self.files[WEIGHTS])
+
     def test_unusable_names_and_models(self):
         for path in ("base/typo", "./acme/tiny", "a/b/c"):
             self.refused("config.json", path)

@@ -28,6 +28,7 @@ class Hub:
         self.on_download = lambda: None  # Called before the CDN sends a file.
         self.corrupt = False
         self.ranges = True
+        self.huge = False  # Weights claim 60 GB, and come only in bounded ranges, by thirds.
         self.down = False  # For an hour.
         self.faults = []  # (start of "METHOD PATH", code, headers); each strikes once.
         self._servers = [ThreadingHTTPServer(("127.0.0.1", 0), Handler) for _ in range(2)]
@@ -121,7 +122,8 @@ class Handler(BaseHTTPRequestHandler):
         elif name.endswith((".safetensors", ".parquet", ".gz")):
             etag = f'"{hashlib.sha256(data).hexdigest()}"'
             target = f"{hub.cdn}/cdn/{commit}/{name}"
-            self.reply(302, Location=target, X_Linked_Etag=etag, X_Linked_Size=len(data))
+            size = 60 * 10**9 if hub.huge else len(data)
+            self.reply(302, Location=target, X_Linked_Etag=etag, X_Linked_Size=size)
         elif self.path.startswith("/cached/"):
             etag = hashlib.sha1(b"blob %d\0" % len(data) + data).hexdigest()
             self.reply(200, data, ETag=f'W/"{etag}"', X_Repo_Commit=commit)
@@ -134,7 +136,12 @@ class Handler(BaseHTTPRequestHandler):
             hub.on_download()
         if hub.corrupt:
             data = data[::-1]
-        start = int(self.headers.get("Range", "bytes=0-")[6:-1]) if hub.ranges else 0
+        first, last = self.headers.get("Range", "bytes=0-")[6:].split("-")
+        start = int(first) if hub.ranges else 0
+        if hub.huge:
+            bounded = last and int(last) - start < 50 * 10**9
+            self.reply(206 if bounded else 400, data[start : start + len(data) // 3])
+            return
         sent = None if hub.cut_at is None else hub.cut_at - start
         part = {"Content_Range": f"bytes {start}-{len(data) - 1}/{len(data)}"} if start else {}
         self.reply(206 if start else 200, data[start:], sent, ETag='"of-the-cdn"', **part)

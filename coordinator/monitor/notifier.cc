@@ -6,6 +6,7 @@
 #include "absl/strings/str_replace.h"
 #include "common/base/logging.h"
 #include "coordinator/history/notable_event.h"
+#include "coordinator/monitor/webhook.h"
 #include "nlohmann/json.hpp"
 
 namespace diloco {
@@ -73,7 +74,12 @@ void Notifier::Observe(const StatusReport& status, Instant now) {
   const bool failing = retry_in_ > absl::ZeroDuration();
   if (news == told_ || (now < next_post_ && (failing || !finished))) return;
   const absl::Status posted = post_(BodyOf(status));
-  if (posted.ok()) {
+  if (!absl::IsUnavailable(posted)) {
+    if (!posted.ok()) {
+      DILOCO_LOG(WARNING) << "notify.url refused a message, which is dropped; "
+                             "check the URL: "
+                          << posted.message();
+    }
     told_ = news;
     retry_in_ = absl::ZeroDuration();
     next_post_ = now + kBetweenPosts;
@@ -85,7 +91,7 @@ void Notifier::Observe(const StatusReport& status, Instant now) {
         << posted.message();
   }
   retry_in_ = std::clamp(2 * retry_in_, absl::Seconds(1), kLongestRetry);
-  next_post_ = now + retry_in_;
+  next_post_ = now + std::clamp(RetryAfter(posted), retry_in_, absl::Hours(1));
 }
 
 }  // namespace diloco

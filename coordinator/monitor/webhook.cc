@@ -4,11 +4,14 @@
 
 #include <memory>
 
+#include "absl/strings/cord.h"
 #include "absl/strings/str_cat.h"
 #include "common/hub/hub_environment.h"
 
 namespace diloco {
 namespace {
+
+constexpr char kRetryAfter[] = "diloco/retry-after";
 
 size_t Discard(char*, size_t size, size_t count, void*) { return size * count; }
 
@@ -37,8 +40,28 @@ absl::Status PostJson(const std::string& url, const std::string& body) {
     return absl::UnavailableError(curl_easy_strerror(result));
   long code = 0;
   curl_easy_getinfo(curl.get(), CURLINFO_RESPONSE_CODE, &code);
-  return code / 100 == 2 ? absl::OkStatus()
-                         : absl::UnavailableError(absl::StrCat("HTTP ", code));
+  curl_off_t retry_after = 0;
+  curl_easy_getinfo(curl.get(), CURLINFO_RETRY_AFTER, &retry_after);
+  return StatusOfPost(code, absl::Seconds(retry_after));
+}
+
+absl::Status StatusOfPost(long http_status, absl::Duration retry_after) {
+  if (http_status / 100 == 2) return absl::OkStatus();
+  const std::string answer = absl::StrCat("HTTP ", http_status);
+  if (http_status < 500 && http_status != 408 && http_status != 429)
+    return absl::FailedPreconditionError(answer);
+  absl::Status failure = absl::UnavailableError(answer);
+  failure.SetPayload(kRetryAfter,
+                     absl::Cord(absl::FormatDuration(retry_after)));
+  return failure;
+}
+
+absl::Duration RetryAfter(const absl::Status& failure) {
+  const auto text = failure.GetPayload(kRetryAfter);
+  absl::Duration pause;
+  return text.has_value() && absl::ParseDuration(std::string(*text), &pause)
+             ? pause
+             : absl::ZeroDuration();
 }
 
 }  // namespace diloco

@@ -1,5 +1,6 @@
 #include "coordinator/monitor/notifier.h"
 
+#include "coordinator/monitor/webhook.h"
 #include "nlohmann/json.hpp"
 #include "tests/support/catch.h"
 
@@ -51,6 +52,17 @@ TEST_CASE_METHOD(NotifierCase, "a failed post is repeated ever more slowly") {
   answer = absl::OkStatus();
   CHECK(At(32) == 6);
   CHECK(At(1000) == 6);
+}
+
+TEST_CASE_METHOD(NotifierCase, "a post obeys Retry-After and a refusal") {
+  At(0);
+  status.phase = RunPhase::kFinished;
+  answer = StatusOfPost(429, absl::Seconds(30));
+  CHECK(At(1) == 1);
+  CHECK(At(30) == 1);
+  answer = StatusOfPost(404, absl::ZeroDuration());
+  CHECK(At(31) == 2);
+  CHECK(At(1000) == 2);
 }
 
 TEST_CASE_METHOD(NotifierCase, "a run that had finished before is no news") {

@@ -67,7 +67,9 @@ class Server:
 
     def __init__(self, kind):
         if not PROGRAMS[kind].exists():
-            raise unittest.SkipTest(f"no {kind}: install micromamba and run tests/setup")
+            if any(map(shutil.which, ("micromamba", "mamba", "conda"))):
+                raise unittest.SkipTest(f"no {kind}: run tests/setup")  # CI refuses this skip.
+            raise unittest.SkipTest(f"no {kind}, and no micromamba, mamba or conda to install it")
         self.kind = kind
         self._sockets = []
         self.port = harness.free_port()

@@ -12,6 +12,7 @@
 #include "absl/status/statusor.h"
 #include "absl/strings/string_view.h"
 #include "common/base/random_source.h"
+#include "common/base/threads.h"
 #include "common/bucket/url_client.h"
 
 namespace diloco {
@@ -55,9 +56,11 @@ class Bucket {
   absl::StatusOr<Page> List(const std::string& prefix,
                             const std::string& after = "");
 
-  // Tries everything that a run needs. FAILED_PRECONDITION if the store accepts
-  // a second create, since nothing could then keep two leaders apart.
-  absl::Status Probe(const RandomSource& random);
+  // Tries every kind of request that a run makes, in about 20 requests.
+  // FAILED_PRECONDITION if two creates of one object succeed, even in a race,
+  // since nothing could then keep two leaders apart.
+  absl::Status Probe(const RandomSource& random,
+                     Threads* threads = Threads::Real());
 
  private:
   static constexpr uint64_t kLargestObject = 1 << 30;

@@ -16,6 +16,7 @@
 #include "absl/time/time.h"
 #include "common/base/backoff.h"
 #include "common/base/clock.h"
+#include "common/base/environment.h"
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/random_source.h"
@@ -29,6 +30,7 @@
 namespace diloco {
 namespace {
 
+constexpr char kStoreProxyVariable[] = "DILOCO_STORE_PROXY";
 constexpr int kStoreAttempts = 4;
 // This includes the lookup, and libcurl gives each address half of what is
 // left. A small request fails sooner, because the leader's lease depends on it.
@@ -52,12 +54,26 @@ constexpr long kLargeStallSeconds = 60;
 constexpr uint64_t kLargeBodyBytes = 1 << 20;
 constexpr size_t kMostErrorBytes = 16 << 10;
 
+absl::StatusOr<std::optional<HttpProxy>> StoreProxy() {
+  const std::string url = Env(kStoreProxyVariable);
+  if (url.empty()) return ProxyInUse();
+  absl::StatusOr<std::optional<HttpProxy>> proxy = ParseProxy(url);
+  if (proxy.ok()) return proxy;
+  return absl::FailedPreconditionError(
+      absl::StrCat(kStoreProxyVariable, ": ", proxy.status().message()));
+}
+
 // One request and its reply.
 class Exchange {
  public:
   // The reply's body is appended to what `reply` holds of it.
-  Exchange(CURL* curl, const StoreRequest& request, std::string& reply)
-      : curl_(curl), request_(request), unsent_(request.body), reply_(reply) {
+  Exchange(CURL* curl, const StoreRequest& request,
+           std::optional<HttpProxy> proxy, std::string& reply)
+      : curl_(curl),
+        request_(request),
+        proxy_(std::move(proxy)),
+        unsent_(request.body),
+        reply_(reply) {
     curl_easy_reset(curl_);
     Set(CURLOPT_URL, request.url.c_str());
     Set(CURLOPT_CUSTOMREQUEST, request.method);
@@ -94,11 +110,15 @@ class Exchange {
     // A store may refuse a body by closing the connection.
     if (Code() >= 300) return Refusal();
     if (result == CURLE_OK) return absl::OkStatus();
-    if (result == CURLE_PEER_FAILED_VERIFICATION ||
-        result == CURLE_SSL_CACERT_BADFILE) {
+    if (result == CURLE_SSL_CACERT_BADFILE) {
       return absl::FailedPreconditionError(
-          "the store's certificate is not trusted; name its CA in "
-          "SSL_CERT_FILE");
+          absl::StrCat("cannot read certificates from ", Printable(CaBundle()),
+                       "; correct AWS_CA_BUNDLE or SSL_CERT_FILE"));
+    }
+    if (result == CURLE_PEER_FAILED_VERIFICATION) {
+      return absl::FailedPreconditionError(
+          "the store's certificate is not trusted, or is for another name; "
+          "name its CA in AWS_CA_BUNDLE or SSL_CERT_FILE");
     }
     long tunnel = 0;
     curl_easy_getinfo(curl_, CURLINFO_HTTP_CONNECTCODE, &tunnel);
@@ -106,7 +126,14 @@ class Exchange {
       return ProxyRefusal(*proxy_, static_cast<int>(tunnel));
     const absl::Status failure = absl::UnavailableError(absl::StrCat(
         "the store does not answer (", curl_easy_strerror(result), ")"));
-    return result == CURLE_COULDNT_CONNECT ? WithProxyNote(failure) : failure;
+    return result == CURLE_COULDNT_CONNECT && Env(kStoreProxyVariable).empty()
+               ? WithProxyNote(failure)
+               : failure;
+  }
+
+  bool NamesVersion() const {
+    const std::string version = Header("x-amz-version-id");
+    return !version.empty() && version != "null";
   }
 
  private:
@@ -118,6 +145,10 @@ class Exchange {
   }
   static void Add(HeaderList& list, const std::string& header) {
     list.reset(curl_slist_append(list.release(), header.c_str()));
+  }
+  static std::string CaBundle() {
+    const std::string bundle = Env("AWS_CA_BUNDLE");
+    return bundle.empty() ? HubCaBundle() : bundle;
   }
   long Code() const {
     long code = 0;
@@ -147,7 +178,7 @@ class Exchange {
         Set(CURLOPT_PROXYHEADER, proxy_headers_.get());
       }
     }
-    if (const std::string bundle = HubCaBundle(); !bundle.empty())
+    if (const std::string bundle = CaBundle(); !bundle.empty())
       Set(CURLOPT_CAINFO, bundle.c_str());
     if (const std::string directory = HubCaDirectory(); !directory.empty())
       Set(CURLOPT_CAPATH, directory.c_str());
@@ -237,7 +268,7 @@ class Exchange {
 
   CURL* const curl_;
   const StoreRequest& request_;
-  const std::optional<HttpProxy> proxy_ = ProxyInUse();
+  const std::optional<HttpProxy> proxy_;
   HeaderList headers_{nullptr, curl_slist_free_all};
   HeaderList proxy_headers_{nullptr, curl_slist_free_all};
   absl::string_view unsent_;
@@ -257,6 +288,7 @@ HttpClient::~HttpClient() {
 
 absl::Status HttpClient::Attempt(const StoreRequest& request,
                                  std::string& reply) {
+  ASSIGN_OR_RETURN(std::optional<HttpProxy> proxy, StoreProxy());
   CURL* curl = nullptr;
   {
     MutexLock lock(&mu_);
@@ -265,7 +297,9 @@ absl::Status HttpClient::Attempt(const StoreRequest& request,
     idle_.pop_back();
   }
   DILOCO_CHECK(curl != nullptr);
-  absl::Status status = Exchange(curl, request, reply).Perform();
+  Exchange exchange(curl, request, std::move(proxy), reply);
+  absl::Status status = exchange.Perform();
+  if (exchange.NamesVersion()) saw_versions_ = true;
   curl_easy_reset(curl);
   MutexLock lock(&mu_);
   idle_.push_back(curl);

@@ -1,8 +1,11 @@
-// The UrlClient over libcurl. It keeps connections open, and goes through the
-// proxy of common/security/http_proxy.h.
+// The UrlClient over libcurl. It keeps connections open. It goes through the
+// proxy of common/security/http_proxy.h, unless DILOCO_STORE_PROXY names
+// another or "none". It trusts the CAs in AWS_CA_BUNDLE, or else those of the
+// hub.
 #ifndef COMMON_BUCKET_HTTP_CLIENT_H_
 #define COMMON_BUCKET_HTTP_CLIENT_H_
 
+#include <atomic>
 #include <cstdint>
 #include <string>
 #include <vector>
@@ -39,9 +42,13 @@ class HttpClient final : public UrlClient {
   absl::Status Create(const std::string& url, absl::string_view bytes,
                       const Flow& flow) override;
 
+  // Whether a reply has named the version of an object.
+  bool saw_versions() const { return saw_versions_; }
+
  private:
   absl::Status Attempt(const StoreRequest& request, std::string& reply);
 
+  std::atomic<bool> saw_versions_ = false;
   Mutex mu_;
   std::vector<void*> idle_ ABSL_GUARDED_BY(mu_);  // Handles of libcurl.
 };

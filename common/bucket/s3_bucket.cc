@@ -1,5 +1,6 @@
 #include "common/bucket/s3_bucket.h"
 
+#include <atomic>
 #include <cstdint>
 #include <initializer_list>
 #include <string>
@@ -17,8 +18,10 @@
 #include "common/base/clock.h"
 #include "common/base/concurrently.h"
 #include "common/base/environment.h"
-#include "common/base/mutex.h"
+#include "common/base/logging.h"
+#include "common/base/periodic_task.h"
 #include "common/base/status_macros.h"
+#include "common/bucket/aws_keys.h"
 #include "common/bucket/http_client.h"
 #include "common/bucket/sigv4.h"
 #include "common/bucket/store_reply.h"
@@ -27,8 +30,6 @@ namespace diloco {
 namespace {
 
 constexpr absl::Duration kUrlLifetime = absl::Hours(1);
-// A file of temporary keys is replaced before they expire.
-constexpr absl::Duration kRereadKeys = absl::Seconds(10);
 
 std::string FirstGiven(std::initializer_list<std::string> values) {
   for (const std::string& value : values) {
@@ -37,30 +38,22 @@ std::string FirstGiven(std::initializer_list<std::string> values) {
   return "";
 }
 
+bool IsIpAddress(absl::string_view authority) {
+  return absl::StartsWith(authority, "[") ||
+         authority.find_first_not_of("0123456789.:") == authority.npos;
+}
+
 class S3Bucket final : public Bucket {
  public:
-  S3Bucket(const StoreLocation& location, absl::string_view endpoint,
-           AwsKeys keys)
+  S3Bucket(const StoreLocation& location, std::string region, S3Address address,
+           std::unique_ptr<AwsKeySource> keys)
       : name_(absl::StripSuffix(location.url, "/")),
-        credentials_(location.credentials),
-        region_(FirstGiven({location.region, Env("AWS_REGION"),
-                            Env("AWS_DEFAULT_REGION"), "us-east-1"})),
-        keys_(std::move(keys)) {
-    const std::pair<std::string, std::string> parts = absl::StrSplit(
-        absl::StripPrefix(name_, "s3://"), absl::MaxSplits('/', 1));
-    const auto& [bucket, prefix] = parts;
-    if (!prefix.empty()) prefix_ = prefix + "/";
-    // AWS's certificates do not cover a bucket with dots as a host name.
-    const bool in_host = endpoint.empty() && !absl::StrContains(bucket, '.');
-    if (!in_host) root_ = "/" + bucket;
-    origin_ = endpoint.empty()
-                  ? absl::StrCat("https://", in_host ? bucket + "." : "", "s3.",
-                                 region_, ".amazonaws.com")
-                  : std::string(absl::StripSuffix(endpoint, "/"));
-    // libcurl leaves these out of the Host header, which is signed.
-    origin_ = std::string(absl::StripSuffix(
-        origin_, origin_.starts_with("https:") ? ":443" : ":80"));
-  }
+        region_(std::move(region)),
+        origin_(std::move(address.origin)),
+        root_(std::move(address.root)),
+        prefix_(std::move(address.prefix)),
+        keys_(std::move(keys)) {}
+  ~S3Bucket() override { keys_->Stop(); }
 
   std::string name() const override { return name_; }
   UrlClient& client() override { return http_; }
@@ -79,8 +72,19 @@ class S3Bucket final : public Bucket {
 
   absl::Status Overwrite(const std::string& key,
                          absl::string_view bytes) override {
-    return http_.Send({"PUT", Sign({"PUT", origin_, PathOf(key)}), bytes})
-        .status();
+    RETURN_IF_ERROR(
+        http_.Send({"PUT", Sign({"PUT", origin_, PathOf(key)}), bytes})
+            .status());
+    // Heartbeats pass here, so versioning is also noticed during a run.
+    if (http_.saw_versions() && !absl::StrContains(origin_, ".amazonaws.com") &&
+        !warned_of_versions_.exchange(true)) {
+      DILOCO_LOG(WARNING)
+          << name_
+          << " has versioning. Ceph can then let two coordinators lead, and "
+             "any store keeps every deleted upload and heartbeat; use a bucket "
+             "without versioning, or at least expire noncurrent versions";
+    }
+    return absl::OkStatus();
   }
 
   absl::Status ForEachPage(
@@ -142,42 +146,76 @@ class S3Bucket final : public Bucket {
     return absl::StrCat(root_, "/", prefix_, key);
   }
 
-  AwsKeys Keys() {
-    MutexLock lock(&mu_);
-    if (const Instant now = Clock::Real()->Now();
-        now - read_at_ > kRereadKeys) {
-      // The file may be half written.
-      keys_ = LoadAwsKeys(credentials_).value_or(keys_);
-      read_at_ = now;
-    }
-    return keys_;
+  void RefreshKeys() {
+    const absl::Status status = keys_->Refresh();
+    const Instant now = Clock::Real()->Now();
+    if (status.ok() || now - warned_of_keys_at_ < absl::Minutes(5)) return;
+    warned_of_keys_at_ = now;
+    DILOCO_LOG(WARNING) << "failed to renew the store's keys, and using the "
+                           "earlier ones meanwhile error=\""
+                        << status.message() << "\"";
   }
 
   std::string Sign(UnsignedRequest request) {
-    return Presign(std::move(request), Keys(), region_,
+    return Presign(std::move(request), keys_->keys(), region_,
                    Clock::Real()->WallTime(), kUrlLifetime);
   }
 
-  const std::string name_, credentials_, region_;
-  std::string origin_, root_, prefix_;
+  const std::string name_, region_, origin_, root_, prefix_;
+  const std::unique_ptr<AwsKeySource> keys_;
   HttpClient http_;
-  Mutex mu_;
-  AwsKeys keys_ ABSL_GUARDED_BY(mu_);
-  Instant read_at_ ABSL_GUARDED_BY(mu_) = Clock::Real()->Now();
+  std::atomic<bool> warned_of_versions_ = false;
+  Instant warned_of_keys_at_ = -absl::InfiniteDuration();
+  PeriodicTask refresher_{absl::Seconds(1), [this] { RefreshKeys(); }};
 };
 
 }  // namespace
 
+absl::StatusOr<S3Address> AddressOfBucket(const StoreLocation& location) {
+  const std::pair<std::string, std::string> parts = absl::StrSplit(
+      absl::StripPrefix(absl::StripSuffix(location.url, "/"), "s3://"),
+      absl::MaxSplits('/', 1));
+  const std::string& bucket = parts.first;
+  const bool aws = location.endpoint.empty();
+  // AWS's certificates do not cover a bucket with dots as a host name.
+  const bool in_host = location.addressing == StoreLocation::kAuto
+                           ? aws && !absl::StrContains(bucket, '.')
+                           : location.addressing == StoreLocation::kVirtual;
+  std::string origin =
+      aws ? absl::StrCat("https://s3.", location.region, ".amazonaws.com",
+                         location.region.starts_with("cn-") ? ".cn" : "")
+          : std::string(absl::StripSuffix(location.endpoint, "/"));
+  const size_t host = origin.find("//") + 2;
+  if (in_host && IsIpAddress(absl::string_view(origin).substr(host))) {
+    return absl::FailedPreconditionError(
+        "store.addressing: virtual puts the bucket before the endpoint's host "
+        "name, but the endpoint is an IP address; give its name, or use path");
+  }
+  if (in_host) origin.insert(host, bucket + ".");
+  // libcurl leaves these out of the Host header, which is signed.
+  return S3Address{std::string(absl::StripSuffix(
+                       origin, origin.starts_with("https:") ? ":443" : ":80")),
+                   in_host ? "" : "/" + bucket,
+                   parts.second.empty() ? "" : parts.second + "/"};
+}
+
 absl::StatusOr<std::unique_ptr<Bucket>> OpenS3Bucket(
     const StoreLocation& location) {
-  const std::string endpoint = FirstGiven(
+  StoreLocation full = location;
+  full.endpoint = FirstGiven(
       {location.endpoint, Env("AWS_ENDPOINT_URL_S3"), Env("AWS_ENDPOINT_URL")});
-  if (!endpoint.empty() && !EndpointProblem(endpoint).empty()) {
+  if (!full.endpoint.empty() && !EndpointProblem(full.endpoint).empty()) {
     return absl::FailedPreconditionError("the endpoint in AWS_ENDPOINT_URL: " +
-                                         EndpointProblem(endpoint));
+                                         EndpointProblem(full.endpoint));
   }
-  ASSIGN_OR_RETURN(AwsKeys keys, LoadAwsKeys(location.credentials));
-  return std::make_unique<S3Bucket>(location, endpoint, std::move(keys));
+  auto keys = std::make_unique<AwsKeySource>(full.credentials, Clock::Real());
+  full.region =
+      FirstGiven({location.region, Env("AWS_REGION"), Env("AWS_DEFAULT_REGION"),
+                  keys->ProfileRegion(), "us-east-1"});
+  ASSIGN_OR_RETURN(S3Address address, AddressOfBucket(full));
+  RETURN_IF_ERROR(keys->Refresh());
+  return std::make_unique<S3Bucket>(location, full.region, std::move(address),
+                                    std::move(keys));
 }
 
 }  // namespace diloco

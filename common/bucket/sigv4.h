@@ -6,7 +6,7 @@
 #include <string>
 
 #include "absl/time/time.h"
-#include "common/bucket/aws_keys.h"
+#include "common/bucket/aws_profile.h"
 
 namespace diloco {
 

@@ -2,6 +2,7 @@
 #ifndef COMMON_BUCKET_STORE_LOCATION_H_
 #define COMMON_BUCKET_STORE_LOCATION_H_
 
+#include <cstdint>
 #include <string>
 
 #include "absl/strings/string_view.h"
@@ -14,6 +15,9 @@ struct StoreLocation {
   // If these are empty, the usual AWS_* variables apply.
   std::string endpoint, region, credentials;
   absl::Duration takeover_after = absl::Seconds(30);
+  // Where a URL names the bucket. The cache's mark stores these numbers.
+  enum Addressing : uint32_t { kAuto = 0, kPath = 1, kVirtual = 2 };
+  Addressing addressing = kAuto;
 };
 
 // Each returns what is wrong with the text, or "" if nothing is.

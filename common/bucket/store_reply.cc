@@ -72,6 +72,8 @@ class RefusalReader {
 
   // With 429 and 503, a quota is one of requests.
   bool IsFull() const {
+    // CoreWeave suspends the writes of an account that is over its quota.
+    if (http_ == 405 && Says("suspended")) return true;
     return http_ == 507 || (http_ != 429 && http_ != 503 &&
                             (CodeHas("Quota") || CodeHas("StorageFull") ||
                              Says("quota exceeded") || Says("cap exceeded")));
@@ -85,6 +87,10 @@ class RefusalReader {
     if (http_ == 501 || code_ == "NotImplemented") {
       return "the store lacks a feature that a run needs, probably "
              "conditional writes (If-None-Match); use another store";
+    }
+    if (code_ == "MissingContentMD5" || Says("object lock")) {
+      return "a run deletes and replaces objects all the time; use a bucket "
+             "without a default retention of Object Lock";
     }
     if (code_ == "NoSuchBucket") {
       return "create the bucket, or correct store.url or store.addressing";
@@ -121,7 +127,7 @@ class RefusalReader {
     if (refusal_.skew > kNotableSkew) {
       return absl::StrCat("this machine's clock differs from the store's by ",
                           absl::ToInt64Minutes(refusal_.skew),
-                          " minutes; correct it");
+                          " minutes; the coordinator's must be right");
     }
     if (code_ == "RequestTimeTooSkewed" || CodeHas("Expired") ||
         Says("expired") || Says("not valid yet") || Says("not yet valid")) {

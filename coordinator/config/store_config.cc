@@ -28,15 +28,24 @@ void AddStoreFields(FieldTable& table, StoreLocation* store,
              .doc = "Address of the store, the same for all machines. "
                     "Otherwise `AWS_ENDPOINT_URL`, or AWS.",
              .change = local});
-  table.Add(
-      {.path = "store.region",
-       .value = OrNone(Name(&store->region), &store->region),
-       .doc = "Region of the bucket. Otherwise `AWS_REGION`, or us-east-1.",
-       .change = local});
+  table.Add({.path = "store.addressing",
+             .value = Choice(&store->addressing,
+                             {{"auto", StoreLocation::kAuto},
+                              {"path", StoreLocation::kPath},
+                              {"virtual", StoreLocation::kVirtual}}),
+             .doc = "Whether URLs name the bucket in their path or in the host "
+                    "name. `auto` is `virtual` for AWS, and otherwise `path`.",
+             .change = local});
+  table.Add({.path = "store.region",
+             .value = OrNone(Name(&store->region), &store->region),
+             .doc = "Region of the bucket. Otherwise `AWS_REGION`, the AWS "
+                    "profile's, or us-east-1.",
+             .change = local});
   table.Add(
       {.path = "store.credentials",
        .value = OrNone(Path(&store->credentials, base), &store->credentials),
-       .doc = "AWS credentials file, which is read again when it changes. "
+       .doc = "AWS credentials file with keys or a `credential_process`, which "
+              "is read again when it changes. "
               "Otherwise the usual "
               "`AWS_*` variables apply.",
        .change = local});

@@ -91,6 +91,7 @@ absl::Status Mirror::SaveMark() {
   const StoreLocation& location = options_.location;
   mark_->set_url(location.url);
   mark_->set_endpoint(location.endpoint);
+  mark_->set_addressing(location.addressing);
   mark_->set_region(location.region);
   mark_->set_credentials(location.credentials);
   mark_->set_takeover_ms(absl::ToInt64Milliseconds(location.takeover_after));
@@ -371,9 +372,13 @@ absl::StatusOr<std::optional<StoreLocation>> StoreOfStateDir(
     FileSystem* fs, const std::string& dir) {
   if (!fs->Exists(JoinPath(dir, kStoreMark))) return std::nullopt;
   ASSIGN_OR_RETURN(const v1::StoreMark mark, ReadMark(fs, dir));
-  return StoreLocation{mark.url(), mark.endpoint(), mark.region(),
-                       mark.credentials(),
-                       absl::Milliseconds(mark.takeover_ms())};
+  return StoreLocation{
+      mark.url(),
+      mark.endpoint(),
+      mark.region(),
+      mark.credentials(),
+      absl::Milliseconds(mark.takeover_ms()),
+      static_cast<StoreLocation::Addressing>(mark.addressing())};
 }
 
 }  // namespace diloco

@@ -18,7 +18,8 @@ from store_proxies import Front
 # No program may find the user's keys, endpoint or proxy.
 for variable in [name for name in os.environ if name.startswith(("AWS_", "DILOCO_PROXY"))]:
     del os.environ[variable]
-os.environ["AWS_SHARED_CREDENTIALS_FILE"] = "/nonexistent"
+os.environ.pop("DILOCO_STORE_PROXY", None)
+os.environ["AWS_SHARED_CREDENTIALS_FILE"] = os.environ["AWS_CONFIG_FILE"] = "/nonexistent"
 
 KEYS = {
     "AWS_ACCESS_KEY_ID": store_server.ACCESS_KEY,

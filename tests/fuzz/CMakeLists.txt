@@ -1,5 +1,6 @@
-set(targets token_file safetensors hf_config tokenizer tokenizer_json manifest text part_file sparse enrolment)
-set(libraries diloco_options test_support common_data common_model common_security common_tensor worker_tools)
+set(targets token_file safetensors hf_config tokenizer tokenizer_json manifest text part_file sparse enrolment
+  store_reply aws_profile)
+set(libraries diloco_options test_support common_bucket common_data common_model common_security common_tensor worker_tools)
 
 if(NOT DILOCO_FUZZ)
   # A few thousand inputs each, without clang.

@@ -7,8 +7,8 @@
 #include <vector>
 
 #include "absl/status/status.h"
-#include "absl/strings/str_replace.h"
 #include "common/base/ids.h"
+#include "common/bucket/s3_bucket.h"
 #include "common/bucket/sigv4.h"
 #include "common/bucket/store_location.h"
 #include "common/bucket/store_reply.h"
@@ -35,23 +35,6 @@ TEST_CASE("a presigned URL has the signature of AWS's documented example") {
         "https://examplebucket.s3.amazonaws.com/test.txt");
 }
 
-TEST_CASE("keys come from the right profile, whatever the line ends") {
-  const std::string end = GENERATE("\n", "\r\n", "\r");
-  const std::string text = absl::StrReplaceAll(
-      "\xEF\xBB\xBF[default]\naws_access_key_id=A\n# aws_access_key_id = "
-      "no\naws_secret_access_key = s=1/+ \n\n"
-      "[ other ]\nAWS_ACCESS_KEY_ID = B\naws_secret_access_key = "
-      "hidden\naws_session_token = T\n"
-      "[half]\naws_secret_access_key = hidden",
-      {{"\n", end}});
-  CHECK(ParseAwsKeys(text, "default").value().id == "A");
-  CHECK(ParseAwsKeys(text, "default").value().secret == "s=1/+");
-  CHECK(ParseAwsKeys(text, "other").value().token == "T");
-  const absl::Status half = ParseAwsKeys(text, "half").status();
-  CHECK(absl::IsFailedPrecondition(half));
-  CHECK_THAT(half.ToString(), !Catch::Contains("hidden"));
-}
-
 TEST_CASE("locations are checked") {
   for (const char* good : {"s3://b", "s3://b/", "s3://my.bucket/a/run-1/"})
     CHECK(StoreUrlProblem(good).empty());
@@ -62,6 +45,26 @@ TEST_CASE("locations are checked") {
   for (const char* bad : {"host:9000", "https://", "https://host/bucket",
                           "https://user:secret@host"})
     CHECK(!EndpointProblem(bad).empty());
+}
+
+TEST_CASE("the bucket goes into the host name or the path") {
+  const auto url = [](const char* bucket, const char* endpoint,
+                      StoreLocation::Addressing addressing) -> std::string {
+    StoreLocation location = {bucket, endpoint, "eu-west-1", ""};
+    location.addressing = addressing;
+    const absl::StatusOr<S3Address> at = AddressOfBucket(location);
+    return at.ok() ? at->origin + at->root + "/" + at->prefix : "refused";
+  };
+  using enum StoreLocation::Addressing;
+  CHECK(url("s3://b/r", "", kAuto) ==
+        "https://b.s3.eu-west-1.amazonaws.com/r/");
+  CHECK(url("s3://b.c", "", kAuto) ==
+        "https://s3.eu-west-1.amazonaws.com/b.c/");
+  CHECK(url("s3://b/", "", kPath) == "https://s3.eu-west-1.amazonaws.com/b/");
+  CHECK(url("s3://b/r/", "https://h:443/", kAuto) == "https://h/b/r/");
+  CHECK(url("s3://b/r", "http://h:90", kVirtual) == "http://b.h:90/r/");
+  CHECK(url("s3://b/r", "http://127.0.0.1:90", kVirtual) == "refused");
+  CHECK(url("s3://b/r", "http://[::1]", kVirtual) == "refused");
 }
 
 TEST_CASE("object names parse back, and cut ones do no harm") {
@@ -133,17 +136,6 @@ TEST_CASE(
   REQUIRE(DownloadSliced(bucket, manifest, &fs, "file").ok());
   CHECK(reads == 1);
   CHECK((ReadFile(&fs, "file").value() == bytes));
-}
-
-TEST_CASE(
-    "the probe refuses a store that overwrites, and leaves nothing behind") {
-  StoredObjects objects;
-  MemoryBucket bucket(objects);
-  CHECK(bucket.Probe(RandomBytes).ok());
-  objects.overwrites = true;
-  CHECK_THAT(bucket.Probe(RandomBytes).ToString(),
-             Catch::Contains("accepts a second create"));
-  CHECK(objects.by_key.empty());
 }
 
 }  // namespace

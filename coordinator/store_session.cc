@@ -104,7 +104,8 @@ void AddLeadershipMetrics(const Leadership& leadership,
          "with a store.",
          {{report.leads ? 1.0 : 0.0}}},
         {"diloco_coordinator_store_errors_total",
-         "Requests of this process that the store failed, after retries.",
+         "Requests of this process and its workers that the store failed, "
+         "after retries.",
          {{static_cast<double>(report.errors)}}}};
     if (report.leads) {
       all.push_back(

@@ -17,6 +17,7 @@
 #include "common/rpc/blob_connections.h"
 #include "common/rpc/channel.h"
 #include "common/rpc/line.h"
+#include "common/rpc/store_news.h"
 #include "common/rpc/traffic.h"
 #include "common/rpc/transfer_watch.h"
 #include "diloco/v1/blob.grpc.pb.h"
@@ -57,6 +58,7 @@ struct BlobClientOptions {
   Line* up = nullptr;                        // Null: one connection, and
   Line* down = nullptr;                      // as fast as it goes.
   TrafficCounter* traffic = nullptr;         // Null: not counted.
+  StoreNews* store_news = nullptr;           // Null: not reported.
   const TransferCancel* shutdown = nullptr;  // Ends all transfers when set.
   std::function<void()> on_sent;  // After the last chunk of an upload.
   std::function<double()> draw;   // Jitter in [0, 1); null: random.

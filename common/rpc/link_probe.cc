@@ -3,12 +3,14 @@
 #include <algorithm>
 #include <atomic>
 #include <future>
+#include <utility>
 #include <vector>
 
 #include "absl/strings/str_cat.h"
 #include "common/base/clock.h"
 #include "common/base/status_macros.h"
 #include "common/rpc/connection.h"
+#include "common/rpc/message_codec.h"
 #include "common/rpc/status_codec.h"
 #include "common/rpc/tls.h"
 #include "common/security/tls_probe.h"
@@ -43,12 +45,32 @@ class LinkProber {
                                       Direction direction = Direction::kUp,
                                       uint64_t bytes = 0) {
     v1::ProbeRequest request;
-    request.set_secret(target_.secret);
     if (direction == Direction::kUp) {
       request.mutable_padding()->resize(bytes);
     } else {
       request.set_reply_bytes(bytes);
     }
+    return Send(std::move(request), deadline);
+  }
+
+  absl::StatusOr<StoreTrial> AskForStoreTrial() {
+    v1::ProbeRequest request;
+    request.set_store(true);
+    ASSIGN_OR_RETURN(const v1::ProbeReply reply,
+                     Send(std::move(request), kControlDeadline));
+    if (!reply.has_store()) return StoreTrial();
+    const v1::ProbeReply::StoreTrial& trial = reply.store();
+    ASSIGN_OR_RETURN(
+        const Digest digest,
+        DecodeDigest("digest of a slice", trial.download_digest()));
+    return StoreTrial{{trial.download_url(), trial.download_bytes(), digest},
+                      trial.upload_url(),
+                      trial.upload_bytes()};
+  }
+
+  absl::StatusOr<v1::ProbeReply> Send(v1::ProbeRequest request,
+                                      absl::Duration deadline) {
+    request.set_secret(target_.secret);
     grpc::ClientContext context;
     SetTimeout(&context, deadline);
     v1::ProbeReply reply;
@@ -130,6 +152,7 @@ absl::StatusOr<LinkReport> ProbeLink(const ProbeTarget& target) {
   RETURN_IF_ERROR(prober.CheckLargePackets(LinkProber::Direction::kDown));
   ASSIGN_OR_RETURN(report.up, prober.Rate(LinkProber::Direction::kUp));
   ASSIGN_OR_RETURN(report.down, prober.Rate(LinkProber::Direction::kDown));
+  report.store = prober.AskForStoreTrial();
   return report;
 }
 

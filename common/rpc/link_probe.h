@@ -7,6 +7,7 @@
 
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "common/bucket/store_trial.h"
 #include "common/security/credentials.h"
 
 namespace diloco {
@@ -22,6 +23,9 @@ struct LinkReport {
   absl::Duration clock_ahead;  // Of this machine.
   double up = 0, down = 0;     // Bytes a second, on one connection.
   std::string invited_name, invited_role, token_expires;  // With a secret.
+  // It has no URLs without a store, or from a coordinator of an earlier
+  // release.
+  absl::StatusOr<StoreTrial> store = StoreTrial();
 };
 
 // Sends for about two seconds or 64 MiB in each direction.

@@ -74,6 +74,12 @@ class StoreTransfer {
     return WithContext(status, what_);
   }
 
+  // Passes on what the store did to the coordinator, with the next heartbeat.
+  void Note(const absl::Status& outcome) const {
+    if (options_.store_news != nullptr && !cancel_.requested())
+      options_.store_news->Note(up_, outcome);
+  }
+
   // CANCELLED if the caller wants no more.
   absl::Status Pause(absl::Duration time) const {
     return PauseUnlessCancelled(time, cancel_) ? absl::OkStatus() : Cancelled();
@@ -103,6 +109,8 @@ class StoreTransfer {
   bool Pass(uint64_t bytes) {
     if (bytes == 0) return !cancel_.requested() && !SeemsDead();
     Count(up_ ? bytes : 0, up_ ? 0 : bytes);
+    if (!up_ && options_.store_news != nullptr)
+      options_.store_news->AddReceived(bytes);
     absl::Duration waited;
     {
       MutexLock lock(&mu_);
@@ -199,8 +207,12 @@ absl::StatusOr<UploadResult> UploadToStore(BlobConnections* connections,
         wanted.push_back({slice.index(), slice.url()});
       const absl::Status sent = sender.Send(transfer.route(), wanted);
       if (absl::IsInternal(sent)) return transfer.Named(sent);
-      // Whatever the store says, the next URLs are fresh.
-      if (!sent.ok()) RETURN_IF_ERROR(transfer.PauseAfter(sent));
+      if (!wanted.empty()) transfer.Note(sent);
+      // Whatever the store says, the next URLs are fresh. RESOURCE_EXHAUSTED
+      // would be logged as a harmless wait for the coordinator.
+      if (!sent.ok())
+        RETURN_IF_ERROR(
+            transfer.PauseAfter(absl::UnavailableError(sent.message())));
     } else {
       return UploadResult{reply->verdict(), reply->reason()};
     }
@@ -234,15 +246,18 @@ absl::Status DownloadFromStore(BlobConnections* connections,
     const absl::StatusOr<bool> received =
         receiver.Receive(transfer.route(), locate);
     if (received.ok()) {
+      if (*received) transfer.Note(absl::OkStatus());
       return *received ? absl::OkStatus()
                        : DownloadBlob(connections, options, session, digest,
                                       bytes, path, cancel);
     }
     const absl::Status& failure = received.status();
+    const bool of_disk =
+        absl::IsInternal(failure) || absl::IsResourceExhausted(failure);
+    if (answer.ok() && !of_disk) transfer.Note(failure);
     const bool final =
         answer.ok()
-            ? absl::IsInternal(failure) || absl::IsResourceExhausted(failure) ||
-                  absl::IsInvalidArgument(failure) ||
+            ? of_disk || absl::IsInvalidArgument(failure) ||
                   (absl::IsDataLoss(failure) && ++damaged == kMostDamagedReads)
             : !blob_internal::IsTransient(answer);
     if (final) return transfer.Named(failure);

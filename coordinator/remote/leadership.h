@@ -84,6 +84,10 @@ class Leadership {
   absl::Status Noted(absl::Status status);
   // Sets the report's damage, or clears it with OK.
   void NoteDamage(const absl::Status& status);
+  void CountWorkerErrors(uint64_t errors) {
+    MutexLock lock(&mu_);
+    report_.errors += errors;
+  }
 
  private:
   class ReplicatedJournal;

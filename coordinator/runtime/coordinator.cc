@@ -14,6 +14,7 @@
 #include "coordinator/runtime/slice_uploads.h"
 #include "coordinator/runtime/status_board.h"
 #include "coordinator/runtime/store_aggregator.h"
+#include "coordinator/runtime/store_trials.h"
 #include "coordinator/runtime/uploads.h"
 #include "coordinator/store/state_dir.h"
 
@@ -58,6 +59,18 @@ class CoordinatorImpl final : public Coordinator {
   }
   void Beat(std::string session, Fencing fencing, WorkerProgress progress,
             Done<uint64_t> done) override {
+    if (run_->store != nullptr) {
+      // The worker repeats the counts of a heartbeat that is refused.
+      done = [this, answer = std::move(done), errors = progress.store_errors,
+              bytes = progress.store_bytes_received](
+                 const absl::StatusOr<uint64_t>& revision) {
+        if (revision.ok()) {
+          board_.CountBulkBytes(0, bytes);
+          run_->options.store->CountWorkerErrors(errors);
+        }
+        answer(revision);
+      };
+    }
     sessions_.Beat(session, fencing, std::move(progress), done);
   }
   void Resolve(std::string session, Fencing fencing, uint32_t fragment,
@@ -126,6 +139,9 @@ class CoordinatorImpl final : public Coordinator {
   absl::StatusOr<LocatedFile> LocateFile(const Digest& digest,
                                          uint32_t first) override {
     return files_.Locate(digest, first);
+  }
+  absl::StatusOr<StoreTrial> OfferStoreTrial() override {
+    return SignStoreTrial(*run_);
   }
   TaskQueue* tasks() override {
     return run_->store == nullptr ? nullptr : &run_->store->work().queue();

@@ -28,6 +28,7 @@
 #include "common/base/random_source.h"
 #include "common/base/threads.h"
 #include "common/bucket/slice_transfer.h"
+#include "common/bucket/store_trial.h"
 #include "common/config/run_settings.h"
 #include "common/io/file_system.h"
 #include "common/metrics/metrics.h"
@@ -71,6 +72,10 @@ struct ViewOutcome {
 struct WorkerProgress : WorkerStatus {
   uint64_t bytes_sent = 0;
   uint64_t bytes_received = 0;
+  // In a store run: since the last heartbeat, and why transfers keep failing.
+  uint64_t store_bytes_received = 0;
+  uint64_t store_errors = 0;
+  std::string store_trouble;
   std::optional<ProbeEvent> probe;  // Its worker is the caller.
   // The fragments from 1 on.
   std::vector<WindowReport> others;
@@ -323,6 +328,8 @@ class Coordinator {
       uint64_t round, const UpdateValue& value, const SliceReport& report) = 0;
   virtual absl::StatusOr<LocatedFile> LocateFile(const Digest& digest,
                                                  uint32_t first) = 0;
+  // For `diloco-worker doctor`; it has no URLs without a store. Blocks.
+  virtual absl::StatusOr<StoreTrial> OfferStoreTrial() = 0;
   // For aggregators; null without a store.
   virtual TaskQueue* tasks() = 0;
   // A file by digest: images, blobs, evaluation shard, tokenizer.

@@ -29,7 +29,7 @@ struct HealthFinding {
       "certificate", "store",         "waiting",    "stuck_worker"};
 
   Kind kind = kDiverging;
-  std::string worker;  // For kOddWorker and kStuckWorker.
+  std::string worker;  // If the finding is about one.
   std::string text;    // The cause and the next step.
 };
 

@@ -112,6 +112,7 @@ void Sessions::Admit(const JoinEvent& event, const Done<JoinOutcome>& done) {
     }
     progress_[worker].state.clear();  // It was of the session before.
     progress_[worker].peer.clear();
+    progress_[worker].store_trouble.clear();
     const uint64_t revoked =
         it->second.data.revoked * joined.data.window_tokens;
     done(JoinOutcome{fence_.fencing(), it->second.session,

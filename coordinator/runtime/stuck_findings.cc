@@ -50,7 +50,12 @@ void StuckFindings::Observe(const std::vector<WorkerReport>& workers,
     const bool busy = Transfers(mark.state) || mark.state == "training" ||
                       mark.state == "applied";
     marks_.emplace(worker.name, std::move(mark));
-    if (IsStuck(soft, worker.name)) {
+    if (!progress.store_trouble.empty()) {
+      findings_.push_back(
+          {HealthFinding::kStore, worker.name,
+           absl::StrCat("worker ", worker.name, " cannot use the store: its ",
+                        progress.store_trouble)});
+    } else if (IsStuck(soft, worker.name)) {
       findings_.push_back(
           Finding(worker,
                   "its updates do not, so rounds that have enough others no "

@@ -1,6 +1,7 @@
 // Names the workers whose heartbeats arrive while their work does not: those
 // that keep missing rounds (coordinator/core/stuck_workers.h), and those that
-// have been busy for minutes without a step or a transfer to show for it.
+// have been busy for minutes without a step or a transfer to show for it. It
+// also names those that report that the store fails them.
 #ifndef COORDINATOR_RUNTIME_STUCK_FINDINGS_H_
 #define COORDINATOR_RUNTIME_STUCK_FINDINGS_H_
 

@@ -183,6 +183,10 @@ grpc::ServerUnaryReactor* AccessService::ProbeWithToken(
             Gate(context_.access, *context, method).Audited(open.status()));
         FillEntry(open->name, open->role, "invited", open->expires,
                   response->mutable_invitation());
+        if (request->store() && open->role != "worker") {
+          return absl::PermissionDeniedError(
+              "only a worker's token may try the store");
+        }
         return AnswerProbe(call, *request, response);
       });
 }
@@ -202,6 +206,21 @@ absl::Status AccessService::AnswerProbe(const std::shared_ptr<UnaryCall>& call,
           "too many others are measuring their links; try again");
     }
     probes_.push_back(call);
+  }
+  if (request.store()) {
+    const auto answer =
+        Answer<StoreTrial>(call, [response](const StoreTrial& trial) {
+          if (trial.download.url.empty()) return;
+          v1::ProbeReply::StoreTrial* const out = response->mutable_store();
+          out->set_download_url(trial.download.url);
+          out->set_download_bytes(trial.download.bytes);
+          out->set_download_digest(trial.download.digest.ToBytes());
+          out->set_upload_url(trial.upload_url);
+          out->set_upload_bytes(trial.upload_bytes);
+        });
+    return context_.disk->Run([answer, coordinator = context_.coordinator] {
+      answer(coordinator->OfferStoreTrial());
+    });
   }
   call->Finish([&] {
     response->set_unix_ms(absl::ToUnixMillis(Clock::Real()->WallTime()));

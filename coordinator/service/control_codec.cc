@@ -6,6 +6,7 @@
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/base/utf8.h"
 #include "common/rpc/heartbeat_codec.h"
 #include "common/rpc/message_codec.h"
 #include "common/rpc/settings_codec.h"
@@ -173,6 +174,9 @@ absl::StatusOr<WorkerProgress> DecodeProgress(
   RETURN_IF_ERROR(DecodeWorkerStatus(report, &progress));
   progress.bytes_sent = report.bytes_sent();
   progress.bytes_received = report.bytes_received();
+  progress.store_bytes_received = report.store_bytes_received();
+  progress.store_errors = report.store_errors();
+  progress.store_trouble = Printable(report.store_trouble().substr(0, 1 << 10));
   progress.state = ShortText(report.state());
   for (const v1::FragmentProgress& other : report.others()) {
     WindowReport& window = progress.others.emplace_back();

@@ -96,15 +96,7 @@ grpc::ServerUnaryReactor* StoreService::LocateFile(
             });
         return quick_.Run([answer, digest, coordinator = context_.coordinator,
                            copy = *request] {
-          absl::StatusOr<LocatedFile> located =
-              coordinator->LocateFile(digest, copy.first());
-          // Tools have no session: what they read is no traffic of the workers.
-          for (size_t i = 0; located.ok() && !copy.session().empty() &&
-                             i < located->urls.size();
-               ++i)
-            coordinator->CountBulkBytes(
-                0, SliceBytes(located->header, copy.first() + i));
-          answer(std::move(located));
+          answer(coordinator->LocateFile(digest, copy.first()));
         });
       });
 }

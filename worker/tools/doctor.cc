@@ -134,8 +134,9 @@ int RunDoctor(int argc, char** argv) {
       "Check the driver, the libraries and a device, and time a few steps.");
   flags.Text("device", &name, "the device to test: auto, cpu, cuda or cuda:N");
   std::string scratch, coordinator, proxy;
-  flags.Text("scratch", &scratch,
-             "also check this worker's disk, certificate, clock and link");
+  flags.Text(
+      "scratch", &scratch,
+      "also check this worker's disk, certificate, clock, link and store");
   flags.Text(
       "coordinator", &coordinator,
       "HOST:PORT, instead of the address in DILOCO_JOIN_TOKEN or --scratch");

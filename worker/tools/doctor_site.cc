@@ -11,6 +11,7 @@
 #include "absl/strings/str_format.h"
 #include "common/base/environment.h"
 #include "common/base/status_macros.h"
+#include "common/bucket/http_client.h"
 #include "common/io/file_system.h"
 #include "common/rpc/enrolment.h"
 #include "common/rpc/link_probe.h"
@@ -65,67 +66,95 @@ absl::Status CheckWorkerRole(const std::string& name, const std::string& role) {
                    ", which cannot train; ask for a worker's token"));
 }
 
-absl::Status PrintPlainLink(const std::string& address) {
-  ASSIGN_OR_RETURN(const LinkReport link, ProbeLink({address}));
+absl::StatusOr<LinkReport> PrintPlainLink(const std::string& address) {
+  ASSIGN_OR_RETURN(LinkReport link, ProbeLink({address}));
   PrintLink(address + " answers in plain text", link);
   PrintAddresses(address, /*tls=*/false);
-  return absl::OkStatus();
+  return link;
 }
 
-absl::Status PrintInvitedLink(const JoinToken& token) {
+absl::StatusOr<LinkReport> PrintInvitedLink(const JoinToken& token) {
   ASSIGN_OR_RETURN(const std::string authority, FetchPinnedAuthority(token));
   ASSIGN_OR_RETURN(
-      const LinkReport link,
+      LinkReport link,
       ProbeLink({token.address, Credentials{authority, {}, ""}, token.secret}));
   RETURN_IF_ERROR(CheckWorkerRole(link.invited_name, link.invited_role));
   PrintLink(absl::StrCat(token.address, " accepts the token for ",
                          link.invited_name, " until ", link.token_expires),
             link);
   PrintAddresses(token.address, /*tls=*/true);
-  return absl::OkStatus();
+  return link;
 }
 
-absl::Status PrintEnrolledLink(const std::string& dir,
-                               const std::string& coordinator) {
+absl::StatusOr<LinkReport> PrintEnrolledLink(const std::string& dir,
+                                             const std::string& coordinator) {
   ASSIGN_OR_RETURN(const Enrolled enrolled, RenewCredentials(dir, coordinator));
   const CertificateInfo& certificate = enrolled.certificate;
   RETURN_IF_ERROR(CheckWorkerRole(certificate.name, certificate.role));
   const std::string& address = enrolled.credentials.coordinator;
-  ASSIGN_OR_RETURN(const LinkReport link,
-                   ProbeLink({address, enrolled.credentials}));
+  ASSIGN_OR_RETURN(LinkReport link, ProbeLink({address, enrolled.credentials}));
   PrintLink(absl::StrCat(address, " accepts ", certificate.name, " until ",
                          UtcText(certificate.not_after)),
             link);
   PrintAddresses(address, /*tls=*/true);
-  return absl::OkStatus();
+  return link;
 }
 
 // Like `run`, falls back on the stored credentials if the token is spent.
-absl::Status PrintConnection(const std::string& dir, std::string coordinator,
-                             const std::string& token_text) {
+absl::StatusOr<LinkReport> PrintConnection(const std::string& dir,
+                                           std::string coordinator,
+                                           const std::string& token_text) {
   if (!token_text.empty()) {
     absl::StatusOr<JoinToken> token = ParseToken(token_text);
     RETURN_IF_ERROR(WithContext(token.status(), kTokenVariable));
     if (coordinator.empty()) coordinator = token->address;
     token->address = coordinator;
     RETURN_IF_ERROR(CheckSameAuthority(*token, dir));
-    const absl::Status invited = PrintInvitedLink(*token);
-    if (!absl::IsPermissionDenied(invited) || !HasCredentials(dir))
-      return WithContext(invited, "coordinator " + coordinator);
+    absl::StatusOr<LinkReport> invited = PrintInvitedLink(*token);
+    if (!absl::IsPermissionDenied(invited.status()) || !HasCredentials(dir)) {
+      RETURN_IF_ERROR(
+          WithContext(invited.status(), "coordinator " + coordinator));
+      return invited;
+    }
   }
   if (HasCredentials(dir)) return PrintEnrolledLink(dir, coordinator);
-  if (!coordinator.empty())
-    return WithContext(PrintPlainLink(coordinator),
-                       "coordinator " + coordinator);
+  if (!coordinator.empty()) {
+    absl::StatusOr<LinkReport> plain = PrintPlainLink(coordinator);
+    RETURN_IF_ERROR(WithContext(plain.status(), "coordinator " + coordinator));
+    return plain;
+  }
   PrintFinding("connection",
                "not checked: give DILOCO_JOIN_TOKEN or --coordinator");
-  return absl::OkStatus();
+  return LinkReport();
 }
 
 bool PrintIfFailed(absl::string_view topic, const absl::Status& status) {
   if (!status.ok())
     PrintFinding(topic, absl::StrCat("FAILED: ", status.message()));
   return status.ok();
+}
+
+bool PrintTransfer(absl::string_view what,
+                   const absl::StatusOr<std::optional<double>>& rate) {
+  if (!rate.ok())
+    return PrintIfFailed("store", WithContext(rate.status(), what));
+  PrintFinding("store",
+               rate->has_value()
+                   ? absl::StrFormat("%s works, %.2f MB/s on one connection",
+                                     what, **rate / 1e6)
+                   : absl::StrCat(what,
+                                  " is allowed; not timed, because an "
+                                  "earlier trial's object is still there"));
+  return true;
+}
+
+// In a store run, all large transfers take this path.
+bool PrintStore(const absl::StatusOr<StoreTrial>& trial) {
+  if (!trial.ok()) return PrintIfFailed("store", trial.status());
+  if (trial->download.url.empty()) return true;
+  HttpClient client;
+  const bool down = PrintTransfer("download", TryDownload(client, *trial));
+  return PrintTransfer("upload", TryUpload(client, *trial)) && down;
 }
 
 }  // namespace
@@ -147,9 +176,10 @@ bool PrintSite(std::string scratch, std::string coordinator,
   if (!PrintIfFailed("proxy", UseProxy(proxy))) return false;
   if (const auto used = ProxyInUse()) PrintFinding("proxy", used->address);
   const std::string credentials = JoinPath(scratch, "credentials");
-  return PrintIfFailed("connection",
-                       PrintConnection(credentials, coordinator, token)) &&
-         disk;
+  const absl::StatusOr<LinkReport> link =
+      PrintConnection(credentials, coordinator, token);
+  return PrintIfFailed("connection", link.status()) &&
+         PrintStore(link->store) && disk;
 }
 
 }  // namespace diloco

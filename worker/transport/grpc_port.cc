@@ -56,6 +56,7 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
     blob_options_.up = &up_;
     blob_options_.down = &down_;
     blob_options_.traffic = &traffic_;
+    blob_options_.store_news = &store_news_;
     blob_options_.shutdown = &shutdown_;
   }
 
@@ -111,6 +112,10 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
   absl::StatusOr<uint64_t> Report(const ProgressReport& report) override {
     v1::ProgressReport request;
     EncodeReport(report, traffic(), &request);
+    const StoreNews::Report news = store_news_.Take();
+    request.set_store_bytes_received(news.bytes_received);
+    request.set_store_errors(news.errors);
+    request.set_store_trouble(news.trouble.substr(0, 1 << 10));
     v1::ProgressReply response;
     absl::Duration deadline;
     {
@@ -118,8 +123,11 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
       deadline = std::min(options_.control_deadline,
                           beat_deadline_ + 2 * last_round_trip_);
     }
-    RETURN_IF_ERROR(CallInSession(&v1::Control::Stub::ReportProgress, &request,
-                                  &response, deadline, Timing::kRoundTrip));
+    const absl::Status sent =
+        CallInSession(&v1::Control::Stub::ReportProgress, &request, &response,
+                      deadline, Timing::kRoundTrip);
+    if (!sent.ok()) store_news_.GiveBack(news);
+    RETURN_IF_ERROR(sent);
     return response.revision();
   }
 
@@ -350,6 +358,7 @@ class GrpcPort final : public CoordinatorPort, public CallerIdentity {
   const GrpcPortOptions options_;
   FencingGuard guard_;
   TrafficCounter traffic_;
+  StoreNews store_news_;
   RateLimiter limiter_;
   Line up_;
   Line down_;

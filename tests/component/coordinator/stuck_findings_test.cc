@@ -5,6 +5,7 @@
 #include <string>
 #include <vector>
 
+#include "common/rpc/store_news.h"
 #include "tests/support/catch.h"
 
 namespace diloco {
@@ -41,6 +42,30 @@ TEST_CASE("a worker that waits, steps or transfers is not named") {
   CHECK(!IsNamed("training", 14, [](auto& now) { now.step_seconds = 60; }));
   CHECK(!IsNamed("downloading", 60,
                  [](auto& now) { now.bytes_received += 500'000; }));
+}
+
+TEST_CASE("a worker that the store keeps failing is named until it recovers") {
+  std::vector<WorkerReport> workers(1);
+  workers[0].name = "w";
+  workers[0].membership = "active";
+  StoreNews news;
+  StuckFindings stuck;
+  const auto findings = [&](bool up, const absl::Status& outcome) {
+    news.Note(up, outcome);
+    workers[0].progress.store_trouble = news.Take().trouble;
+    stuck.Observe(workers, Soft(), absl::ZeroDuration());
+    return stuck.findings().size();
+  };
+  const absl::Status refused = absl::FailedPreconditionError("HTTP 413");
+  CHECK(findings(true, refused) == 0);
+  CHECK(findings(true, refused) == 0);
+  REQUIRE(findings(true, refused) == 1);
+  CHECK(stuck.findings()[0].kind == HealthFinding::kStore);
+  CHECK_THAT(
+      stuck.findings()[0].text,
+      Catch::Contains("worker w") && Catch::Contains("uploads fail: HTTP 413"));
+  CHECK(findings(false, absl::OkStatus()) == 1);
+  CHECK(findings(true, absl::OkStatus()) == 0);
 }
 
 }  // namespace

@@ -89,6 +89,7 @@ class FakeCoordinator : public Coordinator {
   absl::StatusOr<LocatedFile> LocateFile(const Digest&, uint32_t) override {
     return LocatedFile();
   }
+  absl::StatusOr<StoreTrial> OfferStoreTrial() override { return StoreTrial(); }
   TaskQueue* tasks() override { return nullptr; }
   absl::StatusOr<ServedFile> FindFile(const Digest& digest) override;
   absl::StatusOr<VersionSource> DescribeVersion(

@@ -1,0 +1,131 @@
+"""Users' stores: addressing, keys that expire, CAs, proxies, and sites that the store refuses."""
+
+import json
+import os
+import ssl
+import subprocess
+import unittest
+from pathlib import Path
+
+import harness
+import store_run
+import store_server
+from store_proxies import Front
+from store_run import KEYS, StoreRun
+
+SMALL = {"model": {"hidden": 32, "ffn": 64}}
+
+
+def doctor(run: StoreRun, **env: str) -> str:
+    """Returns the lines on the store. The unknown device spares the training trial."""
+    site = ("--coordinator", run.address, "--scratch", run.path("site"), "--device", "cuda:99")
+    said: str = harness.run([harness.WORKER, "doctor", *site], env=os.environ | env).stdout
+    return "\n".join(line for line in said.splitlines() if line.startswith("store "))
+
+
+def refuse(front: Front, pattern: str, status: int) -> None:
+    front.rule = lambda request: status if request.matches(pattern) else None
+
+
+class Access(store_run.StoreTest):
+    def test_a_credential_process_in_the_config_file(self) -> None:
+        with StoreRun(self.server, change=SMALL) as run:
+            keys = {
+                "Version": 1,
+                "AccessKeyId": store_server.ACCESS_KEY,
+                "SecretAccessKey": store_server.SECRET_KEY,
+            }
+            Path(run.path("keys.json")).write_text(json.dumps(keys, indent=1))
+            config = Path(run.path("config"))
+            config.write_text(f"[profile lab]\ncredential_process = cat {run.path('keys.json')}\n")
+            env = {"AWS_CONFIG_FILE": str(config), "AWS_PROFILE": "lab"}
+            run.start_coordinator(env=env).terminate()
+            Path(run.path("keys.json")).unlink()
+            failed = run.start_coordinator(ready=False, env=env)
+            self.assertEqual(failed.wait(), 75, failed.log())
+            self.assertIn("credential_process", failed.log())
+
+    def test_a_full_bucket_at_the_start_is_temporary(self) -> None:
+        with StoreRun(self.server, front=True, change=SMALL) as run:
+            refuse(run.front, "PUT", 507)
+            coordinator = run.start_coordinator(ready=False)
+            self.assertEqual(coordinator.wait(), 75, coordinator.log())
+            self.assertIn("quota", coordinator.log())
+
+    def test_the_doctor_tries_the_store(self) -> None:
+        with StoreRun(self.server, front=True, change=SMALL) as run:
+            run.start_coordinator()
+            closed = f"127.0.0.1:{harness.free_port()}"
+            self.assertRegex(doctor(run), "(?s)download works.*upload works")
+            refuse(run.front, "PUT .*/uploads/", 413)
+            self.assertRegex(doctor(run), "(?s)download works.*FAILED: upload.*413.*size")
+            if harness.LONG:
+                self.assertIn("FAILED: download", doctor(run, DILOCO_STORE_PROXY=closed))
+
+    def test_the_store_can_bypass_the_proxy(self) -> None:
+        env = {"DILOCO_PROXY": f"127.0.0.1:{harness.free_port()}", "DILOCO_STORE_PROXY": "none"}
+        with StoreRun(self.server, change=SMALL) as run:
+            run.start_coordinator(env=KEYS | env)
+
+    def test_a_private_ca(self) -> None:
+        with StoreRun(self.server, front=True, change=SMALL) as run:
+            key, certificate = run.path("store.key"), run.path("store.crt")
+            make = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=store -addext".split()
+            names = ["subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", certificate]
+            subprocess.run([*make, *names], check=True, capture_output=True)
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(certificate, key)
+            run.front.socket = context.wrap_socket(run.front.socket, server_side=True)
+            run.settings["store"]["endpoint"] = f"https://{run.front.address}"
+            untrusting = run.start_coordinator(ready=False)
+            self.assertEqual(untrusting.wait(), 1, untrusting.log())
+            self.assertIn("AWS_CA_BUNDLE", untrusting.log())
+            run.start_coordinator(env=KEYS | {"AWS_CA_BUNDLE": certificate})
+
+    @harness.long
+    def test_a_worker_that_the_store_refuses_is_named(self) -> None:
+        with StoreRun(self.server, front=True, workers=1, change=SMALL) as run:
+            run.start_coordinator()
+
+            def named(words: str) -> bool:
+                return any(words in finding["text"] for finding in run.status().get("health", []))
+
+            refuse(run.front, "GET .*/versions/", 403)
+            run.start_workers()
+            run.wait(lambda: named("its downloads fail"), "the downloads are named")
+            self.assertEqual(run.metric("sent_bytes_total"), 0)
+            refuse(run.front, "PUT .*/uploads/", 413)
+            run.wait(lambda: named("its uploads fail"), "the uploads are named")
+            self.assertTrue(named("HTTP 413"))
+            self.assertGreaterEqual(run.metric("store_errors_total"), 6)
+            self.assertGreater(run.metric("sent_bytes_total"), 0)
+            run.front.rule = lambda request: None
+            run.finish()
+
+
+class VirtualHosts(store_server.Server):
+    def minio_command(self) -> tuple[list[str], dict[str, str]]:
+        arguments, settings = super().minio_command()
+        return arguments, settings | {"MINIO_DOMAIN": "localhost"}
+
+
+class OwnServer(unittest.TestCase):
+    @harness.long
+    def test_virtual_hosts_and_the_warning_of_versioning(self) -> None:
+        with VirtualHosts("minio") as server, StoreRun(server, front=True, change=SMALL) as run:
+            enable = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+            self.assertEqual(server.request("PUT", "", enable, {"versioning": ""})[0], 200)
+            hosts = set()
+            run.front.rule = lambda request: hosts.add(request.headers["host"])
+            # libcurl takes every name below localhost for loopback, without asking DNS.
+            endpoint = f"localhost:{run.front.port}"
+            run.settings["store"] |= {"endpoint": f"http://{endpoint}", "addressing": "virtual"}
+            run.start_all()
+            run.finish()
+            self.assertEqual(run.coordinator.log().count("has versioning"), 1)
+            run.json("verify", run.path("state"))
+            self.assertEqual(hosts, {f"{store_server.BUCKET}.{endpoint}"})
+
+
+if __name__ == "__main__":
+    store_run.main()

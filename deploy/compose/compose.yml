@@ -22,8 +22,11 @@ x-worker: &worker
     DILOCO_COORDINATOR: ${DILOCO_COORDINATOR:-127.0.0.1:7600}
     DILOCO_JOIN_TOKEN:
     DILOCO_PROXY:
+    DILOCO_STORE_PROXY:
+    AWS_CA_BUNDLE: ${DILOCO_STORE_CA:+/etc/diloco-store-ca.crt}
     DILOCO_SHARD:
   volumes:
+    - &store-ca ${DILOCO_STORE_CA:-/dev/null}:/etc/diloco-store-ca.crt:ro
     - ${DILOCO_DATA:?the absolute path of the data directory}:/data:ro
     - worker-scratch:/var/lib/diloco-worker
 
@@ -47,6 +50,12 @@ services:
       AWS_SESSION_TOKEN:
       AWS_REGION:
       AWS_ENDPOINT_URL:
+      AWS_PROFILE:
+      AWS_SHARED_CREDENTIALS_FILE: /etc/diloco-store-keys/credentials
+      AWS_CONFIG_FILE: /etc/diloco-store-keys/config
+      AWS_CA_BUNDLE: ${DILOCO_STORE_CA:+/etc/diloco-store-ca.crt}
+      DILOCO_PROXY:
+      DILOCO_STORE_PROXY:
       HF_TOKEN:
       HF_ENDPOINT:
       HF_HUB_DOWNLOAD_TIMEOUT:
@@ -57,6 +66,9 @@ services:
     volumes:
       - ./run.yaml:/etc/diloco/run.yaml:ro
       - ${DILOCO_DATA:?the absolute path of the data directory}:/data:ro
+      # A directory, because the mount of a single file would miss its replacement.
+      - &store-keys ${DILOCO_STORE_KEYS:-./store-keys}:/etc/diloco-store-keys:ro
+      - *store-ca
       - coordinator-state:/var/lib/diloco-coordinator
     healthcheck:
       test: [CMD, dilococtl, status]
@@ -71,21 +83,14 @@ services:
     volumes:
       - ./run.yaml:/etc/diloco/run.yaml:ro
       - ${DILOCO_DATA:?the absolute path of the data directory}:/data:ro
+      - *store-keys
+      - *store-ca
       - standby-state:/var/lib/diloco-coordinator
 
-  # For a run with `store`. It is named after its host, so start one on each machine.
+  # A machine with only an aggregator uses that file alone.
   aggregator:
-    <<: *coordinator
+    extends: {file: aggregator.yml, service: aggregator}
     profiles: [aggregator]
-    command:
-      - --aggregator
-      - --coordinator=${DILOCO_COORDINATOR:-127.0.0.1:7600}
-      - --credentials=/var/lib/diloco-coordinator/aggregator
-    environment:
-      DILOCO_JOIN_TOKEN: ${DILOCO_AGGREGATOR_TOKEN:-}
-      DILOCO_PROXY:
-    volumes:
-      - aggregator-credentials:/var/lib/diloco-coordinator
 
   worker-cpu:
     <<: *worker

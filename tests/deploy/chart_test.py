@@ -44,6 +44,11 @@ STORE = (
     "coordinator.standby=true",
     "aggregators.replicas=3",
 )
+STORE_FILES = (
+    "storeCaConfigMap=our-ca",
+    "coordinator.storeFilesSecret=aws-files",
+    "coordinator.serviceAccountName=trainer",
+)
 
 
 class Chart(Case):
@@ -85,7 +90,7 @@ class Chart(Case):
         manifests = yaml.safe_dump_all(self.render().values())
         sh(*apply, input=manifests)
         sh(*apply, input=yaml.safe_dump_all(self.render(*ISLANDS).values()))
-        sh(*apply, input=yaml.safe_dump_all(self.render(*STORE).values()))
+        sh(*apply, input=yaml.safe_dump_all(self.render(*STORE, *STORE_FILES).values()))
         rdma = yaml.safe_dump_all(self.render("workers.rdma=true").values())
         sh("kubectl", "apply", "--dry-run=server", "-f-", input=rdma)
         with self.assertRaisesRegex(AssertionError, "PodSecurity"):
@@ -214,6 +219,25 @@ class Chart(Case):
         standby["containers"][0]["args"].remove("--standby")
         self.assertEqual(standby, leader)
         self.assertIn("podAntiAffinity", leader["affinity"])
+        self.assertEqual(leader["containers"][0]["readinessProbe"]["httpGet"]["path"], "/leaderz")
+
+    def test_all_pods_get_the_ca_of_the_store_and_only_coordinators_its_keys(self):
+        for name, made in self.render(*STORE, *STORE_FILES).items():
+            if not name.startswith(("StatefulSet/", "Deployment/")):
+                continue
+            pod = made["spec"]["template"]["spec"]
+            (container,) = pod["containers"]
+            volumes = {volume["name"]: volume for volume in pod["volumes"]}
+            mounts = {m["mountPath"]: volumes.get(m["name"]) for m in container["volumeMounts"]}
+            env = {variable["name"]: variable.get("value") for variable in container["env"]}
+            authority = mounts[os.path.dirname(env["AWS_CA_BUNDLE"])]
+            self.assertEqual(authority["configMap"]["name"], "our-ca")
+            if container["name"] == "coordinator":
+                keys = mounts[os.path.dirname(env["AWS_SHARED_CREDENTIALS_FILE"])]
+                self.assertEqual(keys["secret"]["secretName"], "aws-files")
+                self.assertEqual(pod["serviceAccountName"], "trainer")
+            else:
+                self.assertNotRegex(json.dumps(pod), "aws-files|trainer")
 
     def test_aggregators_need_only_an_address_and_a_token(self):
         alone = ("coordinator.enabled=false", "aggregators.coordinator=vm.example.org:7600")
@@ -258,7 +282,7 @@ class Chart(Case):
         (second / "run.yaml").write_text(text.replace(":7601", ":7602"))
         standby = start("StatefulSet/a-standby", keys, {"/etc/diloco": second})
         self.wait(lambda: "standing by" in standby.log(), "the standby")
-        codes = [harness.get(f"http://127.0.0.2:7602/{path}")[0] for path in ("livez", "readyz")]
+        codes = [harness.get(f"http://127.0.0.2:7602/{path}")[0] for path in ("livez", "leaderz")]
         self.assertEqual(codes, [200, 503])
         exported = harness.get("http://127.0.0.2:7602/metrics")[1]
         aggregator = start(
@@ -270,7 +294,7 @@ class Chart(Case):
 
         self.coordinator.terminate()
         self.wait(lambda: "serving" in standby.log(), "the takeover")
-        self.assertEqual(harness.get("http://127.0.0.2:7602/readyz")[0], 200)
+        self.assertEqual(harness.get("http://127.0.0.2:7602/leaderz")[0], 200)
         worker = self.start_pod(objects["StatefulSet/a-worker"], 1, token)
         self.assertEqual(worker.wait(), 0, worker.log())
         self.assert_trained([harness.CTL, "--credentials", second / "state/operator"])

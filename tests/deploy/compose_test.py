@@ -24,13 +24,29 @@ class Compose(Case):
 
     def test_only_coordinators_get_the_keys_of_the_store(self):
         services = self.services(
-            "AWS_SECRET_ACCESS_KEY=store-key", "DILOCO_AGGREGATOR_TOKEN=invitation"
+            "AWS_SECRET_ACCESS_KEY=store-secret",
+            "DILOCO_STORE_KEYS=/keys-of-the-store",
+            "DILOCO_AGGREGATOR_TOKEN=invitation",
         )
         for value, holders in (
-            ("store-key", {"coordinator", "standby"}),
+            ("store-secret", {"coordinator", "standby"}),
+            ("/keys-of-the-store", {"coordinator", "standby"}),
             ("invitation", {"aggregator"}),
         ):
             self.assertEqual({n for n, s in services.items() if value in json.dumps(s)}, holders)
+
+    def test_every_client_of_the_store_gets_its_ca_and_proxy(self):
+        services = self.services("DILOCO_STORE_CA=/our-ca.crt", "DILOCO_STORE_PROXY=none")
+        for name in set(services) - {"prometheus", "grafana"}:
+            variables = services[name]["environment"]
+            mounts = {volume["target"]: volume["source"] for volume in services[name]["volumes"]}
+            self.assertEqual(mounts[variables["AWS_CA_BUNDLE"]], "/our-ca.crt")
+            self.assertEqual(variables["DILOCO_STORE_PROXY"], "none")
+        self.assertFalse(self.services()["coordinator"]["environment"]["AWS_CA_BUNDLE"])
+
+    def test_an_aggregator_needs_no_variable_of_the_others(self):
+        file = DEPLOY / "compose/aggregator.yml"
+        self.assertEqual(sh("docker-compose", "-f", file, "config", "--services"), "aggregator")
 
     def test_the_standby_has_its_own_state(self):
         services = self.services()

@@ -5,6 +5,9 @@ imagePullSecrets: []
 # {persistentVolumeClaim: {claimName: tokens}}. Workers need it. User 10001 must be able to read it.
 data: {}
 
+# For a store with a private CA: a ConfigMap whose key `ca.crt` every pod trusts for the store.
+storeCaConfigMap: ""
+
 coordinator:
   enabled: true
   image: ""
@@ -18,6 +21,12 @@ coordinator:
   # For a run file with `store`: a Secret whose keys become variables, such as AWS_ACCESS_KEY_ID and
   # AWS_SECRET_ACCESS_KEY. Only the coordinator and its standby receive them.
   storeSecret: ""
+  # Instead, for keys that rotate: a Secret with the AWS files `credentials` or `config`. The
+  # coordinators read them again when they change.
+  storeFilesSecret: ""
+  # An existing service account for the coordinators, such as one that is bound to a cloud role.
+  # Its identity needs a credential_process in `config`, and that program in the image.
+  serviceAccountName: ""
   # Starts a second coordinator with these same values, which takes over when the first falls
   # silent. It needs `store`. Whichever stands by is not ready, so do not use `helm --wait`.
   standby: false
@@ -43,7 +52,9 @@ aggregators:
   # A Secret whose key `token` holds a reusable token of the role aggregator. Every new pod enrols
   # with it, so replace it before it expires.
   tokenSecret: diloco-aggregator
-  # Further variables, such as DILOCO_PROXY.
+  # An existing service account for these pods. They need no access to the store of their own.
+  serviceAccountName: ""
+  # Further variables, such as DILOCO_PROXY or DILOCO_STORE_PROXY.
   extraEnv: []
   resources:
     requests: {cpu: "4", memory: 4Gi}

@@ -54,6 +54,9 @@ mount's flag does not count. The sources in the list have no such field.
 {{- define "diloco.pod" -}}
 {{- $root := first . -}}
 automountServiceAccountToken: false
+{{- with (last .).serviceAccountName }}
+serviceAccountName: {{ quote . }}
+{{- end }}
 enableServiceLinks: false
 imagePullSecrets: {{ toJson $root.Values.imagePullSecrets }}
 {{ pick (last .) "terminationGracePeriodSeconds" "nodeSelector" "tolerations" "affinity" | toYaml }}
@@ -76,9 +79,29 @@ volumes:
   {{- end }}
   - {{ include "diloco.dataVolume" $root }}
   {{- end }}
+  {{- with (last .).storeFilesSecret }}
+  - {name: store-files, secret: {secretName: {{ quote . }}, defaultMode: 288}}  # 0440
+  {{- end }}
+  {{- with $root.Values.storeCaConfigMap }}
+  - {name: store-ca, configMap: {name: {{ quote . }}}}
+  {{- end }}
 {{- end }}
 
-{{/* What all containers share. Takes (list COMPONENT VALUES). */}}
+{{/* The variables that name the store's files, and then extraEnv. Takes (list $ VALUES). */}}
+{{- define "diloco.env" -}}
+{{- if (last .).storeFilesSecret }}
+- {name: AWS_SHARED_CREDENTIALS_FILE, value: /etc/diloco-store/credentials}
+- {name: AWS_CONFIG_FILE, value: /etc/diloco-store/config}
+{{- end }}
+{{- if (first .).Values.storeCaConfigMap }}
+- {name: AWS_CA_BUNDLE, value: /etc/diloco-store-ca/ca.crt}
+{{- end }}
+{{- range (last .).extraEnv }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* What all containers share. Takes (list $ COMPONENT VALUES). */}}
 {{- define "diloco.container" -}}
 resources: {{ toJson (last .).resources }}
 terminationMessagePolicy: FallbackToLogsOnError
@@ -95,14 +118,21 @@ securityContext:
   capabilities: {drop: [ALL]}
   {{- end }}
 volumeMounts:
-  - {name: state, mountPath: /var/lib/diloco-{{ first . }}}
-  {{- if ne (first .) "aggregator" }}
+  - {name: state, mountPath: /var/lib/diloco-{{ index . 1 }}}
+  {{- if ne (index . 1) "aggregator" }}
   - {name: config, mountPath: /etc/diloco, readOnly: true}
   - {name: data, mountPath: /data, readOnly: true}
   - {name: tmp, mountPath: /tmp}
   {{- end }}
   {{- if (last .).island }}
   - {name: shm, mountPath: /dev/shm}
+  {{- end }}
+  {{- /* The kubelet updates only a whole volume, so these have no subPath. */}}
+  {{- if (last .).storeFilesSecret }}
+  - {name: store-files, mountPath: /etc/diloco-store, readOnly: true}
+  {{- end }}
+  {{- if (first .).Values.storeCaConfigMap }}
+  - {name: store-ca, mountPath: /etc/diloco-store-ca, readOnly: true}
   {{- end }}
 {{- end }}
 

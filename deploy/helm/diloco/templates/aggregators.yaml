@@ -31,8 +31,6 @@ spec:
             - name: DILOCO_JOIN_TOKEN
               valueFrom:
                 secretKeyRef: {name: {{ quote $values.tokenSecret }}, key: token}
-            {{- range $values.extraEnv }}
-            - {{ toJson . }}
-            {{- end }}
-          {{- include "diloco.container" (list "aggregator" $values) | nindent 10 }}
+            {{- include "diloco.env" (list $ $values) | trim | nindent 12 }}
+          {{- include "diloco.container" (list $ "aggregator" $values) | nindent 10 }}
 {{- end }}

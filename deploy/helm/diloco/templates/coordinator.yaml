@@ -48,7 +48,7 @@ spec:
         - name: coordinator
           image: {{ required "coordinator.image must name your image" $values.image | quote }}
           args: {{ concat (list "--config" "/etc/diloco/run.yaml") $role $values.extraArgs | toJson }}
-          env: {{ $values.extraEnv | default list | toJson }}
+          env: {{- include "diloco.env" (list $ $values) | trim | default "[]" | nindent 12 }}
           {{- with $values.storeSecret }}
           envFrom: [{secretRef: {name: {{ quote . }}}}]
           {{- end }}
@@ -64,11 +64,13 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
+            {{- /* A slow store or a full disk must not take the leader out of its Service. */}}
+            {{- $local := eq (dig "store" "url" "none" $values.run) "none" }}
+            httpGet: {path: {{ ternary "/readyz" "/leaderz" $local }}, port: metrics}
             timeoutSeconds: 5
             {{- if $values.standby }}
             periodSeconds: 2  # Workers reach a new leader only once it is ready.
             {{- end }}
-          {{- include "diloco.container" (list "coordinator" $values) | nindent 10 }}
+          {{- include "diloco.container" (list $ "coordinator" $values) | nindent 10 }}
 {{- end }}
 {{- end }}

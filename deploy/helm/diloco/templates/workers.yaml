@@ -107,9 +107,7 @@ spec:
             - name: DILOCO_COORDINATOR
               value: {{ include "diloco.coordinatorHost" $ }}:7600
             {{- end }}
-            {{- range $values.extraEnv }}
-            - {{ toJson . }}
-            {{- end }}
-          {{- include "diloco.container" (list "worker" $values) | nindent 10 }}
+            {{- include "diloco.env" (list $ $values) | trim | nindent 12 }}
+          {{- include "diloco.container" (list $ "worker" $values) | nindent 10 }}
 {{- end }}
 {{- end }}

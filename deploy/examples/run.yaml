@@ -162,7 +162,8 @@ security:
 # store:                     # keep updates, versions and the journal in an S3-compatible bucket
 #   url: none                # such as s3://bucket/my-run; see docs/scale-out.md
 #   endpoint: none           # such as https://host:9000; none: AWS_ENDPOINT_URL, or else AWS
-#   region: none             # none: AWS_REGION, or else us-east-1
+#   addressing: auto         # path: HOST/bucket; virtual: bucket.HOST
+#   region: none             # none: AWS_REGION, the AWS profile's, or else us-east-1
 #   credentials: none        # a file in AWS's format; none: AWS_ACCESS_KEY_ID and so on
 #   takeover_after: 30s      # silence of the leader after which a standby takes over
 

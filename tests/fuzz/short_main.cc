@@ -18,14 +18,14 @@
 #include "common/io/file_system.h"
 
 // The targets, renamed by the build.
-#define DILOCO_FUZZ_TARGETS(X)                                           \
-  X(token_file)                                                          \
-  X(safetensors)                                                         \
-  X(hf_config)                                                           \
-  X(tokenizer)                                                           \
-  X(tokenizer_json)                                                      \
-  X(manifest) X(text) X(part_file) X(sparse) X(enrolment) X(store_reply) \
-      X(aws_profile)
+#define DILOCO_FUZZ_TARGETS(X) \
+  X(token_file)                \
+  X(safetensors)               \
+  X(hf_config)                 \
+  X(tokenizer)                 \
+  X(tokenizer_json)            \
+  X(manifest)                  \
+  X(text) X(part_file) X(sparse) X(enrolment) X(store_reply) X(aws_profile)
 #define DILOCO_DECLARE(name) \
   extern "C" int Fuzz_##name(const uint8_t* data, size_t size);
 DILOCO_FUZZ_TARGETS(DILOCO_DECLARE)

@@ -47,7 +47,8 @@ add_compile_options(-fPIC)
 # Some packages ask for it; precompiled headers need it everywhere or nowhere.
 add_compile_options(-pthread)
 if(DILOCO_SANITIZE)
-  add_compile_options(-fsanitize=${DILOCO_SANITIZE} -fno-omit-frame-pointer)
+  # Instrumented code takes much longer to compile at -O2.
+  add_compile_options(-O1 -fsanitize=${DILOCO_SANITIZE} -fno-omit-frame-pointer)
   add_link_options(-fsanitize=${DILOCO_SANITIZE})
 endif()
 

@@ -96,6 +96,8 @@ class Restarts(unittest.TestCase):
             with self.assertLogs("diloco", "WARNING") as logs:
                 self.assertEqual(steps_of(train(run, lambda _: data(1), 2)[1]), 2)
             self.assertIn("cannot read the state for restarts", logs.output[0])
+            [kept] = Path(run.path("site-0", "python")).glob("unused-*-state-0.pt")
+            self.assertEqual(kept.read_text(), "damaged")
 
     def test_a_script_that_seeks_to_its_position_does_not_skip_twice(self):
         def drops(worker, done):

@@ -69,7 +69,7 @@ class Resume:
         self._left_out: list[str] = []
         self._outcome: Outcome | None = None
         self._where = ""
-        self._seeks = self._has_stepped = False
+        self._seeks = self._has_stepped = self._has_unused_state = False
         self._saved_at = time.monotonic()
         self._save_seconds: float | None = None
         self._failed: set[str] = set()
@@ -170,12 +170,23 @@ class Resume:
         """A start without a step leaves the earlier state, which it may have failed to use."""
         begin = time.monotonic()
         if self._writes and self._keeps_state and self._has_stepped:
+            if self._has_unused_state:
+                self._keep_unused_state()
             self._write(self._state_path, lambda: self._state(position))
             if self._state_path.exists():
                 with self._reported("write"):
                     self._old_state_path().unlink(missing_ok=True)
         self._saved_at = time.monotonic()
         self._save_seconds = self._saved_at - begin
+
+    def _keep_unused_state(self) -> None:
+        """The run has no copy of local tensors, so a file that may hold some is not replaced."""
+        self._has_unused_state = False
+        if self._state_path.exists() and _has_local_tensors(self._directory):
+            kept = self._directory / f"unused-{uuid.uuid4().hex[:8]}-{self._state_path.name}"
+            with self._reported("write"):
+                self._state_path.rename(kept)
+                self._warn(f"the state that was not restored is kept as {kept}", on_every_rank=True)
 
     def note_finish(self, lineage: str) -> None:
         if self._directory.exists():
@@ -255,6 +266,7 @@ class Resume:
             saved = self._read_state()
         found = self._ranks.collect(saved and (saved["shards"], saved["position"]))
         if not saved or len(set(found)) > 1 or saved["shards"] != self._shards():
+            self._has_unused_state = True
             self._report_missing_state(found[0][0] if found[0] else None, finished)
             return
         problems: list[str] = []

@@ -14,6 +14,18 @@ constexpr uint32_t kMostPauseDoublings = 4;
 // A worker stands still once this many of its steps would have ended.
 constexpr double kStillSteps = 3;
 constexpr absl::Duration kStillUnmeasured = absl::Minutes(5);
+// Before its first report, a worker times a few steps and probes the model, and
+// it may be several times slower than the others.
+constexpr double kStartUpSteps = 30;
+
+absl::Duration TimeOfSteps(const Soft& soft, const Soft::Worker& worker) {
+  if (worker.step_seconds > 0)
+    return absl::Seconds(kStillSteps * worker.step_seconds);
+  absl::Duration time = kStillUnmeasured;
+  for (const auto& [name, other] : soft.workers)
+    time = std::max(time, absl::Seconds(kStartUpSteps * other.step_seconds));
+  return time;
+}
 
 bool IsPassedOver(const Soft::Worker::Stall& stall) {
   return stall.misses >= kMissesUntilStuck &&
@@ -39,10 +51,7 @@ void NoteAbsence(const Policy& policy, const State& state, Soft& soft,
   const Instant began = RoundTimes(soft, fragment).deadline_from;
   if (stall.misses > 0 && began < stall.missed_at) return;
   const absl::Duration still = now - std::max(stall.moved_at, soft.started_at);
-  const absl::Duration steps =
-      worker.step_seconds > 0 ? absl::Seconds(kStillSteps * worker.step_seconds)
-                              : kStillUnmeasured;
-  if (still < std::max(policy.suspect_after, steps)) return;
+  if (still < std::max(policy.suspect_after, TimeOfSteps(soft, worker))) return;
   stall.missed_at = now;
   if (++stall.misses < kMissesUntilStuck) return;
   stall.rounds_to_pass =

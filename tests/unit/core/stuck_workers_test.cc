@@ -84,6 +84,18 @@ TEST_CASE("a straggler that keeps making steps is not stuck") {
   CHECK(!IsStuck(run.soft, "b"));
 }
 
+TEST_CASE("a worker gets time to start where steps are slow") {
+  StuckRun run;
+  run.policy.min_updates = 2;
+  run.soft.workers["b"].step_seconds = 0;
+  run.Beat("a", 60, 1);
+  run.Deliver("a");
+  for (int i = 0; i < 1200; ++i) run.Pass(absl::Seconds(1), {"a", "b"});
+  CHECK(!IsStuck(run.soft, "b"));
+  for (int i = 0; i < 1200; ++i) run.Pass(absl::Seconds(1), {"a", "b"});
+  CHECK(IsStuck(run.soft, "b"));
+}
+
 TEST_CASE("a round that has too few updates still waits for a stuck worker") {
   StuckRun run;
   run.policy.min_updates = 2;

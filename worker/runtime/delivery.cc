@@ -147,11 +147,12 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
     return spooled;
   };
   copy.spooling_round = lease.round;
+  // Only the training thread can write the checkpoint that a durable update
+  // needs. If it took a step first, the upload would be a whole step late.
+  const bool beside = take.copy && !durable;
   copy.spooling = std::make_shared<Job<absl::StatusOr<SpooledUpdate>>>(
-      take.copy ? s_.JobThreads() : nullptr, spool,
-      [this] { s_.link->Wake(); });
-  // Left to the training thread, it would start a whole step later.
-  if (!durable && take.copy) StartSending(lease.fragment);
+      beside ? s_.JobThreads() : nullptr, spool, [this] { s_.link->Wake(); });
+  if (beside) StartSending(lease.fragment);
   return absl::OkStatus();
 }
 
@@ -238,12 +239,6 @@ absl::Status Outbox::CollectHandIn(uint32_t fragment) {
     s_.progress.encode_seconds =
         absl::ToDoubleSeconds(s_.options.clock->Now() - copy.hand_in_begin);
     if (s_.options.checkpoint_with_update) {
-      // A checkpoint has every update that was taken.
-      for (uint32_t i = 0; i < copies_.size(); ++i) {
-        if (copies_[i].spooling == nullptr) continue;
-        copies_[i].spooling->Wait();
-        RETURN_IF_ERROR(CollectHandIn(i));
-      }
       RETURN_IF_ERROR(durability_.checkpoint(copy.spooled->bytes));
     }
     if (copy.sending == nullptr) StartSending(fragment);

@@ -39,6 +39,29 @@ void AddFrame(const PartReader& reader, int64_t frame, absl::Span<float> sums,
   }
 }
 
+// Addresses consecutive parts of a range by their position in it.
+class JoinedParts {
+ public:
+  explicit JoinedParts(std::vector<absl::Span<float>> parts)
+      : parts_(std::move(parts)) {
+    for (const absl::Span<float> part : parts_) {
+      begins_.push_back(begins_.back() + part.size());
+    }
+  }
+
+  size_t size() const { return begins_.back(); }
+  // Returns at most `count` values from `at` on, up to the end of their part.
+  absl::Span<float> At(size_t at, size_t count) const {
+    const auto part = std::upper_bound(begins_.begin(), begins_.end(), at) -
+                      begins_.begin() - 1;
+    return parts_[part].subspan(at - begins_[part], count);
+  }
+
+ private:
+  const std::vector<absl::Span<float>> parts_;
+  std::vector<size_t> begins_ = {0};
+};
+
 bool KeepsLocal(Trainer::MergeMode mode, float mix) {
   return mode != Trainer::MergeMode::kMix || mix != 0;
 }
@@ -250,40 +273,55 @@ absl::Status Anchors::MovePiece(uint32_t fragment, int64_t first, size_t count,
                                 const Move& move) {
   ++revision_;
   const absl::Span<const float> anchor = values().subspan(first, count);
-  if (!KeepsLocal(mode, mix)) {
+  std::vector<absl::Span<float>> parts =
+      local_->InPlace(first, static_cast<int64_t>(count));
+  const bool copied = parts.empty();
+  if (copied && !KeepsLocal(mode, mix)) {
     ForFrames(count, [&](size_t begin, size_t size) {
       move(begin, size, [](size_t, absl::Span<const float>) {});
     });
     return local_->WriteParameters(first, anchor);
   }
-  local_piece_.resize(count);
-  const absl::Span<float> local(local_piece_);
-  RETURN_IF_ERROR(local_->ReadParameters(first, local));
+  if (copied) {
+    local_piece_.resize(count);
+    parts = {absl::MakeSpan(local_piece_)};
+    RETURN_IF_ERROR(local_->ReadParameters(first, parts[0]));
+  }
   const int64_t trained = FirstBufferElement(layout_, fragment) - first;
   const int64_t in_fragment = first - layout_.fragments[fragment].first;
+  const auto follow = [&](size_t at, absl::Span<const float> change,
+                          absl::Span<float> local) {
+    // A buffer is a statistic, to which no difference may be added.
+    const size_t moved =
+        mode == Trainer::MergeMode::kMix
+            ? 0
+            : std::clamp<int64_t>(trained - static_cast<int64_t>(at), 0,
+                                  std::ssize(change));
+    if (mode == Trainer::MergeMode::kCarry) {
+      return AddInto(change.first(moved), local.first(moved));
+    }
+    if (moved > 0) {
+      MixTaken(mix, anchor.subspan(at, moved),
+               kept_[fragment]->values.span().subspan(in_fragment + at, moved),
+               local.first(moved));
+    }
+    MixInto(mix, anchor.subspan(at + moved, change.size() - moved),
+            local.subspan(moved));
+  };
+  const JoinedParts locals(std::move(parts));
+  DILOCO_CHECK(locals.size() == count) << locals.size() << " of " << count;
   ForFrames(count, [&](size_t begin, size_t size) {
     move(begin, size, [&](size_t in_frame, absl::Span<const float> change) {
-      const size_t at = begin + in_frame;
-      // A buffer is a statistic, to which no difference may be added.
-      const size_t moved =
-          mode == Trainer::MergeMode::kMix
-              ? 0
-              : std::clamp<int64_t>(trained - static_cast<int64_t>(at), 0,
-                                    std::ssize(change));
-      if (mode == Trainer::MergeMode::kCarry) {
-        return AddInto(change.first(moved), local.subspan(at, moved));
+      for (size_t done = 0; done < change.size();) {
+        const size_t at = begin + in_frame + done;
+        const absl::Span<float> local = locals.At(at, change.size() - done);
+        follow(at, change.subspan(done, local.size()), local);
+        done += local.size();
       }
-      if (moved > 0) {
-        MixTaken(
-            mix, anchor.subspan(at, moved),
-            kept_[fragment]->values.span().subspan(in_fragment + at, moved),
-            local.subspan(at, moved));
-      }
-      MixInto(mix, anchor.subspan(at + moved, change.size() - moved),
-              local.subspan(at + moved, change.size() - moved));
     });
   });
-  return local_->WriteParameters(first, local);
+  return copied ? local_->WriteParameters(first, local_piece_)
+                : absl::OkStatus();
 }
 
 absl::Status Anchors::Merge(uint32_t fragment, const PartReader& change,
@@ -291,7 +329,12 @@ absl::Status Anchors::Merge(uint32_t fragment, const PartReader& change,
   RETURN_IF_ERROR(Check(fragment, change));
   RETURN_IF_ERROR(Check(fragment, mode));
   const absl::Span<float> all = Of(fragment);
-  const size_t stride = FramesAtOnce() * kFrameElements;
+  // Only a copy must fit the cache, and each piece waits for its slowest
+  // thread.
+  const bool copied =
+      local_->InPlace(layout_.fragments[fragment].first, std::ssize(all))
+          .empty();
+  const size_t stride = copied ? FramesAtOnce() * kFrameElements : all.size();
   for (size_t at = 0; at < all.size(); at += stride) {
     const auto add = [&](size_t begin, size_t count, const auto& follow) {
       AddFrame(change, (at + begin) / kFrameElements,

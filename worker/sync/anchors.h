@@ -1,8 +1,8 @@
 // The anchors are a worker's copy of the global model, fragment by fragment, in
 // host memory. A pseudo-gradient is anchor minus local parameters, and a new
-// version is merged into both. The local parameters are read and written a
-// few frames at a time. Each method has the contract of its namesake in
-// trainer.h.
+// version is merged into both. Local parameters that cannot be changed in place
+// are read and written a few frames at a time. Each method has the contract of
+// its namesake in trainer.h.
 #ifndef WORKER_SYNC_ANCHORS_H_
 #define WORKER_SYNC_ANCHORS_H_
 

@@ -22,6 +22,12 @@ class Parameters {
   virtual absl::Status ReadParameters(int64_t first, absl::Span<float> out) = 0;
   virtual absl::Status WriteParameters(int64_t first,
                                        absl::Span<const float> values) = 0;
+  // Returns the memory of a range, as consecutive parts, if writing to it from
+  // any thread equals WriteParameters. Otherwise, as on a GPU, it returns none.
+  virtual std::vector<absl::Span<float>> InPlace(int64_t /*first*/,
+                                                 int64_t /*count*/) {
+    return {};
+  }
   // Parameters without fp32 masters start from a rounded anchor. That error is
   // no training: this removes it from `delta`, which is anchor minus local.
   // Unlike the other methods, it is called from any thread.

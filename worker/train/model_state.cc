@@ -121,6 +121,18 @@ void ModelState::ReadOwned(size_t buffer, int64_t first,
   }
 }
 
+std::vector<absl::Span<float>> ModelState::InPlace(int64_t first,
+                                                   int64_t count) {
+  if (rank_.ranks > 1 || separate_masters_ || !working_.is_cpu()) return {};
+  std::vector<absl::Span<float>> parts;
+  for (const Partition::Range& range : partition_.Find(first, count)) {
+    parts.emplace_back(
+        buckets_[range.bucket].working.data_ptr<float>() + range.offset,
+        range.count);
+  }
+  return parts;
+}
+
 void ModelState::Read(size_t buffer, int64_t first, int64_t count, float* out) {
   if (shards_ == 1) {
     if (rank_.rank == 0) ReadOwned(buffer, first, HostView(out, count));

@@ -42,6 +42,8 @@ class ModelState {
   void Write(size_t buffer, int64_t first, int64_t count, const float* values);
   // Local. Leaves alone what this rank does not own.
   void ReadOwned(size_t buffer, int64_t first, const at::Tensor& out) const;
+  // This is local, and has the contract of Parameters::InPlace.
+  std::vector<absl::Span<float>> InPlace(int64_t first, int64_t count);
 
  private:
   // Calls visit(offset, piece) on every rank for bounded pieces of rank 0's

@@ -36,6 +36,10 @@ class WholeReplica final : public Replica {
                                absl::Span<const float> values) override {
     return rank_->Write(0, first, std::ssize(values), values.data());
   }
+  std::vector<absl::Span<float>> InPlace(int64_t first,
+                                         int64_t count) override {
+    return rank_->InPlace(first, count);
+  }
   absl::Status Flatten(const TensorSpec& tensor,
                        absl::Span<float> update) override {
     return rank_->Flatten(tensor, update);

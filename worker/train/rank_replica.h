@@ -61,6 +61,10 @@ class RankReplica {
                              const float* values) = 0;
 
   // Local. As in Parameters.
+  virtual std::vector<absl::Span<float>> InPlace(int64_t /*first*/,
+                                                 int64_t /*count*/) {
+    return {};
+  }
   virtual absl::Status Flatten(const TensorSpec& tensor,
                                absl::Span<float> update) = 0;
   virtual std::shared_ptr<void> Pin(absl::Span<float> memory) = 0;

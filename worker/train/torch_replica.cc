@@ -177,6 +177,10 @@ class TorchReplica final : public RankReplica {
                [&] { state_.Write(buffer, first, count, values); });
   }
 
+  std::vector<absl::Span<float>> InPlace(int64_t first,
+                                         int64_t count) override {
+    return state_.InPlace(first, count);
+  }
   absl::Status Flatten(const TensorSpec& tensor,
                        absl::Span<float> update) override {
     return Try("flattening an update", [&] {

@@ -256,8 +256,8 @@ FAULTS = [
     # Rounds of several fragments.
     fault("a worker waits for a round while an earlier one waits for it",
           "worker/core/session_machine.cc",
-          "  } else if (IsOverdue(held, fragment, *lease, standing)) {",
-          "  } else if (false && IsOverdue(held, fragment, *lease, standing)) {",
+          "  } else if (IsOverdue(held, *lease, standing)) {",
+          "  } else if (false && IsOverdue(held, *lease, standing)) {",
           "unit_worker_core"),
     fault("a round's deadline does not wait for those before it",
           "coordinator/core/round_policy.cc",

@@ -93,9 +93,9 @@ bool IsWorking(const Part& part, const SyncRules& rules) {
 struct Standing {
   // As its windows say it: the furthest. One that outlasts rounds says nothing.
   int64_t step = 0;
-  // The last in the order of rounds whose result no step is trained before:
-  // due step and fragment.
-  std::pair<uint64_t, uint32_t> waits_for{0, 0};
+  // This is the latest due step of a round whose result must come before the
+  // next step. Other workers may take rounds of the same due step in any order.
+  uint64_t waits_for = 0;
 };
 
 // Returns how far `steps` of this worker take it on the run's axis. A lease
@@ -129,8 +129,7 @@ Standing StandingOf(const LocalState& local, const ViewInput& view,
       standing.step =
           std::max(standing.step, due + static_cast<int64_t>(since));
       if (!MayRunAhead(held, rules) && !IsThrough(held, rules)) {
-        standing.waits_for =
-            std::max(standing.waits_for, std::make_pair(lease->due_step, i));
+        standing.waits_for = std::max(standing.waits_for, lease->due_step);
       }
     } else if (lease->window_steps == 0) {
       const uint64_t to_go = StepsToGo(held, *lease) * pace;
@@ -142,30 +141,28 @@ Standing StandingOf(const LocalState& local, const ViewInput& view,
 }
 
 // Its turn has come although its window is not full.
-bool IsOverdue(const HeldFragment& held, uint32_t fragment,
-               const LeaseView& lease, const Standing& standing) {
+bool IsOverdue(const HeldFragment& held, const LeaseView& lease,
+               const Standing& standing) {
   if (lease.due_step == 0 || held.window.steps == 0) return false;
-  if (std::make_pair(lease.due_step, fragment) < standing.waits_for) {
-    return true;
-  }
+  if (lease.due_step <= standing.waits_for) return true;
   // The steps of a last window end the run.
   return !lease.last && lease.window_steps == 0 &&
          standing.step >= static_cast<int64_t>(lease.due_step);
 }
 
-// Its round is due before one whose result this worker waits for, and it cannot
-// be submitted without another step. The other workers may be waiting for it.
-bool HoldsUpAwaited(const Part& part, uint32_t fragment,
-                    const Standing& standing) {
+// Its round is due no later than one whose result this worker waits for, and it
+// cannot be submitted without another step. Others may be waiting for it.
+bool HoldsUpAwaited(const Part& part, const Standing& standing) {
   const std::optional<LeaseView>& lease = part.seen.lease;
   if (!lease.has_value() || lease->due_step == 0) return false;
-  // The overlap of its round before is not over yet.
+  // The overlap of its round before is not over yet. At the same due step,
+  // equal workers all get here, and a step would make their result depend on
+  // timing. Whoever is past that overlap submits the awaited fragment instead.
   if (IsTaken(part.held)) {
     return lease->round != part.held.window.round &&
-           lease->due_step < standing.waits_for.first;
+           lease->due_step < standing.waits_for;
   }
-  return part.held.window.steps == 0 &&
-         std::make_pair(lease->due_step, fragment) < standing.waits_for;
+  return part.held.window.steps == 0 && lease->due_step <= standing.waits_for;
 }
 
 // It takes on nothing new: no version, evaluation or round.
@@ -205,7 +202,7 @@ Action NextOfLeaving(const LocalState& local, const ViewInput& view,
 
 // What a fragment asks for that nothing newer is published of: kBegin, kSubmit,
 // kStep or kWait.
-Action NextOfWindow(const Part& part, uint32_t fragment, const ViewInput& view,
+Action NextOfWindow(const Part& part, const ViewInput& view,
                     const SyncRules& rules, const Standing& standing) {
   Action action;
   const HeldFragment& held = part.held;
@@ -256,7 +253,7 @@ Action NextOfWindow(const Part& part, uint32_t fragment, const ViewInput& view,
   }
   if (WindowIsOver(held, *lease)) {
     action.kind = Kind::kSubmit;
-  } else if (IsOverdue(held, fragment, *lease, standing)) {
+  } else if (IsOverdue(held, *lease, standing)) {
     action.kind = Kind::kSubmit;
     // Merges that slip may shorten every window.
     if (!rules.slip) {
@@ -445,10 +442,10 @@ Action NextOfAll(const LocalState& local, const ViewInput& view,
   std::optional<Action> idle;
   for (uint32_t i = 0; i < fragments; ++i) {
     const Part part{local.fragments[i], view.fragments[i]};
-    Action next = NextOfWindow(part, i, view, rules, standing);
+    Action next = NextOfWindow(part, view, rules, standing);
     if (next.kind == Kind::kStep) {
       steps = true;
-      must_step |= HoldsUpAwaited(part, i, standing);
+      must_step |= HoldsUpAwaited(part, standing);
       continue;
     }
     if (next.kind == Kind::kWait && action.kind == Kind::kWait) continue;

@@ -578,6 +578,34 @@ TEST_CASE("a last window is filled, unless somebody could wait for it") {
   CHECK(run.Next().kind == Kind::kWait);
 }
 
+TEST_CASE("two workers do not wait for each other at the same due step") {
+  const uint32_t first = GENERATE(0, 1);
+  const uint32_t second = 1 - first;
+  const auto waiting_for = [](uint32_t fragment) {
+    DueSteps run;
+    run.rules.overlap = 2;
+    for (uint32_t i = 0; i < 2; ++i) {
+      run.lease(i).due_step = 8;
+      run.lease(i).last = true;
+    }
+    run.Done(fragment, 4);
+    run.local.fragments[fragment].window.last = true;
+    run.Deliver(fragment);
+    return run;
+  };
+  // One worker waits for `second`, within the overlap of `first`.
+  DueSteps slow = waiting_for(second);
+  slow.local.fragments[first].window.delivered = true;
+  ++slow.lease(first).round;
+  CHECK(slow.Next().kind == Kind::kWait);
+  // The other waits for `first`, so it must submit `second` as it is.
+  DueSteps fast = waiting_for(first);
+  fast.Done(second, GENERATE(0, 3));
+  const Action next = fast.Train(1);
+  CHECK(next.kind == Kind::kSubmit);
+  CHECK(next.fragment == second);
+}
+
 TEST_CASE("nothing that was trained after the run's last window is left") {
   HeldFragment held;
   held.version = 3;

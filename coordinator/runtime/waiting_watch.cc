@@ -37,6 +37,10 @@ void WaitingWatch::Observe(const Policy& policy, const StatusReport& status,
     if (status.phase == RunPhase::kFinished) finding_.clear();
     return;
   }
+  for (const StatusReport::Fragment& fragment : status.fragments) {
+    if (fragment.delivered == 0) continue;
+    for (const auto& [name, steps] : fragment.awaited) ++awaited_[name];
+  }
   Sample sample = {now, status.fragments[0].version, {}};
   if (!begin_.waited.empty() && (sample.version < begin_.version + kRounds ||
                                  now - begin_.at < kPeriod)) {
@@ -50,6 +54,7 @@ void WaitingWatch::Observe(const Policy& policy, const StatusReport& status,
   }
   if (!begin_.waited.empty()) Judge(policy, sample);
   begin_ = std::move(sample);
+  awaited_.clear();
 }
 
 void WaitingWatch::Judge(const Policy& policy, const Sample& end) {
@@ -67,8 +72,13 @@ void WaitingWatch::Judge(const Policy& policy, const Sample& end) {
   const double limit = finding_.empty() ? kRaiseAbove : kClearBelow;
   finding_.clear();
   if (shares.empty()) return;
-  // Even the slowest worker waits for the outer step and for transfers.
-  const auto& [common, slowest] = *shares.begin();
+  // The worker that waits least may be one that rounds close without, so its
+  // share only breaks a tie. Even the slowest worker waits for the outer step
+  // and for transfers.
+  const auto& [common, slowest] = *std::max_element(
+      shares.begin(), shares.end(), [this](const auto& a, const auto& b) {
+        return awaited_[a.second] < awaited_[b.second];
+      });
   const double share = sum / static_cast<double>(shares.size()) - common;
   if (share <= limit) return;
   finding_ = absl::StrFormat(

@@ -34,6 +34,8 @@ class WaitingWatch {
   void Judge(const Policy& policy, const Sample& end);
 
   Sample begin_;
+  // This counts how often since then a round had updates but lacked a worker's.
+  std::map<std::string, int> awaited_;
   std::string finding_;
 };
 

@@ -201,11 +201,6 @@ bool RefusedWorkerIsActive(const State& state, const OpenRound& open) {
                      });
 }
 
-bool GraceIsOver(const Draft& draft, uint32_t fragment) {
-  return QuorumCloses(draft.policy(), draft.state(), draft.soft(), fragment,
-                      draft.now());
-}
-
 void MakeLastCall(Draft& draft, uint32_t fragment) {
   std::vector<std::string> workers = WhomToCall(
       draft.policy(), draft.state(), draft.soft(), fragment, draft.now());
@@ -253,10 +248,13 @@ void CloseIfDue(Draft& draft, uint32_t fragment) {
       DeadlineLeft(policy, draft.state(), draft.soft(), fragment,
                    draft.now()) <= absl::ZeroDuration();
   if (!overdue) MakeLastCall(draft, fragment);
-  if (waited.empty() || without_stuck || overdue ||
-      GraceIsOver(draft, fragment)) {
-    Screen(draft, fragment);
-  }
+  const auto quorum_closes = [&] {
+    return QuorumCloses(policy, draft.state(), draft.soft(), fragment,
+                        draft.now());
+  };
+  const bool due =
+      waited.empty() || without_stuck || overdue || quorum_closes();
+  if (due) Screen(draft, fragment);
   const size_t usable = Usable(draft, fragment).size();
   const size_t needed = std::max<uint32_t>(1, policy.min_updates);
   const std::string so_far = absl::StrCat(
@@ -268,7 +266,8 @@ void CloseIfDue(Draft& draft, uint32_t fragment) {
     } else if (overdue) {
       Close(draft, fragment, absl::StrCat("deadline, ", so_far),
             /*discard=*/false);
-    } else if (GraceIsOver(draft, fragment)) {
+    } else if (due && quorum_closes()) {
+      // The quorum is judged again, since validation may have rejected updates.
       Close(draft, fragment, absl::StrCat("quorum and grace, ", so_far),
             /*discard=*/false);
     }

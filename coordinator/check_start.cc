@@ -26,7 +26,8 @@ absl::StatusOr<std::vector<std::string>> CheckStart(FileSystem* fs,
                       ? CheckIsLocal(fs, dir, kNameTheStore)
                       : CheckMayCacheStore(fs, dir));
   // A start that failed leaves a journal, but no snapshot.
-  if (IsVacant(fs, JoinPath(dir, kImageDir))) {
+  if (config.store.url.empty() ? IsVacant(fs, JoinPath(dir, kImageDir))
+                               : !SummariseWholeJournal(fs, dir).ok()) {
     if (config.model_dir.empty()) return warnings;
     if (config.model.named_tensors) {
       RETURN_IF_ERROR(WithContext(

@@ -9,6 +9,7 @@
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/notify_ready.h"
+#include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/metrics/process_metrics.h"
 #include "coordinator/standby_check.h"
@@ -30,6 +31,20 @@ absl::Status AsTemporary(const absl::Status& status) {
              : status;
 }
 
+// The run continues by itself once a full bucket has been pruned.
+absl::Status ProbeOnceThereIsRoom(Bucket& bucket) {
+  for (bool told = false;; told = true) {
+    absl::Status probed = bucket.Probe(RandomBytes);
+    if (!absl::IsResourceExhausted(probed)) return probed;
+    if (!told) {
+      DILOCO_LOG(ERROR) << "the start waits for room in the store error=\""
+                        << probed.message() << "\"";
+    }
+    WaitForShutdown(absl::Seconds(2));
+    if (ShutdownRequested()) return absl::CancelledError("asked to stop");
+  }
+}
+
 }  // namespace
 
 absl::StatusOr<std::unique_ptr<StoreRun>> FetchStoreRun(
@@ -37,7 +52,7 @@ absl::StatusOr<std::unique_ptr<StoreRun>> FetchStoreRun(
   auto store =
       StoreRun::OpenToServe(section.store, section.state_dir, section.run);
   RETURN_IF_ERROR(AsTemporary(store.status()));
-  RETURN_IF_ERROR(AsTemporary((*store)->bucket->Probe(RandomBytes)));
+  RETURN_IF_ERROR(AsTemporary(ProbeOnceThereIsRoom(*(*store)->bucket)));
   return store;
 }
 

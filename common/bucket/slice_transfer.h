@@ -13,6 +13,7 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "absl/strings/string_view.h"
+#include "absl/time/time.h"
 #include "absl/types/span.h"
 #include "common/base/mutex.h"
 #include "common/base/threads.h"
@@ -24,6 +25,10 @@ namespace diloco {
 
 // The most URLs in one reply of the coordinator.
 inline constexpr size_t kUrlBatch = 64;
+// A reader that sends no heartbeats asks this often for the URL of kNoSlice,
+// which keeps its files in the store.
+inline constexpr absl::Duration kRenewDownload = absl::Minutes(1);
+inline constexpr uint32_t kNoSlice = UINT32_MAX;
 
 struct SliceRoute {
   UrlClient* client = nullptr;

@@ -37,8 +37,7 @@ class RefusalReader {
       return With(
           refusal_.of_write ? Code::kResourceExhausted : Code::kUnavailable,
           "the bucket is full or over its quota of bytes or objects; raise the "
-          "quota, or free space by lowering keep.last or expiring noncurrent "
-          "versions");
+          "quota, or delete old versions of the model with dilococtl prune");
     }
     // 409 is a race of two creators.
     if (http_ == 408 || http_ == 409 || http_ == 429 ||

@@ -2,6 +2,7 @@
 
 #include <functional>
 #include <memory>
+#include <optional>
 #include <utility>
 #include <vector>
 
@@ -9,6 +10,7 @@
 #include "absl/time/time.h"
 #include "common/base/backoff.h"
 #include "common/base/mutex.h"
+#include "common/base/periodic_task.h"
 #include "common/base/status_macros.h"
 #include "common/base/threads.h"
 #include "common/base/transfer_progress.h"
@@ -229,7 +231,10 @@ absl::Status DownloadFromStore(BlobConnections* connections,
       absl::StrCat("download of ", digest.Short(), " to ", path), bytes,
       cancel);
   absl::Status answer;  // Of the coordinator.
+  uint32_t reached = 0;
+  int damaged = 0;  // The reads of that slice that found it missing or altered.
   const auto locate = [&](uint32_t first) -> absl::StatusOr<LocatedFile> {
+    if (std::exchange(reached, first) < first) damaged = 0;
     v1::LocateFileRequest request;
     request.set_session(session);
     request.set_digest(digest.ToBytes());
@@ -241,8 +246,21 @@ absl::Status DownloadFromStore(BlobConnections* connections,
     RETURN_IF_ERROR(answer);
     return DecodeLocated(response);
   };
+  // A worker's heartbeats keep its files in the store, and a tool has none.
+  std::optional<PeriodicTask> renewal;
+  if (session.empty()) {
+    renewal.emplace(kRenewDownload, [&, begun = false]() mutable {
+      if (!std::exchange(begun, true)) return;
+      v1::LocateFileRequest request;
+      request.set_digest(digest.ToBytes());
+      request.set_first(kNoSlice);
+      v1::LocateFileResponse response;
+      transfer.Call(&v1::Store::Stub::LocateFile, request, &response)
+          .IgnoreError();
+    });
+  }
   SliceReceiver receiver(options.fs, path, digest);
-  for (int damaged = 0;;) {
+  while (true) {
     const absl::StatusOr<bool> received =
         receiver.Receive(transfer.route(), locate);
     if (received.ok()) {

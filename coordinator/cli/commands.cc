@@ -55,7 +55,7 @@ std::vector<CommandSpec> AllCommands() {
           VerifyCommand(),   HistoryCommand(),    LedgerCommand(),
           DataCommand(),     BackupCommand(),     RestoreCommand(),
           RollbackCommand(), ForkCommand(),       RefoldCommand(),
-          RepairCommand(),   VersionCommand()};
+          RepairCommand(),   PruneCommand(),      VersionCommand()};
 }
 
 int RunDilococtl(const std::vector<std::string>& args) {

@@ -32,6 +32,7 @@ CommandSpec RollbackCommand();
 CommandSpec ForkCommand();
 CommandSpec RefoldCommand();
 CommandSpec RepairCommand();
+CommandSpec PruneCommand();
 CommandSpec VersionCommand();
 
 // All of them, in the order of --help.

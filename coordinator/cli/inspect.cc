@@ -35,9 +35,12 @@ struct KeptFiles {
 
 KeptFiles FilesThere(RunArchive& archive) {
   KeptFiles kept;
-  const auto count = [&archive](const FileRef& file, uint64_t version,
-                                Kept& kind) {
-    if (file.bytes == 0 || !archive.versions().Find(file.digest).has_value()) {
+  // A coordinator caches only some manifests, but its journal tells of all.
+  const bool by_journal = archive.versions().ReadIndex(
+      [](const VersionIndex& index) { return !index.exact.empty(); });
+  const auto count = [&](const FileRef& file, uint64_t version, Kept& kind) {
+    if (file.bytes == 0 ||
+        !(by_journal || archive.versions().Find(file.digest).has_value())) {
       return;
     }
     if (kind.versions.empty() || kind.versions.back() != version) {

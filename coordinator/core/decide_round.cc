@@ -425,7 +425,8 @@ absl::Status OnEvent(Draft& draft, const FoldDoneEvent& event) {
   }
   published.folded_tokens =
       FoldedTokensAfter(draft.state(), published.fragment);
-  draft.Add(std::move(published));
+  // After a move, GCC 12 takes `dropped` for uninitialised.
+  draft.Add(published);
   return absl::OkStatus();
 }
 

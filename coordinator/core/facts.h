@@ -6,6 +6,7 @@
 #define COORDINATOR_CORE_FACTS_H_
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <variant>
 #include <vector>
@@ -254,6 +255,18 @@ struct RoundClosed {
   friend bool operator==(const RoundClosed&, const RoundClosed&) = default;
 };
 
+// The files of a fragment that a store run stops retaining.
+struct DroppedFiles {
+  struct Versions {
+    uint64_t first = 0;
+    uint64_t last = 0;
+    friend bool operator==(const Versions&, const Versions&) = default;
+  };
+  std::vector<Versions> snapshots = {};
+  std::vector<Versions> changes = {};
+  friend bool operator==(const DroppedFiles&, const DroppedFiles&) = default;
+};
+
 struct VersionPublished {
   uint32_t fragment = 0;
   uint64_t round = 0;
@@ -264,6 +277,9 @@ struct VersionPublished {
   FileRef theta_image;
   FileRef momentum_image;
   uint64_t folded_tokens = 0;  // Of the run, all rounds so far.
+  // If it is present, the store retains every other file that the journal names
+  // of this fragment. Local runs and release 0.3.0 delete without a record.
+  std::optional<DroppedFiles> dropped = {};
   friend bool operator==(const VersionPublished&,
                          const VersionPublished&) = default;
 };

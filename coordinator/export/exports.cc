@@ -8,12 +8,14 @@
 #include <future>
 #include <utility>
 
+#include "absl/cleanup/cleanup.h"
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "absl/strings/strip.h"
 #include "common/base/command.h"
 #include "common/base/logging.h"
+#include "common/base/periodic_task.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/io/remove_tree.h"
@@ -217,6 +219,22 @@ absl::Status Exports::Export(uint64_t reserved_bytes) {
   return absl::OkStatus();
 }
 
+absl::Status Exports::Download(const Digest& digest, const std::string& path) {
+  const auto locate = [&](uint32_t first) {
+    return coordinator_->LocateFile("", digest, first);
+  };
+  const PeriodicTask renewal(kRenewDownload,
+                             [&] { locate(kNoSlice).IgnoreError(); });
+  const SliceRoute route = {&coordinator_->options().store->bucket().client(),
+                            Threads::Real(),
+                            [this](uint64_t) { return !stopping_; }};
+  SliceReceiver receiver(fs_, path, digest);
+  // Asking for a bad slice again has it repaired.
+  absl::Status status = receiver.Receive(route, locate).status();
+  if (!absl::IsDataLoss(status)) return status;
+  return receiver.Receive(route, locate).status();
+}
+
 absl::Status Exports::Write(const std::string& partial, uint64_t reserved_bytes,
                             uint64_t* version) {
   const std::string& dir = config_.exports.dir;
@@ -236,6 +254,7 @@ absl::Status Exports::Write(const std::string& partial, uint64_t reserved_bytes,
   }
   ASSIGN_OR_RETURN(const VersionSource source,
                    coordinator_->DescribeVersion(std::nullopt));
+  const absl::Cleanup end = [&] { coordinator_->EndExport(source); };
   *version = source.facts.version;
   ExportTarget target;
   target.dir = JoinPath(partial, "model");
@@ -250,16 +269,9 @@ absl::Status Exports::Write(const std::string& partial, uint64_t reserved_bytes,
              coordinator_->options().tokenizer_files) {
           if (name == wanted) return path;
         }
-        if (Leadership* const store = coordinator_->options().store) {
+        if (coordinator_->options().store != nullptr) {
           const std::string path = JoinPath(partial, wanted);
-          RETURN_IF_ERROR(
-              SliceReceiver(fs_, path, digest)
-                  .Receive({&store->bucket().client(), Threads::Real(),
-                            [this](uint64_t) { return !stopping_; }},
-                           [&](uint32_t first) {
-                             return coordinator_->LocateFile(digest, first);
-                           })
-                  .status());
+          RETURN_IF_ERROR(Download(digest, path));
           return path;
         }
         ASSIGN_OR_RETURN(const ServedFile file, coordinator_->FindFile(digest));

@@ -58,6 +58,8 @@ class Exports {
   bool Sleep(absl::Duration duration);
   std::optional<uint64_t> LastExported() const;
   absl::Status Export(uint64_t reserved_bytes);
+  // Fetches a file of a store run.
+  absl::Status Download(const Digest& digest, const std::string& path);
   absl::Status Write(const std::string& partial, uint64_t reserved_bytes,
                      uint64_t* version);
   void RunCommandOn(const std::string& dir, uint64_t version);

@@ -174,10 +174,7 @@ absl::StatusOr<bool> Leadership::Follow(Pulse& leader) {
   if (!beaten && !leader.just_changed) return false;
   leader.changed_at = Now();
   // So that little is left to do at a takeover.
-  if (beaten && !first) {
-    RETURN_IF_ERROR(mirror_.CopyManifests());
-    mirror_.Summarise();
-  }
+  if (beaten && !first) mirror_.Summarise();
   return !first;
 }
 
@@ -261,8 +258,7 @@ absl::Status Leadership::Acquire(const Candidacy& candidacy) {
   if (announced_at_.has_value())
     bucket().Overwrite(kStandbyObject, kLeft).IgnoreError();
   heartbeat_ = mirror_.options().threads->Start([this] { KeepBeating(); });
-  RETURN_IF_ERROR(Patiently([this] { return mirror_.Adopt(); }));
-  return Patiently([this] { return mirror_.CopyManifests(); });
+  return Patiently([this] { return mirror_.Adopt(); });
 }
 
 void Leadership::Queue(v1::JournalGroup group) {

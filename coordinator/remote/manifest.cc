@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <optional>
 
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/base/threads.h"
@@ -10,6 +11,11 @@
 #include "diloco/v1/store.pb.h"
 
 namespace diloco {
+
+bool NamesSlice(const absl::Status& status, const std::string& directory,
+                size_t index) {
+  return absl::StrContains(status.message(), SliceObject(directory, index, 0));
+}
 
 std::vector<Digest> SliceManifest::Digests() const {
   std::vector<Digest> digests;
@@ -107,6 +113,13 @@ absl::Status SaveManifest(Bucket& bucket, FileSystem* fs,
                           const SliceManifest& manifest) {
   const std::string bytes = manifest.Encode();
   RETURN_IF_ERROR(bucket.CreateOrCompare(part.ManifestKey(), bytes));
+  WriteLocalManifest(fs, dir, part, bytes).IgnoreError();
+  return absl::OkStatus();
+}
+
+absl::Status WriteLocalManifest(FileSystem* fs, const std::string& dir,
+                                const VersionPart& part,
+                                const std::string& bytes) {
   const std::string path = JoinPath(dir, part.LocalName());
   RETURN_IF_ERROR(fs->CreateDirs(DirName(path)));
   return WriteFileAtomic(fs, path, bytes);

@@ -19,6 +19,15 @@
 
 namespace diloco {
 
+// Whether a read found its object missing or altered.
+inline bool IsLoss(const absl::Status& status) {
+  return absl::IsNotFound(status) || absl::IsDataLoss(status);
+}
+
+// Whether the error is about that slice of a version's file.
+bool NamesSlice(const absl::Status& status, const std::string& directory,
+                size_t index);
+
 struct SliceManifest {
   struct Entry {
     Digest digest;
@@ -44,7 +53,7 @@ struct SliceManifest {
                                               absl::string_view name);
 };
 
-// Reads the manifest that a state directory holds in place of a version's file.
+// Reads the manifest that a tool's mirror holds in place of a version's file.
 // NOT_FOUND if the file is no longer retained.
 absl::StatusOr<SliceManifest> LoadManifest(FileSystem* fs,
                                            const VersionStore& versions,
@@ -54,10 +63,13 @@ absl::StatusOr<SliceManifest> LoadManifest(FileSystem* fs,
 // Reads the manifest of the update with that UploadName.
 absl::StatusOr<SliceManifest> ReadUpdateManifest(Bucket& bucket,
                                                  const std::string& name);
-// Writes it to the store, and then to the state directory.
+// Writes it to the store, and then to the state directory if it can.
 absl::Status SaveManifest(Bucket& bucket, FileSystem* fs,
                           const std::string& dir, const VersionPart& part,
                           const SliceManifest& manifest);
+absl::Status WriteLocalManifest(FileSystem* fs, const std::string& dir,
+                                const VersionPart& part,
+                                const std::string& bytes);
 
 // Joins the slices into a part file at `path`.
 absl::Status DownloadSliced(Bucket& bucket, const SliceManifest& manifest,

@@ -5,14 +5,13 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
-#include "common/base/concurrently.h"
 #include "common/base/logging.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/io/digest.h"
 #include "common/security/credentials.h"
-#include "coordinator/remote/manifest.h"
+#include "coordinator/remote/manifest_cache.h"
 #include "coordinator/remote/sealed.h"
 #include "coordinator/remote/store_log.h"
 #include "coordinator/remote/stored_summary.h"
@@ -317,7 +316,7 @@ void Mirror::Summarise() {
     return;
   // Recovery meets any error again, and reports it.
   const auto summary =
-      SummariseJournal(fs, options_.dir, VersionStore(fs, options_.dir));
+      SummariseJournal(fs, options_.dir, VersionStore(nullptr));
   open_segment_ = summary.ok() ? summary->end.segment : open_segment_ + 1;
 }
 
@@ -328,44 +327,8 @@ absl::Status Mirror::Adopt() {
 }
 
 absl::Status Mirror::CopyManifests() {
-  FileSystem* const fs = options_.fs;
-  ASSIGN_OR_RETURN(const Bucket::Page keys,
-                   options_.bucket->List(kManifestObjects));
-  std::map<std::string, VersionPart> wanted;
-  for (const std::string& key : keys) {
-    const std::optional<VersionPart> part = VersionPart::Parse(key);
-    if (!part.has_value()) continue;
-    VersionPart& newest =
-        wanted.emplace(part->LocalName(), *part).first->second;
-    if (part->round > newest.round) newest = *part;
-  }
-  for (const char* dir : {kImageDir, kBlobDir}) {
-    for (const std::string& file : fs->List(JoinPath(options_.dir, dir))
-                                       .value_or(std::vector<std::string>())) {
-      const std::string name = JoinPath(dir, file);
-      if (wanted.contains(name)) continue;
-      RETURN_IF_ERROR(fs->Remove(JoinPath(options_.dir, name)));
-      manifests_.erase(name);
-    }
-  }
-  std::vector<VersionPart> missing;
-  for (const auto& [name, part] : wanted) {
-    std::string& have = manifests_[name];
-    if (have != part.Directory()) {
-      const auto local = LoadManifest(fs, JoinPath(options_.dir, name));
-      have = local.ok() ? local->directory : "";
-    }
-    if (have != part.Directory()) missing.push_back(part);
-  }
-  return Concurrently(
-      options_.threads, missing.size(), kParallelObjects, [&](size_t i) {
-        const absl::StatusOr<std::string> bytes =
-            options_.bucket->Read(missing[i].ManifestKey());
-        // Retention may have deleted it since the listing.
-        if (absl::IsNotFound(bytes.status())) return absl::OkStatus();
-        RETURN_IF_ERROR(bytes.status());
-        return WriteCached(fs, options_.dir, missing[i].LocalName(), *bytes);
-      });
+  return CopyRetainedManifests(*options_.bucket, options_.threads, options_.fs,
+                               options_.dir);
 }
 
 absl::StatusOr<std::optional<StoreLocation>> StoreOfStateDir(

@@ -1,7 +1,7 @@
 // Keeps a state directory as the cache of a run in a store. It has the journal
-// in its local form, the run's small files, and a manifest in place of each
-// file of a version. Recovery and the offline tools therefore read it like any
-// other.
+// in its local form, the run's small files, and for tools a manifest in place
+// of each file of a version. Recovery and the offline tools therefore read it
+// like any other.
 #ifndef COORDINATOR_REMOTE_MIRROR_H_
 #define COORDINATOR_REMOTE_MIRROR_H_
 
@@ -68,10 +68,10 @@ class Mirror {
   // Makes the next CatchUp read the directory's journal again, which something
   // may have deleted meanwhile.
   void Reopen() { journal_.reset(); }
-  // The same for the manifests.
+  // Copies the manifests of all retained files. Only tools need that, since a
+  // coordinator has a ManifestCache.
   absl::Status CopyManifests();
-  // Summarises the segments that have been sealed. The manifests must be
-  // current.
+  // Summarises the segments that have been sealed.
   void Summarise();
   // Follows this process's claim, and leaves the local journal to the caller.
   // CatchUp must not be called again, as later objects would be a successor's.
@@ -114,8 +114,8 @@ class Mirror {
   absl::Status diverged_;  // It is set once one of them has differed.
   bool identified_ = false;
   uint32_t open_segment_ = 1;  // The first that is in no summary.
-  // What is known to be in the directory, by path: a SHA-256, and a key.
-  std::map<std::string, std::string> files_, manifests_;
+  // What is known to be in the directory, as a SHA-256 by path.
+  std::map<std::string, std::string> files_;
 };
 
 // The store that a state directory is the cache of, if any.

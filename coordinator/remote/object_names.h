@@ -2,6 +2,7 @@
 #ifndef COORDINATOR_REMOTE_OBJECT_NAMES_H_
 #define COORDINATOR_REMOTE_OBJECT_NAMES_H_
 
+#include <compare>
 #include <cstdint>
 #include <optional>
 #include <string>
@@ -76,6 +77,8 @@ struct VersionPart {
 
   // Of a key below kManifestObjects or kVersionObjects.
   static std::optional<VersionPart> Parse(absl::string_view key);
+
+  auto operator<=>(const VersionPart&) const = default;
 };
 
 }  // namespace diloco

@@ -23,6 +23,21 @@ constexpr int kOwnLoops = kTaskLoops / 2;
 // For so long after the last aggregator has gone, that counts as trouble.
 constexpr absl::Duration kMissAggregators = absl::Minutes(10);
 
+// The coordinator's own attempt is among these.
+constexpr int kAttemptsToRecompute = 4;
+
+bool RejectsSlice(const v1::TaskResult& result) {
+  const absl::Status status = StatusOfResult(result);
+  return IsLoss(status) || absl::IsInvalidArgument(status);
+}
+
+// The tasks need the tensors only to tell buffers apart.
+SlicedRound WithoutPlainTensors(SlicedRound round) {
+  if (std::ranges::none_of(round.tensors, &MergeTensor::buffer))
+    round.tensors.clear();
+  return round;
+}
+
 void PutLink(const SliceLink& link, v1::TaskInput* input) {
   input->set_url(link.url);
   input->set_bytes(link.bytes);
@@ -108,12 +123,16 @@ absl::StatusOr<std::vector<Digest>> DigestsOfResult(
 
 struct SliceWork::Progress {
   const SlicedRound round;
+  const bool published;  // The version is being computed again.
+  const OnLoss on_loss = nullptr;
   const std::array<SliceManifest, 3> planned = PlanFiles(round);
   // These are guarded by mu_.
   std::array<SliceManifest, 3> files = planned;
   std::vector<Digest> blocks =
       std::vector<Digest>(FrameCount(round.theta.header.elements));
   std::set<size_t> done = {};
+  std::map<size_t, int> failures = {};
+  absl::Status given_up = {};
 };
 
 SliceWork::SliceWork(Bucket& bucket, Clock* clock, Threads* threads,
@@ -191,8 +210,7 @@ void SliceWork::Validate(
     const std::shared_ptr<void> alive = owner.lock();
     if (alive == nullptr) return true;
     const absl::Status status = StatusOfResult(result);
-    if (absl::IsNotFound(status) || absl::IsDataLoss(status) ||
-        absl::IsInvalidArgument(status)) {
+    if (RejectsSlice(result)) {
       done(status);
       return true;
     }
@@ -204,7 +222,22 @@ void SliceWork::Validate(
                       {result.sketch().begin(), result.sketch().end()}});
     return true;
   };
-  queue_->Add({false, slice.bytes, make, settle});
+  queue_->Add({false, slice.bytes, make, settle, RejectsSlice});
+}
+
+void SliceWork::NoteFailure(const Progress& progress, size_t index,
+                            const absl::Status& status) {
+  const bool first = failing_.empty();
+  failing_[index] = absl::StrCat(
+      "the outer step of round ", progress.round.closed.round,
+      " fails and is retried (", status.message(), ")",
+      IsLoss(status)
+          ? ". If this lasts and that object cannot be put right, run "
+            "dilococtl rollback to an intact version"
+          : "");
+  if (first) {
+    DILOCO_LOG(ERROR) << failing_[index];
+  }
 }
 
 bool SliceWork::SettleSlice(Progress& progress, size_t index,
@@ -214,17 +247,19 @@ bool SliceWork::SettleSlice(Progress& progress, size_t index,
   MutexLock lock(&mu_);
   if (progress.done.contains(index)) return true;
   if (!digests.ok()) {
-    const bool lost = absl::IsNotFound(digests.status()) ||
-                      absl::IsDataLoss(digests.status());
-    const bool first = failing_.empty();
-    failing_[index] =
-        absl::StrCat("the outer step of round ", progress.round.closed.round,
-                     " fails and is retried (", digests.status().message(), ")",
-                     lost ? ". If that object cannot be put right, run "
-                            "dilococtl rollback to an intact version"
-                          : "");
-    if (first) {
-      DILOCO_LOG(ERROR) << failing_[index];
+    if (!progress.published) {
+      NoteFailure(progress, index, digests.status());
+      if (IsLoss(digests.status()) && progress.on_loss) {
+        std::string in_the_way;
+        for (const SliceManifest& file : progress.planned) {
+          if (NamesSlice(digests.status(), file.directory, index))
+            in_the_way = SliceObject(file.directory, index, 0);
+        }
+        progress.on_loss(index, in_the_way);
+      }
+    } else if (++progress.failures[index] == kAttemptsToRecompute) {
+      progress.given_up.Update(digests.status());
+      changed_.SignalAll();
     }
     return false;
   }
@@ -233,24 +268,41 @@ bool SliceWork::SettleSlice(Progress& progress, size_t index,
   std::copy(digests->begin() + std::ssize(progress.files), digests->end(),
             &progress.blocks[slice.first_element / kFrameElements]);
   progress.done.insert(index);
-  failing_.erase(index);
+  if (!progress.published) failing_.erase(index);
   changed_.SignalAll();
   return true;
 }
 
-absl::StatusOr<SlicedVersion> SliceWork::Aggregate(SlicedRound round) {
-  // The tasks need the tensors only to tell buffers apart.
-  if (std::ranges::none_of(round.tensors, &MergeTensor::buffer))
-    round.tensors.clear();
-  const std::shared_ptr<Progress> progress(new Progress{std::move(round)});
-  const size_t slices = progress->round.theta.slices.size();
-  for (size_t i = 0; i < slices; ++i) {
+absl::StatusOr<SlicedVersion> SliceWork::Aggregate(SlicedRound round,
+                                                   OnLoss on_loss) {
+  std::set<size_t> all;
+  while (all.size() < round.theta.slices.size()) all.insert(all.size());
+  return Compute(
+      std::make_shared<Progress>(Progress{WithoutPlainTensors(std::move(round)),
+                                          false, std::move(on_loss)}),
+      all);
+}
+
+absl::StatusOr<SlicedVersion> SliceWork::Recompute(
+    SlicedRound round, const std::set<size_t>& slices) {
+  return Compute(std::make_shared<Progress>(
+                     Progress{WithoutPlainTensors(std::move(round)), true}),
+                 slices);
+}
+
+absl::StatusOr<SlicedVersion> SliceWork::Compute(
+    const std::shared_ptr<Progress>& progress, const std::set<size_t>& slices) {
+  for (const size_t i : slices) {
     uint64_t bytes = progress->round.theta.slices[i].bytes +
                      progress->round.state.slices[i].bytes;
     for (const SliceManifest& update : progress->round.updates)
       bytes += update.slices[i].bytes;
     queue_->Add({true, bytes,
-                 [this, progress, i] {
+                 [this, progress, i]() -> std::optional<v1::Task> {
+                   {
+                     MutexLock lock(&mu_);
+                     if (!progress->given_up.ok()) return std::nullopt;
+                   }
                    return AggregateTaskOf(bucket_, progress->round,
                                           progress->planned, i);
                  },
@@ -259,7 +311,8 @@ absl::StatusOr<SlicedVersion> SliceWork::Aggregate(SlicedRound round) {
                  }});
   }
   MutexLock lock(&mu_);
-  while (progress->done.size() < slices) {
+  while (progress->done.size() < slices.size()) {
+    RETURN_IF_ERROR(progress->given_up);
     if (stop_.stopped())
       return absl::CancelledError("the coordinator is stopping");
     changed_.Wait(&mu_);
@@ -269,8 +322,10 @@ absl::StatusOr<SlicedVersion> SliceWork::Aggregate(SlicedRound round) {
 
 std::string SliceWork::trouble() const {
   const absl::Duration silence = queue_->AggregatorSilence();
+  std::string suspended = queue_->trouble();
   MutexLock lock(&mu_);
   if (!failing_.empty()) return failing_.begin()->second;
+  if (!suspended.empty()) return suspended;
   if (silence < TaskQueue::kPresence || silence > kMissAggregators) return "";
   return "all aggregators have gone, so the coordinator does their work. Start "
          "them again";

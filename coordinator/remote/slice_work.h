@@ -8,6 +8,7 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -59,15 +60,27 @@ class SliceWork {
   void Stop();
 
   // Unless `owner` is gone by then, `done` gets the figures or a verdict of
-  // RunTask, on any thread and possibly more than once.
+  // RunTask, on any thread and possibly more than once. A verdict is always
+  // this process's own, since an aggregator might misread the slice.
   void Validate(
       const SliceManifest& update, size_t index, bool sketch,
       const std::weak_ptr<void>& owner,
       const std::function<void(const absl::StatusOr<SliceFigures>&)>& done);
 
+  // Is told, on any thread, of a task that found an object missing or altered.
+  // `in_the_way` is the key of an output that exists with other content, or
+  // empty if an input is at fault.
+  using OnLoss =
+      std::function<void(size_t slice, const std::string& in_the_way)>;
+
   // Returns when every slice of the new version is in the store. Tasks that
   // fail are repeated, and `trouble` says why meanwhile.
-  absl::StatusOr<SlicedVersion> Aggregate(SlicedRound round);
+  absl::StatusOr<SlicedVersion> Aggregate(SlicedRound round,
+                                          OnLoss on_loss = nullptr);
+  // Repeats the step for some slices of a published version, and gives up if a
+  // task keeps failing. Only the digests of those slices are valid.
+  absl::StatusOr<SlicedVersion> Recompute(SlicedRound round,
+                                          const std::set<size_t>& slices);
 
   TaskQueue& queue() { return *queue_; }
   // What an operator should know of the tasks; empty if all is well.
@@ -76,6 +89,12 @@ class SliceWork {
  private:
   struct Progress;
 
+  absl::StatusOr<SlicedVersion> Compute(
+      const std::shared_ptr<Progress>& progress,
+      const std::set<size_t>& slices);
+  void NoteFailure(const Progress& progress, size_t index,
+                   const absl::Status& status)
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   bool SettleSlice(Progress& progress, size_t index,
                    const v1::TaskResult& result);
   void RunOwnTasks(bool validate_only);

@@ -34,7 +34,8 @@ absl::StatusOr<std::unique_ptr<StoreRun>> OpenStoreRun(MirrorOptions options) {
   options.identify_lock = IdentifyLock;
   ASSIGN_OR_RETURN(store->mirror, Mirror::Open(std::move(options)));
   RETURN_IF_ERROR(store->mirror->CatchUp());
-  if (store->mirror->log().end().records() > 0)
+  if (!store->mirror->options().of_coordinator &&
+      store->mirror->log().end().records() > 0)
     RETURN_IF_ERROR(store->mirror->CopyManifests());
   store->leadership = std::make_unique<Leadership>(*store->mirror);
   return store;

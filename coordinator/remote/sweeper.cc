@@ -1,69 +1,107 @@
 #include "coordinator/remote/sweeper.h"
 
 #include <algorithm>
-#include <optional>
-#include <string>
+#include <iterator>
+#include <set>
 #include <utility>
 
 #include "absl/strings/str_format.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
-#include "coordinator/remote/object_names.h"
+#include "coordinator/remote/retention.h"
 
 namespace diloco {
 namespace {
 
-bool IsRetained(const VersionIndex& index, const VersionPart& part) {
-  const auto found = index.versions.find({part.fragment, part.version});
-  if (found == index.versions.end()) return false;
-  const VersionEntry& entry = found->second;
-  const FileRef* const files[] = {&entry.theta_image, &entry.momentum_image,
-                                  &entry.blob};
-  return files[part.kind]->bytes > 0 &&
-         entry.round.value_or(part.round) == part.round;
+constexpr size_t kKeysPerDelete = 1000;
+// A straggler may still write to a round that has been swept.
+constexpr uint64_t kRoundsListedAgain = 8;
+constexpr int kPagesPerSweep = 3;
+constexpr uint64_t kLeastRoundsBetweenSearches = 64;
+// Work that is left over continues after this time, even without a new version.
+constexpr absl::Duration kSweepAgain = absl::Seconds(15);
+
+uint64_t NewestRound(const VersionStore& versions, uint32_t fragment) {
+  return versions.ReadIndex([fragment](const VersionIndex& index) -> uint64_t {
+    const auto end = index.versions.upper_bound({fragment, UINT64_MAX});
+    if (end == index.versions.lower_bound({fragment, 0})) return 0;
+    return std::prev(end)->second.round.value_or(0);
+  });
+}
+
+// The uploads of the newest version's round can still rebuild that version.
+bool IsSpentUpload(const std::string& key, uint64_t newest_round) {
+  const auto upload = ParseUploadKey(key);
+  return upload.has_value() && upload->second < newest_round;
 }
 
 }  // namespace
 
-absl::Status Sweep(Bucket& bucket, const VersionIndex& index, uint32_t fragment,
-                   const std::function<bool()>& keep_going) {
-  uint64_t newest_round = 0;
-  for (const auto& [key, entry] : index.versions) {
-    if (key.first == fragment)
-      newest_round = std::max(newest_round, entry.round.value_or(0));
-  }
+absl::Status LeftoverSearch::DeleteLeftovers(const Bucket::Page& page) {
+  const uint64_t newest_round = NewestRound(versions_, fragment_);
   if (newest_round == 0) return absl::OkStatus();
-  uint64_t creation =
-      0;  // The claim that wrote version 0; earlier ones failed.
-  const auto is_garbage = [&](const std::string& key) {
-    if (const auto upload = ParseUploadKey(key))
-      return upload->second <= newest_round;
+  for (const std::string& key : page) {
     const std::optional<VersionPart> part = VersionPart::Parse(key);
-    if (!part.has_value()) return false;
-    if (part->version > 0)
-      return part->round <= newest_round && !IsRetained(index, *part);
-    if (key.starts_with(kManifestObjects))
-      creation = std::max(creation, part->round);
-    return part->round < creation || !IsRetained(index, *part);
-  };
-  // Manifests go first, so that a file is whole as long as it has one.
-  for (const char* prefix :
-       {kManifestObjects, kUploadObjects, kVersionObjects}) {
-    RETURN_IF_ERROR(bucket.ForEachPage(
-        absl::StrFormat("%sf%02d/", prefix, fragment), "",
-        [&](const Bucket::Page& page) {
-          if (!keep_going()) return absl::CancelledError("");
-          Bucket::Page garbage;
-          std::ranges::copy_if(page, std::back_inserter(garbage), is_garbage);
-          return bucket.Remove(garbage);
-        }));
+    if (part.has_value() && part->version == 0 &&
+        key.starts_with(kManifestObjects))
+      creation_ = std::max(creation_, part->round);
   }
+  const auto is_leftover = [&](const std::string& key) {
+    const std::optional<VersionPart> part = VersionPart::Parse(key);
+    if (!part.has_value()) return IsSpentUpload(key, newest_round);
+    const bool retained = RetainedFile(versions_, *part).has_value();
+    if (part->version == 0) return part->round < creation_ || !retained;
+    return part->round <= newest_round && !retained;
+  };
+  Bucket::Page leftovers;
+  std::ranges::copy_if(page, std::back_inserter(leftovers), is_leftover);
+  RETURN_IF_ERROR(bucket_.Remove(leftovers));
+  listed_ += page.size();
+  deleted_ += leftovers.size();
   return absl::OkStatus();
 }
 
-Sweeper::Sweeper(Bucket& bucket, const VersionStore& versions, Threads* threads)
+absl::Status LeftoverSearch::Continue() {
+  // The end shows only when no further page comes, so this reads one ahead.
+  std::optional<Bucket::Page> page;
+  const absl::Status listed = bucket_.ForEachPage(
+      absl::StrFormat("%sf%02d/", kPrefixes[prefix_], fragment_), after_,
+      [&page](const Bucket::Page& next) {
+        if (page.has_value() && !page->empty())
+          return absl::OutOfRangeError("");
+        page = next;
+        return absl::OkStatus();
+      });
+  const bool more = absl::IsOutOfRange(listed);
+  if (!more) RETURN_IF_ERROR(listed);
+  if (page.has_value()) RETURN_IF_ERROR(DeleteLeftovers(*page));
+  after_ = more && page.has_value() ? page->back() : "";
+  if (!more) ++prefix_;
+  return absl::OkStatus();
+}
+
+absl::StatusOr<uint64_t> PruneFragment(Bucket& bucket, VersionStore& versions,
+                                       uint32_t fragment, uint64_t every) {
+  // The snapshot before the newest is what rebuilds the newest.
+  const RetentionRule rule = {.snapshots = 2, .every = every, .changes = 1};
+  DroppedFiles dropped;
+  AddDropped(PartsToDrop(RetainedParts(versions, fragment), rule, {}), dropped);
+  versions.Drop(fragment, dropped);
+  uint64_t deleted = 0;
+  // A leader may write a manifest again while its slices are still there.
+  for (int pass = 0; pass < 2; ++pass) {
+    LeftoverSearch search(bucket, versions, fragment);
+    while (!search.done()) RETURN_IF_ERROR(search.Continue());
+    deleted += search.deleted();
+  }
+  return deleted;
+}
+
+Sweeper::Sweeper(Bucket& bucket, const VersionStore& versions,
+                 ManifestCache& manifests, Threads* threads)
     : bucket_(bucket),
       versions_(versions),
+      manifests_(manifests),
       wake_(threads),
       thread_(threads->Start([this] { Loop(); })) {}
 
@@ -78,31 +116,109 @@ void Sweeper::Stop() {
   if (thread_ != nullptr) std::exchange(thread_, nullptr)->Join();
 }
 
-void Sweeper::Request(uint32_t fragment) {
+void Sweeper::Request(uint32_t fragment,
+                      const std::vector<VersionPart>& dropped) {
   MutexLock lock(&mu_);
-  if (std::ranges::count(wanted_, fragment) == 0) wanted_.push_back(fragment);
+  std::ranges::copy(dropped, std::back_inserter(wanted_[fragment]));
   wake_.Signal();
 }
 
+absl::Status Sweeper::DeleteDropped(std::vector<VersionPart>& dropped) {
+  Bucket::Page keys, slices;
+  for (const VersionPart& part : dropped) {
+    manifests_.RemoveFile(part);
+    const absl::StatusOr<VersionPart> named = manifests_.NameInStore(part);
+    if (absl::IsNotFound(named.status())) continue;
+    RETURN_IF_ERROR(named.status());
+    keys.push_back(named->ManifestKey());
+    for (size_t i = 0; i < manifests_.slices(part.fragment); ++i)
+      slices.push_back(SliceObject(named->Directory(), i, 0));
+  }
+  // Manifests go first, so that a file is whole as long as it has one.
+  for (Bucket::Page* all : {&keys, &slices}) {
+    while (!all->empty()) {
+      if (stopping_) return absl::CancelledError("");
+      const auto first = all->end() - static_cast<ptrdiff_t>(std::min(
+                                          all->size(), kKeysPerDelete));
+      RETURN_IF_ERROR(bucket_.Remove(Bucket::Page(first, all->end())));
+      all->erase(first, all->end());
+    }
+  }
+  dropped.clear();
+  return absl::OkStatus();
+}
+
+absl::Status Sweeper::DeleteUploads(uint32_t fragment, Fragment& state) {
+  const uint64_t newest = NewestRound(versions_, fragment);
+  if (state.uploads_from == newest) return absl::OkStatus();
+  const uint64_t from = state.uploads_from.value_or(newest);
+  const std::string prefix =
+      absl::StrFormat("%sf%02d/", kUploadObjects, fragment);
+  RETURN_IF_ERROR(bucket_.ForEachPage(
+      prefix,
+      absl::StrFormat("%sr%06d", prefix,
+                      from - std::min(from, kRoundsListedAgain)),
+      [&](const Bucket::Page& page) {
+        if (stopping_) return absl::CancelledError("");
+        Bucket::Page spent = page;
+        std::erase_if(spent, [newest](const std::string& key) {
+          return !IsSpentUpload(key, newest);
+        });
+        return bucket_.Remove(spent);
+      }));
+  state.uploads_from = newest;
+  return absl::OkStatus();
+}
+
+absl::Status Sweeper::Search(uint32_t fragment, Fragment& state) {
+  const uint64_t newest = NewestRound(versions_, fragment);
+  if (!state.search.has_value()) {
+    if (newest < state.search_at) return absl::OkStatus();
+    state.search.emplace(bucket_, versions_, fragment);
+  }
+  LeftoverSearch& search = *state.search;
+  for (int i = 0; i < kPagesPerSweep && !search.done() && !stopping_; ++i)
+    RETURN_IF_ERROR(search.Continue());
+  if (!search.done()) return absl::OkStatus();
+  // A search passes over the delete markers of all earlier rounds, so the
+  // pauses grow with the run's age, too.
+  state.search_at = newest + std::max({kLeastRoundsBetweenSearches,
+                                       search.listed(), newest / 4});
+  state.search.reset();
+  return absl::OkStatus();
+}
+
 void Sweeper::Loop() {
+  std::map<uint32_t, Fragment> fragments;
+  std::set<uint32_t> unfinished;
   while (true) {
-    uint32_t fragment = 0;
+    std::set<uint32_t> due;
     {
       MutexLock lock(&mu_);
-      while (wanted_.empty() && !stopping_) wake_.Wait(&mu_);
-      if (stopping_) return;
-      fragment = wanted_.front();
-      wanted_.pop_front();
+      while (wanted_.empty() && unfinished.empty() && !stopping_)
+        wake_.Wait(&mu_);
+      if (wanted_.empty() && !stopping_) wake_.WaitFor(&mu_, kSweepAgain);
+      if (wanted_.empty()) due = unfinished;
+      for (const auto& [fragment, dropped] : std::exchange(wanted_, {})) {
+        std::ranges::copy(dropped,
+                          std::back_inserter(fragments[fragment].dropped));
+        due.insert(fragment);
+      }
     }
-    const VersionIndex index = versions_.ReadIndex([](const VersionIndex& all) {
-      return VersionIndex{all.versions, {}};
-    });
-    const absl::Status swept =
-        Sweep(bucket_, index, fragment, [this] { return !stopping_; });
-    if (swept.ok() || stopping_) continue;
-    DILOCO_LOG(WARNING)
-        << "failed to delete old objects; the next round tries again error=\""
-        << swept.message() << "\"";
+    for (const uint32_t fragment : due) {
+      if (stopping_) return;
+      Fragment& state = fragments[fragment];
+      absl::Status swept = DeleteDropped(state.dropped);
+      swept.Update(DeleteUploads(fragment, state));
+      if (swept.ok()) swept = Search(fragment, state);
+      unfinished.erase(fragment);
+      if (!swept.ok() || state.search.has_value()) unfinished.insert(fragment);
+      if (swept.ok() || stopping_) continue;
+      DILOCO_LOG(WARNING)
+          << "failed to delete old objects; trying again later error=\""
+          << swept.message() << "\"";
+    }
+    if (stopping_) return;
   }
 }
 

@@ -1,44 +1,103 @@
 // Deletes the objects that a run no longer retains, on a thread of its own.
+//
+// A round costs the same at any age of the run: dropped files are deleted by
+// name, and only the newest rounds' uploads are listed. A search of all keys
+// finds what crashes, rollbacks and late writers have left. It takes a few
+// pages at a time, begins when a leader first publishes a version, and recurs
+// rarely.
 #ifndef COORDINATOR_REMOTE_SWEEPER_H_
 #define COORDINATOR_REMOTE_SWEEPER_H_
 
+#include <array>
 #include <atomic>
 #include <cstdint>
-#include <deque>
-#include <functional>
+#include <map>
 #include <memory>
+#include <optional>
+#include <string>
+#include <vector>
 
 #include "absl/status/status.h"
+#include "absl/status/statusor.h"
 #include "common/base/mutex.h"
 #include "common/base/threads.h"
 #include "common/bucket/bucket.h"
+#include "coordinator/remote/manifest_cache.h"
 #include "coordinator/store/version_store.h"
 
 namespace diloco {
 
-// Deletes what `index` does not retain of a fragment. It leaves alone whatever
-// belongs to a round after the index's newest, so a stale index does no harm.
-absl::Status Sweep(Bucket& bucket, const VersionIndex& index, uint32_t fragment,
-                   const std::function<bool()>& keep_going);
+// One pass over all keys of a fragment, which deletes what `versions` does not
+// retain. It spares the uploads of the newest version's round and everything of
+// later rounds, so an index that is out of date does no harm.
+class LeftoverSearch {
+ public:
+  LeftoverSearch(Bucket& bucket, const VersionStore& versions,
+                 uint32_t fragment)
+      : bucket_(bucket), versions_(versions), fragment_(fragment) {}
+
+  // Handles the next page of keys. It may be repeated after an error.
+  absl::Status Continue();
+  bool done() const { return prefix_ == kPrefixes.size(); }
+
+  uint64_t listed() const { return listed_; }
+  uint64_t deleted() const { return deleted_; }
+
+ private:
+  // Manifests go first, so that a file is whole as long as it has one.
+  static constexpr std::array kPrefixes = {+kManifestObjects, +kUploadObjects,
+                                           +kVersionObjects};
+
+  absl::Status DeleteLeftovers(const Bucket::Page& page);
+
+  Bucket& bucket_;
+  const VersionStore& versions_;
+  const uint32_t fragment_;
+  size_t prefix_ = 0;
+  std::string after_;
+  uint64_t creation_ =
+      0;  // The claim that wrote version 0; earlier ones failed.
+  uint64_t listed_ = 0, deleted_ = 0;
+};
+
+// Deletes the leftovers of a fragment, and every file that the run can continue
+// without, except for the snapshots at multiples of `every`. It writes nothing,
+// and is safe beside a leader. Returns the number of deleted objects.
+absl::StatusOr<uint64_t> PruneFragment(Bucket& bucket, VersionStore& versions,
+                                       uint32_t fragment, uint64_t every);
 
 // Thread-safe.
 class Sweeper {
  public:
-  Sweeper(Bucket& bucket, const VersionStore& versions, Threads* threads);
+  Sweeper(Bucket& bucket, const VersionStore& versions,
+          ManifestCache& manifests, Threads* threads);
   ~Sweeper();
 
-  // Call it when a version of the fragment has been published.
-  void Request(uint32_t fragment);
+  // Call it when a version of the fragment is durable, with the files that its
+  // record drops.
+  void Request(uint32_t fragment, const std::vector<VersionPart>& dropped);
   void Stop();
 
  private:
+  // Only the thread uses it.
+  struct Fragment {
+    std::vector<VersionPart> dropped;
+    std::optional<uint64_t> uploads_from;  // Earlier rounds have been swept.
+    std::optional<LeftoverSearch> search;
+    uint64_t search_at = 0;  // The round that begins the next search.
+  };
+
   void Loop();
+  absl::Status DeleteDropped(std::vector<VersionPart>& dropped);
+  absl::Status DeleteUploads(uint32_t fragment, Fragment& state);
+  absl::Status Search(uint32_t fragment, Fragment& state);
 
   Bucket& bucket_;
   const VersionStore& versions_;
+  ManifestCache& manifests_;
   Mutex mu_;
   WaitPoint wake_;
-  std::deque<uint32_t> wanted_ ABSL_GUARDED_BY(mu_);
+  std::map<uint32_t, std::vector<VersionPart>> wanted_ ABSL_GUARDED_BY(mu_);
   std::atomic<bool> stopping_ = false;
   std::unique_ptr<Threads::Thread> thread_;
 };

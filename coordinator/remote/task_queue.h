@@ -1,6 +1,8 @@
 // Hands tasks to aggregators, or to the coordinator's own threads while there
 // are none. Tasks are deterministic, so one that fails or takes too long is
-// simply handed out again, and the first result counts.
+// simply handed out again, and the first result counts. An aggregator that
+// keeps failing tasks which others then complete is suspended, and gets only an
+// occasional one as a trial.
 #ifndef COORDINATOR_REMOTE_TASK_QUEUE_H_
 #define COORDINATOR_REMOTE_TASK_QUEUE_H_
 
@@ -37,6 +39,9 @@ class TaskQueue {
     std::function<std::optional<v1::Task>()> make;
     // Returns whether the result settles it. It may get several.
     std::function<bool(const v1::TaskResult&)> settle;
+    // Returns whether the result counts only if it is the coordinator's own.
+    // The coordinator then repeats an aggregator's task.
+    std::function<bool(const v1::TaskResult&)> needs_confirmation = nullptr;
   };
 
   struct Taker {
@@ -61,12 +66,26 @@ class TaskQueue {
 
   // How long ago an aggregator last called; infinite if none has.
   absl::Duration AggregatorSilence() const;
+  // Names the suspended aggregators and their failures; empty if there are
+  // none.
+  std::string trouble() const;
 
  private:
   struct Entry {
     std::shared_ptr<const Work> work;
     int issues = 0, failures = 0;
     Instant issued_at = {};
+    std::string holder = "";  // The aggregator that it is out to, if any.
+    // Why each aggregator has failed it since the coordinator last tried.
+    std::map<std::string, std::string> failed_by = {};
+    bool unconfirmed = false;
+  };
+  // What an aggregator has failed in a row, although others succeeded.
+  struct Record {
+    std::array<int, 2> strikes = {};  // By `aggregates`.
+    std::string reason = "";
+    int trials = 0;
+    Instant trial_at = {};  // The earliest time of the next one.
   };
   struct Waiting {
     Taker taker;
@@ -82,7 +101,21 @@ class TaskQueue {
 
   void Dispatch();
   std::optional<Issue> Match() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
-  bool Accepts(const Taker& taker, int lane) const
+  std::deque<Waiting>::iterator ChooseTaker(const Entry& entry)
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
+  Issue HandOut(uint64_t id, Waiting to) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
+  bool Accepts(const Taker& taker, const Entry& entry) const
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
+  bool IsSuspended(const std::string& name) const
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
+  // Whether a working aggregator has not failed the entry yet.
+  bool HasUntriedAggregator(const Entry& entry) const
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
+  void NoteFailure(uint64_t id, const std::string& taker,
+                   const v1::TaskResult& result)
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
+  // Updates the records for an entry that `taker` has completed.
+  void Judge(const Entry& entry, const std::string& taker)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   void Enqueue(uint64_t id) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   absl::Duration Patience(const Entry& entry) const
@@ -105,6 +138,7 @@ class TaskQueue {
   std::map<uint64_t, Instant> due_ ABSL_GUARDED_BY(mu_);
   std::deque<Waiting> takers_ ABSL_GUARDED_BY(mu_);
   std::map<std::string, Instant> heard_ ABSL_GUARDED_BY(mu_);
+  std::map<std::string, Record> records_ ABSL_GUARDED_BY(mu_);
   Instant last_heard_ ABSL_GUARDED_BY(mu_) = -absl::InfiniteDuration();
   // A moving average of the time that a task takes, by `aggregates`.
   std::array<absl::Duration, 2> usual_ ABSL_GUARDED_BY(mu_) = {};

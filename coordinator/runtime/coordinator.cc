@@ -40,6 +40,7 @@ class CoordinatorImpl final : public Coordinator {
     run_->metrics.Restore(sequencer_.state());
     if (Leadership* const store = run_->options.store)
       keeper_.emplace(*store, run_->versions);
+    if (run_->store != nullptr) run_->store->Start(sequencer_.state());
     steps_.Start(recovered.made);
     sequencer_.Start();
   }
@@ -136,9 +137,10 @@ class CoordinatorImpl final : public Coordinator {
     return slice_uploads_.Send(session, {fragment, round, worker}, value,
                                report);
   }
-  absl::StatusOr<LocatedFile> LocateFile(const Digest& digest,
+  absl::StatusOr<LocatedFile> LocateFile(const std::string& reader,
+                                         const Digest& digest,
                                          uint32_t first) override {
-    return files_.Locate(digest, first);
+    return files_.Locate(reader, digest, first);
   }
   absl::StatusOr<StoreTrial> OfferStoreTrial() override {
     return SignStoreTrial(*run_);
@@ -158,8 +160,15 @@ class CoordinatorImpl final : public Coordinator {
     }));
     ASSIGN_OR_RETURN(const JournalSummary run,
                      SummariseWholeJournal(options().fs, options().state_dir));
-    return SourceOf(options().fs, options().state_dir, run, run_->versions,
-                    version.value_or(newest), sequencer_.Now() + kReaderPin);
+    ASSIGN_OR_RETURN(
+        VersionSource source,
+        SourceOf(options().fs, options().state_dir, run, run_->versions,
+                 version.value_or(newest), sequencer_.Now() + kReaderPin));
+    if (run_->store != nullptr) run_->store->holds().BeginExport(source.files);
+    return source;
+  }
+  void EndExport(const VersionSource& source) override {
+    if (run_->store != nullptr) run_->store->holds().EndExport(source.files);
   }
   void CountBulkBytes(uint64_t received, uint64_t sent) override {
     board_.CountBulkBytes(received, sent);

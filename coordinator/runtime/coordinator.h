@@ -326,7 +326,11 @@ class Coordinator {
   virtual absl::StatusOr<SlicesOutcome> SendSlices(
       const std::string& session, const Fencing& fencing, uint32_t fragment,
       uint64_t round, const UpdateValue& value, const SliceReport& report) = 0;
-  virtual absl::StatusOr<LocatedFile> LocateFile(const Digest& digest,
+  // `reader` is a session, or empty for an export. A `first` beyond the last
+  // slice only tells that the download is still running. UNAVAILABLE while the
+  // slice that a reader asks for again is being checked or repaired.
+  virtual absl::StatusOr<LocatedFile> LocateFile(const std::string& reader,
+                                                 const Digest& digest,
                                                  uint32_t first) = 0;
   // For `diloco-worker doctor`; it has no URLs without a store. Blocks.
   virtual absl::StatusOr<StoreTrial> OfferStoreTrial() = 0;
@@ -338,6 +342,8 @@ class Coordinator {
   // be told of it, for exports. NOT_FOUND names the versions that are kept.
   virtual absl::StatusOr<VersionSource> DescribeVersion(
       std::optional<uint64_t> version) = 0;
+  // Tells that an export no longer needs what DescribeVersion returned.
+  virtual void EndExport(const VersionSource&) {}
   // For the bulk counters.
   virtual void CountBulkBytes(uint64_t received, uint64_t sent) = 0;
 

@@ -38,8 +38,7 @@ Pruner::Pruner(const CoordinatorOptions& options, VersionStore& versions,
     : options_(options),
       versions_(versions),
       spools_(spools),
-      kept_{options.keep_every,
-            options.store == nullptr ? options.image_every : 1},
+      kept_{options.keep_every, options.image_every},
       fragments_(options.layout.fragments.size()),
       covered_by_(fragments_) {}
 
@@ -53,6 +52,8 @@ void Pruner::Prune(uint32_t fragment) {
       versions_.ForgetRounds(fragment, *round);
     }
   }
+  // A store run drops its files when it publishes a version.
+  if (versions_.in_store()) return;
   WarnUnlessOk("delete old versions", versions_
                                           .Prune(fragment, options_.keep_images,
                                                  kept_, options_.clock->Now())

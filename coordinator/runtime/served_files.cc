@@ -2,8 +2,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
-#include "coordinator/remote/leadership.h"
-#include "coordinator/remote/manifest.h"
+#include "coordinator/runtime/store_aggregator.h"
 
 namespace diloco {
 
@@ -38,14 +37,11 @@ absl::StatusOr<ServedFile> ServedFiles::Find(const Digest& digest) const {
       "this program");
 }
 
-absl::StatusOr<LocatedFile> ServedFiles::Locate(const Digest& digest,
+absl::StatusOr<LocatedFile> ServedFiles::Locate(const std::string& reader,
+                                                const Digest& digest,
                                                 uint32_t first) const {
   if (run_->store == nullptr || inputs_.contains(digest)) return LocatedFile();
-  ASSIGN_OR_RETURN(const ServedFile file, FindVersionFile(digest));
-  ASSIGN_OR_RETURN(const SliceManifest manifest,
-                   LoadManifest(run_->options.fs, file.path));
-
-  return manifest.Locate(run_->options.store->bucket(), first);
+  return run_->store->locator().Locate(reader, digest, first);
 }
 
 absl::StatusOr<ServedFile> ServedFiles::FindVersionFile(

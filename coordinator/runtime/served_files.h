@@ -22,7 +22,8 @@ class ServedFiles {
   // A version's file is pinned for its reader.
   absl::StatusOr<ServedFile> Find(const Digest& digest) const;
   // Lists no slices for a file that only Find has.
-  absl::StatusOr<LocatedFile> Locate(const Digest& digest,
+  absl::StatusOr<LocatedFile> Locate(const std::string& reader,
+                                     const Digest& digest,
                                      uint32_t first) const;
   const std::optional<FileRef>& eval_shard() const { return eval_shard_; }
   const std::vector<std::pair<std::string, FileRef>>& tokenizer_files() const {

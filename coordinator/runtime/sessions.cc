@@ -8,6 +8,7 @@
 #include "common/base/status_macros.h"
 #include "common/security/session_tag.h"
 #include "coordinator/core/soft.h"
+#include "coordinator/runtime/store_aggregator.h"
 
 namespace diloco {
 
@@ -188,6 +189,11 @@ void Sessions::TakeBeat(const std::string& worker,
   }
   HearEvent(sequencer_.soft(), beat, run_.options.clock->Now());
   progress_[worker] = progress;
+  if (run_.store != nullptr) {
+    run_.store->holds().Heard(worker, *beat.window);
+    for (const WindowReport& copy : beat.others)
+      run_.store->holds().Heard(worker, copy);
+  }
   const Membership membership = state.workers.at(worker).membership;
   if (membership == Membership::kActive) {
     run_.metrics.SetWorker(worker, progress);
@@ -266,7 +272,7 @@ void Sessions::TakeProbe(const std::string& worker, ProbeEvent probe,
 void Sessions::Resolve(const std::string& session, const Fencing& fencing,
                        uint32_t fragment, std::optional<uint64_t> have,
                        const Done<ResolveOutcome>& done) {
-  Serve(session, fencing, done, [=, this](const std::string&) {
+  Serve(session, fencing, done, [=, this](const std::string& worker) {
     const State& state = sequencer_.state();
     if (fragment >= state.fragments.size()) {
       return done(absl::InvalidArgumentError(
@@ -277,6 +283,8 @@ void Sessions::Resolve(const std::string& session, const Fencing& fencing,
     auto steps = run_.versions.Resolve(fragment, have, version,
                                        sequencer_.Now() + kReaderPin);
     if (!steps.ok()) return done(steps.status());
+    if (run_.store != nullptr)
+      run_.store->holds().Resolved(worker, fragment, *steps);
     done(ResolveOutcome{fence_.fencing(), version, *std::move(steps)});
   });
 }

@@ -1,5 +1,6 @@
 #include "coordinator/runtime/store_aggregator.h"
 
+#include <algorithm>
 #include <utility>
 #include <vector>
 
@@ -11,12 +12,34 @@
 #include "common/base/status_macros.h"
 #include "coordinator/aggregate/fold.h"
 #include "coordinator/aggregate/outer_rules.h"
+#include "coordinator/remote/retention.h"
 #include "coordinator/remote/sliced_snapshot.h"
 
 namespace diloco {
 namespace {
 
 constexpr absl::Duration kStoreRetry = absl::Seconds(2);
+
+std::vector<int64_t> ElementsByFragment(const Layout& layout) {
+  std::vector<int64_t> elements;
+  elements.reserve(layout.fragments.size());
+  for (const FragmentSpec& fragment : layout.fragments)
+    elements.push_back(fragment.elements);
+  return elements;
+}
+
+// A new run would delete them as leftovers.
+absl::Status CheckHoldsNoVersions(Bucket& bucket) {
+  ASSIGN_OR_RETURN(const Bucket::Page keys, bucket.List(kManifestObjects));
+  for (const std::string& key : keys) {
+    if (VersionPart::Parse(key).value_or(VersionPart()).version == 0) continue;
+    return absl::DataLossError(absl::StrCat(
+        bucket.name(), "/", key,
+        " is there, but the journal is missing or empty; restore the "
+        "journal, or give store.url another prefix to start a new run"));
+  }
+  return absl::OkStatus();
+}
 
 }  // namespace
 
@@ -28,10 +51,20 @@ StoreAggregator::StoreAggregator(const CoordinatorOptions& options,
       stop_(options.threads),
       work_(store_.bucket(), options.clock, options.threads,
             options.random_bytes(8), options.metrics),
-      sweeper_(store_.bucket(), versions, options.threads) {}
+      manifests_(store_.bucket(), versions, options.threads, options.fs,
+                 options.state_dir, ElementsByFragment(options.layout)),
+      holds_(options.clock, kReaderPin),
+      sweeper_(store_.bucket(), versions, manifests_, options.threads),
+      mender_(
+          {store_.bucket(), versions, manifests_, work_, options.clock,
+           options.threads,
+           [this](const VersionPart& part) { return GatherPublished(part); }}),
+      locator_(store_.bucket(), versions, manifests_, mender_, holds_) {}
 
 absl::StatusOr<RunCreated> StoreAggregator::CreateRun(
     const Initialiser& initial) {
+  RETURN_IF_ERROR(store_.Patiently(
+      [this] { return CheckHoldsNoVersions(store_.bucket()); }));
   RunCreated created;
   for (uint32_t f = 0; f < options_.layout.fragments.size(); ++f) {
     const FragmentSpec& spec = options_.layout.fragments[f];
@@ -53,16 +86,34 @@ absl::StatusOr<RunCreated> StoreAggregator::CreateRun(
 }
 
 absl::Status StoreAggregator::Restore(uint32_t fragment, uint64_t version) {
-  const VersionEntry entry = versions_.Version(fragment, version);
-  for (const FileRef& file : {entry.theta_image, entry.momentum_image}) {
+  const uint64_t round = versions_.Version(fragment, version).round.value_or(0);
+  for (const auto kind : {VersionPart::kTheta, VersionPart::kState}) {
+    const VersionPart part = {fragment, version, round, kind};
     const absl::Status status =
-        LoadManifest(options_.fs, versions_, file).status();
-    if (status.ok()) continue;
+        store_.Patiently([&] { return manifests_.Recover(part).status(); });
+    if (!IsLoss(status)) {
+      RETURN_IF_ERROR(status);
+      continue;
+    }
+    // The mender computes it again once it is needed.
+    if (store_.Patiently([&] { return GatherPublished(part).status(); }).ok())
+      continue;
     return absl::DataLossError(absl::StrCat(
         "version ", version, " of fragment ", fragment, ": ", status.message(),
         "; restore it from a backup of the bucket, or run dilococtl rollback"));
   }
   return absl::OkStatus();
+}
+
+void StoreAggregator::Start(const State& state) {
+  manifests_.RemoveStaleFiles();
+  for (uint32_t f = 0; f < state.fragments.size(); ++f) {
+    for (const auto& [name, worker] : state.workers) {
+      if (worker.membership == Membership::kActive)
+        holds_.Inherit(name, f, state.fragments[f].version);
+    }
+  }
+  mender_.Start();
 }
 
 absl::Status StoreAggregator::KeepUpdate(const std::string& name,
@@ -90,21 +141,25 @@ absl::StatusOr<SliceManifest> StoreAggregator::UpdateOf(
       UploadName(closed.fragment, closed.round, member.worker, member.digest);
   {
     MutexLock lock(&mu_);
-    if (auto kept = updates_.extract(name)) return std::move(kept.mapped());
+    if (const auto kept = updates_.find(name); kept != updates_.end())
+      return kept->second;
   }
   return ReadUpdateManifest(store_.bucket(), name);
 }
 
-absl::Status StoreAggregator::Gather(SlicedRound& round) {
-  const RoundClosed& closed = round.closed;
-  const VersionEntry base =
-      versions_.Version(closed.fragment, round.version - 1);
-  ASSIGN_OR_RETURN(round.theta,
-                   LoadManifest(options_.fs, versions_, base.theta_image));
-  ASSIGN_OR_RETURN(round.state,
-                   LoadManifest(options_.fs, versions_, base.momentum_image));
+absl::StatusOr<SlicedRound> StoreAggregator::Gather(const RoundClosed& closed,
+                                                    uint64_t version) {
+  const uint32_t fragment = closed.fragment;
+  SlicedRound round = {closed, version, options_.settings.codec_down,
+                       MergeTensorsOf(options_.layout, fragment)};
+  VersionPart base = {
+      fragment, version - 1,
+      versions_.Version(fragment, version - 1).round.value_or(0)};
+  ASSIGN_OR_RETURN(round.theta, manifests_.Recover(base));
+  base.kind = VersionPart::kState;
+  ASSIGN_OR_RETURN(round.state, manifests_.Recover(base));
   round.updates.resize(closed.members.size());
-  return Concurrently(
+  RETURN_IF_ERROR(Concurrently(
       options_.threads, closed.members.size(), kParallelObjects,
       [&](size_t i) -> absl::Status {
         ASSIGN_OR_RETURN(round.updates[i], UpdateOf(closed, closed.members[i]));
@@ -112,7 +167,17 @@ absl::Status StoreAggregator::Gather(SlicedRound& round) {
           return absl::OkStatus();
         return absl::DataLossError(round.updates[i].directory +
                                    " is of another model");
-      });
+      }));
+  return round;
+}
+
+absl::StatusOr<SlicedRound> StoreAggregator::GatherPublished(
+    const VersionPart& part) {
+  const std::optional<RoundClosed> closed =
+      versions_.Round(part.fragment, part.round).closed;
+  if (part.version == 0 || !closed.has_value())
+    return absl::NotFoundError("no round is left to compute it from");
+  return Gather(*closed, part.version);
 }
 
 absl::Status StoreAggregator::UntilItWorks(
@@ -134,44 +199,79 @@ absl::Status StoreAggregator::UntilItWorks(
 absl::StatusOr<VersionPublished> StoreAggregator::Step(const FoldOrder& order) {
   const uint32_t fragment = order.closed.fragment;
   const uint64_t version = order.base_version + 1;
-  SlicedRound round = {order.closed, version, options_.settings.codec_down,
-                       MergeTensorsOf(options_.layout, fragment)};
-  RETURN_IF_ERROR(UntilItWorks([&] { return Gather(round); }));
-  ASSIGN_OR_RETURN(const SlicedVersion made, work_.Aggregate(std::move(round)));
+  // This step is the first to read the version before it back.
+  const auto suspect_base =
+      [this, fragment, base = order.base_version,
+       round = versions_.Version(fragment, order.base_version).round](
+          size_t slice) {
+        for (const auto kind : {VersionPart::kTheta, VersionPart::kState})
+          mender_.Suspect({fragment, base, round.value_or(0), kind}, slice);
+      };
+  absl::StatusOr<SlicedRound> round;
   RETURN_IF_ERROR(UntilItWorks([&] {
-    return Concurrently(options_.threads, made.files.size(), made.files.size(),
-                        [&](size_t kind) {
-                          return SaveManifest(
-                              store_.bucket(), options_.fs, options_.state_dir,
-                              {fragment, version, order.closed.round,
-                               static_cast<VersionPart::Kind>(kind)},
-                              made.files[kind]);
-                        });
+    round = Gather(order.closed, version);
+    if (IsLoss(round.status())) suspect_base(0);
+    return round.status();
   }));
-  return VersionPublished{fragment,
-                          order.closed.round,
-                          version,
-                          made.digest,
-                          made.files[VersionPart::kChange].Ref(),
-                          made.files[VersionPart::kTheta].Ref(),
-                          made.files[VersionPart::kState].Ref()};
+  const auto on_loss = [this, suspect_base](size_t slice,
+                                            const std::string& in_the_way) {
+    in_the_way.empty() ? suspect_base(slice) : mender_.Discard(in_the_way);
+  };
+  ASSIGN_OR_RETURN(const SlicedVersion made,
+                   work_.Aggregate(*std::move(round), on_loss));
+  RETURN_IF_ERROR(UntilItWorks([&] {
+    return Concurrently(
+        options_.threads, made.files.size(), made.files.size(),
+        [&](size_t kind) { return manifests_.Save(made.files[kind]); });
+  }));
+  VersionPublished published = {fragment,
+                                order.closed.round,
+                                version,
+                                made.digest,
+                                made.files[VersionPart::kChange].Ref(),
+                                made.files[VersionPart::kTheta].Ref(),
+                                made.files[VersionPart::kState].Ref()};
+  DropOldFiles(published);
+  return published;
+}
+
+void StoreAggregator::DropOldFiles(VersionPublished& published) {
+  const uint32_t fragment = published.fragment;
+  published.dropped = mender_.TakeMissing(fragment);
+  if (!published.dropped.has_value()) return;
+  const auto last = static_cast<uint64_t>(options_.keep_images);
+  // A local run keeps the changes since its oldest recent snapshot. Nobody is
+  // offered more of them than a snapshot has bytes.
+  const uint64_t changes =
+      std::clamp(published.theta_image.bytes / published.blob.bytes, last,
+                 last * options_.image_every);
+  const RetentionRule rule = {last, options_.keep_every, changes - 1};
+  std::vector<VersionPart> parts = RetainedParts(versions_, fragment);
+  parts = PartsToDrop(parts, rule, holds_.Held(fragment));
+  AddDropped(parts, *published.dropped);
+  MutexLock lock(&mu_);
+  dropping_[fragment] = std::move(parts);
 }
 
 void StoreAggregator::OnDurable(const Fact& fact) {
   const auto* published = std::get_if<VersionPublished>(&fact);
   if (published == nullptr) return;
-  sweeper_.Request(published->fragment);
+  const uint32_t fragment = published->fragment;
+  mender_.Patrol(fragment);
+  locator_.ForgetDropped();
   MutexLock lock(&mu_);
+  sweeper_.Request(fragment, std::exchange(dropping_[fragment], {}));
   std::erase_if(updates_, [published](const auto& update) {
     const auto of = ParseUploadKey(update.first);
     return of.has_value() && of->first == published->fragment &&
-           of->second <= published->round;
+           of->second < published->round;
   });
 }
 
 void StoreAggregator::Stop() {
   stop_.Stop();
   work_.Stop();
+  mender_.Stop();
   sweeper_.Stop();
 }
 

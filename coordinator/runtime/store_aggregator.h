@@ -7,12 +7,17 @@
 #include <map>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "absl/functional/function_ref.h"
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "common/base/mutex.h"
+#include "coordinator/remote/download_holds.h"
+#include "coordinator/remote/file_locator.h"
 #include "coordinator/remote/leadership.h"
+#include "coordinator/remote/manifest_cache.h"
+#include "coordinator/remote/mender.h"
 #include "coordinator/remote/slice_work.h"
 #include "coordinator/remote/sweeper.h"
 #include "coordinator/runtime/aggregator.h"
@@ -24,6 +29,7 @@ namespace diloco {
 class StoreAggregator final : public Aggregator {
  public:
   StoreAggregator(const CoordinatorOptions& options, VersionStore& versions);
+  ~StoreAggregator() override { Stop(); }
 
   absl::StatusOr<RunCreated> CreateRun(const Initialiser& initial) override;
   absl::Status Restore(uint32_t fragment, uint64_t version) override;
@@ -40,17 +46,26 @@ class StoreAggregator final : public Aggregator {
   absl::Status KeepUpdate(const std::string& name,
                           const SliceManifest& manifest);
 
+  // Call it once, with the recovered state.
+  void Start(const State& state);
   void OnDurable(const Fact& fact);
   void Stop();
 
   // What an operator should know; empty if all is well.
   std::string trouble() const;
   SliceWork& work() { return work_; }
+  DownloadHolds& holds() { return holds_; }
+  FileLocator& locator() { return locator_; }
 
  private:
   absl::StatusOr<SliceManifest> UpdateOf(const RoundClosed& closed,
                                          const RoundMember& member);
-  absl::Status Gather(SlicedRound& round);
+  // Returns the inputs of the step that makes `version`.
+  absl::StatusOr<SlicedRound> Gather(const RoundClosed& closed,
+                                     uint64_t version);
+  absl::StatusOr<SlicedRound> GatherPublished(const VersionPart& part);
+  // Chooses the files that go when `published` is durable.
+  void DropOldFiles(VersionPublished& published);
   absl::Status UntilItWorks(absl::FunctionRef<absl::Status()> attempt);
 
   const CoordinatorOptions& options_;
@@ -58,11 +73,17 @@ class StoreAggregator final : public Aggregator {
   VersionStore& versions_;
   StopSignal stop_;
   SliceWork work_;
+  ManifestCache manifests_;
+  DownloadHolds holds_;
   Sweeper sweeper_;
+  Mender mender_;
+  FileLocator locator_;
 
   mutable Mutex mu_;
   // The manifests of updates that this process has accepted, by name.
   std::map<std::string, SliceManifest> updates_ ABSL_GUARDED_BY(mu_);
+  // By fragment: what the version that is not yet durable drops.
+  std::map<uint32_t, std::vector<VersionPart>> dropping_ ABSL_GUARDED_BY(mu_);
   std::string trouble_ ABSL_GUARDED_BY(mu_);
 };
 

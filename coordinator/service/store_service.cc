@@ -94,9 +94,10 @@ grpc::ServerUnaryReactor* StoreService::LocateFile(
             Answer<LocatedFile>(call, [response](const LocatedFile& located) {
               EncodeLocated(located, response);
             });
-        return quick_.Run([answer, digest, coordinator = context_.coordinator,
-                           copy = *request] {
-          answer(coordinator->LocateFile(digest, copy.first()));
+        return context_.disk->Run([answer, digest,
+                                   coordinator = context_.coordinator,
+                                   copy = *request] {
+          answer(coordinator->LocateFile(copy.session(), digest, copy.first()));
         });
       });
 }

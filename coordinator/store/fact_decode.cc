@@ -260,6 +260,12 @@ absl::StatusOr<Fact> From(const v1::VersionPublishedFact& in) {
   ASSIGN_OR_RETURN(fact.theta_image, ToFile(in.theta_image()));
   ASSIGN_OR_RETURN(fact.momentum_image, ToFile(in.momentum_image()));
   fact.folded_tokens = in.folded_tokens();
+  if (!in.has_dropped()) return fact;
+  DroppedFiles& dropped = fact.dropped.emplace();
+  for (const auto& versions : in.dropped().snapshots())
+    dropped.snapshots.push_back({versions.first(), versions.last()});
+  for (const auto& versions : in.dropped().changes())
+    dropped.changes.push_back({versions.first(), versions.last()});
   return fact;
 }
 

@@ -37,6 +37,19 @@ void Put(const FileRef& file, v1::StoredFile* out) {
   out->set_bytes(file.bytes);
 }
 
+void Put(const DroppedFiles::Versions& versions,
+         v1::DroppedFiles::Versions* out) {
+  out->set_first(versions.first);
+  out->set_last(versions.last);
+}
+
+void Put(const DroppedFiles& dropped, v1::DroppedFiles* out) {
+  for (const auto& versions : dropped.snapshots)
+    Put(versions, out->add_snapshots());
+  for (const auto& versions : dropped.changes)
+    Put(versions, out->add_changes());
+}
+
 void Put(const Lease& lease, v1::StoredLease* out) {
   out->set_worker(Text(lease.worker));
   out->set_steps(lease.steps);
@@ -232,6 +245,7 @@ struct ToRecord {
     Put(fact.theta_image, out->mutable_theta_image());
     Put(fact.momentum_image, out->mutable_momentum_image());
     out->set_folded_tokens(fact.folded_tokens);
+    if (fact.dropped.has_value()) Put(*fact.dropped, out->mutable_dropped());
   }
   void operator()(const SnapshotWritten& fact) {
     v1::SnapshotWrittenFact* out = record.mutable_snapshot_written();

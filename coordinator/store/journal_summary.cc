@@ -28,6 +28,32 @@ bool ConcernsVersions(const Fact& fact) {
          std::holds_alternative<LineageStarted>(fact);
 }
 
+// The records that dropped files may leave the summary, so those that stay must
+// no longer name the files.
+void ForgetDroppedFiles(const VersionIndex& index, std::vector<Fact>& facts) {
+  const auto forget = [&index](uint32_t fragment, uint64_t version, auto& of) {
+    const auto found = index.versions.find({fragment, version});
+    const VersionEntry kept =
+        found == index.versions.end() ? VersionEntry{} : found->second;
+    if (kept.theta_image.bytes == 0)
+      of.theta_image = of.momentum_image = FileRef{};
+    return kept;
+  };
+  for (Fact& fact : facts) {
+    if (auto* made = std::get_if<VersionPublished>(&fact)) {
+      if (forget(made->fragment, made->version, *made).blob.bytes == 0)
+        made->blob = {};
+      if (made->dropped.has_value()) made->dropped.emplace();
+    } else if (auto* created = std::get_if<RunCreated>(&fact)) {
+      for (uint32_t f = 0; f < created->fragments.size(); ++f)
+        forget(f, 0, created->fragments[f]);
+    } else if (auto* lineage = std::get_if<LineageStarted>(&fact)) {
+      for (uint32_t f = 0; f < lineage->fragments.size(); ++f)
+        forget(f, lineage->fragments[f].version, lineage->fragments[f]);
+    }
+  }
+}
+
 }  // namespace
 
 absl::StatusOr<JournalSummary> LoadSummary(FileSystem* fs,
@@ -78,9 +104,15 @@ void DropOldRounds(const VersionStore& versions, std::vector<Fact>& facts) {
     bool keep = true;
     bool later_snapshot = false;  // Of the next version that the walk meets.
   };
+  // What a store run retains follows from the records alone.
+  VersionIndex index;
+  for (const Fact& fact : facts) index.Learn(fact);
+  const bool in_store = versions.in_store() || !index.exact.empty();
+  if (in_store) ForgetDroppedFiles(index, facts);
   const auto needed = [&](const Walk& walk, const auto& of) {
     return walk.snapshots < kSnapshotsToRefold ||
-           versions.HasAnyFile(of.fragment, of.version);
+           (in_store ? index.versions[{of.fragment, of.version}].HasAnyFile()
+                     : versions.HasAnyFile(of.fragment, of.version));
   };
   std::map<uint32_t, Walk> fragments;
   std::vector<Fact> kept;
@@ -89,7 +121,7 @@ void DropOldRounds(const VersionStore& versions, std::vector<Fact>& facts) {
       Walk& walk = fragments[version->fragment];
       walk.keep =
           std::exchange(walk.later_snapshot, false) || needed(walk, *version);
-      walk.snapshots += version->theta_image.bytes > 0;
+      walk.snapshots += in_store || version->theta_image.bytes > 0;
       if (!walk.keep) continue;
     } else if (const auto* written = std::get_if<SnapshotWritten>(&*fact)) {
       Walk& walk = fragments[written->fragment];

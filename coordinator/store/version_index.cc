@@ -4,6 +4,20 @@
 
 namespace diloco {
 
+void VersionIndex::Drop(uint32_t fragment, const DroppedFiles& dropped) {
+  const auto clear = [&](const std::vector<DroppedFiles::Versions>& ranges,
+                         FileRef VersionEntry::*file) {
+    for (const DroppedFiles::Versions& range : ranges) {
+      for (auto it = versions.lower_bound({fragment, range.first});
+           it != versions.end() && it->first <= Key(fragment, range.last); ++it)
+        it->second.*file = {};
+    }
+  };
+  clear(dropped.snapshots, &VersionEntry::theta_image);
+  clear(dropped.snapshots, &VersionEntry::momentum_image);
+  clear(dropped.changes, &VersionEntry::blob);
+}
+
 void VersionIndex::Learn(const Fact& fact) {
   if (const auto* created = std::get_if<RunCreated>(&fact)) {
     for (uint32_t f = 0; f < created->fragments.size(); ++f) {
@@ -23,6 +37,12 @@ void VersionIndex::Learn(const Fact& fact) {
     versions[{made->fragment, made->version}] = {
         made->digest, made->blob, made->theta_image, made->momentum_image,
         made->round};
+    if (made->dropped.has_value()) {
+      Drop(made->fragment, *made->dropped);
+      exact.insert(made->fragment);
+    } else {
+      exact.erase(made->fragment);
+    }
   } else if (const auto* written = std::get_if<SnapshotWritten>(&fact)) {
     VersionEntry& entry = versions[{written->fragment, written->version}];
     entry.theta_image = written->theta_image;

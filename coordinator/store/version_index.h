@@ -7,6 +7,7 @@
 #include <cstdint>
 #include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <utility>
 
@@ -19,6 +20,8 @@ struct VersionEntry {
   // A file of 0 bytes was never written, or has been deleted.
   FileRef blob, theta_image, momentum_image;
   std::optional<uint64_t> round;  // Absent for version 0.
+
+  bool HasAnyFile() const { return blob.bytes > 0 || theta_image.bytes > 0; }
 };
 
 struct RoundEntry {
@@ -34,9 +37,13 @@ struct VersionIndex {
 
   // Takes the journal's records in order.
   void Learn(const Fact& fact);
+  // Empties the entries' files, and keeps their digests and rounds.
+  void Drop(uint32_t fragment, const DroppedFiles& dropped);
 
   std::map<Key, VersionEntry> versions;
   std::map<Key, RoundEntry> rounds;  // Without the void ones.
+  // The fragments of which the journal records every deletion.
+  std::set<uint32_t> exact = {};
 };
 
 }  // namespace diloco

@@ -155,6 +155,21 @@ absl::Status VersionStore::Restore(Pending pending) {
 void VersionStore::Learn(const Fact& fact) {
   MutexLock lock(&mu_);
   index_.Learn(fact);
+  const auto* published = std::get_if<VersionPublished>(&fact);
+  if (in_store() && published != nullptr && published->dropped.has_value())
+    EraseEmptyEntries(published->fragment);
+}
+
+void VersionStore::Drop(uint32_t fragment, const DroppedFiles& dropped) {
+  MutexLock lock(&mu_);
+  index_.Drop(fragment, dropped);
+  EraseEmptyEntries(fragment);
+}
+
+void VersionStore::EraseEmptyEntries(uint32_t fragment) {
+  const auto end = index_.versions.upper_bound({fragment, UINT64_MAX});
+  for (auto it = index_.versions.lower_bound({fragment, 0}); it != end;)
+    it = it->second.HasAnyFile() ? std::next(it) : index_.versions.erase(it);
 }
 
 VersionEntry VersionStore::Version(uint32_t fragment, uint64_t version) const {
@@ -176,6 +191,7 @@ void VersionStore::ForgetRounds(uint32_t fragment, uint64_t round) {
 }
 
 bool VersionStore::HasAnyFile(uint32_t fragment, uint64_t version) const {
+  if (in_store()) return Version(fragment, version).HasAnyFile();
   return objects_->Exists(BlobKey({fragment, version})) ||
          objects_->Exists(ThetaKey({fragment, version}));
 }
@@ -195,8 +211,9 @@ std::optional<VersionStore::Found> VersionStore::FindLocked(
     for (const VersionFile& file : kVersionFiles) {
       const FileRef& recorded = entry.*file.recorded;
       if (recorded.bytes > 0 && recorded.digest == digest &&
-          objects_->Exists(file.key(key))) {
-        return Found{objects_->Locate(file.key(key)), recorded.bytes};
+          Exists(file.key(key))) {
+        return Found{in_store() ? "" : objects_->Locate(file.key(key)),
+                     recorded.bytes};
       }
     }
   }
@@ -219,7 +236,7 @@ std::optional<VersionStore::Found> VersionStore::FindAndPin(
 
 bool VersionStore::HasImage(Key key, const VersionEntry& entry) const {
   return entry.theta_image.bytes > 0 && entry.momentum_image.bytes > 0 &&
-         objects_->Exists(ThetaKey(key)) && objects_->Exists(MomentumKey(key));
+         Exists(ThetaKey(key)) && Exists(MomentumKey(key));
 }
 
 std::optional<std::vector<VersionStore::Step>> VersionStore::BlobChain(
@@ -228,7 +245,7 @@ std::optional<std::vector<VersionStore::Step>> VersionStore::BlobChain(
   for (uint64_t version = from + 1; version <= to; ++version) {
     const auto entry = index_.versions.find({fragment, version});
     if (entry == index_.versions.end() || entry->second.blob.bytes == 0 ||
-        !objects_->Exists(BlobKey(entry->first))) {
+        !Exists(BlobKey(entry->first))) {
       return std::nullopt;
     }
     steps.push_back(
@@ -263,6 +280,8 @@ absl::StatusOr<std::vector<VersionStore::Step>> VersionStore::Resolve(
     break;
   }
   if (best.has_value()) {
+    // The readers of a store run are known to its DownloadHolds instead.
+    if (in_store()) return *std::move(best);
     for (const Step& step : *best) Pin(pins_, step.file.digest, pinned_until);
     return *std::move(best);
   }

@@ -4,6 +4,10 @@
 //   blobs/f00-v000009.blob
 // Files that a reader holds open stay readable when retention removes them;
 // pinned ones stay, so that a reader whose connection broke can go on.
+//
+// A store run has none of these files. Its VersionStore only tells which ones
+// the journal retains, and its methods that read, write or prune must not be
+// called.
 #ifndef COORDINATOR_STORE_VERSION_STORE_H_
 #define COORDINATOR_STORE_VERSION_STORE_H_
 
@@ -39,10 +43,13 @@ struct KeptImages {
 // Thread-safe.
 class VersionStore {
  public:
+  // `objects` is null for a store run.
   explicit VersionStore(std::unique_ptr<ObjectStore> objects)
       : objects_(std::move(objects)) {}
   VersionStore(FileSystem* fs, std::string dir)
       : VersionStore(MakeDirectoryStore(fs, std::move(dir))) {}
+
+  bool in_store() const { return objects_ == nullptr; }
 
   // Files being written for a version: *.tmp until Publish.
   struct Pending {
@@ -69,6 +76,8 @@ class VersionStore {
   // As VersionIndex::Learn. Files that retention removed long ago may come
   // again.
   void Learn(const Fact& fact);
+  // Stops offering files that a store turns out not to have.
+  void Drop(uint32_t fragment, const DroppedFiles& dropped);
   // Returns read(index), under the lock.
   template <typename Read>
   auto ReadIndex(const Read& read) const {
@@ -81,13 +90,13 @@ class VersionStore {
   // The rounds before `round` will not be aggregated again.
   void ForgetRounds(uint32_t fragment, uint64_t round);
 
-  // Whether the version's blob or image is on disk.
+  // Whether the run still retains the version's blob or image.
   bool HasAnyFile(uint32_t fragment, uint64_t version) const;
   // Reads both files of the image, and compares their digests.
   bool HasGoodImage(uint32_t fragment, uint64_t version) const;
 
   struct Found {
-    std::string path;
+    std::string path;  // Empty in a store run.
     uint64_t bytes = 0;
   };
   // Absent also when the file is gone.
@@ -132,6 +141,10 @@ class VersionStore {
  private:
   using Key = VersionIndex::Key;
 
+  bool Exists(const std::string& key) const {
+    return in_store() || objects_->Exists(key);
+  }
+  void EraseEmptyEntries(uint32_t fragment) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   bool HasImage(Key key, const VersionEntry& entry) const;
   // The blobs from `from` + 1 to `to`; absent when one is not there.
   std::optional<std::vector<Step>> BlobChain(uint32_t fragment, uint64_t from,

@@ -31,7 +31,7 @@ SETTINGS = {
     "train": {"batch_tokens": harness.SEQ_LEN},
     "sync": {"interval": 2},
     "join": {"probe": False},
-    "keep": {"last": 100},
+    "keep": {"last": 2, "every": 0},
 }
 DEBUG = ("--log-level", "debug")
 

@@ -41,7 +41,12 @@ class Digests(store_run.StoreTest):
                 self.assertGreater(run.tasks_done(by, kind), 0, kind)
             # The coordinator holds no model: this is less than a byte a parameter.
             self.assertLess(run.state_bytes(), run.status()["parameters"])
-            run.wait(lambda: not run.keys("uploads/"), "the uploads are deleted")
+
+            def rounds_with_uploads():
+                return {re.search(r"/f\d+/r\d+/", key)[0] for key in run.keys("uploads/")}
+
+            fragments = len(run.status()["rounds"])
+            run.wait(lambda: len(rounds_with_uploads()) == fragments, "older uploads are deleted")
             self.assertEqual(run.keys("probe/"), [])
             for aggregator in started:
                 self.assertEqual(aggregator.terminate(), 0, aggregator.log())

@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import threading
 from pathlib import Path
 
 import harness
@@ -118,17 +119,10 @@ class Tools(store_run.StoreTest):
                             each.start_all()
                         self.assertEqual(out.finish(), last.finish())
 
-    @harness.long
-    def test_retention_deletes_old_versions(self):
+    def test_retention_and_prune_delete_old_versions(self):
         keep = {"keep": {"last": 2, "every": 4}}
-        with StoreRun(self.server, front=True, workers=1, rounds=8, change=keep) as run:
-            hold = run.front.hold("PUT .*/uploads/f00/r000008/")
+        with StoreRun(self.server, workers=1, rounds=8, change=keep) as run:
             run.start_all()
-            run.wait_held(hold)
-            # A restart ends the pins on what the worker has read.
-            run.coordinator.terminate()
-            run.start_coordinator()
-            hold.release()
             run.finish()
             # Retention runs before an outer step, so the newest version comes on top.
             run.wait(lambda: snapshots(run) == {0, 4, 6, 7, 8}, "old versions go", pause=0.5)
@@ -136,7 +130,44 @@ class Tools(store_run.StoreTest):
             gone = run.ctl("export", "--version", "2", "--out", run.path("gone"))
             self.assertNotEqual(gone.returncode, 0)
             self.assertTrue(harness.one_line(gone.stderr), gone.stderr)
-            run.json("verify", run.path("run.yaml"))
+            file = run.path("run.yaml")
+            run.json("verify", file)
+
+            self.assert_refused(run.tool("prune", file), 2, "--keep-every")
+            run.json("prune", file, "--keep-every", "8")
+            self.assertEqual(snapshots(run), {0, 7, 8})
+            gone = run.ctl("export", "--version", "4", "--out", run.path("gone"))
+            self.assertIn("these are: 0, 7 to 8", gone.stderr)
+            run.json("verify", file)
+
+    @harness.long
+    def test_a_full_bucket_is_pruned_and_the_run_continues(self):
+        settings = {"workers": 1, "rounds": 6, "change": {"keep": {"every": 1}}}
+        for restart in (False, True):
+            with self.subTest(restart=restart), StoreRun(self.server, True, **settings) as run:
+                full = threading.Event()
+
+                def quota(request, run=run, full=full):
+                    if request.matches("PUT .*/versions/f00/v000005"):
+                        full.set()
+                    if full.is_set() and request.method == "PUT" and 1 in snapshots(run):
+                        return 507
+                    return None
+
+                run.front.rule = quota
+                run.start_all()
+                run.wait_log(run.coordinator, "dilococtl prune")
+                if restart:
+                    run.coordinator.kill()
+                    run.start_coordinator(ready=False)
+                    run.wait_log(run.coordinator, "dilococtl prune")
+                else:
+                    run.wait(lambda run=run: "store" in run.health(), "the finding")
+                    self.assertIn("dilococtl prune", str(run.status()["health"]))
+                run.json("prune", run.path("run.yaml"), "--keep-every", "0")
+                run.wait_log(run.coordinator, "serving run=")
+                self.assertEqual(run.finish(), store_run.local_digests(**settings))
+                self.assert_accounted(run)
 
     @harness.long
     def test_a_rollback_is_refused_while_the_coordinator_runs(self):

@@ -131,6 +131,9 @@ void Simulation::Strike(const Fault& fault) {
     case FaultKind::kLostStoreReply:
     case FaultKind::kDamagedSlice:
     case FaultKind::kSlowAggregator:
+    case FaultKind::kLostSlice:
+    case FaultKind::kLostManifest:
+    case FaultKind::kBucketFull:
       return store_->Strike(fault);
   }
 }

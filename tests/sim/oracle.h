@@ -14,6 +14,7 @@
 //   a round with enough updates closes at its deadline
 //   where the data is leased, no window of it is folded twice in an epoch
 //   who says that it holds a version holds its bits
+//   a store has every retained version whole at the end (SimStore checks it);
 //   a rollback or a restore continues from the model and outer state of its
 //     version, and nothing that was trained before it is aggregated after it
 #ifndef TESTS_SIM_ORACLE_H_

@@ -41,6 +41,10 @@ constexpr FaultKind kStoreKinds[] = {
     FaultKind::kLostStoreReply, FaultKind::kLostStoreReply,
     FaultKind::kDamagedSlice,   FaultKind::kSlowAggregator};
 
+constexpr FaultKind kObjectKinds[] = {
+    FaultKind::kLostSlice, FaultKind::kLostSlice, FaultKind::kLostManifest,
+    FaultKind::kBucketFull};
+
 // Each fault has a stream of its own: what one draws moves no other.
 Fault DrawFault(const SimOptions& options, size_t number, Instant at) {
   Stream stream(options.seed, absl::StrCat("fault ", number));
@@ -78,6 +82,12 @@ Fault DrawFault(const SimOptions& options, size_t number, Instant at) {
   if (options.store && stream.Chance(0.6)) {
     fault.kind = kStoreKinds[stream.Below(std::size(kStoreKinds))];
     fault.worker = -1;
+    // A backup or a rollback rightly refuses a version that awaits its repair.
+    if (stream.Chance(0.3)) {
+      fault.kind = options.operations > 0
+                       ? FaultKind::kBucketFull
+                       : kObjectKinds[stream.Below(std::size(kObjectKinds))];
+    }
   }
   return fault;
 }
@@ -255,6 +265,15 @@ std::string Describe(const Fault& fault) {
       break;
     case FaultKind::kDamagedSlice:
       what = "finds a slice damaged";
+      break;
+    case FaultKind::kLostSlice:
+      what = "finds a slice of a new version lost";
+      break;
+    case FaultKind::kLostManifest:
+      what = "finds a manifest lost";
+      break;
+    case FaultKind::kBucketFull:
+      what = absl::StrCat("finds the bucket full for ", lasts);
       break;
     case FaultKind::kSlowAggregator:
       what = absl::StrCat("finds an aggregator stalled for twice ", lasts);

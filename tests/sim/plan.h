@@ -82,6 +82,9 @@ enum class FaultKind {
   kLostStoreReply,  // To the next write of some kind, mostly of the journal.
   kDamagedSlice,    // The next one of an update.
   kSlowAggregator,
+  kLostSlice,     // The next one of a version vanishes or rots once written.
+  kLostManifest,  // Any one of a version.
+  kBucketFull,
 };
 
 struct Fault {

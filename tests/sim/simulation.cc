@@ -195,7 +195,7 @@ CoordinatorOptions Simulation::MakeCoordinatorOptions(
   if (Stream(options_.seed, "snapshots").Chance(0.5))
     options.deferred_snapshot_bytes = 0;
   options.keep_images = 2;
-  options.keep_every = 0;
+  options.keep_every = KeepEvery();
   options.journal_segment_bytes = 8 << 10;
   options.initial_theta = [this](int64_t first, absl::Span<float> theta) {
     std::copy_n(&initial_[first], theta.size(), theta.begin());
@@ -635,13 +635,32 @@ void Simulation::Look() {
   }
 }
 
+// The leader gets some quiet time, in which it repairs what is still missing.
+void Simulation::CheckRetainedVersions() {
+  settling_ = true;
+  absl::Status whole = absl::UnavailableError("no coordinator serves");
+  for (const Instant end = world_.Now() + absl::Hours(1); world_.Now() < end;) {
+    if (IsServing())
+      whole =
+          store_->CheckVersions(coordinator_fs_.get(), state_dir_, KeepEvery());
+    if (whole.ok()) return;
+    const Instant again = world_.Now() + absl::Seconds(15);
+    world_.At(again, [] {});
+    while (world_.Now() < again) world_.Step();
+  }
+  oracle_->Break(
+      absl::StrCat("a retained version is not whole: ", whole.message()));
+}
+
 SimResult Simulation::Run() {
   for (size_t i = 0; i < plan_.faults.size(); ++i) {
     const bool kept = !options_.only.has_value() ||
                       std::find(options_.only->begin(), options_.only->end(),
                                 i) != options_.only->end();
     if (!kept) continue;
-    world_.At(plan_.faults[i].at, [this, i] { Strike(plan_.faults[i]); });
+    world_.At(plan_.faults[i].at, [this, i] {
+      if (!settling_) Strike(plan_.faults[i]);
+    });
   }
   NewCoordinatorMachine();
   if (options_.plant == Plant::kSkipFsync) coordinator_fs_->set_sync_lies(true);
@@ -681,6 +700,7 @@ SimResult Simulation::Run() {
   const absl::Duration transfers = static_cast<int64_t>(result.ledger.updates) *
                                    MeanTransfer(result.ledger.update_bytes);
   result.busy = std::max(absl::ZeroDuration(), busy_ - transfers);
+  if (store_ != nullptr && oracle_->broken().empty()) CheckRetainedVersions();
   result.broken = oracle_->broken();
   if (!result.broken.empty()) Say("oracle", result.broken);
   for (int i = 0; i < options_.workers; ++i) {

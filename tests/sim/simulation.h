@@ -142,6 +142,8 @@ class Simulation {
   void TakeFacts(const std::shared_ptr<Server>& server,
                  const EventsOutcome& events);
   void CheckJournal();
+  void CheckRetainedVersions();
+  uint64_t KeepEvery() const { return options_.store ? options_.seed % 4 : 0; }
   CoordinatorOptions MakeCoordinatorOptions(std::shared_ptr<Server> server);
 
   // A worker's machine.
@@ -163,6 +165,7 @@ class Simulation {
   std::unique_ptr<Oracle> oracle_;
   Stream random_;
 
+  bool settling_ = false;  // The run is over, and no more faults strike.
   std::unique_ptr<SimStore> store_;  // Null for a local run.
   std::shared_ptr<FaultFileSystem> coordinator_fs_;
   std::string state_dir_ = "state";

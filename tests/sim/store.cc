@@ -4,10 +4,14 @@
 #include <utility>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/status_macros.h"
+#include "coordinator/remote/manifest_cache.h"
 #include "coordinator/remote/object_names.h"
+#include "coordinator/remote/retention.h"
 #include "coordinator/remote/run_task.h"
 #include "coordinator/remote/store_log.h"
 #include "coordinator/remote/task_queue.h"
+#include "coordinator/store/journal_summary.h"
 #include "tests/support/fault_file_system.h"
 
 namespace diloco::sim {
@@ -50,6 +54,14 @@ absl::Status SimStore::Pass(Access& access, MemoryBucket::Stage stage,
       ParseSliceKey(key).has_value() && std::exchange(damage_slice_, false)) {
     objects_.by_key[key].back() ^= 1;
   }
+  // Nothing could compute version 0 again.
+  if (written && next_slice_ != kStays && key.starts_with(kVersionObjects) &&
+      VersionPart::Parse(key).value_or(VersionPart()).version > 0) {
+    objects_.by_key[key].back() ^= 1;
+    if (std::exchange(next_slice_, kStays) == kVanishes)
+      objects_.by_key.erase(key);
+    struck_directories_.insert(DirName(key));
+  }
   const auto ended = [&] {
     return !access.process.alive || world_->ended(world_->current_group());
   };
@@ -63,6 +75,8 @@ absl::Status SimStore::Pass(Access& access, MemoryBucket::Stage stage,
   if (world_->Now() < down_until_ ||
       (world_->Now() < throttled_until_ && stream_.Chance(0.4)))
     return absl::UnavailableError("the store answered HTTP 503 SlowDown");
+  if (stage == MemoryBucket::kWrite && world_->Now() < full_until_)
+    return absl::ResourceExhaustedError("the bucket is full");
   if (!written || lose_reply_.empty() || !key.starts_with(lose_reply_))
     return absl::OkStatus();
   lose_reply_.clear();
@@ -143,12 +157,52 @@ absl::Status SimStore::ScanJournal(const Journal::Visitor& visit) {
   }
 }
 
+absl::Status SimStore::CheckVersions(FileSystem* fs, const std::string& dir,
+                                     uint64_t keep_every) {
+  ASSIGN_OR_RETURN(const JournalSummary journal,
+                   SummariseWholeJournal(fs, dir));
+  VersionStore versions(nullptr);
+  for (const Fact& fact : journal.facts) versions.Learn(fact);
+  MemoryBucket bucket(objects_);
+  ManifestCache manifests(bucket, versions, world_, fs, dir, /*elements=*/{});
+  for (uint32_t f = 0; f < journal.state.fragments.size(); ++f) {
+    const uint64_t newest = journal.state.fragments[f].version;
+    for (uint64_t version = 0; keep_every > 0 && version <= newest;
+         version += keep_every) {
+      if (versions.Version(f, version).theta_image.bytes == 0)
+        return absl::NotFoundError(
+            absl::StrCat("version ", version, " of keep.every is gone"));
+    }
+    for (const VersionPart& part : RetainedParts(versions, f)) {
+      // No outer step has read these back, so their loss may go unnoticed.
+      if ((part.kind == VersionPart::kChange || part.version == newest) &&
+          struck_directories_.contains(part.Directory()))
+        continue;
+      ASSIGN_OR_RETURN(const SliceManifest manifest,
+                       manifests.ReadFromStore(part));
+      for (size_t i = 0; i < manifest.slices.size(); ++i)
+        RETURN_IF_ERROR(
+            FetchSlice(bucket, manifest.Link(bucket, i), nullptr).status());
+    }
+  }
+  return absl::OkStatus();
+}
+
 void SimStore::Strike(const Fault& fault) {
   const Instant until = world_->Now() + fault.lasts;
   if (fault.kind == FaultKind::kStoreDown)
     down_until_ = std::max(down_until_, until);
   if (fault.kind == FaultKind::kStoreThrottles) throttled_until_ = until;
   if (fault.kind == FaultKind::kDamagedSlice) damage_slice_ = true;
+  if (fault.kind == FaultKind::kBucketFull)
+    full_until_ = std::max(full_until_, until);
+  if (fault.kind == FaultKind::kLostSlice)
+    next_slice_ = fault.power_cut ? kVanishes : kRots;
+  if (fault.kind == FaultKind::kLostManifest) {
+    const Bucket::Page keys =
+        MemoryBucket(objects_).List(kManifestObjects).value();
+    if (!keys.empty()) objects_.by_key.erase(keys[stream_.Below(keys.size())]);
+  }
   if (fault.kind == FaultKind::kLostStoreReply) {
     constexpr const char* kPrefixes[] = {kJournalObjects, kJournalObjects,
                                          kJournalObjects, kUploadObjects,

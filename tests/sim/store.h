@@ -7,6 +7,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -49,8 +50,12 @@ class SimStore {
   // For the faults of the store and of aggregators.
   void Strike(const Fault& fault);
   bool WasImpairedSince(Instant since) const {
-    return std::max(down_until_, throttled_until_) > since;
+    return std::max({down_until_, throttled_until_, full_until_}) > since;
   }
+  // Returns an error unless the store has the snapshots of `keep_every`, and
+  // all files whole that the journal in `dir` retains.
+  absl::Status CheckVersions(FileSystem* fs, const std::string& dir,
+                             uint64_t keep_every);
 
   // Deletes a single object or a pack of which `cache` has a copy, unless one
   // is missing already. Returns its key, or the empty text.
@@ -74,11 +79,14 @@ class SimStore {
   const FiberWorld::Group group_ = world_->NewGroup();
   const std::shared_ptr<Access> workers_ = Connect();
   std::vector<std::shared_ptr<Access>> aggregators_;
-  Instant down_until_, throttled_until_;
+  Instant down_until_, throttled_until_, full_until_;
   // The next write below this prefix loses its reply; empty: none does.
   std::string lose_reply_;
   bool damage_slice_ = false;
   std::string lost_key_, lost_bytes_;
+  // What becomes of the next slice of a version.
+  enum { kStays, kVanishes, kRots } next_slice_ = kStays;
+  std::set<std::string> struck_directories_;  // Of such slices.
 };
 
 }  // namespace diloco::sim

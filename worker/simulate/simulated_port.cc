@@ -357,14 +357,19 @@ absl::StatusOr<bool> SimulatedPort::DownloadSlices(const Digest& digest,
                                                    const std::string& path,
                                                    const CancelFlag& cancel) {
   const auto locate = [&](uint32_t first) {
-    return Bulk<LocatedFile>(
-        {Message::kRead, kDeadline, &cancel}, [=](Server& server, bool) {
-          return server.coordinator->LocateFile(digest, first);
-        });
+    return Bulk<LocatedFile>({Message::kRead, kDeadline, &cancel},
+                             [=, reader = session_](Server& server, bool) {
+                               return server.coordinator->LocateFile(
+                                   reader, digest, first);
+                             });
   };
   SliceReceiver receiver(options_.fs, path, digest);
+  bool damaged = false;
   for (Backoff backoff;;) {
     absl::StatusOr<bool> received = receiver.Receive(RouteOf(cancel), locate);
+    // Like DownloadFromStore, it asks for a bad slice once more.
+    if (absl::IsDataLoss(received.status()) && !std::exchange(damaged, true))
+      continue;
     if (!absl::IsUnavailable(received.status()) &&
         !absl::IsDeadlineExceeded(received.status()))
       return received;

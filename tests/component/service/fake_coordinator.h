@@ -86,7 +86,8 @@ class FakeCoordinator : public Coordinator {
                                            const SliceReport&) override {
     return absl::FailedPreconditionError("this run has no store");
   }
-  absl::StatusOr<LocatedFile> LocateFile(const Digest&, uint32_t) override {
+  absl::StatusOr<LocatedFile> LocateFile(const std::string&, const Digest&,
+                                         uint32_t) override {
     return LocatedFile();
   }
   absl::StatusOr<StoreTrial> OfferStoreTrial() override { return StoreTrial(); }

@@ -19,6 +19,7 @@
 #include "common/base/threads.h"
 #include "coordinator/aggregate/fold.h"
 #include "coordinator/aggregate/outer_rules.h"
+#include "coordinator/remote/download_holds.h"
 #include "coordinator/remote/sliced_snapshot.h"
 #include "coordinator/remote/sweeper.h"
 #include "coordinator/remote/task_queue.h"
@@ -140,6 +141,8 @@ struct QueueCase {
   }
   void Report(const std::string& name, uint32_t code) {
     v1::TaskResult result;
+    REQUIRE(given.contains(name));
+    result.set_message("no route");
     result.set_id(given.extract(name).mapped());
     result.set_code(code);
     queue.Finish(name, result);
@@ -179,24 +182,84 @@ TEST_CASE_METHOD(QueueCase,
 }
 
 TEST_CASE_METHOD(
-    QueueCase,
-    "the coordinator steps in when the aggregators are gone or keep failing") {
+    QueueCase, "the coordinator steps in when the only aggregator is silent") {
   Ask("");
+  Ask("gone");
+  Add();
+  Pass(9);
+  CHECK(!given.contains(""));
+  Pass(2);
+  CHECK(given.contains(""));
+}
+
+TEST_CASE_METHOD(
+    QueueCase,
+    "a failing aggregator is named, and gets only trials until it works") {
+  const std::string other = GENERATE("", "good");
+  const auto fail_one = [&] {
+    Add();
+    Ask(other);
+    REQUIRE(!given.contains(other));
+    Report("broken", 14);
+    Report(other, 0);
+    Ask("broken");
+  };
+  Ask("broken");
+  for (int i = 0; i < 3; ++i) {
+    CHECK(queue.trouble().empty());
+    fail_one();
+  }
+  CHECK_THAT(queue.trouble(),
+             Catch::Contains("broken") && Catch::Contains("no route"));
+  Add();
+  Ask(other);
+  CHECK(!given.contains("broken"));
+  Report(other, 0);
+
+  Pass(10);
   Ask("broken");
   Add();
-  if (GENERATE(false, true)) {
-    for (int failures = 1; failures <= 3; ++failures) {
-      REQUIRE(!given.contains(""));
-      Report("broken", 14);
-      Ask("broken");
-      Pass(3);
-    }
-  } else {
-    Pass(14);
-    CHECK(!given.contains(""));
+  Report("broken", 0);
+  CHECK(queue.trouble().empty());
+  CHECK(settled == 5);
+}
+
+TEST_CASE_METHOD(
+    QueueCase, "an aggregator is not blamed for a task that fails everywhere") {
+  for (int i = 0; i < 4; ++i) {
+    Ask("good");
+    Add();
+    Ask("");
+    Report("good", 14);
+    Report("", 14);
     Pass(2);
+    Ask("good");
+    Report("good", 0);
   }
-  CHECK(given.contains(""));
+  CHECK(queue.trouble().empty());
+}
+
+TEST_CASE_METHOD(SlicedRun,
+                 "an aggregator's rejection of a good slice does not count") {
+  const auto code =
+      GENERATE(absl::StatusCode::kInvalidArgument, absl::StatusCode::kDataLoss,
+               absl::StatusCode::kNotFound);
+  const SliceManifest update =
+      PutSlices(bucket, "u", PartBytes(Codec::kFp32, NormalValues(1024, 1)));
+  v1::TaskResult verdict;
+  work.queue().Take(
+      {"misreader", false, [&](const std::optional<v1::Task>& task) {
+         verdict.set_id(task.value_or(v1::Task()).id());
+         return true;
+       }});
+  const auto found = std::make_shared<std::promise<absl::Status>>();
+  work.Validate(update, 0, false, found, [found](const auto& figures) {
+    found->set_value(figures.status());
+  });
+  REQUIRE(!verdict.id().empty());
+  verdict.set_code(static_cast<uint32_t>(code));
+  work.queue().Finish("misreader", verdict);
+  CHECK(found->get_future().get() == absl::OkStatus());
 }
 
 TEST_CASE_METHOD(
@@ -216,10 +279,15 @@ TEST_CASE(
     return SliceObject(VersionPart{fragment, version, round}.Directory(), 0, 0);
   };
   const std::vector<std::string> kept = {
-      theta(0, 0, 77),      VersionPart{0, 0, 77}.ManifestKey(),
-      theta(0, 2, 5),       theta(0, 3, 6),
-      theta(1, 1, 1),       UploadName(0, 6, "w", {}) + "/00000.0",
-      "versions/f00/notes", JournalObject(1)};
+      theta(0, 0, 77),
+      VersionPart{0, 0, 77}.ManifestKey(),
+      theta(0, 2, 5),
+      theta(0, 3, 6),
+      theta(1, 1, 1),
+      UploadName(0, 6, "w", {}) + "/00000.0",
+      "versions/f00/notes",
+      JournalObject(1),
+      UploadName(0, 5, "w", {}) + "/00000.0"};
   // The first creation was cut short, and version 2 of round 2 rolled back.
   const std::vector<std::string> garbage = {
       theta(0, 0, 3),
@@ -227,18 +295,44 @@ TEST_CASE(
       theta(0, 2, 2),
       VersionPart{0, 1, 1}.ManifestKey(),
       VersionPart{0, 2, 5, VersionPart::kChange}.ManifestKey(),
-      UploadName(0, 5, "w", {}) + "/00000.0"};
+      UploadName(0, 4, "w", {}) + "/00000.0"};
   StoredObjects objects, expected;
   for (const std::string& key : kept)
     objects.by_key[key] = expected.by_key[key] = "";
   for (const std::string& key : garbage) objects.by_key[key] = "";
-  VersionIndex index;
-  index.versions[{0, 0}].theta_image.bytes = 1;
-  index.versions[{0, 2}].theta_image.bytes = 1;
-  index.versions[{0, 2}].round = 5;
+  VersionStore versions(nullptr);
+  RunCreated created;
+  created.fragments.emplace_back().theta_image.bytes = 1;
+  versions.Learn(created);
+  versions.Learn(VersionPublished{0, 5, 2, {}, {}, {{}, 1}, {}});
   MemoryBucket bucket(objects);
-  REQUIRE(Sweep(bucket, index, 0, [] { return true; }).ok());
+  for (LeftoverSearch search(bucket, versions, 0); !search.done();)
+    REQUIRE(search.Continue().ok());
   CHECK(objects.by_key == expected.by_key);
+}
+
+TEST_CASE("heartbeats and renewals keep a download's files for any time") {
+  ManualClock clock;
+  DownloadHolds holds(&clock, absl::Minutes(10));
+  const auto snapshot = [](uint64_t version) {
+    return DownloadHolds::Steps{
+        {true, version, {Sha256(absl::StrCat(version)), 1}, {}}};
+  };
+  holds.Resolved("slow", 0, snapshot(1));
+  holds.Resolved("dead", 0, snapshot(2));
+  holds.BeginExport({snapshot(3), snapshot(4)});
+  holds.BeginExport({snapshot(5), snapshot(6)});
+  for (int i = 0; i < 10; ++i) {
+    clock.Advance(absl::Minutes(9));
+    holds.Heard("slow", {});
+    holds.HeardOfExport(snapshot(3)[0].file.digest);
+    holds.Held(0);
+  }
+  CHECK(holds.Held(0).snapshots == std::set<uint64_t>{1, 3});
+  CHECK(holds.Held(1).snapshots == std::set<uint64_t>{4});
+  holds.EndExport({snapshot(3), snapshot(4)});
+  holds.Heard("slow", {.version = 1, .digest = Digest()});
+  CHECK(holds.Held(0).snapshots.empty());
 }
 
 }  // namespace

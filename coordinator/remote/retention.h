@@ -1,0 +1,51 @@
+// Which files of its versions a store run retains. The journal alone says so:
+// each published version records the files that go with its publication.
+//
+// In these functions, the parts of version 0 have round 0.
+// ManifestCache::NameInStore finds the number under which they are stored.
+#ifndef COORDINATOR_REMOTE_RETENTION_H_
+#define COORDINATOR_REMOTE_RETENTION_H_
+
+#include <cstdint>
+#include <optional>
+#include <set>
+#include <vector>
+
+#include "coordinator/remote/object_names.h"
+#include "coordinator/store/version_store.h"
+
+namespace diloco {
+
+// Returns what the journal records of the part, or nothing if the run does not
+// retain it. A part of another round than its version's is not retained.
+std::optional<FileRef> RetainedFile(const VersionStore& versions,
+                                    const VersionPart& part);
+// Returns them in ascending order, so the last is of the newest version.
+std::vector<VersionPart> RetainedParts(const VersionStore& versions,
+                                       uint32_t fragment);
+
+// Whether the fragment has no later version than the part's.
+bool IsNewest(const VersionStore& versions, const VersionPart& part);
+
+struct RetentionRule {
+  uint64_t snapshots = 0;  // So many of the newest stay.
+  uint64_t every = 0;      // Those of its multiples also stay, unless it is 0.
+  uint64_t changes = 0;    // So many of the newest stay.
+};
+
+// The versions of one fragment whose files are being downloaded.
+struct HeldVersions {
+  std::set<uint64_t> snapshots = {}, changes = {};
+  std::optional<uint64_t> all_up_to = {};
+};
+
+// `retained` is a result of RetainedParts, whose order is kept.
+std::vector<VersionPart> PartsToDrop(const std::vector<VersionPart>& retained,
+                                     const RetentionRule& rule,
+                                     const HeldVersions& held);
+// Adds the parts of one fragment to a journal record. A snapshot goes whole.
+void AddDropped(const std::vector<VersionPart>& parts, DroppedFiles& dropped);
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_REMOTE_RETENTION_H_

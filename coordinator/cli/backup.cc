@@ -3,14 +3,34 @@
 #include <string>
 
 #include "common/base/status_macros.h"
+#include "common/io/path.h"
+#include "common/io/remove_tree.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/progress.h"
+#include "coordinator/cli/run_source.h"
 #include "coordinator/offline/run_copy.h"
+#include "coordinator/offline/store_backup.h"
 
 namespace diloco {
 namespace {
+
+absl::StatusOr<RunCopy> BackUpSource(const std::string& path,
+                                     const std::string& out) {
+  FileSystem* const fs = FileSystem::Posix();
+  // The mirror of a store holds keys. Beside the backup, the next attempt finds
+  // and removes what an interrupted one left.
+  const std::string mirror = WithoutSlash(out) + ".mirror";
+  RemoveLeftBeside(fs, mirror);
+  ASSIGN_OR_RETURN(
+      const auto source,
+      RunSource::Open(path, RunSource::kSecrets, NewNameBeside(fs, mirror)));
+  const CopyProgress progress;
+  if (source->store() == nullptr)
+    return BackUp(fs, source->dir(), out, progress.callback());
+  return BackUpStore(*source->store()->mirror, out, progress.callback());
+}
 
 absl::Status RunBackup(const Invocation& invocation) {
   const std::string out = invocation.Get("out");
@@ -18,13 +38,8 @@ absl::Status RunBackup(const Invocation& invocation) {
     return absl::InvalidArgumentError(
         "backup needs --out DIR, a directory that does not exist yet");
   }
-  RunCopy result;
-  {
-    const CopyProgress progress;
-    ASSIGN_OR_RETURN(result,
-                     BackUp(FileSystem::Posix(), invocation.positional[0], out,
-                            progress.callback()));
-  }
+  ASSIGN_OR_RETURN(const RunCopy result,
+                   BackUpSource(invocation.positional[0], out));
   if (invocation.json) {
     nlohmann::ordered_json json;
     json["out"] = out;
@@ -47,16 +62,15 @@ absl::Status RunBackup(const Invocation& invocation) {
 CommandSpec BackupCommand() {
   CommandSpec command;
   command.name = "backup";
-  command.summary = "back up a state directory";
+  command.summary = "back up a run";
   command.positional = {"DIR"};
   command.flags = {{"out", "DIR", "output directory; new or empty (required)"}};
   command.details =
-      "For a run in a store, use fork or the bucket's versioning instead.\n"
-      "\n"
       "Safe while the coordinator runs. The copy is consistent, and appears\n"
       "only after it has been verified. Leftovers of an interrupted backup\n"
       "are removed. To run from a backup, use restore. With TLS, a backup\n"
       "holds the run's private keys.\n";
+  command.details += kRunSourceHelp;
   command.example = "  dilococtl backup state --out /backup/state-monday\n";
   command.run = RunBackup;
   return command;

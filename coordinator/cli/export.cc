@@ -135,7 +135,7 @@ absl::StatusOr<v1::ExportDescription> ExportFromDisk(
   ASSIGN_OR_RETURN(const LoadedRun loaded,
                    LoadRunFile(invocation.Get("config"), dir));
   RunConfig config = loaded.config;
-  if (from->store() != nullptr) config.state.dir = dir;
+  if (from->bucket() != nullptr) config.state.dir = dir;
   ASSIGN_OR_RETURN(const JournalSummary journal,
                    SummariseWholeJournal(fs, dir));
   VersionStore versions(fs, dir);
@@ -176,10 +176,10 @@ absl::StatusOr<v1::ExportDescription> ExportFromDisk(
         const auto found = versions.Find(digest);
         if (!found.has_value())
           return absl::NotFoundError(absl::StrCat("is no longer in ", dir));
-        if (from->store() == nullptr) return found->path;
+        if (from->bucket() == nullptr) return found->path;
         ASSIGN_OR_RETURN(const SliceManifest manifest,
                          LoadManifest(fs, found->path));
-        RETURN_IF_ERROR(DownloadSliced(*from->store()->bucket, manifest, fs,
+        RETURN_IF_ERROR(DownloadSliced(*from->bucket(), manifest, fs,
                                        JoinPath(scratch, name)));
         return JoinPath(scratch, name);
       },

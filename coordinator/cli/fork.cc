@@ -16,6 +16,7 @@
 #include "coordinator/config/run_inputs.h"
 #include "coordinator/config/store_config.h"
 #include "coordinator/offline/lineage.h"
+#include "coordinator/remote/inventory.h"
 #include "coordinator/remote/store_log.h"
 
 namespace diloco {
@@ -31,6 +32,7 @@ absl::StatusOr<std::unique_ptr<StoreRun>> LeadNewStore(
       std::unique_ptr<StoreRun> store,
       StoreRun::Open(section.store, section.state_dir, section.run));
   const auto check_empty = [&] {
+    RETURN_IF_ERROR(CheckRestoreFinished(*store->bucket));
     return store->mirror->log().end().records() == 0
                ? absl::OkStatus()
                : absl::AlreadyExistsError(section.store.url +
@@ -70,11 +72,9 @@ absl::Status RunFork(const Invocation& invocation) {
   ASSIGN_OR_RETURN(const std::unique_ptr<StoreRun> store,
                    LeadNewStore(invocation.Get("config")));
   if (store != nullptr) target.store = store->leadership.get();
-  ASSIGN_OR_RETURN(
-      const RunCreated created,
-      Fork(FileSystem::Posix(), source->dir(), version, target, RandomBytes(16),
-           source->store() == nullptr ? nullptr
-                                      : source->store()->bucket.get()));
+  ASSIGN_OR_RETURN(const RunCreated created,
+                   Fork(FileSystem::Posix(), source->dir(), version, target,
+                        RandomBytes(16), source->bucket()));
   RETURN_IF_ERROR(SaveRunInputs(FileSystem::Posix(), config));
   if (store != nullptr) RETURN_IF_ERROR(store->SaveFiles());
   RETURN_IF_ERROR(owner.Apply());

@@ -1,5 +1,6 @@
 // `dilococtl restore`: a state directory out of a backup.
 #include <cstdio>
+#include <memory>
 #include <string>
 
 #include "common/base/ids.h"
@@ -8,27 +9,66 @@
 #include "coordinator/cli/lineage_text.h"
 #include "coordinator/cli/new_owner.h"
 #include "coordinator/cli/progress.h"
+#include "coordinator/config/store_config.h"
 #include "coordinator/offline/lineage.h"
+#include "coordinator/offline/store_backup.h"
+#include "coordinator/store/state_dir.h"
 
 namespace diloco {
 namespace {
 
+absl::StatusOr<LineageStarted> RestoreToStore(const Invocation& invocation,
+                                              const StoreSection& section) {
+  const std::string& backup = invocation.positional[0];
+  if (invocation.Has("accept-loss")) {
+    return absl::InvalidArgumentError(
+        "--accept-loss does not apply to a run in a store; use dilococtl "
+        "rollback");
+  }
+  if (!IsStoreBackup(FileSystem::Posix(), backup)) {
+    return absl::FailedPreconditionError(
+        backup +
+        " is not a backup of a run in a store; restore that of a local run "
+        "with --out DIR, and move it into a store with dilococtl fork");
+  }
+  ASSIGN_OR_RETURN(
+      const std::unique_ptr<StoreRun> store,
+      StoreRun::Open(section.store, section.state_dir, section.run));
+  const CopyProgress progress;
+  return RestoreIntoStore(
+      backup, *store, [&store] { return store->LeadIfIdle(); },
+      /*lineage=*/"", progress.callback());
+}
+
+absl::StatusOr<LineageStarted> RestoreToDirectory(const Invocation& invocation,
+                                                  const std::string& out) {
+  const CopyProgress progress;
+  return RestoreBackup(FileSystem::Posix(), invocation.positional[0], out,
+                       /*lineage=*/"", invocation.Has("accept-loss"),
+                       progress.callback());
+}
+
 absl::Status RunRestore(const Invocation& invocation) {
-  const std::string out = invocation.Get("out");
-  if (out.empty()) {
+  StoreSection target;
+  target.state_dir = invocation.Get("out");
+  if (target.state_dir.empty() != invocation.Has("config")) {
     return absl::InvalidArgumentError(
         "restore needs --out DIR, the state.dir of the run file, which must "
-        "not exist yet");
+        "not exist yet; or else --config FILE, the run file");
   }
+  if (invocation.Has("config")) {
+    ASSIGN_OR_RETURN(target, ReadStoreSection(FileSystem::Posix(),
+                                              invocation.Get("config")));
+  }
+  const std::string& out = target.state_dir;
   const NewOwner owner(out);
-  const CopyProgress progress;
-  ASSIGN_OR_RETURN(
-      const LineageStarted fact,
-      RestoreBackup(FileSystem::Posix(), invocation.positional[0], out,
-                    /*lineage=*/"", invocation.Has("accept-loss"),
-                    progress.callback()));
+  ASSIGN_OR_RETURN(const LineageStarted fact,
+                   target.store.url.empty()
+                       ? RestoreToDirectory(invocation, out)
+                       : RestoreToStore(invocation, target));
   RETURN_IF_ERROR(owner.Apply());
-  PrintLineage(invocation, out, fact);
+  PrintLineage(invocation, target.store.url.empty() ? out : target.store.url,
+               fact);
   std::fputs(
       "Settings, evictions and data positions are those of the backup. Running "
       "workers rejoin by themselves.\n",
@@ -48,20 +88,26 @@ absl::Status RunRestore(const Invocation& invocation) {
 CommandSpec RestoreCommand() {
   CommandSpec command;
   command.name = "restore";
-  command.summary = "create a state directory from a backup";
+  command.summary = "restore a run from a backup";
   command.positional = {"BACKUP"};
   command.flags = {
-      {"out", "DIR", "output directory; new or empty (required)"},
+      {"out", "DIR", "output directory; new or empty"},
+      {"config", "FILE", "restore to this run file's store or state.dir"},
       {"accept-loss", "", "drop the journal from the first damage onwards"}};
   command.details =
       "Stop the old coordinator first. The run gets a new lineage, so workers\n"
       "discard their state and download the model again. Updates of an open\n"
       "round are dropped.\n"
       "\n"
+      "A run in a store needs --config, with an empty prefix in store.url and\n"
+      "an empty state.dir. After an interruption, repeat the command.\n"
+      "\n"
       "With --accept-loss, BACKUP may be a state directory with a damaged or\n"
       "incomplete journal. The run resumes from the newest version before the\n"
       "damage that can be rebuilt, or else from the newest snapshot.\n";
-  command.example = "  dilococtl restore /backup/state-monday --out state\n";
+  command.example =
+      "  dilococtl restore /backup/state-monday --out state\n"
+      "  dilococtl restore /backup/store-monday --config run.yaml\n";
   command.run = RunRestore;
   return command;
 }

@@ -2,15 +2,18 @@
 #include "coordinator/offline/verify.h"
 
 #include <cstdio>
+#include <functional>
 #include <memory>
 #include <string>
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
+#include "common/io/remove_tree.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_source.h"
-#include "coordinator/offline/store_archive.h"
+#include "coordinator/offline/store_backup.h"
+#include "coordinator/offline/store_verify.h"
 
 namespace diloco {
 namespace {
@@ -28,25 +31,59 @@ void PrintFinding(const Finding& finding, bool as_json) {
   std::fflush(stdout);
 }
 
+std::string RemedyInStore(const StoreVerdict& verdict, const std::string& run) {
+  if (verdict.good) return "";
+  if (verdict.can_continue) {
+    return "the run can continue, but those older versions are lost unless "
+           "their objects are put back";
+  }
+  if (!verdict.intact_version.has_value()) {
+    return "no version is intact, so put the objects back, or write a backup "
+           "to an empty prefix with dilococtl restore";
+  }
+  return absl::StrCat(
+      "put back what is missing or damaged, or stop the coordinators and run "
+      "dilococtl rollback ",
+      run, " --to ", *verdict.intact_version);
+}
+
+// Returns what to do about the problems, or the empty text if there is none.
+absl::StatusOr<std::string> VerifySource(
+    const std::string& path,
+    const std::function<void(const Finding&)>& report) {
+  FileSystem* const fs = FileSystem::Posix();
+  // A start needs the keys too, so they are fetched, checked and dropped.
+  ASSIGN_OR_RETURN(const auto source,
+                   RunSource::Open(path, RunSource::kSecrets));
+  if (source->store() != nullptr) {
+    RemoveTree(fs, JoinPath(source->dir(), "security"));
+    ASSIGN_OR_RETURN(const StoreVerdict verdict,
+                     VerifyStore(*source->store()->mirror, report));
+    return RemedyInStore(verdict, path);
+  }
+  if (source->bucket() != nullptr) {
+    ASSIGN_OR_RETURN(const bool good,
+                     VerifyStoreBackup(fs, source->dir(), report));
+    return good ? "" : "restore refuses this backup, so use another one";
+  }
+  ASSIGN_OR_RETURN(const bool good, VerifyStateDir(fs, source->dir(), report));
+  return good ? ""
+              : "restore the named files from a backup, or roll back to an "
+                "intact version";
+}
+
 absl::Status RunVerify(const Invocation& invocation) {
   int problems = 0;
-  ASSIGN_OR_RETURN(const auto source, RunSource::Open(invocation.positional[0],
-                                                      RunSource::kObjects));
   const auto report = [&](const Finding& finding) {
     if (finding.kind == Finding::Kind::kProblem) ++problems;
     PrintFinding(finding, invocation.json);
   };
-  ASSIGN_OR_RETURN(
-      const bool good,
-      source->store() == nullptr
-          ? VerifyStateDir(FileSystem::Posix(), source->dir(), report)
-          : VerifyStore(*source->store(), report));
-  if (good) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const std::string remedy,
+                   VerifySource(invocation.positional[0], report));
+  if (remedy.empty()) return absl::OkStatus();
   return absl::DataLossError(
       absl::StrCat(invocation.positional[0], ": ", problems,
-                   problems == 1 ? " problem" : " problems",
-                   "; restore the named files from a backup, or roll back to "
-                   "an intact version"));
+                   problems == 1 ? " problem; " : " problems; ", remedy));
 }
 
 }  // namespace

@@ -1,6 +1,8 @@
 #include "coordinator/offline/lineage.h"
 
+#include <algorithm>
 #include <memory>
+#include <optional>
 #include <utility>
 #include <vector>
 
@@ -16,6 +18,7 @@
 #include "coordinator/offline/run_copy.h"
 #include "coordinator/offline/salvage.h"
 #include "coordinator/offline/store_archive.h"
+#include "coordinator/remote/inventory.h"
 #include "coordinator/remote/sliced_snapshot.h"
 #include "coordinator/store/fact_codec.h"
 #include "coordinator/store/journal.h"
@@ -37,13 +40,11 @@ absl::Status AppendToJournal(FileSystem* fs, const std::string& state_dir,
 }
 
 // Makes sure that the version has an intact snapshot to continue from.
-absl::StatusOr<SnapshotFiles> SnapshotToResume(RunArchive& archive,
-                                               uint32_t fragment,
-                                               uint64_t version,
-                                               Leadership* store) {
-  if (store != nullptr) {
-    RETURN_IF_ERROR(
-        CheckSnapshotInStore(archive, store->bucket(), fragment, version));
+absl::StatusOr<SnapshotFiles> SnapshotToResume(
+    RunArchive& archive, uint32_t fragment, uint64_t version,
+    const std::optional<StoreArchive>& stored) {
+  if (stored.has_value()) {
+    RETURN_IF_ERROR(stored->CheckSnapshot(fragment, version));
     const VersionEntry files = archive.FilesOf(fragment, version);
     return SnapshotFiles{files.theta_image, files.momentum_image};
   }
@@ -52,6 +53,23 @@ absl::StatusOr<SnapshotFiles> SnapshotToResume(RunArchive& archive,
   // Anew, even where there is one: the version's own may be the one that is
   // damaged.
   return WriteSnapshot(archive.versions(), fragment, version, values);
+}
+
+absl::StatusOr<std::optional<StoreArchive>> ReadIfInStore(
+    const RunArchive& archive, Bucket* bucket) {
+  if (bucket == nullptr) return std::nullopt;
+  ASSIGN_OR_RETURN(StoreArchive stored, StoreArchive::Read(archive, *bucket));
+  return std::make_optional(std::move(stored));
+}
+
+absl::Status RemoveObjects(Bucket& bucket, const Bucket::Page& keys) {
+  constexpr ptrdiff_t kPage = 1000;
+  for (auto first = keys.begin(); first != keys.end();) {
+    const auto end = first + std::min(kPage, keys.end() - first);
+    RETURN_IF_ERROR(bucket.Remove(Bucket::Page(first, end)));
+    first = end;
+  }
+  return absl::OkStatus();
 }
 
 // Writes version 0 of a fork into `dir`, or into the store that it mirrors.
@@ -137,12 +155,14 @@ absl::StatusOr<LineageStarted> RollBack(FileSystem* fs,
                    fs->Lock(JoinPath(state_dir, kLockName)));
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                    RunArchive::Read(fs, state_dir));
+  Bucket* const bucket = store == nullptr ? nullptr : &store->bucket();
+  ASSIGN_OR_RETURN(const auto stored, ReadIfInStore(*archive, bucket));
   LineageStarted fact;
   fact.lineage = GivenOrNew(lineage, archive->state());
   const std::vector<uint64_t> versions = archive->VersionsAt(version);
   for (uint32_t f = 0; f < versions.size(); ++f) {
     ASSIGN_OR_RETURN(const SnapshotFiles image,
-                     SnapshotToResume(*archive, f, versions[f], store));
+                     SnapshotToResume(*archive, f, versions[f], stored));
     LineageStarted::Fragment& begin = fact.fragments.emplace_back();
     begin.version = versions[f];
     begin.digest = *archive->DigestOf(f, versions[f]);
@@ -155,7 +175,42 @@ absl::StatusOr<LineageStarted> RollBack(FileSystem* fs,
   fact.reason =
       absl::StrCat("rolled back from version ", ThetaVersion(archive->state()),
                    Dropped(archive->state()));
+  // The commit below proves that no successor wrote any of these objects.
+  Bucket::Page ahead;
+  if (bucket != nullptr) {
+    ASSIGN_OR_RETURN(ahead, ListObjectsAhead(*bucket, archive->state()));
+  }
+  if (!ahead.empty()) {
+    absl::StrAppend(&fact.reason, "; the journal had lost its end, and ",
+                    ahead.size(), " objects of later rounds are deleted");
+  }
   RETURN_IF_ERROR(AppendToJournal(fs, state_dir, fact, store));
+  if (!ahead.empty()) {
+    RETURN_IF_ERROR(WithContext(RemoveObjects(*bucket, ahead),
+                                "the rollback must be repeated"));
+  }
+  return fact;
+}
+
+LineageStarted LineageOfRestore(const RunArchive& archive,
+                                const std::string& backup,
+                                const std::string& lineage) {
+  const State& state = archive.state();
+  LineageStarted fact;
+  fact.lineage = GivenOrNew(lineage, state);
+  fact.reason = absl::StrCat("restored from a backup", Dropped(state));
+  // In the journal, so that the page and the history say it too.
+  if (archive.fs()->Exists(JoinPath(backup, "security"))) {
+    absl::StrAppend(&fact.reason,
+                    "; revocations made after the backup are undone");
+  }
+  for (uint32_t f = 0; f < state.fragments.size(); ++f) {
+    const VersionEntry files = archive.FilesOf(f, state.fragments[f].version);
+    fact.fragments.push_back({state.fragments[f].version, files.digest,
+                              files.theta_image, files.momentum_image,
+                              state.fragments[f].folded_tokens});
+  }
+  fact.folded_tokens = state.folded_tokens;
   return fact;
 }
 
@@ -174,31 +229,14 @@ absl::StatusOr<LineageStarted> RestoreBackup(
                           const RunCopy& copy) -> absl::Status {
     ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                      RunArchive::Read(fs, dir));
-    fact = LineageStarted();
-    fact.lineage = GivenOrNew(lineage, archive->state());
-    fact.reason =
-        absl::StrCat("restored from a backup", Dropped(archive->state()));
-    // In the journal, so that the page and the history say it too.
-    if (fs->Exists(JoinPath(backup, "security"))) {
-      absl::StrAppend(&fact.reason,
-                      "; revocations made after the backup are undone");
-    }
+    fact = LineageOfRestore(*archive, backup, lineage);
     if (!copy.damage.ok()) {
       absl::StrAppend(&fact.reason, "; the journal after record ", copy.records,
                       " is lost");
+      fact.fragments.clear();
+      fact.folded_tokens = 0;
       RETURN_IF_ERROR(BeginBeforeDamage(*archive, backup, fact));
-      return AppendToJournal(fs, dir, fact);
     }
-    for (uint32_t f = 0; f < archive->state().fragments.size(); ++f) {
-      const uint64_t version = archive->state().fragments[f].version;
-      LineageStarted::Fragment& begin = fact.fragments.emplace_back();
-      begin.version = version;
-      begin.digest = *archive->DigestOf(f, version);
-      begin.theta_image = archive->FilesOf(f, version).theta_image;
-      begin.momentum_image = archive->FilesOf(f, version).momentum_image;
-      begin.folded_tokens = archive->state().fragments[f].folded_tokens;
-    }
-    fact.folded_tokens = archive->state().folded_tokens;
     return AppendToJournal(fs, dir, fact);
   };
   CopyOptions options;
@@ -227,6 +265,7 @@ absl::StatusOr<RunCreated> Fork(FileSystem* fs, const std::string& state_dir,
         archive->created().layout_digest.Short(),
         "); a fork needs the same model and fragments"));
   }
+  ASSIGN_OR_RETURN(const auto stored, ReadIfInStore(*archive, source));
   RunCreated created;
   created.run = target.run;
   created.lineage = lineage;
@@ -236,9 +275,8 @@ absl::StatusOr<RunCreated> Fork(FileSystem* fs, const std::string& state_dir,
     const std::vector<uint64_t> versions = archive->VersionsAt(version);
     for (uint32_t f = 0; f < versions.size(); ++f) {
       ASSIGN_OR_RETURN(FragmentValues values,
-                       source == nullptr
-                           ? ValuesAt(*archive, f, versions[f])
-                           : ValuesInStore(*archive, *source, f, versions[f]));
+                       stored.has_value() ? stored->Values(f, versions[f])
+                                          : ValuesAt(*archive, f, versions[f]));
       const OuterStateLayout layout(target.optimizer, target.codec_down,
                                     values.theta.size());
       if (!layout.Adopt(values.outer_state) && f == 0) {

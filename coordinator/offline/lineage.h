@@ -18,6 +18,7 @@ namespace diloco {
 
 class Bucket;
 class Leadership;
+class RunArchive;
 
 // For RollBack and RestoreBackup, an empty `lineage` means NewLineageId.
 
@@ -26,7 +27,8 @@ class Leadership;
 // in the journal and does not count. FAILED_PRECONDITION while a coordinator
 // runs in `state_dir`; NOT_FOUND when nothing that is kept leads to the
 // version. `lineage` is 16 random bytes. For a run in a store, `store` leads
-// it, and `state_dir` is its mirror.
+// it, and `state_dir` is its mirror. Objects that are ahead of its journal are
+// deleted.
 absl::StatusOr<LineageStarted> RollBack(FileSystem* fs,
                                         const std::string& state_dir,
                                         uint64_t version,
@@ -42,6 +44,12 @@ absl::StatusOr<LineageStarted> RestoreBackup(
     FileSystem* fs, const std::string& backup, const std::string& out,
     const std::string& lineage, bool accept_loss,
     const std::function<void(uint64_t bytes)>& progress);
+
+// The record with which a restored run continues from the newest version of
+// `archive`, which is `backup` or a copy of it.
+LineageStarted LineageOfRestore(const RunArchive& archive,
+                                const std::string& backup,
+                                const std::string& lineage);
 
 struct ForkTarget {
   std::string state_dir;  // Must not exist.

@@ -72,18 +72,8 @@ absl::StatusOr<RunCopy> CopyFiles(FileSystem* fs, const std::string& state_dir,
   if (!options.mark.empty()) {
     RETURN_IF_ERROR(copy.Write(kBackupMark, options.mark));
   }
-  for (const Journal::Segment& segment : archive->journal().segments) {
-    RETURN_IF_ERROR(copy.File(segment.name, segment.good_bytes));
-  }
-  // Its own: the run may have begun another segment meanwhile.
-  RETURN_IF_ERROR(
-      copy.Write(kJournalHead, EncodeJournalHead(static_cast<uint32_t>(
-                                   archive->journal().segments.size()))));
-  for (const char* file : {kSettingsFile, kRunFileSettings}) {
-    if (!fs->Exists(JoinPath(state_dir, file))) continue;
-    RETURN_IF_ERROR(copy.File(file, std::nullopt));
-  }
-  RETURN_IF_ERROR(CopyIfPresent(fs, JoinPath(state_dir, "inputs"), copy));
+  RETURN_IF_ERROR(CopyJournal(*archive, copy));
+  RETURN_IF_ERROR(CopyInputs(fs, state_dir, copy));
   for (const std::string& path : named) {
     RETURN_IF_ERROR(copy.File(path, std::nullopt));
   }
@@ -95,23 +85,6 @@ absl::StatusOr<RunCopy> CopyFiles(FileSystem* fs, const std::string& state_dir,
   result.bytes = copy.bytes();
   result.damage = archive->journal().damage;
   return result;
-}
-
-// Keys, identities and audit logs, which only their owner may read.
-absl::Status CopyPrivateFiles(FileSystem* fs, const std::string& from,
-                              const std::string& to) {
-  for (const char* dir : {"security", "operator"}) {
-    if (!fs->Exists(JoinPath(from, dir))) continue;
-    ASSIGN_OR_RETURN(const auto names, fs->List(JoinPath(from, dir)));
-    for (const std::string& name : names) {
-      if (name.starts_with('.')) continue;
-      const std::string path = JoinPath(dir, name);
-      ASSIGN_OR_RETURN(const std::string content,
-                       ReadFile(fs, JoinPath(from, path)));
-      RETURN_IF_ERROR(WritePrivateFile(JoinPath(to, path), content));
-    }
-  }
-  return absl::OkStatus();
 }
 
 absl::Status Verify(FileSystem* fs, const std::string& dir) {
@@ -128,6 +101,38 @@ absl::Status Verify(FileSystem* fs, const std::string& dir) {
 
 }  // namespace
 
+absl::Status CopyJournal(const RunArchive& archive, TreeCopy& copy) {
+  for (const Journal::Segment& segment : archive.journal().segments) {
+    RETURN_IF_ERROR(copy.File(segment.name, segment.good_bytes));
+  }
+  // Its own: the run may have begun another segment meanwhile.
+  return copy.Write(kJournalHead, EncodeJournalHead(static_cast<uint32_t>(
+                                      archive.journal().segments.size())));
+}
+
+absl::Status CopyInputs(FileSystem* fs, const std::string& state_dir,
+                        TreeCopy& copy) {
+  for (const char* name : {kSettingsFile, kRunFileSettings, "inputs"})
+    RETURN_IF_ERROR(CopyIfPresent(fs, JoinPath(state_dir, name), copy));
+  return absl::OkStatus();
+}
+
+absl::Status CopyPrivateFiles(FileSystem* fs, const std::string& from,
+                              const std::string& to) {
+  for (const char* dir : {"security", "operator"}) {
+    if (!fs->Exists(JoinPath(from, dir))) continue;
+    ASSIGN_OR_RETURN(const auto names, fs->List(JoinPath(from, dir)));
+    for (const std::string& name : names) {
+      if (name.starts_with('.')) continue;
+      const std::string path = JoinPath(dir, name);
+      ASSIGN_OR_RETURN(const std::string content,
+                       ReadFile(fs, JoinPath(from, path)));
+      RETURN_IF_ERROR(WritePrivateFile(JoinPath(to, path), content));
+    }
+  }
+  return absl::OkStatus();
+}
+
 absl::Status CheckOutside(FileSystem* fs, const std::string& out) {
   for (std::string dir = DirName(out);; dir = DirName(dir)) {
     for (const std::string& name :
@@ -143,16 +148,10 @@ absl::Status CheckOutside(FileSystem* fs, const std::string& out) {
   return absl::OkStatus();
 }
 
-absl::StatusOr<RunCopy> CopyRun(
-    FileSystem* fs, const std::string& from, const std::string& to,
-    const CopyOptions& options, const std::function<void(uint64_t)>& progress,
-    const std::function<absl::Status(const std::string&, const RunCopy&)>&
-        finish) {
-  const std::string state_dir = WithoutSlash(from);
+absl::StatusOr<RunCopy> WriteNewDirectory(
+    FileSystem* fs, const std::string& to,
+    const std::function<absl::StatusOr<RunCopy>(const std::string&)>& write) {
   const std::string out = WithoutSlash(to);
-  RETURN_IF_ERROR(CheckIsLocal(fs, state_dir,
-                               "copy the bucket instead, or make a local run "
-                               "of one version with dilococtl fork"));
   if (!IsVacant(fs, out)) {
     return absl::AlreadyExistsError(
         absl::StrCat(out, " exists; give the name of a new directory"));
@@ -160,19 +159,45 @@ absl::StatusOr<RunCopy> CopyRun(
   RETURN_IF_ERROR(CheckOutside(fs, out));
   RemoveLeftBeside(fs, out);
   const std::string partial = NewNameBeside(fs, out);
+  absl::StatusOr<RunCopy> result = write(partial);
+  absl::Status status = result.status();
+  if (status.ok()) status = fs->Rename(partial, out);
+  if (status.ok()) status = fs->SyncDir(DirName(out));
+  if (status.ok()) return result;
+  RemoveTree(fs, partial);
+  return status;
+}
+
+absl::StatusOr<RunCopy> CopyRun(
+    FileSystem* fs, const std::string& from, const std::string& to,
+    const CopyOptions& options, const std::function<void(uint64_t)>& progress,
+    const std::function<absl::Status(const std::string&, const RunCopy&)>&
+        finish) {
+  const std::string state_dir = WithoutSlash(from);
+  RETURN_IF_ERROR(CheckIsLocal(
+      fs, state_dir, "dilococtl backup makes a backup of that run to restore"));
+  if (IsStoreBackup(fs, state_dir)) {
+    return absl::FailedPreconditionError(
+        state_dir +
+        " is a backup of a run in a store; restore it with --config RUN_FILE, "
+        "or make a local run of it with dilococtl fork");
+  }
+  std::string partial;
+  const auto write = [&](const std::string& dir) -> absl::StatusOr<RunCopy> {
+    partial = dir;
+    TreeCopy copy(fs, state_dir, dir, progress);
+    ASSIGN_OR_RETURN(RunCopy result, CopyFiles(fs, state_dir, options, copy));
+    RETURN_IF_ERROR(CopyPrivateFiles(fs, state_dir, dir));
+    // First, as a run with losses may have to go back to be whole.
+    RETURN_IF_ERROR(finish(dir, result));
+    RETURN_IF_ERROR(Verify(fs, dir));
+    return result;
+  };
   absl::Status last;
   for (int i = 0; i < kAttempts; ++i) {
-    TreeCopy copy(fs, state_dir, partial, progress);
-    absl::StatusOr<RunCopy> result = CopyFiles(fs, state_dir, options, copy);
+    absl::StatusOr<RunCopy> result = WriteNewDirectory(fs, to, write);
+    if (result.ok() || partial.empty()) return result;
     last = result.status();
-    if (last.ok()) last = CopyPrivateFiles(fs, state_dir, partial);
-    // First, as a run with losses may have to go back to be whole.
-    if (last.ok()) last = finish(partial, *result);
-    if (last.ok()) last = Verify(fs, partial);
-    if (last.ok()) last = fs->Rename(partial, out);
-    if (last.ok()) last = fs->SyncDir(DirName(out));
-    if (last.ok()) return result;
-    RemoveTree(fs, partial);
     // Only what retention took meanwhile is worth another attempt.
     if (!absl::IsNotFound(last) && !absl::IsDataLoss(last)) break;
   }

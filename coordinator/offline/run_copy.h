@@ -12,6 +12,9 @@
 
 namespace diloco {
 
+class RunArchive;
+class TreeCopy;
+
 struct RunCopy {
   uint64_t records = 0;  // Of the journal.
   uint64_t version = 0;  // Of the first fragment.
@@ -30,6 +33,23 @@ struct CopyOptions {
 // Where a run lives, other files would be in its way, and a copy of the whole
 // would copy itself: INVALID_ARGUMENT when `out` lies in a state directory.
 absl::Status CheckOutside(FileSystem* fs, const std::string& out);
+
+// Calls `write` with a directory beside `out`, and renames that to `out` if the
+// call succeeds. What an interrupted call left there is removed first.
+// ALREADY_EXISTS unless `out` is vacant.
+absl::StatusOr<RunCopy> WriteNewDirectory(
+    FileSystem* fs, const std::string& out,
+    const std::function<absl::StatusOr<RunCopy>(const std::string& dir)>&
+        write);
+
+// These copy the parts that local runs and runs in a store have in common.
+absl::Status CopyJournal(const RunArchive& archive, TreeCopy& copy);
+// The settings, and the files that the run file names.
+absl::Status CopyInputs(FileSystem* fs, const std::string& state_dir,
+                        TreeCopy& copy);
+// Keys, identities and audit logs, which only their owner may read.
+absl::Status CopyPrivateFiles(FileSystem* fs, const std::string& from,
+                              const std::string& to);
 
 // Copies the journal up to its newest whole record, and every file that it
 // names and that is there, to `out`, which must not exist; appears under that

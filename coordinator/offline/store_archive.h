@@ -1,32 +1,66 @@
-// Reads and checks the objects of a run in a store. `archive` is that of its
-// mirror.
+// Reads the versions of a run from the objects of its store, or of its backup.
+// `archive` is the journal that belongs to the bucket.
 #ifndef COORDINATOR_OFFLINE_STORE_ARCHIVE_H_
 #define COORDINATOR_OFFLINE_STORE_ARCHIVE_H_
 
 #include <cstdint>
-#include <functional>
+#include <map>
+#include <tuple>
+#include <vector>
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
+#include "common/bucket/bucket.h"
 #include "coordinator/offline/replayer.h"
 #include "coordinator/offline/run_archive.h"
-#include "coordinator/offline/verify.h"
-#include "coordinator/remote/store_run.h"
+#include "coordinator/remote/manifest.h"
+#include "coordinator/remote/object_names.h"
 
 namespace diloco {
 
-// NOT_FOUND names the versions that are retained.
-absl::StatusOr<FragmentValues> ValuesInStore(const RunArchive& archive,
-                                             Bucket& bucket, uint32_t fragment,
-                                             uint64_t version);
+// One thread at a time. It refers to `archive` and `bucket`.
+class StoreArchive {
+ public:
+  // Lists the bucket's manifests.
+  static absl::StatusOr<StoreArchive> Read(const RunArchive& archive,
+                                           Bucket& bucket);
 
-// Reads every slice of the version's snapshot, a few at a time.
-absl::Status CheckSnapshotInStore(const RunArchive& archive, Bucket& bucket,
-                                  uint32_t fragment, uint64_t version);
+  // The files that the journal knows and that had a manifest, oldest first
+  // within a fragment. The newest snapshots are listed even without one.
+  std::vector<VersionPart> Parts() const;
+  // Whether it is the model or the outer state of a fragment's newest version.
+  bool IsOfNewestSnapshot(const VersionPart& part) const;
+  // Whether the bucket has no manifest of it now. Retention deletes a manifest
+  // before its slices.
+  bool IsGone(const VersionPart& part) const;
 
-// As VerifyStateDir, for all retained versions and accepted updates.
-absl::StatusOr<bool> VerifyStore(
-    StoreRun& store, const std::function<void(const Finding&)>& report);
+  // DATA_LOSS unless it has the digest that the journal records.
+  absl::StatusOr<SliceManifest> Manifest(const VersionPart& part) const;
+  // Reads every slice, a few at a time, and checks the model's digest.
+  absl::Status Check(const VersionPart& part) const;
+
+  // For both, NOT_FOUND names the versions that are retained.
+  absl::Status CheckSnapshot(uint32_t fragment, uint64_t version) const;
+  absl::StatusOr<FragmentValues> Values(uint32_t fragment,
+                                        uint64_t version) const;
+
+ private:
+  using Key = std::tuple<uint32_t, uint64_t, VersionPart::Kind>;
+
+  StoreArchive(const RunArchive& archive, Bucket& bucket)
+      : archive_(&archive), bucket_(&bucket) {}
+  absl::StatusOr<VersionPart> Find(uint32_t fragment, uint64_t version,
+                                   VersionPart::Kind kind) const;
+  absl::Status CheckModelDigest(const VersionPart& part,
+                                const Digest& found) const;
+
+  const RunArchive* archive_;
+  Bucket* bucket_;
+  std::map<Key, VersionPart> parts_;
+};
+
+// Reads every slice, a few at a time.
+absl::Status CheckSlices(Bucket& bucket, const SliceManifest& manifest);
 
 }  // namespace diloco
 

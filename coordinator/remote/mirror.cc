@@ -270,7 +270,9 @@ absl::Status Mirror::CopyFiles() {
         return absl::DataLossError(
             absl::StrCat(options_.bucket->name(), "/", key, " is ",
                          content.ok() ? "damaged" : "missing", "; it holds ",
-                         Printable(copy.path())));
+                         Printable(copy.path()),
+                         ". Put it back, or write a backup to an empty prefix "
+                         "with dilococtl restore"));
       }
       RETURN_IF_ERROR(WriteCached(fs, options_.dir, copy.path(), *content));
     }

@@ -22,6 +22,8 @@ inline constexpr char kCopyObjects[] = "files/";
 inline constexpr char kManifestObjects[] = "manifests/";
 inline constexpr char kVersionObjects[] = "versions/";
 inline constexpr char kUploadObjects[] = "uploads/";
+// It exists from the start of a restore until its end.
+inline constexpr char kRestoreObject[] = "restoring";
 
 std::string JournalObject(uint64_t number);
 // A pack's key sorts after those of the packs that it replaces.

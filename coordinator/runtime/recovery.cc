@@ -10,6 +10,7 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/security/boot_nonce.h"
+#include "coordinator/remote/inventory.h"
 #include "coordinator/remote/leadership.h"
 #include "coordinator/runtime/status_board.h"
 #include "coordinator/store/fact_codec.h"
@@ -207,6 +208,12 @@ absl::StatusOr<std::optional<SettingsEvent>> Recovery::RecoverSettings(
 }
 
 absl::Status Recovery::CheckNotLost(bool fresh) const {
+  if (Leadership* const store = options_.store) {
+    return store->Patiently([&] {
+      return CheckRunCanContinue(store->bucket(), out_.state, run_.versions,
+                                 options_.layout, options_.threads);
+    });
+  }
   ASSIGN_OR_RETURN(
       const std::optional<std::string> unknown,
       FindUnknownFile(options_.fs, options_.state_dir, known_files_));

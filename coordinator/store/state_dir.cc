@@ -14,7 +14,13 @@ absl::Status CheckIsLocal(FileSystem* fs, const std::string& state_dir,
       state_dir, " is only the cache of a run in a store; ", instead));
 }
 
+bool IsStoreBackup(FileSystem* fs, const std::string& dir) {
+  return fs->Exists(JoinPath(dir, kBackupMark)) &&
+         fs->Exists(JoinPath(dir, kBackupObjects));
+}
+
 absl::Status CheckMayCacheStore(FileSystem* fs, const std::string& state_dir) {
+  if (IsStoreBackup(fs, state_dir)) return CheckMayGoOn(fs, state_dir);
   if (fs->Exists(JoinPath(state_dir, kStoreMark)) ||
       !(fs->Exists(JoinPath(state_dir, SegmentName(1))) ||
         fs->Exists(JoinPath(state_dir, kJournalHead)))) {
@@ -27,6 +33,11 @@ absl::Status CheckMayCacheStore(FileSystem* fs, const std::string& state_dir) {
 }
 
 absl::Status CheckMayGoOn(FileSystem* fs, const std::string& state_dir) {
+  if (IsStoreBackup(fs, state_dir)) {
+    return absl::FailedPreconditionError(absl::StrCat(
+        state_dir,
+        " is a backup: dilococtl restore --config writes it to a store"));
+  }
   if (fs->Exists(JoinPath(state_dir, kBackupMark))) {
     return absl::FailedPreconditionError(absl::StrCat(
         state_dir,

@@ -23,6 +23,9 @@ inline constexpr char kSettingsFile[] = "settings.txt";
 inline constexpr char kRunFileSettings[] = "run_file.txt";
 // Only in backups: a coordinator refuses to start there.
 inline constexpr char kBackupMark[] = "BACKUP";
+// Only in the backup of a run in a store.
+inline constexpr char kBackupObjects[] = "objects";
+inline constexpr char kBackupChecksums[] = "SHA256SUMS";
 // Written when a caller knew of a later coordinator of the same run; says
 // which.
 inline constexpr char kSupersededMark[] = "SUPERSEDED";
@@ -50,6 +53,7 @@ absl::Status CheckMayGoOn(FileSystem* fs, const std::string& state_dir);
 // says what to do.
 absl::Status CheckIsLocal(FileSystem* fs, const std::string& state_dir,
                           const std::string& instead);
+bool IsStoreBackup(FileSystem* fs, const std::string& dir);
 // FAILED_PRECONDITION if the directory holds a local run.
 absl::Status CheckMayCacheStore(FileSystem* fs, const std::string& state_dir);
 inline constexpr char kNameTheStore[] =

@@ -49,7 +49,7 @@ class Tools(store_run.StoreTest):
                 history = run.json("history", where)
                 self.assertEqual([row["version"] for row in history], [1, 2, 3])
             self.assertEqual(run.coordinator.terminate(), 0)
-            for command in (("backup", "--out", run.path("copy")), ("repair", "--truncate-tail")):
+            for command in (("restore", "--out", run.path("copy")), ("repair", "--truncate-tail")):
                 done = run.tool(*command, state)
                 self.assertNotEqual(done.returncode, 0, command)
                 self.assertIn("store", done.stderr)
@@ -89,6 +89,48 @@ class Tools(store_run.StoreTest):
                         self.assertEqual(done.returncode, 1, done.stdout + done.stderr)
                         self.assertFalse(Path(run.path("bad", "model.safetensors")).exists())
             self.server.put(key, good)
+
+    def test_a_restored_run_keeps_its_workers_and_their_keys(self):
+        change = {"security": {"tls": "auto"}, "model": {"hidden": 16, "ffn": 32}}
+        with StoreRun(self.server, front=True, workers=1, change=change) as run:
+            file, backup = run.path("run.yaml"), run.path("backup")
+            second = run.front.hold("PUT .*/uploads/f00/r000002/")
+            run.start_coordinator()
+            run.start_worker(0, {"DILOCO_JOIN_TOKEN": run.ctl("invite", "worker-0").stdout.strip()})
+            run.wait_held(second)
+            [made] = run.json("backup", file, "--out", backup)
+            self.assertEqual(made["version"], 1)
+            third = run.front.hold("PUT .*/uploads/f00/r000003/")
+            second.release()
+            run.wait_held(third)
+            run.coordinator.kill()
+            third.release()
+
+            run.json("verify", backup)
+            run.json("export", "--config", file, "--state", backup, "--out", run.path("saved"))
+            self.assertEqual(Path(backup, "security/ca.key").stat().st_mode & 0o077, 0)
+            self.assert_refused(run.tool("restore", backup, "--out", run.path("x")), 1, "--config")
+            restore = ("restore", backup, "--config", file)
+            self.assert_refused(run.tool(*restore), 1, "empty prefix")
+            run.prefix += "-restored"
+            run.settings["store"]["url"] += "-restored"
+            run.write_run_file()
+            self.assert_refused(run.tool(*restore), 1, "empty state.dir")
+            shutil.rmtree(run.path("state"))
+            self.assertEqual(run.json(*restore)[0]["version"], 1)
+
+            # The bucket alone is enough, and the worker has never stopped.
+            shutil.rmtree(run.path("state"))
+            run.start_coordinator()
+            run.finish()
+            run.json("verify", file)
+            self.assertEqual(run.status()["rounds"][0]["version"], 3)
+            ca_key = Path(backup, "security/ca.key").read_bytes()
+            run.coordinator.terminate()
+            for key in run.keys("files/"):
+                if self.server.get(key) == ca_key:
+                    self.server.delete(key)
+            self.assert_refused(run.tool("verify", file), 1, "files/")
 
     def test_a_fork_moves_a_run_into_the_store_and_out(self):
         with LocalRun(workers=1, rounds=1) as first, StoreRun(self.server, workers=1) as run:

@@ -1,11 +1,16 @@
 // The operator of a simulated run: backups, rollbacks, restores, and the
 // verdict on a run that has diverged.
+#include <algorithm>
+
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
+#include "common/base/status_macros.h"
 #include "common/io/remove_tree.h"
 #include "coordinator/offline/lineage.h"
 #include "coordinator/offline/lineage_id.h"
 #include "coordinator/offline/run_copy.h"
+#include "coordinator/offline/store_backup.h"
+#include "coordinator/offline/store_verify.h"
 #include "tests/sim/simulation.h"
 #include "worker/update/identity.h"
 
@@ -101,8 +106,66 @@ void Simulation::Restore(const Fault& fault) {
   Order(PauseEvent{false, ""}, nullptr);
 }
 
+// A tool also loses to a coordinator and to retention, and refuses a gap.
+bool Simulation::SucceededInStore(const char* operation,
+                                  const absl::Status& status) {
+  const bool loses_objects =
+      std::ranges::count(plan_.faults, FaultKind::kLostJournal, &Fault::kind) >
+      0;
+  const bool expected =
+      (loses_objects && absl::IsDataLoss(status)) || absl::IsAborted(status) ||
+      absl::IsCancelled(status) || absl::IsDeadlineExceeded(status) ||
+      absl::StrContains(status.message(), "the store has no version");
+  return Succeeded(
+      operation, expected ? absl::UnavailableError(status.message()) : status);
+}
+
+// Both run beside the coordinator. The backup verifies itself.
+void Simulation::BackUpStoreRun() {
+  const auto random = [this](size_t n) { return random_.Bytes(n); };
+  store_->RunTool(random, [this](Mirror& mirror, Leadership&) {
+    absl::Status status =
+        BackUpStore(mirror, "backup", IgnoreProgress).status();
+    if (!SucceededInStore("backup", status)) return;
+    ++done_.backups;
+    const auto verdict = VerifyStore(mirror, [&](const Finding& finding) {
+      if (finding.kind == Finding::Kind::kProblem)
+        status.Update(absl::DataLossError(finding.text));
+    });
+    SucceededInStore("verify", verdict.ok() ? status : verdict.status());
+  });
+}
+
+// The tool waits for the leader's silence, and may race its restart.
+void Simulation::RollBackStoreRun(const Fault& fault) {
+  EndCoordinator(fault.power_cut, fault.keep,
+                 fault.lasts + StoreLocation().takeover_after);
+  store_->RestoreJournalObject();  // The tool has no cache to take it from.
+  const uint64_t newest = ThetaVersion(oracle_->state());
+  const uint64_t version =
+      newest - std::min(newest, static_cast<uint64_t>(fault.n - 1) / 2);
+  const auto roll_back = [this, version](Mirror& mirror, Leadership& store) {
+    RETURN_IF_ERROR(store.Acquire({.while_waiting = [](bool active) {
+      return active ? absl::AbortedError("a coordinator leads")
+                    : absl::OkStatus();
+    }}));
+    const MirrorOptions& own = mirror.options();
+    return RollBack(own.fs, own.dir, version, NextLineage(), &store).status();
+  };
+  const auto random = [this](size_t n) { return random_.Bytes(n); };
+  store_->RunTool(random, [=, this](Mirror& mirror, Leadership& store) {
+    if (SucceededInStore("rollback", roll_back(mirror, store)))
+      ++done_.rollbacks;
+  });
+}
+
 void Simulation::Operate(const Fault& fault) {
   if (oracle_->facts() == 0 || oracle_->state().finished) return;
+  // The simulated run has only one store, so a restore becomes a rollback.
+  if (store_ != nullptr && fault.kind != FaultKind::kRevoke) {
+    return fault.kind == FaultKind::kBackup ? BackUpStoreRun()
+                                            : RollBackStoreRun(fault);
+  }
   if (fault.kind == FaultKind::kBackup) return TakeBackup();
   if (fault.kind == FaultKind::kRollback) return RollBackRun(fault);
   if (fault.kind == FaultKind::kRestore) return Restore(fault);

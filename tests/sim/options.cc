@@ -142,8 +142,6 @@ absl::StatusOr<CommandLine> ParseCommandLine(
     }
     ++i;
   }
-  if (line.sim.store && line.sim.operations > 0)
-    return absl::InvalidArgumentError("choose one of --store and --operations");
   if (line.sim.only.has_value() && line.runs > 1) {
     return absl::InvalidArgumentError(
         "--only names faults of one seed's plan: without --runs");

@@ -121,6 +121,9 @@ class Simulation {
   void TakeBackup();
   void RollBackRun(const Fault& fault);
   void Restore(const Fault& fault);
+  void BackUpStoreRun();
+  void RollBackStoreRun(const Fault& fault);
+  bool SucceededInStore(const char* operation, const absl::Status& status);
   // An operation may fail only for a fault of the plan.
   bool Succeeded(const char* operation, const absl::Status& status);
   std::string NextLineage();

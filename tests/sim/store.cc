@@ -34,7 +34,30 @@ SimStore::SimStore(FiberWorld* world, uint64_t seed,
 
 SimStore::~SimStore() {
   for (const auto& access : aggregators_) access->process.alive = false;
+  for (const auto& tool : tools_) tool->Kill();
   world_->End(group_);
+}
+
+void SimStore::RunTool(const RandomSource& random,
+                       std::function<void(Mirror&, Leadership&)> command) {
+  const auto tool = tools_.emplace_back(std::make_shared<Candidate>());
+  tool->access = Connect();
+  world_->Spawn(group_, [this, tool, random, command = std::move(command)] {
+    if (!tool->access->process.alive) return;
+    FaultFileSystem disk;
+    tool->mirror = *Mirror::Open({.bucket = tool->access->bucket.get(),
+                                  .location = {},
+                                  .dir = "mirror",
+                                  .run = "",
+                                  .fs = &disk,
+                                  .clock = world_,
+                                  .threads = world_,
+                                  .random_bytes = random});
+    tool->leadership = std::make_unique<Leadership>(*tool->mirror);
+    command(*tool->mirror, *tool->leadership);
+    std::exchange(tool->leadership, nullptr).reset();
+    tool->mirror.reset();
+  });
 }
 
 std::shared_ptr<SimStore::Access> SimStore::Connect() {

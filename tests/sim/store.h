@@ -47,6 +47,10 @@ class SimStore {
   UrlClient* ForWorkers() { return workers_->bucket.get(); }
   std::shared_ptr<Access> Connect();
 
+  // Runs a command of the operator as a process of its own, on an empty disk.
+  void RunTool(const RandomSource& random,
+               std::function<void(Mirror&, Leadership&)> command);
+
   // For the faults of the store and of aggregators.
   void Strike(const Fault& fault);
   bool WasImpairedSince(Instant since) const {
@@ -79,6 +83,7 @@ class SimStore {
   const FiberWorld::Group group_ = world_->NewGroup();
   const std::shared_ptr<Access> workers_ = Connect();
   std::vector<std::shared_ptr<Access>> aggregators_;
+  std::vector<std::shared_ptr<Candidate>> tools_;
   Instant down_until_, throttled_until_, full_until_;
   // The next write below this prefix loses its reply; empty: none does.
   std::string lose_reply_;

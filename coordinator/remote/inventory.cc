@@ -1,0 +1,231 @@
+#include "coordinator/remote/inventory.h"
+
+#include <algorithm>
+#include <cstdint>
+#include <optional>
+#include <set>
+#include <utility>
+#include <vector>
+
+#include "absl/strings/str_cat.h"
+#include "absl/strings/str_format.h"
+#include "common/base/concurrently.h"
+#include "common/base/status_macros.h"
+#include "common/bucket/slices.h"
+#include "coordinator/remote/object_names.h"
+
+namespace diloco {
+namespace {
+
+bool IsAhead(const State& state, const std::string& key) {
+  if (const auto upload = ParseUploadKey(key)) {
+    return upload->first >= state.fragments.size() ||
+           upload->second > state.fragments[upload->first].last_round;
+  }
+  const std::optional<VersionPart> part = VersionPart::Parse(key);
+  // Version 0 is written before the journal's first record.
+  if (!part.has_value() || part->version == 0) return false;
+  if (part->fragment >= state.fragments.size()) return true;
+  const FragmentState& fragment = state.fragments[part->fragment];
+  return part->round > fragment.last_round ||
+         (fragment.open.has_value() && part->round == fragment.open->round);
+}
+
+// The keys of one fragment, from the inputs of its last outer step on.
+class NewestObjects {
+ public:
+  NewestObjects(const State& state, const VersionStore& versions,
+                const Layout& layout, uint32_t fragment)
+      : state_(state),
+        versions_(versions),
+        fragment_(fragment),
+        slices_(SliceCount(layout.fragments[fragment].elements)),
+        newest_(state.fragments[fragment].version),
+        round_(versions.Version(fragment, newest_).round.value_or(0)) {}
+
+  absl::Status List(Bucket& bucket) {
+    const std::string version =
+        absl::StrFormat("v%06d", std::max<uint64_t>(newest_, 1) - 1);
+    RETURN_IF_ERROR(ListFrom(bucket, kManifestObjects, version));
+    RETURN_IF_ERROR(ListFrom(bucket, kVersionObjects, version));
+    return ListFrom(bucket, kUploadObjects, absl::StrFormat("r%06d", round_));
+  }
+
+  std::optional<std::string> FirstAhead() const {
+    for (const std::string& key : keys_) {
+      if (IsAhead(state_, key)) return key;
+    }
+    return std::nullopt;
+  }
+
+  // Returns the name of an object that the next outer step cannot do without.
+  std::optional<std::string> FirstMissing() const {
+    if (auto slice = MissingOfSnapshot(newest_); slice && !CanRepeatLastStep())
+      return slice;
+    const FragmentState& fragment = state_.fragments[fragment_];
+    if (fragment.folding.has_value()) {
+      if (auto slice = MissingOfRound(*fragment.folding)) return slice;
+    }
+    if (!fragment.open.has_value()) return std::nullopt;
+    for (const auto& [worker, update] : fragment.open->committed) {
+      if (auto slice = MissingOfUpdate(fragment.open->round, worker,
+                                       update.value.digest))
+        return slice;
+    }
+    return std::nullopt;
+  }
+
+ private:
+  absl::Status ListFrom(Bucket& bucket, const char* kind,
+                        const std::string& first) {
+    const std::string prefix = absl::StrFormat("%sf%02d/", kind, fragment_);
+    ASSIGN_OR_RETURN(const Bucket::Page keys,
+                     bucket.List(prefix, prefix + first));
+    keys_.insert(keys.begin(), keys.end());
+    return absl::OkStatus();
+  }
+
+  // Any attempt of a slice counts.
+  std::optional<std::string> MissingSlice(const std::string& directory) const {
+    for (size_t i = 0; i < slices_; ++i) {
+      const std::string key = SliceObject(directory, i, 0);
+      const std::string stem = key.substr(0, key.size() - 1);
+      const auto found = keys_.lower_bound(stem);
+      if (found == keys_.end() || !found->starts_with(stem)) return key;
+    }
+    return std::nullopt;
+  }
+
+  std::optional<std::string> MissingOfSnapshot(uint64_t version) const {
+    VersionPart part = {
+        fragment_, version,
+        versions_.Version(fragment_, version).round.value_or(0)};
+    for (const std::string& key : keys_) {
+      const std::optional<VersionPart> found = VersionPart::Parse(key);
+      if (version == 0 && found.has_value() && found->version == 0)
+        part.round = std::max(part.round, found->round);
+    }
+    if (auto slice = MissingSlice(part.Directory())) return slice;
+    part.kind = VersionPart::kState;
+    return MissingSlice(part.Directory());
+  }
+
+  std::optional<std::string> MissingOfUpdate(uint64_t round,
+                                             const std::string& worker,
+                                             const Digest& digest) const {
+    const std::string name = UploadName(fragment_, round, worker, digest);
+    if (!keys_.contains(name + kManifestSuffix)) return name + kManifestSuffix;
+    // The directory of the slices is named after another digest of the update.
+    const std::string stem = name.substr(0, name.rfind('.') + 1);
+    for (auto key = keys_.lower_bound(stem);
+         key != keys_.end() && key->starts_with(stem); ++key) {
+      if (key->rfind('/') == name.size() &&
+          !MissingSlice(key->substr(0, name.size())))
+        return std::nullopt;
+    }
+    return stem + "*";
+  }
+
+  std::optional<std::string> MissingOfRound(const RoundClosed& closed) const {
+    for (const RoundMember& member : closed.members) {
+      if (auto slice =
+              MissingOfUpdate(closed.round, member.worker, member.digest))
+        return slice;
+    }
+    return std::nullopt;
+  }
+
+  // A leader computes a lost slice of the newest version again.
+  bool CanRepeatLastStep() const {
+    const std::optional<RoundClosed> closed =
+        versions_.Round(fragment_, round_).closed;
+    return newest_ > 0 && closed.has_value() && !MissingOfRound(*closed) &&
+           !MissingOfSnapshot(newest_ - 1);
+  }
+
+  const State& state_;
+  const VersionStore& versions_;
+  const uint32_t fragment_;
+  const size_t slices_;
+  const uint64_t newest_;
+  const uint64_t round_;  // The one that made the newest version.
+  std::set<std::string> keys_;
+};
+
+absl::Status CheckHoldsNoRounds(Bucket& bucket) {
+  ASSIGN_OR_RETURN(const Bucket::Page ahead, ListObjectsAhead(bucket, State()));
+  if (ahead.empty()) return absl::OkStatus();
+  return absl::DataLossError(absl::StrCat(
+      bucket.name(), "/", ahead[0],
+      " is there, but the journal of its run is not; put the journal back, or "
+      "give store.url an empty prefix for a new run or for dilococtl restore"));
+}
+
+}  // namespace
+
+absl::StatusOr<Bucket::Page> ListObjectsAhead(Bucket& bucket,
+                                              const State& state) {
+  Bucket::Page ahead;
+  for (const char* kind : {kManifestObjects, kVersionObjects, kUploadObjects}) {
+    RETURN_IF_ERROR(bucket.ForEachPage(kind, "", [&](const Bucket::Page& page) {
+      for (const std::string& key : page) {
+        if (IsAhead(state, key)) ahead.push_back(key);
+      }
+      return absl::OkStatus();
+    }));
+  }
+  return ahead;
+}
+
+std::string DescribeObjectAhead(const Bucket& bucket, const std::string& key) {
+  return absl::StrCat(
+      "the journal has lost its end, as in a copy of a live bucket: it does "
+      "not know of ",
+      bucket.name(), "/", key);
+}
+
+absl::Status CheckRestoreFinished(Bucket& bucket) {
+  const absl::Status mark = bucket.Read(kRestoreObject).status();
+  if (absl::IsNotFound(mark)) return absl::OkStatus();
+  RETURN_IF_ERROR(mark);
+  return absl::FailedPreconditionError(
+      bucket.name() +
+      " holds an unfinished restore; wait for it, or run the same dilococtl "
+      "restore again");
+}
+
+absl::Status CheckRunCanContinue(Bucket& bucket, const State& state,
+                                 const VersionStore& versions,
+                                 const Layout& layout, Threads* threads) {
+  RETURN_IF_ERROR(CheckRestoreFinished(bucket));
+  if (state.fragments.empty()) return CheckHoldsNoRounds(bucket);
+  const size_t count = state.fragments.size();
+  std::vector<std::optional<std::string>> ahead(count), missing(count);
+  RETURN_IF_ERROR(
+      Concurrently(threads, count, kParallelObjects, [&](size_t fragment) {
+        NewestObjects objects(state, versions, layout,
+                              static_cast<uint32_t>(fragment));
+        RETURN_IF_ERROR(objects.List(bucket));
+        ahead[fragment] = objects.FirstAhead();
+        missing[fragment] = objects.FirstMissing();
+        return absl::OkStatus();
+      }));
+  for (const std::optional<std::string>& key : missing) {
+    if (!key.has_value()) continue;
+    return absl::DataLossError(absl::StrCat(
+        bucket.name(), "/", *key,
+        " is missing, and the run cannot continue without it; put it back, or "
+        "run dilococtl rollback to the version that dilococtl verify names"));
+  }
+  for (const std::optional<std::string>& key : ahead) {
+    if (!key.has_value()) continue;
+    return absl::DataLossError(absl::StrCat(
+        DescribeObjectAhead(bucket, *key),
+        ". Copy the whole run again into an empty prefix, or give up the later "
+        "rounds with dilococtl rollback RUN_FILE --to ",
+        ThetaVersion(state)));
+  }
+  return absl::OkStatus();
+}
+
+}  // namespace diloco

@@ -19,6 +19,7 @@
 #include "coordinator/config/run_inputs.h"
 #include "coordinator/monitor/webhook.h"
 #include "coordinator/run_options.h"
+#include "coordinator/standby_check.h"
 #include "coordinator/store/state_dir.h"
 #include "coordinator/store_session.h"
 
@@ -174,6 +175,9 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
                      StartWithSavedInputs(config, std::move(options)));
   }
   if (store != nullptr) {
+    RETURN_IF_ERROR(WriteFileAtomic(FileSystem::Posix(),
+                                    JoinPath(config.state.dir, kKeepCopy),
+                                    DescribeKeep(config)));
     RETURN_IF_ERROR(store->SaveFiles());
     if (access != nullptr)
       access->CopyChangesWith(

@@ -2,13 +2,16 @@
 
 #include <vector>
 
+#include "absl/strings/str_cat.h"
 #include "common/base/listen_address.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/base/utf8.h"
 #include "common/config/expand.h"
 #include "common/io/file_system.h"
 #include "coordinator/access/authority.h"
 #include "coordinator/check_start.h"
+#include "coordinator/remote/store_run.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
@@ -45,6 +48,26 @@ absl::Status CheckMachine(const RunConfig& config) {
 
 }  // namespace
 
+std::string DescribeKeep(const RunConfig& config) {
+  return absl::StrCat("keep.last ", config.keep.last, " and keep.every ",
+                      config.keep.every);
+}
+
+// These keys may change at any restart, so a difference is only a warning.
+void StandbyCheck::CompareKeep() {
+  const std::string own = DescribeKeep(config_);
+  const std::string leaders =
+      ReadFile(FileSystem::Posix(), JoinPath(mirror_.options().dir, kKeepCopy))
+          .value_or(own);
+  if (leaders == own ||
+      std::exchange(warned_of_keep_, leaders + own) == leaders + own)
+    return;
+  DILOCO_LOG(WARNING) << "the leader has " << Printable(leaders)
+                      << ", but this run file has " << own
+                      << "; a takeover would delete the versions that it does "
+                         "not keep";
+}
+
 absl::Status StandbyCheck::CheckRunFile() {
   FileSystem* const fs = FileSystem::Posix();
   ASSIGN_OR_RETURN(LoadedRun loaded, LoadRunConfig(fs, config_path_));
@@ -71,6 +94,7 @@ absl::Status StandbyCheck::Repeat() {
     if (!run_file_.ok()) mirror_.Reopen();
     retry_at_ = now + kRetryRunFile;
   }
+  CompareKeep();
   const absl::Status verdict =
       run_file_.ok() ? CheckMachine(config_)
                      : WithContext(run_file_, "give it the leader's run file");

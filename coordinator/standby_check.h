@@ -13,6 +13,9 @@
 
 namespace diloco {
 
+// Returns the text of kKeepCopy for this run file.
+std::string DescribeKeep(const RunConfig& config);
+
 class StandbyCheck {
  public:
   // With `accept`, edits of the run file are no obstacle.
@@ -31,6 +34,7 @@ class StandbyCheck {
  private:
   // Returns ABORTED if the file differs only in keys that may change.
   absl::Status CheckRunFile();
+  void CompareKeep();
 
   Mirror& mirror_;
   RunConfig config_;
@@ -38,6 +42,7 @@ class StandbyCheck {
   const bool accept_;
   // This has the text of both run files at the last check.
   std::optional<std::string> checked_;
+  std::string warned_of_keep_;
   Instant retry_at_;
   absl::Status run_file_, verdict_;
 };

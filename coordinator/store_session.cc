@@ -12,7 +12,10 @@
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/metrics/process_metrics.h"
+#include "coordinator/remote/inventory.h"
+#include "coordinator/remote/store_log.h"
 #include "coordinator/standby_check.h"
+#include "coordinator/store/journal_summary.h"
 
 namespace diloco {
 namespace {
@@ -29,6 +32,16 @@ absl::Status AsTemporary(const absl::Status& status) {
   return absl::IsUnavailable(status)
              ? absl::DeadlineExceededError(status.message())
              : status;
+}
+
+absl::Status CheckBeforeClaim(Mirror& mirror) {
+  const MirrorOptions& options = mirror.options();
+  RETURN_IF_ERROR(CheckRestoreFinished(*options.bucket));
+  JournalSummary run;
+  if (mirror.log().end().records() > 0) {
+    ASSIGN_OR_RETURN(run, SummariseWholeJournal(options.fs, options.dir));
+  }
+  return CheckNothingAhead(*options.bucket, run.state, options.threads);
 }
 
 // The run continues by itself once a full bucket has been pruned.
@@ -96,8 +109,9 @@ absl::Status WaitToLead(StoreRun& store, const RunConfig& config,
   };
   // Without --standby, the start itself reports what is wrong.
   const auto could_serve = [&] { return !flags.standby || check.passed(); };
+  const auto check_run = [&store] { return CheckBeforeClaim(*store.mirror); };
   RETURN_IF_ERROR(AsTemporary(leadership.Acquire(
-      {!flags.standby, while_waiting, ExitAsDeposed, could_serve})));
+      {!flags.standby, while_waiting, ExitAsDeposed, could_serve, check_run})));
   DILOCO_LOG(INFO) << "leading store=" << store.bucket->name();
   return absl::OkStatus();
 }

@@ -35,9 +35,13 @@ absl::Status RunPrune(const Invocation& invocation) {
   for (const Fact& fact : journal.facts) versions.Learn(fact);
   uint64_t deleted = 0;
   for (uint32_t f = 0; f < journal.state.fragments.size(); ++f) {
+    const FragmentState& fragment = journal.state.fragments[f];
+    uint64_t settled = fragment.last_round;
+    if (fragment.open.has_value()) settled = fragment.open->round - 1;
+    if (fragment.folding.has_value()) settled = fragment.folding->round - 1;
     ASSIGN_OR_RETURN(
         const uint64_t objects,
-        PruneFragment(*source->store()->bucket, versions, f, every));
+        PruneFragment(*source->store()->bucket, versions, f, every, settled));
     deleted += objects;
   }
   if (invocation.json) {

@@ -42,7 +42,9 @@ std::string RemedyInStore(const StoreVerdict& verdict, const std::string& run) {
            "to an empty prefix with dilococtl restore";
   }
   return absl::StrCat(
-      "put back what is missing or damaged, or stop the coordinators and run "
+      "a coordinator computes lost slices of the newest version again, so try "
+      "one first. If it cannot continue, put back what is missing or damaged, "
+      "or stop the coordinators and run "
       "dilococtl rollback ",
       run, " --to ", *verdict.intact_version);
 }

@@ -8,6 +8,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_split.h"
 #include "common/base/concurrently.h"
+#include "common/base/logging.h"
 #include "common/base/mutex.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
@@ -97,13 +98,19 @@ absl::Status DownloadVersions(Mirror& mirror, const RunArchive& archive,
   for (const VersionPart& part : parts) {
     const absl::Status status = download(part);
     if (status.ok()) continue;
-    if (!absl::IsNotFound(status) || !stored.IsGone(part)) return status;
+    if (!absl::IsNotFound(status) && !absl::IsDataLoss(status)) return status;
+    const bool deleted = absl::IsNotFound(status) && stored.IsGone(part);
     if (stored.IsOfNewestSnapshot(part)) {
+      if (!deleted) return status;
       ASSIGN_OR_RETURN(const bool live, HasAdvanced(mirror, archive));
       if (!live) return status;
       return absl::AbortedError(
           "the run deletes its versions faster than they can be copied; pause "
           "it for the backup, or raise keep.last");
+    }
+    if (!deleted) {
+      DILOCO_LOG(WARNING) << "the backup leaves out a file of version "
+                          << part.version << ": " << status.message();
     }
     RemoveTree(fs, objects.ReadUrl(part.Directory()));
   }

@@ -51,13 +51,6 @@ class NewestObjects {
     return ListFrom(bucket, kUploadObjects, absl::StrFormat("r%06d", round_));
   }
 
-  std::optional<std::string> FirstAhead() const {
-    for (const std::string& key : keys_) {
-      if (IsAhead(state_, key)) return key;
-    }
-    return std::nullopt;
-  }
-
   // Returns the name of an object that the next outer step cannot do without.
   std::optional<std::string> FirstMissing() const {
     if (auto slice = MissingOfSnapshot(newest_); slice && !CanRepeatLastStep())
@@ -194,19 +187,46 @@ absl::Status CheckRestoreFinished(Bucket& bucket) {
       "restore again");
 }
 
+absl::Status CheckNothingAhead(Bucket& bucket, const State& state,
+                               Threads* threads) {
+  if (state.fragments.empty()) return CheckHoldsNoRounds(bucket);
+  const auto check = [&](size_t f) -> absl::Status {
+    const FragmentState& fragment = state.fragments[f];
+    const std::string version = absl::StrFormat("v%06d", fragment.version);
+    const std::pair<const char*, std::string> starts[] = {
+        {kManifestObjects, version},
+        {kVersionObjects, version},
+        {kUploadObjects, absl::StrFormat("r%06d", fragment.last_round)}};
+    for (const auto& [kind, first] : starts) {
+      const std::string prefix = absl::StrFormat("%sf%02d/", kind, f);
+      ASSIGN_OR_RETURN(const Bucket::Page keys,
+                       bucket.List(prefix, prefix + first));
+      for (const std::string& key : keys) {
+        if (!IsAhead(state, key)) continue;
+        return absl::DataLossError(absl::StrCat(
+            DescribeObjectAhead(bucket, key),
+            ". Start a coordinator on the last leader's state.dir, copy the "
+            "whole run again into an empty prefix, or give up the later "
+            "rounds with dilococtl rollback RUN_FILE --to ",
+            ThetaVersion(state)));
+      }
+    }
+    return absl::OkStatus();
+  };
+  return Concurrently(threads, state.fragments.size(), kParallelObjects, check);
+}
+
 absl::Status CheckRunCanContinue(Bucket& bucket, const State& state,
                                  const VersionStore& versions,
                                  const Layout& layout, Threads* threads) {
   RETURN_IF_ERROR(CheckRestoreFinished(bucket));
-  if (state.fragments.empty()) return CheckHoldsNoRounds(bucket);
   const size_t count = state.fragments.size();
-  std::vector<std::optional<std::string>> ahead(count), missing(count);
+  std::vector<std::optional<std::string>> missing(count);
   RETURN_IF_ERROR(
       Concurrently(threads, count, kParallelObjects, [&](size_t fragment) {
         NewestObjects objects(state, versions, layout,
                               static_cast<uint32_t>(fragment));
         RETURN_IF_ERROR(objects.List(bucket));
-        ahead[fragment] = objects.FirstAhead();
         missing[fragment] = objects.FirstMissing();
         return absl::OkStatus();
       }));
@@ -217,15 +237,7 @@ absl::Status CheckRunCanContinue(Bucket& bucket, const State& state,
         " is missing, and the run cannot continue without it; put it back, or "
         "run dilococtl rollback to the version that dilococtl verify names"));
   }
-  for (const std::optional<std::string>& key : ahead) {
-    if (!key.has_value()) continue;
-    return absl::DataLossError(absl::StrCat(
-        DescribeObjectAhead(bucket, *key),
-        ". Copy the whole run again into an empty prefix, or give up the later "
-        "rounds with dilococtl rollback RUN_FILE --to ",
-        ThetaVersion(state)));
-  }
-  return absl::OkStatus();
+  return CheckNothingAhead(bucket, state, threads);
 }
 
 }  // namespace diloco

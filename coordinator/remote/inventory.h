@@ -28,9 +28,15 @@ std::string DescribeObjectAhead(const Bucket& bucket, const std::string& key);
 // FAILED_PRECONDITION while the bucket holds only part of a restored run.
 absl::Status CheckRestoreFinished(Bucket& bucket);
 
-// The check at a leader's start. DATA_LOSS, with a remedy, if an object is
-// ahead of the journal or the next outer step lacks one. It lists only the
-// newest versions and rounds. `state` is empty before the run is created.
+// Returns DATA_LOSS, with a remedy, if one of the newest objects is ahead of
+// the journal. A claim would take the place of the journal's lost end, which a
+// cache may still have, so this comes first.
+absl::Status CheckNothingAhead(Bucket& bucket, const State& state,
+                               Threads* threads);
+
+// The check after a claim. It also returns DATA_LOSS if the next outer step
+// lacks an object. It lists only the newest versions and rounds. `state` is
+// empty before the run is created.
 absl::Status CheckRunCanContinue(Bucket& bucket, const State& state,
                                  const VersionStore& versions,
                                  const Layout& layout, Threads* threads);

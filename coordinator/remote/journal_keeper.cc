@@ -134,6 +134,8 @@ void JournalKeeper::Loop() {
     const bool thoroughly = Now() >= due;
     const absl::Status status = Tend(thoroughly);
     if (stopping_) return;
+    if (absl::IsAborted(status))
+      return leadership_.Depose(status).IgnoreError();
     if (thoroughly) due = Now() + rest;
     // The heartbeat reports an outage.
     if (absl::IsDataLoss(status) || (status.ok() && thoroughly)) {

@@ -178,8 +178,12 @@ absl::StatusOr<bool> JournalObjects::PutBack(
     RETURN_IF_ERROR(before.status());
     ASSIGN_OR_RETURN(const v1::JournalGroup group,
                      DecodeGroup(objects->front(), lost.key));
-    if (group.previous() != Sha256((*before)[number - range.first]).ToBytes())
-      return false;
+    if (group.previous() != Sha256((*before)[number - range.first]).ToBytes()) {
+      return absl::AbortedError(
+          absl::StrCat(bucket_.name(),
+                       " lost the end of its journal, and another "
+                       "coordinator continued without it"));
+    }
   }
   const absl::Status created = bucket_.Create(lost.key, bytes);
   if (absl::IsAlreadyExists(created)) return true;

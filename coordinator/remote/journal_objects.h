@@ -76,7 +76,8 @@ class JournalObjects {
   // Copies a single object or a pack into the cache, unless it is there.
   absl::Status Fetch(const ObjectRange& range) const;
   // Writes again what the cache has and the store has lost, and drops from the
-  // cache what a pack has replaced. Returns the survey after that.
+  // cache what a pack has replaced. Returns the survey after that, or
+  // ABORTED if the store has gone on without what it lost.
   absl::StatusOr<JournalSurvey> Repair() const;
 
  private:

@@ -90,6 +90,11 @@ absl::StatusOr<NewPack> WritePack(const JournalObjects& objects,
   const std::string bytes = Seal(pack);
   Bucket& bucket = objects.bucket();
   RETURN_IF_ERROR(bucket.CreateOrCompare(key, bytes));
+  ASSIGN_OR_RETURN(const std::string stored, bucket.Read(key));
+  if (stored != bytes) {
+    RETURN_IF_ERROR(bucket.Remove({key}));
+    return absl::InternalError(key + " was damaged on its way to the store");
+  }
   objects.Cache(key, bytes);
 
   RETURN_IF_ERROR(bucket.ForEachPage(kJournalObjects,

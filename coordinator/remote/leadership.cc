@@ -193,27 +193,30 @@ bool Leadership::MayClaim(const Candidacy& candidacy, const Pulse& leader) {
 }
 
 absl::Status Leadership::Patiently(absl::FunctionRef<absl::Status()> attempt) {
-  absl::Status status;
-  while (MayPass(status = Noted(attempt()))) {
+  while (true) {
+    absl::Status status = attempt();
+    if (status.ok() || IsStoreOutage(status)) NoteTrouble(status);
+    if (!IsStoreOutage(status)) return status;
     if (!stop_.Pause(kLongestLook) || ShutdownRequested())
       return absl::CancelledError("asked to stop");
   }
-  return status;
 }
 
 // If the claim was written although this fails, the next look finds it, and the
 // process then claims again at once.
-absl::Status Leadership::Claim() {
+absl::Status Leadership::Claim(const Candidacy& candidacy) {
   const uint64_t judged = mirror_.log().size();
   mirror_.Reopen();
   RETURN_IF_ERROR(mirror_.CatchUp());
   StoreLog& log = mirror_.log();
+  log.DropQueued();
   if (log.size() != judged) return TakenOver(bucket());
+  if (absl::Status checked = candidacy.check_run(); !checked.ok())
+    return log.IsOvertaken().value_or(false) ? TakenOver(bucket()) : checked;
   v1::JournalGroup claim;
   if (judged == 0) claim.set_run(mirror_.options().run);
   claim.set_takeover_ms(
       absl::ToInt64Milliseconds(mirror_.options().location.takeover_after));
-  log.DropQueued();
   Queue(std::move(claim));
   RETURN_IF_ERROR(log.Flush());
   claim_ = log.size();
@@ -228,7 +231,11 @@ absl::Status Leadership::Acquire(const Candidacy& candidacy) {
     follows_ = active.ok();
     absl::Status status = active.status();
     status.Update(std::exchange(announcement_, absl::OkStatus()));
-    if (status.ok() && MayClaim(candidacy, leader)) status = Claim();
+    if (status.ok() && MayClaim(candidacy, leader)) {
+      status = Claim(candidacy);
+      // A standby waits for the leader to come back and repair it.
+      if (absl::IsDataLoss(status) && candidacy.may_create) return status;
+    }
     if (absl::IsCancelled(status)) return status;
     if (!status.ok()) {
       // The leader could not write during an outage either.

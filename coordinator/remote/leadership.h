@@ -36,6 +36,9 @@ class Leadership {
     std::function<void(const absl::Status&)> on_deposed = nullptr;
     // The process claims nothing while this returns false.
     std::function<bool()> could_serve = [] { return true; };
+    // This is called just before a claim, which cannot be undone. An error
+    // prevents the claim, and DATA_LOSS also ends the wait with `may_create`.
+    std::function<absl::Status()> check_run = absl::OkStatus;
   };
 
   explicit Leadership(Mirror& mirror)
@@ -65,6 +68,9 @@ class Leadership {
   // Returns whether this leader has been unable to find out whether it still
   // leads for so long that another one may have taken over.
   bool IsCutOff() const;
+
+  // Ends the leadership because another process has it, and returns `why`.
+  absl::Status Depose(absl::Status why);
 
   Mirror& mirror() const { return mirror_; }
   Bucket& bucket() const { return *mirror_.options().bucket; }
@@ -101,7 +107,7 @@ class Leadership {
   // Returns whether the leader has just been seen at work.
   absl::StatusOr<bool> Follow(Pulse& leader);
   bool MayClaim(const Candidacy& candidacy, const Pulse& leader);
-  absl::Status Claim();
+  absl::Status Claim(const Candidacy& candidacy);
   // Records a failure, or the end of one with OK.
   void NoteTrouble(const absl::Status& status);
   void NoteCommit(bool pending);
@@ -109,7 +115,6 @@ class Leadership {
   bool CanWork() const;
   void Queue(v1::JournalGroup group);
   absl::Status Flush();
-  absl::Status Depose(absl::Status why);
   void KeepBeating();
   void WatchStandby(Pulse& standby);
   Instant Now() const { return mirror_.options().clock->Now(); }

@@ -85,22 +85,6 @@ absl::StatusOr<SliceManifest> LoadManifest(FileSystem* fs,
   return SliceManifest::Decode(bytes, path);
 }
 
-absl::StatusOr<SliceManifest> LoadManifest(FileSystem* fs,
-                                           const VersionStore& versions,
-                                           const FileRef& file) {
-  const std::optional<VersionStore::Found> found = versions.Find(file.digest);
-  if (!found.has_value()) {
-    return absl::NotFoundError("the store has no manifest of the file " +
-                               file.digest.Short());
-  }
-  ASSIGN_OR_RETURN(SliceManifest manifest, LoadManifest(fs, found->path));
-  if (manifest.Ref().digest == file.digest) return manifest;
-  return absl::DataLossError(
-      absl::StrCat("the manifest of ", manifest.directory, " has digest ",
-                   manifest.Ref().digest.Short(), ", but the journal records ",
-                   file.digest.Short()));
-}
-
 absl::StatusOr<SliceManifest> ReadUpdateManifest(Bucket& bucket,
                                                  const std::string& name) {
   const std::string key = name + kManifestSuffix;

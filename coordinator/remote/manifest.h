@@ -53,11 +53,7 @@ struct SliceManifest {
                                               absl::string_view name);
 };
 
-// Reads the manifest that a tool's mirror holds in place of a version's file.
-// NOT_FOUND if the file is no longer retained.
-absl::StatusOr<SliceManifest> LoadManifest(FileSystem* fs,
-                                           const VersionStore& versions,
-                                           const FileRef& file);
+// Reads the manifest that a cache holds in place of a version's file.
 absl::StatusOr<SliceManifest> LoadManifest(FileSystem* fs,
                                            const std::string& path);
 // Reads the manifest of the update with that UploadName.

@@ -92,7 +92,8 @@ void Mender::Discard(const std::string& key) {
 void Mender::RemoveUnpublished(const std::string& key) {
   const std::optional<VersionPart> part = VersionPart::Parse(key);
   if (!part.has_value() ||
-      options_.versions.HasAnyFile(part->fragment, part->version))
+      options_.versions.HasAnyFile(part->fragment, part->version) ||
+      !options_.still_leads())
     return;
   // If this fails, so does the task, which then asks again.
   if (!options_.bucket.Remove({key}).ok()) return;

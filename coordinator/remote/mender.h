@@ -41,6 +41,8 @@ class Mender {
     Threads* threads;
     // Returns the inputs of the step that made the part's version.
     std::function<absl::StatusOr<SlicedRound>(const VersionPart&)> inputs;
+    // Returns whether this process has just been found to lead.
+    std::function<bool()> still_leads;
   };
   struct Suspicion;
 

@@ -105,6 +105,15 @@ absl::Status Mirror::SaveProgress() {
   return SaveMark();
 }
 
+absl::StatusOr<JournalSurvey> Mirror::Survey() const {
+  if (!options_.of_coordinator) return objects_->Survey();
+  absl::StatusOr<JournalSurvey> survey = objects_->Repair();
+  if (!absl::IsAborted(survey.status())) return survey;
+  return absl::DataLossError(
+      absl::StrCat(survey.status().message(), ". ", options_.dir,
+                   " has the lost records; use an empty state.dir"));
+}
+
 absl::StatusOr<bool> Mirror::Identify() {
   if (identified_) return true;
   Bucket& bucket = *options_.bucket;
@@ -113,7 +122,7 @@ absl::StatusOr<bool> Mirror::Identify() {
     ASSIGN_OR_RETURN(JournalSurvey survey, objects_->Survey());
     // An empty prefix is left alone, because its user may have emptied it.
     if (options_.of_coordinator && survey.Gap().has_value()) {
-      ASSIGN_OR_RETURN(survey, objects_->Repair());
+      ASSIGN_OR_RETURN(survey, Survey());
     }
     RETURN_IF_ERROR(objects_->CheckNoGap(survey));
     const ObjectRange* const pack = survey.PackOf(1);
@@ -254,7 +263,7 @@ absl::Status Mirror::CopyFiles() {
     const auto known = files_.find(copy.path());
     const std::string path = JoinPath(options_.dir, copy.path());
     if (known != files_.end() && known->second == copy.sha256() &&
-        (copy.sha256().empty() || fs->Exists(path)))
+        (copy.sha256().empty() || !options_.of_coordinator || fs->Exists(path)))
       continue;
     const absl::StatusOr<std::string> local = ReadFile(fs, path);
     const std::string found = local.ok() ? Sha256(*local).ToBytes() : "";
@@ -284,9 +293,7 @@ absl::Status Mirror::CopyFiles() {
 absl::Status Mirror::CatchUp() {
   ASSIGN_OR_RETURN(const bool exists, Identify());
   if (!exists) return absl::OkStatus();
-  ASSIGN_OR_RETURN(const JournalSurvey survey, options_.of_coordinator
-                                                   ? objects_->Repair()
-                                                   : objects_->Survey());
+  ASSIGN_OR_RETURN(const JournalSurvey survey, Survey());
   RETURN_IF_ERROR(objects_->CheckNoGap(survey));
   if (survey.Last() < log_->size()) {
     return absl::DataLossError(absl::StrCat(

@@ -26,6 +26,7 @@
 namespace diloco {
 
 class JournalObjects;
+struct JournalSurvey;
 class StoreLog;
 namespace v1 {
 class JournalGroup;
@@ -91,6 +92,8 @@ class Mirror {
  private:
   explicit Mirror(MirrorOptions options);
 
+  // A coordinator also puts back what the store has lost.
+  absl::StatusOr<JournalSurvey> Survey() const;
   // Returns false while the store has no journal.
   absl::StatusOr<bool> Identify();
   absl::Status OpenJournal();

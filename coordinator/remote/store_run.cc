@@ -82,8 +82,8 @@ absl::Status StoreRun::LeadIfIdle() {
 
 absl::Status StoreRun::SaveFiles() {
   return leadership->Patiently([this] {
-    return leadership->SaveFiles({kSettingsFile, kRunFileSettings, "inputs",
-                                  kRegistryCopy, "security/ca.crt",
+    return leadership->SaveFiles({kSettingsFile, kRunFileSettings, kKeepCopy,
+                                  "inputs", kRegistryCopy, "security/ca.crt",
                                   "security/ca.key", "security/fencing.key"});
   });
 }

@@ -34,6 +34,8 @@ struct StoreRun {
   std::unique_ptr<Leadership> leadership;
 };
 
+// The leader's `keep` settings, with which a standby compares its own.
+inline constexpr char kKeepCopy[] = "keep.txt";
 // The one of those files that changes while a coordinator runs.
 inline constexpr char kRegistryCopy[] = "security/registry.json";
 

@@ -39,7 +39,8 @@ bool IsSpentUpload(const std::string& key, uint64_t newest_round) {
 
 absl::Status LeftoverSearch::DeleteLeftovers(const Bucket::Page& page) {
   const uint64_t newest_round = NewestRound(versions_, fragment_);
-  if (newest_round == 0) return absl::OkStatus();
+  const uint64_t settled = std::max(newest_round, settled_round_);
+  if (settled == 0) return absl::OkStatus();
   for (const std::string& key : page) {
     const std::optional<VersionPart> part = VersionPart::Parse(key);
     if (part.has_value() && part->version == 0 &&
@@ -51,7 +52,7 @@ absl::Status LeftoverSearch::DeleteLeftovers(const Bucket::Page& page) {
     if (!part.has_value()) return IsSpentUpload(key, newest_round);
     const bool retained = RetainedFile(versions_, *part).has_value();
     if (part->version == 0) return part->round < creation_ || !retained;
-    return part->round <= newest_round && !retained;
+    return part->round <= settled && !retained;
   };
   Bucket::Page leftovers;
   std::ranges::copy_if(page, std::back_inserter(leftovers), is_leftover);
@@ -81,7 +82,8 @@ absl::Status LeftoverSearch::Continue() {
 }
 
 absl::StatusOr<uint64_t> PruneFragment(Bucket& bucket, VersionStore& versions,
-                                       uint32_t fragment, uint64_t every) {
+                                       uint32_t fragment, uint64_t every,
+                                       uint64_t settled_round) {
   // The snapshot before the newest is what rebuilds the newest.
   const RetentionRule rule = {.snapshots = 2, .every = every, .changes = 1};
   DroppedFiles dropped;
@@ -90,7 +92,7 @@ absl::StatusOr<uint64_t> PruneFragment(Bucket& bucket, VersionStore& versions,
   uint64_t deleted = 0;
   // A leader may write a manifest again while its slices are still there.
   for (int pass = 0; pass < 2; ++pass) {
-    LeftoverSearch search(bucket, versions, fragment);
+    LeftoverSearch search(bucket, versions, fragment, settled_round);
     while (!search.done()) RETURN_IF_ERROR(search.Continue());
     deleted += search.deleted();
   }

@@ -32,9 +32,14 @@ namespace diloco {
 // later rounds, so an index that is out of date does no harm.
 class LeftoverSearch {
  public:
+  // The rounds up to `settled_round` are over as well. After a rollback, they
+  // include those that it undid.
   LeftoverSearch(Bucket& bucket, const VersionStore& versions,
-                 uint32_t fragment)
-      : bucket_(bucket), versions_(versions), fragment_(fragment) {}
+                 uint32_t fragment, uint64_t settled_round = 0)
+      : bucket_(bucket),
+        versions_(versions),
+        fragment_(fragment),
+        settled_round_(settled_round) {}
 
   // Handles the next page of keys. It may be repeated after an error.
   absl::Status Continue();
@@ -53,6 +58,7 @@ class LeftoverSearch {
   Bucket& bucket_;
   const VersionStore& versions_;
   const uint32_t fragment_;
+  const uint64_t settled_round_;
   size_t prefix_ = 0;
   std::string after_;
   uint64_t creation_ =
@@ -64,7 +70,8 @@ class LeftoverSearch {
 // without, except for the snapshots at multiples of `every`. It writes nothing,
 // and is safe beside a leader. Returns the number of deleted objects.
 absl::StatusOr<uint64_t> PruneFragment(Bucket& bucket, VersionStore& versions,
-                                       uint32_t fragment, uint64_t every);
+                                       uint32_t fragment, uint64_t every,
+                                       uint64_t settled_round = 0);
 
 // Thread-safe.
 class Sweeper {

@@ -77,8 +77,7 @@ class Recovery {
 absl::StatusOr<Recovered> Recovery::Run() {
   RETURN_IF_ERROR(ReplayJournal());
   const bool fresh = out_.journal->last_sequence() == 0;
-  // The files in the cache of a store prove nothing.
-  if (options_.store == nullptr) RETURN_IF_ERROR(CheckNotLost(fresh));
+  RETURN_IF_ERROR(CheckNotLost(fresh));
   RETURN_IF_ERROR(fresh ? CreateRun() : ResumeRun());
   // In a store that is left to the aggregators, which need the coordinator.
   if (options_.store == nullptr)

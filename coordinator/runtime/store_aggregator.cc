@@ -14,6 +14,7 @@
 #include "coordinator/aggregate/outer_rules.h"
 #include "coordinator/remote/retention.h"
 #include "coordinator/remote/sliced_snapshot.h"
+#include "coordinator/remote/store_log.h"
 
 namespace diloco {
 namespace {
@@ -26,19 +27,6 @@ std::vector<int64_t> ElementsByFragment(const Layout& layout) {
   for (const FragmentSpec& fragment : layout.fragments)
     elements.push_back(fragment.elements);
   return elements;
-}
-
-// A new run would delete them as leftovers.
-absl::Status CheckHoldsNoVersions(Bucket& bucket) {
-  ASSIGN_OR_RETURN(const Bucket::Page keys, bucket.List(kManifestObjects));
-  for (const std::string& key : keys) {
-    if (VersionPart::Parse(key).value_or(VersionPart()).version == 0) continue;
-    return absl::DataLossError(absl::StrCat(
-        bucket.name(), "/", key,
-        " is there, but the journal is missing or empty; restore the "
-        "journal, or give store.url another prefix to start a new run"));
-  }
-  return absl::OkStatus();
 }
 
 }  // namespace
@@ -58,13 +46,14 @@ StoreAggregator::StoreAggregator(const CoordinatorOptions& options,
       mender_(
           {store_.bucket(), versions, manifests_, work_, options.clock,
            options.threads,
-           [this](const VersionPart& part) { return GatherPublished(part); }}),
+           [this](const VersionPart& part) { return GatherPublished(part); },
+           [this] {
+             return !store_.mirror().log().IsOvertaken().value_or(true);
+           }}),
       locator_(store_.bucket(), versions, manifests_, mender_, holds_) {}
 
 absl::StatusOr<RunCreated> StoreAggregator::CreateRun(
     const Initialiser& initial) {
-  RETURN_IF_ERROR(store_.Patiently(
-      [this] { return CheckHoldsNoVersions(store_.bucket()); }));
   RunCreated created;
   for (uint32_t f = 0; f < options_.layout.fragments.size(); ++f) {
     const FragmentSpec& spec = options_.layout.fragments[f];

@@ -54,6 +54,7 @@ class StoreAggregator final : public Aggregator {
   // What an operator should know; empty if all is well.
   std::string trouble() const;
   SliceWork& work() { return work_; }
+  ManifestCache& manifests() { return manifests_; }
   DownloadHolds& holds() { return holds_; }
   FileLocator& locator() { return locator_; }
 

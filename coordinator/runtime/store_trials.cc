@@ -3,21 +3,17 @@
 #include "common/base/status_macros.h"
 #include "coordinator/remote/leadership.h"
 #include "coordinator/remote/manifest.h"
+#include "coordinator/remote/retention.h"
+#include "coordinator/runtime/store_aggregator.h"
 
 namespace diloco {
 
 absl::StatusOr<StoreTrial> SignStoreTrial(const RunContext& run) {
   if (run.store == nullptr) return StoreTrial();
-  const FileRef newest = run.versions.ReadIndex([](const VersionIndex& index) {
-    FileRef file;
-    for (const auto& [key, entry] : index.versions) {
-      if (key.first == 0 && entry.theta_image.bytes > 0)
-        file = entry.theta_image;
-    }
-    return file;
-  });
+  VersionPart newest = RetainedParts(run.versions, 0).back();
+  newest.kind = VersionPart::kTheta;
   ASSIGN_OR_RETURN(const SliceManifest manifest,
-                   LoadManifest(run.options.fs, run.versions, newest));
+                   run.store->manifests().Load(newest));
   PartHeader update = manifest.header;
   update.codec = run.options.policy.codec_up;
   const uint64_t bytes = SliceBytes(update, 0);

@@ -10,7 +10,7 @@ namespace diloco {
 
 // All trials share one upload of round 0, which no run has. So they add at most
 // one object to the bucket, and the next sweep deletes it. Thread-safe; it
-// reads the disk.
+// may ask the store.
 absl::StatusOr<StoreTrial> SignStoreTrial(const RunContext& run);
 
 }  // namespace diloco

@@ -49,8 +49,9 @@ class Access(store_run.StoreTest):
         with StoreRun(self.server, front=True, change=SMALL) as run:
             refuse(run.front, "PUT", 507)
             coordinator = run.start_coordinator(ready=False)
-            self.assertEqual(coordinator.wait(), 75, coordinator.log())
-            self.assertIn("quota", coordinator.log())
+            run.wait_for(coordinator, "quota")
+            run.front.rule = lambda request: None
+            run.wait_for(coordinator, "serving run=")
 
     def test_the_doctor_tries_the_store(self) -> None:
         with StoreRun(self.server, front=True, change=SMALL) as run:

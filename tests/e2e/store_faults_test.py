@@ -163,8 +163,10 @@ class Faults(store_run.StoreTest):
             run.start_coordinator()
             # This address is reserved for documentation, so no machine can listen on it.
             run.settings["listen"]["control"] = "192.0.2.1:7600"
+            run.settings["keep"]["every"] = 1000
             leader, standby = self.start_standby(run)
             run.wait_log(standby, "could not take over; listen.control")
+            run.wait_log(standby, "a takeover would delete the versions")
             self.assertEqual(leader.terminate(), 0)
             run.settings["listen"]["control"] = run.address
             run.write_run_file()
@@ -243,6 +245,25 @@ class Faults(store_run.StoreTest):
                 done = run.ctl("export", "--out", run.path("model"))
                 self.assertEqual(done.returncode, 0, done.stderr)
                 self.assertIn("config.json", os.listdir(run.path("model")))
+
+    @harness.long
+    def test_an_empty_cache_does_not_take_the_place_of_a_lost_end(self):
+        with StoreRun(self.server, workers=1, rounds=2, change=takeover_after(2)) as run:
+            run.start_all()
+            digests = run.finish()
+            run.coordinator.kill()
+            journal = run.keys("journal/")
+            for key in journal[-6:]:
+                self.server.delete(key)
+            run.move("empty")
+            refused = run.start_coordinator(ready=False)
+            self.assertEqual(refused.wait(), 1, refused.log())
+            self.assertIn("the journal has lost its end", refused.log())
+            self.assertEqual(run.keys("journal/"), journal[:-6])
+
+            run.move("state")
+            run.start_coordinator()
+            self.assertEqual([each["digest"] for each in run.status()["rounds"]], digests)
 
     def kill_aggregator(self, replaced):
         with StoreRun(self.server, front=True) as run:

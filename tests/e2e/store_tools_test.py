@@ -161,6 +161,17 @@ class Tools(store_run.StoreTest):
                             each.start_all()
                         self.assertEqual(out.finish(), last.finish())
 
+    @harness.long
+    def test_prune_deletes_what_a_rollback_undid(self):
+        with StoreRun(self.server, workers=1, change={"keep": {"every": 1}}) as run:
+            run.start_all()
+            run.finish()
+            run.coordinator.terminate()
+            run.json("rollback", run.path("run.yaml"), "--to", "1")
+            run.json("prune", run.path("run.yaml"), "--keep-every", "1")
+            self.assertEqual(snapshots(run), {0, 1})
+            run.json("verify", run.path("run.yaml"))
+
     def test_retention_and_prune_delete_old_versions(self):
         keep = {"keep": {"last": 2, "every": 4}}
         with StoreRun(self.server, workers=1, rounds=8, change=keep) as run:
@@ -181,6 +192,16 @@ class Tools(store_run.StoreTest):
             gone = run.ctl("export", "--version", "4", "--out", run.path("gone"))
             self.assertIn("these are: 0, 7 to 8", gone.stderr)
             run.json("verify", file)
+
+            # An old version that is damaged is reported, and does not prevent a backup.
+            run.coordinator.terminate()
+            self.server.delete(run.keys("manifests/f00/v000000")[0])
+            self.server.delete(run.keys("versions/f00/v000007")[-1])
+            problems = run.tool("verify", file)
+            self.assertEqual(problems.stdout.count("PROBLEM"), 2, problems.stdout)
+            backup = run.tool("backup", file, "--out", run.path("backup"))
+            self.assertEqual(backup.returncode, 0, backup.stderr)
+            self.assertIn("leaves out a file of version 7", backup.stderr)
 
     @harness.long
     def test_a_full_bucket_is_pruned_and_the_run_continues(self):

@@ -110,11 +110,16 @@ void Simulation::Restore(const Fault& fault) {
 bool Simulation::SucceededInStore(const char* operation,
                                   const absl::Status& status) {
   const bool loses_objects =
-      std::ranges::count(plan_.faults, FaultKind::kLostJournal, &Fault::kind) >
-      0;
+      std::ranges::any_of(plan_.faults, [](const Fault& fault) {
+        return fault.kind == FaultKind::kLostJournal ||
+               fault.kind == FaultKind::kLostSlice ||
+               fault.kind == FaultKind::kLostManifest;
+      });
   const bool expected =
-      (loses_objects && absl::IsDataLoss(status)) || absl::IsAborted(status) ||
-      absl::IsCancelled(status) || absl::IsDeadlineExceeded(status) ||
+      (loses_objects &&
+       (absl::IsDataLoss(status) || absl::IsNotFound(status))) ||
+      absl::IsAborted(status) || absl::IsCancelled(status) ||
+      absl::IsDeadlineExceeded(status) ||
       absl::StrContains(status.message(), "the store has no version");
   return Succeeded(
       operation, expected ? absl::UnavailableError(status.message()) : status);

@@ -147,12 +147,14 @@ TEST_CASE_METHOD(PackedRun, "a reader without a cache refuses any loss") {
 TEST_CASE_METHOD(PackedRun, "a cache does not undo a continuation") {
   REQUIRE(first.Lead().ok());
   Work(first, 6);
-  first.Crash();
+  StoreMachine::Await([&] { return first.beats > 0; });
   for (uint64_t number = 4; number <= 7; ++number) Lose(JournalObject(number));
   REQUIRE(second.Lead().ok());
   REQUIRE(second.Commit("other").ok());
   second.Stop();
   const std::vector<std::string> before = Keys(kJournalObjects);
+  CHECK(absl::IsAborted(first.mirror->objects().Repair().status()));
+  first.Crash();
   CHECK_THAT(first.Lead().ToString(),
              Catch::Contains("another coordinator continued without it"));
   CHECK(Keys(kJournalObjects) == before);

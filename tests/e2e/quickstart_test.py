@@ -575,8 +575,8 @@ class Long(Quickstart):
                     r"DiLoCo is \d+\.\d% (higher|lower)\n", log)), 2 * compare)
 
     @harness.long
-    def test_three_minutes_beat_one_worker_alone(self):
-        log = self.finish(self.start("--minutes", "3", "--compare", "--sync", "diloco"),
+    def test_two_workers_beat_one_alone(self):
+        log = self.finish(self.start("--rounds", "42", "--compare", "--sync", "diloco"),
                           timeout=1500)
         bits = float(re.search(r"([\d.]+) bits per byte", log)[1])
         loss = re.search(r"eval loss +([\d.]+) DiLoCo, 2 workers\n"

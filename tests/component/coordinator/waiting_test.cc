@@ -55,5 +55,16 @@ TEST_CASE("waiting for the coordinator or an absent worker is no finding") {
   CHECK(run.After(9, 9, 0).empty());
 }
 
+TEST_CASE("a straggler that no round waits for is not blamed for waiting") {
+  Watched run;
+  WorkerReport straggler = run.status.workers[1];
+  straggler.name = "straggler";
+  run.status.workers.push_back(straggler);
+  run.status.fragments[0].delivered = 1;
+  run.status.fragments[0].awaited = {{"slow", 10}};
+  CHECK(absl::StrContains(run.After(5, 9, 0.5), "such as slow,"));
+  CHECK(run.After(4, 6, 6).empty());
+}
+
 }  // namespace
 }  // namespace diloco

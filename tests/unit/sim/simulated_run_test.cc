@@ -125,9 +125,12 @@ TEST_CASE("with a quorum a slow worker's windows are folded, too") {
 }
 
 TEST_CASE("an overlap of two steps hides the upload and the download") {
-  const auto seconds = [](int rounds) {
+  const bool checkpoint_with_update = GENERATE(false, true);
+  const auto seconds = [checkpoint_with_update](int rounds) {
     FaultFileSystem fs;
     SimulationOptions options = Options(&fs, 1, rounds);
+    // A kill turns those checkpoints on, even if the run ends before it.
+    if (checkpoint_with_update) options.kills = {{"w1", 1000}};
     options.run.settings.overlap = options.run.policy.overlap = 2;
     options.run.settings.mix = 0.5;
     options.workers[0].line = {1e9, absl::Milliseconds(500)};

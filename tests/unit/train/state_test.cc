@@ -120,6 +120,35 @@ TEST_CASE("merge keeps the share of the local values that it is told") {
   REQUIRE(LocalOf(*trainer) == wanted);
 }
 
+TEST_CASE("a merge reaches the scattered tensors of a fragment and no others") {
+  const ModelConfig config = testing::SmallConfig();
+  std::vector<TensorDecl> tensors = ModelTensors(config);
+  for (size_t i = 0; i < tensors.size(); ++i) {
+    tensors[i].fragment = static_cast<int>(i % 2);
+  }
+  const Layout layout = Must(BuildLayout(tensors, 2));
+  auto trainer =
+      Must(MakeTorchTrainer(config, layout, testing::SmallTrain(), {}));
+  const auto random = [&](uint32_t fragment, uint32_t seed) {
+    const std::vector<float> all = testing::RandomTheta(layout, seed);
+    const FragmentSpec& spec = layout.fragments[fragment];
+    return std::vector<float>(all.begin() + spec.first,
+                              all.begin() + spec.first + spec.elements);
+  };
+  const auto local = [&](uint32_t fragment) {
+    std::vector<float> values(layout.fragments[fragment].elements);
+    Must(trainer->ReadLocal(fragment, absl::MakeSpan(values)));
+    return values;
+  };
+  for (uint32_t i = 0; i < 2; ++i) Must(trainer->Load(i, random(i, 1)));
+  std::vector<float> wanted = random(1, 1);
+  const float mix = GENERATE(0.0F, 0.25F);
+  Must(trainer->Adopt(1, random(1, 2), Trainer::MergeMode::kMix, mix));
+  MixInto(mix, random(1, 2), absl::MakeSpan(wanted));
+  REQUIRE(local(1) == wanted);
+  REQUIRE(local(0) == random(0, 1));
+}
+
 TEST_CASE("a whole new anchor is adopted as a change to it is merged") {
   const ModelConfig config = testing::SmallConfig();
   const Layout layout = LayoutOf(config);

@@ -203,14 +203,16 @@ TEST_CASE_METHOD(GoldenStore, "a start needs the slices of accepted updates") {
   CHECK(On(objects).CheckStart().ok());
 }
 
-TEST_CASE_METHOD(GoldenStore, "a damaged old version does not stop a start") {
+TEST_CASE_METHOD(GoldenStore,
+                 "a damaged old version stops no start or backup") {
   objects.by_key.at("versions/f00/v000001-000001/theta/00000.0").back() ^= 1;
   const StoreVerdict verdict = On(objects).Verify();
   CHECK_FALSE(verdict.good);
   CHECK(verdict.can_continue);
   CHECK(On(objects).CheckStart().ok());
-  CHECK(absl::IsDataLoss(On(objects).BackUp().status()));
-  CHECK_FALSE(fs.Exists("backup"));
+  REQUIRE(On(objects).BackUp().ok());
+  CHECK_FALSE(fs.Exists("backup/objects/manifests/f00/v000001-000001/theta"));
+  CHECK(fs.Exists("backup/objects/manifests/f00/v000002-000002/theta"));
 }
 
 TEST_CASE_METHOD(GoldenStore, "a backup outlasts the retention of a store") {

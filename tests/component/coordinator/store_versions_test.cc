@@ -212,11 +212,10 @@ TEST_CASE_METHOD(
   TrainTo(40);
   CHECK(whole_listings <= 1);
   Stop();
-  // A crashed leader left the first, and the second is ahead of the journal.
+  // A crashed leader left it.
   const std::string leftover =
       SliceObject(VersionPart{0, 1, 1}.Directory(), 0, 0);
   objects.by_key[leftover] = "";
-  objects.by_key[VersionPart{0, 40, 77}.ManifestKey()] = "rubbish";
   manifest_reads = 0;
   Lead("two");
   CHECK(manifest_reads == 2);

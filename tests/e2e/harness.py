@@ -378,7 +378,7 @@ class Cluster:
             self.fail("dilococtl watch failed: " + done.stderr)
         return [json.loads(line) for line in done.stdout.splitlines()]
 
-    def records(self):
+    def journal_records(self):
         """All records of the journal; events() has only the recent ones."""
         done = self.ctl("inspect", self.path(self.settings["state"]["dir"]),
                         "--records", "--json")

@@ -4,7 +4,7 @@ network_test.py and chaos_test.py."""
 
 def closed_rounds(cluster):
     """The records of closed rounds, in order."""
-    return [event["record"]["round_closed"] for event in cluster.records()
+    return [event["record"]["round_closed"] for event in cluster.journal_records()
             if "round_closed" in event["record"]]
 
 
@@ -15,7 +15,7 @@ def check(test, cluster):
     folded = 0
     by_round = {}
     newest = 0
-    for event in cluster.records():
+    for event in cluster.journal_records():
         record = event["record"]
         if "update_committed" in record:
             update = record["update_committed"]

@@ -175,7 +175,7 @@ class StoreRun(LocalRun):
             self.fail(f"{arguments} ended with {done.returncode}: {done.stdout}{done.stderr}")
         return [json.loads(line) for line in done.stdout.splitlines()]
 
-    def records(self):
+    def journal_records(self):
         return self.json("inspect", self.write_run_file(), "--records")
 
     def keys(self, below=""):

@@ -48,6 +48,9 @@ class Upgrade(unittest.TestCase):
     def test_a_store_run_whose_journal_has_a_pack(self):
         self.resume(RUNS / "86d00b5/store")
 
+    def test_a_store_run_whose_packs_replace_its_objects(self):
+        self.resume(RUNS / "15600ba/store")
+
     def test_partial_steps_and_last_calls_replay(self):
         done = harness.run([harness.CTL, "verify", RUNS.parent / "partial_rounds/state"])
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)

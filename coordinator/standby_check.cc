@@ -24,7 +24,7 @@ constexpr absl::Duration kRetryRunFile = absl::Seconds(30);
 absl::Status CheckWritable(FileSystem* fs, const std::string& dir) {
   const std::string path = JoinPath(dir, "STANDBY");
   ASSIGN_OR_RETURN(const auto file, fs->OpenForWrite(path));
-  const absl::Status written = file->WriteAt(0, "\n");
+  absl::Status written = file->WriteAt(0, "\n");
   fs->Remove(path).IgnoreError();
   return written;
 }

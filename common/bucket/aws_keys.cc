@@ -17,6 +17,8 @@ namespace {
 constexpr absl::Duration kRereadKeys = absl::Seconds(10);
 // AWS's libraries begin to renew keys this long before they expire.
 constexpr absl::Duration kRenewAhead = absl::Minutes(15);
+// Keys may be revoked or rotated behind the command long before they expire.
+constexpr absl::Duration kLongestUse = absl::Minutes(5);
 constexpr absl::Duration kProcessLimit = absl::Minutes(1);
 constexpr size_t kMostKeyBytes = 1 << 20;
 
@@ -131,10 +133,8 @@ absl::Status AwsKeySource::Renew(const std::string& process) {
     return absl::UnavailableError(
         "its keys have already expired; sign in again, or correct the clock");
   }
-  // Keys without an expiry may still be rotated behind the command.
-  renew_at_ = left == absl::InfiniteDuration()
-                  ? now + kRenewAhead
-                  : keys->expires - std::min(kRenewAhead, left / 2);
+  renew_at_ = std::min(now + kLongestUse,
+                       keys->expires - std::min(kRenewAhead, left / 2));
   Keep(*std::move(keys));
   return absl::OkStatus();
 }

@@ -66,7 +66,7 @@ absl::Status TryWrites(Bucket& bucket, const std::string& prefix,
                        const Bucket::Page& keys, Threads* threads) {
   for (const std::string& key : keys)
     RETURN_IF_ERROR(RaceCreates(bucket, key, threads));
-  const absl::Status again = bucket.Create(keys[1], "late");
+  absl::Status again = bucket.Create(keys[1], "late");
   if (again.ok()) return Overwrites(bucket, "it ignores If-None-Match");
   if (!absl::IsAlreadyExists(again)) return again;
   RETURN_IF_ERROR(IfRefused(bucket.Overwrite(keys[0], "new"),

@@ -19,7 +19,7 @@ absl::StatusOr<std::optional<double>> TimeTransfer(
         "the coordinator offers too large a slice");
   const Instant begin = Clock::Real()->Now();
   uint64_t moved = 0;
-  const absl::Status status = transfer([&](uint64_t passed) {
+  absl::Status status = transfer([&](uint64_t passed) {
     moved += passed;
     // Only a transfer that moves is cut off, so one that hangs still fails.
     return passed == 0 || moved < kLeastTrialBytes || moved >= bytes ||

@@ -245,7 +245,7 @@ absl::StatusOr<HubHeaders> SendWithRetries(
   for (int retries = 0;; ++retries) {
     Request request(path);
     const uint64_t before = have;
-    const absl::Status status = send(request, have);
+    absl::Status status = send(request, have);
     if (status.ok()) return request.headers();
     if (!absl::IsUnavailable(status)) return status;
     if (patience == HubPatience::kAskOnce) {

@@ -5,11 +5,13 @@
 #include <string>
 
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_format.h"
 #include "absl/strings/str_join.h"
 #include "common/base/concurrently.h"
 #include "common/base/status_macros.h"
 #include "common/base/threads.h"
 #include "common/io/digest.h"
+#include "coordinator/remote/retention.h"
 #include "coordinator/remote/sliced_snapshot.h"
 
 namespace diloco {
@@ -61,6 +63,30 @@ std::vector<VersionPart> StoreArchive::Parts() const {
   parts.reserve(parts_.size());
   for (const auto& [key, part] : parts_) parts.push_back(part);
   return parts;
+}
+
+absl::StatusOr<std::map<VersionIndex::Key, bool>>
+StoreArchive::SnapshotsWithoutManifest() const {
+  std::map<VersionIndex::Key, bool> snapshots;
+  const VersionStore& versions = archive_->versions();
+  for (const uint32_t fragment : versions.ReadIndex(
+           [](const VersionIndex& index) { return index.exact; })) {
+    for (const VersionPart& part : RetainedParts(versions, fragment)) {
+      if (part.kind == VersionPart::kChange ||
+          parts_.contains({fragment, part.version, part.kind}))
+        continue;
+      ASSIGN_OR_RETURN(
+          const Bucket::Page keys,
+          bucket_->List(absl::StrFormat("%sf%02d/v%06d-", kVersionObjects,
+                                        fragment, part.version)));
+      bool& has_slices = snapshots[{fragment, part.version}];
+      for (const std::string& key : keys) {
+        const std::optional<VersionPart> found = VersionPart::Parse(key);
+        has_slices |= found.has_value() && found->kind != VersionPart::kChange;
+      }
+    }
+  }
+  return snapshots;
 }
 
 bool StoreArchive::IsOfNewestSnapshot(const VersionPart& part) const {

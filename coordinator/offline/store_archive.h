@@ -28,6 +28,10 @@ class StoreArchive {
   // The files that the journal knows and that had a manifest, oldest first
   // within a fragment. The newest snapshots are listed even without one.
   std::vector<VersionPart> Parts() const;
+  // Returns the other snapshots that the journal retains, and for each whether
+  // the bucket has slices of it. Those that have none were pruned or lost.
+  absl::StatusOr<std::map<VersionIndex::Key, bool>> SnapshotsWithoutManifest()
+      const;
   // Whether it is the model or the outer state of a fragment's newest version.
   bool IsOfNewestSnapshot(const VersionPart& part) const;
   // Whether the bucket has no manifest of it now. Retention deletes a manifest
@@ -58,6 +62,10 @@ class StoreArchive {
   Bucket* bucket_;
   std::map<Key, VersionPart> parts_;
 };
+
+inline constexpr char kNoManifest[] =
+    "a manifest is missing; a coordinator writes it again if the slices are "
+    "whole";
 
 // Reads every slice, a few at a time.
 absl::Status CheckSlices(Bucket& bucket, const SliceManifest& manifest);

@@ -96,7 +96,7 @@ absl::Status DownloadVersions(Mirror& mirror, const RunArchive& archive,
     return SaveManifest(objects, fs, dir, part, manifest);
   };
   for (const VersionPart& part : parts) {
-    const absl::Status status = download(part);
+    absl::Status status = download(part);
     if (status.ok()) continue;
     if (!absl::IsNotFound(status) && !absl::IsDataLoss(status)) return status;
     const bool deleted = absl::IsNotFound(status) && stored.IsGone(part);
@@ -113,6 +113,12 @@ absl::Status DownloadVersions(Mirror& mirror, const RunArchive& archive,
                           << part.version << ": " << status.message();
     }
     RemoveTree(fs, objects.ReadUrl(part.Directory()));
+  }
+  ASSIGN_OR_RETURN(const auto unlisted, stored.SnapshotsWithoutManifest());
+  for (const auto& [key, has_slices] : unlisted) {
+    if (!has_slices) continue;
+    DILOCO_LOG(WARNING) << "the backup leaves out a file of version "
+                        << key.second << ": " << kNoManifest;
   }
   return absl::OkStatus();
 }
@@ -207,7 +213,7 @@ absl::Status CheckMayRestore(StoreRun& store, const std::string& id) {
         "give store.url an empty prefix");
   }
   if (!absl::IsNotFound(begun.status())) return begun.status();
-  const absl::Status taken = absl::AlreadyExistsError(
+  absl::Status taken = absl::AlreadyExistsError(
       bucket.name() +
       " holds a run, or what is left of one; give store.url an empty prefix");
   if (store.mirror->log().end().records() > 0) return taken;

@@ -1,6 +1,5 @@
 #include "coordinator/offline/store_verify.h"
 
-#include <algorithm>
 #include <memory>
 #include <set>
 #include <string>
@@ -8,12 +7,10 @@
 #include <vector>
 
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_format.h"
 #include "common/base/status_macros.h"
 #include "coordinator/offline/store_archive.h"
 #include "coordinator/remote/inventory.h"
 #include "coordinator/remote/leadership.h"
-#include "coordinator/remote/retention.h"
 #include "coordinator/remote/store_log.h"
 
 namespace diloco {
@@ -105,47 +102,20 @@ class StoreVerifier {
         status, newest);
   }
 
-  // Finds the snapshots that the journal retains and that have no manifest.
   absl::Status CheckRetainedSnapshots(const StoreArchive& stored) {
-    const std::vector<VersionPart> listed = stored.Parts();
-    const auto is_listed = [&listed](const VersionPart& part) {
-      return std::ranges::any_of(listed, [&part](const VersionPart& other) {
-        return other.fragment == part.fragment &&
-               other.version == part.version && other.kind == part.kind;
-      });
-    };
-    std::set<VersionIndex::Key> unlisted;
-    for (const uint32_t fragment : archive_.versions().ReadIndex(
-             [](const VersionIndex& index) { return index.exact; })) {
-      for (const VersionPart& part :
-           RetainedParts(archive_.versions(), fragment)) {
-        if (part.kind != VersionPart::kChange && !is_listed(part))
-          unlisted.insert({fragment, part.version});
-      }
-    }
-    if (unlisted.empty()) return absl::OkStatus();
+    ASSIGN_OR_RETURN(const auto snapshots, stored.SnapshotsWithoutManifest());
+    if (snapshots.empty()) return absl::OkStatus();
     // A leader may have dropped them since, and it mends manifests itself.
     ASSIGN_OR_RETURN(const bool live, IsLive());
     if (live) return absl::OkStatus();
-    for (const auto& [fragment, version] : unlisted) {
-      ASSIGN_OR_RETURN(
-          const Bucket::Page slices,
-          bucket_.List(absl::StrFormat("%sf%02d/v%06d-", kVersionObjects,
-                                       fragment, version)));
-      const std::string what = absl::StrCat("snapshot of version ", version,
-                                            " of fragment ", fragment);
+    for (const auto& [key, has_slices] : snapshots) {
+      const std::string what = absl::StrCat("snapshot of version ", key.second,
+                                            " of fragment ", key.first);
       // `prune` cannot write to the journal, so it looks like a loss.
-      const bool gone = std::ranges::all_of(slices, [](const std::string& key) {
-        return VersionPart::Parse(key).value_or(VersionPart()).kind ==
-               VersionPart::kChange;
-      });
-      RETURN_IF_ERROR(gone ? Say(what + " is absent: pruned, or else lost",
-                                 absl::OkStatus(), false)
-                           : Say(what,
-                                 absl::DataLossError(
-                                     "a manifest is missing; a coordinator "
-                                     "writes it again if the slices are whole"),
-                                 false));
+      RETURN_IF_ERROR(has_slices
+                          ? Say(what, absl::DataLossError(kNoManifest), false)
+                          : Say(what + " is absent: pruned, or else lost",
+                                absl::OkStatus(), false));
     }
     return absl::OkStatus();
   }

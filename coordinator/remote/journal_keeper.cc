@@ -101,6 +101,9 @@ absl::Status JournalKeeper::CompleteCache(const JournalSurvey& survey) {
 }
 
 absl::Status JournalKeeper::Tend(bool thoroughly) {
+  // What a successor has deleted would look like a loss.
+  if (leadership_.IsCutOff())
+    return absl::UnavailableError("this process may no longer lead");
   ASSIGN_OR_RETURN(const JournalSurvey survey, mirror_.objects().Repair());
   // One kind of damage must not hold up the other work.
   absl::Status status = mirror_.objects().CheckNoGap(survey);

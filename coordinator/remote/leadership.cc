@@ -260,6 +260,7 @@ absl::Status Leadership::Acquire(const Candidacy& candidacy) {
   {
     MutexLock lock(&mu_);
     report_.leads = true;
+    unsure_since_ = Now();
     report_.leader_silence = absl::ZeroDuration();
   }
   if (announced_at_.has_value())
@@ -311,18 +312,16 @@ void Leadership::KeepBeating() {
   Pulse standby;
   bool worked = true;
   do {
-    {
-      MutexLock lock(&mu_);
-      unsure_since_ = unsure_since_.value_or(Now());
-    }
+    const Instant asked_at = Now();
     const absl::StatusOr<bool> overtaken = mirror_.log().IsOvertaken();
     if (overtaken.value_or(false)) {
       Depose(TakenOver(bucket())).IgnoreError();
       return;
     }
     if (overtaken.ok()) {
+      // The reply may have been held up, and any later request may hang.
       MutexLock lock(&mu_);
-      unsure_since_.reset();
+      unsure_since_ = asked_at;
     }
     const bool works = CanWork();
     if (std::exchange(worked, works) && !works) {

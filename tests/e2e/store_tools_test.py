@@ -114,6 +114,10 @@ class Tools(store_run.StoreTest):
             self.assert_refused(run.tool(*restore), 1, "empty prefix")
             run.prefix += "-restored"
             run.settings["store"]["url"] += "-restored"
+            run.settings["model"]["ffn"] *= 2
+            run.write_run_file()
+            self.assert_refused(run.tool(*restore), 2, "another model")
+            run.settings["model"]["ffn"] //= 2
             run.write_run_file()
             self.assert_refused(run.tool(*restore), 1, "empty state.dir")
             shutil.rmtree(run.path("state"))
@@ -201,7 +205,8 @@ class Tools(store_run.StoreTest):
             self.assertEqual(problems.stdout.count("PROBLEM"), 2, problems.stdout)
             backup = run.tool("backup", file, "--out", run.path("backup"))
             self.assertEqual(backup.returncode, 0, backup.stderr)
-            self.assertIn("leaves out a file of version 7", backup.stderr)
+            for version in (0, 7):
+                self.assertIn(f"leaves out a file of version {version}", backup.stderr)
 
     @harness.long
     def test_a_full_bucket_is_pruned_and_the_run_continues(self):

@@ -113,11 +113,11 @@ struct KeySourceCase {
 
 TEST_CASE_METHOD(KeySourceCase, "a process is run again before keys expire") {
   AwsKeySource source(dir.Write("file", "[default]\n" + Process()), &clock);
-  Offer("one", absl::Hours(1));
+  Offer("one", absl::Hours(12));
   CHECK(IdAfter(source, absl::ZeroDuration()) == "one");
   CHECK(source.keys().token == std::string(5000, 'T'));
-  Offer("two", absl::Minutes(46));
-  CHECK(IdAfter(source, absl::Minutes(44)) == "one");
+  Offer("two", absl::Minutes(6));
+  CHECK(IdAfter(source, absl::Minutes(4)) == "one");
   CHECK(IdAfter(source, absl::Minutes(1)) == "two");
   dir.Write("the keys", "");
   CHECK(IdAfter(source, absl::Seconds(29)) == "two");

@@ -189,6 +189,23 @@ TEST_CASE_METHOD(TwoMachines,
   }
 }
 
+TEST_CASE_METHOD(TwoMachines, "a leader lets go while a heartbeat hangs") {
+  first.takeover_after = absl::Milliseconds(6);
+  REQUIRE(first.Lead().ok());
+  std::atomic<bool> hangs = false, released = false;
+  first.FailRequests([&](MemoryBucket::Stage stage) {
+    hangs = stage == MemoryBucket::kWrite;
+    while (hangs && !released) absl::SleepFor(absl::Milliseconds(1));
+    return absl::OkStatus();
+  });
+  StoreMachine::Await([&] { return hangs.load(); });
+  first.clock.Advance(absl::Hours(1));
+  CHECK(first.leadership->IsCutOff());
+  released = true;
+  first.FailRequests(nullptr);
+  StoreMachine::Await([&] { return !first.leadership->IsCutOff(); });
+}
+
 }  // namespace
 
 }  // namespace diloco

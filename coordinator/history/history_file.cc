@@ -6,6 +6,7 @@
 #include "common/base/utf8.h"
 #include "coordinator/store/fact_codec.h"
 #include "coordinator/store/journal.h"
+#include "coordinator/store/partial_journal.h"
 
 namespace diloco {
 namespace {
@@ -84,6 +85,10 @@ absl::StatusOr<size_t> SaveHistory(FileSystem* fs, const std::string& state_dir,
 absl::Status CatchUpWithJournal(FileSystem* fs, const std::string& state_dir,
                                 RunHistory& history,
                                 const std::function<bool()>& keep_going) {
+  if (MissingEarlyRecords(fs, state_dir) > 0) {
+    return absl::CancelledError(
+        "the coordinator is still fetching the run's history from its store");
+  }
   ASSIGN_OR_RETURN(const bool belongs,
                    AddNewRecords(fs, state_dir, history, keep_going));
   if (belongs) return absl::OkStatus();

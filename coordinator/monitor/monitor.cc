@@ -8,7 +8,6 @@
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
-#include "coordinator/store/partial_journal.h"
 #include "coordinator/web/page.h"
 
 namespace diloco {
@@ -161,9 +160,7 @@ absl::StatusOr<bool> RunMonitor::FollowEvents(const StatusReport& status) {
 void RunMonitor::ReadJournal() {
   const CoordinatorOptions& options = coordinator_->options();
   Instant published_at = options.clock->Now();
-  if (published_at < next_journal_read_ ||
-      MissingEarlyRecords(options.fs, options.state_dir) > 0)
-    return;
+  if (published_at < next_journal_read_) return;
   // A long journal takes a while, during which the status must stay live.
   const auto keep_going = [&] {
     if (options.clock->Now() - published_at < kPollEvery) return true;

@@ -2,7 +2,6 @@
 
 #include <sys/stat.h>
 
-#include <fstream>
 #include <utility>
 
 #include "absl/strings/str_cat.h"
@@ -16,14 +15,19 @@
 namespace diloco {
 namespace {
 
+constexpr size_t kBootIdBytes = 36;
+
 // Whoever holds the lock of a file knows that its last holder has ended. That
 // does not hold for a copy of the file or a clone of the machine, whose path
 // and machine id may be the same. A reboot cannot be told from a clone.
 std::string IdentifyLock(const std::string& path) {
-  std::string boot;
-  std::ifstream("/proc/sys/kernel/random/boot_id") >> boot;
+  std::string boot(kBootIdBytes, '\0');
+  const auto id =
+      FileSystem::Posix()->OpenForRead("/proc/sys/kernel/random/boot_id");
   struct stat file = {};
-  if (boot.empty() || stat(path.c_str(), &file) != 0) return RandomBytes(16);
+  if (!id.ok() || !(*id)->ReadAt(0, absl::MakeSpan(boot)).ok() ||
+      stat(path.c_str(), &file) != 0)
+    return RandomBytes(16);
   return absl::StrCat(boot, " ", file.st_dev, " ", file.st_ino);
 }
 

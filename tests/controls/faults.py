@@ -304,7 +304,7 @@ FAULTS = [
           "unit_remote", "component_coordinator"),
     fault("the sweeper deletes what is newer than its journal",
           "coordinator/remote/sweeper.cc",
-          "return part->round <= newest_round && !retained;", "return !retained;",
+          "return part->round <= settled && !retained;", "return !retained;",
           "unit_remote"),
     fault("a failing aggregator keeps getting tasks",
           "coordinator/remote/task_queue.cc",

@@ -26,7 +26,8 @@ organizationalUnitName = optional
 
 class Recovery(guide.Case):
     def test_a_lost_vm_and_a_new_address(self):
-        _, back_up, restore, serve, move = guide.blocks("sh", guide.page("docs/recovery.md"))
+        local_runs = guide.page("docs/recovery.md").partition("## Store runs")[0]
+        _, back_up, restore, serve, move = guide.blocks("sh", local_runs)
         with SecureCluster(workers=1, rounds=harness.ENDLESS) as cluster:
             cluster.start_coordinator()
             token = cluster.invite("site", "--reusable", "720h")

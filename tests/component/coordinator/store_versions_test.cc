@@ -172,8 +172,9 @@ class VersionsInStore {
   std::atomic<int> manifest_reads = 0, whole_listings = 0;
   MemoryBucket bucket{
       objects, [this](MemoryBucket::Stage stage, const std::string& key) {
-        manifest_reads +=
-            stage == MemoryBucket::kRead && key.starts_with(kManifestObjects);
+        manifest_reads += stage == MemoryBucket::kRead &&
+                          key.starts_with(kManifestObjects) &&
+                          !key.ends_with("/");
         whole_listings += key == "versions/f00/";
         return absl::OkStatus();
       }};

@@ -195,8 +195,7 @@ std::vector<HealthFinding> StatusBoard::Findings() const {
        options.certificate_expires() - options.clock->WallTime(),
        now - idle_since_.value_or(now),
        from_.run.store == nullptr ? "" : from_.run.store->trouble(),
-       // No setting helps against waiting for a stuck worker.
-       stuck_.findings().empty() ? waiting_.finding() : ""});
+       waiting_.finding()});
   findings.insert(findings.end(), stuck_.findings().begin(),
                   stuck_.findings().end());
   // The first finding is the headline.
@@ -258,6 +257,9 @@ void StatusBoard::KeepStatus() {
   NoteWork(*status, now);
   waiting_.Observe(from_.sequencer.policy(), *status, now);
   stuck_.Observe(status->workers, from_.sequencer.soft(), now);
+  // No setting helps against waiting for a stuck worker, so that time must not
+  // count afterwards either.
+  if (!stuck_.findings().empty()) waiting_ = WaitingWatch();
   FollowHealth(/*after_result=*/false);
   MutexLock lock(&mu_);
   kept_ = std::move(status);

@@ -14,8 +14,9 @@
 
 namespace diloco {
 
-// Calls body(0) to body(count - 1), up to `width` at a time. None begins after
-// one has failed; the result is the first failure.
+// Calls body(0) to body(count - 1) on up to `width` threads, including the
+// caller's, and waits for them. No call begins after one has failed. Returns
+// the first failure.
 inline absl::Status Concurrently(Threads* threads, size_t count, size_t width,
                                  absl::FunctionRef<absl::Status(size_t)> body) {
   Mutex mu;

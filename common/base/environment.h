@@ -7,7 +7,7 @@
 
 namespace diloco {
 
-// Empty if the variable is not set.
+// Returns the variable's value, or "" if it is not set.
 inline std::string Env(const std::string& name) {
   const char* value = std::getenv(name.c_str());
   return value == nullptr ? "" : value;

@@ -1,4 +1,4 @@
-// This machine's name as a worker name.
+// Derives a worker's default name from this machine's host name.
 #ifndef COMMON_BASE_HOST_NAME_H_
 #define COMMON_BASE_HOST_NAME_H_
 
@@ -11,7 +11,8 @@
 
 namespace diloco {
 
-// In lower case and without the domain.
+// Returns the host name in lower case and without its domain, or "worker" if
+// that is not a valid name.
 inline std::string ShortHostName() {
   char host[256] = {};
   gethostname(host, sizeof(host) - 1);

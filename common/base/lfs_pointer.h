@@ -10,8 +10,8 @@ namespace diloco {
 
 inline constexpr absl::string_view kLfsPointerStart = "version https://git-lfs";
 
-// INVALID_ARGUMENT if `head`, the start of a file, is that of a pointer. The
-// caller adds the file's name.
+// Returns INVALID_ARGUMENT if `head`, the first bytes of a file, shows that the
+// file is a Git LFS pointer. The caller adds the file's name to the error.
 inline absl::Status RefuseLfsPointer(absl::string_view head) {
   if (!absl::StartsWith(head, kLfsPointerStart)) return absl::OkStatus();
   return absl::InvalidArgumentError(

@@ -1,5 +1,6 @@
-// How log lines reach stderr: as text or JSON, and above the status line of a
-// terminal. Used by logging.cc, by TransferProgress and by the daemons' flags.
+// Writes log lines to stderr as text or JSON, and keeps them above the status
+// line of a terminal. Its users are logging.cc, TransferProgress and the
+// daemons' flags.
 #ifndef COMMON_BASE_LOG_OUTPUT_H_
 #define COMMON_BASE_LOG_OUTPUT_H_
 

@@ -22,7 +22,7 @@ class PeriodicTask {
           }
         }) {}
 
-  // Waits for a call that is under way.
+  // Stops the repetition, and waits for a call in progress to return.
   ~PeriodicTask() {
     {
       MutexLock lock(&mu_);

@@ -1,4 +1,4 @@
-// Loads the plug-ins that lie beside the program.
+// Loads plug-ins from the directory of the running program.
 #ifndef COMMON_BASE_PLUGIN_H_
 #define COMMON_BASE_PLUGIN_H_
 
@@ -10,7 +10,9 @@
 
 namespace diloco {
 
-// The library stays loaded. NOT_FOUND carries the loader's message.
+// Loads the shared library `file` and returns the address of `symbol` in it.
+// The library is never unloaded. Returns NOT_FOUND with the dynamic loader's
+// message if either step fails.
 inline absl::StatusOr<void*> FindInPlugin(const char* file,
                                           const char* symbol) {
   std::error_code ignored;

@@ -1,5 +1,5 @@
-// How much of the machine this process may use. Under Slurm, Kubernetes or
-// taskset that is less than the machine has.
+// Reports how much of the machine this process may use. Under Slurm, Kubernetes
+// or taskset that is less than the machine has.
 #ifndef COMMON_BASE_RESOURCES_H_
 #define COMMON_BASE_RESOURCES_H_
 
@@ -13,15 +13,17 @@ struct CgroupLimits {
   std::optional<double> cpus;
   std::optional<uint64_t> memory_bytes;
 };
-// The tightest limits of this process's control group and its ancestors, in
-// version 1 or 2. `root` is the directory that holds proc/ and sys/.
+// Returns the tightest limits of this process's cgroup (v1 or v2) and its
+// ancestors. `root` is the directory that holds proc/ and sys/.
 CgroupLimits ReadCgroupLimits(const std::string& root = "");
 
-// The smaller of the CPU affinity and the cgroup quota; at least 1.
+// Returns the number of CPUs that both the affinity mask and the cgroup quota
+// allow. The result is at least 1.
 int UsableCpus();
-// What `threads: auto` means: UsableCpus(), or OMP_NUM_THREADS if that is less.
+// Returns the thread count for `threads: auto`, which is UsableCpus(), or
+// OMP_NUM_THREADS if that is less.
 int AutoThreads();
-// The smaller of the machine's memory with its swap, and the cgroup limit.
+// Returns the machine's memory plus swap, or the cgroup limit if that is less.
 uint64_t UsableMemoryBytes();
 uint64_t PeakResidentBytes();
 

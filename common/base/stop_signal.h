@@ -8,7 +8,7 @@
 
 namespace diloco {
 
-// Thread-safe.
+// This class is thread-safe.
 class StopSignal {
  public:
   explicit StopSignal(Threads* threads) : changed_(threads) {}
@@ -22,7 +22,8 @@ class StopSignal {
     MutexLock lock(&mu_);
     return stopped_;
   }
-  // Returns false, at once, if it has been stopped.
+  // Sleeps for up to `time`, and wakes early on Stop(). Returns false if Stop()
+  // has been called, before or during the pause.
   bool Pause(absl::Duration time) {
     MutexLock lock(&mu_);
     if (!stopped_) changed_.WaitFor(&mu_, time);

@@ -10,7 +10,7 @@
 
 namespace diloco {
 
-// One thread at a time.
+// This class is not thread-safe.
 class TransferProgress {
  public:
   // `verb` is a literal such as "uploading".

@@ -1,5 +1,6 @@
-// The keys that sign requests to a store, from where AWS's own tools look. No
-// source is on the network: roles and single sign-on need a credential_process.
+// Finds the keys that sign requests to an object store, in the places where
+// AWS's own tools look. It never fetches keys over the network, so roles and
+// single sign-on need a credential_process.
 #ifndef COMMON_BUCKET_AWS_KEYS_H_
 #define COMMON_BUCKET_AWS_KEYS_H_
 
@@ -14,26 +15,27 @@
 
 namespace diloco {
 
-// Takes the keys from `file` if that is not empty. Otherwise it takes the first
-// of AWS_ACCESS_KEY_ID and its companions, the shared credentials file and the
-// config file. In a file, the profile is AWS_PROFILE or "default".
+// Takes the keys from `file` if that is not empty. Otherwise it tries, in this
+// order, AWS_ACCESS_KEY_ID and its related variables, the shared credentials
+// file and the config file. In a file, the profile is AWS_PROFILE or "default".
 class AwsKeySource {
  public:
   AwsKeySource(std::string file, const Clock* clock)
       : file_(std::move(file)), clock_(clock) {}
 
-  // Reads the files again every ten seconds, and runs a credential_process
-  // before its keys expire. It may take a minute, so call it often on a thread
-  // of its own. After an error the earlier keys stay. UNAVAILABLE: the process
-  // has failed, but may succeed later. One thread at a time.
+  // Rereads the files if ten seconds have passed, and reruns a
+  // credential_process before its keys expire. Call it often, and always from
+  // one dedicated thread, because a call may block for a minute. After an error
+  // the earlier keys stay in use. UNAVAILABLE means that the process failed but
+  // may succeed later.
   absl::Status Refresh();
 
-  // These are thread-safe, and never wait for Refresh.
+  // The methods below are thread-safe, and never wait for Refresh.
   AwsKeys keys() const;
   // Ends a credential_process that is running.
   void Stop() { stop_ = true; }
 
-  // The profile's region, or "" if it has none.
+  // Returns the profile's region, or "" if it has none.
   std::string ProfileRegion() const;
 
  private:
@@ -45,7 +47,7 @@ class AwsKeySource {
   std::atomic<bool> stop_ = false;
   Instant read_at_ = -absl::InfiniteDuration();
   std::string process_;  // The command that gave the keys, if one did.
-  // In wall time, which also passes while the machine is suspended.
+  // This is wall time, which also passes while the machine is suspended.
   absl::Time renew_at_ = absl::InfiniteFuture();
   mutable Mutex mu_;
   AwsKeys keys_ ABSL_GUARDED_BY(mu_);

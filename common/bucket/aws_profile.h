@@ -14,16 +14,16 @@ namespace diloco {
 
 struct AwsKeys {
   std::string id, secret;
-  std::string token = "";  // Of temporary keys.
+  std::string token = "";  // Only temporary keys have a session token.
   absl::Time expires = absl::InfiniteFuture();
 };
 
-// Whatever the file does not set is empty.
+// Holds one profile. A field that the file does not set is empty.
 struct AwsProfile {
-  AwsKeys keys;         // Both the id and the secret, or neither.
-  std::string process;  // A command for the shell.
+  AwsKeys keys;         // It has both the id and the secret, or neither.
+  std::string process;  // The shell command of credential_process.
   std::string region;
-  bool needs_cli = false;  // It names a role or a single sign-on.
+  bool needs_cli = false;  // The profile uses a role or single sign-on.
 };
 
 // Reads the section [NAME] or [profile NAME]. A value may stand in quotes, and

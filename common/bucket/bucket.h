@@ -1,5 +1,6 @@
-// The objects below one prefix of a store, for a process that holds its keys. A
-// key is a path below the prefix. Errors are those of url_client.h.
+// Gives access to the objects below one prefix of an object store, for a
+// process that holds the store's credentials. A key is a path below the prefix.
+// The methods return the errors that url_client.h lists.
 #ifndef COMMON_BUCKET_BUCKET_H_
 #define COMMON_BUCKET_BUCKET_H_
 
@@ -17,29 +18,32 @@
 
 namespace diloco {
 
-// Thread-safe.
+// Implementations are thread-safe.
 class Bucket {
  public:
   using Page = std::vector<std::string>;
 
   virtual ~Bucket() = default;
 
-  // For messages, such as "s3://bucket/run".
+  // Returns a name for messages, such as "s3://bucket/run".
   virtual std::string name() const = 0;
   virtual UrlClient& client() = 0;
 
-  // These URLs are valid for an hour. The second lets its holder write the
-  // object once, and only with that length.
+  // These return presigned URLs that are valid for an hour. The holder of a
+  // CreateUrl can write the object only once, and only with a length of
+  // `bytes`.
   virtual std::string ReadUrl(const std::string& key) = 0;
   virtual std::string CreateUrl(const std::string& key, uint64_t bytes) = 0;
 
   virtual absl::Status Overwrite(const std::string& key,
                                  absl::string_view bytes) = 0;
-  // Visits the keys that begin with `prefix` and sort after `after`.
+  // Calls `visit` with each page of the keys that begin with `prefix` and sort
+  // after `after`. Stops at the first error.
   virtual absl::Status ForEachPage(
       const std::string& prefix, const std::string& after,
       absl::FunctionRef<absl::Status(const Page&)> visit) = 0;
-  // Takes at most one page of keys. A missing object is no error.
+  // Deletes the objects of at most one page of keys. A missing object is not an
+  // error.
   virtual absl::Status Remove(const Page& keys) = 0;
 
   absl::StatusOr<std::string> Read(const std::string& key) {
@@ -56,9 +60,10 @@ class Bucket {
   absl::StatusOr<Page> List(const std::string& prefix,
                             const std::string& after = "");
 
-  // Tries every kind of request that a run makes, in about 20 requests.
-  // FAILED_PRECONDITION if two creates of one object succeed, even in a race,
-  // since nothing could then keep two leaders apart.
+  // Checks that the store supports every kind of request that a run makes,
+  // which takes about 20 requests. Returns FAILED_PRECONDITION if the store is
+  // unsuitable. In particular, two creates of one object must never both
+  // succeed, even in a race, or two coordinators could lead at once.
   absl::Status Probe(const RandomSource& random,
                      Threads* threads = Threads::Real());
 

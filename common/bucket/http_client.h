@@ -1,7 +1,7 @@
-// The UrlClient over libcurl. It keeps connections open. It goes through the
-// proxy of common/security/http_proxy.h, unless DILOCO_STORE_PROXY names
-// another or "none". It trusts the CAs in AWS_CA_BUNDLE, or else those of the
-// hub.
+// Implements UrlClient with libcurl, and reuses connections. Requests go
+// through the proxy of common/security/http_proxy.h, unless DILOCO_STORE_PROXY
+// names another one or is "none". The client trusts the CAs in AWS_CA_BUNDLE,
+// or else those that downloads from the Hugging Face hub use.
 #ifndef COMMON_BUCKET_HTTP_CLIENT_H_
 #define COMMON_BUCKET_HTTP_CLIENT_H_
 
@@ -22,19 +22,19 @@ struct StoreRequest {
   const char* method = "GET";
   std::string url;
   absl::string_view body = {};
-  std::vector<std::string> headers = {};  // As "Name: value".
-  uint64_t most = 16 << 20;               // Bytes of the reply.
+  std::vector<std::string> headers = {};  // Each is "Name: value".
+  uint64_t most = 16 << 20;  // A reply with more bytes fails with DATA_LOSS.
   Flow flow = nullptr;
 };
 
-// Thread-safe.
+// This class is thread-safe.
 class HttpClient final : public UrlClient {
  public:
   ~HttpClient() override;
 
   // Returns the reply's body. Throttling, server errors and broken connections
-  // are retried a few times, with exponential backoff and jitter. A GET resumes
-  // where it was cut off.
+  // are retried a few times, with exponential backoff and jitter. A GET that
+  // has a `flow` resumes where it was cut off.
   absl::StatusOr<std::string> Send(const StoreRequest& request);
 
   absl::StatusOr<std::string> Get(const std::string& url, uint64_t most,
@@ -42,7 +42,8 @@ class HttpClient final : public UrlClient {
   absl::Status Create(const std::string& url, absl::string_view bytes,
                       const Flow& flow) override;
 
-  // Whether a reply has named the version of an object.
+  // Returns true once a reply has carried an object's version id, which shows
+  // that the bucket has versioning.
   bool saw_versions() const { return saw_versions_; }
 
  private:
@@ -50,10 +51,10 @@ class HttpClient final : public UrlClient {
 
   std::atomic<bool> saw_versions_ = false;
   Mutex mu_;
-  std::vector<void*> idle_ ABSL_GUARDED_BY(mu_);  // Handles of libcurl.
+  std::vector<void*> idle_ ABSL_GUARDED_BY(mu_);  // Unused libcurl handles.
 };
 
-// The value of the header of that name.
+// Returns the value of the Content-MD5 header for `body`.
 std::string ContentMd5(absl::string_view body);
 
 }  // namespace diloco

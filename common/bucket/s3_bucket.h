@@ -1,4 +1,4 @@
-// The Bucket in an S3-compatible store.
+// Implements Bucket for S3-compatible object stores.
 #ifndef COMMON_BUCKET_S3_BUCKET_H_
 #define COMMON_BUCKET_S3_BUCKET_H_
 
@@ -11,16 +11,18 @@
 
 namespace diloco {
 
-// An object's URL is ORIGIN ROOT / PREFIX KEY.
+// The URL of an object is origin + root + "/" + prefix + key.
 struct S3Address {
   std::string origin, root, prefix;
 };
 
-// Uses `location` as it is, without the AWS_* variables.
+// Returns the address of `location` as it is given, without reading the AWS_*
+// variables. Returns FAILED_PRECONDITION if virtual addressing is combined with
+// an endpoint that is an IP address.
 absl::StatusOr<S3Address> AddressOfBucket(const StoreLocation& location);
 
-// Finds the keys, and renews them on a thread of its own. It sends no request
-// yet.
+// Opens the bucket without sending a request, and fails if it finds no
+// credentials. The bucket renews them on a thread of its own.
 absl::StatusOr<std::unique_ptr<Bucket>> OpenS3Bucket(
     const StoreLocation& location);
 

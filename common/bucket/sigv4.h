@@ -1,4 +1,4 @@
-// Presigned URLs: AWS Signature Version 4 in the query string.
+// Creates presigned URLs, with AWS Signature Version 4 in the query string.
 #ifndef COMMON_BUCKET_SIGV4_H_
 #define COMMON_BUCKET_SIGV4_H_
 
@@ -13,9 +13,10 @@ namespace diloco {
 struct UnsignedRequest {
   std::string method;
   std::string origin;  // SCHEME://HOST[:PORT]
-  std::string path;    // From its slash on, not escaped.
+  std::string path;    // It starts with a slash and is not escaped.
   std::map<std::string, std::string> query = {};
-  // By lower-case name. The request must carry exactly these values.
+  // These headers are signed, so the request must carry exactly these values.
+  // Their names are in lower case.
   std::map<std::string, std::string> headers = {};
 };
 

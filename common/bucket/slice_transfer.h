@@ -23,10 +23,10 @@
 
 namespace diloco {
 
-// The most URLs in one reply of the coordinator.
+// The coordinator puts at most this many URLs in one reply.
 inline constexpr size_t kUrlBatch = 64;
-// A reader that sends no heartbeats asks this often for the URL of kNoSlice,
-// which keeps its files in the store.
+// A reader that sends no heartbeats requests the URL of kNoSlice at this
+// interval. The request keeps the files that it is reading from being deleted.
 inline constexpr absl::Duration kRenewDownload = absl::Minutes(1);
 inline constexpr uint32_t kNoSlice = UINT32_MAX;
 
@@ -36,10 +36,13 @@ struct SliceRoute {
   Flow flow = nullptr;
 };
 
-// What a sender tells the coordinator of an update.
+// Tells the coordinator how far the upload of an update has come.
 struct SliceReport {
-  std::vector<Digest> digests;  // Empty when it only asks for the verdict.
-  std::vector<uint32_t> sent;   // The slices that it has written lately.
+  // This has one digest for each slice. It is empty when the sender only asks
+  // whether the update was accepted.
+  std::vector<Digest> digests;
+  // These slices were written since the last report.
+  std::vector<uint32_t> sent;
 };
 
 struct WantedSlice {
@@ -47,25 +50,26 @@ struct WantedSlice {
   std::string url;
 };
 
-// One thread at a time.
+// Uploads the slices of one update. This class is not thread-safe.
 class SliceSender {
  public:
-  // `file` outlives this.
+  // `file` must outlive the sender.
   SliceSender(const ReadableFile& file, const Digest& digest)
       : file_(file), digest_(digest) {}
 
-  // Reads the file and fills in the digests, unless it has done so. DATA_LOSS
-  // if the file does not have its digest.
+  // Reads the file and puts its slices' digests in the report. After a success,
+  // further calls do nothing. Returns DATA_LOSS if the file does not match
+  // `digest`.
   absl::Status Prepare();
-  // The report then lists those that have arrived, also after an error.
-  // INTERNAL:
-  // the file cannot be read.
+  // Uploads the `wanted` slices and adds those that arrived to the report, even
+  // if others fail. Returns INTERNAL if the file cannot be read.
   absl::Status Send(const SliceRoute& route,
                     absl::Span<const WantedSlice> wanted);
 
   const SliceReport& report() const { return report_; }
-  // The coordinator has answered the report. Repeating it would claim that a
-  // later attempt of its slices has been sent.
+  // Clears the list of sent slices. Call it once the coordinator has answered
+  // the report: if the coordinator asks for a slice again, a repeated list
+  // would claim that the new attempt has been sent too.
   void Reported() { report_.sent.clear(); }
 
  private:
@@ -75,23 +79,26 @@ class SliceSender {
   SliceReport report_;
 };
 
-// The coordinator's description of a file, with the URLs of some slices.
+// Holds the coordinator's description of a file, and the URLs of some of its
+// slices.
 struct LocatedFile {
   PartHeader header;
   std::vector<Digest> digests;    // Empty if the file is not in the store.
-  std::vector<std::string> urls;  // From the slice that was asked for on.
+  std::vector<std::string> urls;  // They start at the requested slice.
 };
 using LocateSlices = std::function<absl::StatusOr<LocatedFile>(uint32_t first)>;
 
-// Writes the file with that digest to `path`, verified but not synced. After an
-// error, another call keeps the slices that are complete. One thread at a time.
+// Downloads the file with the given digest to `path`. It verifies the file but
+// does not sync it. After an error, the next call keeps the slices that are
+// complete. This class is not thread-safe.
 class SliceReceiver {
  public:
   SliceReceiver(FileSystem* fs, std::string path, const Digest& digest)
       : fs_(fs), path_(std::move(path)), digest_(digest) {}
 
-  // Returns false if the file is not in the store. DATA_LOSS: an object is
-  // missing or altered. INTERNAL, RESOURCE_EXHAUSTED: the local disk failed.
+  // Returns false if the file is not in the store. DATA_LOSS means that an
+  // object is missing or altered. INTERNAL and RESOURCE_EXHAUSTED mean that the
+  // local disk failed.
   absl::StatusOr<bool> Receive(const SliceRoute& route,
                                const LocateSlices& locate);
 
@@ -99,7 +106,8 @@ class SliceReceiver {
   absl::Status Open(const LocatedFile& located);
   absl::Status Fetch(const SliceRoute& route, size_t index,
                      const std::string& url);
-  // Notes the frames of a verified slice, which are in the file.
+  // Marks a verified slice that is already in the file as complete, and adds
+  // its frames to the file's frame table.
   absl::Status Note(size_t index, absl::string_view slice);
 
   FileSystem* const fs_;
@@ -109,7 +117,7 @@ class SliceReceiver {
   PartPrefix prefix_;
   Mutex mu_;  // Serialises the writes of one batch.
   std::unique_ptr<WritableFile> file_;
-  std::vector<char> complete_;  // By slice.
+  std::vector<char> complete_;  // It has one flag for each slice.
 };
 
 }  // namespace diloco

@@ -1,7 +1,7 @@
-// In a store, a part file is kept as slices: part files of consecutive frames,
-// one object each. All files of a fragment are cut at the same elements, so an
-// outer step needs only the slices of one number. Stored runs depend on this
-// grid.
+// Defines how a part file is split for an object store. Each object is a slice,
+// which is itself a part file and holds consecutive frames. All files of a
+// fragment are split at the same elements, so an outer step can process one
+// slice index at a time. Stored runs depend on these boundaries.
 #ifndef COMMON_BUCKET_SLICES_H_
 #define COMMON_BUCKET_SLICES_H_
 
@@ -17,31 +17,37 @@
 
 namespace diloco {
 
-// Of every slice but the last: up to 2^23, and less where that gives up to 16.
+// Returns the number of elements in every slice but the last. It is at most
+// 2^23, and is smaller for a small fragment, which is split into up to 16
+// slices.
 int64_t SliceElements(int64_t fragment_elements);
 size_t SliceCount(int64_t fragment_elements);
 
-// `whole` is the header of a whole fragment's file.
+// Returns the header of slice `index`. `whole` is the header of the file of the
+// whole fragment.
 PartHeader SliceHeader(const PartHeader& whole, size_t index);
 uint64_t SliceBytes(const PartHeader& whole, size_t index);
 
-// A sliced file is named by DigestOfBlocks over its slices' digests.
+// Locates one slice. The digest of the whole file is DigestOfBlocks over the
+// digests of its slices.
 struct SliceLink {
   std::string url;
   uint64_t bytes = 0;
   Digest digest;
 };
 
-// DATA_LOSS unless the object has the link's digest. `flow` may be null.
+// Downloads a slice. Returns DATA_LOSS if it does not match the link's digest.
+// `flow` may be null.
 absl::StatusOr<std::string> FetchSlice(UrlClient& client, const SliceLink& link,
                                        const Flow& flow);
 absl::StatusOr<PartReader> OpenSlice(UrlClient& client, const SliceLink& link,
                                      const Flow& flow);
-// Decodes a slice, which must have as many values as `out`.
+// Downloads a slice and decodes it into `out`. Returns DATA_LOSS unless it has
+// exactly as many values as `out`.
 absl::Status ReadSlice(UrlClient& client, const SliceLink& link,
                        absl::Span<float> out, const Flow& flow);
 
-// The bytes of a part file with these values in fp32.
+// Returns the bytes of a part file that holds `values` in fp32.
 absl::StatusOr<std::string> EncodeSlice(uint32_t fragment, int64_t first,
                                         absl::Span<const float> values);
 

@@ -1,4 +1,5 @@
-// Where a run's objects are kept: the section `store` of the run file.
+// Describes where a run's objects are kept. It holds the section `store` of the
+// run file.
 #ifndef COMMON_BUCKET_STORE_LOCATION_H_
 #define COMMON_BUCKET_STORE_LOCATION_H_
 
@@ -15,7 +16,9 @@ struct StoreLocation {
   // If these are empty, the usual AWS_* variables apply.
   std::string endpoint, region, credentials;
   absl::Duration takeover_after = absl::Seconds(30);
-  // Where a URL names the bucket. The cache's mark stores these numbers.
+  // Selects whether a URL has the bucket in its path or in its host name. The
+  // marker file of the local cache stores these numbers, so they must not
+  // change.
   enum Addressing : uint32_t { kAuto = 0, kPath = 1, kVirtual = 2 };
   Addressing addressing = kAuto;
 };

@@ -13,33 +13,35 @@
 
 namespace diloco {
 
-// A reply with an HTTP status of 300 or more.
+// Describes a reply with an HTTP status of 300 or more.
 struct StoreRefusal {
   long http_status = 0;
   absl::string_view body = {};
   bool of_write = false;
   std::string region = "";  // The header x-amz-bucket-region.
-  // How far the header Date is from this machine's clock.
+  // The reply's Date header differs from this machine's clock by this much.
   absl::Duration skew = absl::ZeroDuration();
 };
 
-// Returns one of the errors of url_client.h, with advice that follows the
+// Returns one of the errors of url_client.h, with advice that depends on the
 // store's error code. It never quotes the store's own message, which may hold
 // the signature.
 absl::Status StatusOfRefusal(const StoreRefusal& refusal);
 
-// One page of ListObjectsV2.
+// Holds one page of a ListObjectsV2 reply.
 struct StoreListing {
-  std::vector<std::string> keys;  // Without the run's prefix.
+  std::vector<std::string> keys;  // The run's prefix is removed.
   std::string next;               // The token of the next page, if any.
 };
 
-// Refuses a reply that is cut off, or that has keys outside `prefix`, because a
-// caller would take the keys that it lacks for deleted.
+// Returns FAILED_PRECONDITION for a reply that is cut off or has keys outside
+// `prefix`, because the caller would conclude that the objects it does not list
+// were deleted.
 absl::StatusOr<StoreListing> ParseListing(absl::string_view xml,
                                           absl::string_view prefix);
 
-// The text of each <name> element. S3's replies need no more of XML.
+// Returns the text of each <name> element. S3's replies need no fuller XML
+// parser.
 std::vector<std::string> XmlTexts(absl::string_view xml,
                                   absl::string_view name);
 

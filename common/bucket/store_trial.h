@@ -1,5 +1,5 @@
-// Lets a site try a run's store before it joins. The coordinator signs the
-// URLs, and the site uses them with the client that a worker has.
+// Lets a site test its access to a run's store before it joins. The coordinator
+// signs the URLs, and the site requests them with the same client as a worker.
 #ifndef COMMON_BUCKET_STORE_TRIAL_H_
 #define COMMON_BUCKET_STORE_TRIAL_H_
 
@@ -13,15 +13,17 @@
 namespace diloco {
 
 struct StoreTrial {
-  SliceLink download;  // A slice of the model. No URL: the run has no store.
-  // An object that no round reads, of the size of an update's slice.
+  // This is a slice of the model. Its URL is empty if the run has no store.
+  SliceLink download;
+  // The upload creates an object that no round reads. It is as large as one
+  // slice of an update.
   std::string upload_url = "";
   uint64_t upload_bytes = 0;
 };
 
-// Each returns the bytes a second. A transfer that is still moving after ten
-// seconds is cut off and has passed. An upload gives no rate if the object of
-// an earlier trial is still there.
+// Each returns the measured rate in bytes per second. A transfer that is still
+// making progress after ten seconds is cut off and counts as a success.
+// TryUpload returns no rate if the object of an earlier trial still exists.
 absl::StatusOr<std::optional<double>> TryDownload(UrlClient& client,
                                                   const StoreTrial& trial);
 absl::StatusOr<std::optional<double>> TryUpload(UrlClient& client,

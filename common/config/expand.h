@@ -1,4 +1,4 @@
-// `~` and environment variables in configuration values.
+// Expands `~` and environment variables in configuration values.
 #ifndef COMMON_CONFIG_EXPAND_H_
 #define COMMON_CONFIG_EXPAND_H_
 
@@ -8,8 +8,9 @@
 
 namespace diloco {
 
-// Expands a leading `~`, ${NAME} and $NAME. An unset or empty variable is an
-// error, except that $NAME after the start then stays as it is.
+// Expands a leading `~`, ${NAME} and $NAME. An unset or empty variable is
+// INVALID_ARGUMENT, except that a $NAME without braces is left as it is unless
+// it starts the text.
 absl::StatusOr<std::string> ExpandVariables(absl::string_view text);
 
 }  // namespace diloco

@@ -1,4 +1,4 @@
-// The limit of open files, for code that keeps every shard open.
+// Checks the limit on open files, for code that keeps every shard open.
 #ifndef COMMON_DATA_OPEN_FILES_H_
 #define COMMON_DATA_OPEN_FILES_H_
 
@@ -8,8 +8,9 @@
 
 namespace diloco {
 
-// Call it before opening each of `shards` files. INVALID_ARGUMENT names the
-// limit once too few descriptors remain for connections and checkpoints.
+// Returns INVALID_ARGUMENT, with the limit, once too few descriptors remain for
+// connections and checkpoints. Call it before opening each of the `shards`
+// files.
 absl::Status CheckOpenFileLimit(uint64_t shards);
 
 }  // namespace diloco

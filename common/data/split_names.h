@@ -12,16 +12,17 @@ namespace diloco {
 
 inline constexpr char kTrainSplit[] = "train";
 
-// "train", "validation" or "test" for one of their keywords, such as "dev";
-// otherwise empty.
+// Returns "train", "validation" or "test" if `word` is a keyword of that split,
+// as "dev" is of "validation". Otherwise it returns "".
 std::string SplitOfKeyword(absl::string_view word);
 
-// The split that a keyword in one file or directory name stands for; empty if
-// there is none. Of several keywords, the last one counts.
+// Returns the split whose keyword occurs in a file or directory name, or "" if
+// none does. If there are several keywords, the last one counts.
 std::string SplitOfName(absl::string_view name);
 
-// A warning if `paths` are about to be read together although their names mark
-// some, but not all, as held-out data; otherwise empty.
+// Returns a warning if the names of `paths`, which are about to be read
+// together, mark some but not all of them as held-out data. Otherwise it
+// returns "".
 std::string HeldOutWarning(const std::vector<std::string>& paths);
 
 }  // namespace diloco

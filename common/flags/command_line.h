@@ -1,5 +1,5 @@
-// The command-line parser of all programs. It wraps CLI11, whose header is slow
-// to compile and is included nowhere else.
+// Parses the command line of every program. It wraps CLI11, whose header is
+// slow to compile and is included nowhere else.
 #ifndef COMMON_FLAGS_COMMAND_LINE_H_
 #define COMMON_FLAGS_COMMAND_LINE_H_
 
@@ -18,23 +18,26 @@ enum class FlagArity {
   kMany,      // --name value value ...
 };
 
-// By name, without dashes. A flag named "help" is also -h.
+// Maps each flag's name, without dashes, to its arity. A flag named "help" can
+// also be written -h.
 using FlagSyntax = std::map<std::string, FlagArity>;
 
 enum class Positionals {
   kRefused,
   kAnywhere,
-  kEndFlags,  // The first one and all that follows it are left unparsed.
+  kEndFlags,  // Parsing stops at the first positional argument.
 };
 
 struct CommandLine {
-  // The values of each flag that was given, in order. A bare flag has "true".
+  // Maps each flag that was given to its values, in order. A flag without a
+  // value has "true".
   std::map<std::string, std::vector<std::string>> flags;
   std::vector<std::string> positional;
 };
 
-// `args` excludes the program's name. INVALID_ARGUMENT carries a sentence that
-// ends with its punctuation, and suggests the nearest flag for a typo.
+// Parses `args`, which excludes the program's name. An error is
+// INVALID_ARGUMENT. Its message is a sentence with its final punctuation, and
+// suggests the nearest flag for a typo.
 absl::StatusOr<CommandLine> ParseCommandLine(
     const FlagSyntax& syntax, const std::vector<std::string>& args,
     Positionals positionals);

@@ -1,4 +1,4 @@
-// The layout of --help, which all programs and their commands share.
+// Formats --help in the layout that all programs and their commands share.
 #ifndef COMMON_FLAGS_HELP_H_
 #define COMMON_FLAGS_HELP_H_
 
@@ -11,10 +11,11 @@ namespace diloco {
 // Each row is a command, flag or exit code, and its description.
 using HelpRows = std::vector<std::pair<std::string, std::string>>;
 
-// The usage line and the summary, which is printed as a sentence.
+// Returns the usage line followed by `summary`, which gets a capital letter and
+// a full stop.
 std::string HelpHeading(const std::string& usage, std::string summary);
 
-// A blank line, the title, and the rows in two columns.
+// Returns a blank line, the title, and the rows in two columns.
 std::string HelpSection(const std::string& title, const HelpRows& rows);
 
 }  // namespace diloco

@@ -1,5 +1,5 @@
-// Reads datasets on the hub a file at a time. A view shows them as directories,
-// so that the code which chooses among local files serves them too.
+// Reads datasets on the hub a file at a time. A view presents a dataset as a
+// directory tree, so that the code which selects local files also works on it.
 //
 //   ASSIGN_OR_RETURN(const auto view,
 //                    ViewDataset("hf://datasets/OWNER/NAME/data/*.parquet"));
@@ -23,33 +23,37 @@ inline bool IsHubUrl(const std::string& path) {
 
 struct DatasetUrl {
   HubName name;
-  std::string path;  // Within the repository. May be a pattern, or empty.
+  // The path is relative to the repository, and may be a pattern or empty.
+  std::string path;
 };
 
 // Parses hf://datasets/OWNER/NAME[@REVISION][/PATH].
 absl::StatusOr<DatasetUrl> ParseDatasetUrl(const std::string& url);
 
-// A read-only file system whose paths are such URLs. Listing a directory needs
-// no request, and opening a file downloads it. One thread at a time.
+// Presents a dataset as a read-only file system whose paths are hf:// URLs.
+// Listing a directory needs no request, and opening a file downloads it. This
+// class is not thread-safe.
 class DatasetView : public FileSystem {
  public:
-  // The URL that was asked for, with a commit in place of the revision.
+  // Returns the requested URL, with a commit in place of the revision.
   virtual std::string url() const = 0;
-  // The first failed download. Whoever takes an unreadable file for a missing
-  // one must check this afterwards.
+  // Returns the error of the first failed download. A caller that treats an
+  // unreadable file as missing must check this afterwards.
   virtual absl::Status status() const = 0;
 };
 
-// Lists all that `url` can match.
+// Fetches the list of all files that `url` can match, and returns a view of
+// them.
 absl::StatusOr<std::unique_ptr<DatasetView>> ViewDataset(
     const std::string& url);
 
 // Downloads a file of a view and returns its local path. Any other path is
 // returned as it is. The process keeps one download: open it at once, because
-// the next one deletes it. Thread-safe.
+// the next one deletes it. This function is thread-safe.
 absl::StatusOr<std::string> LocalFileOf(const std::string& path);
 
-// Deletes that download. One that a killed process leaves is reused.
+// Deletes the file that LocalFileOf downloaded last. If the process is killed
+// first, a later one reuses the file.
 void DeleteLastDatasetFile();
 
 }  // namespace diloco

@@ -1,4 +1,4 @@
-// The environment variables that Hugging Face's own clients honour.
+// Reads the environment variables that Hugging Face's own clients honour.
 #ifndef COMMON_HUB_HUB_ENVIRONMENT_H_
 #define COMMON_HUB_HUB_ENVIRONMENT_H_
 
@@ -7,16 +7,16 @@
 namespace diloco {
 
 std::string HubCacheDir();
-// Has no trailing slash.
+// Returns the hub's URL without a trailing slash.
 std::string HubEndpoint();
-// HF_TOKEN, or the token that `hf auth login` stored. Empty if there is none.
+// Returns HF_TOKEN, or else the token that `hf auth login` stored, or else "".
 std::string HubToken();
 bool HubIsOffline();
-// How long a transfer may stall.
+// Returns how long a transfer may stall before it fails.
 long HubTimeoutSeconds();
-// The file of trusted certificates. Empty selects libcurl's default.
+// Returns the file of trusted CA certificates, or "" for libcurl's default.
 std::string HubCaBundle();
-// A directory of further ones, or empty.
+// Returns a directory of further CA certificates, or "" if there is none.
 std::string HubCaDirectory();
 
 }  // namespace diloco

@@ -20,10 +20,11 @@ namespace diloco {
 absl::Status FetchHubFiles(const HubName& name,
                            const std::vector<std::string>& files);
 
-// A local file for as long as this object lives.
+// Keeps a local file available for as long as this object lives.
 class BorrowedFile {
  public:
-  // With the lock of its download, the file is temporary and goes with this.
+  // If `lock`, the lock of the file's download, is given, the file is temporary
+  // and the destructor deletes it.
   explicit BorrowedFile(std::string path, std::unique_ptr<FileLock> lock = {})
       : path_(std::move(path)), lock_(std::move(lock)) {}
   BorrowedFile(const BorrowedFile&) = delete;
@@ -37,8 +38,9 @@ class BorrowedFile {
   const std::unique_ptr<FileLock> lock_;
 };
 
-// The cache's copy of `file`, or else a verified download that is not kept.
-// Others who want the same file wait until it is given back.
+// Returns the cached copy of `file`, or else a verified temporary download.
+// Other processes that want the same download wait until the result is
+// destroyed.
 absl::StatusOr<std::unique_ptr<BorrowedFile>> BorrowHubFile(
     const HubName& name, const std::string& file);
 

@@ -20,8 +20,9 @@ struct HubListing {
 absl::StatusOr<HubListing> ListRevision(const HubName& name,
                                         HubPatience patience);
 
-// The paths of all files below `directory`, which is empty for the root. Unlike
-// HubListing::files, this is complete for a repository of any size.
+// Returns the paths of all files below `directory`, which is empty for the
+// root. Unlike HubListing::files, this is complete for a repository of any
+// size.
 absl::StatusOr<std::vector<std::string>> ListTree(const HubName& pinned,
                                                   const std::string& directory);
 

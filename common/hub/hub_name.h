@@ -1,5 +1,5 @@
-// The name of a model or dataset on the hub, and its place in the standard
-// cache.
+// Parses the name of a model or dataset on the hub, and locates it in the
+// standard Hugging Face cache.
 #ifndef COMMON_HUB_HUB_NAME_H_
 #define COMMON_HUB_HUB_NAME_H_
 
@@ -17,11 +17,12 @@ struct HubName {
 
   std::string ToString() const { return repo + "@" + revision; }
   const char* Kind() const { return dataset ? "datasets" : "models"; }
-  // Such as "models--OWNER--NAME".
+  // Returns the repository's folder in the cache, such as
+  // "models--OWNER--NAME".
   std::string Folder() const;
-  // The path of `entry` in the repository's part of the cache.
+  // Returns the path of `entry` in the repository's part of the cache.
   std::string InCache(const std::string& entry) const;
-  // The model directory. The revision must be a commit.
+  // Returns the model's directory. The revision must be a commit.
   std::string Snapshot() const { return InCache("snapshots/" + revision); }
 };
 
@@ -30,13 +31,16 @@ bool IsCommitHash(const std::string& text);
 // Parses OWNER/NAME or OWNER/NAME@REVISION.
 std::optional<HubName> ParseHubName(const std::string& text);
 
-// The same, unless `text` means a path below `base`: one that exists, or, if it
-// has no revision, whose directory exists or that ends like a tokenizer file.
+// Works like ParseHubName, but returns nullopt if `text` looks like a path
+// relative to `base`. That is so if the path exists. Text without a revision
+// also counts as a path if its directory exists, or if it ends in .json or
+// .model.
 std::optional<HubName> HubNameUnlessLocal(FileSystem* fs,
                                           const std::string& text,
                                           const std::string& base = ".");
 
-// The inverse of HubName::Snapshot.
+// Returns the name whose Snapshot() is `dir`, or nullopt if `dir` is not a
+// model's snapshot in the cache.
 std::optional<HubName> HubNameOfSnapshot(const std::string& dir);
 
 }  // namespace diloco

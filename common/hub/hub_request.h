@@ -1,6 +1,6 @@
-// Requests to the hub. Redirects are followed, and the token is sent only to
-// the endpoint's own scheme, host and port. Rate limits, server errors and
-// broken connections are retried here, and nowhere else.
+// Sends HTTP requests to the hub. Redirects are followed, and the token is sent
+// only to the endpoint's own scheme, host and port. Rate limits, server errors
+// and broken connections are retried here, and nowhere else.
 #ifndef COMMON_HUB_HUB_REQUEST_H_
 #define COMMON_HUB_HUB_REQUEST_H_
 
@@ -14,7 +14,8 @@
 
 namespace diloco {
 
-// By lower-case name. The hub's own x- headers are kept across redirects.
+// Maps lower-case header names to values. The hub's own x- headers are kept
+// across redirects.
 using HubHeaders = std::map<std::string, std::string>;
 
 // Receives the bytes of a successful response and their offset in the file.
@@ -33,18 +34,18 @@ struct HubPage {
 // Percent-encodes the path of a file, except for its slashes.
 std::string HubEscape(absl::string_view path);
 
-// `path` follows the endpoint. These functions return NOT_FOUND for a missing
-// file, INVALID_ARGUMENT for an unknown or inaccessible repository, CANCELLED
-// after a stop signal, and DEADLINE_EXCEEDED once they give up on a failure
-// that may pass.
+// `path` is appended to the endpoint's URL. These functions return NOT_FOUND
+// for a missing file, INVALID_ARGUMENT for an unknown or inaccessible
+// repository, CANCELLED after a stop signal, and DEADLINE_EXCEEDED once they
+// give up on a transient failure.
 absl::StatusOr<HubHeaders> HubHead(const std::string& path);
 absl::StatusOr<HubPage> HubGetPage(const std::string& path,
                                    HubPatience patience = HubPatience::kWait);
 
 // Fetches the bytes from `offset` on, and resumes after an interruption. The
-// server may start from 0 instead. `size` is the file's, or 0 if it is unknown.
-// The hub refuses to send more than 50 GB at once, so a large file is fetched
-// in several ranges.
+// server may start from 0 instead. `size` is the file's size, or 0 if it is
+// unknown. The hub refuses to send more than 50 GB at once, so a large file is
+// fetched in several ranges.
 absl::Status HubGet(const std::string& path, uint64_t offset, uint64_t size,
                     const HubSink& sink);
 

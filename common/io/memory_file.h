@@ -1,4 +1,4 @@
-// A file that exists only in memory.
+// Implements a file that exists only in memory.
 #ifndef COMMON_IO_MEMORY_FILE_H_
 #define COMMON_IO_MEMORY_FILE_H_
 
@@ -14,7 +14,7 @@
 
 namespace diloco {
 
-// One thread at a time while it is written.
+// Several threads may read at once, but a write needs exclusive access.
 class MemoryFile final : public ReadableFile, public WritableFile {
  public:
   explicit MemoryFile(std::string bytes = "") : bytes_(std::move(bytes)) {}

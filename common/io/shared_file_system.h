@@ -1,4 +1,4 @@
-// The file system for caches that a team may share.
+// Provides the file system for caches that a team may share.
 #ifndef COMMON_IO_SHARED_FILE_SYSTEM_H_
 #define COMMON_IO_SHARED_FILE_SYSTEM_H_
 
@@ -6,8 +6,9 @@
 
 namespace diloco {
 
-// Like FileSystem::Posix(), but the umask alone decides who may write what it
-// creates. A run's state and credentials stay writable only by their owner.
+// Returns a file system like FileSystem::Posix(), except that the umask alone
+// decides who may write the files that it creates. A run's state and
+// credentials do not use it, so only their owner can write them.
 FileSystem* SharedFileSystem();
 
 }  // namespace diloco

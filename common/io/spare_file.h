@@ -1,6 +1,6 @@
-// A downloaded file that is no longer needed is overwritten by the next
-// download in its directory. Its pages are still cached, and new ones cost more
-// than the copy.
+// Recycles a downloaded file that is no longer needed: the next download in its
+// directory overwrites it. Its pages are still in the page cache, and
+// allocating new pages costs more than copying the data into them.
 #ifndef COMMON_IO_SPARE_FILE_H_
 #define COMMON_IO_SPARE_FILE_H_
 
@@ -15,12 +15,14 @@ inline std::string SpareBeside(const std::string& path) {
   return JoinPath(DirName(path), "download.spare");
 }
 
-// In place of removing it. Nobody may read it any more.
+// Keeps `path` as its directory's spare instead of deleting it. Nothing may
+// read the file afterwards.
 inline absl::Status KeepAsSpare(FileSystem* fs, const std::string& path) {
   return fs->Rename(path, SpareBeside(path));
 }
 
-// Returns true if `path` did not exist, and now has a spare's stale content.
+// Renames the spare to `path`, unless `path` exists or there is no spare.
+// Returns true if it did so, in which case `path` has stale content.
 inline bool TakeSpare(FileSystem* fs, const std::string& path) {
   return !fs->Exists(path) && fs->Exists(SpareBeside(path)) &&
          fs->Rename(SpareBeside(path), path).ok();

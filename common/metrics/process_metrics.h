@@ -1,4 +1,4 @@
-// The metrics that both daemons export about their own process.
+// Defines the metrics that both daemons export about their own process.
 #ifndef COMMON_METRICS_PROCESS_METRICS_H_
 #define COMMON_METRICS_PROCESS_METRICS_H_
 

@@ -1,5 +1,5 @@
-// The tokens that the files beside a tokenizer add to it, merged as
-// AutoTokenizer merges them. Used wherever a tokenizer is opened or exported.
+// Merges the tokens that the files beside a tokenizer add to it, as
+// AutoTokenizer does. All code that opens or exports a tokenizer uses it.
 #ifndef COMMON_MODEL_ADDED_TOKENS_H_
 #define COMMON_MODEL_ADDED_TOKENS_H_
 
@@ -12,7 +12,7 @@
 
 namespace diloco {
 
-// The content of each file; empty if there is none.
+// Holds the content of each companion file, or "" if the file does not exist.
 struct TokenizerCompanions {
   std::string config;              // tokenizer_config.json
   std::string special_tokens_map;  // special_tokens_map.json
@@ -21,8 +21,8 @@ struct TokenizerCompanions {
   bool empty() const {
     return config.empty() && special_tokens_map.empty() && added_tokens.empty();
   }
-  // Whether the configuration sets `legacy`, which makes a SentencePiece model
-  // put a space after every added token.
+  // Returns whether the configuration sets `legacy`, which makes a
+  // SentencePiece model put a space after every added token.
   bool IsLegacy() const;
 };
 
@@ -32,12 +32,13 @@ absl::StatusOr<TokenizerCompanions> ReadTokenizerCompanions(
     FileSystem* fs, const std::string& path);
 
 // Extends `added` and `tokens` of `tokenizer`, and returns its special tokens.
-// INVALID_ARGUMENT names the file that is damaged, or whose end token no file
-// defines.
+// Returns INVALID_ARGUMENT, with the file's name, if a file is damaged or names
+// an end token that no file defines.
 absl::StatusOr<SpecialTokenIds> ApplyCompanions(
     const TokenizerCompanions& companions, HfTokenizer* tokenizer);
 
-// The `vocab`, `tokens` and `added` of `model`, for ApplyCompanions.
+// Converts `model` for ApplyCompanions. Only `vocab`, `tokens` and `added` of
+// the result are set.
 HfTokenizer VocabularyOf(const SentencePieceModel& model);
 
 }  // namespace diloco

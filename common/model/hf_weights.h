@@ -1,4 +1,4 @@
-// Validates the weights of a Hugging Face directory.
+// Reads parts of the weights in a Hugging Face directory, and validates them.
 #ifndef COMMON_MODEL_HF_WEIGHTS_H_
 #define COMMON_MODEL_HF_WEIGHTS_H_
 
@@ -11,12 +11,14 @@
 
 namespace diloco {
 
-// As ReadHfWeights, for the values from element `first` on.
+// Works like ReadHfWeights, but fills `values` with only the elements from
+// `first` on.
 absl::Status ReadHfRange(FileSystem* fs, const std::string& dir,
                          const ModelConfig& config, const Layout& layout,
                          int64_t first, absl::Span<float> values);
 
-// Returns what ReadHfWeights would, but holds only 32 MiB at a time.
+// Returns the status that ReadHfWeights would return, but holds only 32 MiB of
+// weights in memory at a time.
 absl::Status CheckHfWeights(FileSystem* fs, const std::string& dir,
                             const ModelConfig& config, const Layout& layout);
 

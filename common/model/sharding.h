@@ -1,4 +1,4 @@
-// What the ranks of an island divide among themselves.
+// Defines which training state is sharded across the ranks of an island.
 #ifndef COMMON_MODEL_SHARDING_H_
 #define COMMON_MODEL_SHARDING_H_
 
@@ -6,8 +6,8 @@ namespace diloco {
 
 enum class Sharding {
   kNone,
-  kOptimizer,  // Master weights and AdamW's moments (ZeRO 1).
-  kGradients,  // Those and the gradients (ZeRO 2).
+  kOptimizer,  // Shards master weights and AdamW's moments (ZeRO 1).
+  kGradients,  // Shards the gradients as well (ZeRO 2).
 };
 
 inline constexpr Sharding kShardings[] = {Sharding::kNone, Sharding::kOptimizer,

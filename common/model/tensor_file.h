@@ -1,5 +1,6 @@
-// The safetensors file that a run of named tensors starts from. The metadata
-// key "diloco.kind.NAME" gives a tensor's kind; the default is parameter.
+// Reads the safetensors file that a run of named tensors starts from. The
+// metadata key "diloco.kind.NAME" gives a tensor's kind; the default is
+// parameter.
 #ifndef COMMON_MODEL_TENSOR_FILE_H_
 #define COMMON_MODEL_TENSOR_FILE_H_
 
@@ -13,27 +14,33 @@
 
 namespace diloco {
 
-// The state directory's copy of the file: its tensor list, without values.
+// The state directory keeps the file's tensor list, without values, under this
+// name.
 inline constexpr char kTensorListFile[] = "tensors.json";
 
-// The directory beside that copy with the file's attachments.
+// This directory, beside the tensor list, holds the file's attachments.
 inline constexpr char kAttachmentDir[] = "files";
-// The attachment for CheckFrozenTensors. Exports carry all the others.
+// This attachment holds the checksums for CheckFrozenTensors. It is the only
+// one that exports leave out.
 inline constexpr char kFrozenAttachment[] = "frozen.json";
 
-// Whether `path` names such a file or its copy, rather than a directory.
+// Returns whether `path` names a safetensors file or a saved tensor list,
+// rather than a model directory.
 bool IsTensorFile(FileSystem* fs, const std::string& path);
 
-// Reads no values. The tensors are sorted by name, "h.2" before "h.10".
+// Reads the tensors' names, shapes and kinds, but no values. The tensors are
+// sorted by name, with "h.2" before "h.10".
 absl::StatusOr<ModelConfig> ReadTensorFileModel(FileSystem* fs,
                                                 const std::string& path);
 
-// The text files that the metadata holds as "diloco.file.NAME", by name.
+// Returns the content of each attachment by its NAME. An attachment is a
+// metadata entry or a tensor that is called "diloco.file.NAME".
 absl::StatusOr<std::map<std::string, std::string>> ReadTensorFileAttachments(
     FileSystem* fs, const std::string& path);
 
-// Fills `theta`, which begins at element `first`, or only checks all values if
-// it is empty. INVALID_ARGUMENT names a value that is not finite.
+// Fills `theta` with the values from element `first` on. If `theta` is empty,
+// it only validates all values. Returns INVALID_ARGUMENT, with the value's
+// position, if one is not finite.
 absl::Status ReadTensorFileValues(FileSystem* fs, const std::string& path,
                                   const Layout& layout, absl::Span<float> theta,
                                   int64_t first = 0);

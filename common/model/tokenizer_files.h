@@ -1,5 +1,5 @@
-// Which files an export needs so that it tokenizes, chats and stops like its
-// source.
+// Finds the files that an export needs in order to have the same tokenizer,
+// chat templates and stop tokens as its source model.
 #ifndef COMMON_MODEL_TOKENIZER_FILES_H_
 #define COMMON_MODEL_TOKENIZER_FILES_H_
 
@@ -12,7 +12,7 @@
 
 namespace diloco {
 
-// The files of a model directory that make up its tokenizer.
+// These files of a model directory make up its tokenizer.
 inline constexpr const char* kTokenizerFileNames[] = {"tokenizer.model",
                                                       "tokenizer.json",
                                                       "tokenizer_config.json",
@@ -22,41 +22,44 @@ inline constexpr const char* kTokenizerFileNames[] = {"tokenizer.model",
                                                       "merges.txt",
                                                       "chat_template.jinja"};
 
-// The subdirectory with a NAME.jinja for each chat template but the default.
+// This subdirectory has a NAME.jinja for each chat template but the default.
 inline constexpr char kChatTemplateDir[] = "additional_chat_templates";
 
-// The name of a file where there are no subdirectories: on the wire and among
-// a run's copies. A named chat template gets its directory as a prefix, which
-// HfTokenizerName turns back into a directory.
+// Returns the name that a file has where subdirectories are not possible: on
+// the wire and among a run's saved inputs. A named chat template gets its
+// directory as a prefix, which HfTokenizerName turns back into a directory.
 std::string FlatFileName(const std::string& path);
 
-// The paths of the named chat templates of `dir`, in either form.
+// Returns the paths of the named chat templates of `dir`, whether they are in
+// the subdirectory or have flat names.
 std::vector<std::string> NamedChatTemplates(FileSystem* fs,
                                             const std::string& dir);
 
-// The files next to a tokenizer that define its added tokens and chat template.
+// These files beside a tokenizer, its companions, define its added tokens and
+// chat template.
 inline constexpr const char* kTokenizerCompanions[] = {
     "tokenizer_config.json", "special_tokens_map.json", "added_tokens.json",
     "chat_template.jinja"};
 
-// Whether `path` exists or is a dangling link, which must not pass for a file
-// that the tokenizer does not have.
+// Returns whether `path` exists or is a dangling link. A dangling link must not
+// be mistaken for a file that the tokenizer does not have.
 bool IsListed(FileSystem* fs, const std::string& path);
 
-// The content of one file of a tokenizer. Dangling links and Git LFS pointers
-// are named as such.
+// Returns the content of one file of a tokenizer. If it is a dangling link or a
+// Git LFS pointer, the error says so.
 absl::StatusOr<std::string> ReadTokenizerFile(FileSystem* fs,
                                               const std::string& path);
 
-// Whether a tokenizer is in JSON, and so is no SentencePiece model.
+// Returns whether `content` is a JSON tokenizer rather than a SentencePiece
+// model.
 bool IsJsonTokenizer(absl::string_view content);
 
-// The name under which tools look for this file: tokenizer.json or
+// Returns the name under which tools look for this file: tokenizer.json or
 // tokenizer.model for a tokenizer of any name, otherwise HfTokenizerName(path).
 std::string StandardTokenizerName(const std::string& path,
                                   absl::string_view content);
 
-// Whether the files beside the tokenizer at `path` belong to it. A
+// Returns whether the files beside the tokenizer at `path` belong to it. A
 // SentencePiece model has companions only under its standard name.
 bool HasCompanions(const std::string& path, absl::string_view content);
 

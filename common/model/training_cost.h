@@ -1,5 +1,5 @@
-// What training a model costs in arithmetic and memory, computed from its
-// shape. The trainer and `dilococtl plan` share these formulas.
+// Estimates the FLOPs and memory of training a model from its shape. The
+// trainer and `dilococtl plan` share these formulas.
 #ifndef COMMON_MODEL_TRAINING_COST_H_
 #define COMMON_MODEL_TRAINING_COST_H_
 
@@ -10,25 +10,26 @@
 
 namespace diloco {
 
-// The forward and backward passes, with attention counted as causal.
+// Counts the forward and backward passes, and assumes causal attention.
 double TrainingFlopsPerToken(const ModelConfig& model, int64_t seq_len);
 
-// The tokens whose logits exist at a time.
+// Returns for how many tokens the logits are held in memory at a time.
 int64_t LogitRows(const ModelConfig& model, bool gpu);
 
 struct TrainingMode {
   bool gpu = false;
-  bool bf16 = false;  // Changes memory on a GPU only.
+  bool bf16 = false;  // This affects memory only on a GPU.
   bool recompute = false;
 };
 
-// Parameters, gradients and AdamW's moments, for a layout of `elements`.
+// Returns the bytes of the parameters, gradients and AdamW's moments of a
+// layout with `elements` values.
 uint64_t TrainingStateBytes(int64_t elements, TrainingMode mode);
-// The same on each rank of an island.
+// Returns the bytes of that state on each rank of an island, after sharding.
 uint64_t RankStateBytes(const ModelConfig& model, int64_t elements,
                         TrainingMode mode, int ranks, Sharding sharding);
 
-// The peak for a micro-batch of `tokens`.
+// Returns the peak activation memory for a micro-batch of `tokens`.
 uint64_t ActivationBytes(const ModelConfig& model, int64_t tokens,
                          TrainingMode mode);
 

@@ -1,6 +1,6 @@
-// The IP addresses of the HOST:PORT targets that this process dials. They come
-// from the system's resolver, as curl's do, and are remembered, so that a name
-// server that is slow or away does not keep a client from reconnecting. All
+// Resolves the HOST:PORT targets that this process connects to. It uses the
+// system's resolver, as curl does, and caches the addresses, so that a slow or
+// unreachable name server does not keep a client from reconnecting. All
 // functions are thread-safe.
 #ifndef COMMON_SECURITY_ADDRESSES_H_
 #define COMMON_SECURITY_ADDRESSES_H_
@@ -20,7 +20,9 @@ struct Addresses {
   // Each is IP:PORT or [IP]:PORT. The one that answered last comes first.
   std::vector<std::string> list;
   bool looking = false;  // A lookup is under way.
-  std::string error;  // Of the last lookup, which then left `list` as it was.
+  // This is the last lookup's error, if any. A failed lookup leaves `list` as
+  // it was.
+  std::string error;
 };
 
 // Starts a lookup in the background, unless one is under way.
@@ -28,10 +30,11 @@ void StartLookup(const std::string& target);
 // Returns what is known once no lookup is under way, or after `wait`.
 Addresses AwaitAddresses(const std::string& target, absl::Duration wait);
 
-// Moves `address` to the front.
+// Records that `address` has answered, which moves it to the front of the list.
 void NoteAnswering(const std::string& target, const std::string& address);
-// A connection to `address` has fallen silent. The second time in a row, the
-// address moves to the back: it may accept connections that carry no data.
+// Records that a connection to `address` has gone silent. The second time in a
+// row, the address moves to the back of the list, because it may be accepting
+// connections that carry no data.
 void NoteSilent(const std::string& target, const std::string& address);
 
 }  // namespace diloco

@@ -1,5 +1,5 @@
-// X.509 through OpenSSL. Keys, requests and certificates are PEM text. All
-// errors are INVALID_ARGUMENT.
+// Issues and verifies X.509 certificates with OpenSSL. Keys, requests and
+// certificates are PEM text. All errors are INVALID_ARGUMENT.
 #ifndef COMMON_SECURITY_CERTIFICATE_H_
 #define COMMON_SECURITY_CERTIFICATE_H_
 
@@ -21,9 +21,10 @@ enum class CertificateUse { kAuthority, kServer, kClient };
 
 struct CertificateOrder {
   CertificateUse use = CertificateUse::kClient;
-  std::string name;                     // The common name.
-  std::string role = {};                // A client's organisational unit.
-  std::vector<std::string> hosts = {};  // A server's; each passes IsHost.
+  std::string name;       // The common name.
+  std::string role = {};  // A client's organisational unit.
+  // These are a server's host names and addresses. Each must pass IsHost.
+  std::vector<std::string> hosts = {};
   absl::Time not_before, not_after;
 };
 
@@ -34,39 +35,43 @@ struct CertificateInfo {
   absl::Time not_before, not_after;
 };
 
-// Whether `text` is a DNS name or an IP address.
+// Returns whether `text` is a DNS name or an IP address.
 bool IsHost(const std::string& text);
 
-// ECDSA on P-256.
+// Returns a new ECDSA key on the curve P-256.
 std::string NewPrivateKey();
 absl::StatusOr<std::string> PublicKeyOf(const std::string& key);
 
 absl::StatusOr<std::string> MakeSigningRequest(const std::string& key);
-// Checks the signature and the key's strength. The rest of a request is
-// ignored.
+// Returns the public key of a signing request, after checking the signature and
+// the key's strength. The rest of the request is ignored.
 absl::StatusOr<std::string> PublicKeyOfRequest(const std::string& request);
 
-// Self-signed if the issuer has no certificate.
+// Returns a certificate for `public_key`. It is self-signed if `issuer.chain`
+// is empty.
 absl::StatusOr<std::string> IssueCertificate(const CertifiedKey& issuer,
                                              const std::string& public_key,
                                              const CertificateOrder& order);
-// A new key with its certificate. Self-signed if `issuer` is null.
+// Returns a new key with its certificate, which is self-signed if `issuer` is
+// null.
 absl::StatusOr<CertifiedKey> IssueKey(const CertifiedKey* issuer,
                                       const CertificateOrder& order);
 
-// Of the first certificate.
+// Describes the first certificate of `chain`.
 absl::StatusOr<CertificateInfo> InspectCertificate(const std::string& chain);
-// Also checks that key and certificate belong together.
+// Works like InspectCertificate, and also checks that the key matches the
+// certificate.
 absl::StatusOr<CertificateInfo> InspectKey(const CertifiedKey& pair);
 
-// Returns the root among `authorities` that `chain` leads to. Dates are left to
-// the caller, who can explain them.
+// Returns the root among `authorities` that `chain` leads to. It does not check
+// validity dates, because the caller can give a better error for those.
 absl::StatusOr<std::string> VerifyChain(const std::string& chain,
                                         const std::string& authorities,
                                         CertificateUse use);
 bool CertifiesHost(const std::string& chain, const std::string& host);
 
-// As messages show a certificate's dates.
+// Formats `time` as messages show a certificate's dates, such as
+// 2030-01-31T12:00:00Z.
 std::string UtcText(absl::Time time);
 
 }  // namespace diloco

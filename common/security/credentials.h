@@ -1,5 +1,6 @@
-// A client's credentials: a directory with ca.crt, tls.crt, tls.key and,
-// optionally, the address in `coordinator`.
+// Loads and saves a client's credentials. They are a directory with ca.crt,
+// tls.crt, tls.key and, optionally, the coordinator's address in the file
+// `coordinator`.
 #ifndef COMMON_SECURITY_CREDENTIALS_H_
 #define COMMON_SECURITY_CREDENTIALS_H_
 
@@ -17,12 +18,13 @@ struct Credentials {
 };
 
 bool HasCredentials(const std::string& dir);
-// INVALID_ARGUMENT names the file.
+// Returns INVALID_ARGUMENT, with the file's name, if one is missing or invalid.
 absl::StatusOr<Credentials> LoadCredentials(const std::string& dir);
 absl::Status SaveCredentials(const std::string& dir,
                              const Credentials& credentials);
 
-// Replaces a file atomically and durably. It has mode 0600 from its first byte.
+// Replaces a file atomically and durably. The file has mode 0600 from the
+// moment it is created.
 absl::Status WritePrivateFile(const std::string& path,
                               absl::string_view content);
 absl::StatusOr<std::string> ReadPemFile(const std::string& path);

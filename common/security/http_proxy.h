@@ -1,4 +1,4 @@
-// The HTTP proxy through which a client reaches its coordinator. The proxy only
+// Lets a client reach its coordinator through an HTTP proxy. The proxy only
 // opens a tunnel (CONNECT), so TLS still runs from end to end. The usual
 // variables, such as https_proxy and no_proxy, are never followed.
 #ifndef COMMON_SECURITY_HTTP_PROXY_H_
@@ -20,7 +20,8 @@ inline constexpr char kProxyAuthorization[] = "Proxy-Authorization";
 
 struct HttpProxy {
   std::string address;  // HOST:PORT
-  // The value of kProxyAuthorization, or empty. It holds the password.
+  // This is the value of the kProxyAuthorization header, or empty. It contains
+  // the password.
   std::string authorization;
 };
 
@@ -29,10 +30,11 @@ struct HttpProxy {
 // An error never quotes the URL.
 absl::StatusOr<std::optional<HttpProxy>> ParseProxy(absl::string_view url);
 
-// `url` with *** in place of its password.
+// Returns `url` with *** in place of its password.
 std::string WithoutPassword(absl::string_view url);
 
-// Sends the later connections of this process through `url`. Thread-safe.
+// Sends the later connections of this process through `url`. This function is
+// thread-safe.
 absl::Status UseProxy(absl::string_view url);
 std::optional<HttpProxy> ProxyInUse();
 
@@ -41,12 +43,13 @@ std::optional<HttpProxy> ProxyInUse();
 absl::Status OpenTunnel(int socket, const HttpProxy& proxy,
                         const std::string& target);
 
-// UNAVAILABLE, with what the proxy's HTTP status means and what to do.
+// Returns an UNAVAILABLE error that explains the proxy's HTTP status and says
+// what to do.
 absl::Status ProxyRefusal(const HttpProxy& proxy, int http_status);
 absl::Status ProxyUnreachable(const HttpProxy& proxy, absl::string_view cause);
 
-// For a failure to connect: adds the proxy that was used, or that one in the
-// environment was not.
+// Adds a note to a connection failure. The note names the proxy that was used,
+// or else a variable such as https_proxy that is set but ignored.
 absl::Status WithProxyNote(const absl::Status& failure);
 
 }  // namespace diloco

@@ -1,4 +1,4 @@
-// Ownership of OpenSSL's objects. Private to common/security.
+// Provides smart pointers for OpenSSL's objects. Only common/security uses it.
 #ifndef COMMON_SECURITY_OPENSSL_H_
 #define COMMON_SECURITY_OPENSSL_H_
 
@@ -30,7 +30,8 @@ struct OpenSslFree {
 template <typename T>
 using SslPtr = std::unique_ptr<T, OpenSslFree>;
 
-// What `write`, such as PEM_write_bio_X509, makes of its arguments.
+// Calls `write`, such as PEM_write_bio_X509, with a memory buffer and `args`,
+// and returns what it wrote.
 template <typename Write, typename... Args>
 std::string Serialised(Write write, Args... args) {
   const SslPtr<BIO> out(BIO_new(BIO_s_mem()));

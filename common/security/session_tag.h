@@ -1,6 +1,7 @@
-// The second half of a session id is a hash of its first half and the worker's
-// name. A certificate can so be matched with a session without a lookup, and a
-// stolen session is of no use under another name.
+// Binds a session id to a worker's name: the second half of the id is a hash of
+// its first half and the name. The coordinator can therefore match a
+// certificate with a session without a lookup, and a stolen session is of no
+// use under another name.
 #ifndef COMMON_SECURITY_SESSION_TAG_H_
 #define COMMON_SECURITY_SESSION_TAG_H_
 

@@ -1,4 +1,5 @@
-// The far end of a TCP connection, in one form for sockets and gRPC calls.
+// Identifies the remote end of a TCP connection, in the same form for sockets
+// and gRPC calls.
 #ifndef COMMON_SECURITY_TCP_PEER_H_
 #define COMMON_SECURITY_TCP_PEER_H_
 
@@ -16,14 +17,16 @@ struct TcpPeer {
 
   auto operator<=>(const TcpPeer&) const = default;
 
-  // What one subscriber has: an IPv4 address or an IPv6 /64.
+  // Returns the part of the address that identifies one subscriber: the whole
+  // of an IPv4 address, or the /64 prefix of an IPv6 address.
   std::string Network() const { return ip.substr(0, 8); }
 };
 
-// Nothing unless `fd` is a connected IP socket.
+// Returns nullopt unless `fd` is a connected IP socket.
 std::optional<TcpPeer> PeerOfSocket(int fd);
 
-// Of "ipv4:10.0.0.1:5" or "ipv6:%5B::1%5D:5". Empty for anything else.
+// Parses a gRPC peer such as "ipv4:10.0.0.1:5" or "ipv6:%5B::1%5D:5". Returns
+// an empty TcpPeer for anything else.
 TcpPeer PeerOfUri(absl::string_view uri);
 
 }  // namespace diloco

@@ -1,5 +1,6 @@
-// A TLS handshake that sends nothing and trusts nothing. It finds the CA that a
-// token pins, and the reason behind gRPC's uniform "failed to connect".
+// Probes a server with a TLS handshake that sends no application data and
+// trusts no certificate. Clients use it to fetch the CA that a token pins, and
+// to find the reason behind gRPC's generic "failed to connect".
 #ifndef COMMON_SECURITY_TLS_PROBE_H_
 #define COMMON_SECURITY_TLS_PROBE_H_
 
@@ -15,11 +16,12 @@ inline constexpr char kMtuAdvice[] =
     "the path probably drops large packets (an MTU black hole), so lower the "
     "MTU of this host or clamp the MSS on its router";
 
-// What one IP address of a server, or of the proxy, did.
+// Holds the result of probing one IP address of a server or of the proxy.
 struct AddressReport {
   std::string address;
-  // The certificates that it presents, its own first. UNAVAILABLE tells a
-  // refusal, a timeout and a handshake that stalls apart.
+  // These are the certificates that the server presented, its own first. An
+  // UNAVAILABLE error says whether the connection was refused, timed out or
+  // stalled in the handshake.
   absl::StatusOr<std::vector<std::string>> chain;
 };
 
@@ -28,18 +30,18 @@ struct AddressReport {
 absl::StatusOr<std::vector<AddressReport>> ProbeAddresses(
     const std::string& address, bool tls, absl::Duration timeout);
 
-// The certificates of the first address that presents any. UNAVAILABLE says
-// what each address did instead.
+// Returns the certificates of the first address that presents any. Otherwise it
+// returns UNAVAILABLE with the failure of each address.
 absl::StatusOr<std::vector<std::string>> FetchServerChain(
     const std::string& address, absl::Duration timeout);
 
-// PERMISSION_DENIED says why a client that trusts `authority` refuses this
-// server.
+// Returns PERMISSION_DENIED, with the reason, if a client that trusts
+// `authority` would refuse this server.
 absl::Status CheckServerChain(const std::vector<std::string>& chain,
                               const std::string& authority,
                               const std::string& address, absl::Time now);
 
-// Without port and brackets.
+// Returns the host of HOST:PORT, without the brackets of an IPv6 address.
 std::string HostOfAddress(const std::string& address);
 
 }  // namespace diloco

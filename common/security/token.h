@@ -1,5 +1,6 @@
-// An invitation as one word: "diloco1." and then, in URL-safe base64, the CA's
-// fingerprint, the secret, the address and a checksum.
+// Encodes and parses join tokens. A token is one word: "diloco1." and then, in
+// URL-safe base64, the CA's fingerprint, the secret, the address and a
+// checksum.
 #ifndef COMMON_SECURITY_TOKEN_H_
 #define COMMON_SECURITY_TOKEN_H_
 

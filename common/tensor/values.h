@@ -1,5 +1,6 @@
-// An array of floats that is read in ranges. It may lie in memory, on a device
-// or in a file, so a whole model can be passed on without a copy of it.
+// Represents an array of floats that is read in ranges. The array may be in
+// memory, on a device or in a file, so a whole model can be passed around
+// without copying it.
 #ifndef COMMON_TENSOR_VALUES_H_
 #define COMMON_TENSOR_VALUES_H_
 
@@ -33,7 +34,8 @@ class Values {
   static Values Zeros(int64_t size);
 
   int64_t size() const { return size_; }
-  // Visits everything in order, in pieces of FramesAtOnce() frames.
+  // Calls `visit` for the whole array in order, in pieces of FramesAtOnce()
+  // frames. Stops at the first error.
   absl::Status ForEachPiece(const Visitor& visit) const;
   absl::StatusOr<std::vector<float>> ToVector() const;
 

@@ -1,5 +1,6 @@
 // Keeps the largest values of each chunk of 4,096, as in SparseLoCo (arXiv
-// 2508.15706). Used through codec.h; the format is in docs/formats.md.
+// 2508.15706). Callers use it through codec.h, and docs/formats.md describes
+// the format.
 //
 // Indices are Elias-Fano coded. That costs 7 bits where a plain index costs 12,
 // and every chunk still has a fixed size. A value is a sign and one of a few
@@ -17,7 +18,8 @@ namespace diloco::topk_codec {
 
 inline constexpr size_t kChunk = 4096;
 
-// One value in 2^index_bits is kept. Together the two are at most 8 bits.
+// The codec keeps one value in 2^index_bits. The sum of index_bits and
+// value_bits is at most 8.
 struct Shape {
   int index_bits = 0;
   int value_bits = 0;

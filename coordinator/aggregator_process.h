@@ -1,4 +1,5 @@
-// `diloco-coordinator --aggregator`: a stateless process that runs tasks.
+// Implements `diloco-coordinator --aggregator`, a stateless process that
+// validates and aggregates slices for the coordinator of a run in a store.
 #ifndef COORDINATOR_AGGREGATOR_PROCESS_H_
 #define COORDINATOR_AGGREGATOR_PROCESS_H_
 
@@ -8,12 +9,14 @@
 
 namespace diloco {
 
-// Each may be empty. A join token in the environment also gives the address.
+// Each flag may be empty. A join token in the environment also gives the
+// coordinator's address.
 struct AggregatorFlags {
   std::string coordinator, name, credentials;
 };
 
-// Returns when a stop is requested. INVALID_ARGUMENT for wrong flags.
+// Runs tasks until a stop is requested. Returns INVALID_ARGUMENT for wrong
+// flags.
 absl::Status RunAggregator(const AggregatorFlags& flags);
 
 }  // namespace diloco

@@ -1,6 +1,6 @@
-// The coordinator's gRPC port over time. It follows a renewed certificate, and
-// is closed while the leader of a store run cannot tell whether it still leads,
-// so that its workers find the successor.
+// Manages the coordinator's gRPC port while it runs. The port switches to a
+// renewed certificate. It also closes while the leader of a run in a store
+// cannot tell whether it still leads, so that workers find the successor.
 #ifndef COORDINATOR_CONTROL_PORT_H_
 #define COORDINATOR_CONTROL_PORT_H_
 
@@ -25,9 +25,9 @@ class ControlPort {
       AccessControl* access);
 
   int port() const { return grpc_->port(); }
-  // Thread-safe.
+  // This method is thread-safe.
   bool is_open() const { return open_; }
-  // Closes it for good, as GrpcServer::Shutdown does.
+  // Closes the port permanently, as GrpcServer::Shutdown does.
   void Shutdown(absl::Duration grace);
 
  private:
@@ -37,7 +37,7 @@ class ControlPort {
 
   std::unique_ptr<GrpcServer> grpc_;
   std::atomic<bool> open_ = true;
-  // These two belong to the task.
+  // Only the thread of `task_` uses these two.
   Instant reload_at_;
   absl::Status reopened_;
   std::unique_ptr<PeriodicTask> task_;

@@ -1,5 +1,5 @@
-// Finds what would keep a standby from serving while it can still be corrected,
-// and not when the leader has failed.
+// Checks ahead of time that a standby could take over, so that problems show
+// while they can still be corrected and not when the leader fails.
 #ifndef COORDINATOR_STANDBY_CHECK_H_
 #define COORDINATOR_STANDBY_CHECK_H_
 
@@ -13,12 +13,12 @@
 
 namespace diloco {
 
-// Returns the text of kKeepCopy for this run file.
+// Describes the run file's `keep` settings, as the file kKeepCopy stores them.
 std::string DescribeKeep(const RunConfig& config);
 
 class StandbyCheck {
  public:
-  // With `accept`, edits of the run file are no obstacle.
+  // With `accept`, edits of the run file do not fail the check.
   StandbyCheck(Mirror& mirror, RunConfig config, std::string config_path,
                bool accept)
       : mirror_(mirror),
@@ -27,7 +27,7 @@ class StandbyCheck {
         accept_(accept) {}
 
   // Checks again, and logs when the verdict changes. It returns an error only
-  // if the run file is not that of the run from the start.
+  // if the very first check finds that the run file does not fit the run.
   absl::Status Repeat();
   bool passed() const { return verdict_.ok(); }
 
@@ -40,7 +40,8 @@ class StandbyCheck {
   RunConfig config_;
   const std::string config_path_;
   const bool accept_;
-  // This has the text of both run files at the last check.
+  // This holds the text of the standby's run file and of the leader's settings
+  // at the last check.
   std::optional<std::string> checked_;
   std::string warned_of_keep_;
   Instant retry_at_;

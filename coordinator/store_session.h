@@ -1,5 +1,5 @@
-// The start of a coordinator whose run is in a store: it stands by until it
-// leads.
+// Starts a coordinator whose run is in a store. It stands by until it becomes
+// the leader.
 #ifndef COORDINATOR_STORE_SESSION_H_
 #define COORDINATOR_STORE_SESSION_H_
 
@@ -25,13 +25,15 @@ struct StartFlags {
   bool accept = false, standby = false;
 };
 
-// Returns when this process leads; CANCELLED after a stop signal. Meanwhile it
-// serves metrics and probes. The process exits with 1 if it is deposed later.
+// Blocks until this process leads, and serves metrics and probes meanwhile.
+// Returns CANCELLED after a stop signal. If the process loses the leadership
+// later, it exits with code 1.
 absl::Status WaitToLead(StoreRun& store, const RunConfig& config,
                         const StartFlags& flags);
 
-// Answers /leaderz, and nothing for another path. `why_not` is empty while
-// workers should come to this process, even if its store or disk holds them up.
+// Answers /leaderz, and returns nullopt for any other path. `why_not` is empty
+// while workers should connect to this process, even if its store or disk is
+// delaying them.
 std::optional<HttpResponse> ServeLeaderProbe(const std::string& path,
                                              const std::string& why_not);
 

@@ -1,5 +1,5 @@
-// Admits calls, and issues and revokes certificates. Every change is durable
-// before it is answered.
+// Authorises calls, and issues and revokes certificates. Every change is
+// durable before it is answered.
 #ifndef COORDINATOR_ACCESS_ACCESS_CONTROL_H_
 #define COORDINATOR_ACCESS_ACCESS_CONTROL_H_
 
@@ -20,58 +20,65 @@
 
 namespace diloco {
 
-// Thread-safe. Refusals are PERMISSION_DENIED and say what to do.
+// This class is thread-safe. It refuses a caller with PERMISSION_DENIED and a
+// message that says what to do.
 class AccessControl {
  public:
   static absl::StatusOr<std::unique_ptr<AccessControl>> Open(
       const SecurityConfig& config, const std::string& state_dir, Clock* clock,
       MetricsRegistry* metrics);
 
-  // Call before serving, and again if the port was 0. Writes STATE/operator
-  // unless it holds valid credentials for this address.
+  // Records the address, and writes the local operator's credentials to
+  // STATE/operator unless valid ones for this address are there. Call it before
+  // serving, and again with the actual port if the port was 0.
   absl::Status SetListenAddress(const std::string& address);
 
-  // These four never wait for the disk. The TLS handshake has proved that the
-  // caller holds the certificate's key, and nothing more.
+  // The next four methods check a caller, and never wait for the disk. The TLS
+  // handshake proves only that the caller holds the certificate's key, so
+  // Identify verifies the certificate and Authorise checks revocation, expiry
+  // and role.
   absl::StatusOr<CertificateInfo> Identify(const std::string& certificate);
   absl::Status Authorise(const CertificateInfo& caller,
                          absl::string_view method);
   absl::Status CheckSecret(const std::string& secret) const;
-  // The invitation, if it can still enrol somebody.
+  // Returns the invitation of `secret`, unless it is revoked, used up or
+  // expired.
   absl::StatusOr<Invitation> OpenInvitation(const std::string& secret) const;
 
-  // An empty `address` means the first of security.hosts.
+  // Stores `invitation` and returns its token. An empty `address` means the
+  // first of security.hosts.
   absl::StatusOr<JoinToken> Invite(const Invitation& invitation,
                                    std::string address);
-  // Both return a certificate. Renew's is empty if the caller should keep its
-  // own.
+  // Both return a certificate. Renew returns "" if the caller should keep its
+  // current one.
   absl::StatusOr<std::string> Enrol(const std::string& secret,
                                     const std::string& signing_request,
                                     const std::string& member);
   absl::StatusOr<std::string> Renew(const CertificateInfo& caller);
   absl::StatusOr<std::vector<std::string>> Revoke(const std::string& name);
 
-  // `revoked` gets each name that a later Revoke withdraws. It must not block.
-  // Call before serving.
+  // Registers a callback for each name that Revoke withdraws. The callback must
+  // not block. Call this before serving.
   void OnRevoked(std::function<void(const std::string& name)> revoked) {
     on_revoked_ = std::move(revoked);
   }
 
-  // A change counts only once `copy` has copied the registry's file elsewhere.
-  // Call before serving.
+  // Registers a callback that copies the registry's file elsewhere. A change
+  // then takes effect only once `copy` has succeeded. Call this before serving.
   void CopyChangesWith(std::function<absl::Status()> copy) {
     copy_ = std::move(copy);
   }
 
   // With `tls: files`, reads the server's certificate and key again, and
   // returns whether server() has changed. Files that clients would refuse are
-  // logged once, and change nothing. One thread at a time.
+  // logged once, and change nothing. Only one thread at a time may call it.
   bool ReloadServer();
 
   std::shared_ptr<const Registry> registry() const;
   CertifiedKey server() const;
   const std::string& fencing_key() const { return fencing_key_; }
-  // Of the server's or the CA's certificate, whichever is first.
+  // Returns when the server's or the CA's certificate expires, whichever is
+  // first.
   absl::Time expiry() const;
   ConnectionLimits& connections() { return connections_; }
   AuditLog& audit() { return audit_; }
@@ -83,7 +90,8 @@ class AccessControl {
 
   absl::Status Commit(const Registry& changed)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(change_mu_);
-  // Notes the certificate in `identity`, which the caller must then commit.
+  // Issues a certificate and records its start in `identity`, which the caller
+  // must then commit.
   absl::StatusOr<std::string> Certify(const std::string& name,
                                       Identity& identity,
                                       const std::string& public_key) const;
@@ -98,12 +106,13 @@ class AccessControl {
   AuditLog audit_;
   ConnectionLimits connections_;
   std::unique_ptr<FileLock> lock_;
-  Authority authority_;  // As at the start; server() may be newer.
+  // This is the authority as it was at startup. server() may be newer.
+  Authority authority_;
   std::string fencing_key_;
   Gauge* expiry_metric_ = nullptr;
   std::function<void(const std::string&)> on_revoked_;
   std::function<absl::Status()> copy_;
-  // These two belong to ReloadServer.
+  // Only ReloadServer uses these two.
   std::string loaded_files_;
   absl::Status reload_problem_;
 

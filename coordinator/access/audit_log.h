@@ -1,4 +1,4 @@
-// One line of JSON for each join, refusal and operator action.
+// Logs one line of JSON for each join, refusal and operator action.
 #ifndef COORDINATOR_ACCESS_AUDIT_LOG_H_
 #define COORDINATOR_ACCESS_AUDIT_LOG_H_
 
@@ -17,8 +17,8 @@ struct AuditEntry {
   std::string detail;
 };
 
-// Thread-safe. Refusals have a file and a rate limit of their own, so strangers
-// can neither fill the disk nor push other entries out.
+// This class is thread-safe. Refusals have a file and a rate limit of their
+// own, so strangers can neither fill the disk nor push other entries out.
 class AuditLog {
  public:
   AuditLog(std::string dir, Clock* clock, MetricsRegistry* metrics);

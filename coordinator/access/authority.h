@@ -1,4 +1,4 @@
-// The run's CA and the server's certificate.
+// Loads or creates the run's CA and the server's certificate.
 #ifndef COORDINATOR_ACCESS_AUTHORITY_H_
 #define COORDINATOR_ACCESS_AUTHORITY_H_
 
@@ -10,13 +10,13 @@
 
 namespace diloco {
 
-// Certificates start this early, for clients whose clocks are behind.
+// Certificates are backdated by this much, for clients whose clocks are behind.
 inline constexpr absl::Duration kBackdate = absl::Hours(24);
 
 struct Authority {
   CertifiedKey ca;      // The key is empty if the operator keeps it.
   CertifiedKey server;  // Its chain ends with the root.
-  Digest root;          // What tokens pin.
+  Digest root;          // The root's fingerprint, which join tokens pin.
   absl::Time ca_expires, server_expires;
 };
 

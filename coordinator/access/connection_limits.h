@@ -1,5 +1,6 @@
-// Chooses the connections to close. No address is ever barred, because workers
-// may share theirs with a stranger behind a proxy or NAT.
+// Limits anonymous connections by choosing which ones to close. No address is
+// ever banned, because workers may share theirs with a stranger behind a proxy
+// or NAT.
 #ifndef COORDINATOR_ACCESS_CONNECTION_LIMITS_H_
 #define COORDINATOR_ACCESS_CONNECTION_LIMITS_H_
 
@@ -15,27 +16,30 @@
 
 namespace diloco {
 
-// A connection is anonymous until a call on it has passed with a certificate.
+// A connection is anonymous until a call on it has been authenticated with a
+// certificate.
 inline constexpr size_t kMostAnonymousConnections = 256;
-// A name's further connections count as anonymous.
+// Beyond this many, the connections of one name count as anonymous.
 inline constexpr int kConnectionsPerName = 64;
 inline constexpr int kRefusedTokensPerConnection = 3;
-// A connection this young keeps its place against newer ones, so that a crowd
-// of workers gets through in batches.
+// A connection younger than this has priority over newer ones, so that a large
+// group of workers gets through in batches.
 inline constexpr absl::Duration kTimeToAuthenticate = absl::Seconds(3);
 
-// Thread-safe.
+// This class is thread-safe.
 class ConnectionLimits {
  public:
   ConnectionLimits(Clock* clock, MetricsRegistry* metrics);
 
   void Authenticated(const TcpPeer& peer, const std::string& name);
   void TokenRefused(const TcpPeer& peer);
-  // If not, the connection is also marked for closing.
+  // Returns false, and marks the connection for closing, if it has presented
+  // too many refused tokens.
   bool MayTryToken(const TcpPeer& peer);
 
-  // Returns those to close of `open`, a list that was begun at `listed`. The
-  // network with the most anonymous connections loses them first.
+  // Returns the connections among `open` that should be closed. `listed` is
+  // when the caller began to collect that list. The network with the most
+  // anonymous connections loses them first.
   std::set<TcpPeer> Sweep(const std::vector<TcpPeer>& open, Instant listed);
 
  private:

@@ -1,4 +1,5 @@
-// Invitations and identities as a plain value. Times are Unix seconds.
+// Holds a run's invitations and identities as a plain value, without I/O. Times
+// are Unix seconds.
 #ifndef COORDINATOR_ACCESS_REGISTRY_H_
 #define COORDINATOR_ACCESS_REGISTRY_H_
 
@@ -11,7 +12,7 @@
 
 namespace diloco {
 
-// The identity of STATE/operator.
+// The credentials in STATE/operator are issued to this name.
 inline constexpr char kLocalOperator[] = "operator";
 
 struct Invitation {
@@ -32,35 +33,41 @@ struct Identity {
   std::string invitation;  // Its key in Registry::invitations.
   int64_t expires = 0;     // Of the newest certificate for the key.
   bool revoked = false;
-  // The latest start of any certificate under this name; 0 if it is not known.
+  // This is the latest start of validity of any certificate under this name, or
+  // 0 if it is not known.
   int64_t issued = 0;
-  // A certificate issued at the name's last revocation would have this start; 0
-  // if there was none. It outlasts a new enrolment.
+  // This is the start of validity that a certificate would have had if it had
+  // been issued when the name was last revoked, or 0 if it never was. A new
+  // enrolment keeps this value.
   int64_t revoked_until = 0;
 
   bool operator==(const Identity&) const = default;
 };
 
 struct Registry {
-  std::map<std::string, Invitation> invitations;  // By a hash of the secret.
-  std::map<std::string, Identity> identities;     // By name.
+  // The key is a hash of the invitation's secret.
+  std::map<std::string, Invitation> invitations;
+  std::map<std::string, Identity> identities;  // By name.
 
   bool operator==(const Registry&) const = default;
 
-  // Spends a use of `wanted.invitation`, which exists, and returns the
-  // identity's name. `member` tells the members of a pool apart.
+  // Spends one use of `wanted.invitation`, which must exist, and returns the
+  // identity's name. `member` distinguishes the members of a pool, which is an
+  // invitation with several uses.
   absl::StatusOr<std::string> Enrol(Identity wanted, const std::string& member,
                                     int64_t now);
 
-  // Revokes an identity, or a pool's members, and cancels the tokens they came
-  // with. `issued` is the start of a certificate issued now. Returns the names
-  // that it knew.
+  // Revokes an identity, or all members of a pool, and cancels the tokens that
+  // they enrolled with. `issued` is the start of validity that a certificate
+  // issued now would have. Returns the revoked names that the registry knew.
   std::vector<std::string> Revoke(const std::string& name, int64_t issued);
 
-  // Whether a certificate of the run's CA still counts. Names that never
-  // enrolled do: the operator's own CA issued them, or they enrolled after a
-  // backup. So does another key whose certificate is newer than all that the
-  // registry knows of, since it has replaced them after a backup.
+  // Returns PERMISSION_DENIED if a certificate of the run's CA is revoked,
+  // replaced or expired. A name that never enrolled is accepted: the operator's
+  // own CA issued its certificate, or it enrolled after the backup that was
+  // restored. An unknown key is accepted too if its certificate is newer than
+  // all that the registry knows for the name, since it replaced them after such
+  // a backup.
   absl::Status Check(const std::string& name, const Identity& presented,
                      int64_t now) const;
 };

@@ -1,4 +1,5 @@
-// registry.json, format 1. It holds hashes, never a secret.
+// Reads and writes registry.json in format 1. The file holds hashes, never a
+// secret.
 #ifndef COORDINATOR_ACCESS_REGISTRY_FILE_H_
 #define COORDINATOR_ACCESS_REGISTRY_FILE_H_
 

@@ -1,4 +1,4 @@
-// Who may call each RPC. A method without a rule is denied.
+// Defines which roles may call each RPC. A method without a rule is denied.
 #ifndef COORDINATOR_ACCESS_RULES_H_
 #define COORDINATOR_ACCESS_RULES_H_
 
@@ -24,7 +24,7 @@ inline Role RoleNamed(absl::string_view name) {
 struct AccessRule {
   absl::string_view method;
   unsigned roles = kNoRole;
-  bool anonymous = false;  // Needs no certificate.
+  bool anonymous = false;  // The caller needs no certificate.
 };
 
 inline constexpr AccessRule kAccessRules[] = {

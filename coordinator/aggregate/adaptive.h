@@ -1,12 +1,13 @@
-// FedOpt's adaptive outer optimisers (arXiv 2003.00295). With the merged
-// pseudo-gradient g and b1 = outer.momentum, each keeps two moments:
+// Implements FedOpt's adaptive outer optimisers (arXiv 2003.00295). Each keeps
+// two moments, m and v. With the merged pseudo-gradient g and
+// b1 = outer.momentum, both compute:
 //   m = b1 m + (1 - b1) g
 //
-// adam, as torch.optim.Adam at step t:
+// adam follows torch.optim.Adam. At step t it computes:
 //   v = b2 v + (1 - b2) g^2
 //   change = -lr (m / (1 - b1^t)) / (sqrt(v / (1 - b2^t)) + eps)
 //
-// yogi, as the paper's algorithm 2, with v = eps^2 at first:
+// yogi follows the paper's algorithm 2, and starts from v = eps^2:
 //   v = v - (1 - b2) g^2 sign(v - g^2)
 //   change = -lr m / (sqrt(v) + eps)
 #ifndef COORDINATOR_AGGREGATE_ADAPTIVE_H_

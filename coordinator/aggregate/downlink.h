@@ -1,5 +1,7 @@
-// Encodes the change of an outer step, and moves the global model by what
-// workers will decode. What a lossy codec drops joins the next change.
+// Encodes the change of an outer step for the workers, and applies the decoded
+// change to the global model, so that both sides stay equal. The error of a
+// lossy codec is kept in a residual and added to the next change (error
+// feedback).
 #ifndef COORDINATOR_AGGREGATE_DOWNLINK_H_
 #define COORDINATOR_AGGREGATE_DOWNLINK_H_
 
@@ -13,15 +15,18 @@ namespace diloco {
 // Calls on different ranges may run in parallel.
 class Downlink {
  public:
-  // `residual` is empty for fp32, and loses the share `decay` in every step.
+  // `residual` is empty for fp32. Otherwise it shrinks by the fraction `decay`
+  // in every step.
   Downlink(Codec codec, float decay, absl::Span<float> residual)
       : codec_(codec), kept_(1 - decay), residual_(residual) {}
 
   Codec codec() const { return codec_; }
 
-  // The next updates of a buffer already contain what its last change lost.
+  // Clears a range of the residual. A model's buffers need this, because their
+  // next updates already contain the error of the last change.
   void Forget(size_t first, size_t count) const;
-  // For the range that starts at `first`, which is a whole frame unless the
+  // Encodes `change` into `encoded` and applies it to `theta`, for the range
+  // that starts at element `first`. The range must be a whole frame unless the
   // codec is plain. `change` is overwritten.
   void Apply(size_t first, absl::Span<float> change, absl::Span<float> theta,
              absl::Span<char> encoded, CpuPath path = BestCpuPath()) const;

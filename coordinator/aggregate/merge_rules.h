@@ -1,5 +1,6 @@
-// The merge rules: how the updates of a round become one pseudo-gradient. The
-// run file, the journal and the aggregation all go by this table.
+// Lists the merge rules, which turn the updates of a round into one
+// pseudo-gradient. The run file, the journal and the aggregation all use this
+// table.
 #ifndef COORDINATOR_AGGREGATE_MERGE_RULES_H_
 #define COORDINATOR_AGGREGATE_MERGE_RULES_H_
 
@@ -17,22 +18,24 @@ namespace diloco {
 // give the same bits on every CPU.
 struct MergeRule {
   const char* name;  // It is stored in journals.
-  const char* doc;   // Completes a sentence that starts with the name.
+  const char* doc;   // The text completes a sentence that starts with the name.
   absl::Span<const RuleParam> params = {};
 
-  // Scales each update, tensor by tensor, as in merge_factors.h. It costs one
-  // more pass over the updates, which computes `gram`.
+  // If set, this returns a factor for each update, tensor by tensor, as in
+  // merge_factors.h. It costs one more pass over the updates, which computes
+  // `gram`.
   std::vector<double> (*factors)(absl::Span<const uint64_t> weights,
                                  const GramMatrix& gram,
                                  double largest) = nullptr;
   GramPart gram = GramPart::kDiagonal;
   bool scales_embeddings = true;
 
-  // Replaces the weighted mean, value by value. Each input has as many values
-  // as `out`.
+  // If set, this replaces the weighted mean and merges value by value. Each
+  // input has as many values as `out`.
   void (*merge)(absl::Span<const FoldInput> inputs, const StepSpec& step,
                 absl::Span<float> out) = nullptr;
-  // The zeros of a sparse codec would count as values.
+  // A rule sets this if it would mistake the zeros of a sparse codec for
+  // values.
   bool needs_dense_updates = false;
 
   bool Scales(const MergeTensor& tensor) const {

@@ -1,5 +1,5 @@
-// The outer optimisers, and the layout of their state. The run file, snapshots,
-// `plan` and the aggregation all go by this table.
+// Lists the outer optimisers and defines the layout of their state. The run
+// file, snapshots, `plan` and the aggregation all use this table.
 #ifndef COORDINATOR_AGGREGATE_OUTER_RULES_H_
 #define COORDINATOR_AGGREGATE_OUTER_RULES_H_
 
@@ -13,7 +13,8 @@
 
 namespace diloco {
 
-// Consecutive parameters of one outer step.
+// Holds the inputs and outputs of one outer step for a range of consecutive
+// parameters.
 struct OuterTile {
   uint64_t step = 1;  // Counts from 1.
   absl::Span<const float> gradient;
@@ -23,45 +24,46 @@ struct OuterTile {
 
 struct OuterRule {
   const char* name;  // It is stored in journals.
-  const char* doc;   // Completes a sentence that starts with the name.
+  const char* doc;   // The text completes a sentence that starts with the name.
   absl::Span<const RuleParam> params = {};
-  // The default of outer.lr; 0 leaves it to the preset.
+  // This is the default of outer.lr. With 0, the preset chooses it.
   double lr = 0;
-  // Values of state for each parameter, all zero at first. A fork carries them
-  // over to any rule that has as many.
+  // The rule keeps this many values of state for each parameter, all zero at
+  // first. A fork carries them over to any rule that has as many.
   int buffers = 1;
-  // Pure, with the same bits on every CPU. Null selects SGD with momentum,
-  // which fold_kernel.h fuses with the mean.
+  // This function must be pure and give the same bits on every CPU. Null
+  // selects SGD with momentum, which fold_kernel.h fuses with the mean.
   void (*step)(const StepSpec& spec, const OuterTile& tile) = nullptr;
 };
 
 absl::Span<const OuterRule> OuterRules();
 
-// What is kept between steps beside `elements` values of the model, in this
-// order: the optimiser's buffers; what a lossy downlink has lost so far, which
-// goes into the next change; and, for a rule with its own `step`, one value
-// that counts the steps.
+// Lays out the state that is kept between outer steps for a model of `elements`
+// values. The optimiser's buffers come first. The residual of a lossy downlink
+// follows, which is added to the next change. A rule with its own `step` ends
+// the state with one value that counts the steps.
 class OuterStateLayout {
  public:
-  // `optimizer` is in the table.
+  // `optimizer` must be a name in OuterRules().
   OuterStateLayout(absl::string_view optimizer, Codec down, size_t elements);
 
   size_t size() const { return (buffers_ + lossy_) * elements_ + counted_; }
-  // Copies of the model, for estimates of memory and disk space.
+  // Returns the size of the state in multiples of the model, for estimates of
+  // memory and disk space.
   uint64_t copies() const { return buffers_ + lossy_; }
 
   absl::Span<float> Buffer(absl::Span<float> state, size_t index) const {
     return state.subspan(index * elements_, elements_);
   }
-  // Empty for a lossless downlink.
+  // Returns the downlink's residual, which is empty for a lossless downlink.
   absl::Span<float> Residual(absl::Span<float> state) const {
     return state.subspan(buffers_ * elements_, lossy_ * elements_);
   }
   // Counts a step and returns its number, which stops growing at 2^24.
   uint64_t CountStep(absl::Span<float> state) const;
 
-  // Gives the state of another run this layout. The buffers of another kind of
-  // optimiser are dropped, and the result is then false.
+  // Converts the state of another run to this layout. If it belongs to another
+  // kind of optimiser, the state is reset to zeros and the result is false.
   bool Adopt(std::vector<float>& state) const;
 
  private:

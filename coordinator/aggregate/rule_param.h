@@ -1,4 +1,5 @@
-// What the tables of merge rules and of outer optimisers have in common.
+// Defines what the tables of merge rules and of outer optimisers have in
+// common.
 #ifndef COORDINATOR_AGGREGATE_RULE_PARAM_H_
 #define COORDINATOR_AGGREGATE_RULE_PARAM_H_
 
@@ -8,7 +9,8 @@
 
 namespace diloco {
 
-// A number that a rule reads. Each one becomes a key of the run file.
+// Describes a numeric parameter of a rule. Each one becomes a key of the run
+// file.
 struct RuleParam {
   const char* key;
   double initial;
@@ -21,7 +23,7 @@ struct RuleParam {
   }
 };
 
-// Null if no row has that name.
+// Returns the rule called `name`, or null if there is none.
 template <typename Rule>
 const Rule* FindRule(absl::Span<const Rule> table, absl::string_view name) {
   for (const Rule& rule : table) {

@@ -1,5 +1,6 @@
-// SparseLoCo's aggregate: each value is the weighted mean over the workers that
-// sent it. A zero counts as not sent. The same bits on every CPU.
+// Implements SparseLoCo's aggregation, in which each value is the weighted mean
+// over the workers that sent it. A zero counts as not sent. The result has the
+// same bits on every CPU.
 #ifndef COORDINATOR_AGGREGATE_SENDER_MEAN_H_
 #define COORDINATOR_AGGREGATE_SENDER_MEAN_H_
 

@@ -1,7 +1,7 @@
-// Uploads stay on disk until two snapshots cover them. With many workers they
-// outweigh a snapshot within a few rounds, and snapshots then come sooner than
-// `state.image_every` asks. The coordinator and `dilococtl plan` share the
-// rule.
+// Limits the disk space that uploads take. They stay on disk until two
+// snapshots cover them, and with many workers they outgrow a snapshot within a
+// few rounds. Snapshots are then taken more often than `state.image_every`
+// asks. The coordinator and `dilococtl plan` share this rule.
 #ifndef COORDINATOR_AGGREGATE_SNAPSHOT_INTERVAL_H_
 #define COORDINATOR_AGGREGATE_SNAPSHOT_INTERVAL_H_
 
@@ -11,8 +11,8 @@
 
 namespace diloco {
 
-// The most versions between snapshots, given the bytes of a round's uploads and
-// of a snapshot, both for the whole model.
+// Returns the largest number of versions between snapshots, given the bytes of
+// a round's uploads and of a snapshot, both for the whole model.
 inline uint64_t SnapshotInterval(uint64_t configured, double uploads,
                                  double snapshot) {
   constexpr double kAffordableBytes = 50e9;

@@ -1,7 +1,7 @@
-// The trimmed mean, value by value. Of n updates, the floor(trim * n) smallest
-// and as many largest values are dropped, as in scipy.stats.trim_mean, and the
-// rest are averaged by their weights. Equal values share the cut equally, so no
-// worker is preferred.
+// Computes the trimmed mean, value by value. Of n updates, the floor(trim * n)
+// smallest and as many largest values are dropped, as in scipy.stats.trim_mean,
+// and the rest are averaged by their weights. Equal values share the cut
+// equally, so no worker is preferred.
 #ifndef COORDINATOR_AGGREGATE_TRIMMED_MEAN_H_
 #define COORDINATOR_AGGREGATE_TRIMMED_MEAN_H_
 

@@ -1,4 +1,4 @@
-// The commands invite, revoke, identities and login, and the flags
+// Implements the commands invite, revoke, identities and login, and the flags
 // --credentials and --proxy.
 #ifndef COORDINATOR_CLI_ACCESS_H_
 #define COORDINATOR_CLI_ACCESS_H_

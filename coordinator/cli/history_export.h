@@ -1,4 +1,5 @@
-// A run's rounds for other tools: `dilococtl history --csv` and --tensorboard.
+// Exports a run's rounds to other tools, for `dilococtl history --csv` and
+// --tensorboard.
 #ifndef COORDINATOR_CLI_HISTORY_EXPORT_H_
 #define COORDINATOR_CLI_HISTORY_EXPORT_H_
 

@@ -1,4 +1,5 @@
-// Keeps a state directory that root makes usable for the coordinator's user.
+// Changes the owner of a state directory that root has written, so that the
+// coordinator's user can still use it.
 #ifndef COORDINATOR_CLI_NEW_OWNER_H_
 #define COORDINATOR_CLI_NEW_OWNER_H_
 
@@ -12,22 +13,22 @@ namespace diloco {
 
 class NewOwner {
  public:
-  // Call it before `dir` is written. The owner is that of `dir`, or of the
-  // nearest directory above it that exists.
+  // Construct it before `dir` is written. It records the owner of `dir`, or of
+  // the nearest directory above it that exists.
   explicit NewOwner(std::string dir);
   ~NewOwner();
   NewOwner(const NewOwner&) = delete;
   NewOwner& operator=(const NewOwner&) = delete;
 
-  // Gives `dir` and everything in it to that owner, if this process is root's.
-  // Directories that were made on the way to `dir` go with it. Call it after
-  // the last write.
+  // Gives `dir` and everything in it to that owner, if this process runs as
+  // root. Parent directories that were created for `dir` are included. Call it
+  // after the last write.
   absl::Status Apply() const;
 
  private:
   const std::string dir_;
-  // The tree to give away is `name_` in this directory. It stays open, because
-  // the new owner could make its path lead elsewhere.
+  // `name_` in this directory is the tree whose owner changes. The descriptor
+  // stays open, because the new owner could redirect the path in the meantime.
   int parent_ = -1;
   std::string name_;
   struct stat owner_ = {};

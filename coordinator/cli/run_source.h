@@ -1,6 +1,6 @@
-// The run that an offline command names: a state directory, or a run file. For
-// a run in a store it makes a temporary mirror, since a coordinator may be
-// using its own.
+// Opens the run that an offline command names, by its state directory or its
+// run file. For a run in a store it makes a temporary mirror, because a
+// coordinator may be using the one in the state directory.
 #ifndef COORDINATOR_CLI_RUN_SOURCE_H_
 #define COORDINATOR_CLI_RUN_SOURCE_H_
 
@@ -15,9 +15,9 @@ namespace diloco {
 class RunSource {
  public:
   enum Need {
-    kJournal,  // The cache of a store is enough.
+    kJournal,  // The command reads only the journal, so a cache will do.
     kObjects,
-    kSecrets,  // The objects, and the run's keys.
+    kSecrets,  // It needs the objects and the run's keys.
   };
 
   // The mirror is made in `temporary`, or else in TMPDIR.
@@ -25,11 +25,12 @@ class RunSource {
       const std::string& path, Need need, const std::string& temporary = "");
   ~RunSource();
 
-  // A state directory, or a mirror.
+  // Returns the state directory or the temporary mirror.
   const std::string& dir() const { return dir_; }
-  // Null unless dir() is a temporary mirror.
+  // Returns null unless dir() is a temporary mirror.
   StoreRun* store() const { return store_.get(); }
-  // The objects of a run in a store, or of its backup. Null for a local run.
+  // Returns the objects of a run in a store, or of its backup. Returns null for
+  // a local run.
   Bucket* bucket() const {
     return store_ != nullptr ? store_->bucket.get() : backup_.get();
   }
@@ -43,7 +44,7 @@ class RunSource {
   std::unique_ptr<Bucket> backup_;
 };
 
-// For the help of the commands that use it.
+// The commands that use RunSource add this to their help.
 inline constexpr char kRunSourceHelp[] =
     "\nDIR may also be the run file, which finds a run in a store.\n";
 

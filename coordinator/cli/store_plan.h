@@ -12,20 +12,24 @@
 
 namespace diloco {
 
-// The bytes/s that one aggregator is assumed to read, process and write.
+// One aggregator is assumed to read, process and write this many bytes/s.
 inline constexpr double kAggregatorRate = 2e9;
-// The price of 10^9 bytes from the store, if the run file names none.
+// Downloading 10^9 bytes from the store is assumed to cost this much, unless
+// the run file names a price.
 inline constexpr double kAssumedEgressPrice = 0.05;
 
 struct StorePlanInput {
   std::vector<int64_t> fragment_elements;
   Codec up = Codec::kFp16;
   Codec down = Codec::kFp16;
-  uint64_t copies = 3;  // The model and the outer state, in models of fp32.
+  // This is the size of the model plus the outer state, in multiples of the
+  // model in fp32.
+  uint64_t copies = 3;
   uint32_t workers = 2;
-  double link_rate = 125e6;  // Of each worker, in bytes/s each way.
-  // With 0, the coordinator counts as one. Without a value, there are enough to
-  // take no longer than a worker's transfers.
+  double link_rate = 125e6;  // Each worker's link, in bytes/s each way.
+  // With 0 aggregators, the coordinator counts as one. If no number is given,
+  // the plan takes enough of them that their work lasts no longer than a
+  // worker's transfers.
   std::optional<uint32_t> aggregators;
   uint64_t rounds = 1;
   uint64_t keep_last = 5;
@@ -39,7 +43,7 @@ struct StorePlan {
   uint32_t aggregators = 0;
   double aggregator_bytes = 0;  // The peak memory of each.
 
-  // The phases of a round, which are counted one after the other.
+  // These are the phases of a round, which are assumed not to overlap.
   double upload_seconds = 0;
   double validate_seconds = 0;
   double aggregate_seconds = 0;
@@ -48,13 +52,16 @@ struct StorePlan {
   std::vector<double> fragment_seconds;  // Their sum is `round_seconds`.
 
   double peak_rate = 0;  // The most bytes/s that the store has to carry.
-  // A round's uploads, the recent versions and the one being written.
+  // This counts a round's uploads, the recent versions and the version that is
+  // being written.
   double stored_bytes = 0;
-  double stored_bytes_at_end = 0;  // With the versions of `keep_every`.
-  uint64_t puts = 0;               // Of slices and manifests.
+  // This adds the versions that `keep_every` retains.
+  double stored_bytes_at_end = 0;
+  uint64_t puts = 0;  // Requests for slices and manifests.
   uint64_t gets = 0;
 
-  // What workers download. Aggregators are assumed to be beside the store.
+  // This counts only the workers' downloads. Aggregators are assumed to run
+  // next to the store.
   double egress_bytes = 0;
   double egress_price = 0;
   double egress_cost = 0;

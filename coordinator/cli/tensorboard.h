@@ -14,7 +14,7 @@ using Scalars = std::vector<std::pair<std::string, double>>;
 
 std::string EventFileHeader(double unix_seconds);
 
-// Leaves out the scalars that are NaN.
+// Returns the bytes of one event, without the scalars that are NaN.
 std::string ScalarEvent(double unix_seconds, uint64_t step,
                         const Scalars& scalars);
 

@@ -1,6 +1,6 @@
-// The values of keys that are `auto`. They follow from the batch, the interval,
-// the number of workers and the length of the run. docs/algorithm.md states the
-// rules, and docs/results.md has the evidence.
+// Derives the values of the keys that are set to `auto`. They follow from the
+// batch, the interval, the number of workers and the length of the run.
+// docs/algorithm.md states the rules, and docs/results.md has the evidence.
 #ifndef COORDINATOR_CONFIG_DERIVED_H_
 #define COORDINATOR_CONFIG_DERIVED_H_
 
@@ -18,19 +18,22 @@ inline constexpr char kWeightDecayKey[] = "train.optimizer.weight_decay";
 inline constexpr char kFlattenKey[] = "sync.flatten";
 inline constexpr char kOuterLrKey[] = "outer.lr";
 inline constexpr char kOuterMomentumKey[] = "outer.momentum";
-// A later one may depend on the earlier ones.
+// The keys are derived in this order, since a later one may depend on earlier
+// ones.
 inline constexpr const char* kDerivedKeys[] = {
     kFlattenKey, kOuterMomentumKey, kOuterLrKey, kBetasKey, kWeightDecayKey};
 // This line of a run's settings records RunSettings::flatten_by_role.
 inline constexpr char kFlattenByRoleLine[] = "sync.flatten_rule = by_role\n";
 
-// Lets `value`, which belongs to `key`, also be `auto`. It prints its value.
+// Returns a Value that accepts `auto` for `key`, as well as all that `value`
+// accepts. It prints the derived value rather than `auto`.
 Value OrDerived(Value value, const char* key, RunConfig* config);
 
-// The outer steps that so many workers take.
+// Returns the number of outer steps in the run with `workers` workers.
 uint64_t OuterStepsOf(const RunConfig& config, uint32_t workers);
 
-// Sets the value and the reason of one of kDerivedKeys for so many workers.
+// Derives `key`, one of kDerivedKeys, for `workers` workers. Stores the value
+// in `config`, and the reason for it in `config.derived`.
 void Derive(const std::string& key, uint32_t workers, RunConfig& config);
 
 // Gives each `auto` key of a run file its value. A run that exists in

@@ -1,5 +1,5 @@
-// The disk space of a run's state directory, for `dilococtl plan` and for the
-// coordinator's check at start. The journal comes on top.
+// Estimates the disk space of a run's state directory, for `dilococtl plan` and
+// for the coordinator's check at start. The journal is not included.
 #ifndef COORDINATOR_CONFIG_DISK_NEED_H_
 #define COORDINATOR_CONFIG_DISK_NEED_H_
 
@@ -13,17 +13,18 @@ namespace diloco {
 struct DiskNeed {
   // With less than this the run cannot continue.
   uint64_t least = 0;
-  // The peak if nothing has to be deleted early.
+  // This is the peak if nothing has to be deleted early.
   uint64_t full = 0;
 };
 DiskNeed DiskNeedOf(const RunConfig& config, const Layout& layout,
                     uint64_t workers, uint64_t rounds);
 
-// Versions between snapshots with so many workers.
+// Returns the number of versions between snapshots with `workers` workers.
 uint64_t SnapshotIntervalOf(const RunConfig& config, const Layout& layout,
                             uint64_t workers);
 
-// The global model and the outer state, in multiples of the model in fp32.
+// Returns the size of the global model plus the outer state, in multiples of
+// the model in fp32.
 uint64_t CopiesInSnapshot(const RunConfig& config);
 
 }  // namespace diloco

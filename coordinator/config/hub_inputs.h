@@ -1,5 +1,5 @@
-// Hub names in a run file. A run stays on the commit that it started with,
-// which its state directory records.
+// Resolves Hugging Face hub names in a run file. A run stays on the commit that
+// it started with, which its state directory records.
 #ifndef COORDINATOR_CONFIG_HUB_INPUTS_H_
 #define COORDINATOR_CONFIG_HUB_INPUTS_H_
 
@@ -11,14 +11,16 @@
 
 namespace diloco {
 
-// If `path`, which is already joined to the run file's directory `base`, was
-// written as a hub name, replaces it with a directory in the cache. `saved` is
-// the run's copy of this input. A run that has one needs no network.
+// If `written`, the value in the run file, is a hub name, this replaces `*path`
+// with the model's directory in the cache. On entry, `*path` is that value
+// joined to the run file's directory `base`. `saved` is the run's copy of this
+// input, and a run that has one needs no network.
 absl::Status ResolveHubInput(FileSystem* fs, const std::string& written,
                              const std::string& base, const std::string& saved,
                              HubNeed need, std::string* path);
 
-// Records name and commit beside `saved`, if `dir` came from the hub.
+// Records the hub name and the commit beside `saved`, if `dir` came from the
+// hub.
 absl::Status RecordHubInput(FileSystem* fs, const std::string& dir,
                             const std::string& saved);
 

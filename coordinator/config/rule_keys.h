@@ -1,5 +1,5 @@
-// The keys of the run file that follow from the tables of merge rules and outer
-// optimisers, and the StepSpec that they make.
+// Generates the run file's keys from the tables of merge rules and outer
+// optimisers, and builds the StepSpec from their values.
 #ifndef COORDINATOR_CONFIG_RULE_KEYS_H_
 #define COORDINATOR_CONFIG_RULE_KEYS_H_
 
@@ -17,7 +17,7 @@ namespace diloco {
 void AddMergeRuleFields(FieldTable& table, RunConfig* config);
 void AddOuterRuleFields(FieldTable& table, RunConfig* config);
 
-// The parameters that neither of the chosen rules reads.
+// Returns the keys of the parameters that neither of the chosen rules reads.
 std::vector<std::string> UnusedRuleParams(const RunConfig& config);
 
 StepSpec StepSpecOf(const RunConfig& config);

@@ -1,6 +1,6 @@
-// Copies of the files that a run file names, in the state directory. With them
-// a run restarts and exports after the originals are gone. The starting weights
-// need no copy: they are version 0.
+// Copies the files that a run file names into the state directory. With the
+// copies, a run restarts and exports after the originals are gone. The starting
+// weights need no copy: they are version 0.
 #ifndef COORDINATOR_CONFIG_RUN_INPUTS_H_
 #define COORDINATOR_CONFIG_RUN_INPUTS_H_
 
@@ -19,23 +19,26 @@ struct RunFileExtras;
 
 std::string RunInputsDir(const std::string& state_dir);
 
-// The tokenizer and generation files of every export.
+// Returns the tokenizer and generation files that every export includes.
 std::vector<std::string> ExportFilesOf(FileSystem* fs, const RunConfig& config);
 
-// The saved checksums of a Python model's frozen tensors, or the empty text.
+// Returns the saved checksums of a Python model's frozen tensors, or "" if
+// there are none.
 std::string SavedFrozenJson(FileSystem* fs, const std::string& state_dir);
 
 // Brings the copies up to date. Only the owner of the state directory may call
 // it.
 absl::Status SaveRunInputs(FileSystem* fs, const RunConfig& config);
 
-// The copy of the file `path` if there is an identical one, or else `path`.
+// Returns the path of the run's copy of `path` if the two are identical, or
+// else `path`.
 std::string PreferSavedInput(FileSystem* fs, const std::string& state_dir,
                              const std::string& path);
 
 // Replaces hub names in model.from and data.tokenizer with their directories,
-// which may still lack the weights. A failure is added to `errors` and returns
-// them all, with the code of common/hub/hub.h if nothing else is wrong.
+// which may still lack the weights. A failure is added to `errors`, and the
+// result then lists all errors. If a hub timeout or an interruption is the only
+// error, the result keeps its code (see common/hub/hub.h).
 absl::Status ResolveHubNames(FileSystem* fs, const Node& root,
                              const std::string& state_dir, RunConfig* config,
                              RunFileExtras* extras, ConfigErrors* errors);
@@ -47,7 +50,8 @@ std::vector<std::string> UseSavedInputs(FileSystem* fs,
                                         RunConfig* config,
                                         RunFileExtras* extras);
 
-// LoadRunConfig, with the copies of `state_dir` if that is not empty.
+// Works like the LoadRunConfig of config.h, but uses the copies in `state_dir`
+// if that is not empty.
 absl::StatusOr<LoadedRun> LoadRunConfig(FileSystem* fs, const std::string& path,
                                         const std::string& state_dir);
 

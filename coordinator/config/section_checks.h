@@ -1,5 +1,5 @@
-// The checks of a run file that involve several keys, section by section. They
-// also fill in the values that the file leaves open.
+// Declares the checks of a run file that involve several keys, section by
+// section. They also fill in the values that the file leaves unset.
 #ifndef COORDINATOR_CONFIG_SECTION_CHECKS_H_
 #define COORDINATOR_CONFIG_SECTION_CHECKS_H_
 
@@ -10,7 +10,7 @@
 
 namespace diloco {
 
-// The file that is being checked.
+// Refers to the file that is being checked, and collects its errors.
 struct RunFile {
   FileSystem* fs;
   RunConfig& config;
@@ -26,14 +26,14 @@ struct RunFile {
   }
 };
 
-// check_train.cc
+// These are defined in check_train.cc.
 void CheckTrain(const RunFile& file);
 void CheckEval(const RunFile& file);
 void CheckEvalTokens(const RunFile& file);
 void CheckExports(const RunFile& file);
 void CheckNotify(const RunFile& file);
 
-// check_sync.cc
+// These are defined in check_sync.cc.
 void ResolveFragments(const RunFile& file);
 void ResolveDown(const RunFile& file);
 void CheckSync(const RunFile& file);

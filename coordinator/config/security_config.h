@@ -1,4 +1,4 @@
-// The section `security` of the run file.
+// Defines and checks the section `security` of the run file.
 #ifndef COORDINATOR_CONFIG_SECURITY_CONFIG_H_
 #define COORDINATOR_CONFIG_SECURITY_CONFIG_H_
 

@@ -1,4 +1,4 @@
-// The section `store` of the run file.
+// Defines and checks the section `store` of the run file.
 #ifndef COORDINATOR_CONFIG_STORE_CONFIG_H_
 #define COORDINATOR_CONFIG_STORE_CONFIG_H_
 
@@ -13,17 +13,21 @@ namespace diloco {
 
 void AddStoreFields(FieldTable& table, StoreLocation* store,
                     const std::string& base);
-// What a run in a store cannot do, or ignores.
+// Reports an error for settings that a run in a store cannot use, and a warning
+// for those that it ignores.
 void CheckStore(const RunFile& file);
 
-// What a process needs to fetch the rest from the store. The whole run file can
-// be checked only then, because it may name files that only the store has.
+// Holds the settings that a process needs to fetch the rest of a run from its
+// store. The whole run file can be checked only after that, because it may name
+// files that only the store has.
 struct StoreSection {
   StoreLocation store;
   std::string run, state_dir;
   std::string control;  // Where aggregators reach the coordinator.
 };
-// INVALID_ARGUMENT as LoadRunConfig, but only for single values.
+// Reads those settings from the run file at `path`. Like LoadRunConfig, it
+// returns INVALID_ARGUMENT for an invalid value, but it does not check how keys
+// combine.
 absl::StatusOr<StoreSection> ReadStoreSection(FileSystem* fs,
                                               const std::string& path);
 

@@ -1,5 +1,5 @@
-// Ways to synchronise that are allowed, and waste work or do something else
-// than one may expect. Pure; used when a run file is checked.
+// Warns of sync settings that are valid but waste work or behave unexpectedly.
+// The checks of a run file call these functions, which are pure.
 #ifndef COORDINATOR_CONFIG_SYNC_ADVICE_H_
 #define COORDINATOR_CONFIG_SYNC_ADVICE_H_
 
@@ -11,23 +11,25 @@
 namespace diloco {
 
 struct SyncAdvice {
-  const char* key;  // Of the run file.
+  const char* key;  // The key of the run file that the advice is about.
   std::string text;
 };
 std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync,
                                  uint32_t wait_for);
 
-// A sparse codec delays most values by many rounds, and outer momentum on top
-// of that delay is unstable. So is the sparse preset's large outer rate when
-// updates are dense, or are divided by their senders alone.
+// Returns a warning if the settings may make training diverge. A sparse codec
+// delays most values by many rounds, and outer momentum on top of that delay is
+// unstable. So is the sparse preset's large outer rate when updates are dense,
+// or when each value is averaged only over the workers that sent it.
 std::optional<SyncAdvice> SparseInstability(const RunConfig& config);
 
-// The length of run, in outer steps, from which momentum 0.9 is recommended
-// over 0.5. docs/results.md has the measurements.
+// Returns the run length, in outer steps, from which momentum 0.9 is
+// recommended over 0.5. docs/results.md has the measurements.
 uint64_t StepsForHighMomentum(uint32_t workers);
 
-// The sparse preset's outer rate stands in for momentum 0.9. This one stands in
-// for 0.5, in the same short runs.
+// The sparse preset's outer learning rate takes the place of momentum 0.9. This
+// rate takes the place of momentum 0.5, for runs that are shorter than
+// StepsForHighMomentum.
 inline constexpr double kShortSparseRate = 3;
 
 }  // namespace diloco

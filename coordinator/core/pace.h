@@ -12,12 +12,12 @@
 
 namespace diloco {
 
-// All times are in seconds.
+// Holds a worker's measured times, all in seconds.
 struct Pace {
   double step = 0;  // It is 0 until the worker has been measured.
   double upload = 0;
-  double download = 0;    // Of the version that the round begins with.
-  double evaluation = 0;  // Of slices that come before the steps.
+  double download = 0;    // The download of the round's base version.
+  double evaluation = 0;  // The evaluation that precedes the steps.
 
   bool measured() const { return step > 0; }
   double BesideSteps() const { return download + evaluation + upload; }
@@ -25,19 +25,21 @@ struct Pace {
 };
 
 Pace PaceOf(const Soft& soft, const std::string& worker);
-// Returns the part of the pace that delays the worker's next update. Where
-// merges slip, it trains during its transfers, so only its steps do.
+// Returns the part of the pace that delays the worker's next update. If merges
+// may slip (policy.exact is false), the worker trains during its transfers, so
+// only the step time counts.
 Pace TrainingPaceOf(const Policy& policy, const Soft& soft,
                     const std::string& worker);
 
-// These return at most `most`, and need a measured pace. The first rounds down.
-// The second rounds to the nearest step and returns at least 1.
+// These return how many steps a worker completes in the given time, up to
+// `most`. The pace must be measured. StepsThatFit rounds down. StepsUntil
+// rounds to the nearest step and returns at least 1.
 uint32_t StepsThatFit(double seconds, const Pace& pace, uint32_t most);
 uint32_t StepsUntil(double finish, const Pace& pace, uint32_t most);
 
 // Returns whether a worker that would miss the round gets a shorter lease,
-// although sync.steps is `equal`. That holds where rounds do not wait for the
-// slowest worker, and where it would otherwise carry its work through them.
+// although sync.steps is `equal`. That is so if rounds do not wait for the
+// slowest worker and late work is carried over to a later round.
 bool FitsLeases(const Policy& policy);
 
 // Decides how many of a round's `steps` each worker takes.

@@ -1,6 +1,7 @@
-// Conventions for the numbers of the history and the monitor. A figure that is
-// not known is NaN: it propagates through arithmetic, becomes null in JSON, and
-// is left out of metrics. Times are seconds since the Unix epoch.
+// Defines the conventions for the numbers of the history and the monitor. A
+// figure that is not known is NaN: it propagates through arithmetic, becomes
+// null in JSON, and is left out of metrics. Times are seconds since the Unix
+// epoch.
 #ifndef COORDINATOR_HISTORY_FIGURES_H_
 #define COORDINATOR_HISTORY_FIGURES_H_
 

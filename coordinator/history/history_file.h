@@ -1,6 +1,6 @@
-// history.json in the state directory. It saves a restart from rebuilding the
-// curves, and holds what the journal does not: times and the workers' timeline.
-// Training never depends on it.
+// Reads and writes history.json in the state directory. The file spares a
+// restart from rebuilding the curves, and holds what the journal does not:
+// wall-clock times and the workers' timeline. Training never depends on it.
 #ifndef COORDINATOR_HISTORY_HISTORY_FILE_H_
 #define COORDINATOR_HISTORY_HISTORY_FILE_H_
 
@@ -28,7 +28,7 @@ absl::StatusOr<size_t> SaveHistory(FileSystem* fs, const std::string& state_dir,
                                    const SavedHistory& saved);
 
 // Adds the journal records that `history` lacks. If it turns out to belong to
-// another journal, it is rebuilt from the first record. Safe while the
+// another journal, it is rebuilt from the first record. This is safe while the
 // coordinator runs. Returns CANCELLED as soon as `keep_going` returns false.
 absl::Status CatchUpWithJournal(FileSystem* fs, const std::string& state_dir,
                                 RunHistory& history,

@@ -20,8 +20,8 @@ struct NotableEvent {
 // Returns nothing for routine records, such as those of a normal round.
 std::optional<NotableEvent> ToNotableEvent(const Fact& fact);
 
-// A phase's reason for a text that already names the phase: "paused: lunch"
-// becomes "lunch", and "paused" becomes empty.
+// Removes the phase's name from the start of `reason`, for a text that already
+// names the phase. "paused: lunch" becomes "lunch", and "paused" becomes "".
 std::string WithoutPhase(const std::string& reason, const std::string& phase);
 
 }  // namespace diloco

@@ -1,4 +1,4 @@
-// The curves and recent events of a run, built from its journal records. Its
+// Builds the curves and recent events of a run from its journal records. Their
 // size is bounded, whatever the number of workers and the length of the run.
 #ifndef COORDINATOR_HISTORY_RUN_HISTORY_H_
 #define COORDINATOR_HISTORY_RUN_HISTORY_H_
@@ -16,18 +16,20 @@
 
 namespace diloco {
 
-// One version of the global model.
+// Holds the figures of one version of the global model.
 struct CurvePoint {
   uint64_t version = 0;
   uint32_t fragment = 0;
   uint64_t round = 0;
   uint64_t tokens = 0;  // The run's total so far.
   double time = kNotKnown;
-  double seconds = kNotKnown;  // Since the fragment's previous version.
+  // This is the time since the fragment's previous version.
+  double seconds = kNotKnown;
   double tokens_per_second = kNotKnown;
   double train_loss = kNotKnown;
   double eval_loss = kNotKnown;
-  // The workers' mean pseudo-gradient norm, combined over all fragments.
+  // This is the workers' mean pseudo-gradient norm, combined over all
+  // fragments.
   double norm = kNotKnown;
   double lr = kNotKnown;  // The mean inner learning rate of the round's steps.
 };
@@ -35,31 +37,33 @@ struct CurvePoint {
 // Returns the mean pseudo-gradient norm of a round's members.
 double MeanNorm(const RoundClosed& closed);
 
-// One thread at a time.
+// This class is not thread-safe.
 class RunHistory {
  public:
-  // Beyond this, older points are merged. Loss spikes survive the merge.
+  // Beyond this many points, older ones are merged. Loss spikes survive the
+  // merge.
   static constexpr size_t kMaxPoints = 12'000;
   static constexpr size_t kMaxEvents = 100;
   // Each worker's curve has the losses of its latest updates of fragment 0.
   static constexpr size_t kMaxWorkerLosses = 40;
-  // Beyond this, the curve that has not grown for the longest is dropped.
+  // Beyond this many curves, the least recently updated one is dropped.
   static constexpr size_t kMaxWorkerCurves = 512;
 
-  // Takes record number sequence() + 1. The journal stores no times, so `time`
-  // is known only for records that are observed as they are written.
+  // Adds the next journal record, whose number must be sequence() + 1. The
+  // journal stores no times, so `time` is known only for records that are
+  // observed as they are written.
   void Add(const Fact& fact, double time);
 
   uint64_t sequence() const { return sequence_; }
-  // Changes whenever points() or events() do.
+  // Returns a number that changes whenever points() or events() do.
   uint64_t revision() const { return revision_; }
-  // In hexadecimal.
+  // Returns the lineage in hexadecimal.
   const std::string& lineage() const { return lineage_; }
   // Both are ordered from oldest to newest.
   const std::vector<CurvePoint>& points() const { return points_; }
   const std::deque<NotableEvent>& events() const { return events_; }
 
-  // The page and the history file share this form. FromJson throws
+  // The status page and the history file share this form. FromJson throws
   // nlohmann::json::exception for anything else.
   nlohmann::json ToJson() const;
   static RunHistory FromJson(const nlohmann::json& json);
@@ -76,7 +80,7 @@ class RunHistory {
     uint64_t steps = 0;
   };
   struct WorkerCurve {
-    uint64_t sequence = 0;  // Of its latest update.
+    uint64_t sequence = 0;  // The record number of its latest update.
     std::deque<double> losses;
   };
   struct OpenEval {

@@ -1,5 +1,5 @@
-// How each worker spent the last 2 minutes, 20 minutes, 2 hours and 24 hours.
-// Each of these zoom levels is a ring of time buckets.
+// Records how each worker spent the last 2 minutes, 20 minutes, 2 hours and 24
+// hours. Each of these zoom levels is a ring of time buckets.
 #ifndef COORDINATOR_HISTORY_TIMELINE_H_
 #define COORDINATOR_HISTORY_TIMELINE_H_
 
@@ -20,7 +20,7 @@ struct Activity {
 
 using ActivitySeconds = std::array<double, Activity::kKinds>;
 
-// One thread at a time.
+// This class is not thread-safe.
 class Timeline {
  public:
   static constexpr int64_t kBuckets = 120;
@@ -32,13 +32,14 @@ class Timeline {
   // Spreads `seconds` evenly over the time from `from` to `to`.
   void Add(const std::string& worker, double from, double to,
            const ActivitySeconds& seconds);
-  // Sums up the last `span` seconds.
+  // Returns the worker's time in each activity over the last `span` seconds.
   ActivitySeconds Recent(const std::string& worker, double span) const;
 
   // Returns the finest level that shows all that was recorded.
   size_t OverviewLevel() const;
-  // A worker's row is a string with one letter per bucket and activity, oldest
-  // bucket first. 'a' to 'z' stand for shares from 0 to 1.
+  // Returns one zoom level as JSON. A worker's row is a string with one letter
+  // per bucket and activity, oldest bucket first. 'a' to 'z' stand for shares
+  // from 0 to 1.
   nlohmann::json LevelJson(size_t level) const;
 
   // FromJson throws nlohmann::json::exception for anything but ToJson's form.

@@ -25,12 +25,13 @@ class ActivityMeter {
   void Observe(const WorkerReport& worker, bool paused, double now,
                Timeline& timeline);
 
-  // The timeline is complete up to this time.
+  // Returns the time up to which the timeline is complete.
   double booked_until() const { return booked_until_; }
   const ActivitySeconds& totals() const { return totals_; }
 
  private:
-  // Training, transfer and waiting, in the order of Activity::Kind.
+  // These are the seconds of training, transfer and waiting, in the order of
+  // Activity::Kind.
   using Counters = std::array<double, 3>;
 
   ActivitySeconds Split(const Counters& before, const Counters& after,
@@ -38,8 +39,8 @@ class ActivityMeter {
 
   double booked_until_ = 0;
   std::optional<Counters> counters_;
-  // Growth that did not fit into its interval, because heartbeats, steps and
-  // observations are not aligned.
+  // This is growth that did not fit into its interval and is carried to the
+  // next, because heartbeats, steps and observations are not aligned.
   Counters carried_ = {};
   ActivitySeconds totals_ = {};
 };

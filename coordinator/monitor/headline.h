@@ -1,4 +1,5 @@
-// The sentence at the top of the status page: what the round is waiting for.
+// Writes the sentence at the top of the status page, which says what the round
+// is waiting for.
 #ifndef COORDINATOR_MONITOR_HEADLINE_H_
 #define COORDINATOR_MONITOR_HEADLINE_H_
 

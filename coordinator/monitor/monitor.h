@@ -26,20 +26,23 @@ class RunMonitor {
 
   // Returns at once; the history is loaded in the background.
   void Start(Coordinator* coordinator);
-  // Saves the history. Call it before the coordinator stops. Idempotent.
+  // Saves the history. Call it before the coordinator stops. It may be called
+  // more than once.
   void Stop();
 
-  // The HttpRoutes of the status page.
+  // Answers the HTTP routes of the status page, or returns nullopt for any
+  // other path.
   std::optional<HttpResponse> Serve(const std::string& path) const;
-  // Covers everything up to the moment of the call. UNAVAILABLE while the
-  // history is being rebuilt from the journal.
+  // Returns the data of a report that covers everything up to the moment of the
+  // call. Returns UNAVAILABLE while the history is being rebuilt from the
+  // journal.
   absl::StatusOr<std::string> ReportJson();
-  // The latest; null before the first.
+  // Returns the latest snapshot, or null before the first poll.
   std::shared_ptr<const RunSnapshot> snapshot() const;
 
  private:
   void Loop();
-  // Waits for `duration`. Returns false once the monitor is to stop.
+  // Waits for `duration`. Returns false once Stop has been called.
   bool Sleep(absl::Duration duration);
   void Poll();
   // Keeps the time and the free space current while the sequencer is stuck.
@@ -49,12 +52,12 @@ class RunMonitor {
   absl::StatusOr<bool> FollowEvents(const StatusReport& status);
   void ReadJournal();
   void Publish(StatusReport status);
-  // Returns the bytes written.
+  // Saves the history and returns the bytes written, or 0 after an error.
   size_t Save();
   std::shared_ptr<const RunSnapshot> FreshSnapshot();
   RunHistory CopyHistory() const;
 
-  // These belong to the thread.
+  // Only the monitor's thread uses these.
   Coordinator* coordinator_ = nullptr;
   std::unique_ptr<RunMeter> meter_;
   std::optional<StatusReport> last_status_;

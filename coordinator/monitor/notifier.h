@@ -14,13 +14,14 @@
 
 namespace diloco {
 
-// One thread at a time.
+// This class is not thread-safe.
 class Notifier {
  public:
   using Post = std::function<absl::Status(const std::string& body)>;
   explicit Notifier(Post post) : post_(std::move(post)) {}
 
-  // Posts `status` if it is news and a post is due. Call it often.
+  // Posts `status` if the run's state or its findings have changed, and the
+  // rate limit allows a post. Call it often.
   void Observe(const StatusReport& status, Instant now);
 
  private:

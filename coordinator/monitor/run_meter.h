@@ -14,14 +14,14 @@
 
 namespace diloco {
 
-// One thread at a time.
+// This class is not thread-safe.
 class RunMeter {
  public:
   explicit RunMeter(const Layout& layout);
 
   // `time` is NaN for a record from before this process started.
   void Add(const Fact& fact, double time);
-  // Extends the timeline to `now` and sums up the run.
+  // Extends the timeline to `now` and returns a snapshot of the run.
   RunSnapshot Observe(StatusReport status, double now, SavedHistory& saved);
 
  private:

@@ -1,5 +1,6 @@
-// All that the monitor knows about a run at one moment. Metrics and the status
-// page are both rendered from it, so they agree. Unknown figures are NaN.
+// Holds all that the monitor knows about a run at one moment. Metrics and the
+// status page are both rendered from it, so they agree. Unknown figures are
+// NaN.
 #ifndef COORDINATOR_MONITOR_RUN_SNAPSHOT_H_
 #define COORDINATOR_MONITOR_RUN_SNAPSHOT_H_
 
@@ -20,13 +21,14 @@ struct WorkerSnapshot {
   double booked_until = kNotKnown;
   ActivitySeconds activity = {};
   double utilisation = kNotKnown;
-  double tokens_per_second = kNotKnown;  // While it computes.
+  double tokens_per_second = kNotKnown;  // This counts only its compute time.
   double norm = kNotKnown;
-  // Time for which rounds with at least half of their updates waited for it.
+  // This is how long rounds waited for this worker while they already had at
+  // least half of their updates.
   double holdup_seconds = 0;
 };
 
-// The durations of a round's consecutive phases, in seconds.
+// Holds the durations of a round's consecutive phases, in seconds.
 struct RoundPhases {
   double first_update = kNotKnown;
   double other_updates = kNotKnown;
@@ -57,7 +59,7 @@ struct RunSnapshot {
   double disk_free_bytes = kNotKnown;
 };
 
-// Indexed by RunPhase.
+// This array is indexed by RunPhase.
 inline constexpr const char* kRunPhaseNames[] = {"waiting", "running", "paused",
                                                  "finished"};
 

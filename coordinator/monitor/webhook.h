@@ -1,4 +1,4 @@
-// An HTTP POST of JSON.
+// Posts JSON to a webhook over HTTP.
 #ifndef COORDINATOR_MONITOR_WEBHOOK_H_
 #define COORDINATOR_MONITOR_WEBHOOK_H_
 
@@ -9,11 +9,12 @@
 
 namespace diloco {
 
-// Takes at most ten seconds. Errors do not repeat `url`, which is a secret.
-// UNAVAILABLE: the same post may succeed later.
+// Blocks for at most ten seconds. Errors never contain `url`, which is a
+// secret. UNAVAILABLE means that the same post may succeed later.
 absl::Status PostJson(const std::string& url, const std::string& body);
 
-// The error for an HTTP status, and the pause that its Retry-After asked for.
+// StatusOfPost converts an HTTP status to a Status. If a retry may help, it
+// attaches the Retry-After delay, which RetryAfter reads back (or else zero).
 absl::Status StatusOfPost(long http_status, absl::Duration retry_after);
 absl::Duration RetryAfter(const absl::Status& failure);
 

@@ -1,4 +1,4 @@
-// Holds the global model and the outer state, and makes each next version. It
+// Holds the global model and the outer state, and computes each new version. It
 // is the only part of a running coordinator that computes on the model's bytes.
 #ifndef COORDINATOR_RUNTIME_AGGREGATOR_H_
 #define COORDINATOR_RUNTIME_AGGREGATOR_H_
@@ -30,14 +30,15 @@ class Aggregator {
   // only its fragments filled in.
   virtual absl::StatusOr<RunCreated> CreateRun(const Initialiser& initial) = 0;
 
-  // Loads the newest good snapshot, and repeats the steps up to `version`.
-  // Their results are compared with what was published before any file is
-  // touched (DATA_LOSS). Damaged files of those versions are written again.
+  // Loads the newest intact snapshot, and replays the outer steps up to
+  // `version`. Before it touches any file, it compares the results with what
+  // was published, and returns DATA_LOSS if they differ. It rewrites damaged
+  // files of those versions.
   virtual absl::Status Restore(uint32_t fragment, uint64_t version) = 0;
 
-  // Makes the next version; its files are durable when this returns.
-  // RESOURCE_EXHAUSTED: the disk is full, so try again later. Other errors name
-  // the round and the file, and recur until that file is right.
+  // Computes the next version, whose files are durable when this returns.
+  // RESOURCE_EXHAUSTED means that the disk is full, so try again later. Other
+  // errors name the round and the file, and recur until that file is repaired.
   virtual absl::StatusOr<VersionPublished> Step(const FoldOrder& order) = 0;
 
   // Writes the snapshot of the fragment's newest version if one is due and Step
@@ -46,7 +47,7 @@ class Aggregator {
   virtual absl::StatusOr<std::optional<SnapshotWritten>> WriteDueSnapshot(
       uint32_t fragment) = 0;
 
-  // The damaged snapshots that Restore has had to skip.
+  // Returns the number of damaged snapshots that Restore has had to skip.
   virtual uint64_t snapshots_skipped() const = 0;
 };
 
@@ -58,7 +59,8 @@ struct AggregatorOptions {
   uint64_t deferred_snapshot_bytes = UINT64_MAX;  // As in CoordinatorOptions.
 };
 
-// Keeps all of it in this process's memory. The stores outlive it.
+// Returns an Aggregator that keeps the model and the outer state in this
+// process's memory. `versions` and `spools` must outlive it.
 std::unique_ptr<Aggregator> MakeLocalAggregator(AggregatorOptions options,
                                                 VersionStore& versions,
                                                 SpoolStore& spools);

@@ -12,7 +12,7 @@
 
 namespace diloco {
 
-// Thread-safe.
+// This class is thread-safe.
 class Fence {
  public:
   Fence(const CoordinatorOptions& options, const State& state)
@@ -22,14 +22,16 @@ class Fence {
 
   const Fencing& fencing() const { return fencing_; }
   bool superseded() const { return superseded_; }
-  // Whether a rollback or a restore has ended that lineage.
+  // Returns whether a rollback or a restore has ended `lineage`.
   bool IsPast(const std::string& lineage) const;
 
-  // UNAUTHENTICATED for a past lineage, whose workers must join again.
-  // FAILED_PRECONDITION for another run or a later epoch.
+  // Checks what a caller last saw. Returns UNAUTHENTICATED for a past lineage,
+  // whose workers must join again, and FAILED_PRECONDITION for another run or a
+  // later epoch.
   absl::Status Check(const Fencing& fencing);
-  // Marks the state directory and asks the process to end. Returns the error
-  // for the caller that brought the proof.
+  // Marks the state directory as superseded and asks the process to exit.
+  // Returns the error for the caller that brought the proof. For a run in a
+  // store it only returns UNAVAILABLE, because the store decides who leads.
   absl::Status Superseded(const std::string& why);
 
  private:

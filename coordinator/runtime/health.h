@@ -1,5 +1,5 @@
-// The verdict on a run's health, from its journal records. The status, the
-// page, the log and the metrics all show these findings.
+// Judges a run's health from its journal records. The status, the page, the log
+// and the metrics all show these findings.
 #ifndef COORDINATOR_RUNTIME_HEALTH_H_
 #define COORDINATOR_RUNTIME_HEALTH_H_
 
@@ -29,8 +29,8 @@ struct HealthFinding {
       "certificate", "store",         "waiting",    "stuck_worker"};
 
   Kind kind = kDiverging;
-  std::string worker;  // If the finding is about one.
-  std::string text;    // The cause and the next step.
+  std::string worker;  // It is empty unless the finding is about one worker.
+  std::string text;    // It gives the cause and what to do.
 };
 
 class Health {
@@ -41,22 +41,26 @@ class Health {
   // `vocab` is 0 for a model whose loss may be anything.
   explicit Health(int64_t vocab = 0);
 
-  // Takes the records in order; `state` includes the record.
+  // Call it with each journal record in order. `state` already includes the
+  // record.
   void Learn(const Fact& fact, const State& state);
-  // What the journal does not tell.
+  // Holds the conditions that the journal does not record.
   struct Host {
-    std::string no_room;  // Why the disk has no room for a round, if so.
+    // This says why the disk has no room for a round, or is empty.
+    std::string no_room;
     absl::Duration certificate_left = absl::InfiniteDuration();
-    // For how long every worker of a running run has been waiting or absent.
+    // Every worker of a running run has been waiting or absent for this long.
     absl::Duration idle = absl::ZeroDuration();
-    std::string store =
-        "";  // Trouble with the store, aggregators or the standby.
-    std::string waiting = "";  // As WaitingWatch::finding.
+    // This describes any trouble with the store, the aggregators or the
+    // standby.
+    std::string store = "";
+    std::string waiting = "";  // See WaitingWatch::finding.
   };
   std::vector<HealthFinding> Findings(const Host& host) const;
 
  private:
-  // Something that has been seen several times in a row, as last seen.
+  // Counts how many times in a row a problem has occurred, and keeps its latest
+  // cause.
   struct Streak {
     int length = 0;
     std::string cause;
@@ -65,24 +69,26 @@ class Health {
     void Note(std::string now);
   };
   struct Worker {
-    double loss = 0;  // Of its latest update; 0 if it reports none.
+    double loss = 0;  // The latest update's loss, or 0 if it reports none.
     double lowest = 0;
     Streak odd;
   };
 
-  // Why `loss` is too high after `lowest`, which it updates; empty if it is
-  // not.
+  // Returns why `loss` is too high compared with `lowest`, or "" if it is not.
+  // It also updates `lowest`.
   std::string TooHigh(double loss, double& lowest) const;
   void Close(const RoundClosed& closed);
-  // How `member` differs from the others in its round; empty if it does not.
+  // Returns how `member` differs from the others in its round, or "" if it does
+  // not.
   std::string Oddity(const RoundMember& member, double peer_norm,
                      double peer_norm_per_lr, double peer_loss);
 
-  double guessing_loss_;  // That of a uniform prediction.
+  double guessing_loss_;  // The loss of a uniform prediction.
   std::map<std::string, Worker> workers_;
   Streak training_, evaluation_;
   std::map<uint32_t, Streak> void_rounds_;  // By fragment.
-  // Up to this round, the losses may be those of other data.
+  // Up to this round, losses may still come from the data before a change of
+  // settings.
   uint64_t old_data_until_ = 0;
   double lowest_evaluation_ = 0;
   uint64_t evaluated_version_ = 0;

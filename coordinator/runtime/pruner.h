@@ -12,24 +12,28 @@
 
 namespace diloco {
 
-// One thread at a time: first the one that recovers, then the StepQueue's.
+// This class is not thread-safe. Recovery uses it first, and then the
+// StepQueue's thread.
 class Pruner {
  public:
   Pruner(const CoordinatorOptions& options, VersionStore& versions,
          SpoolStore& spools);
 
-  // Keeps what recovery, readers and the run file's `keep` ask for.
+  // Deletes a fragment's old files, except those that recovery, readers or the
+  // run file's `keep` need.
   void Prune(uint32_t fragment);
   // Prunes all fragments. Until `free_bytes` are free it then deletes the
   // oldest snapshots, those of keep.every after all others, but never the
-  // newest two. Last go the uploads that the newest snapshot covers.
+  // newest two. After that it deletes the uploads that the newest snapshot
+  // covers.
   void MakeRoom(uint64_t free_bytes);
-  // Puts the file of a rejected update aside, where it outlives its round.
+  // Moves the file of a rejected update aside for inspection, so that it is not
+  // deleted with its round.
   void KeepEvidence(const UpdateRefused& refused);
 
  private:
   bool HasFree(uint64_t bytes) const;
-  // The version of the `age`-th newest snapshot, counted from 0.
+  // Returns the version of the `age`-th newest snapshot, counted from 0.
   std::optional<uint64_t> Snapshot(uint32_t fragment, size_t age) const;
   void PruneUploads(uint32_t fragment, uint64_t round, size_t evidence);
   void DropSnapshots(const KeptImages& spared, uint64_t free_bytes);
@@ -40,7 +44,8 @@ class Pruner {
   SpoolStore& spools_;
   const KeptImages kept_;
   const uint32_t fragments_;
-  // By fragment: the snapshot that DropCoveredUploads last looked at.
+  // For each fragment, this is the snapshot that DropCoveredUploads last
+  // checked.
   std::vector<uint64_t> covered_by_;
 };
 

@@ -1,4 +1,4 @@
-// The start of a coordinator, before any thread runs: it replays the journal or
+// Starts a coordinator before any of its threads run. It replays the journal or
 // creates the run, restores the model, and journals a new epoch.
 #ifndef COORDINATOR_RUNTIME_RECOVERY_H_
 #define COORDINATOR_RUNTIME_RECOVERY_H_
@@ -17,18 +17,21 @@ namespace diloco {
 struct Recovered {
   State state;
   std::unique_ptr<Journal> journal;
-  uint32_t open_segment = 1;  // The first that is in no summary.
+  // This is the first segment of the journal that no summary covers.
+  uint32_t open_segment = 1;
   EventLog events;
   Health health;
-  // The versions of rounds that had closed when the last process ended. Their
-  // files are durable, but they are not published yet.
+  // These versions come from rounds that had closed when the last process
+  // ended. Their files are durable, but they are not published yet.
   std::vector<VersionPublished> made;
-  // The run file's settings at the last start, and the accepted edits since.
+  // These are the run file's settings at the last start, and the edits since
+  // then that were accepted.
   std::string seen_run_file;
   std::optional<SettingsEvent> edits;
 };
 
-// The caller holds the state directory's lock. Errors name file and cause.
+// The caller must hold the state directory's lock. Errors name the file and the
+// cause.
 absl::StatusOr<Recovered> Recover(RunContext& run);
 
 }  // namespace diloco

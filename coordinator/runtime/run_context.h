@@ -1,4 +1,4 @@
-// What recovery and all parts of a running coordinator share.
+// Holds what recovery and all parts of a running coordinator share.
 #ifndef COORDINATOR_RUNTIME_RUN_CONTEXT_H_
 #define COORDINATOR_RUNTIME_RUN_CONTEXT_H_
 
@@ -17,17 +17,17 @@ class StoreAggregator;
 struct RunContext {
   explicit RunContext(CoordinatorOptions given);
 
-  // Ends the process, which must not go on. It returns only in tests.
+  // Logs an unrecoverable error and ends the process. It returns only in tests.
   void Fatal(const absl::Status& status) const;
-  // The bytes that an outer step of all fragments writes to the disk, with a
-  // snapshot.
+  // Returns the bytes that an outer step of all fragments writes to the local
+  // disk, including a snapshot.
   uint64_t StepBytes() const;
 
   const CoordinatorOptions options;
   const Instant started_at;
-  std::unique_ptr<FileLock> lock;  // Of the state directory.
+  std::unique_ptr<FileLock> lock;  // It locks the state directory.
 
-  // Thread-safe.
+  // These are thread-safe.
   VersionStore versions;
   SpoolStore spools;
   CoordinatorMetrics metrics;
@@ -39,7 +39,8 @@ struct RunContext {
   const std::unique_ptr<Aggregator> aggregator;
   Pruner pruner;
 
-  StoreAggregator* const store;  // The aggregator, or null for a local run.
+  // This points to `aggregator` for a run in a store, and is null otherwise.
+  StoreAggregator* const store;
 };
 
 }  // namespace diloco

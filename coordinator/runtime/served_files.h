@@ -1,5 +1,5 @@
-// The files that callers fetch by digest: the run's versions, its evaluation
-// shard and its tokenizer.
+// Finds the files that callers fetch by digest: the run's versions, its
+// evaluation shard and its tokenizer.
 #ifndef COORDINATOR_RUNTIME_SERVED_FILES_H_
 #define COORDINATOR_RUNTIME_SERVED_FILES_H_
 
@@ -14,14 +14,18 @@
 
 namespace diloco {
 
-// Thread-safe after Load.
+// This class is thread-safe once Load has returned.
 class ServedFiles {
  public:
   static absl::StatusOr<ServedFiles> Load(RunContext& run);
 
-  // A version's file is pinned for its reader.
+  // Returns the local file with this digest. A version's file is pinned for a
+  // while, so that it is not pruned under its reader. Returns NOT_FOUND if it
+  // is no longer kept, and FAILED_PRECONDITION if the run keeps its versions in
+  // a store.
   absl::StatusOr<ServedFile> Find(const Digest& digest) const;
-  // Lists no slices for a file that only Find has.
+  // Returns the slices of a file in the store, with URLs from slice `first` on.
+  // The result lists no slices for a local file, which Find serves.
   absl::StatusOr<LocatedFile> Locate(const std::string& reader,
                                      const Digest& digest,
                                      uint32_t first) const;

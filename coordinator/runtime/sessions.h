@@ -1,4 +1,4 @@
-// The workers' control calls: joining, heartbeats, watching the run and
+// Handles the workers' control calls: joining, heartbeats, watching the run and
 // leaving. coordinator.h has their contracts.
 #ifndef COORDINATOR_RUNTIME_SESSIONS_H_
 #define COORDINATOR_RUNTIME_SESSIONS_H_
@@ -16,10 +16,12 @@
 
 namespace diloco {
 
-// The calls may come from any thread. All fields belong to the sequencer's.
+// The calls may come from any thread, but only the sequencer's thread touches
+// the fields.
 class Sessions {
  public:
-  // `write_trouble` says why the disk holds the run up, if it does.
+  // `write_trouble` returns why the run is waiting for the disk, or "" if it is
+  // not.
   Sessions(RunContext& run, Sequencer& sequencer, Fence& fence,
            std::function<std::string()> write_trouble);
 
@@ -38,18 +40,19 @@ class Sessions {
   void SubmitFor(const std::string& session, const Fencing& fencing,
                  std::function<Event(const std::string& worker)> make,
                  const std::function<void(absl::Status)>& done);
-  // The session's worker. It waits for the sequencer.
+  // Returns the name of the session's worker. It blocks until the sequencer
+  // answers.
   absl::StatusOr<std::string> AskCaller(const std::string& session,
                                         const Fencing& fencing);
 
-  // On the sequencer's thread.
+  // Only the sequencer's thread may call these.
   void OnDurable(const Fact& fact);
   void AnswerWatchers();
   const std::map<std::string, WorkerProgress>& progress() const {
     return progress_;
   }
 
-  // After the sequencer has stopped.
+  // Fails all pending Watch calls. Call it after the sequencer has stopped.
   void CancelWatchers();
 
  private:
@@ -61,13 +64,14 @@ class Sessions {
     Done<ViewOutcome> done;
   };
 
-  // Runs work(worker) on the sequencer's thread, or gives `done` the refusal.
+  // Runs work(worker) on the sequencer's thread. If the caller is refused, it
+  // passes the error to `done` instead.
   void Serve(const std::string& session, const Fencing& fencing,
              const std::function<void(absl::Status)>& done,
              std::function<void(const std::string&)> work);
   absl::StatusOr<std::string> Caller(const std::string& session,
                                      const Fencing& fencing);
-  // WorkerOfSession, without its search through all workers.
+  // Caches WorkerOfSession, which searches through all workers.
   absl::StatusOr<std::string> WorkerOf(const std::string& session);
   void Admit(const JoinEvent& event, const Done<JoinOutcome>& done);
   ViewOutcome MakeView(const std::string& worker);
@@ -83,13 +87,15 @@ class Sessions {
   Fence& fence_;
   const std::function<std::string()> write_trouble_;
   std::map<std::string, WorkerProgress> progress_;
-  // The last wrong digest of each worker, which is logged only once.
+  // This holds the last wrong digest of each worker, so that it is logged only
+  // once.
   std::map<std::string, std::string> digest_alarms_;
   std::vector<Watcher> watchers_;
-  // When the watchers were last looked at, and the first end of their waits.
+  // These are the revision at which the watchers were last checked, and the
+  // earliest time at which one of their waits ends.
   uint64_t answered_revision_ = 0;
   Instant next_answer_at_;
-  std::map<std::string, std::string> callers_;  // By session.
+  std::map<std::string, std::string> callers_;  // Maps sessions to workers.
   ViewChanges view_changes_;
 };
 

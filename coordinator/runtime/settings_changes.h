@@ -1,4 +1,4 @@
-// Changes to the settings of a run in progress. All of these run on the
+// Changes the settings of a run in progress. All of these functions run on the
 // sequencer's thread.
 #ifndef COORDINATOR_RUNTIME_SETTINGS_CHANGES_H_
 #define COORDINATOR_RUNTIME_SETTINGS_CHANGES_H_
@@ -9,7 +9,7 @@
 
 namespace diloco {
 
-// An operator's change, as Coordinator::ChangeSettings.
+// Submits an operator's change. Coordinator::ChangeSettings has the contract.
 void SubmitSettingsChange(const Settings& settings, Sequencer& sequencer,
                           const SettingsChange& change,
                           const Done<SettingsChanged>& done);

@@ -1,6 +1,6 @@
-// The uploads of a run in a store. It signs the URLs of the slices that are
-// still missing, has each slice validated, and accepts the update once all are
-// good.
+// Handles the uploads of a run in a store. It signs the URLs of the slices that
+// are still missing, has each slice validated, and accepts the update once all
+// are good.
 #ifndef COORDINATOR_RUNTIME_SLICE_UPLOADS_H_
 #define COORDINATOR_RUNTIME_SLICE_UPLOADS_H_
 
@@ -15,7 +15,7 @@
 
 namespace diloco {
 
-// Thread-safe. Send waits for the store and for the sequencer.
+// This class is thread-safe. Send waits for the store and for the sequencer.
 class SliceUploads {
  public:
   SliceUploads(RunContext& run, Uploads& uploads)
@@ -25,8 +25,9 @@ class SliceUploads {
                                      const UploadKey& key,
                                      const UpdateValue& value,
                                      const SliceReport& report);
-  // Whether Send would again answer that validation is under way. It spares the
-  // sequencer the questions of all waiting workers.
+  // Returns whether Send would again answer that validation is in progress. It
+  // does not wait for the sequencer, which spares the sequencer the polls of
+  // all waiting workers.
   bool IsValidating(const std::string& session, uint32_t fragment,
                     uint64_t round);
   void OnDurable(const Fact& fact);
@@ -38,7 +39,8 @@ class SliceUploads {
     std::weak_ptr<Pending> pending;
   };
 
-  // Null if the worker has begun too many different updates under the key.
+  // Returns null if the worker has begun too many different updates under
+  // `key`.
   absl::StatusOr<std::shared_ptr<Pending>> FindOrOpen(
       const UploadKey& key, const UpdateValue& value,
       const std::vector<Digest>& digests, bool sketch);

@@ -12,25 +12,28 @@
 
 namespace diloco {
 
-// For the sequencer's thread, except for alarm().
+// Only the sequencer's thread may use this class, except for alarm().
 class SpaceGuard {
  public:
   SpaceGuard(const RunContext& run, const Sequencer& sequencer,
              StepQueue& steps)
       : run_(run), sequencer_(sequencer), steps_(steps) {}
 
-  // The files of one more round: an update from each worker, the change, and a
-  // snapshot, since any round may have to write one.
+  // Returns the bytes that one more round may write: an update from each
+  // worker, the change, and a snapshot, since any round may have to write one.
   uint64_t RoundBytes() const;
-  // Asks for room for those files and for keep.free_space.
+  // Asks the StepQueue to free enough space for a round plus keep.free_space.
   void RequestRoom();
-  // Why there is no such room; empty if there is.
+  // Returns why that much space is not free, or "" if it is. It also requests
+  // room if the shortage holds up the next round, or if `uploads_fail`.
   std::string NoRoom(bool uploads_fail);
-  // Whether a step fits but the next round would not. That step should write a
-  // snapshot, so that the uploads before it can be deleted.
+  // Returns whether an outer step fits on the disk but the next round would
+  // not. That step should write a snapshot, so that the uploads before it can
+  // be deleted.
   bool IsShort();
 
-  // NoRoom's answer once deleting files has not helped. Thread-safe.
+  // Returns NoRoom's message once deleting files has not helped, and ""
+  // otherwise. This method is thread-safe.
   std::string alarm() const;
 
  private:

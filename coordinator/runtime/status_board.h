@@ -1,4 +1,4 @@
-// What operators read: the run's status and its recent events.
+// Serves the run's status and its recent events to operators.
 #ifndef COORDINATOR_RUNTIME_STATUS_BOARD_H_
 #define COORDINATOR_RUNTIME_STATUS_BOARD_H_
 
@@ -20,10 +20,10 @@
 
 namespace diloco {
 
-// Whether the event of `fact`, which led to `state`, carries a status. A status
-// grows with the number of workers, so few do.
+// Returns whether the event for `fact`, which led to `state`, includes a
+// status. Few events do, because a status grows with the number of workers.
 bool CarriesStatus(const State& state, const Fact& fact);
-// The part of a status that the journal alone gives.
+// Returns the part of a status that follows from the journal alone.
 StatusReport JournalStatus(const CoordinatorOptions& options,
                            const State& state, uint64_t train_tokens);
 
@@ -42,19 +42,19 @@ class StatusBoard {
         events_(std::move(events)),
         health_(std::move(health)) {}
 
-  // On any thread.
+  // Any thread may call these three.
   void GetStatus(const Done<StatusReport>& done);
   void GetEvents(uint64_t after, absl::Duration max_wait,
                  const Done<EventsOutcome>& done);
   void CountBulkBytes(uint64_t received, uint64_t sent);
 
-  // On the sequencer's thread.
+  // Only the sequencer's thread may call the next three methods.
   void OnDurable(const AppliedFact& applied, absl::Time wall_time);
-  // Keeps a status for GetStatus to answer with while the sequencer cannot.
+  // Caches a status, which GetStatus returns while the sequencer cannot answer.
   void KeepStatus();
   void AnswerWaiters();
 
-  // After the sequencer has stopped.
+  // Fails all pending GetEvents calls. Call it after the sequencer has stopped.
   void CancelWaiters();
 
  private:
@@ -65,8 +65,8 @@ class StatusBoard {
   };
 
   std::vector<HealthFinding> Findings() const;
-  // Logs new findings. After a round or an evaluation, also pauses the run for
-  // them if its file asks.
+  // Logs new findings. After a round or an evaluation, it also pauses the run
+  // for them if guard.health asks for that.
   void FollowHealth(bool after_result);
   void NoteWork(const StatusReport& status, Instant now);
   StatusReport MakeStatus() const;

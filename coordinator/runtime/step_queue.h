@@ -1,6 +1,6 @@
-// The thread that does the coordinator's slow disk work, so that the sequencer
-// never waits for it: outer steps, snapshots, deleting old files, and the
-// journal's summary.
+// Does the coordinator's slow disk work on a thread of its own, so that the
+// sequencer never waits for it: outer steps, snapshots, deleting old files, and
+// the journal's summary.
 #ifndef COORDINATOR_RUNTIME_STEP_QUEUE_H_
 #define COORDINATOR_RUNTIME_STEP_QUEUE_H_
 
@@ -23,31 +23,33 @@ class StepQueue {
   // `open_segment` is the first segment of the journal that is in no summary.
   StepQueue(RunContext& run, Sequencer& sequencer, uint32_t open_segment);
 
-  // `made` are versions that recovery has aggregated and that are not published
-  // yet. Call it before the sequencer starts.
+  // Starts the thread, and publishes `made`, the versions that recovery has
+  // aggregated. Call it before the sequencer starts.
   void Start(const std::vector<VersionPublished>& made);
-  // A step that is under way finishes, and the next start repeats it.
+  // Asks the thread to stop. An outer step in progress finishes first, and the
+  // coordinator repeats it at its next start.
   void RequestStop();
   void Join();
 
-  // On the sequencer's thread.
+  // Only the sequencer's thread may call the next two methods.
   void OnDurable(const Fact& fact);
   // Queues the step of each round that has closed.
   void QueueClosedRounds(const std::function<bool()>& short_of_space);
 
-  // On any thread.
+  // Any thread may call the remaining methods. RequestRoom asks for old files
+  // to be deleted until `free_bytes` are free.
   void RequestRoom(uint64_t free_bytes);
   struct DiskWork {
-    bool changed = false;      // Files came or went since the last call.
-    bool making_room = false;  // Old files may still go.
+    bool changed = false;  // Files were written or deleted since the last call.
+    bool making_room = false;  // Old files are still being deleted.
   };
   DiskWork TakeDiskWork();
-  // Why a step waits for disk space; empty if none does.
+  // Returns why an outer step is waiting for disk space, or "" if none is.
   std::string trouble() const;
 
  private:
   void Loop();
-  // Retries while the disk is full. False if the thread must end.
+  // Retries while the disk is full. Returns false if the thread must end.
   bool RunStep(const FoldOrder& order);
   void Publish(const VersionPublished& version);
   void WriteDueSnapshot(uint32_t fragment);
@@ -56,16 +58,18 @@ class StepQueue {
   RunContext& run_;
   Sequencer& sequencer_;
   std::unique_ptr<Threads::Thread> thread_;
-  std::vector<bool> queued_;  // By fragment; the sequencer's thread uses it.
-  std::set<uint32_t>
-      stepped_;  // Fragments that may be due a snapshot; this thread uses it.
-  uint32_t open_segment_;  // This thread uses it.
+  // This has one flag for each fragment. Only the sequencer's thread uses it.
+  std::vector<bool> queued_;
+  // These fragments may be due a snapshot. Only `thread_` uses the set.
+  std::set<uint32_t> stepped_;
+  uint32_t open_segment_;  // Only `thread_` uses it.
 
   mutable Mutex mu_;
   WaitPoint wake_{run_.options.threads};
   std::deque<FoldOrder> orders_ ABSL_GUARDED_BY(mu_);
   std::vector<UpdateRefused> refused_ ABSL_GUARDED_BY(mu_);
-  // The bytes that should be free. It stays until all that can be done is done.
+  // This many bytes should be free. It stays set until the pruner has deleted
+  // all that it can.
   std::optional<uint64_t> room_wanted_ ABSL_GUARDED_BY(mu_);
   bool disk_changed_ ABSL_GUARDED_BY(mu_) = false;
   bool stopping_ ABSL_GUARDED_BY(mu_) = false;

@@ -1,5 +1,6 @@
-// The Aggregator of a run in a store. It holds no model: every version is a
-// snapshot in the store, and tasks make the next one slice by slice.
+// Implements the Aggregator of a run in a store. It holds no model: every
+// version is a snapshot in the store, and tasks make the next one slice by
+// slice.
 #ifndef COORDINATOR_RUNTIME_STORE_AGGREGATOR_H_
 #define COORDINATOR_RUNTIME_STORE_AGGREGATOR_H_
 
@@ -33,7 +34,7 @@ class StoreAggregator final : public Aggregator {
 
   absl::StatusOr<RunCreated> CreateRun(const Initialiser& initial) override;
   absl::Status Restore(uint32_t fragment, uint64_t version) override;
-  // Outlasts every failure of the store. CANCELLED after Stop.
+  // Retries for as long as the store fails. Returns CANCELLED after Stop.
   absl::StatusOr<VersionPublished> Step(const FoldOrder& order) override;
   absl::StatusOr<std::optional<SnapshotWritten>> WriteDueSnapshot(
       uint32_t) override {
@@ -42,7 +43,8 @@ class StoreAggregator final : public Aggregator {
   uint64_t snapshots_skipped() const override { return 0; }
 
   // Stores the manifest of an update whose slices are all valid, so that any
-  // later leader finds them. INVALID_ARGUMENT if the name has another one.
+  // later leader finds them. Returns INVALID_ARGUMENT if `name` already has a
+  // manifest with other slices.
   absl::Status KeepUpdate(const std::string& name,
                           const SliceManifest& manifest);
 
@@ -65,7 +67,7 @@ class StoreAggregator final : public Aggregator {
   absl::StatusOr<SlicedRound> Gather(const RoundClosed& closed,
                                      uint64_t version);
   absl::StatusOr<SlicedRound> GatherPublished(const VersionPart& part);
-  // Chooses the files that go when `published` is durable.
+  // Chooses the files to delete once `published` is durable.
   void DropOldFiles(VersionPublished& published);
   absl::Status UntilItWorks(absl::FunctionRef<absl::Status()> attempt);
 
@@ -81,9 +83,11 @@ class StoreAggregator final : public Aggregator {
   FileLocator locator_;
 
   mutable Mutex mu_;
-  // The manifests of updates that this process has accepted, by name.
+  // These are the manifests of the updates that this process has accepted, by
+  // name.
   std::map<std::string, SliceManifest> updates_ ABSL_GUARDED_BY(mu_);
-  // By fragment: what the version that is not yet durable drops.
+  // For each fragment, these files are deleted once its newest version is
+  // durable.
   std::map<uint32_t, std::vector<VersionPart>> dropping_ ABSL_GUARDED_BY(mu_);
   std::string trouble_ ABSL_GUARDED_BY(mu_);
 };

@@ -1,4 +1,4 @@
-// Signs the URLs with which `diloco-worker doctor` tries the store.
+// Signs the URLs with which `diloco-worker doctor` tests the store.
 #ifndef COORDINATOR_RUNTIME_STORE_TRIALS_H_
 #define COORDINATOR_RUNTIME_STORE_TRIALS_H_
 
@@ -8,9 +8,10 @@
 
 namespace diloco {
 
-// All trials share one upload of round 0, which no run has. So they add at most
-// one object to the bucket, and the next sweep deletes it. Thread-safe; it
-// may ask the store.
+// Returns the URLs for one trial, or none for a local run. All trials upload
+// the same object under round 0, which no run has, so they add at most one
+// object to the bucket, and the next sweep deletes it. This function is
+// thread-safe, and may wait for the store.
 absl::StatusOr<StoreTrial> SignStoreTrial(const RunContext& run);
 
 }  // namespace diloco

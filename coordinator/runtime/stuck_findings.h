@@ -1,7 +1,7 @@
-// Names the workers whose heartbeats arrive while their work does not: those
+// Reports the workers whose heartbeats arrive while their work does not: those
 // that keep missing rounds (coordinator/core/stuck_workers.h), and those that
 // have been busy for minutes without a step or a transfer to show for it. It
-// also names those that report that the store fails them.
+// also reports workers that say that they cannot use the store.
 #ifndef COORDINATOR_RUNTIME_STUCK_FINDINGS_H_
 #define COORDINATOR_RUNTIME_STUCK_FINDINGS_H_
 
@@ -14,10 +14,11 @@
 
 namespace diloco {
 
-// One thread at a time.
+// This class is not thread-safe.
 class StuckFindings {
  public:
-  // A worker may be busy without a result for this long, and ten of its steps.
+  // A worker may be busy without progress for this long, plus the time of ten
+  // of its steps.
   static constexpr absl::Duration kLongestStandstill = absl::Minutes(5);
 
   // Call it regularly with the workers of a fresh status.
@@ -26,7 +27,7 @@ class StuckFindings {
   const std::vector<HealthFinding>& findings() const { return findings_; }
 
  private:
-  // What a worker had done when it was last seen to move.
+  // Holds a worker's counters from when it last made progress.
   struct Mark {
     Instant at;
     std::string state;

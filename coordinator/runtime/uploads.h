@@ -1,6 +1,6 @@
-// Takes in the workers' updates: asks the state machine whether each is wanted,
-// stores and validates its bytes, and journals the result. coordinator.h has
-// the contracts of the calls.
+// Receives the workers' updates. It asks the state machine whether each is
+// wanted, stores and validates its bytes, and journals the result.
+// coordinator.h has the contracts of the calls.
 #ifndef COORDINATOR_RUNTIME_UPLOADS_H_
 #define COORDINATOR_RUNTIME_UPLOADS_H_
 
@@ -14,7 +14,8 @@
 
 namespace diloco {
 
-// Thread-safe. Begin and Finish wait for the disk and for the sequencer.
+// This class is thread-safe. Begin and Finish wait for the disk and for the
+// sequencer.
 class Uploads {
  public:
   Uploads(RunContext& run, Sequencer& sequencer)
@@ -32,12 +33,14 @@ class Uploads {
 
   void OnDurable(const Fact& fact);
 
-  // The steps that an upload to a store shares. The caller holds the key's
-  // turn.
+  // SliceUploads shares the methods from here to Reject. It must hold the key's
+  // turn, which gives exclusive access to that upload. TryTurn returns null if
+  // another call holds it.
   std::unique_ptr<UploadTable::Turn> TryTurn(const UploadKey& key) {
     return table_.TryTurn(key);
   }
-  // Sets `sketch` if validation must make one.
+  // Asks the state machine whether the update is wanted. Sets `sketch` to
+  // whether validation must also compute a sketch of it.
   absl::StatusOr<UploadVerdict> Judge(const UploadKey& key,
                                       const UpdateValue& value, bool* sketch);
   void NoteSlot(const UploadKey& key, bool admitted);
@@ -48,11 +51,11 @@ class Uploads {
   absl::StatusOr<FinishOutcome> Reject(const UploadKey& key,
                                        const Digest& digest,
                                        const std::string& reason);
-  // Why updates cannot be written now; empty if they can.
+  // Returns why updates cannot be written now, or "" if they can.
   std::string trouble() const { return table_.trouble(); }
 
  private:
-  // What the journal says of an upload that is no longer open.
+  // Returns the journalled outcome of an upload that is no longer open.
   absl::StatusOr<FinishOutcome> Decided(const UploadKey& key,
                                         const Digest& digest);
   absl::StatusOr<FinishOutcome> Refuse(const UploadTable::Turn& turn,

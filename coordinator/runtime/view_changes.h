@@ -1,6 +1,6 @@
-// Knows when each worker's view last changed in a way that it must act on. Most
-// journal records concern one worker; waking every watcher for them would make
-// control traffic grow with the square of the number of workers.
+// Tracks when each worker's view last changed in a way that it must act on.
+// Most journal records concern one worker; waking every watcher for them would
+// make control traffic grow with the square of the number of workers.
 #ifndef COORDINATOR_RUNTIME_VIEW_CHANGES_H_
 #define COORDINATOR_RUNTIME_VIEW_CHANGES_H_
 
@@ -15,7 +15,8 @@ namespace diloco {
 
 class ViewChanges {
  public:
-  // `state` includes the record.
+  // Notes whose view a journal record changes. `state` already includes the
+  // record.
   void Note(const State& state, const Fact& fact) {
     const std::string* worker =
         std::visit([](const auto& record) { return WorkerOf(record); }, fact);
@@ -31,7 +32,7 @@ class ViewChanges {
     own_.clear();
   }
 
-  // Whether a worker that has seen revision `known` needs a new view.
+  // Returns whether a worker that has seen revision `known` needs a new view.
   bool IsStale(const State& state, const std::string& worker,
                uint64_t known) const {
     const auto own = own_.find(worker);
@@ -40,7 +41,7 @@ class ViewChanges {
   }
 
  private:
-  // Null if the record may concern anyone.
+  // Returns the record's worker, or null if the record may concern anyone.
   template <typename Record>
   static const std::string* WorkerOf(const Record& record) {
     if constexpr (requires { record.worker; }) return &record.worker;

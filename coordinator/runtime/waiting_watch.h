@@ -13,12 +13,12 @@ namespace diloco {
 
 class WaitingWatch {
  public:
-  // The watch judges periods of at least so many rounds and seconds, because
+  // The watch judges periods of at least this many rounds and seconds, because
   // heartbeats report the workers' time in pieces.
   static constexpr uint64_t kRounds = 4;
   static constexpr absl::Duration kPeriod = absl::Seconds(20);
 
-  // Takes the run's status, which should come about every second.
+  // Call it with the run's status about once a second.
   void Observe(const Policy& policy, const StatusReport& status, Instant now);
 
   // Returns the finding on the last period, which is empty if all was well.
@@ -27,14 +27,15 @@ class WaitingWatch {
  private:
   struct Sample {
     Instant at;
-    uint64_t version = 0;                  // This is the first fragment's.
+    uint64_t version = 0;                  // It is fragment 0's version.
     std::map<std::string, double> waited;  // These are seconds, by worker.
   };
 
   void Judge(const Policy& policy, const Sample& end);
 
   Sample begin_;
-  // This counts how often since then a round had updates but lacked a worker's.
+  // For each worker, this counts how often since `begin_` a round had updates
+  // from others but was waiting for this one.
   std::map<std::string, int> awaited_;
   std::string finding_;
 };

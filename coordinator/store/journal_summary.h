@@ -1,7 +1,6 @@
-// What a restart needs of the journal's sealed segments, so that it replays
-// only the newest one. The file journal.summary is a cache: if it is missing,
-// damaged, of another release or of another journal, the segments are read
-// instead.
+// Summarises the journal's sealed segments, so that a restart replays only the
+// newest one. The file journal.summary is a cache: if it is missing, damaged,
+// of another release or of another journal, the segments are read instead.
 #ifndef COORDINATOR_STORE_JOURNAL_SUMMARY_H_
 #define COORDINATOR_STORE_JOURNAL_SUMMARY_H_
 
@@ -21,36 +20,40 @@ namespace diloco {
 struct JournalSummary {
   JournalPosition end;
   State state;
-  // In order: the run's creation, its rollbacks, and the rounds whose files are
-  // kept or that may have to be aggregated again.
+  // These records are in journal order. They are the run's creation, its
+  // rollbacks, and the rounds whose files are kept or that may have to be
+  // aggregated again.
   std::vector<Fact> facts;
   std::map<uint32_t, KnownFiles> known_files;
   VersionHistory history = {};
 };
 
 // Brings the summary up to the newest segment, and stores it if there is room.
-// Safe while the journal is being written. Errors as Journal::Scan's.
+// This is safe while the journal is being written. The errors are those of
+// Journal::Scan.
 absl::StatusOr<JournalSummary> SummariseJournal(FileSystem* fs,
                                                 const std::string& dir,
                                                 const VersionStore& versions);
 
-// The stored summary, continued to the journal's last record. It changes
-// nothing, and leaves `end` as it was. DATA_LOSS if there is no record.
+// Returns the stored summary, extended to the journal's last record. It writes
+// nothing, and does not advance `end`. Returns DATA_LOSS if the journal has no
+// record.
 absl::StatusOr<JournalSummary> SummariseWholeJournal(FileSystem* fs,
                                                      const std::string& dir);
 
-// The stored summary as it is. An error says that there is no usable one.
+// Returns the stored summary as it is, or an error if there is no usable one.
 absl::StatusOr<JournalSummary> LoadSummary(FileSystem* fs,
                                            const std::string& dir);
 absl::Status SaveSummary(FileSystem* fs, const std::string& dir,
                          const JournalSummary& summary);
-// Continues a summary by the next record, and leaves `end` to the caller.
+// Adds the next record to `summary`. The caller must update `end`.
 absl::Status AddToSummary(const Journal::Record& record,
                           JournalSummary& summary);
 // Drops the records of the versions that `versions` no longer retains.
 void DropOldRounds(const VersionStore& versions, std::vector<Fact>& facts);
 
-// Notes how far the files of a state directory may go after this record.
+// Updates the highest round and version for which the state directory may have
+// files after this record.
 void LearnKnownFiles(const Fact& fact,
                      std::map<uint32_t, KnownFiles>& known_files);
 

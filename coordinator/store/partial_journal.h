@@ -1,7 +1,8 @@
-// A journal that begins after a summary, as in the cache of a coordinator that
-// took over on an empty machine. Its first segment is empty, and its second
-// continues the summary. Whoever reads from the summary on notices nothing, and
-// a scan from the start fails until the early records have been filled in.
+// Supports a journal that begins after a summary, as in the cache of a
+// coordinator that took over on an empty machine. Its first segment is empty,
+// and its second continues the summary. Readers that start from the summary see
+// no difference, but a scan from the start fails until the early records have
+// been filled in.
 #ifndef COORDINATOR_STORE_PARTIAL_JOURNAL_H_
 #define COORDINATOR_STORE_PARTIAL_JOURNAL_H_
 
@@ -27,8 +28,9 @@ absl::Status BeginJournalAfter(FileSystem* fs, const std::string& dir,
 // Returns how many early records the journal lacks, which is 0 for a whole one.
 uint64_t MissingEarlyRecords(FileSystem* fs, const std::string& dir);
 
-// Makes the journal whole, also while it is being written. `read` must visit
-// the records in order from the first; those that are not missing are ignored.
+// Writes the missing early records, which is safe while the journal is being
+// written. `read` must visit the records in order from the first. Those that
+// the journal already has are ignored.
 absl::Status FillInEarlyRecords(
     FileSystem* fs, const std::string& dir,
     absl::FunctionRef<absl::Status(const Journal::Visitor&)> read);

@@ -1,6 +1,6 @@
-// What an export says of the versions in the current lineage. It is small
-// enough to live in the journal's summary, so an export reads only the newest
-// segment.
+// Records what an export reports about the versions in the current lineage. It
+// is small enough to live in the journal's summary, so an export reads only the
+// newest segment.
 #ifndef COORDINATOR_STORE_VERSION_HISTORY_H_
 #define COORDINATOR_STORE_VERSION_HISTORY_H_
 
@@ -20,27 +20,30 @@ struct Evaluation {
 };
 
 struct VersionHistory {
-  // The outer step that made one version of one fragment.
+  // Describes the outer step that made one version of one fragment.
   struct Made {
     uint32_t fragment = 0;
     uint64_t version = 0;
-    uint64_t folded_tokens = 0;  // Of the run.
+    uint64_t folded_tokens = 0;  // The run's total so far.
     double loss = 0;
-    uint64_t settings = 0;  // So many changes came before its round opened.
-    // Each member's number in `workers`, and its tokens.
+    // This many changes of settings came before its round opened.
+    uint64_t settings = 0;
+    // Each pair is a member's number in `workers`, and its tokens.
     std::vector<std::pair<uint32_t, uint64_t>> members = {};
   };
 
-  // Takes the journal's records in order; `state` includes the record.
+  // Call it with each journal record in order. `state` already includes the
+  // record.
   void Learn(const Fact& fact, const State& state);
 
-  // The versions by fragment of a copy of theta (ThetaVersion in state.h). For
-  // an unknown copy each has that number, which no fragment has reached.
+  // Returns each fragment's version at `theta_version`, a version of the whole
+  // global model (ThetaVersion in state.h). If that is unknown, every entry is
+  // `theta_version` itself, which no fragment has reached.
   std::vector<uint64_t> VersionsAt(uint64_t theta_version) const;
 
-  // These three are keyed by the copy of theta.
+  // These three are keyed by the version of the whole global model.
   std::map<uint64_t, std::vector<uint64_t>> versions_at;
-  std::map<uint64_t, Evaluation> evaluations;  // The complete ones.
+  std::map<uint64_t, Evaluation> evaluations;  // Only complete ones.
   std::map<uint64_t, Made> made;
 
   std::map<uint32_t, Made> under_way;  // By fragment.

@@ -1,6 +1,6 @@
-// What the journal says about the versions of the current lineage: their
-// digests, their files, and the rounds that made them. It does no I/O. The
-// coordinator and the offline tools both use it, through VersionStore.
+// Indexes what the journal says about the versions of the current lineage:
+// their digests, their files, and the rounds that made them. It does no I/O.
+// The coordinator and the offline tools both use it, through VersionStore.
 #ifndef COORDINATOR_STORE_VERSION_INDEX_H_
 #define COORDINATOR_STORE_VERSION_INDEX_H_
 
@@ -16,7 +16,7 @@
 namespace diloco {
 
 struct VersionEntry {
-  Digest digest;  // Of the fragment's values.
+  Digest digest;  // The digest of the fragment's values.
   // A file of 0 bytes was never written, or has been deleted.
   FileRef blob, theta_image, momentum_image;
   std::optional<uint64_t> round;  // Absent for version 0.
@@ -26,23 +26,25 @@ struct VersionEntry {
 
 struct RoundEntry {
   std::optional<RoundClosed> closed;
-  // The largest magnitude in each worker's update, as found on arrival. It
-  // saves the aggregation a pass over the update.
+  // This is the largest magnitude in each worker's update, as found on arrival.
+  // It saves the aggregation a pass over the update.
   std::map<std::string, float> max_abs;
   uint64_t upload_bytes = 0;
 };
 
 struct VersionIndex {
-  using Key = std::pair<uint32_t, uint64_t>;  // A fragment, and a number in it.
+  // A key is a fragment and the number of a version or round.
+  using Key = std::pair<uint32_t, uint64_t>;
 
-  // Takes the journal's records in order.
+  // Call it with each journal record in order.
   void Learn(const Fact& fact);
-  // Empties the entries' files, and keeps their digests and rounds.
+  // Marks the `dropped` files as deleted. Their entries keep their digests and
+  // rounds.
   void Drop(uint32_t fragment, const DroppedFiles& dropped);
 
   std::map<Key, VersionEntry> versions;
-  std::map<Key, RoundEntry> rounds;  // Without the void ones.
-  // The fragments of which the journal records every deletion.
+  std::map<Key, RoundEntry> rounds;  // Void rounds are left out.
+  // For these fragments, the journal records every deletion of a file.
   std::set<uint32_t> exact = {};
 };
 

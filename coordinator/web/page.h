@@ -1,5 +1,5 @@
-// The status page as one self-contained HTML document. The coordinator serves
-// it live, and dilococtl writes it to a file with the data built in.
+// Renders the status page as one self-contained HTML document. The coordinator
+// serves it live, and dilococtl writes it to a file with the data built in.
 #ifndef COORDINATOR_WEB_PAGE_H_
 #define COORDINATOR_WEB_PAGE_H_
 

@@ -1,5 +1,6 @@
-// What every worker process needs, whatever trains in it: signals, identity,
-// metrics and the connection. Used by `diloco-worker run` and diloco-bridge.
+// Provides what every worker process needs, whichever trainer it runs: signals,
+// identity, metrics and the connection. `diloco-worker run` and diloco-bridge
+// use it.
 #ifndef WORKER_DAEMON_H_
 #define WORKER_DAEMON_H_
 
@@ -12,29 +13,32 @@
 
 namespace diloco {
 
-// A key of the worker file that a flag or a DILOCO_ variable can set.
+// Describes a key of the worker file that a flag or a DILOCO_ variable can set.
 struct KeyFlag {
   const char* name;
   bool is_path;
   const char* help;
   std::string value = "";
-  const char* key = nullptr;  // Where it is not the flag's name.
+  // It is set if the key differs from the flag's name.
+  const char* key = nullptr;
 };
 
 WorkerOverrides OverridesOf(absl::Span<const KeyFlag> flags);
 
-// SIGTERM and SIGINT drain, and SIGUSR1 writes a checkpoint. Call it before any
-// thread starts.
+// Makes SIGTERM and SIGINT drain the worker, and SIGUSR1 write a checkpoint.
+// Call it before any thread starts.
 void HandleWorkerSignals();
 
-// Exits the process `drain_timeout` after a shutdown is requested.
+// Starts a thread that exits the process `drain_timeout` after a shutdown is
+// requested.
 void EndWhenDrainIsOver(const WorkerConfig& config,
                         std::function<void(int)> exit = std::_Exit);
 
 enum class DaemonEnd { kRunFinished, kLeft };
 
-// Takes part in the run. `options` brings the trainer and the data; the rest
-// comes from `config`, whose name and address are completed first.
+// Trains until the run finishes or the worker leaves. `options` supplies the
+// trainer and the data, and `config` supplies the rest. The name and the
+// coordinator's address in `config` are filled in first.
 absl::StatusOr<DaemonEnd> RunDaemon(WorkerConfig& config, AgentOptions options);
 
 }  // namespace diloco

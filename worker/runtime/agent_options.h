@@ -1,4 +1,4 @@
-// An agent's settings and its environment.
+// Defines an agent's settings and its environment.
 #ifndef WORKER_RUNTIME_AGENT_OPTIONS_H_
 #define WORKER_RUNTIME_AGENT_OPTIONS_H_
 
@@ -22,31 +22,35 @@ struct AgentSession;
 
 struct AgentOptions {
   std::string worker;
-  std::string run;  // Pinned run and lineage; empty: whatever is served.
+  // `run` and `lineage` pin the worker to one run and lineage. If they are
+  // empty, it joins whatever the coordinator serves.
+  std::string run;
   std::string lineage;
   std::string scratch;
   bool take_over = false;
-  // TensorListJson of a model that the worker brings; empty: it builds the
-  // run's.
+  // This is the TensorListJson of a model that the worker brings. If it is
+  // empty, the worker builds the run's model.
   std::string tensors;
   absl::Duration checkpoint_every = absl::Minutes(5);
   bool checkpoint_with_update = false;
-  // When the run finishes, drop the local steps that no round has taken.
+  // If this is set and the run finishes, the worker drops the local steps that
+  // no round has taken.
   bool end_on_global_model = false;
-  // How long joining may find nobody, no room, or the name held by another live
-  // process, before the agent gives up.
+  // The agent retries joining for this long while nobody answers, the run is
+  // full, or another live process holds the name.
   absl::Duration connect_timeout = absl::Minutes(2);
-  // How long the coordinator may stay away after that.
+  // Once it has joined, the agent gives up if the coordinator is unreachable
+  // for this long.
   absl::Duration give_up_after = absl::InfiniteDuration();
-  // How long a worker that is to leave may take.
+  // A worker that is asked to leave may take this long.
   absl::Duration drain_timeout = absl::Seconds(30);
   absl::Duration log_every = absl::Seconds(10);
 
-  // Of an island.
+  // These two describe an island.
   uint32_t ranks = 0;
   ShareHolders* share_holders = nullptr;  // Not owned.
 
-  // Environment.
+  // The remaining fields are the agent's environment.
   FileSystem* fs = FileSystem::Posix();
   Clock* clock = Clock::Real();
   Threads* threads = Threads::Real();
@@ -57,26 +61,30 @@ struct AgentOptions {
                                                          const Layout&)>
       make_trainer;
   std::function<absl::StatusOr<std::unique_ptr<BatchSource>>()> open_data;
-  // Polled between steps; true writes a checkpoint now.
+  // This is polled between steps. If it returns true, the agent writes a
+  // checkpoint.
   std::function<bool()> checkpoint_requested = [] { return false; };
-  // Polled between steps; once true, the agent hands in what is done and ends,
-  // within `drain_timeout` unless a step or a write takes longer.
+  // This is polled between steps. Once it returns true, the agent submits its
+  // finished work and ends, within `drain_timeout` unless a step or a write
+  // takes longer.
   std::function<bool()> stop_requested = [] { return false; };
-  // False once the trainer can make no more steps, not even to finish a window.
+  // This returns false once the trainer can take no more steps, not even to
+  // finish a sync interval.
   std::function<bool()> may_step = [] { return true; };
   // If set, this is called before each step, and once more when the run has
   // finished. `position` is the number of tokens that this worker has drawn.
   std::function<absl::Status(AgentSession&, uint64_t position, bool finished)>
       between_steps;
-  // Simulation only: changes what this worker sees `position` tokens into its
-  // data, and says whether it makes a step there now.
+  // Only the simulator sets `direct`. It may change the worker's view at
+  // `position` tokens into its data, and says whether the worker takes a step
+  // there now.
   enum class Direction { kAsItSees, kStep, kNoStep };
   std::function<Direction(uint64_t position, const LocalState& local,
                           RunView* view)>
       direct = [](uint64_t, const LocalState&, RunView*) {
         return Direction::kAsItSees;
       };
-  // Test hook: called with each version right after it was applied.
+  // This test hook is called with each version right after it is applied.
   std::function<void(uint64_t version, Trainer&)> after_apply;
 };
 

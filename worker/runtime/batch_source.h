@@ -1,4 +1,4 @@
-// Where a worker's training batches come from.
+// Defines the interface from which a worker reads its training batches.
 #ifndef WORKER_RUNTIME_BATCH_SOURCE_H_
 #define WORKER_RUNTIME_BATCH_SOURCE_H_
 
@@ -13,29 +13,34 @@
 
 namespace diloco {
 
-// Where training batches come from. Read and Has may meet each other; no other
-// call may meet any.
+// Read and Has may run concurrently with each other. No other call may overlap
+// with any call.
 class BatchSource {
  public:
   virtual ~BatchSource() = default;
-  // Known before any run is: the coordinator compares them at join.
+  // These two are available before the worker joins, when the coordinator
+  // checks them.
   virtual uint64_t tokens() const = 0;
   virtual uint32_t max_token() const = 0;
-  // File, tokens, largest id and its place, for messages.
+  // Describes the data for messages: its file, its number of tokens, and its
+  // largest token id with the position.
   virtual std::string Describe() const = 0;
-  // Block digests of the files that a coordinator could lease.
+  // Returns the block digests of the files that a coordinator could lease.
   virtual std::vector<Digest> files() const { return {}; }
-  // Once, before the first Read. `numbers`: those of files() in a run that
-  // leases its data, from 1 on; 0: not of it. INVALID_ARGUMENT when these data
-  // are not fit for the run.
+  // Call it once, before the first Read. In a run that leases its data,
+  // `numbers` has the run's number for each of files(), counted from 1, or 0
+  // for a file that is not part of the run. Returns INVALID_ARGUMENT if the
+  // data does not suit the run.
   virtual absl::Status Prepare(const RunSettings& settings,
                                const std::vector<uint32_t>& numbers) = 0;
-  // What may be read from now on, where the coordinator leases the data.
+  // Sets the ranges that may be read from now on, in a run that leases its
+  // data.
   virtual void SetGrants(const std::vector<DataGrant>&) {}
   virtual bool Has(uint64_t, int64_t) const { return true; }
-  // `cursor` counts windows drawn so far; those that it has.
+  // Reads `windows` sequences from position `cursor`, the number of sequences
+  // drawn so far. Has must be true for them.
   virtual absl::StatusOr<Batch> Read(uint64_t cursor, int64_t windows) = 0;
-  // Windows to time steps with, which count for nothing.
+  // Returns sequences for timing steps. They do not count as training data.
   virtual absl::StatusOr<Batch> Sample(int64_t windows) {
     return Read(0, windows);
   }

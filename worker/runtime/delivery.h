@@ -1,5 +1,7 @@
-// Updates on their way out: take, encode, spool, upload. Where the run
-// overlaps, everything after the take runs beside training.
+// Sends a worker's updates. The outbox takes the pseudo-gradient from the
+// trainer, encodes it, spools it to a file and uploads it. If the run overlaps
+// communication with training, everything after the take runs in the
+// background.
 #ifndef WORKER_RUNTIME_DELIVERY_H_
 #define WORKER_RUNTIME_DELIVERY_H_
 
@@ -18,12 +20,14 @@ namespace diloco {
 
 class Outbox {
  public:
-  // A restart must know of an update before its first byte is sent.
+  // A restarted worker must know of every update that was sent, so these hooks
+  // record an update before its first byte goes out.
   struct Durability {
-    // Called at the take. The result runs once the update is encoded, on any
-    // thread.
+    // This is called when the update is taken from the trainer. The function
+    // that it returns runs on any thread, once the update is encoded.
     std::function<std::function<absl::Status()>(uint32_t fragment)> record;
-    // Called instead under checkpoint.with_update, with the update's size.
+    // With checkpoint.with_update, this is called instead, with the update's
+    // size.
     std::function<absl::Status(uint64_t bytes)> checkpoint;
   };
   Outbox(AgentSession& session, Durability durability)
@@ -31,19 +35,23 @@ class Outbox {
         durability_(std::move(durability)),
         uplink_(session.options.threads) {}
 
-  // Forgets everything.
+  // Drops all updates and residuals.
   void Reset() { copies_ = std::vector<Copy>(s_.layout.fragments.size()); }
 
-  // `data_end` is the data position, in tokens.
+  // Starts to submit the update for `lease`. It resends the spooled file if
+  // that is still valid. `data_end` is the data position, in tokens.
   absl::Status Submit(const LeaseView& lease, uint64_t data_end);
-  // Takes over what jobs have done, and starts what can follow.
+  // Collects the results of the fragment's finished jobs, and starts the upload
+  // if it can follow.
   absl::Status CollectHandIn(uint32_t fragment);
+  // Asks the coordinator whether a closed round included this worker's update,
+  // if the answer to the upload was lost.
   absl::Status Settle(uint32_t fragment);
-  // The update that was under way is not any more.
+  // Forgets the fragment's pending update, and adjusts the residual to match.
   void ForgetSpooled(uint32_t fragment);
-  // Moves a sparse codec's residual back into the local values. A value waits
-  // for many rounds there. If training did not see it, every round would make
-  // the same move again, and their sum would overshoot.
+  // Moves a sparse codec's residual back into the local values. A value may
+  // wait in the residual for many rounds. If training did not see it, every
+  // round would make the same move again, and their sum would overshoot.
   absl::Status ReturnResidual(uint32_t fragment);
   void FinishSpooling();
   void EndJobs(uint32_t fragment);
@@ -53,12 +61,13 @@ class Outbox {
     return copies_[fragment].spooling != nullptr ||
            copies_[fragment].sending != nullptr;
   }
-  // 0 if no update is taken.
+  // Returns the round of the fragment's taken update, or 0 if there is none.
   uint64_t taken_round(uint32_t fragment) const;
-  // From take to receipt, of the last update; 0 before the first.
+  // Returns how long the last update took from the take to the coordinator's
+  // answer, or 0 before the first.
   double hand_in_seconds() const { return hand_in_seconds_; }
 
-  // What a checkpoint keeps.
+  // A checkpoint saves and restores these two.
   std::optional<SpooledUpdate>& spooled(uint32_t fragment) {
     return copies_[fragment].spooled;
   }
@@ -72,7 +81,7 @@ class Outbox {
   struct Copy {
     std::optional<SpooledUpdate> spooled;
     Residual residual;
-    // Under way, each absent when it is not.
+    // These describe the jobs in progress, and are 0 or null without one.
     uint64_t spooling_round = 0;
     std::shared_ptr<Job<absl::StatusOr<SpooledUpdate>>> spooling;
     std::unique_ptr<Job<Sent>> sending;
@@ -82,12 +91,14 @@ class Outbox {
   Residual& ResidualWithoutBuffers(uint32_t fragment);
   PartEncoding MakeEncoding(uint32_t fragment, uint64_t round);
   absl::Status StartSpooling(const LeaseView& lease, uint64_t data_end);
-  // Of one that was spooled before: it must still be whole.
+  // Returns whether an update for `lease` was spooled before and is still
+  // intact.
   bool MaySendAgain(const LeaseView& lease);
-  // The upload waits for an update that is still being spooled.
+  // Starts the upload job, which first waits for an update that is still being
+  // spooled.
   void StartSending(uint32_t fragment);
-  // Sends a spooled update; gives up once a version after `guard_version` is
-  // published. On any thread.
+  // Sends a spooled update, and gives up once a version after `guard_version`
+  // is published. Any thread may call it.
   Sent Upload(uint32_t fragment, const SpooledUpdate& spooled,
               uint64_t guard_version,
               std::function<void()> on_sent = nullptr) const;
@@ -95,7 +106,7 @@ class Outbox {
 
   AgentSession& s_;
   const Durability durability_;
-  Turnstile uplink_;          // Of pipelined fragments.
+  Turnstile uplink_;          // It orders the uploads of pipelined fragments.
   std::vector<Copy> copies_;  // By fragment.
   double hand_in_seconds_ = 0;
 };

@@ -18,8 +18,9 @@ class SliceEvaluator {
 
   absl::Status EvaluateSlice(const RunView& view, uint64_t version,
                              uint32_t slice);
-  // A new worker evaluates a slice whose loss the coordinator knows.
-  // FAILED_PRECONDITION: it is refused.
+  // Runs a new worker's admission probe, in which it evaluates a slice whose
+  // loss the coordinator knows. Returns FAILED_PRECONDITION if the coordinator
+  // refuses the worker.
   absl::Status Probe(const RunView& view);
 
  private:
@@ -28,7 +29,7 @@ class SliceEvaluator {
   AgentSession& s_;
   const Inbox& inbox_;
   std::optional<TokenFile> eval_file_;
-  std::string eval_shard_;  // What eval_file_ is: digest and format.
+  std::string eval_shard_;  // The digest and format of `eval_file_`.
 };
 
 }  // namespace diloco

@@ -1,4 +1,5 @@
-// The inner steps: data position, learning rate, timing and the step log.
+// Runs the inner steps, and handles their data position, learning rate, timing
+// and log.
 #ifndef WORKER_RUNTIME_INNER_LOOP_H_
 #define WORKER_RUNTIME_INNER_LOOP_H_
 
@@ -17,16 +18,17 @@ class InnerSteps {
   absl::Status OpenData();
   BatchSource& data() const { return *data_; }
   bool HasData() const { return data_->Has(cursor_, BatchWindows()); }
-  // Sequences drawn so far, and the same in tokens.
+  // cursor() is the number of sequences drawn so far, and position() is the
+  // same in tokens.
   uint64_t cursor() const { return cursor_; }
   uint64_t position() const {
     return cursor_ * s_.joined.settings.train.seq_len;
   }
   void Seek(uint64_t cursor) { cursor_ = cursor; }
-  // Follows the data leases. Returns true if steps were made on data that has
-  // gone to other workers; the caller must drop them.
+  // Applies the data leases of `view`. Returns true if steps were made on data
+  // that has been reassigned to other workers; the caller must drop them.
   bool FollowData(const RunView& view);
-  // Asks, with the next heartbeats, for the data of so many steps.
+  // Makes the next heartbeats request enough data for `steps` steps.
   void WantData(uint32_t steps);
 
   uint32_t ramp_left() const { return ramp_left_; }
@@ -49,9 +51,12 @@ class InnerSteps {
   uint32_t ramp_left_ = 0;
   uint32_t skipped_in_a_row_ = 0;
   Instant last_log_;
-  double window_seconds_ = 0;  // Of steps after the window's first.
+  // These are the total time and the number of the timed steps in this sync
+  // interval. Its first step is normally left out.
+  double window_seconds_ = 0;
   uint32_t window_timed_ = 0;
-  uint32_t timed_before_ = 0;  // The window before had so many.
+  // The previous interval had this many timed steps.
+  uint32_t timed_before_ = 0;
 };
 
 }  // namespace diloco

@@ -1,5 +1,5 @@
-// A worker's identity: the lock on its scratch directory, and its membership in
-// the run.
+// Manages a worker's identity: the lock on its scratch directory, and its
+// membership in the run.
 #ifndef WORKER_RUNTIME_JOIN_H_
 #define WORKER_RUNTIME_JOIN_H_
 
@@ -17,12 +17,13 @@ class RunMembership {
   explicit RunMembership(AgentSession& session) : s_(session) {}
 
   absl::Status OpenScratch();
-  // The lineage that it last joined; empty if there is none.
+  // Returns the lineage that the worker last joined, or "" if there is none.
   std::string lineage() const {
     return identity_.has_value() ? identity_->fencing.lineage : "";
   }
-  // Sets the session's `joined`, and gives it a link that is not started yet.
-  // `fresh` says that the steps since the last update are gone.
+  // Joins the run, retrying for up to `connect_timeout`. It sets the session's
+  // `joined`, and gives the session a link that is not started yet. `fresh`
+  // says that the steps since the last update are lost.
   absl::Status Join(const BatchSource& data, bool fresh);
   // Adopts a new epoch, and settings that were changed in mid-run.
   absl::Status Follow(const RunView& view);

@@ -1,5 +1,5 @@
-// What the parts of an agent share: the run that it has joined, the model, and
-// the session machine's state. It belongs to the training thread.
+// Holds what the parts of an agent share: the run that it has joined, the
+// model, and the session machine's state. It belongs to the training thread.
 #ifndef WORKER_RUNTIME_SESSION_H_
 #define WORKER_RUNTIME_SESSION_H_
 
@@ -18,17 +18,19 @@ struct AgentSession {
   explicit AgentSession(AgentOptions given)
       : options(std::move(given)), metrics(options.metrics) {}
 
-  // Sets what the next heartbeats say.
+  // Sets the state and the progress that the next heartbeats report.
   void Report(const std::string& state);
-  // All fragments have a version.
+  // Returns whether the worker holds a version of every fragment.
   bool HoldsAll() const;
-  // The fragment that is nearest to its next take.
+  // Returns the fragment whose next update is due soonest.
   uint32_t FragmentAtWork() const;
-  // Fragments that are due together travel one behind the other.
+  // Returns whether the fragments are due together, and so are transferred one
+  // after another.
   bool Pipelined() const {
     return !joined.settings.stagger && layout.fragments.size() > 1;
   }
-  // Where jobs run; null: on the training thread.
+  // Returns the threads for background jobs, or null if jobs run on the
+  // training thread.
   Threads* JobThreads() const {
     return joined.settings.overlap > 0 || Pipelined() ? options.threads
                                                       : nullptr;
@@ -41,7 +43,9 @@ struct AgentSession {
   std::unique_ptr<Trainer> trainer;
   std::unique_ptr<Link> link;
   LocalState local;
-  std::vector<std::optional<Digest>> digests;  // Of each fragment's anchor.
+  // Each digest is that of a fragment's anchor, the worker's copy of the global
+  // model.
+  std::vector<std::optional<Digest>> digests;
   ProgressReport progress;
 };
 

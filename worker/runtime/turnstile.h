@@ -10,7 +10,8 @@
 
 namespace diloco {
 
-// Thread-safe. Every ticket must be returned, with or without waiting.
+// This class is thread-safe. Every ticket must be returned, with or without
+// waiting.
 class Turnstile {
  public:
   explicit Turnstile(Threads* threads) : returned_(threads) {}
@@ -25,7 +26,7 @@ class Turnstile {
     MutexLock lock(&mu_);
     while (!out_.empty() && *out_.begin() < ticket) returned_.Wait(&mu_);
   }
-  // May be repeated.
+  // Gives the ticket back. Returning it again does nothing.
   void Return(uint64_t ticket) {
     MutexLock lock(&mu_);
     out_.erase(ticket);

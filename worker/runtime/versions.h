@@ -1,4 +1,4 @@
-// Versions of the global model on their way in: download, apply, verify.
+// Downloads, applies and verifies new versions of the global model.
 #ifndef WORKER_RUNTIME_VERSIONS_H_
 #define WORKER_RUNTIME_VERSIONS_H_
 
@@ -16,17 +16,20 @@ class Inbox {
  public:
   explicit Inbox(AgentSession& session) : s_(session) {}
 
-  // Forgets everything.
+  // Drops all downloads.
   void Reset() { copies_ = std::vector<Copy>(s_.layout.fragments.size()); }
 
   // Replaces a fragment by its newest version.
   absl::Status Pull(uint32_t fragment);
-  // Downloads what leads to the newest version, unless a job has done so.
+  // Downloads the files that lead to the newest version, unless a background
+  // job has done so.
   absl::Status FetchChanges(uint32_t fragment);
-  // Applies that. DATA_LOSS if the result is not what was published.
+  // Applies the files of FetchChanges, which must have succeeded. Returns
+  // DATA_LOSS if the result differs from the published version.
   absl::Status ApplyChanges(uint32_t fragment, bool carry);
 
-  // Downloads beside training, where the run overlaps.
+  // Starts background downloads of new versions, if the run overlaps or
+  // pipelines its transfers.
   void StartJobs(const RunView& view);
   absl::Status CollectJob(uint32_t fragment, Leaving leaving);
   void EndJob(uint32_t fragment) { copies_[fragment] = {}; }
@@ -42,9 +45,9 @@ class Inbox {
   struct Fetched {
     RemoteFile file;
     std::string path;
-    // The anchor's digest after this change, if a job has computed it.
+    // This is the anchor's digest after this change, if a job has computed it.
     std::optional<Digest> digest_after = std::nullopt;
-    // That job has opened and verified it, too.
+    // That job also leaves the file here, opened and verified.
     std::shared_ptr<const PartReader> opened = nullptr;
   };
   struct Fetching {
@@ -53,18 +56,22 @@ class Inbox {
   };
   struct Copy {
     std::unique_ptr<Job<Fetching>> fetching;
-    std::optional<std::vector<Fetched>> fetched;  // From the version held.
+    // These files start from the version that the worker holds.
+    std::optional<std::vector<Fetched>> fetched;
   };
 
-  // What leads from `have` to the newest version. On any thread.
+  // Downloads the files that lead from `have` to the newest version. Any thread
+  // may call it.
   Fetching FetchFiles(uint32_t fragment, std::optional<uint64_t> have) const;
   absl::StatusOr<PartReader> Open(uint32_t fragment,
                                   const std::string& path) const;
-  // Spares the training thread the hashing of a version. On any thread.
+  // Computes the next version's digest in advance, to spare the training
+  // thread. Any thread may call it.
   void HashAhead(uint32_t fragment, std::vector<Fetched>& files) const;
   void NoteFetch(const Fetching& fetching);
-  // `mix`: the share of the local values that the first file leaves; none is
-  // left where steps are carried.
+  // `mix` is the fraction of the local values that applying the first file
+  // keeps. It has no effect with `carry`, which carries the local steps over
+  // instead.
   absl::Status ApplyFiles(uint32_t fragment, const std::vector<Fetched>& files,
                           bool carry, float mix);
   absl::Status ApplyFile(uint32_t fragment, const Fetched& fetched,

@@ -4,6 +4,7 @@
 #include <iterator>
 
 #include "absl/strings/str_cat.h"
+#include "common/wire/fields.h"
 
 namespace diloco {
 namespace {
@@ -30,10 +31,12 @@ uint32_t StepFlagsOf(const v1::Record& record) {
          (record.round_closed().has_step_share() ? kPartialStepFlag : 0);
 }
 
-void EncodeStepSpec(const StepSpec& step, v1::RoundClosedFact* out) {
-  out->set_outer_lr(step.lr);
-  out->set_outer_momentum(step.momentum);
-  out->set_down_decay(step.down_decay);
+DILOCO_FIELDS(StepSpec, (merge, APART), (optimizer, APART), (lr, AS, outer_lr),
+              (momentum, AS, outer_momentum), down_decay, (params, APART),
+              (share, APART));
+
+void ToWire(const StepSpec& step, v1::RoundClosedFact* out) {
+  EncodeFields(step, out);
   if (step.share != 1) out->set_step_share(step.share);
   const auto* const numbered = std::ranges::find(kNumberedMerges, step.merge);
   if (numbered == std::end(kNumberedMerges)) {
@@ -52,25 +55,22 @@ void EncodeStepSpec(const StepSpec& step, v1::RoundClosedFact* out) {
   }
 }
 
-absl::StatusOr<StepSpec> DecodeStepSpec(const v1::RoundClosedFact& in) {
+absl::Status FromWire(const v1::RoundClosedFact& in, StepSpec* step) {
   if (in.merge_rule() >= std::size(kNumberedMerges)) {
     return absl::DataLossError(absl::StrCat("merge rule ", in.merge_rule()));
   }
-  StepSpec step = {.merge = std::string(kNumberedMerges[in.merge_rule()]),
-                   .optimizer = in.nesterov() ? "nesterov" : "heavy_ball",
-                   .lr = in.outer_lr(),
-                   .momentum = in.outer_momentum(),
-                   .down_decay = in.down_decay()};
-  if (in.has_step_share()) step.share = in.step_share();
-  if (!(step.share > 0 && step.share <= 1)) {
-    return absl::DataLossError(absl::StrCat("step share ", step.share));
+  step->merge = std::string(kNumberedMerges[in.merge_rule()]);
+  step->optimizer = in.nesterov() ? "nesterov" : "heavy_ball";
+  if (in.has_step_share()) step->share = in.step_share();
+  if (!(step->share > 0 && step->share <= 1)) {
+    return absl::DataLossError(absl::StrCat("step share ", step->share));
   }
-  if (in.has_merge()) step.merge = in.merge();
-  if (in.has_optimizer()) step.optimizer = in.optimizer();
+  if (in.has_merge()) step->merge = in.merge();
+  if (in.has_optimizer()) step->optimizer = in.optimizer();
   for (const v1::RoundClosedFact::Parameter& parameter : in.parameters()) {
-    step.params[parameter.key()] = parameter.value();
+    step->params[parameter.key()] = parameter.value();
   }
-  return step;
+  return DecodeFields(in, step);
 }
 
 }  // namespace diloco

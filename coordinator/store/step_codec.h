@@ -1,11 +1,11 @@
-// A StepSpec in the journal's record of a closed round. The rules that release
-// 0.2.0 knows keep its numbered fields; all others are stored by name.
+// Stores a StepSpec in the journal's record of a closed round. The rules that
+// release 0.2.0 knows keep its numbered fields; all others are stored by name.
 #ifndef COORDINATOR_STORE_STEP_CODEC_H_
 #define COORDINATOR_STORE_STEP_CODEC_H_
 
 #include <cstdint>
 
-#include "absl/status/statusor.h"
+#include "absl/status/status.h"
 #include "coordinator/core/step_spec.h"
 #include "diloco/v1/journal.pb.h"
 
@@ -19,9 +19,9 @@ inline constexpr uint32_t kPartialStepFlag = 512;
 inline constexpr uint32_t kStepFlags = kNamedRulesFlag | kPartialStepFlag;
 uint32_t StepFlagsOf(const v1::Record& record);
 
-void EncodeStepSpec(const StepSpec& step, v1::RoundClosedFact* out);
-// DATA_LOSS for a number that no release writes.
-absl::StatusOr<StepSpec> DecodeStepSpec(const v1::RoundClosedFact& in);
+void ToWire(const StepSpec& step, v1::RoundClosedFact* out);
+// Returns DATA_LOSS for a number that no release writes.
+absl::Status FromWire(const v1::RoundClosedFact& in, StepSpec* step);
 
 }  // namespace diloco
 

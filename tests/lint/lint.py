@@ -21,7 +21,7 @@ CODE_SUFFIXES = (".h", ".cc", ".cu", ".py", ".proto", ".cmake", ".sh")
 COMMON_NO_RPC = ["common/base", "common/io", "common/config", "common/tensor",
                  "common/model", "common/metrics", "common/data",
                  "common/protocol", "common/security", "common/flags", "common/hub",
-                 "common/bucket"]
+                 "common/bucket", "common/wire"]
 COMMON = COMMON_NO_RPC + ["common/rpc"]
 MAY_INCLUDE = {
     "common/base": [],
@@ -38,6 +38,8 @@ MAY_INCLUDE = {
                       "common/security"],
     "common/hub": ["common/base", "common/io", "common/config", "common/model"],
     "common/protocol": ["common/io", "common/data", "common/tensor"],
+    "common/wire": ["common/base", "common/io", "common/data", "common/tensor",
+                    "common/model", "common/config", "common/protocol"],
     "common/security": ["common/base", "common/io"],
     "coordinator/access": COMMON_NO_RPC + ["coordinator/config"],
     "common/metrics": ["common/base"],
@@ -116,7 +118,8 @@ MAY_INCLUDE = {
 TORCH_DIRS = {"worker/train", "worker/train/kernels", "worker/train/cuda", "worker/train/island"}
 GRPC_DIRS = {"common/rpc", "coordinator/service", "coordinator/cli",
              "worker/transport"}
-PROTO_DIRS = GRPC_DIRS | {"coordinator/store", "coordinator/export", "coordinator/remote"}
+PROTO_DIRS = GRPC_DIRS | {"common/wire", "coordinator/store", "coordinator/export",
+                          "coordinator/remote"}
 PURE_DIRS = {"coordinator/core", "worker/core"}
 
 # What deciding code does not touch: files, threads, clocks, random numbers.

@@ -111,6 +111,34 @@ TEST_CASE("C7.4 unknown types and enum values are errors, never defaults") {
           Code::kDataLoss);
 }
 
+TEST_CASE(
+    "a newer format, an endless duration and a short digest are refused") {
+  EncodedFact created = EncodeFact(RunCreated());
+  created.payload.back() = 2;  // The format is the last field.
+  const absl::Status newer = DecodeFact(created.type, created.payload).status();
+  CHECK(newer.code() == Code::kFailedPrecondition);
+  CHECK(newer.message().find("written in format 2") != std::string::npos);
+
+  RoundOpened opened;
+  opened.deadline = absl::InfiniteDuration();
+  RoundClosed closed;
+  closed.duration = absl::InfiniteDuration();
+  for (const Fact& fact : {Fact(opened), Fact(closed)}) {
+    const EncodedFact endless = EncodeFact(fact);
+    CHECK(DecodeFact(endless.type, endless.payload).status() ==
+          absl::DataLossError(FactTypeName(endless.type) +
+                              " record: duration of 9223372036854775807 ms"));
+  }
+
+  // These are an update_refused with a digest of one byte, and a
+  // snapshot_written whose files have none.
+  CHECK(DecodeFact(10, "\x52\x03\x22\x01x").status() ==
+        absl::DataLossError(
+            "update_refused record: a digest has 32 bytes, not 1"));
+  CHECK(DecodeFact(25, "\xca\x01\x02\x08\x01").value() ==
+        Fact(SnapshotWritten{1, 0, {}, {}}));
+}
+
 TEST_CASE("C7.4 an unknown field is ignored") {
   EncodedFact drained = EncodeFact(DrainRequested{"b"});
   // Field 15, varint 1, inside the message: its length grows by two.

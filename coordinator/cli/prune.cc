@@ -31,7 +31,7 @@ absl::Status RunPrune(const Invocation& invocation) {
   }
   ASSIGN_OR_RETURN(const JournalSummary journal,
                    SummariseWholeJournal(FileSystem::Posix(), source->dir()));
-  VersionStore versions(nullptr);
+  VersionStore versions;
   for (const Fact& fact : journal.facts) versions.Learn(fact);
   uint64_t deleted = 0;
   for (uint32_t f = 0; f < journal.state.fragments.size(); ++f) {

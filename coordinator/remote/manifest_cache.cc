@@ -174,7 +174,7 @@ absl::Status CopyRetainedManifests(Bucket& bucket, Threads* threads,
                                    FileSystem* fs, const std::string& dir) {
   ASSIGN_OR_RETURN(const JournalSummary journal,
                    SummariseWholeJournal(fs, dir));
-  VersionStore versions(nullptr);
+  VersionStore versions;
   for (const Fact& fact : journal.facts) versions.Learn(fact);
   ASSIGN_OR_RETURN(const Bucket::Page keys, bucket.List(kManifestObjects));
   std::map<std::string, VersionPart> by_name;

@@ -324,8 +324,7 @@ void Mirror::Summarise() {
   if (!fs->Exists(JoinPath(options_.dir, SegmentName(open_segment_ + 1))))
     return;
   // Recovery meets any error again, and reports it.
-  const auto summary =
-      SummariseJournal(fs, options_.dir, VersionStore(nullptr));
+  const auto summary = SummariseJournal(fs, options_.dir, VersionStore());
   open_segment_ = summary.ok() ? summary->end.segment : open_segment_ + 1;
 }
 

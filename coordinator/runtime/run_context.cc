@@ -13,9 +13,8 @@ namespace diloco {
 RunContext::RunContext(CoordinatorOptions given)
     : options(std::move(given)),
       started_at(options.clock->Now()),
-      versions(options.store != nullptr
-                   ? nullptr
-                   : MakeDirectoryStore(options.fs, options.state_dir)),
+      versions(options.store != nullptr ? nullptr : options.fs,
+               options.state_dir),
       spools(options.fs, JoinPath(options.state_dir, kSpoolDir)),
       metrics(options.metrics),
       settings({0, options.policy, options.settings, options.settings_text},

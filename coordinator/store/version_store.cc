@@ -15,42 +15,47 @@ namespace {
 
 using Pins = std::map<Digest, Instant>;
 
-std::string BlobKey(VersionIndex::Key key) {
-  return VersionFileName(key.first, key.second, kBlobSuffix);
-}
-std::string ThetaKey(VersionIndex::Key key) {
-  return VersionFileName(key.first, key.second, kThetaSuffix);
-}
-std::string MomentumKey(VersionIndex::Key key) {
-  return VersionFileName(key.first, key.second, kMomentumSuffix);
-}
+// A file has this after its name until it is committed.
+constexpr char kStagedSuffix[] = ".tmp";
 
 // The files that a version can have, in the order in which they are committed.
 struct VersionFile {
-  std::string (*key)(VersionIndex::Key);
+  const char* suffix;
   FileRef VersionEntry::*recorded;
   std::unique_ptr<WritableFile> VersionStore::Pending::*pending;
 };
 constexpr VersionFile kVersionFiles[] = {
-    {ThetaKey, &VersionEntry::theta_image, &VersionStore::Pending::theta_image},
-    {MomentumKey, &VersionEntry::momentum_image,
+    {kThetaSuffix, &VersionEntry::theta_image,
+     &VersionStore::Pending::theta_image},
+    {kMomentumSuffix, &VersionEntry::momentum_image,
      &VersionStore::Pending::momentum_image},
-    {BlobKey, &VersionEntry::blob, &VersionStore::Pending::blob}};
+    {kBlobSuffix, &VersionEntry::blob, &VersionStore::Pending::blob}};
 
-absl::StatusOr<bool> HasDigest(ObjectStore& objects, const std::string& key,
+absl::StatusOr<std::unique_ptr<WritableFile>> Stage(FileSystem* fs,
+                                                    const std::string& path) {
+  RETURN_IF_ERROR(fs->CreateDirs(DirName(path)));
+  ASSIGN_OR_RETURN(std::unique_ptr<WritableFile> file,
+                   fs->OpenForWrite(path + kStagedSuffix));
+  RETURN_IF_ERROR(file->Truncate(0));
+  return file;
+}
+
+absl::StatusOr<bool> HasDigest(FileSystem* fs, const std::string& path,
                                const FileRef& recorded) {
-  ASSIGN_OR_RETURN(const std::unique_ptr<ReadableFile> file, objects.Open(key));
+  ASSIGN_OR_RETURN(const std::unique_ptr<ReadableFile> file,
+                   fs->OpenForRead(path));
   return BlockDigestOfFile(*file).value_or(Digest{}) == recorded.digest;
 }
 
-absl::Status LoadValues(ObjectStore& objects, const std::string& key,
+absl::Status LoadValues(FileSystem* fs, const std::string& path,
                         const FileRef& recorded, uint32_t fragment,
                         absl::Span<float> values) {
-  ASSIGN_OR_RETURN(std::unique_ptr<ReadableFile> file, objects.Open(key));
-  absl::Status status = ReadPartValues(std::move(file), objects.Locate(key),
-                                       recorded, fragment, values);
+  ASSIGN_OR_RETURN(std::unique_ptr<ReadableFile> file, fs->OpenForRead(path));
+  absl::Status status =
+      ReadPartValues(std::move(file), path, recorded, fragment, values);
   // Its content is wrong, and stays wrong.
-  if (absl::IsInvalidArgument(status)) RETURN_IF_ERROR(objects.SetAside(key));
+  if (absl::IsInvalidArgument(status))
+    RETURN_IF_ERROR(fs->Rename(path, path + ".broken"));
   return status;
 }
 
@@ -75,18 +80,22 @@ class Doomed {
   void AddImage(const Pins& pins, VersionIndex::Key key, VersionEntry& entry) {
     if (!MayGo(pins, entry.theta_image) || !MayGo(pins, entry.momentum_image))
       return;
-    keys_.push_back(ThetaKey(key));
-    keys_.push_back(MomentumKey(key));
+    files_.emplace_back(key, kThetaSuffix);
+    files_.emplace_back(key, kMomentumSuffix);
     entry.theta_image = entry.momentum_image = FileRef{};
   }
   void AddBlob(const Pins& pins, VersionIndex::Key key, VersionEntry& entry) {
     if (!MayGo(pins, entry.blob)) return;
-    keys_.push_back(BlobKey(key));
+    files_.emplace_back(key, kBlobSuffix);
     entry.blob = FileRef{};
   }
-  bool empty() const { return keys_.empty(); }
-  absl::Status RemoveFrom(ObjectStore& objects) const {
-    for (const std::string& key : keys_) RETURN_IF_ERROR(objects.Remove(key));
+  bool empty() const { return files_.empty(); }
+  absl::Status RemoveFrom(FileSystem* fs, const std::string& dir) const {
+    for (const auto& [key, suffix] : files_) {
+      const std::string path =
+          JoinPath(dir, VersionFileName(key.first, key.second, suffix));
+      if (fs->Exists(path)) RETURN_IF_ERROR(fs->Remove(path));
+    }
     return absl::OkStatus();
   }
 
@@ -95,10 +104,14 @@ class Doomed {
     return file.bytes > 0 && !pins.contains(file.digest);
   }
 
-  std::vector<std::string> keys_;
+  std::vector<std::pair<VersionIndex::Key, const char*>> files_;
 };
 
 }  // namespace
+
+std::string VersionStore::Path(Key key, const char* suffix) const {
+  return JoinPath(dir_, VersionFileName(key.first, key.second, suffix));
+}
 
 absl::StatusOr<VersionStore::Pending> VersionStore::Create(uint32_t fragment,
                                                            uint64_t version,
@@ -109,44 +122,53 @@ absl::StatusOr<VersionStore::Pending> VersionStore::Create(uint32_t fragment,
   pending.fragment = fragment;
   pending.version = version;
   if (with_blob) {
-    ASSIGN_OR_RETURN(pending.blob, objects_->Stage(BlobKey(key)));
+    ASSIGN_OR_RETURN(pending.blob, Stage(fs_, Path(key, kBlobSuffix)));
   }
   if (with_image) {
-    ASSIGN_OR_RETURN(pending.theta_image, objects_->Stage(ThetaKey(key)));
-    ASSIGN_OR_RETURN(pending.momentum_image, objects_->Stage(MomentumKey(key)));
+    ASSIGN_OR_RETURN(pending.theta_image, Stage(fs_, Path(key, kThetaSuffix)));
+    ASSIGN_OR_RETURN(pending.momentum_image,
+                     Stage(fs_, Path(key, kMomentumSuffix)));
   }
   return pending;
 }
 
 void VersionStore::Abandon(uint32_t fragment, uint64_t version) {
   for (const VersionFile& file : kVersionFiles) {
-    objects_->Unstage(file.key({fragment, version})).IgnoreError();
+    fs_->Remove(Path({fragment, version}, file.suffix) + kStagedSuffix)
+        .IgnoreError();
   }
 }
 
 absl::Status VersionStore::Commit(Pending pending) {
-  std::vector<ObjectStore::Staged> staged;
+  // No file is visible before the bytes of all are durable.
+  std::vector<std::string> paths, dirs;
   for (const VersionFile& file : kVersionFiles) {
     if (pending.*file.pending == nullptr) continue;
-    staged.push_back({file.key({pending.fragment, pending.version}),
-                      (pending.*file.pending).get()});
+    RETURN_IF_ERROR((pending.*file.pending)->Sync());
+    paths.push_back(Path({pending.fragment, pending.version}, file.suffix));
   }
-  return objects_->Commit(staged);
+  for (const std::string& path : paths) {
+    RETURN_IF_ERROR(fs_->Rename(path + kStagedSuffix, path));
+    std::string dir = DirName(path);
+    if (std::ranges::count(dirs, dir) == 0) dirs.push_back(std::move(dir));
+  }
+  for (const std::string& dir : dirs) RETURN_IF_ERROR(fs_->SyncDir(dir));
+  return absl::OkStatus();
 }
 
 absl::Status VersionStore::Restore(Pending pending) {
   const VersionEntry entry = Version(pending.fragment, pending.version);
   for (const VersionFile& file : kVersionFiles) {
-    const std::string key = file.key({pending.fragment, pending.version});
-    if (pending.*file.pending == nullptr || !objects_->Exists(key)) continue;
+    const std::string path =
+        Path({pending.fragment, pending.version}, file.suffix);
+    if (pending.*file.pending == nullptr || !fs_->Exists(path)) continue;
     ASSIGN_OR_RETURN(const bool good,
-                     HasDigest(*objects_, key, entry.*file.recorded));
+                     HasDigest(fs_, path, entry.*file.recorded));
     if (good) {
       (pending.*file.pending).reset();
-      RETURN_IF_ERROR(objects_->Unstage(key));
+      RETURN_IF_ERROR(fs_->Remove(path + kStagedSuffix));
     } else {
-      DILOCO_LOG(WARNING) << "rewriting a damaged published file path="
-                          << objects_->Locate(key);
+      DILOCO_LOG(WARNING) << "rewriting a damaged published file path=" << path;
     }
   }
   return Commit(std::move(pending));
@@ -192,16 +214,16 @@ void VersionStore::ForgetRounds(uint32_t fragment, uint64_t round) {
 
 bool VersionStore::HasAnyFile(uint32_t fragment, uint64_t version) const {
   if (in_store()) return Version(fragment, version).HasAnyFile();
-  return objects_->Exists(BlobKey({fragment, version})) ||
-         objects_->Exists(ThetaKey({fragment, version}));
+  return Exists({fragment, version}, kBlobSuffix) ||
+         Exists({fragment, version}, kThetaSuffix);
 }
 
 bool VersionStore::HasGoodImage(uint32_t fragment, uint64_t version) const {
   const Key key = {fragment, version};
   const VersionEntry entry = Version(fragment, version);
-  return HasDigest(*objects_, ThetaKey(key), entry.theta_image)
+  return HasDigest(fs_, Path(key, kThetaSuffix), entry.theta_image)
              .value_or(false) &&
-         HasDigest(*objects_, MomentumKey(key), entry.momentum_image)
+         HasDigest(fs_, Path(key, kMomentumSuffix), entry.momentum_image)
              .value_or(false);
 }
 
@@ -211,9 +233,8 @@ std::optional<VersionStore::Found> VersionStore::FindLocked(
     for (const VersionFile& file : kVersionFiles) {
       const FileRef& recorded = entry.*file.recorded;
       if (recorded.bytes > 0 && recorded.digest == digest &&
-          Exists(file.key(key))) {
-        return Found{in_store() ? "" : objects_->Locate(file.key(key)),
-                     recorded.bytes};
+          Exists(key, file.suffix)) {
+        return Found{in_store() ? "" : Path(key, file.suffix), recorded.bytes};
       }
     }
   }
@@ -236,7 +257,7 @@ std::optional<VersionStore::Found> VersionStore::FindAndPin(
 
 bool VersionStore::HasImage(Key key, const VersionEntry& entry) const {
   return entry.theta_image.bytes > 0 && entry.momentum_image.bytes > 0 &&
-         Exists(ThetaKey(key)) && Exists(MomentumKey(key));
+         Exists(key, kThetaSuffix) && Exists(key, kMomentumSuffix);
 }
 
 std::optional<std::vector<VersionStore::Step>> VersionStore::BlobChain(
@@ -245,7 +266,7 @@ std::optional<std::vector<VersionStore::Step>> VersionStore::BlobChain(
   for (uint64_t version = from + 1; version <= to; ++version) {
     const auto entry = index_.versions.find({fragment, version});
     if (entry == index_.versions.end() || entry->second.blob.bytes == 0 ||
-        !Exists(BlobKey(entry->first))) {
+        !Exists(entry->first, kBlobSuffix)) {
       return std::nullopt;
     }
     steps.push_back(
@@ -306,14 +327,13 @@ absl::StatusOr<uint64_t> VersionStore::LoadNewestImage(
   }
   for (auto it = images.rbegin(); it != images.rend(); ++it) {
     const auto& [key, entry] = *it;
-    if (!objects_->Exists(ThetaKey(key)) &&
-        !objects_->Exists(MomentumKey(key))) {
+    if (!Exists(key, kThetaSuffix) && !Exists(key, kMomentumSuffix)) {
       continue;  // Retention took it.
     }
-    absl::Status status = LoadValues(*objects_, ThetaKey(key),
+    absl::Status status = LoadValues(fs_, Path(key, kThetaSuffix),
                                      entry.theta_image, fragment, theta);
     if (status.ok()) {
-      status = LoadValues(*objects_, MomentumKey(key), entry.momentum_image,
+      status = LoadValues(fs_, Path(key, kMomentumSuffix), entry.momentum_image,
                           fragment, momentum);
     }
     if (status.ok()) return key.second;
@@ -324,7 +344,7 @@ absl::StatusOr<uint64_t> VersionStore::LoadNewestImage(
   }
   return absl::DataLossError(absl::StrCat(
       "no intact snapshot of fragment ", fragment, " up to version ", at_most,
-      " in ", objects_->Locate(kImageDir),
+      " in ", JoinPath(dir_, kImageDir),
       ": restore the state directory from a backup"));
 }
 
@@ -367,7 +387,7 @@ absl::StatusOr<uint64_t> VersionStore::Prune(uint32_t fragment, int keep_images,
     // The oldest image stands in for its own blob.
     doomed.AddBlob(pins_, end->first, end->second);
   }
-  RETURN_IF_ERROR(doomed.RemoveFrom(*objects_));
+  RETURN_IF_ERROR(doomed.RemoveFrom(fs_, dir_));
   return *oldest;
 }
 
@@ -399,7 +419,7 @@ absl::StatusOr<std::optional<uint64_t>> VersionStore::DropOldestImage(
       break;
     }
   }
-  RETURN_IF_ERROR(doomed.RemoveFrom(*objects_));
+  RETURN_IF_ERROR(doomed.RemoveFrom(fs_, dir_));
   return dropped;
 }
 

@@ -24,7 +24,6 @@
 #include "common/base/mutex.h"
 #include "common/io/file_system.h"
 #include "common/tensor/part_file.h"
-#include "coordinator/store/object_store.h"
 #include "coordinator/store/version_index.h"
 
 namespace diloco {
@@ -43,13 +42,13 @@ struct KeptImages {
 // Thread-safe.
 class VersionStore {
  public:
-  // `objects` is null for a store run.
-  explicit VersionStore(std::unique_ptr<ObjectStore> objects)
-      : objects_(std::move(objects)) {}
+  // Makes the VersionStore of a store run.
+  VersionStore() = default;
+  // `dir` is the state directory. A null `fs` means a store run.
   VersionStore(FileSystem* fs, std::string dir)
-      : VersionStore(MakeDirectoryStore(fs, std::move(dir))) {}
+      : fs_(fs), dir_(std::move(dir)) {}
 
-  bool in_store() const { return objects_ == nullptr; }
+  bool in_store() const { return fs_ == nullptr; }
 
   // Files being written for a version: *.tmp until Publish.
   struct Pending {
@@ -141,8 +140,9 @@ class VersionStore {
  private:
   using Key = VersionIndex::Key;
 
-  bool Exists(const std::string& key) const {
-    return in_store() || objects_->Exists(key);
+  std::string Path(Key key, const char* suffix) const;
+  bool Exists(Key key, const char* suffix) const {
+    return in_store() || fs_->Exists(Path(key, suffix));
   }
   void EraseEmptyEntries(uint32_t fragment) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   bool HasImage(Key key, const VersionEntry& entry) const;
@@ -153,7 +153,8 @@ class VersionStore {
   std::optional<Found> FindLocked(const Digest& digest) const
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
 
-  const std::unique_ptr<ObjectStore> objects_;
+  FileSystem* const fs_ = nullptr;
+  const std::string dir_;
   mutable Mutex mu_;
   VersionIndex index_ ABSL_GUARDED_BY(mu_);
   // Until when a reader needs each file.

@@ -184,7 +184,7 @@ absl::Status SimStore::CheckVersions(FileSystem* fs, const std::string& dir,
                                      uint64_t keep_every) {
   ASSIGN_OR_RETURN(const JournalSummary journal,
                    SummariseWholeJournal(fs, dir));
-  VersionStore versions(nullptr);
+  VersionStore versions;
   for (const Fact& fact : journal.facts) versions.Learn(fact);
   MemoryBucket bucket(objects_);
   ManifestCache manifests(bucket, versions, world_, fs, dir, /*elements=*/{});

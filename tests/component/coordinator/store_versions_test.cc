@@ -355,7 +355,7 @@ TEST_CASE_METHOD(
   Lead();
   TrainTo(14);
   const JournalSummary journal = SummariseWholeJournal(&run.fs, "one").value();
-  VersionStore versions(nullptr);
+  VersionStore versions;
   for (const Fact& fact : journal.facts) versions.Learn(fact);
   CHECK(PruneFragment(bucket, versions, 0, 8).value() > 0);
   CHECK(Stored("theta") == VersionSet{0, 8, 13, 14});

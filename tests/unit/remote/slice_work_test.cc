@@ -300,7 +300,7 @@ TEST_CASE(
   for (const std::string& key : kept)
     objects.by_key[key] = expected.by_key[key] = "";
   for (const std::string& key : garbage) objects.by_key[key] = "";
-  VersionStore versions(nullptr);
+  VersionStore versions;
   RunCreated created;
   created.fragments.emplace_back().theta_image.bytes = 1;
   versions.Learn(created);

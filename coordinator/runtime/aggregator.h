@@ -7,6 +7,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <string>
 
 #include "absl/status/statusor.h"
 #include "absl/types/span.h"
@@ -17,7 +18,8 @@
 
 namespace diloco {
 
-// One thread at a time. Every call can be repeated after an error.
+// One thread at a time, except where a method says otherwise. Every call can be
+// repeated after an error.
 class Aggregator {
  public:
   // Fills in the model from element `first` on.
@@ -49,6 +51,14 @@ class Aggregator {
 
   // Returns the number of damaged snapshots that Restore has had to skip.
   virtual uint64_t snapshots_skipped() const = 0;
+
+  // These serve an aggregator that works in the background, and are
+  // thread-safe. Start is called once, with the recovered state.
+  virtual void Start(const State&) {}
+  virtual void OnDurable(const Fact&) {}
+  virtual void Stop() {}
+  // Returns what an operator should know, which is empty if all is well.
+  virtual std::string trouble() const { return ""; }
 };
 
 struct AggregatorOptions {

@@ -40,7 +40,7 @@ class CoordinatorImpl final : public Coordinator {
     run_->metrics.Restore(sequencer_.state());
     if (Leadership* const store = run_->options.store)
       keeper_.emplace(*store, run_->versions);
-    if (run_->store != nullptr) run_->store->Start(sequencer_.state());
+    run_->aggregator->Start(sequencer_.state());
     steps_.Start(recovered.made);
     sequencer_.Start();
   }
@@ -215,7 +215,7 @@ class CoordinatorImpl final : public Coordinator {
     if (stopped_.exchange(true)) return;
     steps_.RequestStop();
     sequencer_.Stop();
-    if (run_->store != nullptr) run_->store->Stop();
+    run_->aggregator->Stop();
     steps_.Join();
     sessions_.CancelWatchers();
     board_.CancelWaiters();
@@ -264,7 +264,7 @@ class CoordinatorImpl final : public Coordinator {
       steps_.OnDurable(applied.fact);
       uploads_.OnDurable(applied.fact);
       slice_uploads_.OnDurable(applied.fact);
-      if (run_->store != nullptr) run_->store->OnDurable(applied.fact);
+      run_->aggregator->OnDurable(applied.fact);
       sessions_.OnDurable(applied.fact);
       board_.OnDurable(applied, now);
       published |= std::holds_alternative<VersionPublished>(applied.fact);

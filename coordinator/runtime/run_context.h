@@ -35,7 +35,8 @@ struct RunContext {
   // After recovery, only the sequencer's thread uses this.
   Settings settings;
 
-  // After recovery, only the StepQueue's thread uses these.
+  // After recovery, only the StepQueue's thread uses these, apart from the
+  // aggregator's thread-safe methods.
   const std::unique_ptr<Aggregator> aggregator;
   Pruner pruner;
 

@@ -6,7 +6,6 @@
 #include "common/base/logging.h"
 #include "coordinator/core/round_policy.h"
 #include "coordinator/core/soft.h"
-#include "coordinator/runtime/store_aggregator.h"
 
 namespace diloco {
 namespace {
@@ -141,8 +140,7 @@ void StatusBoard::GetStatus(const Done<StatusReport>& done) {
       report.uptime = from_.sequencer.Now() - from_.run.started_at;
       report.not_ready = std::move(trouble);
       // The sequencer waits for the store, so it cannot note this itself.
-      if (const std::string store =
-              from_.run.store == nullptr ? "" : from_.run.store->trouble();
+      if (const std::string store = from_.run.aggregator->trouble();
           !store.empty()) {
         std::erase_if(report.health, [](const HealthFinding& old) {
           return old.kind == HealthFinding::kStore;
@@ -193,8 +191,7 @@ std::vector<HealthFinding> StatusBoard::Findings() const {
   std::vector<HealthFinding> findings = health_.Findings(
       {from_.space.alarm(),
        options.certificate_expires() - options.clock->WallTime(),
-       now - idle_since_.value_or(now),
-       from_.run.store == nullptr ? "" : from_.run.store->trouble(),
+       now - idle_since_.value_or(now), from_.run.aggregator->trouble(),
        waiting_.finding()});
   findings.insert(findings.end(), stuck_.findings().begin(),
                   stuck_.findings().end());

@@ -26,11 +26,11 @@
 
 namespace diloco {
 
-// The calls of Aggregator come from one thread; the others are thread-safe.
+// The methods that it adds to Aggregator are thread-safe.
 class StoreAggregator final : public Aggregator {
  public:
   StoreAggregator(const CoordinatorOptions& options, VersionStore& versions);
-  ~StoreAggregator() override { Stop(); }
+  ~StoreAggregator() override { StoreAggregator::Stop(); }
 
   absl::StatusOr<RunCreated> CreateRun(const Initialiser& initial) override;
   absl::Status Restore(uint32_t fragment, uint64_t version) override;
@@ -41,6 +41,10 @@ class StoreAggregator final : public Aggregator {
     return std::nullopt;
   }
   uint64_t snapshots_skipped() const override { return 0; }
+  void Start(const State& state) override;
+  void OnDurable(const Fact& fact) override;
+  void Stop() override;
+  std::string trouble() const override;
 
   // Stores the manifest of an update whose slices are all valid, so that any
   // later leader finds them. Returns INVALID_ARGUMENT if `name` already has a
@@ -48,13 +52,6 @@ class StoreAggregator final : public Aggregator {
   absl::Status KeepUpdate(const std::string& name,
                           const SliceManifest& manifest);
 
-  // Call it once, with the recovered state.
-  void Start(const State& state);
-  void OnDurable(const Fact& fact);
-  void Stop();
-
-  // What an operator should know; empty if all is well.
-  std::string trouble() const;
   SliceWork& work() { return work_; }
   ManifestCache& manifests() { return manifests_; }
   DownloadHolds& holds() { return holds_; }

@@ -15,17 +15,6 @@
 #include "coordinator/remote/sliced_snapshot.h"
 
 namespace diloco {
-namespace {
-
-FileRef RecordedFile(const RunArchive& archive, const VersionPart& part) {
-  const VersionEntry entry = archive.FilesOf(part.fragment, part.version);
-  if (entry.round.value_or(part.round) != part.round) return {};
-  return part.kind == VersionPart::kTheta   ? entry.theta_image
-         : part.kind == VersionPart::kState ? entry.momentum_image
-                                            : entry.blob;
-}
-
-}  // namespace
 
 absl::Status CheckSlices(Bucket& bucket, const SliceManifest& manifest) {
   return Concurrently(
@@ -48,7 +37,8 @@ absl::StatusOr<StoreArchive> StoreArchive::Read(const RunArchive& archive,
   ASSIGN_OR_RETURN(const Bucket::Page keys, bucket.List(kManifestObjects));
   for (const std::string& key : keys) {
     const std::optional<VersionPart> part = VersionPart::Parse(key);
-    if (part.has_value() && RecordedFile(archive, *part).bytes > 0) add(*part);
+    if (part.has_value() && RetainedFile(archive.versions(), *part).has_value())
+      add(*part);
   }
   for (uint32_t f = 0; f < archive.state().fragments.size(); ++f) {
     const uint64_t newest = archive.state().fragments[f].version;
@@ -118,8 +108,9 @@ absl::StatusOr<SliceManifest> StoreArchive::Manifest(
   const std::string name = bucket_->name() + "/" + part.ManifestKey();
   ASSIGN_OR_RETURN(const std::string bytes, bucket_->Read(part.ManifestKey()));
   ASSIGN_OR_RETURN(SliceManifest manifest, SliceManifest::Decode(bytes, name));
-  if (manifest.directory == part.Directory() &&
-      manifest.Ref().digest == RecordedFile(*archive_, part).digest)
+  const std::optional<FileRef> file = RetainedFile(archive_->versions(), part);
+  if (manifest.directory == part.Directory() && file.has_value() &&
+      manifest.Ref().digest == file->digest)
     return manifest;
   return absl::DataLossError(name +
                              " is not the manifest that the journal records");

@@ -19,11 +19,10 @@ std::optional<VersionPart> FileLocator::NewestPartWith(
         for (auto it = index.versions.rbegin(); it != index.versions.rend();
              ++it) {
           const auto& [key, entry] = *it;
-          const FileRef* const files[] = {&entry.theta_image,
-                                          &entry.momentum_image, &entry.blob};
           for (const auto kind : {VersionPart::kTheta, VersionPart::kChange,
                                   VersionPart::kState}) {
-            if (files[kind]->bytes > 0 && files[kind]->digest == digest)
+            const FileRef& file = FileOfKind(entry, kind);
+            if (file.bytes > 0 && file.digest == digest)
               return VersionPart{key.first, key.second, entry.round.value_or(0),
                                  kind};
           }

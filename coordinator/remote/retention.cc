@@ -1,15 +1,12 @@
 #include "coordinator/remote/retention.h"
 
 namespace diloco {
-namespace {
 
 const FileRef& FileOfKind(const VersionEntry& entry, VersionPart::Kind kind) {
   return kind == VersionPart::kTheta   ? entry.theta_image
          : kind == VersionPart::kState ? entry.momentum_image
                                        : entry.blob;
 }
-
-}  // namespace
 
 std::optional<FileRef> RetainedFile(const VersionStore& versions,
                                     const VersionPart& part) {

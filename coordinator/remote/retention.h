@@ -16,6 +16,8 @@
 
 namespace diloco {
 
+const FileRef& FileOfKind(const VersionEntry& entry, VersionPart::Kind kind);
+
 // Returns what the journal records of the part, or nothing if the run does not
 // retain it. A part of another round than its version's is not retained.
 std::optional<FileRef> RetainedFile(const VersionStore& versions,

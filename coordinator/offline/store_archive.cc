@@ -5,7 +5,6 @@
 #include <string>
 
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_format.h"
 #include "absl/strings/str_join.h"
 #include "common/base/concurrently.h"
 #include "common/base/status_macros.h"
@@ -65,10 +64,9 @@ StoreArchive::SnapshotsWithoutManifest() const {
       if (part.kind == VersionPart::kChange ||
           parts_.contains({fragment, part.version, part.kind}))
         continue;
-      ASSIGN_OR_RETURN(
-          const Bucket::Page keys,
-          bucket_->List(absl::StrFormat("%sf%02d/v%06d-", kVersionObjects,
-                                        fragment, part.version)));
+      ASSIGN_OR_RETURN(const Bucket::Page keys,
+                       bucket_->List(VersionPrefix(kVersionObjects, fragment,
+                                                   part.version)));
       bool& has_slices = snapshots[{fragment, part.version}];
       for (const std::string& key : keys) {
         const std::optional<VersionPart> found = VersionPart::Parse(key);

@@ -8,7 +8,6 @@
 #include <vector>
 
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_format.h"
 #include "common/base/concurrently.h"
 #include "common/base/status_macros.h"
 #include "common/bucket/slices.h"
@@ -31,6 +30,36 @@ bool IsAhead(const State& state, const std::string& key) {
          (fragment.open.has_value() && part->round == fragment.open->round);
 }
 
+// Lists a fragment's keys from this version and this round on.
+absl::StatusOr<Bucket::Page> ListFrom(Bucket& bucket, uint32_t fragment,
+                                      uint64_t version, uint64_t round) {
+  const std::pair<const char*, std::string> starts[] = {
+      {kManifestObjects, VersionPrefix(kManifestObjects, fragment, version)},
+      {kVersionObjects, VersionPrefix(kVersionObjects, fragment, version)},
+      {kUploadObjects, RoundPrefix(fragment, round)}};
+  Bucket::Page all;
+  for (const auto& [kind, first] : starts) {
+    ASSIGN_OR_RETURN(const Bucket::Page keys,
+                     bucket.List(FragmentPrefix(kind, fragment), first));
+    all.insert(all.end(), keys.begin(), keys.end());
+  }
+  return all;
+}
+
+absl::Status CheckNoneIsAhead(const Bucket& bucket, const State& state,
+                              const Bucket::Page& keys) {
+  for (const std::string& key : keys) {
+    if (!IsAhead(state, key)) continue;
+    return absl::DataLossError(absl::StrCat(
+        DescribeObjectAhead(bucket, key),
+        ". Start a coordinator on the last leader's state.dir, copy the "
+        "whole run again into an empty prefix, or give up the later "
+        "rounds with dilococtl rollback RUN_FILE --to ",
+        ThetaVersion(state)));
+  }
+  return absl::OkStatus();
+}
+
 // The keys of one fragment, from the inputs of its last outer step on.
 class NewestObjects {
  public:
@@ -43,12 +72,12 @@ class NewestObjects {
         newest_(state.fragments[fragment].version),
         round_(versions.Version(fragment, newest_).round.value_or(0)) {}
 
-  absl::Status List(Bucket& bucket) {
-    const std::string version =
-        absl::StrFormat("v%06d", std::max<uint64_t>(newest_, 1) - 1);
-    RETURN_IF_ERROR(ListFrom(bucket, kManifestObjects, version));
-    RETURN_IF_ERROR(ListFrom(bucket, kVersionObjects, version));
-    return ListFrom(bucket, kUploadObjects, absl::StrFormat("r%06d", round_));
+  absl::StatusOr<Bucket::Page> List(Bucket& bucket) {
+    ASSIGN_OR_RETURN(Bucket::Page keys,
+                     ListFrom(bucket, fragment_,
+                              std::max<uint64_t>(newest_, 1) - 1, round_));
+    keys_.insert(keys.begin(), keys.end());
+    return keys;
   }
 
   // Returns the name of an object that the next outer step cannot do without.
@@ -69,15 +98,6 @@ class NewestObjects {
   }
 
  private:
-  absl::Status ListFrom(Bucket& bucket, const char* kind,
-                        const std::string& first) {
-    const std::string prefix = absl::StrFormat("%sf%02d/", kind, fragment_);
-    ASSIGN_OR_RETURN(const Bucket::Page keys,
-                     bucket.List(prefix, prefix + first));
-    keys_.insert(keys.begin(), keys.end());
-    return absl::OkStatus();
-  }
-
   // Any attempt of a slice counts.
   std::optional<std::string> MissingSlice(const std::string& directory) const {
     for (size_t i = 0; i < slices_; ++i) {
@@ -192,26 +212,10 @@ absl::Status CheckNothingAhead(Bucket& bucket, const State& state,
   if (state.fragments.empty()) return CheckHoldsNoRounds(bucket);
   const auto check = [&](size_t f) -> absl::Status {
     const FragmentState& fragment = state.fragments[f];
-    const std::string version = absl::StrFormat("v%06d", fragment.version);
-    const std::pair<const char*, std::string> starts[] = {
-        {kManifestObjects, version},
-        {kVersionObjects, version},
-        {kUploadObjects, absl::StrFormat("r%06d", fragment.last_round)}};
-    for (const auto& [kind, first] : starts) {
-      const std::string prefix = absl::StrFormat("%sf%02d/", kind, f);
-      ASSIGN_OR_RETURN(const Bucket::Page keys,
-                       bucket.List(prefix, prefix + first));
-      for (const std::string& key : keys) {
-        if (!IsAhead(state, key)) continue;
-        return absl::DataLossError(absl::StrCat(
-            DescribeObjectAhead(bucket, key),
-            ". Start a coordinator on the last leader's state.dir, copy the "
-            "whole run again into an empty prefix, or give up the later "
-            "rounds with dilococtl rollback RUN_FILE --to ",
-            ThetaVersion(state)));
-      }
-    }
-    return absl::OkStatus();
+    ASSIGN_OR_RETURN(const Bucket::Page keys,
+                     ListFrom(bucket, static_cast<uint32_t>(f),
+                              fragment.version, fragment.last_round));
+    return CheckNoneIsAhead(bucket, state, keys);
   };
   return Concurrently(threads, state.fragments.size(), kParallelObjects, check);
 }
@@ -221,12 +225,14 @@ absl::Status CheckRunCanContinue(Bucket& bucket, const State& state,
                                  const Layout& layout, Threads* threads) {
   RETURN_IF_ERROR(CheckRestoreFinished(bucket));
   const size_t count = state.fragments.size();
+  if (count == 0) return CheckHoldsNoRounds(bucket);
+  std::vector<Bucket::Page> listed(count);
   std::vector<std::optional<std::string>> missing(count);
   RETURN_IF_ERROR(
       Concurrently(threads, count, kParallelObjects, [&](size_t fragment) {
         NewestObjects objects(state, versions, layout,
                               static_cast<uint32_t>(fragment));
-        RETURN_IF_ERROR(objects.List(bucket));
+        ASSIGN_OR_RETURN(listed[fragment], objects.List(bucket));
         missing[fragment] = objects.FirstMissing();
         return absl::OkStatus();
       }));
@@ -237,7 +243,9 @@ absl::Status CheckRunCanContinue(Bucket& bucket, const State& state,
         " is missing, and the run cannot continue without it; put it back, or "
         "run dilococtl rollback to the version that dilococtl verify names"));
   }
-  return CheckNothingAhead(bucket, state, threads);
+  for (const Bucket::Page& keys : listed)
+    RETURN_IF_ERROR(CheckNoneIsAhead(bucket, state, keys));
+  return absl::OkStatus();
 }
 
 }  // namespace diloco

@@ -5,7 +5,6 @@
 #include <set>
 
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_format.h"
 #include "common/base/concurrently.h"
 #include "common/base/status_macros.h"
 #include "coordinator/remote/retention.h"
@@ -44,8 +43,7 @@ absl::StatusOr<VersionPart> ManifestCache::NameInStore(VersionPart part) {
   }
   for (const char* prefix : {kManifestObjects, kVersionObjects}) {
     ASSIGN_OR_RETURN(const Bucket::Page keys,
-                     bucket_.List(absl::StrFormat("%sf%02d/v000000-", prefix,
-                                                  part.fragment)));
+                     bucket_.List(VersionPrefix(prefix, part.fragment, 0)));
     if (keys.empty()) continue;
     for (const std::string& key : keys)
       part.round =

@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_format.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "coordinator/remote/retention.h"
@@ -131,7 +130,7 @@ absl::Status Mender::Survey(uint32_t fragment) {
     return part;
   };
   RETURN_IF_ERROR(options_.bucket.ForEachPage(
-      absl::StrFormat("%sf%02d/", kVersionObjects, fragment), "",
+      FragmentPrefix(kVersionObjects, fragment), "",
       [&](const Bucket::Page& page) {
         for (const std::string& key : page) {
           if (const auto part = VersionPart::Parse(key))

@@ -25,8 +25,9 @@ bool ConsumeNumber(absl::string_view& text, absl::string_view before,
   return absl::SimpleAtoi(digits, &number);
 }
 
-std::string NameOfPart(const VersionPart& part) {
-  return absl::StrFormat("f%02d/v%06d-%06d/%s", part.fragment, part.version,
+std::string NameOfPart(const char* kind, const VersionPart& part) {
+  return absl::StrFormat("%s%06d/%s",
+                         VersionPrefix(kind, part.fragment, part.version),
                          part.round, kPartNames[part.kind]);
 }
 
@@ -71,10 +72,24 @@ std::optional<uint64_t> SerialOfCopy(absl::string_view key) {
   return std::nullopt;
 }
 
+std::string FragmentPrefix(const char* kind, uint32_t fragment) {
+  return absl::StrFormat("%sf%02d/", kind, fragment);
+}
+
+std::string VersionPrefix(const char* kind, uint32_t fragment,
+                          uint64_t version) {
+  return absl::StrFormat("%sv%06d-", FragmentPrefix(kind, fragment), version);
+}
+
+std::string RoundPrefix(uint32_t fragment, uint64_t round) {
+  return absl::StrFormat("%sr%06d/", FragmentPrefix(kUploadObjects, fragment),
+                         round);
+}
+
 std::string UploadName(uint32_t fragment, uint64_t round,
                        const std::string& worker, const Digest& digest) {
-  return absl::StrFormat("%sf%02d/r%06d/%s.%s", kUploadObjects, fragment, round,
-                         worker, digest.ToHex().substr(0, 16));
+  return absl::StrFormat("%s%s.%s", RoundPrefix(fragment, round), worker,
+                         digest.ToHex().substr(0, 16));
 }
 
 std::optional<std::pair<uint32_t, uint64_t>> ParseUploadKey(
@@ -103,11 +118,11 @@ std::optional<std::pair<size_t, uint32_t>> ParseSliceKey(
 }
 
 std::string VersionPart::Directory() const {
-  return kVersionObjects + NameOfPart(*this);
+  return NameOfPart(kVersionObjects, *this);
 }
 
 std::string VersionPart::ManifestKey() const {
-  return kManifestObjects + NameOfPart(*this);
+  return NameOfPart(kManifestObjects, *this);
 }
 
 std::string VersionPart::LocalName() const {

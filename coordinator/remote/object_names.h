@@ -46,6 +46,14 @@ struct ObjectRange {
 std::string CopyObject(absl::string_view sha256, uint64_t serial);
 std::optional<uint64_t> SerialOfCopy(absl::string_view key);
 
+// These return how the keys of a fragment, of a version and of a round's
+// uploads begin. `kind` is kManifestObjects, kVersionObjects or, for a
+// fragment, kUploadObjects.
+std::string FragmentPrefix(const char* kind, uint32_t fragment);
+std::string VersionPrefix(const char* kind, uint32_t fragment,
+                          uint64_t version);
+std::string RoundPrefix(uint32_t fragment, uint64_t round);
+
 inline constexpr char kManifestSuffix[] = ".manifest";
 // The directory of an update's slices, or with that suffix its manifest.
 std::string UploadName(uint32_t fragment, uint64_t round,

@@ -5,7 +5,6 @@
 #include <set>
 #include <utility>
 
-#include "absl/strings/str_format.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "coordinator/remote/retention.h"
@@ -65,14 +64,14 @@ absl::Status LeftoverSearch::DeleteLeftovers(const Bucket::Page& page) {
 absl::Status LeftoverSearch::Continue() {
   // The end shows only when no further page comes, so this reads one ahead.
   std::optional<Bucket::Page> page;
-  const absl::Status listed = bucket_.ForEachPage(
-      absl::StrFormat("%sf%02d/", kPrefixes[prefix_], fragment_), after_,
-      [&page](const Bucket::Page& next) {
-        if (page.has_value() && !page->empty())
-          return absl::OutOfRangeError("");
-        page = next;
-        return absl::OkStatus();
-      });
+  const absl::Status listed =
+      bucket_.ForEachPage(FragmentPrefix(kPrefixes[prefix_], fragment_), after_,
+                          [&page](const Bucket::Page& next) {
+                            if (page.has_value() && !page->empty())
+                              return absl::OutOfRangeError("");
+                            page = next;
+                            return absl::OkStatus();
+                          });
   const bool more = absl::IsOutOfRange(listed);
   if (!more) RETURN_IF_ERROR(listed);
   if (page.has_value()) RETURN_IF_ERROR(DeleteLeftovers(*page));
@@ -154,12 +153,9 @@ absl::Status Sweeper::DeleteUploads(uint32_t fragment, Fragment& state) {
   const uint64_t newest = NewestRound(versions_, fragment);
   if (state.uploads_from == newest) return absl::OkStatus();
   const uint64_t from = state.uploads_from.value_or(newest);
-  const std::string prefix =
-      absl::StrFormat("%sf%02d/", kUploadObjects, fragment);
   RETURN_IF_ERROR(bucket_.ForEachPage(
-      prefix,
-      absl::StrFormat("%sr%06d", prefix,
-                      from - std::min(from, kRoundsListedAgain)),
+      FragmentPrefix(kUploadObjects, fragment),
+      RoundPrefix(fragment, from - std::min(from, kRoundsListedAgain)),
       [&](const Bucket::Page& page) {
         if (stopping_) return absl::CancelledError("");
         Bucket::Page spent = page;

@@ -140,19 +140,14 @@ absl::StatusOr<v1::ExportDescription> ExportFromDisk(
                    SummariseWholeJournal(fs, dir));
   VersionStore versions(fs, dir);
   for (const Fact& fact : journal.facts) versions.Learn(fact);
-  ASSIGN_OR_RETURN(const Layout layout,
-                   ModelLayout(config.model, config.sync.fragments));
+  RETURN_IF_ERROR(CheckSameModel(invocation.Get("config"), config, dir,
+                                 journal.state.layout_digest));
   ExportedRun run;
   run.run = journal.state.run;
   run.model_json = ModelJson(config.model);
   run.fragments = config.sync.fragments;
-  run.layout_digest = layout.ComputeDigest();
+  run.layout_digest = journal.state.layout_digest;
   run.bytes_per_token = config.data.bytes_per_token;
-  if (run.layout_digest != journal.state.layout_digest) {
-    return absl::InvalidArgumentError(
-        absl::StrCat(invocation.Get("config"), " describes another model than ",
-                     dir, " has: give the run file of that run"));
-  }
   std::map<std::string, std::string> tokenizer;
   for (const std::string& path : ExportFilesOf(fs, config)) {
     const std::string name = FlatFileName(path);

@@ -5,7 +5,6 @@
 
 #include "common/base/ids.h"
 #include "common/base/status_macros.h"
-#include "common/model/fragments.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/lineage_text.h"
 #include "coordinator/cli/new_owner.h"
@@ -19,21 +18,6 @@
 
 namespace diloco {
 namespace {
-
-absl::Status CheckSameModel(const std::string& run_file,
-                            const std::string& backup) {
-  ASSIGN_OR_RETURN(const LoadedRun loaded, LoadRunFile(run_file, backup));
-  ASSIGN_OR_RETURN(
-      const Layout layout,
-      ModelLayout(loaded.config.model, loaded.config.sync.fragments));
-  ASSIGN_OR_RETURN(const JournalSummary run,
-                   SummariseWholeJournal(FileSystem::Posix(), backup));
-  if (layout.ComputeDigest() == run.state.layout_digest)
-    return absl::OkStatus();
-  return absl::InvalidArgumentError(run_file +
-                                    " describes another model than " + backup +
-                                    " has: give the run file of that run");
-}
 
 absl::StatusOr<LineageStarted> RestoreToStore(const Invocation& invocation,
                                               const StoreSection& section) {
@@ -49,7 +33,12 @@ absl::StatusOr<LineageStarted> RestoreToStore(const Invocation& invocation,
         " is not a backup of a run in a store; restore that of a local run "
         "with --out DIR, and move it into a store with dilococtl fork");
   }
-  RETURN_IF_ERROR(CheckSameModel(invocation.Get("config"), backup));
+  const std::string run_file = invocation.Get("config");
+  ASSIGN_OR_RETURN(const LoadedRun loaded, LoadRunFile(run_file, backup));
+  ASSIGN_OR_RETURN(const JournalSummary run,
+                   SummariseWholeJournal(FileSystem::Posix(), backup));
+  RETURN_IF_ERROR(
+      CheckSameModel(run_file, loaded.config, backup, run.state.layout_digest));
   ASSIGN_OR_RETURN(
       const std::unique_ptr<StoreRun> store,
       StoreRun::Open(section.store, section.state_dir, section.run));

@@ -2,7 +2,9 @@
 
 #include <cstdio>
 
+#include "common/base/status_macros.h"
 #include "common/io/file_system.h"
+#include "common/model/fragments.h"
 #include "coordinator/config/run_inputs.h"
 
 namespace diloco {
@@ -20,6 +22,16 @@ absl::StatusOr<LoadedRun> LoadRunFile(const std::string& path,
     return absl::InvalidArgumentError("");
   }
   return loaded;
+}
+
+absl::Status CheckSameModel(const std::string& path, const RunConfig& config,
+                            const std::string& dir, const Digest& layout) {
+  ASSIGN_OR_RETURN(const Layout described,
+                   ModelLayout(config.model, config.sync.fragments));
+  if (described.ComputeDigest() == layout) return absl::OkStatus();
+  return absl::InvalidArgumentError(path + " describes another model than " +
+                                    dir +
+                                    " has: give the run file of that run");
 }
 
 }  // namespace diloco

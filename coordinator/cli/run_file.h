@@ -15,6 +15,11 @@ namespace diloco {
 absl::StatusOr<LoadedRun> LoadRunFile(const std::string& path,
                                       const std::string& state_dir = "");
 
+// Returns INVALID_ARGUMENT unless `config`, which was read from `path`, has the
+// `layout` of the run in `dir`.
+absl::Status CheckSameModel(const std::string& path, const RunConfig& config,
+                            const std::string& dir, const Digest& layout);
+
 }  // namespace diloco
 
 #endif  // COORDINATOR_CLI_RUN_FILE_H_

@@ -180,7 +180,6 @@ absl::StatusOr<RunCopy> WriteStoreBackup(
   const MirrorOptions& options = mirror.options();
   FileSystem* const fs = options.fs;
   RETURN_IF_ERROR(mirror.CatchUp());
-  RETURN_IF_ERROR(mirror.log().CheckNoGap());
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                    RunArchive::Read(fs, options.dir));
   TreeCopy copy(fs, options.dir, dir, [](uint64_t) {});

@@ -86,7 +86,9 @@ class Leadership {
     uint64_t errors = 0;
   };
   Report report() const;
-  // Counts a failed request for the report, and returns its status.
+  // Counts a failed request for the report, and returns its status. Unlike
+  // Patiently, whose attempts include checks, it blames the store for
+  // FAILED_PRECONDITION.
   absl::Status Noted(absl::Status status);
   // Sets the report's damage, or clears it with OK.
   void NoteDamage(const absl::Status& status);

@@ -129,6 +129,14 @@ struct GoldenStore {
   StoreProcess On(StoredObjects& which, MemoryBucket::Hook hook = nullptr) {
     return {which, &fs, std::move(hook)};
   }
+  void CheckRollbackRepairs() {
+    const StoreVerdict verdict = On(objects).Verify();
+    CHECK_FALSE(verdict.can_continue);
+    REQUIRE(verdict.intact_version == 2);
+    REQUIRE(On(objects).RollBackTo(2).ok());
+    CHECK(On(objects).CheckStart().ok());
+    CHECK(On(objects).Verify().good);
+  }
 
   FaultFileSystem fs;
   StoredObjects objects, empty;
@@ -141,13 +149,7 @@ TEST_CASE_METHOD(GoldenStore,
   CutJournalAfter(objects, last);
   EraseBelow(objects, kUploadObjects);
   CHECK(absl::IsDataLoss(On(objects).CheckStart()));
-  const StoreVerdict verdict = On(objects).Verify();
-  CHECK_FALSE(verdict.can_continue);
-  REQUIRE(verdict.intact_version == 2);
-
-  REQUIRE(On(objects).RollBackTo(2).ok());
-  CHECK(On(objects).CheckStart().ok());
-  CHECK(On(objects).Verify().good);
+  CheckRollbackRepairs();
   for (const auto& [key, bytes] : objects.by_key)
     CHECK_THAT(key, !Catch::Contains("v000003"));
 }
@@ -181,12 +183,7 @@ TEST_CASE_METHOD(GoldenStore,
   }
   CHECK_THAT(On(objects).CheckStart().ToString(),
              Catch::Contains("is missing"));
-  const StoreVerdict verdict = On(objects).Verify();
-  CHECK_FALSE(verdict.can_continue);
-  REQUIRE(verdict.intact_version == 2);
-  REQUIRE(On(objects).RollBackTo(2).ok());
-  CHECK(On(objects).CheckStart().ok());
-  CHECK(On(objects).Verify().good);
+  CheckRollbackRepairs();
 }
 
 TEST_CASE_METHOD(GoldenStore, "a start needs the slices of accepted updates") {

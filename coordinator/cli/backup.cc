@@ -2,6 +2,7 @@
 #include <cstdio>
 #include <string>
 
+#include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/io/path.h"
 #include "common/io/remove_tree.h"
@@ -40,6 +41,14 @@ absl::Status RunBackup(const Invocation& invocation) {
   }
   ASSIGN_OR_RETURN(const RunCopy result,
                    BackUpSource(invocation.positional[0], out));
+  auto left_out = nlohmann::ordered_json::array();
+  for (const RunCopy::LeftOut& file : result.left_out) {
+    DILOCO_LOG(WARNING) << "the backup leaves out a file of version "
+                        << file.version << ": " << file.reason;
+    left_out.push_back({{"fragment", file.fragment},
+                        {"version", file.version},
+                        {"reason", file.reason}});
+  }
   if (invocation.json) {
     nlohmann::ordered_json json;
     json["out"] = out;
@@ -47,6 +56,7 @@ absl::Status RunBackup(const Invocation& invocation) {
     json["records"] = result.records;
     json["files"] = result.files;
     json["bytes"] = result.bytes;
+    json["left_out"] = left_out;
     std::printf("%s\n", JsonLine(json).c_str());
     return absl::OkStatus();
   }

@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <functional>
 #include <string>
+#include <vector>
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
@@ -16,11 +17,19 @@ class RunArchive;
 class TreeCopy;
 
 struct RunCopy {
+  struct LeftOut {
+    uint32_t fragment = 0;
+    uint64_t version = 0;
+    std::string reason;
+  };
+
   uint64_t records = 0;  // Of the journal.
   uint64_t version = 0;  // Of the first fragment.
   uint64_t files = 0;
   uint64_t bytes = 0;
   absl::Status damage;  // Of the journal; what was behind it is not copied.
+  // These are the damaged files of older versions in a store.
+  std::vector<LeftOut> left_out;
 };
 
 struct CopyOptions {

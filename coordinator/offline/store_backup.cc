@@ -8,7 +8,6 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_split.h"
 #include "common/base/concurrently.h"
-#include "common/base/logging.h"
 #include "common/base/mutex.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
@@ -75,10 +74,11 @@ class PartCopy {
   uint64_t bytes_ ABSL_GUARDED_BY(mu_) = 0;
 };
 
-// ABORTED if retention has deleted a snapshot that was the newest.
-absl::Status DownloadVersions(Mirror& mirror, const RunArchive& archive,
-                              const std::string& dir,
-                              const std::function<void(uint64_t)>& progress) {
+// Returns the damaged files that it has left out. ABORTED if retention has
+// deleted a snapshot that was the newest.
+absl::StatusOr<std::vector<RunCopy::LeftOut>> DownloadVersions(
+    Mirror& mirror, const RunArchive& archive, const std::string& dir,
+    const std::function<void(uint64_t)>& progress) {
   FileSystem* const fs = archive.fs();
   Bucket& bucket = *mirror.options().bucket;
   DirectoryBucket objects(fs, JoinPath(dir, kBackupObjects));
@@ -95,6 +95,7 @@ absl::Status DownloadVersions(Mirror& mirror, const RunArchive& archive,
     // The tools that read a mirror then read the backup too.
     return SaveManifest(objects, fs, dir, part, manifest);
   };
+  std::vector<RunCopy::LeftOut> left_out;
   for (const VersionPart& part : parts) {
     absl::Status status = download(part);
     if (status.ok()) continue;
@@ -109,18 +110,16 @@ absl::Status DownloadVersions(Mirror& mirror, const RunArchive& archive,
           "it for the backup, or raise keep.last");
     }
     if (!deleted) {
-      DILOCO_LOG(WARNING) << "the backup leaves out a file of version "
-                          << part.version << ": " << status.message();
+      left_out.push_back(
+          {part.fragment, part.version, std::string(status.message())});
     }
     RemoveTree(fs, objects.ReadUrl(part.Directory()));
   }
   ASSIGN_OR_RETURN(const auto unlisted, stored.SnapshotsWithoutManifest());
   for (const auto& [key, has_slices] : unlisted) {
-    if (!has_slices) continue;
-    DILOCO_LOG(WARNING) << "the backup leaves out a file of version "
-                        << key.second << ": " << kNoManifest;
+    if (has_slices) left_out.push_back({key.first, key.second, kNoManifest});
   }
-  return absl::OkStatus();
+  return left_out;
 }
 
 // Lists every file but the objects, as sha256sum does, and counts all of them.
@@ -191,8 +190,9 @@ absl::StatusOr<RunCopy> WriteStoreBackup(
   RETURN_IF_ERROR(CopyInputs(fs, options.dir, copy));
   RETURN_IF_ERROR(copy.Sync());
   RETURN_IF_ERROR(CopyPrivateFiles(fs, options.dir, dir));
-  RETURN_IF_ERROR(DownloadVersions(mirror, *archive, dir, progress));
   RunCopy result;
+  ASSIGN_OR_RETURN(result.left_out,
+                   DownloadVersions(mirror, *archive, dir, progress));
   result.records = archive->journal().records;
   result.version = ThetaVersion(archive->state());
   RETURN_IF_ERROR(WriteChecksums(fs, dir, result));

@@ -20,8 +20,9 @@ namespace diloco {
 
 // Writes nothing to the store, and is safe while a coordinator runs. `out` must
 // be vacant, and appears only when it is durable and verified. An older version
-// that retention deletes meanwhile is left out. If it deletes the newest one,
-// the backup begins again. `progress` is told the bytes so far.
+// that retention deletes meanwhile is left out, and so is a damaged one, which
+// the result lists. If retention deletes the newest version, the backup begins
+// again. `progress` is told the bytes so far.
 absl::StatusOr<RunCopy> BackUpStore(
     Mirror& mirror, const std::string& out,
     const std::function<void(uint64_t bytes)>& progress);

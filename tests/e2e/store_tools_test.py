@@ -1,5 +1,6 @@
 """dilococtl on a run in an object store, and what a coordinator refuses at its start."""
 
+import json
 import re
 import shutil
 import threading
@@ -203,10 +204,12 @@ class Tools(store_run.StoreTest):
             self.server.delete(run.keys("versions/f00/v000007")[-1])
             problems = run.tool("verify", file)
             self.assertEqual(problems.stdout.count("PROBLEM"), 2, problems.stdout)
-            backup = run.tool("backup", file, "--out", run.path("backup"))
+            backup = run.tool("backup", file, "--out", run.path("backup"), "--json")
             self.assertEqual(backup.returncode, 0, backup.stderr)
             for version in (0, 7):
                 self.assertIn(f"leaves out a file of version {version}", backup.stderr)
+            left_out = json.loads(backup.stdout)["left_out"]
+            self.assertEqual({entry["version"] for entry in left_out}, {0, 7})
 
     @harness.long
     def test_a_full_bucket_is_pruned_and_the_run_continues(self):

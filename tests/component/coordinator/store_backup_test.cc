@@ -207,7 +207,9 @@ TEST_CASE_METHOD(GoldenStore,
   CHECK_FALSE(verdict.good);
   CHECK(verdict.can_continue);
   CHECK(On(objects).CheckStart().ok());
-  REQUIRE(On(objects).BackUp().ok());
+  const RunCopy copy = On(objects).BackUp().value();
+  REQUIRE(copy.left_out.size() == 1);
+  CHECK(copy.left_out[0].version == 1);
   CHECK_FALSE(fs.Exists("backup/objects/manifests/f00/v000001-000001/theta"));
   CHECK(fs.Exists("backup/objects/manifests/f00/v000002-000002/theta"));
 }
@@ -228,6 +230,7 @@ TEST_CASE_METHOD(GoldenStore, "a backup outlasts the retention of a store") {
   const absl::StatusOr<RunCopy> copy = On(objects, advance).BackUp();
   REQUIRE(copy.status() == absl::OkStatus());
   CHECK(copy->version == (newest ? 3 : 2));
+  CHECK(copy->left_out.empty());
   REQUIRE(On(empty).Restore() == absl::OkStatus());
   CHECK(On(empty).Verify().intact_version == copy->version);
 }

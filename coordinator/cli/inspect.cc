@@ -1,20 +1,26 @@
 // `dilococtl inspect`: what a state directory holds, without a coordinator.
 #include <cstdio>
 #include <memory>
+#include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "absl/strings/str_join.h"
 #include "common/base/ids.h"
+#include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/bucket/s3_bucket.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/event_text.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_source.h"
 #include "coordinator/offline/run_archive.h"
+#include "coordinator/offline/store_archive.h"
+#include "coordinator/remote/retention.h"
 #include "coordinator/store/fact_codec.h"
 #include "coordinator/store/state_dir.h"
 
@@ -33,28 +39,56 @@ struct KeptFiles {
   uint64_t update_bytes = 0;
 };
 
-KeptFiles FilesThere(RunArchive& archive) {
-  KeptFiles kept;
+// Returns the files of versions that the run's store has. `bucket` is null for
+// a state directory, which may be the cache of a store.
+absl::StatusOr<std::vector<VersionPart>> PartsInStore(const RunArchive& archive,
+                                                      Bucket* bucket) {
+  std::unique_ptr<Bucket> opened;
+  if (bucket == nullptr) {
+    ASSIGN_OR_RETURN(const std::optional<StoreLocation> location,
+                     StoreOfStateDir(archive.fs(), archive.dir()));
+    ASSIGN_OR_RETURN(opened, OpenS3Bucket(location.value_or(StoreLocation())));
+    bucket = opened.get();
+  }
+  ASSIGN_OR_RETURN(const StoreArchive stored,
+                   StoreArchive::Read(archive, *bucket));
+  return stored.Parts();
+}
+
+std::vector<VersionPart> PartsThere(RunArchive& archive, Bucket* bucket) {
+  // Only the store can tell, because `prune` does not write to the journal.
+  if (bucket != nullptr ||
+      archive.fs()->Exists(JoinPath(archive.dir(), kStoreMark))) {
+    auto stored = PartsInStore(archive, bucket);
+    if (stored.ok()) return *std::move(stored);
+    DILOCO_LOG(WARNING)
+        << "cannot ask the store, so pruned versions may be listed error=\""
+        << stored.status().message() << "\"";
+  }
+  const VersionStore& versions = archive.versions();
   // A coordinator caches only some manifests, but its journal tells of all.
-  const bool by_journal = archive.versions().ReadIndex(
+  const bool by_journal = versions.ReadIndex(
       [](const VersionIndex& index) { return !index.exact.empty(); });
-  const auto count = [&](const FileRef& file, uint64_t version, Kept& kind) {
-    if (file.bytes == 0 ||
-        !(by_journal || archive.versions().Find(file.digest).has_value())) {
-      return;
-    }
-    if (kind.versions.empty() || kind.versions.back() != version) {
-      kind.versions.push_back(version);
-    }
-    kind.bytes += file.bytes;
-  };
+  std::vector<VersionPart> parts;
   for (uint32_t f = 0; f < archive.state().fragments.size(); ++f) {
-    for (uint64_t v = 0; v <= archive.state().fragments[f].version; ++v) {
-      const VersionEntry files = archive.FilesOf(f, v);
-      count(files.theta_image, v, kept.images);
-      count(files.momentum_image, v, kept.images);
-      count(files.blob, v, kept.blobs);
+    for (const VersionPart& part : RetainedParts(versions, f)) {
+      const FileRef file = RetainedFile(versions, part).value_or(FileRef());
+      if (by_journal || versions.Find(file.digest).has_value())
+        parts.push_back(part);
     }
+  }
+  return parts;
+}
+
+KeptFiles FilesThere(RunArchive& archive, Bucket* bucket) {
+  KeptFiles kept;
+  for (const VersionPart& part : PartsThere(archive, bucket)) {
+    Kept& kind = part.kind == VersionPart::kChange ? kept.blobs : kept.images;
+    if (kind.versions.empty() || kind.versions.back() != part.version) {
+      kind.versions.push_back(part.version);
+    }
+    kind.bytes +=
+        RetainedFile(archive.versions(), part).value_or(FileRef()).bytes;
   }
   for (const RoundRecord& round : archive.rounds()) {
     for (const auto& [worker, update] : round.updates) {
@@ -103,9 +137,8 @@ std::string RunState(const State& state) {
   return state.started ? "running" : "waiting for workers";
 }
 
-void PrintText(RunArchive& archive) {
+void PrintText(RunArchive& archive, const KeptFiles& kept) {
   const State& state = archive.state();
-  const KeptFiles kept = FilesThere(archive);
   std::string text = absl::StrCat(
       "run ", state.run, ": ", RunState(state), "\n  lineage   ",
       ToHex(state.lineage), ", epoch ", state.epoch, "\n  settings  ",
@@ -148,9 +181,8 @@ nlohmann::ordered_json KeptJson(const Kept& kept) {
   return json;
 }
 
-void PrintJson(RunArchive& archive) {
+void PrintJson(RunArchive& archive, const KeptFiles& kept) {
   const State& state = archive.state();
-  const KeptFiles kept = FilesThere(archive);
   nlohmann::ordered_json json;
   json["run"] = state.run;
   json["lineage"] = ToHex(state.lineage);
@@ -220,10 +252,11 @@ absl::Status RunInspect(const Invocation& invocation) {
   }
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                    RunArchive::Read(fs, dir));
+  const KeptFiles kept = FilesThere(*archive, source->bucket());
   if (invocation.json) {
-    PrintJson(*archive);
+    PrintJson(*archive, kept);
   } else {
-    PrintText(*archive);
+    PrintText(*archive, kept);
   }
   return absl::OkStatus();
 }

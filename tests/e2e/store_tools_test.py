@@ -194,6 +194,13 @@ class Tools(store_run.StoreTest):
             self.assert_refused(run.tool("prune", file), 2, "--keep-every")
             run.json("prune", file, "--keep-every", "8")
             self.assertEqual(snapshots(run), {0, 7, 8})
+            state = run.path(run.settings["state"]["dir"])
+            for where in (file, state):
+                self.assertEqual(run.json("inspect", where)[0]["images"]["versions"], [0, 7, 8])
+            # The cache can still be read when the store refuses.
+            refused = run.tool("inspect", state, env=KEYS | {"AWS_SECRET_ACCESS_KEY": "wrong"})
+            self.assertEqual(refused.returncode, 0, refused.stderr)
+            self.assertIn("pruned versions may be listed", refused.stderr)
             gone = run.ctl("export", "--version", "4", "--out", run.path("gone"))
             self.assertIn("these are: 0, 7 to 8", gone.stderr)
             run.json("verify", file)

@@ -7,9 +7,12 @@
 namespace diloco {
 
 void EncodeFencing(const Fencing& fencing, v1::Fencing* out) {
-  out->set_lineage(fencing.lineage);
-  out->set_epoch(fencing.epoch);
-  out->set_boot_nonce(fencing.boot_nonce);
+  ToWire(fencing, out);
+}
+
+absl::Status FromWire(const v1::Fencing& from, Fencing* to) {
+  ASSIGN_OR_RETURN(*to, DecodeFencing(from));
+  return absl::OkStatus();
 }
 
 absl::StatusOr<Fencing> DecodeFencing(const v1::Fencing& fencing) {
@@ -25,9 +28,9 @@ absl::StatusOr<Fencing> DecodeFencing(const v1::Fencing& fencing) {
         fencing.lineage().size(), " bytes, ", fencing.boot_nonce().size(),
         " bytes and epoch ", fencing.epoch()));
   }
-  return Fencing{.lineage = fencing.lineage(),
-                 .epoch = fencing.epoch(),
-                 .boot_nonce = fencing.boot_nonce()};
+  Fencing decoded;
+  RETURN_IF_ERROR(DecodeFields(fencing, &decoded));
+  return decoded;
 }
 
 std::string DescribeFencing(const Fencing& fencing) {

@@ -1,5 +1,6 @@
-// Small pieces that several messages share: fencing and digests. Everything
-// from the wire is checked for length here.
+// Converts the pieces that several messages share: fencing, protocol versions
+// and digests. The decoders return INVALID_ARGUMENT for bytes of a wrong
+// length.
 #ifndef COMMON_RPC_MESSAGE_CODEC_H_
 #define COMMON_RPC_MESSAGE_CODEC_H_
 
@@ -10,6 +11,8 @@
 #include "absl/strings/string_view.h"
 #include "common/base/fencing.h"
 #include "common/io/digest.h"
+#include "common/rpc/protocol.h"
+#include "common/wire/fields.h"
 #include "diloco/v1/control.pb.h"
 
 namespace diloco {
@@ -17,6 +20,11 @@ namespace diloco {
 inline constexpr size_t kSessionBytes = 16;
 inline constexpr size_t kLineageBytes = 16;
 inline constexpr size_t kNonceBytes = 8;
+
+DILOCO_FIELDS(ProtocolRange, min, max, features);
+DILOCO_FIELDS(Fencing, lineage, epoch, boot_nonce);
+// Field lists check a fencing as DecodeFencing does.
+absl::Status FromWire(const v1::Fencing& from, Fencing* to);
 
 void EncodeFencing(const Fencing& fencing, v1::Fencing* out);
 // An unset message is an empty Fencing (never joined). INVALID_ARGUMENT for

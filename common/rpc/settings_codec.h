@@ -1,4 +1,5 @@
-// RunSettings to its wire form and back. A worker gets them at join.
+// Converts RunSettings to their message and back. A worker gets them when it
+// joins, and with every view.
 #ifndef COMMON_RPC_SETTINGS_CODEC_H_
 #define COMMON_RPC_SETTINGS_CODEC_H_
 
@@ -10,9 +11,15 @@ namespace diloco {
 
 void EncodeRunSettings(const RunSettings& settings, v1::RunSettings* out);
 
-// INVALID_ARGUMENT names the field and the value that this build does not know
-// (a newer coordinator): the worker must not guess.
+// Returns INVALID_ARGUMENT for a value that is out of range, or that only a
+// newer build knows. The error names the field, and the worker must not guess.
 absl::StatusOr<RunSettings> DecodeRunSettings(const v1::RunSettings& settings);
+
+// Field lists convert the settings as the functions above do.
+inline void ToWire(const RunSettings& from, v1::RunSettings* to) {
+  EncodeRunSettings(from, to);
+}
+absl::Status FromWire(const v1::RunSettings& from, RunSettings* to);
 
 }  // namespace diloco
 

@@ -3,6 +3,7 @@
 //
 // A duration is whole milliseconds, never negative, or seconds in a field of
 // type double. An optional is absent if its field is unset or has no bytes.
+// A map or a list of pairs is written as messages with a key and a value.
 #ifndef COMMON_WIRE_CONVERSIONS_H_
 #define COMMON_WIRE_CONVERSIONS_H_
 
@@ -86,8 +87,12 @@ void ToWire(const T& from, Field* to) {
     } else {
       *to = std::max<int64_t>(0, absl::ToInt64Milliseconds(from));
     }
-  } else if constexpr (field_list::Vector<T>) {
+  } else if constexpr (field_list::Vector<T> ||
+                       requires { typename T::mapped_type; }) {
     for (const auto& item : from) ToWire(item, to->Add());
+  } else if constexpr (requires { typename T::second_type; }) {
+    to->set_key(from.first);
+    to->set_value(from.second);
   } else {
     EncodeFields(from, to);
   }

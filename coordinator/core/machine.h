@@ -19,7 +19,7 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "common/config/run_settings.h"
-#include "common/protocol/worker_view.h"
+#include "common/protocol/run_view.h"
 #include "coordinator/core/facts.h"
 #include "coordinator/core/outer_schedule.h"
 #include "coordinator/core/round_script.h"
@@ -88,6 +88,11 @@ struct Policy {
   std::shared_ptr<const RoundScript> script;
 };
 
+// Workers beat so often that one lost heartbeat makes nobody a suspect.
+inline absl::Duration BeatInterval(const Policy& policy) {
+  return policy.suspect_after / 2.5;
+}
+
 struct JoinEvent {
   std::string worker;
   std::string attempt;
@@ -112,13 +117,8 @@ struct BeatEvent {
 // What a worker that starts cold found of the version that it holds; no tokens:
 // it found nothing to compare with. One that is refused has left, and its
 // `refusal` says why.
-struct ProbeEvent {
+struct ProbeEvent : ProbeReport {
   std::string worker;
-  uint64_t version = 0;
-  uint64_t first_window = 0;
-  uint64_t windows = 0;
-  double loss_sum = 0;
-  uint64_t tokens = 0;
 };
 // `value` was verified and fsynced in its spool.
 struct UpdateVerifiedEvent {
@@ -259,8 +259,9 @@ struct FoldOrder {
 std::optional<FoldOrder> PendingFold(const State& state, uint32_t fragment);
 
 // What one worker is shown. An unknown name gets phase and notice only.
-WorkerView ViewFor(const Policy& policy, const State& state, const Soft& soft,
-                   const std::string& worker, Instant now);
+// It leaves fencing, revision, fragments, tokens and settings to the caller.
+RunView ViewFor(const Policy& policy, const State& state, const Soft& soft,
+                const std::string& worker, Instant now);
 
 // What a probe is worth against the evaluations of the version that it is of.
 // Losses within 1 % of each other agree.

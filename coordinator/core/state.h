@@ -12,6 +12,7 @@
 
 #include "absl/status/status.h"
 #include "common/base/clock.h"
+#include "common/protocol/progress_report.h"
 #include "coordinator/core/facts.h"
 
 namespace diloco {
@@ -256,17 +257,6 @@ std::vector<uint64_t> ThetaVersions(const State& state);
 // Applies one fact. Facts come from Decide or from the journal; an impossible
 // one is a bug or a damaged journal: INVALID_ARGUMENT, state unchanged.
 absl::Status Evolve(State& state, const Fact& fact);
-
-// What a worker's beat says of the work that it holds.
-struct WindowReport {
-  uint64_t round = 0;         // Whose lease it trains under.
-  uint32_t leased_steps = 0;  // Done of that lease.
-  uint32_t steps = 0;         // Not handed in yet, carried ones included.
-  uint64_t tokens = 0;        // Of those.
-  uint64_t version = 0;       // Of its copy of the fragment, and its digest.
-  std::optional<Digest> digest;
-  uint32_t fragment = 0;
-};
 
 // Never durable: instants and measured rates.
 struct Soft {

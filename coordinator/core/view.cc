@@ -30,7 +30,7 @@ void TellRefused(const UpdateRefused& refused, std::string& notice) {
 
 void ShowFragment(const Policy& policy, const State& state, const Soft& soft,
                   const std::string& worker, uint32_t fragment, Instant now,
-                  WorkerView& view) {
+                  RunView& view) {
   const FragmentState& of = state.fragments[fragment];
   const auto before = of.last_refused.find(worker);
   if (before != of.last_refused.end() && ComparesRound(before->second.screen)) {
@@ -91,9 +91,9 @@ void ShowFragment(const Policy& policy, const State& state, const Soft& soft,
 
 }  // namespace
 
-WorkerView ViewFor(const Policy& policy, const State& state, const Soft& soft,
-                   const std::string& worker, Instant now) {
-  WorkerView view;
+RunView ViewFor(const Policy& policy, const State& state, const Soft& soft,
+                const std::string& worker, Instant now) {
+  RunView view;
   view.phase = PhaseOf(state);
   for (uint32_t i = 0; i < state.fragments.size(); ++i) {
     ShowFragment(policy, state, soft, worker, i, now, view);

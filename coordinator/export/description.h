@@ -35,8 +35,6 @@ v1::ExportDescription MakeExportDescription(const ExportedRun& run,
 void EncodeEval(uint64_t version, double loss, uint64_t tokens,
                 double bytes_per_token, v1::EvalStatus* out);
 
-void EncodeStep(const VersionStore::Step& step, v1::FileRef* out);
-
 // What the exports of a running coordinator have in common.
 ExportedRun ExportedRunOf(const Coordinator& coordinator);
 

@@ -28,7 +28,7 @@ void ActivityMeter::Observe(const WorkerReport& worker, bool paused, double now,
                             Timeline& timeline) {
   if (booked_until_ == 0 || now < booked_until_) booked_until_ = now;
   const double elapsed = now - booked_until_;
-  const WorkerProgress& beat = worker.progress;
+  const ProgressReport& beat = worker.progress;
   const Activity::Kind current = CurrentActivity(worker);
   const Counters after = {beat.train_seconds, beat.transfer_seconds,
                           beat.wait_seconds};

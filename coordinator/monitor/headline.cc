@@ -23,7 +23,7 @@ struct Awaited {
   }
 };
 
-uint32_t StepsDone(const WorkerProgress& beat, uint32_t fragment,
+uint32_t StepsDone(const ProgressReport& beat, uint32_t fragment,
                    uint64_t round) {
   if (fragment == 0) return beat.round == round ? beat.window_step : 0;
   for (const WindowReport& window : beat.others) {

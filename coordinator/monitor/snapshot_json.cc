@@ -12,7 +12,7 @@ constexpr size_t kMaxStateBytes = 64;
 
 nlohmann::json WorkerJson(const WorkerSnapshot& worker) {
   const WorkerReport& report = worker.report;
-  const WorkerProgress& beat = report.progress;
+  const ProgressReport& beat = report.progress;
   return {{"name", report.name},
           {"membership", report.membership},
           {"state", Printable(beat.state.substr(0, kMaxStateBytes))},

@@ -158,7 +158,7 @@ constexpr WorkerMetric kWorkerMetrics[] = {
      "Duration of each phase of the worker's latest synchronisation. For the "
      "download, only the part that inner steps did not hide.",
      [](const WorkerSnapshot& w) {
-       const WorkerProgress& beat = w.report.progress;
+       const ProgressReport& beat = w.report.progress;
        return Samples{
            {IfMeasured(beat.encode_seconds), {{"phase", "encode"}}},
            {IfMeasured(w.report.upload_seconds), {{"phase", "upload"}}},

@@ -69,7 +69,7 @@ void DownloadHolds::HeardOfExport(const Digest& digest) {
   MutexLock lock(&mu_);
   for (auto& [versions, hold] : exports_) {
     for (const Steps& steps : hold.files) {
-      if (steps.front().file.digest == digest)
+      if (steps.front().digest == digest)
         hold.until = clock_->Now() + longest_silence_;
     }
   }

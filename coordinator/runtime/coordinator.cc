@@ -50,15 +50,15 @@ class CoordinatorImpl final : public Coordinator {
 
   void Join(JoinEvent event, Fencing last_seen,
             std::optional<Digest> settings_digest,
-            Done<JoinOutcome> done) override {
+            Done<JoinReply> done) override {
     sessions_.Join(std::move(event), std::move(last_seen), settings_digest,
                    done);
   }
   void Watch(std::string session, Fencing fencing, uint64_t known_revision,
-             absl::Duration max_wait, Done<ViewOutcome> done) override {
+             absl::Duration max_wait, Done<RunView> done) override {
     sessions_.Watch(session, fencing, known_revision, max_wait, done);
   }
-  void Beat(std::string session, Fencing fencing, WorkerProgress progress,
+  void Beat(std::string session, Fencing fencing, ProgressReport progress,
             Done<uint64_t> done) override {
     if (run_->store != nullptr) {
       // The worker repeats the counts of a heartbeat that is refused.

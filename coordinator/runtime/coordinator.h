@@ -32,7 +32,9 @@
 #include "common/config/run_settings.h"
 #include "common/io/file_system.h"
 #include "common/metrics/metrics.h"
-#include "common/protocol/worker_status.h"
+#include "common/protocol/join.h"
+#include "common/protocol/progress_report.h"
+#include "common/protocol/run_view.h"
 #include "common/tensor/layout.h"
 #include "coordinator/core/data_balance.h"
 #include "coordinator/core/machine.h"
@@ -49,38 +51,6 @@ class TaskQueue;
 
 template <typename T>
 using Done = std::function<void(absl::StatusOr<T>)>;
-
-struct JoinOutcome {
-  Fencing fencing;
-  std::string session;
-  std::shared_ptr<const SettingsView> settings;
-  Digest settings_digest;
-  uint64_t data_end = 0;  // Where this worker goes on in its data, tokens.
-  std::vector<uint32_t> data_numbers = {};  // FileNumbers of what it offers.
-};
-
-struct ViewOutcome {
-  Fencing fencing;
-  uint64_t revision = 0;
-  WorkerView view;
-  std::vector<FragmentView> fragments;
-  uint64_t folded_tokens = 0;
-  std::shared_ptr<const SettingsView> settings;  // Those of the leases shown.
-};
-
-// A worker's beat; totals are of its life, over all its processes.
-struct WorkerProgress : WorkerStatus {
-  uint64_t bytes_sent = 0;
-  uint64_t bytes_received = 0;
-  // In a store run: since the last heartbeat, and why transfers keep failing.
-  uint64_t store_bytes_received = 0;
-  uint64_t store_errors = 0;
-  std::string store_trouble;
-  std::optional<ProbeEvent> probe;  // Its worker is the caller.
-  // The fragments from 1 on.
-  std::vector<WindowReport> others;
-  std::string peer;  // The address that the heartbeat came from.
-};
 
 struct ResolveOutcome {
   Fencing fencing;
@@ -119,7 +89,7 @@ struct WorkerReport {
   absl::Duration since_heard;
   uint64_t rounds_folded = 0;
   uint64_t tokens_folded = 0;
-  WorkerProgress progress;
+  ProgressReport progress;
   bool leased = false;
   bool delivered = false;
   double upload_seconds = 0;  // Of its last update; 0: not measured yet.
@@ -283,12 +253,12 @@ class Coordinator {
   // coordinator (on_superseded): two of one state directory are alive.
   virtual void Join(JoinEvent event, Fencing last_seen,
                     std::optional<Digest> settings_digest,
-                    Done<JoinOutcome> done) = 0;
+                    Done<JoinReply> done) = 0;
   virtual void Watch(std::string session, Fencing fencing,
                      uint64_t known_revision, absl::Duration max_wait,
-                     Done<ViewOutcome> done) = 0;
+                     Done<RunView> done) = 0;
   virtual void Beat(std::string session, Fencing fencing,
-                    WorkerProgress progress, Done<uint64_t> done) = 0;
+                    ProgressReport progress, Done<uint64_t> done) = 0;
   virtual void Resolve(std::string session, Fencing fencing, uint32_t fragment,
                        std::optional<uint64_t> have,
                        Done<ResolveOutcome> done) = 0;

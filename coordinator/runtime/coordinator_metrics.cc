@@ -28,28 +28,28 @@ struct WorkerSeries {
   const char* former_name;
   const char* help;
   // Returns nothing until the worker has measured the value.
-  std::optional<double> (*value)(const WorkerProgress&);
+  std::optional<double> (*value)(const ProgressReport&);
 };
 constexpr WorkerSeries kWorkerSeries[] = {
     {"diloco_coordinator_worker_loss", "diloco_worker_loss",
      "Loss of the worker's latest inner step, in nats per token.",
-     [](const WorkerProgress& progress) {
+     [](const ProgressReport& progress) {
        return progress.loss != 0 ? std::optional(progress.loss) : std::nullopt;
      }},
     {"diloco_coordinator_worker_inner_steps", "diloco_worker_inner_steps",
      "Inner steps that the worker has taken.",
-     [](const WorkerProgress& progress) {
+     [](const ProgressReport& progress) {
        return std::optional<double>(progress.inner_steps);
      }},
     {"diloco_coordinator_worker_step_seconds", "diloco_worker_step_seconds",
      "Mean duration of the worker's inner steps in this sync interval.",
-     [](const WorkerProgress& progress) {
+     [](const ProgressReport& progress) {
        return progress.step_seconds > 0 ? std::optional(progress.step_seconds)
                                         : std::nullopt;
      }},
     {"diloco_coordinator_worker_learning_rate", "diloco_worker_learning_rate",
      "Learning rate of the worker's latest inner step.",
-     [](const WorkerProgress& progress) {
+     [](const ProgressReport& progress) {
        return progress.loss != 0 || progress.lr != 0
                   ? std::optional(progress.lr)
                   : std::nullopt;
@@ -57,7 +57,7 @@ constexpr WorkerSeries kWorkerSeries[] = {
     {"diloco_coordinator_worker_skipped_steps", "diloco_worker_skipped_steps",
      "Steps that the worker skipped because the loss or gradient was not "
      "finite.",
-     [](const WorkerProgress& progress) {
+     [](const ProgressReport& progress) {
        return std::optional<double>(progress.skipped_steps);
      }},
 };
@@ -249,7 +249,7 @@ void CoordinatorMetrics::CountProbe(ProbeVerdict::Kind kind) {
 }
 
 void CoordinatorMetrics::SetWorker(const std::string& worker,
-                                   const WorkerProgress& progress) {
+                                   const ProgressReport& progress) {
   for (const WorkerSeries& series : kWorkerSeries) {
     const std::optional<double> value = series.value(progress);
     if (!value.has_value()) continue;

@@ -22,7 +22,7 @@ class CoordinatorMetrics {
   void SetState(const State& state);
   void Count(const Fact& fact);
   void CountProbe(ProbeVerdict::Kind kind);
-  void SetWorker(const std::string& worker, const WorkerProgress& progress);
+  void SetWorker(const std::string& worker, const ProgressReport& progress);
   // Its series end.
   void RemoveWorker(const std::string& worker);
 

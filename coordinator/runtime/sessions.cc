@@ -64,7 +64,7 @@ void Sessions::Serve(const std::string& session, const Fencing& fencing,
 
 void Sessions::Join(JoinEvent event, Fencing last_seen,
                     std::optional<Digest> settings_digest,
-                    const Done<JoinOutcome>& done) {
+                    const Done<JoinReply>& done) {
   const absl::Status stalled = sequencer_.Stalled();
   if (!stalled.ok()) return done(stalled);
   if (fence_.IsPast(last_seen.lineage)) {
@@ -100,7 +100,7 @@ void Sessions::Join(JoinEvent event, Fencing last_seen,
   });
 }
 
-void Sessions::Admit(const JoinEvent& event, const Done<JoinOutcome>& done) {
+void Sessions::Admit(const JoinEvent& event, const Done<JoinReply>& done) {
   sequencer_.Submit(event, [this, worker = event.worker, files = event.files,
                             done](const absl::Status& status, uint64_t) {
     if (!status.ok()) return done(status);
@@ -116,16 +116,22 @@ void Sessions::Admit(const JoinEvent& event, const Done<JoinOutcome>& done) {
     progress_[worker].store_trouble.clear();
     const uint64_t revoked =
         it->second.data.revoked * joined.data.window_tokens;
-    done(JoinOutcome{fence_.fencing(), it->second.session,
-                     run_.settings.in_force(), joined.settings_digest,
-                     std::max(it->second.data_end, revoked),
-                     FileNumbers(sequencer_.policy(), files)});
+    const SettingsView& settings = *run_.settings.in_force();
+    done(JoinReply{.fencing = fence_.fencing(),
+                   .session = it->second.session,
+                   .settings = settings.run,
+                   .settings_digest = joined.settings_digest,
+                   .lease = settings.policy.lease,
+                   .beat_every = BeatInterval(settings.policy),
+                   .settings_revision = settings.revision,
+                   .data_end = std::max(it->second.data_end, revoked),
+                   .data_numbers = FileNumbers(sequencer_.policy(), files)});
   });
 }
 
 void Sessions::Watch(const std::string& session, const Fencing& fencing,
                      uint64_t known_revision, absl::Duration max_wait,
-                     const Done<ViewOutcome>& done) {
+                     const Done<RunView>& done) {
   Serve(session, fencing, done, [=, this](const std::string& worker) {
     if (view_changes_.IsStale(sequencer_.state(), worker, known_revision) ||
         max_wait <= absl::ZeroDuration()) {
@@ -137,40 +143,39 @@ void Sessions::Watch(const std::string& session, const Fencing& fencing,
   });
 }
 
-ViewOutcome Sessions::MakeView(const std::string& worker) {
+RunView Sessions::MakeView(const std::string& worker) {
   const State& state = sequencer_.state();
-  ViewOutcome outcome;
-  outcome.fencing = fence_.fencing();
-  outcome.revision = state.revision;
-  outcome.view = ViewFor(sequencer_.policy(), state, sequencer_.soft(), worker,
+  RunView view = ViewFor(sequencer_.policy(), state, sequencer_.soft(), worker,
                          run_.options.clock->Now());
+  view.fencing = fence_.fencing();
+  view.revision = state.revision;
   for (uint32_t f = 0; f < state.fragments.size(); ++f) {
     const FragmentState& fragment = state.fragments[f];
-    outcome.fragments.push_back(
+    view.fragments.push_back(
         {f, fragment.version, fragment.digest,
          fragment.open.has_value() ? fragment.open->round : 0});
   }
-  outcome.folded_tokens = state.folded_tokens;
-  outcome.settings = run_.settings.in_force();
+  view.folded_tokens = state.folded_tokens;
+  view.settings_revision = run_.settings.in_force()->revision;
+  view.settings = run_.settings.in_force()->run;
   // The core knows of no disk.
   const std::string trouble = write_trouble_();
   if (!trouble.empty()) {
-    absl::StrAppend(&outcome.view.notice,
-                    outcome.view.notice.empty() ? "" : "; ",
+    absl::StrAppend(&view.notice, view.notice.empty() ? "" : "; ",
                     "the coordinator waits for disk space: ", trouble);
   }
-  return outcome;
+  return view;
 }
 
 void Sessions::Beat(const std::string& session, const Fencing& fencing,
-                    WorkerProgress progress, const Done<uint64_t>& done) {
+                    ProgressReport progress, const Done<uint64_t>& done) {
   Serve(session, fencing, done,
         [this, progress = std::move(progress), done](
             const std::string& worker) { TakeBeat(worker, progress, done); });
 }
 
 void Sessions::TakeBeat(const std::string& worker,
-                        const WorkerProgress& progress,
+                        const ProgressReport& progress,
                         const Done<uint64_t>& done) {
   const State& state = sequencer_.state();
   const std::string& refusal = state.workers.at(worker).refusal;
@@ -199,7 +204,7 @@ void Sessions::TakeBeat(const std::string& worker,
     run_.metrics.SetWorker(worker, progress);
   }
   if (progress.probe.has_value() && membership != Membership::kLeft) {
-    return TakeProbe(worker, *progress.probe, done);
+    return TakeProbe(worker, {*progress.probe, worker}, done);
   }
   const LeasedData& data = state.workers.at(worker).data;
   if (membership == Membership::kLost ||
@@ -252,7 +257,6 @@ absl::Status Sessions::CheckHeld(const BeatEvent& beat) {
 
 void Sessions::TakeProbe(const std::string& worker, ProbeEvent probe,
                          const Done<uint64_t>& done) {
-  probe.worker = worker;
   if (!sequencer_.soft().workers[worker].probed) {
     run_.metrics.CountProbe(JudgeProbe(sequencer_.state(), probe).kind);
   }

@@ -26,13 +26,12 @@ class Sessions {
            std::function<std::string()> write_trouble);
 
   void Join(JoinEvent event, Fencing last_seen,
-            std::optional<Digest> settings_digest,
-            const Done<JoinOutcome>& done);
+            std::optional<Digest> settings_digest, const Done<JoinReply>& done);
   void Watch(const std::string& session, const Fencing& fencing,
              uint64_t known_revision, absl::Duration max_wait,
-             const Done<ViewOutcome>& done);
+             const Done<RunView>& done);
   void Beat(const std::string& session, const Fencing& fencing,
-            WorkerProgress progress, const Done<uint64_t>& done);
+            ProgressReport progress, const Done<uint64_t>& done);
   void Resolve(const std::string& session, const Fencing& fencing,
                uint32_t fragment, std::optional<uint64_t> have,
                const Done<ResolveOutcome>& done);
@@ -48,7 +47,7 @@ class Sessions {
   // Only the sequencer's thread may call these.
   void OnDurable(const Fact& fact);
   void AnswerWatchers();
-  const std::map<std::string, WorkerProgress>& progress() const {
+  const std::map<std::string, ProgressReport>& progress() const {
     return progress_;
   }
 
@@ -61,7 +60,7 @@ class Sessions {
     std::string session;
     uint64_t known_revision = 0;
     Instant answer_at;
-    Done<ViewOutcome> done;
+    Done<RunView> done;
   };
 
   // Runs work(worker) on the sequencer's thread. If the caller is refused, it
@@ -73,9 +72,9 @@ class Sessions {
                                      const Fencing& fencing);
   // Caches WorkerOfSession, which searches through all workers.
   absl::StatusOr<std::string> WorkerOf(const std::string& session);
-  void Admit(const JoinEvent& event, const Done<JoinOutcome>& done);
-  ViewOutcome MakeView(const std::string& worker);
-  void TakeBeat(const std::string& worker, const WorkerProgress& progress,
+  void Admit(const JoinEvent& event, const Done<JoinReply>& done);
+  RunView MakeView(const std::string& worker);
+  void TakeBeat(const std::string& worker, const ProgressReport& progress,
                 const Done<uint64_t>& done);
   // Compares the versions that a worker holds with what was published.
   absl::Status CheckHeld(const BeatEvent& beat);
@@ -86,7 +85,7 @@ class Sessions {
   Sequencer& sequencer_;
   Fence& fence_;
   const std::function<std::string()> write_trouble_;
-  std::map<std::string, WorkerProgress> progress_;
+  std::map<std::string, ProgressReport> progress_;
   // This holds the last wrong digest of each worker, so that it is logged only
   // once.
   std::map<std::string, std::string> digest_alarms_;

@@ -95,7 +95,7 @@ StatusReport StatusBoard::MakeStatus() const {
   const State& state = from_.sequencer.state();
   const Soft& soft = from_.sequencer.soft();
   const Instant now = options.clock->Now();
-  const WorkerView view = ViewFor(policy, state, soft, "", now);
+  const RunView view = ViewFor(policy, state, soft, "", now);
   StatusReport report = JournalStatus(options, state, policy.train_tokens);
   report.fencing = from_.fence.fencing();
   report.phase = view.phase;

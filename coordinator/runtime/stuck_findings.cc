@@ -36,7 +36,7 @@ void StuckFindings::Observe(const std::vector<WorkerReport>& workers,
   for (const WorkerReport& worker : workers) {
     if (worker.membership != "active" && worker.membership != "suspect")
       continue;
-    const WorkerProgress& progress = worker.progress;
+    const ProgressReport& progress = worker.progress;
     Mark mark = {now, progress.state, progress.inner_steps, progress.version,
                  progress.bytes_sent + progress.bytes_received};
     const auto old = before.find(worker.name);

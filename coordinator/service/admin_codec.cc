@@ -5,97 +5,61 @@
 #include "common/base/utf8.h"
 #include "common/base/version.h"
 #include "common/rpc/message_codec.h"
+#include "common/wire/control_fields.h"
 #include "coordinator/export/description.h"
 #include "coordinator/service/control_codec.h"
 #include "coordinator/store/fact_codec.h"
 
 namespace diloco {
-namespace {
 
-double Seconds(absl::Duration duration) {
-  return absl::ToDoubleSeconds(duration);
-}
-
-void EncodeWorker(const WorkerReport& worker, uint64_t batch_tokens,
-                  v1::WorkerStatus* out) {
-  out->set_name(worker.name);
-  out->set_membership(worker.membership);
-  out->set_draining(worker.draining);
-  out->set_refusal(worker.refusal);
-  out->set_peer(worker.peer);
-  out->set_seconds_since_heard(Seconds(worker.since_heard));
-  out->set_rounds_folded(worker.rounds_folded);
-  out->set_tokens_folded(worker.tokens_folded);
-  EncodeProgress(worker.progress, out->mutable_progress());
-  out->set_leased(worker.leased);
-  out->set_delivered(worker.delivered);
-  if (worker.progress.step_seconds > 0) {
-    out->set_tokens_per_second(static_cast<double>(batch_tokens) /
-                               worker.progress.step_seconds);
-  }
-}
-
-}  // namespace
+DILOCO_FIELDS(WorkerReport, name, membership, refusal, draining, peer,
+              (since_heard, AS, seconds_since_heard), rounds_folded,
+              tokens_folded, (progress, APART), leased, delivered,
+              (upload_seconds, APART));
+DILOCO_FIELDS(StatusReport::Fragment, (open_round, AS, round), version, digest,
+              (open_for, AS, open_seconds), (deadline, AS, deadline_seconds),
+              leased, delivered, folding, opened_because, late,
+              (awaited, APART), (due_step, APART));
+DILOCO_FIELDS(DataBalance, folded, held, away, returned);
+DILOCO_FIELDS(DataReach, epoch, windows, left, unreachable);
+DILOCO_FIELDS(StatusReport::Data, (balance, FLAT), (reach, FLAT), files,
+              window_tokens);
+DILOCO_FIELDS(StatusReport, fencing, run, phase, phase_reason, folded_tokens,
+              train_tokens, batch_tokens, parameters, (fragments, AS, rounds),
+              (workers, APART), (eval, APART), (bytes_per_token, APART),
+              (bulk_bytes_received, AS, bytes_received),
+              (bulk_bytes_sent, AS, bytes_sent), (uptime, AS, uptime_seconds),
+              last_sequence, (not_ready, AS, not_ready_reason),
+              (reserved_bytes, APART), settings_digest, settings_revision,
+              (health, APART), data);
+DILOCO_FIELDS(SettingsReport, fencing, revision, in_force, accepted);
 
 void EncodeStatus(const StatusReport& report, v1::StatusResponse* out) {
-  EncodeFencing(report.fencing, out->mutable_fencing());
-  out->set_run(report.run);
-  out->set_phase(EncodePhase(report.phase));
-  out->set_phase_reason(report.phase_reason);
-  out->set_folded_tokens(report.folded_tokens);
-  out->set_train_tokens(report.train_tokens);
-  out->set_batch_tokens(report.batch_tokens);
-  out->set_settings_revision(report.settings_revision);
-  if (report.data.has_value()) {
-    v1::DataStatus* data = out->mutable_data();
-    data->set_window_tokens(report.data->window_tokens);
-    data->set_files(report.data->files);
-    data->set_epoch(report.data->reach.epoch);
-    data->set_windows(report.data->reach.windows);
-    data->set_left(report.data->reach.left);
-    data->set_unreachable(report.data->reach.unreachable);
-    data->set_folded(report.data->balance.folded);
-    data->set_held(report.data->balance.held);
-    data->set_away(report.data->balance.away);
-    data->set_returned(report.data->balance.returned);
-  }
-  out->set_parameters(static_cast<uint64_t>(report.parameters));
-  for (size_t i = 0; i < report.fragments.size(); ++i) {
-    const StatusReport::Fragment& fragment = report.fragments[i];
-    v1::RoundStatus* to = out->add_rounds();
-    to->set_fragment(static_cast<uint32_t>(i));
-    to->set_round(fragment.open_round);
-    to->set_version(fragment.version);
-    to->set_digest(fragment.digest.ToBytes());
-    to->set_open_seconds(Seconds(fragment.open_for));
-    to->set_deadline_seconds(Seconds(fragment.deadline));
-    to->set_leased(fragment.leased);
-    to->set_delivered(fragment.delivered);
-    to->set_folding(fragment.folding);
-    to->set_opened_because(fragment.opened_because);
-    for (const std::string& worker : fragment.late) to->add_late(worker);
-  }
+  ToWire(report, out);
+  out->set_build(BuildVersion());
+  out->set_ready(report.not_ready.empty());
+  uint32_t fragment = 0;
+  for (v1::RoundStatus& round : *out->mutable_rounds())
+    round.set_fragment(fragment++);
   for (const WorkerReport& worker : report.workers) {
-    EncodeWorker(worker, report.batch_tokens, out->add_workers());
+    v1::WorkerStatus* to = out->add_workers();
+    ToWire(worker, to);
+    EncodeProgress(worker.progress, to->mutable_progress());
+    if (worker.progress.step_seconds > 0) {
+      to->set_tokens_per_second(static_cast<double>(report.batch_tokens) /
+                                worker.progress.step_seconds);
+    }
   }
   if (report.eval.has_value()) {
     EncodeEval(report.eval->version, report.eval->loss, report.eval->tokens,
                report.bytes_per_token, out->mutable_eval());
   }
-  out->set_bytes_received(report.bulk_bytes_received);
-  out->set_bytes_sent(report.bulk_bytes_sent);
-  out->set_uptime_seconds(Seconds(report.uptime));
-  out->set_build(BuildVersion());
-  out->set_last_sequence(report.last_sequence);
   for (const HealthFinding& finding : report.health) {
     v1::StatusResponse::HealthFinding* to = out->add_health();
     to->set_kind(HealthFinding::kNames[finding.kind]);
     to->set_worker(finding.worker);
     to->set_text(Printable(finding.text));
   }
-  out->set_ready(report.not_ready.empty());
-  out->set_not_ready_reason(report.not_ready);
-  out->set_settings_digest(report.settings_digest.ToBytes());
 }
 
 void EncodeEvents(const EventsOutcome& outcome, size_t max_bytes,
@@ -159,18 +123,7 @@ std::string SettingsMessage(const SettingsChanged& changed) {
 }
 
 void EncodeSettings(const SettingsReport& report, v1::SettingsResponse* out) {
-  EncodeFencing(report.fencing, out->mutable_fencing());
-  out->set_revision(report.revision);
-  for (const auto& [key, value] : report.in_force) {
-    v1::SettingValue* to = out->add_in_force();
-    to->set_key(key);
-    to->set_value(value);
-  }
-  for (const auto& [key, value] : report.accepted) {
-    v1::SettingValue* to = out->add_accepted();
-    to->set_key(key);
-    to->set_value(value);
-  }
+  ToWire(report, out);
 }
 
 }  // namespace diloco

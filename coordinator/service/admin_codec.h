@@ -1,4 +1,4 @@
-// The coordinator's reports to the operator's messages.
+// Converts the coordinator's reports to the messages that operators receive.
 #ifndef COORDINATOR_SERVICE_ADMIN_CODEC_H_
 #define COORDINATOR_SERVICE_ADMIN_CODEC_H_
 

@@ -5,8 +5,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
-#include "common/rpc/message_codec.h"
-#include "common/tensor/codec.h"
+#include "common/wire/value_fields.h"
 
 namespace diloco {
 namespace {
@@ -37,28 +36,17 @@ v1::Verdict EncodeVerdict(UploadVerdict::Kind kind) {
 
 absl::StatusOr<UpdateValue> DecodeUpdateValue(const v1::UpdateValue& in) {
   UpdateValue value;
-  value.base_version = in.base_version();
-  ASSIGN_OR_RETURN(value.base_digest,
-                   DecodeDigest("base digest of the update", in.base_digest()));
-  value.bytes = in.bytes();
-  ASSIGN_OR_RETURN(value.digest,
-                   DecodeDigest("digest of the update", in.digest()));
-  ASSIGN_OR_RETURN(value.codec, ParseCodec(in.codec()));
-  value.tokens = in.tokens();
-  value.steps = in.steps();
-  value.loss = in.loss();
+  RETURN_IF_ERROR(FromWire(in, &value));
   if (!std::isfinite(value.loss)) {
     return absl::InvalidArgumentError(
         absl::StrCat("loss of the update must be finite, got ", value.loss));
   }
-  value.lr_sum = in.lr_sum();
   if (!std::isfinite(value.lr_sum) || value.lr_sum < 0) {
     return absl::InvalidArgumentError(absl::StrCat(
         "the summed learning rate of the update must be finite and not "
         "negative, got ",
         value.lr_sum));
   }
-  value.data_end = in.data_end();
   if (value.data_end != 0 && value.data_end < value.tokens) {
     return absl::InvalidArgumentError(
         absl::StrCat("the update has ", value.tokens,
@@ -69,10 +57,6 @@ absl::StatusOr<UpdateValue> DecodeUpdateValue(const v1::UpdateValue& in) {
     return absl::InvalidArgumentError(
         absl::StrCat("the update has ", in.stretches_size(),
                      " stretches, at most ", kMaxStretches, " are allowed"));
-  }
-  for (const v1::Stretch& stretch : in.stretches()) {
-    value.stretches.push_back(
-        {stretch.begin(), stretch.version(), stretch.round()});
   }
   return value;
 }

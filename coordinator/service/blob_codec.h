@@ -1,4 +1,5 @@
-// Bulk-plane messages to and from the coordinator's own types.
+// Converts the messages of an upload for the coordinator. The decoder returns
+// INVALID_ARGUMENT for an update's value that no worker would send.
 #ifndef COORDINATOR_SERVICE_BLOB_CODEC_H_
 #define COORDINATOR_SERVICE_BLOB_CODEC_H_
 

@@ -4,12 +4,12 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_replace.h"
 #include "common/base/ids.h"
-#include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
-#include "common/rpc/heartbeat_codec.h"
+#include "common/base/version.h"
 #include "common/rpc/message_codec.h"
 #include "common/rpc/settings_codec.h"
+#include "common/wire/control_fields.h"
 
 namespace diloco {
 namespace {
@@ -27,35 +27,9 @@ std::string ShortText(const std::string& text) {
   return text.substr(0, end);
 }
 
-uint64_t Milliseconds(absl::Duration duration) {
-  return duration <= absl::ZeroDuration()
-             ? 0
-             : static_cast<uint64_t>(absl::ToInt64Milliseconds(duration));
-}
-
-void EncodeEval(const EvalView& eval, const FileRef& shard, v1::EvalView* to) {
-  to->set_version(eval.version);
-  to->set_slice(eval.slice);
-  to->set_shard_digest(shard.digest.ToBytes());
-  to->set_shard_bytes(shard.bytes);
-  to->set_first_window(eval.first_window);
-  to->set_windows(eval.windows);
-  to->mutable_versions()->Add(eval.versions.begin(), eval.versions.end());
-}
-
-void EncodeData(const DataView& data, v1::DataView* out) {
-  out->set_revoked(data.revoked);
-  for (const DataGrant& grant : data.grants) {
-    v1::DataGrant* to = out->add_grants();
-    to->set_first(grant.first);
-    for (const DataRange& range : grant.ranges) {
-      v1::DataRange* part = to->add_ranges();
-      part->set_file(range.file);
-      part->set_epoch(range.epoch);
-      part->set_first(range.first);
-      part->set_count(range.count);
-    }
-  }
+void NameShard(const FileRef& shard, v1::EvalView* eval) {
+  eval->set_shard_digest(shard.digest.ToBytes());
+  eval->set_shard_bytes(shard.bytes);
 }
 
 }  // namespace
@@ -68,6 +42,9 @@ std::string PeerAddress(absl::string_view peer) {
   return absl::StrReplaceAll(peer, {{"%5B", "["}, {"%5D", "]"}, {"%25", "%"}});
 }
 
+DILOCO_FIELDS(JoinEvent, worker, attempt, previous_session,
+              (new_session, APART), fresh, take_over, (peer, APART),
+              (files, APART));
 absl::StatusOr<JoinEvent> DecodeJoin(const v1::JoinRequest& request,
                                      const std::string& peer) {
   RETURN_IF_ERROR(ValidateName("worker name", request.worker()));
@@ -83,16 +60,10 @@ absl::StatusOr<JoinEvent> DecodeJoin(const v1::JoinRequest& request,
                      " bytes, got ", request.previous_session().size()));
   }
   JoinEvent event;
-  event.worker = request.worker();
-  event.attempt = request.attempt();
-  event.previous_session = request.previous_session();
-  event.fresh = request.fresh();
-  event.take_over = request.take_over();
+  RETURN_IF_ERROR(FromWire(request, &event));
   event.peer = PeerAddress(peer);
-  for (const std::string& file : request.data_files()) {
-    ASSIGN_OR_RETURN(Digest digest, DecodeDigest("digest of a file", file));
-    event.files.push_back(digest);
-  }
+  RETURN_IF_ERROR(WithContext(FromWire(request.data_files(), &event.files),
+                              "digest of a file"));
   return event;
 }
 
@@ -102,134 +73,54 @@ ProtocolRange DecodeProtocol(const v1::ProtocolRange& range) {
           .features = {range.features().begin(), range.features().end()}};
 }
 
-void EncodeProtocol(const ProtocolRange& range, v1::ProtocolRange* out) {
-  out->set_min(range.min);
-  out->set_max(range.max);
-  for (const std::string& feature : range.features) out->add_features(feature);
+void EncodeJoined(const JoinReply& reply, v1::JoinResponse* out) {
+  ToWire(reply, out);
+  ToWire(OurProtocol(), out->mutable_protocol());
+  out->set_build(BuildVersion());
 }
 
-v1::Phase EncodePhase(RunPhase phase) {
-  switch (phase) {
-    case RunPhase::kWaiting:
-      return v1::PHASE_WAITING;
-    case RunPhase::kRunning:
-      return v1::PHASE_RUNNING;
-    case RunPhase::kPaused:
-      return v1::PHASE_PAUSED;
-    case RunPhase::kFinished:
-      return v1::PHASE_FINISHED;
-  }
-  DILOCO_CHECK(false) << "phase " << static_cast<int>(phase);
-  return v1::PHASE_UNSPECIFIED;
-}
-
-void EncodeView(const ViewOutcome& view,
-                const std::optional<FileRef>& eval_shard, v1::RunView* out) {
-  EncodeFencing(view.fencing, out->mutable_fencing());
-  out->set_revision(view.revision);
-  out->set_phase(EncodePhase(view.view.phase));
-  for (const FragmentView& fragment : view.fragments) {
-    v1::FragmentView* to = out->add_fragments();
-    to->set_fragment(fragment.fragment);
-    to->set_version(fragment.version);
-    to->set_digest(fragment.digest.ToBytes());
-    to->set_open_round(fragment.open_round);
-  }
-  for (const LeaseView& lease : view.view.leases) {
-    v1::LeaseView* to = out->add_leases();
-    to->set_fragment(lease.fragment);
-    to->set_round(lease.round);
-    to->set_base_version(lease.base_version);
-    to->set_base_digest(lease.base_digest.ToBytes());
-    to->set_steps(lease.steps);
-    to->set_progress(lease.progress);
-    to->set_progress_step(lease.progress_step);
-    to->set_deadline_ms(Milliseconds(lease.deadline_left));
-    to->set_delivered(lease.delivered);
-    to->set_window_steps(lease.window_steps);
-    to->set_last(lease.last);
-    to->set_due_step(lease.due_step);
-    to->set_round_steps(lease.round_steps);
-  }
+void EncodeView(const RunView& view, const std::optional<FileRef>& eval_shard,
+                v1::RunView* out) {
+  ToWire(view, out);
   // Without a shard there is nothing to evaluate on.
-  if (eval_shard.has_value()) {
-    for (const EvalView& eval : view.view.evals) {
-      EncodeEval(eval, *eval_shard, out->add_evals());
-    }
+  if (!eval_shard.has_value()) {
+    out->clear_evals();
+    out->clear_probe();
   }
-  if (eval_shard.has_value() && view.view.probe.has_value()) {
-    EncodeEval(*view.view.probe, *eval_shard, out->mutable_probe());
-  }
-  EncodeData(view.view.data, out->mutable_data());
-  out->set_drain(view.view.drain);
-  out->set_notice(view.view.notice);
-  out->set_folded_tokens(view.folded_tokens);
-  out->set_settings_revision(view.settings->revision);
-  EncodeRunSettings(view.settings->run, out->mutable_settings());
+  for (v1::EvalView& eval : *out->mutable_evals())
+    NameShard(*eval_shard, &eval);
+  if (out->has_probe()) NameShard(*eval_shard, out->mutable_probe());
 }
 
-absl::StatusOr<WorkerProgress> DecodeProgress(
+absl::StatusOr<ProgressReport> DecodeProgress(
     const v1::ProgressReport& report) {
-  WorkerProgress progress;
-  RETURN_IF_ERROR(DecodeWorkerStatus(report, &progress));
-  progress.bytes_sent = report.bytes_sent();
-  progress.bytes_received = report.bytes_received();
-  progress.store_bytes_received = report.store_bytes_received();
-  progress.store_errors = report.store_errors();
-  progress.store_trouble = Printable(report.store_trouble().substr(0, 1 << 10));
-  progress.state = ShortText(report.state());
-  for (const v1::FragmentProgress& other : report.others()) {
-    WindowReport& window = progress.others.emplace_back();
-    window.fragment = other.fragment();
-    window.round = other.round();
-    window.leased_steps = other.window_step();
-    window.steps = other.unsent_steps();
-    window.tokens = other.unsent_tokens();
-    window.version = other.version();
-    ASSIGN_OR_RETURN(window.digest, DecodeOptionalDigest("digest of a fragment",
-                                                         other.digest()));
-  }
-  if (report.has_probe()) {
-    const v1::ProbeReport& in = report.probe();
-    if (in.tokens() > kMaxEvalTokens) {
-      return absl::InvalidArgumentError(
-          absl::StrCat("probe of version ", in.version(), ": expected at most ",
-                       kMaxEvalTokens, " tokens, got ", in.tokens()));
-    }
-    ProbeEvent& probe = progress.probe.emplace();
-    probe.version = in.version();
-    probe.first_window = in.first_window();
-    probe.windows = in.windows();
-    probe.loss_sum = in.loss_sum();
-    probe.tokens = in.tokens();
+  ProgressReport progress;
+  RETURN_IF_ERROR(FromWire(report, &progress));
+  progress.state = ShortText(progress.state);
+  progress.store_trouble = Printable(progress.store_trouble.substr(0, 1 << 10));
+  if (report.probe().tokens() > kMaxEvalTokens) {
+    return absl::InvalidArgumentError(absl::StrCat(
+        "probe of version ", report.probe().version(), ": expected at most ",
+        kMaxEvalTokens, " tokens, got ", report.probe().tokens()));
   }
   return progress;
 }
 
-void EncodeProgress(const WorkerProgress& progress, v1::ProgressReport* out) {
-  EncodeWorkerStatus(progress, out);
-  out->set_bytes_sent(progress.bytes_sent);
-  out->set_bytes_received(progress.bytes_received);
-  for (const WindowReport& window : progress.others) {
-    v1::FragmentProgress* to = out->add_others();
-    to->set_fragment(window.fragment);
-    to->set_round(window.round);
-    to->set_window_step(window.leased_steps);
-    to->set_unsent_steps(window.steps);
-    to->set_unsent_tokens(window.tokens);
-    to->set_version(window.version);
-    if (window.digest.has_value()) to->set_digest(window.digest->ToBytes());
-  }
+void EncodeProgress(const ProgressReport& progress, v1::ProgressReport* out) {
+  ToWire(progress, out);
+  out->clear_probe();
+  out->clear_store_bytes_received();
+  out->clear_store_errors();
+  out->clear_store_trouble();
 }
 
+DILOCO_FIELDS(ResolveOutcome, fencing, version, (steps, AS, files));
 void EncodeResolve(const ResolveOutcome& outcome, v1::ResolveResponse* out) {
-  EncodeFencing(outcome.fencing, out->mutable_fencing());
-  out->set_version(outcome.version);
-  for (const VersionStore::Step& step : outcome.steps) {
-    EncodeStep(step, out->add_files());
-  }
+  ToWire(outcome, out);
 }
 
+DILOCO_FIELDS(EvalReportEvent, (worker, APART), version, slice, loss_sum,
+              tokens);
 absl::StatusOr<EvalReportEvent> DecodeEvalReport(const v1::EvalReport& report) {
   // The sum may be no number: that a model has diverged is worth reporting.
   if (report.tokens() == 0 || report.tokens() > kMaxEvalTokens) {
@@ -238,10 +129,7 @@ absl::StatusOr<EvalReportEvent> DecodeEvalReport(const v1::EvalReport& report) {
         ": expected 1 to ", kMaxEvalTokens, " tokens, got ", report.tokens()));
   }
   EvalReportEvent event;
-  event.version = report.version();
-  event.slice = report.slice();
-  event.loss_sum = report.loss_sum();
-  event.tokens = report.tokens();
+  RETURN_IF_ERROR(FromWire(report, &event));
   return event;
 }
 

@@ -1,5 +1,5 @@
-// Control-plane messages to and from the coordinator's own types. Everything
-// that came over the wire is checked here.
+// Converts the control plane's messages for the coordinator. The decoders check
+// everything that a worker sent, and return INVALID_ARGUMENT if it is wrong.
 #ifndef COORDINATOR_SERVICE_CONTROL_CODEC_H_
 #define COORDINATOR_SERVICE_CONTROL_CODEC_H_
 
@@ -16,23 +16,24 @@ namespace diloco {
 absl::StatusOr<JoinEvent> DecodeJoin(const v1::JoinRequest& request,
                                      const std::string& peer);
 ProtocolRange DecodeProtocol(const v1::ProtocolRange& range);
-void EncodeProtocol(const ProtocolRange& range, v1::ProtocolRange* out);
+// The caller says whether the run has a store, and adds its named tensors.
+void EncodeJoined(const JoinReply& reply, v1::JoinResponse* out);
 
-void EncodeView(const ViewOutcome& view,
-                const std::optional<FileRef>& eval_shard, v1::RunView* out);
+// A view has evaluations and a probe only if the run has an `eval_shard`.
+void EncodeView(const RunView& view, const std::optional<FileRef>& eval_shard,
+                v1::RunView* out);
 
-// IP:PORT of a call's peer, which gRPC gives as a URI.
+// Returns IP:PORT of a call's peer, which gRPC gives as a URI.
 std::string PeerAddress(absl::string_view peer);
 
-absl::StatusOr<WorkerProgress> DecodeProgress(const v1::ProgressReport& report);
-// Session and fencing stay unset.
-void EncodeProgress(const WorkerProgress& progress, v1::ProgressReport* out);
+absl::StatusOr<ProgressReport> DecodeProgress(const v1::ProgressReport& report);
+// Encodes a heartbeat for operators, without its session, fencing, probe and
+// news of the store.
+void EncodeProgress(const ProgressReport& progress, v1::ProgressReport* out);
 
 void EncodeResolve(const ResolveOutcome& outcome, v1::ResolveResponse* out);
 
 absl::StatusOr<EvalReportEvent> DecodeEvalReport(const v1::EvalReport& report);
-
-v1::Phase EncodePhase(RunPhase phase);
 
 }  // namespace diloco
 

@@ -5,21 +5,15 @@
 #include <utility>
 
 #include "absl/strings/escaping.h"
-#include "common/base/version.h"
 #include "common/model/named_tensors.h"
 #include "common/rpc/channel.h"
 #include "common/rpc/message_codec.h"
 #include "common/rpc/protocol.h"
-#include "common/rpc/settings_codec.h"
 #include "coordinator/service/control_codec.h"
 #include "coordinator/service/worker_features.h"
 
 namespace diloco {
 namespace {
-
-// Beats per interval after which silence makes a worker suspect: one may get
-// lost.
-constexpr double kBeatsBeforeSuspect = 2.5;
 
 // What Join compares before the state machine sees the request. The text names
 // both sides of a difference.
@@ -54,24 +48,6 @@ absl::Status CheckJoin(const v1::JoinRequest& request,
   return absl::OkStatus();
 }
 
-void EncodeJoined(const JoinOutcome& outcome, v1::JoinResponse* out) {
-  const Policy& policy = outcome.settings->policy;
-  EncodeFencing(outcome.fencing, out->mutable_fencing());
-  out->set_session(outcome.session);
-  EncodeRunSettings(outcome.settings->run, out->mutable_settings());
-  out->set_settings_revision(outcome.settings->revision);
-  out->set_settings_digest(outcome.settings_digest.ToBytes());
-  out->set_lease_ms(
-      static_cast<uint64_t>(absl::ToInt64Milliseconds(policy.lease)));
-  out->set_beat_ms(static_cast<uint64_t>(
-      absl::ToInt64Milliseconds(policy.suspect_after / kBeatsBeforeSuspect)));
-  out->set_data_end(outcome.data_end);
-  out->mutable_data_numbers()->Add(outcome.data_numbers.begin(),
-                                   outcome.data_numbers.end());
-  EncodeProtocol(OurProtocol(), out->mutable_protocol());
-  out->set_build(BuildVersion());
-}
-
 // For calls that are answered with a status and our fencing.
 template <typename Response>
 std::function<void(absl::Status)> AnswerStatus(std::shared_ptr<UnaryCall> call,
@@ -104,8 +80,8 @@ grpc::ServerUnaryReactor* ControlService::Join(
                                               request->settings_digest()));
         coordinator->Join(
             std::move(event), std::move(last_seen), settings_digest,
-            Answer<JoinOutcome>(
-                call, [coordinator, response](const JoinOutcome& outcome) {
+            Answer<JoinReply>(
+                call, [coordinator, response](const JoinReply& outcome) {
                   EncodeJoined(outcome, response);
                   response->set_store(coordinator->options().store != nullptr);
                   if (response->settings().named_tensors()) {
@@ -126,12 +102,12 @@ grpc::ServerUnaryReactor* ControlService::Watch(
         ASSIGN_OR_RETURN(Fencing fencing, DecodeFencing(request->fencing()));
         const absl::Duration max_wait =
             std::min(absl::Milliseconds(request->max_wait_ms()), kMaxLongPoll);
-        coordinator->Watch(request->session(), std::move(fencing),
-                           request->known_revision(), max_wait,
-                           Answer<ViewOutcome>(call, [coordinator, response](
-                                                         const ViewOutcome& v) {
-                             EncodeView(v, coordinator->eval_shard(), response);
-                           }));
+        coordinator->Watch(
+            request->session(), std::move(fencing), request->known_revision(),
+            max_wait,
+            Answer<RunView>(call, [coordinator, response](const RunView& v) {
+              EncodeView(v, coordinator->eval_shard(), response);
+            }));
         return absl::OkStatus();
       });
 }
@@ -144,7 +120,7 @@ grpc::ServerUnaryReactor* ControlService::ReportProgress(
       [&](const std::shared_ptr<UnaryCall>& call) -> absl::Status {
         Coordinator* const coordinator = context_.coordinator;
         ASSIGN_OR_RETURN(Fencing fencing, DecodeFencing(request->fencing()));
-        ASSIGN_OR_RETURN(WorkerProgress progress, DecodeProgress(*request));
+        ASSIGN_OR_RETURN(ProgressReport progress, DecodeProgress(*request));
         progress.peer = PeerAddress(context->peer());
         RETURN_IF_ERROR(
             CheckWorkerFeatures(coordinator->options().settings, *request));

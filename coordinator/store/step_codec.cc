@@ -48,11 +48,7 @@ void ToWire(const StepSpec& step, v1::RoundClosedFact* out) {
   if (!out->nesterov() && step.optimizer != "heavy_ball") {
     out->set_optimizer(step.optimizer);
   }
-  for (const auto& [key, value] : step.params) {
-    v1::RoundClosedFact::Parameter* const added = out->add_parameters();
-    added->set_key(key);
-    added->set_value(value);
-  }
+  ToWire(step.params, out->mutable_parameters());
 }
 
 absl::Status FromWire(const v1::RoundClosedFact& in, StepSpec* step) {

@@ -61,7 +61,7 @@ absl::Status LoadValues(FileSystem* fs, const std::string& path,
 
 uint64_t BytesOf(const std::vector<VersionStore::Step>& steps) {
   uint64_t bytes = 0;
-  for (const VersionStore::Step& step : steps) bytes += step.file.bytes;
+  for (const VersionStore::Step& step : steps) bytes += step.bytes;
   return bytes;
 }
 
@@ -269,8 +269,8 @@ std::optional<std::vector<VersionStore::Step>> VersionStore::BlobChain(
         !Exists(entry->first, kBlobSuffix)) {
       return std::nullopt;
     }
-    steps.push_back(
-        {/*image=*/false, version, entry->second.blob, entry->second.digest});
+    steps.push_back({/*image=*/false, version, entry->second.blob.bytes,
+                     entry->second.blob.digest, entry->second.digest});
   }
   return steps;
 }
@@ -293,8 +293,8 @@ absl::StatusOr<std::vector<VersionStore::Step>> VersionStore::Resolve(
     std::optional<std::vector<Step>> chain = BlobChain(fragment, version, to);
     if (!chain.has_value()) break;
     chain->insert(chain->begin(),
-                  {/*image=*/true, version, entry->second.theta_image,
-                   entry->second.digest});
+                  {/*image=*/true, version, entry->second.theta_image.bytes,
+                   entry->second.theta_image.digest, entry->second.digest});
     if (!best.has_value() || BytesOf(*chain) < BytesOf(*best)) {
       best = std::move(chain);
     }
@@ -303,7 +303,7 @@ absl::StatusOr<std::vector<VersionStore::Step>> VersionStore::Resolve(
   if (best.has_value()) {
     // The readers of a store run are known to its DownloadHolds instead.
     if (in_store()) return *std::move(best);
-    for (const Step& step : *best) Pin(pins_, step.file.digest, pinned_until);
+    for (const Step& step : *best) Pin(pins_, step.digest, pinned_until);
     return *std::move(best);
   }
   return absl::NotFoundError(

@@ -23,6 +23,7 @@
 #include "common/base/clock.h"
 #include "common/base/mutex.h"
 #include "common/io/file_system.h"
+#include "common/protocol/remote_file.h"
 #include "common/tensor/part_file.h"
 #include "coordinator/store/version_index.h"
 
@@ -103,12 +104,7 @@ class VersionStore {
   // The same for a reader: retention leaves the file alone until then.
   std::optional<Found> FindAndPin(const Digest& digest, Instant until);
 
-  struct Step {
-    bool image = false;
-    uint64_t version = 0;
-    FileRef file;
-    Digest result_digest;
-  };
+  using Step = RemoteFile;
   // The cheaper chain from `have` (absent: nothing) to `to`, pinned until then;
   // NOT_FOUND when retention removed what it needs.
   absl::StatusOr<std::vector<Step>> Resolve(uint32_t fragment,

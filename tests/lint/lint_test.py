@@ -93,6 +93,13 @@ class LintTest(unittest.TestCase):
         self.expect("worker/runtime/a.cc", "#include <grpcpp/grpcpp.h>\n",
                     "gRPC only in")
 
+    def test_wire_has_protobuf_but_no_grpc(self):
+        self.expect("common/wire/a.cc",
+                    '#include "diloco/v1/control.pb.h"\n'
+                    '#include "diloco/v1/control.grpc.pb.h"\n', "gRPC only in")
+        self.expect("worker/core/a.cc", '#include "common/wire/fields.h"\n',
+                    "may not include")
+
     def test_core_is_pure(self):
         self.expect("worker/core/a.cc", "#include <thread>\n", "is pure")
         self.expect("coordinator/core/a.cc",

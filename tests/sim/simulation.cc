@@ -484,7 +484,7 @@ void Simulation::RunAgent(int worker) {
     if (report.digest.has_value()) {
       oracle_->Holds(worker, 0, report.version, *report.digest);
     }
-    for (const ProgressReport::FragmentProgress& other : report.others) {
+    for (const WindowReport& other : report.others) {
       if (!other.digest.has_value()) continue;
       oracle_->Holds(worker, other.fragment, other.version, *other.digest);
     }

@@ -23,7 +23,7 @@
 #include "absl/types/span.h"
 #include "common/config/run_settings.h"
 #include "common/data/stretch.h"
-#include "common/protocol/worker_view.h"
+#include "common/protocol/run_view.h"
 
 namespace diloco {
 

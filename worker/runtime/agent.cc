@@ -491,8 +491,9 @@ void Agent::TellWhatIsKept() {
       absl::StrAppend(&kept, "fragment ", i, ": ");
     const std::optional<SpooledUpdate>& spooled = outbox_.spooled(i);
     if (spooled.has_value() && spooled->round == window.round) {
-      absl::StrAppend(&kept, "the update of ", spooled->steps,
-                      " steps of round ", spooled->round, " (", spooled->bytes,
+      absl::StrAppend(&kept, "the update of ", spooled->value.steps,
+                      " steps of round ", spooled->round, " (",
+                      spooled->value.bytes,
                       " bytes) and a checkpoint are kept: the next start "
                       "submits it, or continues its steps");
     } else if (checkpoints_.IsSaved()) {

@@ -41,8 +41,8 @@ absl::Status Checkpointer::Open(const std::string& lineage) {
   progress.train_seconds = newest.totals.train_seconds;
   progress.transfer_seconds = newest.totals.transfer_seconds;
   progress.wait_seconds = newest.totals.wait_seconds;
-  progress.earlier_bytes_sent = newest.totals.bytes_sent;
-  progress.earlier_bytes_received = newest.totals.bytes_received;
+  progress.bytes_sent = newest.totals.bytes_sent;
+  progress.bytes_received = newest.totals.bytes_received;
   progress.inner_steps = newest.inner_steps;
   // Until steps are timed again: with it an open round has a place for this
   // worker.
@@ -164,8 +164,8 @@ CheckpointHeader Checkpointer::MakeHeader() const {
       .train_seconds = progress.train_seconds,
       .transfer_seconds = progress.transfer_seconds,
       .wait_seconds = progress.wait_seconds,
-      .bytes_sent = progress.earlier_bytes_sent + traffic.sent,
-      .bytes_received = progress.earlier_bytes_received + traffic.received};
+      .bytes_sent = progress.bytes_sent + traffic.sent,
+      .bytes_received = progress.bytes_received + traffic.received};
   return header;
 }
 

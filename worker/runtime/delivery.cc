@@ -98,17 +98,17 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
   SpooledUpdate spooled;
   spooled.file = UpdateFile(lease.fragment);
   spooled.round = lease.round;
-  spooled.base_version = *s_.local.fragments[lease.fragment].version;
-  spooled.base_digest = *s_.digests[lease.fragment];
-  spooled.codec = s_.joined.settings.codec_up;
-  spooled.tokens = window.tokens;
-  spooled.steps = window.steps;
-  spooled.loss = window.losses == 0
-                     ? 0
-                     : window.loss_sum / static_cast<double>(window.losses);
-  spooled.lr_sum = window.lr_sum;
-  spooled.data_end = data_end;
-  spooled.stretches = s_.local.fragments[lease.fragment].stretches;
+  spooled.value.base_version = *s_.local.fragments[lease.fragment].version;
+  spooled.value.base_digest = *s_.digests[lease.fragment];
+  spooled.value.codec = s_.joined.settings.codec_up;
+  spooled.value.tokens = window.tokens;
+  spooled.value.steps = window.steps;
+  spooled.value.loss =
+      window.losses == 0 ? 0
+                         : window.loss_sum / static_cast<double>(window.losses);
+  spooled.value.lr_sum = window.lr_sum;
+  spooled.value.data_end = data_end;
+  spooled.value.stretches = s_.local.fragments[lease.fragment].stretches;
   // Without overlap no step is trained meanwhile, so a copy would gain nothing.
   const RunSettings& settings = s_.joined.settings;
   const Trainer::TakeOptions take = {
@@ -124,7 +124,7 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
   if (take.keep) {
     overwritable = lease.steps < lease.round_steps ? 0 : settings.overlap;
   }
-  const PartHeader header{spooled.codec, lease.fragment, 0,
+  const PartHeader header{spooled.value.codec, lease.fragment, 0,
                           s_.layout.fragments[lease.fragment].elements};
   PartEncoding encoding = MakeEncoding(lease.fragment, lease.round);
   const std::string path = JoinPath(s_.options.scratch, spooled.file);
@@ -140,9 +140,9 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
                      s_.options.fs->OpenForWrite(path));
     PartWriter writer(file.get(), header, encoding);
     RETURN_IF_ERROR(s_.trainer->Encode(ticket, writer));
-    ASSIGN_OR_RETURN(spooled.digest, writer.Finish());
-    spooled.bytes = writer.file_bytes();
-    RETURN_IF_ERROR(file->Truncate(spooled.bytes));
+    ASSIGN_OR_RETURN(spooled.value.digest, writer.Finish());
+    spooled.value.bytes = writer.file_bytes();
+    RETURN_IF_ERROR(file->Truncate(spooled.value.bytes));
     RETURN_IF_ERROR(durable ? file->Sync() : record());
     return spooled;
   };
@@ -159,13 +159,14 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
 bool Outbox::MaySendAgain(const LeaseView& lease) {
   const std::optional<SpooledUpdate>& spooled = copies_[lease.fragment].spooled;
   if (!spooled.has_value() || spooled->round != lease.round ||
-      spooled->base_version != *s_.local.fragments[lease.fragment].version) {
+      spooled->value.base_version !=
+          *s_.local.fragments[lease.fragment].version) {
     return false;
   }
   // The file lay on the disk meanwhile; the checkpoint beside it has what it
   // was made from.
   const std::string path = JoinPath(s_.options.scratch, spooled->file);
-  if (HasDigest(s_.options.fs, path, spooled->digest)) return true;
+  if (HasDigest(s_.options.fs, path, spooled->value.digest)) return true;
   DILOCO_LOG(WARNING) << "the update on disk is damaged and is encoded again"
                       << " round=" << lease.round
                       << " worker=" << s_.options.worker << " file=" << path;
@@ -239,7 +240,7 @@ absl::Status Outbox::CollectHandIn(uint32_t fragment) {
     s_.progress.encode_seconds =
         absl::ToDoubleSeconds(s_.options.clock->Now() - copy.hand_in_begin);
     if (s_.options.checkpoint_with_update) {
-      RETURN_IF_ERROR(durability_.checkpoint(copy.spooled->bytes));
+      RETURN_IF_ERROR(durability_.checkpoint(copy.spooled->value.bytes));
     }
     if (copy.sending == nullptr) StartSending(fragment);
   }
@@ -281,21 +282,8 @@ Outbox::Sent Outbox::Upload(uint32_t fragment, const SpooledUpdate& spooled,
                             std::function<void()> on_sent) const {
   const std::unique_ptr<ReadableFile> file = OpenUpdate(
       s_.options.fs, JoinPath(s_.options.scratch, spooled.file), spooled.round);
-  UpdateOffer offer;
-  offer.fragment = fragment;
-  offer.round = spooled.round;
-  offer.base_version = spooled.base_version;
-  offer.base_digest = spooled.base_digest;
-  offer.bytes = spooled.bytes;
-  offer.digest = spooled.digest;
-  offer.codec = spooled.codec;
-  offer.tokens = spooled.tokens;
-  offer.steps = spooled.steps;
-  offer.loss = spooled.loss;
-  offer.lr_sum = spooled.lr_sum;
-  offer.data_end = spooled.data_end;
-  offer.stretches = spooled.stretches;
-  offer.on_sent = std::move(on_sent);
+  const UpdateOffer offer = {spooled.value, fragment, spooled.round,
+                             std::move(on_sent)};
   const Link::Transfer transfer(s_.link.get(), Link::Transfer::Kind::kUpload,
                                 fragment, guard_version);
   const Instant begin = s_.options.clock->Now();
@@ -317,7 +305,7 @@ absl::Status Outbox::TakeOverOutcome(uint32_t fragment, const Sent& sent) {
   switch (outcome.kind) {
     case UploadOutcome::Kind::kAccepted:
       window.delivered = true;
-      ForgetStretches(s_.local.fragments[fragment], spooled.stretches);
+      ForgetStretches(s_.local.fragments[fragment], spooled.value.stretches);
       copy.residual.Accepted();
       s_.metrics.rounds->Increment();
       break;

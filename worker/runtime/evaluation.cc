@@ -83,7 +83,7 @@ absl::Status SliceEvaluator::EvaluateSlice(const RunView& view,
 absl::Status SliceEvaluator::Probe(const RunView& view) {
   if (!s_.progress.probe.has_value() ||
       s_.progress.probe->version != ThetaVersion(s_.local)) {
-    ProgressReport::Probe probe;
+    ProbeReport probe;
     probe.version = ThetaVersion(s_.local);
     if (view.probe.has_value() &&
         view.probe->version == ThetaVersion(s_.local)) {
@@ -95,7 +95,7 @@ absl::Status SliceEvaluator::Probe(const RunView& view) {
     }
     s_.progress.probe = probe;
   }
-  ProgressReport::Probe probe = *s_.progress.probe;
+  ProbeReport probe = *s_.progress.probe;
   RETURN_IF_ERROR(s_.options.port->Report(s_.progress).status());
   s_.local.probe_due = false;
   s_.progress.probe.reset();

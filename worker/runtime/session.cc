@@ -33,12 +33,12 @@ void AgentSession::Report(const std::string& state) {
   for (uint32_t i = 0; i < local.fragments.size(); ++i) {
     const HeldFragment& held = local.fragments[i];
     const Window& window = held.window;
-    ProgressReport::FragmentProgress own;
+    WindowReport own;
     own.fragment = i;
     own.round = window.round;
-    own.window_step = window.steps_done;
-    own.unsent_steps = window.delivered ? 0 : window.steps;
-    own.unsent_tokens = window.delivered ? 0 : window.tokens;
+    own.leased_steps = window.steps_done;
+    own.steps = window.delivered ? 0 : window.steps;
+    own.tokens = window.delivered ? 0 : window.tokens;
     own.version = held.version.value_or(0);
     if (held.version.has_value()) own.digest = digests[i];
     if (i > 0) {
@@ -46,9 +46,9 @@ void AgentSession::Report(const std::string& state) {
       continue;
     }
     progress.round = own.round;
-    progress.window_step = own.window_step;
-    progress.unsent_steps = own.unsent_steps;
-    progress.unsent_tokens = own.unsent_tokens;
+    progress.window_step = own.leased_steps;
+    progress.unsent_steps = own.steps;
+    progress.unsent_tokens = own.tokens;
     if (!held.version.has_value()) continue;
     progress.version = own.version;
     progress.digest = own.digest;

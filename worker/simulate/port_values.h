@@ -12,13 +12,13 @@
 
 namespace diloco {
 
-WorkerProgress ProgressOf(const ProgressReport& report,
+ProgressReport ProgressOf(const ProgressReport& report,
                           const CoordinatorPort::Traffic& traffic);
 // Of a verdict that is not kSend.
 UploadOutcome OutcomeOf(UploadVerdict::Kind kind, const std::string& reason);
 std::vector<RemoteFile> FilesOf(const ResolveOutcome& outcome);
 // `shard` is the coordinator's eval_shard().
-RunView ViewOf(const ViewOutcome& outcome, const std::optional<FileRef>& shard);
+RunView ViewOf(const RunView& outcome, const std::optional<FileRef>& shard);
 
 }  // namespace diloco
 

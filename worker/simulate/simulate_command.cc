@@ -386,7 +386,7 @@ void PrintTable(const sim::SimulationReport& report, absl::Duration real) {
                "counted", "training", "transfer", "waiting", "MB sent",
                "MB recvd");
   for (const WorkerReport& worker : status.workers) {
-    const WorkerProgress& p = worker.progress;
+    const ProgressReport& p = worker.progress;
     const double all =
         std::max(1e-9, p.train_seconds + p.transfer_seconds + p.wait_seconds);
     absl::PrintF("%-16s %8d %8d %8.1f%% %8.1f%% %8.1f%% %10.2f %10.2f\n",

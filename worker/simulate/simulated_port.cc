@@ -104,18 +104,10 @@ absl::StatusOr<JoinReply> SimulatedPort::Join(const JoinCall& call) {
               const std::shared_ptr<Server>& server, Done<JoinReply> done) {
             server->coordinator->Join(
                 event, last_seen, call.settings_digest,
-                [done = std::move(done)](absl::StatusOr<JoinOutcome> outcome) {
+                [done = std::move(done)](absl::StatusOr<JoinReply> outcome) {
                   if (!outcome.ok()) return done(outcome.status());
-                  JoinReply joined;
-                  joined.fencing = outcome->fencing;
-                  joined.session = outcome->session;
-                  joined.settings = outcome->settings->run;
-                  joined.settings_revision = outcome->settings->revision;
-                  joined.settings_digest = outcome->settings_digest;
-                  joined.lease = outcome->settings->policy.lease;
+                  JoinReply joined = *std::move(outcome);
                   joined.beat_every = kBeatEvery;
-                  joined.data_end = outcome->data_end;
-                  joined.data_numbers = outcome->data_numbers;
                   done(std::move(joined));
                 });
           }));
@@ -127,7 +119,7 @@ absl::StatusOr<JoinReply> SimulatedPort::Join(const JoinCall& call) {
 absl::StatusOr<RunView> SimulatedPort::Watch(uint64_t known_revision,
                                              absl::Duration max_wait) {
   const Fencing asked = guard_.current();
-  using Seen = std::pair<ViewOutcome, std::optional<FileRef>>;
+  using Seen = std::pair<RunView, std::optional<FileRef>>;
   ASSIGN_OR_RETURN(
       const Seen seen,
       Control<Seen>(
@@ -137,7 +129,7 @@ absl::StatusOr<RunView> SimulatedPort::Watch(uint64_t known_revision,
             server->coordinator->Watch(
                 session, asked, known_revision, max_wait,
                 [shard = server->coordinator->eval_shard(),
-                 done = std::move(done)](absl::StatusOr<ViewOutcome> view) {
+                 done = std::move(done)](absl::StatusOr<RunView> view) {
                   if (!view.ok()) return done(view.status());
                   done(Seen(*std::move(view), shard));
                 });
@@ -149,7 +141,7 @@ absl::StatusOr<RunView> SimulatedPort::Watch(uint64_t known_revision,
 absl::StatusOr<uint64_t> SimulatedPort::Report(const ProgressReport& report) {
   if (client_.alive && options_.reported) options_.reported(report);
   const Fencing asked = guard_.current();
-  const WorkerProgress progress = ProgressOf(report, traffic_);
+  const ProgressReport progress = ProgressOf(report, traffic_);
   using Reply = std::pair<uint64_t, Fencing>;
   ASSIGN_OR_RETURN(
       const Reply reply,

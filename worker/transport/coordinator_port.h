@@ -18,92 +18,15 @@
 
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
-#include "common/base/fencing.h"
-#include "common/config/run_settings.h"
 #include "common/io/digest.h"
 #include "common/io/file_system.h"
+#include "common/protocol/join.h"
+#include "common/protocol/progress_report.h"
+#include "common/protocol/remote_file.h"
+#include "common/protocol/run_view.h"
 #include "common/protocol/update_value.h"
-#include "common/protocol/worker_status.h"
-#include "common/protocol/worker_view.h"
 
 namespace diloco {
-
-struct JoinCall {
-  std::string run;
-  std::string worker;
-  std::string attempt;
-  std::string previous_session;
-  Fencing last_seen;
-  std::optional<Digest> settings_digest;
-  bool fresh = false;
-  bool take_over = false;
-  uint64_t data_tokens = 0;
-  uint32_t max_token = 0;
-  std::vector<Digest> data_files;  // Training files, by their dataset.json.
-  std::string tensors;             // As AgentOptions::tensors.
-};
-
-struct JoinReply {
-  Fencing fencing;
-  std::string session;
-  RunSettings settings;
-  Digest settings_digest;
-  absl::Duration lease;
-  absl::Duration beat_every;
-  uint64_t settings_revision = 0;
-  uint64_t data_end = 0;  // Furthest that an update of this name has reached.
-  // Where the coordinator leases the data: the number in the run of each of
-  // JoinCall::data_files, from 1 on; 0: the run does not know it.
-  std::vector<uint32_t> data_numbers = {};
-};
-
-struct RunView : WorkerView {
-  Fencing fencing;
-  uint64_t revision = 0;
-  std::vector<FragmentView> fragments;
-  uint64_t folded_tokens = 0;
-  // In force for the leases: differ from those of Join once they were changed.
-  uint64_t settings_revision = 0;
-  RunSettings settings;
-};
-
-// Soft state that a beat carries. Totals are of the worker's life, as far as
-// its checkpoint knows it.
-struct ProgressReport : WorkerStatus {
-  // Of the processes before this one; the port adds its own.
-  uint64_t earlier_bytes_sent = 0;
-  uint64_t earlier_bytes_received = 0;
-  // What a cold start found, until it is answered. FAILED_PRECONDITION:
-  // refused.
-  struct Probe {
-    uint64_t version = 0;
-    uint64_t first_window = 0;
-    uint64_t windows = 0;
-    double loss_sum = 0;
-    uint64_t tokens = 0;  // 0: there was no slice to evaluate.
-  };
-  std::optional<Probe> probe;
-  // round, window_step, unsent_*, version and digest of the fragments from 1
-  // on.
-  struct FragmentProgress {
-    uint32_t fragment = 0;
-    uint64_t round = 0;
-    uint32_t window_step = 0;
-    uint32_t unsent_steps = 0;
-    uint64_t unsent_tokens = 0;
-    uint64_t version = 0;
-    std::optional<Digest> digest;
-  };
-  std::vector<FragmentProgress> others;
-};
-
-struct RemoteFile {
-  bool image = false;  // Whole fragment; otherwise the change to `version`.
-  uint64_t version = 0;
-  uint64_t bytes = 0;
-  Digest digest;
-  Digest result_digest;
-};
 
 struct UpdateOffer : UpdateValue {
   uint32_t fragment = 0;

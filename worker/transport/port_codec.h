@@ -1,6 +1,6 @@
-// The worker's types to and from the wire. What the coordinator sent is checked
-// here: an enum value that this build does not know is INVALID_ARGUMENT, never
-// a default.
+// Converts the messages of a worker's calls. The decoders check what the
+// coordinator sent. They return INVALID_ARGUMENT for an enum value that this
+// build does not know, and never take a default in its place.
 #ifndef WORKER_TRANSPORT_PORT_CODEC_H_
 #define WORKER_TRANSPORT_PORT_CODEC_H_
 
@@ -13,7 +13,7 @@
 
 namespace diloco {
 
-// Fencing of the messages is the port's matter, except last_seen.
+// The caller adds the session and the fencing to every request but this one.
 void EncodeJoin(const JoinCall& call, v1::JoinRequest* out);
 absl::StatusOr<JoinReply> DecodeJoinReply(const v1::JoinResponse& response);
 absl::StatusOr<RunView> DecodeView(const v1::RunView& view);

@@ -3,12 +3,15 @@
 #include <algorithm>
 #include <cstring>
 #include <memory>
+#include <tuple>
+#include <type_traits>
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/wire/value_fields.h"
 #include "nlohmann/json.hpp"
 
 namespace diloco {
@@ -62,20 +65,21 @@ json ToJson(absl::Span<const Stretch> stretches) {
   return out;
 }
 
+json ToJson(const Digest& digest) { return digest.ToHex(); }
+json ToJson(Codec codec) { return CodecName(codec); }
+
+// The members of an UpdateValue are stored under their names.
 json ToJson(const SpooledUpdate& spooled) {
-  return {{"file", spooled.file},
-          {"round", spooled.round},
-          {"base_version", spooled.base_version},
-          {"base_digest", spooled.base_digest.ToHex()},
-          {"bytes", spooled.bytes},
-          {"digest", spooled.digest.ToHex()},
-          {"codec", CodecName(spooled.codec)},
-          {"tokens", spooled.tokens},
-          {"steps", spooled.steps},
-          {"loss", spooled.loss},
-          {"lr_sum", spooled.lr_sum},
-          {"data_end", spooled.data_end},
-          {"stretches", ToJson(spooled.stretches)}};
+  json out = {{"file", spooled.file}, {"round", spooled.round}};
+  ForEachMember(spooled.value,
+                [&]<typename T>(const char* key, const T& member) {
+                  if constexpr (std::is_arithmetic_v<T>) {
+                    out[key] = member;
+                  } else {
+                    out[key] = ToJson(member);
+                  }
+                });
+  return out;
 }
 
 json ToJson(const CheckpointHeader& header,
@@ -163,22 +167,32 @@ std::vector<Stretch> StretchesFrom(const json& in) {
   return stretches;
 }
 
+template <typename T>
+absl::Status ReadMember(const json& in, const char* key, T& member) {
+  if constexpr (std::is_same_v<T, Digest>) {
+    ASSIGN_OR_RETURN(member, DigestField(in, key));
+  } else if constexpr (std::is_same_v<T, Codec>) {
+    ASSIGN_OR_RETURN(member, ParseCodec(in.at(key).get<std::string>()));
+  } else if constexpr (std::is_same_v<T, std::vector<Stretch>>) {
+    member = StretchesFrom(in);
+  } else {
+    member = in.value(key, member);
+  }
+  return absl::OkStatus();
+}
+
 absl::StatusOr<SpooledUpdate> SpooledFrom(const json& in) {
+  // Every release wrote these numbers. Older ones lack those added since.
+  for (const char* key : {"base_version", "bytes", "tokens", "steps", "loss"})
+    std::ignore = in.at(key);
   SpooledUpdate spooled;
   spooled.file = in.at("file").get<std::string>();
   spooled.round = in.at("round").get<uint64_t>();
-  spooled.base_version = in.at("base_version").get<uint64_t>();
-  ASSIGN_OR_RETURN(spooled.base_digest, DigestField(in, "base_digest"));
-  spooled.bytes = in.at("bytes").get<uint64_t>();
-  ASSIGN_OR_RETURN(spooled.digest, DigestField(in, "digest"));
-  ASSIGN_OR_RETURN(spooled.codec,
-                   ParseCodec(in.at("codec").get<std::string>()));
-  spooled.tokens = in.at("tokens").get<uint64_t>();
-  spooled.steps = in.at("steps").get<uint32_t>();
-  spooled.loss = in.at("loss").get<double>();
-  spooled.lr_sum = in.value("lr_sum", 0.0);
-  spooled.data_end = in.value("data_end", uint64_t{0});
-  spooled.stretches = StretchesFrom(in);
+  absl::Status status;
+  ForEachMember(spooled.value, [&](const char* key, auto& member) {
+    status.Update(ReadMember(in, key, member));
+  });
+  RETURN_IF_ERROR(status);
   return spooled;
 }
 

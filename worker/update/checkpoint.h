@@ -24,7 +24,7 @@
 #include "absl/types/span.h"
 #include "common/io/digest.h"
 #include "common/io/file_system.h"
-#include "common/tensor/codec.h"
+#include "common/protocol/update_value.h"
 #include "common/tensor/values.h"
 #include "worker/core/session_machine.h"
 #include "worker/update/shares.h"
@@ -35,17 +35,7 @@ namespace diloco {
 struct SpooledUpdate {
   std::string file;  // Name inside the scratch directory.
   uint64_t round = 0;
-  uint64_t base_version = 0;
-  Digest base_digest;
-  uint64_t bytes = 0;
-  Digest digest;
-  Codec codec = Codec::kFp16;
-  uint64_t tokens = 0;
-  uint32_t steps = 0;
-  double loss = 0;
-  double lr_sum = 0;
-  uint64_t data_end = 0;
-  std::vector<Stretch> stretches = {};
+  UpdateValue value;
 };
 
 // What a worker's work has cost in its life, for the run's report: it outlasts

@@ -233,7 +233,7 @@ TEST_CASE("C5.4 an upload that stands still is kept, and handed in later") {
     first = stop.steps;
     const CheckpointHeader kept = KeptBy(fixture, goes);
     REQUIRE(kept.spooled[0].has_value());
-    CHECK(kept.spooled[0]->steps == first);
+    CHECK(kept.spooled[0]->value.steps == first);
     CHECK_FALSE(kept.local.fragments[0].window.delivered);
     // It has left all the same.
     CHECK(fixture.Status().workers[1].membership == "left");

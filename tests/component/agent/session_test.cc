@@ -157,7 +157,7 @@ TEST_CASE("totals of a beat are of the worker's life, not of the process") {
   again.stop = true;
   again.Join();
   REQUIRE(again.status.ok());
-  const WorkerProgress after = fixture.Status().workers[0].progress;
+  const ProgressReport after = fixture.Status().workers[0].progress;
   REQUIRE(after.inner_steps > before);
   REQUIRE(after.tokens == 8 * after.inner_steps);
 }

@@ -13,7 +13,7 @@ namespace diloco {
 namespace {
 
 absl::Status Beat(TestRun& run, const std::string& worker,
-                  const WorkerProgress& progress) {
+                  const ProgressReport& progress) {
   std::promise<absl::Status> answer;
   run.coordinator->Beat(run.sessions[worker], Fencing(), progress,
                         [&](const absl::StatusOr<uint64_t>& revision) {
@@ -24,11 +24,11 @@ absl::Status Beat(TestRun& run, const std::string& worker,
 
 absl::Status ReportEval(TestRun& run, const std::string& worker,
                         double loss_sum) {
-  const absl::StatusOr<ViewOutcome> view = run.View(worker);
+  const absl::StatusOr<RunView> view = run.View(worker);
   if (!view.ok()) return view.status();
   EvalReportEvent report;
-  report.version = view->view.evals.at(0).version;
-  report.slice = view->view.evals.at(0).slice;
+  report.version = view->evals.at(0).version;
+  report.slice = view->evals.at(0).slice;
   report.loss_sum = loss_sum;
   report.tokens = 10;
   std::promise<absl::Status> answer;
@@ -66,7 +66,7 @@ TEST_CASE("mistaken measurements of a beat do not move the deadline") {
   REQUIRE(run.Start().ok());
   run.JoinAll();
   CHECK(run.Status().fragments[0].deadline == absl::Minutes(10));
-  WorkerProgress progress;
+  ProgressReport progress;
   for (const double seconds :
        {3.0, -1.0, 0.0, 1e300, std::numeric_limits<double>::quiet_NaN(),
         std::numeric_limits<double>::infinity()}) {
@@ -92,7 +92,7 @@ TEST_CASE("a diverged model's evaluation completes and is reported") {
   REQUIRE(ReportEval(run, "b", 20.0).ok());
   REQUIRE(run.Status().eval.has_value());
   CHECK(std::isnan(run.Status().eval->loss));
-  CHECK(run.View("a")->view.evals.empty());
+  CHECK(run.View("a")->evals.empty());
 }
 
 TEST_CASE("only the report that completes an evaluation carries the status") {
@@ -118,7 +118,7 @@ TEST_CASE("the series of a worker end with it, and the counts follow") {
   TestRun run(2);
   REQUIRE(run.Start().ok());
   run.JoinAll();
-  WorkerProgress progress;
+  ProgressReport progress;
   progress.inner_steps = 7;
   for (const std::string& worker : run.workers) {
     REQUIRE(Beat(run, worker, progress).ok());

@@ -32,7 +32,7 @@ Digest CalmDigest(uint64_t version) {
 absl::Status BeatOf(TestRun& run, const std::string& worker) {
   std::promise<absl::Status> done;
   run.coordinator->Beat(
-      run.sessions[worker], Fencing(), WorkerProgress(),
+      run.sessions[worker], Fencing(), ProgressReport(),
       [&](absl::StatusOr<uint64_t> beat) { done.set_value(beat.status()); });
   return done.get_future().get();
 }
@@ -98,9 +98,9 @@ TEST_CASE("C7.1 a full disk at any write is told, and is over by itself") {
     CHECK(told.code() == Code::kUnavailable);
     CHECK(absl::StrContains(told.message(), "waits for disk space"));
   } else {
-    const absl::StatusOr<ViewOutcome> view = run.View("a");
+    const absl::StatusOr<RunView> view = run.View("a");
     REQUIRE(view.ok());
-    CHECK(absl::StrContains(view->view.notice, "waits for disk space"));
+    CHECK(absl::StrContains(view->notice, "waits for disk space"));
   }
   CHECK(run.fatal().ok());
 
@@ -203,7 +203,7 @@ TEST_CASE("under the floor no round opens when no image is left to go") {
   CHECK(grown.Images() == std::vector<std::string>{"000006", "000008"});
   const StatusReport waiting = run.Status();
   CHECK(waiting.fragments[0].open_round == 0);
-  CHECK(absl::StrContains(run.View("a")->view.notice, "keep.free_space"));
+  CHECK(absl::StrContains(run.View("a")->notice, "keep.free_space"));
   run.fs.set_space(UINT64_MAX);
   run.clock.Advance(absl::Seconds(1));
   while (run.Status().fragments[0].open_round != 9) std::this_thread::yield();
@@ -292,7 +292,7 @@ TEST_CASE("what a reader resolved stays when retention would take it") {
   for (const VersionStore::Step& step : chain) {
     INFO("version " << step.version);
     const absl::StatusOr<ServedFile> served =
-        run.coordinator->FindFile(step.file.digest);
+        run.coordinator->FindFile(step.digest);
     REQUIRE(served.ok());
     CHECK(run.fs.Exists(served->path));
   }

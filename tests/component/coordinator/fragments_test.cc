@@ -32,7 +32,7 @@ bool DeliverFragment(TestRun& run, uint32_t fragment) {
   for (const std::string& worker : run.workers) {
     const auto view = run.View(worker);
     if (!view.ok()) return false;
-    for (const LeaseView& lease : view->view.leases) {
+    for (const LeaseView& lease : view->leases) {
       if (lease.fragment != fragment || lease.delivered) continue;
       const TestUpdate update =
           run.UpdateOf(lease, run.Values(worker, lease.round, 1));
@@ -85,10 +85,10 @@ TEST_CASE("fragments have versions and images of their own, never all at once",
   run.JoinAll();
   // Three rounds are open from the start, with windows up to the offsets.
   const auto view = run.View("a");
-  REQUIRE(view->view.leases.size() == 3);
-  CHECK(view->view.leases[0].steps == 6);
-  CHECK(view->view.leases[1].steps == 2);
-  CHECK(view->view.leases[2].steps == 4);
+  REQUIRE(view->leases.size() == 3);
+  CHECK(view->leases[0].steps == 6);
+  CHECK(view->leases[1].steps == 2);
+  CHECK(view->leases[2].steps == 4);
   REQUIRE(Train(run, 6));
   for (const char* image :
        {"f00-v000004.theta", "f01-v000005.theta", "f02-v000006.theta"}) {
@@ -168,7 +168,7 @@ TEST_CASE("a run of several fragments goes back to a vector of versions") {
   run.sessions.clear();
   run.JoinAll(before);
   // At the offsets again.
-  CHECK(run.View("a")->view.leases[1].steps == 2);
+  CHECK(run.View("a")->leases[1].steps == 2);
   REQUIRE(DeliverFragment(run, 2));
   REQUIRE(run.AwaitVersion(3, 2).ok());
   run.End();

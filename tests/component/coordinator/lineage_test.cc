@@ -98,7 +98,7 @@ TEST_CASE("a backup is not rolled back in place") {
 TEST_CASE("an older copy of the state is named when a newer worker beats") {
   OfflineRun offline;
   TestRun& run = offline.run;
-  WorkerProgress progress;
+  ProgressReport progress;
   const auto beat = [&](uint64_t version) {
     progress.version = version;
     std::promise<absl::Status> status;
@@ -139,7 +139,7 @@ TEST_CASE("what belongs to the lineage before is told to join again") {
   const auto watch = [&](const Fencing& fencing) {
     std::promise<absl::Status> status;
     run.coordinator->Watch(run.sessions["a"], fencing, 0, absl::ZeroDuration(),
-                           [&](const absl::StatusOr<ViewOutcome>& view) {
+                           [&](const absl::StatusOr<RunView>& view) {
                              status.set_value(view.status());
                            });
     return status.get_future().get();

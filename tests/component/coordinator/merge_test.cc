@@ -46,7 +46,7 @@ TEST_CASE("C6.7 of five workers one sends x1000: theta is that of the others") {
                           "updates_screened_total{screen=\"norm\"} 1"));
   CHECK(absl::StrContains(run.metrics->Text(),
                           "update_norm_per_lr{worker=\"c\"}"));
-  CHECK(absl::StrContains(run.View("c")->view.notice, refused[0].reason));
+  CHECK(absl::StrContains(run.View("c")->notice, refused[0].reason));
   CHECK(run.FilesWith(".refused").size() == 1);
   // It is in the next round.
   for (const std::string& worker : run.workers) DeliverScaled(run, worker, 1);
@@ -76,13 +76,13 @@ TEST_CASE("C6.7 an update that comes again is refused in its receipt") {
   run.options.policy.screen_replay = true;
   REQUIRE(run.Start().ok());
   run.JoinAll();
-  const LeaseView first = run.View("a")->view.leases[0];
+  const LeaseView first = run.View("a")->leases[0];
   const std::vector<float> values = run.Values("a", first.round, 1);
   REQUIRE(run.Deliver("a", run.UpdateOf(first, values))->kind ==
           UploadVerdict::Kind::kAccepted);
   DeliverScaled(run, "b", 1);
   REQUIRE(run.AwaitVersion(1).ok());
-  const LeaseView second = run.View("a")->view.leases[0];
+  const LeaseView second = run.View("a")->leases[0];
   const auto outcome = run.Deliver("a", run.UpdateOf(second, values));
   REQUIRE(outcome.ok());
   CHECK(outcome->kind == UploadVerdict::Kind::kRefused);
@@ -96,7 +96,7 @@ TEST_CASE("C6.7 an update that comes again is refused in its receipt") {
   // The journal remembers what was sent.
   run.End();
   REQUIRE(run.Start().ok());
-  const LeaseView third = run.View("b")->view.leases[0];
+  const LeaseView third = run.View("b")->leases[0];
   const auto copy = run.Deliver("b", run.UpdateOf(third, values));
   REQUIRE(copy.ok());
   CHECK(copy->kind == UploadVerdict::Kind::kRefused);

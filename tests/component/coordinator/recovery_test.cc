@@ -22,7 +22,7 @@ absl::Status Drive(TestRun& run, uint64_t versions) {
   RETURN_IF_ERROR(run.Start());
   run.JoinAll();
   while (true) {
-    ASSIGN_OR_RETURN(const ViewOutcome view, run.View("a"));
+    ASSIGN_OR_RETURN(const RunView view, run.View("a"));
     const uint64_t version = view.fragments[0].version;
     if (version >= versions) return absl::OkStatus();
     for (const std::string& worker : run.workers) {

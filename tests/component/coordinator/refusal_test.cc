@@ -16,7 +16,7 @@ TEST_CASE(
     TestRun run(2);
     REQUIRE(run.Start().ok());
     run.JoinAll();
-    const LeaseView lease = run.View("b")->view.leases[0];
+    const LeaseView lease = run.View("b")->leases[0];
     std::vector<float> values = run.Values("b", lease.round, 1);
     values[512 + 17] = bad;
     const TestUpdate update = run.UpdateOf(lease, values);
@@ -60,7 +60,7 @@ TEST_CASE("C6.6 the largest value that is accepted can be folded") {
   run.JoinAll();
   for (int version = 1; version <= 3; ++version) {
     for (const std::string worker : {"a", "b"}) {
-      const LeaseView lease = run.View(worker)->view.leases[0];
+      const LeaseView lease = run.View(worker)->leases[0];
       const std::vector<float> values(run.options.layout.elements, 0x1p96f);
       REQUIRE(run.Deliver(worker, run.UpdateOf(lease, values))->kind ==
               UploadVerdict::Kind::kAccepted);

@@ -1,4 +1,7 @@
 // Settings that change in mid-run: the real coordinator over restarts.
+#include <future>
+#include <memory>
+
 #include "absl/strings/match.h"
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
@@ -60,9 +63,16 @@ absl::StatusOr<SettingsChanged> Set(TestRun& run, const std::string& key,
   return run.Change({{{key, value}}, 0, "ann@desk", "a reason"});
 }
 
-uint32_t StepsOf(TestRun& run) {
-  return run.View("a")->view.leases.at(0).steps;
+std::string InForce(TestRun& run, const std::string& key) {
+  const auto report =
+      std::make_shared<std::promise<absl::StatusOr<SettingsReport>>>();
+  run.coordinator->GetSettings([report](absl::StatusOr<SettingsReport> got) {
+    report->set_value(std::move(got));
+  });
+  return report->get_future().get().value().in_force.at(key);
 }
+
+uint32_t StepsOf(TestRun& run) { return run.View("a")->leases.at(0).steps; }
 
 TEST_CASE("a round keeps the settings that it opened under, over restarts") {
   TestRun run(2);
@@ -77,7 +87,7 @@ TEST_CASE("a round keeps the settings that it opened under, over restarts") {
   REQUIRE(Set(run, "outer.lr", "0.25").ok());
   CHECK(StepsOf(run) == 5);
   const Digest digest = run.Status().settings_digest;
-  CHECK(run.View("a")->settings->policy.interval == 5);
+  CHECK(InForce(run, "sync.interval") == "5");
   // At any step: with the change waiting, with an update in, between rounds.
   const auto restart = [&] {
     run.End();
@@ -87,15 +97,15 @@ TEST_CASE("a round keeps the settings that it opened under, over restarts") {
   };
   restart();
   CHECK(StepsOf(run) == 5);
-  CHECK(run.View("a")->settings->policy.interval == 5);
+  CHECK(InForce(run, "sync.interval") == "5");
   REQUIRE(run.Deliver("a", run.NextUpdate("a")).ok());
   restart();
-  CHECK(run.View("b")->settings->policy.step.lr == 0.5);
+  CHECK(InForce(run, "outer.lr") == "0.5");
   REQUIRE(run.Deliver("b", run.NextUpdate("b")).ok());
   REQUIRE(run.AwaitVersion(1).ok());
   restart();
   CHECK(StepsOf(run) == 7);
-  CHECK(run.View("a")->settings->policy.interval == 7);
+  CHECK(InForce(run, "sync.interval") == "7");
   run.DeliverAll();
   REQUIRE(run.AwaitVersion(2).ok());
   std::vector<double> rates;
@@ -195,9 +205,8 @@ TEST_CASE("an edited run file is shown and refused until it is accepted") {
   REQUIRE(run.Start().ok());
   run.DeliverAll();
   REQUIRE(run.AwaitVersion(1).ok());
-  const auto view = run.View("a");
-  CHECK(view->settings->policy.step.lr == 0.125);
-  CHECK(view->settings->policy.interval == 7);  // `set` stays.
+  CHECK(InForce(run, "outer.lr") == "0.125");
+  CHECK(InForce(run, "sync.interval") == "7");  // `set` stays.
   CHECK(run.Status().settings_revision == 2);
 
   SECTION("a fixed key is refused whatever is accepted") {

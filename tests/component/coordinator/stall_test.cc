@@ -95,7 +95,7 @@ TEST_CASE("a beat that waited for the disk counts before silence does") {
   run.coordinator->Admin(PauseEvent{true, "test"}, [](const absl::Status&) {});
   REQUIRE_FALSE(run.AwaitTrouble().empty());
   std::promise<void> heard;
-  run.coordinator->Beat(run.sessions["a"], Fencing(), WorkerProgress(),
+  run.coordinator->Beat(run.sessions["a"], Fencing(), ProgressReport(),
                         [&](absl::StatusOr<uint64_t>) { heard.set_value(); });
   run.clock.Advance(absl::Seconds(10));
   run.fs.set_space(UINT64_MAX);

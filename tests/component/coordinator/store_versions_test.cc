@@ -91,7 +91,7 @@ class VersionsInStore {
 
   void Beat(uint64_t version, const std::optional<Digest>& digest,
             const std::string& worker = "a") {
-    WorkerProgress progress;
+    ProgressReport progress;
     progress.version = version;
     progress.digest = digest;
     std::promise<bool> done;
@@ -199,8 +199,7 @@ TEST_CASE_METHOD(VersionsInStore,
   TrainTo(11);
   CHECK(KeepsSnapshots({0, 4, 8, 9, 10, 11}));
   CHECK(Offered() == VersionSet{0, 4, 8, 9, 10, 11});
-  CHECK(Download(run.coordinator->DescribeVersion(4)->files[0][0].file.digest)
-            .ok());
+  CHECK(Download(run.coordinator->DescribeVersion(4)->files[0][0].digest).ok());
   // Only the uploads of the newest version remain.
   CHECK(Eventually([&] { return Objects(kUploadObjects).size() == 2; }));
   CHECK(Objects(kUploadObjects, "/r000011/").size() == 2);
@@ -261,7 +260,7 @@ TEST_CASE_METHOD(VersionsInStore,
     REQUIRE(run.AwaitVersion(next).ok());
   }
   CHECK(KeepsSnapshots({0, 1, 4, 5, 6, 7}));
-  CHECK(Download(snapshot.file.digest).ok());
+  CHECK(Download(snapshot.digest).ok());
   TrainTo(8);
   CHECK(KeepsSnapshots({0, 4, 6, 7, 8}));
 }
@@ -282,7 +281,7 @@ TEST_CASE_METHOD(
   CHECK(Download(
             Resolve(kind == "theta" ? std::nullopt : std::optional<uint64_t>(2))
                 .at(0)
-                .file.digest) == absl::OkStatus());
+                .digest) == absl::OkStatus());
   CHECK((Objects("versions/f00/v000003") == whole));
 }
 
@@ -320,7 +319,7 @@ TEST_CASE_METHOD(
     return Newest() == 1;
   }));
   Lead("two");
-  CHECK(Download(Resolve(std::nullopt).at(0).file.digest) == absl::OkStatus());
+  CHECK(Download(Resolve(std::nullopt).at(0).digest) == absl::OkStatus());
 }
 
 TEST_CASE_METHOD(VersionsInStore,
@@ -329,7 +328,7 @@ TEST_CASE_METHOD(VersionsInStore,
   Lead();
   TrainTo(3);
   Delete("versions/f00/v000002", "change");
-  CHECK(absl::IsNotFound(Download(Resolve(1).at(0).file.digest)));
+  CHECK(absl::IsNotFound(Download(Resolve(1).at(0).digest)));
   CHECK(Resolve(1).at(0).image);
 }
 

@@ -14,7 +14,7 @@ namespace {
 // Whether a worker in `state` is named after `minutes`, in each of which its
 // heartbeats add some bytes and `change` is applied.
 bool IsNamed(const std::string& state, int minutes,
-             const std::function<void(WorkerProgress&)>& change = nullptr) {
+             const std::function<void(ProgressReport&)>& change = nullptr) {
   std::vector<WorkerReport> workers(1);
   workers[0].name = "w";
   workers[0].membership = "active";

@@ -104,8 +104,8 @@ void TestRun::JoinAll(const Fencing& last_seen) {
     event.worker = worker;
     event.attempt = attempt;
     event.peer = "memory";
-    const absl::StatusOr<JoinOutcome> joined =
-        Wait<JoinOutcome>([&](Done<JoinOutcome> done) {
+    const absl::StatusOr<JoinReply> joined =
+        Wait<JoinReply>([&](Done<JoinReply> done) {
           coordinator->Join(event, last_seen, std::nullopt, std::move(done));
         });
     if (!joined.ok()) continue;
@@ -114,8 +114,8 @@ void TestRun::JoinAll(const Fencing& last_seen) {
   }
 }
 
-absl::StatusOr<ViewOutcome> TestRun::View(const std::string& worker) {
-  return Wait<ViewOutcome>([&](Done<ViewOutcome> done) {
+absl::StatusOr<RunView> TestRun::View(const std::string& worker) {
+  return Wait<RunView>([&](Done<RunView> done) {
     coordinator->Watch(sessions[worker], Fencing(), 0, absl::ZeroDuration(),
                        std::move(done));
   });
@@ -124,11 +124,11 @@ absl::StatusOr<ViewOutcome> TestRun::View(const std::string& worker) {
 absl::Status TestRun::AwaitVersion(uint64_t version, uint32_t fragment) {
   uint64_t known = 0;
   while (true) {
-    ASSIGN_OR_RETURN(
-        const ViewOutcome view, Wait<ViewOutcome>([&](Done<ViewOutcome> done) {
-          coordinator->Watch(sessions[workers[0]], Fencing(), known,
-                             absl::Hours(1), std::move(done));
-        }));
+    ASSIGN_OR_RETURN(const RunView view, Wait<RunView>([&](Done<RunView> done) {
+                       coordinator->Watch(sessions[workers[0]], Fencing(),
+                                          known, absl::Hours(1),
+                                          std::move(done));
+                     }));
     if (view.fragments[fragment].version >= version) return absl::OkStatus();
     known = view.revision;
   }
@@ -165,7 +165,7 @@ absl::Status TestRun::JoinWith(const std::string& worker,
   event.worker = worker;
   event.attempt = RandomBytes(16);
   event.take_over = true;
-  return Wait<JoinOutcome>([&](Done<JoinOutcome> done) {
+  return Wait<JoinReply>([&](Done<JoinReply> done) {
            coordinator->Join(event, Fencing(), settings, std::move(done));
          })
       .status();
@@ -215,9 +215,9 @@ TestUpdate TestRun::UpdateOf(const LeaseView& lease,
 
 std::optional<TestUpdate> TestRun::FindUpdate(const std::string& worker,
                                               float scale) {
-  const absl::StatusOr<ViewOutcome> view = View(worker);
-  if (!view.ok() || view->view.leases.empty()) return std::nullopt;
-  const LeaseView& lease = view->view.leases[0];
+  const absl::StatusOr<RunView> view = View(worker);
+  if (!view.ok() || view->leases.empty()) return std::nullopt;
+  const LeaseView& lease = view->leases[0];
   return UpdateOf(lease, Values(worker, lease.round, scale));
 }
 

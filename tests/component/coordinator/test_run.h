@@ -77,7 +77,7 @@ class TestRun {
   // `last_seen` is what their scratch directories remember.
   void JoinAll(const Fencing& last_seen = Fencing());
   // UNAVAILABLE when the process has ended.
-  absl::StatusOr<ViewOutcome> View(const std::string& worker);
+  absl::StatusOr<RunView> View(const std::string& worker);
   // Until `version` is published; not OK when the process ends before.
   absl::Status AwaitVersion(uint64_t version, uint32_t fragment = 0);
   StatusReport Status();

@@ -267,10 +267,10 @@ TEST_CASE("updates are folded in the order of names, not of arrival") {
   const std::map<std::string, float> values = {
       {"a", 1e28f}, {"b", -1e28f}, {"c", 1.0f}};
   for (const char* worker : {"c", "b", "a"}) {
-    const absl::StatusOr<ViewOutcome> view = run.View(worker);
+    const absl::StatusOr<RunView> view = run.View(worker);
     REQUIRE(view.ok());
     const TestUpdate update = run.UpdateOf(
-        view->view.leases[0],
+        view->leases[0],
         std::vector<float>(static_cast<size_t>(run.options.layout.elements),
                            values.at(worker)));
     REQUIRE(run.Deliver(worker, update)->kind ==

@@ -240,7 +240,7 @@ TEST_CASE("beats, resolving, evaluations and leaving pass their values") {
   const auto revision = fixture.port->Report(report);
   REQUIRE(revision.ok());
   REQUIRE(*revision == 1);
-  const WorkerProgress progress = *fixture.fake.progress();
+  const ProgressReport progress = *fixture.fake.progress();
   REQUIRE(progress.round == 3);
   REQUIRE(progress.window_step == 7);
   REQUIRE(progress.loss == 3.25);

@@ -77,7 +77,7 @@ void FakeCoordinator::SetFencing(const Fencing& fencing) {
 
 void FakeCoordinator::SetRevision(uint64_t revision) {
   std::vector<Poll> polls;
-  ViewOutcome view;
+  RunView view;
   {
     MutexLock lock(&mu_);
     revision_ = revision;
@@ -164,7 +164,7 @@ std::optional<JoinEvent> FakeCoordinator::joined() const {
   MutexLock lock(&mu_);
   return joined_;
 }
-std::optional<WorkerProgress> FakeCoordinator::progress() const {
+std::optional<ProgressReport> FakeCoordinator::progress() const {
   MutexLock lock(&mu_);
   return progress_;
 }
@@ -205,23 +205,21 @@ absl::Status FakeCoordinator::CheckSession(const std::string& session) const {
 }
 
 void FakeCoordinator::Join(JoinEvent event, Fencing, std::optional<Digest>,
-                           Done<JoinOutcome> done) {
-  JoinOutcome outcome;
+                           Done<JoinReply> done) {
+  JoinReply outcome;
   {
     MutexLock lock(&mu_);
     session_ = RandomBytes(16);
     joined_ = std::move(event);
     outcome = {.fencing = fencing_,
                .session = session_,
-               .settings = InForce(),
-               .settings_digest = options_.settings_digest};
+               .settings = options_.settings,
+               .settings_digest = options_.settings_digest,
+               .lease = options_.policy.lease,
+               .beat_every = BeatInterval(options_.policy),
+               .settings_revision = 4};
   }
   done(outcome);
-}
-
-std::shared_ptr<const SettingsView> FakeCoordinator::InForce() const {
-  return std::make_shared<SettingsView>(
-      SettingsView{4, options_.policy, options_.settings, ""});
 }
 
 // What was asked for, as if it had been done.
@@ -242,36 +240,36 @@ void FakeCoordinator::GetSettings(Done<SettingsReport> done) {
       fencing_, 5, {{"outer.lr", "0.7"}}, {{"outer.lr", "0.5"}}});
 }
 
-ViewOutcome FakeCoordinator::View() const {
-  ViewOutcome outcome;
+RunView FakeCoordinator::View() const {
+  RunView outcome;
   outcome.fencing = fencing_;
   outcome.revision = revision_;
-  outcome.view.phase = RunPhase::kRunning;
-  outcome.view.notice = "round 3 waits for b";
-  outcome.view.leases.push_back({.round = kRound,
-                                 .base_version = 2,
-                                 .steps = 25,
-                                 .window_steps = 40,
-                                 .progress = 0.25,
-                                 .progress_step = 0.001,
-                                 .base_digest = Sha256("base"),
-                                 .deadline_left = absl::Seconds(90)});
-  outcome.view.evals.push_back(
+  outcome.phase = RunPhase::kRunning;
+  outcome.notice = "round 3 waits for b";
+  outcome.leases.push_back({.round = kRound,
+                            .base_version = 2,
+                            .steps = 25,
+                            .window_steps = 40,
+                            .progress = 0.25,
+                            .progress_step = 0.001,
+                            .base_digest = Sha256("base"),
+                            .deadline_left = absl::Seconds(90)});
+  outcome.evals.push_back(
       {.version = 2, .slice = 1, .first_window = 8, .windows = 4});
-  outcome.view.probe = {
-      .version = 2, .slice = 3, .first_window = 12, .windows = 6};
+  outcome.probe = {.version = 2, .slice = 3, .first_window = 12, .windows = 6};
   outcome.fragments.push_back({.fragment = 0,
                                .version = 2,
                                .digest = Sha256("base"),
                                .open_round = kRound});
   outcome.folded_tokens = 51200;
-  outcome.settings = InForce();
+  outcome.settings_revision = 4;
+  outcome.settings = options_.settings;
   return outcome;
 }
 
 void FakeCoordinator::Watch(std::string session, Fencing, uint64_t known,
-                            absl::Duration max_wait, Done<ViewOutcome> done) {
-  absl::StatusOr<ViewOutcome> answer;
+                            absl::Duration max_wait, Done<RunView> done) {
+  absl::StatusOr<RunView> answer;
   {
     MutexLock lock(&mu_);
     last_max_wait_ = max_wait;
@@ -291,7 +289,7 @@ void FakeCoordinator::Watch(std::string session, Fencing, uint64_t known,
 }
 
 void FakeCoordinator::Beat(std::string session, Fencing,
-                           WorkerProgress progress, Done<uint64_t> done) {
+                           ProgressReport progress, Done<uint64_t> done) {
   absl::StatusOr<uint64_t> answer;
   {
     MutexLock lock(&mu_);
@@ -309,11 +307,13 @@ ResolveOutcome FakeCoordinator::Steps() const {
   outcome.version = 2;
   outcome.steps.push_back({.image = true,
                            .version = 1,
-                           .file = {.digest = Sha256("image"), .bytes = 4096},
+                           .bytes = 4096,
+                           .digest = Sha256("image"),
                            .result_digest = Sha256("one")});
   outcome.steps.push_back({.image = false,
                            .version = 2,
-                           .file = {.digest = Sha256("blob"), .bytes = 4000},
+                           .bytes = 4000,
+                           .digest = Sha256("blob"),
                            .result_digest = Sha256("base")});
   return outcome;
 }

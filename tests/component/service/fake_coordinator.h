@@ -46,7 +46,7 @@ class FakeCoordinator : public Coordinator {
   uint64_t last_begin_offset() const;
   int finishes() const;
   std::optional<JoinEvent> joined() const;
-  std::optional<WorkerProgress> progress() const;
+  std::optional<ProgressReport> progress() const;
   std::optional<Event> admin_event() const;
   std::string left() const;
 
@@ -56,10 +56,10 @@ class FakeCoordinator : public Coordinator {
 
   // Coordinator.
   void Join(JoinEvent event, Fencing last_seen, std::optional<Digest> digest,
-            Done<JoinOutcome> done) override;
+            Done<JoinReply> done) override;
   void Watch(std::string session, Fencing fencing, uint64_t known_revision,
-             absl::Duration max_wait, Done<ViewOutcome> done) override;
-  void Beat(std::string session, Fencing fencing, WorkerProgress progress,
+             absl::Duration max_wait, Done<RunView> done) override;
+  void Beat(std::string session, Fencing fencing, ProgressReport progress,
             Done<uint64_t> done) override;
   void Resolve(std::string session, Fencing fencing, uint32_t fragment,
                std::optional<uint64_t> have,
@@ -118,12 +118,11 @@ class FakeCoordinator : public Coordinator {
   class OpenedUpload;
   struct Poll {
     uint64_t known = 0;
-    Done<ViewOutcome> done;
+    Done<RunView> done;
   };
   absl::Status CheckSession(const std::string& session) const
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
-  std::shared_ptr<const SettingsView> InForce() const;
-  ViewOutcome View() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
+  RunView View() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   StatusReport Status() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   ResolveOutcome Steps() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
 
@@ -152,7 +151,7 @@ class FakeCoordinator : public Coordinator {
   uint64_t last_begin_offset_ ABSL_GUARDED_BY(mu_) = 0;
   int finishes_ ABSL_GUARDED_BY(mu_) = 0;
   std::optional<JoinEvent> joined_ ABSL_GUARDED_BY(mu_);
-  std::optional<WorkerProgress> progress_ ABSL_GUARDED_BY(mu_);
+  std::optional<ProgressReport> progress_ ABSL_GUARDED_BY(mu_);
   std::optional<Event> admin_event_ ABSL_GUARDED_BY(mu_);
   std::string left_ ABSL_GUARDED_BY(mu_);
 };

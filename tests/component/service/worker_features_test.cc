@@ -1,8 +1,7 @@
 #include "coordinator/service/worker_features.h"
 
 #include "absl/strings/match.h"
-#include "common/rpc/protocol.h"
-#include "coordinator/service/control_codec.h"
+#include "common/rpc/message_codec.h"
 #include "tests/support/catch.h"
 
 namespace diloco {
@@ -12,7 +11,7 @@ TEST_CASE(
     "a worker that would not flatten is refused only by runs that ask for it") {
   v1::JoinRequest older, today;
   older.mutable_protocol()->add_features("eval");
-  EncodeProtocol(OurProtocol(), today.mutable_protocol());
+  ToWire(OurProtocol(), today.mutable_protocol());
   RunSettings settings;
   settings.stagger = false;
   settings.train.coupled_head = true;
@@ -27,7 +26,7 @@ TEST_CASE(
 TEST_CASE("a store run refuses a worker that cannot use the store") {
   v1::JoinRequest older, today;
   older.mutable_protocol()->add_features("eval");
-  EncodeProtocol(OurProtocol(), today.mutable_protocol());
+  ToWire(OurProtocol(), today.mutable_protocol());
   CHECK(CheckWorkerUsesStore(today).ok());
   const absl::Status refusal = CheckWorkerUsesStore(older);
   CHECK(absl::IsFailedPrecondition(refusal));

@@ -66,19 +66,12 @@ absl::StatusOr<JoinReply> MemoryPort::Join(const JoinCall& call) {
   event.files = call.data_files;
   event.peer = "memory";
   ASSIGN_OR_RETURN(
-      const JoinOutcome outcome,
-      Call<JoinOutcome>([&](Coordinator& coordinator, Done<JoinOutcome> done) {
+      const JoinReply outcome,
+      Call<JoinReply>([&](Coordinator& coordinator, Done<JoinReply> done) {
         coordinator.Join(event, call.last_seen, call.settings_digest,
                          std::move(done));
       }));
-  JoinReply reply;
-  reply.fencing = outcome.fencing;
-  reply.session = outcome.session;
-  reply.settings = outcome.settings->run;
-  reply.settings_revision = outcome.settings->revision;
-  reply.settings_digest = outcome.settings_digest;
-  reply.data_end = outcome.data_end;
-  reply.data_numbers = outcome.data_numbers;
+  JoinReply reply = outcome;
   reply.lease = absl::Seconds(30);
   reply.beat_every = absl::Milliseconds(20);
   MutexLock lock(&mu_);
@@ -98,8 +91,8 @@ absl::StatusOr<RunView> MemoryPort::Watch(uint64_t known_revision,
     fencing = fencing_;
   }
   ASSIGN_OR_RETURN(
-      const ViewOutcome outcome,
-      Call<ViewOutcome>([&](Coordinator& coordinator, Done<ViewOutcome> done) {
+      const RunView outcome,
+      Call<RunView>([&](Coordinator& coordinator, Done<RunView> done) {
         coordinator.Watch(session, fencing, known_revision, max_wait,
                           std::move(done));
       }));

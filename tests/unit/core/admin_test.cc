@@ -106,7 +106,7 @@ TEST_CASE("a view for an unknown name shows the phase only") {
   CoreRun run;
   run.Join("a");
   run.Join("b");
-  const WorkerView view = run.View("nobody");
+  const RunView view = run.View("nobody");
   REQUIRE(view.phase == RunPhase::kRunning);
   REQUIRE(view.leases.empty());
   REQUIRE(view.notice == "round 1 waits for a and b");

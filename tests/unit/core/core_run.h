@@ -134,7 +134,7 @@ class CoreRun {
                                       const UpdateValue& value) const {
     return JudgeUpload(policy, state, name, 0, round, value, 1000);
   }
-  WorkerView View(const std::string& name) const {
+  RunView View(const std::string& name) const {
     return ViewFor(policy, state, soft, name, now);
   }
 

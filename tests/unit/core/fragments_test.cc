@@ -215,7 +215,7 @@ TEST_CASE("a round of one fragment closes and folds beside the others'") {
   run.policy.late = LatePolicy::kReject;
   CHECK(run.Do(run.Verified("a", run.Value("a", 0, 0), 1)).status.code() ==
         absl::StatusCode::kInvalidArgument);
-  const WorkerView view = run.View("a");
+  const RunView view = run.View("a");
   REQUIRE(view.leases.size() == kFragments);
   CHECK(view.leases[1].base_version == 1);
   CHECK(view.leases[0].base_version == 0);
@@ -248,7 +248,7 @@ TEST_CASE("at the last step every fragment is due, and the run is over") {
   CHECK(run.Steps(0) == 3);
   CHECK(run.Steps(1) == 6);
   CHECK(run.Steps(2) == 5);
-  const WorkerView view = run.View("a");
+  const RunView view = run.View("a");
   CHECK(view.leases[0].last);
   CHECK_FALSE(view.leases[1].last);
   CHECK(view.leases[2].last);

@@ -25,7 +25,8 @@ CoreRun Evaluated(double first, double second) {
 // Of the slice that c is shown, with this loss.
 ProbeEvent ProbeOf(const CoreRun& run, double loss) {
   const EvalView slice = *run.View("c").probe;
-  return {"c", slice.version, slice.first_window, slice.windows, 50 * loss, 50};
+  return {{slice.version, slice.first_window, slice.windows, 50 * loss, 50},
+          "c"};
 }
 
 TEST_CASE("a probe whose loss agrees within 1 % passes") {

@@ -83,7 +83,7 @@ struct Speeds {
   }
 
   void Work(const std::string& name, Machine& machine) {
-    const WorkerView view = run.View(name);
+    const RunView view = run.View(name);
     if (view.leases.empty() || view.leases[0].delivered) return;
     const LeaseView& lease = view.leases[0];
     if (view.leases[0].round != machine.round) {

@@ -267,8 +267,9 @@ class Driver {
     run.Do(beat);
     if (Below(20) == 0 && run.View(worker).probe.has_value()) {
       const EvalView slice = *run.View(worker).probe;
-      run.Do(ProbeEvent{worker, slice.version, slice.first_window,
-                        slice.windows, 1.0 + Below(9), 1 + Below(9)});
+      run.Do(ProbeEvent{{slice.version, slice.first_window, slice.windows,
+                         1.0 + Below(9), 1 + Below(9)},
+                        worker});
     }
   }
   void ReportEval() {

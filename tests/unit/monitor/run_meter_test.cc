@@ -111,7 +111,7 @@ TEST_CASE_METHOD(MeteredRun, "utilisation does not depend on the step time") {
   // second and count only what has ended.
   const double step = GENERATE(0.1, 0.6, 2.4, 12.0);
   status.workers.resize(1);
-  WorkerProgress& beat = status.workers[0].progress;
+  ProgressReport& beat = status.workers[0].progress;
   beat.step_seconds = step;
   RunSnapshot run;
   for (int tick = 0; tick <= 4 * 300; ++tick) {

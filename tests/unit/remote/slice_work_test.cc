@@ -316,7 +316,7 @@ TEST_CASE("heartbeats and renewals keep a download's files for any time") {
   DownloadHolds holds(&clock, absl::Minutes(10));
   const auto snapshot = [](uint64_t version) {
     return DownloadHolds::Steps{
-        {true, version, {Sha256(absl::StrCat(version)), 1}, {}}};
+        {true, version, 1, Sha256(absl::StrCat(version)), {}}};
   };
   holds.Resolved("slow", 0, snapshot(1));
   holds.Resolved("dead", 0, snapshot(2));
@@ -325,7 +325,7 @@ TEST_CASE("heartbeats and renewals keep a download's files for any time") {
   for (int i = 0; i < 10; ++i) {
     clock.Advance(absl::Minutes(9));
     holds.Heard("slow", {});
-    holds.HeardOfExport(snapshot(3)[0].file.digest);
+    holds.HeardOfExport(snapshot(3)[0].digest);
     holds.Held(0);
   }
   CHECK(holds.Held(0).snapshots == std::set<uint64_t>{1, 3});

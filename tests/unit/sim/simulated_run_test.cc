@@ -8,13 +8,13 @@
 namespace diloco::sim {
 namespace {
 
-const WorkerProgress& ProgressOf(const SimulationReport& report,
+const ProgressReport& ProgressOf(const SimulationReport& report,
                                  const std::string& name) {
   for (const WorkerReport& worker : report.status.workers) {
     if (worker.name == name) return worker.progress;
   }
   FAIL("no worker " << name);
-  static const WorkerProgress none;
+  static const ProgressReport none;
   return none;
 }
 
@@ -29,8 +29,8 @@ TEST_CASE("a simulated run takes the time that its steps take") {
   REQUIRE(report->rounds.back().version == 3);
   REQUIRE(report->rounds.back().updates == 2);
   REQUIRE(report->status.folded_tokens == 3 * 2 * kSteps * kBatchTokens);
-  const WorkerProgress& fast = ProgressOf(*report, "w1");
-  const WorkerProgress& slow = ProgressOf(*report, "w2");
+  const ProgressReport& fast = ProgressOf(*report, "w1");
+  const ProgressReport& slow = ProgressOf(*report, "w2");
   REQUIRE(fast.train_seconds == Approx(3 * kSteps * 2.0));
   REQUIRE(slow.train_seconds == Approx(3 * kSteps * 4.0));
   REQUIRE(fast.wait_seconds >= 3 * kSteps * 2.0);
@@ -47,8 +47,8 @@ TEST_CASE("a line's rate and latency are the time that files take") {
   options.workers[1].line = {1e4, absl::Milliseconds(50)};
   const auto report = Simulate(std::move(options));
   REQUIRE(report.status().message() == "");
-  const WorkerProgress& near = ProgressOf(*report, "w1");
-  const WorkerProgress& far = ProgressOf(*report, "w2");
+  const ProgressReport& near = ProgressOf(*report, "w1");
+  const ProgressReport& far = ProgressOf(*report, "w2");
   REQUIRE(near.transfer_seconds == 0);
   // Up and down are one after the other here. Begin, finish, and each file
   // there and back: the latency.
@@ -67,7 +67,7 @@ TEST_CASE("all workers' files pass the coordinator's line") {
   double bytes = 0;
   double seconds = 0;
   for (const char* name : {"w1", "w2"}) {
-    const WorkerProgress& worker = ProgressOf(*report, name);
+    const ProgressReport& worker = ProgressOf(*report, name);
     bytes += static_cast<double>(worker.bytes_sent + worker.bytes_received);
     seconds += worker.transfer_seconds;
   }

@@ -146,7 +146,7 @@ TEST_CASE("the cheaper way to a version is a chain of changes or an image") {
   REQUIRE(v.store.Resolve(1, std::nullopt, 0, kNow).status().code() ==
           Code::kNotFound);
   const auto steps = v.store.Resolve(0, 5, 6, kNow);
-  REQUIRE((*steps)[0].file == v.written[6].blob);
+  REQUIRE(FileRef{(*steps)[0].digest, (*steps)[0].bytes} == v.written[6].blob);
 }
 
 TEST_CASE("the newest image that is not too new is loaded") {

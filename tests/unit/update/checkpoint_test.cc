@@ -67,17 +67,17 @@ SpooledUpdate SampleSpool() {
   SpooledUpdate spooled;
   spooled.file = "update-1.part";
   spooled.round = 3;
-  spooled.base_version = 2;
-  spooled.base_digest = BlockDigest("theta");
-  spooled.bytes = 99;
-  spooled.digest = BlockDigest("update");
-  spooled.codec = Codec::kFp16;
-  spooled.tokens = 40;
-  spooled.steps = 5;
-  spooled.loss = 2.25;
-  spooled.lr_sum = 0.0625;
-  spooled.data_end = 12'800;
-  spooled.stretches = {{12'760, 2, 3}};
+  spooled.value.base_version = 2;
+  spooled.value.base_digest = BlockDigest("theta");
+  spooled.value.bytes = 99;
+  spooled.value.digest = BlockDigest("update");
+  spooled.value.codec = Codec::kFp16;
+  spooled.value.tokens = 40;
+  spooled.value.steps = 5;
+  spooled.value.loss = 2.25;
+  spooled.value.lr_sum = 0.0625;
+  spooled.value.data_end = 12'800;
+  spooled.value.stretches = {{12'760, 2, 3}};
   return spooled;
 }
 
@@ -240,13 +240,13 @@ TEST_CASE("the bytes of a checkpoint do not change") {
   RequireSameWindows((*loaded)->header.local, header.local);
   REQUIRE_FALSE((*loaded)->header.spooled.at(0).has_value());
   const SpooledUpdate& spooled = (*loaded)->header.spooled.at(1).value();
-  REQUIRE(spooled.digest == SampleSpool().digest);
-  REQUIRE(spooled.base_digest == SampleSpool().base_digest);
-  REQUIRE(spooled.steps == 5);
-  REQUIRE(spooled.loss == 2.25);
-  REQUIRE(spooled.lr_sum == 0.0625);
-  REQUIRE(spooled.data_end == 12'800);
-  REQUIRE(spooled.stretches == SampleSpool().stretches);
+  REQUIRE(spooled.value.digest == SampleSpool().value.digest);
+  REQUIRE(spooled.value.base_digest == SampleSpool().value.base_digest);
+  REQUIRE(spooled.value.steps == 5);
+  REQUIRE(spooled.value.loss == 2.25);
+  REQUIRE(spooled.value.lr_sum == 0.0625);
+  REQUIRE(spooled.value.data_end == 12'800);
+  REQUIRE(spooled.value.stretches == SampleSpool().value.stretches);
 }
 
 TEST_CASE("C7.4 a checkpoint of format 1 is read: it has one fragment") {
@@ -272,7 +272,8 @@ TEST_CASE("C7.4 a checkpoint of format 1 is read: it has one fragment") {
                                     .loss_sum = 7.5,
                                     .losses = 3});
   REQUIRE(fragment.ahead == Window{});
-  REQUIRE(header.spooled.at(0).value().digest == SampleSpool().digest);
+  REQUIRE(header.spooled.at(0).value().value.digest ==
+          SampleSpool().value.digest);
   REQUIRE(Loaded((*loaded)->buffers) == Loaded(SampleBuffers(2)));
 }
 

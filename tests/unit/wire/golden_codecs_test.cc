@@ -152,7 +152,7 @@ TEST_CASE("a request to join has its golden bytes") {
   CHECK(protocol.features == OurProtocol().features);
   request.set_build("build");
   request.clear_protocol();
-  EncodeProtocol({2, 5, {"x", "y"}}, request.mutable_protocol());
+  ToWire(ProtocolRange{2, 5, {"x", "y"}}, request.mutable_protocol());
   CheckGolden("join_request", request);
 
   const JoinEvent event = ValueOf(DecodeJoin(request, "ipv4:10.0.0.7:9"));
@@ -185,15 +185,14 @@ TEST_CASE("the reply to a join has its golden bytes") {
   CHECK(reply.settings_revision == 31);
   CHECK(reply.data_end == 32);
   CHECK(reply.data_numbers == std::vector<uint32_t>{33, 0, 34});
-}
 
-void EncodeRunView(const RunView& view, const std::optional<FileRef>& shard,
-                   v1::RunView* out) {
-  EncodeView(
-      {view.fencing, view.revision, view, view.fragments, view.folded_tokens,
-       std::make_shared<SettingsView>(
-           SettingsView{view.settings_revision, {}, view.settings, ""})},
-      shard, out);
+  v1::JoinResponse again;
+  EncodeJoined(reply, &again);
+  CHECK(again.build() == BuildVersion());
+  CHECK(DecodeProtocol(again.protocol()).features == OurProtocol().features);
+  again.set_build("build");
+  *again.mutable_protocol() = response.protocol();
+  CheckGolden("join_response", again);
 }
 
 TEST_CASE("a view has its golden bytes") {
@@ -215,18 +214,18 @@ TEST_CASE("a view has its golden bytes") {
   view.settings = FullSettings();
   const FileRef shard = {Sha256("shard"), 74};
   v1::RunView message;
-  EncodeRunView(view, shard, &message);
+  EncodeView(view, shard, &message);
   CheckGolden("view", message);
 
   const RunView decoded = ValueOf(DecodeView(message));
   CHECK(decoded.evals.at(0).shard_digest == shard.digest);
   CHECK(decoded.probe.value().shard_bytes == shard.bytes);
   v1::RunView again;
-  EncodeRunView(decoded, shard, &again);
+  EncodeView(decoded, shard, &again);
   CheckGolden("view", again);
 
   v1::RunView bare;
-  EncodeRunView(view, std::nullopt, &bare);
+  EncodeView(view, std::nullopt, &bare);
   CheckGolden("view_without_shard", bare);
   CHECK_FALSE(ValueOf(DecodeView(bare)).probe.has_value());
 }
@@ -259,10 +258,10 @@ v1::ProgressReport FullHeartbeat() {
   report.wait_seconds = 22.5;
   report.data_wanted = 23;
   report.metrics = {{"accuracy", 24.5}, {"entropy", 25.5}};
-  report.earlier_bytes_sent = 26;
-  report.earlier_bytes_received = 27;
+  report.bytes_sent = 26;
+  report.bytes_received = 27;
   report.probe = {28, 29, 30, 31.5, 32};
-  report.others = {{33, 34, 35, 36, 37, 38, Sha256("other")}, {}};
+  report.others = {{34, 35, 36, 37, 38, Sha256("other"), 33}, {}};
   v1::ProgressReport message;
   EncodeReport(report, {.sent = 100, .received = 200}, &message);
   message.set_store_bytes_received(39);
@@ -289,9 +288,9 @@ TEST_CASE("a heartbeat has its golden bytes") {
   CheckGolden("heartbeat_in_status", shown);
 }
 
-std::vector<VersionStore::Step> FullChain() {
-  return {{true, 1, {Sha256("image"), 2}, Sha256("first")},
-          {false, 3, {Sha256("change"), 4}, Sha256("second")}};
+std::vector<RemoteFile> FullChain() {
+  return {{true, 1, 2, Sha256("image"), Sha256("first")},
+          {false, 3, 4, Sha256("change"), Sha256("second")}};
 }
 
 TEST_CASE("a chain of files has its golden bytes") {

@@ -1,7 +1,7 @@
-// What the coordinator shows one worker of the run. Its state machine makes
-// these values, and the worker's reads them.
-#ifndef COMMON_PROTOCOL_WORKER_VIEW_H_
-#define COMMON_PROTOCOL_WORKER_VIEW_H_
+// A RunView is what the coordinator shows one worker of the run. The
+// coordinator's state machine makes its values, and the worker's reads them.
+#ifndef COMMON_PROTOCOL_RUN_VIEW_H_
+#define COMMON_PROTOCOL_RUN_VIEW_H_
 
 #include <cstdint>
 #include <optional>
@@ -9,6 +9,8 @@
 #include <vector>
 
 #include "absl/time/time.h"
+#include "common/base/fencing.h"
+#include "common/config/run_settings.h"
 #include "common/data/data_range.h"
 #include "common/io/digest.h"
 
@@ -66,16 +68,23 @@ struct DataView {
   std::vector<DataGrant> grants = {};
 };
 
-struct WorkerView {
+struct RunView {
+  Fencing fencing;
+  uint64_t revision = 0;
   RunPhase phase = RunPhase::kWaiting;
+  std::vector<FragmentView> fragments;
   std::vector<LeaseView> leases;
   std::vector<EvalView> evals;
-  std::optional<EvalView> probe;  // A slice whose loss is known.
+  std::optional<EvalView> probe;  // The loss of this slice is known.
   DataView data;
   bool drain = false;
   std::string notice;
+  uint64_t folded_tokens = 0;
+  // These are in force for the leases, and may differ from those of the join.
+  uint64_t settings_revision = 0;
+  RunSettings settings;
 };
 
 }  // namespace diloco
 
-#endif  // COMMON_PROTOCOL_WORKER_VIEW_H_
+#endif  // COMMON_PROTOCOL_RUN_VIEW_H_

@@ -24,6 +24,7 @@
 
 #include "common/wire/conversions.h"
 
+// NOLINTBEGIN(bugprone-macro-parentheses): the arguments are types and names.
 // These expand `F(entry)` for each of up to 64 entries.
 #define DILOCO_EACH(F, ...) DILOCO_SCAN(DILOCO_NEXT(F, __VA_ARGS__))
 #define DILOCO_NEXT(F, entry, ...) \
@@ -103,5 +104,6 @@
     DILOCO_EACH(DILOCO_VISIT, __VA_ARGS__)                                    \
   }                                                                           \
   static_assert(true, "a semicolon follows the list")
+// NOLINTEND(bugprone-macro-parentheses)
 
 #endif  // COMMON_WIRE_FIELDS_H_

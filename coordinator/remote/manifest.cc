@@ -7,10 +7,15 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/base/threads.h"
+#include "common/wire/value_fields.h"
 #include "coordinator/remote/sealed.h"
 #include "diloco/v1/store.pb.h"
 
 namespace diloco {
+
+DILOCO_FIELDS(PartHeader, codec, fragment, (first_element, APART), elements);
+DILOCO_FIELDS(SliceManifest::Entry, digest, bytes, attempt);
+DILOCO_FIELDS(SliceManifest, directory, (header, FLAT), slices);
 
 bool NamesSlice(const absl::Status& status, const std::string& directory,
                 size_t index) {
@@ -45,16 +50,7 @@ LocatedFile SliceManifest::Locate(Bucket& bucket, size_t first) const {
 
 std::string SliceManifest::Encode() const {
   v1::StoredManifest stored;
-  stored.set_directory(directory);
-  stored.set_codec(static_cast<uint32_t>(header.codec));
-  stored.set_fragment(header.fragment);
-  stored.set_elements(header.elements);
-  for (const Entry& slice : slices) {
-    v1::StoredManifest::Slice* added = stored.add_slices();
-    added->set_digest(slice.digest.ToBytes());
-    added->set_bytes(slice.bytes);
-    added->set_attempt(slice.attempt);
-  }
+  ToWire(*this, &stored);
   return Seal(stored);
 }
 
@@ -62,14 +58,7 @@ absl::StatusOr<SliceManifest> SliceManifest::Decode(absl::string_view bytes,
                                                     absl::string_view name) {
   ASSIGN_OR_RETURN(const auto stored, Unseal<v1::StoredManifest>(bytes, name));
   SliceManifest manifest;
-  manifest.directory = stored.directory();
-  ASSIGN_OR_RETURN(manifest.header.codec, CodecFromId(stored.codec()));
-  manifest.header.fragment = stored.fragment();
-  manifest.header.elements = static_cast<int64_t>(stored.elements());
-  for (const v1::StoredManifest::Slice& slice : stored.slices()) {
-    ASSIGN_OR_RETURN(const Digest digest, Digest::FromBytes(slice.digest()));
-    manifest.slices.push_back({digest, slice.bytes(), slice.attempt()});
-  }
+  RETURN_IF_ERROR(FromWire(stored, &manifest));
   if (manifest.header.elements < 1 ||
       manifest.header.elements > kMaxPartElements ||
       manifest.slices.size() != SliceCount(manifest.header.elements)) {

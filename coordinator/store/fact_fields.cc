@@ -58,6 +58,7 @@ DILOCO_FIELDS(SettingsChanged::Change, key, before, after, at_once);
 
 // Lists the members of a Fact, and names its field of v1.Record. A Fact without
 // such a line does not compile.
+// NOLINTBEGIN(bugprone-macro-parentheses): the arguments are types and names.
 #define DILOCO_RECORD(Type, name, ...)                                    \
   DILOCO_FIELDS(Type, __VA_ARGS__);                                       \
   static void PutFact(const Type& fact, v1::Record* record) {             \
@@ -69,6 +70,7 @@ DILOCO_FIELDS(SettingsChanged::Change, key, before, after, at_once);
       *status = FromWire(record.name(), &fact->emplace<Type>());          \
   }                                                                       \
   static_assert(true, "a semicolon follows the list")
+// NOLINTEND(bugprone-macro-parentheses)
 
 DILOCO_RECORD(RunCreated, run_created, run, lineage, settings_digest,
               layout_digest, fragments);

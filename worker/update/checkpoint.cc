@@ -15,6 +15,13 @@
 #include "nlohmann/json.hpp"
 
 namespace diloco {
+
+// These names, and those of an UpdateValue, are keys on disk. Never change one.
+DILOCO_FIELDS(Window, round, base_version, steps_done, tokens, steps, loss_sum,
+              losses, lr_sum, delivered, last, progress, progress_step);
+DILOCO_FIELDS(WorkTotals, tokens, skipped_steps, train_seconds,
+              transfer_seconds, wait_seconds, bytes_sent, bytes_received);
+
 namespace {
 
 using nlohmann::json;
@@ -42,21 +49,6 @@ uint32_t GetU32(absl::string_view in, size_t offset) {
   return value;
 }
 
-json ToJson(const Window& window) {
-  return {{"round", window.round},
-          {"base_version", window.base_version},
-          {"steps_done", window.steps_done},
-          {"tokens", window.tokens},
-          {"steps", window.steps},
-          {"loss_sum", window.loss_sum},
-          {"losses", window.losses},
-          {"lr_sum", window.lr_sum},
-          {"delivered", window.delivered},
-          {"last", window.last},
-          {"progress", window.progress},
-          {"progress_step", window.progress_step}};
-}
-
 json ToJson(absl::Span<const Stretch> stretches) {
   json out = json::array();
   for (const Stretch& stretch : stretches) {
@@ -68,17 +60,22 @@ json ToJson(absl::Span<const Stretch> stretches) {
 json ToJson(const Digest& digest) { return digest.ToHex(); }
 json ToJson(Codec codec) { return CodecName(codec); }
 
-// The members of an UpdateValue are stored under their names.
+json MembersToJson(const auto& listed) {
+  json out;
+  ForEachMember(listed, [&]<typename T>(const char* key, const T& member) {
+    if constexpr (std::is_arithmetic_v<T>) {
+      out[key] = member;
+    } else {
+      out[key] = ToJson(member);
+    }
+  });
+  return out;
+}
+
 json ToJson(const SpooledUpdate& spooled) {
-  json out = {{"file", spooled.file}, {"round", spooled.round}};
-  ForEachMember(spooled.value,
-                [&]<typename T>(const char* key, const T& member) {
-                  if constexpr (std::is_arithmetic_v<T>) {
-                    out[key] = member;
-                  } else {
-                    out[key] = ToJson(member);
-                  }
-                });
+  json out = MembersToJson(spooled.value);
+  out["file"] = spooled.file;
+  out["round"] = spooled.round;
   return out;
 }
 
@@ -95,14 +92,7 @@ json ToJson(const CheckpointHeader& header,
       {"inner_steps", header.inner_steps},
       {"optimizer_steps", header.optimizer_steps},
       {"ramp_steps_left", header.ramp_steps_left},
-      {"totals",
-       {{"tokens", header.totals.tokens},
-        {"skipped_steps", header.totals.skipped_steps},
-        {"train_seconds", header.totals.train_seconds},
-        {"transfer_seconds", header.totals.transfer_seconds},
-        {"wait_seconds", header.totals.wait_seconds},
-        {"bytes_sent", header.totals.bytes_sent},
-        {"bytes_received", header.totals.bytes_received}}},
+      {"totals", MembersToJson(header.totals)},
   };
   if (header.step_seconds > 0) out["step_seconds"] = header.step_seconds;
   if (header.local.progress.has_value()) {
@@ -110,8 +100,8 @@ json ToJson(const CheckpointHeader& header,
   }
   for (size_t i = 0; i < header.local.fragments.size(); ++i) {
     const HeldFragment& fragment = header.local.fragments[i];
-    json one = {{"window", ToJson(fragment.window)},
-                {"ahead", ToJson(fragment.ahead)},
+    json one = {{"window", MembersToJson(fragment.window)},
+                {"ahead", MembersToJson(fragment.ahead)},
                 {"stretches", ToJson(fragment.stretches)}};
     if (fragment.version.has_value()) one["version"] = *fragment.version;
     if (i < header.spooled.size() && header.spooled[i].has_value()) {
@@ -137,23 +127,6 @@ absl::StatusOr<Digest> DigestField(const json& in, const char* key) {
 }
 
 // nlohmann's exceptions end in ParseHeader, also those of the functions here.
-Window WindowFrom(const json& in) {
-  Window window;
-  window.round = in.at("round").get<uint64_t>();
-  window.base_version = in.at("base_version").get<uint64_t>();
-  window.steps_done = in.at("steps_done").get<uint32_t>();
-  window.tokens = in.at("tokens").get<uint64_t>();
-  window.steps = in.at("steps").get<uint32_t>();
-  window.loss_sum = in.at("loss_sum").get<double>();
-  window.losses = in.at("losses").get<uint64_t>();
-  window.lr_sum = in.value("lr_sum", 0.0);
-  window.delivered = in.at("delivered").get<bool>();
-  // A window of format 1 takes these from the next view of its lease.
-  window.last = in.value("last", false);
-  window.progress = in.value("progress", 0.0);
-  window.progress_step = in.value("progress_step", 0.0);
-  return window;
-}
 
 // Those of older checkpoints were not written.
 std::vector<Stretch> StretchesFrom(const json& in) {
@@ -181,31 +154,44 @@ absl::Status ReadMember(const json& in, const char* key, T& member) {
   return absl::OkStatus();
 }
 
-absl::StatusOr<SpooledUpdate> SpooledFrom(const json& in) {
-  // Every release wrote these numbers. Older ones lack those added since.
-  for (const char* key : {"base_version", "bytes", "tokens", "steps", "loss"})
-    std::ignore = in.at(key);
-  SpooledUpdate spooled;
-  spooled.file = in.at("file").get<std::string>();
-  spooled.round = in.at("round").get<uint64_t>();
+// Every release wrote the `required` keys. Members that were added since keep
+// their defaults if their keys are missing.
+absl::Status ReadMembers(const json& in, auto& listed,
+                         std::initializer_list<const char*> required) {
+  for (const char* key : required) std::ignore = in.at(key);
   absl::Status status;
-  ForEachMember(spooled.value, [&](const char* key, auto& member) {
+  ForEachMember(listed, [&](const char* key, auto& member) {
     status.Update(ReadMember(in, key, member));
   });
-  RETURN_IF_ERROR(status);
-  return spooled;
+  return status;
+}
+
+// A window of format 1 takes `last` and its progress from the next view.
+absl::Status ReadWindow(const json& in, Window& window) {
+  return ReadMembers(in, window,
+                     {"round", "base_version", "steps_done", "tokens", "steps",
+                      "loss_sum", "losses", "delivered"});
+}
+
+absl::Status ReadSpooled(const json& in, SpooledUpdate& spooled) {
+  spooled.file = in.at("file").get<std::string>();
+  spooled.round = in.at("round").get<uint64_t>();
+  return ReadMembers(in, spooled.value,
+                     {"base_version", "bytes", "tokens", "steps", "loss"});
 }
 
 absl::Status AddFragment(const json& in, CheckpointHeader& header) {
   HeldFragment fragment;
   if (in.contains("version")) fragment.version = in["version"].get<uint64_t>();
-  fragment.window = WindowFrom(in.at("window"));
-  if (in.contains("ahead")) fragment.ahead = WindowFrom(in["ahead"]);
+  RETURN_IF_ERROR(ReadWindow(in.at("window"), fragment.window));
+  if (in.contains("ahead"))
+    RETURN_IF_ERROR(ReadWindow(in["ahead"], fragment.ahead));
   fragment.stretches = StretchesFrom(in);
   header.local.fragments.push_back(fragment);
   header.spooled.emplace_back();
   if (in.contains("spooled")) {
-    ASSIGN_OR_RETURN(header.spooled.back(), SpooledFrom(in["spooled"]));
+    RETURN_IF_ERROR(
+        ReadSpooled(in["spooled"], header.spooled.back().emplace()));
   }
   return absl::OkStatus();
 }
@@ -242,15 +228,10 @@ absl::StatusOr<CheckpointHeader> FromJson(const json& in) {
         {share.at("ranges").get<ShareRanges>(), digest});
   }
   if (in.contains("totals")) {
-    const json& from = in.at("totals");
-    WorkTotals& totals = header.totals;
-    totals.tokens = from.at("tokens").get<uint64_t>();
-    totals.skipped_steps = from.at("skipped_steps").get<uint64_t>();
-    totals.train_seconds = from.at("train_seconds").get<double>();
-    totals.transfer_seconds = from.at("transfer_seconds").get<double>();
-    totals.wait_seconds = from.at("wait_seconds").get<double>();
-    totals.bytes_sent = from.at("bytes_sent").get<uint64_t>();
-    totals.bytes_received = from.at("bytes_received").get<uint64_t>();
+    RETURN_IF_ERROR(ReadMembers(
+        in["totals"], header.totals,
+        {"tokens", "skipped_steps", "train_seconds", "transfer_seconds",
+         "wait_seconds", "bytes_sent", "bytes_received"}));
   }
   return header;
 }

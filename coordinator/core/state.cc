@@ -140,29 +140,14 @@ struct Apply {
     return absl::OkStatus();
   }
 
-  absl::Status operator()(const RoundOpened& fact) {
-    return EvolveRound(state, fact);
-  }
-  absl::Status operator()(const RoundExtended& fact) {
-    return EvolveRound(state, fact);
-  }
-  absl::Status operator()(const UpdatesRequested& fact) {
-    return EvolveRound(state, fact);
-  }
-  absl::Status operator()(const LeaseAdded& fact) {
-    return EvolveRound(state, fact);
-  }
-  absl::Status operator()(const UpdateCommitted& fact) {
-    return EvolveRound(state, fact);
-  }
-  absl::Status operator()(const UpdateRefused& fact) {
-    return EvolveRound(state, fact);
-  }
-  absl::Status operator()(const RoundClosed& fact) {
-    return EvolveRound(state, fact);
-  }
-  absl::Status operator()(const VersionPublished& fact) {
-    return EvolveRound(state, fact);
+  // The records of leased data and of rounds have files of their own.
+  template <typename Kind>
+  absl::Status operator()(const Kind& fact) {
+    if constexpr (requires { EvolveData(state, fact); }) {
+      return EvolveData(state, fact);
+    } else {
+      return EvolveRound(state, fact);
+    }
   }
 
   absl::Status operator()(const SnapshotWritten& fact) {
@@ -173,13 +158,6 @@ struct Apply {
     return absl::DataLossError(absl::StrCat(
         "the journal has a snapshot of version ", fact.version, " of fragment ",
         fact.fragment, ", which is not the newest"));
-  }
-
-  absl::Status operator()(const DataLeased& fact) {
-    return EvolveData(state, fact);
-  }
-  absl::Status operator()(const DataReclaimed& fact) {
-    return EvolveData(state, fact);
   }
 
   absl::Status operator()(const EvalOpened& fact) {

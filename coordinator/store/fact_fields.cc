@@ -4,6 +4,7 @@
 #include <variant>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/logging.h"
 #include "common/wire/value_fields.h"
 #include "coordinator/store/fact_codec.h"
 #include "coordinator/store/step_codec.h"
@@ -150,7 +151,7 @@ EncodedFact EncodeFact(const Fact& fact) {
     google::protobuf::io::StringOutputStream bytes(&encoded.payload);
     google::protobuf::io::CodedOutputStream out(&bytes);
     out.SetSerializationDeterministic(true);
-    record.SerializeToCodedStream(&out);
+    DILOCO_CHECK(record.SerializeToCodedStream(&out));
   }
   return encoded;
 }

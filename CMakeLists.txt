@@ -50,6 +50,10 @@ if(DILOCO_SANITIZE)
   # Instrumented code takes much longer to compile at -O2.
   add_compile_options(-O1 -fsanitize=${DILOCO_SANITIZE} -fno-omit-frame-pointer)
   add_link_options(-fsanitize=${DILOCO_SANITIZE})
+else()
+  # This is for loops that -O2 does not vectorise. GCC 12 crashes on it if the
+  # headers were precompiled at -O1.
+  set(DILOCO_VECTORISE $<$<NOT:$<CONFIG:Debug,None>>:-O3>)
 endif()
 
 find_package(Threads REQUIRED)

@@ -3,5 +3,5 @@ diloco_library(coordinator_aggregate PUBLIC coordinator_core common_base common_
 # The loops are written to be vectorised, which -O2 does not do here. The bits are the same at
 # every level, as the golden tests check.
 target_compile_options(coordinator_aggregate PRIVATE
-  $<$<NOT:$<CONFIG:Debug>>:-O3> -fno-math-errno -fno-trapping-math)
+  ${DILOCO_VECTORISE} -fno-math-errno -fno-trapping-math)
 set_source_files_properties(fold.cc fold_kernel.cc gram.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)

@@ -3,5 +3,5 @@ diloco_program(diloco-bridge
     bridge/python_replica.cc
   LIBS worker_daemon nlohmann_json::nlohmann_json)
 # Its copy loops are vectorised, which -O2 does not do here.
-target_compile_options(diloco-bridge PRIVATE $<$<CONFIG:Release>:-O3>)
+target_compile_options(diloco-bridge PRIVATE ${DILOCO_VECTORISE})
 target_link_options(diloco-bridge PRIVATE LINKER:--as-needed)

@@ -103,10 +103,11 @@ absl::StatusOr<DaemonEnd> RunDaemon(WorkerConfig& config,
   const auto identity = Identify(config);
   if (!identity.ok() && ShutdownRequested()) return DaemonEnd::kLeft;
   RETURN_IF_ERROR(identity.status());
-  ASSIGN_OR_RETURN(std::unique_ptr<CoordinatorPort> port,
-                   MakeGrpcPort({.coordinator = config.coordinator,
-                                 .bulk_rate = config.bulk_max_rate,
-                                 .metrics = &metrics}));
+  ASSIGN_OR_RETURN(
+      std::unique_ptr<CoordinatorPort> port,
+      MakeGrpcPort(config.coordinator, {.transfer = {},
+                                        .bulk_rate = config.bulk_max_rate,
+                                        .metrics = &metrics}));
   options.worker = config.name;
   options.run = config.run;
   options.lineage = config.lineage;

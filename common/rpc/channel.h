@@ -15,6 +15,7 @@
 #include <string>
 
 #include "absl/time/time.h"
+#include "common/wire/limits.h"
 
 namespace diloco {
 
@@ -26,14 +27,6 @@ enum class ChannelKind {
 // An attempt to connect may take this long, and a server allows as much for a
 // handshake. TCP needs up to half of it to get around an MTU black hole.
 inline constexpr absl::Duration kConnectTime = absl::Seconds(30);
-// Deadlines of the control plane (proto/README.md). They start once there is a
-// connection.
-inline constexpr absl::Duration kControlDeadline = absl::Seconds(10);
-// The longest a server keeps a long poll.
-inline constexpr absl::Duration kMaxLongPoll = absl::Seconds(45);
-// A chunk's data; with its fields it stays below gRPC's receive limit of
-// 4 MiB, which is kept as a guard.
-inline constexpr uint64_t kMaxChunkBytes = 1 << 20;
 
 // `target` is host:port. Goes through a proxy only after UseProxy, whatever the
 // environment says. Connects when first used and again after failures, at most

@@ -2,26 +2,34 @@
 
 #include <grpcpp/support/client_callback.h>
 
-#include <utility>
-
 #include "common/base/mutex.h"
 #include "common/rpc/status_codec.h"
+#include "diloco/v1/blob.grpc.pb.h"
 
 namespace diloco {
+namespace {
 
-class ChunkStream::Reactor final
-    : public grpc::ClientWriteReactor<v1::WriteChunk> {
+class GrpcChunkStream final : public ChunkStream,
+                              public grpc::ClientWriteReactor<v1::WriteChunk> {
  public:
-  Reactor(v1::Blob::StubInterface* stub, grpc::ClientContext* context,
-          TransferWatch* watch)
-      : watch_(watch) {
-    stub->async()->Write(context, &response_, this);
+  GrpcChunkStream(const std::shared_ptr<grpc::Channel>& channel,
+                  CallGroup* group)
+      : stub_(channel),
+        group_(group),
+        member_(group, [this] { context_.TryCancel(); }) {
+    stub_.async()->Write(&context_, &response_, this);
     // Writes are started outside of reactions until Finish.
     AddHold();
     StartCall();
   }
 
-  bool Send(const v1::WriteChunk& chunk) {
+  ~GrpcChunkStream() override {
+    if (finished_) return;
+    context_.TryCancel();
+    Finish(&response_).IgnoreError();
+  }
+
+  bool Send(const v1::WriteChunk& chunk) override {
     if (!WaitForLine()) return false;
     {
       MutexLock lock(&mu_);
@@ -32,15 +40,15 @@ class ChunkStream::Reactor final
     return true;
   }
 
-  grpc::Status Finish() {
+  absl::Status Finish(v1::WriteResponse* response) override {
+    finished_ = true;
     if (WaitForLine()) StartWritesDone();
     RemoveHold();
     MutexLock lock(&mu_);
     while (!done_) changed_.Wait(&mu_);
-    return status_;
+    *response = response_;
+    return FromGrpcStatus(status_);
   }
-
-  const v1::WriteResponse& response() const { return response_; }
 
   void OnWriteDone(bool ok) override {
     MutexLock lock(&mu_);
@@ -51,7 +59,7 @@ class ChunkStream::Reactor final
 
   void OnDone(const grpc::Status& status) override {
     // Others of the same transfer may wait for what this one carried.
-    if (!status.ok()) watch_->End();
+    if (!status.ok()) group_->End();
     MutexLock lock(&mu_);
     status_ = status;
     done_ = true;
@@ -66,8 +74,12 @@ class ChunkStream::Reactor final
     return !broken_;
   }
 
-  TransferWatch* const watch_;
+  v1::Blob::Stub stub_;
+  CallGroup* const group_;
+  grpc::ClientContext context_;
+  const CallGroup::Member member_;
   v1::WriteResponse response_;
+  bool finished_ = false;
   Mutex mu_;
   CondVar changed_;
   bool writing_ ABSL_GUARDED_BY(mu_) = false;
@@ -76,33 +88,11 @@ class ChunkStream::Reactor final
   grpc::Status status_ ABSL_GUARDED_BY(mu_);
 };
 
-ChunkStream::ChunkStream(std::shared_ptr<v1::Blob::StubInterface> stub,
-                         TransferWatch* watch)
-    : stub_(std::move(stub)),
-      watch_(watch),
-      reactor_(std::make_unique<Reactor>(stub_.get(), &context_, watch)) {
-  watch_->Add(&context_);
-}
+}  // namespace
 
-ChunkStream::~ChunkStream() {
-  if (!finished_) {
-    context_.TryCancel();
-    reactor_->Finish();
-  }
-  watch_->Remove(&context_);
-}
-
-bool ChunkStream::Send(const v1::WriteChunk& chunk) {
-  return reactor_->Send(chunk);
-}
-
-absl::Status ChunkStream::Finish() {
-  finished_ = true;
-  return FromGrpcStatus(reactor_->Finish());
-}
-
-const v1::WriteResponse& ChunkStream::response() const {
-  return reactor_->response();
+std::unique_ptr<ChunkStream> StartChunkStream(
+    const std::shared_ptr<grpc::Channel>& channel, CallGroup* group) {
+  return std::make_unique<GrpcChunkStream>(channel, group);
 }
 
 }  // namespace diloco

@@ -10,10 +10,10 @@
 #include "common/base/clock.h"
 #include "common/base/status_macros.h"
 #include "common/rpc/connection.h"
-#include "common/rpc/message_codec.h"
 #include "common/rpc/status_codec.h"
 #include "common/rpc/tls.h"
 #include "common/security/tls_probe.h"
+#include "common/wire/message_codec.h"
 #include "diloco/v1/access.grpc.pb.h"
 
 namespace diloco {

@@ -6,15 +6,20 @@
 
 #include "common/base/mutex.h"
 #include "common/rpc/status_codec.h"
+#include "diloco/v1/blob.grpc.pb.h"
 
 namespace diloco {
+namespace {
 
-class RangeStream::Reactor final
-    : public grpc::ClientReadReactor<v1::ReadChunk> {
+class GrpcRangeStream final : public RangeStream,
+                              public grpc::ClientReadReactor<v1::ReadChunk> {
  public:
-  Reactor(v1::Blob::StubInterface* stub, grpc::ClientContext* context,
-          const v1::ReadRequest* request) {
-    stub->async()->Read(context, request, this);
+  GrpcRangeStream(const std::shared_ptr<grpc::Channel>& channel,
+                  v1::ReadRequest request, CallGroup* group)
+      : stub_(channel),
+        request_(std::move(request)),
+        member_(group, [this] { context_.TryCancel(); }) {
+    stub_.async()->Read(&context_, &request_, this);
     // Reads are started outside of reactions until Finish.
     AddHold();
     reading_ = true;
@@ -22,7 +27,13 @@ class RangeStream::Reactor final
     StartCall();
   }
 
-  v1::ReadChunk* Next() {
+  ~GrpcRangeStream() override {
+    if (finished_) return;
+    context_.TryCancel();
+    Finish().IgnoreError();
+  }
+
+  v1::ReadChunk* Next() override {
     int have;
     {
       MutexLock lock(&mu_);
@@ -36,11 +47,12 @@ class RangeStream::Reactor final
     return &chunks_[have];
   }
 
-  grpc::Status Finish() {
+  absl::Status Finish() override {
+    finished_ = true;
     RemoveHold();
     MutexLock lock(&mu_);
     while (!done_) changed_.Wait(&mu_);
-    return status_;
+    return FromGrpcStatus(status_);
   }
 
   void OnReadDone(bool ok) override {
@@ -58,6 +70,11 @@ class RangeStream::Reactor final
   }
 
  private:
+  v1::Blob::Stub stub_;
+  const v1::ReadRequest request_;
+  grpc::ClientContext context_;
+  const CallGroup::Member member_;
+  bool finished_ = false;
   // One is the caller's, the other comes in.
   v1::ReadChunk chunks_[2];
   Mutex mu_;
@@ -69,28 +86,12 @@ class RangeStream::Reactor final
   grpc::Status status_ ABSL_GUARDED_BY(mu_);
 };
 
-RangeStream::RangeStream(std::shared_ptr<v1::Blob::StubInterface> stub,
-                         v1::ReadRequest request, TransferWatch* watch)
-    : stub_(std::move(stub)),
-      request_(std::move(request)),
-      watch_(watch),
-      reactor_(std::make_unique<Reactor>(stub_.get(), &context_, &request_)) {
-  watch_->Add(&context_);
-}
+}  // namespace
 
-RangeStream::~RangeStream() {
-  if (!finished_) {
-    context_.TryCancel();
-    reactor_->Finish();
-  }
-  watch_->Remove(&context_);
-}
-
-v1::ReadChunk* RangeStream::Next() { return reactor_->Next(); }
-
-absl::Status RangeStream::Finish() {
-  finished_ = true;
-  return FromGrpcStatus(reactor_->Finish());
+std::unique_ptr<RangeStream> StartRangeStream(
+    const std::shared_ptr<grpc::Channel>& channel, v1::ReadRequest request,
+    CallGroup* group) {
+  return std::make_unique<GrpcRangeStream>(channel, std::move(request), group);
 }
 
 }  // namespace diloco

@@ -1,14 +1,8 @@
-// The reactor of one unary call that is answered later, from another thread,
-// and may be cancelled or stopped meanwhile. Whoever comes first finishes it.
+// A PendingCall as a gRPC reactor. It also finishes when its caller cancels it
+// and when the server stops.
 //
-//   auto call = UnaryCall::Start(tracker, "Watch");
-//   coordinator->Watch(..., [call, response](absl::StatusOr<View> view) {
-//     call->Finish([&]() -> absl::Status {
-//       RETURN_IF_ERROR(view.status());
-//       EncodeView(*view, response);
-//       return absl::OkStatus();
-//     });
-//   });
+//   auto call = UnaryCall::Start(tracker, "GetStatus");
+//   coordinator->GetStatus(Answer<StatusReport>(call, fill));
 //   return call->reactor();
 #ifndef COMMON_RPC_UNARY_CALL_H_
 #define COMMON_RPC_UNARY_CALL_H_
@@ -21,11 +15,14 @@
 #include "absl/status/status.h"
 #include "common/base/mutex.h"
 #include "common/rpc/call_tracker.h"
+#include "common/transfer/pending_call.h"
 
 namespace diloco {
 
 // Thread-safe.
-class UnaryCall final : public grpc::ServerUnaryReactor, public StoppableCall {
+class UnaryCall final : public grpc::ServerUnaryReactor,
+                        public PendingCall,
+                        public StoppableCall {
  public:
   // `tracker` outlives the call; `method` is a constant text.
   static std::shared_ptr<UnaryCall> Start(CallTracker* tracker,
@@ -33,12 +30,9 @@ class UnaryCall final : public grpc::ServerUnaryReactor, public StoppableCall {
 
   grpc::ServerUnaryReactor* reactor() { return this; }
 
-  // Runs `fill` and finishes with what it returns, unless the call has been
-  // finished already; then `fill` does not run and the response, which may be
-  // gone, is not touched. `fill` must not block.
-  void Finish(const std::function<absl::Status()>& fill);
+  void Finish(const std::function<absl::Status()>& fill) override;
   void Finish(const absl::Status& status);
-  bool finished() {
+  bool finished() override {
     MutexLock lock(&mu_);
     return finished_;
   }

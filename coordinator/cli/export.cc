@@ -23,9 +23,9 @@
 #include "common/model/hf_directory.h"
 #include "common/model/named_tensors.h"
 #include "common/model/tokenizer_files.h"
-#include "common/rpc/blob_download.h"
 #include "common/rpc/channel.h"
-#include "common/rpc/store_transfer.h"
+#include "common/rpc/grpc_transport.h"
+#include "common/transfer/store_transfer.h"
 #include "coordinator/cli/client.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/format.h"
@@ -55,7 +55,7 @@ class Fetcher {
   Fetcher(const std::string& coordinator, std::string dir)
       : fs_(FileSystem::Posix()),
         dir_(std::move(dir)),
-        connections_(coordinator) {
+        transport_(MakeGrpcTransport(coordinator, ChannelKind::kBulk)) {
     options_.peer = coordinator;
     // Drawn before each retry: the place to count them.
     options_.draw = [this] {
@@ -72,8 +72,8 @@ class Fetcher {
     RETURN_IF_ERROR(fs_->CreateDirs(dir_));
     const std::string path = JoinPath(dir_, name);
     retries_ = 0;
-    const absl::Status status = DownloadFromStore(&connections_, options_, "",
-                                                  digest, bytes, path, cancel_);
+    const absl::Status status = DownloadFromStore(
+        transport_.get(), options_, "", digest, bytes, path, cancel_);
     if (cancel_) {
       return absl::UnavailableError(
           absl::StrCat("coordinator ", options_.peer,
@@ -86,8 +86,8 @@ class Fetcher {
  private:
   FileSystem* const fs_;
   const std::string dir_;
-  BlobConnections connections_;
-  BlobClientOptions options_;
+  const std::unique_ptr<Transport> transport_;
+  TransferOptions options_;
   int retries_ = 0;
   TransferCancel cancel_{false};
 };

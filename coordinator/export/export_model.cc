@@ -9,8 +9,8 @@
 #include "common/io/remove_tree.h"
 #include "common/model/fragments.h"
 #include "common/model/named_tensors.h"
-#include "common/rpc/message_codec.h"
 #include "common/tensor/part_file.h"
+#include "common/wire/message_codec.h"
 
 namespace diloco {
 namespace {

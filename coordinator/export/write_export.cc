@@ -5,7 +5,7 @@
 #include "absl/strings/escaping.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
-#include "common/rpc/message_codec.h"
+#include "common/wire/message_codec.h"
 #include "coordinator/export/model_card.h"
 
 namespace diloco {

@@ -1,1 +1,1 @@
-diloco_library(coordinator_service PUBLIC coordinator_access coordinator_runtime coordinator_export common_rpc coordinator_store PRECOMPILED edge)
+diloco_library(coordinator_service PUBLIC coordinator_access coordinator_api coordinator_runtime coordinator_export common_rpc coordinator_store PRECOMPILED edge)

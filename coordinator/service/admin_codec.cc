@@ -4,10 +4,9 @@
 #include "common/base/logging.h"
 #include "common/base/utf8.h"
 #include "common/base/version.h"
-#include "common/rpc/message_codec.h"
 #include "common/wire/control_fields.h"
+#include "common/wire/message_codec.h"
 #include "coordinator/export/description.h"
-#include "coordinator/service/control_codec.h"
 #include "coordinator/store/fact_codec.h"
 
 namespace diloco {

@@ -8,7 +8,7 @@
 
 #include "common/base/status_macros.h"
 #include "common/rpc/channel.h"
-#include "common/rpc/message_codec.h"
+#include "common/wire/message_codec.h"
 #include "coordinator/service/admin_codec.h"
 
 namespace diloco {

@@ -1,17 +1,12 @@
 #include "coordinator/service/blob_read.h"
 
 #include <algorithm>
-#include <string>
 #include <utility>
 
-#include "absl/types/span.h"
 #include "common/base/mutex.h"
-#include "common/io/crc32c.h"
-#include "common/rpc/channel.h"
-#include "common/rpc/chunk_codec.h"
-#include "common/rpc/message_codec.h"
 #include "common/rpc/status_codec.h"
-#include "common/rpc/traffic.h"
+#include "common/wire/limits.h"
+#include "coordinator/api/chunks.h"
 
 namespace diloco {
 namespace {
@@ -73,7 +68,7 @@ class ReadCall final : public grpc::ServerWriteReactor<v1::ReadChunk>,
            const v1::ReadRequest& request)
       : context_(context),
         gate_(context.access, caller, "Read"),
-        request_(request) {}
+        source_(context.coordinator, request) {}
 
   void Schedule() {
     std::shared_ptr<ReadCall> call;
@@ -93,9 +88,9 @@ class ReadCall final : public grpc::ServerWriteReactor<v1::ReadChunk>,
       MutexLock lock(&mu_);
       if (finished_) return;
     }
-    absl::Status status = gate_.Admit(request_);
-    if (status.ok() && file_ == nullptr) status = Open();
-    const bool more = next_ < end_;
+    absl::Status status = gate_.Admit(source_.request());
+    if (status.ok()) status = source_.Open();
+    const bool more = source_.left() > 0;
     if (status.ok() && more) status = Fill();
     MutexLock lock(&mu_);
     if (finished_) return;
@@ -104,55 +99,11 @@ class ReadCall final : public grpc::ServerWriteReactor<v1::ReadChunk>,
     StartWrite(&chunk_);
   }
 
-  absl::Status Open() {
-    Coordinator* const coordinator = context_.coordinator;
-    ASSIGN_OR_RETURN(digest_,
-                     DecodeDigest("digest of the file", request_.digest()));
-    ASSIGN_OR_RETURN(const ServedFile served, coordinator->FindFile(digest_));
-    pinned_at_ = coordinator->options().clock->Now();
-    if (request_.offset() > served.bytes) {
-      return absl::OutOfRangeError(
-          absl::StrCat("file ", digest_.Short(), " has ", served.bytes,
-                       " bytes, asked for offset ", request_.offset()));
-    }
-    ASSIGN_OR_RETURN(file_,
-                     coordinator->options().fs->OpenForRead(served.path));
-    next_ = request_.offset();
-    end_ = served.bytes;
-    if (request_.limit() != 0) {
-      end_ = next_ + std::min(request_.limit(), end_ - next_);
-    }
-    chunk_.set_total_bytes(served.bytes);
-    return absl::OkStatus();
-  }
-
   absl::Status Fill() {
-    // Only the first chunk tells the file's size.
-    if (next_ != request_.offset()) chunk_.clear_total_bytes();
-    std::string* const data = chunk_.mutable_data();
     context_.downloads->GiveBack(budget_);
     budget_ = context_.downloads->Take(
-        std::min<uint64_t>(kMaxChunkBytes, end_ - next_));
-    data->resize(budget_);
-    // The buffer is reused, unless it holds far more than the budget allows.
-    if (data->capacity() > 2 * data->size()) data->shrink_to_fit();
-    RETURN_IF_ERROR(
-        file_->ReadAt(next_, absl::MakeSpan(data->data(), data->size())));
-    chunk_.set_offset(next_);
-    next_ += data->size();
-    chunk_.set_raw_bytes(request_.zstd() ? ShrinkChunk(data) : 0);
-    chunk_.set_crc32c(Crc32c(*data));
-    const Instant now = context_.coordinator->options().clock->Now();
-    if (now - pinned_at_ > kReaderPin / 4) {
-      // Looked up again, it stays for its reader.
-      context_.coordinator->FindFile(digest_).status().IgnoreError();
-      pinned_at_ = now;
-    }
-    // Tools have no session: what they read is no traffic of the workers.
-    if (!request_.session().empty()) {
-      context_.coordinator->CountBulkBytes(0, WireBytes(chunk_));
-    }
-    return absl::OkStatus();
+        static_cast<int64_t>(std::min(kMaxChunkBytes, source_.left())));
+    return source_.Fill(budget_, &chunk_);
   }
 
   void FinishLocked(const absl::Status& status)
@@ -165,14 +116,9 @@ class ReadCall final : public grpc::ServerWriteReactor<v1::ReadChunk>,
 
   const ServiceContext context_;
   const Gate gate_;
-  const v1::ReadRequest request_;
-  // Owned by the pending write or by the task.
-  std::unique_ptr<ReadableFile> file_;
-  Digest digest_;
-  Instant pinned_at_;
+  // These three are owned by the pending write or by the task.
+  ChunkSource source_;
   v1::ReadChunk chunk_;
-  uint64_t next_ = 0;
-  uint64_t end_ = 0;
   int64_t budget_ = 0;  // Taken for chunk_.
 
   Mutex mu_;

@@ -1,16 +1,10 @@
 #include "coordinator/service/blob_write.h"
 
-#include <algorithm>
-#include <string>
 #include <utility>
 
 #include "common/base/mutex.h"
-#include "common/io/crc32c.h"
-#include "common/rpc/channel.h"
-#include "common/rpc/chunk_codec.h"
-#include "common/rpc/message_codec.h"
 #include "common/rpc/status_codec.h"
-#include "common/rpc/traffic.h"
+#include "coordinator/api/chunks.h"
 
 namespace diloco {
 namespace {
@@ -68,7 +62,8 @@ class WriteCall final : public grpc::ServerReadReactor<v1::WriteChunk>,
             v1::WriteResponse* response)
       : context_(context),
         gate_(context.access, caller, "Write"),
-        response_(response) {}
+        response_(response),
+        sink_(context.coordinator) {}
 
   void ReadLocked() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_) {
     if (finished_ || reading_ || full_ || at_end_) return;
@@ -117,9 +112,10 @@ class WriteCall final : public grpc::ServerReadReactor<v1::WriteChunk>,
     if (chunk == nullptr) {
       status = End();
     } else if (!parked) {
-      status = Check(*chunk);
+      status = gate_.Admit(*chunk);
+      if (status.ok()) status = sink_.Check(*chunk);
       if (status.ok() && chunk->waits() &&
-          chunk->offset() > upload_->offset()) {
+          chunk->offset() > sink_.upload()->offset()) {
         return Park(*chunk);
       }
     }
@@ -134,38 +130,11 @@ class WriteCall final : public grpc::ServerReadReactor<v1::WriteChunk>,
   }
 
   absl::Status End() {
-    if (upload_ == nullptr) {
-      return absl::InvalidArgumentError("Write without a chunk");
-    }
-    const uint64_t committed = upload_->offset();
+    ASSIGN_OR_RETURN(v1::WriteResponse response, sink_.End());
     MutexLock lock(&mu_);
     // A call that was stopped meanwhile may have no response any more.
-    if (finished_) return absl::OkStatus();
-    EncodeFencing(context_.coordinator->fencing(),
-                  response_->mutable_fencing());
-    response_->set_committed(committed);
+    if (!finished_) *response_ = std::move(response);
     return absl::OkStatus();
-  }
-
-  absl::Status Check(v1::WriteChunk& chunk) {
-    RETURN_IF_ERROR(gate_.Admit(chunk));
-    if (upload_ == nullptr) RETURN_IF_ERROR(Open(chunk));
-    const std::string& data = chunk.data();
-    if (data.size() > kMaxChunkBytes) {
-      return absl::InvalidArgumentError(
-          absl::StrCat("chunk at offset ", chunk.offset(), " has ", data.size(),
-                       " bytes, the limit is ", kMaxChunkBytes));
-    }
-    const uint32_t crc = Crc32c(data);
-    if (crc != chunk.crc32c()) {
-      return absl::DataLossError(absl::StrCat(
-          "chunk at offset ", chunk.offset(), " arrived with CRC-32C ", crc,
-          " instead of ", chunk.crc32c(), "; send it again"));
-    }
-    context_.coordinator->CountBulkBytes(WireBytes(chunk), 0);
-    if (chunk.raw_bytes() == 0) return absl::OkStatus();
-    return WithContext(RestoreChunk(chunk.raw_bytes(), chunk.mutable_data()),
-                       absl::StrCat("chunk at offset ", chunk.offset()));
   }
 
   void Park(v1::WriteChunk& chunk) {
@@ -176,7 +145,7 @@ class WriteCall final : public grpc::ServerReadReactor<v1::WriteChunk>,
       call = self_;
     }
     // Once it is parked another thread may go on with it.
-    const std::shared_ptr<Coordinator::Upload> upload = upload_;
+    const std::shared_ptr<Coordinator::Upload> upload = sink_.upload();
     context_.order->Park(
         upload.get(), chunk.offset(), this,
         [&upload] { return upload->offset(); },
@@ -190,44 +159,14 @@ class WriteCall final : public grpc::ServerReadReactor<v1::WriteChunk>,
   }
 
   absl::Status Take(const v1::WriteChunk& chunk) {
-    const absl::Status written = WriteRest(chunk.offset(), chunk.data());
+    const absl::Status written = sink_.Write(chunk);
     if (!written.ok()) {
       // One that is not at its place is a stream of an attempt before.
-      if (!absl::IsAborted(written)) context_.order->Fail(upload_.get());
+      if (!absl::IsAborted(written)) context_.order->Fail(sink_.upload().get());
       return written;
     }
-    context_.order->Advance(upload_.get(),
+    context_.order->Advance(sink_.upload().get(),
                             chunk.offset() + chunk.data().size());
-    return absl::OkStatus();
-  }
-
-  // What is there already came on a stream of another attempt.
-  absl::Status WriteRest(uint64_t offset, absl::string_view data) {
-    while (true) {
-      const uint64_t stands_at = upload_->offset();
-      if (stands_at > offset) {
-        const uint64_t known =
-            std::min<uint64_t>(stands_at - offset, data.size());
-        data.remove_prefix(known);
-        offset += known;
-        if (data.empty()) return absl::OkStatus();
-      }
-      const absl::Status written = upload_->Write(offset, data);
-      // Unless it has moved in between.
-      if (!absl::IsAborted(written) || upload_->offset() <= offset) {
-        return written;
-      }
-    }
-  }
-
-  absl::Status Open(const v1::WriteChunk& chunk) {
-    Coordinator* const coordinator = context_.coordinator;
-    const v1::UpdateKey& key = chunk.key();
-    RETURN_IF_ERROR(CheckRun(key.run(), *coordinator));
-    ASSIGN_OR_RETURN(const Fencing fencing, DecodeFencing(chunk.fencing()));
-    ASSIGN_OR_RETURN(upload_,
-                     coordinator->OpenUpload(chunk.session(), fencing,
-                                             key.fragment(), key.round()));
     return absl::OkStatus();
   }
 
@@ -237,7 +176,7 @@ class WriteCall final : public grpc::ServerReadReactor<v1::WriteChunk>,
   // One is owned by the pending read or waits, the other by the task.
   v1::WriteChunk chunks_[2];
   // Owned by the task.
-  std::shared_ptr<Coordinator::Upload> upload_;
+  ChunkSink sink_;
 
   Mutex mu_;
   std::shared_ptr<WriteCall> self_ ABSL_GUARDED_BY(mu_);

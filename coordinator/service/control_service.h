@@ -1,5 +1,4 @@
-// The control plane over gRPC: decodes, asks the coordinator, encodes its
-// answer when it comes. Holds no state of its own.
+// Serves the control plane over gRPC. It holds no state of its own.
 #ifndef COORDINATOR_SERVICE_CONTROL_SERVICE_H_
 #define COORDINATOR_SERVICE_CONTROL_SERVICE_H_
 
@@ -14,22 +13,37 @@ class ControlService final : public v1::Control::CallbackService {
 
   grpc::ServerUnaryReactor* Join(grpc::CallbackServerContext* context,
                                  const v1::JoinRequest* request,
-                                 v1::JoinResponse* response) override;
+                                 v1::JoinResponse* response) override {
+    return HandleWorker(context_, *context, "Join", *request, response,
+                        kJoinRequest);
+  }
   grpc::ServerUnaryReactor* Watch(grpc::CallbackServerContext* context,
                                   const v1::WatchRequest* request,
-                                  v1::RunView* response) override;
+                                  v1::RunView* response) override {
+    return HandleWorker(context_, *context, "Watch", *request, response);
+  }
   grpc::ServerUnaryReactor* ReportProgress(
       grpc::CallbackServerContext* context, const v1::ProgressReport* request,
-      v1::ProgressReply* response) override;
+      v1::ProgressReply* response) override {
+    return HandleWorker(context_, *context, "ReportProgress", *request,
+                        response, kBeatRequest);
+  }
   grpc::ServerUnaryReactor* ResolveFragment(
       grpc::CallbackServerContext* context, const v1::ResolveRequest* request,
-      v1::ResolveResponse* response) override;
+      v1::ResolveResponse* response) override {
+    return HandleWorker(context_, *context, "ResolveFragment", *request,
+                        response);
+  }
   grpc::ServerUnaryReactor* ReportEval(grpc::CallbackServerContext* context,
                                        const v1::EvalReport* request,
-                                       v1::EvalReply* response) override;
+                                       v1::EvalReply* response) override {
+    return HandleWorker(context_, *context, "ReportEval", *request, response);
+  }
   grpc::ServerUnaryReactor* Leave(grpc::CallbackServerContext* context,
                                   const v1::LeaveRequest* request,
-                                  v1::LeaveResponse* response) override;
+                                  v1::LeaveResponse* response) override {
+    return HandleWorker(context_, *context, "Leave", *request, response);
+  }
 
  private:
   const ServiceContext context_;

@@ -46,10 +46,13 @@ class GrpcServerImpl final : public GrpcServer {
   GrpcServerImpl(Coordinator* coordinator, AccessControl* access,
                  std::string warning)
       : tracker_("diloco_coordinator", coordinator->options().metrics),
+        api_(coordinator, &disk_, Clock::Real(),
+             [this] { return order_.StreamsForUpload(); }),
         disk_("bulk",
               coordinator->tasks() == nullptr ? kDiskThreads : kStoreThreads,
               kMaxQueued),
         context_{.coordinator = coordinator,
+                 .api = &api_,
                  .tracker = &tracker_,
                  .disk = &disk_,
                  .order = &order_,
@@ -104,6 +107,7 @@ class GrpcServerImpl final : public GrpcServer {
   CallTracker tracker_;
   WriteOrder order_;
   DownloadBudget downloads_;
+  WorkerApi api_;  // It outlives the tasks of disk_.
   ThreadPool disk_;
   const ServiceContext context_;
   ControlService control_;

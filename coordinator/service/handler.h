@@ -9,11 +9,11 @@
 #include <utility>
 
 #include "absl/status/statusor.h"
-#include "absl/strings/escaping.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/executor.h"
 #include "common/base/status_macros.h"
 #include "common/rpc/unary_call.h"
+#include "coordinator/api/worker_api.h"
 #include "coordinator/runtime/coordinator.h"
 #include "coordinator/service/download_budget.h"
 #include "coordinator/service/gate.h"
@@ -25,6 +25,7 @@ namespace diloco {
 // Not owned; all outlive the server.
 struct ServiceContext {
   Coordinator* coordinator = nullptr;
+  WorkerApi* api = nullptr;
   CallTracker* tracker = nullptr;
   Executor* disk = nullptr;  // For what blocks.
   WriteOrder* order = nullptr;
@@ -46,16 +47,6 @@ inline absl::Status CheckRequestSize(
       request.GetTypeName(), " has ", bytes, " bytes, the limit is ", limit));
 }
 
-// The run that an update's key names must be the one served here.
-inline absl::Status CheckRun(const std::string& run,
-                             const Coordinator& coordinator) {
-  const std::string& ours = coordinator.options().run;
-  if (run == ours) return absl::OkStatus();
-  return absl::FailedPreconditionError(
-      absl::StrCat("the update belongs to run \"", absl::CHexEscape(run),
-                   "\", this coordinator has run \"", ours, "\""));
-}
-
 // Opens a call, checks the request's size and its caller, and runs `start`,
 // which hands the call on to whoever finishes it; an error it returns ends the
 // call at once.
@@ -74,18 +65,17 @@ grpc::ServerUnaryReactor* HandleUnary(const ServiceContext& context,
   return call->reactor();
 }
 
-// A callback for the coordinator that encodes its result with `fill` and
-// finishes the call.
-template <typename T, typename Fill>
-Done<T> Answer(std::shared_ptr<UnaryCall> call, Fill fill) {
-  return [call = std::move(call),
-          fill = std::move(fill)](absl::StatusOr<T> result) {
-    call->Finish([&]() -> absl::Status {
-      RETURN_IF_ERROR(result.status());
-      fill(*result);
-      return absl::OkStatus();
-    });
-  };
+// Opens a worker's call and hands it to the WorkerApi.
+template <typename Request, typename Response>
+grpc::ServerUnaryReactor* HandleWorker(
+    const ServiceContext& context, const grpc::CallbackServerContext& caller,
+    const char* method, const Request& request, Response* response,
+    size_t limit = kSmallRequest) {
+  return HandleUnary(
+      context, caller, method, request, limit,
+      [&](const std::shared_ptr<UnaryCall>& call) {
+        return context.api->Handle({call, caller.peer()}, request, response);
+      });
 }
 
 }  // namespace diloco

@@ -17,16 +17,24 @@ class StoreService final : public v1::Store::CallbackService {
   grpc::ServerUnaryReactor* SendSlices(
       grpc::CallbackServerContext* context,
       const v1::SendSlicesRequest* request,
-      v1::SendSlicesResponse* response) override;
+      v1::SendSlicesResponse* response) override {
+    return HandleWorker(context_, *context, "SendSlices", *request, response,
+                        kSlicesRequest);
+  }
   grpc::ServerUnaryReactor* LocateFile(
       grpc::CallbackServerContext* context,
       const v1::LocateFileRequest* request,
-      v1::LocateFileResponse* response) override;
+      v1::LocateFileResponse* response) override {
+    return HandleWorker(context_, *context, "LocateFile", *request, response);
+  }
   grpc::ServerUnaryReactor* TakeTask(grpc::CallbackServerContext* context,
                                      const v1::TakeTaskRequest* request,
                                      v1::TakeTaskResponse* response) override;
 
  private:
+  // It holds the digests of a fragment of 250 B parameters.
+  static constexpr size_t kSlicesRequest = 1 << 20;
+
   const ServiceContext context_;
   // For the calls that wait for neither the store nor the sequencer.
   ThreadPool quick_{"store", /*threads=*/2, /*max_queued=*/16384};

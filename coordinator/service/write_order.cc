@@ -4,7 +4,7 @@
 #include <utility>
 #include <vector>
 
-#include "common/rpc/line.h"
+#include "common/transfer/line.h"
 
 namespace diloco {
 namespace {

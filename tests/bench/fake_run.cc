@@ -83,11 +83,11 @@ absl::StatusOr<FakeUpdate> MakeFakeUpdate(const std::string& path,
 absl::StatusOr<FakeWorker> FakeWorker::Join(const std::string& name, int port,
                                             const FakeUpdate* update,
                                             const CancelFlag* cancel) {
-  GrpcPortOptions options;
-  options.coordinator = absl::StrCat("127.0.0.1:", port);
+  ClientOptions options;
   // The machine may be busy with all the others.
-  options.control_deadline = kBenchPatience;
-  ASSIGN_OR_RETURN(auto coordinator, MakeGrpcPort(options));
+  options.transfer.control_deadline = kBenchPatience;
+  ASSIGN_OR_RETURN(auto coordinator,
+                   MakeGrpcPort(absl::StrCat("127.0.0.1:", port), options));
   JoinCall join;
   join.worker = name;
   join.attempt = RandomBytes(16);

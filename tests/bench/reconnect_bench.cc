@@ -59,9 +59,7 @@ struct Site {
 
 absl::StatusOr<Site> StartSite(int number, int port) {
   Site site;
-  ASSIGN_OR_RETURN(
-      site.port,
-      MakeGrpcPort({.coordinator = absl::StrCat("127.0.0.1:", port)}));
+  ASSIGN_OR_RETURN(site.port, MakeGrpcPort(absl::StrCat("127.0.0.1:", port)));
   JoinCall join;
   join.worker = absl::StrCat("worker-", number);
   join.attempt = RandomBytes(16);

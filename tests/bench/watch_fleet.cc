@@ -77,8 +77,7 @@ absl::Status RunFleet(const char* address, int workers, const char* path) {
   Fleet fleet;
   JoinReply joined;
   for (int i = 0; i < workers; ++i) {
-    ASSIGN_OR_RETURN(fleet.emplace_back(),
-                     MakeGrpcPort({.coordinator = address}));
+    ASSIGN_OR_RETURN(fleet.emplace_back(), MakeGrpcPort(address));
     JoinCall join;
     join.worker = absl::StrCat("worker-", i);
     join.attempt = RandomBytes(16);

@@ -21,8 +21,10 @@ CODE_SUFFIXES = (".h", ".cc", ".cu", ".py", ".proto", ".cmake", ".sh")
 COMMON_NO_RPC = ["common/base", "common/io", "common/config", "common/tensor",
                  "common/model", "common/metrics", "common/data",
                  "common/protocol", "common/security", "common/flags", "common/hub",
-                 "common/bucket", "common/wire"]
-COMMON = COMMON_NO_RPC + ["common/rpc"]
+                 "common/bucket"]
+# These see protobuf messages, but not gRPC.
+MESSAGES = COMMON_NO_RPC + ["common/wire", "common/transfer"]
+COMMON = MESSAGES + ["common/rpc"]
 MAY_INCLUDE = {
     "common/base": [],
     "common/io": ["common/base"],
@@ -44,10 +46,12 @@ MAY_INCLUDE = {
     "common/security": ["common/base", "common/io"],
     "coordinator/access": COMMON_NO_RPC + ["coordinator/config"],
     "common/metrics": ["common/base"],
-    "common/rpc": COMMON_NO_RPC,
+    "common/transfer": COMMON_NO_RPC + ["common/wire"],
+    "common/rpc": MESSAGES,
+    "coordinator/api": MESSAGES + ["coordinator/core", "coordinator/runtime"],
     "coordinator/core": ["common/base", "common/io", "common/data",
                          "common/tensor", "common/config", "common/model", "common/protocol"],
-    "coordinator/store": COMMON_NO_RPC + ["coordinator/core"],
+    "coordinator/store": COMMON_NO_RPC + ["common/wire", "coordinator/core"],
     "coordinator/aggregate": COMMON_NO_RPC + ["coordinator/core"],
     "coordinator/runtime": COMMON_NO_RPC + [
         "coordinator/core", "coordinator/store", "coordinator/aggregate",
@@ -57,6 +61,7 @@ MAY_INCLUDE = {
     "coordinator/offline": COMMON_NO_RPC + [
         "coordinator/core", "coordinator/store", "coordinator/aggregate", "coordinator/remote"],
     "coordinator/service": COMMON + [
+        "coordinator/api",
         "coordinator/remote", "coordinator/core", "coordinator/store", "coordinator/runtime",
         "coordinator/offline", "coordinator/export", "coordinator/access"],
     # Any version as a Hugging Face directory, on demand or on a schedule.
@@ -81,7 +86,7 @@ MAY_INCLUDE = {
                     "common/tensor", "common/config", "common/protocol"],
     "worker/data": COMMON_NO_RPC + ["worker/data/sentencepiece"],
     "worker/data/sentencepiece": [],
-    "worker/update": COMMON_NO_RPC + ["worker/core"],
+    "worker/update": COMMON_NO_RPC + ["common/wire", "worker/core"],
     "worker/sync": COMMON_NO_RPC + ["worker/core", "worker/update"],
     "worker/train": COMMON_NO_RPC + [
         "worker/sync", "worker/train/kernels", "worker/train/cpu", "worker/train/cuda",
@@ -105,8 +110,9 @@ MAY_INCLUDE = {
         "worker/tools/arrow",
         "worker", "worker/core", "worker/data", "worker/update",
         "worker/train", "worker/train/cpu", "worker/runtime", "worker/sync"],
-    # A whole run in one process: both sides, without what lies between them.
-    "worker/simulate": COMMON_NO_RPC + [
+    # A whole run in one process: both sides, without gRPC between them.
+    "worker/simulate": MESSAGES + [
+        "coordinator/api",
         "coordinator", "coordinator/config", "coordinator/core", "coordinator/offline",
         "coordinator/runtime", "worker", "worker/core", "worker/tools", "worker/train", "worker/runtime", "worker/transport",
         "worker/sync"],
@@ -117,10 +123,9 @@ MAY_INCLUDE = {
         "worker/sync"],
 }
 TORCH_DIRS = {"worker/train", "worker/train/kernels", "worker/train/cuda", "worker/train/island"}
-GRPC_DIRS = {"common/rpc", "coordinator/service", "coordinator/cli",
-             "worker/transport"}
-PROTO_DIRS = GRPC_DIRS | {"common/wire", "coordinator/store", "coordinator/export",
-                          "coordinator/remote"}
+GRPC_DIRS = {"common/rpc", "coordinator/service", "coordinator/cli"}
+PROTO_DIRS = GRPC_DIRS | {"common/wire", "common/transfer", "coordinator/api", "worker/transport",
+                          "coordinator/store", "coordinator/export", "coordinator/remote"}
 PURE_DIRS = {"coordinator/core", "worker/core"}
 
 # What deciding code does not touch: files, threads, clocks, random numbers.

@@ -8,7 +8,7 @@
 #include "common/base/resources.h"
 #include "common/base/status_macros.h"
 #include "common/base/version.h"
-#include "common/rpc/settings_bytes.h"
+#include "common/wire/settings_bytes.h"
 #include "worker/island/collective_watch.h"
 #include "worker/island/rank_server.h"
 #include "worker/island/rendezvous.h"

@@ -4,7 +4,7 @@
 
 #include "common/base/status_macros.h"
 #include "common/model/fragments.h"
-#include "common/rpc/settings_bytes.h"
+#include "common/wire/settings_bytes.h"
 #include "worker/train/diagnosis.h"
 #include "worker/update/shares.h"
 

@@ -1,2 +1,2 @@
-diloco_library(worker_transport PUBLIC common_base common_data common_io common_config PRIVATE common_rpc
+diloco_library(worker_transport PUBLIC common_metrics common_transfer PRIVATE common_rpc
   PRECOMPILED edge)

@@ -1,11 +1,14 @@
-// What a worker can ask of its coordinator. The gRPC implementation lies beside
-// this file; tests use one in memory. Calls block and are made from several
-// threads of the agent (watch, beat, main): implementations are thread-safe.
+// What a worker can ask of its coordinator; coordinator_client.h implements it.
+// Calls block, and several threads of the agent make them.
 //
-// Codes, by what the caller does: UNAVAILABLE / DEADLINE_EXCEEDED try again;
-// FAILED_PRECONDITION watch again or, from Join, give up (the text names both
-// sides); PERMISSION_DENIED the session was superseded: stop; ALREADY_EXISTS a
-// conflict: stop and report; RESOURCE_EXHAUSTED back off; CANCELLED as asked.
+// The code of an error says what the caller should do:
+//
+//   UNAVAILABLE, DEADLINE_EXCEEDED  Try again.
+//   RESOURCE_EXHAUSTED              Back off, and try again.
+//   FAILED_PRECONDITION             Watch again. After Join, give up.
+//   PERMISSION_DENIED               Stop: another process has this session.
+//   ALREADY_EXISTS                  Stop, and report the conflict.
+//   CANCELLED                       The caller asked for it.
 #ifndef WORKER_TRANSPORT_COORDINATOR_PORT_H_
 #define WORKER_TRANSPORT_COORDINATOR_PORT_H_
 

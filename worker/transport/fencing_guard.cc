@@ -2,7 +2,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
-#include "common/rpc/message_codec.h"
+#include "common/wire/message_codec.h"
 
 namespace diloco {
 

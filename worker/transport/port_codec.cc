@@ -6,10 +6,10 @@
 #include "common/base/status_macros.h"
 #include "common/base/version.h"
 #include "common/model/named_tensors.h"
-#include "common/rpc/message_codec.h"
-#include "common/rpc/protocol.h"
-#include "common/rpc/settings_codec.h"
 #include "common/wire/control_fields.h"
+#include "common/wire/message_codec.h"
+#include "common/wire/protocol.h"
+#include "common/wire/settings_codec.h"
 
 namespace diloco {
 namespace {

@@ -5,7 +5,7 @@
 #include <string>
 #include <vector>
 
-#include "common/rpc/store_news.h"
+#include "common/transfer/store_news.h"
 #include "tests/support/catch.h"
 
 namespace diloco {

@@ -2,8 +2,8 @@
 #include <thread>
 
 #include "common/rpc/channel.h"
-#include "common/rpc/protocol.h"
 #include "common/rpc/status_codec.h"
+#include "common/wire/protocol.h"
 #include "diloco/v1/control.grpc.pb.h"
 #include "tests/component/service/service_fixture.h"
 #include "tests/support/catch.h"

@@ -1,7 +1,8 @@
 #include <string>
 #include <thread>
 
-#include "common/rpc/blob_download.h"
+#include "common/rpc/grpc_transport.h"
+#include "common/transfer/blob_download.h"
 #include "tests/component/service/service_fixture.h"
 #include "tests/support/catch.h"
 #include "tests/support/temp_dir.h"
@@ -80,11 +81,12 @@ TEST_CASE("the last chunk counts against bulk.max_rate but is not paced") {
   line.Passed(100, absl::Seconds(1));
   line.NoteRoundTrip(absl::Seconds(1));
   REQUIRE(line.pace() == Approx(90));
-  BlobConnections connections(fixture.PortOptions().coordinator);
-  BlobClientOptions options;
+  const auto transport =
+      MakeGrpcTransport(fixture.ProxyAddress(), ChannelKind::kBulk);
+  TransferOptions options;
   options.down = &line;
   const CancelFlag cancel{false};
-  REQUIRE(DownloadBlob(&connections, options, joined->session, served.digest,
+  REQUIRE(DownloadBlob(transport.get(), options, joined->session, served.digest,
                        served.bytes.size(), served.target, cancel)
               .ok());
   // One second at the limit, less its burst. The pace would ask for eleven.

@@ -1,7 +1,7 @@
 // Streams of an upload's earlier attempt that are still there in a later one.
 
 #include "common/io/crc32c.h"
-#include "common/rpc/message_codec.h"
+#include "common/wire/message_codec.h"
 #include "diloco/v1/blob.grpc.pb.h"
 #include "grpcpp/create_channel.h"
 #include "tests/component/service/service_fixture.h"

@@ -23,7 +23,7 @@ TEST_CASE("a coordinator that is not there is UNAVAILABLE and named") {
     ServiceFixture fixture;
     address = absl::StrCat("127.0.0.1:", fixture.server->port());
   }
-  auto port = *MakeGrpcPort({.coordinator = address});
+  auto port = *MakeGrpcPort(address);
   const absl::Status status = port->Join(ServiceFixture::Call()).status();
   REQUIRE(status.code() == absl::StatusCode::kUnavailable);
   REQUIRE(Has(status.message(), address));
@@ -32,7 +32,7 @@ TEST_CASE("a coordinator that is not there is UNAVAILABLE and named") {
 TEST_CASE("a malformed coordinator address is refused") {
   for (const char* bad : {"", "host", ":7600", "host:", "host:0", "host:x"}) {
     INFO(bad);
-    REQUIRE(MakeGrpcPort({.coordinator = bad}).status().code() ==
+    REQUIRE(MakeGrpcPort(bad).status().code() ==
             absl::StatusCode::kInvalidArgument);
   }
 }
@@ -104,9 +104,9 @@ TEST_CASE(
     "C5.3 a line that swallows everything is noticed by the next beat, "
     "and a new one is opened") {
   ServiceFixture fixture;
-  GrpcPortOptions options = fixture.PortOptions();
-  options.control_deadline = absl::Seconds(2);
-  auto port = *MakeGrpcPort(options);
+  ClientOptions options = ServiceFixture::PortOptions();
+  options.transfer.control_deadline = absl::Seconds(2);
+  auto port = *MakeGrpcPort(fixture.ProxyAddress(), options);
   REQUIRE(port->Join(ServiceFixture::Call()).ok());
   absl::Status watched;
   std::thread watcher(
@@ -126,9 +126,9 @@ TEST_CASE(
     "C5.3 connections that something on the way forgot while they were idle "
     "are replaced") {
   ServiceFixture fixture;
-  GrpcPortOptions options = fixture.PortOptions();
-  options.control_deadline = absl::Seconds(2);
-  auto port = *MakeGrpcPort(options);
+  ClientOptions options = ServiceFixture::PortOptions();
+  options.transfer.control_deadline = absl::Seconds(2);
+  auto port = *MakeGrpcPort(fixture.ProxyAddress(), options);
   REQUIRE(port->Join(ServiceFixture::Call()).ok());
   TempDir dir;
   const SampleUpdate update(dir, SampleBytes(1000));

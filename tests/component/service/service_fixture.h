@@ -29,16 +29,17 @@ class ServiceFixture {
   }
   ~ServiceFixture() { server->Shutdown(absl::Seconds(1)); }
 
-  GrpcPortOptions PortOptions() const {
-    GrpcPortOptions options;
-    options.coordinator = absl::StrCat("127.0.0.1:", proxy->port());
-    options.retry_initial = absl::Milliseconds(10);
-    options.retry_max = absl::Milliseconds(50);
+  std::string ProxyAddress() const {
+    return absl::StrCat("127.0.0.1:", proxy->port());
+  }
+  static ClientOptions PortOptions() {
+    ClientOptions options;
+    options.transfer.backoff = {absl::Milliseconds(10), absl::Milliseconds(50)};
     return options;
   }
 
   std::unique_ptr<CoordinatorPort> MakePort() const {
-    auto made = MakeGrpcPort(PortOptions());
+    auto made = MakeGrpcPort(ProxyAddress(), PortOptions());
     DILOCO_CHECK(made.ok()) << made.status().ToString();
     return *std::move(made);
   }

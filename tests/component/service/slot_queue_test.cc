@@ -1,4 +1,4 @@
-#include "coordinator/service/slot_queue.h"
+#include "coordinator/api/slot_queue.h"
 
 #include <string>
 #include <vector>

@@ -238,10 +238,10 @@ TEST_CASE(
     "C5.5 an upload that stands still is given up with bytes done and "
     "total, then goes on") {
   ServiceFixture fixture;
-  GrpcPortOptions options = fixture.PortOptions();
-  options.progress_limit = absl::Milliseconds(300);
-  options.control_deadline = absl::Seconds(2);
-  auto port = *MakeGrpcPort(options);
+  ClientOptions options = ServiceFixture::PortOptions();
+  options.transfer.progress_limit = absl::Milliseconds(300);
+  options.transfer.control_deadline = absl::Seconds(2);
+  auto port = *MakeGrpcPort(fixture.ProxyAddress(), options);
   REQUIRE(port->Join(ServiceFixture::Call()).ok());
   TempDir dir;
   const std::string bytes = SampleBytes(8 * kMiB);
@@ -302,10 +302,10 @@ TEST_CASE(
 
 TEST_CASE("C5.5 pacing is no lack of progress") {
   ServiceFixture fixture;
-  GrpcPortOptions options = fixture.PortOptions();
+  ClientOptions options = ServiceFixture::PortOptions();
   options.bulk_rate = 128 << 10;  // Half a second a chunk.
-  options.progress_limit = absl::Milliseconds(200);
-  auto port = *MakeGrpcPort(options);
+  options.transfer.progress_limit = absl::Milliseconds(200);
+  auto port = *MakeGrpcPort(fixture.ProxyAddress(), options);
   REQUIRE(port->Join(ServiceFixture::Call()).ok());
   TempDir dir;
   const std::string bytes = SampleBytes(256 << 10);

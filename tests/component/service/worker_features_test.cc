@@ -1,7 +1,7 @@
-#include "coordinator/service/worker_features.h"
+#include "coordinator/api/worker_features.h"
 
 #include "absl/strings/match.h"
-#include "common/rpc/message_codec.h"
+#include "common/wire/message_codec.h"
 #include "tests/support/catch.h"
 
 namespace diloco {

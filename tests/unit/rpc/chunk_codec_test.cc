@@ -1,4 +1,4 @@
-#include "common/rpc/chunk_codec.h"
+#include "common/wire/chunk_codec.h"
 
 #include <random>
 

@@ -1,10 +1,10 @@
 #include <string>
 
-#include "common/rpc/message_codec.h"
-#include "common/rpc/protocol.h"
-#include "common/rpc/settings_codec.h"
 #include "common/rpc/status_codec.h"
-#include "common/rpc/traffic.h"
+#include "common/wire/message_codec.h"
+#include "common/wire/protocol.h"
+#include "common/wire/settings_codec.h"
+#include "common/wire/traffic.h"
 #include "tests/support/catch.h"
 #include "worker/transport/port_codec.h"
 

@@ -1,4 +1,4 @@
-#include "common/rpc/line.h"
+#include "common/transfer/line.h"
 
 #include "tests/support/catch.h"
 

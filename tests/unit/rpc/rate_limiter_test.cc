@@ -1,4 +1,4 @@
-#include "common/rpc/rate_limiter.h"
+#include "common/transfer/rate_limiter.h"
 
 #include "tests/support/catch.h"
 

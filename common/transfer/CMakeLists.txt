@@ -1,0 +1,1 @@
+diloco_library(common_transfer PUBLIC common_base common_bucket common_io common_wire)

@@ -1,0 +1,274 @@
+#include "common/transfer/blob_download.h"
+
+#include <algorithm>
+#include <deque>
+#include <memory>
+#include <utility>
+#include <vector>
+
+#include "absl/strings/str_cat.h"
+#include "absl/types/span.h"
+#include "common/base/status_macros.h"
+#include "common/io/crc32c.h"
+#include "common/io/spare_file.h"
+#include "common/wire/chunk_codec.h"
+
+namespace diloco {
+namespace {
+
+constexpr int kMaxRestarts = 2;
+
+// Each connection has two ranges of this size under way: one comes while the
+// next is asked for.
+constexpr uint64_t kRangeBytes = 2 << 20;
+constexpr int kRangesPerConnection = 2;
+// A single connection brings one range after the other, each as long as all
+// before it: whether it needs company is only asked between them.
+constexpr uint64_t kFirstRangeBytes = 4 << 20;
+
+class Downloader {
+ public:
+  Downloader(Transport* transport, const TransferOptions& options,
+             const std::string& session, const Digest& digest, uint64_t bytes,
+             const std::string& path, const TransferCancel& cancel)
+      : transfer_(transport, options, NameOfDownload(digest, path),
+                  "downloading", bytes, cancel),
+        options_(options),
+        session_(session),
+        digest_(digest),
+        bytes_(bytes),
+        path_(path),
+        part_(path + ".part") {}
+
+  absl::Status Run() {
+    RETURN_IF_ERROR(Open());
+    const absl::Status status = Complete();
+    // What lies beyond is a spare's, and a later call must not take it for
+    // ours.
+    const absl::Status cut = file_->Truncate(have_);
+    RETURN_IF_ERROR(status);
+    RETURN_IF_ERROR(cut);
+    // Not synced: after a crash it is downloaded or verified again.
+    return options_.fs->Rename(part_, path_);
+  }
+
+ private:
+  absl::Status Complete() {
+    int mismatches = 0;
+    while (true) {
+      if (transfer_.cancelled()) return transfer_.Cancelled();
+      while (have_ < bytes_) {
+        const uint64_t before = have_;
+        const absl::Status status = Receive();
+        if (have_ > before) transfer_.ResetBackoff();
+        if (have_ == bytes_) break;
+        RETURN_IF_ERROR(PauseOrGiveUp(status));
+      }
+      RETURN_IF_ERROR(DigestTo(bytes_));
+      const Digest got = digester_.Finish();
+      if (got == digest_) break;
+      const absl::Status mismatch = absl::DataLossError(absl::StrCat(
+          part_, " has digest ", got.Short(), " instead of ", digest_.Short()));
+      if (++mismatches >= kMaxRestarts) return transfer_.Named(mismatch);
+      // What lay there before may have been damaged by a crash.
+      RETURN_IF_ERROR(StartOver());
+      RETURN_IF_ERROR(transfer_.PauseAfter(mismatch));
+    }
+    return absl::OkStatus();
+  }
+
+  absl::Status Open() {
+    const bool spare = TakeSpare(options_.fs, part_);
+    ASSIGN_OR_RETURN(file_, options_.fs->OpenForWrite(part_));
+    if (spare) return absl::OkStatus();
+    ASSIGN_OR_RETURN(have_, file_->Size());
+    if (have_ > bytes_) return StartOver();
+    return DigestTo(have_ - have_ % kDigestRunBytes);
+  }
+
+  // From the page cache, in runs that the digester can spread over lanes and
+  // cores.
+  absl::Status DigestTo(uint64_t end) {
+    if (end == digester_.bytes()) return absl::OkStatus();
+    ASSIGN_OR_RETURN(const auto reader, options_.fs->OpenForRead(part_));
+    while (digester_.bytes() < end) {
+      run_.resize(std::min(kDigestRunBytes, end - digester_.bytes()));
+      RETURN_IF_ERROR(reader->ReadAt(digester_.bytes(), absl::MakeSpan(run_)));
+      digester_.Update(run_);
+    }
+    return absl::OkStatus();
+  }
+
+  absl::Status StartOver() {
+    digester_ = BlockDigester();
+    have_ = 0;
+    return file_->Truncate(0);
+  }
+
+  struct Range {
+    uint64_t end = 0;
+    std::unique_ptr<RangeStream> stream;
+  };
+
+  // Appends what comes until the file is whole or a stream fails.
+  absl::Status Receive() {
+    RETURN_IF_ERROR(transfer_.Connect());
+    // On a slow link, one chunk may take longer than kLimitInDoubt and delay a
+    // heartbeat in every pass. So a fruitless pass is followed by a patient
+    // one.
+    TransferWatch watch = transfer_.WatchStreams(/*impatient=*/!fruitless_);
+    std::deque<Range> ranges;
+    const uint64_t start = have_;
+    uint64_t asked = have_;
+    size_t turn = 0;
+    if (options_.down != nullptr) options_.down->Start();
+    absl::Status status;
+    while (status.ok() && have_ < bytes_) {
+      const size_t connections =
+          options_.down == nullptr
+              ? 1
+              : static_cast<size_t>(options_.down->connections());
+      const size_t wanted =
+          connections == 1 ? 1 : connections * kRangesPerConnection;
+      while (ranges.size() < wanted && asked < bytes_) {
+        uint64_t size = kRangeBytes;
+        if (options_.down == nullptr) {
+          size = bytes_;
+        } else if (connections == 1) {
+          size = std::max(kFirstRangeBytes, have_ - start);
+        }
+        size = std::min(size, bytes_ - asked);
+        ranges.push_back(Ask(asked, size, turn++ % connections, &watch));
+        asked += size;
+      }
+      if (options_.down != nullptr) options_.down->SetUsed(connections);
+      status = ReceiveRange(ranges.front(), watch);
+      ranges.pop_front();
+    }
+    watch.End();
+    ranges.clear();
+    fruitless_ = watch.stalled() && have_ == start;
+    if (watch.stalled()) {
+      return absl::DeadlineExceededError(
+          absl::StrCat("no progress at ", have_, " of ", bytes_, " bytes"));
+    }
+    return status;
+  }
+
+  Range Ask(uint64_t offset, uint64_t size, size_t connection,
+            TransferWatch* watch) {
+    v1::ReadRequest request;
+    request.set_session(session_);
+    request.set_digest(digest_.ToBytes());
+    request.set_offset(offset);
+    request.set_limit(size);
+    request.set_zstd(options_.zstd);
+    transfer_.Count(WireBytes(request), 0);
+    return {.end = offset + size,
+            .stream = transfer_.transport().Read(connection, std::move(request),
+                                                 watch)};
+  }
+
+  absl::Status ReceiveRange(const Range& range, TransferWatch& watch) {
+    while (true) {
+      const Instant start = options_.clock->Now();
+      v1::ReadChunk* const chunk = range.stream->Next();
+      if (chunk == nullptr) break;
+      transfer_.Count(0, WireBytes(*chunk));
+      watch.Progress();
+      if (options_.down != nullptr) {
+        options_.down->Passed(chunk->data().size(),
+                              options_.clock->Now() - start);
+      }
+      RETURN_IF_ERROR(Append(*chunk, range.end, watch));
+    }
+    RETURN_IF_ERROR(range.stream->Finish());
+    if (have_ == range.end) return absl::OkStatus();
+    return absl::OutOfRangeError(
+        absl::StrCat("the stream ended at ", have_, " of ", bytes_, " bytes"));
+  }
+
+  absl::Status Append(v1::ReadChunk& chunk, uint64_t end,
+                      TransferWatch& watch) {
+    const uint64_t came = chunk.data().size();
+    if (Crc32c(chunk.data()) != chunk.crc32c()) {
+      return absl::AbortedError(absl::StrCat("the chunk at offset ", have_,
+                                             " was damaged in transit"));
+    }
+    if (chunk.raw_bytes() != 0) {
+      const absl::Status restored =
+          RestoreChunk(chunk.raw_bytes(), chunk.mutable_data());
+      if (!restored.ok()) return absl::OutOfRangeError(restored.message());
+    }
+    if (chunk.total_bytes() != 0 && chunk.total_bytes() != bytes_) {
+      return absl::OutOfRangeError(absl::StrCat("the other side's file has ",
+                                                chunk.total_bytes(),
+                                                " bytes, expected ", bytes_));
+    }
+    if (chunk.offset() != have_ || chunk.data().size() > end - have_) {
+      return absl::OutOfRangeError(absl::StrCat(
+          "a chunk of ", chunk.data().size(), " bytes at offset ",
+          chunk.offset(), " came, expected offset ", have_, " of ", bytes_));
+    }
+    absl::Status written = file_->WriteAt(have_, chunk.data());
+    if (written.ok()) written = DigestTo(have_ - have_ % kDigestRunBytes);
+    if (!written.ok()) {
+      broken_ = true;
+      return written;
+    }
+    have_ += chunk.data().size();
+    transfer_.ShowProgress(have_);
+    if (options_.down == nullptr) return absl::OkStatus();
+    const absl::Duration pause = have_ == bytes_ ? options_.down->TakeLast(came)
+                                                 : options_.down->Take(came);
+    return transfer_.Pause(pause, &watch);
+  }
+
+  absl::Status PauseOrGiveUp(const absl::Status& status) {
+    if (transfer_.cancelled()) return transfer_.Cancelled();
+    if (broken_) return transfer_.Named(status);
+    if (absl::IsDeadlineExceeded(status)) transfer_.transport().Renew();
+    if (status.code() == absl::StatusCode::kOutOfRange &&
+        ++misfits_ >= kMaxRestarts) {
+      return transfer_.Named(absl::DataLossError(status.message()));
+    }
+    const bool again = IsTransient(status) ||
+                       status.code() == absl::StatusCode::kAborted ||
+                       status.code() == absl::StatusCode::kOutOfRange;
+    if (!again) return transfer_.Named(status);
+    return transfer_.PauseAfter(status);
+  }
+
+  Transfer transfer_;
+  const TransferOptions& options_;
+  const std::string& session_;
+  const Digest digest_;
+  const uint64_t bytes_;
+  const std::string& path_;
+  const std::string part_;
+
+  std::unique_ptr<WritableFile> file_;
+  BlockDigester digester_;
+  std::string run_;
+  uint64_t have_ = 0;
+  bool broken_ = false;  // Our own disk failed.
+  int misfits_ = 0;      // Streams that did not have the expected bytes.
+  // The last pass stalled before its first chunk.
+  bool fruitless_ = false;
+};
+
+}  // namespace
+
+std::string NameOfDownload(const Digest& digest, const std::string& path) {
+  return absl::StrCat("download of ", digest.Short(), " to ", path);
+}
+
+absl::Status DownloadBlob(Transport* transport, const TransferOptions& options,
+                          const std::string& session, const Digest& digest,
+                          uint64_t bytes, const std::string& path,
+                          const TransferCancel& cancel) {
+  return Downloader(transport, options, session, digest, bytes, path, cancel)
+      .Run();
+}
+
+}  // namespace diloco

@@ -1,0 +1,107 @@
+#include "common/transfer/transfer.h"
+
+#include <cstring>
+#include <utility>
+
+#include "absl/strings/str_cat.h"
+#include "common/base/ids.h"
+#include "common/base/logging.h"
+#include "common/base/status_macros.h"
+
+namespace diloco {
+
+bool IsTransient(const absl::Status& status) {
+  switch (status.code()) {
+    case absl::StatusCode::kUnavailable:
+    case absl::StatusCode::kDeadlineExceeded:
+    case absl::StatusCode::kResourceExhausted:
+    case absl::StatusCode::kCancelled:
+    // A cut connection may surface as one of these.
+    case absl::StatusCode::kInternal:
+    case absl::StatusCode::kUnknown:
+      return true;
+    default:
+      return false;
+  }
+}
+
+Transfer::Transfer(Transport* transport, const TransferOptions& options,
+                   std::string what, const char* verb, uint64_t bytes,
+                   const TransferCancel& cancel)
+    : transport_(transport),
+      options_(options),
+      what_(std::move(what)),
+      cancel_(&cancel, options.shutdown),
+      backoff_(options.backoff),
+      progress_(verb, bytes, options.clock) {}
+
+absl::Status Transfer::Cancelled() const {
+  return absl::CancelledError(absl::StrCat(what_, " cancelled"));
+}
+
+absl::Status Transfer::Named(const absl::Status& status) const {
+  return WithContext(status, what_);
+}
+
+absl::Status Transfer::Connect() const {
+  return transport_->Connect(absl::InfiniteDuration(), cancel_);
+}
+
+absl::Status Transfer::Call(Method method,
+                            const google::protobuf::Message& request,
+                            google::protobuf::Message* response) const {
+  TransferWatch watch(absl::InfiniteDuration(), options_.clock,
+                      options_.threads, cancel_);
+  absl::Status status = transport_->Call(method, request, response,
+                                         options_.control_deadline, &watch);
+  Count(WireBytes(request), status.ok() ? WireBytes(*response) : 0);
+  return status;
+}
+
+TransferWatch Transfer::WatchStreams(bool impatient) const {
+  return {options_.progress_limit, options_.clock, options_.threads, cancel_,
+          impatient ? transport_->DoubtedFromNow() : nullptr};
+}
+
+void Transfer::Count(uint64_t sent, uint64_t received) const {
+  if (options_.traffic == nullptr) return;
+  options_.traffic->AddSent(sent);
+  options_.traffic->AddReceived(received);
+}
+
+void Transfer::ShowProgress(uint64_t bytes) {
+  if (options_.show_progress) progress_.Update(bytes);
+}
+
+absl::Status Transfer::Pause(absl::Duration time, TransferWatch* watch) const {
+  return PauseUnlessCancelled(time, options_.threads, cancel_, watch)
+             ? absl::OkStatus()
+             : Cancelled();
+}
+
+absl::Status Transfer::PauseAfter(const absl::Status& failure) {
+  if (cancelled()) return Cancelled();
+  const absl::Duration pause = backoff_.Next(Draw());
+  const std::string when = absl::StrCat(
+      " peer=", options_.peer, " retry_in=",
+      absl::FormatDuration(absl::Trunc(pause, absl::Milliseconds(1))));
+  if (absl::IsResourceExhausted(failure)) {
+    // Its turn will come, so nothing has gone wrong.
+    DILOCO_LOG(INFO) << what_ << " is queued" << when << " cause=\""
+                     << failure.message() << "\"";
+  } else {
+    DILOCO_LOG(WARNING) << what_ << " interrupted" << when << " cause=\""
+                        << failure.ToString() << "\"";
+  }
+  return Pause(pause);
+}
+
+double Transfer::Draw() const {
+  if (options_.draw) return options_.draw();
+  const std::string bytes = RandomBytes(sizeof(uint32_t));
+  uint32_t bits = 0;
+  std::memcpy(&bits, bytes.data(), sizeof(bits));
+  return bits / 4294967296.0;
+}
+
+}  // namespace diloco

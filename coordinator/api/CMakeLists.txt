@@ -1,0 +1,1 @@
+diloco_library(coordinator_api PUBLIC common_transfer coordinator_runtime)

@@ -1,0 +1,52 @@
+#include "coordinator/api/request_checks.h"
+
+#include "absl/strings/escaping.h"
+#include "absl/strings/str_cat.h"
+#include "common/base/status_macros.h"
+#include "common/model/named_tensors.h"
+#include "common/wire/protocol.h"
+#include "coordinator/api/control_codec.h"
+#include "coordinator/api/worker_features.h"
+
+namespace diloco {
+
+absl::Status CheckJoin(const v1::JoinRequest& request,
+                       const CoordinatorOptions& options) {
+  RETURN_IF_ERROR(AgreeOnProtocol(OurProtocol(),
+                                  DecodeProtocol(request.protocol()),
+                                  absl::StrCat("worker ", request.worker()),
+                                  request.build())
+                      .status());
+  if (!request.run().empty() && request.run() != options.run) {
+    return absl::FailedPreconditionError(absl::StrCat(
+        "worker ", request.worker(), " is set to run \"",
+        absl::CHexEscape(request.run()), "\", this coordinator has run \"",
+        options.run, "\"; change `run` in the worker's file or its address"));
+  }
+  RETURN_IF_ERROR(CheckWorkerFeatures(options.settings, request));
+  if (options.store != nullptr) RETURN_IF_ERROR(CheckWorkerUsesStore(request));
+  RETURN_IF_ERROR(
+      CheckWorkerTensors(options.settings.model, request.tensors()));
+  if (options.settings.model.named_tensors) {
+    return CheckFrozenTensors(options.frozen_json, request.tensors());
+  }
+  const int64_t vocab = options.settings.model.vocab;
+  if (static_cast<int64_t>(request.max_token()) >= vocab) {
+    return absl::InvalidArgumentError(
+        absl::StrCat("the shard of worker ", request.worker(), " has token id ",
+                     request.max_token(), ", the model's vocabulary is ", vocab,
+                     "; it was made with another tokenizer: tokenize the text "
+                     "again with the run's"));
+  }
+  return absl::OkStatus();
+}
+
+absl::Status CheckRun(const v1::UpdateKey& key,
+                      const CoordinatorOptions& options) {
+  if (key.run() == options.run) return absl::OkStatus();
+  return absl::FailedPreconditionError(
+      absl::StrCat("the update belongs to run \"", absl::CHexEscape(key.run()),
+                   "\", this coordinator has run \"", options.run, "\""));
+}
+
+}  // namespace diloco

@@ -1,0 +1,88 @@
+// The transfer loops against a transport that answers from a script.
+#include "common/transfer/blob_upload.h"
+#include "common/transfer/store_transfer.h"
+#include "diloco/v1/store.pb.h"
+#include "tests/support/catch.h"
+#include "tests/support/temp_dir.h"
+
+namespace diloco {
+namespace {
+
+// It answers the first call of an upload with one verdict.
+class VerdictTransport final : public Transport, public CallerIdentity {
+ public:
+  explicit VerdictTransport(v1::Verdict verdict) : verdict_(verdict) {}
+
+  absl::Status Connect(absl::Duration, const Cancellation&) override {
+    return absl::OkStatus();
+  }
+  absl::Status Call(Method method, const google::protobuf::Message&,
+                    google::protobuf::Message* response, absl::Duration,
+                    CallGroup*) override {
+    if (method == Method::kSendSlices) {
+      static_cast<v1::SendSlicesResponse*>(response)->set_verdict(verdict_);
+    } else {
+      REQUIRE(method == Method::kBeginUpload);
+      static_cast<v1::BeginUploadResponse*>(response)->set_verdict(verdict_);
+    }
+    return absl::OkStatus();
+  }
+  std::unique_ptr<ChunkStream> Write(size_t, CallGroup*) override { return {}; }
+  std::unique_ptr<RangeStream> Read(size_t, v1::ReadRequest,
+                                    CallGroup*) override {
+    return {};
+  }
+  std::shared_ptr<UrlClient> StoreClient() override { return {}; }
+  void Renew() override {}
+
+  std::string session() const override { return ""; }
+  Fencing fencing() const override { return {}; }
+  absl::Status Observe(const Fencing&, const v1::Fencing&) override {
+    return absl::OkStatus();
+  }
+
+ private:
+  void Forget() override {}
+
+  const v1::Verdict verdict_;
+};
+
+TEST_CASE("no upload takes an unknown verdict for an acceptance") {
+  const auto upload = GENERATE(&UploadBlob, &UploadToStore);
+  const TempDir dir;
+  FileSystem* const fs = FileSystem::Posix();
+  REQUIRE(WriteFileAtomic(fs, dir.File("update"), "abc").ok());
+  const auto file = *fs->OpenForRead(dir.File("update"));
+  v1::UpdateValue value;
+  value.set_bytes(3);
+  value.set_digest(BlockDigest("abc").ToBytes());
+  const TransferCancel cancel = false;
+  const auto answered = [&](int verdict) {
+    VerdictTransport transport(static_cast<v1::Verdict>(verdict));
+    return upload(&transport, {}, &transport, {}, value, *file, cancel);
+  };
+  CHECK(answered(v1::VERDICT_LATE).value().verdict == v1::VERDICT_LATE);
+  for (const int unknown : {0, 77}) {
+    const absl::Status status = answered(unknown).status();
+    CHECK(absl::IsInvalidArgument(status));
+    CHECK_THAT(std::string(status.message()), Catch::Contains("update this"));
+  }
+}
+
+TEST_CASE("a group cancels its calls, also those that come after its end") {
+  CallGroup group;
+  int gone = 0, open = 0, later = 0;
+  {
+    const CallGroup::Member member(&group, [&] { ++gone; });
+  }
+  const CallGroup::Member member(&group, [&] { ++open; });
+  CHECK(open == 0);
+  group.End();
+  const CallGroup::Member late(&group, [&] { ++later; });
+  CHECK(gone == 0);
+  CHECK(open == 1);
+  CHECK(later == 1);
+}
+
+}  // namespace
+}  // namespace diloco

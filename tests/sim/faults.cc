@@ -163,7 +163,7 @@ void Simulation::WatchCutOffLeader(SimStore::Candidate* leader, Instant since,
   if (cut_off_ != nullptr &&
       (!cut_off_->alive || leader->leadership->IsCutOff())) {
     Say("plan", "the cut-off leader closes its port");
-    Server connections;
+    Server connections(nullptr);
     network_.ServerEnded(connections);
     cut_off_.reset();
     Route();

@@ -42,8 +42,10 @@ bool Network::IsCut(int worker) const {
 }
 
 void Network::Arm(const Fault& fault) {
-  const Message message =
-      fault.kind == FaultKind::kCorrupted ? Message::kWrite : fault.message;
+  Message message = fault.message;
+  if (fault.kind == FaultKind::kCorrupted)
+    message =
+        static_cast<int>(message) % 3 == 0 ? Message::kRead : Message::kWrite;
   Armed& armed = armed_[static_cast<size_t>(fault.worker * kMessages) +
                         static_cast<size_t>(message)];
   switch (fault.kind) {
@@ -84,16 +86,14 @@ Network::Trip Network::DrawTrip(int worker, Message message) {
   return trip;
 }
 
-absl::StatusOr<std::any> Network::Send(const Client& client, const Call& call,
-                                       Handler handler) {
-  if (!MaySend(client)) return EndedByCaller();
+absl::StatusOr<std::string> Network::Send(const Call& call, Handler handler) {
   ++calls_;
   if (waiting_.size() > 256) {
     std::erase_if(waiting_, [](const auto& weak) { return weak.expired(); });
   }
-  const int worker = client.worker;
+  const int worker = call.worker;
   const Trip trip = DrawTrip(worker, call.message);
-  auto answer = std::make_shared<Answer>(world_);
+  auto answer = std::make_shared<AwaitedAnswer>(world_);
   const auto arrive = [this, worker, trip, answer, handler](bool first) {
     if (IsCut(worker)) return;
     const std::shared_ptr<Server> server = server_;
@@ -109,7 +109,7 @@ absl::StatusOr<std::any> Network::Send(const Client& client, const Call& call,
     if (first) waiting_.push_back(answer);
     handler(server, first && trip.corrupt,
             [this, worker, trip, answer, server,
-             first](absl::StatusOr<std::any> what) {
+             first](absl::StatusOr<std::string> what) {
               // What a process decided and did not live to say was not said;
               // the answer to a repeated call goes nowhere.
               if (!server->alive || !first) return;
@@ -134,7 +134,7 @@ absl::StatusOr<std::any> Network::Send(const Client& client, const Call& call,
   if (trip.again.has_value()) {
     world_->After(trip.out + *trip.again, [arrive] { arrive(false); });
   }
-  return answer->Await(client, call);
+  return answer->Await(call);
 }
 
 }  // namespace diloco::sim

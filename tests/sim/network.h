@@ -39,8 +39,7 @@ class Network final : public Wire {
   // For the next call of the fault's kind on its link.
   void Arm(const Fault& fault);
 
-  absl::StatusOr<std::any> Send(const Client& client, const Call& call,
-                                Handler handler) override;
+  absl::StatusOr<std::string> Send(const Call& call, Handler handler) override;
 
   uint64_t calls() const { return calls_; }
 
@@ -70,7 +69,7 @@ class Network final : public Wire {
   std::vector<Instant> cut_until_;
   uint64_t calls_ = 0;
   // What callers wait for is told when the server's process ends.
-  std::vector<std::weak_ptr<Answer>> waiting_;
+  std::vector<std::weak_ptr<AwaitedAnswer>> waiting_;
 };
 
 }  // namespace diloco::sim

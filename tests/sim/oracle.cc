@@ -418,12 +418,11 @@ void Oracle::Recovered(uint64_t last_sequence) {
 
 void Oracle::Restarted(Instant now) { soft_ = StartSoft(state_, now); }
 
-void Oracle::AwaitsValidation(int worker, const UpdateOffer& offer,
+void Oracle::AwaitsValidation(int worker, uint32_t fragment, uint64_t round,
                               Instant now) {
-  const std::optional<OpenRound>& open = state_.fragments[offer.fragment].open;
-  if (!open.has_value() || open->round != offer.round) return;
-  NoteSlotRequest(soft_, offer.fragment, WorkerName(worker), /*admitted=*/false,
-                  now);
+  const std::optional<OpenRound>& open = state_.fragments[fragment].open;
+  if (!open.has_value() || open->round != round) return;
+  NoteSlotRequest(soft_, fragment, WorkerName(worker), /*admitted=*/false, now);
 }
 
 void Oracle::CheckDeadline(Instant now) {

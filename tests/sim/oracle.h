@@ -63,7 +63,8 @@ class Oracle {
   // The coordinator could not write for so long: deadlines wait meanwhile.
   void StoodStill(absl::Duration stall) { StandStill(soft_, stall); }
   // That wait is the coordinator's, and extends the round's deadline.
-  void AwaitsValidation(int worker, const UpdateOffer& offer, Instant now);
+  void AwaitsValidation(int worker, uint32_t fragment, uint64_t round,
+                        Instant now);
   void CheckDeadline(Instant now);
   // A crash or the loss of a disk took these from a worker, unless they were
   // sent before.

@@ -20,15 +20,16 @@ constexpr char kEvalShard[] = "valid.bin";
 constexpr char kCoordinator[] = "coordinator";
 constexpr absl::Duration kEventsWait = absl::Hours(1000);
 
-// Of an upload: small, so that an update is several.
+// Chunks are small, so that a file has several.
 constexpr uint64_t kChunkBytes = 700;
+constexpr uint64_t kDownloadChunkBytes = 2 * kChunkBytes;
 
 // What the calls for one update and the version after it take on average:
-// begin, chunks, finish, resolve, read.
+// begin, chunks, finish, resolve, and half as many chunks back.
 absl::Duration MeanTransfer(uint64_t update_bytes) {
   const auto chunks =
       static_cast<int64_t>((update_bytes + kChunkBytes - 1) / kChunkBytes);
-  return (4 + chunks) * Network::kMeanTrip;
+  return (3 + chunks + (chunks + 1) / 2) * Network::kMeanTrip;
 }
 
 // Batches of a worker: the same at the same place.
@@ -284,9 +285,7 @@ absl::StatusOr<std::shared_ptr<Coordinator>> Simulation::RecoverOrTakeOver(
 void Simulation::StartCoordinator() {
   if (starts_++ > 0 && keys_ != nullptr) keys_->Open();
   const uint64_t life = ++coordinator_life_;
-  auto server = std::make_shared<Server>();
-  server->fs = coordinator_fs_.get();
-  server->group = world_.NewGroup();
+  auto server = std::make_shared<Server>(&world_);
   server_ = server;
   if (store_ != nullptr) {
     candidate_ = std::make_shared<SimStore::Candidate>();
@@ -314,7 +313,7 @@ void Simulation::StartCoordinator() {
       });
       return;
     }
-    server->coordinator = *std::move(started);
+    server->Serve(*std::move(started));
     Say(kCoordinator,
         absl::StrCat("serves, epoch ", server->coordinator->fencing().epoch));
     CheckJournal();
@@ -448,12 +447,13 @@ void Simulation::RunAgent(int worker) {
   WorkerMachine& machine = *workers_[static_cast<size_t>(worker)];
   SimulatedPort::Options port;
   port.world = &world_;
-  port.wire = &network_;
-  port.fs = machine.fs.get();
-  port.uniform = [&machine] { return machine.random.Uniform(); };
-  port.worker = worker;
-  port.chunk_bytes = kChunkBytes;
-  if (store_ != nullptr) port.store = store_->ForWorkers();
+  port.transport.wire = &network_;
+  port.transfer.fs = machine.fs.get();
+  port.transfer.draw = [&machine] { return machine.random.Uniform(); };
+  port.transport.worker = worker;
+  port.transport.download_chunk_bytes = kDownloadChunkBytes;
+  port.transfer.min_chunk_bytes = port.transfer.max_chunk_bytes = kChunkBytes;
+  if (store_ != nullptr) port.transport.store = store_->ForWorkers();
   port.offered = [this, worker, &machine](const UpdateOffer& offer,
                                           const std::string& content) {
     if (IsOfPastLineage(worker)) return;
@@ -476,8 +476,9 @@ void Simulation::RunAgent(int worker) {
                        " did not take its update: ", outcome.reason));
     }
   };
-  port.validating = [this, worker](const UpdateOffer& offer) {
-    oracle_->AwaitsValidation(worker, offer, world_.Now());
+  port.transport.validating = [this, worker](uint32_t fragment,
+                                             uint64_t round) {
+    oracle_->AwaitsValidation(worker, fragment, round, world_.Now());
   };
   port.reported = [this, worker](const ProgressReport& report) {
     if (report.state == "repairing" || IsOfPastLineage(worker)) return;
@@ -489,7 +490,7 @@ void Simulation::RunAgent(int worker) {
       oracle_->Holds(worker, other.fragment, other.version, *other.digest);
     }
   };
-  machine.port = std::make_unique<SimulatedPort>(std::move(port));
+  machine.port = std::make_unique<SimulatedPort>(port);
   machine.metrics = std::make_unique<MetricsRegistry>();
   AgentOptions options;
   options.worker = WorkerName(worker);

@@ -17,7 +17,7 @@
 namespace diloco::sim {
 
 void SimStore::Candidate::Kill() {
-  access->process.alive = false;
+  access->alive = false;
   if (leadership != nullptr) leadership->Stop();
 }
 
@@ -33,7 +33,7 @@ SimStore::SimStore(FiberWorld* world, uint64_t seed,
 }
 
 SimStore::~SimStore() {
-  for (const auto& access : aggregators_) access->process.alive = false;
+  for (const auto& access : aggregators_) access->alive = false;
   for (const auto& tool : tools_) tool->Kill();
   world_->End(group_);
 }
@@ -43,7 +43,7 @@ void SimStore::RunTool(const RandomSource& random,
   const auto tool = tools_.emplace_back(std::make_shared<Candidate>());
   tool->access = Connect();
   world_->Spawn(group_, [this, tool, random, command = std::move(command)] {
-    if (!tool->access->process.alive) return;
+    if (!tool->access->alive) return;
     FaultFileSystem disk;
     tool->mirror = *Mirror::Open({.bucket = tool->access->bucket.get(),
                                   .location = {},
@@ -86,7 +86,7 @@ absl::Status SimStore::Pass(Access& access, MemoryBucket::Stage stage,
     struck_directories_.insert(DirName(key));
   }
   const auto ended = [&] {
-    return !access.process.alive || world_->ended(world_->current_group());
+    return !access.alive || world_->ended(world_->current_group());
   };
   if (!ended())
     world_->Sleep(
@@ -108,24 +108,23 @@ absl::Status SimStore::Pass(Access& access, MemoryBucket::Stage stage,
 
 void SimStore::Aggregate(const std::string& name, Access& access) {
   std::optional<v1::TaskResult> result;
-  while (access.process.alive) {
+  while (access.alive) {
     world_->Sleep(absl::Milliseconds(10));
-    auto answer = std::make_shared<Answer>(world_);
+    auto answer = std::make_shared<AwaitedAnswer>(world_);
     if (const std::shared_ptr<Server> server = server_()) {
       TaskQueue& tasks = *server->coordinator->tasks();
       if (result.has_value()) tasks.Finish(name, *result);
-      tasks.Take({name, false, [answer](std::optional<v1::Task> task) {
-                    answer->Set(std::any(std::move(task)));
+      tasks.Take({name, false, [answer](const std::optional<v1::Task>& task) {
+                    answer->Set(task.has_value() ? task->SerializeAsString()
+                                                 : "");
                     return true;
                   }});
     }
     result.reset();
-    const auto reply =
-        answer->Await(access.process, {.deadline = absl::Seconds(7)});
-    if (!reply.ok()) continue;
-    const auto task = std::any_cast<std::optional<v1::Task>>(*reply);
-    if (task.has_value())
-      result = RunTask(*task, {access.bucket.get(), world_});
+    const auto reply = answer->Await({.deadline = absl::Seconds(7)});
+    v1::Task task;
+    if (reply.ok() && !reply->empty() && task.ParseFromString(*reply))
+      result = RunTask(task, {access.bucket.get(), world_});
   }
 }
 

@@ -25,7 +25,7 @@ class SimStore {
  public:
   // One process's way to the store.
   struct Access {
-    Client process;
+    bool alive = true;
     Instant frozen_until;  // Its requests and their replies wait.
     bool cut_off = false;  // They fail.
     std::unique_ptr<MemoryBucket> bucket;

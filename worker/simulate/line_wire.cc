@@ -23,40 +23,28 @@ absl::Duration LineWire::Pass(Direction& direction, uint64_t bytes) const {
   return direction.free - world_->Now();
 }
 
-absl::StatusOr<std::any> LineWire::Send(const Client& client, const Call& call,
-                                        Handler handler) {
-  if (!MaySend(client)) return EndedByCaller();
-  Ends* const line = &lines_[static_cast<size_t>(client.worker)];
-  // Chunks are sent one after the other, without waiting for answers.
+absl::StatusOr<std::string> LineWire::Send(const Call& call, Handler handler) {
+  Ends* const line = &lines_[static_cast<size_t>(call.worker)];
   const absl::Duration latency =
-      call.message == Message::kWrite ? absl::ZeroDuration() : line->latency;
-  auto answer = std::make_shared<Answer>(world_);
+      call.pipelined ? absl::ZeroDuration() : line->latency;
+  auto answer = std::make_shared<AwaitedAnswer>(world_);
+  const auto reply = [this, line, latency, answer, chunk = call.chunk_back](
+                         absl::StatusOr<std::string> what) {
+    const uint64_t bytes = chunk && what.ok() ? what->size() : 0;
+    world_->After(latency + std::max(Pass(line->down, bytes),
+                                     Pass(coordinator_.up, bytes)),
+                  [answer, what = std::move(what)] { answer->Set(what); });
+  };
   world_->After(
       latency + std::max(Pass(line->up, call.bytes_out),
                          Pass(coordinator_.down, call.bytes_out)),
-      [this, line, latency, answer, bytes_back = call.bytes_back,
-       handler = std::move(handler)] {
+      [this, answer, reply, handler = std::move(handler)] {
         if (server_ == nullptr || !server_->alive) {
           return answer->Set(absl::UnavailableError("connection refused"));
         }
-        handler(server_, /*damaged=*/false,
-                [this, line, latency, answer,
-                 bytes_back](absl::StatusOr<std::any> what) {
-                  const absl::Duration back =
-                      what.ok() ? std::max(Pass(line->down, bytes_back),
-                                           Pass(coordinator_.up, bytes_back))
-                                : absl::ZeroDuration();
-                  world_->After(
-                      latency + back,
-                      [answer, what = std::move(what)] { answer->Set(what); });
-                });
+        handler(server_, /*damaged=*/false, reply);
       });
-  Call patient = call;
-  // A slow line is no reason to send a file again.
-  if (call.bytes_out + call.bytes_back > 0) {
-    patient.deadline = absl::InfiniteDuration();
-  }
-  return answer->Await(client, patient);
+  return answer->Await(call);
 }
 
 }  // namespace diloco::sim

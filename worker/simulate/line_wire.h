@@ -27,8 +27,7 @@ class LineWire final : public Wire {
   void set_server(std::shared_ptr<Server> server) {
     server_ = std::move(server);
   }
-  absl::StatusOr<std::any> Send(const Client& client, const Call& call,
-                                Handler handler) override;
+  absl::StatusOr<std::string> Send(const Call& call, Handler handler) override;
 
  private:
   struct Direction {

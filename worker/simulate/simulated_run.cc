@@ -261,9 +261,7 @@ void SimulatedRun::CheckDecisions() {
 }
 
 void SimulatedRun::StartCoordinator() {
-  server_ = std::make_shared<Server>();
-  server_->fs = options_.run.fs;
-  server_->group = world_.NewGroup();
+  server_ = std::make_shared<Server>(&world_);
   world_.Spawn(server_->group, [this] {
     CoordinatorOptions options = options_.run;
     options.clock = &world_;
@@ -275,7 +273,7 @@ void SimulatedRun::StartCoordinator() {
     absl::StatusOr<std::unique_ptr<Coordinator>> started =
         Coordinator::Start(std::move(options));
     if (!started.ok()) return Fail(started.status());
-    server_->coordinator = *std::move(started);
+    server_->Serve(*std::move(started));
     wire_.set_server(server_);
     if (options_.decisions != nullptr &&
         options_.decisions->stop_after_round()) {
@@ -452,10 +450,12 @@ void SimulatedRun::RunAgent(Machine& machine) {
   machine.metrics = std::make_unique<MetricsRegistry>();
   SimulatedPort::Options port;
   port.world = &world_;
-  port.wire = &wire_;
-  port.fs = machine.files.get();
-  port.uniform = [&machine] { return machine.random.Uniform(); };
-  port.worker = machine.number;
+  port.transport.wire = &wire_;
+  port.transfer.fs = machine.files.get();
+  port.transfer.draw = [&machine] { return machine.random.Uniform(); };
+  port.transport.worker = machine.number;
+  // A slow link is no reason to send a chunk again.
+  port.transfer.progress_limit = absl::InfiniteDuration();
   port.offered = [&machine](const UpdateOffer& offer,
                             const std::string& content) {
     machine.encoding_loss.Offered(offer, content);
@@ -469,7 +469,7 @@ void SimulatedRun::RunAgent(Machine& machine) {
       return options_.decisions->UpTo(name, fragment);
     };
   }
-  machine.port = std::make_unique<SimulatedPort>(std::move(port));
+  machine.port = std::make_unique<SimulatedPort>(port);
   AgentOptions options;
   options.worker = machine.worker.name;
   options.scratch = JoinPath(options_.scratch, machine.worker.name);

@@ -1,38 +1,52 @@
 #include "worker/simulate/wire.h"
 
-#include <algorithm>
 #include <utility>
+
+#include "coordinator/api/worker_api.h"
 
 namespace diloco::sim {
 
-absl::Status EndedByCaller() {
-  return absl::CancelledError("ended by the caller");
+Server::Server(FiberWorld* world)
+    : world(world), group(world == nullptr ? 0 : world->NewGroup()) {}
+
+void Server::Serve(std::shared_ptr<Coordinator> started) {
+  coordinator = std::move(started);
+  api = std::make_shared<WorkerApi>(coordinator.get(), this,
+                                    world == nullptr ? Clock::Real() : world,
+                                    /*streams=*/[] { return 1; });
 }
 
-void Answer::Set(absl::StatusOr<std::any> what) {
+absl::Status Server::Run(std::function<void()> task) {
+  if (world == nullptr) {
+    task();
+  } else {
+    world->Spawn(group, std::move(task));
+  }
+  return absl::OkStatus();
+}
+
+void AwaitedAnswer::Set(absl::StatusOr<std::string> what) {
   MutexLock lock(&mu_);
-  if (!value_.has_value()) value_ = std::move(what);
+  if (!std::exchange(answered_, true)) value_ = std::move(what);
   changed_.SignalAll();
 }
 
-absl::StatusOr<std::any> Answer::Await(const Client& client,
-                                       const Wire::Call& call) {
-  // The ends of calls and processes are looked for, nobody tells them.
-  const absl::Duration look =
-      call.cancel == nullptr ? absl::Seconds(1) : absl::Milliseconds(100);
-  const Instant end = world_->Now() + call.deadline;
+absl::StatusOr<std::string> AwaitedAnswer::Await(const Wire::Call& call) {
+  std::optional<CallGroup::Member> member;
+  if (call.group != nullptr) {
+    member.emplace(call.group, [this] {
+      Set(absl::CancelledError("ended by the caller"));
+    });
+  }
   MutexLock lock(&mu_);
-  while (true) {
-    if (value_.has_value()) return *std::move(value_);
-    if (!MaySend(client) || (call.cancel != nullptr && *call.cancel)) {
-      return EndedByCaller();
-    }
-    const absl::Duration left = end - world_->Now();
-    if (left <= absl::ZeroDuration()) {
+  while (!answered_) {
+    if (call.deadline == absl::InfiniteDuration()) {
+      changed_.Wait(&mu_);
+    } else if (changed_.WaitFor(&mu_, call.deadline) && !answered_) {
       return absl::DeadlineExceededError("no answer in time");
     }
-    changed_.WaitFor(&mu_, std::min(left, look));
   }
+  return std::move(value_);
 }
 
 }  // namespace diloco::sim

@@ -196,7 +196,8 @@ TEST_CASE("a joiner that computes another model is refused with both losses") {
   const StatusReport status = pair.run->Status();
   REQUIRE(status.workers.size() == 3);
   REQUIRE(status.workers[2].membership == "refused");
-  REQUIRE(status.workers[2].refusal == joiner.status.message());
+  REQUIRE("coordinator sim: " + status.workers[2].refusal ==
+          joiner.status.message());
   REQUIRE(pair.fixture.metrics.Text().find(
               "diloco_coordinator_probes_total{result=\"refused\"} 1\n") !=
           std::string::npos);

@@ -171,7 +171,7 @@ TEST_CASE("C6.6 a worker whose loss is NaN ends; the run goes on without it") {
   fixture.AwaitVersion(4);
   bad.Join();
   INFO(bad.status.ToString());
-  CHECK(bad.status.message().find("loss is nan") != std::string::npos);
+  CHECK(absl::StrContains(bad.status.message(), "must be finite, got nan"));
   CHECK(fixture.Status().workers[0].rounds_folded >= 4);
   CHECK(fixture.Status().workers[1].rounds_folded == 1);
 }

@@ -8,7 +8,6 @@
 #ifndef TESTS_COMPONENT_AGENT_VIRTUAL_RUN_H_
 #define TESTS_COMPONENT_AGENT_VIRTUAL_RUN_H_
 
-#include <any>
 #include <memory>
 #include <optional>
 #include <utility>
@@ -26,17 +25,16 @@ class CalmWire final : public sim::Wire {
   CalmWire(FiberWorld* world, const std::shared_ptr<sim::Server>* server)
       : world_(world), server_(server) {}
 
-  absl::StatusOr<std::any> Send(const sim::Client& client, const Call& call,
-                                Handler handler) override {
-    if (!sim::MaySend(client)) return sim::EndedByCaller();
-    auto answer = std::make_shared<sim::Answer>(world_);
+  absl::StatusOr<std::string> Send(const Call& call, Handler handler) override {
+    auto answer = std::make_shared<sim::AwaitedAnswer>(world_);
     world_->After(kTrip, [this, answer, handler = std::move(handler)] {
-      handler(*server_, false, [this, answer](absl::StatusOr<std::any> what) {
-        world_->After(kTrip,
-                      [answer, what = std::move(what)] { answer->Set(what); });
-      });
+      handler(
+          *server_, false, [this, answer](absl::StatusOr<std::string> what) {
+            world_->After(
+                kTrip, [answer, what = std::move(what)] { answer->Set(what); });
+          });
     });
-    return answer->Await(client, call);
+    return answer->Await(call);
   }
 
  private:
@@ -59,9 +57,7 @@ class VirtualRun {
  public:
   // Starts the fixture's coordinator.
   explicit VirtualRun(Fixture& fixture)
-      : fixture_(fixture), server_(std::make_shared<sim::Server>()) {
-    server_->fs = FileSystem::Posix();
-    server_->group = world.NewGroup();
+      : fixture_(fixture), server_(std::make_shared<sim::Server>(&world)) {
     absl::Status status;
     world.Spawn(server_->group, [&] {
       CoordinatorOptions options = fixture.MakeOptions();
@@ -69,7 +65,7 @@ class VirtualRun {
       options.threads = &world;
       auto started = Coordinator::Start(std::move(options));
       status = started.status();
-      if (started.ok()) server_->coordinator = *std::move(started);
+      if (started.ok()) server_->Serve(*std::move(started));
     });
     while (server_->coordinator == nullptr && world.Step()) {
     }
@@ -94,14 +90,13 @@ class VirtualRun {
     VirtualWorker& worker = *workers_.back();
     sim::SimulatedPort::Options port;
     port.world = &world;
-    port.wire = &wire_;
-    port.fs = FileSystem::Posix();
-    port.uniform = [] { return 0.5; };
-    port.worker = index;
+    port.transport.wire = &wire_;
+    port.transfer.draw = [] { return 0.5; };
+    port.transport.worker = index;
     port.offered = [&worker](const UpdateOffer& offer, const std::string&) {
       worker.offers.push_back(offer);
     };
-    worker.port = std::make_unique<sim::SimulatedPort>(std::move(port));
+    worker.port = std::make_unique<sim::SimulatedPort>(port);
     worker.base.options.port = worker.port.get();
     worker.base.options.clock = &world;
     worker.base.options.threads = &world;

@@ -1,17 +1,17 @@
-// The CoordinatorPort without a network: calls a Coordinator in this process.
-// Can lose replies and be cut off, to test what a worker does then.
+// The client that workers ship, on real threads but without a network: its
+// calls reach a Coordinator in this process. It can lose replies and be cut
+// off, to test what a worker does then.
 #ifndef TESTS_SUPPORT_AGENT_MEMORY_PORT_H_
 #define TESTS_SUPPORT_AGENT_MEMORY_PORT_H_
 
 #include <atomic>
-#include <functional>
 #include <memory>
 #include <string>
 #include <vector>
 
 #include "common/base/mutex.h"
-#include "coordinator/runtime/coordinator.h"
-#include "worker/transport/coordinator_port.h"
+#include "worker/simulate/wire.h"
+#include "worker/transport/coordinator_client.h"
 
 namespace diloco {
 
@@ -19,19 +19,20 @@ namespace diloco {
 class CoordinatorSlot {
  public:
   void Set(std::shared_ptr<Coordinator> coordinator);
-  std::shared_ptr<Coordinator> Get() const;  // Null: away.
+  // Both return null while it is away.
+  std::shared_ptr<Coordinator> Get() const;
+  std::shared_ptr<sim::Server> server() const;
 
  private:
   mutable Mutex mu_;
-  std::shared_ptr<Coordinator> coordinator_ ABSL_GUARDED_BY(mu_);
+  std::shared_ptr<sim::Server> server_ ABSL_GUARDED_BY(mu_);
 };
 
-class MemoryPort final : public CoordinatorPort {
+// A network without delay, whose faults the test switches on. Thread-safe.
+class MemoryWire : public sim::Wire {
  public:
-  explicit MemoryPort(CoordinatorSlot* slot) : slot_(slot) {}
+  explicit MemoryWire(CoordinatorSlot* slot) : slot_(slot) {}
 
-  // Where downloads go.
-  void set_file_system(FileSystem* fs) { fs_ = fs; }
   // Cut off: every call is UNAVAILABLE.
   void set_cut(bool cut) { cut_ = cut; }
   // Uploads are UNAVAILABLE, all else works.
@@ -45,28 +46,36 @@ class MemoryPort final : public CoordinatorPort {
     eval_code_ = code;
     eval_failures_ = n;
   }
+
+  absl::StatusOr<std::string> Send(const Call& call, Handler handler) override;
+
+ private:
+  CoordinatorSlot* const slot_;
+  std::atomic<bool> cut_{false};
+  std::atomic<bool> uploads_cut_{false};
+  std::atomic<int> lost_replies_{0};
+  std::atomic<bool> cut_after_commit_{false};
+  std::atomic<absl::StatusCode> eval_code_{absl::StatusCode::kOk};
+  std::atomic<int> eval_failures_{0};
+};
+
+class MemoryPort final : public MemoryWire, public CoordinatorClient {
+ public:
+  explicit MemoryPort(CoordinatorSlot* slot);
+
+  // Where downloads go.
+  void set_file_system(FileSystem* fs) { options_.fs = fs; }
   // The coordinator does not know the session that later calls carry.
-  void ForgetSession() {
-    MutexLock lock(&mu_);
-    session_ = std::string(16, 'x');
-  }
+  void ForgetSession() { forgotten_ = true; }
 
   absl::StatusOr<JoinReply> Join(const JoinCall& call) override;
   absl::StatusOr<RunView> Watch(uint64_t known_revision,
                                 absl::Duration max_wait) override;
-  absl::StatusOr<uint64_t> Report(const ProgressReport& report) override;
-  absl::StatusOr<std::vector<RemoteFile>> Resolve(
-      uint32_t fragment, std::optional<uint64_t> have_version) override;
-  absl::Status ReportEval(uint64_t version, uint32_t slice, double loss_sum,
-                          uint64_t tokens) override;
-  absl::Status Leave(const std::string& reason) override;
   absl::StatusOr<UploadOutcome> Upload(const UpdateOffer& offer,
                                        const ReadableFile& file,
                                        const CancelFlag& cancel) override;
-  absl::Status Download(const Digest& digest, uint64_t bytes,
-                        const std::string& path,
-                        const CancelFlag& cancel) override;
-  void Shutdown() override { shutdown_ = true; }
+  std::string session() const override;
+
   int joins() const { return joins_; }
   // A view that says so has come, and was taken in.
   bool knows_of_drain() const { return knows_of_drain_; }
@@ -80,34 +89,14 @@ class MemoryPort final : public CoordinatorPort {
     MutexLock lock(&mu_);
     return offers_;
   }
-  Traffic traffic() const override { return {}; }
 
  private:
-  // Calls `start` with the coordinator and a Done, and waits for the answer.
-  template <typename T>
-  absl::StatusOr<T> Call(
-      const std::function<void(Coordinator&, Done<T>)>& start);
-  absl::StatusOr<UploadOutcome> UploadOnce(Coordinator& coordinator,
-                                           const UpdateOffer& offer,
-                                           const ReadableFile& file,
-                                           const CancelFlag& cancel);
-
-  CoordinatorSlot* const slot_;
-  FileSystem* fs_ = FileSystem::Posix();
-  std::atomic<bool> cut_{false};
-  std::atomic<bool> uploads_cut_{false};
-  std::atomic<bool> shutdown_{false};
-  std::atomic<int> lost_replies_{0};
-  std::atomic<bool> cut_after_commit_{false};
-  std::atomic<absl::StatusCode> eval_code_{absl::StatusCode::kOk};
-  std::atomic<int> eval_failures_{0};
+  std::atomic<bool> forgotten_{false};
   std::atomic<int> joins_{0};
   std::atomic<bool> told_drain_{false};
   std::atomic<bool> knows_of_drain_{false};
   std::atomic<int> cancelled_uploads_{0};
   mutable Mutex mu_;
-  std::string session_ ABSL_GUARDED_BY(mu_);
-  Fencing fencing_ ABSL_GUARDED_BY(mu_);
   JoinCall last_join_ ABSL_GUARDED_BY(mu_);
   std::vector<UpdateOffer> offers_ ABSL_GUARDED_BY(mu_);
 };

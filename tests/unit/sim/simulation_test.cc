@@ -55,6 +55,33 @@ TEST_CASE("a seed replays exactly, faults and all") {
   REQUIRE(first.find("plan: ") != std::string::npos);
 }
 
+TEST_CASE("a transfer outlasts the loss, repeat or damage of any message") {
+  SimOptions options;
+  options.workers = 2;
+  options.rounds = 4;
+  options.faults_per_hour = 0;
+  options.preset = &RowOf(Preset::kDiloco);
+  options.store = GENERATE(false, true);
+  Plan plan = DrawPlan(options);
+  const SimResult calm = RunQuiet(options, plan);
+  Fault& fault = plan.faults.emplace_back();
+  fault.kind = GENERATE(FaultKind::kLostRequest, FaultKind::kLostReply,
+                        FaultKind::kRepeated, FaultKind::kCorrupted);
+  fault.at = calm.took / 3;
+  fault.worker = 0;
+  fault.lasts = absl::Milliseconds(50);
+  for (const Message message :
+       {Message::kBegin, Message::kWrite, Message::kFinish, Message::kRead}) {
+    fault.message = message;
+    INFO(Describe(fault));
+    std::string trace;
+    const SimResult result = RunQuiet(options, plan, &trace);
+    CHECK(result.broken == "");
+    CHECK(result.digest == calm.digest);
+    CHECK(result.tokens_folded == result.tokens_made);
+  }
+}
+
 // A plan in which a worker comes back with a window whose data others were
 // leased meanwhile: should the planner draw otherwise, find such a seed again.
 TEST_CASE("a worker drops its steps on data that went to others") {

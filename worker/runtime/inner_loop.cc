@@ -203,6 +203,9 @@ absl::Status InnerSteps::TimeSteps() {
     ASSIGN_OR_RETURN(Batch batch, data_->Sample(BatchWindows()));
     batch.document_end = s_.joined.settings.document_end;
     RETURN_IF_ERROR(s_.trainer->Step(batch, /*lr=*/0).status());
+    // The coordinator would call a worker stuck that reports no step for long.
+    ++s_.progress.window_step;
+    s_.link->SetProgress(s_.progress);
     // It warms caches and reserves memory.
     if (first) continue;
     taken.push_back(s_.options.clock->Now() - begin);

@@ -145,26 +145,27 @@ TEST_CASE(
   fixture.proxy->SetQueue(kMebi);
   fixture.proxy->SetDelay(absl::Milliseconds(50));
   fixture.proxy->SetWindow(9 * kMebi / 4);
-  REQUIRE(fixture.port->Report({}).ok());
-  REQUIRE(fixture.port->Report({}).ok());
   TempDir dir;
-  const Served served(&fixture.fake, dir, SampleBytes(48 * kMebi + 77));
+  const Served served(&fixture.fake, dir, SampleBytes(24 * kMebi + 77));
   const CancelFlag cancel{false};
   const int before = fixture.proxy->connections();
+  LongFastLink link;
+  const auto transport =
+      MakeGrpcTransport(fixture.ProxyAddress(), ChannelKind::kBulk);
   absl::Status status;
   std::thread loader([&] {
-    status = fixture.port->Download(served.digest, served.bytes.size(),
-                                    served.target, cancel);
+    status = DownloadBlob(transport.get(), link.options, "", served.digest,
+                          served.bytes.size(), served.target, cancel);
   });
   SECTION("in order") {}
   SECTION("and goes on where it was when all are cut") {
-    REQUIRE(fixture.proxy->WaitForBytesDown(40 * kMebi, absl::Seconds(30)));
+    REQUIRE(fixture.proxy->WaitForBytesDown(16 * kMebi, absl::Seconds(30)));
     fixture.proxy->CutAll();
   }
   loader.join();
   REQUIRE(status.ok());
   REQUIRE((served.Fetched() == served.bytes));
-  REQUIRE(fixture.proxy->connections() - before >= 2);
+  REQUIRE(fixture.proxy->connections() - before >= 4);
 }
 
 TEST_CASE("a download over a line that breaks goes on where it was") {

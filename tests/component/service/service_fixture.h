@@ -61,6 +61,22 @@ class ServiceFixture {
   std::unique_ptr<CoordinatorPort> port;
 };
 
+// A link that has been measured to need four connections. Its clock stands
+// still, so the machine's speed cannot change that.
+struct LongFastLink {
+  LongFastLink() {
+    line.NoteRoundTrip(absl::Milliseconds(100));
+    line.Passed(1, absl::Seconds(1));
+    clock.Advance(absl::Seconds(1));
+    line.Passed(70 << 20, absl::Seconds(1));
+    options.up = options.down = &line;
+  }
+
+  ManualClock clock;
+  Line line{&clock, nullptr};
+  TransferOptions options = ServiceFixture::PortOptions().transfer;
+};
+
 // Bytes without a pattern that a resumed transfer could hide behind.
 inline std::string SampleBytes(size_t size) {
   std::string bytes(size, '\0');

@@ -1,9 +1,12 @@
 #include <string>
 #include <thread>
 
+#include "common/rpc/grpc_transport.h"
+#include "common/transfer/blob_upload.h"
 #include "tests/component/service/service_fixture.h"
 #include "tests/support/catch.h"
 #include "tests/support/temp_dir.h"
+#include "worker/transport/port_codec.h"
 
 namespace diloco {
 namespace {
@@ -272,32 +275,39 @@ TEST_CASE(
   fixture.proxy->SetQueue(kMiB);
   fixture.proxy->SetDelay(absl::Milliseconds(50));
   fixture.proxy->SetWindow(9 * kMiB / 4);
-  REQUIRE(fixture.port->Report({}).ok());
-  REQUIRE(fixture.port->Report({}).ok());
   TempDir dir;
-  const std::string bytes = SampleBytes(48 * kMiB + 77);
+  const std::string bytes = SampleBytes(24 * kMiB + 77);
   const SampleUpdate update(dir, bytes);
   const CancelFlag cancel{false};
   const int before = fixture.proxy->connections();
+  LongFastLink link;
+  const auto transport =
+      MakeGrpcTransport(fixture.ProxyAddress(), ChannelKind::kBulk);
+  v1::UpdateKey key;
+  v1::UpdateValue value;
+  EncodeOffer(update.offer, fixture.fake.options().run, &key, &value);
+  const auto upload = [&] {
+    return UploadBlob(transport.get(), link.options,
+                      &dynamic_cast<CallerIdentity&>(*fixture.port), key, value,
+                      *update.file, cancel);
+  };
   SECTION("in order") {
-    REQUIRE(fixture.port->Upload(update.offer, *update.file, cancel).ok());
+    REQUIRE(upload().ok());
     REQUIRE(fixture.fake.begins() == 1);
   }
   SECTION("and goes on where it was when all are cut") {
-    absl::StatusOr<UploadOutcome> outcome;
-    std::thread uploader([&] {
-      outcome = fixture.port->Upload(update.offer, *update.file, cancel);
-    });
-    REQUIRE(fixture.fake.WaitForUploaded(40 * kMiB));
+    absl::StatusOr<UploadResult> outcome;
+    std::thread uploader([&] { outcome = upload(); });
+    REQUIRE(fixture.fake.WaitForUploaded(16 * kMiB));
     fixture.proxy->CutAll();
     uploader.join();
     REQUIRE(outcome.ok());
     REQUIRE(fixture.fake.begins() >= 2);
-    REQUIRE(fixture.fake.last_begin_offset() >= 40 * kMiB);
+    REQUIRE(fixture.fake.last_begin_offset() >= 16 * kMiB);
   }
   REQUIRE((fixture.fake.uploaded() == bytes));
   // One for control is open already.
-  REQUIRE(fixture.proxy->connections() - before >= 2);
+  REQUIRE(fixture.proxy->connections() - before >= 4);
 }
 
 TEST_CASE("C5.5 pacing is no lack of progress") {

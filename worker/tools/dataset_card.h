@@ -1,5 +1,5 @@
-// The `configs` of a dataset card: the YAML header of a repository's README.md,
-// which says which files make up each subset and split.
+// Reads the `configs` of a dataset card, which is the YAML header of a
+// repository's README.md. They say which files make up each subset and split.
 #ifndef WORKER_TOOLS_DATASET_CARD_H_
 #define WORKER_TOOLS_DATASET_CARD_H_
 
@@ -15,8 +15,9 @@ namespace diloco {
 struct DatasetSubset {
   std::string name;
   bool is_default = false;
-  std::string data_dir;  // Empty, or with a final slash.
-  // The patterns of each split, below `data_dir`. Empty: file names decide.
+  std::string data_dir;  // It is empty or ends with a slash.
+  // These are the patterns of each split, relative to `data_dir`. If there are
+  // none, the file names decide.
   std::map<std::string, std::vector<std::string>> splits;
   std::vector<std::string> other_keys;  // Options for the loader.
 };
@@ -26,12 +27,12 @@ struct DatasetCard {
   std::vector<DatasetSubset> subsets;
 };
 
-// INVALID_ARGUMENT if the card has `configs` that cannot be read.
+// Returns INVALID_ARGUMENT if the card has `configs` that cannot be read.
 absl::StatusOr<DatasetCard> ReadDatasetCard(FileSystem* fs,
                                             const std::string& dir);
 
-// Whether the relative path `name` matches a card's pattern, in which ** stands
-// for any depth of directories.
+// Returns whether the relative path `name` matches a card's pattern, in which
+// ** stands for any depth of directories.
 bool MatchesDataPattern(const std::string& pattern, const std::string& name);
 
 }  // namespace diloco

@@ -13,16 +13,17 @@
 
 namespace diloco {
 
-// `note` gets what was taken and what was left out. INVALID_ARGUMENT names a
-// layout that is not read, or the choices if the split or subset is unclear.
+// Returns the files to read, and tells `note` what was selected and what was
+// skipped. Returns INVALID_ARGUMENT for an unsupported layout, or with the
+// choices if the split or subset is ambiguous.
 absl::StatusOr<std::vector<std::string>> FindDatasetFiles(
     FileSystem* fs, const std::string& dir, const TextOptions& options,
     absl::FunctionRef<void(const std::string&)> note);
 
-// The first few of `paths`, and how many more there are.
+// Lists the first few of `paths`, and says how many more there are.
 std::string ListSome(const std::vector<std::string>& paths);
 
-// `path` without links, or unchanged if it does not exist.
+// Returns `path` with all links resolved, or unchanged if it does not exist.
 std::string ResolvedPath(const std::string& path);
 
 }  // namespace diloco

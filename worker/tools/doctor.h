@@ -1,4 +1,4 @@
-// `diloco-worker doctor`: checks that this machine can train.
+// Implements `diloco-worker doctor`, which checks that this machine can train.
 #ifndef WORKER_TOOLS_DOCTOR_H_
 #define WORKER_TOOLS_DOCTOR_H_
 

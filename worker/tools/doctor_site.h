@@ -1,4 +1,5 @@
-// The doctor's checks of a worker's disk and of its link to the coordinator.
+// Implements the doctor's checks of a worker's disk and of its link to the
+// coordinator.
 #ifndef WORKER_TOOLS_DOCTOR_SITE_H_
 #define WORKER_TOOLS_DOCTOR_SITE_H_
 
@@ -10,9 +11,9 @@ namespace diloco {
 
 void PrintFinding(absl::string_view topic, absl::string_view text);
 
-// Empty arguments default to the variables that `run` reads. Checks nothing if
-// there is no scratch directory, coordinator or token. Returns whether
-// everything passed.
+// Runs the checks and prints their results. Empty arguments default to the
+// environment variables that `run` reads. Checks nothing if there is no scratch
+// directory, coordinator or token. Returns whether everything passed.
 bool PrintSite(std::string scratch, std::string coordinator, std::string proxy);
 
 }  // namespace diloco

@@ -1,5 +1,5 @@
-// `diloco-worker download`: fetches a model from the hub and prints its
-// directory. Called by worker/main.cc.
+// Implements `diloco-worker download`, which fetches a model from the hub and
+// prints its directory. worker/main.cc calls it.
 #ifndef WORKER_TOOLS_DOWNLOAD_H_
 #define WORKER_TOOLS_DOWNLOAD_H_
 

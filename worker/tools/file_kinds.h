@@ -1,4 +1,4 @@
-// What the name of a file says about its place in a corpus.
+// Classifies the files of a corpus by their names.
 #ifndef WORKER_TOOLS_FILE_KINDS_H_
 #define WORKER_TOOLS_FILE_KINDS_H_
 
@@ -6,7 +6,8 @@
 
 namespace diloco {
 
-// Among equally many files, `datasets` prefers the later kind.
+// If a dataset has equally many files of two kinds, the `datasets` library
+// prefers the kind that comes later here.
 enum class FileKind {
   kUnknown,
   kArchive,
@@ -17,18 +18,19 @@ enum class FileKind {
   kParquet
 };
 
-// By the extension, before that of a compressor.
+// Returns the kind that the file's extension indicates, ignoring a compression
+// suffix such as .gz.
 FileKind KindOfFile(const std::string& path);
 
-// Whether files of this kind hold records with fields.
+// Returns whether files of this kind hold records with fields.
 inline bool HasRecords(FileKind kind) { return kind >= FileKind::kCsv; }
 
-// Whether a file or directory is never part of a corpus: hidden files,
+// Returns whether a file or directory is never part of a corpus: hidden files,
 // licences, the metadata of libraries, and what tokenize writes.
 bool IsCorpusMetadata(const std::string& path);
 
-// Whether a file is a script, a document or a checksum. Such files accompany
-// datasets, but a corpus may also consist of them.
+// Returns whether a file is a script, a document or a checksum. Such files
+// accompany datasets, but a corpus may also consist of them.
 bool IsSupportFile(const std::string& path);
 
 }  // namespace diloco

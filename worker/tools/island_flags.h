@@ -1,4 +1,4 @@
-// The flags with which a command runs as an island.
+// Defines the flags with which a command runs as an island.
 #ifndef WORKER_TOOLS_ISLAND_FLAGS_H_
 #define WORKER_TOOLS_ISLAND_FLAGS_H_
 
@@ -9,15 +9,17 @@
 
 namespace diloco {
 
-// --ranks, --nodes and --node-rank.
+// Declares --ranks, --nodes and --node-rank.
 void DeclareRankFlags(RankFlags& ranks, Flags& flags);
 
-// Those and the `island` settings, for a command that reads no worker file.
+// Declares the rank flags and the `island` settings, for a command that reads
+// no worker file.
 class IslandFlags {
  public:
   explicit IslandFlags(Flags& flags);
 
-  // Starts the ranks, and returns on rank 0. Null for a single process.
+  // Starts the ranks, and returns only on rank 0. Returns null if there is a
+  // single process.
   absl::StatusOr<Island*> Launch(
       const TorchOptions& torch,
       std::map<std::string, std::string> must_match) const;

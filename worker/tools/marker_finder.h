@@ -12,12 +12,12 @@
 
 namespace diloco {
 
-// Thread-safe.
+// This class is thread-safe.
 class MarkerFinder {
  public:
   explicit MarkerFinder(const Tokenizer& tokenizer);
 
-  // A warning about the first marker in `text`, or "" if there is none.
+  // Returns a warning about the first marker in `text`, or "" if there is none.
   std::string Warning(absl::string_view text) const;
 
  private:

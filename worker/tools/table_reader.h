@@ -15,13 +15,15 @@
 
 namespace diloco {
 
-// Beside a column or field of token ids, it marks padding with 0.
+// A column or field of this name, beside one of token ids, marks padding with
+// 0.
 inline constexpr char kAttentionMask[] = "attention_mask";
 
-// The format of a file that starts with `head`, if it is a binary table.
+// Returns the format of a file that starts with `head`, or nullopt if it is not
+// a binary table.
 std::optional<TableFormat> TableFormatOf(std::string_view head);
 
-// One thread at a time. Errors name the file.
+// This class is not thread-safe. Its errors name the file.
 class TableReader {
  public:
   // Returns null if the content of `path` is not a binary table.
@@ -36,13 +38,13 @@ class TableReader {
   // Returns false at the end. `mask` stays empty unless the column holds ids
   // and the table has an attention mask.
   absl::StatusOr<bool> Next(TableCell* cell, TableCell* mask);
-  // An estimate of the bytes read, for progress.
+  // Returns an estimate of the bytes read, for progress reports.
   uint64_t position() const;
 
  private:
   absl::StatusOr<std::unique_ptr<TableColumn>> OpenColumn(
       const std::string& name);
-  // The status for the exception that is being handled.
+  // Converts the exception that is being handled to a status.
   absl::Status CurrentError() const;
 
   std::string path_;

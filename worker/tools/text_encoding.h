@@ -11,8 +11,8 @@
 
 namespace diloco {
 
-// The encoding that the byte order mark of `head` states, or else `otherwise`.
-// Empty for UTF-8.
+// Returns the encoding that the byte order mark of `head` indicates, or else
+// `otherwise`. Returns "" for UTF-8.
 std::string EncodingOf(absl::string_view head, const std::string& otherwise);
 
 // Returns `head` and the rest of `source` in UTF-8. `encoding` is a name that

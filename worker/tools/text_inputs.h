@@ -16,12 +16,13 @@ inline constexpr char kTextInputsHelp[] =
     "text, JSON Lines or CSV (also gzip or Zstandard), Parquet or Arrow: "
     "files, directories, patterns, hf://datasets/..., or - for stdin";
 
-// Follows the name of an input that contributed nothing.
+// This note follows the name of an input that contributed nothing.
 inline constexpr char kNoTextNote[] = ": contains no text";
 
 // `list` is separated by commas. Directories are read by FindDatasetFiles;
-// files and patterns are taken as given. `note` gets everything that is skipped
-// or suspect. NOT_FOUND if an entry does not exist or no file is left.
+// files and patterns are taken as given. `note` is told of everything that is
+// skipped or suspect. Returns NOT_FOUND if an entry does not exist or no file
+// is left.
 absl::StatusOr<std::vector<std::string>> FindTextInputs(
     FileSystem* local, const std::string& list, const TextOptions& options,
     absl::FunctionRef<void(const std::string&)> note);

@@ -1,5 +1,5 @@
-// How tokenize, train-tokenizer and eval find and read their input, and the
-// flags that all three have for it.
+// Defines how tokenize, train-tokenizer and eval find and read their input, and
+// the flags that all three have for it.
 #ifndef WORKER_TOOLS_TEXT_OPTIONS_H_
 #define WORKER_TOOLS_TEXT_OPTIONS_H_
 
@@ -10,23 +10,31 @@
 namespace diloco {
 
 enum class DocumentForm {
-  kParagraphs,  // Separated by blank lines.
-  kLines,       // One a line.
-  kJsonLines,   // {"text": "..."} a line; also called NDJSON.
-  kTable,       // One a row, in Parquet, Arrow or CSV. Rows count as lines.
+  kParagraphs,  // Blank lines separate the documents.
+  kLines,       // Each line is a document.
+  kJsonLines,   // Each line is {"text": "..."}; also called NDJSON.
+  // Each row of a Parquet, Arrow or CSV file is a document. Rows count as
+  // lines.
+  kTable,
 };
 
 struct TextOptions {
-  // Of a file whose name and content do not tell another form.
+  // This form applies to a file whose name and content do not indicate another.
   DocumentForm form = DocumentForm::kParagraphs;
-  bool detect_json = true;    // False: `form` holds for every text file.
-  std::string field = {};     // Dots lead into objects. Empty: "text".
-  std::string encoding = {};  // Empty: UTF-8, or what a byte order mark says.
-  std::string split = {};     // Of a directory. Empty: the training split.
-  std::string subset = {};    // Of a dataset card. Empty: its default.
+  // If this is false, `form` applies to every text file.
+  bool detect_json = true;
+  // Dots select fields of nested objects. The default is "text".
+  std::string field = {};
+  // The default is UTF-8, or what a byte order mark indicates.
+  std::string encoding = {};
+  // This selects a directory's split. The default is the training split.
+  std::string split = {};
+  // This selects a dataset card's subset. The card names the default.
+  std::string subset = {};
 };
 
-// `flags` and `options` must outlive it.
+// Declares the flags of TextOptions. `flags` and `options` must outlive this
+// object.
 class TextFlags {
  public:
   TextFlags(Flags* flags, TextOptions* options);

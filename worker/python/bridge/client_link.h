@@ -1,5 +1,5 @@
-// The bridge's end of the socket and the shared memory that the Python process
-// has passed to it. README.md lists the messages.
+// Wraps the bridge's end of the socket and the shared memory that the Python
+// process has passed to it. README.md lists the messages.
 #ifndef WORKER_PYTHON_BRIDGE_CLIENT_LINK_H_
 #define WORKER_PYTHON_BRIDGE_CLIENT_LINK_H_
 
@@ -11,8 +11,8 @@
 
 namespace diloco {
 
-// For one thread. Both descriptors stay open until the process ends. Every
-// failure is INTERNAL, which the agent does not retry.
+// Only one thread may use this class. Both descriptors stay open until the
+// process ends. Every failure is INTERNAL, which the agent does not retry.
 class ClientLink {
  public:
   explicit ClientLink(int socket) : socket_(socket) {}

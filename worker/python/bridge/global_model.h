@@ -1,5 +1,5 @@
-// Tells the Python loop of each new version of the global model, and puts that
-// version into the loop's model for as long as its hooks run.
+// Notifies the Python loop of each new version of the global model, and puts
+// that version into the loop's model for as long as its hooks run.
 #ifndef WORKER_PYTHON_BRIDGE_GLOBAL_MODEL_H_
 #define WORKER_PYTHON_BRIDGE_GLOBAL_MODEL_H_
 
@@ -15,15 +15,17 @@ namespace diloco {
 
 class GlobalModel {
  public:
-  // `client` outlives this object.
+  // `client` must outlive this object.
   explicit GlobalModel(PythonClient& client) : client_(client) {}
 
-  // Serves as AgentOptions::between_steps.
+  // Announces the global model's version if it is new or the run has finished.
+  // It is the agent's AgentOptions::between_steps.
   absl::Status Announce(AgentSession& session, uint64_t position,
                         bool finished);
 
  private:
-  // Leaves the local weights as it found them.
+  // Loads the global model into the loop's model, waits for the hooks to run,
+  // and then restores the local weights.
   absl::Status Show(AgentSession& session);
 
   PythonClient& client_;

@@ -1,4 +1,5 @@
-// The readers of each format inside the plug-in, and what they share.
+// Declares the plug-in's reader of each format, and the helpers that they
+// share.
 #ifndef WORKER_TOOLS_ARROW_COLUMNS_H_
 #define WORKER_TOOLS_ARROW_COLUMNS_H_
 
@@ -15,7 +16,7 @@
 
 namespace diloco {
 
-// Throws as plugin.h describes.
+// Throws an exception as plugin.h describes, unless `status` is OK.
 void Check(const arrow::Status& status);
 
 template <typename T>
@@ -29,11 +30,13 @@ T Unwrap(arrow::Result<T> result) {
 double Share(int64_t part, int64_t whole);
 
 struct ColumnPlace {
-  std::vector<int> indices;  // In the schema, and then in each struct.
+  // The first index is into the schema, and each further one into a struct.
+  std::vector<int> indices;
   bool holds_ids = false;
 };
 
-// Throws with advice unless `name` is a column of strings or of integer lists.
+// Finds the column `name`. Throws an exception with advice unless it is a
+// column of strings or of integer lists.
 ColumnPlace FindColumn(const arrow::Schema& schema, const std::string& name);
 
 std::unique_ptr<TableColumn> OpenParquetColumn(const ColumnRequest& request,

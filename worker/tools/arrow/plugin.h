@@ -1,6 +1,6 @@
-// The interface of libdiloco_arrow.so. It uses only standard types, and reports
-// errors as exceptions: std::invalid_argument for an unsuitable column or a
-// limit, and any other std::exception for a file that cannot be read.
+// Defines the interface of libdiloco_arrow.so. It uses only standard types, and
+// reports errors as exceptions: std::invalid_argument for an unsuitable column
+// or a limit, and any other std::exception for a file that cannot be read.
 #ifndef WORKER_TOOLS_ARROW_PLUGIN_H_
 #define WORKER_TOOLS_ARROW_PLUGIN_H_
 
@@ -15,7 +15,7 @@ namespace diloco {
 // Longer lines, cells and documents are refused.
 inline constexpr uint64_t kMaxDocumentBytes = 256 << 20;
 
-// For a column or field that holds chat messages.
+// Errors give this advice for a column or field that holds chat messages.
 inline constexpr char kConversationAdvice[] =
     "render the conversations to a text field with the tokenizer's chat "
     "template and pass --special-tokens, or use the Python worker "
@@ -25,30 +25,32 @@ enum class TableFormat { kParquet, kArrowFile, kArrowStream, kCsv };
 
 struct TableCell {
   bool null = false;
-  std::string_view text = {};  // Valid until the next cell is read.
+  std::string_view text = {};  // It is valid until the next cell is read.
   std::vector<int64_t> ids = {};
-  std::string problem = {};  // Why this one row cannot be used.
+  std::string problem = {};  // If set, it says why this row is unusable.
 };
 
-// A column of strings or of integer lists, read in order by one thread at a
-// time.
+// Reads a column of strings or of integer lists in order. This class is not
+// thread-safe.
 class TableColumn {
  public:
   virtual ~TableColumn() = default;
   virtual bool HoldsIds() const = 0;
   // Fills an empty `cell`. Returns false at the end.
   virtual bool Next(TableCell* cell) = 0;
-  // The share of the file that has been read, from 0 to 1.
+  // Returns the fraction of the file that has been read, from 0 to 1.
   virtual double Progress() const = 0;
 };
 
 struct ColumnRequest {
   std::string path;
   TableFormat format = TableFormat::kParquet;
-  std::string column;  // Dots lead into structs.
-  // The most that Arrow may allocate. The first request sets it for all.
+  std::string column;  // Dots select fields of nested structs.
+  // Arrow may allocate at most this much. The first request sets the limit for
+  // all.
   int64_t memory_bytes = 0;
-  // For CSV, instead of `path`: returns the next text, and none at the end.
+  // CSV is read through this instead of `path`. It returns the next piece of
+  // text, or "" at the end.
   std::function<std::string()> read_text = nullptr;
 };
 

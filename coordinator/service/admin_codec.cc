@@ -6,6 +6,7 @@
 #include "common/base/version.h"
 #include "common/wire/control_fields.h"
 #include "common/wire/message_codec.h"
+#include "coordinator/api/control_codec.h"
 #include "coordinator/export/description.h"
 #include "coordinator/store/fact_codec.h"
 

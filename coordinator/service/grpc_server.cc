@@ -13,11 +13,9 @@
 #include "common/security/tls_probe.h"
 #include "coordinator/service/access_service.h"
 #include "coordinator/service/admin_service.h"
-#include "coordinator/service/blob_service.h"
 #include "coordinator/service/connection_sweeper.h"
-#include "coordinator/service/control_service.h"
 #include "coordinator/service/handler.h"
-#include "coordinator/service/store_service.h"
+#include "coordinator/service/worker_services.h"
 
 namespace diloco {
 namespace {
@@ -59,21 +57,20 @@ class GrpcServerImpl final : public GrpcServer {
                  .downloads = &downloads_,
                  .access = access,
                  .warning = std::move(warning)},
-        control_(context_),
-        blob_(context_),
+        workers_(MakeWorkerServices(context_)),
         admin_(context_),
-        access_(context_),
-        store_(context_) {}
+        access_(context_) {}
   ~GrpcServerImpl() override { Shutdown(absl::ZeroDuration()); }
 
   absl::Status Listen(const std::string& address) {
     const bool secure = context_.access != nullptr;
     const CertifiedKey tls =
         secure ? context_.access->server() : CertifiedKey();
-    ASSIGN_OR_RETURN(
-        server_, RpcServer::Start(
-                     address, {&control_, &blob_, &admin_, &access_, &store_},
-                     nullptr, secure ? &tls : nullptr));
+    ASSIGN_OR_RETURN(server_,
+                     RpcServer::Start(address,
+                                      {workers_[0].get(), workers_[1].get(),
+                                       workers_[2].get(), &admin_, &access_},
+                                      nullptr, secure ? &tls : nullptr));
     port_ = server_->port();
     host_ = address.substr(0, address.rfind(':') + 1);
     if (secure) sweeper_.emplace(&context_.access->connections(), port());
@@ -110,11 +107,9 @@ class GrpcServerImpl final : public GrpcServer {
   WorkerApi api_;  // It outlives the tasks of disk_.
   ThreadPool disk_;
   const ServiceContext context_;
-  ControlService control_;
-  BlobService blob_;
+  const std::array<std::unique_ptr<grpc::Service>, 3> workers_;
   AdminService admin_;
   AccessService access_;
-  StoreService store_;
   std::string host_;  // It ends with the colon.
   std::atomic<int> port_ = 0;
   std::optional<ConnectionSweeper> sweeper_;

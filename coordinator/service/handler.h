@@ -34,10 +34,8 @@ struct ServiceContext {
   std::string warning = "";         // For the status.
 };
 
-// Largest requests, as in proto/README.md.
+// Most requests have this limit (proto/README.md).
 inline constexpr size_t kSmallRequest = 4 << 10;
-inline constexpr size_t kBeatRequest = 16 << 10;
-inline constexpr size_t kJoinRequest = 7 << 19;  // Over 100,000 data files.
 
 inline absl::Status CheckRequestSize(
     const google::protobuf::MessageLite& request, size_t limit) {
@@ -63,19 +61,6 @@ grpc::ServerUnaryReactor* HandleUnary(const ServiceContext& context,
   if (status.ok()) status = start(call);
   if (!status.ok()) call->Finish(status);
   return call->reactor();
-}
-
-// Opens a worker's call and hands it to the WorkerApi.
-template <typename Request, typename Response>
-grpc::ServerUnaryReactor* HandleWorker(
-    const ServiceContext& context, const grpc::CallbackServerContext& caller,
-    const char* method, const Request& request, Response* response,
-    size_t limit = kSmallRequest) {
-  return HandleUnary(
-      context, caller, method, request, limit,
-      [&](const std::shared_ptr<UnaryCall>& call) {
-        return context.api->Handle({call, caller.peer()}, request, response);
-      });
 }
 
 }  // namespace diloco

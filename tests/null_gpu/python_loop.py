@@ -1,6 +1,8 @@
 """A PyTorch loop on GPUs, alone or as two ranks. python_test.py runs it on the null driver.
 
-usage: python_loop.py none|ddp|fsdp COORDINATOR DIRECTORY
+usage: python_loop.py none|ddp|fsdp|stream COORDINATOR DIRECTORY
+
+With `stream`, one process trains on a stream of its own, under PyTorch's CUDA sanitizer.
 """
 
 import ctypes
@@ -10,6 +12,7 @@ import sys
 
 import torch
 import torch._dynamo  # Every optimiser imports it: do so before forking.
+import torch.cuda._sanitizer
 import torch.distributed as dist
 from torch import nn
 from torch.distributed.fsdp import fully_shard
@@ -17,12 +20,15 @@ from torch.distributed.fsdp import fully_shard
 import diloco
 
 WIDTH = 64
+ALONE = ("none", "stream")
 
 
 def train(wrapper, rank, coordinator, directory):
+    if wrapper == "stream":
+        torch.cuda._sanitizer.enable_cuda_sanitizer()
     torch.cuda.set_device(rank)
     model = nn.Sequential(nn.Linear(WIDTH, WIDTH), nn.Tanh(), nn.Linear(WIDTH, WIDTH)).cuda()
-    if wrapper != "none":
+    if wrapper not in ALONE:
         dist.init_process_group("nccl", f"file://{directory}/store", rank=rank, world_size=2)
     if wrapper == "ddp":
         # These options keep DDP from reading shapes and bucket indices back from the device.
@@ -34,13 +40,16 @@ def train(wrapper, rank, coordinator, directory):
     optimizer = torch.optim.AdamW(model.parameters(), fused=True)
     batches = itertools.repeat(torch.ones(8, WIDTH, device="cuda"))
     scratch = f"{directory}/scratch"
+    stream = torch.cuda.Stream() if wrapper == "stream" else None
+    torch.cuda.synchronize()
     with diloco.Worker(model, optimizer, coordinator, "site", scratch=scratch) as worker:
         for batch in worker.batches(batches):
-            loss = model(batch).square().mean()
-            loss.backward()
-            optimizer.step()
-            optimizer.zero_grad()
-            worker.log(loss=loss)
+            with torch.cuda.stream(stream):
+                loss = model(batch).square().mean()
+                loss.backward()
+                optimizer.step()
+                optimizer.zero_grad()
+                worker.log(loss=loss)
             ctypes.CDLL(None).NullGpuEndStep()
     assert worker.finished
 
@@ -50,7 +59,7 @@ def main(wrapper, coordinator, directory):
     fork = multiprocessing.get_context("fork")
     ranks = [
         fork.Process(target=train, args=(wrapper, rank, coordinator, directory))
-        for rank in range(1 if wrapper == "none" else 2)
+        for rank in range(1 if wrapper in ALONE else 2)
     ]
     for process in ranks:
         process.start()

@@ -45,6 +45,12 @@ class PythonWorker(Case):
             self.assertEqual(names, {"AllGather", "ReduceScatter"})
 
     @harness.long
+    def test_a_loop_on_another_stream_has_no_race(self):
+        (calls,) = self.train("stream").processes()
+        self.check_process(calls)
+        self.assertEqual(len(calls.steps()), 2 * harness.INTERVAL)
+
+    @harness.long
     def test_ddp(self):
         for calls in self.check_ranks(self.train("ddp"), 2):
             self.check_steps(calls)

@@ -22,6 +22,7 @@ from ._parameters import Parameters
 from ._ranks import Order, Ranks
 from ._resume import Parts, Resume
 from ._scratch import default_scratch, set_aside_if_stale
+from ._streams import Streams
 from ._tensors import Exclude, Selection, check_finite, local_part
 from ._watchdog import Watchdog
 
@@ -52,6 +53,7 @@ class Session:
         self.flattened: tuple[str, ...] = ()
         self.version = 0
         self.figures = Figures()
+        self.streams = Streams(options.model)
         # Given the version before, it returns what is to run on the new global model, if anything.
         self.hooks_for: Callable[[int, bool], Callable[[], None] | None] = lambda *_: None
         self.drift: Drift | None = None  # The leader's.
@@ -76,6 +78,7 @@ class Session:
 
     def join(self) -> None:
         ranks = self._ranks = Ranks()
+        self.streams.synchronize()
         with torch.inference_mode(False):
             selection = self._select(ranks)
             selection = self._introduce(ranks, selection)
@@ -92,6 +95,7 @@ class Session:
                 if self.finished:
                     self.resume.note_finish(self._lineage)
                     self.resume.report()
+        self.streams.synchronize()
 
     def step(self, losses: list[float], tokens: list[int], lr: float) -> None:
         assert self._ranks
@@ -305,6 +309,7 @@ class Session:
         if copies:
             self._parameters.release()
             drift.take_back(written)
+            self.streams.synchronize()
         watchdog.begin(waiting=False)
         return request
 
@@ -312,6 +317,7 @@ class Session:
         self, ranks: Ranks, drift: Drift
     ) -> dict[str, Callable[[str, int, torch.Tensor], None]]:
         """Prepares the model for the bridge, and returns the function for each transfer."""
+        self.streams.synchronize()
         self._parameters.reshard()
         if self._joined:
             self._membership.check()
@@ -370,13 +376,19 @@ class Session:
             self._was_saved = True
 
     def _follow(self, ranks: Ranks) -> tuple[Order, float, float]:
+        lent = False
         while True:
             order, first, second = ranks.next_order()
             if order == Order.FAIL:
                 raise DilocoError(ranks.collect("")[0])
             if order in (Order.STEP, Order.END):
                 self._parameters.release()
+                if lent:
+                    self.streams.synchronize()
                 return order, first, second
+            if not lent:
+                lent = True
+                self.streams.synchronize()
             if order == Order.MARK:
                 self._mark(int(first), bool(second))
             elif order == Order.VERSION:

@@ -333,6 +333,7 @@ class Worker:
         self._stepping, self._warned_of_stall, self._has_stepped = False, False, True
         self._idle.clear()
         session = self._session
+        session.streams.note_step()
         if not session.running:
             self._count_late_step()
         elif session.drift:
@@ -356,6 +357,7 @@ class Worker:
         lr, self._unreported_lr = self._unreported_lr, None
         if lr is None:
             return
+        self._session.streams.await_step()
         losses, tokens = list(map(float, self._losses)), list(map(int, self._tokens))
         self._losses, self._tokens = [], []
         if tokens and min(tokens) < 0:

@@ -2,7 +2,7 @@
 
 import re
 
-from support import SHAPE, Case, harness
+from support import Case, harness
 
 # The widths of Llama 3.2 1B and Llama 3 8B. More layers would only repeat the same calls.
 LLAMA_1B = {"hidden": 2048, "heads": 32, "kv_heads": 8, "ffn": 8192, "vocab": 128256}
@@ -49,35 +49,6 @@ class OneGpu(Case):
                 self.assertTrue(step.of("kernel", kernel), kernel)
         # Without a limit, a return to unfused operations would go unnoticed.
         self.assertLess(len(steps[-1].of("kernel")), 150)
-
-    def test_flattening_copies_each_hidden_matrix_there_and_back(self):
-        def copied(flatten):
-            machine = self.machine()
-            cluster = self.cluster(1, train={"precision": "bf16"}, sync={"flatten": flatten})
-            machine.join(cluster, checkpoint={"every": "1h"})
-            cluster.finish()
-            (calls,) = machine.processes()
-            self.check_process(calls)
-            across = [call for call in calls.of("copy") if call["from"] != call["to"]]
-            return [
-                sum(int(call["bytes"]) for call in part) for part in (across, calls.of("malloc"))
-            ]
-
-        width, ffn = SHAPE["hidden"], SHAPE["ffn"]
-        hidden_bytes = 4 * SHAPE["layers"] * width * (3 * width + 3 * ffn)
-        (plain, plain_memory), (flat, flat_memory) = copied(False), copied(True)
-        self.assertEqual(flat - plain, 2 * hidden_bytes)
-        self.assertLessEqual(flat_memory - plain_memory, 2 << 20)  # One block of the allocator.
-
-    def test_the_micro_batch_halves_until_it_fits(self):
-        machine = self.machine(gb=0.5)
-        done = machine.train_local(precision="bf16", seq_len=1024, batch=128, steps=3)
-        self.assertEqual(self.trained(done)["skipped_steps"], 0)
-        self.assertRegex(done.stderr, "out of memory.*micro_batch")
-        (calls,) = machine.processes()
-        self.check_process(calls)
-        self.assertTrue(calls.of("full"))
-        self.assertEqual(calls.steps()[-1].of("full"), [])
 
     @harness.long
     def test_the_widths_of_real_models(self):

@@ -1,10 +1,14 @@
 #include "worker/train/gpu_platform.h"
 
+#include <c10/core/AllocatorConfig.h>
 #include <dlfcn.h>
 
 #include <algorithm>
+#include <mutex>
 
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
+#include "common/base/logging.h"
 #include "common/base/plugin.h"
 #include "common/base/status_macros.h"
 #include "worker/sync/gpu_fault.h"
@@ -37,7 +41,16 @@ class DriverLibrary {
   }
 
   std::shared_ptr<void> Pin(void* memory, size_t bytes) const {
-    if (!Call("cuMemHostRegister_v2", memory, bytes, 0u).ok()) return nullptr;
+    if (const int result = Result("cuMemHostRegister_v2", memory, bytes, 0u)) {
+      static std::once_flag once;
+      std::call_once(once, [&] {
+        DILOCO_LOG(WARNING)
+            << "host memory cannot be pinned, so syncs copy to and from the "
+               "GPU more slowly; check the free memory and `ulimit -l` bytes="
+            << bytes << " cuda_error=" << result;
+      });
+      return nullptr;
+    }
     return {memory, [library = *this](void* pinned) {
               library.Call("cuMemHostUnregister", pinned).IgnoreError();
             }};
@@ -53,10 +66,15 @@ class DriverLibrary {
   static constexpr int kCapabilityMinor = 76;
 
   template <typename... Args>
-  absl::Status Call(const char* name, Args... args) const {
+  int Result(const char* name, Args... args) const {
     const auto function =
         reinterpret_cast<int (*)(Args...)>(dlsym(library_, name));
-    const int result = function == nullptr ? -1 : function(args...);
+    return function == nullptr ? -1 : function(args...);
+  }
+
+  template <typename... Args>
+  absl::Status Call(const char* name, Args... args) const {
+    const int result = Result(name, args...);
     if (result == 0) return absl::OkStatus();
     if (result == kNoDevice) return absl::OutOfRangeError("no GPU is visible");
     if (std::ranges::count(kTemporaryErrors, result) > 0) {
@@ -88,6 +106,19 @@ class DriverLibrary {
   void* const library_ = dlopen("libcuda.so.1", RTLD_NOW);
 };
 
+// The context, NCCL, cuDNN and each kernel's first launch need memory that the
+// allocator's cache cannot lend them, so the allocator gets a limit. It takes
+// effect if CUDA has not started yet. The user's own limit is kept.
+void LimitAllocator(uint64_t device_bytes) {
+  constexpr char kKey[] = "per_process_memory_fraction";
+  const std::string settings = c10::CachingAllocator::getAllocatorSettings();
+  if (absl::StrContains(settings, kKey)) return;
+  const double reserved =
+      std::min(1.0 / 16, 2e9 / static_cast<double>(device_bytes));
+  c10::CachingAllocator::setAllocatorSettings(absl::StrCat(
+      kKey, ":", 1 - reserved, settings.empty() ? "" : ",", settings));
+}
+
 class Cuda final : public GpuPlatform {
  public:
   absl::StatusOr<GpuDriver> Driver() override {
@@ -118,6 +149,10 @@ class Cuda final : public GpuPlatform {
         Guarded("starting CUDA", [&]() -> absl::StatusOr<std::string> {
           const at::Device device(at::kCUDA,
                                   static_cast<c10::DeviceIndex>(index));
+          if (const auto driver = Driver();
+              driver.ok() && index < std::ssize(driver->gpus)) {
+            LimitAllocator(driver->gpus[index].memory_bytes);
+          }
           at::globalContext().lazyInitDevice(at::kCUDA);
           c10::impl::getDeviceGuardImpl(at::kCUDA)->setDevice(device);
           at::globalContext().setAllowTF32CuBLAS(true);
@@ -141,6 +176,14 @@ class Cuda final : public GpuPlatform {
 
   std::shared_ptr<void> Pin(void* memory, size_t bytes) override {
     return DriverLibrary().Pin(memory, bytes);
+  }
+
+  // After a fault of the GPU this fails too, and the next step reports it.
+  void EmptyCache() override {
+    Guarded("freeing device memory", [] {
+      c10::getDeviceAllocator(at::kCUDA)->emptyCache();
+      return absl::OkStatus();
+    }).IgnoreError();
   }
 
   uint64_t PeakMemoryBytes(int index) override {

@@ -42,8 +42,10 @@ class GpuPlatform {
   virtual absl::StatusOr<std::string> Select(int index) = 0;
   virtual uint64_t PeakMemoryBytes(int index) = 0;
   virtual void ResetPeakMemory(int index) = 0;
-  // Page-locks host memory for as long as the result lives. Null if the system
-  // refuses, in which case copies are only slower.
+  // Frees the device memory that the allocator holds for no tensor.
+  virtual void EmptyCache() {}
+  // Page-locks host memory for as long as the result lives. If the system
+  // refuses, it warns once and returns null, and copies are only slower.
   virtual std::shared_ptr<void> Pin(void* /*memory*/, size_t /*bytes*/) {
     return nullptr;
   }

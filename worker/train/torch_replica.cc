@@ -23,6 +23,27 @@ namespace {
 constexpr int64_t kLargestActivation = 1 << 30;
 // Documents are a grid dimension of CUDA's attention kernels.
 constexpr int64_t kMostGpuDocuments = 65535;
+// A block's matrices differ in size, so an even division needs several for each
+// rank. `dilococtl plan` counts the host memory that they take.
+constexpr int kMatricesPerRank = 4;
+
+// Returns the device memory that LibTorch has cached to the driver.
+void EmptyDeviceCache(const Backend& backend) {
+  if (backend.gpu()) CurrentGpuPlatform()->EmptyCache();
+}
+
+// Empties the cache once a replica's tensors are gone. The next replica would
+// otherwise take parts of their blocks, whose rest could then never be freed.
+class CacheEmptier {
+ public:
+  explicit CacheEmptier(const Backend& backend) : backend_(backend) {}
+  CacheEmptier(const CacheEmptier&) = delete;
+  CacheEmptier& operator=(const CacheEmptier&) = delete;
+  ~CacheEmptier() { EmptyDeviceCache(backend_); }
+
+ private:
+  const Backend& backend_;
+};
 
 // What training needs of a device's memory, against what the device has.
 class MemoryBudget {
@@ -255,6 +276,7 @@ class TorchReplica final : public RankReplica {
       TrimHostCache();
       if (!std::isnan(sums[kFits])) return absl::OkStatus();
       TrimHostCache();  // Frees this attempt's blocks too.
+      EmptyDeviceCache(backend_);
       return absl::ResourceExhaustedError("out of memory");
     };
     RETURN_IF_ERROR(budget_.Explain(fit_.Run(most, run), length));
@@ -278,6 +300,8 @@ class TorchReplica final : public RankReplica {
           sums.narrow(0, kLoss, 2)
               .add_(losses(MakeInputs(part, first, count, sums.device())));
         });
+        // The kernels that end the step may need memory outside the cache.
+        if (!status.ok()) EmptyDeviceCache(backend_);
       }
       if (absl::IsInternal(status))
         throw std::runtime_error(std::string(status.message()));
@@ -292,6 +316,7 @@ class TorchReplica final : public RankReplica {
   }
 
   const Backend backend_;
+  const CacheEmptier emptier_{backend_};
   const ModelConfig model_;
   const RankOptions rank_;
   const MemoryBudget budget_;

@@ -15,6 +15,7 @@ namespace {
 struct Kernel {
   std::string name;  // Mangled until the first launch.
   size_t shared_limit = 48 << 10;
+  bool loaded = false;
 };
 
 thread_local cudaLaunchConfig_t pushed_launch;
@@ -59,6 +60,12 @@ cudaError_t cudaLaunchKernelExC(const cudaLaunchConfig_t* launch,
   const auto lock = Lock();
   Kernel& kernel = KernelOf(function);
   Demangle(kernel.name);
+  if (!kernel.loaded) {
+    const auto code =
+        static_cast<size_t>(Setting("NULL_GPU_KERNEL_MB", 0) * 1e6);
+    if (const cudaError_t error = Charge(code, CurrentDevice())) return error;
+    kernel.loaded = true;
+  }
   const cudaDeviceProp device = Properties();
   const dim3 grid = launch->gridDim, block = launch->blockDim;
   const bool valid =

@@ -1,5 +1,6 @@
 // Allocations and copies. Device memory has addresses but no pages, so a model
 // of any size fits and the host faults if it touches one.
+#include <cuda.h>
 #include <sys/mman.h>
 
 #include <algorithm>
@@ -58,19 +59,15 @@ const char* PlaceOf(const void* pointer) {
 cudaError_t Allocate(void** pointer, size_t bytes, int device) {
   if (const cudaError_t error = UseContext()) return error;
   const auto lock = Lock();
-  size_t& used = TheMemory().used[device];
-  if (device != kPinned && used + bytes > Properties().totalGlobalMem) {
-    Log("full device=%d bytes=%zu", device, bytes);
-    return Fail(cudaErrorMemoryAllocation);
-  }
+  if (const cudaError_t error = Charge(bytes, device)) return error;
   *pointer = mmap(nullptr, bytes,
                   device == kPinned ? PROT_READ | PROT_WRITE : PROT_NONE,
                   MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
   if (*pointer == MAP_FAILED) return Fail(cudaErrorMemoryAllocation);
   const char* begin = static_cast<char*>(*pointer);
   TheMemory().allocations[begin] = {begin + bytes, device};
-  used += bytes;
-  Log("malloc device=%d bytes=%zu used=%zu", device, bytes, used);
+  Log("malloc device=%d bytes=%zu used=%zu", device, bytes,
+      TheMemory().used[device]);
   return cudaSuccess;
 }
 
@@ -94,6 +91,17 @@ void ReadFromDevice(char* to, const void* from, size_t bytes) {
 }
 
 }  // namespace
+
+cudaError_t Charge(size_t bytes, int device) {
+  const auto lock = Lock();
+  size_t& used = TheMemory().used[device];
+  if (device != kPinned && used + bytes > Properties().totalGlobalMem) {
+    Log("full device=%d bytes=%zu", device, bytes);
+    return Fail(cudaErrorMemoryAllocation);
+  }
+  used += bytes;
+  return cudaSuccess;
+}
 
 bool IsOnDevice(const char* user, const void* pointer, size_t bytes,
                 int device) {
@@ -138,6 +146,29 @@ cudaError_t cudaFree(void* pointer) {
 }
 cudaError_t cudaFreeHost(void* pointer) { return cudaFree(pointer); }
 
+CUresult cuMemHostRegister(void* pointer, size_t bytes, unsigned) {
+  if (const double error = Setting("NULL_GPU_PIN_ERROR", 0); error != 0) {
+    return static_cast<CUresult>(error);
+  }
+  const auto lock = Lock();
+  const char* begin = static_cast<char*>(pointer);
+  if (AllocationOf(begin) || AllocationOf(begin + bytes - 1)) {
+    Log("invalid pin: %p is pinned already", pointer);
+    return CUDA_ERROR_HOST_MEMORY_ALREADY_REGISTERED;
+  }
+  TheMemory().allocations[begin] = {begin + bytes, kPinned};
+  Log("pin bytes=%zu", bytes);
+  return CUDA_SUCCESS;
+}
+CUresult cuMemHostUnregister(void* pointer) {
+  const auto lock = Lock();
+  if (TheMemory().allocations.erase(static_cast<char*>(pointer)) == 1) {
+    return CUDA_SUCCESS;
+  }
+  Log("invalid unpin: %p is not pinned", pointer);
+  return CUDA_ERROR_HOST_MEMORY_NOT_REGISTERED;
+}
+
 cudaError_t cudaMemGetInfo(size_t* free, size_t* total) {
   const auto lock = Lock();
   *total = Properties().totalGlobalMem;
@@ -161,7 +192,7 @@ cudaError_t cudaMemcpyAsync(void* to, const void* from, size_t bytes,
   Log("copy from=%s to=%s bytes=%zu", PlaceOf(from), PlaceOf(to), bytes);
   for (const void* side : {from, static_cast<const void*>(to)}) {
     const int device = DeviceOf(side);
-    if (device != kPinned && !IsOnDevice("copy", side, bytes, device)) {
+    if (AllocationOf(side) && !IsOnDevice("copy", side, bytes, device)) {
       return Fail(cudaErrorInvalidValue);
     }
   }

@@ -38,6 +38,8 @@ cudaError_t UseContext();
 
 // memory.cc
 
+// Counts the bytes as used, or fails if the device is too full for them.
+cudaError_t Charge(size_t bytes, int device);
 // Whether the bytes lie in one allocation on `device`. Logs it if not.
 bool IsOnDevice(const char* user, const void* pointer, size_t bytes,
                 int device);

@@ -1,5 +1,6 @@
 """Islands of real processes: launchers, failures of ranks, and checkpoint shares."""
 
+import fcntl
 import json
 import os
 import re
@@ -38,6 +39,10 @@ def contributes(cluster, number):
 
     before = folded(cluster.status())
     cluster.wait_status(lambda now: folded(now) >= before + 2, f"worker {number} contributes")
+
+
+def steps_made(cluster):
+    return sum(int(w["progress"]["inner_steps"]) for w in cluster.status()["workers"])
 
 
 def saved_state(cluster):
@@ -274,6 +279,50 @@ class Checkpoints(Case):
             cluster.ctl("resume")
             contributes(cluster, 0)
             self.check_ledger(cluster)
+
+    @harness.long
+    def test_a_rank_that_dies_while_its_share_is_written_loses_nothing(self):
+        # No round ends, so every checkpoint stays current.
+        endless = {"sync": {"interval": 100_000}}
+        cluster = self.enterContext(harness.Cluster(workers=1, rounds=100, change=endless))
+        scratch = Path(cluster.path("scratch-0"))
+
+        def start_and_ask_for_a_checkpoint(ready="from a checkpoint"):
+            """Returns the island, and the steps that the checkpoint has."""
+            light = {"checkpoint": {"every": "1h", "with_update": False}}
+            worker = cluster.start_worker(0, None, island(2), light)
+            cluster.wait_log(worker, ready)
+            os.kill(pid_of(cluster, worker, 0), signal.SIGUSR1)
+            asked = re.compile(r"checkpoint requested.*inner_steps=(\d+)")
+            return worker, int(cluster.wait(lambda: asked.search(worker.log()), "it begins")[1])
+
+        def kill_rank_1(worker):
+            os.kill(pid_of(cluster, worker, 1), signal.SIGKILL)
+            self.assertEqual(worker.wait(), 75)
+
+        cluster.start_coordinator()
+        worker, saved = start_and_ask_for_a_checkpoint("has the global model")
+        cluster.wait((scratch / "checkpoint-000001.ckpt").exists, "it is complete")
+        kill_rank_1(worker)
+
+        # A lease blocks rank 1 when it opens its share, as a stuck disk would.
+        share = scratch / "checkpoint-000002.rank-1"
+        share.touch()
+        self.addCleanup(signal.signal, signal.SIGIO, signal.signal(signal.SIGIO, lambda *_: None))
+        with share.open() as leased:
+            fcntl.fcntl(leased, fcntl.F_SETLEASE, fcntl.F_RDLCK)
+            worker, begun = start_and_ask_for_a_checkpoint()
+            before = max(begun, steps_made(cluster))
+            cluster.wait(lambda: steps_made(cluster) > before + 2, "training continues")
+            cluster.wait(share.with_suffix(".rank-0").exists, "rank 0 writes its share")
+            kill_rank_1(worker)
+            harness.require(share.stat().st_size == 0, "the lease lasts until the rank is killed")
+        self.assertEqual(saved_state(cluster)[0], 1)
+
+        worker, _ = start_and_ask_for_a_checkpoint()
+        self.assertRegex(worker.log(), rf"from a checkpoint.*inner_steps={saved}\b")
+        cluster.wait((scratch / "checkpoint-000002.ckpt").exists, "it is complete")
+        self.assertNotIn("damaged", worker.log())
 
     def test_a_killed_island_resumes_bit_for_bit(self):
         digests = set()

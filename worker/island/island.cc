@@ -19,7 +19,9 @@ namespace diloco {
 namespace {
 
 // Raise it whenever the requests or the order of collectives change.
-constexpr int kIslandProtocol = 2;
+constexpr int kIslandProtocol = 3;
+// Rank 0 encodes, hashes and encrypts while it launches kernels.
+constexpr int kFewestCoresOfRankZero = 4;
 
 void Ask(RankLinks& links, int rank, RankMessage request) {
   request["wants_reply"] = true;
@@ -185,19 +187,50 @@ class RankZero final : public Island {
                                                       server_.replica()));
   }
 
-  absl::StatusOr<ShareIndex> Write(uint64_t sequence,
-                                   const std::vector<uint64_t>& kept) override {
-    ASSIGN_OR_RETURN(const auto replies, AskAll({{"op", "write_share"},
-                                                 {"sequence", sequence},
-                                                 {"kept", kept}}));
-    ShareIndex index;
-    index.buffers.assign(std::begin(kStateNames), std::end(kStateNames));
-    for (const RankMessage& reply : replies) {
-      ASSIGN_OR_RETURN(const Digest digest,
-                       Digest::FromHex(reply.at("digest").get<std::string>()));
-      index.shares.push_back({reply.at("ranges").get<ShareRanges>(), digest});
+  std::vector<std::string> buffers() const override {
+    return {std::begin(kStateNames), std::end(kStateNames)};
+  }
+
+  // The ranks of a node share its memory, and any of them may be beside rank 0.
+  bool HasRoomForCopies(uint64_t own_bytes) override {
+    const auto replies = AskAll({{"op", "memory"}});
+    if (!replies.ok()) return false;
+    uint64_t shares = 0, room = UINT64_MAX;
+    for (const RankMessage& reply : *replies) {
+      shares = std::max(shares, reply.at("node_bytes").get<uint64_t>());
+      room = std::min(room, reply.at("room").get<uint64_t>());
     }
-    return index;
+    return own_bytes + shares <= room;
+  }
+
+  Pending Write(uint64_t sequence, const std::vector<uint64_t>& kept,
+                bool from_copy) override {
+    const RankMessage request = {{"op", "write_share"},
+                                 {"sequence", sequence},
+                                 {"kept", kept},
+                                 {"from_copy", from_copy}};
+    for (int rank = 1; rank < ranks_; ++rank) links_.Send(rank, request);
+    const std::function<RankMessage()> finish = server_.BeginShare(request);
+    // A rank that still reads its state would hold up the next collective.
+    for (int rank = 1; rank < ranks_; ++rank) links_.Receive(rank);
+    return [this, finish]() -> absl::StatusOr<ShareIndex> {
+      std::vector<RankMessage> outcomes;
+      outcomes.reserve(ranks_);
+      for (int rank = 0; rank < ranks_; ++rank)
+        outcomes.push_back(rank == 0 ? finish() : links_.ReceiveOutcome(rank));
+      ShareIndex index = {buffers(), {}};
+      for (int rank = 0; rank < ranks_; ++rank) {
+        const RankMessage& outcome = outcomes[rank];
+        RETURN_IF_ERROR(
+            WithContext(StatusOfMessage(outcome), absl::StrCat("rank ", rank)));
+        ASSIGN_OR_RETURN(
+            const Digest digest,
+            Digest::FromHex(outcome.at("digest").get<std::string>()));
+        index.shares.push_back(
+            {outcome.at("ranges").get<ShareRanges>(), digest});
+      }
+      return index;
+    };
   }
 
   absl::StatusOr<std::unique_ptr<ReadableFile>> Open(uint64_t sequence,

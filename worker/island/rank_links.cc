@@ -127,7 +127,11 @@ absl::Status RankLinks::Listen(int peer, Link& link) {
       continue;
     }
     MutexLock lock(&mu_);
-    link.received.push_back(std::move(message));
+    if (op == "outcome") {
+      link.outcomes.push_back(std::move(message["of"]));
+    } else {
+      link.received.push_back(std::move(message));
+    }
     changed_.SignalAll();
   }
 }
@@ -149,6 +153,19 @@ RankMessage RankLinks::Receive(int peer) {
   receiving_ = false;
   RankMessage message = std::move(link.received.front());
   link.received.pop_front();
+  return message;
+}
+
+void RankLinks::SendOutcome(int peer, const RankMessage& message) {
+  Send(peer, {{"op", "outcome"}, {"of", message}});
+}
+
+RankMessage RankLinks::ReceiveOutcome(int peer) {
+  Link& link = LinkTo(peer);
+  MutexLock lock(&mu_);
+  while (link.outcomes.empty()) changed_.Wait(&mu_);
+  RankMessage message = std::move(link.outcomes.front());
+  link.outcomes.pop_front();
   return message;
 }
 

@@ -36,6 +36,10 @@ class RankLinks {
   void Add(int peer, Socket socket);
   void Send(int peer, const RankMessage& message);
   RankMessage Receive(int peer);
+  // These carry the outcome of background work. They have a queue of their own,
+  // so that they never meet a reply that the training thread waits for.
+  void SendOutcome(int peer, const RankMessage& message);
+  RankMessage ReceiveOutcome(int peer);
 
   // On rank 0: all ranks, by what their last heartbeats said.
   std::map<RankActivity, std::vector<int>> Activities();
@@ -53,7 +57,7 @@ class RankLinks {
 
     const Socket socket;
     Mutex sending;
-    std::deque<RankMessage> received;  // Guarded by mu_.
+    std::deque<RankMessage> received, outcomes;  // Guarded by mu_.
     std::atomic<RankActivity> activity = RankActivity::kBusy;  // The peer's.
   };
 

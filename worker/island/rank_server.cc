@@ -1,11 +1,13 @@
 #include "worker/island/rank_server.h"
 
 #include <algorithm>
+#include <thread>
 
 #include "common/base/status_macros.h"
 #include "common/model/fragments.h"
 #include "common/wire/settings_bytes.h"
 #include "worker/train/diagnosis.h"
+#include "worker/update/host_copy.h"
 #include "worker/update/shares.h"
 
 namespace diloco {
@@ -65,9 +67,15 @@ void PutBatch(const Batch& part, BatchTotals totals, RankMessage& message) {
 }
 
 void RankServer::Serve(RankLinks& links) {
+  std::jthread writer;
   while (true) {
     const RankMessage request = links.Receive(0);
-    if (request.contains("wants_reply")) {
+    if (request.at("op") == "write_share") {
+      writer = std::jthread([&links, finish = BeginShare(request)] {
+        links.SendOutcome(0, finish());
+      });
+      links.Send(0, {{"op", "reply"}});
+    } else if (request.contains("wants_reply")) {
       const absl::StatusOr<RankMessage> reply = Answer(request);
       links.Send(0, reply.ok() ? *reply : ErrorMessage(reply.status()));
     } else if (const absl::Status status = Follow(request); !status.ok()) {
@@ -103,7 +111,8 @@ absl::StatusOr<RankMessage> RankServer::Answer(const RankMessage& request) {
     ASSIGN_OR_RETURN(const double rate, MeasureAllReduce(device, rank_));
     return RankMessage({{"op", "reply"}, {"bytes_per_second", rate}});
   }
-  return op == "write_share" ? Save(request) : Fetch(request);
+  if (op == "memory") return Memory();
+  return Fetch(request);
 }
 
 absl::StatusOr<RankMessage> RankServer::Make(const RankMessage& request) {
@@ -118,19 +127,43 @@ absl::StatusOr<RankMessage> RankServer::Make(const RankMessage& request) {
   return RankMessage({{"op", "reply"}});
 }
 
-absl::StatusOr<RankMessage> RankServer::Save(const RankMessage& request) {
-  FileSystem* const fs = FileSystem::Posix();
-  RemoveSharesExcept(fs, scratch_, request.at("kept"));
+RankMessage RankServer::Memory() const {
+  uint64_t share_bytes = 0;
+  for (const auto& range : replica_->Share())
+    share_bytes += kStateBuffers * sizeof(float) * range.second;
+  return {{"op", "reply"},
+          {"room", RoomForCopyBytes()},
+          {"node_bytes", share_bytes * rank_.local_ranks}};
+}
+
+std::function<RankMessage()> RankServer::BeginShare(
+    const RankMessage& request) {
   Values::Reader buffers[kStateBuffers];
   for (size_t i = 0; i < kStateBuffers; ++i)
     buffers[i] = std::bind_front(&RankReplica::ReadShare, replica_.get(), i);
   const ShareRanges ranges = replica_->Share();
-  ASSIGN_OR_RETURN(
-      const Digest digest,
-      WriteShare(fs, SharePath(scratch_, request.at("sequence"), rank_.rank),
-                 ranges, buffers));
-  return RankMessage(
-      {{"op", "reply"}, {"ranges", ranges}, {"digest", digest.ToHex()}});
+  const auto write = [this, request, ranges](const std::vector<Values>& share) {
+    FileSystem* const fs = FileSystem::Posix();
+    RemoveSharesExcept(fs, scratch_, request.at("kept"));
+    const absl::StatusOr<Digest> digest = WriteShare(
+        fs, SharePath(scratch_, request.at("sequence"), rank_.rank), share);
+    if (!digest.ok()) return ErrorMessage(digest.status());
+    return RankMessage(
+        {{"op", "reply"}, {"ranges", ranges}, {"digest", digest->ToHex()}});
+  };
+  const std::vector<Values> share = ValuesOfShare(ranges, buffers);
+  if (request.at("from_copy").get<bool>()) {
+    if (absl::StatusOr<std::vector<Values>> copy = CopyToHost(share);
+        copy.ok()) {
+      // The copy is freed once it is written, however long the result lives.
+      return [write,
+              held = std::make_shared<std::vector<Values>>(*std::move(copy))] {
+        return write(std::exchange(*held, {}));
+      };
+    }
+  }
+  const auto outcome = std::make_shared<const RankMessage>(write(share));
+  return [outcome] { return *outcome; };
 }
 
 absl::StatusOr<RankMessage> RankServer::Fetch(

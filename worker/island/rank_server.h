@@ -2,6 +2,7 @@
 #ifndef WORKER_ISLAND_RANK_SERVER_H_
 #define WORKER_ISLAND_RANK_SERVER_H_
 
+#include <functional>
 #include <memory>
 #include <string>
 
@@ -23,16 +24,19 @@ class RankServer {
   // The life of every rank but 0.
   [[noreturn]] void Serve(RankLinks& links);
 
-  // For the requests that use no collective: make, write_share and read_share.
+  // For the requests that use no collective: make, memory and read_share.
   // They may fail without ending the island.
   absl::StatusOr<RankMessage> Answer(const RankMessage& request);
+  // Begins a write_share. The result no longer needs the replica. It completes
+  // the write on any thread, and returns the digest or an error.
+  std::function<RankMessage()> BeginShare(const RankMessage& request);
 
   RankReplica& replica() { return *replica_; }
 
  private:
   absl::Status Follow(const RankMessage& request);
   absl::StatusOr<RankMessage> Make(const RankMessage& request);
-  absl::StatusOr<RankMessage> Save(const RankMessage& request);
+  RankMessage Memory() const;
   absl::StatusOr<RankMessage> Fetch(const RankMessage& request) const;
 
   const TorchOptions torch_;

@@ -7,9 +7,11 @@
 namespace diloco {
 
 void BackgroundWriter::Start(const CheckpointHeader& header,
-                             absl::Span<const NamedBuffer> buffers) {
+                             absl::Span<const NamedBuffer> buffers,
+                             bool from_copy) {
   (void)Wait();
-  const auto finish = [this, commit = store_->Prepare(header, buffers),
+  const auto finish = [this,
+                       commit = store_->Prepare(header, buffers, from_copy),
                        steps = header.inner_steps] {
     absl::Status status = commit();
     if (status.ok()) {

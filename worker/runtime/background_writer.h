@@ -1,5 +1,5 @@
-// Writes a checkpoint in pieces on the calling thread, so that the state is
-// never copied whole, and makes it durable on another while training continues.
+// Reads a checkpoint's buffers on the calling thread, and makes the checkpoint
+// durable on another while training continues.
 #ifndef WORKER_RUNTIME_BACKGROUND_WRITER_H_
 #define WORKER_RUNTIME_BACKGROUND_WRITER_H_
 
@@ -19,8 +19,9 @@ class BackgroundWriter {
       : store_(store), threads_(threads) {}
 
   // Waits for the one before. The buffers have been read when this returns.
+  // `from_copy` is as in CheckpointStore::Prepare.
   void Start(const CheckpointHeader& header,
-             absl::Span<const NamedBuffer> buffers);
+             absl::Span<const NamedBuffer> buffers, bool from_copy = false);
   bool busy() const { return commit_ != nullptr && !commit_->ready(); }
   // `inner_steps` of the newest checkpoint on disk: a write that waits, runs or
   // failed does not count.

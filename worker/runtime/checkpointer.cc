@@ -189,7 +189,7 @@ bool Checkpointer::HasAllSteps() const {
 
 bool Checkpointer::IsSaved() { return writer_.Wait().ok() && HasAllSteps(); }
 
-absl::Status Checkpointer::Start(uint64_t bytes_to_send) {
+absl::Status Checkpointer::Start(uint64_t bytes_to_send, bool from_copy) {
   CheckpointHeader header = MakeHeader();
   header.totals.bytes_sent += bytes_to_send;
   header.local = s_.local;
@@ -204,7 +204,7 @@ absl::Status Checkpointer::Start(uint64_t bytes_to_send) {
     outbox_.residual(i).Export(i, &buffers);
   }
   const Instant begin = s_.options.clock->Now();
-  writer_.Start(header, buffers);
+  writer_.Start(header, buffers, from_copy);
   paused_ = s_.options.clock->Now() - begin;
   outdated_ = false;
   last_checkpoint_ = s_.options.clock->Now();
@@ -213,7 +213,8 @@ absl::Status Checkpointer::Start(uint64_t bytes_to_send) {
 
 absl::Status Checkpointer::Save(uint64_t bytes_to_send) {
   if (!MaySave()) return absl::OkStatus();
-  RETURN_IF_ERROR(Start(bytes_to_send));
+  // The caller waits anyway, so a copy would gain nothing.
+  RETURN_IF_ERROR(Start(bytes_to_send, /*from_copy=*/false));
   return WithContext(writer_.Wait(), "checkpoint");
 }
 
@@ -243,7 +244,7 @@ absl::Status Checkpointer::SaveIfDue() {
     DILOCO_LOG(INFO) << "checkpoint requested worker=" << s_.options.worker
                      << " inner_steps=" << s_.progress.inner_steps;
   }
-  return Start(0);
+  return Start(0, /*from_copy=*/true);
 }
 
 }  // namespace diloco

@@ -49,7 +49,7 @@ class Checkpointer {
  private:
   bool HasAllSteps() const;
   CheckpointHeader MakeHeader() const;
-  absl::Status Start(uint64_t bytes_to_send);
+  absl::Status Start(uint64_t bytes_to_send, bool from_copy);
   absl::Status Import(const Checkpoint& checkpoint, bool optimizer_only);
   void Resume(const CheckpointHeader& header);
   void StartWithoutModel();

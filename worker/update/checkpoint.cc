@@ -13,6 +13,7 @@
 #include "common/base/status_macros.h"
 #include "common/wire/value_fields.h"
 #include "nlohmann/json.hpp"
+#include "worker/update/host_copy.h"
 
 namespace diloco {
 
@@ -372,23 +373,59 @@ absl::Status CheckpointStore::Write(CheckpointHeader header,
   return Prepare(std::move(header), buffers)();
 }
 
-CheckpointStore::Commit CheckpointStore::Prepare(
-    CheckpointHeader header, absl::Span<const NamedBuffer> buffers) {
-  header.sequence = next_sequence_++;
-  absl::StatusOr<ShareIndex> shares = WriteShares(header.sequence);
-  if (!shares.ok()) {
-    RemoveOld().IgnoreError();
-    return [failure = shares.status()] { return failure; };
-  }
-  header.shares = *std::move(shares);
-  std::vector<NamedBuffer> own;
+bool CheckpointStore::Copy(std::vector<NamedBuffer>& buffers) {
+  std::vector<Values> all;
+  uint64_t bytes = 0;
   for (const NamedBuffer& buffer : buffers) {
-    if (std::ranges::count(header.shares.buffers, buffer.first) == 0)
-      own.push_back(buffer);
+    all.push_back(buffer.second);
+    bytes += sizeof(float) * buffer.second.size();
   }
+  if (holders_ != nullptr ? !holders_->HasRoomForCopies(bytes)
+                          : bytes > RoomForCopyBytes()) {
+    if (!std::exchange(warned_of_memory_, true)) {
+      DILOCO_LOG(WARNING) << "there is too little free memory for a copy of "
+                             "the state, so training waits for checkpoints";
+    }
+    return false;
+  }
+  absl::StatusOr<std::vector<Values>> copies = CopyToHost(all);
+  // Writing meets an error of reading again, and reports it.
+  if (!copies.ok()) return false;
+  for (size_t i = 0; i < buffers.size(); ++i) {
+    buffers[i].second = std::move((*copies)[i]);
+  }
+  return true;
+}
+
+CheckpointStore::Commit CheckpointStore::Prepare(
+    CheckpointHeader header, absl::Span<const NamedBuffer> buffers,
+    bool from_copy) {
+  header.sequence = next_sequence_++;
+  const std::vector<std::string> shared =
+      holders_ != nullptr ? holders_->buffers() : std::vector<std::string>();
+  const auto own = std::make_shared<std::vector<NamedBuffer>>();
+  for (const NamedBuffer& buffer : buffers) {
+    if (std::ranges::count(shared, buffer.first) == 0) own->push_back(buffer);
+  }
+  from_copy = from_copy && Copy(*own);
   const std::string temp = JoinPath(dir_, "checkpoint.tmp");
-  return [this, temp, path = Path(header.sequence),
-          file = WriteUnsynced(fs_, temp, header, own)] {
+  using File = absl::StatusOr<std::shared_ptr<WritableFile>>;
+  std::function<File()> write =
+      [this, temp, header, own,
+       pending = WriteShares(header.sequence, from_copy)]() mutable -> File {
+    // This frees a copy as soon as it is written.
+    const std::vector<NamedBuffer> values = std::move(*own);
+    absl::StatusOr<ShareIndex> shares = pending();
+    if (!shares.ok()) {
+      RemoveOld().IgnoreError();
+      return shares.status();
+    }
+    header.shares = *std::move(shares);
+    return WriteUnsynced(fs_, temp, header, values);
+  };
+  if (!from_copy) write = [file = write()] { return file; };
+  return [this, temp, path = Path(header.sequence), write] {
+    const File file = write();
     const absl::Status written = file.ok() ? (*file)->Sync() : file.status();
     // Half a checkpoint must not keep the disk full.
     if (!written.ok()) fs_->Remove(temp).IgnoreError();
@@ -399,12 +436,13 @@ CheckpointStore::Commit CheckpointStore::Prepare(
   };
 }
 
-absl::StatusOr<ShareIndex> CheckpointStore::WriteShares(
-    uint64_t sequence) const {
-  if (holders_ == nullptr) return ShareIndex();
-  ASSIGN_OR_RETURN(std::vector<uint64_t> kept, NewestFirst());
-  kept.push_back(sequence);
-  return holders_->Write(sequence, kept);
+ShareHolders::Pending CheckpointStore::WriteShares(uint64_t sequence,
+                                                   bool from_copy) const {
+  if (holders_ == nullptr) return [] { return ShareIndex(); };
+  absl::StatusOr<std::vector<uint64_t>> kept = NewestFirst();
+  if (!kept.ok()) return [failure = kept.status()] { return failure; };
+  kept->push_back(sequence);
+  return holders_->Write(sequence, *kept, from_copy);
 }
 
 absl::StatusOr<Checkpoint> CheckpointStore::Load(uint64_t sequence) const {

@@ -93,10 +93,12 @@ class CheckpointStore {
   absl::StatusOr<std::optional<Checkpoint>> LoadNewest();
 
   // Write in two halves. This one reads the buffers. The result makes the file
-  // durable or returns the error, on any thread, before the next Prepare.
+  // durable or returns the error, and must be called once before the next
+  // Prepare, on any thread. With `from_copy`, this half only copies the buffers
+  // if there is memory for that, and the result does all the writing.
   using Commit = std::function<absl::Status()>;
-  Commit Prepare(CheckpointHeader header,
-                 absl::Span<const NamedBuffer> buffers);
+  Commit Prepare(CheckpointHeader header, absl::Span<const NamedBuffer> buffers,
+                 bool from_copy = false);
 
   // A fragment's update record is a checkpoint without buffers. It outdates
   // every checkpoint prepared before it.
@@ -109,7 +111,9 @@ class CheckpointStore {
  private:
   absl::StatusOr<std::vector<uint64_t>> NewestFirst() const;
   absl::StatusOr<Checkpoint> Load(uint64_t sequence) const;
-  absl::StatusOr<ShareIndex> WriteShares(uint64_t sequence) const;
+  // Replaces the values by copies. Returns false if it leaves them as they are.
+  bool Copy(std::vector<NamedBuffer>& buffers);
+  ShareHolders::Pending WriteShares(uint64_t sequence, bool from_copy) const;
   // Keeps the two newest checkpoints.
   absl::Status RemoveOld() const;
   std::string Path(uint64_t sequence) const;
@@ -118,6 +122,7 @@ class CheckpointStore {
   const std::string dir_;
   ShareHolders* const holders_;
   uint64_t next_sequence_ = 1;
+  bool warned_of_memory_ = false;
 };
 
 }  // namespace diloco

@@ -35,8 +35,8 @@ absl::Status ReadStored(const std::vector<StoredRange>& ranges, int64_t buffer,
   return absl::OkStatus();
 }
 
-absl::StatusOr<Digest> FillShare(WritableFile& file, const ShareRanges& ranges,
-                                 absl::Span<const Values::Reader> buffers) {
+absl::StatusOr<Digest> FillShare(WritableFile& file,
+                                 absl::Span<const Values> share) {
   RETURN_IF_ERROR(file.Truncate(0));
   BlockDigester digester;
   const auto append = [&](int64_t, absl::Span<const float> piece) {
@@ -46,13 +46,8 @@ absl::StatusOr<Digest> FillShare(WritableFile& file, const ShareRanges& ranges,
     digester.Update(bytes);
     return absl::OkStatus();
   };
-  for (const Values::Reader& read : buffers) {
-    for (const auto& range : ranges) {
-      const Values values(range.second, [&](int64_t at, absl::Span<float> out) {
-        return read(range.first + at, out);
-      });
-      RETURN_IF_ERROR(values.ForEachPiece(append));
-    }
+  for (const Values& values : share) {
+    RETURN_IF_ERROR(values.ForEachPiece(append));
     file.StartWriteBack();
   }
   RETURN_IF_ERROR(file.Sync());
@@ -67,12 +62,25 @@ std::string SharePath(const std::string& dir, uint64_t sequence, int rank) {
                         ".rank-", rank));
 }
 
-absl::StatusOr<Digest> WriteShare(FileSystem* fs, const std::string& path,
-                                  const ShareRanges& ranges,
+std::vector<Values> ValuesOfShare(const ShareRanges& ranges,
                                   absl::Span<const Values::Reader> buffers) {
+  std::vector<Values> share;
+  for (const Values::Reader& read : buffers) {
+    for (const auto& range : ranges) {
+      share.emplace_back(range.second,
+                         [read, range](int64_t at, absl::Span<float> out) {
+                           return read(range.first + at, out);
+                         });
+    }
+  }
+  return share;
+}
+
+absl::StatusOr<Digest> WriteShare(FileSystem* fs, const std::string& path,
+                                  absl::Span<const Values> share) {
   RETURN_IF_ERROR(fs->CreateDirs(DirName(path)));
   ASSIGN_OR_RETURN(const auto file, fs->OpenForWrite(path));
-  absl::StatusOr<Digest> digest = FillShare(*file, ranges, buffers);
+  absl::StatusOr<Digest> digest = FillShare(*file, share);
   RETURN_IF_ERROR(digest.ok() ? fs->SyncDir(DirName(path)) : fs->Remove(path));
   return digest;
 }

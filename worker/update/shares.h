@@ -34,10 +34,18 @@ class ShareHolders {
  public:
   virtual ~ShareHolders() = default;
 
+  // Returns the names of the buffers that the shares hold.
+  virtual std::vector<std::string> buffers() const = 0;
+  // Returns whether every rank has the memory for a copy of its share, while
+  // rank 0 also copies `own_bytes`.
+  virtual bool HasRoomForCopies(uint64_t own_bytes) = 0;
   // Every rank deletes the shares of checkpoints other than `kept`, and then
-  // writes its share durably.
-  virtual absl::StatusOr<ShareIndex> Write(
-      uint64_t sequence, const std::vector<uint64_t>& kept) = 0;
+  // writes its share durably. With `from_copy`, the ranks only copy their state
+  // before this returns. The result waits until all have finished or failed. It
+  // must be called once before the next Write, on any thread.
+  using Pending = std::function<absl::StatusOr<ShareIndex>()>;
+  virtual Pending Write(uint64_t sequence, const std::vector<uint64_t>& kept,
+                        bool from_copy) = 0;
   // A share on another node's disk, or NOT_FOUND.
   virtual absl::StatusOr<std::unique_ptr<ReadableFile>> Open(uint64_t sequence,
                                                              int rank) = 0;
@@ -45,9 +53,11 @@ class ShareHolders {
 
 std::string SharePath(const std::string& dir, uint64_t sequence, int rank);
 
-absl::StatusOr<Digest> WriteShare(FileSystem* fs, const std::string& path,
-                                  const ShareRanges& ranges,
+// Returns the values of a share in the order of its file.
+std::vector<Values> ValuesOfShare(const ShareRanges& ranges,
                                   absl::Span<const Values::Reader> buffers);
+absl::StatusOr<Digest> WriteShare(FileSystem* fs, const std::string& path,
+                                  absl::Span<const Values> share);
 void RemoveSharesExcept(FileSystem* fs, const std::string& dir,
                         const std::vector<uint64_t>& kept);
 

@@ -1,10 +1,14 @@
 #include "worker/update/checkpoint.h"
 
+#include <algorithm>
 #include <cstdlib>
+#include <numeric>
 
 #include "absl/strings/str_cat.h"
 #include "tests/support/catch.h"
 #include "tests/support/fault_file_system.h"
+#include "tests/support/temp_dir.h"
+#include "worker/update/host_copy.h"
 
 namespace diloco {
 namespace {
@@ -155,6 +159,44 @@ TEST_CASE("C7.1 a crash at any step leaves the new checkpoint or the old") {
       REQUIRE(NewestVersion(&fs) == 4);
     }
   }
+}
+
+TEST_CASE("a checkpoint from a copy has the values of its start") {
+  FaultFileSystem fs;
+  CheckpointStore store = TwoWritten(&fs);
+  std::vector<float> state(3'000'001);
+  std::iota(state.begin(), state.end(), 0.0f);
+  const std::vector<float> before = state;
+  const CheckpointStore::Commit commit = store.Prepare(
+      SampleHeader(3), {{"anchor", Values::Zeros(5)}, {"local", Values(state)}},
+      /*from_copy=*/true);
+  CHECK_FALSE(fs.OpenForRead("scratch/checkpoint.tmp").ok());
+  std::ranges::fill(state, -1.0f);
+  REQUIRE(commit().ok());
+  const Checkpoint loaded = store.LoadNewest().value().value();
+  CHECK(loaded.buffers.at(0).second.ToVector().value() ==
+        std::vector<float>(5));
+  CHECK((loaded.buffers.at(1).second.ToVector().value() == before));
+}
+
+TEST_CASE("a copy leaves room for all processes of its control groups") {
+  const TempDir root;
+  const auto put = [&](const std::string& path, const std::string& text) {
+    REQUIRE(FileSystem::Posix()->CreateDirs(DirName(root.File(path))).ok());
+    root.Write(path, text);
+  };
+  put("proc/meminfo", "MemTotal: 900 kB\nMemAvailable: 800 kB\n");
+  CHECK(RoomForCopyBytes(root.File("")) == 400 * 1024);
+  put("proc/self/cgroup", "0::/job/task\n");
+  put("sys/fs/cgroup/job/task/memory.max", "max\n");
+  put("sys/fs/cgroup/job/memory.max", "10000\n");
+  put("sys/fs/cgroup/job/memory.stat", "anon 5000\nfile 4000\nshmem 1000\n");
+  CHECK(RoomForCopyBytes(root.File("")) == 2000);
+  // A container's own group is mounted as the root.
+  put("proc/self/cgroup", "4:memory:/docker/1\n3:cpu:/job\n");
+  put("sys/fs/cgroup/memory/memory.limit_in_bytes", "7000\n");
+  put("sys/fs/cgroup/memory/memory.stat", "rss 1\ntotal_rss 6000\n");
+  CHECK(RoomForCopyBytes(root.File("")) == 500);
 }
 
 TEST_CASE("C7.1 a full disk is named and the old checkpoint stays") {

@@ -1,0 +1,94 @@
+#include "worker/update/host_copy.h"
+
+#include <algorithm>
+#include <fstream>
+#include <limits>
+#include <memory>
+#include <new>
+#include <string>
+
+#include "absl/strings/str_cat.h"
+#include "absl/strings/str_split.h"
+#include "common/base/page_buffer.h"
+#include "common/base/parallel.h"
+#include "common/base/status_macros.h"
+#include "common/tensor/part_file.h"
+
+namespace diloco {
+namespace {
+
+// Returns the number after `key` in a table of the kernel's, or 0.
+uint64_t KernelFigure(const std::string& path, absl::string_view key) {
+  std::ifstream file(path);
+  std::string name;
+  for (uint64_t figure = 0; file >> name >> figure;) {
+    if (name == key) return figure;
+    file.ignore(std::numeric_limits<std::streamsize>::max(), '\n');
+  }
+  return 0;
+}
+
+// Cached files count as free, because the kernel drops them when it must.
+uint64_t FreeInCgroup(const std::string& dir, bool version2) {
+  uint64_t limit = 0;
+  std::ifstream file(dir +
+                     (version2 ? "/memory.max" : "/memory.limit_in_bytes"));
+  if (!(file >> limit)) return UINT64_MAX;
+  const std::string stat = dir + "/memory.stat";
+  const uint64_t used = KernelFigure(stat, version2 ? "anon" : "total_rss") +
+                        KernelFigure(stat, version2 ? "shmem" : "total_shmem");
+  return limit - std::min(limit, used);
+}
+
+}  // namespace
+
+uint64_t RoomForCopyBytes(const std::string& root) {
+  uint64_t free = KernelFigure(root + "/proc/meminfo", "MemAvailable:") << 10;
+  std::ifstream groups(root + "/proc/self/cgroup");
+  for (std::string line; std::getline(groups, line);) {
+    const std::vector<std::string> fields =
+        absl::StrSplit(line, absl::MaxSplits(':', 2));
+    if (fields.size() < 3) continue;
+    const bool version2 = fields[1].empty();
+    if (!version2 && fields[1] != "memory") continue;
+    std::string dir = absl::StrCat(root, "/sys/fs/cgroup/", fields[1]);
+    for (const absl::string_view name : absl::StrSplit(fields[2], '/')) {
+      absl::StrAppend(&dir, "/", name);
+      free = std::min(free, FreeInCgroup(dir, version2));
+    }
+  }
+  return free / 2;
+}
+
+absl::StatusOr<std::vector<Values>> CopyToHost(absl::Span<const Values> all) {
+  int64_t elements = 0;
+  for (const Values& values : all) elements += values.size();
+  std::shared_ptr<const PageBuffer> memory;
+  try {
+    memory = std::make_shared<const PageBuffer>(elements);
+  } catch (const std::bad_alloc&) {
+    return absl::ResourceExhaustedError("no memory for a copy of the state");
+  }
+  std::vector<Values> copies;
+  float* next = memory->data();
+  for (const Values& values : all) {
+    // Most of the time goes into faulting in new pages, which all cores can do.
+    const auto store = [next](int64_t first, absl::Span<const float> piece) {
+      ParallelFor(FrameCount(std::ssize(piece)), [&](int64_t frame) {
+        const int64_t at = frame * kFrameElements;
+        std::ranges::copy(piece.subspan(at, kFrameElements), next + first + at);
+      });
+      return absl::OkStatus();
+    };
+    RETURN_IF_ERROR(values.ForEachPiece(store));
+    copies.emplace_back(values.size(),
+                        [memory, next](int64_t first, absl::Span<float> out) {
+                          std::copy_n(next + first, out.size(), out.begin());
+                          return absl::OkStatus();
+                        });
+    next += values.size();
+  }
+  return copies;
+}
+
+}  // namespace diloco

@@ -1,11 +1,13 @@
 #!/bin/bash
 # Runs one worker for each array task. Submit it from the data directory, with a pool token:
 #
-#   DILOCO_JOIN_TOKEN=... sbatch --array=0-7 --gpus=1 worker.sbatch [flags of diloco-worker run]
+#   DILOCO_JOIN_TOKEN=... sbatch --array=0-7 --gpus=1 --cpus-per-task=8 worker.sbatch \
+#     [flags of diloco-worker run]
 #
 # A job with several tasks is one island, with a rank for each task:
 #
-#   DILOCO_JOIN_TOKEN=... sbatch --nodes=2 --ntasks-per-node=8 --gpus-per-node=8 worker.sbatch
+#   DILOCO_JOIN_TOKEN=... sbatch --nodes=2 --ntasks-per-node=8 --gpus-per-node=8 \
+#     --cpus-per-task=8 worker.sbatch
 #
 # The worker drains on pre-emption and before the time limit, and the job returns to the queue.
 # Where compute nodes reach the internet only through an HTTP proxy, also export DILOCO_PROXY.

@@ -73,9 +73,43 @@ struct IslandCase : DeviceCase {
     return outcome;
   }
 
-  Outcome CheckAgainstOneProcess(int ranks, Sharding sharding) const {
-    CAPTURE(ranks, ShardingName(sharding));
-    const Outcome alone = Train({});
+  // Mixes a part of the model, flattens all matrices, and evaluates.
+  Outcome Sync(const RankOptions& rank) const {
+    const Layout layout =
+        Must(ModelLayout(model, {FragmentPattern::kBalanced, 3, {}}));
+    at::set_num_threads(1);
+    const auto replica =
+        Must(MakeReplicaOn(MakeBackend({}, model, Precision::kFp32, false),
+                           model, layout, train, MemoryFit(0, false), rank));
+    const std::vector<float> local = RandomTheta(layout, 1);
+    const std::vector<float> anchor = RandomTheta(layout, 2);
+    Must(replica->Write(0, 0, layout.elements, local.data()));
+    const FragmentSpec& mixed = layout.fragments[1];
+    Must(replica->Blend(mixed.first, mixed.elements, 0.3f,
+                        &anchor[mixed.first]));
+    Outcome outcome;
+    outcome.state[0] = outcome.state[1] = std::vector<float>(layout.elements);
+    std::vector<HiddenMatrix> matrices;
+    for (const TensorSpec& tensor : layout.tensors) {
+      if (tensor.decl.tensor_class != TensorClass::kMatrix) continue;
+      matrices.push_back({tensor.offset, tensor.decl.shape[0],
+                          tensor.decl.shape[1], &anchor[tensor.offset],
+                          &outcome.state[1][tensor.offset]});
+    }
+    Must(replica->ReadFlattened(matrices));
+    Must(replica->ReadFlattened(absl::MakeSpan(matrices).first(1)));
+    Must(replica->Read(0, 0, layout.elements, outcome.state[0].data()));
+    const Batch batch = Packed(5, 9);
+    const LossSum sum = Must(replica->Evaluate(
+        PartOfBatch(batch, rank.rank, rank.ranks),
+        Must(replica->Measure(batch)), std::nullopt, nullptr));
+    outcome.figures = {sum.loss_sum / sum.tokens};
+    return outcome;
+  }
+
+  std::vector<Outcome> OnRanks(int ranks, Sharding sharding,
+                               Outcome (IslandCase::*work)(const RankOptions&)
+                                   const) const {
     Socket listener = Must(Socket::Listen(true, 0));
     const int port = listener.LocalAddress().port, fd = listener.Release();
     std::vector<Outcome> outcomes(ranks);
@@ -85,10 +119,19 @@ struct IslandCase : DeviceCase {
       threads[rank] = std::jthread([&, rank] {
         groups[rank] = Must(ConnectGloo({rank, ranks, "127.0.0.1", port, fd,
                                          "127.0.0.1", absl::Minutes(2)}));
-        outcomes[rank] = Train({rank, ranks, 1, sharding, groups[rank].get()});
+        outcomes[rank] =
+            (this->*work)({rank, ranks, 1, sharding, groups[rank].get()});
       });
     }
     threads.clear();
+    return outcomes;
+  }
+
+  Outcome CheckAgainstOneProcess(int ranks, Sharding sharding) const {
+    CAPTURE(ranks, ShardingName(sharding));
+    const Outcome alone = Train({});
+    const std::vector<Outcome> outcomes =
+        OnRanks(ranks, sharding, &IslandCase::Train);
     for (const Outcome& outcome : outcomes)
       CHECK(outcome.figures == outcomes[0].figures);
     REQUIRE(outcomes[0].figures.size() == alone.figures.size());
@@ -113,6 +156,19 @@ TEST_CASE_METHOD(IslandCase, "ranks follow the loss of one process",
   micro_batch = ranks == 4 ? 0 : 2;
   for (const Sharding sharding : kShardings)
     CHECK(CheckAgainstOneProcess(ranks, sharding).skipped == 0);
+}
+
+TEST_CASE_METHOD(IslandCase,
+                 "ranks mix and flatten with the bits of one process",
+                 "[island]") {
+  const int ranks = GENERATE(2, 3);
+  const Outcome alone = Sync({});
+  for (const Sharding sharding : kShardings) {
+    CAPTURE(ranks, ShardingName(sharding));
+    const Outcome island = OnRanks(ranks, sharding, &IslandCase::Sync)[0];
+    CHECK((island.state == alone.state));
+    CHECK(island.figures[0] == Approx(alone.figures[0]).epsilon(1e-6));
+  }
 }
 
 TEST_CASE_METHOD(IslandCase, "ranks agree on a coupled head's second moment",
@@ -162,10 +218,10 @@ struct NoTraffic final : Collectives {
   Wait AllGather(at::Tensor) override {
     return [] {};
   }
-  Wait Reduce(at::Tensor) override {
+  Wait Reduce(at::Tensor, int) override {
     return [] {};
   }
-  Wait Broadcast(at::Tensor) override {
+  Wait Broadcast(at::Tensor, int) override {
     return [] {};
   }
 };

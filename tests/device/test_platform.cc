@@ -70,21 +70,22 @@ class StagedGroup final : public Collectives {
   Wait AllGather(at::Tensor flat) override {
     return Stage(&Collectives::AllGather, flat);
   }
-  Wait Reduce(at::Tensor flat) override {
-    return Stage(&Collectives::Reduce, flat);
+  Wait Reduce(at::Tensor flat, int root) override {
+    return Stage(&Collectives::Reduce, flat, root);
   }
-  Wait Broadcast(at::Tensor flat) override {
-    return Stage(&Collectives::Broadcast, flat);
+  Wait Broadcast(at::Tensor flat, int root) override {
+    return Stage(&Collectives::Broadcast, flat, root);
   }
 
  private:
-  Wait Stage(Wait (Collectives::*collective)(at::Tensor),
-             const at::Tensor& flat) {
+  template <typename... Root>
+  Wait Stage(Wait (Collectives::*collective)(at::Tensor, Root...),
+             const at::Tensor& flat, Root... root) {
     TORCH_CHECK(!flat.is_cpu() && flat.is_contiguous(),
                 "NCCL needs dense device tensors");
     const at::Tensor host = flat.cpu();
     if (flat.is_floating_point()) flat.fill_(NAN);
-    return [flat, host, wait = (*gloo_.*collective)(host)] {
+    return [flat, host, wait = (*gloo_.*collective)(host, root...)] {
       wait();
       flat.copy_(host);
     };

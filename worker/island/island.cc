@@ -69,19 +69,37 @@ class LeadingReplica final : public RankReplica {
   absl::Status Read(size_t buffer, int64_t first, int64_t count,
                     float* out) override {
     const CollectiveWatch::Operation watched(watch_, "gathering of the model");
-    Announce("read", buffer, first, count);
+    Announce({{"op", "read"},
+              {"buffer", buffer},
+              {"first", first},
+              {"count", count}});
     return OrFail(own_.Read(buffer, first, count, out));
   }
   absl::Status Write(size_t buffer, int64_t first, int64_t count,
                      const float* values) override {
     const CollectiveWatch::Operation watched(watch_, "broadcast of the model");
-    Announce("write", buffer, first, count);
+    Announce({{"op", "write"},
+              {"buffer", buffer},
+              {"first", first},
+              {"count", count}});
     return OrFail(own_.Write(buffer, first, count, values));
   }
-  absl::Status Flatten(const TensorSpec& tensor,
-                       absl::Span<float> update) override {
-    return own_.Flatten(tensor, update);
+  absl::Status Blend(int64_t first, int64_t count, float keep,
+                     const float* addend) override {
+    const CollectiveWatch::Operation watched(watch_, "merge of the model");
+    Announce(
+        {{"op", "blend"}, {"first", first}, {"count", count}, {"keep", keep}});
+    return OrFail(own_.Blend(first, count, keep, addend));
   }
+  absl::Status ReadFlattened(absl::Span<const HiddenMatrix> matrices) override {
+    const CollectiveWatch::Operation watched(watch_, "flattening of an update");
+    RankMessage shapes = RankMessage::array();
+    for (const HiddenMatrix& matrix : matrices)
+      shapes.push_back({matrix.first, matrix.rows, matrix.columns});
+    Announce({{"op", "flatten"}, {"matrices", shapes}});
+    return OrFail(own_.ReadFlattened(matrices));
+  }
+  int MatricesAtOnce() const override { return own_.MatricesAtOnce(); }
   std::shared_ptr<void> Pin(absl::Span<float> memory) override {
     return own_.Pin(memory);
   }
@@ -99,9 +117,7 @@ class LeadingReplica final : public RankReplica {
     }
     return PartOfBatch(batch, 0, ranks_);
   }
-  void Announce(const char* op, size_t buffer, int64_t first, int64_t count) {
-    const RankMessage request = {
-        {"op", op}, {"buffer", buffer}, {"first", first}, {"count", count}};
+  void Announce(const RankMessage& request) {
     for (int rank = 1; rank < ranks_; ++rank) links_.Send(rank, request);
   }
   absl::Status OrFail(const absl::Status& status) {
@@ -323,6 +339,13 @@ Island& Island::Form(IslandOptions options) {
                    << " threads=" << options.torch.threads
                    << " rank=" << place.rank
                    << " shard=" << ShardingName(options.settings.shard);
+  if (place.rank == 0 && device->gpu && UsableCpus() < kFewestCoresOfRankZero) {
+    DILOCO_LOG(WARNING) << "rank 0 has few cores, which slows every sync; give "
+                           "it at least "
+                        << kFewestCoresOfRankZero
+                        << ", as with Slurm's --cpus-per-task cores="
+                        << UsableCpus();
+  }
   RankServer server(options.torch,
                     {place.rank, place.ranks, place.local_ranks,
                      options.settings.shard, group->release()},

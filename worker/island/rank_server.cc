@@ -92,6 +92,15 @@ absl::Status RankServer::Follow(const RankMessage& request) {
   if (op == "write")
     return replica_->Write(request.at("buffer"), request.at("first"),
                            request.at("count"), nullptr);
+  if (op == "blend")
+    return replica_->Blend(request.at("first"), request.at("count"),
+                           request.at("keep"), nullptr);
+  if (op == "flatten") {
+    std::vector<HiddenMatrix> matrices;
+    for (const RankMessage& shape : request.at("matrices"))
+      matrices.push_back({shape.at(0), shape.at(1), shape.at(2)});
+    return replica_->ReadFlattened(matrices);
+  }
   const Batch part = GetBatch(request);
   const BatchTotals totals = {request.at("tokens"), request.at("windows")};
   if (op == "step")

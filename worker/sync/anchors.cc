@@ -1,7 +1,12 @@
 #include "worker/sync/anchors.h"
 
+#ifdef __SSE__
+#include <xmmintrin.h>
+#endif
+
 #include <algorithm>
 #include <array>
+#include <functional>
 #include <utility>
 
 #include "absl/strings/str_cat.h"
@@ -37,6 +42,20 @@ void AddFrame(const PartReader& reader, int64_t frame, absl::Span<float> sums,
     AddInto(decoded, part);
     then(at, decoded);
   }
+}
+
+// Ordinary stores would first read the old values into the cache.
+void CopyPastCache(absl::Span<const float> from, float* to) {
+  size_t done = 0;
+#ifdef __SSE__
+  if (reinterpret_cast<uintptr_t>(to) % sizeof(__m128) == 0) {
+    for (; done + 4 <= from.size(); done += 4) {
+      _mm_stream_ps(to + done, _mm_loadu_ps(from.data() + done));
+    }
+    _mm_sfence();
+  }
+#endif
+  std::copy(from.begin() + done, from.end(), to + done);
 }
 
 // Addresses consecutive parts of a range by their position in it.
@@ -132,6 +151,15 @@ absl::Span<float> Anchors::Of(uint32_t fragment) const {
   return values_.span().subspan(spec.first, spec.elements);
 }
 
+absl::Span<float> Anchors::Piece(size_t count) {
+  if (piece_.values.size() < count) {
+    piece_.pinned.reset();
+    piece_.values = PageBuffer(count);
+    piece_.pinned = local_->Pin(piece_.values.span());
+  }
+  return piece_.values.span().first(count);
+}
+
 void Anchors::Set(int64_t first, absl::Span<const float> values) {
   ++revision_;
   std::copy(values.begin(), values.end(), values_.data() + first);
@@ -162,11 +190,9 @@ absl::Status Anchors::Advance(uint32_t fragment,
   return Values(update).ForEachPiece(
       [&](int64_t at, absl::Span<const float> piece) -> absl::Status {
         const int64_t first = layout_.fragments[fragment].first + at;
-        local_piece_.resize(piece.size());
-        const absl::Span<float> local(local_piece_);
-        RETURN_IF_ERROR(local_->ReadParameters(first, local));
-        for (size_t i = 0; i < local.size(); ++i) local[i] -= piece[i];
-        return local_->WriteParameters(first, local);
+        const absl::Span<float> addend = Piece(piece.size());
+        std::ranges::transform(piece, addend.begin(), std::negate());
+        return local_->Blend(first, 1, addend);
       });
 }
 
@@ -187,25 +213,51 @@ absl::Status Anchors::ReadDelta(int64_t first, absl::Span<float> delta) const {
   return absl::OkStatus();
 }
 
-absl::Status Anchors::ReadFlattened(int64_t first, absl::Span<float> delta,
-                                    std::vector<float>& matrix) const {
-  const int64_t end = first + std::ssize(delta);
-  int64_t done = first;
+absl::Status Anchors::ReadUpdate(int64_t first, absl::Span<float> update,
+                                 bool flatten) const {
+  if (!flatten) return ReadDelta(first, update);
+  std::vector<HiddenMatrix> matrices;
+  int64_t done = 0;
   for (const TensorSpec& tensor : layout_.tensors) {
-    const int64_t begin = std::max(first, tensor.offset);
-    const int64_t stop = std::min(end, tensor.offset + tensor.elements);
-    if (begin >= stop || !local_->IsHiddenMatrix(tensor)) continue;
-    RETURN_IF_ERROR(ReadDelta(done, delta.subspan(done - first, begin - done)));
-    if (begin == tensor.offset) {
-      matrix.resize(tensor.elements);
-      RETURN_IF_ERROR(ReadDelta(begin, absl::MakeSpan(matrix)));
-      RETURN_IF_ERROR(local_->Flatten(tensor, absl::MakeSpan(matrix)));
+    const int64_t at = tensor.offset - first;
+    if (at < 0 || at >= std::ssize(update) || !local_->IsHiddenMatrix(tensor)) {
+      continue;
     }
-    std::copy_n(&matrix[begin - tensor.offset], stop - begin,
-                &delta[begin - first]);
-    done = stop;
+    RETURN_IF_ERROR(ReadDelta(first + done, update.subspan(done, at - done)));
+    const int64_t rows = tensor.decl.shape[0];
+    matrices.push_back({tensor.offset, rows, tensor.elements / rows,
+                        &values()[tensor.offset], &update[at]});
+    done = at + tensor.elements;
   }
-  return ReadDelta(done, delta.subspan(done - first));
+  RETURN_IF_ERROR(ReadDelta(first + done, update.subspan(done)));
+  return matrices.empty() ? absl::OkStatus() : local_->ReadFlattened(matrices);
+}
+
+int64_t Anchors::EndOfRead(int64_t first, int64_t end, bool flatten) const {
+  int64_t stop = std::min(end, first + FramesAtOnce() * kFrameElements);
+  if (!flatten) return stop;
+  int wanted = local_->MatricesAtOnce();
+  for (const TensorSpec& tensor : layout_.tensors) {
+    if (tensor.offset < first || !local_->IsHiddenMatrix(tensor)) continue;
+    // A matrix that is still wanted is added if only padding precedes it.
+    const int64_t reach = wanted-- > 0 ? stop + kAlignElements : stop;
+    if (tensor.offset >= std::min(reach, end)) break;
+    stop = std::max(stop, tensor.offset + tensor.elements);
+  }
+  return stop;
+}
+
+absl::Status Anchors::CopyLocal(int64_t first, absl::Span<float> out) const {
+  const JoinedParts local(local_->InPlace(first, std::ssize(out)));
+  if (local.size() == 0) return local_->ReadParameters(first, out);
+  ForFrames(out.size(), [&](size_t begin, size_t count) {
+    for (size_t at = begin; at < begin + count;) {
+      const absl::Span<const float> part = local.At(at, begin + count - at);
+      CopyPastCache(part, &out[at]);
+      at += part.size();
+    }
+  });
+  return absl::OkStatus();
 }
 
 absl::StatusOr<Trainer::Ticket> Anchors::Take(uint32_t fragment,
@@ -220,36 +272,46 @@ absl::StatusOr<Trainer::Ticket> Anchors::Take(uint32_t fragment,
   std::shared_ptr<StagingPool::Buffer> buffer;
   if (options.keep || (options.copy && !options.flatten)) {
     buffer = staging_.Acquire();
-    RETURN_IF_ERROR(local_->ReadParameters(
-        spec.first, buffer->values.span().first(spec.elements)));
+    RETURN_IF_ERROR(
+        CopyLocal(spec.first, buffer->values.span().first(spec.elements)));
     if (options.keep) kept_[fragment] = buffer;
   }
   if (options.copy && options.flatten) {
     buffer = staging_.Acquire();
-    std::vector<float> matrix;
-    RETURN_IF_ERROR(ReadFlattened(
-        spec.first, buffer->values.span().first(spec.elements), matrix));
+    RETURN_IF_ERROR(ReadUpdate(
+        spec.first, buffer->values.span().first(spec.elements), true));
   }
   if (options.copy) taken_[fragment] = std::move(buffer);
   return Trainer::Ticket{fragment, options};
 }
 
+absl::Status Anchors::EncodeLocal(const FragmentSpec& spec, bool flatten,
+                                  PartWriter& writer) {
+  const int64_t end = spec.first + spec.elements;
+  std::vector<int64_t> counts;
+  for (int64_t at = spec.first; at < end; at += counts.back()) {
+    counts.push_back(EndOfRead(at, end, flatten) - at);
+  }
+  // The writer takes whole frames, so the rest of a read waits for the next.
+  const absl::Span<float> piece =
+      Piece(std::min(spec.elements, std::ranges::max(counts) + kFrameElements));
+  int64_t first = spec.first, held = 0;
+  for (const int64_t count : counts) {
+    RETURN_IF_ERROR(ReadUpdate(first, piece.subspan(held, count), flatten));
+    first += count;
+    const int64_t filled = held + count;
+    held = first < end ? filled % kFrameElements : 0;
+    RETURN_IF_ERROR(writer.Append(piece.first(filled - held)));
+    std::copy_n(piece.begin() + (filled - held), held, piece.begin());
+  }
+  return absl::OkStatus();
+}
+
 absl::Status Anchors::Encode(Trainer::Ticket ticket, PartWriter& writer) {
   RETURN_IF_ERROR(Check(ticket.fragment));
   const FragmentSpec& spec = layout_.fragments[ticket.fragment];
-  const auto append = [&](Values::Reader read) {
-    return Values(spec.elements, std::move(read))
-        .ForEachPiece([&](int64_t, absl::Span<const float> piece) {
-          return writer.Append(piece);
-        });
-  };
   if (!ticket.options.copy) {
-    std::vector<float> matrix;
-    return append([&](int64_t at, absl::Span<float> delta) {
-      return ticket.options.flatten
-                 ? ReadFlattened(spec.first + at, delta, matrix)
-                 : ReadDelta(spec.first + at, delta);
-    });
+    return EncodeLocal(spec, ticket.options.flatten, writer);
   }
   const std::shared_ptr<StagingPool::Buffer> buffer =
       std::move(taken_[ticket.fragment]);
@@ -258,13 +320,14 @@ absl::Status Anchors::Encode(Trainer::Ticket ticket, PartWriter& writer) {
         absl::StrCat("fragment ", ticket.fragment, " is not taken"));
   }
   const absl::Span<float> taken = buffer->values.span().first(spec.elements);
-  return ticket.options.flatten
-             ? writer.Append(taken)
-             : append([&](int64_t at, absl::Span<float> delta) {
-                 Subtract(spec.first + at, taken.subspan(at, delta.size()),
-                          delta);
-                 return absl::OkStatus();
-               });
+  if (ticket.options.flatten) return writer.Append(taken);
+  const Values update(spec.elements, [&](int64_t at, absl::Span<float> delta) {
+    Subtract(spec.first + at, taken.subspan(at, delta.size()), delta);
+    return absl::OkStatus();
+  });
+  return update.ForEachPiece([&](int64_t, absl::Span<const float> piece) {
+    return writer.Append(piece);
+  });
 }
 
 template <typename Move>
@@ -282,11 +345,9 @@ absl::Status Anchors::MovePiece(uint32_t fragment, int64_t first, size_t count,
     });
     return local_->WriteParameters(first, anchor);
   }
-  if (copied) {
-    local_piece_.resize(count);
-    parts = {absl::MakeSpan(local_piece_)};
-    RETURN_IF_ERROR(local_->ReadParameters(first, parts[0]));
-  }
+  // Such parameters stay where they are. The merge is computed for parameters
+  // of -0, which changes no sum, and they are then blended with the result.
+  if (copied) parts = {Piece(count)};
   const int64_t trained = FirstBufferElement(layout_, fragment) - first;
   const int64_t in_fragment = first - layout_.fragments[fragment].first;
   const auto follow = [&](size_t at, absl::Span<const float> change,
@@ -315,13 +376,27 @@ absl::Status Anchors::MovePiece(uint32_t fragment, int64_t first, size_t count,
       for (size_t done = 0; done < change.size();) {
         const size_t at = begin + in_frame + done;
         const absl::Span<float> local = locals.At(at, change.size() - done);
+        if (copied) std::ranges::fill(local, -0.0f);
         follow(at, change.subspan(done, local.size()), local);
         done += local.size();
       }
     });
   });
-  return copied ? local_->WriteParameters(first, local_piece_)
-                : absl::OkStatus();
+  if (!copied) return absl::OkStatus();
+  const auto blend = [&](size_t begin, size_t end, float keep) {
+    if (begin == end) return absl::OkStatus();
+    const absl::Span<const float> addend = locals.At(begin, end - begin);
+    const int64_t at = first + static_cast<int64_t>(begin);
+    return keep == 0 ? local_->WriteParameters(at, addend)
+                     : local_->Blend(at, keep, addend);
+  };
+  const size_t added =
+      mode == Trainer::MergeMode::kMix ? 0
+      : mode == Trainer::MergeMode::kCarry
+          ? count
+          : std::clamp<int64_t>(trained, 0, std::ssize(anchor));
+  RETURN_IF_ERROR(blend(0, added, 1));
+  return blend(added, count, mix);
 }
 
 absl::Status Anchors::Merge(uint32_t fragment, const PartReader& change,

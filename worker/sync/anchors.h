@@ -1,8 +1,8 @@
 // The anchors are a worker's copy of the global model, fragment by fragment, in
 // host memory. A pseudo-gradient is anchor minus local parameters, and a new
 // version is merged into both. Local parameters that cannot be changed in place
-// are read and written a few frames at a time. Each method has the contract of
-// its namesake in trainer.h.
+// move a few frames at a time, and only through pinned memory. Each method has
+// the contract of its namesake in trainer.h.
 #ifndef WORKER_SYNC_ANCHORS_H_
 #define WORKER_SYNC_ANCHORS_H_
 
@@ -55,10 +55,16 @@ class Anchors {
   void Subtract(int64_t first, absl::Span<const float> local,
                 absl::Span<float> delta) const;
   absl::Status ReadDelta(int64_t first, absl::Span<float> delta) const;
-  // The same with the hidden matrices flattened, for ranges read in order.
-  // `matrix` keeps the one that continues in the next range.
-  absl::Status ReadFlattened(int64_t first, absl::Span<float> delta,
-                             std::vector<float>& matrix) const;
+  // The range must not cut a hidden matrix if they are to be flattened.
+  absl::Status ReadUpdate(int64_t first, absl::Span<float> update,
+                          bool flatten) const;
+  // Returns where a call of ReadUpdate that starts at `first` should stop.
+  int64_t EndOfRead(int64_t first, int64_t end, bool flatten) const;
+  absl::Status EncodeLocal(const FragmentSpec& spec, bool flatten,
+                           PartWriter& writer);
+  absl::Status CopyLocal(int64_t first, absl::Span<float> out) const;
+  // Returns pinned memory for the training thread, valid until the next call.
+  absl::Span<float> Piece(size_t count);
   // Moves one piece of the anchor, and brings the local parameters in line.
   // move(begin, count, follow) moves a frame of the piece, and calls
   // follow(offset in that frame, change) for what it has moved.
@@ -71,7 +77,8 @@ class Anchors {
   const PageBuffer values_;
   const std::shared_ptr<void> pinned_;
   uint64_t revision_ = 0;
-  std::vector<float> local_piece_, change_piece_;
+  StagingPool::Buffer piece_;
+  std::vector<float> change_piece_;
   StagingPool staging_;
   // By fragment; null without a ticket. Each holds the local parameters, or a
   // flattened update.

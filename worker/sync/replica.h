@@ -14,6 +14,18 @@
 
 namespace diloco {
 
+// A matrix whose update is to be flattened, and where its values are on the
+// host.
+struct HiddenMatrix {
+  int64_t first = 0;  // In the Layout.
+  int64_t rows = 0;
+  int64_t columns = 0;
+  const float* anchor = nullptr;
+  float* update = nullptr;
+
+  int64_t elements() const { return rows * columns; }
+};
+
 // All that synchronisation needs of a model: ranges of its fp32 master
 // parameters, in the order of the Layout.
 class Parameters {
@@ -22,6 +34,10 @@ class Parameters {
   virtual absl::Status ReadParameters(int64_t first, absl::Span<float> out) = 0;
   virtual absl::Status WriteParameters(int64_t first,
                                        absl::Span<const float> values) = 0;
+  // Sets a range to keep * parameters + addend, and rounds both operations to
+  // fp32. By default it reads the range, computes on the host and writes back.
+  virtual absl::Status Blend(int64_t first, float keep,
+                             absl::Span<const float> addend);
   // Returns the memory of a range, as consecutive parts, if writing to it from
   // any thread equals WriteParameters. Otherwise, as on a GPU, it returns none.
   virtual std::vector<absl::Span<float>> InPlace(int64_t /*first*/,
@@ -39,10 +55,12 @@ class Parameters {
   virtual bool IsHiddenMatrix(const TensorSpec& tensor) const {
     return tensor.decl.tensor_class == TensorClass::kMatrix;
   }
-  // Gives the update of such a tensor equal singular values, computing on the
-  // training device. worker/train/flatten.h has the formula.
-  virtual absl::Status Flatten(const TensorSpec& tensor,
-                               absl::Span<float> update) = 0;
+  // Sets the update of each matrix to anchor minus parameters, with equal
+  // singular values. worker/train/flatten.h has the formula.
+  virtual absl::Status ReadFlattened(
+      absl::Span<const HiddenMatrix> matrices) = 0;
+  // ReadFlattened needs this many matrices in a call to use all devices.
+  virtual int MatricesAtOnce() const { return 1; }
 
   // Speeds up transfers to and from `memory` for as long as the result lives.
   virtual std::shared_ptr<void> Pin(absl::Span<float> /*memory*/) {

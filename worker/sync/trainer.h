@@ -58,7 +58,7 @@ class Trainer {
     // most one ticket per fragment. Without one no memory is needed, but Encode
     // must be the next call, on the same thread.
     bool copy = false;
-    bool flatten = false;  // As Parameters::Flatten.
+    bool flatten = false;  // As Parameters::ReadFlattened.
     bool keep = false;     // The local values are kept for kMixTaken.
   };
   struct Ticket {

@@ -36,9 +36,9 @@ class Collectives {
   // Only this rank's slice is valid afterwards.
   virtual Wait ReduceScatter(at::Tensor flat) = 0;
   virtual Wait AllGather(at::Tensor flat) = 0;
-  // To and from rank 0.
-  virtual Wait Reduce(at::Tensor flat) = 0;
-  virtual Wait Broadcast(at::Tensor flat) = 0;
+  // Only the root's tensor is valid afterwards.
+  virtual Wait Reduce(at::Tensor flat, int root) = 0;
+  virtual Wait Broadcast(at::Tensor flat, int root) = 0;
 };
 
 }  // namespace diloco

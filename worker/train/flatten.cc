@@ -25,7 +25,8 @@ at::Tensor FlattenSpectrum(const at::Tensor& update, at::ScalarType type) {
   }
   constexpr float kTiny = std::numeric_limits<float>::min();
   // Dividing by the largest value first keeps the squares in range.
-  const at::Tensor largest = update.abs().max().clamp_min(kTiny);
+  const at::Tensor largest =
+      at::maximum(update.max(), update.min().neg()).clamp_min(kTiny);
   at::Tensor x = update / largest;
   const at::Tensor norm = x.norm().clamp_min(kTiny);
   x = x.div_(norm).to(type);

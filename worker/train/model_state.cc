@@ -1,9 +1,12 @@
 #include "worker/train/model_state.h"
 
 #include <algorithm>
+#include <functional>
+#include <numeric>
 #include <utility>
 
 #include "worker/train/collectives.h"
+#include "worker/train/flatten.h"
 
 namespace diloco {
 namespace {
@@ -79,6 +82,7 @@ const ModelWeights& ModelState::Weights() {
   if (std::exchange(loaded_revision_, {}).has_value() &&
       rank_.sharding == Sharding::kGradients)
     Publish();
+  PublishStale();
   return weights_;
 }
 
@@ -93,7 +97,8 @@ ModelWeights ModelState::WeightsAt(const float* theta, uint64_t revision) {
                               : gradients_.view(working_.scalar_type());
   if (loaded_revision_ != revision) {
     Distribute(theta, count, [&](int64_t first, const at::Tensor& piece) {
-      Place(first, piece, room);
+      // ATen would convert on the host, into memory that is not pinned.
+      Place(first, room.dtype() == at::kFloat ? piece : piece.to(fp32_), room);
     });
   }
   loaded_revision_ = revision;
@@ -101,8 +106,14 @@ ModelWeights ModelState::WeightsAt(const float* theta, uint64_t revision) {
 }
 
 void ModelState::Publish() {
+  for (Bucket& bucket : buckets_) bucket.stale = true;
+  PublishStale();
+}
+
+void ModelState::PublishStale() {
   std::vector<Collectives::Wait> gathers;
-  for (const Bucket& bucket : buckets_) {
+  for (Bucket& bucket : buckets_) {
+    if (!std::exchange(bucket.stale, false)) continue;
     if (separate_masters_)
       CopyInPieces(bucket.owned.state[0],
                    bucket.working.view({shards_, -1})[shard_]);
@@ -143,7 +154,7 @@ void ModelState::Read(size_t buffer, int64_t first, int64_t count, float* out) {
         at::zeros({std::min(kTransferElements, count - done)}, fp32_);
     ReadOwned(buffer, first + done, piece);
     // Each value has one owner, and a sum of integers keeps its bits.
-    rank_.group->Reduce(piece.view(at::kInt))();
+    rank_.group->Reduce(piece.view(at::kInt), 0)();
     if (rank_.rank == 0) HostView(out + done, piece.numel()).copy_(piece);
   }
 }
@@ -165,6 +176,72 @@ void ModelState::Write(size_t buffer, int64_t first, int64_t count,
   });
 }
 
+void ModelState::Blend(int64_t first, int64_t count, float keep,
+                       const float* addend) {
+  Distribute(addend, count, [&](int64_t done, const at::Tensor& given) {
+    const int64_t start = first + done;
+    const at::Tensor piece = given.to(fp32_);
+    for (const Partition::Range& range :
+         partition_.Find(start, piece.numel(), shard_, shards_)) {
+      const at::Tensor masters = buckets_[range.bucket].owned.state[0].narrow(
+          0, range.offset, range.count);
+      if (keep != 1) masters.mul_(keep);
+      masters.add_(piece.narrow(0, range.first - start, range.count));
+    }
+  });
+  for (const Partition::Range& range : partition_.Find(first, count)) {
+    buckets_[range.bucket].stale = true;
+  }
+}
+
+at::Tensor ModelState::UpdateOn(int root, const HiddenMatrix& matrix) const {
+  at::Tensor update = at::empty({matrix.elements()}, fp32_);
+  if (rank_.rank == 0) {
+    update.copy_(HostView(matrix.anchor, update.numel()));
+  } else {
+    update.zero_();
+  }
+  if (rank_.rank == shard_) {
+    for (const Partition::Range& range :
+         partition_.Find(matrix.first, update.numel(), shard_, shards_)) {
+      const at::Tensor& masters = buckets_[range.bucket].owned.state[0];
+      update.narrow(0, range.first - matrix.first, range.count)
+          .sub_(masters.narrow(0, range.offset, range.count));
+    }
+  }
+  // Each sum has at most two terms besides zeros, so its order does not matter.
+  if (root != 0 || shards_ > 1) rank_.group->Reduce(update, root)();
+  return update;
+}
+
+void ModelState::ReadFlattened(absl::Span<const HiddenMatrix> matrices) {
+  std::vector<HiddenMatrix> sorted(matrices.begin(), matrices.end());
+  std::ranges::stable_sort(sorted, std::greater(), &HiddenMatrix::elements);
+  std::vector<int> ranks(rank_.ranks);
+  std::iota(ranks.begin(), ranks.end(), 0);
+  std::vector<int64_t> loads(ranks.size());
+  // A rank holds one matrix at a time. The least loaded gets the largest.
+  for (size_t done = 0; done < sorted.size(); done += ranks.size()) {
+    const auto wave = absl::MakeConstSpan(sorted).subspan(done, ranks.size());
+    std::ranges::stable_sort(ranks, {}, [&](int rank) { return loads[rank]; });
+    at::Tensor own;
+    for (size_t i = 0; i < wave.size(); ++i) {
+      const at::Tensor update = UpdateOn(ranks[i], wave[i]);
+      if (ranks[i] == rank_.rank) own = update.view({wave[i].rows, -1});
+      loads[ranks[i]] += update.numel();
+    }
+    if (own.defined()) {
+      own = FlattenSpectrum(own, working_.scalar_type()).contiguous().view(-1);
+    }
+    for (size_t i = 0; i < wave.size(); ++i) {
+      const at::Tensor flat =
+          ranks[i] == rank_.rank ? own : at::empty({wave[i].elements()}, fp32_);
+      if (ranks[i] != 0) rank_.group->Broadcast(flat, ranks[i])();
+      if (rank_.rank == 0) HostView(wave[i].update, flat.numel()).copy_(flat);
+    }
+  }
+}
+
 void ModelState::Distribute(
     const float* values, int64_t count,
     const std::function<void(int64_t, const at::Tensor&)>& visit) {
@@ -174,7 +251,7 @@ void ModelState::Distribute(
                                        : at::empty({size}, fp32_);
     if (rank_.ranks > 1) {
       piece = piece.to(fp32_);
-      rank_.group->Broadcast(piece)();
+      rank_.group->Broadcast(piece, 0)();
     }
     visit(done, piece);
   }

@@ -19,6 +19,7 @@ class ModelState {
   struct Bucket {
     at::Tensor working, gradients;  // Whole.
     OptimizerSlice owned;
+    bool stale = false;  // The working copy lags the master weights.
   };
 
   // Everything starts at zero.
@@ -40,12 +41,18 @@ class ModelState {
 
   void Read(size_t buffer, int64_t first, int64_t count, float* out);
   void Write(size_t buffer, int64_t first, int64_t count, const float* values);
+  // Changes the master weights. Weights() then updates the working copy.
+  void Blend(int64_t first, int64_t count, float keep, const float* addend);
+  void ReadFlattened(absl::Span<const HiddenMatrix> matrices);
   // Local. Leaves alone what this rank does not own.
   void ReadOwned(size_t buffer, int64_t first, const at::Tensor& out) const;
   // This is local, and has the contract of Parameters::InPlace.
   std::vector<absl::Span<float>> InPlace(int64_t first, int64_t count);
 
  private:
+  void PublishStale();
+  // Returns anchor minus weights, which is valid on rank `root` only.
+  at::Tensor UpdateOn(int root, const HiddenMatrix& matrix) const;
   // Calls visit(offset, piece) on every rank for bounded pieces of rank 0's
   // values.
   void Distribute(const float* values, int64_t count,

@@ -40,10 +40,14 @@ class WholeReplica final : public Replica {
                                          int64_t count) override {
     return rank_->InPlace(first, count);
   }
-  absl::Status Flatten(const TensorSpec& tensor,
-                       absl::Span<float> update) override {
-    return rank_->Flatten(tensor, update);
+  absl::Status Blend(int64_t first, float keep,
+                     absl::Span<const float> addend) override {
+    return rank_->Blend(first, std::ssize(addend), keep, addend.data());
   }
+  absl::Status ReadFlattened(absl::Span<const HiddenMatrix> matrices) override {
+    return rank_->ReadFlattened(matrices);
+  }
+  int MatricesAtOnce() const override { return rank_->MatricesAtOnce(); }
   std::shared_ptr<void> Pin(absl::Span<float> memory) override {
     return rank_->Pin(memory);
   }

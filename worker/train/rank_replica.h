@@ -59,14 +59,18 @@ class RankReplica {
                             float* out) = 0;
   virtual absl::Status Write(size_t buffer, int64_t first, int64_t count,
                              const float* values) = 0;
+  // These are as in Parameters. Each matrix is flattened by one of the ranks.
+  virtual absl::Status Blend(int64_t first, int64_t count, float keep,
+                             const float* addend) = 0;
+  virtual absl::Status ReadFlattened(
+      absl::Span<const HiddenMatrix> matrices) = 0;
 
   // Local. As in Parameters.
   virtual std::vector<absl::Span<float>> InPlace(int64_t /*first*/,
                                                  int64_t /*count*/) {
     return {};
   }
-  virtual absl::Status Flatten(const TensorSpec& tensor,
-                               absl::Span<float> update) = 0;
+  virtual int MatricesAtOnce() const = 0;
   virtual std::shared_ptr<void> Pin(absl::Span<float> memory) = 0;
 
   // Local. The ranges (first, count) that this rank saves, and their values.

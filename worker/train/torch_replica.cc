@@ -9,7 +9,6 @@
 #include "common/model/training_cost.h"
 #include "worker/train/adamw.h"
 #include "worker/train/batch_tensors.h"
-#include "worker/train/flatten.h"
 #include "worker/train/gradient_reducer.h"
 #include "worker/train/kernels/host_memory.h"
 #include "worker/train/model_state.h"
@@ -197,21 +196,21 @@ class TorchReplica final : public RankReplica {
     return Try("writing to the device",
                [&] { state_.Write(buffer, first, count, values); });
   }
+  absl::Status Blend(int64_t first, int64_t count, float keep,
+                     const float* addend) override {
+    return Try("merging on the device",
+               [&] { state_.Blend(first, count, keep, addend); });
+  }
+  absl::Status ReadFlattened(absl::Span<const HiddenMatrix> matrices) override {
+    return Try("flattening an update", [&] { state_.ReadFlattened(matrices); });
+  }
 
   std::vector<absl::Span<float>> InPlace(int64_t first,
                                          int64_t count) override {
     return state_.InPlace(first, count);
   }
-  absl::Status Flatten(const TensorSpec& tensor,
-                       absl::Span<float> update) override {
-    return Try("flattening an update", [&] {
-      const at::Tensor host = ValuesOver(update).view(tensor.decl.shape);
-      const at::ScalarType type =
-          backend_.gpu() ? backend_.activations.dtype().toScalarType()
-                         : at::kFloat;
-      host.copy_(FlattenSpectrum(host.to(backend_.activations.device()), type)
-                     .contiguous());
-    });
+  int MatricesAtOnce() const override {
+    return rank_.ranks == 1 ? 1 : kMatricesPerRank * rank_.ranks;
   }
   std::shared_ptr<void> Pin(absl::Span<float> memory) override {
     if (!backend_.gpu()) return nullptr;

@@ -28,7 +28,7 @@ class FakeReplica final : public Replica {
         local_(layout.elements),
         average_(layout.elements) {}
 
-  absl::Status Flatten(const TensorSpec&, absl::Span<float>) override {
+  absl::Status ReadFlattened(absl::Span<const HiddenMatrix>) override {
     return absl::UnimplementedError("the fake replica has no device");
   }
 

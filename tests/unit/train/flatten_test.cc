@@ -12,14 +12,15 @@
 namespace diloco {
 namespace {
 
-std::vector<float> Flattened(int64_t rows, std::vector<float> update) {
+std::vector<float> Flattened(int64_t rows, const std::vector<float>& update) {
   const ModelConfig config = testing::SmallConfig();
   const auto replica = testing::Must(MakeTorchReplica(
       config, testing::LayoutOf(config), testing::SmallTrain(), {}));
-  TensorSpec tensor;
-  tensor.decl.shape = {rows, std::ssize(update) / rows};
-  testing::Must(replica->Flatten(tensor, absl::MakeSpan(update)));
-  return update;
+  // The replica's weights are zero, so the update equals the anchor.
+  std::vector<float> flat(update.size());
+  testing::Must(replica->ReadFlattened(
+      {{0, rows, std::ssize(update) / rows, update.data(), flat.data()}}));
+  return flat;
 }
 
 TEST_CASE("flattening evens out the singular values at any magnitude") {

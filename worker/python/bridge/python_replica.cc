@@ -7,6 +7,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
+#include "common/tensor/flat_math.h"
 #include "common/tensor/half_math.h"
 #include "common/tensor/scan.h"
 
@@ -100,19 +101,30 @@ absl::Status PythonReplica::WriteParameters(int64_t first,
   return absl::OkStatus();
 }
 
-absl::Status PythonReplica::Flatten(const TensorSpec& tensor,
-                                    absl::Span<float> update) {
+absl::Status PythonReplica::ReadFlattened(
+    absl::Span<const HiddenMatrix> matrices) {
+  for (const HiddenMatrix& matrix : matrices) {
+    const absl::Span<const float> anchor(matrix.anchor, matrix.elements());
+    const absl::Span<float> update(matrix.update, matrix.elements());
+    RETURN_IF_ERROR(ReadParameters(matrix.first, update));
+    Difference(anchor, update, update);
+    DiscountRounding(matrix.first, anchor, update);
+    RETURN_IF_ERROR(Flatten(matrix.first, update));
+  }
+  return absl::OkStatus();
+}
+
+absl::Status PythonReplica::Flatten(int64_t first, absl::Span<float> update) {
   const absl::Span<float> window = client_.link.window();
   const size_t size = window.size();
   for (size_t at = 0; at < update.size(); at += size) {
     const absl::Span<float> piece = update.subspan(at, size);
     std::ranges::copy(piece, window.begin());
-    RETURN_IF_ERROR(Transfer("put_update", tensor.offset + at, piece.size()));
+    RETURN_IF_ERROR(Transfer("put_update", first + at, piece.size()));
   }
   for (size_t at = 0; at < update.size(); at += size) {
     const absl::Span<float> piece = update.subspan(at, size);
-    RETURN_IF_ERROR(
-        Transfer("get_flattened", tensor.offset + at, piece.size()));
+    RETURN_IF_ERROR(Transfer("get_flattened", first + at, piece.size()));
     std::copy_n(window.begin(), piece.size(), piece.begin());
   }
   return absl::OkStatus();

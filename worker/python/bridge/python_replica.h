@@ -46,8 +46,7 @@ class PythonReplica final : public Replica {
   bool IsHiddenMatrix(const TensorSpec& tensor) const override {
     return client_.hidden.at(client_.flatten).contains(tensor.decl.name);
   }
-  absl::Status Flatten(const TensorSpec& tensor,
-                       absl::Span<float> update) override;
+  absl::Status ReadFlattened(absl::Span<const HiddenMatrix> matrices) override;
 
   // Lets the user's loop make one step. CANCELLED if the loop ends instead.
   absl::StatusOr<StepResult> Step(const Batch& batch, double lr) override;
@@ -84,6 +83,7 @@ class PythonReplica final : public Replica {
   std::vector<Slice> SlicesOf(int64_t first, int64_t count) const;
   // Has Python copy a range to or from the start of the window.
   absl::Status Transfer(const char* op, int64_t first, int64_t count);
+  absl::Status Flatten(int64_t first, absl::Span<float> update);
   // Unlike a weight, a running variance can change by more than fp16 holds. The
   // coordinator would then refuse every update, and the run would never end.
   void CheckRange(int64_t first, absl::Span<const float> delta);

@@ -59,13 +59,17 @@ class C10dGroup final : public Collectives {
     at::Tensor slice = SliceOf(flat);
     return WaitFor(backend_->_allgather_base(flat, slice));
   }
-  Wait Reduce(at::Tensor flat) override {
+  Wait Reduce(at::Tensor flat, int root) override {
     std::vector<at::Tensor> tensors = {std::move(flat)};
-    return WaitFor(backend_->reduce(tensors));
+    c10d::ReduceOptions options;
+    options.rootRank = root;
+    return WaitFor(backend_->reduce(tensors, options));
   }
-  Wait Broadcast(at::Tensor flat) override {
+  Wait Broadcast(at::Tensor flat, int root) override {
     std::vector<at::Tensor> tensors = {std::move(flat)};
-    return WaitFor(backend_->broadcast(tensors));
+    c10d::BroadcastOptions options;
+    options.rootRank = root;
+    return WaitFor(backend_->broadcast(tensors, options));
   }
 
  private:

@@ -164,6 +164,7 @@ class Training(Case):
     def test_doctor_and_plan_know_ranks(self):
         done = harness.run([harness.WORKER, "doctor", "--device=cpu", "--ranks=2"], check=True)
         self.assertRegex(done.stdout, r"2 ranks over Gloo \w+: \d+ tokens/s")
+        self.assertRegex(done.stdout, r"2 ranks over Gloo \w+: [\d.]+ s to flatten")
         if Path(harness.BIN, "libdiloco_nccl.so").exists():
             self.assertRegex(done.stdout, r"NCCL\W+loaded")
         with harness.Cluster(change={"model": {"layers": 16}}) as cluster:

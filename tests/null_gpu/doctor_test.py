@@ -12,6 +12,7 @@ class Doctor(Case):
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
         self.check_process(*machine.processes())
         self.assertIn("cuDNN attention not used", done.stdout)
+        self.assertRegex(done.stdout, r"sync\W+cuda:0 bf16: [\d.]+ s to flatten")
         peaks = dict(re.findall(r"cuda:0 (\w+): \d+ tokens/s, .* ([\d.]+) GB", done.stdout))
         self.assertLess(float(peaks["bf16"]), float(peaks["fp32"]), done.stdout)
 

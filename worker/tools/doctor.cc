@@ -91,6 +91,11 @@ bool PrintDiagnosis(const std::string& name, Precision precision,
                                where, found->tokens_per_second,
                                100 * found->mfu, found->memory_bytes / 1e9,
                                found->parameters / 1e6, found->batch_tokens));
+  PrintFinding(
+      "sync",
+      absl::StrFormat(
+          "%s%.3f s to flatten, encode and merge (%.1f ns a parameter)", where,
+          found->sync_seconds, 1e9 * found->sync_seconds / found->parameters));
   return passed;
 }
 

@@ -5,6 +5,7 @@
 #include "common/base/clock.h"
 #include "common/base/status_macros.h"
 #include "common/model/initialiser.h"
+#include "worker/sync/trial_sync.h"
 #include "worker/train/torch_guard.h"
 #include "worker/train/torch_replica.h"
 
@@ -79,7 +80,8 @@ absl::StatusOr<Diagnosis> TimeTrial(const RunSettings& trial,
   ASSIGN_OR_RETURN(const Layout layout, BuildLayout(ModelTensors(model), 1));
   std::vector<float> theta(layout.elements);
   RETURN_IF_ERROR(InitialiseTheta(model, layout, 1, absl::MakeSpan(theta)));
-  RETURN_IF_ERROR(replica->WriteParameters(0, theta));
+  Anchors anchors(layout, replica);
+  RETURN_IF_ERROR(anchors.Load(0, theta));
 
   constexpr int kSteps = 5;
   constexpr double kRate = 1e-4;
@@ -105,6 +107,8 @@ absl::StatusOr<Diagnosis> TimeTrial(const RunSettings& trial,
   found.tokens_per_second = found.batch_tokens / seconds;
   found.mfu = last.seconds_at_peak / seconds;
   found.memory_bytes = last.memory_bytes;
+  ASSIGN_OR_RETURN(const absl::Duration sync, TimeTrialSync(layout, anchors));
+  found.sync_seconds = absl::ToDoubleSeconds(sync);
   return found;
 }
 

@@ -1,4 +1,4 @@
-// Runs the self-test on a device and times some training steps, for
+// Runs the self-test on a device and times training steps and a sync, for
 // `diloco-worker doctor`. No torch in this header.
 #ifndef WORKER_TRAIN_DIAGNOSIS_H_
 #define WORKER_TRAIN_DIAGNOSIS_H_
@@ -22,6 +22,7 @@ struct Diagnosis {
   double tokens_per_second = 0;
   double mfu = 0;
   uint64_t memory_bytes = 0;
+  double sync_seconds = 0;  // As TimeTrialSync.
 };
 
 // INTERNAL when the steps fail, or do not lower the loss.

@@ -242,6 +242,23 @@ std::string PlanText(const RunConfig& config, const RunPlan& plan,
         absl::StrCat(input.ranks, " ranks"), FormatBytes(rank.device_bytes),
         FormatBytes(rank.device_bytes_recompute), rank.shard);
   }
+  if (!plan.island.empty()) {
+    absl::StrAppendFormat(&text, "  %-12s %s\n", "",
+                          "use the first mode that fits without recomputation");
+  }
+  if (const std::optional<PausePlan>& pauses = plan.pauses) {
+    absl::StrAppendFormat(
+        &text,
+        "  pauses       each interval: sync %s, network %s, evaluation %s, "
+        "checkpoints %s\n"
+        "  in steps     %.0f%% of the time, computed for H100s "
+        "(docs/gpus.md)\n",
+        FormatSeconds(pauses->sync_seconds),
+        FormatSeconds(pauses->network_seconds),
+        FormatSeconds(pauses->evaluation_seconds),
+        FormatSeconds(pauses->checkpoint_seconds),
+        100 * pauses->share_in_steps);
+  }
   if (in_store) {
     absl::StrAppendFormat(&text, "  disk         worker %s\n",
                           FormatBytes(plan.scratch_bytes));
@@ -345,6 +362,14 @@ nlohmann::ordered_json PlanJson(const RunConfig& config, const RunPlan& plan,
     json["island"][rank.shard] = {
         {"device_bytes", rank.device_bytes},
         {"device_bytes_recompute", rank.device_bytes_recompute}};
+  }
+  if (const std::optional<PausePlan>& pauses = plan.pauses) {
+    json["pauses"] = {{"basis", "computed"},
+                      {"sync_seconds", pauses->sync_seconds},
+                      {"network_seconds", pauses->network_seconds},
+                      {"evaluation_seconds", pauses->evaluation_seconds},
+                      {"checkpoint_seconds", pauses->checkpoint_seconds},
+                      {"share_in_steps", pauses->share_in_steps}};
   }
   json["disk_bytes"] = plan.disk.full;
   json["disk_bytes_least"] = plan.disk.least;

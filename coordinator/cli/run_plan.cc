@@ -58,6 +58,21 @@ int CopiesOfTake(const RunConfig::Sync& sync) {
   return sync.overlap > 0 && sync.flatten ? 2 : 1;
 }
 
+// Without overlap, rank 0 of an island holds four flattened matrices for each
+// rank at a time (worker/train/torch_replica.cc).
+uint64_t FlatteningBytes(const RunConfig::Sync& sync, const Layout& layout,
+                         int ranks, int64_t largest_fragment) {
+  if (!sync.flatten || sync.overlap > 0 || ranks == 1) return 0;
+  int64_t matrices = 0, elements = 0;
+  for (const TensorSpec& tensor : layout.tensors) {
+    if (tensor.decl.tensor_class != TensorClass::kMatrix) continue;
+    ++matrices;
+    elements += tensor.elements;
+  }
+  const int64_t held = std::min(matrices, int64_t{4} * ranks);
+  return 4 * std::min(largest_fragment, elements * held / matrices);
+}
+
 StorePlan StorePlanOfRun(const RunConfig& config, const PlanInput& input,
                          const RunPlan& plan, Codec up, Codec down) {
   StorePlanInput store;
@@ -297,7 +312,13 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
     plan.island.push_back({ShardingName(sharding), on_gpu(false, sharding),
                            on_gpu(true, sharding)});
   }
-  plan.host_bytes = plan.worker_bytes - TrainingStateBytes(layout.elements, {});
+  plan.host_bytes = plan.worker_bytes -
+                    TrainingStateBytes(layout.elements, {}) +
+                    FlatteningBytes(config.sync, layout, input.ranks, largest);
+  plan.pauses =
+      PausePlanOf(config, layout,
+                  {input.workers, input.ranks, step,
+                   plan.wait_seconds / static_cast<double>(plan.rounds)});
   return plan;
 }
 

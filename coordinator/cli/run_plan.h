@@ -10,6 +10,7 @@
 
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
+#include "coordinator/cli/pause_plan.h"
 #include "coordinator/cli/store_plan.h"
 #include "coordinator/config/config.h"
 #include "coordinator/config/disk_need.h"
@@ -81,8 +82,9 @@ struct RunPlan {
     uint64_t device_bytes, device_bytes_recompute;
   };
   std::vector<Rank> island;
-  DiskNeed disk;               // The coordinator's.
-  uint64_t scratch_bytes = 0;  // A worker's disk.
+  std::optional<PausePlan> pauses;  // Python workers have none.
+  DiskNeed disk;                    // The coordinator's.
+  uint64_t scratch_bytes = 0;       // A worker's disk.
   // For a local run, this is what a store would give.
   StorePlan store;
   bool suggest_store = false;  // The coordinator's port limits a local run.

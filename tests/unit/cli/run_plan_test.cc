@@ -26,6 +26,44 @@ RunConfig Load(const std::string& sync, const std::string& tokens = "10M") {
   return loaded->config;
 }
 
+TEST_CASE("plan: the pauses of Llama 3 8B on 64 GPUs") {
+  const auto pauses = [](const std::string& sync, int ranks, double port_rate) {
+    const auto loaded = ParseRunConfig(
+        FileSystem::Posix(), "run.yaml",
+        "run: {name: llama}\n"
+        "model: {layers: 32, hidden: 4096, heads: 32, kv_heads: 8, ffn: 14336, "
+        "vocab: 128256}\n"
+        "data: {seq_len: 8192}\n"
+        "train: {tokens: 100B, batch_tokens: 1048576}\n"
+        "sync: {interval: 30, up: fp16, down: fp16, " +
+            sync + "}\n");
+    CAPTURE(loaded.status().ToString());
+    REQUIRE(loaded.ok());
+    PlanInput input;
+    input.step = absl::Milliseconds(1900);
+    input.ranks = ranks;
+    input.port_rate = port_rate;
+    return PlanOf(loaded->config, input).value().pauses.value();
+  };
+  // 32.1 GB cross twice, at 45 and 50 GB/s, and merging takes 0.6 s.
+  const PausePlan plain = pauses("overlap: 5", 64, 1e12);
+  CHECK(plain.sync_seconds == Approx(3.31).epsilon(0.01));
+  CHECK(plain.network_seconds == 0);
+  // 27.9 GB cross once more, and 666 TFLOP are divided among the ranks.
+  const PausePlan flat = pauses("overlap: 5, flatten: true", 64, 1e12);
+  CHECK(flat.sync_seconds - plain.sync_seconds == Approx(1.2).epsilon(0.01));
+  CHECK(flat.share_in_steps == Approx(0.916).epsilon(0.002));
+  CHECK(pauses("overlap: 5, flatten: true", 1, 1e12).sync_seconds -
+            pauses("overlap: 5", 1, 1e12).sync_seconds ==
+        Approx(0.62 + 1.33).epsilon(0.01));
+  // Without overlap, training also waits for encoding, hashing and the network.
+  const PausePlan blocking = pauses("overlap: 0", 64, 1.25e9);
+  CHECK(blocking.sync_seconds - plain.sync_seconds ==
+        Approx(5.49).epsilon(0.01));
+  CHECK(blocking.network_seconds == Approx(51.4).epsilon(0.01));
+  CHECK(blocking.share_in_steps == Approx(0.481).epsilon(0.01));
+}
+
 TEST_CASE("plan: fragments, offsets, means, peaks and totals") {
   const RunConfig config = Load(
       "interval: 40, fragments: 3, pattern: balanced, overlap: 5, up: int8");

@@ -59,18 +59,24 @@ grpc::Status CallStub(Method method, StubCall call) {
   return {grpc::StatusCode::UNIMPLEMENTED, "no such method"};
 }
 
+absl::Status Dropped() {
+  return absl::UnavailableError("the connection was dropped");
+}
+
 class GrpcTransport final : public Transport {
  public:
   GrpcTransport(std::string target, ChannelKind kind)
-      : first_(std::move(target), kind) {}
+      : kind_(kind), first_(std::move(target), kind) {}
 
   absl::Status Connect(absl::Duration wait,
                        const Cancellation& cancel) override {
-    ASSIGN_OR_RETURN(
-        std::shared_ptr<grpc::Channel> channel,
-        first_.Get(wait, [&cancel] { return cancel.requested(); }));
+    RETURN_IF_ERROR(
+        first_.Get(wait, [&cancel] { return cancel.requested(); }).status());
+    // Another thread may have replaced that channel by now.
     MutexLock lock(&mu_);
-    if (lanes_.empty() || lanes_[0] != channel) lanes_ = {std::move(channel)};
+    const auto channel = first_.Get(absl::ZeroDuration());
+    if (!channel.ok()) return Dropped();
+    if (lanes_.empty() || lanes_[0] != *channel) lanes_ = {*channel};
     return absl::OkStatus();
   }
 
@@ -91,12 +97,12 @@ class GrpcTransport final : public Transport {
     calls_.erase(&context);
     if (absl::IsDeadlineExceeded(status)) {
       for (const auto& [other, its_channel] : calls_) {
-        if (its_channel == channel.get()) other->TryCancel();
+        if (kind_ == ChannelKind::kControl && its_channel == channel.get())
+          other->TryCancel();
       }
-      first_.Drop(channel);
+      if (!first_.Drop(channel)) return Dropped();
     }
-    if (absl::IsCancelled(status) && !group->ended())
-      return absl::UnavailableError("the connection was dropped");
+    if (absl::IsCancelled(status) && !group->ended()) return Dropped();
     return status;
   }
 
@@ -133,6 +139,7 @@ class GrpcTransport final : public Transport {
     return lanes_[lane];
   }
 
+  const ChannelKind kind_;
   Connection first_;
   Mutex mu_;
   // The first is the channel that Connect returned last.

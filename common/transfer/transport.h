@@ -73,7 +73,7 @@ class Transport {
                                const Cancellation& cancel) = 0;
 
   // Makes a unary call. If no answer comes within `deadline`, it drops the
-  // connection, and the other unary calls on it end with UNAVAILABLE.
+  // connection. On a control connection, the other calls then end too.
   virtual absl::Status Call(Method method,
                             const google::protobuf::Message& request,
                             google::protobuf::Message* response,

@@ -37,7 +37,9 @@ void StuckFindings::Observe(const std::vector<WorkerReport>& workers,
     if (worker.membership != "active" && worker.membership != "suspect")
       continue;
     const ProgressReport& progress = worker.progress;
-    Mark mark = {now, progress.state, progress.inner_steps, progress.version,
+    // The steps that a joining worker times count only in window_step.
+    Mark mark = {now, progress.state,
+                 progress.inner_steps + progress.window_step, progress.version,
                  progress.bytes_sent + progress.bytes_received};
     const auto old = before.find(worker.name);
     if (old != before.end() && old->second.state == mark.state &&

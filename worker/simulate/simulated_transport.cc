@@ -108,7 +108,7 @@ class SimulatedChunkStream final : public ChunkStream {
   CallGroup* const group_;
   v1::WriteChunk first_;
   v1::WriteResponse response_;
-  absl::Status status_;
+  absl::Status status_ = absl::InvalidArgumentError("Write without a chunk");
 };
 
 class SimulatedRangeStream final : public RangeStream {

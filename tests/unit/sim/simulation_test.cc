@@ -72,11 +72,17 @@ TEST_CASE("a transfer outlasts the loss, repeat or damage of any message") {
   fault.lasts = absl::Milliseconds(50);
   for (const Message message :
        {Message::kBegin, Message::kWrite, Message::kFinish, Message::kRead}) {
+    // A store's slices do not pass the coordinator.
+    if (options.store &&
+        (message == Message::kBegin || message == Message::kWrite ||
+         fault.kind == FaultKind::kCorrupted))
+      continue;
     fault.message = message;
     INFO(Describe(fault));
-    std::string trace;
-    const SimResult result = RunQuiet(options, plan, &trace);
+    const SimResult result = RunQuiet(options, plan);
     CHECK(result.broken == "");
+    // The retry takes time, which shows that the fault has struck.
+    if (fault.kind != FaultKind::kRepeated) CHECK(result.took != calm.took);
     CHECK(result.digest == calm.digest);
     CHECK(result.tokens_folded == result.tokens_made);
   }

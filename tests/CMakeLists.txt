@@ -15,8 +15,11 @@ if(Catch2_VERSION VERSION_GREATER_EQUAL 3)
 endif()
 # Tests themselves are compiled for a short build; what they test has -O2.
 add_library(diloco_test_options INTERFACE)
-target_compile_options(diloco_test_options INTERFACE
-  $<$<CONFIG:Release>:$<IF:$<BOOL:${DILOCO_SANITIZE}>,-O0,-O1>>)
+if(DILOCO_SANITIZE)
+  target_compile_options(diloco_test_options INTERFACE -O0)
+else()
+  target_compile_options(diloco_test_options INTERFACE $<$<CONFIG:Release>:-O1>)
+endif()
 if(CMAKE_CXX_COMPILER_VERSION VERSION_GREATER_EQUAL 13)
   # At -O1, these versions of GCC parse again what was precompiled at -O2.
   target_compile_options(diloco_test_options INTERFACE -Wno-error=invalid-pch)

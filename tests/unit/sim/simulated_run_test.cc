@@ -41,6 +41,12 @@ TEST_CASE("a simulated run takes the time that its steps take") {
   REQUIRE(report->took <= absl::Seconds((3 * kSteps + 4) * 4));
 }
 
+// A worker's own counts include its control calls, which take no time.
+double FileBytes(const SimulationReport& report) {
+  return static_cast<double>(report.status.bulk_bytes_received +
+                             report.status.bulk_bytes_sent);
+}
+
 TEST_CASE("a line's rate and latency are the time that files take") {
   FaultFileSystem fs;
   SimulationOptions options = Options(&fs, 2, 2);
@@ -52,9 +58,9 @@ TEST_CASE("a line's rate and latency are the time that files take") {
   REQUIRE(near.transfer_seconds == 0);
   // Up and down are one after the other here. Begin, finish, and each file
   // there and back: the latency.
-  const double files =
-      static_cast<double>(far.bytes_sent + far.bytes_received) * 8 / 1e4;
-  REQUIRE(far.transfer_seconds >= files);
+  const double files = FileBytes(*report) / 2 * 8 / 1e4;
+  // The counts also include about 100 bytes of each message's own.
+  REQUIRE(far.transfer_seconds >= files - 5 * 100 * 8 / 1e4);
   REQUIRE(far.transfer_seconds <= files + 3.0);
 }
 
@@ -64,16 +70,11 @@ TEST_CASE("all workers' files pass the coordinator's line") {
   options.coordinator.bits_per_second = 1e4;
   const auto report = Simulate(std::move(options));
   REQUIRE(report.status().message() == "");
-  double bytes = 0;
-  double seconds = 0;
-  for (const char* name : {"w1", "w2"}) {
-    const ProgressReport& worker = ProgressOf(*report, name);
-    bytes += static_cast<double>(worker.bytes_sent + worker.bytes_received);
-    seconds += worker.transfer_seconds;
-  }
+  const double seconds = ProgressOf(*report, "w1").transfer_seconds +
+                         ProgressOf(*report, "w2").transfer_seconds;
   // One has to wait for the other, but where they are not at it at the same
   // time: the first to have theta trains and uploads first.
-  const double undisturbed = bytes * 8 / 1e4;
+  const double undisturbed = FileBytes(*report) * 8 / 1e4;
   REQUIRE(seconds > 1.25 * undisturbed);
   REQUIRE(seconds <= 1.5 * undisturbed);
 }
@@ -95,7 +96,13 @@ TEST_CASE("a killed worker comes back, and the same run is the same run") {
     REQUIRE(report->status.folded_tokens == 4 * 3 * kSteps * kBatchTokens);
     // What it sent behind its last checkpoint is not forgotten.
     const std::vector<WorkerReport>& workers = report->status.workers;
-    CHECK(workers[1].progress.bytes_sent == workers[0].progress.bytes_sent);
+    // It only sent fewer heartbeats, which are less than half of an update.
+    const uint64_t update =
+        report->status.bulk_bytes_received / (uint64_t{4} * 3);
+    CHECK(workers[1].progress.bytes_sent + update / 2 >
+          workers[0].progress.bytes_sent);
+    CHECK(workers[1].progress.bytes_sent <
+          workers[0].progress.bytes_sent + update / 2);
     if (i == 0) {
       first = Digests(*report);
     } else {

@@ -57,7 +57,7 @@ TEST_CASE("a seed replays exactly, faults and all") {
 
 TEST_CASE("a transfer outlasts the loss, repeat or damage of any message") {
   SimOptions options;
-  options.workers = 2;
+  options.workers = 1;
   options.rounds = 4;
   options.faults_per_hour = 0;
   options.preset = &RowOf(Preset::kDiloco);

@@ -23,7 +23,7 @@
 #include "worker/runtime/read_ahead.h"
 #include "worker/runtime/shard_source.h"
 #include "worker/sync/gpu_fault.h"
-#include "worker/sync/replica_trainer.h"
+#include "worker/sync/trainer.h"
 #include "worker/tools/flags.h"
 #include "worker/tools/island_flags.h"
 #include "worker/train/device.h"
@@ -95,7 +95,7 @@ AgentOptions TrainOnIsland(Island& island) {
           const RunSettings& settings,
           const Layout& layout) -> absl::StatusOr<std::unique_ptr<Trainer>> {
     ASSIGN_OR_RETURN(auto replica, island.MakeReplica(settings));
-    return std::make_unique<ReplicaTrainer>(layout, std::move(replica));
+    return std::make_unique<Trainer>(layout, std::move(replica));
   };
   return options;
 }

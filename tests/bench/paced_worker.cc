@@ -13,21 +13,21 @@
 #include "common/base/status_macros.h"
 #include "worker/daemon.h"
 #include "worker/runtime/shard_source.h"
-#include "worker/simulate/forwarding_trainer.h"
 #include "worker/train/torch_trainer.h"
 
 namespace diloco {
 namespace {
 
-class PacedTrainer final : public sim::ForwardingTrainer {
+class PacedTrainer final : public Trainer {
  public:
-  PacedTrainer(std::unique_ptr<Trainer> trainer, absl::Duration step_time)
-      : ForwardingTrainer(std::move(trainer)), step_time_(step_time) {}
+  PacedTrainer(const Layout& layout, std::unique_ptr<Replica> model,
+               absl::Duration step_time)
+      : Trainer(layout, std::move(model)), step_time_(step_time) {}
 
   absl::StatusOr<StepResult> Step(const Batch& batch, double lr) override {
     const Instant begin = Clock::Real()->Now();
     std::fprintf(stderr, "step_at %.6f\n", absl::ToDoubleSeconds(begin));
-    absl::StatusOr<StepResult> result = ForwardingTrainer::Step(batch, lr);
+    absl::StatusOr<StepResult> result = Trainer::Step(batch, lr);
     absl::SleepFor(begin + step_time_ - Clock::Real()->Now());
     return result;
   }
@@ -45,10 +45,10 @@ absl::Status Run(const char* worker_file, absl::Duration step_time) {
   options.make_trainer =
       [&](const RunSettings& settings,
           const Layout& layout) -> absl::StatusOr<std::unique_ptr<Trainer>> {
-    ASSIGN_OR_RETURN(std::unique_ptr<Trainer> trainer,
-                     MakeTorchTrainer(settings.model, layout, settings.train,
+    ASSIGN_OR_RETURN(std::unique_ptr<Replica> model,
+                     MakeTorchReplica(settings.model, layout, settings.train,
                                       {.threads = 1}));
-    return std::make_unique<PacedTrainer>(std::move(trainer), step_time);
+    return std::make_unique<PacedTrainer>(layout, std::move(model), step_time);
   };
   options.open_data = [&] {
     return OpenShardSource(fs, config.shard, config.dtype, config.name);

@@ -7,26 +7,25 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/strip.h"
 #include "common/base/status_macros.h"
-#include "worker/simulate/forwarding_trainer.h"
 
 namespace diloco::sim {
 namespace {
 
-class MistakenTrainer final : public ForwardingTrainer {
+class MistakenTrainer final : public Trainer {
  public:
-  MistakenTrainer(const Mistake& mistake, std::unique_ptr<Trainer> right)
-      : ForwardingTrainer(std::move(right)), mistake_(mistake) {}
+  MistakenTrainer(const Mistake& mistake, const Trainer& right)
+      : Trainer(right.layout(), right.replica), mistake_(mistake) {}
 
   absl::Status Merge(uint32_t fragment, const PartReader& change,
                      MergeMode mode, float mix) override {
     Spoil(fragment, mode, mix);
-    RETURN_IF_ERROR(ForwardingTrainer::Merge(fragment, change, mode, mix));
+    RETURN_IF_ERROR(Trainer::Merge(fragment, change, mode, mix));
     return AfterMerge();
   }
   absl::Status Adopt(uint32_t fragment, const Values& values, MergeMode mode,
                      float mix) override {
     Spoil(fragment, mode, mix);
-    RETURN_IF_ERROR(ForwardingTrainer::Adopt(fragment, values, mode, mix));
+    RETURN_IF_ERROR(Trainer::Adopt(fragment, values, mode, mix));
     return AfterMerge();
   }
 
@@ -78,7 +77,7 @@ absl::StatusOr<Mistake> ParseMistake(absl::string_view text) {
 
 std::unique_ptr<Trainer> MakeMistakenTrainer(const Mistake& mistake,
                                              std::unique_ptr<Trainer> right) {
-  return std::make_unique<MistakenTrainer>(mistake, std::move(right));
+  return std::make_unique<MistakenTrainer>(mistake, *right);
 }
 
 }  // namespace diloco::sim

@@ -84,6 +84,11 @@ struct AgentOptions {
       direct = [](uint64_t, const LocalState&, RunView*) {
         return Direction::kAsItSees;
       };
+  // A simulation measures a codec's loss through these two, which may be null.
+  std::function<absl::Status(const RunSettings&, Anchors&, uint32_t fragment)>
+      before_take;
+  std::function<void(uint32_t fragment, absl::Span<const float>)>
+      residual_returned;
   // This test hook is called with each version right after it is applied.
   std::function<void(uint64_t version, Trainer&)> after_apply;
 };

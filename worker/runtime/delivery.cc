@@ -63,8 +63,10 @@ absl::Status Outbox::ReturnResidual(uint32_t fragment) {
   // Mixing keeps a share of the local values too, so the residual would grow.
   if (kept == 1 || settings.mix > 0) return absl::OkStatus();
   const PageBuffer unsent = ResidualWithoutBuffers(fragment).Release(kept);
-  return unsent.empty() ? absl::OkStatus()
-                        : s_.trainer->Advance(fragment, unsent.span());
+  if (unsent.empty()) return absl::OkStatus();
+  if (s_.options.residual_returned)
+    s_.options.residual_returned(fragment, unsent.span());
+  return s_.trainer->Advance(fragment, unsent.span());
 }
 
 PartEncoding Outbox::MakeEncoding(uint32_t fragment, uint64_t round) {
@@ -115,6 +117,9 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
       .copy = settings.overlap > 0,
       .flatten = settings.flatten,
       .keep = settings.merge == MergeMode::kSlip};
+  if (s_.options.before_take)
+    RETURN_IF_ERROR(
+        s_.options.before_take(settings, *s_.trainer, lease.fragment));
   ASSIGN_OR_RETURN(const Trainer::Ticket ticket,
                    s_.trainer->Take(lease.fragment, take));
   std::optional<uint32_t>& overwritable =

@@ -6,7 +6,6 @@
 
 #include "common/base/status_macros.h"
 #include "common/tensor/part_file.h"
-#include "worker/simulate/forwarding_trainer.h"
 
 namespace diloco::sim {
 namespace {
@@ -70,44 +69,29 @@ absl::StatusOr<std::vector<float>> DecodeUpdate(const std::string& content) {
   return values;
 }
 
-class EncodingLoss::WatchedTrainer final : public ForwardingTrainer {
- public:
-  WatchedTrainer(EncodingLoss* loss, std::unique_ptr<Trainer> trainer)
-      : ForwardingTrainer(std::move(trainer)), loss_(loss) {}
-
-  absl::StatusOr<Ticket> Take(uint32_t fragment, TakeOptions options) override {
-    // An extra take, encoded without loss, shows what the codec is given.
-    ASSIGN_OR_RETURN(
-        const Ticket ticket,
-        ForwardingTrainer::Take(fragment, {.flatten = options.flatten}));
-    WrittenText exact;
-    PartWriter writer(&exact, {Codec::kFp32, fragment, 0,
-                               layout().fragments[fragment].elements});
-    RETURN_IF_ERROR(Encode(ticket, writer));
-    RETURN_IF_ERROR(writer.Finish().status());
-    ASSIGN_OR_RETURN(loss_->fragments_[fragment].taken,
-                     DecodeUpdate(exact.text));
-    return ForwardingTrainer::Take(fragment, options);
-  }
-
-  // What returns to the local values is taken again, so it is not lost.
-  absl::Status Advance(uint32_t fragment,
-                       absl::Span<const float> update) override {
-    std::vector<float>& lost = loss_->fragments_[fragment].lost;
-    for (size_t i = 0; i < lost.size(); ++i) lost[i] -= update[i];
-    return ForwardingTrainer::Advance(fragment, update);
-  }
-
- private:
-  EncodingLoss* const loss_;
-};
-
-std::unique_ptr<Trainer> EncodingLoss::Watch(const RunSettings& settings,
-                                             std::unique_ptr<Trainer> trainer) {
+absl::Status EncodingLoss::BeforeTake(const RunSettings& settings,
+                                      Anchors& anchors, uint32_t fragment) {
   error_feedback_ = settings.error_feedback;
   constexpr size_t kValues = 256;
-  if (EncodedBytes(settings.codec_up, kValues) >= 2 * kValues) return trainer;
-  return std::make_unique<WatchedTrainer>(this, std::move(trainer));
+  if (EncodedBytes(settings.codec_up, kValues) >= 2 * kValues)
+    return absl::OkStatus();
+  // An extra take, encoded without loss, shows what the codec is given.
+  ASSIGN_OR_RETURN(const Anchors::Ticket ticket,
+                   anchors.Take(fragment, {.flatten = settings.flatten}));
+  WrittenText exact;
+  PartWriter writer(&exact, {Codec::kFp32, fragment, 0,
+                             anchors.layout().fragments[fragment].elements});
+  RETURN_IF_ERROR(anchors.Encode(ticket, writer));
+  RETURN_IF_ERROR(writer.Finish().status());
+  ASSIGN_OR_RETURN(fragments_[fragment].taken, DecodeUpdate(exact.text));
+  return absl::OkStatus();
+}
+
+void EncodingLoss::Returned(uint32_t fragment, absl::Span<const float> update) {
+  const auto of = fragments_.find(fragment);
+  if (of == fragments_.end()) return;
+  std::vector<float>& lost = of->second.lost;
+  for (size_t i = 0; i < lost.size(); ++i) lost[i] -= update[i];
 }
 
 void EncodingLoss::Offered(const UpdateOffer& offer,

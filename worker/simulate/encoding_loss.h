@@ -8,13 +8,12 @@
 
 #include <cstdint>
 #include <map>
-#include <memory>
 #include <string>
 #include <vector>
 
 #include "absl/status/statusor.h"
 #include "common/config/run_settings.h"
-#include "worker/sync/trainer.h"
+#include "worker/sync/anchors.h"
 #include "worker/transport/coordinator_port.h"
 
 namespace diloco::sim {
@@ -25,10 +24,11 @@ absl::StatusOr<std::vector<float>> DecodeUpdate(const std::string& content);
 // Of one worker, whatever becomes of its processes. One thread at a time.
 class EncodingLoss {
  public:
-  // The trainer itself, whose takes are noted here where the run's codec loses
-  // something.
-  std::unique_ptr<Trainer> Watch(const RunSettings& settings,
-                                 std::unique_ptr<Trainer> trainer);
+  // Notes the update that is about to be taken, if the run's codec is lossy.
+  absl::Status BeforeTake(const RunSettings& settings, Anchors& anchors,
+                          uint32_t fragment);
+  // What returns to the local values is taken again, so it is not lost.
+  void Returned(uint32_t fragment, absl::Span<const float> update);
   // As SimulatedPort's hooks of these names.
   void Offered(const UpdateOffer& offer, const std::string& content);
   void Settled(const UpdateOffer& offer, const UploadOutcome& outcome);
@@ -37,7 +37,6 @@ class EncodingLoss {
   double InUpdates() const;
 
  private:
-  class WatchedTrainer;
   struct Fragment {
     std::vector<float> taken;  // By the newest take,
     std::vector<float> sent;   // and what its update says.

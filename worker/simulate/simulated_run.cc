@@ -492,14 +492,11 @@ void SimulatedRun::RunAgent(Machine& machine) {
   };
   options.port = machine.port.get();
   options.metrics = machine.metrics.get();
-  options.make_trainer =
-      [this, &machine](
-          const RunSettings& settings,
-          const Layout& layout) -> absl::StatusOr<std::unique_ptr<Trainer>> {
-    ASSIGN_OR_RETURN(std::unique_ptr<Trainer> trainer,
-                     options_.make_trainer(settings, layout));
-    return machine.encoding_loss.Watch(settings, std::move(trainer));
-  };
+  options.make_trainer = options_.make_trainer;
+  options.before_take =
+      std::bind_front(&EncodingLoss::BeforeTake, &machine.encoding_loss);
+  options.residual_returned =
+      std::bind_front(&EncodingLoss::Returned, &machine.encoding_loss);
   options.open_data =
       [this, &machine]() -> absl::StatusOr<std::unique_ptr<BatchSource>> {
     ASSIGN_OR_RETURN(std::unique_ptr<BatchSource> data,

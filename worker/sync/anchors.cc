@@ -81,8 +81,8 @@ class JoinedParts {
   std::vector<size_t> begins_ = {0};
 };
 
-bool KeepsLocal(Trainer::MergeMode mode, float mix) {
-  return mode != Trainer::MergeMode::kMix || mix != 0;
+bool KeepsLocal(Anchors::MergeMode mode, float mix) {
+  return mode != Anchors::MergeMode::kMix || mix != 0;
 }
 
 // Moves `local` by as much as mixing would move `taken`.
@@ -138,8 +138,8 @@ absl::Status Anchors::Check(uint32_t fragment, const PartReader& change) const {
   return change.Verify();
 }
 
-absl::Status Anchors::Check(uint32_t fragment, Trainer::MergeMode mode) const {
-  if (mode != Trainer::MergeMode::kMixTaken || kept_[fragment] != nullptr) {
+absl::Status Anchors::Check(uint32_t fragment, MergeMode mode) const {
+  if (mode != MergeMode::kMixTaken || kept_[fragment] != nullptr) {
     return absl::OkStatus();
   }
   return absl::FailedPreconditionError(
@@ -260,8 +260,8 @@ absl::Status Anchors::CopyLocal(int64_t first, absl::Span<float> out) const {
   return absl::OkStatus();
 }
 
-absl::StatusOr<Trainer::Ticket> Anchors::Take(uint32_t fragment,
-                                              Trainer::TakeOptions options) {
+absl::StatusOr<Anchors::Ticket> Anchors::Take(uint32_t fragment,
+                                              TakeOptions options) {
   RETURN_IF_ERROR(Check(fragment));
   if (taken_[fragment] != nullptr) {
     return absl::FailedPreconditionError(absl::StrCat(
@@ -282,7 +282,7 @@ absl::StatusOr<Trainer::Ticket> Anchors::Take(uint32_t fragment,
         spec.first, buffer->values.span().first(spec.elements), true));
   }
   if (options.copy) taken_[fragment] = std::move(buffer);
-  return Trainer::Ticket{fragment, options};
+  return Ticket{fragment, options};
 }
 
 absl::Status Anchors::EncodeLocal(const FragmentSpec& spec, bool flatten,
@@ -307,7 +307,7 @@ absl::Status Anchors::EncodeLocal(const FragmentSpec& spec, bool flatten,
   return absl::OkStatus();
 }
 
-absl::Status Anchors::Encode(Trainer::Ticket ticket, PartWriter& writer) {
+absl::Status Anchors::Encode(Ticket ticket, PartWriter& writer) {
   RETURN_IF_ERROR(Check(ticket.fragment));
   const FragmentSpec& spec = layout_.fragments[ticket.fragment];
   if (!ticket.options.copy) {
@@ -332,8 +332,7 @@ absl::Status Anchors::Encode(Trainer::Ticket ticket, PartWriter& writer) {
 
 template <typename Move>
 absl::Status Anchors::MovePiece(uint32_t fragment, int64_t first, size_t count,
-                                Trainer::MergeMode mode, float mix,
-                                const Move& move) {
+                                MergeMode mode, float mix, const Move& move) {
   ++revision_;
   const absl::Span<const float> anchor = values().subspan(first, count);
   std::vector<absl::Span<float>> parts =
@@ -354,11 +353,11 @@ absl::Status Anchors::MovePiece(uint32_t fragment, int64_t first, size_t count,
                           absl::Span<float> local) {
     // A buffer is a statistic, to which no difference may be added.
     const size_t moved =
-        mode == Trainer::MergeMode::kMix
+        mode == MergeMode::kMix
             ? 0
             : std::clamp<int64_t>(trained - static_cast<int64_t>(at), 0,
                                   std::ssize(change));
-    if (mode == Trainer::MergeMode::kCarry) {
+    if (mode == MergeMode::kCarry) {
       return AddInto(change.first(moved), local.first(moved));
     }
     if (moved > 0) {
@@ -391,8 +390,8 @@ absl::Status Anchors::MovePiece(uint32_t fragment, int64_t first, size_t count,
                      : local_->Blend(at, keep, addend);
   };
   const size_t added =
-      mode == Trainer::MergeMode::kMix ? 0
-      : mode == Trainer::MergeMode::kCarry
+      mode == MergeMode::kMix ? 0
+      : mode == MergeMode::kCarry
           ? count
           : std::clamp<int64_t>(trained, 0, std::ssize(anchor));
   RETURN_IF_ERROR(blend(0, added, 1));
@@ -400,7 +399,7 @@ absl::Status Anchors::MovePiece(uint32_t fragment, int64_t first, size_t count,
 }
 
 absl::Status Anchors::Merge(uint32_t fragment, const PartReader& change,
-                            Trainer::MergeMode mode, float mix) {
+                            MergeMode mode, float mix) {
   RETURN_IF_ERROR(Check(fragment, change));
   RETURN_IF_ERROR(Check(fragment, mode));
   const absl::Span<float> all = Of(fragment);
@@ -444,7 +443,7 @@ absl::StatusOr<Digest> Anchors::DigestAfter(uint32_t fragment,
 }
 
 absl::Status Anchors::Adopt(uint32_t fragment, const Values& values,
-                            Trainer::MergeMode mode, float mix) {
+                            MergeMode mode, float mix) {
   RETURN_IF_ERROR(Check(fragment, values.size()));
   RETURN_IF_ERROR(Check(fragment, mode));
   const auto adopt = [&](int64_t at, absl::Span<const float> piece) {

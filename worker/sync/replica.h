@@ -72,8 +72,12 @@ class Parameters {
 // the same one.
 class Replica : public Parameters {
  public:
-  // As Trainer::Step and Trainer::Evaluate.
+  // Makes one optimiser step over the whole batch, in exactly token-weighted
+  // micro-batches and with gradients clipped by their global norm. It skips a
+  // batch in which nothing counts. It returns INVALID_ARGUMENT for a bad shape
+  // or an id outside the vocabulary.
   virtual absl::StatusOr<StepResult> Step(const Batch& batch, double lr) = 0;
+  // Returns the loss of the local parameters, without a gradient.
   virtual absl::StatusOr<LossSum> Evaluate(const Batch& batch) = 0;
   // The loss of other parameters; training is not affected. Calls with the same
   // `revision` pass the same values.

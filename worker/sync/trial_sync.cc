@@ -19,7 +19,7 @@ namespace {
 absl::Status SyncThroughFile(const std::string& path, const Layout& layout,
                              Anchors& anchors) {
   FileSystem* const fs = FileSystem::Posix();
-  ASSIGN_OR_RETURN(const Trainer::Ticket ticket,
+  ASSIGN_OR_RETURN(const Anchors::Ticket ticket,
                    anchors.Take(0, {.flatten = true}));
   ASSIGN_OR_RETURN(const auto out, fs->OpenForWrite(path));
   PartWriter writer(out.get(),
@@ -29,7 +29,7 @@ absl::Status SyncThroughFile(const std::string& path, const Layout& layout,
   ASSIGN_OR_RETURN(auto in, fs->OpenForRead(path));
   ASSIGN_OR_RETURN(const PartReader change,
                    PartReader::Open(std::move(in), "the trial update"));
-  RETURN_IF_ERROR(anchors.Merge(0, change, Trainer::MergeMode::kMix, 0));
+  RETURN_IF_ERROR(anchors.Merge(0, change, Anchors::MergeMode::kMix, 0));
   anchors.AnchorDigest(0);
   return absl::OkStatus();
 }

@@ -7,7 +7,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
-#include "worker/sync/replica_trainer.h"
+#include "worker/sync/trainer.h"
 #include "worker/train/torch_guard.h"
 #include "worker/train/torch_replica.h"
 
@@ -63,7 +63,7 @@ absl::StatusOr<std::unique_ptr<Trainer>> MakeTorchTrainer(
   ASSIGN_OR_RETURN(std::unique_ptr<Replica> replica,
                    MakeTorchReplica(model, layout, train, options));
   return Guarded("trainer", [&]() -> absl::StatusOr<std::unique_ptr<Trainer>> {
-    return std::make_unique<ReplicaTrainer>(layout, std::move(replica));
+    return std::make_unique<Trainer>(layout, std::move(replica));
   });
 }
 

@@ -115,15 +115,14 @@ class FakeReplica final : public Replica {
 
 FakeTrainer::FakeTrainer(const Layout& layout, float target,
                          const std::shared_ptr<FakeScript>& script)
-    : ReplicaTrainer(layout,
-                     std::make_unique<FakeReplica>(layout, target, script)),
+    : Trainer(layout, std::make_unique<FakeReplica>(layout, target, script)),
       script_(script) {}
 
 std::vector<float> FakeTrainer::Anchor() {
   std::vector<float> all(layout().elements);
   for (uint32_t f = 0; f < layout().fragments.size(); ++f) {
     const FragmentSpec& spec = layout().fragments[f];
-    DILOCO_CHECK(ReplicaTrainer::ReadAnchor(
+    DILOCO_CHECK(Trainer::ReadAnchor(
                      f, absl::MakeSpan(all).subspan(spec.first, spec.elements))
                      .ok());
   }
@@ -133,41 +132,41 @@ std::vector<float> FakeTrainer::Anchor() {
 void FakeTrainer::DamageAnchor(int64_t element) {
   std::vector<float> all = Anchor();
   all[element] += 1;
-  DILOCO_CHECK(ReplicaTrainer::ImportState(kAnchorBuffer, all).ok());
+  DILOCO_CHECK(Trainer::ImportState(kAnchorBuffer, all).ok());
 }
 
 absl::StatusOr<StepResult> FakeTrainer::Step(const Batch& batch, double lr) {
   ++steps_off_anchor_;
-  return ReplicaTrainer::Step(batch, lr);
+  return Trainer::Step(batch, lr);
 }
 
 absl::Status FakeTrainer::Load(uint32_t fragment,
                                absl::Span<const float> values) {
   steps_off_anchor_ = 0;
-  return ReplicaTrainer::Load(fragment, values);
+  return Trainer::Load(fragment, values);
 }
 
 absl::Status FakeTrainer::Rewind(uint32_t fragment) {
   steps_off_anchor_ = 0;
-  return ReplicaTrainer::Rewind(fragment);
+  return Trainer::Rewind(fragment);
 }
 
 absl::Status FakeTrainer::Adopt(uint32_t fragment, const Values& values,
                                 MergeMode mode, float mix) {
   if (mode == MergeMode::kMix) steps_off_anchor_ = 0;
-  return ReplicaTrainer::Adopt(fragment, values, mode, mix);
+  return Trainer::Adopt(fragment, values, mode, mix);
 }
 
 absl::Status FakeTrainer::Merge(uint32_t fragment, const PartReader& change,
                                 MergeMode mode, float mix) {
   if (mode == MergeMode::kMix) steps_off_anchor_ = 0;
-  return ReplicaTrainer::Merge(fragment, change, mode, mix);
+  return Trainer::Merge(fragment, change, mode, mix);
 }
 
 absl::StatusOr<Trainer::Ticket> FakeTrainer::Take(uint32_t fragment,
                                                   TakeOptions options) {
   if (takes_ != nullptr) takes_->push_back(steps_off_anchor_);
-  return ReplicaTrainer::Take(fragment, options);
+  return Trainer::Take(fragment, options);
 }
 
 }  // namespace diloco

@@ -12,7 +12,7 @@
 #include <utility>
 #include <vector>
 
-#include "worker/sync/replica_trainer.h"
+#include "worker/sync/trainer.h"
 
 namespace diloco {
 
@@ -32,7 +32,7 @@ struct FakeScript {
   std::vector<std::pair<double, int64_t>>* log = nullptr;
 };
 
-class FakeTrainer : public ReplicaTrainer {
+class FakeTrainer : public Trainer {
  public:
   FakeTrainer(const Layout& layout, float target)
       : FakeTrainer(layout, target, std::make_shared<FakeScript>()) {}

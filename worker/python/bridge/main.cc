@@ -18,7 +18,7 @@
 #include "worker/daemon.h"
 #include "worker/python/bridge/global_model.h"
 #include "worker/python/bridge/python_replica.h"
-#include "worker/sync/replica_trainer.h"
+#include "worker/sync/trainer.h"
 #include "worker/update/identity.h"
 
 namespace diloco {
@@ -85,7 +85,7 @@ absl::StatusOr<DaemonEnd> Serve(PythonClient& client, int memory) {
     client.flatten = !settings.flatten          ? "off"
                      : settings.flatten_by_role ? "by_role"
                                                 : "by_name";
-    return std::make_unique<ReplicaTrainer>(
+    return std::make_unique<Trainer>(
         layout,
         std::make_unique<PythonReplica>(client, layout, settings.codec_up));
   };

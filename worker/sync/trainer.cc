@@ -1,4 +1,4 @@
-#include "worker/sync/replica_trainer.h"
+#include "worker/sync/trainer.h"
 
 #include <functional>
 
@@ -8,30 +8,28 @@
 
 namespace diloco {
 
-absl::Status ReplicaTrainer::ExportState(const StateSink& sink) {
-  Replica* const replica = replica_.get();
-  RETURN_IF_ERROR(sink(kAnchorBuffer, anchors_.values()));
+absl::Status Trainer::ExportState(const StateSink& sink) {
+  RETURN_IF_ERROR(sink(kAnchorBuffer, values()));
   RETURN_IF_ERROR(sink(
       kLocalBuffer,
-      {layout_.elements, std::bind_front(&Replica::ReadParameters, replica)}));
+      {layout().elements, std::bind_front(&Replica::ReadParameters, replica)}));
   const std::vector<std::string> names = replica->optimizer_buffers();
   for (size_t i = 0; i < names.size(); ++i) {
     RETURN_IF_ERROR(
-        sink(names[i], {layout_.elements,
+        sink(names[i], {layout().elements,
                         std::bind_front(&Replica::ReadOptimizer, replica, i)}));
   }
   return absl::OkStatus();
 }
 
-absl::Status ReplicaTrainer::ImportState(absl::string_view name,
-                                         const Values& values) {
-  if (values.size() != layout_.elements) {
+absl::Status Trainer::ImportState(absl::string_view name,
+                                  const Values& values) {
+  if (values.size() != layout().elements) {
     return absl::InvalidArgumentError(
         absl::StrCat("trainer state \"", name, "\" has ", values.size(),
-                     " values, the model's layout has ", layout_.elements));
+                     " values, the model's layout has ", layout().elements));
   }
-  if (name == kAnchorBuffer) return anchors_.Restore(values);
-  Replica* const replica = replica_.get();
+  if (name == kAnchorBuffer) return Restore(values);
   if (name == kLocalBuffer) {
     return values.ForEachPiece(
         std::bind_front(&Replica::WriteParameters, replica));

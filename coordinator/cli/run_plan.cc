@@ -59,7 +59,7 @@ int CopiesOfTake(const RunConfig::Sync& sync) {
 }
 
 // Without overlap, rank 0 of an island holds four flattened matrices for each
-// rank at a time (worker/train/torch_replica.cc).
+// rank at a time, up to about 2 GiB (worker/sync/anchors.cc).
 uint64_t FlatteningBytes(const RunConfig::Sync& sync, const Layout& layout,
                          int ranks, int64_t largest_fragment) {
   if (!sync.flatten || sync.overlap > 0 || ranks == 1) return 0;
@@ -70,7 +70,8 @@ uint64_t FlatteningBytes(const RunConfig::Sync& sync, const Layout& layout,
     elements += tensor.elements;
   }
   const int64_t held = std::min(matrices, int64_t{4} * ranks);
-  return 4 * std::min(largest_fragment, elements * held / matrices);
+  return 4 * std::min({largest_fragment, elements * held / matrices,
+                       (int64_t{1} << 29) + elements / matrices});
 }
 
 StorePlan StorePlanOfRun(const RunConfig& config, const PlanInput& input,

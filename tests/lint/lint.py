@@ -57,7 +57,7 @@ MAY_INCLUDE = {
         "coordinator/core", "coordinator/store", "coordinator/aggregate",
         "coordinator/offline", "coordinator/remote"],
     "coordinator/remote": COMMON_NO_RPC + [
-        "coordinator/core", "coordinator/store", "coordinator/aggregate"],
+        "common/wire", "coordinator/core", "coordinator/store", "coordinator/aggregate"],
     "coordinator/offline": COMMON_NO_RPC + [
         "coordinator/core", "coordinator/store", "coordinator/aggregate", "coordinator/remote"],
     "coordinator/service": COMMON + [
@@ -204,7 +204,8 @@ def check_includes(path, lines, report):
                 report(path, number, f"{header}: {folder} is pure (no file, "
                        "thread, clock or random)")
         # Files of the kernel have no size, which FileSystem needs.
-        if header == "fstream" and product and path != "common/base/resources.cc":
+        if header == "fstream" and product and path not in (
+                "common/base/resources.cc", "worker/update/host_copy.cc"):
             report(path, number, "file I/O goes through common/io FileSystem")
     if sees_torch and sees_proto:
         report(path, sees_torch, "torch and protobuf headers in one file")

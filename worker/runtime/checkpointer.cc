@@ -233,6 +233,8 @@ absl::Status Checkpointer::SaveForRestore() {
 
 absl::Status Checkpointer::SaveIfDue() {
   asked_ = s_.options.checkpoint_requested() || asked_;
+  // The interval counts from the end of a write, so that a slow disk can rest.
+  if (writer_.busy()) last_checkpoint_ = s_.options.clock->Now();
   const bool due =
       !HasAllSteps() && s_.options.clock->Now() - last_checkpoint_ >=
                             std::max(s_.options.checkpoint_every, 20 * paused_);

@@ -19,6 +19,9 @@
 namespace diloco {
 namespace {
 
+// A read takes no further matrix once it has 2 GiB of pinned memory.
+constexpr int64_t kMostElementsAtOnce = int64_t{1} << 29;
+
 // Calls body(first, count) for each frame of a range, on all cores.
 template <typename Body>
 void ForFrames(int64_t elements, const Body& body) {
@@ -240,7 +243,8 @@ int64_t Anchors::EndOfRead(int64_t first, int64_t end, bool flatten) const {
   for (const TensorSpec& tensor : layout_.tensors) {
     if (tensor.offset < first || !local_->IsHiddenMatrix(tensor)) continue;
     // A matrix that is still wanted is added if only padding precedes it.
-    const int64_t reach = wanted-- > 0 ? stop + kAlignElements : stop;
+    const bool more = wanted-- > 0 && stop - first < kMostElementsAtOnce;
+    const int64_t reach = more ? stop + kAlignElements : stop;
     if (tensor.offset >= std::min(reach, end)) break;
     stop = std::max(stop, tensor.offset + tensor.elements);
   }

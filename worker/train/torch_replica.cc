@@ -82,8 +82,11 @@ class MemoryBudget {
         "%.3g GB for all its processes. "
         "Use a larger or idle device, more ranks with island.shard, a smaller "
         "model or a shorter seq_len "
-        "(see dilococtl plan)",
-        device_, seq_len, Need(seq_len, true) / 1e9, total_ / 1e9));
+        "(see dilococtl plan)%s",
+        device_, seq_len, Need(seq_len, true) / 1e9, total_ / 1e9,
+        gpu_ ? ". Up to 2 GB are left to CUDA, unless PYTORCH_ALLOC_CONF sets "
+               "per_process_memory_fraction"
+             : ""));
   }
 
  private:

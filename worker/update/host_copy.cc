@@ -2,11 +2,11 @@
 
 #include <algorithm>
 #include <fstream>
-#include <limits>
 #include <memory>
 #include <new>
 #include <string>
 
+#include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_split.h"
 #include "common/base/page_buffer.h"
@@ -17,13 +17,18 @@
 namespace diloco {
 namespace {
 
+constexpr int64_t kElementsBetweenChecks = 64 << 20;
+
 // Returns the number after `key` in a table of the kernel's, or 0.
 uint64_t KernelFigure(const std::string& path, absl::string_view key) {
   std::ifstream file(path);
-  std::string name;
-  for (uint64_t figure = 0; file >> name >> figure;) {
-    if (name == key) return figure;
-    file.ignore(std::numeric_limits<std::streamsize>::max(), '\n');
+  for (std::string line; std::getline(file, line);) {
+    const std::vector<absl::string_view> words =
+        absl::StrSplit(line, absl::ByAnyChar(" \t"), absl::SkipEmpty());
+    uint64_t figure = 0;
+    if (words.size() > 1 && words[0] == key &&
+        absl::SimpleAtoi(words[1], &figure))
+      return figure;
   }
   return 0;
 }
@@ -57,7 +62,11 @@ uint64_t RoomForCopyBytes(const std::string& root) {
       free = std::min(free, FreeInCgroup(dir, version2));
     }
   }
-  return free / 2;
+  // Training may soon need again what it has needed before.
+  const std::string status = root + "/proc/self/status";
+  const uint64_t peak = KernelFigure(status, "VmHWM:") << 10;
+  const uint64_t resident = KernelFigure(status, "VmRSS:") << 10;
+  return (free - std::min(free, peak - std::min(peak, resident))) / 2;
 }
 
 absl::StatusOr<std::vector<Values>> CopyToHost(absl::Span<const Values> all) {
@@ -71,9 +80,17 @@ absl::StatusOr<std::vector<Values>> CopyToHost(absl::Span<const Values> all) {
   }
   std::vector<Values> copies;
   float* next = memory->data();
+  int64_t checked = 0;
   for (const Values& values : all) {
     // Most of the time goes into faulting in new pages, which all cores can do.
-    const auto store = [next](int64_t first, absl::Span<const float> piece) {
+    const auto store = [&](int64_t first, absl::Span<const float> piece) {
+      // Other workers on this machine may be making their copies too.
+      const int64_t done = next + first - memory->data();
+      if (done - checked >= kElementsBetweenChecks) {
+        checked = done;
+        if (sizeof(float) * (elements - done) > RoomForCopyBytes())
+          return absl::ResourceExhaustedError("the free memory is running out");
+      }
       ParallelFor(FrameCount(std::ssize(piece)), [&](int64_t frame) {
         const int64_t at = frame * kFrameElements;
         std::ranges::copy(piece.subspan(at, kFrameElements), next + first + at);

@@ -187,6 +187,9 @@ TEST_CASE("a copy leaves room for all processes of its control groups") {
   };
   put("proc/meminfo", "MemTotal: 900 kB\nMemAvailable: 800 kB\n");
   CHECK(RoomForCopyBytes(root.File("")) == 400 * 1024);
+  put("proc/self/status", "Name:\tworker\nVmHWM:\t 300 kB\nVmRSS:\t 100 kB\n");
+  CHECK(RoomForCopyBytes(root.File("")) == uint64_t{300} * 1024);
+  put("proc/self/status", "");
   put("proc/self/cgroup", "0::/job/task\n");
   put("sys/fs/cgroup/job/task/memory.max", "max\n");
   put("sys/fs/cgroup/job/memory.max", "10000\n");

@@ -130,6 +130,7 @@ class Session:
             kept = [local_part(slot.held).detach().to("cpu", copy=True) for slot in self._synced]
             self._parameters.release()
             hooks()
+            self.streams.synchronize()
             self._parameters.reshard()
             for slot, values in zip(self._synced, kept, strict=True):
                 with torch.inference_mode(slot.held.is_inference()):
@@ -350,6 +351,7 @@ class Session:
         if self._hooks:
             self._is_showing = True
             self._hooks()
+            self.streams.synchronize()
             self._is_showing = False
         return self.figures.take_message(self.version, *ranks.sum(self.figures.take_validation()))
 

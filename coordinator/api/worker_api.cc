@@ -82,8 +82,10 @@ absl::Status WorkerApi::Handle(const Call& call,
                                const v1::WatchRequest& request,
                                v1::RunView* response) {
   ASSIGN_OR_RETURN(Fencing fencing, DecodeFencing(request.fencing()));
-  const auto fill = [this, response](const RunView& view) {
-    EncodeView(view, coordinator_->eval_shard(), response);
+  // The coordinator may answer after this object is gone.
+  const auto fill = [coordinator = coordinator_,
+                     response](const RunView& view) {
+    EncodeView(view, coordinator->eval_shard(), response);
   };
   coordinator_->Watch(
       request.session(), std::move(fencing), request.known_revision(),
@@ -100,8 +102,8 @@ absl::Status WorkerApi::Handle(const Call& call,
   progress.peer = PeerAddress(call.peer);
   RETURN_IF_ERROR(
       CheckWorkerFeatures(coordinator_->options().settings, request));
-  const auto fill = [this, response](uint64_t revision) {
-    EncodeFencing(coordinator_->fencing(), response->mutable_fencing());
+  const auto fill = [coordinator = coordinator_, response](uint64_t revision) {
+    EncodeFencing(coordinator->fencing(), response->mutable_fencing());
     response->set_revision(revision);
   };
   coordinator_->Beat(request.session(), std::move(fencing), std::move(progress),

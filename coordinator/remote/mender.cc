@@ -232,12 +232,18 @@ absl::Status Mender::Recompute(VersionPart part, std::set<size_t> slices) {
   return absl::OkStatus();
 }
 
+absl::Status Mender::CheckSlice(const VersionPart& part, size_t slice) {
+  ASSIGN_OR_RETURN(const SliceManifest manifest,
+                   options_.manifests.Recover(part));
+  return ReadBack(options_.bucket, manifest, slice);
+}
+
 absl::Status Mender::MendSlice(const VersionPart& part, size_t slice) {
-  const absl::StatusOr<SliceManifest> manifest =
-      options_.manifests.Recover(part);
-  absl::Status found = manifest.ok()
-                           ? ReadBack(options_.bucket, *manifest, slice)
-                           : manifest.status();
+  return MendIfLost(part, slice, CheckSlice(part, slice));
+}
+
+absl::Status Mender::MendIfLost(const VersionPart& part, size_t slice,
+                                absl::Status found) {
   if (!IsLoss(found) || !RetainedFile(options_.versions, part).has_value())
     return found;
   if (IsNewest(options_.versions, part)) {
@@ -314,7 +320,13 @@ absl::Status Mender::CheckNewestVersion(uint32_t fragment) {
 }
 
 void Mender::Resolve(const std::shared_ptr<Suspicion>& suspicion) {
-  absl::Status verdict = MendSlice(suspicion->part, suspicion->slice);
+  const absl::Status found = CheckSlice(suspicion->part, suspicion->slice);
+  // A refusal lasts until somebody changes the store's policy. The reader tries
+  // again, and so comes to report why its downloads fail.
+  absl::Status verdict =
+      absl::IsPermissionDenied(found)
+          ? absl::OkStatus()
+          : MendIfLost(suspicion->part, suspicion->slice, found);
   MutexLock lock(&mu_);
   suspicions_.pop_front();
   if (verdict.ok() || IsLoss(verdict)) {

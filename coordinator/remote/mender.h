@@ -83,7 +83,11 @@ class Mender {
   void Loop();
   void Resolve(const std::shared_ptr<Suspicion>& suspicion);
   void RemoveUnpublished(const std::string& key);
+  absl::Status CheckSlice(const VersionPart& part, size_t slice);
   absl::Status MendSlice(const VersionPart& part, size_t slice);
+  // `found` is the result of CheckSlice.
+  absl::Status MendIfLost(const VersionPart& part, size_t slice,
+                          absl::Status found);
   absl::Status MendManifest(const VersionPart& part);
   absl::Status Recompute(VersionPart part, std::set<size_t> slices);
   // Deletes the slice if it is damaged, since no object is replaced.

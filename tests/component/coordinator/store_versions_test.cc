@@ -170,13 +170,16 @@ class VersionsInStore {
 
   StoredObjects objects;
   std::atomic<int> manifest_reads = 0, whole_listings = 0;
+  std::atomic<bool> refuses_versions = false;
   MemoryBucket bucket{
       objects, [this](MemoryBucket::Stage stage, const std::string& key) {
         manifest_reads += stage == MemoryBucket::kRead &&
                           key.starts_with(kManifestObjects) &&
                           !key.ends_with("/");
         whole_listings += key == "versions/f00/";
-        return absl::OkStatus();
+        return refuses_versions && key.starts_with(kVersionObjects)
+                   ? absl::PermissionDeniedError("the policy forbids it")
+                   : absl::OkStatus();
       }};
   TestRun run{1};
 
@@ -283,6 +286,22 @@ TEST_CASE_METHOD(
                 .at(0)
                 .digest) == absl::OkStatus());
   CHECK((Objects("versions/f00/v000003") == whole));
+}
+
+TEST_CASE_METHOD(VersionsInStore,
+                 "a reader keeps hearing the refusals of the store itself") {
+  Lead();
+  TrainTo(1);
+  const Digest digest = Resolve(std::nullopt).at(0).digest;
+  refuses_versions = true;
+  int refusals = 0;
+  CHECK(Eventually([&] {
+    run.clock.Advance(absl::Milliseconds(5));
+    refusals += absl::IsPermissionDenied(Download(digest));
+    return refusals >= 3;
+  }));
+  refuses_versions = false;
+  CHECK(Download(digest) == absl::OkStatus());
 }
 
 TEST_CASE_METHOD(

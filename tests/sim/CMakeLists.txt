@@ -13,6 +13,11 @@ endif()
 add_test(NAME sim_presets COMMAND diloco-sim --runs 2000 --vary --preset all --rounds 3 --faults-per-hour 125)
 set_tests_properties(sim_presets PROPERTIES LABELS long TIMEOUT 3600)
 
+# A worker cannot open the file for an update that it takes during an overlap.
+add_test(NAME sim_unwritable_update COMMAND diloco-sim --seed 510 --workers 6 --rounds 3
+  --faults-per-hour 104.2 --fragments 2 --preset spectral_streaming)
+set_tests_properties(sim_unwritable_update PROPERTIES LABELS sim TIMEOUT 3600)
+
 # A run in an object store, with takeovers, outages and slow aggregators.
 add_test(NAME sim_store COMMAND diloco-sim --store --runs 40 --vary --rounds 3 --faults-per-hour 125)
 set_tests_properties(sim_store PROPERTIES LABELS sim TIMEOUT 3600)

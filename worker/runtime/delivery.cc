@@ -117,6 +117,11 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
       .copy = settings.overlap > 0,
       .flatten = settings.flatten,
       .keep = settings.merge == MergeMode::kSlip};
+  // It overwrites the update before it, whose pages are still cached. It is
+  // opened first, because only encoding releases what has been taken.
+  ASSIGN_OR_RETURN(
+      std::shared_ptr<WritableFile> opened,
+      s_.options.fs->OpenForWrite(JoinPath(s_.options.scratch, spooled.file)));
   if (s_.options.before_take)
     RETURN_IF_ERROR(
         s_.options.before_take(settings, *s_.trainer, lease.fragment));
@@ -132,17 +137,15 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
   const PartHeader header{spooled.value.codec, lease.fragment, 0,
                           s_.layout.fragments[lease.fragment].elements};
   PartEncoding encoding = MakeEncoding(lease.fragment, lease.round);
-  const std::string path = JoinPath(s_.options.scratch, spooled.file);
   // Only a checkpoint brings an update back after a crash, so without one its
   // file need not be durable.
   const bool durable = s_.options.checkpoint_with_update;
   encoding.write_back = durable;
   const auto record = durable ? nullptr : durability_.record(lease.fragment);
-  const auto spool = [this, ticket, header, encoding, path, durable, record,
-                      spooled]() mutable -> absl::StatusOr<SpooledUpdate> {
-    // It overwrites the update before it, whose pages are still cached.
-    ASSIGN_OR_RETURN(std::unique_ptr<WritableFile> file,
-                     s_.options.fs->OpenForWrite(path));
+  auto spool = [this, ticket, header, encoding, opened = std::move(opened),
+                durable, record,
+                spooled]() mutable -> absl::StatusOr<SpooledUpdate> {
+    const std::shared_ptr<WritableFile> file = std::move(opened);
     PartWriter writer(file.get(), header, encoding);
     RETURN_IF_ERROR(s_.trainer->Encode(ticket, writer));
     ASSIGN_OR_RETURN(spooled.value.digest, writer.Finish());
@@ -156,7 +159,8 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
   // needs. If it took a step first, the upload would be a whole step late.
   const bool beside = take.copy && !durable;
   copy.spooling = std::make_shared<Job<absl::StatusOr<SpooledUpdate>>>(
-      beside ? s_.JobThreads() : nullptr, spool, [this] { s_.link->Wake(); });
+      beside ? s_.JobThreads() : nullptr, std::move(spool),
+      [this] { s_.link->Wake(); });
   if (beside) StartSending(lease.fragment);
   return absl::OkStatus();
 }

@@ -227,6 +227,12 @@ class Models(Case):
         self.export_new_run("qwen2")
         del self.settings["model"]["attention_bias"], self.settings["data"]["tokenizer"]
 
+    def test_a_missing_plugin_is_not_blamed_on_the_text(self):
+        self.write("text", CORPUS)
+        alone = shutil.copy(harness.WORKER, self.dir)
+        said = self.call([alone, "train-tokenizer", "--in=text", "--out=t.model"], code=1)
+        self.assertIn("cannot load the SentencePiece plug-in", said)
+
     def test_a_run_needs_only_its_state_directory(self):
         self.prepare_chat_run()
         (self.dir / "data/chat_template.jinja").unlink()  # The model's own is used then.

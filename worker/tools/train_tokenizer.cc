@@ -59,6 +59,7 @@ class SentenceSource {
     return true;
   }
   const absl::Status& status() const { return status_; }
+  bool untouched() const { return input_ == 0 && !reader_.has_value(); }
   // Given so far, without line ends.
   uint64_t bytes() const { return bytes_; }
 
@@ -187,6 +188,9 @@ absl::Status TrainTokenizer(FileSystem* fs,
        {"minloglevel", "2"}},
       [&](std::string* sentence) { return source.Next(sentence); }, &model);
   RETURN_IF_ERROR(source.status());
+  // The library is missing, which no other text would mend.
+  if (!error.empty() && source.untouched())
+    return absl::FailedPreconditionError(error);
   if (!error.empty()) return Explain(options, source.bytes(), error);
   return WriteFileAtomic(fs, options.out, model);
 }

@@ -10,6 +10,7 @@
 #include "common/data/token_format.h"
 #include "common/io/digest.h"
 #include "common/model/fragments.h"
+#include "common/model/inner_optimizers.h"
 #include "common/model/model_config.h"
 #include "common/tensor/codec.h"
 
@@ -58,6 +59,7 @@ struct TrainSettings {
   uint32_t max_skipped_steps = 10;  // Non-finite in a row before giving up.
   Precision precision = Precision::kFp32;
   bool precision_is_default = false;  // Nobody chose it, so a GPU warns.
+  const InnerOptimizer* optimizer = &kDefaultOptimizer;  // It is never null.
 
   friend bool operator==(const TrainSettings&, const TrainSettings&) = default;
 };

@@ -13,6 +13,12 @@ double TrainingFlopsPerToken(const ModelConfig& model, int64_t seq_len) {
          static_cast<double>(model.layers * block + model.hidden * model.vocab);
 }
 
+double NewtonSchulzFlops(const TensorDecl& matrix) {
+  const auto [least, most] = std::ranges::minmax(matrix.shape);
+  const auto side = static_cast<double>(least);
+  return 5 * side * side * (4 * static_cast<double>(most) + 2 * side);
+}
+
 // Each chunk reads the head and rewrites its gradient, so it must not be small.
 int64_t LogitRows(const ModelConfig& model, bool gpu) {
   const int64_t rows = (gpu ? 1 << 28 : 1 << 25) / model.vocab;
@@ -23,8 +29,10 @@ uint64_t TrainingStateBytes(int64_t elements, TrainingMode mode) {
   return static_cast<uint64_t>(elements) * (mode.gpu && mode.bf16 ? 18 : 16);
 }
 
-uint64_t RankStateBytes(const ModelConfig& model, int64_t elements,
-                        TrainingMode mode, int ranks, Sharding sharding) {
+namespace {
+
+uint64_t AdamWStateBytes(const ModelConfig& model, int64_t elements,
+                         TrainingMode mode, int ranks, Sharding sharding) {
   if (ranks == 1 || sharding == Sharding::kNone)
     return TrainingStateBytes(elements, mode);
   const bool narrow = mode.gpu && mode.bf16;
@@ -36,6 +44,25 @@ uint64_t RankStateBytes(const ModelConfig& model, int64_t elements,
   const int64_t blocks =
       (elements - ends) * 2 / std::max<int64_t>(model.layers, 2);
   return working + 4 * (ends + blocks) + 16 * elements / ranks;
+}
+
+}  // namespace
+
+uint64_t RankStateBytes(const ModelConfig& model, int64_t elements,
+                        TrainingMode mode, int ranks, Sharding sharding) {
+  const uint64_t bytes =
+      AdamWStateBytes(model, elements, mode, ranks, sharding);
+  if (!mode.optimizer->orthogonalizes) return bytes;
+  int64_t hidden = 0, temporaries = 0;
+  for (const TensorDecl& tensor : ModelTensors(model)) {
+    if (tensor.tensor_class != TensorClass::kMatrix) continue;
+    const auto [least, most] = std::ranges::minmax(tensor.shape);
+    hidden += least * most;
+    // A step holds the input, the last result, the next, and two Gram matrices.
+    temporaries = std::max(temporaries, least * (3 * most + 2 * least));
+  }
+  return bytes - 4 * hidden / (sharding == Sharding::kNone ? 1 : ranks) +
+         temporaries * (mode.gpu && mode.bf16 ? 2 : 4);
 }
 
 uint64_t ActivationBytes(const ModelConfig& model, int64_t tokens,

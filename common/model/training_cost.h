@@ -5,6 +5,7 @@
 
 #include <cstdint>
 
+#include "common/model/inner_optimizers.h"
 #include "common/model/model_config.h"
 #include "common/model/sharding.h"
 
@@ -13,6 +14,9 @@ namespace diloco {
 // Counts the forward and backward passes, and assumes causal attention.
 double TrainingFlopsPerToken(const ModelConfig& model, int64_t seq_len);
 
+// Counts the five Newton-Schulz steps on a matrix.
+double NewtonSchulzFlops(const TensorDecl& matrix);
+
 // Returns for how many tokens the logits are held in memory at a time.
 int64_t LogitRows(const ModelConfig& model, bool gpu);
 
@@ -20,12 +24,14 @@ struct TrainingMode {
   bool gpu = false;
   bool bf16 = false;  // This affects memory only on a GPU.
   bool recompute = false;
+  const InnerOptimizer* optimizer = &kDefaultOptimizer;
 };
 
 // Returns the bytes of the parameters, gradients and AdamW's moments of a
 // layout with `elements` values.
 uint64_t TrainingStateBytes(int64_t elements, TrainingMode mode);
-// Returns the bytes of that state on each rank of an island, after sharding.
+// Returns the bytes of that state with the mode's optimiser and its
+// temporaries, on each rank of an island after sharding.
 uint64_t RankStateBytes(const ModelConfig& model, int64_t elements,
                         TrainingMode mode, int ranks, Sharding sharding);
 

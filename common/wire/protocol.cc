@@ -5,15 +5,22 @@
 #include "absl/strings/escaping.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/version.h"
+#include "common/model/inner_optimizers.h"
 
 namespace diloco {
 
 ProtocolRange OurProtocol() {
   // eval: evaluates slices of theta when named. copy-digest: beats carry the
   // digest of the worker's copy.
-  return {.min = 2,
-          .max = 2,
-          .features = {"eval", "copy-digest", kFlattenFeature, kStoreFeature}};
+  ProtocolRange ours = {
+      .min = 2,
+      .max = 2,
+      .features = {"eval", "copy-digest", kFlattenFeature, kStoreFeature}};
+  for (const InnerOptimizer& optimizer : kInnerOptimizers) {
+    if (&optimizer != &kDefaultOptimizer)
+      ours.features.emplace_back(optimizer.name);
+  }
+  return ours;
 }
 
 absl::StatusOr<uint32_t> AgreeOnProtocol(const ProtocolRange& ours,

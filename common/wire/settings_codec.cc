@@ -24,7 +24,7 @@ DILOCO_FIELDS(ModelConfig, layers, hidden, heads, kv_heads, head_dim, ffn,
 DILOCO_FIELDS(TrainSettings, tokens, batch_tokens, seq_len, lr, beta1, beta2,
               eps, weight_decay, clip, coupled_head, (schedule, APART),
               warmup_tokens, decay_share, min_lr, max_skipped_steps,
-              (precision, APART), precision_is_default);
+              (precision, APART), precision_is_default, (optimizer, APART));
 DILOCO_FIELDS(Fragmentation, (pattern, APART), (count, AS, fragments),
               (names, AS, fragment_names));
 DILOCO_FIELDS(RunSettings, run, seed, (model, APART), train, (fragments, FLAT),
@@ -122,6 +122,11 @@ absl::Status DecodeNames(const v1::RunSettings& in, RunSettings* to) {
       precision == "bf16" ? Precision::kBf16 : Precision::kFp32;
   if (precision != PrecisionName(to->train.precision))
     return Unknown("train.precision", precision);
+  if (const std::string& name = in.train().optimizer(); !name.empty()) {
+    const InnerOptimizer* const optimizer = FindInnerOptimizer(name);
+    if (optimizer == nullptr) return Unknown("train.optimizer.name", name);
+    to->train.optimizer = optimizer;
+  }
   ASSIGN_OR_RETURN(to->train.schedule, ValueOf(kShapes, "train.schedule.shape",
                                                in.train().schedule()));
   ASSIGN_OR_RETURN(to->fragments.pattern, DecodePattern(in.pattern()));
@@ -164,6 +169,8 @@ void EncodeRunSettings(const RunSettings& settings, v1::RunSettings* out) {
   if (!out->named_tensors()) EncodeModel(settings.model, out->mutable_model());
   out->mutable_train()->set_precision(PrecisionName(settings.train.precision));
   out->mutable_train()->set_schedule(NameOf(kShapes, settings.train.schedule));
+  if (settings.train.optimizer != &kDefaultOptimizer)
+    out->mutable_train()->set_optimizer(settings.train.optimizer->name);
   out->set_pattern(FragmentPatternName(settings.fragments.pattern));
   out->set_merge(NameOf(kMerges, settings.merge));
   out->set_late(NameOf(kLates, settings.late));

@@ -18,14 +18,20 @@ absl::Status WorkerTooOld(absl::string_view key) {
                    BuildVersion()));
 }
 
+bool HasFeature(const v1::JoinRequest& join, absl::string_view feature) {
+  return std::ranges::count(join.protocol().features(), feature) > 0;
+}
+
 }  // namespace
 
 absl::Status CheckWorkerFeatures(const RunSettings& settings,
                                  const v1::JoinRequest& join) {
-  if (settings.flatten &&
-      std::ranges::count(join.protocol().features(), kFlattenFeature) == 0) {
+  if (settings.flatten && !HasFeature(join, kFlattenFeature))
     return WorkerTooOld("sync.flatten");
-  }
+  const InnerOptimizer* const optimizer = settings.train.optimizer;
+  if (optimizer != &kDefaultOptimizer && !HasFeature(join, optimizer->name))
+    return WorkerTooOld(
+        absl::StrCat("train.optimizer.name: ", optimizer->name));
   return absl::OkStatus();
 }
 
@@ -39,9 +45,8 @@ absl::Status CheckWorkerFeatures(const RunSettings& settings,
 }
 
 absl::Status CheckWorkerUsesStore(const v1::JoinRequest& join) {
-  return std::ranges::count(join.protocol().features(), kStoreFeature) == 0
-             ? WorkerTooOld("store.url")
-             : absl::OkStatus();
+  return HasFeature(join, kStoreFeature) ? absl::OkStatus()
+                                         : WorkerTooOld("store.url");
 }
 
 }  // namespace diloco

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <vector>
 
+#include "common/model/training_cost.h"
 #include "common/tensor/part_file.h"
 
 namespace diloco {
@@ -34,9 +35,7 @@ double FlatteningSeconds(const Layout& layout, int ranks) {
   double seconds = 0;
   for (const TensorSpec& tensor : layout.tensors) {
     if (tensor.decl.tensor_class != TensorClass::kMatrix) continue;
-    const auto side = static_cast<double>(std::ranges::min(tensor.decl.shape));
-    const double flops =
-        5 * side * (4 * static_cast<double>(tensor.elements) + 2 * side * side);
+    const double flops = NewtonSchulzFlops(tensor.decl);
     const int fragment = tensor.decl.fragment;
     sums[fragment] += flops;
     largest[fragment] = std::max(largest[fragment], flops);
@@ -82,12 +81,30 @@ double EvaluationSeconds(const RunConfig& config, const Layout& layout,
          eval.every;
 }
 
+OptimizerPlan OptimizerPlanOf(const RunConfig& config, const Layout& layout,
+                              int ranks) {
+  OptimizerPlan plan;
+  if (!config.train.optimizer->orthogonalizes) return plan;
+  double largest = 0, elements = 0;
+  for (const TensorSpec& tensor : layout.tensors) {
+    if (tensor.decl.tensor_class != TensorClass::kMatrix) continue;
+    plan.flops += NewtonSchulzFlops(tensor.decl);
+    largest = std::max(largest, NewtonSchulzFlops(tensor.decl));
+    elements += static_cast<double>(tensor.elements);
+  }
+  // Each matrix travels to its rank and back, in bf16.
+  plan.seconds = std::max(largest, plan.flops / ranks) / kProductRate +
+                 (ranks > 1 ? 2 * 2 * elements / kCollectiveRate : 0);
+  return plan;
+}
+
 }  // namespace
 
 PausePlan PausePlanOf(const RunConfig& config, const Layout& layout,
                       const PausePlanInput& input) {
   PausePlan plan;
   plan.sync_seconds = LocalSyncSeconds(config.sync, layout, input.ranks);
+  plan.optimizer = OptimizerPlanOf(config, layout, input.ranks);
   plan.network_seconds = input.network_seconds;
   plan.evaluation_seconds = EvaluationSeconds(config, layout, input);
   const double steps = input.step_seconds * config.sync.interval;

@@ -17,8 +17,16 @@ struct PausePlanInput {
   double network_seconds = 0;  // What no overlap hides, in each interval.
 };
 
-// All times are those of one interval, in which every fragment syncs once.
+// The inner optimiser's matrix products in one step. They are part of the step.
+struct OptimizerPlan {
+  double flops = 0;
+  double seconds = 0;
+};
+
+// The other times are those of one interval, in which every fragment syncs
+// once.
 struct PausePlan {
+  OptimizerPlan optimizer;
   double sync_seconds = 0;  // The worker's own work, without the network.
   double network_seconds = 0;
   double evaluation_seconds = 0;

@@ -258,6 +258,11 @@ std::string PlanText(const RunConfig& config, const RunPlan& plan,
         FormatSeconds(pauses->evaluation_seconds),
         FormatSeconds(pauses->checkpoint_seconds),
         100 * pauses->share_in_steps);
+    if (pauses->optimizer.flops > 0) {
+      absl::StrAppendFormat(
+          &text, "  optimiser    %.3g FLOPs, or %s of each step on H100s\n",
+          pauses->optimizer.flops, FormatSeconds(pauses->optimizer.seconds));
+    }
   }
   if (in_store) {
     absl::StrAppendFormat(&text, "  disk         worker %s\n",
@@ -370,6 +375,9 @@ nlohmann::ordered_json PlanJson(const RunConfig& config, const RunPlan& plan,
                       {"evaluation_seconds", pauses->evaluation_seconds},
                       {"checkpoint_seconds", pauses->checkpoint_seconds},
                       {"share_in_steps", pauses->share_in_steps}};
+    json["optimizer"] = {{"basis", "computed"},
+                         {"flops_per_step", pauses->optimizer.flops},
+                         {"seconds_per_step", pauses->optimizer.seconds}};
   }
   json["disk_bytes"] = plan.disk.full;
   json["disk_bytes_least"] = plan.disk.least;

@@ -301,7 +301,7 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
   }
   const auto on_gpu = [&](bool recompute, Sharding sharding = Sharding::kNone) {
     const TrainingMode mode = {true, config.train.precision == Precision::kBf16,
-                               recompute};
+                               recompute, config.train.optimizer};
     return RankStateBytes(config.model, layout.elements, mode, input.ranks,
                           sharding) +
            ActivationBytes(config.model, config.train.seq_len, mode);
@@ -316,6 +316,10 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
   plan.host_bytes = plan.worker_bytes -
                     TrainingStateBytes(layout.elements, {}) +
                     FlatteningBytes(config.sync, layout, input.ranks, largest);
+  plan.worker_bytes +=
+      RankStateBytes(config.model, layout.elements,
+                     {.optimizer = config.train.optimizer}, 1, Sharding::kNone);
+  plan.worker_bytes -= TrainingStateBytes(layout.elements, {});
   plan.pauses =
       PausePlanOf(config, layout,
                   {input.workers, input.ranks, step,

@@ -26,6 +26,18 @@ Value Only(int* sink, std::string word) {
   return Choice<int>(sink, {{std::move(word), 0}});
 }
 
+Field OptimizerField(TrainSettings* train) {
+  std::vector<std::pair<std::string, const InnerOptimizer*>> names;
+  std::string doc = "Inner optimiser.";
+  for (const InnerOptimizer& optimizer : kInnerOptimizers) {
+    names.emplace_back(optimizer.name, &optimizer);
+    absl::StrAppend(&doc, " `", optimizer.name, "` ", optimizer.doc, ".");
+  }
+  return {.path = "train.optimizer.name",
+          .value = Choice(&train->optimizer, std::move(names)),
+          .doc = std::move(doc)};
+}
+
 // Neither errors nor `config print` repeat it. CheckNotify checks it.
 Value SecretUrl(std::string* target) {
   return {.expected = "a URL",
@@ -41,7 +53,7 @@ Value SecretUrl(std::string* target) {
               }};
 }
 
-void AddTrain(FieldTable& table, RunConfig* config, RunFileExtras* extras) {
+void AddTrain(FieldTable& table, RunConfig* config) {
   TrainSettings* train = &config->train;
   const Change boundary = Change::kBoundary;
   table.Add({.path = "train.tokens",
@@ -67,9 +79,7 @@ void AddTrain(FieldTable& table, RunConfig* config, RunFileExtras* extras) {
              .value = Count(&train->max_skipped_steps, 1u, 1000000u),
              .doc = "Consecutive non-finite steps after which a worker exits.",
              .change = boundary});
-  table.Add({.path = "train.optimizer.name",
-             .value = Only(&extras->only, "adamw"),
-             .doc = "Inner optimiser."});
+  table.Add(OptimizerField(train));
   table.Add({.path = "train.optimizer.lr",
              .value = Real(&train->lr, kRate),
              .doc = "Peak inner learning rate.",
@@ -78,7 +88,8 @@ void AddTrain(FieldTable& table, RunConfig* config, RunFileExtras* extras) {
       {.path = "train.optimizer.betas",
        .value = OrDerived(RealList({&train->beta1, &train->beta2}, kDecayRate),
                           kBetasKey, config),
-       .doc = "Decay rates of AdamW's moments. `auto` derives the second from "
+       .doc = "Decay rates of AdamW's moments. The first is also Muon's "
+              "momentum. `auto` derives the second from "
               "the batch."});
   table.Add({.path = "train.optimizer.eps",
              .value = Real(&train->eps, {1e-30, 1}),
@@ -547,7 +558,7 @@ FieldTable RunFileTable(RunConfig* config, RunFileExtras* extras,
        .doc = "Seed for the initial weights and the data order."});
   AddModelFields(table, config, base);
   AddDataFields(table, config, extras, base);
-  AddTrain(table, config, extras);
+  AddTrain(table, config);
   AddSync(table, config);
   AddScreens(table, &config->screen);
   AddRest(table, config, extras, base);

@@ -126,6 +126,11 @@ uint64_t StepsForFlattening(const RunConfig& config) {
 }
 
 std::string DeriveFlatten(uint32_t workers, RunConfig& config) {
+  if (config.train.optimizer->orthogonalizes) {
+    config.sync.flatten = false;
+    return absl::StrCat("the steps of ", config.train.optimizer->name,
+                        " are flat already");
+  }
   const uint64_t steps = OuterStepsOf(config, workers);
   const uint64_t enough = StepsForFlattening(config);
   config.sync.flatten = steps >= enough;

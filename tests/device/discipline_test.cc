@@ -13,6 +13,7 @@ TEST_CASE_METHOD(DeviceCase,
                  "a step waits once, however many documents it has") {
   TestDevice().has_plugin = GENERATE(true, false);
   train.coupled_head = GENERATE(false, true);
+  train.optimizer = FindInnerOptimizer(train.coupled_head ? "muon" : "adamw");
   const Precision precision = GENERATE(Precision::kFp32, Precision::kBf16);
   const auto trainer = OnGpu(precision, {.micro_batch = 2});
   std::set<int64_t> op_counts;
@@ -104,19 +105,24 @@ TEST_CASE_METHOD(
   model.heads = 32, model.kv_heads = 8, model.head_dim = 64;
   model.vocab = 128256, model.max_positions = 131072, model.tied = true;
   const bool recompute = GENERATE(false, true);
+  train = {.optimizer = FindInnerOptimizer(GENERATE("adamw", "muon"))};
   const Device meta = CountingMetaDevice();
   const Layout layout = LayoutOf(model);
   const auto replica = Must(MakeReplicaOn(
       MakeBackend(meta, model, Precision::kBf16, /*self_test=*/false), model,
-      layout, {}, MemoryFit(0, recompute)));
+      layout, train, MemoryFit(0, recompute)));
   model.max_positions = 4096;
   // Reading the loss is the last thing that a step does.
   CHECK_THAT(
       replica->Step(Packed(1, 500), {4096, 1}, 1, 1e-3).status().ToString(),
       Catch::Contains("training step: LibTorch: Cannot copy out of meta"));
-  const TrainingMode mode = {.gpu = true, .bf16 = true, .recompute = recompute};
-  const double planned = TrainingStateBytes(layout.elements, mode) +
-                         ActivationBytes(model, 4096, mode);
+  const TrainingMode mode = {.gpu = true,
+                             .bf16 = true,
+                             .recompute = recompute,
+                             .optimizer = train.optimizer};
+  const double planned =
+      RankStateBytes(model, layout.elements, mode, 1, Sharding::kNone) +
+      ActivationBytes(model, 4096, mode);
   const double peak = TestDevice().peak_bytes;
   CHECK(peak < (recompute ? 26e9 : 32e9));
   CHECK(planned == Approx(peak).epsilon(0.02));

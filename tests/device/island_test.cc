@@ -179,6 +179,21 @@ TEST_CASE_METHOD(IslandCase, "ranks agree on a coupled head's second moment",
     CHECK(CheckAgainstOneProcess(3, sharding).skipped == 0);
 }
 
+TEST_CASE_METHOD(IslandCase, "ranks with Muon follow one process", "[island]") {
+  const int ranks = GENERATE(2, 3);
+  train.optimizer = FindInnerOptimizer("muon");
+  model.tied = train.coupled_head = ranks == 3;
+  spoil = [](Ops& ops) {
+    ops.swiglu_backward = [real = ops.swiglu_backward, calls = 0](
+                              Ops::In dy, Ops::Out x) mutable {
+      real(dy, x);
+      if (++calls == 7) x.fill_(NAN);
+    };
+  };
+  for (const Sharding sharding : kShardings)
+    CHECK(CheckAgainstOneProcess(ranks, sharding).skipped == 1);
+}
+
 TEST_CASE_METHOD(IslandCase, "all ranks retry when one runs out of memory",
                  "[island]") {
   train.coupled_head = GENERATE(false, true);

@@ -50,6 +50,16 @@ class OneGpu(Case):
         # Without a limit, a return to unfused operations would go unnoticed.
         self.assertLess(len(steps[-1].of("kernel")), 150)
 
+    def test_a_warm_step_of_muon_waits_once_and_allocates_nothing(self):
+        machine = self.machine()
+        self.trained(machine.train_local(optimizer="muon", precision="bf16", steps=5))
+        (calls,) = machine.processes()
+        self.check_process(calls)
+        steps = [step for step in calls.steps() if step.of("kernel", "FusedAdam")]
+        for step in steps[-3:]:
+            self.check_warm_step(step)
+            self.assertTrue(step.of("kernel", "lerp"))
+
     @harness.long
     def test_the_widths_of_real_models(self):
         for shape, precision, sm in (
@@ -70,9 +80,10 @@ class OneGpu(Case):
 
 
 class Islands(Case):
-    def check_run(self, shard, ranks, collectives):
+    def check_run(self, shard, ranks, collectives, optimizer="adamw"):
         machine = self.machine(count=ranks)
-        cluster = self.cluster(train={"precision": "bf16"}, eval=with_evaluation())
+        train = {"precision": "bf16", "optimizer": {"name": optimizer}}
+        cluster = self.cluster(train=train, eval=with_evaluation())
         flags = f"--ranks={ranks}", f"--island-shard={shard}"
         worker = machine.join(cluster, *flags, checkpoint={"every": "1h"})
         cluster.finish()
@@ -90,6 +101,11 @@ class Islands(Case):
     @harness.long
     def test_a_sharded_optimiser(self):
         self.check_run("optimizer", 4, {"ReduceScatter", "AllReduce", "AllGather"})
+
+    @harness.long
+    def test_muon_on_sharded_gradients(self):
+        collectives = {"ReduceScatter", "AllReduce", "AllGather", "Reduce", "Broadcast"}
+        self.check_run("gradients", 2, collectives, "muon")
 
     @harness.long
     def test_no_sharding(self):

@@ -9,6 +9,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
+#include "absl/strings/str_join.h"
 #include "common/base/clock.h"
 #include "common/base/resources.h"
 #include "common/base/status_macros.h"
@@ -39,6 +40,7 @@ struct Arguments {
   double z_loss = 0;
   std::string data;
   std::string dtype = "uint16";
+  std::string optimizer = kDefaultOptimizer.name;
   std::string schedule = "wsd";
   std::string precision = "fp32";
   std::string recompute = "none";
@@ -50,6 +52,13 @@ struct Arguments {
   bool json = false;
   LocalRunOptions run;
 };
+
+std::string OptimizerNames() {
+  return absl::StrJoin(kInnerOptimizers, ", ",
+                       [](std::string* out, const InnerOptimizer& optimizer) {
+                         out->append(optimizer.name);
+                       });
+}
 
 void DeclareFlags(Arguments& a, Flags& flags) {
   flags.List("data", &a.data,
@@ -79,6 +88,9 @@ void DeclareFlags(Arguments& a, Flags& flags) {
   flags.Count("seq-len", &a.seq_len, "tokens per sequence", 1, kMaxCount);
   flags.Text("dtype", &a.dtype,
              "id width of headerless shards: uint16 or uint32");
+  static const std::string optimizer_help =
+      "inner optimiser: " + OptimizerNames();
+  flags.Text("optimizer", &a.optimizer, optimizer_help.c_str());
   flags.Real("lr", &a.run.train.lr, "peak learning rate");
   flags.Text("schedule", &a.schedule, "wsd, cosine, linear or constant");
   flags.Count("warmup-steps", &a.run.warmup_steps, "steps of linear warm-up", 0,
@@ -172,6 +184,11 @@ absl::Status Resolve(Arguments& a) {
         absl::StrCat("--", flag, " is ", value, ", expected 0 to ", kMaxReal));
   }
   a.run.train.seq_len = static_cast<uint32_t>(a.seq_len);
+  a.run.train.optimizer = FindInnerOptimizer(a.optimizer);
+  if (a.run.train.optimizer == nullptr) {
+    return absl::InvalidArgumentError(absl::StrCat(
+        "--optimizer: \"", a.optimizer, "\" is not one of ", OptimizerNames()));
+  }
   ASSIGN_OR_RETURN(a.run.train.schedule, ParseShape(a.schedule));
   ASSIGN_OR_RETURN(a.run.format, ParseTokenFormat(a.dtype));
   ASSIGN_OR_RETURN(const bool bf16,

@@ -1,25 +1,27 @@
 #include "worker/train/adamw.h"
 
 #include <algorithm>
-#include <utility>
-#include <vector>
 
 #include "worker/train/weights.h"
 
 namespace diloco {
 
-AdamW::AdamW(const TrainSettings& settings, const Ops& ops,
-             const std::vector<OptimizerSlice>& slices, CoupledMoments coupled)
-    : settings_(settings), ops_(ops), coupled_(std::move(coupled)) {
-  decayed_.weight_decay = settings.weight_decay;
-  for (const OptimizerSlice& slice : slices) {
+AdamW::AdamW(const OptimizerSetup& setup)
+    : ops_(setup.backend.ops),
+      coupled_(setup.train.coupled_head ? setup.state.HeadMoments(setup.layout)
+                                        : CoupledMoments()) {
+  decayed_.weight_decay = setup.train.weight_decay;
+  for (const OptimizerSlice& slice : setup.state.OwnedSlices()) {
     const auto add = [&](AdamWGroup& group, int64_t first, int64_t end) {
       for (; first < end; first += kPieceElements) {
         const int64_t count = std::min(kPieceElements, end - first);
-        group.values.push_back(slice.state[0].narrow(0, first, count));
-        group.grads.push_back(slice.grads.narrow(0, first, count));
-        group.exp_avg.push_back(slice.state[1].narrow(0, first, count));
-        group.exp_avg_sq.push_back(slice.state[2].narrow(0, first, count));
+        for (const auto& [done, part] : slice.Parts(2, first, count)) {
+          const int64_t at = first + done;
+          group.values.push_back(slice.state[0].narrow(0, at, part.numel()));
+          group.grads.push_back(slice.grads.narrow(0, at, part.numel()));
+          group.exp_avg.push_back(slice.state[1].narrow(0, at, part.numel()));
+          group.exp_avg_sq.push_back(part);
+        }
       }
     };
     add(decayed_, 0, slice.decayed);
@@ -33,19 +35,7 @@ void AdamW::AddCoupledMean(const at::Tensor& mean) const {
   }
 }
 
-void AdamW::Step(uint64_t number, double lr, const at::Tensor& loss,
-                 const at::Tensor& norm, const at::Tensor& coupled_mean) {
-  const double per_norm = settings_.clip > 0 ? 1 / settings_.clip : 0;
-  const AdamWStep step = {
-      .lr = lr,
-      .beta1 = settings_.beta1,
-      .beta2 = settings_.beta2,
-      .eps = settings_.eps,
-      .number = at::full({}, static_cast<double>(number),
-                         norm.options().dtype(at::kFloat)),
-      .divisor = ((norm + 1e-6) * per_norm).clamp_min(1).to(at::kFloat),
-      // Zero times a number is NaN unless the number is finite.
-      .skip = ((loss + norm) * 0).ne(0).to(at::kFloat)};
+void AdamW::Step(const AdamWStep& step, const at::Tensor& coupled_mean) {
   for (at::Tensor part : coupled_.parts) {
     at::where_out(part, step.skip.ne(0), part, coupled_mean.to(at::kFloat));
   }

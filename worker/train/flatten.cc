@@ -1,21 +1,20 @@
 #include "worker/train/flatten.h"
 
 #include <limits>
+#include <utility>
+
+#include "worker/train/newton_schulz.h"
 
 namespace diloco {
 
 namespace {
 
-// x = a x + (b G + c G G) x, where G = x x'. These are the coefficients of
-// MuLoCo (facebookresearch/MuLoCo).
-struct NewtonSchulzStep {
-  double a, b, c;
-};
-constexpr NewtonSchulzStep kNewtonSchulzSteps[] = {{4.0848, -6.8946, 2.9270},
-                                                   {3.9505, -6.3029, 2.6377},
-                                                   {3.7418, -5.5913, 2.3037},
-                                                   {2.8769, -3.1427, 1.2046},
-                                                   {2.8366, -3.0525, 1.2012}};
+// These are the coefficients of MuLoCo (facebookresearch/MuLoCo).
+constexpr NewtonSchulzSteps kFlatteningSteps = {{{4.0848, -6.8946, 2.9270},
+                                                 {3.9505, -6.3029, 2.6377},
+                                                 {3.7418, -5.5913, 2.3037},
+                                                 {2.8769, -3.1427, 1.2046},
+                                                 {2.8366, -3.0525, 1.2012}}};
 
 }  // namespace
 
@@ -30,10 +29,7 @@ at::Tensor FlattenSpectrum(const at::Tensor& update, at::ScalarType type) {
   at::Tensor x = update / largest;
   const at::Tensor norm = x.norm().clamp_min(kTiny);
   x = x.div_(norm).to(type);
-  for (const auto [a, b, c] : kNewtonSchulzSteps) {
-    const at::Tensor gram = at::mm(x, x.t());
-    x = at::addmm(x, at::addmm(gram, gram, gram, b, c), x, a);
-  }
+  x = NewtonSchulz(std::move(x), kFlatteningSteps);
   x = x.to(at::kFloat);
   return x.mul_(norm / x.norm().clamp_min(kTiny)).mul_(largest);
 }

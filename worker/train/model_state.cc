@@ -2,11 +2,11 @@
 
 #include <algorithm>
 #include <functional>
-#include <numeric>
 #include <utility>
 
 #include "worker/train/collectives.h"
 #include "worker/train/flatten.h"
+#include "worker/train/matrix_exchange.h"
 
 namespace diloco {
 namespace {
@@ -18,10 +18,44 @@ at::Tensor HostView(const float* values, int64_t count) {
   return ValuesOver({values, static_cast<size_t>(count)});
 }
 
+// Returns where the hidden matrices of a bucket begin and end in it. They lie
+// side by side, between the embedding and the head.
+std::pair<int64_t, int64_t> MatricesOf(const Layout& values, size_t bucket) {
+  const int64_t start = values.fragments[bucket].first;
+  int64_t first = 0, end = 0;
+  for (const TensorSpec& tensor : values.tensors) {
+    if (tensor.decl.tensor_class != TensorClass::kMatrix ||
+        std::cmp_not_equal(tensor.decl.fragment, bucket))
+      continue;
+    if (end == 0) first = tensor.offset - start;
+    end = tensor.offset - start +
+          at::divup(tensor.elements, kAlignElements) * kAlignElements;
+  }
+  return {first, end};
+}
+
 }  // namespace
 
+std::vector<std::pair<int64_t, at::Tensor>> OptimizerSlice::Parts(
+    size_t buffer, int64_t first, int64_t count) const {
+  const at::Tensor& held = state.at(buffer);
+  if (buffer != 2 || gap_first == gap_end)
+    return {{0, held.narrow(0, first, count)}};
+  std::vector<std::pair<int64_t, at::Tensor>> parts;
+  const int64_t end = first + count;
+  if (first < gap_first) {
+    parts.emplace_back(0, held.slice(0, first, std::min(end, gap_first)));
+  }
+  if (const int64_t from = std::max(first, gap_end); from < end) {
+    parts.emplace_back(
+        from - first, held.narrow(0, from - (gap_end - gap_first), end - from));
+  }
+  return parts;
+}
+
 ModelState::ModelState(const Backend& backend, const ModelConfig& model,
-                       const Layout& layout, const RankOptions& rank)
+                       const Layout& layout, const InnerOptimizer& optimizer,
+                       const RankOptions& rank)
     : model_(model),
       rank_(rank),
       shards_(rank.sharding == Sharding::kNone ? 1 : rank.ranks),
@@ -50,12 +84,19 @@ ModelState::ModelState(const Backend& backend, const ModelConfig& model,
     bucket.working = working_.narrow(0, spec.first, spec.elements);
     bucket.gradients = gradients_.narrow(
         0, partition_.gradients().fragments[i].first, spec.elements);
+    const auto in_slice = [&](int64_t offset) {
+      return std::clamp<int64_t>(offset - shard_ * size, 0, size);
+    };
+    const auto [first, end] = optimizer.orthogonalizes
+                                  ? MatricesOf(values, i)
+                                  : std::pair<int64_t, int64_t>();
     bucket.owned = {
         .state = {slice(bucket.working, separate_masters_), zeros(size, fp32_),
-                  zeros(size, fp32_)},
+                  zeros(size - (in_slice(end) - in_slice(first)), fp32_)},
         .grads = slice(bucket.gradients, rank.sharding == Sharding::kGradients),
-        .decayed = std::clamp<int64_t>(spec.decayed_elements - shard_ * size, 0,
-                                       size)};
+        .decayed = in_slice(spec.decayed_elements),
+        .gap_first = in_slice(first),
+        .gap_end = in_slice(end)};
   }
 }
 
@@ -65,6 +106,25 @@ std::vector<OptimizerSlice> ModelState::OwnedSlices() const {
   return slices;
 }
 
+std::vector<OwnedMatrix> ModelState::OwnedMatrices(const Layout& layout) const {
+  std::vector<OwnedMatrix> matrices;
+  for (const TensorSpec& tensor : layout.tensors) {
+    if (tensor.decl.tensor_class != TensorClass::kMatrix) continue;
+    OwnedMatrix& matrix = matrices.emplace_back();
+    matrix.rows = tensor.decl.shape[0];
+    matrix.columns = tensor.decl.shape[1];
+    // A tensor lies in one bucket, so there is one range at most.
+    for (const Partition::Range& range :
+         partition_.Find(tensor.offset, tensor.elements, shard_, shards_)) {
+      const OptimizerSlice& slice = buckets_[range.bucket].owned;
+      matrix.first = range.first - tensor.offset;
+      matrix.values = slice.state[0].narrow(0, range.offset, range.count);
+      matrix.grads = slice.grads.narrow(0, range.offset, range.count);
+    }
+  }
+  return matrices;
+}
+
 CoupledMoments ModelState::HeadMoments(const Layout& layout) const {
   const TensorSpec& head = *layout.Find(
       model_.tied ? "model.embed_tokens.weight" : "lm_head.weight");
@@ -72,8 +132,9 @@ CoupledMoments ModelState::HeadMoments(const Layout& layout) const {
   moments.elements = head.elements * (rank_.ranks / shards_);
   for (const Partition::Range& range :
        partition_.Find(head.offset, head.elements, shard_, shards_)) {
-    const at::Tensor& slice = buckets_[range.bucket].owned.state.back();
-    moments.parts.push_back(slice.narrow(0, range.offset, range.count));
+    for (const auto& [done, part] :
+         buckets_[range.bucket].owned.Parts(2, range.offset, range.count))
+      moments.parts.push_back(part);
   }
   return moments;
 }
@@ -126,9 +187,12 @@ void ModelState::ReadOwned(size_t buffer, int64_t first,
                            const at::Tensor& out) const {
   for (const Partition::Range& range :
        partition_.Find(first, out.numel(), shard_, shards_)) {
-    const at::Tensor& slice = buckets_[range.bucket].owned.state.at(buffer);
-    out.narrow(0, range.first - first, range.count)
-        .copy_(slice.narrow(0, range.offset, range.count));
+    const OptimizerSlice& slice = buckets_[range.bucket].owned;
+    const at::Tensor to = out.narrow(0, range.first - first, range.count);
+    if (buffer == 2 && slice.gap_first < slice.gap_end) to.zero_();
+    for (const auto& [done, part] :
+         slice.Parts(buffer, range.offset, range.count))
+      to.narrow(0, done, part.numel()).copy_(part);
   }
 }
 
@@ -169,9 +233,9 @@ void ModelState::Write(size_t buffer, int64_t first, int64_t count,
     if (buffer == 0 && !separate_masters_) return;
     for (const Partition::Range& range :
          partition_.Find(start, piece.numel(), shard_, shards_)) {
-      const at::Tensor& slice = buckets_[range.bucket].owned.state.at(buffer);
-      slice.narrow(0, range.offset, range.count)
-          .copy_(piece.narrow(0, range.first - start, range.count));
+      for (const auto& [at, part] : buckets_[range.bucket].owned.Parts(
+               buffer, range.offset, range.count))
+        part.copy_(piece.narrow(0, range.first - start + at, part.numel()));
     }
   });
 }
@@ -215,31 +279,23 @@ at::Tensor ModelState::UpdateOn(int root, const HiddenMatrix& matrix) const {
 }
 
 void ModelState::ReadFlattened(absl::Span<const HiddenMatrix> matrices) {
-  std::vector<HiddenMatrix> sorted(matrices.begin(), matrices.end());
-  std::ranges::stable_sort(sorted, std::greater(), &HiddenMatrix::elements);
-  std::vector<int> ranks(rank_.ranks);
-  std::iota(ranks.begin(), ranks.end(), 0);
-  std::vector<int64_t> loads(ranks.size());
-  // A rank holds one matrix at a time. The least loaded gets the largest.
-  for (size_t done = 0; done < sorted.size(); done += ranks.size()) {
-    const auto wave = absl::MakeConstSpan(sorted).subspan(done, ranks.size());
-    std::ranges::stable_sort(ranks, {}, [&](int rank) { return loads[rank]; });
-    at::Tensor own;
-    for (size_t i = 0; i < wave.size(); ++i) {
-      const at::Tensor update = UpdateOn(ranks[i], wave[i]);
-      if (ranks[i] == rank_.rank) own = update.view({wave[i].rows, -1});
-      loads[ranks[i]] += update.numel();
-    }
-    if (own.defined()) {
-      own = FlattenSpectrum(own, working_.scalar_type()).contiguous().view(-1);
-    }
-    for (size_t i = 0; i < wave.size(); ++i) {
-      const at::Tensor flat =
-          ranks[i] == rank_.rank ? own : at::empty({wave[i].elements()}, fp32_);
-      if (ranks[i] != 0) rank_.group->Broadcast(flat, ranks[i])();
-      if (rank_.rank == 0) HostView(wave[i].update, flat.numel()).copy_(flat);
-    }
-  }
+  std::vector<int64_t> elements(matrices.size());
+  std::ranges::transform(matrices, elements.begin(), &HiddenMatrix::elements);
+  const MatrixWork work = {
+      .collect = [&](size_t i,
+                     int root) { return UpdateOn(root, matrices[i]); },
+      .transform =
+          [&](size_t i, const at::Tensor& update) {
+            return FlattenSpectrum(update.view({matrices[i].rows, -1}),
+                                   working_.scalar_type());
+          },
+      .deliver =
+          [&](size_t i, const at::Tensor& flat) {
+            if (rank_.rank == 0)
+              HostView(matrices[i].update, flat.numel()).copy_(flat);
+          },
+      .result_options = fp32_};
+  TransformMatrices(rank_, elements, work);
 }
 
 void ModelState::Distribute(

@@ -4,15 +4,44 @@
 #ifndef WORKER_TRAIN_MODEL_STATE_H_
 #define WORKER_TRAIN_MODEL_STATE_H_
 
+#include <array>
 #include <optional>
+#include <utility>
 #include <vector>
 
-#include "worker/train/adamw.h"
+#include "common/model/inner_optimizers.h"
 #include "worker/train/backend.h"
 #include "worker/train/partition.h"
 #include "worker/train/weights.h"
 
 namespace diloco {
+
+// A rank's part of a bucket, in flat fp32 buffers.
+struct OptimizerSlice {
+  std::array<at::Tensor, 3> state;  // Master weights, exp_avg and exp_avg_sq.
+  at::Tensor grads;
+  int64_t decayed = 0;  // Weight decay applies to so many from the start.
+  // exp_avg_sq leaves out this range, and is shorter by as much.
+  int64_t gap_first = 0, gap_end = 0;
+
+  // Returns what a buffer holds of a range, with each part's offset in it.
+  std::vector<std::pair<int64_t, at::Tensor>> Parts(size_t buffer,
+                                                    int64_t first,
+                                                    int64_t count) const;
+};
+
+// Second moments that are replaced by their mean before each step.
+struct CoupledMoments {
+  std::vector<at::Tensor> parts;  // This rank's views of exp_avg_sq.
+  int64_t elements = 0;           // In the parts of all ranks.
+};
+
+// A hidden matrix, and the consecutive elements of it that a rank owns.
+struct OwnedMatrix {
+  int64_t rows = 0, columns = 0;
+  int64_t first = 0;
+  at::Tensor values, grads;  // They are undefined if it owns none.
+};
 
 class ModelState {
  public:
@@ -24,11 +53,13 @@ class ModelState {
 
   // Everything starts at zero.
   ModelState(const Backend& backend, const ModelConfig& model,
-             const Layout& layout, const RankOptions& rank);
+             const Layout& layout, const InnerOptimizer& optimizer,
+             const RankOptions& rank);
 
   const Partition& partition() const { return partition_; }
   const std::vector<Bucket>& buckets() const { return buckets_; }
   std::vector<OptimizerSlice> OwnedSlices() const;
+  std::vector<OwnedMatrix> OwnedMatrices(const Layout& layout) const;
   // The second moments of the output head, which is the embedding if tied.
   CoupledMoments HeadMoments(const Layout& layout) const;
 
@@ -44,7 +75,8 @@ class ModelState {
   // Changes the master weights. Weights() then updates the working copy.
   void Blend(int64_t first, int64_t count, float keep, const float* addend);
   void ReadFlattened(absl::Span<const HiddenMatrix> matrices);
-  // Local. Leaves alone what this rank does not own.
+  // Local. Leaves alone what this rank does not own. Second moments that the
+  // optimiser does not keep read as zeros.
   void ReadOwned(size_t buffer, int64_t first, const at::Tensor& out) const;
   // This is local, and has the contract of Parameters::InPlace.
   std::vector<absl::Span<float>> InPlace(int64_t first, int64_t count);

@@ -7,11 +7,11 @@
 #include "absl/strings/str_format.h"
 #include "common/base/status_macros.h"
 #include "common/model/training_cost.h"
-#include "worker/train/adamw.h"
 #include "worker/train/batch_tensors.h"
 #include "worker/train/gradient_reducer.h"
 #include "worker/train/kernels/host_memory.h"
 #include "worker/train/model_state.h"
+#include "worker/train/optimizer.h"
 #include "worker/train/torch_guard.h"
 #include "worker/train/transformer.h"
 
@@ -48,9 +48,10 @@ class CacheEmptier {
 class MemoryBudget {
  public:
   MemoryBudget(const Backend& backend, ModelConfig model, int64_t elements,
-               const RankOptions& rank)
+               const InnerOptimizer* optimizer, const RankOptions& rank)
       : model_(std::move(model)),
         elements_(elements),
+        optimizer_(optimizer),
         rank_(rank),
         device_(backend.device.name),
         total_(backend.TotalMemoryBytes()),
@@ -91,7 +92,7 @@ class MemoryBudget {
 
  private:
   uint64_t Need(int64_t tokens, bool recompute) const {
-    const TrainingMode mode = {gpu_, bf16_, recompute};
+    const TrainingMode mode = {gpu_, bf16_, recompute, optimizer_};
     const uint64_t own =
         RankStateBytes(model_, elements_, mode, rank_.ranks, rank_.sharding) +
         ActivationBytes(model_, tokens, mode);
@@ -101,6 +102,7 @@ class MemoryBudget {
 
   const ModelConfig model_;
   const int64_t elements_;
+  const InnerOptimizer* const optimizer_;
   const RankOptions rank_;
   const std::string device_;
   const uint64_t total_;
@@ -114,15 +116,14 @@ class TorchReplica final : public RankReplica {
                MemoryBudget budget, const RankOptions& rank)
       : backend_(backend),
         model_(model),
+        train_(train),
         rank_(rank),
         budget_(std::move(budget)),
         fit_(fit),
         peak_flops_(backend.PeakFlops() * rank.ranks),
-        state_(backend, model, layout, rank),
+        state_(backend, model, layout, *train.optimizer, rank),
         transformer_(model, backend.ops, backend.activations.device()),
-        optimizer_(train, backend_.ops, state_.OwnedSlices(),
-                   train.coupled_head ? state_.HeadMoments(layout)
-                                      : CoupledMoments()) {}
+        optimizer_(MakeOptimizer({train, backend_, layout, rank, state_})) {}
 
   absl::StatusOr<BatchTotals> Measure(const Batch& batch) const override {
     RETURN_IF_ERROR(CheckBatch(model_, batch));
@@ -145,10 +146,11 @@ class TorchReplica final : public RankReplica {
           },
           [&] { reducer.PassDone(); });
       sums.narrow(0, kSquares, 1).add_(reducer.SumSquares(backend_.ops));
-      optimizer_.AddCoupledMean(sums[kCoupledMean]);
+      optimizer_->AddCoupledMean(sums[kCoupledMean]);
       SumOverRanks(sums);
-      optimizer_.Step(number, lr, sums[kLoss], sums[kSquares].sqrt(),
-                      sums[kCoupledMean]);
+      optimizer_->Step(
+          DescribeStep(train_, number, lr, sums[kLoss], sums[kSquares].sqrt()),
+          sums[kCoupledMean]);
       state_.Publish();
       return sums;
     };
@@ -320,13 +322,14 @@ class TorchReplica final : public RankReplica {
   const Backend backend_;
   const CacheEmptier emptier_{backend_};
   const ModelConfig model_;
+  const TrainSettings train_;
   const RankOptions rank_;
   const MemoryBudget budget_;
   MemoryFit fit_;
   const double peak_flops_;
   ModelState state_;
   const Transformer transformer_;
-  AdamW optimizer_;
+  const std::unique_ptr<Optimizer> optimizer_;
 };
 
 }  // namespace
@@ -334,7 +337,8 @@ class TorchReplica final : public RankReplica {
 absl::StatusOr<std::unique_ptr<RankReplica>> MakeReplicaOn(
     const Backend& backend, const ModelConfig& model, const Layout& layout,
     const TrainSettings& train, MemoryFit fit, const RankOptions& rank) {
-  const MemoryBudget budget(backend, model, layout.elements, rank);
+  const MemoryBudget budget(backend, model, layout.elements, train.optimizer,
+                            rank);
   std::unique_ptr<RankReplica> replica;
   const absl::Status made = Guarded("trainer", [&] {
     RETURN_IF_ERROR(budget.Check(train.seq_len, /*recompute=*/true));

@@ -23,6 +23,19 @@ TEST_CASE(
   CHECK(absl::StrContains(refusal.message(), "sync.flatten"));
 }
 
+TEST_CASE("a worker that does not know the inner optimiser is refused") {
+  v1::JoinRequest older, today;
+  older.mutable_protocol()->add_features(kFlattenFeature);
+  ToWire(OurProtocol(), today.mutable_protocol());
+  RunSettings settings;
+  CHECK(CheckWorkerFeatures(settings, older).ok());
+  settings.train.optimizer = FindInnerOptimizer("muon");
+  CHECK(CheckWorkerFeatures(settings, today).ok());
+  const absl::Status refusal = CheckWorkerFeatures(settings, older);
+  CHECK(absl::IsFailedPrecondition(refusal));
+  CHECK(absl::StrContains(refusal.message(), "train.optimizer.name: muon"));
+}
+
 TEST_CASE("a store run refuses a worker that cannot use the store") {
   v1::JoinRequest older, today;
   older.mutable_protocol()->add_features("eval");

@@ -40,6 +40,18 @@ TEST_CASE("the spectral preset derives its optimiser settings") {
   CHECK(SettingsText(Good(printed)) == SettingsText(config));
 }
 
+TEST_CASE("a run with Muon flattens only if its file says so") {
+  const auto with_muon = [](const std::string& sync) {
+    std::string text = SpectralRun(8, 128, 256, sync);
+    return Good(text.insert(text.find("lr: "), "name: muon, "));
+  };
+  const RunConfig config = with_muon("");
+  CHECK(config.train.optimizer == FindInnerOptimizer("muon"));
+  CHECK_FALSE(config.sync.flatten);
+  CHECK(SettingsText(Good(PrintRunConfig(config))) == SettingsText(config));
+  CHECK(with_muon(", flatten: true").sync.flatten);
+}
+
 TEST_CASE("derived values are stable and raise no warning in any run") {
   std::mt19937 random(1);
   for (int i = 0; i < 200; ++i) {

@@ -38,6 +38,7 @@ RunSettings Sample() {
   settings.train.eps = 1e-9;
   settings.train.weight_decay = 0.01;
   settings.train.coupled_head = true;
+  settings.train.optimizer = FindInnerOptimizer("muon");
   settings.train.clip = 0.5;
   settings.train.schedule = ScheduleShape::kLinear;
   settings.train.warmup_tokens = 50000;
@@ -89,6 +90,10 @@ TEST_CASE(
   SECTION("schedule") {
     wire.mutable_train()->set_schedule("spiral");
     field = "train.schedule.shape: this build does not know \"spiral\"";
+  }
+  SECTION("optimiser") {
+    wire.mutable_train()->set_optimizer("soap");
+    field = "train.optimizer.name: this build does not know \"soap\"";
   }
   SECTION("rope scaling") {
     wire.mutable_model()->mutable_rope_scaling()->set_type("yarn");

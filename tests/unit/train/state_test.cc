@@ -215,7 +215,9 @@ std::map<std::string, std::vector<float>> Export(Trainer& trainer) {
 TEST_CASE("C7.3 exported state continues bit for bit, a cold start does not") {
   const ModelConfig config = testing::SmallConfig();
   const std::vector<float> theta = testing::RandomTheta(LayoutOf(config), 1);
-  auto whole = MakeTrainer(config, theta);
+  TrainSettings train = testing::SmallTrain();
+  train.optimizer = FindInnerOptimizer(GENERATE("adamw", "muon"));
+  auto whole = MakeTrainer(config, theta, train);
   const auto step = [&](Trainer& trainer, uint32_t index) {
     Must(trainer.Step(testing::RandomBatch(config, 2, index), 1e-2));
   };
@@ -224,7 +226,8 @@ TEST_CASE("C7.3 exported state continues bit for bit, a cold start does not") {
   const uint64_t steps = whole->optimizer_steps();
   for (uint32_t i = 4; i < 8; ++i) step(*whole, i);
 
-  auto resumed = MakeTrainer(config, testing::RandomTheta(LayoutOf(config), 9));
+  auto resumed =
+      MakeTrainer(config, testing::RandomTheta(LayoutOf(config), 9), train);
   for (const auto& [name, values] : state) {
     Must(resumed->ImportState(name, values));
   }
@@ -234,7 +237,7 @@ TEST_CASE("C7.3 exported state continues bit for bit, a cold start does not") {
   REQUIRE(LocalOf(*resumed) == LocalOf(*whole));
   REQUIRE(resumed->optimizer_steps() == whole->optimizer_steps());
 
-  auto cold = MakeTrainer(config, theta);
+  auto cold = MakeTrainer(config, theta, train);
   Must(cold->ImportState("local", state.at("local")));
   for (uint32_t i = 4; i < 8; ++i) step(*cold, i);
   REQUIRE(LocalOf(*cold) != LocalOf(*whole));

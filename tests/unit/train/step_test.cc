@@ -71,6 +71,7 @@ TEST_CASE("C8.3 a non-finite step is skipped and the next one is normal") {
 
   TrainSettings train = testing::SmallTrain();
   train.coupled_head = GENERATE(false, true);
+  train.optimizer = FindInnerOptimizer(GENERATE("adamw", "muon"));
   auto trainer = MakeTrainer(config, theta, train);
   Must(trainer->Step(batch, 1e-3));
   const std::vector<float> before = LocalOf(*trainer);

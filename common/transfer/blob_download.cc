@@ -137,6 +137,10 @@ class Downloader {
         } else if (connections == 1) {
           size = std::max(kFirstRangeBytes, have_ - start);
         }
+        // A link that breaks or damages every full chunk may carry small ones.
+        if (little_came_ && asked - start < kMaxChunkBytes) {
+          size = std::max(options_.min_chunk_bytes, asked - start);
+        }
         size = std::min(size, bytes_ - asked);
         ranges.push_back(Ask(asked, size, turn++ % connections, &watch));
         asked += size;
@@ -147,6 +151,7 @@ class Downloader {
     }
     watch.End();
     ranges.clear();
+    little_came_ = have_ - start < kMaxChunkBytes;
     fruitless_ = watch.stalled() && have_ == start;
     if (watch.stalled()) {
       return absl::DeadlineExceededError(
@@ -255,6 +260,7 @@ class Downloader {
   int misfits_ = 0;      // Streams that did not have the expected bytes.
   // The last pass stalled before its first chunk.
   bool fruitless_ = false;
+  bool little_came_ = false;  // The last pass brought less than a full chunk.
 };
 
 }  // namespace

@@ -22,7 +22,9 @@ namespace {
 // Between two questions whether validation has ended.
 constexpr Backoff::Options kValidationPoll = {absl::Milliseconds(10),
                                               absl::Seconds(1), 1.25};
-constexpr int kMostDamagedReads = 2;
+// The coordinator checks a slice that is asked for again. If it is sound, the
+// link or a proxy did the damage, which may pass.
+constexpr int kMostDamagedReads = 8;
 
 // A transfer whose bytes go to or come from a store.
 class StoreTransfer : public Transfer {

@@ -84,6 +84,19 @@ class Access(store_run.StoreTest):
             run.start_coordinator(env=KEYS | {"AWS_CA_BUNDLE": certificate})
 
     @harness.long
+    def test_a_worker_outlasts_a_proxy_that_answers_with_its_own_page(self) -> None:
+        with StoreRun(self.server, front=True, workers=1, change=SMALL) as run:
+            run.start_coordinator()
+            # Each read of the worker is followed by the coordinator's check of the slice.
+            answers = iter([200, None] * 4)
+            run.front.rule = lambda request: (
+                next(answers, None) if request.matches("GET .*/versions/") else None
+            )
+            run.start_workers()
+            run.finish()
+            self.assertGreaterEqual(run.workers[0].log().count("DATA_LOSS"), 2)
+
+    @harness.long
     def test_a_worker_that_the_store_refuses_is_named(self) -> None:
         with StoreRun(self.server, front=True, workers=1, change=SMALL) as run:
             run.start_coordinator()

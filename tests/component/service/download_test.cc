@@ -191,6 +191,20 @@ TEST_CASE("a download over a line that breaks goes on where it was") {
   REQUIRE((served.Fetched() == served.bytes));
 }
 
+TEST_CASE("a download crosses a link that never carries a full chunk") {
+  ServiceFixture fixture;
+  REQUIRE(fixture.Join().ok());
+  TempDir dir;
+  const Served served(&fixture.fake, dir, SampleBytes(3 * kMebi / 2));
+  const CancelFlag cancel{false};
+  fixture.proxy->CutEvery(400'000);
+  REQUIRE(
+      fixture.port
+          ->Download(served.digest, served.bytes.size(), served.target, cancel)
+          .ok());
+  REQUIRE((served.Fetched() == served.bytes));
+}
+
 TEST_CASE(
     "a file whose content is not its digest is DATA_LOSS after the "
     "second try") {

@@ -53,16 +53,12 @@ uint64_t RankStateBytes(const ModelConfig& model, int64_t elements,
   const uint64_t bytes =
       AdamWStateBytes(model, elements, mode, ranks, sharding);
   if (!mode.optimizer->orthogonalizes) return bytes;
-  int64_t hidden = 0, temporaries = 0;
+  int64_t hidden = 0;
   for (const TensorDecl& tensor : ModelTensors(model)) {
-    if (tensor.tensor_class != TensorClass::kMatrix) continue;
-    const auto [least, most] = std::ranges::minmax(tensor.shape);
-    hidden += least * most;
-    // A step holds the input, the last result, the next, and two Gram matrices.
-    temporaries = std::max(temporaries, least * (3 * most + 2 * least));
+    if (tensor.tensor_class == TensorClass::kMatrix)
+      hidden += tensor.shape[0] * tensor.shape[1];
   }
-  return bytes - 4 * hidden / (sharding == Sharding::kNone ? 1 : ranks) +
-         temporaries * (mode.gpu && mode.bf16 ? 2 : 4);
+  return bytes - 4 * hidden / (sharding == Sharding::kNone ? 1 : ranks);
 }
 
 uint64_t ActivationBytes(const ModelConfig& model, int64_t tokens,
@@ -76,7 +72,15 @@ uint64_t ActivationBytes(const ModelConfig& model, int64_t tokens,
   const int64_t gradients = 4 * model.hidden + model.ffn;
   const int64_t logits =
       std::min(tokens, LogitRows(model, mode.gpu)) * model.vocab;
-  return static_cast<uint64_t>(tokens * (kept + gradients) + logits) *
+  // The Newton-Schulz steps follow the passes. They hold their input, the last
+  // result, the next one, and two Gram matrices.
+  const int64_t widest = std::max({model.hidden, q, model.ffn});
+  const int64_t orthogonalizing =
+      mode.optimizer->orthogonalizes
+          ? model.hidden * (3 * widest + 2 * model.hidden)
+          : 0;
+  return static_cast<uint64_t>(
+             std::max(tokens * (kept + gradients) + logits, orthogonalizing)) *
          (mode.gpu && mode.bf16 ? 2 : 4);
 }
 

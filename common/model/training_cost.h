@@ -30,8 +30,8 @@ struct TrainingMode {
 // Returns the bytes of the parameters, gradients and AdamW's moments of a
 // layout with `elements` values.
 uint64_t TrainingStateBytes(int64_t elements, TrainingMode mode);
-// Returns the bytes of that state with the mode's optimiser and its
-// temporaries, on each rank of an island after sharding.
+// Returns the bytes of that state with the mode's optimiser, on each rank of an
+// island after sharding.
 uint64_t RankStateBytes(const ModelConfig& model, int64_t elements,
                         TrainingMode mode, int ranks, Sharding sharding);
 

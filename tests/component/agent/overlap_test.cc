@@ -91,6 +91,26 @@ TEST_CASE("C7.3 a worker restarted in mid-overlap goes on bit for bit") {
   REQUIRE(fixture.Status().fragments[0].digest == expected);
 }
 
+// It opens at once, since the training thread does that. Its writes fail.
+class FullFile final : public WritableFile {
+ public:
+  FullFile(const std::atomic<uint64_t>* steps, uint64_t after)
+      : steps_(steps), after_(after) {}
+  absl::Status WriteAt(uint64_t, absl::string_view) override {
+    while (*steps_ < after_) std::this_thread::yield();
+    return absl::ResourceExhaustedError("the test's disk is full");
+  }
+  absl::Status Sync() override { return absl::OkStatus(); }
+  void StartWriteBack() override {}
+  absl::Status Truncate(uint64_t) override { return absl::OkStatus(); }
+  absl::Status Reserve(uint64_t) override { return absl::OkStatus(); }
+  absl::StatusOr<uint64_t> Size() const override { return 0; }
+
+ private:
+  const std::atomic<uint64_t>* const steps_;
+  const uint64_t after_;
+};
+
 // Its first update finds no room, but only once so many steps were trained.
 class FullOnceDisk final : public FaultFileSystem {
  public:
@@ -99,8 +119,7 @@ class FullOnceDisk final : public FaultFileSystem {
   absl::StatusOr<std::unique_ptr<WritableFile>> OpenForWrite(
       const std::string& path) override {
     if (path.find("update-") != std::string::npos && !failed_.exchange(true)) {
-      while (*steps_ < after_) std::this_thread::yield();
-      return absl::ResourceExhaustedError("the test's disk is full");
+      return std::make_unique<FullFile>(steps_, after_);
     }
     return FaultFileSystem::OpenForWrite(path);
   }

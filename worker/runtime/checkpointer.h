@@ -3,7 +3,8 @@
 // A checkpoint is current until the next update is submitted, which writes only
 // a small record. A current checkpoint resumes bit for bit. An outdated one
 // holds steps and a residual that may have been counted, so only its optimiser
-// state is used; the record gives the data position, and the model is pulled.
+// state is used; the record gives the data position, and the model is
+// downloaded.
 #ifndef WORKER_RUNTIME_CHECKPOINTER_H_
 #define WORKER_RUNTIME_CHECKPOINTER_H_
 
@@ -22,7 +23,8 @@ class Checkpointer {
  public:
   Checkpointer(AgentSession& session, InnerSteps& steps, Outbox& outbox);
 
-  // Looks for what the scratch directory has of this lineage.
+  // Looks in the scratch directory for a checkpoint and an update record of
+  // this lineage.
   absl::Status Open(const std::string& lineage);
   bool found_any() const {
     return checkpoint_.has_value() || record_.has_value();
@@ -34,16 +36,16 @@ class Checkpointer {
   // Loads what was found into a new trainer.
   absl::Status Restore();
 
-  // The two hooks of Outbox::Durability.
+  // These are the two hooks of Outbox::Durability.
   std::function<absl::Status()> PrepareRecord(uint32_t fragment);
   absl::Status Save(uint64_t bytes_to_send = 0);
-  // Saves, and keeps that checkpoint for the next Restore. Needs MaySave.
+  // Saves a checkpoint and keeps it for the next Restore. MaySave must be true.
   absl::Status SaveForRestore();
   bool MaySave() const;
   // Starts a checkpoint if one is due or was asked for.
   absl::Status SaveIfDue();
-  // Waits for a checkpoint in flight, and says whether the newest has all
-  // steps.
+  // Waits for a checkpoint that is being written, and returns whether the
+  // newest one includes all steps.
   bool IsSaved();
 
  private:
@@ -59,13 +61,15 @@ class Checkpointer {
   Outbox& outbox_;
   CheckpointStore store_;
   BackgroundWriter writer_;
-  // Until Restore. The record is kept only if it outdates the checkpoint.
+  // These hold what Open found, until Restore. The record is kept only if it is
+  // newer than the checkpoint.
   std::optional<Checkpoint> checkpoint_;
   std::optional<CheckpointHeader> record_;
   bool outdated_ = false;  // An update was taken since the last checkpoint.
   bool asked_ = false;
   Instant last_checkpoint_;
-  // By the last write. Timed ones are spaced to cost 5% at most.
+  // The last checkpoint paused training for this long. Periodic checkpoints are
+  // spaced so that they cost at most 5% of the time.
   absl::Duration paused_;
 };
 

@@ -1,4 +1,4 @@
-// The Replica whose model, optimiser and data are in a Python process.
+// Implements a Replica whose model, optimiser and data are in a Python process.
 #ifndef WORKER_PYTHON_BRIDGE_PYTHON_REPLICA_H_
 #define WORKER_PYTHON_BRIDGE_PYTHON_REPLICA_H_
 
@@ -17,27 +17,31 @@
 
 namespace diloco {
 
-// What outlives a replica, which the agent replaces after a rollback.
+// Holds the state that outlives a replica, since the agent replaces the replica
+// after a rollback.
 struct PythonClient {
   ClientLink link;
-  std::map<std::string, std::string> dtypes = {};  // PyTorch's, by tensor.
+  // This maps each tensor's name to its PyTorch dtype.
+  std::map<std::string, std::string> dtypes = {};
   // These are the tensors that each rule of sync.flatten applies to.
   std::map<std::string, std::set<std::string>> hidden = {};
   std::string flatten = "off";  // The run's rule: off, by_name or by_role.
   bool in_loop = true;          // False once the user's loop has ended.
-  // Takes the metrics and the validation loss from one of Python's answers.
+  // This forwards the metrics and the validation loss in one of Python's
+  // replies.
   std::function<void(const nlohmann::json&)> forward_figures =
       [](const nlohmann::json&) {};
 };
 
 class PythonReplica final : public Replica {
  public:
-  // All arguments outlive this object. `codec_up` follows the run's setting.
+  // All arguments must outlive this object. `codec_up` refers to the run's
+  // setting, which may change.
   PythonReplica(PythonClient& client, const Layout& layout,
                 const Codec& codec_up)
       : client_(client), layout_(layout), codec_up_(codec_up) {}
 
-  // INTERNAL names a value that is not finite.
+  // Returns INTERNAL, with the value's position, if a value is not finite.
   absl::Status ReadParameters(int64_t first, absl::Span<float> out) override;
   absl::Status WriteParameters(int64_t first,
                                absl::Span<const float> values) override;
@@ -48,10 +52,12 @@ class PythonReplica final : public Replica {
   }
   absl::Status ReadFlattened(absl::Span<const HiddenMatrix> matrices) override;
 
-  // Lets the user's loop make one step. CANCELLED if the loop ends instead.
+  // Lets the user's loop make one step. Returns CANCELLED if the loop ends
+  // instead.
   absl::StatusOr<StepResult> Step(const Batch& batch, double lr) override;
 
-  // Evaluation and the optimiser's state are the user's.
+  // The user's loop owns evaluation and the optimiser's state, so the methods
+  // that would access them return UNIMPLEMENTED.
   absl::StatusOr<LossSum> Evaluate(const Batch&) override { return NotOurs(); }
   absl::StatusOr<LossSum> EvaluateAt(absl::Span<const float>, uint64_t,
                                      const Batch&) override {
@@ -69,10 +75,10 @@ class PythonReplica final : public Replica {
   void set_optimizer_steps(uint64_t steps) override { steps_ = steps; }
 
  private:
-  // The part of one tensor that lies in a range of the layout.
+  // Describes the part of one tensor that lies in a range of the layout.
   struct Slice {
     const TensorSpec* tensor;
-    int64_t at;  // From the start of the range.
+    int64_t at;  // The offset from the start of the range.
     int64_t count;
   };
 
@@ -81,21 +87,24 @@ class PythonReplica final : public Replica {
         "a Python worker keeps its own evaluation and optimiser state");
   }
   std::vector<Slice> SlicesOf(int64_t first, int64_t count) const;
-  // Has Python copy a range to or from the start of the window.
+  // Asks Python to copy a range to or from the start of the shared memory.
   absl::Status Transfer(const char* op, int64_t first, int64_t count);
   absl::Status Flatten(int64_t first, absl::Span<float> update);
-  // Unlike a weight, a running variance can change by more than fp16 holds. The
-  // coordinator would then refuse every update, and the run would never end.
+  // Makes the next step fail if a buffer's update overflows fp16 twice in a
+  // row. Unlike a weight, a running variance can change by that much. The
+  // coordinator would then reject every update, and the run would never end.
   void CheckRange(int64_t first, absl::Span<const float> delta);
 
   PythonClient& client_;
   const Layout& layout_;
   const Codec& codec_up_;
-  std::atomic<bool> fp16_up_ = false;  // As of the last read.
+  // It is refreshed by each ReadParameters.
+  std::atomic<bool> fp16_up_ = false;
   Mutex mu_;
-  // Ranges of the last update, by start.
+  // These are the starts of the ranges that overflowed in the last update.
   std::set<int64_t> overflowed_ ABSL_GUARDED_BY(mu_);
-  absl::Status overflow_ ABSL_GUARDED_BY(mu_);  // Fails the next step.
+  // An error here fails the next step.
+  absl::Status overflow_ ABSL_GUARDED_BY(mu_);
   uint64_t steps_ = 0;
 };
 

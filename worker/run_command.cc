@@ -90,12 +90,8 @@ AgentOptions TrainOnIsland(Island& island) {
   AgentOptions options;
   options.ranks = island.ranks();
   options.share_holders = &island;
-  options.make_trainer =
-      [&island](
-          const RunSettings& settings,
-          const Layout& layout) -> absl::StatusOr<std::unique_ptr<Trainer>> {
-    ASSIGN_OR_RETURN(auto replica, island.MakeReplica(settings));
-    return std::make_unique<Trainer>(layout, std::move(replica));
+  options.make_trainer = [&island](const RunSettings& settings, const Layout&) {
+    return island.MakeTrainer(settings);
   };
   return options;
 }

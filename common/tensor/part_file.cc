@@ -64,7 +64,7 @@ void PartWriter::EncodeFrame(size_t index, absl::Span<const float> values,
     values = corrected;
   }
   Rounding rounding = encoding_.rounding;
-  rounding.stream = index;
+  rounding.stream = header_.first_element / kFrameElements + index;
   Encode(header_.codec, values, out, rounding);
   if (!encoding_.error.empty()) {
     decoded.resize(values.size());

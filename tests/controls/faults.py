@@ -246,11 +246,11 @@ FAULTS = [
           "         static_cast<double>(step + 1) * progress_step;",
           "unit_schedule", "component_agent"),
     # Codecs and error feedback.
-    fault("the residual is dropped", "worker/update/residual.cc",
+    fault("the residual is dropped", "worker/sync/residual.cc",
           "  before_ = std::move(after_);\n", "", "unit_update",
           "component_agent"),
     fault("the residual of an update under way is lost at a restart",
-          "worker/update/residual.cc",
+          "worker/sync/residual.cc",
           "if (!after_.empty())", "if (false)", "unit_update",
           "component_agent"),
     fault("E3M0's thresholds lie half way in value, not in logarithm",
@@ -341,9 +341,9 @@ FAULTS = [
           "anchor.subspan(begin, count), local.subspan(begin, count),",
           "local.subspan(begin, count), anchor.subspan(begin, count),", "unit_train"),
     fault("the anchor follows the local values", "worker/sync/anchors.cc",
-          "  if (options.copy) taken_[fragment] = std::move(buffer);\n",
-          "  if (options.copy) taken_[fragment] = std::move(buffer);\n"
-          "  RETURN_IF_ERROR(ReadLocal(fragment, Of(fragment)));\n", "unit_train"),
+          "  if (options.copy) share.taken = std::move(buffer);\n",
+          "  if (options.copy) share.taken = std::move(buffer);\n"
+          "  RETURN_IF_ERROR(ReadLocal(fragment, share.anchor));\n", "unit_train"),
     fault("weight decay goes into the gradient",
           "worker/train/kernels/fused_ops.cc",
           "at::_fused_adamw_(", "at::_fused_adam_(", "unit_train"),

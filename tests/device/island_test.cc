@@ -1,8 +1,11 @@
 // The ranks of an island as threads over real Gloo, beside a single process.
 
 #include <cstdlib>
+#include <map>
 #include <thread>
 
+#include "absl/strings/str_cat.h"
+#include "common/io/memory_file.h"
 #include "common/model/fragments.h"
 #include "common/model/training_cost.h"
 #include "tests/device/device_case.h"
@@ -27,6 +30,9 @@ struct Outcome {
   std::vector<double> figures;  // Losses and gradient norms.
   std::array<std::vector<float>, kStateBuffers> state;
   int skipped = 0;
+  // A sync gives pieces of files, digests and buffers. Those of all ranks join
+  // in order.
+  std::map<std::string, std::string> pieces;
 };
 
 struct IslandCase : DeviceCase {
@@ -46,6 +52,13 @@ struct IslandCase : DeviceCase {
         backend, model, layout, train, MemoryFit(micro_batch, false), rank));
     const std::vector<float> start = RandomTheta(layout, 1);
     const float* theta = rank.rank == 0 ? start.data() : nullptr;
+    std::vector<float> held;
+    for (const FragmentSpec& fragment : layout.fragments) {
+      const ElementRange own =
+          Division::Of(fragment, rank.rank, rank.ranks).own();
+      held.insert(held.end(), start.begin() + own.first,
+                  start.begin() + own.end());
+    }
     Must(replica->Write(0, 0, layout.elements, theta));
     Outcome outcome;
     for (uint32_t step = 1; step <= 20; ++step) {
@@ -59,7 +72,7 @@ struct IslandCase : DeviceCase {
                                {result.loss, result.grad_norm / 10});
       const auto evaluate = [&](std::optional<uint64_t> revision) {
         const LossSum sum =
-            Must(replica->Evaluate(part, totals, revision, theta));
+            Must(replica->Evaluate(part, totals, revision, held.data()));
         outcome.figures.push_back(sum.loss_sum / sum.tokens);
       };
       if (step % 4 == 0) evaluate(1);
@@ -73,37 +86,72 @@ struct IslandCase : DeviceCase {
     return outcome;
   }
 
-  // Mixes a part of the model, flattens all matrices, and evaluates.
+  // Takes, encodes and merges one fragment in every mode, and evaluates.
   Outcome Sync(const RankOptions& rank) const {
+    using Mode = Anchors::MergeMode;
     const Layout layout =
-        Must(ModelLayout(model, {FragmentPattern::kBalanced, 3, {}}));
+        Must(ModelLayout(model, {FragmentPattern::kBalanced, 2, {}}));
     at::set_num_threads(1);
-    const auto replica =
+    const auto replica = AsReplica(
         Must(MakeReplicaOn(MakeBackend({}, model, Precision::kFp32, false),
-                           model, layout, train, MemoryFit(0, false), rank));
-    const std::vector<float> local = RandomTheta(layout, 1);
-    const std::vector<float> anchor = RandomTheta(layout, 2);
-    Must(replica->Write(0, 0, layout.elements, local.data()));
-    const FragmentSpec& mixed = layout.fragments[1];
-    Must(replica->Blend(mixed.first, mixed.elements, 0.3f,
-                        &anchor[mixed.first]));
-    Outcome outcome;
-    outcome.state[0] = outcome.state[1] = std::vector<float>(layout.elements);
-    std::vector<HiddenMatrix> matrices;
-    for (const TensorSpec& tensor : layout.tensors) {
-      if (tensor.decl.tensor_class != TensorClass::kMatrix) continue;
-      matrices.push_back({tensor.offset, tensor.decl.shape[0],
-                          tensor.decl.shape[1], &anchor[tensor.offset],
-                          &outcome.state[1][tensor.offset]});
+                           model, layout, train, MemoryFit(0, false), rank)));
+    Anchors anchors(layout, replica.get(), rank.rank, rank.ranks);
+    const auto share = [&](uint32_t fragment, const std::vector<float>& all) {
+      const ElementRange own = anchors.division(fragment).own();
+      return absl::MakeConstSpan(all).subspan(own.first, own.count);
+    };
+    for (uint32_t i = 0; i < 2; ++i) {
+      const FragmentSpec& spec = layout.fragments[i];
+      Must(anchors.AdoptRange(i, {spec.first, spec.elements},
+                              share(i, RandomTheta(layout, 1)), Mode::kMix, 0));
     }
-    Must(replica->ReadFlattened(matrices));
-    Must(replica->ReadFlattened(absl::MakeSpan(matrices).first(1)));
-    Must(replica->Read(0, 0, layout.elements, outcome.state[0].data()));
-    const Batch batch = Packed(5, 9);
-    const LossSum sum = Must(replica->Evaluate(
-        PartOfBatch(batch, rank.rank, rank.ranks),
-        Must(replica->Measure(batch)), std::nullopt, nullptr));
-    outcome.figures = {sum.loss_sum / sum.tokens};
+    const FragmentSpec& spec = layout.fragments[1];
+    const std::vector<float> steps = RandomTheta(layout, 2);
+    Outcome outcome;
+    int round = 0;
+    for (const auto& [mode, mix] : {std::pair(Mode::kMix, 0.0f),
+                                    {Mode::kCarry, 0.0f},
+                                    {Mode::kMixTaken, 0.3f},
+                                    {Mode::kMix, 0.3f}}) {
+      Must(anchors.Advance(1, share(1, steps)));
+      const Anchors::Ticket ticket =
+          Must(anchors.Take(1, {.flatten = ++round % 2 == 1,
+                                .keep = mode == Mode::kMixTaken,
+                                .feedback = Anchors::Feedback::kOn}));
+      MemoryFile file;
+      Must(anchors.WriteUpdate(ticket, {Codec::kInt8, {true, 7}}, file));
+      anchors.SettleResidual(1, Anchors::Fate::kAccepted);
+      // The rank's own update serves as its share of the change.
+      std::optional<PartReader> change;
+      const std::string bytes = file.Take();
+      if (!bytes.empty()) {
+        change = Must(
+            PartReader::Open(std::make_unique<MemoryFile>(bytes), "update"));
+        outcome.pieces[absl::StrCat("update ", round)] =
+            bytes.substr(PartPrefixBytes(change->header().elements));
+        for (const Digest& block : Must(anchors.BlocksAfter(1, *change)))
+          outcome.pieces[absl::StrCat("digest ", round)] += block.ToBytes();
+      }
+      Must(anchors.MergeShare(1, change ? &*change : nullptr, mode, mix));
+      if (round == 3) Must(anchors.ReturnResidual(1, 0.5f, nullptr));
+    }
+    for (const Anchors::Held& held : anchors.AllHeld()) {
+      const bool other = held.name == kAnchorBuffer && held.first < spec.first;
+      if (other || held.values.empty()) continue;
+      outcome.pieces[held.name].append(
+          reinterpret_cast<const char*>(held.values.data()),
+          held.values.size() * sizeof(float));
+    }
+    outcome.state[0].resize(layout.elements);
+    Must(replica->ReadParameters(0, absl::MakeSpan(outcome.state[0])));
+    // Every rank evaluates the whole batch, so each sum is as many times
+    // larger.
+    const Batch batch = Packed(1, 9);
+    const auto evaluate = [&](const LossSum& sum) {
+      outcome.figures.push_back(sum.loss_sum / rank.ranks);
+    };
+    evaluate(Must(replica->EvaluateAt(anchors.values(), 1, batch)));
+    evaluate(Must(replica->Evaluate(batch)));
     return outcome;
   }
 
@@ -158,16 +206,30 @@ TEST_CASE_METHOD(IslandCase, "ranks follow the loss of one process",
     CHECK(CheckAgainstOneProcess(ranks, sharding).skipped == 0);
 }
 
-TEST_CASE_METHOD(IslandCase,
-                 "ranks mix and flatten with the bits of one process",
+TEST_CASE_METHOD(IslandCase, "ranks sync with the bits of one process",
                  "[island]") {
-  const int ranks = GENERATE(2, 3);
+  // A fragment has three frames, which cut its matrices. Four ranks are too
+  // many.
+  model.layers = 1, model.hidden = 32, model.ffn = 9001, model.vocab = 9000;
+  model.tied = true;
   const Outcome alone = Sync({});
-  for (const Sharding sharding : kShardings) {
-    CAPTURE(ranks, ShardingName(sharding));
-    const Outcome island = OnRanks(ranks, sharding, &IslandCase::Sync)[0];
-    CHECK((island.state == alone.state));
-    CHECK(island.figures[0] == Approx(alone.figures[0]).epsilon(1e-6));
+  REQUIRE(FrameCount(std::ssize(alone.pieces.at(kAnchorBuffer)) / 4) == 3);
+  for (const auto& [ranks, sharding] : {std::pair(2, Sharding::kNone),
+                                        {3, Sharding::kOptimizer},
+                                        {4, Sharding::kGradients}}) {
+    const std::vector<Outcome> island =
+        OnRanks(ranks, sharding, &IslandCase::Sync);
+    std::map<std::string, std::string> joined;
+    for (const Outcome& rank : island) {
+      for (const auto& [name, piece] : rank.pieces) joined[name] += piece;
+    }
+    for (const auto& [name, whole] : alone.pieces) {
+      INFO(island.size() << " ranks: " << name);
+      CHECK((joined[name] == whole));
+    }
+    CHECK((island[0].state == alone.state));
+    for (size_t i = 0; i < alone.figures.size(); ++i)
+      CHECK(island[0].figures[i] == Approx(alone.figures[i]).epsilon(1e-6));
   }
 }
 

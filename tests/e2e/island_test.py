@@ -17,6 +17,8 @@ from device_test import GPU_ENV, GPU_WORKER, train_local
 
 SHARDS = ("none", "optimizer", "gradients")
 FOREVER = 1_000_000
+# This model has three frames, which ranks can divide. They cut its matrices.
+DIVISIBLE = {"layers": 1, "ffn": 6000}
 
 
 def island(ranks, shard="gradients"):
@@ -45,18 +47,29 @@ def steps_made(cluster):
     return sum(int(w["progress"]["inner_steps"]) for w in cluster.status()["workers"])
 
 
+def holds_the_newest_version(status):
+    return status["workers"][0]["progress"].get("digest") == status["rounds"][0]["digest"]
+
+
 def saved_state(cluster):
     """The newest checkpoint's number and buffers, read as docs/formats.md describes them."""
     path = max(Path(cluster.path("scratch-0")).glob("*.ckpt"))
     with path.open("rb") as file:
         header = json.loads(file.read(struct.unpack("<12xI", file.read(16))[0]))
         state = {b["name"]: file.read(4 * b["elements"]) for b in header["buffers"]}
-    for rank, share in enumerate(header.get("shares", [])):
+    shares = header.get("shares", [])
+    elements = sum(count for share in shares for _, count in share["ranges"])
+    for rank, share in enumerate(shares):
+        ranges = share["ranges"]
+        stored = [(name, elements, *one) for name in header["share_buffers"] for one in ranges]
+        stored += [
+            (p["name"], p["elements"], p["first"], p["count"]) for p in share.get("parts", [])
+        ]
         with next(Path(cluster.dir).glob(f"*/{path.stem}.rank-{rank}")).open("rb") as file:
-            for name in header["share_buffers"]:
-                whole = state.setdefault(name, bytearray(len(state["anchor"])))
-                for first, count in share["ranges"]:
-                    whole[4 * first : 4 * (first + count)] = file.read(4 * count)
+            for name, size, first, count in stored:
+                if name not in state:
+                    state[name] = bytearray(4 * size)
+                state[name][4 * first : 4 * (first + count)] = file.read(4 * count)
     return header["sequence"], state
 
 
@@ -175,6 +188,44 @@ class Training(Case):
             self.assertIn("4 sequences", cluster.ctl(*plan, "5").stderr)
 
 
+class Syncs(Case):
+    def final_loss(self, flags, model, sync):
+        change = {"model": model, "sync": {"interval": 2, **sync}}
+        change["train"] = {"tokens": 6 * harness.BATCH_TOKENS}
+        with harness.Cluster(workers=1, change=change) as cluster:
+            cluster.start_coordinator()
+            worker = cluster.start_worker(0, flags=flags)
+            cluster.finish()
+            self.assertNotIn("damaged", worker.log())
+            self.assertEqual(cluster.ctl("export", "--out", cluster.path("model")).returncode, 0)
+            command = [harness.WORKER, "eval", "--model", cluster.path("model"), "--json"]
+            command += ["--data", f"{harness.data_dir()}/valid.bin", "--tokens=512"]
+            return json.loads(harness.run(command, check=True).stdout)["loss"]
+
+    def check(self, ranks, shard, sync, model=DIVISIBLE):
+        alone = self.final_loss((), model, sync)
+        self.assertAlmostEqual(
+            self.final_loss(island(ranks, shard), model, sync), alone, delta=1e-5
+        )
+
+    def test_ranks_encode_and_merge_as_one_process_does(self):
+        self.check(
+            2, "optimizer", {"up": "int8", "rounding": "stochastic", "overlap": 1, "mix": 0.5}
+        )
+
+    @harness.long
+    def test_every_codec_and_shard_mode(self):
+        codecs = ("fp32", "fp16", "bf16", "int8", "int8_buckets", "e3m0", "topk2", "topk4")
+        for i, codec in enumerate(codecs):
+            # Four ranks are more than the model has frames.
+            with self.subTest(codec):
+                self.check(2 + i // 3, SHARDS[i % 3], {"up": codec, "flatten": i in (1, 3, 5)})
+
+    @harness.long
+    def test_shares_of_many_messages(self):
+        self.check(2, "gradients", {"down": "fp16"}, {"layers": 1, "ffn": 110_000})
+
+
 class Failures(Case):
     def test_a_killed_rank_ends_the_island_which_then_rejoins(self):
         change = {"sync": {"deadline": "2s"}, "join": {"lease": "5s"}, **harness.leased()}
@@ -247,7 +298,8 @@ class Failures(Case):
 
 class Checkpoints(Case):
     def test_the_state_survives_other_ranks_and_node_local_disks(self):
-        with harness.Cluster(workers=1, rounds=FOREVER) as cluster:
+        change = {"model": DIVISIBLE, "sync": {"interval": 2, "up": "int8"}}
+        with harness.Cluster(workers=1, rounds=FOREVER, change=change) as cluster:
             cluster.start_coordinator()
             worker = cluster.start_worker(0, flags=island(3))
             contributes(cluster, 0)
@@ -255,8 +307,14 @@ class Checkpoints(Case):
             os.kill(pid_of(cluster, worker, 2), signal.SIGTERM)
             self.assertEqual(worker.wait(), 0, worker.log())
             cluster.wait_status(lambda now: "PAUSED" in now["phase"].upper(), "it is paused")
+            # The last update may have ended a round. Once that is merged, nothing moves any more.
+            worker = cluster.start_worker(0, flags=island(3))
+            cluster.wait_log(worker, "from a checkpoint")
+            cluster.wait_status(holds_the_newest_version, "it has caught up")
+            worker.terminate()
+            self.assertEqual(worker.wait(), 0, worker.log())
             sequence, before = saved_state(cluster)
-            self.assertTrue(any(before["exp_avg"]))
+            self.assertTrue(any(before["exp_avg"]) and any(before["residual"]))
 
             def two_disks():
                 port = harness.free_port()
@@ -271,7 +329,7 @@ class Checkpoints(Case):
                 self.assertNotIn("damaged", ranks[0].log())
                 previous, (sequence, after) = sequence, saved_state(cluster)
                 self.assertGreater(sequence, previous)
-                for name in ("exp_avg", "exp_avg_sq"):
+                for name in ("exp_avg", "exp_avg_sq", "anchor", "residual"):
                     self.assertTrue(after[name] == before[name], name)
             self.assertEqual(len(list(Path(cluster.path("scratch-0")).glob("*.rank-*"))), 2)
 
@@ -328,7 +386,7 @@ class Checkpoints(Case):
     def test_a_killed_island_resumes_bit_for_bit(self):
         digests = set()
         for kill in (False, True):
-            with harness.Cluster(workers=1, rounds=12) as cluster:
+            with harness.Cluster(workers=1, rounds=12, change={"sync": {"up": "int8"}}) as cluster:
                 cluster.start_coordinator()
                 worker = cluster.start_worker(0, flags=island(2))
                 if kill:

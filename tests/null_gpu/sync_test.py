@@ -1,12 +1,15 @@
 """What a sync costs each rank: copies, waits, collectives and flattening."""
 
 import itertools
+import math
 import os
 import re
 
 from support import SHAPE, Calls, Case, harness
 
-WIDTH, FFN, LAYERS = SHAPE["hidden"], SHAPE["ffn"], SHAPE["layers"]
+# The model has seven frames, so that each rank holds some.
+WIDTH, FFN, LAYERS = SHAPE["hidden"], 2048, SHAPE["layers"]
+FRAME = 1 << 18
 MATRICES = 7 * LAYERS
 MATRIX_PARAMETERS = LAYERS * WIDTH * (3 * WIDTH + 3 * FFN)
 TENSORS = MATRICES + 2 * LAYERS + 2
@@ -20,6 +23,12 @@ def crossing_bytes(calls):
     return sum(int(call["bytes"]) for call in copies)
 
 
+def share_of(elements, rank, ranks):
+    frames = math.ceil(elements / FRAME)
+    first, end = (min(elements, FRAME * math.ceil(frames * r / ranks)) for r in (rank, rank + 1))
+    return end - first
+
+
 def product_flops(calls):
     return sum(int(call["m"]) * int(call["n"]) * int(call["k"]) for call in calls.of("product"))
 
@@ -28,7 +37,8 @@ class Budgets(Case):
     def costs(self, ranks, sync, shard="gradients"):
         """Returns each rank's calls, step by step."""
         machine = self.machine(count=ranks)
-        cluster = self.cluster(3, train={"precision": "bf16"}, sync=sync, join={"probe": False})
+        change = {"model": {"ffn": FFN}, "train": {"precision": "bf16"}, "join": {"probe": False}}
+        cluster = self.cluster(3, sync=sync, **change)
         flags = (f"--ranks={ranks}", f"--island-shard={shard}") if ranks > 1 else ()
         worker = machine.join(cluster, *flags, checkpoint=NO_CHECKPOINTS)
         cluster.finish()
@@ -41,7 +51,6 @@ class Budgets(Case):
         flatten = sync.get("flatten", False)
         elements = MATRIX_PARAMETERS + SHAPE["vocab"] * WIDTH + (2 * LAYERS + 1) * 256
         crossings = 2 + (flatten and sync.get("merge") == "slip")
-        budget = 4 * (crossings * elements + flatten * MATRIX_PARAMETERS)
         flops = []
         for rank, steps in enumerate(self.costs(ranks, sync, shard)):
             plain, count = steps[3], harness.INTERVAL
@@ -56,7 +65,9 @@ class Budgets(Case):
 
             self.assertGreaterEqual(syncs, 2)
             self.assertEqual(extra(lambda some: len(some.of("copy", "pageable"))), 0)
-            self.assertLessEqual(extra(crossing_bytes), 0 if rank else budget)
+            share = share_of(elements, rank, ranks)
+            budget = 4 * (crossings * share + flatten * min(share, MATRIX_PARAMETERS))
+            self.assertTrue(0 < extra(crossing_bytes) <= budget <= 16 * share, rank)
             self.assertLessEqual(extra(lambda some: len(some.of("sync"))), 4 * TENSORS)
             self.assertLessEqual(extra(lambda some: len(some.of("collective"))), 3 * TENSORS)
             flops.append(extra(product_flops))

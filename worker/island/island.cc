@@ -8,8 +8,10 @@
 #include "common/base/resources.h"
 #include "common/base/status_macros.h"
 #include "common/base/version.h"
+#include "common/model/fragments.h"
 #include "common/wire/settings_bytes.h"
 #include "worker/island/collective_watch.h"
+#include "worker/island/leading_trainer.h"
 #include "worker/island/rank_server.h"
 #include "worker/island/rendezvous.h"
 #include "worker/train/diagnosis.h"
@@ -19,8 +21,8 @@ namespace diloco {
 namespace {
 
 // Raise it whenever the requests or the order of collectives change.
-constexpr int kIslandProtocol = 3;
-// Rank 0 encodes, hashes and encrypts while it launches kernels.
+constexpr int kIslandProtocol = 4;
+// Rank 0 relays, hashes and encrypts while it launches kernels.
 constexpr int kFewestCoresOfRankZero = 4;
 
 void Ask(RankLinks& links, int rank, RankMessage request) {
@@ -84,22 +86,20 @@ class LeadingReplica final : public RankReplica {
               {"count", count}});
     return OrFail(own_.Write(buffer, first, count, values));
   }
-  absl::Status Blend(int64_t first, int64_t count, float keep,
+  // The other ranks' anchors make these calls themselves.
+  absl::Status ReadParts(const Division& range, float* own) override {
+    return own_.ReadParts(range, own);
+  }
+  absl::Status WriteParts(const Division& range, const float* own) override {
+    return own_.WriteParts(range, own);
+  }
+  absl::Status Blend(const Division& range, float keep,
                      const float* addend) override {
-    const CollectiveWatch::Operation watched(watch_, "merge of the model");
-    Announce(
-        {{"op", "blend"}, {"first", first}, {"count", count}, {"keep", keep}});
-    return OrFail(own_.Blend(first, count, keep, addend));
+    return own_.Blend(range, keep, addend);
   }
   absl::Status ReadFlattened(absl::Span<const HiddenMatrix> matrices) override {
-    const CollectiveWatch::Operation watched(watch_, "flattening of an update");
-    RankMessage shapes = RankMessage::array();
-    for (const HiddenMatrix& matrix : matrices)
-      shapes.push_back({matrix.first, matrix.rows, matrix.columns});
-    Announce({{"op", "flatten"}, {"matrices", shapes}});
-    return OrFail(own_.ReadFlattened(matrices));
+    return own_.ReadFlattened(matrices);
   }
-  int MatricesAtOnce() const override { return own_.MatricesAtOnce(); }
   std::shared_ptr<void> Pin(absl::Span<float> memory) override {
     return own_.Pin(memory);
   }
@@ -203,12 +203,23 @@ class RankZero final : public Island {
                                                       server_.replica()));
   }
 
+  absl::StatusOr<std::unique_ptr<Trainer>> MakeTrainer(
+      const RunSettings& settings) override {
+    ASSIGN_OR_RETURN(Layout layout,
+                     ModelLayout(settings.model, settings.fragments));
+    ASSIGN_OR_RETURN(auto replica, MakeReplica(settings));
+    RETURN_IF_ERROR(AskAll({{"op", "hold"}}).status());
+    std::unique_ptr<Trainer> trainer = MakeLeadingTrainer(
+        std::move(layout), std::move(replica), ranks_, links_, watch_);
+    server_.set_anchors(trainer.get());
+    return trainer;
+  }
+
   std::vector<std::string> buffers() const override {
     return {std::begin(kStateNames), std::end(kStateNames)};
   }
 
-  // The ranks of a node share its memory, and any of them may be beside rank 0.
-  bool HasRoomForCopies(uint64_t own_bytes) override {
+  bool HasRoomForCopies() override {
     const auto replies = AskAll({{"op", "memory"}});
     if (!replies.ok()) return false;
     uint64_t shares = 0, room = UINT64_MAX;
@@ -216,7 +227,7 @@ class RankZero final : public Island {
       shares = std::max(shares, reply.at("node_bytes").get<uint64_t>());
       room = std::min(room, reply.at("room").get<uint64_t>());
     }
-    return own_bytes + shares <= room;
+    return shares <= room;
   }
 
   Pending Write(uint64_t sequence, const std::vector<uint64_t>& kept,
@@ -233,7 +244,9 @@ class RankZero final : public Island {
       std::vector<RankMessage> outcomes;
       outcomes.reserve(ranks_);
       for (int rank = 0; rank < ranks_; ++rank)
-        outcomes.push_back(rank == 0 ? finish() : links_.ReceiveOutcome(rank));
+        outcomes.push_back(
+            rank == 0 ? finish()
+                      : links_.Receive(rank, RankChannel::kCheckpoints));
       ShareIndex index = {buffers(), {}};
       for (int rank = 0; rank < ranks_; ++rank) {
         const RankMessage& outcome = outcomes[rank];
@@ -244,6 +257,10 @@ class RankZero final : public Island {
             Digest::FromHex(outcome.at("digest").get<std::string>()));
         index.shares.push_back(
             {outcome.at("ranges").get<ShareRanges>(), digest});
+        for (const RankMessage& part : outcome.at("parts")) {
+          index.shares.back().parts.push_back(
+              {part.at(0), part.at(1), part.at(2), part.at(3)});
+        }
       }
       return index;
     };

@@ -1,4 +1,4 @@
-// Several processes that train as one replica, as rank 0 sees them.
+// Presents several processes that train as one replica to rank 0.
 #ifndef WORKER_ISLAND_ISLAND_H_
 #define WORKER_ISLAND_ISLAND_H_
 
@@ -18,7 +18,7 @@ struct IslandOptions {
   IslandSettings settings;
   TorchOptions torch;  // 0 threads divides the node's among its ranks.
   std::string scratch;
-  // The command's own settings that must be equal on all ranks.
+  // These settings of the command must be equal on all ranks.
   std::map<std::string, std::string> must_match;
   std::function<int(const absl::Status&)> exit_code;
 };
@@ -32,14 +32,18 @@ class Island : public ShareHolders {
   virtual int ranks() const = 0;
   virtual const Device& device() const = 0;
 
-  // Replaces the previous one, which must not be used any more.
+  // Each of these replaces the previous result of either, which must have been
+  // destroyed. A trainer also divides the global model among the ranks, and the
+  // methods of ShareHolders need one.
   virtual absl::StatusOr<std::unique_ptr<Replica>> MakeReplica(
       const RunSettings& settings) = 0;
+  virtual absl::StatusOr<std::unique_ptr<Trainer>> MakeTrainer(
+      const RunSettings& settings) = 0;
 
-  // As MeasureAllReduce.
+  // Runs MeasureAllReduce on all ranks.
   virtual absl::StatusOr<double> AllReduceBandwidth() = 0;
 
-  // Ends every rank's process. Thread-safe.
+  // Ends every rank's process. Any thread may call it.
   virtual void Exit(int code) = 0;
 };
 

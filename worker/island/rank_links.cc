@@ -12,6 +12,7 @@
 #include "common/base/logging.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
+#include "worker/train/gpu_platform.h"
 #include "worker/train/island/c10d_group.h"
 
 namespace diloco {
@@ -49,14 +50,17 @@ absl::Status StatusOfMessage(const RankMessage& message) {
           message.at("text").get<std::string>()};
 }
 
-void RankLinks::Link::Send(RankMessage message) {
-  RankMessage bytes;
-  if (message.contains("bytes")) bytes.swap(message["bytes"]);
+void RankLinks::Link::Send(RankMessage message,
+                           std::optional<absl::string_view> bytes) {
+  RankMessage own;
+  if (bytes.has_value() || message.contains("bytes"))
+    own.swap(message["bytes"]);
+  if (own.is_string()) bytes = own.get_ref<const std::string&>();
   std::string frame;
   RankMessage::to_cbor(message, frame);
   MutexLock lock(&sending);
   socket.Send(frame);
-  if (bytes.is_string()) socket.Send(bytes.get_ref<const std::string&>());
+  if (bytes.has_value()) socket.Send(*bytes);
 }
 
 absl::StatusOr<RankMessage> RankLinks::Link::Read(
@@ -126,12 +130,14 @@ absl::Status RankLinks::Listen(int peer, Link& link) {
       link.activity = message.value("activity", RankActivity::kBusy);
       continue;
     }
-    MutexLock lock(&mu_);
-    if (op == "outcome") {
-      link.outcomes.push_back(std::move(message["of"]));
-    } else {
-      link.received.push_back(std::move(message));
+    if (op == "unpinned") {
+      PinFailureHandler()(message["details"]);
+      continue;
     }
+    const RankChannel channel =
+        message.value("channel", RankChannel::kTraining);
+    MutexLock lock(&mu_);
+    link.received[channel].push_back(std::move(message));
     changed_.SignalAll();
   }
 }
@@ -141,31 +147,21 @@ RankLinks::Link& RankLinks::LinkTo(int peer) {
   return links_.find(peer)->second;
 }
 
-void RankLinks::Send(int peer, const RankMessage& message) {
-  LinkTo(peer).Send(message);
+void RankLinks::Send(int peer, RankMessage message, RankChannel channel,
+                     std::optional<absl::string_view> bytes) {
+  if (channel != RankChannel::kTraining) message["channel"] = channel;
+  LinkTo(peer).Send(std::move(message), bytes);
 }
 
-RankMessage RankLinks::Receive(int peer) {
+RankMessage RankLinks::Receive(int peer, RankChannel channel) {
   Link& link = LinkTo(peer);
   MutexLock lock(&mu_);
-  receiving_ = true;
-  while (link.received.empty()) changed_.Wait(&mu_);
-  receiving_ = false;
-  RankMessage message = std::move(link.received.front());
-  link.received.pop_front();
-  return message;
-}
-
-void RankLinks::SendOutcome(int peer, const RankMessage& message) {
-  Send(peer, {{"op", "outcome"}, {"of", message}});
-}
-
-RankMessage RankLinks::ReceiveOutcome(int peer) {
-  Link& link = LinkTo(peer);
-  MutexLock lock(&mu_);
-  while (link.outcomes.empty()) changed_.Wait(&mu_);
-  RankMessage message = std::move(link.outcomes.front());
-  link.outcomes.pop_front();
+  std::deque<RankMessage>& queue = link.received[channel];
+  if (channel == RankChannel::kTraining) receiving_ = true;
+  while (queue.empty()) changed_.Wait(&mu_);
+  if (channel == RankChannel::kTraining) receiving_ = false;
+  RankMessage message = std::move(queue.front());
+  queue.pop_front();
   return message;
 }
 

@@ -1,7 +1,7 @@
-// The host channel: rank 0 has a link to every other rank. Links carry
+// Connects rank 0 to every other rank over the host's network. Links carry
 // heartbeats, and one that breaks or falls silent ends every rank's process at
 // once, since the training thread may be stuck in a collective. That is as safe
-// as SIGKILL. Thread-safe, and never destroyed.
+// as SIGKILL. The links are thread-safe, and are never destroyed.
 #ifndef WORKER_ISLAND_RANK_LINKS_H_
 #define WORKER_ISLAND_RANK_LINKS_H_
 
@@ -10,6 +10,7 @@
 #include <functional>
 #include <map>
 #include <nlohmann/json.hpp>
+#include <optional>
 #include <vector>
 
 #include "common/base/mutex.h"
@@ -17,13 +18,17 @@
 
 namespace diloco {
 
-// An object whose "op" says what it is. CBOR on the wire, except that a
-// string in "bytes" follows as a frame of its own, which is much faster.
+// A message is an object whose "op" says what it is. It travels as CBOR, except
+// that a string in "bytes" follows as a frame of its own, which is much faster.
 using RankMessage = nlohmann::json;
 
 RankMessage ErrorMessage(const absl::Status& status);
-// OK unless the message came from ErrorMessage.
+// Returns OK unless the message came from ErrorMessage.
 absl::Status StatusOfMessage(const RankMessage& message);
+
+// Each channel has its own queue, so that background work neither waits for a
+// step nor meets a reply that another thread expects.
+enum class RankChannel { kTraining, kCheckpoints, kUpdates, kChanges };
 
 enum class RankActivity { kBusy, kInCollective, kIdle };
 
@@ -34,30 +39,31 @@ class RankLinks {
       : rank_(rank), timeout_(timeout), exit_code_(std::move(exit_code)) {}
 
   void Add(int peer, Socket socket);
-  void Send(int peer, const RankMessage& message);
-  RankMessage Receive(int peer);
-  // These carry the outcome of background work. They have a queue of their own,
-  // so that they never meet a reply that the training thread waits for.
-  void SendOutcome(int peer, const RankMessage& message);
-  RankMessage ReceiveOutcome(int peer);
+  // `bytes` arrives as the message's "bytes", and is sent without a copy.
+  void Send(int peer, RankMessage message,
+            RankChannel channel = RankChannel::kTraining,
+            std::optional<absl::string_view> bytes = std::nullopt);
+  RankMessage Receive(int peer, RankChannel channel = RankChannel::kTraining);
 
-  // On rank 0: all ranks, by what their last heartbeats said.
+  // On rank 0, this groups all ranks by what their last heartbeats said.
   std::map<RankActivity, std::vector<int>> Activities();
 
   // Rank 0 logs the island's first failure, and all ranks exit with its code.
   [[noreturn]] void Fail(absl::Status status);
-  // On rank 0: all ranks exit with this code.
+  // Rank 0 calls this to make all ranks exit with `code`.
   [[noreturn]] void Exit(int code);
 
  private:
   struct Link {
     explicit Link(Socket socket) : socket(std::move(socket)) {}
-    void Send(RankMessage message);
+    void Send(RankMessage message,
+              std::optional<absl::string_view> bytes = std::nullopt);
     absl::StatusOr<RankMessage> Read(absl::Duration silence) const;
 
     const Socket socket;
     Mutex sending;
-    std::deque<RankMessage> received, outcomes;  // Guarded by mu_.
+    // The queues are guarded by mu_.
+    std::map<RankChannel, std::deque<RankMessage>> received;
     std::atomic<RankActivity> activity = RankActivity::kBusy;  // The peer's.
   };
 

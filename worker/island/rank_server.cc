@@ -7,6 +7,7 @@
 #include "common/model/fragments.h"
 #include "common/wire/settings_bytes.h"
 #include "worker/train/diagnosis.h"
+#include "worker/train/gpu_platform.h"
 #include "worker/update/host_copy.h"
 #include "worker/update/shares.h"
 
@@ -67,14 +68,25 @@ void PutBatch(const Batch& part, BatchTotals totals, RankMessage& message) {
 }
 
 void RankServer::Serve(RankLinks& links) {
+  PinFailureHandler() = [&links](const std::string& details) {
+    links.Send(0, {{"op", "unpinned"}, {"details", details}});
+  };
+  for (const RankChannel channel :
+       {RankChannel::kUpdates, RankChannel::kChanges}) {
+    std::thread([this, &links, channel] {
+      while (true) ServeAnchors(links, channel, links.Receive(0, channel));
+    }).detach();
+  }
   std::jthread writer;
   while (true) {
     const RankMessage request = links.Receive(0);
     if (request.at("op") == "write_share") {
       writer = std::jthread([&links, finish = BeginShare(request)] {
-        links.SendOutcome(0, finish());
+        links.Send(0, finish(), RankChannel::kCheckpoints);
       });
       links.Send(0, {{"op", "reply"}});
+    } else if (request.at("op") == "anchors") {
+      ServeAnchors(links, RankChannel::kTraining, request);
     } else if (request.contains("wants_reply")) {
       const absl::StatusOr<RankMessage> reply = Answer(request);
       links.Send(0, reply.ok() ? *reply : ErrorMessage(reply.status()));
@@ -82,6 +94,13 @@ void RankServer::Serve(RankLinks& links) {
       links.Fail(status);
     }
   }
+}
+
+void RankServer::ServeAnchors(RankLinks& links, RankChannel channel,
+                              const RankMessage& request) {
+  const absl::StatusOr<std::string> bytes = anchor_server_->Answer(request);
+  if (!bytes.ok()) links.Fail(bytes.status());
+  links.Send(0, {{"op", "reply"}}, channel, *bytes);
 }
 
 absl::Status RankServer::Follow(const RankMessage& request) {
@@ -92,29 +111,30 @@ absl::Status RankServer::Follow(const RankMessage& request) {
   if (op == "write")
     return replica_->Write(request.at("buffer"), request.at("first"),
                            request.at("count"), nullptr);
-  if (op == "blend")
-    return replica_->Blend(request.at("first"), request.at("count"),
-                           request.at("keep"), nullptr);
-  if (op == "flatten") {
-    std::vector<HiddenMatrix> matrices;
-    for (const RankMessage& shape : request.at("matrices"))
-      matrices.push_back({shape.at(0), shape.at(1), shape.at(2)});
-    return replica_->ReadFlattened(matrices);
-  }
   const Batch part = GetBatch(request);
   const BatchTotals totals = {request.at("tokens"), request.at("windows")};
   if (op == "step")
     return replica_->Step(part, totals, request.at("number"), request.at("lr"))
         .status();
-  std::optional<uint64_t> revision;
-  if (request.contains("revision"))
-    revision = request["revision"].get<uint64_t>();
-  return replica_->Evaluate(part, totals, revision, nullptr).status();
+  if (!request.contains("revision"))
+    return replica_->Evaluate(part, totals, std::nullopt, nullptr).status();
+  return replica_
+      ->Evaluate(part, totals, request["revision"].get<uint64_t>(),
+                 anchors_->values().data())
+      .status();
 }
 
 absl::StatusOr<RankMessage> RankServer::Answer(const RankMessage& request) {
   const RankMessage& op = request.at("op");
   if (op == "make") return Make(request);
+  if (op == "hold") {
+    if (rank_.rank != 0) {
+      anchor_server_ = std::make_unique<AnchorServer>(layout_, whole_.get(),
+                                                      rank_.rank, rank_.ranks);
+      anchors_ = &anchor_server_->anchors();
+    }
+    return RankMessage({{"op", "reply"}});
+  }
   if (op == "bandwidth") {
     ASSIGN_OR_RETURN(const Device device, OpenDevice(torch_.device));
     ASSIGN_OR_RETURN(const double rate, MeasureAllReduce(device, rank_));
@@ -125,14 +145,19 @@ absl::StatusOr<RankMessage> RankServer::Answer(const RankMessage& request) {
 }
 
 absl::StatusOr<RankMessage> RankServer::Make(const RankMessage& request) {
-  replica_.reset();  // A device may not have room for two.
+  // A device may not have room for two.
+  anchors_ = nullptr;
+  anchor_server_.reset();
+  replica_ = nullptr;
+  whole_.reset();
   const auto& bytes = request.at("settings").get_binary();
   ASSIGN_OR_RETURN(const RunSettings settings,
                    ParseRunSettings({bytes.begin(), bytes.end()}));
-  ASSIGN_OR_RETURN(const Layout layout,
-                   ModelLayout(settings.model, settings.fragments));
-  ASSIGN_OR_RETURN(replica_, MakeRankReplica(settings.model, layout,
-                                             settings.train, torch_, rank_));
+  ASSIGN_OR_RETURN(layout_, ModelLayout(settings.model, settings.fragments));
+  ASSIGN_OR_RETURN(auto made, MakeRankReplica(settings.model, layout_,
+                                              settings.train, torch_, rank_));
+  replica_ = made.get();
+  whole_ = AsReplica(std::move(made));
   return RankMessage({{"op", "reply"}});
 }
 
@@ -140,6 +165,8 @@ RankMessage RankServer::Memory() const {
   uint64_t share_bytes = 0;
   for (const auto& range : replica_->Share())
     share_bytes += kStateBuffers * sizeof(float) * range.second;
+  for (const Anchors::Held& held : anchors_->AllHeld())
+    share_bytes += sizeof(float) * held.values.size();
   return {{"op", "reply"},
           {"room", RoomForCopyBytes()},
           {"node_bytes", share_bytes * rank_.local_ranks}};
@@ -149,18 +176,28 @@ std::function<RankMessage()> RankServer::BeginShare(
     const RankMessage& request) {
   Values::Reader buffers[kStateBuffers];
   for (size_t i = 0; i < kStateBuffers; ++i)
-    buffers[i] = std::bind_front(&RankReplica::ReadShare, replica_.get(), i);
+    buffers[i] = std::bind_front(&RankReplica::ReadShare, replica_, i);
   const ShareRanges ranges = replica_->Share();
-  const auto write = [this, request, ranges](const std::vector<Values>& share) {
+  std::vector<Values> share = ValuesOfShare(ranges, buffers);
+  RankMessage parts = RankMessage::array();
+  for (const Anchors::Held& held : anchors_->AllHeld()) {
+    if (held.values.empty()) continue;
+    share.emplace_back(held.values);
+    parts.push_back(
+        {held.name, held.buffer_elements, held.first, held.values.size()});
+  }
+  const auto write = [this, request, ranges,
+                      parts](const std::vector<Values>& values) {
     FileSystem* const fs = FileSystem::Posix();
     RemoveSharesExcept(fs, scratch_, request.at("kept"));
     const absl::StatusOr<Digest> digest = WriteShare(
-        fs, SharePath(scratch_, request.at("sequence"), rank_.rank), share);
+        fs, SharePath(scratch_, request.at("sequence"), rank_.rank), values);
     if (!digest.ok()) return ErrorMessage(digest.status());
-    return RankMessage(
-        {{"op", "reply"}, {"ranges", ranges}, {"digest", digest->ToHex()}});
+    return RankMessage({{"op", "reply"},
+                        {"ranges", ranges},
+                        {"parts", parts},
+                        {"digest", digest->ToHex()}});
   };
-  const std::vector<Values> share = ValuesOfShare(ranges, buffers);
   if (request.at("from_copy").get<bool>()) {
     if (absl::StatusOr<std::vector<Values>> copy = CopyToHost(share);
         copy.ok()) {

@@ -1,4 +1,4 @@
-// A rank's replica, and what it does with rank 0's requests.
+// Holds a rank's replica, and carries out rank 0's requests.
 #ifndef WORKER_ISLAND_RANK_SERVER_H_
 #define WORKER_ISLAND_RANK_SERVER_H_
 
@@ -6,13 +6,14 @@
 #include <memory>
 #include <string>
 
+#include "worker/island/anchor_server.h"
 #include "worker/island/rank_links.h"
 #include "worker/train/rank_replica.h"
 #include "worker/train/torch_trainer.h"
 
 namespace diloco {
 
-// Rank `rank`'s consecutive sequences. Sizes differ by one at most.
+// Returns a rank's consecutive sequences. Their counts differ by at most one.
 Batch PartOfBatch(const Batch& batch, int rank, int ranks);
 void PutBatch(const Batch& part, BatchTotals totals, RankMessage& message);
 
@@ -21,19 +22,23 @@ class RankServer {
   RankServer(TorchOptions torch, RankOptions rank, std::string scratch)
       : torch_(std::move(torch)), rank_(rank), scratch_(std::move(scratch)) {}
 
-  // The life of every rank but 0.
+  // Every rank but 0 spends its life in this method.
   [[noreturn]] void Serve(RankLinks& links);
 
-  // For the requests that use no collective: make, memory and read_share.
-  // They may fail without ending the island.
+  // Answers the requests that may fail without ending the island: make, hold,
+  // bandwidth, memory and read_share.
   absl::StatusOr<RankMessage> Answer(const RankMessage& request);
   // Begins a write_share. The result no longer needs the replica. It completes
   // the write on any thread, and returns the digest or an error.
   std::function<RankMessage()> BeginShare(const RankMessage& request);
 
   RankReplica& replica() { return *replica_; }
+  // On rank 0, this names the trainer whose share goes into checkpoints.
+  void set_anchors(const Anchors* anchors) { anchors_ = anchors; }
 
  private:
+  void ServeAnchors(RankLinks& links, RankChannel channel,
+                    const RankMessage& request);
   absl::Status Follow(const RankMessage& request);
   absl::StatusOr<RankMessage> Make(const RankMessage& request);
   RankMessage Memory() const;
@@ -42,7 +47,11 @@ class RankServer {
   const TorchOptions torch_;
   const RankOptions rank_;
   const std::string scratch_;
-  std::unique_ptr<RankReplica> replica_;
+  Layout layout_;
+  std::unique_ptr<Replica> whole_;  // This owns replica_.
+  RankReplica* replica_ = nullptr;
+  std::unique_ptr<AnchorServer> anchor_server_;  // Rank 0 has none.
+  const Anchors* anchors_ = nullptr;             // It is null in train-local.
 };
 
 }  // namespace diloco

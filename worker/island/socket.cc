@@ -96,15 +96,17 @@ absl::StatusOr<Socket> Socket::Accept(absl::Duration timeout) const {
 
 void Socket::Send(absl::string_view frame) const {
   const auto size = static_cast<uint32_t>(frame.size());
-  const std::string bytes = absl::StrCat(
-      absl::string_view(reinterpret_cast<const char*>(&size), sizeof(size)),
-      frame);
-  for (size_t done = 0; done < bytes.size();) {
-    const ssize_t sent =
-        send(fd_, &bytes[done], bytes.size() - done, MSG_NOSIGNAL);
-    if (sent < 0 && errno != EINTR) return;
-    if (sent > 0) done += sent;
-  }
+  const auto send_all = [this](absl::string_view bytes, int flags) {
+    while (!bytes.empty()) {
+      const ssize_t sent =
+          send(fd_, bytes.data(), bytes.size(), MSG_NOSIGNAL | flags);
+      if (sent < 0 && errno != EINTR) return;
+      if (sent > 0) bytes.remove_prefix(sent);
+    }
+  };
+  send_all({reinterpret_cast<const char*>(&size), sizeof(size)},
+           frame.empty() ? 0 : MSG_MORE);
+  send_all(frame, 0);
 }
 
 // Resuming a suspended job interrupts the wait, which then starts again.

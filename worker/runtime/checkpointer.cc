@@ -101,11 +101,7 @@ absl::Status Checkpointer::Import(const Checkpoint& checkpoint,
         fragments, "; remove it to join afresh"));
   }
   for (const NamedBuffer& buffer : checkpoint.buffers) {
-    if (Residual::IsResidual(buffer.first)) {
-      for (uint32_t i = 0; i < fragments && !optimizer_only; ++i) {
-        RETURN_IF_ERROR(outbox_.residual(i).Import(i, buffer).status());
-      }
-    } else if (!optimizer_only || IsOptimizerBuffer(buffer.first)) {
+    if (!optimizer_only || IsOptimizerBuffer(buffer.first)) {
       RETURN_IF_ERROR(s_.trainer->ImportState(buffer.first, buffer.second));
     }
   }
@@ -201,7 +197,6 @@ absl::Status Checkpointer::Start(uint64_t bytes_to_send, bool from_copy) {
       }));
   for (uint32_t i = 0; i < s_.layout.fragments.size(); ++i) {
     header.spooled.push_back(outbox_.spooled(i));
-    outbox_.residual(i).Export(i, &buffers);
   }
   const Instant begin = s_.options.clock->Now();
   writer_.Start(header, buffers, from_copy);

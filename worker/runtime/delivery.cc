@@ -7,7 +7,6 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
-#include "worker/sync/buffers.h"
 
 namespace diloco {
 namespace {
@@ -50,11 +49,12 @@ std::unique_ptr<ReadableFile> OpenUpdate(FileSystem* fs,
 
 }  // namespace
 
-Residual& Outbox::ResidualWithoutBuffers(uint32_t fragment) {
-  Residual& kept = residual(fragment);
-  kept.DropFrom(FirstBufferElement(s_.layout, fragment) -
-                s_.layout.fragments[fragment].first);
-  return kept;
+void Outbox::Reset() {
+  copies_ = std::vector<Copy>(s_.layout.fragments.size());
+  if (s_.trainer == nullptr) return;
+  for (uint32_t i = 0; i < s_.trainer->layout().fragments.size(); ++i) {
+    s_.trainer->SettleResidual(i, Trainer::Fate::kClear);
+  }
 }
 
 absl::Status Outbox::ReturnResidual(uint32_t fragment) {
@@ -62,14 +62,11 @@ absl::Status Outbox::ReturnResidual(uint32_t fragment) {
   const float kept = TraitsOf(settings.codec_up).error_decay;
   // Mixing keeps a share of the local values too, so the residual would grow.
   if (kept == 1 || settings.mix > 0) return absl::OkStatus();
-  const PageBuffer unsent = ResidualWithoutBuffers(fragment).Release(kept);
-  if (unsent.empty()) return absl::OkStatus();
-  if (s_.options.residual_returned)
-    s_.options.residual_returned(fragment, unsent.span());
-  return s_.trainer->Advance(fragment, unsent.span());
+  return s_.trainer->ReturnResidual(fragment, kept,
+                                    s_.options.residual_returned);
 }
 
-PartEncoding Outbox::MakeEncoding(uint32_t fragment, uint64_t round) {
+Rounding Outbox::RoundingOf(uint32_t fragment, uint64_t round) const {
   const RunSettings& settings = s_.joined.settings;
   Rounding rounding;
   rounding.stochastic = settings.stochastic_rounding;
@@ -79,18 +76,15 @@ PartEncoding Outbox::MakeEncoding(uint32_t fragment, uint64_t round) {
   if (fragment > 0) absl::StrAppend(&key, " ", fragment);
   const Digest digest = Sha256(key);
   std::memcpy(&rounding.seed, digest.bytes.data(), sizeof(rounding.seed));
-  return ResidualWithoutBuffers(fragment).Begin(
-      settings.error_feedback,
-      static_cast<size_t>(s_.layout.fragments[fragment].elements), rounding);
+  return rounding;
 }
 
 void Outbox::ForgetSpooled(uint32_t fragment) {
   Copy& copy = copies_[fragment];
-  if (copy.spooled.has_value()) {
-    copy.residual.Lost();
-  } else {
-    copy.residual.NotCounted();  // Its file was not finished: nothing was sent.
-  }
+  // If its file was not finished, nothing was sent.
+  s_.trainer->SettleResidual(fragment, copy.spooled.has_value()
+                                           ? Trainer::Fate::kLost
+                                           : Trainer::Fate::kNotCounted);
   copy.spooled.reset();
 }
 
@@ -113,10 +107,12 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
   spooled.value.stretches = s_.local.fragments[lease.fragment].stretches;
   // Without overlap no step is trained meanwhile, so a copy would gain nothing.
   const RunSettings& settings = s_.joined.settings;
-  const Trainer::TakeOptions take = {
-      .copy = settings.overlap > 0,
-      .flatten = settings.flatten,
-      .keep = settings.merge == MergeMode::kSlip};
+  const Trainer::TakeOptions take = {.copy = settings.overlap > 0,
+                                     .flatten = settings.flatten,
+                                     .keep = settings.merge == MergeMode::kSlip,
+                                     .feedback = settings.error_feedback
+                                                     ? Trainer::Feedback::kOn
+                                                     : Trainer::Feedback::kOff};
   // It overwrites the update before it, whose pages are still cached. It is
   // opened first, because only encoding releases what has been taken.
   ASSIGN_OR_RETURN(
@@ -134,22 +130,19 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
   if (take.keep) {
     overwritable = lease.steps < lease.round_steps ? 0 : settings.overlap;
   }
-  const PartHeader header{spooled.value.codec, lease.fragment, 0,
-                          s_.layout.fragments[lease.fragment].elements};
-  PartEncoding encoding = MakeEncoding(lease.fragment, lease.round);
+  spooled.value.bytes = PartFileBytes(
+      spooled.value.codec, s_.layout.fragments[lease.fragment].elements);
   // Only a checkpoint brings an update back after a crash, so without one its
   // file need not be durable.
   const bool durable = s_.options.checkpoint_with_update;
-  encoding.write_back = durable;
+  const Trainer::FileOptions encoding = {
+      spooled.value.codec, RoundingOf(lease.fragment, lease.round), durable};
   const auto record = durable ? nullptr : durability_.record(lease.fragment);
-  auto spool = [this, ticket, header, encoding, opened = std::move(opened),
-                durable, record,
-                spooled]() mutable -> absl::StatusOr<SpooledUpdate> {
+  auto spool = [this, ticket, encoding, opened = std::move(opened), durable,
+                record, spooled]() mutable -> absl::StatusOr<SpooledUpdate> {
     const std::shared_ptr<WritableFile> file = std::move(opened);
-    PartWriter writer(file.get(), header, encoding);
-    RETURN_IF_ERROR(s_.trainer->Encode(ticket, writer));
-    ASSIGN_OR_RETURN(spooled.value.digest, writer.Finish());
-    spooled.value.bytes = writer.file_bytes();
+    ASSIGN_OR_RETURN(spooled.value.digest,
+                     s_.trainer->WriteUpdate(ticket, encoding, *file));
     RETURN_IF_ERROR(file->Truncate(spooled.value.bytes));
     RETURN_IF_ERROR(durable ? file->Sync() : record());
     return spooled;
@@ -266,7 +259,7 @@ void Outbox::EndJobs(uint32_t fragment) {
   Copy& copy = copies_[fragment];
   if (copy.spooling != nullptr && copy.sending != nullptr) {
     copy.spooling->Wait();
-    copy.residual.Lost();
+    s_.trainer->SettleResidual(fragment, Trainer::Fate::kLost);
   }
   copy.spooling.reset();
   copy.spooling_round = 0;
@@ -315,7 +308,7 @@ absl::Status Outbox::TakeOverOutcome(uint32_t fragment, const Sent& sent) {
     case UploadOutcome::Kind::kAccepted:
       window.delivered = true;
       ForgetStretches(s_.local.fragments[fragment], spooled.value.stretches);
-      copy.residual.Accepted();
+      s_.trainer->SettleResidual(fragment, Trainer::Fate::kAccepted);
       s_.metrics.rounds->Increment();
       break;
     case UploadOutcome::Kind::kRefused:
@@ -325,11 +318,11 @@ absl::Status Outbox::TakeOverOutcome(uint32_t fragment, const Sent& sent) {
       window.delivered = true;
       // What was trained on top of it is no better.
       s_.local.fragments[fragment].overwritable.reset();
-      copy.residual.NotCounted();
+      s_.trainer->SettleResidual(fragment, Trainer::Fate::kNotCounted);
       break;
     case UploadOutcome::Kind::kLate:
       // The work is carried on, and encoded again with what came after it.
-      copy.residual.NotCounted();
+      s_.trainer->SettleResidual(fragment, Trainer::Fate::kNotCounted);
       DILOCO_LOG(WARNING) << "the update arrived after its round closed round="
                           << spooled.round << " worker=" << s_.options.worker
                           << " reason=\"" << outcome.reason << "\"";

@@ -14,7 +14,6 @@
 #include "worker/runtime/session.h"
 #include "worker/runtime/turnstile.h"
 #include "worker/update/checkpoint.h"
-#include "worker/update/residual.h"
 
 namespace diloco {
 
@@ -36,7 +35,7 @@ class Outbox {
         uplink_(session.options.threads) {}
 
   // Drops all updates and residuals.
-  void Reset() { copies_ = std::vector<Copy>(s_.layout.fragments.size()); }
+  void Reset();
 
   // Starts to submit the update for `lease`. It resends the spooled file if
   // that is still valid. `data_end` is the data position, in tokens.
@@ -67,11 +66,10 @@ class Outbox {
   // answer, or 0 before the first.
   double hand_in_seconds() const { return hand_in_seconds_; }
 
-  // A checkpoint saves and restores these two.
+  // A checkpoint saves and restores this.
   std::optional<SpooledUpdate>& spooled(uint32_t fragment) {
     return copies_[fragment].spooled;
   }
-  Residual& residual(uint32_t fragment) { return copies_[fragment].residual; }
 
  private:
   struct Sent {
@@ -80,7 +78,6 @@ class Outbox {
   };
   struct Copy {
     std::optional<SpooledUpdate> spooled;
-    Residual residual;
     // These describe the jobs in progress, and are 0 or null without one.
     uint64_t spooling_round = 0;
     std::shared_ptr<Job<absl::StatusOr<SpooledUpdate>>> spooling;
@@ -88,8 +85,7 @@ class Outbox {
     Instant hand_in_begin;
   };
 
-  Residual& ResidualWithoutBuffers(uint32_t fragment);
-  PartEncoding MakeEncoding(uint32_t fragment, uint64_t round);
+  Rounding RoundingOf(uint32_t fragment, uint64_t round) const;
   absl::Status StartSpooling(const LeaseView& lease, uint64_t data_end);
   // Returns whether an update for `lease` was spooled before and is still
   // intact.

@@ -7,6 +7,7 @@
 #include <algorithm>
 #include <array>
 #include <functional>
+#include <optional>
 #include <utility>
 
 #include "absl/strings/str_cat.h"
@@ -19,8 +20,11 @@
 namespace diloco {
 namespace {
 
-// A read takes no further matrix once it has 2 GiB of pinned memory.
-constexpr int64_t kMostElementsAtOnce = int64_t{1} << 29;
+// The ranks of an island must agree on a piece, whatever their cores.
+constexpr int64_t kIslandPieceFrames = 16;
+
+static_assert(kFrameElements * sizeof(float) == kDigestBlockBytes,
+              "ranks hash their frames as blocks of the fragment's digest");
 
 // Calls body(first, count) for each frame of a range, on all cores.
 template <typename Body>
@@ -104,16 +108,39 @@ void MixTaken(float mix, absl::Span<const float> anchor,
   }
 }
 
+absl::string_view BytesOf(absl::Span<const float> values) {
+  return {reinterpret_cast<const char*>(values.data()),
+          values.size() * sizeof(float)};
+}
+
+int64_t LargestShare(const Layout& layout, int rank, int ranks) {
+  int64_t largest = 0;
+  for (const FragmentSpec& spec : layout.fragments) {
+    largest = std::max(largest, Division::Of(spec, rank, ranks).own().count);
+  }
+  return largest;
+}
+
 }  // namespace
 
-Anchors::Anchors(const Layout& layout, Parameters* local)
+Anchors::Anchors(const Layout& layout, Parameters* local, int rank, int ranks)
     : layout_(layout),
       local_(local),
-      values_(layout.elements),
-      pinned_(local->Pin(values_.span())),
-      staging_(layout, local),
-      taken_(layout.fragments.size()),
-      kept_(layout.fragments.size()) {}
+      ranks_(ranks),
+      staging_(LargestShare(layout, rank, ranks), local) {
+  int64_t held = 0;
+  for (const FragmentSpec& spec : layout.fragments) {
+    shares_.push_back({Division::Of(spec, rank, ranks)});
+    held += shares_.back().division.own().count;
+  }
+  values_ = PageBuffer(held);
+  pinned_ = local->Pin(values_.span());
+  absl::Span<float> rest = values_.span();
+  for (Share& share : shares_) {
+    share.anchor = rest.first(share.division.own().count);
+    rest.remove_prefix(share.anchor.size());
+  }
+}
 
 absl::Status Anchors::Check(uint32_t fragment) const {
   if (fragment < layout_.fragments.size()) return absl::OkStatus();
@@ -123,35 +150,54 @@ absl::Status Anchors::Check(uint32_t fragment) const {
 
 absl::Status Anchors::Check(uint32_t fragment, size_t elements) const {
   RETURN_IF_ERROR(Check(fragment));
-  if (elements == Of(fragment).size()) return absl::OkStatus();
+  const int64_t expected = layout_.fragments[fragment].elements;
+  if (std::cmp_equal(elements, expected)) return absl::OkStatus();
   return absl::InvalidArgumentError(
-      absl::StrCat("fragment ", fragment, " has ", Of(fragment).size(),
+      absl::StrCat("fragment ", fragment, " has ", expected,
                    " elements, the buffer ", elements));
 }
 
 absl::Status Anchors::Check(uint32_t fragment, const PartReader& change) const {
+  RETURN_IF_ERROR(Check(fragment));
   const PartHeader& header = change.header();
-  RETURN_IF_ERROR(Check(fragment, header.elements));
-  if (header.fragment != fragment || header.first_element != 0) {
-    return absl::InvalidArgumentError(
-        absl::StrCat("update blob of fragment ", header.fragment,
-                     " from element ", header.first_element,
-                     ", expected fragment ", fragment, " from element 0"));
+  const ElementRange own = division(fragment).own();
+  const int64_t own_first = own.first - layout_.fragments[fragment].first;
+  if (header.elements != own.count) {
+    RETURN_IF_ERROR(Check(fragment, header.elements));
+  }
+  const int64_t first = header.elements == own.count ? own_first : 0;
+  if (header.fragment != fragment || header.first_element != first) {
+    return absl::InvalidArgumentError(absl::StrCat(
+        "update blob of fragment ", header.fragment, " from element ",
+        header.first_element, ", expected fragment ", fragment,
+        " from element ", first));
   }
   return change.Verify();
 }
 
 absl::Status Anchors::Check(uint32_t fragment, MergeMode mode) const {
-  if (mode != MergeMode::kMixTaken || kept_[fragment] != nullptr) {
+  RETURN_IF_ERROR(Check(fragment));
+  if (mode != MergeMode::kMixTaken || shares_[fragment].kept != nullptr) {
     return absl::OkStatus();
   }
   return absl::FailedPreconditionError(
       absl::StrCat("the values of fragment ", fragment, " were not kept"));
 }
 
-absl::Span<float> Anchors::Of(uint32_t fragment) const {
-  const FragmentSpec& spec = layout_.fragments[fragment];
-  return values_.span().subspan(spec.first, spec.elements);
+absl::Span<float> Anchors::AnchorAt(uint32_t fragment,
+                                    ElementRange range) const {
+  return shares_[fragment].anchor.subspan(
+      range.first - division(fragment).own().first, range.count);
+}
+
+int64_t Anchors::FirstFrame(uint32_t fragment, const PartReader& change) const {
+  return (division(fragment).own().first - layout_.fragments[fragment].first -
+          change.header().first_element) /
+         kFrameElements;
+}
+
+int64_t Anchors::PieceElements() const {
+  return (ranks_ == 1 ? FramesAtOnce() : kIslandPieceFrames) * kFrameElements;
 }
 
 absl::Span<float> Anchors::Piece(size_t count) {
@@ -163,45 +209,43 @@ absl::Span<float> Anchors::Piece(size_t count) {
   return piece_.values.span().first(count);
 }
 
-void Anchors::Set(int64_t first, absl::Span<const float> values) {
-  ++revision_;
-  std::copy(values.begin(), values.end(), values_.data() + first);
-}
-
 absl::Status Anchors::Load(uint32_t fragment, absl::Span<const float> values) {
   RETURN_IF_ERROR(Check(fragment, values.size()));
-  Set(layout_.fragments[fragment].first, values);
-  return local_->WriteParameters(layout_.fragments[fragment].first, values);
-}
-
-absl::Status Anchors::Restore(const Values& values) {
-  return values.ForEachPiece([&](int64_t first, absl::Span<const float> piece) {
-    Set(first, piece);
-    return absl::OkStatus();
-  });
+  for (int64_t at = 0; at < std::ssize(values); at += PieceElements()) {
+    const absl::Span<const float> piece = values.subspan(at, PieceElements());
+    RETURN_IF_ERROR(RestoreRange(
+        kAnchorBuffer, fragment,
+        {layout_.fragments[fragment].first + at, std::ssize(piece)}, piece));
+  }
+  return Rewind(fragment);
 }
 
 absl::Status Anchors::Rewind(uint32_t fragment) {
   RETURN_IF_ERROR(Check(fragment));
-  return local_->WriteParameters(layout_.fragments[fragment].first,
-                                 Of(fragment));
+  return local_->WriteParts(division(fragment), shares_[fragment].anchor);
 }
 
 absl::Status Anchors::Advance(uint32_t fragment,
                               absl::Span<const float> update) {
-  RETURN_IF_ERROR(Check(fragment, update.size()));
-  return Values(update).ForEachPiece(
-      [&](int64_t at, absl::Span<const float> piece) -> absl::Status {
-        const int64_t first = layout_.fragments[fragment].first + at;
-        const absl::Span<float> addend = Piece(piece.size());
-        std::ranges::transform(piece, addend.begin(), std::negate());
-        return local_->Blend(first, 1, addend);
-      });
+  RETURN_IF_ERROR(Check(fragment));
+  const Division& all = division(fragment);
+  DILOCO_CHECK(std::ssize(update) == all.own().count) << update.size();
+  for (int64_t at = 0; at < all.longest(); at += PieceElements()) {
+    const Division piece = all.Piece(at, PieceElements());
+    const absl::Span<float> addend = Piece(piece.own().count);
+    std::ranges::transform(
+        update.subspan(piece.own().first - all.own().first, addend.size()),
+        addend.begin(), std::negate());
+    RETURN_IF_ERROR(local_->Blend(piece, 1, addend));
+  }
+  return absl::OkStatus();
 }
 
-void Anchors::Subtract(int64_t first, absl::Span<const float> local,
+void Anchors::Subtract(uint32_t fragment, int64_t first,
+                       absl::Span<const float> local,
                        absl::Span<float> delta) const {
-  const absl::Span<const float> anchor = values().subspan(first, delta.size());
+  const absl::Span<const float> anchor =
+      AnchorAt(fragment, {first, std::ssize(delta)});
   ForFrames(delta.size(), [=](size_t begin, size_t count) {
     Difference(anchor.subspan(begin, count), local.subspan(begin, count),
                delta.subspan(begin, count));
@@ -209,51 +253,55 @@ void Anchors::Subtract(int64_t first, absl::Span<const float> local,
   local_->DiscountRounding(first, anchor, delta);
 }
 
-absl::Status Anchors::ReadDelta(int64_t first, absl::Span<float> delta) const {
-  if (delta.empty()) return absl::OkStatus();
-  RETURN_IF_ERROR(local_->ReadParameters(first, delta));
-  Subtract(first, delta, delta);
-  return absl::OkStatus();
-}
-
-absl::Status Anchors::ReadUpdate(int64_t first, absl::Span<float> update,
-                                 bool flatten) const {
-  if (!flatten) return ReadDelta(first, update);
+absl::Status Anchors::ReadUpdate(uint32_t fragment, ElementRange range,
+                                 absl::Span<float> update, bool flatten) const {
+  const Division all = division(fragment).Within(range);
+  const auto update_at = [&](ElementRange own) {
+    return update.subspan(own.first - all.own().first, own.count);
+  };
+  const auto read_delta = [&](int64_t first, int64_t end) -> absl::Status {
+    if (first == end) return absl::OkStatus();
+    const Division plain = all.Within({first, end - first});
+    const absl::Span<float> delta = update_at(plain.own());
+    RETURN_IF_ERROR(local_->ReadParts(plain, delta));
+    Subtract(fragment, plain.own().first, delta, delta);
+    return absl::OkStatus();
+  };
   std::vector<HiddenMatrix> matrices;
-  int64_t done = 0;
+  int64_t done = range.first;
   for (const TensorSpec& tensor : layout_.tensors) {
-    const int64_t at = tensor.offset - first;
-    if (at < 0 || at >= std::ssize(update) || !local_->IsHiddenMatrix(tensor)) {
+    if (!flatten || tensor.offset < range.first ||
+        tensor.offset >= range.end() || !local_->IsHiddenMatrix(tensor)) {
       continue;
     }
-    RETURN_IF_ERROR(ReadDelta(first + done, update.subspan(done, at - done)));
+    RETURN_IF_ERROR(read_delta(done, tensor.offset));
     const int64_t rows = tensor.decl.shape[0];
+    const ElementRange own = all.Within({tensor.offset, tensor.elements}).own();
+    const int64_t before = own.count == 0 ? 0 : own.first - tensor.offset;
     matrices.push_back({tensor.offset, rows, tensor.elements / rows,
-                        &values()[tensor.offset], &update[at]});
-    done = at + tensor.elements;
+                        AnchorAt(fragment, own).data(), update_at(own).data(),
+                        before, tensor.elements - before - own.count});
+    done = tensor.offset + tensor.elements;
   }
-  RETURN_IF_ERROR(ReadDelta(first + done, update.subspan(done)));
+  RETURN_IF_ERROR(read_delta(done, range.end()));
   return matrices.empty() ? absl::OkStatus() : local_->ReadFlattened(matrices);
 }
 
 int64_t Anchors::EndOfRead(int64_t first, int64_t end, bool flatten) const {
-  int64_t stop = std::min(end, first + FramesAtOnce() * kFrameElements);
-  if (!flatten) return stop;
-  int wanted = local_->MatricesAtOnce();
+  int64_t stop = std::min(end, first + PieceElements());
   for (const TensorSpec& tensor : layout_.tensors) {
-    if (tensor.offset < first || !local_->IsHiddenMatrix(tensor)) continue;
-    // A matrix that is still wanted is added if only padding precedes it.
-    const bool more = wanted-- > 0 && stop - first < kMostElementsAtOnce;
-    const int64_t reach = more ? stop + kAlignElements : stop;
-    if (tensor.offset >= std::min(reach, end)) break;
-    stop = std::max(stop, tensor.offset + tensor.elements);
+    if (!flatten || tensor.offset >= stop) break;
+    if (tensor.offset >= first && local_->IsHiddenMatrix(tensor)) {
+      stop = std::max(stop, tensor.offset + tensor.elements);
+    }
   }
   return stop;
 }
 
-absl::Status Anchors::CopyLocal(int64_t first, absl::Span<float> out) const {
-  const JoinedParts local(local_->InPlace(first, std::ssize(out)));
-  if (local.size() == 0) return local_->ReadParameters(first, out);
+absl::Status Anchors::CopyLocal(const Division& range,
+                                absl::Span<float> out) const {
+  const JoinedParts local(local_->InPlace(range.own().first, std::ssize(out)));
+  if (local.size() == 0) return local_->ReadParts(range, out);
   ForFrames(out.size(), [&](size_t begin, size_t count) {
     for (size_t at = begin; at < begin + count;) {
       const absl::Span<const float> part = local.At(at, begin + count - at);
@@ -267,30 +315,38 @@ absl::Status Anchors::CopyLocal(int64_t first, absl::Span<float> out) const {
 absl::StatusOr<Anchors::Ticket> Anchors::Take(uint32_t fragment,
                                               TakeOptions options) {
   RETURN_IF_ERROR(Check(fragment));
-  if (taken_[fragment] != nullptr) {
+  Share& share = shares_[fragment];
+  if (share.taken != nullptr) {
     return absl::FailedPreconditionError(absl::StrCat(
         "fragment ", fragment, " is taken already and not yet encoded"));
   }
+  // Ranks encode independently, so they must have finished their collectives.
+  options.copy |= ranks_ > 1;
   const FragmentSpec& spec = layout_.fragments[fragment];
-  kept_[fragment].reset();
+  const size_t count = share.anchor.size();
+  share.kept.reset();
   std::shared_ptr<StagingPool::Buffer> buffer;
   if (options.keep || (options.copy && !options.flatten)) {
     buffer = staging_.Acquire();
     RETURN_IF_ERROR(
-        CopyLocal(spec.first, buffer->values.span().first(spec.elements)));
-    if (options.keep) kept_[fragment] = buffer;
+        CopyLocal(share.division, buffer->values.span().first(count)));
+    if (options.keep) share.kept = buffer;
   }
   if (options.copy && options.flatten) {
     buffer = staging_.Acquire();
-    RETURN_IF_ERROR(ReadUpdate(
-        spec.first, buffer->values.span().first(spec.elements), true));
+    RETURN_IF_ERROR(ReadUpdate(fragment, {spec.first, spec.elements},
+                               buffer->values.span().first(count), true));
   }
-  if (options.copy) taken_[fragment] = std::move(buffer);
-  return Ticket{fragment, options};
+  if (options.copy) share.taken = std::move(buffer);
+  if (options.feedback == Feedback::kUnused) return Ticket{fragment, options};
+  return Ticket{fragment, options,
+                ResidualWithoutBuffers(fragment).Begin(
+                    options.feedback == Feedback::kOn, count, {})};
 }
 
-absl::Status Anchors::EncodeLocal(const FragmentSpec& spec, bool flatten,
+absl::Status Anchors::EncodeLocal(uint32_t fragment, bool flatten,
                                   PartWriter& writer) {
+  const FragmentSpec& spec = layout_.fragments[fragment];
   const int64_t end = spec.first + spec.elements;
   std::vector<int64_t> counts;
   for (int64_t at = spec.first; at < end; at += counts.back()) {
@@ -301,7 +357,8 @@ absl::Status Anchors::EncodeLocal(const FragmentSpec& spec, bool flatten,
       Piece(std::min(spec.elements, std::ranges::max(counts) + kFrameElements));
   int64_t first = spec.first, held = 0;
   for (const int64_t count : counts) {
-    RETURN_IF_ERROR(ReadUpdate(first, piece.subspan(held, count), flatten));
+    RETURN_IF_ERROR(ReadUpdate(fragment, {first, count},
+                               piece.subspan(held, count), flatten));
     first += count;
     const int64_t filled = held + count;
     held = first < end ? filled % kFrameElements : 0;
@@ -311,22 +368,23 @@ absl::Status Anchors::EncodeLocal(const FragmentSpec& spec, bool flatten,
   return absl::OkStatus();
 }
 
-absl::Status Anchors::Encode(Ticket ticket, PartWriter& writer) {
-  RETURN_IF_ERROR(Check(ticket.fragment));
-  const FragmentSpec& spec = layout_.fragments[ticket.fragment];
+absl::Status Anchors::Encode(const Ticket& ticket, PartWriter& writer) {
+  const uint32_t fragment = ticket.fragment;
+  RETURN_IF_ERROR(Check(fragment));
   if (!ticket.options.copy) {
-    return EncodeLocal(spec, ticket.options.flatten, writer);
+    return EncodeLocal(fragment, ticket.options.flatten, writer);
   }
   const std::shared_ptr<StagingPool::Buffer> buffer =
-      std::move(taken_[ticket.fragment]);
+      std::move(shares_[fragment].taken);
   if (buffer == nullptr) {
     return absl::FailedPreconditionError(
-        absl::StrCat("fragment ", ticket.fragment, " is not taken"));
+        absl::StrCat("fragment ", fragment, " is not taken"));
   }
-  const absl::Span<float> taken = buffer->values.span().first(spec.elements);
+  const ElementRange own = division(fragment).own();
+  const absl::Span<float> taken = buffer->values.span().first(own.count);
   if (ticket.options.flatten) return writer.Append(taken);
-  const Values update(spec.elements, [&](int64_t at, absl::Span<float> delta) {
-    Subtract(spec.first + at, taken.subspan(at, delta.size()), delta);
+  const Values update(own.count, [&](int64_t at, absl::Span<float> delta) {
+    Subtract(fragment, own.first + at, taken.subspan(at, delta.size()), delta);
     return absl::OkStatus();
   });
   return update.ForEachPiece([&](int64_t, absl::Span<const float> piece) {
@@ -334,25 +392,81 @@ absl::Status Anchors::Encode(Ticket ticket, PartWriter& writer) {
   });
 }
 
+absl::StatusOr<Digest> Anchors::WriteUpdate(const Ticket& ticket,
+                                            const FileOptions& options,
+                                            WritableFile& file) {
+  RETURN_IF_ERROR(Check(ticket.fragment));
+  const ElementRange own = division(ticket.fragment).own();
+  if (own.count == 0) {
+    shares_[ticket.fragment].taken.reset();
+    return Digest();
+  }
+  PartEncoding encoding = ticket.encoding;
+  encoding.rounding = options.rounding;
+  encoding.write_back = options.write_back;
+  PartWriter writer(
+      &file,
+      {options.codec, ticket.fragment,
+       own.first - layout_.fragments[ticket.fragment].first, own.count},
+      encoding);
+  RETURN_IF_ERROR(Encode(ticket, writer));
+  return writer.Finish();
+}
+
+Residual& Anchors::ResidualWithoutBuffers(uint32_t fragment) {
+  Residual& residual = shares_[fragment].residual;
+  residual.DropFrom(std::max<int64_t>(0, FirstBufferElement(layout_, fragment) -
+                                             division(fragment).own().first));
+  return residual;
+}
+
+void Anchors::SettleResidual(uint32_t fragment, Fate fate) {
+  Residual& residual = shares_[fragment].residual;
+  switch (fate) {
+    case Fate::kAccepted:
+      return residual.Accepted();
+    case Fate::kNotCounted:
+      return residual.NotCounted();
+    case Fate::kLost:
+      return residual.Lost();
+    case Fate::kClear:
+      return residual.Clear();
+  }
+}
+
+absl::Status Anchors::ReturnResidual(uint32_t fragment, float kept,
+                                     const Observer& observe) {
+  PageBuffer unsent = ResidualWithoutBuffers(fragment).Release(kept);
+  if (unsent.empty()) {
+    if (ranks_ == 1) return absl::OkStatus();
+    // Another rank may have a residual, so this one takes part with zeros.
+    unsent = PageBuffer(shares_[fragment].anchor.size());
+  }
+  if (observe) observe(fragment, unsent.span());
+  return Advance(fragment, unsent.span());
+}
+
 template <typename Move>
-absl::Status Anchors::MovePiece(uint32_t fragment, int64_t first, size_t count,
+absl::Status Anchors::MovePiece(uint32_t fragment, const Division& piece,
                                 MergeMode mode, float mix, const Move& move) {
   ++revision_;
-  const absl::Span<const float> anchor = values().subspan(first, count);
+  const int64_t first = piece.own().first;
+  const absl::Span<const float> anchor = AnchorAt(fragment, piece.own());
+  const size_t count = anchor.size();
   std::vector<absl::Span<float>> parts =
-      local_->InPlace(first, static_cast<int64_t>(count));
+      local_->InPlace(first, piece.own().count);
   const bool copied = parts.empty();
   if (copied && !KeepsLocal(mode, mix)) {
     ForFrames(count, [&](size_t begin, size_t size) {
       move(begin, size, [](size_t, absl::Span<const float>) {});
     });
-    return local_->WriteParameters(first, anchor);
+    return local_->WriteParts(piece, anchor);
   }
   // Such parameters stay where they are. The merge is computed for parameters
   // of -0, which changes no sum, and they are then blended with the result.
   if (copied) parts = {Piece(count)};
   const int64_t trained = FirstBufferElement(layout_, fragment) - first;
-  const int64_t in_fragment = first - layout_.fragments[fragment].first;
+  const int64_t in_share = first - division(fragment).own().first;
   const auto follow = [&](size_t at, absl::Span<const float> change,
                           absl::Span<float> local) {
     // A buffer is a statistic, to which no difference may be added.
@@ -365,9 +479,10 @@ absl::Status Anchors::MovePiece(uint32_t fragment, int64_t first, size_t count,
       return AddInto(change.first(moved), local.first(moved));
     }
     if (moved > 0) {
+      const absl::Span<const float> kept =
+          shares_[fragment].kept->values.span();
       MixTaken(mix, anchor.subspan(at, moved),
-               kept_[fragment]->values.span().subspan(in_fragment + at, moved),
-               local.first(moved));
+               kept.subspan(in_share + at, moved), local.first(moved));
     }
     MixInto(mix, anchor.subspan(at + moved, change.size() - moved),
             local.subspan(moved));
@@ -386,97 +501,135 @@ absl::Status Anchors::MovePiece(uint32_t fragment, int64_t first, size_t count,
     });
   });
   if (!copied) return absl::OkStatus();
-  const auto blend = [&](size_t begin, size_t end, float keep) {
-    if (begin == end) return absl::OkStatus();
-    const absl::Span<const float> addend = locals.At(begin, end - begin);
-    const int64_t at = first + static_cast<int64_t>(begin);
-    return keep == 0 ? local_->WriteParameters(at, addend)
-                     : local_->Blend(at, keep, addend);
+  return BlendPiece(fragment, piece, Piece(count), mode, mix);
+}
+
+absl::Status Anchors::BlendPiece(uint32_t fragment, const Division& piece,
+                                 absl::Span<const float> addend, MergeMode mode,
+                                 float mix) {
+  const auto blend = [&](int64_t first, int64_t end, float keep) {
+    const Division range = piece.Within({first, end - first});
+    if (range.longest() == 0) return absl::OkStatus();
+    const absl::Span<const float> own = addend.subspan(
+        range.own().first - piece.own().first, range.own().count);
+    return keep == 0 ? local_->WriteParts(range, own)
+                     : local_->Blend(range, keep, own);
   };
-  const size_t added =
-      mode == MergeMode::kMix ? 0
-      : mode == MergeMode::kCarry
-          ? count
-          : std::clamp<int64_t>(trained, 0, std::ssize(anchor));
-  RETURN_IF_ERROR(blend(0, added, 1));
-  return blend(added, count, mix);
+  const FragmentSpec& spec = layout_.fragments[fragment];
+  const int64_t end = spec.first + spec.elements;
+  const int64_t first_mixed = mode == MergeMode::kMix ? spec.first
+                              : mode == MergeMode::kCarry
+                                  ? end
+                                  : FirstBufferElement(layout_, fragment);
+  RETURN_IF_ERROR(blend(spec.first, first_mixed, 1));
+  return blend(first_mixed, end, mix);
 }
 
 absl::Status Anchors::Merge(uint32_t fragment, const PartReader& change,
                             MergeMode mode, float mix) {
-  RETURN_IF_ERROR(Check(fragment, change));
-  RETURN_IF_ERROR(Check(fragment, mode));
-  const absl::Span<float> all = Of(fragment);
-  // Only a copy must fit the cache, and each piece waits for its slowest
-  // thread.
-  const bool copied =
-      local_->InPlace(layout_.fragments[fragment].first, std::ssize(all))
-          .empty();
-  const size_t stride = copied ? FramesAtOnce() * kFrameElements : all.size();
-  for (size_t at = 0; at < all.size(); at += stride) {
-    const auto add = [&](size_t begin, size_t count, const auto& follow) {
-      AddFrame(change, (at + begin) / kFrameElements,
-               all.subspan(at + begin, count), follow);
-    };
-    RETURN_IF_ERROR(MovePiece(fragment, layout_.fragments[fragment].first + at,
-                              std::min(stride, all.size() - at), mode, mix,
-                              add));
-  }
-  if (mix < 1) kept_[fragment].reset();
-  return absl::OkStatus();
+  return MergeShare(fragment, &change, mode, mix);
 }
 
-absl::StatusOr<Digest> Anchors::DigestAfter(uint32_t fragment,
-                                            const PartReader& change) const {
-  RETURN_IF_ERROR(Check(fragment, change));
-  const absl::Span<const float> all = Of(fragment);
-  const PageBuffer run(std::min(all.size(), kDigestRunBytes / sizeof(float)));
-  BlockDigester digester;
-  for (size_t at = 0; at < all.size(); at += run.size()) {
-    const absl::Span<float> sums = run.span().subspan(0, all.size() - at);
-    ForFrames(sums.size(), [&](size_t begin, size_t count) {
-      std::copy_n(&all[at + begin], count, &sums[begin]);
-      AddFrame(change, (at + begin) / kFrameElements,
-               sums.subspan(begin, count),
-               [](size_t, absl::Span<const float>) {});
-    });
-    digester.Update({reinterpret_cast<const char*>(sums.data()),
-                     sums.size() * sizeof(float)});
+absl::Status Anchors::MergeShare(uint32_t fragment, const PartReader* change,
+                                 MergeMode mode, float mix) {
+  if (change != nullptr) RETURN_IF_ERROR(Check(fragment, *change));
+  RETURN_IF_ERROR(Check(fragment, mode));
+  const Division& all = division(fragment);
+  DILOCO_CHECK(change != nullptr || all.own().count == 0) << fragment;
+  // Only a copy must fit the cache, and each piece waits for its slowest
+  // thread.
+  const bool copied = local_->InPlace(all.own().first, all.own().count).empty();
+  const int64_t stride = copied ? PieceElements() : all.longest();
+  for (int64_t at = 0; at < all.longest(); at += stride) {
+    const auto add = [&](size_t begin, size_t count, const auto& follow) {
+      const int64_t offset = at + static_cast<int64_t>(begin);
+      AddFrame(*change, FirstFrame(fragment, *change) + offset / kFrameElements,
+               shares_[fragment].anchor.subspan(offset, count), follow);
+    };
+    RETURN_IF_ERROR(MovePiece(fragment, all.Piece(at, stride), mode, mix, add));
   }
-  return digester.Finish();
+  if (mix < 1) shares_[fragment].kept.reset();
+  return absl::OkStatus();
 }
 
 absl::Status Anchors::Adopt(uint32_t fragment, const Values& values,
                             MergeMode mode, float mix) {
   RETURN_IF_ERROR(Check(fragment, values.size()));
   RETURN_IF_ERROR(Check(fragment, mode));
-  const auto adopt = [&](int64_t at, absl::Span<const float> piece) {
-    const int64_t first = layout_.fragments[fragment].first + at;
-    change_piece_.resize(piece.size());
-    const auto replace = [&](size_t begin, size_t count, const auto& follow) {
-      const absl::Span<float> anchor =
-          values_.span().subspan(first + begin, count);
-      const absl::Span<float> change(&change_piece_[begin], count);
-      Difference(piece.subspan(begin, count), anchor, change);
-      std::copy_n(&piece[begin], count, anchor.begin());
-      follow(0, change);
-    };
-    return MovePiece(fragment, first, piece.size(), mode, mix, replace);
+  return values.ForEachPiece([&](int64_t at, absl::Span<const float> piece) {
+    return AdoptRange(
+        fragment, {layout_.fragments[fragment].first + at, std::ssize(piece)},
+        piece, mode, mix);
+  });
+}
+
+absl::Status Anchors::AdoptRange(uint32_t fragment, ElementRange range,
+                                 absl::Span<const float> values, MergeMode mode,
+                                 float mix) {
+  const Division piece = division(fragment).Within(range);
+  const absl::Span<float> anchor = AnchorAt(fragment, piece.own());
+  DILOCO_CHECK(values.size() == anchor.size()) << values.size();
+  change_piece_.resize(values.size());
+  const auto replace = [&](size_t begin, size_t count, const auto& follow) {
+    const absl::Span<float> change(&change_piece_[begin], count);
+    Difference(values.subspan(begin, count), anchor.subspan(begin, count),
+               change);
+    std::copy_n(&values[begin], count, &anchor[begin]);
+    follow(0, change);
   };
-  RETURN_IF_ERROR(values.ForEachPiece(adopt));
-  if (mix < 1) kept_[fragment].reset();
+  RETURN_IF_ERROR(MovePiece(fragment, piece, mode, mix, replace));
+  const FragmentSpec& spec = layout_.fragments[fragment];
+  if (mix < 1 && range.end() == spec.first + spec.elements) {
+    shares_[fragment].kept.reset();
+  }
   return absl::OkStatus();
 }
 
-Digest Anchors::AnchorDigest(uint32_t fragment) const {
-  DILOCO_CHECK(fragment < layout_.fragments.size()) << fragment;
-  return DigestOfValues(Of(fragment));
+std::vector<Digest> Anchors::Blocks(uint32_t fragment) {
+  DILOCO_CHECK(fragment < shares_.size()) << fragment;
+  BlockDigester digester;
+  digester.Update(BytesOf(shares_[fragment].anchor));
+  return digester.Blocks();
+}
+
+absl::StatusOr<std::vector<Digest>> Anchors::BlocksAfter(
+    uint32_t fragment, const PartReader& change) {
+  RETURN_IF_ERROR(Check(fragment, change));
+  const absl::Span<const float> all = shares_[fragment].anchor;
+  const PageBuffer run(std::min(all.size(), kDigestRunBytes / sizeof(float)));
+  BlockDigester digester;
+  for (size_t at = 0; at < all.size(); at += run.size()) {
+    const absl::Span<float> sums = run.span().subspan(0, all.size() - at);
+    ForFrames(sums.size(), [&](size_t begin, size_t count) {
+      const auto offset = static_cast<int64_t>(at + begin);
+      std::copy_n(&all[offset], count, &sums[begin]);
+      AddFrame(change, FirstFrame(fragment, change) + offset / kFrameElements,
+               sums.subspan(begin, count),
+               [](size_t, absl::Span<const float>) {});
+    });
+    digester.Update(BytesOf(sums));
+  }
+  return digester.Blocks();
+}
+
+Digest Anchors::AnchorDigest(uint32_t fragment) {
+  return DigestOfBlocks(Blocks(fragment));
+}
+
+absl::StatusOr<Digest> Anchors::DigestAfter(uint32_t fragment,
+                                            const PartReader& change) {
+  ASSIGN_OR_RETURN(const std::vector<Digest> blocks,
+                   BlocksAfter(fragment, change));
+  return DigestOfBlocks(blocks);
 }
 
 absl::Status Anchors::ReadAnchor(uint32_t fragment,
                                  absl::Span<float> out) const {
   RETURN_IF_ERROR(Check(fragment, out.size()));
-  std::copy_n(Of(fragment).begin(), out.size(), out.begin());
+  const ElementRange own = division(fragment).own();
+  std::ranges::copy(
+      shares_[fragment].anchor,
+      out.begin() + (own.first - layout_.fragments[fragment].first));
   return absl::OkStatus();
 }
 
@@ -484,6 +637,65 @@ absl::Status Anchors::ReadLocal(uint32_t fragment,
                                 absl::Span<float> out) const {
   RETURN_IF_ERROR(Check(fragment, out.size()));
   return local_->ReadParameters(layout_.fragments[fragment].first, out);
+}
+
+std::vector<Anchors::Held> Anchors::AllHeld() const {
+  std::vector<Held> held;
+  for (uint32_t i = 0; i < shares_.size(); ++i) {
+    const FragmentSpec& spec = layout_.fragments[i];
+    const int64_t first = division(i).own().first;
+    held.push_back({kAnchorBuffer, layout_.elements, first, shares_[i].anchor});
+    for (const auto& [name, values] : shares_[i].residual.Export(i)) {
+      held.push_back({name, spec.elements, first - spec.first, values});
+    }
+  }
+  return held;
+}
+
+absl::Status Anchors::Restore(absl::string_view name, const Values& values) {
+  // This is the range of the layout that the buffer covers.
+  std::optional<ElementRange> buffer;
+  if (name == kAnchorBuffer) buffer = {0, layout_.elements};
+  for (uint32_t i = 0; i < shares_.size(); ++i) {
+    const FragmentSpec& spec = layout_.fragments[i];
+    if (Residual::BelongsTo(i, name)) buffer = {spec.first, spec.elements};
+  }
+  if (!buffer.has_value() || buffer->count != values.size()) {
+    return absl::InvalidArgumentError(
+        absl::StrCat("trainer state \"", name, "\" of ", values.size(),
+                     " values does not fit the model's layout"));
+  }
+  return values.ForEachPiece(
+      [&](int64_t at, absl::Span<const float> piece) -> absl::Status {
+        const int64_t begin = buffer->first + at;
+        for (uint32_t i = 0; i < shares_.size(); ++i) {
+          const FragmentSpec& spec = layout_.fragments[i];
+          const int64_t first = std::max(begin, spec.first);
+          const int64_t count =
+              std::min(begin + std::ssize(piece), spec.first + spec.elements) -
+              first;
+          if (count <= 0) continue;
+          RETURN_IF_ERROR(RestoreRange(name, i, {first, count},
+                                       piece.subspan(first - begin, count)));
+        }
+        return absl::OkStatus();
+      });
+}
+
+absl::Status Anchors::RestoreRange(absl::string_view name, uint32_t fragment,
+                                   ElementRange range,
+                                   absl::Span<const float> values) {
+  Share& share = shares_[fragment];
+  const ElementRange own = share.division.Within(range).own();
+  DILOCO_CHECK(std::ssize(values) == own.count) << values.size();
+  if (name == kAnchorBuffer) ++revision_;
+  const absl::Span<float> all =
+      name == kAnchorBuffer
+          ? share.anchor
+          : share.residual.Import(fragment, name, share.anchor.size());
+  std::ranges::copy(values,
+                    all.begin() + (own.first - share.division.own().first));
+  return absl::OkStatus();
 }
 
 }  // namespace diloco

@@ -1,4 +1,4 @@
-// The seam between training and synchronisation. No torch here.
+// Defines the seam between training and synchronisation. It uses no LibTorch.
 #ifndef WORKER_SYNC_REPLICA_H_
 #define WORKER_SYNC_REPLICA_H_
 
@@ -11,22 +11,27 @@
 #include "absl/types/span.h"
 #include "common/tensor/layout.h"
 #include "worker/sync/batch.h"
+#include "worker/sync/division.h"
 
 namespace diloco {
 
-// A matrix whose update is to be flattened, and where its values are on the
-// host.
+// Describes a matrix whose update is to be flattened, and where this rank's
+// part of its values is on the host.
 struct HiddenMatrix {
   int64_t first = 0;  // In the Layout.
   int64_t rows = 0;
   int64_t columns = 0;
   const float* anchor = nullptr;
   float* update = nullptr;
+  // Other ranks hold this many values before and after that part.
+  int64_t before = 0;
+  int64_t after = 0;
 
   int64_t elements() const { return rows * columns; }
+  int64_t held() const { return elements() - before - after; }
 };
 
-// All that synchronisation needs of a model: ranges of its fp32 master
+// Provides all that synchronisation needs of a model: ranges of its fp32 master
 // parameters, in the order of the Layout.
 class Parameters {
  public:
@@ -34,9 +39,19 @@ class Parameters {
   virtual absl::Status ReadParameters(int64_t first, absl::Span<float> out) = 0;
   virtual absl::Status WriteParameters(int64_t first,
                                        absl::Span<const float> values) = 0;
+  // These do the same for a range that is divided among an island's ranks. All
+  // ranks call them together, each with the memory of its own part. That also
+  // holds for Blend and ReadFlattened.
+  virtual absl::Status ReadParts(const Division& range, absl::Span<float> own) {
+    return ReadParameters(range.own().first, own);
+  }
+  virtual absl::Status WriteParts(const Division& range,
+                                  absl::Span<const float> own) {
+    return WriteParameters(range.own().first, own);
+  }
   // Sets a range to keep * parameters + addend, and rounds both operations to
   // fp32. By default it reads the range, computes on the host and writes back.
-  virtual absl::Status Blend(int64_t first, float keep,
+  virtual absl::Status Blend(const Division& range, float keep,
                              absl::Span<const float> addend);
   // Returns the memory of a range, as consecutive parts, if writing to it from
   // any thread equals WriteParameters. Otherwise, as on a GPU, it returns none.
@@ -51,7 +66,7 @@ class Parameters {
                                 absl::Span<const float> /*anchor*/,
                                 absl::Span<float> /*delta*/) {}
 
-  // Whether `sync.flatten` applies to a tensor.
+  // Returns whether `sync.flatten` applies to a tensor.
   virtual bool IsHiddenMatrix(const TensorSpec& tensor) const {
     return tensor.decl.tensor_class == TensorClass::kMatrix;
   }
@@ -59,8 +74,6 @@ class Parameters {
   // singular values. worker/train/flatten.h has the formula.
   virtual absl::Status ReadFlattened(
       absl::Span<const HiddenMatrix> matrices) = 0;
-  // ReadFlattened needs this many matrices in a call to use all devices.
-  virtual int MatricesAtOnce() const { return 1; }
 
   // Speeds up transfers to and from `memory` for as long as the result lives.
   virtual std::shared_ptr<void> Pin(absl::Span<float> /*memory*/) {
@@ -68,8 +81,8 @@ class Parameters {
   }
 };
 
-// One copy of the model with its optimiser. It is used from one thread, always
-// the same one.
+// Holds one copy of the model with its optimiser. It is used from one thread,
+// always the same one.
 class Replica : public Parameters {
  public:
   // Makes one optimiser step over the whole batch, in exactly token-weighted
@@ -79,8 +92,8 @@ class Replica : public Parameters {
   virtual absl::StatusOr<StepResult> Step(const Batch& batch, double lr) = 0;
   // Returns the loss of the local parameters, without a gradient.
   virtual absl::StatusOr<LossSum> Evaluate(const Batch& batch) = 0;
-  // The loss of other parameters; training is not affected. Calls with the same
-  // `revision` pass the same values.
+  // Returns the loss of other parameters, and does not affect training. `theta`
+  // is as Anchors::values. Calls with the same `revision` pass the same values.
   virtual absl::StatusOr<LossSum> EvaluateAt(absl::Span<const float> theta,
                                              uint64_t revision,
                                              const Batch& batch) = 0;

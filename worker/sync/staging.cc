@@ -1,14 +1,8 @@
 #include "worker/sync/staging.h"
 
-#include <algorithm>
 #include <utility>
 
 namespace diloco {
-
-StagingPool::StagingPool(const Layout& layout, Parameters* local)
-    : elements_(std::ranges::max(layout.fragments, {}, &FragmentSpec::elements)
-                    .elements),
-      local_(local) {}
 
 std::shared_ptr<StagingPool::Buffer> StagingPool::Acquire() {
   std::unique_ptr<Buffer> buffer;

@@ -1,5 +1,6 @@
-// Host buffers for the fragments in flight. They are reused, because faulting
-// in and pinning new pages takes several times as long as filling them.
+// Provides host buffers for the fragments in flight. They are reused, because
+// faulting in and pinning new pages takes several times as long as filling
+// them.
 #ifndef WORKER_SYNC_STAGING_H_
 #define WORKER_SYNC_STAGING_H_
 
@@ -20,8 +21,9 @@ class StagingPool {
     std::shared_ptr<void> pinned;
   };
 
-  // Each buffer holds the layout's largest fragment. `local` outlives the pool.
-  StagingPool(const Layout& layout, Parameters* local);
+  // Each buffer holds `elements` values. `local` must outlive the pool.
+  StagingPool(int64_t elements, Parameters* local)
+      : elements_(elements), local_(local) {}
 
   // This runs on the training thread. The buffer returns to the pool when its
   // last owner drops it, on any thread, and must not outlive the pool.

@@ -9,7 +9,7 @@
 namespace diloco {
 
 absl::Status Trainer::ExportState(const StateSink& sink) {
-  RETURN_IF_ERROR(sink(kAnchorBuffer, values()));
+  if (ranks() == 1) RETURN_IF_ERROR(sink(kAnchorBuffer, values()));
   RETURN_IF_ERROR(sink(
       kLocalBuffer,
       {layout().elements, std::bind_front(&Replica::ReadParameters, replica)}));
@@ -19,17 +19,23 @@ absl::Status Trainer::ExportState(const StateSink& sink) {
         sink(names[i], {layout().elements,
                         std::bind_front(&Replica::ReadOptimizer, replica, i)}));
   }
+  for (const Held& held : AllHeld()) {
+    if (ranks() > 1 || held.name == kAnchorBuffer) continue;
+    RETURN_IF_ERROR(sink(held.name, held.values));
+  }
   return absl::OkStatus();
 }
 
 absl::Status Trainer::ImportState(absl::string_view name,
                                   const Values& values) {
+  if (name == kAnchorBuffer || Residual::IsResidual(name)) {
+    return Restore(name, values);
+  }
   if (values.size() != layout().elements) {
     return absl::InvalidArgumentError(
         absl::StrCat("trainer state \"", name, "\" has ", values.size(),
                      " values, the model's layout has ", layout().elements));
   }
-  if (name == kAnchorBuffer) return Restore(values);
   if (name == kLocalBuffer) {
     return values.ForEachPiece(
         std::bind_front(&Replica::WriteParameters, replica));

@@ -1,5 +1,5 @@
 // A Trainer is what the worker's loop drives: a Replica together with its
-// Anchors. Tests give it a fake Replica. No torch here.
+// Anchors. Tests give it a fake Replica. It uses no LibTorch.
 #ifndef WORKER_SYNC_TRAINER_H_
 #define WORKER_SYNC_TRAINER_H_
 
@@ -14,10 +14,10 @@
 
 namespace diloco {
 
-inline constexpr char kAnchorBuffer[] = "anchor";
 inline constexpr char kLocalBuffer[] = "local";
 inline bool IsOptimizerBuffer(absl::string_view name) {
-  return name != kAnchorBuffer && name != kLocalBuffer;
+  return name != kAnchorBuffer && name != kLocalBuffer &&
+         !Residual::IsResidual(name);
 }
 
 // As the first base of a Trainer, these outlive its Anchors.
@@ -30,9 +30,10 @@ struct TrainerParts {
 // grows when steps run on fresh threads.
 class Trainer : public TrainerParts, public Anchors {
  public:
-  Trainer(Layout layout, std::shared_ptr<Replica> model)
+  // It runs on rank 0 of `ranks`.
+  Trainer(Layout layout, std::shared_ptr<Replica> model, int ranks = 1)
       : TrainerParts{std::move(layout), std::move(model)},
-        Anchors(own_layout, replica.get()) {}
+        Anchors(own_layout, replica.get(), 0, ranks) {}
 
   virtual absl::StatusOr<StepResult> Step(const Batch& batch, double lr) {
     return replica->Step(batch, lr);
@@ -45,9 +46,10 @@ class Trainer : public TrainerParts, public Anchors {
     return replica->EvaluateAt(values(), revision(), batch);
   }
 
-  // A bit-exact continuation needs these named buffers ("local", "anchor",
-  // "exp_avg", "exp_avg_sq") and the optimiser's step count. The values are
-  // read when the sink asks for them, at the latest before the next step.
+  // A bit-exact continuation needs these named buffers ("local", "anchor", the
+  // optimiser's and any residuals) and the optimiser's step count. The values
+  // are read when the sink asks for them, at the latest before the next step.
+  // An island exports no anchors or residuals, since each rank saves AllHeld.
   using StateSink =
       std::function<absl::Status(absl::string_view name, const Values&)>;
   virtual absl::Status ExportState(const StateSink& sink);

@@ -16,16 +16,12 @@
 namespace diloco {
 namespace {
 
-absl::Status SyncThroughFile(const std::string& path, const Layout& layout,
-                             Anchors& anchors) {
+absl::Status SyncThroughFile(const std::string& path, Anchors& anchors) {
   FileSystem* const fs = FileSystem::Posix();
   ASSIGN_OR_RETURN(const Anchors::Ticket ticket,
                    anchors.Take(0, {.flatten = true}));
   ASSIGN_OR_RETURN(const auto out, fs->OpenForWrite(path));
-  PartWriter writer(out.get(),
-                    {Codec::kFp16, 0, 0, layout.fragments[0].elements});
-  RETURN_IF_ERROR(anchors.Encode(ticket, writer));
-  RETURN_IF_ERROR(writer.Finish().status());
+  RETURN_IF_ERROR(anchors.WriteUpdate(ticket, {Codec::kFp16}, *out).status());
   ASSIGN_OR_RETURN(auto in, fs->OpenForRead(path));
   ASSIGN_OR_RETURN(const PartReader change,
                    PartReader::Open(std::move(in), "the trial update"));
@@ -36,16 +32,15 @@ absl::Status SyncThroughFile(const std::string& path, const Layout& layout,
 
 }  // namespace
 
-absl::StatusOr<absl::Duration> TimeTrialSync(const Layout& layout,
-                                             Anchors& anchors) {
+absl::StatusOr<absl::Duration> TimeTrialSync(Anchors& anchors) {
   const int file = memfd_create("diloco-trial", MFD_CLOEXEC);
   if (file < 0) return absl::ErrnoToStatus(errno, "a file in memory");
   const absl::Cleanup closer = [file] { close(file); };
   const std::string path = absl::StrCat("/proc/self/fd/", file);
   // The first sync also pins memory and loads kernels.
-  RETURN_IF_ERROR(SyncThroughFile(path, layout, anchors));
+  RETURN_IF_ERROR(SyncThroughFile(path, anchors));
   const Instant begin = Clock::Real()->Now();
-  RETURN_IF_ERROR(SyncThroughFile(path, layout, anchors));
+  RETURN_IF_ERROR(SyncThroughFile(path, anchors));
   return Clock::Real()->Now() - begin;
 }
 

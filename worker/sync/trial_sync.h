@@ -11,8 +11,7 @@ namespace diloco {
 // Flattens the update of fragment 0, encodes it in fp16 into memory, merges it
 // back as if it were the change, and hashes the result. It does all that twice,
 // and returns the second time. The model is of no use afterwards.
-absl::StatusOr<absl::Duration> TimeTrialSync(const Layout& layout,
-                                             Anchors& anchors);
+absl::StatusOr<absl::Duration> TimeTrialSync(Anchors& anchors);
 
 }  // namespace diloco
 

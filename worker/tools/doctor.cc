@@ -121,12 +121,11 @@ bool PrintIsland(Island& island) {
       island.device().HasBf16() ? Precision::kBf16 : Precision::kFp32;
   const RunSettings trial =
       TrialSettings(island.device(), precision, island.ranks());
-  const auto replica = island.MakeReplica(trial);
+  const auto trainer = island.MakeTrainer(trial);
   return PrintDiagnosis(
       absl::StrCat(island.ranks(), " ranks over ",
                    island.device().gpu ? "NCCL" : "Gloo"),
-      precision,
-      replica.ok() ? TimeTrial(trial, replica->get()) : replica.status());
+      precision, trainer.ok() ? TimeTrial(trial, **trainer) : trainer.status());
 }
 
 }  // namespace

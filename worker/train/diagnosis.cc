@@ -56,8 +56,8 @@ absl::StatusOr<Diagnosis> Diagnose(const Device& device, Precision precision,
   ASSIGN_OR_RETURN(const Layout layout, BuildLayout(ModelTensors(model), 1));
   ASSIGN_OR_RETURN(auto alone, MakeReplicaOn(backend, model, layout,
                                              trial.train, MemoryFit(0, false)));
-  ASSIGN_OR_RETURN(Diagnosis found,
-                   TimeTrial(trial, AsReplica(std::move(alone)).get()));
+  Trainer trainer(layout, AsReplica(std::move(alone)));
+  ASSIGN_OR_RETURN(Diagnosis found, TimeTrial(trial, trainer));
   for (const OpCheck& check : backend.checks) {
     found.checks.emplace_back(check.name, check.result);
   }
@@ -75,23 +75,22 @@ RunSettings TrialSettings(const Device& device, Precision precision,
 }
 
 absl::StatusOr<Diagnosis> TimeTrial(const RunSettings& trial,
-                                    Replica* replica) {
+                                    Trainer& trainer) {
   const ModelConfig& model = trial.model;
-  ASSIGN_OR_RETURN(const Layout layout, BuildLayout(ModelTensors(model), 1));
+  const Layout& layout = trainer.layout();
   std::vector<float> theta(layout.elements);
   RETURN_IF_ERROR(InitialiseTheta(model, layout, 1, absl::MakeSpan(theta)));
-  Anchors anchors(layout, replica);
-  RETURN_IF_ERROR(anchors.Load(0, theta));
+  RETURN_IF_ERROR(trainer.Load(0, theta));
 
   constexpr int kSteps = 5;
   constexpr double kRate = 1e-4;
   const Batch batch =
       TrialBatch(model, trial.train.batch_tokens / trial.train.seq_len);
-  ASSIGN_OR_RETURN(const StepResult first, replica->Step(batch, kRate));
+  ASSIGN_OR_RETURN(const StepResult first, trainer.Step(batch, kRate));
   StepResult last;
   const Instant begin = Clock::Real()->Now();
   for (int i = 0; i < kSteps; ++i) {
-    ASSIGN_OR_RETURN(last, replica->Step(batch, kRate));
+    ASSIGN_OR_RETURN(last, trainer.Step(batch, kRate));
   }
   const double seconds =
       absl::ToDoubleSeconds(Clock::Real()->Now() - begin) / kSteps;
@@ -107,7 +106,7 @@ absl::StatusOr<Diagnosis> TimeTrial(const RunSettings& trial,
   found.tokens_per_second = found.batch_tokens / seconds;
   found.mfu = last.seconds_at_peak / seconds;
   found.memory_bytes = last.memory_bytes;
-  ASSIGN_OR_RETURN(const absl::Duration sync, TimeTrialSync(layout, anchors));
+  ASSIGN_OR_RETURN(const absl::Duration sync, TimeTrialSync(trainer));
   found.sync_seconds = absl::ToDoubleSeconds(sync);
   return found;
 }

@@ -1,5 +1,5 @@
 // Runs the self-test on a device and times training steps and a sync, for
-// `diloco-worker doctor`. No torch in this header.
+// `diloco-worker doctor`. This header does not include LibTorch.
 #ifndef WORKER_TRAIN_DIAGNOSIS_H_
 #define WORKER_TRAIN_DIAGNOSIS_H_
 
@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "common/config/run_settings.h"
-#include "worker/sync/replica.h"
+#include "worker/sync/trainer.h"
 #include "worker/train/device.h"
 #include "worker/train/rank_replica.h"
 
@@ -22,19 +22,21 @@ struct Diagnosis {
   double tokens_per_second = 0;
   double mfu = 0;
   uint64_t memory_bytes = 0;
-  double sync_seconds = 0;  // As TimeTrialSync.
+  double sync_seconds = 0;  // TimeTrialSync measures this.
 };
 
-// INTERNAL when the steps fail, or do not lower the loss.
+// Returns INTERNAL when the steps fail, or do not lower the loss.
 absl::StatusOr<Diagnosis> Diagnose(const Device& device, Precision precision,
                                    int threads);
 
-// Its second half, for any replica: what to make one with, and the timing.
+// These do the timing of Diagnose for any trainer that has the trial's
+// settings.
 RunSettings TrialSettings(const Device& device, Precision precision, int ranks);
-absl::StatusOr<Diagnosis> TimeTrial(const RunSettings& trial, Replica* replica);
+absl::StatusOr<Diagnosis> TimeTrial(const RunSettings& trial, Trainer& trainer);
 
-// The bus bandwidth of an all-reduce, as nccl-tests define it: the bytes a
-// second that each rank sends. All ranks of the island call it together.
+// Returns the bus bandwidth of an all-reduce, as nccl-tests define it: the
+// bytes a second that each rank sends. All ranks of the island call it
+// together.
 absl::StatusOr<double> MeasureAllReduce(const Device& device,
                                         const RankOptions& rank);
 

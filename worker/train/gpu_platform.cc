@@ -42,13 +42,8 @@ class DriverLibrary {
 
   std::shared_ptr<void> Pin(void* memory, size_t bytes) const {
     if (const int result = Result("cuMemHostRegister_v2", memory, bytes, 0u)) {
-      static std::once_flag once;
-      std::call_once(once, [&] {
-        DILOCO_LOG(WARNING)
-            << "host memory cannot be pinned, so syncs copy to and from the "
-               "GPU more slowly; check the free memory and `ulimit -l` bytes="
-            << bytes << " cuda_error=" << result;
-      });
+      PinFailureHandler()(
+          absl::StrCat("bytes=", bytes, " cuda_error=", result));
       return nullptr;
     }
     return {memory, [library = *this](void* pinned) {
@@ -211,6 +206,20 @@ absl::StatusOr<void*> FindInCudaPlugin(const char* file, const char* symbol) {
 
 std::string CudaVersionText(int version) {
   return absl::StrCat(version / 1000, ".", version % 1000 / 10);
+}
+
+std::function<void(const std::string&)>& PinFailureHandler() {
+  static auto* const handler = new std::function<void(const std::string&)>(
+      [](const std::string& details) {
+        static std::once_flag once;
+        std::call_once(once, [&] {
+          DILOCO_LOG(WARNING)
+              << "host memory cannot be pinned, so syncs copy to and from the "
+                 "GPU more slowly; check the free memory and `ulimit -l` "
+              << details;
+        });
+      });
+  return *handler;
 }
 
 GpuPlatform& CudaPlatform() {

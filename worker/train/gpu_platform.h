@@ -1,10 +1,11 @@
-// What the trainer needs to know about GPUs besides ATen's operations. The
-// product has CUDA; tests put a device of their own in its place. No torch in
-// this header.
+// Provides what the trainer needs of GPUs besides ATen's operations. The
+// product has CUDA, and tests put a device of their own in its place. This
+// header does not include LibTorch.
 #ifndef WORKER_TRAIN_GPU_PLATFORM_H_
 #define WORKER_TRAIN_GPU_PLATFORM_H_
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <string>
 #include <vector>
@@ -32,20 +33,21 @@ std::string CudaVersionText(int version);
 class GpuPlatform {
  public:
   virtual ~GpuPlatform() = default;
-  // NOT_FOUND when no driver is installed, UNAVAILABLE while it is not ready.
+  // Returns NOT_FOUND without a driver, and UNAVAILABLE while it is not ready.
   virtual absl::StatusOr<GpuDriver> Driver() = 0;
   // Loads LibTorch's GPU kernels, and returns their CUDA version.
   virtual absl::StatusOr<int> LoadLibraries() = 0;
   virtual absl::StatusOr<const cuda::Plugin*> LoadPlugin() = 0;
   // Makes a GPU the calling thread's device, and returns ATen's name for it.
-  // UNAVAILABLE if the GPU is taken or has a fault.
+  // Returns UNAVAILABLE if the GPU is taken or has a fault.
   virtual absl::StatusOr<std::string> Select(int index) = 0;
   virtual uint64_t PeakMemoryBytes(int index) = 0;
   virtual void ResetPeakMemory(int index) = 0;
   // Frees the device memory that the allocator holds for no tensor.
   virtual void EmptyCache() {}
   // Page-locks host memory for as long as the result lives. If the system
-  // refuses, it warns once and returns null, and copies are only slower.
+  // refuses, it calls PinFailureHandler and returns null. Copies are then only
+  // slower.
   virtual std::shared_ptr<void> Pin(void* /*memory*/, size_t /*bytes*/) {
     return nullptr;
   }
@@ -54,11 +56,15 @@ class GpuPlatform {
       const GroupAddress& address) = 0;
 };
 
-// As FindInPlugin; an error also says how to build the plug-in.
+// Returns the function that receives the details of a refusal to pin. At first
+// it is one that warns once. An island's ranks pass theirs on to rank 0's.
+std::function<void(const std::string&)>& PinFailureHandler();
+
+// Works like FindInPlugin, but an error also says how to build the plug-in.
 absl::StatusOr<void*> FindInCudaPlugin(const char* file, const char* symbol);
 
 GpuPlatform& CudaPlatform();
-// The platform behind `device: cuda`; initially CudaPlatform().
+// Returns the platform behind `device: cuda`, which at first is CudaPlatform().
 GpuPlatform*& CurrentGpuPlatform();
 
 }  // namespace diloco

@@ -61,6 +61,7 @@ ModelState::ModelState(const Backend& backend, const ModelConfig& model,
       shards_(rank.sharding == Sharding::kNone ? 1 : rank.ranks),
       shard_(rank.rank % shards_),
       partition_(model, layout, rank),
+      fragments_(layout.fragments),
       fp32_(backend.activations.dtype(at::kFloat)),
       separate_masters_(backend.activations.dtype() != at::kFloat ||
                         rank.sharding == Sharding::kGradients) {
@@ -157,10 +158,15 @@ ModelWeights ModelState::WeightsAt(const float* theta, uint64_t revision) {
                               ? working_
                               : gradients_.view(working_.scalar_type());
   if (loaded_revision_ != revision) {
-    Distribute(theta, count, [&](int64_t first, const at::Tensor& piece) {
-      // ATen would convert on the host, into memory that is not pinned.
-      Place(first, room.dtype() == at::kFloat ? piece : piece.to(fp32_), room);
-    });
+    for (const FragmentSpec& fragment : fragments_) {
+      const Division range = Division::Of(fragment, rank_.rank, rank_.ranks);
+      Distribute(range, theta, [&](int64_t first, const at::Tensor& piece) {
+        // ATen would convert on the host, into memory that is not pinned.
+        Place(first, room.dtype() == at::kFloat ? piece : piece.to(fp32_),
+              room);
+      });
+      theta += range.own().count;
+    }
   }
   loaded_revision_ = revision;
   return BindWeights(model_, partition_.values(), room);
@@ -208,62 +214,76 @@ std::vector<absl::Span<float>> ModelState::InPlace(int64_t first,
   return parts;
 }
 
-void ModelState::Read(size_t buffer, int64_t first, int64_t count, float* out) {
+void ModelState::Read(size_t buffer, const Division& range, float* out) {
+  const ElementRange own = range.own();
   if (shards_ == 1) {
-    if (rank_.rank == 0) ReadOwned(buffer, first, HostView(out, count));
+    if (own.count > 0) ReadOwned(buffer, own.first, HostView(out, own.count));
     return;
   }
-  for (int64_t done = 0; done < count; done += kTransferElements) {
-    const at::Tensor piece =
-        at::zeros({std::min(kTransferElements, count - done)}, fp32_);
-    ReadOwned(buffer, first + done, piece);
-    // Each value has one owner, and a sum of integers keeps its bits.
-    rank_.group->Reduce(piece.view(at::kInt), 0)();
-    if (rank_.rank == 0) HostView(out + done, piece.numel()).copy_(piece);
+  if (buffer == 0 && working_.scalar_type() == at::kFloat) {
+    // Every rank's working copy then has the bits of all master weights.
+    Weights();
+    for (const Partition::Range& part : partition_.Find(own.first, own.count)) {
+      HostView(out + (part.first - own.first), part.count)
+          .copy_(
+              buckets_[part.bucket].working.narrow(0, part.offset, part.count));
+    }
+    return;
+  }
+  for (int64_t done = 0; done < range.longest(); done += kTransferElements) {
+    const Division wave = range.Piece(done, kTransferElements);
+    at::Tensor mine;
+    for (int root = 0; root < std::ssize(wave.parts()); ++root) {
+      const ElementRange part = wave.parts()[root];
+      if (part.count == 0) continue;
+      const at::Tensor piece = at::zeros({part.count}, fp32_);
+      ReadOwned(buffer, part.first, piece);
+      // Each value has one owner, and a sum of integers keeps its bits.
+      rank_.group->Reduce(piece.view(at::kInt), root)();
+      if (root == rank_.rank) mine = piece;
+    }
+    if (mine.defined()) HostView(out + done, mine.numel()).copy_(mine);
   }
 }
 
-void ModelState::Write(size_t buffer, int64_t first, int64_t count,
+void ModelState::Write(size_t buffer, const Division& range,
                        const float* values) {
   Weights();
-  Distribute(values, count, [&](int64_t done, const at::Tensor& given) {
-    const int64_t start = first + done;
+  Distribute(range, values, [&](int64_t start, const at::Tensor& given) {
     const at::Tensor piece = given.to(fp32_);
     if (buffer == 0) Place(start, piece, working_);
     if (buffer == 0 && !separate_masters_) return;
-    for (const Partition::Range& range :
+    for (const Partition::Range& part :
          partition_.Find(start, piece.numel(), shard_, shards_)) {
-      for (const auto& [at, part] : buckets_[range.bucket].owned.Parts(
-               buffer, range.offset, range.count))
-        part.copy_(piece.narrow(0, range.first - start + at, part.numel()));
+      for (const auto& [at, held] :
+           buckets_[part.bucket].owned.Parts(buffer, part.offset, part.count))
+        held.copy_(piece.narrow(0, part.first - start + at, held.numel()));
     }
   });
 }
 
-void ModelState::Blend(int64_t first, int64_t count, float keep,
-                       const float* addend) {
-  Distribute(addend, count, [&](int64_t done, const at::Tensor& given) {
-    const int64_t start = first + done;
+void ModelState::Blend(const Division& range, float keep, const float* addend) {
+  Distribute(range, addend, [&](int64_t start, const at::Tensor& given) {
     const at::Tensor piece = given.to(fp32_);
-    for (const Partition::Range& range :
+    for (const Partition::Range& part :
          partition_.Find(start, piece.numel(), shard_, shards_)) {
-      const at::Tensor masters = buckets_[range.bucket].owned.state[0].narrow(
-          0, range.offset, range.count);
+      const at::Tensor masters = buckets_[part.bucket].owned.state[0].narrow(
+          0, part.offset, part.count);
       if (keep != 1) masters.mul_(keep);
-      masters.add_(piece.narrow(0, range.first - start, range.count));
+      masters.add_(piece.narrow(0, part.first - start, part.count));
+    }
+    for (const Partition::Range& part : partition_.Find(start, piece.numel())) {
+      buckets_[part.bucket].stale = true;
     }
   });
-  for (const Partition::Range& range : partition_.Find(first, count)) {
-    buckets_[range.bucket].stale = true;
-  }
 }
 
 at::Tensor ModelState::UpdateOn(int root, const HiddenMatrix& matrix) const {
   at::Tensor update = at::empty({matrix.elements()}, fp32_);
-  if (rank_.rank == 0) {
-    update.copy_(HostView(matrix.anchor, update.numel()));
-  } else {
-    update.zero_();
+  if (matrix.held() < matrix.elements()) update.zero_();
+  if (matrix.held() > 0) {
+    update.narrow(0, matrix.before, matrix.held())
+        .copy_(HostView(matrix.anchor, matrix.held()));
   }
   if (rank_.rank == shard_) {
     for (const Partition::Range& range :
@@ -274,7 +294,7 @@ at::Tensor ModelState::UpdateOn(int root, const HiddenMatrix& matrix) const {
     }
   }
   // Each sum has at most two terms besides zeros, so its order does not matter.
-  if (root != 0 || shards_ > 1) rank_.group->Reduce(update, root)();
+  if (rank_.ranks > 1) rank_.group->Reduce(update, root)();
   return update;
 }
 
@@ -291,25 +311,34 @@ void ModelState::ReadFlattened(absl::Span<const HiddenMatrix> matrices) {
           },
       .deliver =
           [&](size_t i, const at::Tensor& flat) {
-            if (rank_.rank == 0)
-              HostView(matrices[i].update, flat.numel()).copy_(flat);
+            const HiddenMatrix& matrix = matrices[i];
+            if (matrix.held() == 0) return;
+            HostView(matrix.update, matrix.held())
+                .copy_(flat.narrow(0, matrix.before, matrix.held()));
           },
       .result_options = fp32_};
   TransformMatrices(rank_, elements, work);
 }
 
 void ModelState::Distribute(
-    const float* values, int64_t count,
+    const Division& range, const float* values,
     const std::function<void(int64_t, const at::Tensor&)>& visit) {
-  for (int64_t done = 0; done < count; done += kTransferElements) {
-    const int64_t size = std::min(kTransferElements, count - done);
-    at::Tensor piece = rank_.rank == 0 ? HostView(values + done, size)
-                                       : at::empty({size}, fp32_);
-    if (rank_.ranks > 1) {
-      piece = piece.to(fp32_);
-      rank_.group->Broadcast(piece, 0)();
+  for (int64_t done = 0; done < range.longest(); done += kTransferElements) {
+    const Division wave = range.Piece(done, kTransferElements);
+    // All ranks copy to their devices at once, and then take turns.
+    at::Tensor mine;
+    if (wave.own().count > 0) {
+      mine = HostView(values + done, wave.own().count);
+      if (rank_.ranks > 1) mine = mine.to(fp32_);
     }
-    visit(done, piece);
+    for (int root = 0; root < std::ssize(wave.parts()); ++root) {
+      const ElementRange part = wave.parts()[root];
+      if (part.count == 0) continue;
+      const at::Tensor piece =
+          root == rank_.rank ? mine : at::empty({part.count}, fp32_);
+      if (rank_.ranks > 1) rank_.group->Broadcast(piece, root)();
+      visit(part.first, piece);
+    }
   }
 }
 

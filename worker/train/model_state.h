@@ -70,10 +70,11 @@ class ModelState {
   // Rebuilds the working copy from the master weights of all ranks.
   void Publish();
 
-  void Read(size_t buffer, int64_t first, int64_t count, float* out);
-  void Write(size_t buffer, int64_t first, int64_t count, const float* values);
+  // Each rank passes the host memory of its own part of the range.
+  void Read(size_t buffer, const Division& range, float* out);
+  void Write(size_t buffer, const Division& range, const float* values);
   // Changes the master weights. Weights() then updates the working copy.
-  void Blend(int64_t first, int64_t count, float keep, const float* addend);
+  void Blend(const Division& range, float keep, const float* addend);
   void ReadFlattened(absl::Span<const HiddenMatrix> matrices);
   // Local. Leaves alone what this rank does not own. Second moments that the
   // optimiser does not keep read as zeros.
@@ -85,9 +86,9 @@ class ModelState {
   void PublishStale();
   // Returns anchor minus weights, which is valid on rank `root` only.
   at::Tensor UpdateOn(int root, const HiddenMatrix& matrix) const;
-  // Calls visit(offset, piece) on every rank for bounded pieces of rank 0's
+  // Calls visit(first, piece) on every rank for bounded pieces of all ranks'
   // values.
-  void Distribute(const float* values, int64_t count,
+  void Distribute(const Division& range, const float* values,
                   const std::function<void(int64_t, const at::Tensor&)>& visit);
   void Place(int64_t first, const at::Tensor& piece,
              const at::Tensor& flat) const;
@@ -96,6 +97,7 @@ class ModelState {
   const RankOptions rank_;
   const int shards_, shard_;
   const Partition partition_;
+  const std::vector<FragmentSpec> fragments_;  // These are the run's.
   const at::TensorOptions fp32_;
   // Otherwise the master weights are views of the working copy.
   const bool separate_masters_;

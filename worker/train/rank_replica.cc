@@ -40,14 +40,21 @@ class WholeReplica final : public Replica {
                                          int64_t count) override {
     return rank_->InPlace(first, count);
   }
-  absl::Status Blend(int64_t first, float keep,
+  absl::Status ReadParts(const Division& range,
+                         absl::Span<float> own) override {
+    return rank_->ReadParts(range, own.data());
+  }
+  absl::Status WriteParts(const Division& range,
+                          absl::Span<const float> own) override {
+    return rank_->WriteParts(range, own.data());
+  }
+  absl::Status Blend(const Division& range, float keep,
                      absl::Span<const float> addend) override {
-    return rank_->Blend(first, std::ssize(addend), keep, addend.data());
+    return rank_->Blend(range, keep, addend.data());
   }
   absl::Status ReadFlattened(absl::Span<const HiddenMatrix> matrices) override {
     return rank_->ReadFlattened(matrices);
   }
-  int MatricesAtOnce() const override { return rank_->MatricesAtOnce(); }
   std::shared_ptr<void> Pin(absl::Span<float> memory) override {
     return rank_->Pin(memory);
   }

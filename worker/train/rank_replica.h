@@ -1,6 +1,6 @@
-// One rank's part of a replica; a single process is an island of one rank. All
-// ranks make the same calls in the same order, unless a method is marked local.
-// Values are read into and written from rank 0's memory. No torch here.
+// Defines one rank's part of a replica. A single process is an island of one
+// rank. All ranks make the same calls in the same order, unless a method is
+// said to be local. This header does not include LibTorch.
 #ifndef WORKER_TRAIN_RANK_REPLICA_H_
 #define WORKER_TRAIN_RANK_REPLICA_H_
 
@@ -26,7 +26,7 @@ struct RankOptions {
   Collectives* group = nullptr;  // Not owned; null for a single process.
 };
 
-// Of the whole batch, over all ranks.
+// These count the whole batch, over all ranks.
 struct BatchTotals {
   uint64_t tokens = 0;  // Predictions that count.
   int64_t windows = 0;
@@ -41,40 +41,42 @@ class RankReplica {
  public:
   virtual ~RankReplica() = default;
 
-  // Local. Checks a whole batch.
+  // Checks a whole batch, and is local.
   virtual absl::StatusOr<BatchTotals> Measure(const Batch& batch) const = 0;
 
   // `part` has at most windows / ranks sequences, rounded up, and may have
   // none. `number` counts optimiser steps from 1. Results cover all ranks.
   virtual absl::StatusOr<StepResult> Step(const Batch& part, BatchTotals totals,
                                           uint64_t number, double lr) = 0;
-  // With a revision as Replica::EvaluateAt, and otherwise as Replica::Evaluate.
+  // Works like Replica::EvaluateAt with a revision, and otherwise like
+  // Replica::Evaluate. Each rank passes its own share of `theta`.
   virtual absl::StatusOr<LossSum> Evaluate(const Batch& part,
                                            BatchTotals totals,
                                            std::optional<uint64_t> revision,
                                            const float* theta) = 0;
 
-  // The other ranks pass null.
+  // These read into and write from rank 0's memory. The other ranks pass null.
   virtual absl::Status Read(size_t buffer, int64_t first, int64_t count,
                             float* out) = 0;
   virtual absl::Status Write(size_t buffer, int64_t first, int64_t count,
                              const float* values) = 0;
   // These are as in Parameters. Each matrix is flattened by one of the ranks.
-  virtual absl::Status Blend(int64_t first, int64_t count, float keep,
+  virtual absl::Status ReadParts(const Division& range, float* own) = 0;
+  virtual absl::Status WriteParts(const Division& range, const float* own) = 0;
+  virtual absl::Status Blend(const Division& range, float keep,
                              const float* addend) = 0;
   virtual absl::Status ReadFlattened(
       absl::Span<const HiddenMatrix> matrices) = 0;
 
-  // Local. As in Parameters.
+  // These are local, and as in Parameters.
   virtual std::vector<absl::Span<float>> InPlace(int64_t /*first*/,
                                                  int64_t /*count*/) {
     return {};
   }
-  virtual int MatricesAtOnce() const = 0;
   virtual std::shared_ptr<void> Pin(absl::Span<float> memory) = 0;
 
-  // Local. The ranges (first, count) that this rank saves, and their values.
-  // The ranks' ranges cover the layout once.
+  // These are local. They give the ranges (first, count) that this rank saves,
+  // and their values. The ranks' ranges cover the layout once.
   virtual std::vector<std::pair<int64_t, int64_t>> Share() const = 0;
   virtual absl::Status ReadShare(size_t buffer, int64_t first,
                                  absl::Span<float> out) = 0;

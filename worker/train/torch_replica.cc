@@ -22,9 +22,6 @@ namespace {
 constexpr int64_t kLargestActivation = 1 << 30;
 // Documents are a grid dimension of CUDA's attention kernels.
 constexpr int64_t kMostGpuDocuments = 65535;
-// A block's matrices differ in size, so an even division needs several for each
-// rank. `dilococtl plan` counts the host memory that they take.
-constexpr int kMatricesPerRank = 4;
 
 // Returns the device memory that LibTorch has cached to the driver.
 void EmptyDeviceCache(const Backend& backend) {
@@ -96,8 +93,9 @@ class MemoryBudget {
     const uint64_t own =
         RankStateBytes(model_, elements_, mode, rank_.ranks, rank_.sharding) +
         ActivationBytes(model_, tokens, mode);
-    // A CPU also holds the anchors, and the node's other ranks.
-    return gpu_ ? own : own * rank_.local_ranks + sizeof(float) * elements_;
+    // A CPU also holds a share of the anchors, and the node's other ranks.
+    const uint64_t anchors = sizeof(float) * elements_ / rank_.ranks;
+    return gpu_ ? own : (own + anchors) * rank_.local_ranks;
   }
 
   const ModelConfig model_;
@@ -193,18 +191,28 @@ class TorchReplica final : public RankReplica {
 
   absl::Status Read(size_t buffer, int64_t first, int64_t count,
                     float* out) override {
-    return Try("reading from the device",
-               [&] { state_.Read(buffer, first, count, out); });
+    return Try("reading from the device", [&] {
+      state_.Read(buffer, Division::OnRankZero({first, count}, rank_.rank),
+                  out);
+    });
   }
   absl::Status Write(size_t buffer, int64_t first, int64_t count,
                      const float* values) override {
-    return Try("writing to the device",
-               [&] { state_.Write(buffer, first, count, values); });
+    return Try("writing to the device", [&] {
+      state_.Write(buffer, Division::OnRankZero({first, count}, rank_.rank),
+                   values);
+    });
   }
-  absl::Status Blend(int64_t first, int64_t count, float keep,
+  absl::Status ReadParts(const Division& range, float* own) override {
+    return Try("reading from the device", [&] { state_.Read(0, range, own); });
+  }
+  absl::Status WriteParts(const Division& range, const float* own) override {
+    return Try("writing to the device", [&] { state_.Write(0, range, own); });
+  }
+  absl::Status Blend(const Division& range, float keep,
                      const float* addend) override {
     return Try("merging on the device",
-               [&] { state_.Blend(first, count, keep, addend); });
+               [&] { state_.Blend(range, keep, addend); });
   }
   absl::Status ReadFlattened(absl::Span<const HiddenMatrix> matrices) override {
     return Try("flattening an update", [&] { state_.ReadFlattened(matrices); });
@@ -214,11 +222,8 @@ class TorchReplica final : public RankReplica {
                                          int64_t count) override {
     return state_.InPlace(first, count);
   }
-  int MatricesAtOnce() const override {
-    return rank_.ranks == 1 ? 1 : kMatricesPerRank * rank_.ranks;
-  }
   std::shared_ptr<void> Pin(absl::Span<float> memory) override {
-    if (!backend_.gpu()) return nullptr;
+    if (!backend_.gpu() || memory.empty()) return nullptr;
     return CurrentGpuPlatform()->Pin(memory.data(),
                                      memory.size() * sizeof(float));
   }

@@ -22,6 +22,7 @@ DILOCO_FIELDS(Window, round, base_version, steps_done, tokens, steps, loss_sum,
               losses, lr_sum, delivered, last, progress, progress_step);
 DILOCO_FIELDS(WorkTotals, tokens, skipped_steps, train_seconds,
               transfer_seconds, wait_seconds, bytes_sent, bytes_received);
+DILOCO_FIELDS(SharePart, name, elements, first, count);
 
 namespace {
 
@@ -31,7 +32,8 @@ constexpr char kMagic[] = "DILOCKPT";
 constexpr char kRecordSuffix[] = ".record";
 constexpr uint32_t kFormat = 2;
 constexpr uint32_t kOneFragment = 1;  // The format before.
-constexpr uint32_t kWithShares = 3;
+// Format 3 has shares without parts.
+constexpr uint32_t kWithShares = 4;
 constexpr size_t kPrefixBytes = 16;
 constexpr size_t kDigestBytes = 32;
 
@@ -59,6 +61,7 @@ json ToJson(absl::Span<const Stretch> stretches) {
 }
 
 json ToJson(const Digest& digest) { return digest.ToHex(); }
+json ToJson(const std::string& text) { return text; }
 json ToJson(Codec codec) { return CodecName(codec); }
 
 json MembersToJson(const auto& listed) {
@@ -113,6 +116,9 @@ json ToJson(const CheckpointHeader& header,
   for (const ShareIndex::Share& share : header.shares.shares) {
     out["shares"].push_back(
         {{"ranges", share.ranges}, {"digest", share.digest.ToHex()}});
+    for (const SharePart& part : share.parts) {
+      out["shares"].back()["parts"].push_back(MembersToJson(part));
+    }
   }
   if (out.contains("shares")) out["share_buffers"] = header.shares.buffers;
   out["buffers"] = json::array();
@@ -227,6 +233,11 @@ absl::StatusOr<CheckpointHeader> FromJson(const json& in) {
     ASSIGN_OR_RETURN(const Digest digest, DigestField(share, "digest"));
     header.shares.shares.push_back(
         {share.at("ranges").get<ShareRanges>(), digest});
+    for (const json& part : share.value("parts", json::array())) {
+      RETURN_IF_ERROR(
+          ReadMembers(part, header.shares.shares.back().parts.emplace_back(),
+                      {"name", "elements", "first", "count"}));
+    }
   }
   if (in.contains("totals")) {
     RETURN_IF_ERROR(ReadMembers(
@@ -380,7 +391,7 @@ bool CheckpointStore::Copy(std::vector<NamedBuffer>& buffers) {
     all.push_back(buffer.second);
     bytes += sizeof(float) * buffer.second.size();
   }
-  if (holders_ != nullptr ? !holders_->HasRoomForCopies(bytes)
+  if (holders_ != nullptr ? !holders_->HasRoomForCopies()
                           : bytes > RoomForCopyBytes()) {
     if (!std::exchange(warned_of_memory_, true)) {
       DILOCO_LOG(WARNING) << "there is too little free memory for a copy of "
@@ -447,12 +458,11 @@ ShareHolders::Pending CheckpointStore::WriteShares(uint64_t sequence,
 
 absl::StatusOr<Checkpoint> CheckpointStore::Load(uint64_t sequence) const {
   ASSIGN_OR_RETURN(Checkpoint checkpoint, Read(fs_, Path(sequence)));
-  const ShareIndex& index = checkpoint.header.shares;
-  ASSIGN_OR_RETURN(const std::vector<Values> joined,
-                   JoinShares(fs_, dir_, sequence, index, holders_));
-  for (size_t i = 0; i < joined.size(); ++i) {
-    checkpoint.buffers.emplace_back(index.buffers[i], joined[i]);
-  }
+  ASSIGN_OR_RETURN(
+      const std::vector<NamedBuffer> joined,
+      JoinShares(fs_, dir_, sequence, checkpoint.header.shares, holders_));
+  checkpoint.buffers.insert(checkpoint.buffers.end(), joined.begin(),
+                            joined.end());
   return checkpoint;
 }
 

@@ -1,6 +1,7 @@
 #include "worker/update/shares.h"
 
 #include <algorithm>
+#include <map>
 
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
@@ -15,19 +16,23 @@ namespace {
 struct StoredRange {
   int64_t first = 0, count = 0;
   std::shared_ptr<ReadableFile> file;
-  int64_t offset = 0;  // In elements, for the first buffer.
-  int64_t stride = 0;  // From one buffer to the next.
+  int64_t offset = 0;  // In elements.
 };
 
-absl::Status ReadStored(const std::vector<StoredRange>& ranges, int64_t buffer,
-                        int64_t first, absl::Span<float> out) {
+struct StoredBuffer {
+  int64_t elements = 0;
+  std::vector<StoredRange> ranges;
+};
+
+absl::Status ReadStored(const std::vector<StoredRange>& ranges, int64_t first,
+                        absl::Span<float> out) {
+  std::ranges::fill(out, 0.0f);
   for (const StoredRange& range : ranges) {
     const int64_t begin = std::max(first, range.first);
     const int64_t end =
         std::min(first + std::ssize(out), range.first + range.count);
     if (begin >= end) continue;
-    const int64_t at =
-        buffer * range.stride + range.offset + begin - range.first;
+    const int64_t at = range.offset + begin - range.first;
     RETURN_IF_ERROR(range.file->ReadAt(
         at * sizeof(float), {reinterpret_cast<char*>(&out[begin - first]),
                              (end - begin) * sizeof(float)}));
@@ -102,13 +107,10 @@ void RemoveSharesExcept(FileSystem* fs, const std::string& dir,
   }
 }
 
-absl::StatusOr<std::vector<Values>> JoinShares(FileSystem* fs,
-                                               const std::string& dir,
-                                               uint64_t sequence,
-                                               const ShareIndex& index,
-                                               ShareHolders* holders) {
-  std::vector<StoredRange> ranges;
-  int64_t elements = 0;
+absl::StatusOr<std::vector<std::pair<std::string, Values>>> JoinShares(
+    FileSystem* fs, const std::string& dir, uint64_t sequence,
+    const ShareIndex& index, ShareHolders* holders) {
+  std::map<std::string, StoredBuffer> stored;
   for (int rank = 0; rank < std::ssize(index.shares); ++rank) {
     const std::string path = SharePath(dir, sequence, rank);
     auto opened = fs->OpenForRead(path);
@@ -129,18 +131,28 @@ absl::StatusOr<std::vector<Values>> JoinShares(FileSystem* fs,
       return absl::DataLossError(
           absl::StrCat("the share ", path, " does not match its digest"));
     }
-    const auto stride =
-        static_cast<int64_t>(bytes / sizeof(float) / index.buffers.size());
     int64_t offset = 0;
-    for (const auto& [first, count] : index.shares[rank].ranges) {
-      ranges.push_back({first, count, file, offset, stride});
-      offset += count;
+    for (const std::string& name : index.buffers) {
+      for (const auto& [first, count] : index.shares[rank].ranges) {
+        stored[name].ranges.push_back({first, count, file, offset});
+        stored[name].elements += count;
+        offset += count;
+      }
     }
-    elements += offset;
+    for (const SharePart& part : index.shares[rank].parts) {
+      stored[part.name].ranges.push_back(
+          {part.first, part.count, file, offset});
+      stored[part.name].elements = part.elements;
+      offset += part.count;
+    }
   }
-  std::vector<Values> buffers(index.buffers.size());
-  for (int64_t i = 0; i < std::ssize(buffers); ++i)
-    buffers[i] = {elements, std::bind_front(ReadStored, ranges, i)};
+  std::vector<std::pair<std::string, Values>> buffers;
+  buffers.reserve(stored.size());
+  for (const auto& [name, buffer] : stored) {
+    buffers.emplace_back(
+        name,
+        Values(buffer.elements, std::bind_front(ReadStored, buffer.ranges)));
+  }
   return buffers;
 }
 

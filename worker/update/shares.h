@@ -1,6 +1,7 @@
 // An island's checkpoint keeps the training state in one file per rank. Rank 0
 // lists these shares in its own file, whose rename commits them all. A share is
-// raw fp32: for each buffer, the values of each range.
+// raw fp32: for each buffer the values of each range, and then those of each
+// part.
 #ifndef WORKER_UPDATE_SHARES_H_
 #define WORKER_UPDATE_SHARES_H_
 
@@ -20,25 +21,34 @@ namespace diloco {
 
 using ShareRanges = std::vector<std::pair<int64_t, int64_t>>;  // First, count.
 
+// Describes a range of a further buffer, which the ranks divide in another way
+// than the training state. Values that are in no rank's part are zero.
+struct SharePart {
+  std::string name;
+  int64_t elements = 0;  // This is the size of the whole buffer.
+  int64_t first = 0;
+  int64_t count = 0;
+};
+
 struct ShareIndex {
   struct Share {
     ShareRanges ranges;
     Digest digest;
+    std::vector<SharePart> parts = {};
   };
   std::vector<std::string> buffers;
   std::vector<Share> shares;  // By rank; empty for a single process.
 };
 
-// The island, as rank 0's CheckpointStore sees it.
+// Presents the island to rank 0's CheckpointStore.
 class ShareHolders {
  public:
   virtual ~ShareHolders() = default;
 
   // Returns the names of the buffers that the shares hold.
   virtual std::vector<std::string> buffers() const = 0;
-  // Returns whether every rank has the memory for a copy of its share, while
-  // rank 0 also copies `own_bytes`.
-  virtual bool HasRoomForCopies(uint64_t own_bytes) = 0;
+  // Returns whether every rank has the memory for a copy of its share.
+  virtual bool HasRoomForCopies() = 0;
   // Every rank deletes the shares of checkpoints other than `kept`, and then
   // writes its share durably. With `from_copy`, the ranks only copy their state
   // before this returns. The result waits until all have finished or failed. It
@@ -46,7 +56,7 @@ class ShareHolders {
   using Pending = std::function<absl::StatusOr<ShareIndex>()>;
   virtual Pending Write(uint64_t sequence, const std::vector<uint64_t>& kept,
                         bool from_copy) = 0;
-  // A share on another node's disk, or NOT_FOUND.
+  // Opens a share on another node's disk, or returns NOT_FOUND.
   virtual absl::StatusOr<std::unique_ptr<ReadableFile>> Open(uint64_t sequence,
                                                              int rank) = 0;
 };
@@ -61,13 +71,11 @@ absl::StatusOr<Digest> WriteShare(FileSystem* fs, const std::string& path,
 void RemoveSharesExcept(FileSystem* fs, const std::string& dir,
                         const std::vector<uint64_t>& kept);
 
-// Verifies the shares, and joins them into the buffers of `index`, which any
+// Verifies the shares, and joins them into whole buffers by name, which any
 // number of ranks can then load. `holders` may be null.
-absl::StatusOr<std::vector<Values>> JoinShares(FileSystem* fs,
-                                               const std::string& dir,
-                                               uint64_t sequence,
-                                               const ShareIndex& index,
-                                               ShareHolders* holders);
+absl::StatusOr<std::vector<std::pair<std::string, Values>>> JoinShares(
+    FileSystem* fs, const std::string& dir, uint64_t sequence,
+    const ShareIndex& index, ShareHolders* holders);
 
 }  // namespace diloco
 

@@ -253,7 +253,7 @@ TEST_CASE("C7.4 a checkpoint of a newer format is refused, not passed over") {
       CheckpointStore(&fs, "scratch").LoadNewest().status();
   REQUIRE(absl::IsFailedPrecondition(status));
   for (const char* word :
-       {"scratch/checkpoint-000002.ckpt", "format 6", "reads 1 to 3"}) {
+       {"scratch/checkpoint-000002.ckpt", "format 6", "reads 1 to 4"}) {
     REQUIRE(status.message().find(word) != std::string::npos);
   }
 }

@@ -1,6 +1,7 @@
 // Error feedback from one update to the next, through checkpoints and refusals.
-#include "worker/update/residual.h"
+#include "worker/sync/residual.h"
 
+#include <algorithm>
 #include <cmath>
 
 #include "tests/support/catch.h"
@@ -52,10 +53,8 @@ struct Sender {
     return PartReader::Open(fs.OpenForRead("p").value(), "p").value();
   }
   std::vector<float> Buffer(const std::string& name) {
-    std::vector<NamedBuffer> buffers;
-    residual.Export(0, &buffers);
-    for (const NamedBuffer& buffer : buffers) {
-      if (buffer.first == name) return *buffer.second.ToVector();
+    for (const auto& [found, values] : residual.Export(0)) {
+      if (found == name) return {values.begin(), values.end()};
     }
     return {};
   }
@@ -122,13 +121,15 @@ TEST_CASE("a checkpoint between encoding and verdict goes on bit for bit") {
   whole.residual.Accepted();
   whole.Encode(2);
   Sender restored;
-  std::vector<NamedBuffer> buffers;
-  whole.residual.Export(0, &buffers);
+  const Residual::Buffers buffers = whole.residual.Export(0);
   CHECK(buffers.size() == 2);
-  for (const NamedBuffer& buffer : buffers) {
-    CHECK(*restored.residual.Import(0, buffer));
+  for (const auto& [name, values] : buffers) {
+    CHECK(Residual::BelongsTo(0, name));
+    CHECK_FALSE(Residual::BelongsTo(1, name));
+    std::ranges::copy(values,
+                      restored.residual.Import(0, name, kElements).begin());
   }
-  CHECK_FALSE(*restored.residual.Import(0, {"local", {}}));
+  CHECK_FALSE(Residual::BelongsTo(0, "local"));
   whole.residual.Accepted();
   restored.residual.Accepted();
   CHECK((whole.Encode(3) == restored.Encode(3)));

@@ -1,4 +1,4 @@
-#include "worker/update/residual.h"
+#include "worker/sync/residual.h"
 
 #include <algorithm>
 #include <string>
@@ -6,7 +6,6 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
-#include "common/base/status_macros.h"
 
 namespace diloco {
 namespace {
@@ -64,33 +63,28 @@ void Residual::Clear() {
   after_ = {};
 }
 
-void Residual::Export(uint32_t fragment,
-                      std::vector<NamedBuffer>* buffers) const {
-  if (!before_.empty()) {
-    buffers->push_back(
-        {NameOf(kBefore, fragment), absl::Span<const float>(before_.span())});
-  }
+Residual::Buffers Residual::Export(uint32_t fragment) const {
+  Buffers buffers;
+  if (!before_.empty())
+    buffers.emplace_back(NameOf(kBefore, fragment), before_.span());
   if (!after_.empty())
-    buffers->push_back(
-        {NameOf(kAfter, fragment), absl::Span<const float>(after_.span())});
+    buffers.emplace_back(NameOf(kAfter, fragment), after_.span());
+  return buffers;
 }
 
 bool Residual::IsResidual(absl::string_view name) {
   return absl::StartsWith(name, kBefore);
 }
 
-absl::StatusOr<bool> Residual::Import(uint32_t fragment,
-                                      const NamedBuffer& buffer) {
-  const bool before = buffer.first == NameOf(kBefore, fragment);
-  if (!before && buffer.first != NameOf(kAfter, fragment)) return false;
-  PageBuffer& kept = before ? before_ : after_;
-  kept = PageBuffer(buffer.second.size());
-  RETURN_IF_ERROR(buffer.second.ForEachPiece(
-      [&](int64_t first, absl::Span<const float> piece) {
-        std::ranges::copy(piece, kept.data() + first);
-        return absl::OkStatus();
-      }));
-  return true;
+bool Residual::BelongsTo(uint32_t fragment, absl::string_view name) {
+  return name == NameOf(kBefore, fragment) || name == NameOf(kAfter, fragment);
+}
+
+absl::Span<float> Residual::Import(uint32_t fragment, absl::string_view name,
+                                   size_t elements) {
+  PageBuffer& kept = name == NameOf(kBefore, fragment) ? before_ : after_;
+  if (kept.size() != elements) kept = PageBuffer(elements);
+  return kept.span();
 }
 
 }  // namespace diloco

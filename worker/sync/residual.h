@@ -11,15 +11,16 @@
 //
 // Until then both are kept, the residual before the update and the one after
 // it: a damaged update file is encoded again from the former to the same bytes.
-#ifndef WORKER_UPDATE_RESIDUAL_H_
-#define WORKER_UPDATE_RESIDUAL_H_
+#ifndef WORKER_SYNC_RESIDUAL_H_
+#define WORKER_SYNC_RESIDUAL_H_
 
+#include <string>
+#include <utility>
 #include <vector>
 
 #include "absl/strings/string_view.h"
 #include "common/base/page_buffer.h"
 #include "common/tensor/part_file.h"
-#include "worker/update/checkpoint.h"
 
 namespace diloco {
 
@@ -49,10 +50,14 @@ class Residual {
   // An update is under way whose fate decides what the residual is.
   bool pending() const { return !after_.empty(); }
 
-  // Appends none to two buffers, named after the fragment.
-  void Export(uint32_t fragment, std::vector<NamedBuffer>* buffers) const;
-  // False: not a buffer of this fragment's.
-  absl::StatusOr<bool> Import(uint32_t fragment, const NamedBuffer& buffer);
+  // Returns up to two buffers for a checkpoint, named after the fragment.
+  using Buffers = std::vector<std::pair<std::string, absl::Span<const float>>>;
+  Buffers Export(uint32_t fragment) const;
+  // Returns the memory of one of those buffers, for the caller to fill.
+  absl::Span<float> Import(uint32_t fragment, absl::string_view name,
+                           size_t elements);
+  // Returns whether `name` is that of one of the fragment's buffers.
+  static bool BelongsTo(uint32_t fragment, absl::string_view name);
   // Of any fragment.
   static bool IsResidual(absl::string_view name);
 
@@ -64,4 +69,4 @@ class Residual {
 
 }  // namespace diloco
 
-#endif  // WORKER_UPDATE_RESIDUAL_H_
+#endif  // WORKER_SYNC_RESIDUAL_H_

@@ -15,7 +15,11 @@ constexpr double kPlainCopyRate = 10e9;
 constexpr double kCollectiveRate = 50e9;
 constexpr double kPageCacheRate = 6e9;
 constexpr double kProductRate = 500e12;
-// These seconds a parameter were measured on one EPYC core. Rank 0 has eight.
+// Rank 0 collects an update over one TCP connection at a time, and deals out a
+// change over four (worker/island/leading_trainer.cc).
+constexpr double kConnectionRate = 3e9;
+constexpr int kConnectionsOfChange = 4;
+// These seconds a parameter were measured on one EPYC core. A rank has eight.
 constexpr double kEncodeSeconds = 1.45e-9 / 8;
 constexpr double kMergeSeconds = 0.6e-9 / 8;
 constexpr double kDigestSeconds = 1.35e-9 / 8;
@@ -23,13 +27,16 @@ constexpr double kCheckpointPeriod = 300;
 // A worker spaces its checkpoints so that they take no larger share.
 constexpr double kLargestCheckpointShare = 0.05;
 
-// Returns the time to move fp32 values between rank 0's host and all GPUs.
-double CrossingSeconds(int64_t elements, int ranks) {
+// Returns the time to move fp32 values between the ranks' hosts and all GPUs.
+// `copiers` ranks use their own link to the host at once.
+double CrossingSeconds(int64_t elements, int ranks, int copiers) {
   return 4 * static_cast<double>(elements) *
-         (1 / kPinnedCopyRate + (ranks > 1 ? 1 / kCollectiveRate : 0));
+         (1 / (kPinnedCopyRate * copiers) +
+          (ranks > 1 ? 1 / kCollectiveRate : 0));
 }
 
-// A matrix crosses once more, and one rank makes its five Newton-Schulz steps.
+// A matrix crosses twice instead of once, one rank after another. One rank
+// makes its five Newton-Schulz steps.
 double FlatteningSeconds(const Layout& layout, int ranks) {
   std::vector<double> sums(layout.fragments.size()), largest = sums;
   double seconds = 0;
@@ -39,7 +46,8 @@ double FlatteningSeconds(const Layout& layout, int ranks) {
     const int fragment = tensor.decl.fragment;
     sums[fragment] += flops;
     largest[fragment] = std::max(largest[fragment], flops);
-    seconds += CrossingSeconds(tensor.elements, ranks);
+    seconds += 2 * CrossingSeconds(tensor.elements, ranks, 1) -
+               CrossingSeconds(tensor.elements, ranks, ranks);
   }
   for (size_t i = 0; i < sums.size(); ++i) {
     seconds += std::max(largest[i], sums[i] / ranks) / kProductRate;
@@ -47,12 +55,21 @@ double FlatteningSeconds(const Layout& layout, int ranks) {
   return seconds;
 }
 
+// Returns the time for which rank 0 writes the update and relays both files.
+double FileSeconds(const RunConfig::Sync& sync, int64_t elements, int ranks) {
+  const auto up = static_cast<double>(PartFileBytes(sync.up, elements));
+  const auto down = static_cast<double>(PartFileBytes(sync.down, elements));
+  const double relay = (1 - 1.0 / ranks) / kConnectionRate;
+  return up * std::max(1 / kPageCacheRate, relay) +
+         down * relay / std::clamp(ranks - 1, 1, kConnectionsOfChange);
+}
+
 double LocalSyncSeconds(const RunConfig::Sync& sync, const Layout& layout,
                         int ranks) {
   const auto elements = static_cast<double>(layout.elements);
-  const double crossing = CrossingSeconds(layout.elements, ranks);
+  const double crossing = CrossingSeconds(layout.elements, ranks, ranks);
   const bool slips = sync.merge == MergeMode::kSlip;
-  double seconds = 2 * crossing + elements * kMergeSeconds;
+  double seconds = 2 * crossing + elements * kMergeSeconds / ranks;
   if (sync.flatten) {
     // A merge that slips also needs the weights that the update was made from.
     seconds += FlatteningSeconds(layout, ranks) + (slips ? crossing : 0);
@@ -62,9 +79,8 @@ double LocalSyncSeconds(const RunConfig::Sync& sync, const Layout& layout,
     seconds += 2 * elements / kCollectiveRate;
   }
   if (sync.overlap > 0) return seconds;
-  return seconds + elements * (kEncodeSeconds + kDigestSeconds) +
-         static_cast<double>(PartFileBytes(sync.up, layout.elements)) /
-             kPageCacheRate;
+  return seconds + elements * (kEncodeSeconds + kDigestSeconds) / ranks +
+         FileSeconds(sync, layout.elements, ranks);
 }
 
 double EvaluationSeconds(const RunConfig& config, const Layout& layout,
@@ -77,7 +93,7 @@ double EvaluationSeconds(const RunConfig& config, const Layout& layout,
                          static_cast<double>(config.train.batch_tokens);
   // A forward pass takes a third of a step.
   return (batches * input.step_seconds / 3 +
-          CrossingSeconds(layout.elements, input.ranks)) /
+          CrossingSeconds(layout.elements, input.ranks, input.ranks)) /
          eval.every;
 }
 
@@ -110,10 +126,10 @@ PausePlan PausePlanOf(const RunConfig& config, const Layout& layout,
   const double steps = input.step_seconds * config.sync.interval;
   const double interval = steps + plan.sync_seconds + plan.network_seconds +
                           plan.evaluation_seconds;
-  // Rank 0 copies the global model, any residual, and its share of the state.
+  // Each rank copies its share of the state, the global model and any residual.
   const double copies =
-      (MakeRunSettings(config, layout).error_feedback ? 2 : 1) +
-      3.0 / input.ranks;
+      (MakeRunSettings(config, layout).error_feedback ? 5.0 : 4.0) /
+      input.ranks;
   const double copying =
       4 * copies * static_cast<double>(layout.elements) / kPlainCopyRate;
   plan.checkpoint_seconds =

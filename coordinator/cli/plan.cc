@@ -231,10 +231,15 @@ std::string PlanText(const RunConfig& config, const RunPlan& plan,
         &text,
         "  GPU worker   device %s for one sequence in %s, %s with "
         "recomputation; "
-        "host %s\n",
+        "host %s%s\n",
         FormatBytes(plan.device_bytes), PrecisionName(config.train.precision),
-        FormatBytes(plan.device_bytes_recompute), FormatBytes(plan.host_bytes));
+        FormatBytes(plan.device_bytes_recompute), FormatBytes(plan.host_bytes),
+        input.ranks > 1 ? " over all ranks" : "");
   }
+  absl::StrAppendFormat(
+      &text,
+      "  checkpoint   %s more host memory, to write it in the background\n",
+      FormatBytes(plan.checkpoint_bytes));
   for (const RunPlan::Rank& rank : plan.island) {
     absl::StrAppendFormat(
         &text,
@@ -363,6 +368,7 @@ nlohmann::ordered_json PlanJson(const RunConfig& config, const RunPlan& plan,
   json["device_bytes"] = plan.device_bytes;
   json["device_bytes_recompute"] = plan.device_bytes_recompute;
   json["host_bytes"] = plan.host_bytes;
+  json["checkpoint_bytes"] = plan.checkpoint_bytes;
   for (const RunPlan::Rank& rank : plan.island) {
     json["island"][rank.shard] = {
         {"device_bytes", rank.device_bytes},

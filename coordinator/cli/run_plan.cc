@@ -58,20 +58,20 @@ int CopiesOfTake(const RunConfig::Sync& sync) {
   return sync.overlap > 0 && sync.flatten ? 2 : 1;
 }
 
-// Without overlap, rank 0 of an island holds four flattened matrices for each
-// rank at a time, up to about 2 GiB (worker/sync/anchors.cc).
-uint64_t FlatteningBytes(const RunConfig::Sync& sync, const Layout& layout,
-                         int ranks, int64_t largest_fragment) {
-  if (!sync.flatten || sync.overlap > 0 || ranks == 1) return 0;
-  int64_t matrices = 0, elements = 0;
-  for (const TensorSpec& tensor : layout.tensors) {
-    if (tensor.decl.tensor_class != TensorClass::kMatrix) continue;
-    ++matrices;
-    elements += tensor.elements;
-  }
-  const int64_t held = std::min(matrices, int64_t{4} * ranks);
-  return 4 * std::min({largest_fragment, elements * held / matrices,
-                       (int64_t{1} << 29) + elements / matrices});
+// Sets the costs, for which the pauses must be known.
+void AddCosts(const RunConfig& config, const PlanInput& input, RunPlan& plan) {
+  const PausePlan pauses = plan.pauses.value_or(PausePlan());
+  const double seconds = absl::ToDoubleSeconds(input.step) *
+                             static_cast<double>(plan.inner_steps) +
+                         plan.wait_seconds +
+                         static_cast<double>(plan.rounds) *
+                             (pauses.sync_seconds + pauses.evaluation_seconds +
+                              pauses.checkpoint_seconds);
+  plan.gpu_cost = config.prices.gpu_hour * input.workers * seconds /
+                  absl::ToDoubleSeconds(absl::Hours(1));
+  plan.egress_cost = config.prices.egress_gb * plan.egress / 1e9;
+  plan.cost_per_billion = (plan.gpu_cost + plan.egress_cost) /
+                          (static_cast<double>(config.train.tokens) / 1e9);
 }
 
 StorePlan StorePlanOfRun(const RunConfig& config, const PlanInput& input,
@@ -252,13 +252,6 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
       plan.sync_seconds >= kWorthwhileSpeedup * plan.store.round_seconds &&
       plan.wait_seconds >
           kSyncShare * step * static_cast<double>(plan.inner_steps);
-  const double hours =
-      (step * static_cast<double>(plan.inner_steps) + plan.wait_seconds) /
-      absl::ToDoubleSeconds(absl::Hours(1));
-  plan.gpu_cost = config.prices.gpu_hour * k * hours;
-  plan.egress_cost = config.prices.egress_gb * plan.egress / 1e9;
-  plan.cost_per_billion = (plan.gpu_cost + plan.egress_cost) /
-                          (static_cast<double>(config.train.tokens) / 1e9);
   const double ring = 2 * (k - 1) / k * 4 *
                       static_cast<double>(plan.parameters) *
                       static_cast<double>(plan.inner_steps);
@@ -291,12 +284,14 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
         kFixedMemory + static_cast<uint64_t>(plan.store.aggregator_bytes);
     plan.disk = {};
   }
+  plan.checkpoint_bytes =
+      ((config.model.named_tensors ? 2 : 4) + residual) * fp32;
   // Two checkpoints and a third that is being written.
-  plan.scratch_bytes = 3 * (4 + residual) * fp32 + plan.bytes_up + largest_down;
+  plan.scratch_bytes = 3 * plan.checkpoint_bytes + plan.bytes_up + largest_down;
   if (config.model.named_tensors) {
     // The model, its gradients and the optimiser are in the user's process.
     plan.host_bytes = plan.worker_bytes -= 4 * fp32;
-    plan.scratch_bytes -= 3 * (2 * fp32);
+    AddCosts(config, input, plan);
     return plan;
   }
   const auto on_gpu = [&](bool recompute, Sharding sharding = Sharding::kNone) {
@@ -313,9 +308,15 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
     plan.island.push_back({ShardingName(sharding), on_gpu(false, sharding),
                            on_gpu(true, sharding)});
   }
-  plan.host_bytes = plan.worker_bytes -
-                    TrainingStateBytes(layout.elements, {}) +
-                    FlatteningBytes(config.sync, layout, input.ranks, largest);
+  plan.host_bytes = plan.worker_bytes - TrainingStateBytes(layout.elements, {});
+  if (input.ranks > 1) {
+    // The ranks always copy what they take, and keep their encoded frames.
+    plan.host_bytes += (input.ranks - 1) * kFixedWorkerMemory + largest_up +
+                       std::min(in_flight * largest_down, plan.bytes_down);
+    if (CopiesOfTake(config.sync) == 0 ||
+        (config.sync.overlap == 0 && config.sync.flatten))
+      plan.host_bytes += 4 * largest;
+  }
   plan.worker_bytes +=
       RankStateBytes(config.model, layout.elements,
                      {.optimizer = config.train.optimizer}, 1, Sharding::kNone);
@@ -324,6 +325,7 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
       PausePlanOf(config, layout,
                   {input.workers, input.ranks, step,
                    plan.wait_seconds / static_cast<double>(plan.rounds)});
+  AddCosts(config, input, plan);
   return plan;
 }
 

@@ -75,7 +75,10 @@ struct RunPlan {
   // A GPU worker, with a micro-batch of one sequence.
   uint64_t device_bytes = 0;
   uint64_t device_bytes_recompute = 0;
-  uint64_t host_bytes = 0;
+  uint64_t host_bytes = 0;  // An island's ranks divide it.
+  // A worker copies this much in host memory, if that is free, to write a
+  // checkpoint in the background.
+  uint64_t checkpoint_bytes = 0;
   // The same on each rank of an island, for every `island.shard`.
   struct Rank {
     const char* shard;

@@ -45,23 +45,25 @@ TEST_CASE("plan: the pauses of Llama 3 8B on 64 GPUs") {
     input.port_rate = port_rate;
     return PlanOf(loaded->config, input).value().pauses.value();
   };
-  // 32.1 GB cross twice, at 45 and 50 GB/s, and merging takes 0.6 s.
+  // 32.1 GB pass between the ranks twice at 50 GB/s. They divide the rest.
   const PausePlan plain = pauses("overlap: 5", 64, 1e12);
-  CHECK(plain.sync_seconds == Approx(3.31).epsilon(0.01));
+  CHECK(plain.sync_seconds == Approx(1.316).epsilon(0.01));
   CHECK(plain.network_seconds == 0);
-  // 27.9 GB cross once more, and 666 TFLOP are divided among the ranks.
+  // 27.9 GB pass once more and are copied twice at 45 GB/s, and 666 TFLOP are
+  // divided among the ranks.
   const PausePlan flat = pauses("overlap: 5, flatten: true", 64, 1e12);
-  CHECK(flat.sync_seconds - plain.sync_seconds == Approx(1.2).epsilon(0.01));
-  CHECK(flat.share_in_steps == Approx(0.916).epsilon(0.002));
+  CHECK(flat.sync_seconds - plain.sync_seconds == Approx(1.81).epsilon(0.01));
+  CHECK(flat.share_in_steps == Approx(0.947).epsilon(0.002));
   CHECK(pauses("overlap: 5, flatten: true", 1, 1e12).sync_seconds -
             pauses("overlap: 5", 1, 1e12).sync_seconds ==
         Approx(0.62 + 1.33).epsilon(0.01));
-  // Without overlap, training also waits for encoding, hashing and the network.
+  // Without overlap, training also waits for the network, and for rank 0 to
+  // relay 15.8 GB at 3 GB/s and as much at 12 GB/s.
   const PausePlan blocking = pauses("overlap: 0", 64, 1.25e9);
   CHECK(blocking.sync_seconds - plain.sync_seconds ==
-        Approx(5.49).epsilon(0.01));
+        Approx(6.63).epsilon(0.01));
   CHECK(blocking.network_seconds == Approx(51.4).epsilon(0.01));
-  CHECK(blocking.share_in_steps == Approx(0.481).epsilon(0.01));
+  CHECK(blocking.share_in_steps == Approx(0.490).epsilon(0.01));
 }
 
 TEST_CASE("plan: fragments, offsets, means, peaks and totals") {
@@ -117,8 +119,14 @@ TEST_CASE("plan: fragments, offsets, means, peaks and totals") {
   RunConfig priced = config;
   priced.prices = {2, 0.05};
   const auto cost = PlanOf(priced, input);
+  const double paused =
+      123 * (plan->pauses->sync_seconds + plan->pauses->evaluation_seconds +
+             plan->pauses->checkpoint_seconds);
+  CHECK(paused > 0);
   CHECK(cost->gpu_cost ==
-        Approx(2 * 4 * (4883 * 0.25 + plan->wait_seconds) / 3600));
+        Approx(2 * 4 * (4883 * 0.25 + plan->wait_seconds + paused) / 3600));
+  // It holds the weights, two moments, the global model and the residual.
+  CHECK(plan->checkpoint_bytes == static_cast<uint64_t>(20 * layout.elements));
   CHECK(cost->egress_cost == Approx(0.05 * plan->egress / 1e9));
   CHECK(cost->cost_per_billion ==
         Approx((cost->gpu_cost + cost->egress_cost) * 100));

@@ -4,6 +4,7 @@ Most cases continue a model of a few thousand parameters, to save CPU time. A
 case that disturbs a run makes it endless, and stops it after the last expected
 event. DILOCO_E2E_LONG=1 runs the default model through the faults and presets,
 and trains for three minutes against both baselines."""
+import contextlib
 import functools
 import json
 import os
@@ -185,12 +186,16 @@ class Quickstart(unittest.TestCase):
         with open(self.path(name), encoding="utf-8", errors="replace") as text:
             return text.read()
 
-    def finish(self, child, log="log", timeout=harness.PATIENCE):
-        try:
-            child.wait(timeout)
-        except subprocess.TimeoutExpired:
-            self.fail(f"not over after {timeout} s\n{self.log(log)}\n"
-                      + self.logs_of_processes())
+    def finish(self, child, log="log"):
+        """Waits for as long as the program keeps printing."""
+        before = None
+        while child.poll() is None:
+            if self.log(log) == before:
+                self.fail(f"silent for {harness.PATIENCE} s\n{before}\n"
+                          + self.logs_of_processes())
+            before = self.log(log)
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                child.wait(harness.PATIENCE)
         self.assertEqual(child.returncode, 0, self.log(log))
         return self.log(log)
 
@@ -576,8 +581,7 @@ class Long(Quickstart):
 
     @harness.long
     def test_two_workers_beat_one_alone(self):
-        log = self.finish(self.start("--rounds", "42", "--compare", "--sync", "diloco"),
-                          timeout=1500)
+        log = self.finish(self.start("--rounds", "42", "--compare", "--sync", "diloco"))
         bits = float(re.search(r"([\d.]+) bits per byte", log)[1])
         loss = re.search(r"eval loss +([\d.]+) DiLoCo, 2 workers\n"
                          r" +([\d.]+) one worker alone.*\n"

@@ -19,6 +19,10 @@ class VerdictTransport final : public Transport, public CallerIdentity {
   absl::Status Call(Method method, const google::protobuf::Message&,
                     google::protobuf::Message* response, absl::Duration,
                     CallGroup*) override {
+    if (silent_calls > 0) {
+      return --silent_calls > 0 ? absl::DeadlineExceededError("no answer")
+                                : absl::PermissionDeniedError("never renewed");
+    }
     if (method == Method::kSendSlices) {
       static_cast<v1::SendSlicesResponse*>(response)->set_verdict(verdict_);
     } else {
@@ -33,13 +37,16 @@ class VerdictTransport final : public Transport, public CallerIdentity {
     return {};
   }
   std::shared_ptr<UrlClient> StoreClient() override { return {}; }
-  void Renew() override {}
+  void Renew() override { silent_calls = 0; }
 
   std::string session() const override { return ""; }
   Fencing fencing() const override { return {}; }
   absl::Status Observe(const Fencing&, const v1::Fencing&) override {
     return absl::OkStatus();
   }
+
+  // So many calls fail, unless the connection is replaced first.
+  int silent_calls = 0;
 
  private:
   void Forget() override {}
@@ -67,6 +74,19 @@ TEST_CASE("no upload takes an unknown verdict for an acceptance") {
     CHECK(absl::IsInvalidArgument(status));
     CHECK_THAT(std::string(status.message()), Catch::Contains("update this"));
   }
+}
+
+TEST_CASE("an upload replaces a connection that does not answer") {
+  const TempDir dir;
+  FileSystem* const fs = FileSystem::Posix();
+  REQUIRE(WriteFileAtomic(fs, dir.File("update"), "abc").ok());
+  const auto file = *fs->OpenForRead(dir.File("update"));
+  const TransferCancel cancel = false;
+  VerdictTransport transport(v1::VERDICT_ACCEPTED);
+  transport.silent_calls = 3;
+  CHECK(
+      UploadBlob(&transport, {}, &transport, {}, {}, *file, cancel).status() ==
+      absl::OkStatus());
 }
 
 TEST_CASE("a group cancels its calls, also those that come after its end") {

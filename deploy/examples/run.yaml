@@ -44,7 +44,7 @@ train:
   precision: bf16            # default: fp32, which is much slower on GPUs
   # max_skipped_steps: 10    # consecutive non-finite steps before a worker exits
   optimizer:
-    # name: adamw
+    # name: adamw            # or muon
     lr: 3.0e-3               # default: 4.0e-4
     # betas: auto            # or a pair; other presets have [0.9, 0.95]
     # eps: 1.0e-8

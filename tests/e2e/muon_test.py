@@ -86,8 +86,10 @@ class Runs(unittest.TestCase):
             self.assertIn("train.optimizer.name", refused.log())
 
     def test_plan_counts_less_memory_and_more_operations(self):
+        model = {"layers": 2, "hidden": 64, "heads": 4, "kv_heads": 4, "ffn": 256}
+
         def plan(change):
-            with harness.Cluster(change=change) as cluster:
+            with harness.Cluster(change=harness.merged(change, {"model": model})) as cluster:
                 path = Path(cluster.path("planned.yaml"))
                 path.write_text(harness.yaml(cluster.settings))
                 done = harness.run([harness.CTL, "plan", str(path), "--json"])
@@ -95,8 +97,11 @@ class Runs(unittest.TestCase):
                 return json.loads(done.stdout)
 
         muon, adamw = plan(MUON), plan({})
-        self.assertLess(muon["device_bytes"], adamw["device_bytes"])
-        self.assertGreater(muon["optimizer"]["flops_per_step"], 0)
+        # Each of the two blocks has four square matrices and three of 64 x 256.
+        hidden = 2 * (4 * 64 * 64 + 3 * 64 * 256)
+        self.assertEqual(adamw["device_bytes"] - muon["device_bytes"], 4 * hidden)
+        flops = 5 * (4 * 64 * hidden + 14 * 2 * 64**3)
+        self.assertEqual(muon["optimizer"]["flops_per_step"], flops)
         self.assertEqual(adamw["optimizer"]["flops_per_step"], 0)
 
 

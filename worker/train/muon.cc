@@ -32,8 +32,15 @@ Muon::Muon(const OptimizerSetup& setup)
       weight_decay_(setup.train.weight_decay),
       products_(setup.backend.activations),
       matrices_(setup.state.OwnedMatrices(setup.layout)) {
-  for (const OwnedMatrix& matrix : matrices_)
+  int64_t temporaries = 0;
+  for (const OwnedMatrix& matrix : matrices_) {
     elements_.push_back(matrix.rows * matrix.columns);
+    const int64_t side = std::min(matrix.rows, matrix.columns);
+    temporaries = std::max(temporaries, 3 * elements_.back() + 2 * side * side);
+  }
+  // A step cannot be repeated once it has begun to update the state. So a
+  // device without room for its temporaries must fail here.
+  at::empty({temporaries}, products_).reset();
   for (const OptimizerSlice& slice : setup.state.OwnedSlices()) {
     for (int64_t first = slice.gap_first; first < slice.gap_end;
          first += kPieceElements) {

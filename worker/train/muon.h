@@ -3,8 +3,8 @@
 //
 //   m = beta m + (1 - beta) g
 //   u = beta m + (1 - beta) g                      (Nesterov)
-//   W = (1 - lr decay) W - lr 0.2 sqrt(max(rows, columns)) NewtonSchulz(u /
-//   |u|)
+//   s = 0.2 sqrt(max(rows, columns))
+//   W = (1 - lr decay) W - lr s NewtonSchulz(u / |u|)
 //
 // This is torch.optim.Muon with adjust_lr_fn="match_rms_adamw", except that the
 // products are computed in the precision of the activations.

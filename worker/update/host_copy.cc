@@ -1,14 +1,18 @@
 #include "worker/update/host_copy.h"
 
+#include <sys/mman.h>
+
 #include <algorithm>
 #include <fstream>
 #include <memory>
 #include <new>
 #include <string>
+#include <utility>
 
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_split.h"
+#include "common/base/mutex.h"
 #include "common/base/page_buffer.h"
 #include "common/base/parallel.h"
 #include "common/base/status_macros.h"
@@ -45,6 +49,35 @@ uint64_t FreeInCgroup(const std::string& dir, bool version2) {
   return limit - std::min(limit, used);
 }
 
+// Faulting in new pages takes longer than copying into them. So the last copy's
+// memory is kept for the next, though the kernel may take it back at any time.
+class SpareMemory {
+ public:
+  // Throws std::bad_alloc. The contents are undefined.
+  std::shared_ptr<const PageBuffer> Take(size_t elements) {
+    PageBuffer memory = Exchange(PageBuffer());
+    if (memory.size() != elements) {
+      memory = PageBuffer();
+      memory = PageBuffer(elements);
+    }
+    return {new PageBuffer(std::move(memory)), [this](PageBuffer* used) {
+              const std::unique_ptr<PageBuffer> owned(used);
+              if (madvise(used->data(), used->size() * sizeof(float),
+                          MADV_FREE) == 0)
+                Exchange(std::move(*used));
+            }};
+  }
+
+ private:
+  PageBuffer Exchange(PageBuffer next) {
+    MutexLock lock(&mu_);
+    return std::exchange(spare_, std::move(next));
+  }
+
+  Mutex mu_;
+  PageBuffer spare_ ABSL_GUARDED_BY(mu_);
+};
+
 }  // namespace
 
 uint64_t RoomForCopyBytes(const std::string& root) {
@@ -72,9 +105,10 @@ uint64_t RoomForCopyBytes(const std::string& root) {
 absl::StatusOr<std::vector<Values>> CopyToHost(absl::Span<const Values> all) {
   int64_t elements = 0;
   for (const Values& values : all) elements += values.size();
+  static SpareMemory* const spare = new SpareMemory();
   std::shared_ptr<const PageBuffer> memory;
   try {
-    memory = std::make_shared<const PageBuffer>(elements);
+    memory = spare->Take(elements);
   } catch (const std::bad_alloc&) {
     return absl::ResourceExhaustedError("no memory for a copy of the state");
   }
@@ -82,7 +116,7 @@ absl::StatusOr<std::vector<Values>> CopyToHost(absl::Span<const Values> all) {
   float* next = memory->data();
   int64_t checked = 0;
   for (const Values& values : all) {
-    // Most of the time goes into faulting in new pages, which all cores can do.
+    // All cores share the copying, and the faulting in of any new pages.
     const auto store = [&](int64_t first, absl::Span<const float> piece) {
       // Other workers on this machine may be making their copies too.
       const int64_t done = next + first - memory->data();

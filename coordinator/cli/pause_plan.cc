@@ -78,9 +78,21 @@ double LocalSyncSeconds(const RunConfig::Sync& sync, const Layout& layout,
   if (ranks > 1 && (slips || sync.mix > 0)) {
     seconds += 2 * elements / kCollectiveRate;
   }
-  if (sync.overlap > 0) return seconds;
-  return seconds + elements * (kEncodeSeconds + kDigestSeconds) / ranks +
-         FileSeconds(sync, layout.elements, ranks);
+  return seconds;
+}
+
+// Returns what the overlap cannot hide of the work on the files, once it has
+// hidden the transfers.
+double UnhiddenSeconds(const RunConfig::Sync& sync, const Layout& layout,
+                       const PausePlanInput& input) {
+  const double work = static_cast<double>(layout.elements) *
+                          (kEncodeSeconds + kDigestSeconds) / input.ranks +
+                      FileSeconds(sync, layout.elements, input.ranks);
+  const auto overlaps =
+      static_cast<double>(sync.stagger ? layout.fragments.size() : 1);
+  const double spare =
+      overlaps * sync.overlap * input.step_seconds - input.transfer_seconds;
+  return std::clamp(work - spare, 0.0, work);
 }
 
 double EvaluationSeconds(const RunConfig& config, const Layout& layout,
@@ -108,9 +120,11 @@ OptimizerPlan OptimizerPlanOf(const RunConfig& config, const Layout& layout,
     largest = std::max(largest, NewtonSchulzFlops(tensor.decl));
     elements += static_cast<double>(tensor.elements);
   }
-  // Each matrix travels to its rank and back, in bf16.
-  plan.seconds = std::max(largest, plan.flops / ranks) / kProductRate +
-                 (ranks > 1 ? 2 * 2 * elements / kCollectiveRate : 0);
+  // In a sharded island, each matrix travels to its rank and back. In fp32 it
+  // has twice the bytes, and TF32 products run at half the rate.
+  const double width = config.train.precision == Precision::kBf16 ? 1 : 2;
+  plan.seconds = width * (std::max(largest, plan.flops / ranks) / kProductRate +
+                          (ranks > 1 ? 2 * 2 * elements / kCollectiveRate : 0));
   return plan;
 }
 
@@ -119,7 +133,8 @@ OptimizerPlan OptimizerPlanOf(const RunConfig& config, const Layout& layout,
 PausePlan PausePlanOf(const RunConfig& config, const Layout& layout,
                       const PausePlanInput& input) {
   PausePlan plan;
-  plan.sync_seconds = LocalSyncSeconds(config.sync, layout, input.ranks);
+  plan.sync_seconds = LocalSyncSeconds(config.sync, layout, input.ranks) +
+                      UnhiddenSeconds(config.sync, layout, input);
   plan.optimizer = OptimizerPlanOf(config, layout, input.ranks);
   plan.network_seconds = input.network_seconds;
   plan.evaluation_seconds = EvaluationSeconds(config, layout, input);

@@ -14,7 +14,8 @@ struct PausePlanInput {
   uint32_t workers = 1;
   int ranks = 1;
   double step_seconds = 1;
-  double network_seconds = 0;  // What no overlap hides, in each interval.
+  double network_seconds = 0;   // What no overlap hides, in each interval.
+  double transfer_seconds = 0;  // This includes what is hidden.
 };
 
 // The inner optimiser's matrix products in one step. They are part of the step.

@@ -324,7 +324,8 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
   plan.pauses =
       PausePlanOf(config, layout,
                   {input.workers, input.ranks, step,
-                   plan.wait_seconds / static_cast<double>(plan.rounds)});
+                   plan.wait_seconds / static_cast<double>(plan.rounds),
+                   plan.sync_seconds});
   AddCosts(config, input, plan);
   return plan;
 }

@@ -62,6 +62,9 @@ TEST_CASE("plan: the pauses of Llama 3 8B on 64 GPUs") {
   const PausePlan blocking = pauses("overlap: 0", 64, 1.25e9);
   CHECK(blocking.sync_seconds - plain.sync_seconds ==
         Approx(6.63).epsilon(0.01));
+  // One step hides only a part of that work.
+  CHECK(pauses("overlap: 1", 64, 1e12).sync_seconds - plain.sync_seconds ==
+        Approx(6.63 - 1.9 + 0.064).epsilon(0.01));
   CHECK(blocking.network_seconds == Approx(51.4).epsilon(0.01));
   CHECK(blocking.share_in_steps == Approx(0.490).epsilon(0.01));
 }

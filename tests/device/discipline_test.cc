@@ -13,7 +13,7 @@ TEST_CASE_METHOD(DeviceCase,
                  "a step waits once, however many documents it has") {
   TestDevice().has_plugin = GENERATE(true, false);
   train.coupled_head = GENERATE(false, true);
-  train.optimizer = FindInnerOptimizer(train.coupled_head ? "muon" : "adamw");
+  train.optimizer = FindInnerOptimizer(GENERATE("adamw", "muon"));
   const Precision precision = GENERATE(Precision::kFp32, Precision::kBf16);
   const auto trainer = OnGpu(precision, {.micro_batch = 2});
   std::set<int64_t> op_counts;

@@ -259,6 +259,7 @@ TEST_CASE_METHOD(IslandCase, "ranks with Muon follow one process", "[island]") {
 TEST_CASE_METHOD(IslandCase, "all ranks retry when one runs out of memory",
                  "[island]") {
   train.coupled_head = GENERATE(false, true);
+  train.optimizer = FindInnerOptimizer(GENERATE("adamw", "muon"));
   // In the middle of the backward pass, with buckets under way.
   spoil = [](Ops& ops) {
     ops.swiglu_backward = [real = ops.swiglu_backward, calls = 0](

@@ -222,6 +222,13 @@ class Syncs(Case):
                 self.check(2 + i // 3, SHARDS[i % 3], {"up": codec, "flatten": i in (1, 3, 5)})
 
     @harness.long
+    def test_fragments_under_way_at_once(self):
+        model = {"layers": 2, "ffn": 6000}
+        for more in ({"overlap": 1, "mix": 0.5}, {"stagger": False}):
+            with self.subTest(more):
+                self.check(2, "gradients", {"fragments": 2, "up": "int8", **more}, model)
+
+    @harness.long
     def test_shares_of_many_messages(self):
         self.check(2, "gradients", {"down": "fp16"}, {"layers": 1, "ffn": 110_000})
 
@@ -229,6 +236,9 @@ class Syncs(Case):
 class Failures(Case):
     def test_a_killed_rank_ends_the_island_which_then_rejoins(self):
         change = {"sync": {"deadline": "2s"}, "join": {"lease": "5s"}, **harness.leased()}
+        if harness.LONG:
+            # Most of the time then goes into divided syncs, where the kills fall.
+            change["model"], change["sync"] = DIVISIBLE, {"interval": 1, "up": "int8"}
         light = {"checkpoint": {"with_update": False}}
         with harness.Cluster(rounds=FOREVER, change=change) as cluster:
             cluster.start_coordinator()
@@ -385,12 +395,14 @@ class Checkpoints(Case):
 
     def test_a_killed_island_resumes_bit_for_bit(self):
         digests = set()
+        change = {"model": DIVISIBLE, "sync": {"up": "int8", "interval": 2}}
+        change["train"] = {"tokens": 16 * harness.BATCH_TOKENS}
         for kill in (False, True):
-            with harness.Cluster(workers=1, rounds=12, change={"sync": {"up": "int8"}}) as cluster:
+            with harness.Cluster(workers=1, change=change) as cluster:
                 cluster.start_coordinator()
                 worker = cluster.start_worker(0, flags=island(2))
                 if kill:
-                    cluster.wait_log(worker, "round 3 (8/8)")
+                    cluster.wait_log(worker, "round 3 (2/2)")
                     worker.kill()
                     cluster.start_worker(0, flags=island(2))
                 digests.add(cluster.finish())

@@ -15,7 +15,8 @@
 namespace diloco {
 
 // Each channel has a thread of its own. They need no lock, because rank 0 keeps
-// to the contract of Anchors, and waits for the reply to each request.
+// to the contract of Anchors: no two channels work on one fragment's share at
+// once.
 class AnchorServer {
  public:
   // `local` must outlive this object.

@@ -2,9 +2,8 @@
 // is part of the next. Kept in the checkpoint, so that a restart goes on bit
 // for bit.
 //
-//   PartWriter writer(file, header, residual.Begin(wanted, elements,
-//   rounding));
-//   ... upload ...
+//   const PartEncoding encoding = residual.Begin(wanted, elements, rounding);
+//   ... encode and upload ...
 //   residual.Accepted();                // or, each when it is known:
 //   residual.NotCounted();              // too late, or refused
 //   residual.Lost();                    // nobody knows

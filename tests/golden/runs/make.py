@@ -48,6 +48,8 @@ outer: {rule: adam}
 data: {seq_len: 32}
 sync: {interval: 100, deadline: 10m, merge_rule: trimmed_mean}
 """
+# The ranks' shares then have a residual, and the state of a second optimiser.
+ISLANDS = RUN_FILE.replace("{lr:", "{name: muon, lr:") + DILOCO.replace("10m", "10m, up: int8")
 STORE = RUN_FILE.replace("layers: 2", "layers: 1") + DILOCO
 # The journal's first pack, of 128 objects, then ends within the first rounds.
 STORE_COMMITS = 120
@@ -163,7 +165,7 @@ def main():
         "sparse": (RUN_FILE + SPARSE, OWN_SHARD, stop_gracefully),
         "spectral": (RUN_FILE + SPECTRAL, OWN_SHARD, stop_gracefully),
         "adam": (RUN_FILE + ADAM, OWN_SHARD, stop_gracefully),
-        "islands": (RUN_FILE + DILOCO, OWN_SHARD, stop_gracefully),
+        "islands": (ISLANDS, OWN_SHARD, stop_gracefully),
         "tls": (RUN_FILE + TLS, OWN_SHARD, stop_gracefully),
         "store": (STORE, OWN_SHARD, stop_and_lose_the_disk),
         "tensors": (TENSORS, WORKER_FILE, stop_gracefully),

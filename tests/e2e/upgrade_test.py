@@ -17,6 +17,9 @@ class Upgrade(unittest.TestCase):
     def test_islands_with_sharded_checkpoints(self):
         self.resume(RUNS / "ccb183b/islands")
 
+    def test_islands_with_muon_whose_ranks_hold_the_global_model(self):
+        self.resume(RUNS / "e73f135/islands")
+
     def test_a_sparse_run_keeps_the_outer_settings_that_it_began_with(self):
         # Today's workers train on their residuals, so the loss is not the stored one.
         rounds = self.resume(RUNS / "ccb183b/sparse", same_loss=False)

@@ -165,7 +165,7 @@ def main():
         "sparse": (RUN_FILE + SPARSE, OWN_SHARD, stop_gracefully),
         "spectral": (RUN_FILE + SPECTRAL, OWN_SHARD, stop_gracefully),
         "adam": (RUN_FILE + ADAM, OWN_SHARD, stop_gracefully),
-        "islands": (ISLANDS, OWN_SHARD, stop_gracefully),
+        "islands": (ISLANDS, OWN_SHARD, kill_with_updates_pending),
         "tls": (RUN_FILE + TLS, OWN_SHARD, stop_gracefully),
         "store": (STORE, OWN_SHARD, stop_and_lose_the_disk),
         "tensors": (TENSORS, WORKER_FILE, stop_gracefully),

@@ -171,6 +171,17 @@ def main_table(lab: Lab) -> Report:
     return Report(["H", "Method", "Loss", "G", "Perplexity in the paper"], rows, panels)
 
 
+def muon(lab: Lab) -> Report:
+    """Compares the inner optimisers under `spectral`, against AdamW's baselines."""
+    alone, best = (lab.loss(tuned(lab, method)) for method in (ALONE, SYNCHRONOUS))
+    rows = []
+    for name, keys in (("AdamW", {}), ("Muon", {"train.optimizer.name": "muon"})):
+        for run in SWEEPS[SHORT.interval][SPECTRAL]:
+            loss = lab.loss(run.but(keys))
+            rows.append([name, str(run.lr), loss, f"{(alone - loss) / (alone - best):.2f}"])
+    return Report(["Inner optimiser", "Inner rate", "Loss", "G"], rows, [])
+
+
 def untuned(lab: Lab) -> Report:
     """Compares the preset with `diloco` at the momentum that `dilococtl plan` recommends."""
     brief = TINY.but(rounds=32)
@@ -364,6 +375,7 @@ def sparse_rate(lab: Lab) -> Report:
 
 EXPERIMENTS: dict[str, Callable[[Lab], Report]] = {
     "main": main_table,
+    "muon": muon,
     "untuned": untuned,
     "intervals": intervals,
     "spectral": spectral_variants,

@@ -46,7 +46,8 @@ def main() -> None:
     for name in args.only or EXPERIMENTS:
         outcome = EXPERIMENTS[name](lab)
         print(f"## {name}\n\n{outcome.table()}", flush=True)
-        outcome.plot(plots / f"results-{name}.svg")
+        if outcome.panels:
+            outcome.plot(plots / f"results-{name}.svg")
         if args.publish:
             page = page_of(name)
             text = report.with_table(page.read_text("utf-8"), name, outcome.table())

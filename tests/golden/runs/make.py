@@ -49,7 +49,9 @@ data: {seq_len: 32}
 sync: {interval: 100, deadline: 10m, merge_rule: trimmed_mean}
 """
 # The ranks' shares then have a residual, and the state of a second optimiser.
-ISLANDS = RUN_FILE.replace("{lr:", "{name: muon, lr:") + DILOCO.replace("10m", "10m, up: int8")
+ISLANDS = RUN_FILE.replace("{lr:", "{name: muon, lr:").replace("76800", "7680") + DILOCO.replace(
+    "interval: 100", "interval: 10, up: int8"
+)
 STORE = RUN_FILE.replace("layers: 2", "layers: 1") + DILOCO
 # The journal's first pack, of 128 objects, then ends within the first rounds.
 STORE_COMMITS = 120
@@ -96,6 +98,13 @@ def kill_with_updates_pending(run):
     for worker in run.workers.values():
         run.wait(lambda worker=worker: "interrupted" in worker.log(), "an upload fails")
         worker.kill()
+
+
+def stop_with_updates_pending(run):
+    assert run.coordinator.terminate() == 0, run.coordinator.log()
+    for worker in run.workers.values():
+        run.wait(lambda worker=worker: "interrupted" in worker.log(), "an upload fails")
+        assert worker.terminate() == 0, worker.log()
 
 
 def stop_and_lose_the_disk(run):
@@ -165,7 +174,7 @@ def main():
         "sparse": (RUN_FILE + SPARSE, OWN_SHARD, stop_gracefully),
         "spectral": (RUN_FILE + SPECTRAL, OWN_SHARD, stop_gracefully),
         "adam": (RUN_FILE + ADAM, OWN_SHARD, stop_gracefully),
-        "islands": (ISLANDS, OWN_SHARD, kill_with_updates_pending),
+        "islands": (ISLANDS, OWN_SHARD, stop_with_updates_pending),
         "tls": (RUN_FILE + TLS, OWN_SHARD, stop_gracefully),
         "store": (STORE, OWN_SHARD, stop_and_lose_the_disk),
         "tensors": (TENSORS, WORKER_FILE, stop_gracefully),

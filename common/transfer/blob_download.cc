@@ -55,6 +55,7 @@ class Downloader {
  private:
   absl::Status Complete() {
     int mismatches = 0;
+    bool inherited = have_ > 0;
     while (true) {
       if (transfer_.cancelled()) return transfer_.Cancelled();
       while (have_ < bytes_) {
@@ -67,10 +68,15 @@ class Downloader {
       RETURN_IF_ERROR(DigestTo(bytes_));
       const Digest got = digester_.Finish();
       if (got == digest_) break;
+      // A crash may leave damaged bytes, or those of the spare. That is no
+      // news.
+      if (std::exchange(inherited, false)) {
+        RETURN_IF_ERROR(StartOver());
+        continue;
+      }
       const absl::Status mismatch = absl::DataLossError(absl::StrCat(
           part_, " has digest ", got.Short(), " instead of ", digest_.Short()));
       if (++mismatches >= kMaxRestarts) return transfer_.Named(mismatch);
-      // What lay there before may have been damaged by a crash.
       RETURN_IF_ERROR(StartOver());
       RETURN_IF_ERROR(transfer_.PauseAfter(mismatch));
     }

@@ -126,8 +126,9 @@ TEST_CASE("what a crash left damaged is fetched again from the start") {
   TempDir dir;
   const Served served(&fixture.fake, dir, SampleBytes(2 * kMebi));
   const CancelFlag cancel{false};
+  // A reused file is as long as the one that it held before.
   REQUIRE(WriteFileAtomic(FileSystem::Posix(), served.target + ".part",
-                          std::string(kMebi, '\0'))
+                          std::string(GENERATE(kMebi, 2 * kMebi), '\0'))
               .ok());
   REQUIRE(
       fixture.port

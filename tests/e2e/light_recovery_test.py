@@ -5,6 +5,7 @@ import socketserver
 import struct
 import threading
 import unittest
+from pathlib import Path
 
 import harness
 
@@ -23,6 +24,29 @@ class Recovery(unittest.TestCase):
         with harness.Cluster() as cluster:
             self.start(cluster, "1h")
             self.assertEqual(cluster.finish(), harness.undisturbed_digest())
+
+    def test_an_older_checkpoint_does_not_bring_back_work_that_has_counted(self):
+        durable = {"checkpoint": {"every": "1h", "with_update": True}}
+        with harness.Cluster(workers=1, rounds=harness.ENDLESS) as cluster:
+            scratch = Path(cluster.path("scratch-0"))
+
+            def train_two_rounds_and_kill():
+                worker = cluster.start_worker(0, change=durable)
+                cluster.wait_version(cluster.status()["rounds"][0]["version"] + 2)
+                worker.kill()
+                return worker.log()
+
+            cluster.start_coordinator()
+            train_two_rounds_and_kill()
+            older = {path: path.read_bytes() for path in scratch.glob("*.ckpt")}
+            self.assertIn("resuming from a checkpoint", train_two_rounds_and_kill())
+            for path in scratch.glob("*.ckpt"):
+                path.write_bytes(b"damaged")
+            for path, content in older.items():
+                path.write_bytes(content)
+            log = train_two_rounds_and_kill()
+            self.assertIn("has been trained on since", log)
+            self.assertNotIn("joins the worker's next update", log)
 
     def test_a_killed_worker_resumes_after_its_last_update(self):
         streaming = {"sync": {"preset": "streaming", "fragments": 2}}

@@ -59,19 +59,20 @@ void Checkpointer::ForgetFound() {
 absl::Status Checkpointer::Restore() {
   const RunSettings& settings = s_.joined.settings;
   bool resumes = found_current();
-  // Where the coordinator leases the data: handed in since, or leased to others
-  // while this worker was away.
-  if (resumes && settings.leased_data &&
-      checkpoint_->header.data_cursor * settings.train.seq_len <
-          s_.joined.data_end) {
+  // A later update has counted, as after the loss of a newer checkpoint, or the
+  // data was leased to others. To resume would count that work twice.
+  if (resumes && checkpoint_->header.data_cursor * settings.train.seq_len <
+                     s_.joined.data_end) {
     DILOCO_LOG(WARNING)
-        << "the checkpoint's data has been reassigned; this worker keeps its "
-           "optimiser's state and downloads the global model worker="
+        << "the checkpoint's data has been "
+        << (settings.leased_data ? "reassigned" : "trained on since")
+        << "; this worker keeps its optimiser's state and downloads the global "
+           "model worker="
         << s_.options.worker;
     resumes = false;
   }
   if (checkpoint_.has_value()) RETURN_IF_ERROR(Import(*checkpoint_, !resumes));
-  // A cold AdamW in a run that has moved on starts with a ramp.
+  // A cold optimiser in a run that has moved on starts with a ramp.
   steps_.set_ramp_left(checkpoint_.has_value()
                            ? checkpoint_->header.ramp_steps_left
                            : settings.join_ramp_steps);

@@ -402,6 +402,10 @@ exec $REAL "$@"
             start_new_session=True)
         self.addCleanup(self.end, again)
         self.wait(again, lambda: "status page" in self.log("again"))
+        # A worker that came back after the others would miss their rounds.
+        self.wait(again, lambda: all(
+            "resuming from a checkpoint" in self.run_file(f"worker-{number}.log")
+            for number in range(3)))
         self.ctl("resume")
         log = self.finish(again, "again")
         # All rounds are told again, those before with what is durable of them.

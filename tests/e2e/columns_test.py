@@ -69,6 +69,29 @@ class Csv(Columns):
         self.worker("tokenize --in ansi.csv --encoding cp1252 --out data")
         self.assertEqual(self.text(), joined(TEXTS))
 
+    def test_headers_as_people_type_them(self):
+        files = {
+            "capital.csv": "ID,Text\n1,a\n",
+            "bom.tsv": '\ufeff"TEXT\u00a0"\tid\na\t1\n',
+            "single.csv": " Text \na\n",
+            "header.csv": "id; text\n1;a\n",
+            "padded.csv": '"id", "x, y", "Text"\n1, 5" nail,  a\n',
+            "exact.csv": "Text,text\nb,a\n",
+        }
+        for name, content in files.items():
+            self.write(name, content)
+        self.worker(f"tokenize --in {' '.join(files)} --out data")
+        self.assertEqual(self.text(), "a\n" * len(files))
+        self.write("a.csv", "Text,TEXT\na,b\n")
+        self.assertIn('choose "Text" or "TEXT" with --field', self.refusal("a.csv"))
+
+    def test_spaces_after_separators_are_dropped_outside_quotes(self):
+        texts = TEXTS * 30_000
+        rows = ("1, " + as_csv([[text]], quoting=csv.QUOTE_ALL) for text in texts)
+        self.write("a.csv", "id, text\n" + "".join(rows))
+        self.worker("tokenize --in a.csv --out data")
+        self.assertTrue(self.text() == joined(texts))
+
     def test_random_cells_across_blocks(self):
         draw = random.Random(1)
         texts = [
@@ -97,6 +120,14 @@ class Fields(Columns):
         self.worker(f"tokenize --in {names} --field doc.text --out data")
         self.assertEqual(self.text(), joined(TEXTS) * 3)
         self.assertIn("--field: doc.text", self.refusal("t.jsonl"))
+
+    def test_capitals_matter_only_between_similar_names(self):
+        names = self.write_all_forms([{"Doc": {"Body ": "a"}, "Text": "b", "TEXT": "c"}])
+        for field, text in (("doc.body", "a\n"), ("TEXT", "c\n")):
+            self.worker(f"tokenize --in {names} --field {field} --out data")
+            self.assertEqual(self.text(), text * 3)
+        for name in names.split():
+            self.assertRegex(self.refusal(name), "Text.*TEXT|TEXT.*Text")
 
     def test_token_ids(self):
         rows = [{"tokens": [*ids, 9], "attention_mask": [1] * len(ids) + [0]} for ids in IDS]

@@ -15,6 +15,7 @@
 #include "common/base/json_text.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
+#include "worker/tools/arrow/column_name.h"
 #include "worker/tools/file_kinds.h"
 #include "worker/tools/text_encoding.h"
 
@@ -123,14 +124,28 @@ std::string FieldAdvice(const nlohmann::json& object) {
              : "choose a field of these JSON Lines with --field: " + names;
 }
 
+// Returns the value of the one key that `name` means, or else null.
+const nlohmann::json* FindKey(const nlohmann::json& object,
+                              const std::string& name) {
+  if (!object.is_object()) return nullptr;
+  if (const auto it = object.find(name); it != object.end()) return &*it;
+  std::vector<std::string> keys;
+  keys.reserve(object.size());
+  for (const auto& item : object.items()) keys.push_back(item.key());
+  const std::vector<size_t> matches = MatchingNames(keys, name);
+  return matches.size() == 1 ? &object.at(keys[matches[0]]) : nullptr;
+}
+
 // A key with dots in it wins over nested objects. Null if there is none.
 const nlohmann::json* FindField(const nlohmann::json& object,
                                 const std::string& field) {
   if (const auto it = object.find(field); it != object.end()) return &*it;
   const size_t dot = field.find('.');
-  const auto outer = object.find(field.substr(0, dot));
-  if (outer == object.end()) return nullptr;
-  return outer->is_null() ? &*outer : FindField(*outer, field.substr(dot + 1));
+  const nlohmann::json* const outer =
+      dot == std::string::npos ? nullptr
+                               : FindKey(object, field.substr(0, dot));
+  if (outer == nullptr) return FindKey(object, field);
+  return outer->is_null() ? outer : FindField(*outer, field.substr(dot + 1));
 }
 
 // Messages of the JSON library quote the text, so they are not passed on.

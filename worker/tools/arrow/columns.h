@@ -8,6 +8,7 @@
 #include <arrow/type.h>
 
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
@@ -28,6 +29,11 @@ T Unwrap(arrow::Result<T> result) {
 [[noreturn]] void ThrowTooLong(int64_t row);
 
 double Share(int64_t part, int64_t whole);
+
+// Returns the index of the name that `wanted` means, if there is one. Throws an
+// exception if it could mean several.
+std::optional<size_t> ChooseName(const std::vector<std::string>& names,
+                                 const std::string& wanted);
 
 struct ColumnPlace {
   // The first index is into the schema, and each further one into a struct.

@@ -7,8 +7,11 @@
 #include <algorithm>
 #include <cstring>
 #include <map>
+#include <optional>
 #include <stdexcept>
+#include <tuple>
 
+#include "worker/tools/arrow/column_name.h"
 #include "worker/tools/arrow/columns.h"
 
 namespace diloco {
@@ -21,6 +24,46 @@ constexpr size_t kBlockBytes = 1 << 20;
 
 bool IsBlank(std::string_view text) {
   return text.find_first_not_of(" \t\r\n") == std::string_view::npos;
+}
+
+// Removes the spaces that follow a separator outside quotes. Arrow has no such
+// option, and would take a quote after a space for part of the text.
+class PaddingFilter {
+ public:
+  explicit PaddingFilter(char delimiter) : delimiter_(delimiter) {}
+
+  // Successive calls must pass successive pieces of the file.
+  std::string Apply(std::string_view text) {
+    std::string kept;
+    kept.reserve(text.size());
+    for (const char c : text) {
+      if (c == ' ' && state_ == State::kAfterSeparator) continue;
+      state_ = StateAfter(c);
+      kept += c;
+    }
+    return kept;
+  }
+
+ private:
+  enum class State { kRowStart, kAfterSeparator, kPlain, kQuoted, kAfterQuote };
+
+  State StateAfter(char c) const {
+    if (state_ == State::kQuoted) return c == '"' ? State::kAfterQuote : state_;
+    if (c == delimiter_) return State::kAfterSeparator;
+    if (c == '\r' || c == '\n') return State::kRowStart;
+    return c == '"' && state_ != State::kPlain ? State::kQuoted : State::kPlain;
+  }
+
+  const char delimiter_;
+  State state_ = State::kRowStart;
+};
+
+// Returns whether a space follows every separator of the header.
+bool IsPadded(const std::vector<std::string>& names) {
+  return names.size() > 1 && std::all_of(names.begin() + 1, names.end(),
+                                         [](const std::string& name) {
+                                           return name.starts_with(' ');
+                                         });
 }
 
 class CsvColumn final : public TableColumn {
@@ -70,10 +113,23 @@ class CsvColumn final : public TableColumn {
       std::string more = read_text_();
       ended_ = more.empty();
       if (ended_) more = "\n";  // The last row need not have a line end.
-      const int64_t size = buffer_->size();
-      Check(buffer_->Resize(size + static_cast<int64_t>(more.size()), false));
-      std::memcpy(buffer_->mutable_data() + size, more.data(), more.size());
+      Append(std::move(more));
     }
+  }
+
+  void Append(std::string more) {
+    if (padding_.has_value()) more = padding_->Apply(more);
+    const int64_t size = buffer_->size();
+    Check(buffer_->Resize(size + static_cast<int64_t>(more.size()), false));
+    std::memcpy(buffer_->mutable_data() + size, more.data(), more.size());
+  }
+
+  // Filters the text that has been read, and all that follows.
+  void SkipPadding() {
+    padding_.emplace(options_.delimiter);
+    std::string read(text());
+    Consume(read.size());
+    Append(std::move(read));
   }
 
   std::vector<std::string> FirstRow(char delimiter, uint32_t* bytes) const {
@@ -95,7 +151,8 @@ class CsvColumn final : public TableColumn {
     std::vector<std::string> names;
     uint32_t header_bytes = 0;
     const auto rank = [&](const std::vector<std::string>& row) {
-      return std::pair(std::ranges::count(row, wanted), row.size());
+      return std::tuple(std::ranges::count(row, wanted),
+                        !MatchingNames(row, wanted).empty(), row.size());
     };
     for (const char delimiter : delimiters) {
       uint32_t bytes = 0;
@@ -105,18 +162,20 @@ class CsvColumn final : public TableColumn {
       header_bytes = bytes;
       options_.delimiter = names.size() > 1 ? delimiter : kNoDelimiter;
     }
-    if (rank(names).first != 1) RefuseHeader(names, wanted);
+    // A --field that includes the space asks for the cells as they are.
+    if (IsPadded(names) && !wanted.starts_with(' ')) {
+      SkipPadding();
+      names = FirstRow(options_.delimiter, &header_bytes);
+    }
+    const std::optional<size_t> index = ChooseName(names, wanted);
+    if (!index.has_value()) RefuseHeader(names, wanted);
     columns_ = static_cast<int32_t>(names.size());
-    index_ =
-        static_cast<int32_t>(std::ranges::find(names, wanted) - names.begin());
+    index_ = static_cast<int32_t>(*index);
     Consume(header_bytes);
   }
 
   [[noreturn]] static void RefuseHeader(const std::vector<std::string>& names,
                                         const std::string& wanted) {
-    if (std::ranges::count(names, wanted) > 1) {
-      throw std::invalid_argument("more than one column \"" + wanted + "\"");
-    }
     std::string list;
     for (const std::string& name : names) {
       if (list.size() > 200) break;
@@ -179,6 +238,7 @@ class CsvColumn final : public TableColumn {
   const std::function<std::string()> read_text_;
   const std::unique_ptr<arrow::ResizableBuffer> buffer_;  // Not yet parsed.
   bool ended_ = false;
+  std::optional<PaddingFilter> padding_;
   arrow::csv::ParseOptions options_;
   int32_t columns_ = 0;
   int32_t index_ = 0;

@@ -5,6 +5,7 @@
 
 #include <stdexcept>
 
+#include "worker/tools/arrow/column_name.h"
 #include "worker/tools/arrow/columns.h"
 
 namespace diloco {
@@ -87,24 +88,36 @@ double Share(int64_t part, int64_t whole) {
                       : 1;
 }
 
+std::optional<size_t> ChooseName(const std::vector<std::string>& names,
+                                 const std::string& wanted) {
+  const std::vector<size_t> matches = MatchingNames(names, wanted);
+  if (matches.empty()) return std::nullopt;
+  if (matches.size() == 1) return matches[0];
+  const std::string& first = names[matches[0]];
+  const std::string& second = names[matches[1]];
+  throw std::invalid_argument(
+      "more than one column \"" + wanted + "\"" +
+      (first == second
+           ? ""
+           : "; choose \"" + first + "\" or \"" + second + "\" with --field"));
+}
+
 ColumnPlace FindColumn(const arrow::Schema& schema, const std::string& name) {
   std::vector<NamedColumn> columns;
   ListColumns(schema.fields(), {}, columns);
-  const NamedColumn* found = nullptr;
+  std::vector<std::string> candidates;
   std::string names;
   bool conversations = false;
   for (const NamedColumn& column : columns) {
     const arrow::DataType& type = *column.field->type();
-    if (column.name == name && found != nullptr) {
-      throw std::invalid_argument("more than one column \"" + name + "\"");
-    }
-    if (column.name == name) found = &column;
+    candidates.push_back(column.name);
     conversations = conversations || IsConversation(*column.field);
     names += (names.empty() ? "" : ", ") + column.name;
     if (IsText(type)) continue;
     names += " (" + (IsIdList(type) ? "token ids" : type.name()) + ")";
   }
-  if (found != nullptr) {
+  if (const auto index = ChooseName(candidates, name)) {
+    const NamedColumn* const found = &columns[*index];
     const arrow::DataType& type = *found->field->type();
     if (IsText(type) || IsIdList(type)) return {found->indices, IsIdList(type)};
     if (IsConversation(*found->field)) {

@@ -35,6 +35,53 @@ bool LacksWeights(FileSystem* fs, const std::string& dir) {
           }));
 }
 
+bool HasModel(FileSystem* fs, const std::string& dir) {
+  return fs->Exists(JoinPath(dir, "config.json")) && !LacksWeights(fs, dir);
+}
+
+// Weights in any format count, because other programs share the cache.
+bool HasAnyWeights(FileSystem* fs, const std::string& dir) {
+  const auto files = fs->List(dir);
+  return files.ok() && std::ranges::any_of(*files, [](const std::string& file) {
+           return HoldsWeights(file) && !file.ends_with(".index.json");
+         });
+}
+
+// Returns advice that names a cached commit with all its weights, or "".
+std::string CachedModelAdvice(FileSystem* fs, const HubName& name) {
+  const auto commits = fs->List(name.InCache("snapshots"));
+  if (!commits.ok()) return "";
+  for (const std::string& commit : *commits) {
+    const HubName other{name.repo, commit};
+    if (HasModel(fs, other.Snapshot())) {
+      return "; to use the cached weights, name " + other.ToString();
+    }
+  }
+  return "";
+}
+
+// Points the revision of `name` at `pinned`. If that would hide cached weights,
+// the revision moves only once FetchHubWeights has completed `pinned`.
+absl::Status MoveRevision(FileSystem* fs, const HubName& name,
+                          const HubName& pinned, HubNeed need) {
+  const std::optional<HubName> cached = CachedCommit(fs, name);
+  if (need == HubNeed::kModel || !cached.has_value() ||
+      cached->revision == pinned.revision ||
+      !HasAnyWeights(fs, cached->Snapshot()) ||
+      HasModel(fs, pinned.Snapshot())) {
+    return RecordCommit(name, pinned.revision);
+  }
+  DILOCO_LOG(INFO) << "offline mode keeps " << cached->ToString()
+                   << " until the weights of the newer commit are downloaded";
+  return DeferCommit(name, pinned.revision);
+}
+
+void WarnUnlessRecorded(const HubName& pinned, const absl::Status& recorded) {
+  if (recorded.ok()) return;
+  DILOCO_LOG(WARNING) << "offline mode will not find " << pinned.ToString()
+                      << ": " << recorded.message();
+}
+
 std::string NameAsWritten(const HubName& name) {
   return name.revision == "main" ? name.repo : name.ToString();
 }
@@ -101,11 +148,7 @@ absl::StatusOr<std::string> FetchNewest(FileSystem* fs, const HubName& name,
     }
   }
   // Until now, the revision has led to the previous complete snapshot.
-  if (const absl::Status recorded = RecordCommit(name, listing->commit);
-      !recorded.ok()) {
-    DILOCO_LOG(WARNING) << "offline mode will not find " << pinned.ToString()
-                        << ": " << recorded.message();
-  }
+  WarnUnlessRecorded(pinned, MoveRevision(fs, name, pinned, need));
   return pinned.Snapshot();
 }
 
@@ -114,9 +157,14 @@ absl::StatusOr<std::string> FetchNewest(FileSystem* fs, const HubName& name,
 absl::StatusOr<std::string> FetchHubSnapshot(FileSystem* fs,
                                              const HubName& name,
                                              HubNeed need) {
-  const std::optional<HubName> cached = CachedCommit(fs, name);
+  std::optional<HubName> cached = CachedCommit(fs, name);
   if (!cached.has_value()) {
     return FetchNewest(fs, name, need, HubPatience::kWait);
+  }
+  // Another program may have cached the weights without their tokenizer.
+  if (need == HubNeed::kTokenizer &&
+      !GapsFor(need, fs, *cached).files.empty()) {
+    cached = DeferredCommit(fs, name).value_or(*cached);
   }
   if (HubIsOffline()) return UseOffline(fs, *cached, need);
   const SnapshotGaps gaps = GapsFor(need, fs, *cached);
@@ -146,7 +194,13 @@ absl::Status FetchHubWeights(FileSystem* fs, const std::string& dir) {
   RETURN_IF_ERROR(WithContext(ReadHfConfig(fs, dir).status(), name->repo));
   ASSIGN_OR_RETURN(const auto files, WeightFiles(fs, dir));
   absl::Status fetched = FetchHubFiles(*name, files);
-  if (!absl::IsNotFound(fetched)) return fetched;
+  if (fetched.ok()) WarnUnlessRecorded(*name, RecordDeferredCommit(*name));
+  if (fetched.ok() || absl::IsCancelled(fetched)) return fetched;
+  if (!absl::IsNotFound(fetched)) {
+    return absl::Status(
+        fetched.code(),
+        absl::StrCat(fetched.message(), CachedModelAdvice(fs, *name)));
+  }
   return absl::NotFoundError(absl::StrCat(
       fetched.message(), "; convert other formats to safetensors first"));
 }

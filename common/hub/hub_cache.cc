@@ -5,6 +5,7 @@
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_replace.h"
 #include "common/base/status_macros.h"
 #include "common/io/shared_file_system.h"
 #include "common/model/hf_directory.h"
@@ -15,6 +16,9 @@ namespace {
 
 constexpr char kWeightsFile[] = "model.safetensors";
 constexpr char kWeightsIndex[] = "model.safetensors.index.json";
+// This directory has a file for each revision with a deferred commit. The file
+// holds the current commit, a space and the deferred one.
+constexpr char kDeferredRefs[] = ".deferred_refs";
 
 std::set<std::string> FilesKnownByName() {
   std::set<std::string> names = {"config.json", kHfGenerationConfig};
@@ -38,6 +42,27 @@ std::set<std::string> CachedListing(FileSystem* fs, const HubName& pinned) {
     for (const auto& file : tree["files"].items()) files.insert(file.key());
   }
   return files;
+}
+
+std::string DeferredRef(const HubName& name) {
+  return JoinPath(name.InCache(kDeferredRefs),
+                  absl::StrReplaceAll(name.revision, {{"/", "%2F"}}));
+}
+
+std::string ReadRef(FileSystem* fs, const HubName& name) {
+  std::string commit =
+      ReadFile(fs, name.InCache("refs/" + name.revision)).value_or("");
+  absl::StripAsciiWhitespace(&commit);
+  return commit;
+}
+
+absl::Status WriteRef(const std::string& path, const std::string& text) {
+  FileSystem* const fs = SharedFileSystem();
+  if (ReadFile(fs, path).value_or("") == text) return absl::OkStatus();
+  RETURN_IF_ERROR(fs->CreateDirs(DirName(path)));
+  const std::string own = NewNameBeside(fs, path);  // Others may write it too.
+  RETURN_IF_ERROR(WriteFileAtomic(fs, own, text));
+  return fs->Rename(own, path);
 }
 
 }  // namespace
@@ -81,25 +106,43 @@ absl::StatusOr<std::vector<std::string>> WeightFiles(FileSystem* fs,
 }
 
 std::optional<HubName> CachedCommit(FileSystem* fs, HubName name) {
-  if (!IsCommitHash(name.revision)) {
-    name.revision =
-        ReadFile(fs, name.InCache("refs/" + name.revision)).value_or("");
-    absl::StripAsciiWhitespace(&name.revision);
-  }
+  if (!IsCommitHash(name.revision)) name.revision = ReadRef(fs, name);
   if (IsCommitHash(name.revision) && fs->Exists(name.Snapshot())) return name;
   return std::nullopt;
 }
 
 absl::Status RecordCommit(const HubName& name, const std::string& commit) {
+  if (name.revision == commit) return absl::OkStatus();
+  SharedFileSystem()->Remove(DeferredRef(name)).IgnoreError();
+  return WriteRef(name.InCache("refs/" + name.revision), commit);
+}
+
+absl::Status DeferCommit(const HubName& name, const std::string& commit) {
+  return WriteRef(DeferredRef(name),
+                  absl::StrCat(ReadRef(SharedFileSystem(), name), " ", commit));
+}
+
+std::optional<HubName> DeferredCommit(FileSystem* fs, HubName name) {
+  const std::string note = ReadFile(fs, DeferredRef(name)).value_or("");
+  const std::string current = ReadRef(fs, name) + " ";
+  if (!note.starts_with(current)) return std::nullopt;
+  name.revision = note.substr(current.size());
+  return CachedCommit(fs, name);
+}
+
+absl::Status RecordDeferredCommit(const HubName& pinned) {
   FileSystem* const fs = SharedFileSystem();
-  const std::string path = name.InCache("refs/" + name.revision);
-  if (name.revision == commit || ReadFile(fs, path).value_or("") == commit) {
-    return absl::OkStatus();
+  const std::string dir = pinned.InCache(kDeferredRefs);
+  if (!fs->Exists(dir)) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const auto files, fs->List(dir));
+  for (const std::string& file : files) {
+    const HubName name{pinned.repo, absl::StrReplaceAll(file, {{"%2F", "/"}})};
+    const std::optional<HubName> deferred = DeferredCommit(fs, name);
+    if (deferred.has_value() && deferred->revision == pinned.revision) {
+      RETURN_IF_ERROR(RecordCommit(name, pinned.revision));
+    }
   }
-  RETURN_IF_ERROR(fs->CreateDirs(DirName(path)));
-  const std::string own = NewNameBeside(fs, path);  // Others may write it too.
-  RETURN_IF_ERROR(WriteFileAtomic(fs, own, commit));
-  return fs->Rename(own, path);
+  return absl::OkStatus();
 }
 
 absl::Status RecordAbsentFiles(const HubName& pinned,

@@ -30,6 +30,14 @@ absl::StatusOr<std::vector<std::string>> WeightFiles(FileSystem* fs,
 std::optional<HubName> CachedCommit(FileSystem* fs, HubName name);
 absl::Status RecordCommit(const HubName& name, const std::string& commit);
 
+// Notes that the revision of `name` should move to `commit` once that has its
+// weights. The note lapses if anything else moves the revision first.
+absl::Status DeferCommit(const HubName& name, const std::string& commit);
+// Returns `name` with the commit that was deferred for it, if there is one.
+std::optional<HubName> DeferredCommit(FileSystem* fs, HubName name);
+// Moves every revision that waits for this commit.
+absl::Status RecordDeferredCommit(const HubName& pinned);
+
 // Marks the configuration and tokenizer files that are not among `files` as
 // absent from this commit, as huggingface_hub does.
 absl::Status RecordAbsentFiles(const HubName& pinned,

@@ -232,6 +232,23 @@ class HubNames(Case):
         (self.cache / ".locks").touch()
         self.assertRegex(self.check(), f"using the cached {NAME}@{self.commit}.*set HF_HOME")
 
+    def test_a_revision_leaves_cached_weights_only_for_newer_ones(self):
+        download, ref = f"download --model {NAME}", self.repo / "refs/main"
+        self.worker(download)
+        newer = self.hub.publish(self.files | {"README.md": b"edited"})
+        self.worker(f"tokenize --in - --tokenizer {NAME} --out data", stdin=CORPUS)
+        self.ctl(f"plan {self.cluster.write_run_file()}")
+        with mock.patch.dict(os.environ, HF_HUB_OFFLINE="1"):
+            self.assertIn(str(self.snapshot), self.worker(download))
+            (self.snapshot / "tokenizer.json").unlink()
+            self.assertIn(newer, self.worker(f"download --tokenizer {NAME}"))
+            ref.write_text(newer)  # huggingface_hub moves it for any file.
+            self.assertIn(f"name {NAME}@{self.commit}", self.worker(download, code=2))
+        ref.write_text(self.commit)
+        self.assertEqual(scan_cache_dir(self.cache).warnings, [])
+        self.check()
+        self.assertEqual(ref.read_text(), newer)
+
     def test_only_the_cache_follows_the_umask(self):
         self.addCleanup(os.umask, os.umask(0o002))
         self.settings["security"] = {"tls": "auto"}

@@ -252,6 +252,8 @@ absl::Status AccessControl::Authorise(const CertificateInfo& caller,
   }
   MutexLock lock(&mu_);
   last_call_[caller.name] = clock_->Now();
+  Identity& seen = callers_[caller.name];
+  if (presented.expires > seen.expires) seen = std::move(presented);
   return absl::OkStatus();
 }
 
@@ -374,9 +376,16 @@ absl::StatusOr<std::vector<std::string>> AccessControl::Revoke(
     const std::string& name) {
   RETURN_IF_ERROR(ValidateName("name", name));
   MutexLock lock(&change_mu_);
-  Registry changed = *registry();
+  Registry all = RegistryWithCallers();
   std::vector<std::string> known =
-      changed.Revoke(name, absl::ToUnixSeconds(now() - kBackdate));
+      all.Revoke(name, absl::ToUnixSeconds(now() - kBackdate));
+  // Only the revoked callers are stored. An entry would pin another caller's
+  // key, which the operator's own CA may replace.
+  Registry changed = *registry();
+  changed.invitations = std::move(all.invitations);
+  for (const auto& [member, identity] : all.identities) {
+    if (identity.revoked) changed.identities[member] = identity;
+  }
   RETURN_IF_ERROR(Commit(changed));
   if (on_revoked_) {
     // The registry may not know the name: see Registry::Check.
@@ -393,6 +402,19 @@ absl::StatusOr<std::vector<std::string>> AccessControl::Revoke(
 std::shared_ptr<const Registry> AccessControl::registry() const {
   MutexLock lock(&mu_);
   return registry_;
+}
+
+Registry AccessControl::RegistryWithCallers() const {
+  Registry all = *registry();
+  MutexLock lock(&mu_);
+  for (const auto& [name, seen] : callers_) {
+    Identity& known = all.identities.try_emplace(name, seen).first->second;
+    // The caller may have renewed or enrolled again since the backup.
+    if (seen.key == known.key || seen.issued > known.issued) {
+      known.expires = std::max(known.expires, seen.expires);
+    }
+  }
+  return all;
 }
 
 absl::Status AccessControl::Commit(const Registry& changed) {

@@ -75,6 +75,10 @@ class AccessControl {
   bool ReloadServer();
 
   std::shared_ptr<const Registry> registry() const;
+  // Returns the registry, completed from the certificates that callers have
+  // presented since startup. The registry itself lacks those of the operator's
+  // own CA, and those issued after the backup that was restored.
+  Registry RegistryWithCallers() const;
   CertifiedKey server() const;
   const std::string& fencing_key() const { return fencing_key_; }
   // Returns when the server's or the CA's certificate expires, whichever is
@@ -123,6 +127,8 @@ class AccessControl {
   absl::Time expiry_ ABSL_GUARDED_BY(mu_);
   std::shared_ptr<const Registry> registry_ ABSL_GUARDED_BY(mu_);
   std::map<std::string, CertificateInfo> verified_ ABSL_GUARDED_BY(mu_);
+  // This holds the longest-lived certificate that each name was admitted with.
+  std::map<std::string, Identity> callers_ ABSL_GUARDED_BY(mu_);
   std::map<std::string, Instant> last_call_ ABSL_GUARDED_BY(mu_);
 };
 

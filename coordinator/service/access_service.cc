@@ -88,15 +88,15 @@ absl::StatusOr<v1::IdentityList> Serve(AccessControl& access, const Gate&,
 
 absl::StatusOr<v1::IdentityList> Serve(AccessControl& access, const Gate&,
                                        const v1::ListIdentitiesRequest&) {
-  const std::shared_ptr<const Registry> registry = access.registry();
+  const Registry registry = access.RegistryWithCallers();
   const int64_t now = absl::ToUnixSeconds(access.now());
   v1::IdentityList list;
-  for (const auto& [name, identity] : registry->identities) {
+  for (const auto& [name, identity] : registry.identities) {
     const char* state = identity.expires < now ? "expired" : "enrolled";
     FillEntry(name, identity.role, identity.revoked ? "revoked" : state,
               identity.expires, list.add_identities());
   }
-  for (const auto& [hash, open] : registry->invitations) {
+  for (const auto& [hash, open] : registry.invitations) {
     if (!open.CheckOpen(now).ok()) continue;
     FillEntry(open.name, open.role, "invited", open.expires,
               list.add_identities());

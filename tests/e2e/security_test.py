@@ -260,6 +260,34 @@ class Security(unittest.TestCase):
                 done = harness.run([harness.CTL, "--credentials", cluster.path(name), command])
                 self.assertEqual(done.returncode, code, done.stderr)
 
+    def test_those_who_enrolled_after_the_backup_are_listed_and_revoked(self):
+        with SecureCluster() as cluster:
+
+            def states(*command):
+                done = cluster.ctl(*command, "--json")
+                self.assertEqual(done.returncode, 0, done.stderr)
+                return {i["name"]: i["state"] for i in json.loads(done.stdout)["identities"]}
+
+            def call(name):
+                command = [harness.CTL, "--credentials", cluster.path(name), "status"]
+                return harness.run(command).returncode
+
+            cluster.start_coordinator()
+            state, backup = cluster.path("state"), cluster.path("backup")
+            self.assertEqual(cluster.ctl("backup", state, "--out", backup).returncode, 0)
+            cluster.login(cluster.invite("late", "--role", "viewer"), "late")
+            cluster.login(cluster.invite("pool", "--role", "viewer", "--uses", "2"), "pool")
+            member = next(name for name in states("identities") if name.startswith("pool-"))
+            cluster.coordinator.kill()
+            shutil.rmtree(state)
+            harness.run([harness.CTL, "restore", backup, "--out", state], check=True)
+            cluster.start_coordinator()
+            for invited, name in (("late", "late"), ("pool", member)):
+                self.assertEqual(call(invited), 0)
+                self.assertEqual(states("identities").get(name), "enrolled")
+                self.assertEqual(states("revoke", invited), {name: "revoked"})
+                self.assertEqual(call(invited), 3)
+
     def test_an_operators_own_ca_works_with_and_without_its_key(self):
         files = {"tls": "files", "ca": "ca/tls.crt", "certificate": "s/tls.crt", "key": "s/tls.key"}
         with SecureCluster(files, rounds=1) as cluster:
@@ -277,6 +305,7 @@ class Security(unittest.TestCase):
             cluster.operator = cluster.path("o")
             cluster.start_coordinator()
             cluster.wait_log(cluster.start_worker(0, change={"credentials": "w"}), "joined")
+            self.assertRegex(cluster.ctl("identities").stdout, "worker-0 +worker +enrolled")
             self.assertIn("security.ca_key", cluster.ctl("invite", "b").stderr)
             cluster.coordinator.kill()
             cluster.settings["security"]["ca_key"] = "ca/tls.key"

@@ -17,6 +17,7 @@
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/history/notable_event.h"
+#include "coordinator/history/silence.h"
 
 namespace diloco {
 namespace {
@@ -93,7 +94,14 @@ std::string EvalText(const v1::StatusResponse& status) {
   return absl::StrCat(text, " at version ", eval.version(), "\n");
 }
 
-std::string WorkerText(const v1::WorkerStatus& worker) {
+bool WasHeard(const v1::StatusResponse& status,
+              const v1::WorkerStatus& worker) {
+  return HeardSinceStart(absl::Seconds(worker.seconds_since_heard()),
+                         absl::Seconds(status.uptime_seconds()));
+}
+
+std::string WorkerText(const v1::StatusResponse& status,
+                       const v1::WorkerStatus& worker) {
   const v1::ProgressReport& beat = worker.progress();
   const std::string state = worker.membership() != "active"
                                 ? worker.membership()
@@ -110,7 +118,9 @@ std::string WorkerText(const v1::WorkerStatus& worker) {
              worker.tokens_per_second() > 0 ? FormatCount(static_cast<uint64_t>(
                                                   worker.tokens_per_second()))
                                             : "-",
-             FormatSeconds(worker.seconds_since_heard()),
+             WasHeard(status, worker)
+                 ? FormatSeconds(worker.seconds_since_heard())
+                 : ">uptime",
              Printable(worker.peer())) +
          (worker.refusal().empty()
               ? ""
@@ -189,17 +199,25 @@ std::string StatusText(const v1::StatusResponse& status) {
                                   "WORKER", "STATE", "ROUNDS", "TOKENS", "LOSS",
                                   "TOK/S", "HEARD", "FROM"));
   for (const v1::WorkerStatus& worker : status.workers()) {
-    absl::StrAppend(&text, WorkerText(worker));
+    absl::StrAppend(&text, WorkerText(status, worker));
   }
   return text;
+}
+
+std::string StatusJson(const v1::StatusResponse& status) {
+  nlohmann::ordered_json json = MessageToJson(status);
+  for (int i = 0; i < status.workers_size(); ++i) {
+    json["workers"][i]["heard_since_start"] =
+        WasHeard(status, status.workers(i));
+  }
+  return JsonLine(json) + "\n";
 }
 
 absl::Status RunStatus(const Invocation& invocation) {
   AdminClient client(invocation.coordinator);
   ASSIGN_OR_RETURN(const v1::StatusResponse status, client.GetStatus());
-  const std::string text = invocation.json
-                               ? JsonLine(MessageToJson(status)) + "\n"
-                               : StatusText(status);
+  const std::string text =
+      invocation.json ? StatusJson(status) : StatusText(status);
   std::fputs(text.c_str(), stdout);
   return absl::OkStatus();
 }

@@ -6,6 +6,7 @@
 #include "absl/strings/ascii.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/utf8.h"
+#include "coordinator/history/silence.h"
 
 namespace diloco {
 namespace {
@@ -51,8 +52,11 @@ Awaited FurthestBehind(const StatusReport& status, uint32_t fragment) {
   return last;
 }
 
-std::string WhatItDoes(const Awaited& awaited) {
+std::string WhatItDoes(const Awaited& awaited, absl::Duration uptime) {
   if (awaited.silent()) {
+    if (!HeardSinceStart(awaited.worker->since_heard, uptime)) {
+      return "has not responded since the coordinator started";
+    }
     return absl::StrCat("has not responded for ",
                         absl::ToInt64Seconds(awaited.worker->since_heard),
                         " s");
@@ -80,7 +84,8 @@ std::string LatestSilence(const StatusReport& status) {
     }
   }
   if (latest == nullptr) return "";
-  return absl::StrCat("; ", latest->name, " ", WhatItDoes({latest}));
+  return absl::StrCat("; ", latest->name, " ",
+                      WhatItDoes({latest}, status.uptime));
 }
 
 Headline OpenRoundHeadline(const StatusReport& status, uint32_t fragment) {
@@ -98,9 +103,9 @@ Headline OpenRoundHeadline(const StatusReport& status, uint32_t fragment) {
     absl::StrAppend(&text, round.awaited.size(),
                     " workers; furthest behind is ");
   }
-  return {
-      absl::StrCat(text, last.worker->name, ", which ", WhatItDoes(last), "."),
-      last.silent()};
+  return {absl::StrCat(text, last.worker->name, ", which ",
+                       WhatItDoes(last, status.uptime), "."),
+          last.silent()};
 }
 
 std::string AsSentence(const std::string& words) {

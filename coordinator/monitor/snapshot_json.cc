@@ -2,6 +2,7 @@
 // the page has no login and reports get passed around.
 #include "common/base/utf8.h"
 #include "common/base/version.h"
+#include "coordinator/history/silence.h"
 #include "coordinator/monitor/activity_meter.h"
 #include "coordinator/monitor/run_snapshot.h"
 
@@ -10,7 +11,7 @@ namespace {
 
 constexpr size_t kMaxStateBytes = 64;
 
-nlohmann::json WorkerJson(const WorkerSnapshot& worker) {
+nlohmann::json WorkerJson(const WorkerSnapshot& worker, absl::Duration uptime) {
   const WorkerReport& report = worker.report;
   const ProgressReport& beat = report.progress;
   return {{"name", report.name},
@@ -19,6 +20,7 @@ nlohmann::json WorkerJson(const WorkerSnapshot& worker) {
           {"activity", Activity::kNames[CurrentActivity(report)]},
           {"booked_until", worker.booked_until},
           {"silent_seconds", absl::ToInt64Seconds(report.since_heard)},
+          {"heard_since_start", HeardSinceStart(report.since_heard, uptime)},
           {"tokens", report.tokens_folded},
           {"loss", Rounded(IfMeasured(beat.loss))},
           {"tokens_per_second", Rounded(worker.tokens_per_second)},
@@ -47,7 +49,7 @@ nlohmann::json NextRoundJson(const StatusReport& status) {
 nlohmann::json SnapshotJson(const RunSnapshot& run) {
   nlohmann::json workers = nlohmann::json::array();
   for (const WorkerSnapshot& worker : run.workers) {
-    workers.push_back(WorkerJson(worker));
+    workers.push_back(WorkerJson(worker, run.status.uptime));
   }
   nlohmann::json health = nlohmann::json::array();
   for (const HealthFinding& finding : run.status.health) {

@@ -100,7 +100,8 @@ struct WorkerMetric {
 
 constexpr WorkerMetric kWorkerMetrics[] = {
     {"diloco_coordinator_worker_heartbeat_age_seconds",
-     "Time since the coordinator last heard from the worker.",
+     "Time since the coordinator last heard from the worker, at most its own "
+     "uptime.",
      [](const WorkerSnapshot& w) {
        return One(absl::ToDoubleSeconds(w.report.since_heard));
      }},

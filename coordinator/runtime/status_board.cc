@@ -42,18 +42,20 @@ StatusReport::Fragment FragmentStatus(const Policy& policy, const State& state,
 
 WorkerReport WorkerStatusOf(const Policy& policy, const State& state,
                             const Soft& soft, const std::string& name,
-                            Instant now) {
+                            Instant started_at, Instant now) {
   const auto& worker = state.workers.at(name);
   WorkerReport out;
   out.name = name;
   out.membership = StandingOf(policy, state, soft, name, now);
-  out.since_heard = now - LastHeard(soft, name);
+  // HeardSinceStart relies on this being exactly the uptime.
+  out.since_heard = now - started_at;
   out.draining = worker.draining;
   out.refusal = worker.refusal;
   out.peer = worker.peer;
   out.rounds_folded = worker.rounds_folded;
   out.tokens_folded = worker.tokens_folded;
   if (const auto it = soft.workers.find(name); it != soft.workers.end()) {
+    out.since_heard = now - it->second.last_heard.value_or(started_at);
     out.upload_seconds = it->second.upload_seconds;
   }
   for (const FragmentState& fragment : state.fragments) {
@@ -110,7 +112,8 @@ StatusReport StatusBoard::MakeStatus() const {
   }
   const auto& progress = from_.sessions.progress();
   for (const auto& [name, worker] : state.workers) {
-    report.workers.push_back(WorkerStatusOf(policy, state, soft, name, now));
+    report.workers.push_back(
+        WorkerStatusOf(policy, state, soft, name, from_.run.started_at, now));
     const auto it = progress.find(name);
     if (it == progress.end()) continue;
     report.workers.back().progress = it->second;
@@ -138,6 +141,9 @@ void StatusBoard::GetStatus(const Done<StatusReport>& done) {
     if (kept != nullptr) {
       StatusReport report = *kept;
       report.uptime = from_.sequencer.Now() - from_.run.started_at;
+      for (WorkerReport& worker : report.workers) {
+        worker.since_heard += report.uptime - kept->uptime;
+      }
       report.not_ready = std::move(trouble);
       // The sequencer waits for the store, so it cannot note this itself.
       if (const std::string store = from_.run.aggregator->trouble();

@@ -70,6 +70,20 @@ class Operator(unittest.TestCase):
             self.ok(cluster, "stop")
             cluster.finish()
 
+    def test_a_restart_does_not_count_as_hearing_from_a_worker(self):
+        with harness.Cluster(rounds=LONG) as cluster:
+            cluster.start_all()
+            cluster.wait_version(1)
+            cluster.workers.pop(1).kill()
+            cluster.coordinator.kill()
+            cluster.start_coordinator()
+            cluster.wait(lambda: self.worker(cluster, "worker-0")["heard_since_start"],
+                         "the live worker is heard")
+            self.assertFalse(self.worker(cluster, "worker-1")["heard_since_start"])
+            text = self.ok(cluster, "status")
+            self.assertRegex(text, "worker-1 .* >uptime ")
+            self.assertEqual(text.count(">uptime"), 1)
+
     def test_status_and_watch_describe_the_run(self):
         with harness.Cluster(rounds=3) as cluster:
             cluster.start_all()

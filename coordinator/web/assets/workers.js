@@ -3,9 +3,10 @@
 const isSilent = (worker) => worker.membership === 'suspect' || worker.membership === 'lost';
 
 function workerState(worker) {
-  const silence = formatDuration(worker.silent_seconds);
-  if (worker.membership === 'suspect') return `Silent for ${silence}`;
-  if (worker.membership === 'lost') return `Lost, silent for ${silence}`;
+  const silence = worker.heard_since_start
+    ? `for ${formatDuration(worker.silent_seconds)}` : 'since before the restart';
+  if (worker.membership === 'suspect') return `Silent ${silence}`;
+  if (worker.membership === 'lost') return `Lost, silent ${silence}`;
   if (worker.membership !== 'active') return capitalise(worker.membership);
   return capitalise(worker.state || 'connecting');
 }

@@ -43,6 +43,13 @@ Value LineageId(std::string* target) {
   return OrNone(std::move(value), target);
 }
 
+Value TimeoutOrNever(absl::Duration* target) {
+  return OrWord(
+      Duration(target, absl::Seconds(1), absl::Hours(24 * 365)), "never",
+      [target] { return *target == absl::InfiniteDuration(); },
+      [target] { *target = absl::InfiniteDuration(); });
+}
+
 // Paths expand by themselves.
 Value Expanding(Value value) {
   value.read = [read = std::move(value.read)](Node node) {
@@ -204,17 +211,12 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
   add("connect_timeout",
       Duration(&config->connect_timeout, absl::Seconds(1), absl::Hours(24)),
       "How long to keep trying to join at startup.");
-  add("give_up_after",
-      OrWord(
-          Duration(&config->give_up_after, absl::Seconds(1),
-                   absl::Hours(24 * 365)),
-          "never",
-          [config] {
-            return config->give_up_after == absl::InfiniteDuration();
-          },
-          [config] { config->give_up_after = absl::InfiniteDuration(); }),
+  add("give_up_after", TimeoutOrNever(&config->give_up_after),
       "Save a checkpoint and exit with 75 once the coordinator has not "
       "answered for this long.");
+  add("idle_timeout", TimeoutOrNever(&config->idle_timeout),
+      "Drain and exit with 75 after this long without work, while the run is "
+      "paused or waits for more workers.");
   add("checkpoint.every",
       Duration(&config->checkpoint_every, absl::Seconds(1), absl::Hours(24)),
       "Time between checkpoints.");

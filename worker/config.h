@@ -47,6 +47,7 @@ struct WorkerConfig {
   // How long the first join may find nobody before the worker gives up.
   absl::Duration connect_timeout = absl::Minutes(2);
   absl::Duration give_up_after = absl::InfiniteDuration();
+  absl::Duration idle_timeout = absl::InfiniteDuration();
   absl::Duration checkpoint_every = absl::Minutes(5);
   bool checkpoint_with_update = false;
   // How long handing in what is done may take once the worker is to stop.

@@ -44,6 +44,20 @@ absl::StatusOr<std::unique_ptr<TlsIdentity>> Identify(WorkerConfig& config) {
   return identity;
 }
 
+// Failures also exit with 75, so a batch script needs this file to tell an idle
+// worker from them.
+void CreateIdleFile() {
+  const std::string path = Env("DILOCO_IDLE_FILE");
+  if (path.empty()) return;
+  FileSystem* const fs = FileSystem::Posix();
+  absl::Status created = fs->CreateDirs(DirName(path));
+  if (created.ok()) created = fs->OpenForWrite(path).status();
+  if (!created.ok()) {
+    DILOCO_LOG(WARNING) << "cannot create DILOCO_IDLE_FILE: "
+                        << created.message();
+  }
+}
+
 }  // namespace
 
 WorkerOverrides OverridesOf(absl::Span<const KeyFlag> flags) {
@@ -114,6 +128,7 @@ absl::StatusOr<DaemonEnd> RunDaemon(WorkerConfig& config,
   options.scratch = config.scratch;
   options.connect_timeout = config.connect_timeout;
   options.give_up_after = config.give_up_after;
+  options.idle_timeout = config.idle_timeout;
   options.checkpoint_every = config.checkpoint_every;
   options.checkpoint_with_update = config.checkpoint_with_update;
   options.drain_timeout = config.drain_timeout;
@@ -125,6 +140,10 @@ absl::StatusOr<DaemonEnd> RunDaemon(WorkerConfig& config,
   options.stop_requested = [] { return ShutdownRequested(); };
   Agent agent(std::move(options));
   RETURN_IF_ERROR(agent.Run());
+  if (agent.left_idle() && !ShutdownRequested()) {
+    CreateIdleFile();
+    return DaemonEnd::kLeftIdle;
+  }
   return agent.left_early() || ShutdownRequested() ? DaemonEnd::kLeft
                                                    : DaemonEnd::kRunFinished;
 }

@@ -34,7 +34,7 @@ void HandleWorkerSignals();
 void EndWhenDrainIsOver(const WorkerConfig& config,
                         std::function<void(int)> exit = std::_Exit);
 
-enum class DaemonEnd { kRunFinished, kLeft };
+enum class DaemonEnd { kRunFinished, kLeft, kLeftIdle };
 
 // Trains until the run finishes or the worker leaves. `options` supplies the
 // trainer and the data, and `config` supplies the rest. The name and the

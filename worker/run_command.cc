@@ -121,7 +121,8 @@ Island* FormIsland(const Placement& place, const WorkerConfig& config) {
                         ExitCodeOf});
 }
 
-absl::Status RunAgent(WorkerConfig& config, bool take_over, Island* island) {
+absl::StatusOr<DaemonEnd> RunAgent(WorkerConfig& config, bool take_over,
+                                   Island* island) {
   FileSystem* const fs = FileSystem::Posix();
   Weights sources = config.mixture;
   if (!config.shard.empty()) sources = {{config.shard, 1}};
@@ -150,7 +151,7 @@ absl::Status RunAgent(WorkerConfig& config, bool take_over, Island* island) {
             : OpenMixedSource(fs, sources, config.dtype, config.name));
     return ReadAhead(std::move(data), Threads::Real());
   };
-  return RunDaemon(config, std::move(options)).status();
+  return RunDaemon(config, std::move(options));
 }
 
 }  // namespace
@@ -179,6 +180,9 @@ int RunWorker(int argc, char** argv) {
       {"data-dir", true, "directory of leased data (or DILOCO_DATA_DIR)"},
       {"scratch", true,
        "directory for state and credentials (or DILOCO_SCRATCH)"},
+      {"idle-timeout", false,
+       "leave a paused or waiting run after this long (or "
+       "DILOCO_IDLE_TIMEOUT)"},
       {"launcher", false, "auto, slurm or none (or DILOCO_LAUNCHER)", "",
        "island.launcher"},
       {"island-shard", false,
@@ -224,15 +228,19 @@ int RunWorker(int argc, char** argv) {
     if (island != nullptr) island->Exit(code);
     std::_Exit(code);
   });
-  const absl::Status status = RunAgent(loaded->config, take_over, island);
-  if (status.ok()) {
+  const absl::StatusOr<DaemonEnd> end =
+      RunAgent(loaded->config, take_over, island);
+  int code = ExitCodeOf(end.status());
+  if (end.ok() && *end == DaemonEnd::kLeftIdle) {
+    code = kExitTemporary;
+  } else if (end.ok()) {
     DILOCO_LOG(INFO) << "done worker=" << loaded->config.name;
   } else {
     DILOCO_LOG(ERROR) << "ended worker=" << loaded->config.name << ": "
-                      << status.message();
+                      << end.status().message();
   }
-  if (island != nullptr) island->Exit(ExitCodeOf(status));
-  return ExitCodeOf(status);
+  if (island != nullptr) island->Exit(code);
+  return code;
 }
 
 }  // namespace diloco

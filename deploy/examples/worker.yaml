@@ -23,6 +23,7 @@ shard: train.bin             # a file or pattern in data_dir; omit it for leased
 # island: {launcher: auto, shard: none, timeout: 2m}
 # connect_timeout: 2m        # how long to keep trying to join at startup
 # give_up_after: never       # or a duration: free the GPUs if the coordinator stays away
+# idle_timeout: never        # or a duration: free them if the run is paused or lacks workers
 # checkpoint: {every: 5m, with_update: false}
 # drain_timeout: 30s         # time allowed to submit work after SIGTERM
 # bulk: {max_rate: none}     # or 10MiB/s

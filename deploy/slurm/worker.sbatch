@@ -10,6 +10,7 @@
 #     --cpus-per-task=8 worker.sbatch
 #
 # The worker drains on pre-emption and before the time limit, and the job returns to the queue.
+# With --idle-timeout, it also waits in the queue while the run is paused or lacks workers.
 # Where compute nodes reach the internet only through an HTTP proxy, also export DILOCO_PROXY.
 #SBATCH --job-name=diloco
 #SBATCH --requeue
@@ -18,6 +19,7 @@
 set -u
 
 readonly TEMPORARY_FAILURE=75
+readonly IDLE_DELAY=10minutes
 readonly MAX_RETRIES=${DILOCO_MAX_RETRIES:-5}
 if [[ ! $MAX_RETRIES =~ ^(0|[1-9][0-9]*)$ ]]; then
   echo "worker.sbatch: DILOCO_MAX_RETRIES must be a whole number, such as 5" >&2
@@ -52,6 +54,10 @@ failures=$DILOCO_SCRATCH.failures-$job
 identity_stamp() { stat -c '%i %y' "$DILOCO_SCRATCH/identity.json" 2>/dev/null; }
 identity_before=$(identity_stamp)
 
+# The worker creates this file if it leaves because of idle_timeout.
+export DILOCO_IDLE_FILE=$DILOCO_SCRATCH.idle-$job
+rm -f "$DILOCO_IDLE_FILE"
+
 cpus=$SLURM_CPUS_ON_NODE
 tasks=${SLURM_NTASKS:-$((SLURM_JOB_NUM_NODES * ${SLURM_NTASKS_PER_NODE:-1}))}
 if ((tasks > 1)); then
@@ -78,6 +84,9 @@ done
 wait "$step"
 status=$?
 rank_killed=$((tasks > 1 && status >= 128))
+idle=0
+[[ ! -e $DILOCO_IDLE_FILE ]] || idle=1
+rm -f "$DILOCO_IDLE_FILE"
 
 # The worker replaces identity.json whenever it joins. If --scratch has moved it, assume a join.
 joined() {
@@ -101,7 +110,7 @@ back_off() {
 }
 
 # An hour in the run, or a drain, shows that the job is healthy.
-if joined && ((SECONDS >= 3600 || status == 0)); then
+if joined && ((SECONDS >= 3600 || status == 0 || idle)); then
   rm -f "$failures"
 fi
 
@@ -109,10 +118,13 @@ fi
 # longer running has been cancelled, or requeued by Slurm.
 record=$(SLURM_TIME_FORMAT=standard scontrol show job "$job")
 [[ $record == *JobState=RUNNING* ]] || exit "$status"
+trap '' TERM # Requeueing signals every process of the job.
 if [[ $record == *PreemptTime=[0-9]* ]] || { ((out_of_time)) && joined; }; then
   scontrol requeue "$job"
+elif ((idle)); then
+  # A pause can last for days, so this is not counted as a retry.
+  scontrol requeue "$job" && scontrol update JobId="$job" StartTime="now+$IDLE_DELAY"
 elif ((out_of_time || status == TEMPORARY_FAILURE || rank_killed)) && may_retry; then
-  trap '' TERM # Requeueing signals every process of the job.
   scontrol requeue "$job" && ! joined && back_off
 else
   rm -f "$failures"

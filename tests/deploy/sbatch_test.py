@@ -14,6 +14,7 @@ COMMANDS = {
         # The real worker also replaces the file by renaming.
         [ -z "$JOINS" ] || { touch new; mv new "$DILOCO_SCRATCH/identity.json"; }
         [ -z "$OUT_OF_TIME" ] || { kill -USR1 $PPID; read line < cancelled; }
+        [ -z "$IDLE" ] || touch "$DILOCO_IDLE_FILE"
         exit "$CODE"
     """,
     "scontrol": """
@@ -24,6 +25,7 @@ COMMANDS = {
 }
 FAULT = {"CODE": 75, "JOINS": 1}
 UNREACHABLE = {"CODE": 75}
+IDLE = FAULT | {"IDLE": 1}
 
 
 class Job(Case):
@@ -74,6 +76,7 @@ class Worker(Job):
             {"JOINS": 1, "OUT_OF_TIME": 1},
             {"JOINS": 1, "PREEMPTED": "2026"},
             FAULT | {"SECONDS": 3600},
+            IDLE,
         ):
             self.assertEqual(self.requeues(*[healthy, FAULT] * 3), [True] * 6, healthy)
 
@@ -88,6 +91,13 @@ class Worker(Job):
             calls = self.start_job(**UNREACHABLE, DILOCO_MAX_RETRIES=9)
             self.assertEqual(calls, ["requeue 7", f"update JobId=7 StartTime=now+{minutes}minutes"])
         self.assertEqual(self.start_job(**FAULT, DILOCO_MAX_RETRIES=9), ["requeue 7"])
+
+    def test_an_idle_worker_waits_in_the_queue_without_using_a_retry(self):
+        for _ in range(3):
+            calls = self.start_job(**IDLE, DILOCO_MAX_RETRIES=0)
+            self.assertEqual(calls, ["requeue 7", "update JobId=7 StartTime=now+10minutes"])
+        (self.dir / "scratch/diloco-0.idle-7").touch()  # A killed script has left it behind.
+        self.assertEqual(self.requeues(*[FAULT] * 3), [True, True, False])
 
     def test_a_bad_limit_is_refused_before_the_start(self):
         self.start_job(DILOCO_MAX_RETRIES="many", CODE=2)

@@ -15,6 +15,7 @@ constexpr absl::Duration kIdleWait = absl::Seconds(5);
 constexpr absl::Duration kRetryWait = absl::Milliseconds(500);
 // A call that fails may be a line that broke; a second one tells.
 constexpr absl::Duration kSecondCall = absl::Milliseconds(300);
+constexpr char kIdleReason[] = "idle_timeout";
 
 // What another try may mend: the coordinator is away, a file was replaced.
 bool MayRetry(const absl::Status& status) {
@@ -246,6 +247,7 @@ absl::Status Agent::Loop() {
         DILOCO_LOG(INFO) << action.reason << " worker=" << s_.options.worker;
       }
     }
+    LeaveIfIdle(action, *view);
     const bool finished = action.kind == Kind::kFinish;
     if (s_.options.between_steps && s_.HoldsAll() &&
         (finished || action.kind == Kind::kStep)) {
@@ -356,7 +358,8 @@ absl::Status Agent::Perform(const Action& action, const RunView& view) {
     case Kind::kWait: {
       s_.Report("waiting");
       if (action.wants_data) s_.link->BeatNow();
-      s_.link->WaitForChange(view.revision, kIdleWait);
+      s_.link->WaitForChange(view.revision,
+                             std::min(kIdleWait, idle_.TimeLeft(begin)));
       const absl::Duration waited = s_.options.clock->Now() - begin;
       // A pause is nobody's waste.
       if (view.phase != RunPhase::kPaused) {
@@ -435,13 +438,31 @@ void Agent::Alarm(uint32_t fragment, uint64_t version, const std::string& why) {
   outbox_.ForgetSpooled(fragment);
 }
 
+void Agent::LeaveIfIdle(const Action& next, const RunView& view) {
+  if (view.phase == RunPhase::kFinished) left_idle_ = false;
+  const bool has_work =
+      leaving_ || next.kind != Action::Kind::kWait ||
+      std::ranges::any_of(s_.local.fragments, &HeldFragment::busy);
+  const Instant now = s_.options.clock->Now();
+  idle_.Observe(view, has_work, now);
+  if (idle_.TimeLeft(now) > absl::ZeroDuration()) return;
+  DILOCO_LOG(WARNING) << "this worker has had nothing to do for "
+                      << absl::FormatDuration(s_.options.idle_timeout)
+                      << " (idle_timeout), because " << WhyRunStandsStill(view)
+                      << "; it leaves, and resumes when started again worker="
+                      << s_.options.worker;
+  left_idle_ = true;
+}
+
 std::optional<Leaving> Agent::LookWhetherToLeave(
     const std::optional<RunView>& view) {
+  if (left_idle_) s_.link->Drain();
   const std::optional<Instant> until = s_.link->hand_in_by();
   if (!until.has_value()) return Leaving::kNo;
   if (!leaving_) {
     leaving_ = true;
     last_reason_ = s_.options.stop_requested() ? "asked to stop" : "drained";
+    if (left_idle_) last_reason_ = kIdleReason;
     DILOCO_LOG(INFO) << "leaving the run worker=" << s_.options.worker
                      << " reason=\"" << last_reason_
                      << "\" round=" << s_.progress.round
@@ -535,6 +556,7 @@ void Agent::Finish(const absl::Status& status) {
       s_.Report("leaving");
       s_.link->BeatNow();
     }
+    if (left_idle_) last_reason_ = kIdleReason;
     if (!s_.link->away()) {
       (void)s_.options.port->Leave(status.ok() ? last_reason_
                                                : std::string(status.message()));

@@ -10,6 +10,7 @@
 #include <optional>
 #include <string>
 
+#include "worker/core/idle_timer.h"
 #include "worker/runtime/checkpointer.h"
 #include "worker/runtime/delivery.h"
 #include "worker/runtime/evaluation.h"
@@ -33,6 +34,8 @@ class Agent {
   absl::Status Run();
   // Whether it was stopped or drained.
   bool left_early() const { return leaving_; }
+  // Returns whether it left an unfinished run because of `idle_timeout`.
+  bool left_idle() const { return left_idle_; }
 
  private:
   // Joins and starts the link: beats flow while the rest is prepared.
@@ -63,6 +66,8 @@ class Agent {
   // says so here and at the coordinator.
   void Alarm(uint32_t fragment, uint64_t version, const std::string& why);
 
+  // Starts a drain once `idle_timeout` has passed.
+  void LeaveIfIdle(const Action& next, const RunView& view);
   // Whether this worker is to leave, and with what; absent: it ends now, as
   // there is no time left or nobody to hand anything in to.
   std::optional<Leaving> LookWhetherToLeave(const std::optional<RunView>& view);
@@ -78,9 +83,11 @@ class Agent {
   Inbox inbox_{s_};
   SliceEvaluator evaluator_{s_, inbox_};
   Checkpointer checkpoints_{s_, steps_, outbox_};
+  IdleTimer idle_{s_.options.idle_timeout};
 
   Precision precision_ = Precision::kFp32;  // Of the trainer.
   bool leaving_ = false;
+  bool left_idle_ = false;
   // How long training stood still since the last merge.
   absl::Duration stalled_;
   std::string last_reason_;

@@ -42,6 +42,9 @@ struct AgentOptions {
   // Once it has joined, the agent gives up if the coordinator is unreachable
   // for this long.
   absl::Duration give_up_after = absl::InfiniteDuration();
+  // The agent leaves once a paused or waiting run has given it no work for this
+  // long.
+  absl::Duration idle_timeout = absl::InfiniteDuration();
   // A worker that is asked to leave may take this long.
   absl::Duration drain_timeout = absl::Seconds(30);
   absl::Duration log_every = absl::Seconds(10);

@@ -104,6 +104,13 @@ std::optional<Instant> Link::hand_in_by() {
   return hand_in_by_;
 }
 
+void Link::Drain() {
+  MutexLock lock(&mu_);
+  if (hand_in_by_.has_value()) return;
+  hand_in_by_ = options_.clock->Now() + options_.hand_in_time;
+  changed_.SignalAll();
+}
+
 bool Link::away() const {
   MutexLock lock(&mu_);
   return ended_ || away_since_.has_value();

@@ -48,6 +48,8 @@ class Link {
   // Until when what is done may be handed in, once this worker is to leave:
   // asked to stop here, or drained by the coordinator.
   std::optional<Instant> hand_in_by();
+  // Starts the drain that a stop would start, unless one is under way.
+  void Drain();
   // The newest call found nobody.
   bool away() const;
   // Waits until a view with another revision than `seen` is there, the link is

@@ -53,6 +53,7 @@ absl::StatusOr<WorkerConfig> ConfigOf(const nlohmann::json& hello) {
                     {"name", false, ""},
                     {"scratch", true, ""},
                     {"connect_timeout", false, ""},
+                    {"idle_timeout", false, ""},
                     {"drain_timeout", false, ""}};
   for (KeyFlag& key : keys) key.value = hello.value(key.name, "");
   ASSIGN_OR_RETURN(
@@ -123,7 +124,9 @@ int RunBridge(int socket, int memory) {
     return 1;
   }
   client.link
-      .Send({{"op", "end"}, {"finished", *end == DaemonEnd::kRunFinished}})
+      .Send({{"op", "end"},
+             {"finished", *end == DaemonEnd::kRunFinished},
+             {"idle", *end == DaemonEnd::kLeftIdle}})
       .IgnoreError();
   return 0;
 }

@@ -21,6 +21,7 @@ class Order(IntEnum):
     MARK = 5
     VERSION = 6
     SHOW = 7
+    END_IDLE = 8
 
 
 class Ranks:

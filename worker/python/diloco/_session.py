@@ -50,6 +50,7 @@ class Session:
         self.position = 0
         self.running = False
         self.finished = False
+        self.left_idle = False
         self.flattened: tuple[str, ...] = ()
         self.version = 0
         self.figures = Figures()
@@ -253,6 +254,7 @@ class Session:
             return
         if self._watchdog:
             self._watchdog.close()
+        self.left_idle = order == Order.END_IDLE
         if first:
             self.finished, self.progress = True, 1.0
         if self.resume and not self._was_saved:
@@ -273,7 +275,8 @@ class Session:
             self._batch_tokens = request["tokens"]
             outcome = Order.STEP, request["progress"], request["position"]
         else:
-            outcome = Order.END, request["finished"], self._reached
+            end = Order.END_IDLE if request.get("idle") else Order.END
+            outcome = end, request["finished"], self._reached
         ranks.order(*outcome)
         return outcome
 
@@ -383,7 +386,7 @@ class Session:
             order, first, second = ranks.next_order()
             if order == Order.FAIL:
                 raise DilocoError(ranks.collect("")[0])
-            if order in (Order.STEP, Order.END):
+            if order in (Order.STEP, Order.END, Order.END_IDLE):
                 self._parameters.release()
                 if lent:
                     self.streams.synchronize()

@@ -63,6 +63,8 @@ class Worker:
         config: A worker file, for its other keys.
         connect_timeout: Seconds to keep trying to join.
         drain_timeout: Seconds that a stopping worker has to submit its steps.
+        idle_timeout: Seconds without work after which the worker leaves a run that is paused or
+            waits for more workers. See `left_idle`.
         take_over: Replace a running worker of the same name.
         proxy: The URL of a proxy for the connection. Defaults to DILOCO_PROXY.
         exclude: Tensors that stay local: names, patterns such as "*.bias", tensors or modules.
@@ -86,6 +88,7 @@ class Worker:
         config: str | os.PathLike[str] | None = None,
         connect_timeout: float | None = None,
         drain_timeout: float | None = None,
+        idle_timeout: float | None = None,
         take_over: bool = False,
         proxy: str | None = None,
         exclude: Exclude = (),
@@ -100,7 +103,8 @@ class Worker:
         given = {"coordinator": coordinator, "name": name, "scratch": scratch, "config": config}
         settings: Message = {key: str(value) for key, value in given.items() if value}
         settings["take_over"] = bool(take_over)
-        for key, seconds in (("connect", connect_timeout), ("drain", drain_timeout)):
+        timeouts = {"connect": connect_timeout, "drain": drain_timeout, "idle": idle_timeout}
+        for key, seconds in timeouts.items():
             if seconds is not None:
                 settings[f"{key}_timeout"] = f"{round(float(seconds) * 1000)}ms"
         secrets = {"DILOCO_JOIN_TOKEN": token, "DILOCO_PROXY": proxy}
@@ -168,6 +172,11 @@ class Worker:
     def finished(self) -> bool:
         """Whether the run has ended, and the model is its final version."""
         return self._session.finished
+
+    @property
+    def left_idle(self) -> bool:
+        """Whether `idle_timeout` has ended the loop. A batch job should then exit with 75."""
+        return self._session.left_idle
 
     @property
     def flattened(self) -> tuple[str, ...]:

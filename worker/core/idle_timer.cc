@@ -1,0 +1,31 @@
+#include "worker/core/idle_timer.h"
+
+#include "absl/strings/match.h"
+
+namespace diloco {
+
+absl::string_view WhyRunStandsStill(const RunView& view) {
+  if (view.phase == RunPhase::kPaused) return "the run is paused";
+  if (view.phase == RunPhase::kWaiting) return "the run has not started";
+  // Only the notice tells this case from a wait for a peer that is training.
+  if (view.phase == RunPhase::kRunning &&
+      absl::StrContains(view.notice, " waits for more workers")) {
+    return "the round waits for more workers";
+  }
+  return "";
+}
+
+void IdleTimer::Observe(const RunView& view, bool has_work, Instant now) {
+  if (has_work || WhyRunStandsStill(view).empty()) {
+    idle_since_.reset();
+  } else if (!idle_since_.has_value()) {
+    idle_since_ = now;
+  }
+}
+
+absl::Duration IdleTimer::TimeLeft(Instant now) const {
+  return idle_since_.has_value() ? timeout_ - (now - *idle_since_)
+                                 : absl::InfiniteDuration();
+}
+
+}  // namespace diloco

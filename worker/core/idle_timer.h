@@ -1,0 +1,37 @@
+// Measures how long a worker has had nothing to do because the whole run stands
+// still. The agent uses it for `idle_timeout`.
+#ifndef WORKER_CORE_IDLE_TIMER_H_
+#define WORKER_CORE_IDLE_TIMER_H_
+
+#include <optional>
+
+#include "absl/strings/string_view.h"
+#include "absl/time/time.h"
+#include "common/base/clock.h"
+#include "common/protocol/run_view.h"
+
+namespace diloco {
+
+// Returns why the run needs an operator or another worker to continue. The text
+// is empty if it needs neither, as when it waits for a straggler.
+absl::string_view WhyRunStandsStill(const RunView& view);
+
+class IdleTimer {
+ public:
+  explicit IdleTimer(absl::Duration timeout) : timeout_(timeout) {}
+
+  // The timer starts again whenever the worker has work or the run moves.
+  void Observe(const RunView& view, bool has_work, Instant now);
+
+  // Returns the time until the timeout, which is infinite unless the worker is
+  // idle.
+  absl::Duration TimeLeft(Instant now) const;
+
+ private:
+  const absl::Duration timeout_;
+  std::optional<Instant> idle_since_;
+};
+
+}  // namespace diloco
+
+#endif  // WORKER_CORE_IDLE_TIMER_H_

@@ -12,6 +12,7 @@
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/history_export.h"
+#include "coordinator/cli/history_follow.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_source.h"
 #include "coordinator/history/history_file.h"
@@ -205,9 +206,7 @@ absl::Status ExportHistory(const Invocation& invocation,
     return absl::OkStatus();
   }
   const std::string dir = invocation.Get("tensorboard");
-  // The name is fixed, so that a second export replaces the first.
-  const std::string path =
-      JoinPath(dir, "events.out.tfevents.0." + archive.state().run);
+  const std::string path = EventFilePath(dir, archive);
   RETURN_IF_ERROR(fs->CreateDirs(dir));
   RETURN_IF_ERROR(WriteFileAtomic(fs, path, HistoryEvents(archive, timed)));
   std::printf("wrote %s\n", Printable(path).c_str());
@@ -219,6 +218,13 @@ absl::Status RunHistoryCommand(const Invocation& invocation) {
   if (exports + invocation.json > 1) {
     return absl::InvalidArgumentError(
         "choose one of --json, --csv and --tensorboard");
+  }
+  if (invocation.Has("follow")) {
+    if (!invocation.Has("tensorboard")) {
+      return absl::InvalidArgumentError("--follow needs --tensorboard");
+    }
+    return FollowHistory(invocation.positional[0],
+                         invocation.Get("tensorboard"));
   }
   ASSIGN_OR_RETURN(const auto source, RunSource::Open(invocation.positional[0],
                                                       RunSource::kJournal));
@@ -248,9 +254,11 @@ CommandSpec HistoryCommand() {
   command.name = "history";
   command.summary = "list the rounds, or export them to CSV or TensorBoard";
   command.positional = {"DIR"};
-  command.flags = {{"csv", "", "print one row of CSV per closed round"},
-                   {"tensorboard", "OUT",
-                    "write a TensorBoard event file into this directory"}};
+  command.flags = {
+      {"csv", "", "print one row of CSV per closed round"},
+      {"tensorboard", "OUT",
+       "write a TensorBoard event file into this directory"},
+      {"follow", "", "keep appending to that file until the run has finished"}};
   command.details =
       "Reads the journal in the state directory DIR, which is safe while the\n"
       "coordinator runs. LOSS is the round's mean training loss. TOOK is the\n"
@@ -262,7 +270,7 @@ CommandSpec HistoryCommand() {
   command.example =
       "  dilococtl history state\n"
       "  dilococtl history state --csv > rounds.csv\n"
-      "  dilococtl history state --tensorboard logs/my-run\n"
+      "  dilococtl history state --tensorboard logs/my-run --follow\n"
       "  dilococtl history state --json | jq 'select(.missing != [])'\n";
   command.run = RunHistoryCommand;
   return command;

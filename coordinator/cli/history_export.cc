@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cmath>
+#include <optional>
 #include <vector>
 
 #include "absl/strings/match.h"
@@ -31,29 +32,36 @@ CurvePoint TimedPoint(const RunHistory& timed, const RoundRecord& round) {
   return found ? *point : CurvePoint{};
 }
 
-double EvalLossAt(const RunArchive& archive, uint64_t version) {
-  const auto found = archive.evaluations().find(version);
-  return found == archive.evaluations().end() ? kNotKnown : found->second.loss;
+// Returns the validation losses of a version. Every export takes their tags
+// from here. They are also CSV columns, so all versions must have the same.
+Scalars EvalScalars(const RunArchive& archive,
+                    std::optional<uint64_t> version) {
+  const auto& all = archive.evaluations();
+  const auto found = version.has_value() ? all.find(*version) : all.end();
+  return {{"eval_loss", found == all.end() ? kNotKnown : found->second.loss}};
 }
 
 // The scalars of a closed round, each a CSV column and a TensorBoard tag.
 Scalars RoundScalars(const RunArchive& archive, const RoundRecord& round,
                      const CurvePoint& point) {
   const RoundClosed closed = round.closed.value_or(RoundClosed{});
-  return {
+  Scalars scalars = {
       {"train_loss",
        closed.members.empty() || closed.loss == 0 ? kNotKnown : closed.loss},
-      {"eval_loss",
-       IsInModel(round) ? EvalLossAt(archive, round.theta_version) : kNotKnown},
       {"pseudogradient_norm", MeanNorm(closed)},
       {"outer_lr", round.closed.has_value() ? closed.step.lr : 0},
       {"duration_seconds",
        round.restarted ? kNotKnown : absl::ToDoubleSeconds(closed.duration)},
-      {"tokens_per_second", point.tokens_per_second},
+      {kThroughputTag, point.tokens_per_second},
       {"updates", closed.members.size()},
       {"missing_updates", closed.missing.size()},
       {"rejected_updates", round.refused.size()},
   };
+  const Scalars losses =
+      EvalScalars(archive, IsInModel(round) ? std::optional(round.theta_version)
+                                            : std::nullopt);
+  scalars.insert(scalars.begin() + 1, losses.begin(), losses.end());
+  return scalars;
 }
 
 std::string SettingsCell(const RoundRecord& round) {
@@ -109,7 +117,8 @@ std::string HistoryCsv(const RunArchive& archive, const RunHistory& timed) {
   return csv;
 }
 
-std::string HistoryEvents(const RunArchive& archive, const RunHistory& timed) {
+std::vector<ScalarsAtStep> HistoryPoints(const RunArchive& archive,
+                                         const RunHistory& timed, double now) {
   std::vector<const RoundRecord*> rounds;
   for (const RoundRecord& round : archive.rounds()) {
     if (IsInModel(round)) rounds.push_back(&round);
@@ -119,18 +128,31 @@ std::string HistoryEvents(const RunArchive& archive, const RunHistory& timed) {
     return a->theta_version < b->theta_version;
   });
   // A round without a time takes the last known one, or else the first.
-  double time = kNotKnown;
+  double time = now;
   for (const CurvePoint& point : timed.points())
     time = std::fmin(time, point.time);
   time = std::fmax(time, 0);
-  std::string file =
-      EventFileHeader(time) +
-      ScalarEvent(time, 0, {{"eval_loss", EvalLossAt(archive, 0)}});
+  std::vector<ScalarsAtStep> points = {{time, 0, EvalScalars(archive, 0)}};
   for (const RoundRecord* round : rounds) {
     const CurvePoint point = TimedPoint(timed, *round);
-    time = std::fmax(time, point.time);
-    file += ScalarEvent(time, round->published->folded_tokens,
-                        RoundScalars(archive, *round, point));
+    const bool newer = timed.points().empty() ||
+                       round->theta_version > timed.points().back().version;
+    time = std::fmax(time, newer ? now : point.time);
+    points.push_back({time, round->published->folded_tokens,
+                      RoundScalars(archive, *round, point)});
+  }
+  return points;
+}
+
+std::string EventFilePath(const std::string& dir, const RunArchive& archive) {
+  return JoinPath(dir, "events.out.tfevents.0." + archive.state().run);
+}
+
+std::string HistoryEvents(const RunArchive& archive, const RunHistory& timed) {
+  const std::vector<ScalarsAtStep> points = HistoryPoints(archive, timed);
+  std::string file = EventFileHeader(points.front().unix_seconds);
+  for (const ScalarsAtStep& point : points) {
+    file += ScalarEvent(point.unix_seconds, point.step, point.scalars);
   }
   return file;
 }

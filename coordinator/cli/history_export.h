@@ -4,8 +4,10 @@
 #define COORDINATOR_CLI_HISTORY_EXPORT_H_
 
 #include <string>
+#include <vector>
 
 #include "absl/strings/string_view.h"
+#include "coordinator/cli/tensorboard.h"
 #include "coordinator/history/run_history.h"
 #include "coordinator/offline/run_archive.h"
 
@@ -15,8 +17,20 @@ namespace diloco {
 // the wall-clock times, which the journal does not have.
 std::string HistoryCsv(const RunArchive& archive, const RunHistory& timed);
 
-// Returns a TensorBoard event file whose steps are the tokens trained. Rounds
-// that were void or undone are left out.
+// This tag's values come from the history file, which merges its old points.
+inline constexpr char kThroughputTag[] = "tokens_per_second";
+
+// Returns all points for TensorBoard, beginning with the starting model's. The
+// steps are the tokens trained, and void or undone rounds are left out. Rounds
+// that are newer than `timed` get the time `now`, if it is known.
+std::vector<ScalarsAtStep> HistoryPoints(const RunArchive& archive,
+                                         const RunHistory& timed,
+                                         double now = kNotKnown);
+
+// The name is fixed, so that a directory never has a run's points twice.
+std::string EventFilePath(const std::string& dir, const RunArchive& archive);
+
+// Returns an event file with the HistoryPoints.
 std::string HistoryEvents(const RunArchive& archive, const RunHistory& timed);
 
 // Quotes `text` for CSV. Text that a spreadsheet would evaluate as a formula

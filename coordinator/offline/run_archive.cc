@@ -31,6 +31,7 @@ absl::StatusOr<std::unique_ptr<RunArchive>> RunArchive::ReadWith(
   std::unique_ptr<RunArchive> archive(new RunArchive(fs, std::move(dir)));
   ASSIGN_OR_RETURN(archive->journal_,
                    scan(fs, archive->dir_, [&](const Journal::Record& record) {
+                     archive->tail_.MovePast(record);
                      return archive->Take(record);
                    }));
   if (archive->journal_.records == 0) {
@@ -40,6 +41,12 @@ absl::StatusOr<std::unique_ptr<RunArchive>> RunArchive::ReadWith(
                      "journal is lost"));
   }
   return archive;
+}
+
+absl::Status RunArchive::ReadMore() {
+  return tail_.ReadMore(fs_, dir_, [this](const Journal::Record& record) {
+    return Take(record);
+  });
 }
 
 RoundRecord* RunArchive::Find(uint32_t fragment, uint64_t round) {

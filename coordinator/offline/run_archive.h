@@ -20,6 +20,7 @@
 #include "coordinator/core/ledger.h"
 #include "coordinator/core/state.h"
 #include "coordinator/store/journal.h"
+#include "coordinator/store/journal_tail.h"
 #include "coordinator/store/spool.h"
 #include "coordinator/store/version_history.h"
 #include "coordinator/store/version_store.h"
@@ -55,6 +56,10 @@ class RunArchive {
   // What the journal says before the first damage (Journal::ScanGood).
   static absl::StatusOr<std::unique_ptr<RunArchive>> ReadToDamage(
       FileSystem* fs, std::string dir);
+
+  // Adds the records that the journal has gained, although journal() still
+  // describes the first read. After an error the archive must be discarded.
+  absl::Status ReadMore();
 
   FileSystem* fs() const { return fs_; }
   const std::string& dir() const { return dir_; }
@@ -107,6 +112,7 @@ class RunArchive {
   FileSystem* const fs_;
   const std::string dir_;
   Journal::Scanned journal_;
+  JournalTail tail_;
   RunCreated created_;
   State state_;
   Ledger ledger_;

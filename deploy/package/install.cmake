@@ -8,7 +8,8 @@ install(TARGETS dilococtl DESTINATION bin COMPONENT dilococtl)
 install(TARGETS diloco-coordinator DESTINATION bin COMPONENT diloco-coordinator)
 install(FILES ${deploy}/systemd/diloco-coordinator.service
   DESTINATION lib/systemd/system COMPONENT diloco-coordinator)
-install(FILES ${deploy}/examples/run.yaml ${deploy}/slurm/store.sbatch
+install(FILES ${deploy}/examples/run.yaml ${deploy}/examples/to_wandb.py
+  ${deploy}/slurm/store.sbatch
   DESTINATION share/diloco COMPONENT diloco-coordinator)
 install(DIRECTORY ${deploy}/prometheus ${deploy}/grafana
   DESTINATION share/diloco COMPONENT diloco-coordinator

@@ -41,7 +41,7 @@ absl::StatusOr<CoordinatorOptions> OptionsOfRun(FileSystem* fs,
   options.image_every = config.state.image_every;
   options.keep_images = static_cast<int>(config.keep.last);
   options.keep_every = config.keep.every;
-  options.pause_if_unhealthy = config.guard.health;
+
   options.keep_free_bytes = config.keep.free_space;
   const ModelConfig model = config.model;
   const Layout layout = options.layout;
@@ -66,6 +66,10 @@ absl::StatusOr<CoordinatorOptions> OptionsOfRun(FileSystem* fs,
   if (config.eval.shard.has_value()) {
     options.eval_shard = config.eval.shard->path;
     options.bytes_per_token = config.data.bytes_per_token;
+  }
+  for (const auto& [name, set] : config.eval.sets) {
+    options.eval_set_paths[name] = {
+        SavedEvalSet(config.state.dir, name, set.path), set.path};
   }
   for (const std::string& path : ExportFilesOf(fs, config)) {
     options.tokenizer_files.push_back({FlatFileName(path), path});

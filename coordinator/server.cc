@@ -38,7 +38,7 @@ void WarnOfSmallDisk(const RunConfig& config, const Layout& layout) {
   if (fs->Exists(JoinPath(dir, SegmentName(1)))) return;
   const uint64_t free =
       fs->FreeBytes(fs->Exists(dir) ? dir : DirName(dir)).value_or(UINT64_MAX);
-  const uint64_t workers = std::max(1u, config.join.wait_for);
+  const uint64_t workers = std::max(1u, config.join.workers());
   const uint64_t rounds = config.train.tokens / config.train.batch_tokens /
                               workers / config.sync.interval +
                           1;

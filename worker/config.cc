@@ -175,8 +175,8 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
       "leased data.");
   add("mixture",
       OrNone(WeightMap(&config->mixture, kMaxSources), &config->mixture),
-      "Files or patterns with sampling weights, instead of `shard`. An "
-      "exhausted source starts again.");
+      "Files or patterns with sampling weights, instead of `shard`. After a "
+      "change, each source continues where it was.");
   add("dtype",
       Choice<TokenFormat>(&config->dtype, {{"uint16", TokenFormat::kUint16},
                                            {"uint32", TokenFormat::kUint32}}),
@@ -293,6 +293,8 @@ absl::StatusOr<LoadedWorker> ParseWorkerConfig(
                : JoinPath(config.data_dir, name);
   };
   config.shard = in_data_dir(shard);
+  std::erase_if(config.mixture,
+                [](const auto& source) { return source.second == 0; });
   for (auto& [name, weight] : config.mixture) name = in_data_dir(name);
   loaded.warnings = table.warnings();
   return loaded;

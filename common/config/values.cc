@@ -441,7 +441,7 @@ Value TextList(std::vector<std::string>* target) {
 }
 
 Value WeightMap(Weights* target, size_t most) {
-  constexpr RealBounds kBounds = {0, 1e9, true};
+  constexpr RealBounds kBounds = {0, 1e9, false};
   Value value;
   value.expected = absl::StrCat("a map of up to ", most,
                                 " names or patterns to their shares, such as "
@@ -460,11 +460,15 @@ Value WeightMap(Weights* target, size_t most) {
               ? "it has no share"
               : CheckReal(entry.value, kBounds, &weight);
       if (!problem.empty()) {
-        return absl::StrCat(QuoteText(entry.key), ": ", problem,
-                            "; a share is a number above 0");
+        return absl::StrCat(
+            QuoteText(entry.key), ": ", problem,
+            "; a share is a number above 0, or 0 to drop a source");
       }
       weights.emplace_back(entry.key, weight);
     }
+    if (std::ranges::all_of(
+            weights, [](const auto& entry) { return entry.second == 0; }))
+      return "every share is 0";
     *target = std::move(weights);
     return "";
   };

@@ -83,8 +83,8 @@ Value PathList(std::vector<std::string>* target, std::string base);
 // A list of texts, none of them blank.
 Value TextList(std::vector<std::string>* target);
 
-// A map of texts to shares above 0, in the file's order; they need not add up
-// to anything. `most` of them.
+// A map of texts to shares, not all 0, in the file's order; they need not add
+// up to anything. `most` of them.
 using Weights = std::vector<std::pair<std::string, double>>;
 Value WeightMap(Weights* target, size_t most);
 

@@ -11,6 +11,7 @@
 #include "absl/time/time.h"
 #include "common/base/fencing.h"
 #include "common/config/run_settings.h"
+#include "common/data/data_stage.h"
 #include "common/io/digest.h"
 
 namespace diloco {
@@ -28,6 +29,9 @@ struct JoinCall {
   uint32_t max_token = 0;
   std::vector<Digest> data_files;  // Its dataset.json names them so.
   std::string tensors;             // It is AgentOptions::tensors.
+  std::vector<OfferedSource> sources = {};
+  // The worker's saved state has drawn this many sequences.
+  uint64_t data_cursor = 0;
 };
 
 struct JoinReply {
@@ -42,6 +46,9 @@ struct JoinReply {
   // If the coordinator leases the data, these number JoinCall::data_files in
   // the run, from 1. A file that the run does not know gets 0.
   std::vector<uint32_t> data_numbers = {};
+  // The last of these has JoinCall::sources. They are absent if the coordinator
+  // leases the data, or is of an earlier release.
+  std::vector<DataStage> data_stages = {};
 };
 
 }  // namespace diloco

@@ -87,6 +87,9 @@ struct ProgressReport {
   std::string store_trouble;
 
   std::string peer;  // The coordinator notes the address that it came from.
+
+  // A Python loop says here why its data repeats, if it does.
+  std::string data_repeats = "";
 };
 
 }  // namespace diloco

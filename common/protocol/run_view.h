@@ -34,7 +34,7 @@ struct LeaseView {
   // The update is full with so many steps, carried ones included. With 0 it is
   // full when `steps` are done.
   uint32_t window_steps = 0;
-  // The share of the run that is done, and what each step adds to it.
+  // These are the position in the schedule (progress.h) and its gain per step.
   double progress = 0;
   double progress_step = 0;
   // No round of the fragment is expected to follow, so the result is applied
@@ -57,7 +57,7 @@ struct EvalView {
   uint64_t windows = 0;
   // By fragment; empty if there is one fragment, of `version`.
   std::vector<uint64_t> versions = {};
-  // The state machine knows no files, so the transport fills these in.
+  // The transport fills these in for eval.shard.
   Digest shard_digest = {};
   uint64_t shard_bytes = 0;
 };

@@ -24,13 +24,14 @@ inline absl::Status NewerThanThisBuild(absl::string_view what, int number) {
                    ", which this build does not know; update this program"));
 }
 
+DILOCO_FIELDS(OfferedSource, name, weight, files, tokens);
 DILOCO_FIELDS(JoinCall, run, worker, attempt, previous_session, last_seen,
               settings_digest, fresh, take_over, data_tokens, max_token,
-              data_files, tensors);
+              data_files, tensors, sources, data_cursor);
 DILOCO_FIELDS(JoinReply, fencing, session, settings,
               (settings_digest, CALLED, "settings digest"),
               (lease, AS, lease_ms), (beat_every, AS, beat_ms),
-              settings_revision, data_end, data_numbers);
+              settings_revision, data_end, data_numbers, data_stages);
 
 // v1::Phase has the same order, after its unspecified value.
 inline void ToWire(RunPhase from, v1::Phase* to) {
@@ -91,7 +92,7 @@ DILOCO_FIELDS(ProgressReport, state, round, window_step, unsent_steps,
               tokens, skipped_steps, train_seconds, transfer_seconds,
               wait_seconds, bytes_sent, bytes_received, data_wanted, metrics,
               probe, store_bytes_received, store_errors, store_trouble,
-              (peer, APART));
+              (peer, APART), data_repeats);
 
 inline void ToWire(bool image, v1::FileKind* to) {
   *to = image ? v1::FILE_KIND_IMAGE : v1::FILE_KIND_UPDATE;

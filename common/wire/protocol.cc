@@ -12,10 +12,10 @@ namespace diloco {
 ProtocolRange OurProtocol() {
   // eval: evaluates slices of theta when named. copy-digest: beats carry the
   // digest of the worker's copy.
-  ProtocolRange ours = {
-      .min = 2,
-      .max = 2,
-      .features = {"eval", "copy-digest", kFlattenFeature, kStoreFeature}};
+  ProtocolRange ours = {.min = 2,
+                        .max = 2,
+                        .features = {"eval", "copy-digest", kFlattenFeature,
+                                     kStoreFeature, kStagesFeature}};
   for (const InnerOptimizer& optimizer : kInnerOptimizers) {
     if (&optimizer != &kDefaultOptimizer)
       ours.features.emplace_back(optimizer.name);

@@ -21,6 +21,7 @@ struct ProtocolRange {
 // Features that change what a worker trains or sends.
 inline constexpr char kFlattenFeature[] = "flatten";
 inline constexpr char kStoreFeature[] = "store";
+inline constexpr char kStagesFeature[] = "stages";
 
 // What this build speaks.
 ProtocolRange OurProtocol();

@@ -8,6 +8,7 @@
 #include <string>
 
 #include "common/data/data_range.h"
+#include "common/data/data_stage.h"
 #include "common/protocol/update_value.h"
 #include "common/wire/fields.h"
 
@@ -42,6 +43,14 @@ DILOCO_FIELDS(UpdateValue, base_version,
               loss, lr_sum, data_end, stretches);
 DILOCO_FIELDS(DataRange, file, epoch, first, count);
 DILOCO_FIELDS(DataGrant, first, ranges);
+DILOCO_FIELDS(StageSource, name, weight, id, sequences, files);
+DILOCO_FIELDS(DataStage, begin, seq_len, seed, sources);
+template <typename Message>
+absl::Status FromWire(const Message& from, DataStage* to) {
+  RETURN_IF_ERROR(DecodeFields(from, to));
+  if (IsValidStage(*to)) return absl::OkStatus();
+  return absl::InvalidArgumentError("a stage of the data has no valid mixture");
+}
 
 }  // namespace diloco
 

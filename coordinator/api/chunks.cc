@@ -18,7 +18,7 @@ namespace diloco {
 absl::Status ChunkSink::Check(v1::WriteChunk& chunk) {
   if (upload_ == nullptr) {
     const v1::UpdateKey& key = chunk.key();
-    RETURN_IF_ERROR(CheckRun(key, coordinator_->options()));
+    RETURN_IF_ERROR(CheckRun(key, chunk.fencing(), *coordinator_));
     ASSIGN_OR_RETURN(const Fencing fencing, DecodeFencing(chunk.fencing()));
     ASSIGN_OR_RETURN(upload_,
                      coordinator_->OpenUpload(chunk.session(), fencing,

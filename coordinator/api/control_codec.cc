@@ -10,6 +10,7 @@
 #include "common/wire/control_fields.h"
 #include "common/wire/message_codec.h"
 #include "common/wire/settings_codec.h"
+#include "coordinator/api/worker_features.h"
 
 namespace diloco {
 namespace {
@@ -27,9 +28,13 @@ std::string ShortText(const std::string& text) {
   return text.substr(0, end);
 }
 
-void NameShard(const FileRef& shard, v1::EvalView* eval) {
-  eval->set_shard_digest(shard.digest.ToBytes());
-  eval->set_shard_bytes(shard.bytes);
+// Returns false for a slice of eval.shard in a run that has none.
+bool NameShard(const std::optional<FileRef>& shard, v1::EvalView* eval) {
+  if (eval->shard_bytes() > 0) return true;  // It is of a named set.
+  if (!shard.has_value()) return false;
+  eval->set_shard_digest(shard->digest.ToBytes());
+  eval->set_shard_bytes(shard->bytes);
+  return true;
 }
 
 }  // namespace
@@ -44,7 +49,7 @@ std::string PeerAddress(absl::string_view peer) {
 
 DILOCO_FIELDS(JoinEvent, worker, attempt, previous_session,
               (new_session, APART), fresh, take_over, (peer, APART),
-              (files, APART));
+              (files, APART), sources, data_cursor, (knows_stages, APART));
 absl::StatusOr<JoinEvent> DecodeJoin(const v1::JoinRequest& request,
                                      const std::string& peer) {
   RETURN_IF_ERROR(ValidateName("worker name", request.worker()));
@@ -62,6 +67,7 @@ absl::StatusOr<JoinEvent> DecodeJoin(const v1::JoinRequest& request,
   JoinEvent event;
   RETURN_IF_ERROR(FromWire(request, &event));
   event.peer = PeerAddress(peer);
+  event.knows_stages = HasFeature(request, kStagesFeature);
   RETURN_IF_ERROR(WithContext(FromWire(request.data_files(), &event.files),
                               "digest of a file"));
   return event;
@@ -82,14 +88,12 @@ void EncodeJoined(const JoinReply& reply, v1::JoinResponse* out) {
 void EncodeView(const RunView& view, const std::optional<FileRef>& eval_shard,
                 v1::RunView* out) {
   ToWire(view, out);
-  // Without a shard there is nothing to evaluate on.
-  if (!eval_shard.has_value()) {
-    out->clear_evals();
-    out->clear_probe();
-  }
+  bool named = true;
   for (v1::EvalView& eval : *out->mutable_evals())
-    NameShard(*eval_shard, &eval);
-  if (out->has_probe()) NameShard(*eval_shard, out->mutable_probe());
+    named &= NameShard(eval_shard, &eval);
+  if (!named) out->clear_evals();
+  if (out->has_probe() && !NameShard(eval_shard, out->mutable_probe()))
+    out->clear_probe();
 }
 
 absl::StatusOr<ProgressReport> DecodeProgress(
@@ -97,6 +101,7 @@ absl::StatusOr<ProgressReport> DecodeProgress(
   ProgressReport progress;
   RETURN_IF_ERROR(FromWire(report, &progress));
   progress.state = ShortText(progress.state);
+  progress.data_repeats = Printable(ShortText(progress.data_repeats));
   progress.store_trouble = Printable(progress.store_trouble.substr(0, 1 << 10));
   if (report.probe().tokens() > kMaxEvalTokens) {
     return absl::InvalidArgumentError(absl::StrCat(

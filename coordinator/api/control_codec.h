@@ -19,7 +19,7 @@ ProtocolRange DecodeProtocol(const v1::ProtocolRange& range);
 // The caller says whether the run has a store, and adds its named tensors.
 void EncodeJoined(const JoinReply& reply, v1::JoinResponse* out);
 
-// A view has evaluations and a probe only if the run has an `eval_shard`.
+// Slices that name no file are of `eval_shard`, and are left out without one.
 void EncodeView(const RunView& view, const std::optional<FileRef>& eval_shard,
                 v1::RunView* out);
 

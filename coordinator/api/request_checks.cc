@@ -4,6 +4,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/model/named_tensors.h"
+#include "common/protocol/lineage.h"
 #include "common/wire/protocol.h"
 #include "coordinator/api/control_codec.h"
 #include "coordinator/api/worker_features.h"
@@ -41,9 +42,13 @@ absl::Status CheckJoin(const v1::JoinRequest& request,
   return absl::OkStatus();
 }
 
-absl::Status CheckRun(const v1::UpdateKey& key,
-                      const CoordinatorOptions& options) {
-  if (key.run() == options.run) return absl::OkStatus();
+absl::Status CheckRun(const v1::UpdateKey& key, const v1::Fencing& fencing,
+                      const Coordinator& coordinator) {
+  const CoordinatorOptions& options = coordinator.options();
+  // The fencing tells a worker of a related run to join again.
+  if (key.run() == options.run ||
+      AreRelatedRuns(fencing.lineage(), coordinator.fencing().lineage))
+    return absl::OkStatus();
   return absl::FailedPreconditionError(
       absl::StrCat("the update belongs to run \"", absl::CHexEscape(key.run()),
                    "\", this coordinator has run \"", options.run, "\""));

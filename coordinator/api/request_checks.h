@@ -15,8 +15,8 @@ absl::Status CheckJoin(const v1::JoinRequest& request,
                        const CoordinatorOptions& options);
 
 // Returns FAILED_PRECONDITION if the update belongs to another run.
-absl::Status CheckRun(const v1::UpdateKey& key,
-                      const CoordinatorOptions& options);
+absl::Status CheckRun(const v1::UpdateKey& key, const v1::Fencing& fencing,
+                      const Coordinator& coordinator);
 
 }  // namespace diloco
 

@@ -148,7 +148,7 @@ absl::Status WorkerApi::Handle(const Call& call,
 absl::Status WorkerApi::Handle(const Call& call,
                                const v1::BeginUploadRequest& request,
                                v1::BeginUploadResponse* response) {
-  RETURN_IF_ERROR(CheckRun(request.key(), coordinator_->options()));
+  RETURN_IF_ERROR(CheckRun(request.key(), request.fencing(), *coordinator_));
   ASSIGN_OR_RETURN(const Fencing fencing, DecodeFencing(request.fencing()));
   ASSIGN_OR_RETURN(const UpdateValue value, DecodeUpdateValue(request.value()));
   const auto begin = [this, call, request, fencing,
@@ -178,7 +178,7 @@ absl::Status WorkerApi::Handle(const Call& call,
 absl::Status WorkerApi::Handle(const Call& call,
                                const v1::FinishUploadRequest& request,
                                v1::FinishUploadResponse* response) {
-  RETURN_IF_ERROR(CheckRun(request.key(), coordinator_->options()));
+  RETURN_IF_ERROR(CheckRun(request.key(), request.fencing(), *coordinator_));
   ASSIGN_OR_RETURN(const Fencing fencing, DecodeFencing(request.fencing()));
   ASSIGN_OR_RETURN(const Digest digest,
                    DecodeDigest("digest of the update", request.digest()));
@@ -198,7 +198,7 @@ absl::Status WorkerApi::Handle(const Call& call,
 absl::Status WorkerApi::Handle(const Call& call,
                                const v1::SendSlicesRequest& request,
                                v1::SendSlicesResponse* response) {
-  RETURN_IF_ERROR(CheckRun(request.key(), coordinator_->options()));
+  RETURN_IF_ERROR(CheckRun(request.key(), request.fencing(), *coordinator_));
   ASSIGN_OR_RETURN(const Fencing fencing, DecodeFencing(request.fencing()));
   ASSIGN_OR_RETURN(const UpdateValue value, DecodeUpdateValue(request.value()));
   SliceReport report = {{}, {request.sent().begin(), request.sent().end()}};

@@ -18,11 +18,11 @@ absl::Status WorkerTooOld(absl::string_view key) {
                    BuildVersion()));
 }
 
+}  // namespace
+
 bool HasFeature(const v1::JoinRequest& join, absl::string_view feature) {
   return std::ranges::count(join.protocol().features(), feature) > 0;
 }
-
-}  // namespace
 
 absl::Status CheckWorkerFeatures(const RunSettings& settings,
                                  const v1::JoinRequest& join) {

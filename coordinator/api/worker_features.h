@@ -8,6 +8,8 @@
 
 namespace diloco {
 
+bool HasFeature(const v1::JoinRequest& join, absl::string_view feature);
+
 // FAILED_PRECONDITION names the setting.
 absl::Status CheckWorkerFeatures(const RunSettings& settings,
                                  const v1::JoinRequest& join);

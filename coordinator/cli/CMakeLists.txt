@@ -6,7 +6,7 @@ diloco_library(coordinator_cli EXCLUDE main.cc
   PRECOMPILED edge)
 
 # What `config init` writes.
-set(example_run ${CMAKE_SOURCE_DIR}/deploy/examples/run.yaml)
+set(example_run ${CMAKE_SOURCE_DIR}/deploy/examples/first-run.yaml)
 set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${example_run})
 file(READ ${example_run} DILOCO_EXAMPLE_RUN)
 configure_file(example_run.cc.in ${CMAKE_CURRENT_BINARY_DIR}/example_run.cc @ONLY)

@@ -1,6 +1,8 @@
 #include "coordinator/cli/change_settings.h"
 
+#include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
+#include "common/config/numbers.h"
 #include "coordinator/cli/admin_reply.h"
 #include "coordinator/cli/client.h"
 #include "coordinator/cli/who.h"
@@ -14,6 +16,18 @@ absl::Status ChangeSettings(const Invocation& invocation,
   AdminClient client(invocation.coordinator);
   ASSIGN_OR_RETURN(const v1::AdminReply reply, client.ChangeSettings(request));
   return PrintReply(invocation, reply);
+}
+
+absl::StatusOr<uint64_t> TokensOfFlag(const Invocation& invocation,
+                                      const std::string& flag) {
+  const std::string text = invocation.Get(flag);
+  uint64_t tokens = 0;
+  const std::string problem = ParseCount(text, &tokens);
+  if (problem.empty() && tokens > 0) return tokens;
+  return absl::InvalidArgumentError(
+      absl::StrCat("--", flag, " ", text, ": ",
+                   problem.empty() ? "it must be positive" : problem,
+                   "; expected a count, such as 300k"));
 }
 
 }  // namespace diloco

@@ -13,6 +13,10 @@ namespace diloco {
 absl::Status ChangeSettings(const Invocation& invocation,
                             v1::ChangeSettingsRequest request);
 
+// Returns the positive count, such as 300k, that `flag` gives.
+absl::StatusOr<uint64_t> TokensOfFlag(const Invocation& invocation,
+                                      const std::string& flag);
+
 }  // namespace diloco
 
 #endif  // COORDINATOR_CLI_CHANGE_SETTINGS_H_

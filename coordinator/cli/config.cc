@@ -6,7 +6,9 @@
 #include <string>
 
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_replace.h"
 #include "common/base/status_macros.h"
+#include "common/data/dataset_manifest.h"
 #include "common/io/file_system.h"
 #include "coordinator/check_start.h"
 #include "coordinator/cli/commands.h"
@@ -23,8 +25,29 @@ absl::Status Init(const std::string& path) {
     return absl::AlreadyExistsError(
         absl::StrCat(path, " exists; give the name of a new file"));
   }
-  RETURN_IF_ERROR(WriteFileAtomic(fs, path, kExampleRun));
-  std::printf("%s: every key, with its default or an example\n", path.c_str());
+  const std::string listing = JoinPath(DirName(path), "data/dataset.json");
+  DatasetManifest data;
+  std::string text = kExampleRun;
+  const auto leave_out = [&text](const std::string& line) {
+    absl::StrReplaceAll({{line, "# " + line}}, &text);
+  };
+  if (fs->Exists(listing)) {
+    ASSIGN_OR_RETURN(data, ReadManifest(fs, listing));
+    absl::StrReplaceAll({{"vocab: 2048", absl::StrCat("vocab: ", data.vocab)}},
+                        &text);
+  } else {
+    leave_out("manifest: ");
+  }
+  if (data.tokenizer.empty() || data.tokenizer == kBytesTokenizer)
+    leave_out("tokenizer: ");
+  const bool evaluates = fs->Exists(JoinPath(DirName(listing), "valid.bin"));
+  if (!evaluates) leave_out("eval: ");
+  RETURN_IF_ERROR(WriteFileAtomic(fs, path, text));
+  std::printf(
+      "%s: a small model for two workers%s\n", path.c_str(),
+      evaluates ? ", on the text in data/"
+                : ". Lines that need data/ are commented out; enable them "
+                  "after `diloco-worker tokenize --out data --valid-every N`");
   return absl::OkStatus();
 }
 
@@ -79,9 +102,8 @@ CommandSpec ConfigCommand() {
   command.details =
       "check lists errors as FILE:LINE:COLUMN: KEY: MESSAGE and exits with 2\n"
       "if there are any. It also checks the starting weights, or the run in\n"
-      "state.dir. print shows the effective value of every key. init writes "
-      "an\n"
-      "annotated example.\n";
+      "state.dir. print shows the effective value of every key. init writes\n"
+      "a short run file for the tokenized text in data/.\n";
   command.example =
       "  dilococtl config init run.yaml\n"
       "  dilococtl config check run.yaml\n"

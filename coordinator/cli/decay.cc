@@ -1,8 +1,7 @@
 // `dilococtl decay`: the learning rate's decay begins now.
 #include <utility>
 
-#include "absl/strings/str_cat.h"
-#include "common/config/numbers.h"
+#include "common/base/status_macros.h"
 #include "coordinator/cli/change_settings.h"
 #include "coordinator/cli/commands.h"
 
@@ -10,20 +9,12 @@ namespace diloco {
 namespace {
 
 absl::Status RunDecay(const Invocation& invocation) {
-  const std::string text = invocation.Get("tokens");
-  if (text.empty()) {
+  if (invocation.Get("tokens").empty()) {
     return absl::InvalidArgumentError(
         "decay needs --tokens N, a count such as 300k: the run ends that many "
         "tokens after the open round");
   }
-  uint64_t tokens = 0;
-  const std::string problem = ParseCount(text, &tokens);
-  if (!problem.empty() || tokens == 0) {
-    return absl::InvalidArgumentError(
-        absl::StrCat("--tokens ", text, ": ",
-                     problem.empty() ? "it must be positive" : problem,
-                     "; expected a count, such as 300k"));
-  }
+  ASSIGN_OR_RETURN(const uint64_t tokens, TokensOfFlag(invocation, "tokens"));
   v1::ChangeSettingsRequest request;
   request.set_decay_tokens(tokens);
   return ChangeSettings(invocation, std::move(request));

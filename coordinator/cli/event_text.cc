@@ -216,6 +216,7 @@ std::string Text(const v1::SettingsChangedFact& fact) {
   return absl::StrCat(
       "settings revision ", fact.revision(), " by ", fact.by(), ", from round ",
       fact.from_round(), ": ", absl::StrJoin(words, ", "),
+      fact.restarts_schedule() ? "; a new schedule begins" : "",
       fact.reopens() ? "; the run continues" : "", Because(fact.reason()));
 }
 
@@ -271,6 +272,10 @@ std::string FactText(const v1::Record& record) {
       return Text(record.lineage_started());
     case v1::Record::kSettingsChanged:
       return Text(record.settings_changed());
+    case v1::Record::kRunContinued:
+      return absl::StrCat("the run continues version ",
+                          record.run_continued().version(), " of ",
+                          record.run_continued().run());
     case v1::Record::kSnapshotWritten:
       return absl::StrCat("snapshot of version ",
                           record.snapshot_written().version(),

@@ -1,5 +1,5 @@
-// The annotated example deploy/examples/run.yaml, which the build puts into
-// dilococtl for `config init`.
+// The annotated example deploy/examples/first-run.yaml, which the build puts
+// into dilococtl for `config init`.
 #ifndef COORDINATOR_CLI_EXAMPLE_RUN_H_
 #define COORDINATOR_CLI_EXAMPLE_RUN_H_
 

@@ -5,16 +5,22 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/ids.h"
 #include "common/base/status_macros.h"
+#include "common/base/utf8.h"
 #include "common/model/fragments.h"
 #include "common/tensor/layout.h"
+#include "coordinator/cli/branch_file.h"
+#include "coordinator/cli/change_settings.h"
 #include "coordinator/cli/commands.h"
+#include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/new_owner.h"
 #include "coordinator/cli/run_file.h"
 #include "coordinator/cli/run_source.h"
+#include "coordinator/cli/who.h"
 #include "coordinator/config/config.h"
 #include "coordinator/config/run_inputs.h"
 #include "coordinator/config/store_config.h"
+#include "coordinator/fork_plan.h"
 #include "coordinator/offline/lineage.h"
 #include "coordinator/remote/inventory.h"
 #include "coordinator/remote/store_log.h"
@@ -45,19 +51,55 @@ absl::StatusOr<std::unique_ptr<StoreRun>> LeadNewStore(
   return store;
 }
 
-absl::Status RunFork(const Invocation& invocation) {
+absl::StatusOr<ForkRequest> RequestOf(const Invocation& invocation) {
   if (!invocation.Has("at") || !invocation.Has("config")) {
     return absl::InvalidArgumentError(
         "fork needs --at VERSION and --config FILE, the run file of the new "
         "run");
   }
-  ASSIGN_OR_RETURN(const uint64_t version,
-                   ParseCount("at", invocation.Get("at")));
-  ASSIGN_OR_RETURN(const auto source, RunSource::Open(invocation.positional[0],
-                                                      RunSource::kObjects));
+  ForkRequest request;
+  ASSIGN_OR_RETURN(request.version, ParseCount("at", invocation.Get("at")));
+  request.restart_schedule = invocation.Has("restart-schedule");
+  if (invocation.Has("cooldown")) {
+    if (request.restart_schedule)
+      return absl::InvalidArgumentError(
+          "choose one of --cooldown and --restart-schedule");
+    ASSIGN_OR_RETURN(request.cooldown_tokens,
+                     TokensOfFlag(invocation, "cooldown"));
+  }
+  request.continues = invocation.Has("continue") || request.restart_schedule ||
+                      request.cooldown_tokens > 0;
+  request.by = WhoAsks();
+  return request;
+}
+
+void PrintPlan(const ForkPlan& plan) {
+  if (!plan.warning.empty()) std::printf("warning: %s\n", plan.warning.c_str());
+  for (const Fact& record : plan.records) {
+    const auto* changed = std::get_if<SettingsChanged>(&record);
+    if (changed == nullptr) {
+      std::printf("it continues at %s tokens, and admits the trunk's workers\n",
+                  FormatCount(plan.first_tokens).c_str());
+      continue;
+    }
+    for (const SettingsChanged::Change& change : changed->changes)
+      std::printf("  %s is %s\n", change.key.c_str(),
+                  Printable(change.after).c_str());
+  }
+}
+
+absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
+  const uint64_t version = request.version;
+  ASSIGN_OR_RETURN(const auto source,
+                   RunSource::Open(invocation.positional[0],
+                                   request.continues ? RunSource::kSecrets
+                                                     : RunSource::kObjects));
+  request.trunk_dir = source->dir();
   ASSIGN_OR_RETURN(const LoadedRun loaded,
                    LoadRunFile(invocation.Get("config"), source->dir()));
-  const RunConfig& config = loaded.config;
+  ASSIGN_OR_RETURN(const ForkPlan plan,
+                   PlanFork(FileSystem::Posix(), request, loaded.config));
+  const RunConfig& config = plan.config;
   ASSIGN_OR_RETURN(const Layout layout,
                    ModelLayout(config.model, config.sync.fragments));
   const NewOwner owner(config.state.dir);
@@ -69,12 +111,16 @@ absl::Status RunFork(const Invocation& invocation) {
   target.layout_digest = layout.ComputeDigest();
   target.codec_down = config.sync.down;
   target.optimizer = config.outer.rule;
+  target.trained_files = plan.trained_files;
+  target.records = plan.records;
+  target.with_credentials =
+      request.continues && config.security.tls != TlsMode::kOff;
   ASSIGN_OR_RETURN(const std::unique_ptr<StoreRun> store,
                    LeadNewStore(invocation.Get("config")));
   if (store != nullptr) target.store = store->leadership.get();
   ASSIGN_OR_RETURN(const RunCreated created,
                    Fork(FileSystem::Posix(), source->dir(), version, target,
-                        RandomBytes(16), source->bucket()));
+                        plan.lineage, source->bucket()));
   RETURN_IF_ERROR(SaveRunInputs(FileSystem::Posix(), config));
   if (store != nullptr) RETURN_IF_ERROR(store->SaveFiles());
   RETURN_IF_ERROR(owner.Apply());
@@ -84,6 +130,8 @@ absl::Status RunFork(const Invocation& invocation) {
     json["run"] = created.run;
     json["lineage"] = ToHex(created.lineage);
     json["digest"] = created.fragments[0].digest.ToHex();
+    json["folded_tokens"] = plan.first_tokens;
+    json["warning"] = plan.warning;
     std::printf("%s\n", JsonLine(json).c_str());
     return absl::OkStatus();
   }
@@ -91,7 +139,20 @@ absl::Status RunFork(const Invocation& invocation) {
               target.state_dir.c_str(), created.run.c_str(),
               created.fragments[0].digest.Short().c_str(),
               static_cast<unsigned long>(version));
+  PrintPlan(plan);
   return absl::OkStatus();
+}
+
+absl::Status RunFork(const Invocation& invocation) {
+  ASSIGN_OR_RETURN(const ForkRequest request, RequestOf(invocation));
+  FileSystem* const fs = FileSystem::Posix();
+  const std::string run_file = invocation.Get("config");
+  if (!request.continues || fs->Exists(run_file))
+    return MakeFork(invocation, request);
+  RETURN_IF_ERROR(WriteBranchFile(invocation.positional[0], run_file));
+  absl::Status made = MakeFork(invocation, request);
+  if (!made.ok()) fs->Remove(run_file).IgnoreError();
+  return made;
 }
 
 }  // namespace
@@ -101,15 +162,25 @@ CommandSpec ForkCommand() {
   command.name = "fork";
   command.summary = "start a new run from a version of this one";
   command.positional = {"DIR"};
-  command.flags = {{"at", "VERSION", "version to start from (required)"},
-                   {"config", "FILE", "run file of the new run (required)"}};
+  command.flags = {
+      {"at", "VERSION", "version to start from (required)"},
+      {"config", "FILE", "run file of the new run (required)"},
+      {"continue", "", "keep the tokens, schedule, data position and workers"},
+      {"cooldown", "N", "continue, and decay the learning rate over N tokens"},
+      {"restart-schedule", "", "continue with a new warm-up and decay"}};
   command.details =
       "Copies the global model and outer state into the state.dir of FILE,\n"
       "a new or empty one. Then start a coordinator with FILE. Any setting\n"
       "except the model may differ. The run in DIR is not changed and can\n"
-      "keep running. If FILE names a store, the new run goes there.\n";
+      "keep running. If FILE names a store, the new run goes there.\n"
+      "\n"
+      "A plain fork starts its tokens, warm-up and data again. For one that\n"
+      "continues, FILE is written from the trunk's run file if it is "
+      "missing.\n";
   command.details += kRunSourceHelp;
-  command.example = "  dilococtl fork state --at 40 --config lower-lr.yaml\n";
+  command.example =
+      "  dilococtl fork state --at 40 --config lower-lr.yaml\n"
+      "  dilococtl fork run.yaml --at 40 --cooldown 300M --config cool.yaml\n";
   command.run = RunFork;
   return command;
 }

@@ -116,7 +116,8 @@ void PrintRound(const RoundRecord& round, bool several) {
                 .c_str());
 }
 
-nlohmann::ordered_json HistoryJson(const RoundRecord& round) {
+nlohmann::ordered_json HistoryJson(const RunArchive& archive,
+                                   const RoundRecord& round) {
   nlohmann::ordered_json json;
   json["fragment"] = round.opened.fragment;
   json["round"] = round.opened.round;
@@ -194,6 +195,10 @@ nlohmann::ordered_json HistoryJson(const RoundRecord& round) {
   json["version"] = round.published->version;
   json["digest"] = round.published->digest.ToHex();
   json["folded_tokens"] = round.published->folded_tokens;
+  const auto eval = archive.evaluations().find(round.theta_version);
+  if (round.undone || eval == archive.evaluations().end()) return json;
+  json["eval_loss"] = eval->second.loss;
+  json["eval_sets"] = eval->second.sets;
   return json;
 }
 
@@ -239,7 +244,7 @@ absl::Status RunHistoryCommand(const Invocation& invocation) {
   }
   for (const RoundRecord& round : archive->rounds()) {
     if (invocation.json) {
-      std::printf("%s\n", JsonLine(HistoryJson(round)).c_str());
+      std::printf("%s\n", JsonLine(HistoryJson(*archive, round)).c_str());
     } else {
       PrintRound(round, several);
     }

@@ -38,7 +38,14 @@ Scalars EvalScalars(const RunArchive& archive,
                     std::optional<uint64_t> version) {
   const auto& all = archive.evaluations();
   const auto found = version.has_value() ? all.find(*version) : all.end();
-  return {{"eval_loss", found == all.end() ? kNotKnown : found->second.loss}};
+  const Evaluation eval =
+      found == all.end() ? Evaluation{kNotKnown} : found->second;
+  Scalars scalars = {{"eval_loss", eval.loss}};
+  for (const std::string& set : archive.eval_sets())
+    scalars.emplace_back("eval_loss/" + set, eval.sets.contains(set)
+                                                 ? eval.sets.at(set)
+                                                 : kNotKnown);
+  return scalars;
 }
 
 // The scalars of a closed round, each a CSV column and a TensorBoard tag.
@@ -132,7 +139,8 @@ std::vector<ScalarsAtStep> HistoryPoints(const RunArchive& archive,
   for (const CurvePoint& point : timed.points())
     time = std::fmin(time, point.time);
   time = std::fmax(time, 0);
-  std::vector<ScalarsAtStep> points = {{time, 0, EvalScalars(archive, 0)}};
+  std::vector<ScalarsAtStep> points = {
+      {time, archive.first_tokens(), EvalScalars(archive, 0)}};
   for (const RoundRecord* round : rounds) {
     const CurvePoint point = TimedPoint(timed, *round);
     const bool newer = timed.points().empty() ||

@@ -1,5 +1,6 @@
 // `dilococtl ledger`: what became of the data that workers drew, as the journal
 // records it, and whether that adds up.
+#include <algorithm>
 #include <cstdio>
 #include <map>
 #include <memory>
@@ -89,6 +90,36 @@ nlohmann::ordered_json BalanceJson(const LedgerBalance& balance) {
   return json;
 }
 
+size_t FilesRepeated(const State& state) {
+  return std::ranges::count_if(
+      state.data.files, [](const auto& file) { return file.second.epoch > 0; });
+}
+
+void PrintSources(const State& state) {
+  for (const auto& [name, worker] : state.workers) {
+    for (const DrawPlan::Use& use : SourceUses(worker)) {
+      absl::PrintF("%s drew %d of the %d sequences of %s, and repeated %d\n",
+                   Printable(name), use.drawn - use.repeated(),
+                   use.source.sequences, Printable(use.source.name),
+                   use.repeated());
+    }
+  }
+}
+
+nlohmann::ordered_json SourcesJson(const State& state) {
+  nlohmann::ordered_json json = nlohmann::ordered_json::array();
+  for (const auto& [name, worker] : state.workers) {
+    for (const DrawPlan::Use& use : SourceUses(worker)) {
+      json.push_back({{"worker", name},
+                      {"source", use.source.name},
+                      {"sequences", use.source.sequences},
+                      {"drawn", use.drawn},
+                      {"repeated", use.repeated()}});
+    }
+  }
+  return json;
+}
+
 void PrintText(const RunArchive& archive,
                const std::vector<LedgerBalance>& balances, bool windows) {
   const Ledger& ledger = archive.ledger();
@@ -115,7 +146,13 @@ void PrintText(const RunArchive& archive,
                 FateColumns(balances[f].tokens).c_str(),
                 static_cast<unsigned long long>(balances[f].again));
   }
+  if (const auto& trunk = archive.continued())
+    absl::PrintF("the run continues version %d of %s, at %d tokens\n",
+                 trunk->version, Printable(trunk->run), archive.first_tokens());
+  PrintSources(archive.state());
   if (archive.state().data.window_tokens == 0) return;
+  absl::PrintF("%d leased files have run out and repeat\n",
+               FilesRepeated(archive.state()));
   const DataBalance data = BalanceOfData(archive.state());
   std::printf(
       "leased, in windows of %u tokens: %llu trained, %llu with workers, %llu "
@@ -135,6 +172,7 @@ nlohmann::ordered_json DataJson(const State& state) {
   json["held"] = data.held;
   json["away"] = data.away;
   json["returned"] = data.returned;
+  json["files_repeated"] = FilesRepeated(state);
   return json;
 }
 
@@ -167,6 +205,7 @@ absl::Status RunLedger(const Invocation& invocation) {
     if (archive->state().data.window_tokens > 0) {
       json["data"] = DataJson(archive->state());
     }
+    json["sources"] = SourcesJson(archive->state());
     json["windows"] = nlohmann::ordered_json::array();
     for (const LedgerWindow& window : ledger.windows()) {
       json["windows"].push_back(WindowJson(window));

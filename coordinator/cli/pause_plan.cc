@@ -98,9 +98,12 @@ double UnhiddenSeconds(const RunConfig::Sync& sync, const Layout& layout,
 double EvaluationSeconds(const RunConfig& config, const Layout& layout,
                          const PausePlanInput& input) {
   const RunConfig::Eval& eval = config.eval;
-  if (!eval.shard.has_value() || eval.every == 0) return 0;
-  const uint64_t tokens =
-      eval.tokens == 0 ? eval.shard_ids : std::min(eval.tokens, eval.shard_ids);
+  const auto evaluated = [&eval](uint64_t ids) {
+    return eval.tokens == 0 ? ids : std::min(eval.tokens, ids);
+  };
+  uint64_t tokens = evaluated(eval.shard_ids);
+  for (const auto& [name, set] : eval.sets) tokens += evaluated(set.ids);
+  if (tokens == 0 || eval.every == 0) return 0;
   const double batches = static_cast<double>(tokens) / input.workers /
                          static_cast<double>(config.train.batch_tokens);
   // A forward pass takes a third of a step.

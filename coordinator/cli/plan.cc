@@ -49,7 +49,7 @@ absl::StatusOr<PlanInput> InputOf(const Invocation& invocation,
                                   const RunConfig& config) {
   PlanInput input;
   input.workers =
-      std::min(std::max(config.join.wait_for, 2u), config.join.max_workers);
+      std::min(std::max(config.join.workers(), 2u), config.join.max_workers);
   if (invocation.Has("workers")) {
     ASSIGN_OR_RETURN(const uint64_t workers,
                      ParseCount("workers", invocation.Get("workers")));
@@ -420,7 +420,7 @@ CommandSpec PlanCommand() {
   command.summary = "estimate a run's time, traffic and memory";
   command.positional = {"FILE"};
   command.flags = {
-      {"workers", "K", "number of workers (default: join.wait_for, or 2)"},
+      {"workers", "K", "number of workers (default: join.expected, or 2)"},
       {"ranks", "N", "ranks of each worker's island (default: 1)"},
       {"step", "TIME", "time per inner step, such as 250ms (default: 1s)"},
       {"port", "MBIT/S", "coordinator's bandwidth (default: 1000)"},

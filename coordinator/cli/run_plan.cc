@@ -157,12 +157,12 @@ void AddDerived(const RunConfig& config, uint32_t workers,
     if (!derived && !(config.sync.flatten && key.starts_with("outer.")))
       continue;
     Derive(key, workers, planned);
-    const bool stale = derived && workers != config.join.wait_for &&
+    const bool stale = derived && workers != config.join.workers() &&
                        value(planned, key) != value(config, key);
     advice.push_back(
         {key, value(config, key), value(planned, key),
          absl::StrCat("auto: ", planned.derived[key],
-                      stale ? "; set join.wait_for to get it" : "")});
+                      stale ? "; set join.expected to get it" : "")});
   }
 }
 

@@ -4,6 +4,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
+#include "common/base/utf8.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
 
@@ -62,6 +63,9 @@ std::string ReportText(const v1::StatusResponse& status,
                                              status.eval().bits_per_byte()));
     }
     absl::StrAppend(&text, "\n");
+    for (const v1::EvalStatus::Set& set : status.eval().sets())
+      absl::StrAppendFormat(&text, "                   %.4f on %s\n",
+                            set.loss(), Printable(set.name()));
   }
   if (report.counted_steps == 0 && report.inner_steps > 0) {
     return absl::StrCat(text,

@@ -66,6 +66,7 @@ absl::Status RunSet(const Invocation& invocation) {
         "--list shows the keys");
   }
   v1::ChangeSettingsRequest request;
+  request.set_restart_schedule(invocation.Has("restart-schedule"));
   for (size_t i = 0; i < words.size(); i += 2) {
     v1::SettingValue* value = request.add_values();
     value->set_key(words[i]);
@@ -81,8 +82,10 @@ CommandSpec SetCommand() {
   command.name = "set";
   command.summary = "change settings during a run";
   command.positional = {"[KEY", "VALUE]", "[KEY2", "VALUE2]"};
-  command.flags = {{"list", "", "list the changeable keys, values and bounds"},
-                   {"reason", "TEXT", "note to record in the journal"}};
+  command.flags = {
+      {"list", "", "list the changeable keys, values and bounds"},
+      {"restart-schedule", "", "warm up and decay again, up to train.tokens"},
+      {"reason", "TEXT", "note to record in the journal"}};
   command.details =
       "Takes run-file keys and values. Most apply from the next round, and\n"
       "some immediately. Changes survive restarts and take precedence over an\n"
@@ -90,6 +93,7 @@ CommandSpec SetCommand() {
       "keys that depend on each other in one call.\n";
   command.example =
       "  dilococtl set train.tokens 3M --reason \"more data\"\n"
+      "  dilococtl set train.tokens 5M --restart-schedule\n"
       "  dilococtl set sync.interval 100\n"
       "  dilococtl set sync.rounds_first 0 sync.interval_first 0\n"
       "  dilococtl set --list\n";

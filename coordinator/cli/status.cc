@@ -5,6 +5,7 @@
 #include <string>
 #include <vector>
 
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "absl/strings/str_join.h"
@@ -91,7 +92,11 @@ std::string EvalText(const v1::StatusResponse& status) {
     absl::StrAppend(
         &text, absl::StrFormat(", %.3f bits per byte", eval.bits_per_byte()));
   }
-  return absl::StrCat(text, " at version ", eval.version(), "\n");
+  absl::StrAppend(&text, " at version ", eval.version(), "\n");
+  for (const v1::EvalStatus::Set& set : eval.sets())
+    absl::StrAppendFormat(&text, "            loss %.4f on %s\n", set.loss(),
+                          Printable(set.name()));
+  return text;
 }
 
 bool WasHeard(const v1::StatusResponse& status,
@@ -157,6 +162,10 @@ std::string StatusText(const v1::StatusResponse& status) {
   if (!reason.empty())
     absl::StrAppend(&text, " (", Printable(ShortReason(reason)), ")");
   for (const auto& finding : status.health()) {
+    // A guard's pause has the finding as its reason.
+    if (finding.kind() == "diverging" &&
+        absl::StrContains(text, "is diverging"))
+      continue;
     absl::StrAppend(&text, "\n  warning   ", Printable(finding.text()));
   }
   const double share = status.train_tokens() > 0

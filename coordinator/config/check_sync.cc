@@ -16,7 +16,7 @@ namespace {
 
 // Versions the run will publish with the workers it waits for.
 uint64_t OuterSteps(const RunFile& file) {
-  return OuterStepsOf(file.config, file.config.join.wait_for);
+  return OuterStepsOf(file.config, file.config.join.workers());
 }
 
 void CheckFragments(const RunFile& file) {
@@ -65,17 +65,18 @@ void CheckFragments(const RunFile& file) {
 
 void CheckShortRun(const RunFile& file) {
   const RunConfig& config = file.config;
-  const uint64_t enough = StepsForHighMomentum(config.join.wait_for);
+  const uint64_t enough = StepsForHighMomentum(config.join.workers());
   // An adaptive rule's momentum is an average, which does not build up.
   if (OuterSteps(file) >= enough ||
       FindRule(OuterRules(), config.outer.rule)->step != nullptr)
     return;
   const auto warn = [&](const char* key, double value, double advised) {
-    file.Warn(absl::StrCat("outer.", key),
-              absl::StrCat(
-                  key, " ", value, " in a run of about ", OuterSteps(file),
-                  " outer steps is likely too high; with join.wait_for ",
-                  config.join.wait_for, ", use ", advised, " below ", enough));
+    file.Warn(
+        absl::StrCat("outer.", key),
+        absl::StrCat(key, " ", value, " in a run of about ", OuterSteps(file),
+                     " outer steps is likely too high; with ",
+                     WorkersKey(config.join), " ", config.join.workers(),
+                     ", use ", advised, " below ", enough));
   };
   if (config.outer.momentum >= 0.9 &&
       !config.derived.contains(kOuterMomentumKey))
@@ -212,10 +213,16 @@ void CheckSync(const RunFile& file) {
                             " always rounds to nearest: expected nearest, or "
                             "sync.up int8 or e3m0"));
   }
-  if (config.join.wait_for > config.join.max_workers) {
+  if (config.join.wait_for > config.join.workers()) {
     file.Error("join.wait_for", absl::StrCat(config.join.wait_for,
-                                             " is more than join.max_workers ",
-                                             config.join.max_workers));
+                                             " is more than join.expected ",
+                                             config.join.expected));
+  }
+  if (config.join.workers() > config.join.max_workers) {
+    file.Error(
+        WorkersKey(config.join),
+        absl::StrCat(config.join.workers(), " is more than join.max_workers ",
+                     config.join.max_workers));
   }
   if (config.sync.min_updates > config.join.max_workers) {
     file.Error(
@@ -235,7 +242,8 @@ void CheckSync(const RunFile& file) {
       file.table.IsSet("sync.grace")) {
     file.Warn("sync.grace", "set, but sync.quorum all waits for every worker");
   }
-  for (const SyncAdvice& advice : AdviceOn(config.sync, config.join.wait_for)) {
+  for (const SyncAdvice& advice :
+       AdviceOn(config.sync, config.join.workers(), WorkersKey(config.join))) {
     file.Warn(advice.key, advice.text);
   }
   if (config.sync.late != LatePolicy::kDiscount &&

@@ -1,5 +1,6 @@
 // Checks the sections `train`, `eval` and `export` of a run file.
 #include "absl/strings/str_cat.h"
+#include "coordinator/config/eval_sets.h"
 #include "coordinator/config/eval_shard.h"
 #include "coordinator/config/section_checks.h"
 
@@ -62,7 +63,7 @@ void CheckNotify(const RunFile& file) {
 // The ids of the shard, checked; an error stands in the list otherwise.
 void CheckEval(const RunFile& file) {
   const std::string& path = file.extras.eval_shard;
-  if (path.empty()) {
+  if (path.empty() && file.config.eval.sets.empty()) {
     for (const char* key :
          {"eval.dtype", "eval.every", "eval.tokens", "guard.eval_rise"}) {
       // A Python loop reports a validation loss of its own.
@@ -72,16 +73,19 @@ void CheckEval(const RunFile& file) {
     }
     return;
   }
-  const absl::StatusOr<EvalShard> shard =
-      ReadEvalShard(file.fs, path, file.config);
-  if (!shard.ok()) {
-    file.Error("eval.shard", shard.status().message());
-    return;
+  if (!path.empty()) {
+    const absl::StatusOr<EvalShard> shard =
+        ReadEvalShard(file.fs, path, file.config);
+    if (!shard.ok()) {
+      file.Error("eval.shard", shard.status().message());
+      return;
+    }
+    file.config.eval = shard->eval;
+    if (!shard->warning.empty()) {
+      file.Warn("eval.shard", shard->warning);
+    }
   }
-  file.config.eval = shard->eval;
-  if (!shard->warning.empty()) {
-    file.Warn("eval.shard", shard->warning);
-  }
+  CheckEvalSets(file);
   CheckEvalTokens(file);
 }
 

@@ -108,7 +108,7 @@ class Checker {
     RunConfig& changed = loaded_.config;
     for (const char* key : kDerivedKeys) {
       if (values.contains(key) && changed.derived.contains(key))
-        Derive(key, changed.join.wait_for, changed);
+        Derive(key, changed.join.workers(), changed);
     }
     if (values.contains("train.precision")) {
       loaded_.config.train.precision_is_default = false;
@@ -464,6 +464,7 @@ std::string SettingsText(const RunConfig& config) {
     }
     // Leaving these defaults out keeps the digests of earlier releases.
     if ((field.path == "sync.stagger" && config.sync.stagger) ||
+        (field.path == "guard.health" && !config.guard.health) ||
         (field.path == "sync.flatten" && !config.sync.flatten)) {
       continue;
     }

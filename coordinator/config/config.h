@@ -145,6 +145,10 @@ struct RunConfig {
     absl::Duration lease =
         absl::Seconds(30);  // Silence until a worker is lost.
     bool probe = true;      // Of a worker that starts cold.
+    uint32_t expected = 0;  // It is 0 if the run file leaves it to `wait_for`.
+
+    // Returns the number of workers that settings are derived and judged for.
+    uint32_t workers() const { return expected > 0 ? expected : wait_for; }
   } join;
 
   struct Eval {
@@ -154,6 +158,12 @@ struct RunConfig {
     uint32_t every = 1;      // Versions between evaluations; 0: never.
     uint64_t tokens = 0;     // Predictions per evaluation; 0: the whole shard.
     uint64_t shard_ids = 0;  // Ids in the shard.
+    struct Set {
+      std::string path;
+      FileRef file = {};
+      uint64_t ids = 0;
+    };
+    std::map<std::string, Set> sets;  // The key is the set's name.
   } eval;
 
   // What the coordinator writes by itself.
@@ -201,6 +211,11 @@ struct RunConfig {
     uint32_t image_every = 8;  // Versions between images.
   } state;
 };
+
+// Returns the key that gives RunConfig::Join::workers.
+inline const char* WorkersKey(const RunConfig::Join& join) {
+  return join.expected > 0 ? "join.expected" : "join.wait_for";
+}
 
 struct LoadedRun {
   RunConfig config;

@@ -28,7 +28,8 @@ void AddDataFields(FieldTable& table, RunConfig* config, RunFileExtras* extras,
                        &config->data.mixture),
        .doc =
            "Sampling weights for leased data, by file pattern; the first match "
-           "wins. With `none`, all files are consumed at the same rate.",
+           "wins, and 0 drops a source. With `none`, all files are consumed at "
+           "the same rate.",
        .change = Change::kBoundary});
   table.Add({.path = "data.packing",
              .value = Choice<bool>(&config->data.masked,

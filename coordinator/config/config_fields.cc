@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "coordinator/config/derived.h"
+#include "coordinator/config/eval_sets.h"
 #include "coordinator/config/presets.h"
 #include "coordinator/config/rule_keys.h"
 #include "coordinator/config/store_config.h"
@@ -364,7 +365,7 @@ void AddSync(FieldTable& table, RunConfig* config) {
              .value = OrDerived(Real(&config->outer.momentum, kDecayRate),
                                 kOuterMomentumKey, config),
              .doc = "Outer momentum; `sgd` has none. `auto` derives it from "
-                    "`join.wait_for` and the number of outer steps.",
+                    "`join.expected` and the number of outer steps.",
              .change = boundary});
   AddOuterSchedule(table, &config->outer.schedule);
 }
@@ -404,6 +405,16 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
   table.Add({.path = "join.wait_for",
              .value = Count(&config->join.wait_for, 1u, 100000u),
              .doc = "Number of workers needed to open the first round."});
+  uint32_t* const expected = &config->join.expected;
+  table.Add({.path = "join.expected",
+             .value = OrWord(
+                 Count(expected, 1u, 100000u), "auto",
+                 [expected] { return *expected == 0; },
+                 [expected] { *expected = 0; }),
+             .doc = "Number of workers when all sites are there. Settings are "
+                    "derived for it, and the guards allow for those yet to "
+                    "come. `auto` is `wait_for`.",
+             .change = local});
   table.Add({.path = "join.ramp_steps",
              .value = Count(&config->join.ramp_steps, 0u, 1000000u),
              .doc = "Learning-rate warm-up steps for a worker that joins with "
@@ -430,9 +441,11 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
       {.path = "eval.shard",
        .value = OrNone(Path(&extras->eval_shard, base), &extras->eval_shard),
        .doc = "Validation shard of up to 64 MiB, which the coordinator sends "
-              "to the workers.",
+              "to the workers. To replace it, edit the run file and restart "
+              "with `--accept`.",
        .change = boundary});
   RunConfig::Eval* eval = &config->eval;
+  table.Add(EvalSetsField(eval, base));
   table.Add({.path = "eval.dtype",
              .value = Choice<TokenFormat>(&eval->dtype,
                                           {{"uint16", TokenFormat::kUint16},
@@ -451,7 +464,7 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
        .value = OrWord(
            Count(&eval->tokens, 1, kMaxTokens), "all",
            [eval] { return eval->tokens == 0; }, [eval] { eval->tokens = 0; }),
-       .doc = "Tokens per evaluation, taken from the start of the shard.",
+       .doc = "Tokens per evaluation, taken from the start of each shard.",
        .change = at_once});
   table.Add({.path = "keep.last",
              .value = Count(&config->keep.last, 2u, 100000u),
@@ -494,7 +507,7 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
        .value =
            Choice<bool>(&guard->health, {{"warn", false}, {"pause", true}}),
        .doc = "What to do when the run is found to diverge or not to advance.",
-       .change = local});
+       .change = at_once});
   table.Add(
       {.path = "notify.url",
        .value = OrNone(SecretUrl(&config->notify_url), &config->notify_url),

@@ -2,6 +2,7 @@
 // MakePolicy and MakeRunSettings of config.h.
 #include <algorithm>
 
+#include "common/data/fingerprint.h"
 #include "coordinator/config/config.h"
 #include "coordinator/config/rule_keys.h"
 
@@ -45,14 +46,22 @@ Policy MakePolicy(const RunConfig& config) {
   policy.seq_len = config.train.seq_len;
   policy.stagger = config.sync.stagger;
   policy.overlap = config.sync.overlap;
-  if (config.eval.shard.has_value() && config.eval.every > 0) {
-    const uint64_t windows = (config.eval.shard_ids - 1) / config.train.seq_len;
-    policy.eval_every = config.eval.every;
-    policy.eval_windows =
-        config.eval.tokens == 0
-            ? windows
-            : std::min(windows, config.eval.tokens / config.train.seq_len);
+  policy.guard_health = config.guard.health;
+  policy.expected_workers = config.join.expected;
+  policy.seed = config.seed;
+  const RunConfig::Eval& eval = config.eval;
+  const auto windows = [&](uint64_t ids) {
+    return std::min(ids - 1, eval.tokens == 0 ? ids : eval.tokens) /
+           config.train.seq_len;
+  };
+  if (eval.shard.has_value()) {
+    policy.eval_text = Fingerprint(eval.shard->digest);
+    if (eval.every > 0) policy.eval_windows = windows(eval.shard_ids);
   }
+  for (const auto& [name, set] : eval.sets)
+    policy.eval_sets.push_back({name, set.file, windows(set.ids)});
+  if (eval.shard.has_value() || !eval.sets.empty())
+    policy.eval_every = eval.every;
   return policy;
 }
 

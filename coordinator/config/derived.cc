@@ -141,7 +141,7 @@ std::string DeriveFlatten(uint32_t workers, RunConfig& config) {
 void WarnOfShortFlattenedRun(const RunFile& file) {
   const RunConfig& config = file.config;
   if (!config.sync.flatten || config.derived.contains(kFlattenKey)) return;
-  const uint64_t steps = OuterStepsOf(config, config.join.wait_for);
+  const uint64_t steps = OuterStepsOf(config, config.join.workers());
   const uint64_t enough = StepsForFlattening(config);
   if (steps >= enough) return;
   file.Warn(kFlattenKey,
@@ -210,7 +210,7 @@ void ResolveDerived(const RunFile& file, const std::string& state_dir) {
   const std::string began = SettingsAtStart(file.fs, state_dir);
   for (const std::string key : kDerivedKeys) {
     if (!config.derived.contains(key)) continue;
-    Derive(key, config.join.wait_for, config);
+    Derive(key, config.join.workers(), config);
     for (absl::string_view line : absl::StrSplit(began, '\n')) {
       if (!absl::ConsumePrefix(&line, key + " = ") ||
           line == file.table.Find(key)->value.print())
@@ -229,9 +229,9 @@ void ResolveDerived(const RunFile& file, const std::string& state_dir) {
       config.sync.flatten && config.model.named_tensors &&
       (began.empty() || absl::StrContains(began, kFlattenByRoleLine));
   WarnOfShortFlattenedRun(file);
-  if (!file.table.IsSet("join.wait_for") &&
+  if (!file.table.IsSet("join.wait_for") && config.join.expected == 0 &&
       config.derived.contains(kOuterMomentumKey)) {
-    file.Warn("join.wait_for",
+    file.Warn("join.expected",
               "is not set, so the `auto` settings are derived for one worker; "
               "set it to the number of workers that you expect");
   }

@@ -59,6 +59,8 @@ absl::StatusOr<EvalShard> ReadEvalShard(FileSystem* fs, const std::string& path,
   ASSIGN_OR_RETURN(const std::string content, ReadFile(fs, path));
   shard.eval.shard = ContentFile{path, Sha256(content)};
   shard.eval.shard_ids = file.tokens();
+  shard.file = {BlockDigest(content), content.size()};
+  shard.has_header = file.file_bytes() > file.tokens() * file.layout().width;
   return shard;
 }
 

@@ -13,6 +13,8 @@ namespace diloco {
 struct EvalShard {
   RunConfig::Eval eval;  // The run's, with what the shard says.
   std::string warning;   // Empty: nothing looks wrong.
+  FileRef file = {};     // Workers fetch it by this.
+  bool has_header = false;
 };
 
 // Of `config` the model, the window's length, the tokenizer and eval.dtype

@@ -6,6 +6,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/data/dataset_manifest.h"
+#include "common/io/remove_tree.h"
 #include "common/model/hf_directory.h"
 #include "common/model/named_tensors.h"
 #include "common/model/tensor_file.h"
@@ -23,6 +24,10 @@ constexpr char kSavedEval[] = "eval";
 
 std::string SavedDir(const std::string& state_dir, const char* kind) {
   return JoinPath(RunInputsDir(state_dir), kind);
+}
+
+std::string SavedSetsDir(const std::string& state_dir) {
+  return SavedDir(state_dir, "sets");
 }
 
 std::string SavedAttachmentDir(const std::string& state_dir) {
@@ -61,6 +66,23 @@ absl::Status Mirror(FileSystem* fs, const std::vector<std::string>& paths,
   for (const std::string& name : names) {
     const std::string copy = JoinPath(dir, name);
     if (!copies.contains(copy)) RETURN_IF_ERROR(fs->Remove(copy));
+  }
+  return absl::OkStatus();
+}
+
+// The manifest next to a shard gives the width of its ids.
+absl::Status MirrorShard(FileSystem* fs, const std::string& shard,
+                         const std::string& dir) {
+  return Mirror(fs, {JoinPath(DirName(shard), kManifestName), shard}, dir);
+}
+
+absl::Status SaveEvalSets(FileSystem* fs, const RunConfig& config) {
+  const std::string dir = SavedSetsDir(config.state.dir);
+  for (const auto& [name, set] : config.eval.sets)
+    RETURN_IF_ERROR(MirrorShard(fs, set.path, JoinPath(dir, name)));
+  for (const std::string& name :
+       fs->List(dir).value_or(std::vector<std::string>())) {
+    if (!config.eval.sets.contains(name)) RemoveTree(fs, JoinPath(dir, name));
   }
   return absl::OkStatus();
 }
@@ -147,10 +169,23 @@ absl::Status SaveRunInputs(FileSystem* fs, const RunConfig& config) {
   if (config.data.manifest.has_value()) {
     RETURN_IF_ERROR(save(kSavedManifest, {config.data.manifest->path}));
   }
+  RETURN_IF_ERROR(SaveEvalSets(fs, config));
   if (!config.eval.shard.has_value()) return absl::OkStatus();
-  // The manifest next to a shard gives the width of its ids.
-  const std::string& shard = config.eval.shard->path;
-  return save(kSavedEval, {JoinPath(DirName(shard), kManifestName), shard});
+  return MirrorShard(fs, config.eval.shard->path,
+                     SavedDir(config.state.dir, kSavedEval));
+}
+
+std::string SavedEvalSet(const std::string& state_dir, const std::string& name,
+                         const std::string& path) {
+  return SameNameIn(JoinPath(SavedSetsDir(state_dir), name), path);
+}
+
+absl::StatusOr<std::string> SavedManifest(FileSystem* fs,
+                                          const std::string& state_dir) {
+  const std::string dir = SavedDir(state_dir, kSavedManifest);
+  ASSIGN_OR_RETURN(const std::vector<std::string> names, fs->List(dir));
+  if (names.empty()) return absl::NotFoundError(dir + " has no manifest");
+  return JoinPath(dir, names.front());
 }
 
 std::string PreferSavedInput(FileSystem* fs, const std::string& state_dir,
@@ -221,6 +256,10 @@ std::vector<std::string> UseSavedInputs(FileSystem* fs,
   }
   use_file(extras->manifest, kSavedManifest);
   use_file(extras->eval_shard, kSavedEval);
+  for (auto& [name, set] : config->eval.sets) {
+    const std::string copy = SavedEvalSet(state_dir, name, set.path);
+    if (!fs->Exists(set.path) && fs->Exists(copy)) use(set.path, copy);
+  }
   const std::string tokenizer = SavedDir(state_dir, kSavedTokenizer);
   for (std::string& path : extras->tokenizer) {
     use_file(path, kSavedTokenizer);

@@ -30,6 +30,13 @@ std::string SavedFrozenJson(FileSystem* fs, const std::string& state_dir);
 // it.
 absl::Status SaveRunInputs(FileSystem* fs, const RunConfig& config);
 
+// These return the paths of the run's copies of a validation set and of
+// data.manifest.
+std::string SavedEvalSet(const std::string& state_dir, const std::string& name,
+                         const std::string& path);
+absl::StatusOr<std::string> SavedManifest(FileSystem* fs,
+                                          const std::string& state_dir);
+
 // Returns the path of the run's copy of `path` if the two are identical, or
 // else `path`.
 std::string PreferSavedInput(FileSystem* fs, const std::string& state_dir,

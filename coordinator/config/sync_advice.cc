@@ -4,8 +4,8 @@
 
 namespace diloco {
 
-std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync,
-                                 uint32_t wait_for) {
+std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync, uint32_t workers,
+                                 const char* workers_key) {
   std::vector<SyncAdvice> advice;
   if (sync.quorum > 0 && sync.min_updates > sync.quorum) {
     advice.push_back(
@@ -13,17 +13,16 @@ std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync,
                                      sync.min_updates, " regardless")});
   }
   // The default of 1 says nothing about how many workers will come.
-  if (wait_for > 1 && sync.min_updates > wait_for) {
+  if (workers > 1 && sync.min_updates > workers) {
     advice.push_back(
         {"sync.min_updates",
-         absl::StrCat(sync.min_updates, " is more than join.wait_for ",
-                      wait_for,
-                      ": rounds fall short until more workers join")});
+         absl::StrCat(sync.min_updates, " is more than ", workers_key, " ",
+                      workers, ": rounds fall short until more workers join")});
   }
-  if (wait_for > 1 && sync.quorum > wait_for) {
+  if (workers > 1 && sync.quorum > workers) {
     advice.push_back(
         {"sync.quorum",
-         absl::StrCat(sync.quorum, " is more than join.wait_for ", wait_for,
+         absl::StrCat(sync.quorum, " is more than ", workers_key, " ", workers,
                       ": rounds wait for every worker until more join")});
   }
   if (sync.mix >= 1) {

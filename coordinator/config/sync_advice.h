@@ -14,8 +14,8 @@ struct SyncAdvice {
   const char* key;  // The key of the run file that the advice is about.
   std::string text;
 };
-std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync,
-                                 uint32_t wait_for);
+std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync, uint32_t workers,
+                                 const char* workers_key);
 
 // Returns a warning if the settings may make training diverge. A sparse codec
 // delays most values by many rounds, and outer momentum on top of that delay is

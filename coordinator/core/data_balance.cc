@@ -60,4 +60,10 @@ DataReach ReachOfData(const State& state, const std::vector<DataFile>& files) {
   return reach;
 }
 
+std::vector<DrawPlan::Use> SourceUses(const WorkerState& worker) {
+  if (worker.stages.empty()) return {};
+  return DrawPlan(worker.stages)
+      .Uses(worker.data_end / worker.stages.back().seq_len);
+}
+
 }  // namespace diloco

@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "common/data/data_range.h"
+#include "common/data/draw_plan.h"
 #include "coordinator/core/state.h"
 
 namespace diloco {
@@ -30,6 +31,10 @@ struct DataReach {
   uint64_t unreachable = 0;
 };
 DataReach ReachOfData(const State& state, const std::vector<DataFile>& files);
+
+// Returns how much of each of its own sources the worker's updates have
+// covered.
+std::vector<DrawPlan::Use> SourceUses(const WorkerState& worker);
 
 }  // namespace diloco
 

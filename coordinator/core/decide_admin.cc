@@ -30,11 +30,13 @@ absl::Status OnEvent(Draft& draft, const PauseEvent& event) {
     return status;
   }
   if (draft.state().paused == event.paused) return absl::OkStatus();
-  draft.Say(event.paused
-                ? absl::StrCat("paused", event.reason.empty() ? "" : ": ",
-                               event.reason)
-                : std::string("resumed"));
-  draft.Add(PauseChanged{event.paused, event.reason, /*guard=*/false});
+  // The health check has logged its finding already.
+  draft.Say(!event.paused ? "resumed"
+            : event.guard
+                ? "paused by guard.health"
+                : absl::StrCat("paused", event.reason.empty() ? "" : ": ",
+                               event.reason));
+  draft.Add(PauseChanged{event.paused, event.reason, event.guard});
   return absl::OkStatus();
 }
 
@@ -102,6 +104,7 @@ SettingsChanged ToFact(const SettingsEvent& event, const State& state) {
   changed.settings_digest = event.settings_digest;
   changed.by = event.by;
   changed.reason = event.reason;
+  changed.restarts_schedule = event.restart_schedule;
   return changed;
 }
 
@@ -129,6 +132,18 @@ absl::Status OnEvent(Draft& draft, const SettingsEvent& event) {
     return absl::FailedPreconditionError(
         absl::StrCat("the run has finished: ", state.finish_reason,
                      "; a larger train.tokens extends it"));
+  }
+  if (event.restart_schedule) {
+    for (const auto& [name, worker] : state.workers) {
+      if (worker.knows_stages || (worker.membership != Membership::kActive &&
+                                  worker.membership != Membership::kLost))
+        continue;
+      return absl::FailedPreconditionError(
+          absl::StrCat("worker ", name,
+                       " is of a release that cannot restart the schedule: "
+                       "upgrade or evict it first"));
+    }
+    words.emplace_back("a new schedule");
   }
   SettingsChanged changed = ToFact(event, state);
   draft.Say(absl::StrCat("settings changed by ", event.by, ": ",

@@ -15,6 +15,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "coordinator/core/decide.h"
+#include "coordinator/core/round_policy.h"
 
 namespace diloco {
 namespace {
@@ -139,11 +140,13 @@ std::vector<Candidate> FurthestBehind(const Policy& policy, const State& state,
 }
 
 // At most `windows` of what came back.
-void TakeReturned(const State& state, const LeasedData& data, uint64_t windows,
+void TakeReturned(const Policy& policy, const State& state,
+                  const LeasedData& data, uint64_t windows,
                   std::vector<DataRange>& ranges) {
   for (DataRange range : state.data.returned) {
     if (windows == 0 || ranges.size() == kMaxGrantRanges) return;
-    if (!Holds(data.files, range.file)) continue;
+    if (!Holds(data.files, range.file) || IsDropped(policy, range.file))
+      continue;
     range.count = std::min(range.count, windows);
     windows -= range.count;
     ranges.push_back(range);
@@ -232,6 +235,7 @@ std::vector<HeldSource> NextSources(const Policy& policy, const State& state,
   }
   const uint64_t total = std::accumulate(drawn.begin(), drawn.end(), windows);
   for (size_t i = 0; i < mixture.size(); ++i) {
+    if (mixture[i].weight == 0) continue;
     HeldSource held;
     std::set_intersection(data.files.begin(), data.files.end(),
                           mixture[i].files.begin(), mixture[i].files.end(),
@@ -320,7 +324,7 @@ void LeaseDueData(Draft& draft) {
       leased.worker = name;
       leased.window_tokens = policy.seq_len;
       leased.grant.first = data.end;
-      TakeReturned(draft.state(), data, windows, leased.grant.ranges);
+      TakeReturned(policy, draft.state(), data, windows, leased.grant.ranges);
       if (leased.grant.ranges.empty()) {
         const std::vector<HeldSource> sources =
             NextSources(policy, draft.state(), data, windows);

@@ -3,6 +3,7 @@
 #include <cmath>
 
 #include "absl/strings/str_cat.h"
+#include "common/data/fingerprint.h"
 #include "common/protocol/own_evaluation.h"
 #include "coordinator/core/decide.h"
 #include "coordinator/core/eligibility.h"
@@ -17,10 +18,14 @@ namespace {
 // The last evaluation may hold up the end of the run for so long.
 constexpr absl::Duration kFinalEvalPatience = absl::Minutes(10);
 
+bool HasEvalText(const Policy& policy) {
+  return policy.eval_windows > 0 || !policy.eval_sets.empty();
+}
+
 bool EvalDue(const Draft& draft) {
   const Policy& policy = draft.policy();
   const State& state = draft.state();
-  if (policy.eval_every == 0 || policy.eval_windows == 0 || !state.started ||
+  if (policy.eval_every == 0 || !HasEvalText(policy) || !state.started ||
       state.finished || state.eval.has_value()) {
     return false;
   }
@@ -71,18 +76,27 @@ std::vector<std::string> Evaluators(const Draft& draft) {
 }
 
 void OpenEval(Draft& draft, const std::vector<std::string>& evaluators) {
-  const uint64_t windows = draft.policy().eval_windows;
-  const uint64_t count = std::min<uint64_t>(evaluators.size(), windows);
+  const Policy& policy = draft.policy();
   EvalOpened opened;
   opened.version = ThetaVersion(draft.state());
   opened.versions = ThetaVersions(draft.state());
-  uint64_t first = 0;
-  for (uint64_t i = 0; i < count; ++i) {
-    EvalOpened::Slice& slice = opened.slices.emplace_back();
-    slice.worker = evaluators[i];
-    slice.first_window = first;
-    slice.windows = windows / count + (i < windows % count ? 1 : 0);
-    first += slice.windows;
+  const auto split = [&](const std::string& set, uint64_t text,
+                         uint64_t windows, uint64_t workers) {
+    const uint64_t count = std::min(workers, windows);
+    uint64_t first = 0;
+    for (uint64_t i = 0; i < count; ++i) {
+      const uint64_t share = windows / count + (i < windows % count ? 1 : 0);
+      opened.slices.push_back(
+          {evaluators[opened.slices.size() % evaluators.size()], first, share,
+           set, text});
+      first += share;
+    }
+  };
+  split("", policy.eval_text, policy.eval_windows, evaluators.size());
+  // Each slice costs a journal record, so the sets share out the workers.
+  for (const EvalSet& set : policy.eval_sets) {
+    split(set.name, Fingerprint(set.file.digest), set.windows,
+          (evaluators.size() - 1) / policy.eval_sets.size() + 1);
   }
   draft.Add(std::move(opened));
 }
@@ -124,6 +138,14 @@ void Abandon(Draft& draft, const std::string& reason) {
   draft.Say(absl::StrCat("evaluation of version ", version,
                          " is abandoned: ", reason));
   draft.Add(EvalAbandoned{version, reason});
+}
+
+bool TextWasReplaced(const Draft& draft) {
+  const std::vector<EvalSlice>& slices = draft.state().eval->slices;
+  for (uint32_t i = 0; i < slices.size(); ++i) {
+    if (!SliceView(draft.policy(), slices, i, 0, {}).has_value()) return true;
+  }
+  return false;
 }
 
 // Nobody was there for the length of a lease.
@@ -206,7 +228,7 @@ void AdvanceOwnEval(Draft& draft) {
 // The result is the mean of their reports, weighted by tokens.
 absl::Status OnOwnReport(Draft& draft, const EvalReportEvent& event) {
   const State& state = draft.state();
-  if (draft.policy().eval_windows > 0 ||
+  if (HasEvalText(draft.policy()) ||
       (state.eval.has_value() && !OwnEvalIsOpen(state))) {
     return absl::FailedPreconditionError("this run evaluates on eval.shard");
   }
@@ -244,6 +266,25 @@ absl::Status OnOwnReport(Draft& draft, const EvalReportEvent& event) {
 }
 
 }  // namespace
+
+std::optional<EvalView> SliceView(const Policy& policy,
+                                  const std::vector<EvalSlice>& slices,
+                                  uint32_t index, uint64_t version,
+                                  std::vector<uint64_t> versions) {
+  const EvalSlice& slice = slices[index];
+  EvalView view = {version, index, slice.first_window, slice.windows,
+                   std::move(versions)};
+  if (slice.set.empty() && (slice.text == 0 || slice.text == policy.eval_text))
+    return view;
+  for (const EvalSet& set : policy.eval_sets) {
+    if (set.name != slice.set || Fingerprint(set.file.digest) != slice.text)
+      continue;
+    view.shard_digest = set.file.digest;
+    view.shard_bytes = set.file.bytes;
+    return view;
+  }
+  return std::nullopt;
+}
 
 absl::Status OnEvent(Draft& draft, const EvalReportEvent& event) {
   if (event.slice == kOwnSlice) return OnOwnReport(draft, event);
@@ -305,6 +346,8 @@ void AdvanceEval(Draft& draft) {
       // Whoever took two fragments' results at once never held it, and nothing
       // is published any more after which it would be given up.
       Abandon(draft, absl::StrCat("version ", newest, " is the last one"));
+    } else if (TextWasReplaced(draft)) {
+      Abandon(draft, "the run file names other validation text");
     } else {
       Reassign(draft);
     }

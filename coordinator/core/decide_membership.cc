@@ -113,6 +113,41 @@ absl::Status CheckRoom(const Draft& draft, const std::string& joiner) {
                    "raise it, or remove one (dilococtl drain or evict)"));
 }
 
+absl::Status CheckKnowsStages(const Draft& draft, const JoinEvent& event) {
+  const SettingsState& settings = draft.state().settings;
+  const WorkerState* worker = FindWorker(draft, event.worker);
+  const bool restarted = settings.schedule_restarts > 0 || settings.restart_due;
+  if (event.knows_stages ||
+      !(restarted || (worker != nullptr && worker->stages.size() > 1)))
+    return absl::OkStatus();
+  return absl::FailedPreconditionError(absl::StrCat(
+      restarted ? "this run has restarted its schedule"
+                : "this worker's data has changed during the run",
+      ", which this worker's release would ignore; upgrade the worker"));
+}
+
+// Returns the stage that begins with this join, if the worker's data is new.
+absl::StatusOr<std::optional<DataStage>> NewStage(const Draft& draft,
+                                                  const JoinEvent& event) {
+  const Policy& policy = draft.policy();
+  if (policy.files != nullptr || event.sources.empty()) return std::nullopt;
+  DataStage stage;
+  if (event.sources.size() <= kMaxSources)
+    stage = MakeStage(event.sources, policy.seq_len,
+                      WorkerSeed(policy.seed, event.worker));
+  if (!IsValidStage(stage)) {
+    return absl::InvalidArgumentError(
+        absl::StrCat("worker ", event.worker, " must offer at most ",
+                     kMaxSources, " sources, with weights above 0"));
+  }
+  const WorkerState* worker = FindWorker(draft, event.worker);
+  if (worker == nullptr || worker->stages.empty()) return stage;
+  if (SameMixture(worker->stages.back(), stage)) return std::nullopt;
+  stage.begin = std::max({event.data_cursor, worker->data_end / stage.seq_len,
+                          worker->stages.back().begin});
+  return stage;
+}
+
 }  // namespace
 
 absl::Status OnEvent(Draft& draft, const JoinEvent& event) {
@@ -143,7 +178,11 @@ absl::Status OnEvent(Draft& draft, const JoinEvent& event) {
   ASSIGN_OR_RETURN(std::vector<uint32_t> files,
                    FilesHeld(draft.policy(), event));
 
+  RETURN_IF_ERROR(CheckKnowsStages(draft, event));
+
   WorkerJoined joined;
+  ASSIGN_OR_RETURN(joined.stage, NewStage(draft, event));
+  joined.knows_stages = event.knows_stages;
   joined.worker = event.worker;
   joined.session = event.new_session;
   joined.attempt = event.attempt;

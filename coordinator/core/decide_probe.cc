@@ -23,20 +23,23 @@ const std::vector<EvalSlice>* SlicesOf(const State& state, uint64_t version) {
   return nullptr;
 }
 
+// A probe's report names no text, so probes use only the first.
+bool SuitsProbe(const std::vector<EvalSlice>& slices, const EvalSlice& slice) {
+  return slice.set == slices.front().set && slice.loss_sum.has_value() &&
+         std::isfinite(*slice.loss_sum);
+}
+
 }  // namespace
 
-std::optional<EvalView> ProbeSlice(const State& state) {
+std::optional<EvalView> ProbeSlice(const Policy& policy, const State& state) {
   if (state.fragments.empty()) return std::nullopt;
   const uint64_t version = ThetaVersion(state);
   const std::vector<EvalSlice>* slices = SlicesOf(state, version);
   if (slices == nullptr) return std::nullopt;
   for (uint32_t i = 0; i < slices->size(); ++i) {
     const EvalSlice& slice = (*slices)[i];
-    if (!slice.loss_sum.has_value() || !std::isfinite(*slice.loss_sum)) {
-      continue;
-    }
-    return EvalView{version, i, slice.first_window, slice.windows,
-                    ThetaVersions(state)};
+    if (SuitsProbe(*slices, slice))
+      return SliceView(policy, *slices, i, version, ThetaVersions(state));
   }
   return std::nullopt;
 }
@@ -48,7 +51,7 @@ ProbeVerdict JudgeProbe(const State& state, const ProbeEvent& probe) {
   const EvalSlice* known = nullptr;
   if (const auto* slices = SlicesOf(state, probe.version)) {
     for (const EvalSlice& slice : *slices) {
-      if (slice.loss_sum.has_value() && std::isfinite(*slice.loss_sum) &&
+      if (SuitsProbe(*slices, slice) &&
           slice.first_window == probe.first_window &&
           slice.windows == probe.windows) {
         known = &slice;

@@ -4,6 +4,7 @@
 #include <tuple>
 
 #include "absl/strings/str_cat.h"
+#include "coordinator/core/loss_watch.h"
 
 namespace diloco {
 namespace {
@@ -121,11 +122,19 @@ absl::Status EvolveData(State& state, const DataReclaimed& fact) {
   return absl::OkStatus();
 }
 
+void ContinueData(State& state, const RunContinued& fact) {
+  for (const DataRange& range : fact.leased)
+    state.data.files[range.file] = {range.epoch, range.first + range.count};
+  state.data.mixed = state.data.files;
+  for (const DataRange& range : fact.returned) Return(state.data, range);
+}
+
 void PutInForce(State& state, const std::string& key,
                 const std::string& value) {
   std::string& in_force = state.settings.in_force[key];
   if (key == "data.mixture" && in_force != value) {
     state.data.mixed = state.data.files;
+    WatchNewStage(state);
   }
   in_force = value;
 }

@@ -14,6 +14,9 @@ namespace diloco {
 absl::Status EvolveData(State& state, const DataLeased& fact);
 absl::Status EvolveData(State& state, const DataReclaimed& fact);
 
+// A fork leases each file on from where its trunk was.
+void ContinueData(State& state, const RunContinued& fact);
+
 // A setting comes into force. The shares of a new mixture are of what is drawn
 // from then on.
 void PutInForce(State& state, const std::string& key, const std::string& value);

@@ -2,10 +2,12 @@
 
 #include <algorithm>
 #include <cmath>
+#include <utility>
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "coordinator/core/evolve_data.h"
+#include "coordinator/core/loss_watch.h"
 
 namespace diloco {
 namespace {
@@ -159,6 +161,23 @@ uint64_t FoldedTokensAfter(const State& state, uint32_t fragment) {
   return tokens / state.fragments.size();
 }
 
+uint64_t TokensAtBoundary(const State& state) {
+  uint64_t tokens = 0;
+  for (const FragmentState& fragment : state.fragments) {
+    tokens += fragment.folded_tokens;
+    if (fragment.open.has_value()) {
+      for (const auto& [name, lease] : fragment.open->leases) {
+        tokens += lease.tokens;
+      }
+    }
+    if (!fragment.folding.has_value()) continue;
+    for (const RoundMember& member : fragment.folding->members) {
+      tokens += member.tokens;
+    }
+  }
+  return tokens / std::max<uint64_t>(1, state.fragments.size());
+}
+
 bool NoRoundOpen(const State& state) {
   return std::none_of(
       state.fragments.begin(), state.fragments.end(),
@@ -167,7 +186,14 @@ bool NoRoundOpen(const State& state) {
 
 void ApplyWaitingSettings(State& state) {
   SettingsState& settings = state.settings;
-  if (settings.in_force == settings.accepted || !NoRoundOpen(state)) return;
+  if ((settings.in_force == settings.accepted && !settings.restart_due) ||
+      !NoRoundOpen(state))
+    return;
+  if (std::exchange(settings.restart_due, false)) {
+    settings.schedule_from = TokensAtBoundary(state);
+    ++settings.schedule_restarts;
+    WatchNewStage(state);
+  }
   for (const auto& [key, value] : settings.accepted) {
     PutInForce(state, key, value);
   }
@@ -305,6 +331,7 @@ absl::Status EvolveRound(State& state, const RoundClosed& fact) {
   }
   fragment->open.reset();
   if (!fact.members.empty()) fragment->folding = fact;
+  WatchRound(state, fact);
   ApplyWaitingSettings(state);
   return absl::OkStatus();
 }

@@ -23,6 +23,9 @@ uint64_t MeanFoldedTokens(const State& state);
 // The same once the pending fold of this fragment is published.
 uint64_t FoldedTokensAfter(const State& state, uint32_t fragment);
 
+// Returns the tokens that will be folded once the open rounds have closed.
+uint64_t TokensAtBoundary(const State& state);
+
 // Between rounds: changed settings take effect at once.
 bool NoRoundOpen(const State& state);
 // The boundary that they wait for may have come.

@@ -13,6 +13,7 @@
 
 #include "absl/time/time.h"
 #include "common/data/data_range.h"
+#include "common/data/data_stage.h"
 #include "common/data/stretch.h"
 #include "common/io/digest.h"
 #include "common/protocol/update_value.h"
@@ -58,13 +59,51 @@ struct RunCreated {
     friend bool operator==(const Fragment&, const Fragment&) = default;
   };
   std::vector<Fragment> fragments;
+  // A fork's model has trained on the files with these fingerprints, and the
+  // fork does not know which of their sequences. They are in order.
+  std::vector<uint64_t> trained_files = {};
   friend bool operator==(const RunCreated&, const RunCreated&) = default;
+};
+
+// This follows RunCreated in a fork that continues a version of its trunk.
+struct RunContinued {
+  std::string run;
+  uint64_t version = 0;
+  struct Fragment {
+    uint64_t folded_tokens = 0;
+    uint64_t round = 0;  // The fork's first round follows it.
+    friend bool operator==(const Fragment&, const Fragment&) = default;
+  };
+  std::vector<Fragment> fragments = {};
+  // The schedule begins at these tokens, and this share of it is done at least.
+  uint64_t schedule_from = 0;
+  double progress = 0;
+  struct Worker {
+    std::string name;
+    bool evicted = false;
+    uint64_t rounds_folded = 0;
+    uint64_t data_end = 0;
+    std::vector<DataStage> stages = {};
+    std::vector<uint32_t> files = {};
+    friend bool operator==(const Worker&, const Worker&) = default;
+  };
+  std::vector<Worker> workers = {};
+  // With leased data, each file was leased up to the end of its range in
+  // `leased`. The ranges in `returned` were not trained on.
+  std::vector<DataRange> leased = {};
+  std::vector<DataRange> returned = {};
+  // The model has adapted to the mix of text that these workers will train on.
+  bool same_text = false;
+  friend bool operator==(const RunContinued&, const RunContinued&) = default;
 };
 
 // Each start of the coordinator, before it serves.
 struct EpochStarted {
   uint64_t epoch = 0;
   std::string boot_nonce;  // 8 bytes.
+  // The guards judge losses by these two from now on. Each is 0 if unknown.
+  uint64_t vocab = 0;
+  uint32_t expected_workers = 0;
   friend bool operator==(const EpochStarted&, const EpochStarted&) = default;
 };
 
@@ -80,6 +119,9 @@ struct WorkerJoined {
   // `assignment: leased`: the run's training files that it holds, by index,
   // ascending.
   std::vector<uint32_t> files = {};
+  bool knows_stages = false;  // Its release has the feature "stages".
+  // This is present if the worker's own data is new or has changed.
+  std::optional<DataStage> stage = {};
   friend bool operator==(const WorkerJoined&, const WorkerJoined&) = default;
 };
 
@@ -302,6 +344,9 @@ struct EvalOpened {
     std::string worker;
     uint64_t first_window = 0;
     uint64_t windows = 0;
+    std::string set =
+        "";             // It is a name in eval.sets, or empty for eval.shard.
+    uint64_t text = 0;  // It is the fingerprint of that file, or 0 if unknown.
     friend bool operator==(const Slice&, const Slice&) = default;
   };
   std::vector<Slice> slices;
@@ -365,6 +410,8 @@ struct SettingsChanged {
   Digest settings_digest;   // Of all settings after it.
   std::string by;
   std::string reason;
+  // A new learning-rate schedule begins when the changes come into force.
+  bool restarts_schedule = false;
   friend bool operator==(const SettingsChanged&,
                          const SettingsChanged&) = default;
 };
@@ -401,7 +448,7 @@ using Fact =
                  EvalOpened, EvalReassigned, EvalReported, EvalAbandoned,
                  PauseChanged, StopRequested, RunFinished, LineageStarted,
                  SettingsChanged, LeaseAdded, DataLeased, DataReclaimed,
-                 SnapshotWritten, UpdatesRequested>;
+                 SnapshotWritten, UpdatesRequested, RunContinued>;
 
 }  // namespace diloco
 

@@ -29,6 +29,16 @@ struct Ledger::Apply {
   template <typename Other>
   void operator()(const Other&) {}
 
+  void operator()(const RunContinued& fact) {
+    for (uint32_t f = 0; f < fact.fragments.size(); ++f) {
+      ledger.inherited_[f] = fact.fragments[f].folded_tokens;
+      for (const RunContinued::Worker& worker : fact.workers) {
+        Stream& stream = ledger.streams_[{f, worker.name}];
+        stream.reached = stream.inherited = worker.data_end;
+      }
+    }
+  }
+
   void operator()(const WorkerJoined& fact) {
     if (!fact.fresh) return;
     for (auto& [key, stream] : ledger.streams_) {
@@ -147,7 +157,8 @@ LedgerBalance Ledger::Balance(uint32_t fragment,
   LedgerBalance balance;
   for (const WindowFate fate : kWindowFates) balance.tokens[fate] = 0;
   uint64_t placed = 0;
-  uint64_t counted = 0;
+  uint64_t counted =
+      inherited_.contains(fragment) ? inherited_.at(fragment) : 0;
   for (const LedgerWindow& window : windows_) {
     if (window.fragment != fragment) continue;
     ++balance.windows;
@@ -157,7 +168,8 @@ LedgerBalance Ledger::Balance(uint32_t fragment,
     if (window.fate == WindowFate::kFolded) counted += window.counted;
   }
   for (const auto& [key, stream] : streams_) {
-    if (key.first == fragment) balance.reached += stream.reached;
+    if (key.first == fragment)
+      balance.reached += stream.reached - stream.inherited;
   }
   uint64_t awaited = 0;
   if (state.open.has_value()) {

@@ -80,6 +80,7 @@ class Ledger {
   // A worker's data, as far as a fragment has seen it.
   struct Stream {
     uint64_t reached = 0;
+    uint64_t inherited = 0;  // A fork's trunk had reached this.
     // Of what comes next without having been handed in.
     WindowFate gap = WindowFate::kOverwritten;
     std::string reason;
@@ -89,6 +90,8 @@ class Ledger {
 
   std::vector<LedgerWindow> windows_;
   std::map<Key, Stream> streams_;
+  // A fork starts with these tokens of each fragment.
+  std::map<uint32_t, uint64_t> inherited_;
   std::map<Key, size_t> received_;  // Indices of the open or folding rounds'.
   // Folded windows of each version, for a lineage that goes back.
   std::map<std::pair<uint32_t, uint64_t>, std::vector<size_t>> versions_;

@@ -33,6 +33,13 @@ inline constexpr double kNoCosine = -1;
 
 enum class Weighting { kTokens, kUniform };
 
+// This describes one of eval.sets.
+struct EvalSet {
+  std::string name;
+  FileRef file;
+  uint64_t windows = 0;  // Each evaluation covers so many.
+};
+
 // What of the settings in force the decisions depend on.
 struct Policy {
   uint64_t train_tokens = 0;
@@ -72,10 +79,15 @@ struct Policy {
   Codec codec_up = Codec::kFp16;
   bool up_auto = false;       // Another one may be chosen (auto_codec.h).
   uint32_t eval_every = 0;    // Versions; 0: never.
-  uint64_t eval_windows = 0;  // Per evaluation, over all slices.
+  uint64_t eval_windows = 0;  // Of eval.shard, over all slices.
+  uint64_t eval_text = 0;     // It is the fingerprint of eval.shard.
+  std::vector<EvalSet> eval_sets;
   // Alarms that pause the run; 0: none.
-  double guard_eval_rise = 0;  // Nats per token above the lowest so far.
-  double guard_norm_jump = 0;  // Times the median norm of updates before.
+  double guard_eval_rise = 0;     // Nats per token above the lowest so far.
+  double guard_norm_jump = 0;     // Times the median norm of updates before.
+  bool guard_health = false;      // A run that diverges or stalls is paused.
+  uint32_t expected_workers = 0;  // It is 0 unless join.expected is set.
+  uint64_t seed = 0;
   // The run's training files, whose windows are leased; null: every worker
   // draws from data of its own.
   std::shared_ptr<const std::vector<DataFile>> files;
@@ -103,6 +115,10 @@ struct JoinEvent {
   std::string peer;
   // Digests of its training files, as its dataset.json states them.
   std::vector<Digest> files = {};
+  // These two are as in JoinCall.
+  std::vector<OfferedSource> sources = {};
+  uint64_t data_cursor = 0;
+  bool knows_stages = false;
 };
 // The worker was heard of; `step_seconds` 0 when it has none to report.
 struct BeatEvent {
@@ -158,6 +174,7 @@ struct LeaveEvent {
 struct PauseEvent {
   bool paused = true;
   std::string reason;
+  bool guard = false;  // guard.health asks for it.
 };
 struct StopEvent {
   std::optional<uint64_t> after_round;  // Absent: the open or last one.
@@ -179,6 +196,7 @@ struct SettingsEvent {
   Digest settings_digest;
   std::string by;
   std::string reason;
+  bool restart_schedule = false;
 };
 // The fact that the event becomes.
 SettingsChanged ToFact(const SettingsEvent& event, const State& state);

@@ -4,16 +4,19 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/model/fragments.h"
+#include "common/protocol/progress.h"
 #include "coordinator/core/evolve_round.h"
 #include "coordinator/core/soft.h"
 
 namespace diloco {
 namespace {
 
-double ProgressOf(const Policy& policy, uint64_t tokens) {
-  if (policy.train_tokens == 0) return 1.0;
-  return std::min(1.0, static_cast<double>(tokens) /
-                           static_cast<double>(policy.train_tokens));
+// Returns whether data.mixture gives none of the worker's files a share.
+bool HasOnlyDroppedFiles(const Policy& policy, const WorkerState& worker) {
+  return policy.mixture != nullptr &&
+         std::ranges::all_of(worker.data.files, [&](uint32_t file) {
+           return IsDropped(policy, file);
+         });
 }
 
 // In a worker's update: a lease allows more where little is known of its
@@ -64,12 +67,14 @@ Lease LeaseOf(const Policy& policy, const FragmentState& of, const Seat& seat) {
 void SetProgress(const Policy& policy, const State& state,
                  const FragmentState& of, uint64_t expected, uint32_t in_round,
                  Lease& lease) {
+  const auto at = [&](uint64_t tokens) {
+    return ProgressAt(policy, state, tokens);
+  };
   lease.progress =
-      std::min(1.0, std::max({ProgressOf(policy, of.folded_tokens),
-                              state.settings.progress_floor,
-                              WindowOf(of, lease.worker).progress_reached}));
-  lease.progress_step =
-      std::max(0.0, ProgressOf(policy, expected) - lease.progress) / in_round;
+      std::min(at(policy.train_tokens),
+               std::max({at(of.folded_tokens), state.settings.progress_floor,
+                         WindowOf(of, lease.worker).progress_reached}));
+  lease.progress_step = std::max(0.0, at(expected) - lease.progress) / in_round;
 }
 
 // `expected`: tokens at the end of the round, without these leases.
@@ -185,6 +190,23 @@ absl::Duration QueueDelay(const State& state, const Soft& soft,
 
 }  // namespace
 
+double ProgressAt(const Policy& policy, const State& state, uint64_t tokens) {
+  const uint64_t from = state.settings.schedule_from;
+  const double begin = kProgressPerSchedule * state.settings.schedule_restarts;
+  if (tokens >= policy.train_tokens) return begin + 1;
+  if (tokens <= from) return begin;
+  return begin + static_cast<double>(tokens - from) /
+                     static_cast<double>(policy.train_tokens - from);
+}
+
+bool IsDropped(const Policy& policy, uint32_t file) {
+  return policy.mixture != nullptr &&
+         std::ranges::any_of(*policy.mixture, [file](const DataSource& source) {
+           return source.weight == 0 &&
+                  std::ranges::binary_search(source.files, file);
+         });
+}
+
 uint32_t StepsOfRound(const Policy& policy, const State& state,
                       uint32_t fragment, uint64_t round) {
   const uint32_t interval = IntervalOfRound(policy, round);
@@ -285,6 +307,8 @@ Eligibility WhoIsEligible(const Policy& policy, const State& state,
           {name, absl::StrCat("suspect: silent for ",
                               absl::ToInt64Seconds(now - LastHeard(soft, name)),
                               " s")});
+    } else if (HasOnlyDroppedFiles(policy, worker)) {
+      result.skipped.push_back({name, "without a share in data.mixture"});
     } else if (AwaitsItsProbe(policy, soft, name)) {
       result.skipped.push_back({name, "before its probe"});
     } else if (state.started && IsPulling(state, soft, name) &&

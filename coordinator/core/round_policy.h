@@ -80,7 +80,20 @@ std::vector<std::string> WaitedFor(const State& state, const OpenRound& open);
 std::vector<std::string> LateWorkers(const State& state, const OpenRound& open);
 
 // A slice of the newest version whose loss is known, for probes.
-std::optional<EvalView> ProbeSlice(const State& state);
+std::optional<EvalView> ProbeSlice(const Policy& policy, const State& state);
+
+// Returns what a worker needs to evaluate slice `index` of `slices`, or nothing
+// if the run file has replaced or dropped its text since.
+std::optional<EvalView> SliceView(const Policy& policy,
+                                  const std::vector<EvalSlice>& slices,
+                                  uint32_t index, uint64_t version,
+                                  std::vector<uint64_t> versions);
+
+// Returns a lease's progress at these tokens (common/protocol/progress.h).
+double ProgressAt(const Policy& policy, const State& state, uint64_t tokens);
+
+// Returns whether data.mixture gives this file the weight 0.
+bool IsDropped(const Policy& policy, uint32_t file);
 
 // "round 5", or "round 5 of fragment 2" when there are several.
 std::string RoundName(const State& state, uint32_t fragment, uint64_t round);

@@ -1,26 +1,17 @@
 #include "coordinator/core/state.h"
 
 #include <algorithm>
-#include <cmath>
-#include <set>
 #include <variant>
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
+#include "coordinator/core/eval_result.h"
 #include "coordinator/core/evolve_data.h"
 #include "coordinator/core/evolve_round.h"
+#include "coordinator/core/loss_watch.h"
 
 namespace diloco {
 namespace {
-
-// Returns the workers whose losses are part of the result.
-std::set<std::string> Contributors(const EvalResult& result) {
-  std::set<std::string> names;
-  for (const EvalSlice& slice : result.slices) {
-    if (slice.tokens > 0) names.insert(slice.worker);
-  }
-  return names;
-}
 
 absl::StatusOr<WorkerState*> FindWorker(State& state, const std::string& name) {
   const auto found = state.workers.find(name);
@@ -47,10 +38,40 @@ struct Apply {
     state.lineage = fact.lineage;
     state.settings_digest = fact.settings_digest;
     state.layout_digest = fact.layout_digest;
+    state.data.trained_files = fact.trained_files;
     state.fragments.resize(fact.fragments.size());
     for (size_t i = 0; i < fact.fragments.size(); ++i) {
       state.fragments[i].digest = fact.fragments[i].digest;
     }
+    return absl::OkStatus();
+  }
+
+  absl::Status operator()(const RunContinued& fact) {
+    if (state.revision != 1 ||
+        fact.fragments.size() != state.fragments.size()) {
+      return absl::InvalidArgumentError(
+          "only a new run with the same fragments can continue another");
+    }
+    for (size_t f = 0; f < fact.fragments.size(); ++f) {
+      FragmentState& fragment = state.fragments[f];
+      fragment.folded_tokens = fact.fragments[f].folded_tokens;
+      fragment.last_round = fact.fragments[f].round;
+      fragment.first_round = fragment.last_round + 1;
+    }
+    state.folded_tokens = MeanFoldedTokens(state);
+    state.settings.schedule_from = fact.schedule_from;
+    state.settings.progress_floor = fact.progress;
+    for (const RunContinued::Worker& known : fact.workers) {
+      WorkerState& worker = state.workers[known.name];
+      worker.membership =
+          known.evicted ? Membership::kEvicted : Membership::kLeft;
+      worker.rounds_folded = known.rounds_folded;
+      worker.data_end = known.data_end;
+      worker.stages = known.stages;
+      worker.data.files = known.files;
+    }
+    ContinueData(state, fact);
+    if (!fact.same_text) WatchNewStage(state);
     return absl::OkStatus();
   }
 
@@ -61,6 +82,8 @@ struct Apply {
     }
     state.epoch = fact.epoch;
     state.boot_nonce = fact.boot_nonce;
+    state.guard.vocab = fact.vocab;
+    state.guard.expected_workers = fact.expected_workers;
     return absl::OkStatus();
   }
 
@@ -87,7 +110,12 @@ struct Apply {
     }
     worker.peer = fact.peer;
     worker.refusal.clear();
+    const bool new_data = worker.data.files != fact.files ||
+                          (fact.stage.has_value() && !worker.stages.empty());
     worker.data.files = fact.files;
+    worker.knows_stages = fact.knows_stages;
+    if (fact.stage.has_value()) worker.stages.push_back(*fact.stage);
+    WatchJoin(state, fact.worker, new_data && worker.rounds_folded > 0);
     if (fact.fresh) {
       ForgetCarried(fact.worker);
       StartDataAgain(state, fact.worker);
@@ -106,6 +134,12 @@ struct Apply {
   }
 
   absl::Status operator()(const WorkerDeparted& fact) {
+    RETURN_IF_ERROR(Depart(fact));
+    WatchDeparture(state);
+    return absl::OkStatus();
+  }
+
+  absl::Status Depart(const WorkerDeparted& fact) {
     ASSIGN_OR_RETURN(WorkerState * worker, FindWorker(state, fact.worker));
     if (worker->membership == Membership::kEvicted) {
       return absl::InvalidArgumentError(
@@ -176,6 +210,8 @@ struct Apply {
       added.worker = slice.worker;
       added.first_window = slice.first_window;
       added.windows = slice.windows;
+      added.set = slice.set;
+      added.text = slice.text;
     }
     eval.versions = fact.versions;
     state.evaluated_until = fact.version;
@@ -198,29 +234,11 @@ struct Apply {
     slice->worker = fact.worker;
     slice->loss_sum = fact.loss_sum;
     slice->tokens = fact.tokens;
-    EvalResult result;
-    double loss_sum = 0;
-    for (const EvalSlice& part : state.eval->slices) {
-      if (!part.loss_sum.has_value()) return absl::OkStatus();
-      loss_sum += *part.loss_sum;
-      result.tokens += part.tokens;
-    }
-    result.version = state.eval->version;
-    result.loss = loss_sum / static_cast<double>(result.tokens);
-    result.slices = state.eval->slices;
-    // Losses on the workers' own data compare only among the same workers.
-    if (slice->windows == 0 && std::isfinite(result.loss) &&
-        state.last_eval.has_value() &&
-        Contributors(*state.last_eval) != Contributors(result)) {
-      state.guard.lowest.reset();
-    }
-    if (std::isfinite(result.loss) &&
-        (!state.guard.lowest.has_value() ||
-         result.loss < state.guard.lowest->loss)) {
-      state.guard.lowest = {result.loss, result.version};
-    }
+    std::optional<EvalResult> result = ResultOf(*state.eval);
+    if (!result.has_value()) return absl::OkStatus();
     state.last_eval = std::move(result);
     state.eval.reset();
+    WatchEvaluation(state);
     return absl::OkStatus();
   }
 
@@ -236,10 +254,7 @@ struct Apply {
   absl::Status operator()(const PauseChanged& fact) {
     state.paused = fact.paused;
     state.pause_reason = fact.paused ? fact.reason : "";
-    if (!fact.paused && state.guard.alarmed) {
-      state.guard = GuardState{};
-      for (FragmentState& fragment : state.fragments) fragment.norms.clear();
-    }
+    if (!fact.paused && state.guard.alarmed) WatchResume(state);
     state.guard.alarmed = fact.paused && fact.guard;
     return absl::OkStatus();
   }
@@ -284,6 +299,8 @@ struct Apply {
             std::max(settings.progress_floor, window.progress_reached);
       }
     }
+    settings.restart_due |= fact.restarts_schedule;
+    ApplyWaitingSettings(state);
     settings.revision = fact.revision;
     settings.former.push_back(state.settings_digest);
     state.settings_digest = fact.settings_digest;
@@ -319,6 +336,7 @@ struct Apply {
                          ", the newest is ", state.fragments[f].version));
       }
     }
+    const uint64_t newest = ThetaVersion(state);
     state.past_lineages.push_back(state.lineage);
     state.lineage = fact.lineage;
     // A salvaged image may stand in for what was published.
@@ -363,7 +381,10 @@ struct Apply {
       RevokeData(state, name);
     }
     state.settings.progress_floor = 0;
-    state.guard.lowest.reset();
+    // A schedule that began after this version begins here instead.
+    state.settings.schedule_from =
+        std::min(state.settings.schedule_from, state.folded_tokens);
+    if (other || version < newest) WatchRollback(state);
     ApplyWaitingSettings(state);
     return absl::OkStatus();
   }
@@ -421,6 +442,7 @@ struct Apply {
       fragment.windows.erase(longest->first);
       fragment.norm_history.erase(longest->first);
     }
+    state.guard.workers.erase(longest->first);
     state.workers.erase(longest);
   }
 

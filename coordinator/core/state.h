@@ -14,6 +14,7 @@
 #include "common/base/clock.h"
 #include "common/protocol/progress_report.h"
 #include "coordinator/core/facts.h"
+#include "coordinator/core/guard_state.h"
 
 namespace diloco {
 
@@ -62,6 +63,10 @@ struct WorkerState {
   uint64_t data_end = 0;         // Furthest that its updates have reached.
   uint64_t departed_at = 0;      // State::revision when it left or was lost.
   LeasedData data;
+  std::vector<DataStage> stages;  // It has drawn its own data in these.
+  bool knows_stages = false;
+  // So many rounds of fragment 0 in a row were aggregated without it.
+  uint64_t rounds_missed = 0;
 
   friend bool operator==(const WorkerState&, const WorkerState&) = default;
 };
@@ -146,6 +151,8 @@ struct EvalSlice {
   uint64_t windows = 0;
   std::optional<double> loss_sum;
   uint64_t tokens = 0;
+  std::string set = "";  // These two are as in EvalOpened.
+  uint64_t text = 0;
 
   friend bool operator==(const EvalSlice&, const EvalSlice&) = default;
 };
@@ -163,6 +170,9 @@ struct EvalResult {
   double loss = 0;  // Nats per token.
   uint64_t tokens = 0;
   std::vector<EvalSlice> slices;  // All reported, for repeated reports.
+  // These are the losses on eval.sets. They count towards `loss` only in a run
+  // without eval.shard.
+  std::map<std::string, double> sets = {};
 
   friend bool operator==(const EvalResult&, const EvalResult&) = default;
 };
@@ -180,22 +190,14 @@ struct SettingsState {
   // Progress that some worker had reached at the newest change: a schedule does
   // not go back when the run gets longer.
   double progress_floor = 0;
+  // The learning-rate schedule spans the tokens from here to train.tokens.
+  uint64_t schedule_from = 0;
+  uint32_t schedule_restarts = 0;
+  bool restart_due = false;  // A restart waits for the open round to close.
 
   friend bool operator==(const SettingsState&, const SettingsState&) = default;
 };
 
-// What the guard compares with. Resuming after its alarm begins it anew.
-struct GuardState {
-  struct Lowest {
-    double loss = 0;
-    uint64_t version = 0;
-    friend bool operator==(const Lowest&, const Lowest&) = default;
-  };
-  std::optional<Lowest> lowest;  // Complete evaluation so far.
-  bool alarmed = false;          // The pause is the guard's.
-
-  friend bool operator==(const GuardState&, const GuardState&) = default;
-};
 inline constexpr size_t kGuardNorms = 32;
 
 // What was leased of the run's training files, and what came back.
@@ -210,7 +212,8 @@ struct DataState {
   std::map<uint32_t, File> mixed;  // The same when the mixture was changed.
   // Leased and not folded; in order of epoch, file and place, none touch.
   std::vector<DataRange> returned;
-  uint64_t folded = 0;  // Windows.
+  uint64_t folded = 0;                  // Windows.
+  std::vector<uint64_t> trained_files;  // RunCreated gives them.
 
   friend bool operator==(const DataState&, const DataState&) = default;
 };

@@ -122,14 +122,15 @@ RunView ViewFor(const Policy& policy, const State& state, const Soft& soft,
   view.drain = known->second.draining;
   view.data.revoked = known->second.data.revoked;
   view.data.grants = known->second.data.grants;
-  view.probe = ProbeSlice(state);
+  view.probe = ProbeSlice(policy, state);
   if (state.eval.has_value()) {
     for (uint32_t i = 0; i < state.eval->slices.size(); ++i) {
       const EvalSlice& slice = state.eval->slices[i];
       if (slice.worker != worker || slice.loss_sum.has_value()) continue;
       if (slice.windows == 0) continue;  // The worker has its own data.
-      view.evals.push_back({state.eval->version, i, slice.first_window,
-                            slice.windows, state.eval->versions});
+      const auto shown = SliceView(policy, state.eval->slices, i,
+                                   state.eval->version, state.eval->versions);
+      if (shown.has_value()) view.evals.push_back(*shown);
     }
   }
   return view;

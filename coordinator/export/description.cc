@@ -14,8 +14,14 @@ DILOCO_FIELDS(VersionFacts::Point, version, folded_tokens, loss, eval_loss);
 DILOCO_FIELDS(VersionFacts, version, (versions, APART), folded_tokens, workers,
               (evaluation, APART), curve, settings);
 
-void EncodeEval(uint64_t version, double loss, uint64_t tokens,
+void EncodeEval(uint64_t version, const Evaluation& evaluation,
                 double bytes_per_token, v1::EvalStatus* out) {
+  const auto& [loss, tokens, sets] = evaluation;
+  for (const auto& [name, set_loss] : sets) {
+    v1::EvalStatus::Set* const set = out->add_sets();
+    set->set_name(name);
+    set->set_loss(set_loss);
+  }
   out->set_version(version);
   out->set_loss(loss);
   if (bytes_per_token > 0) {
@@ -48,8 +54,7 @@ v1::ExportDescription MakeExportDescription(const ExportedRun& run,
   ToWire(source.facts, &out);
   if (source.facts.evaluation.has_value()) {
     const auto& [version, evaluation] = *source.facts.evaluation;
-    EncodeEval(version, evaluation.loss, evaluation.tokens, run.bytes_per_token,
-               out.mutable_eval());
+    EncodeEval(version, evaluation, run.bytes_per_token, out.mutable_eval());
   }
   return out;
 }

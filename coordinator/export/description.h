@@ -31,8 +31,8 @@ struct ExportedRun {
 v1::ExportDescription MakeExportDescription(const ExportedRun& run,
                                             const VersionSource& source);
 
-// `loss` in nats per token; `bytes_per_token` 0: not known.
-void EncodeEval(uint64_t version, double loss, uint64_t tokens,
+// `bytes_per_token` is 0 if it is not known.
+void EncodeEval(uint64_t version, const Evaluation& evaluation,
                 double bytes_per_token, v1::EvalStatus* out);
 
 // What the exports of a running coordinator have in common.

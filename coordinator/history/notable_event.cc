@@ -89,6 +89,11 @@ struct Describe {
   MaybeEvent operator()(const LineageStarted& fact) const {
     return Warning("Run was rolled back or restored", fact.reason);
   }
+  MaybeEvent operator()(const RunContinued& fact) const {
+    return Info(
+        absl::StrCat("Run continues version ", fact.version, " of ", fact.run),
+        "");
+  }
   MaybeEvent operator()(const SettingsChanged& fact) const {
     std::string changes;
     for (const SettingsChanged::Change& change : fact.changes) {

@@ -22,6 +22,11 @@ void RunHistory::Add(const Fact& fact, double time) {
     lineage_ = ToHex(created->lineage);
     for (uint32_t f = 0; f < created->fragments.size(); ++f) fragments_[f] = {};
     points_.push_back({.time = time});  // Version 0 may be evaluated, too.
+  } else if (const auto* continued = std::get_if<RunContinued>(&fact)) {
+    uint64_t& tokens = points_.front().tokens;
+    for (const auto& fragment : continued->fragments)
+      tokens += fragment.folded_tokens;
+    tokens /= std::max<size_t>(1, continued->fragments.size());
   } else if (const auto* opened = std::get_if<RoundOpened>(&fact)) {
     double& since = fragments_[opened->fragment].since;
     if (std::isnan(since)) since = time;
@@ -33,6 +38,8 @@ void RunHistory::Add(const Fact& fact, double time) {
     Publish(*published, time);
   } else if (const auto* eval = std::get_if<EvalOpened>(&fact)) {
     eval_ = {.slices_left = eval->slices.size()};
+    for (const EvalOpened::Slice& slice : eval->slices)
+      eval_.slice_sets.push_back(slice.set);
   } else if (const auto* report = std::get_if<EvalReported>(&fact)) {
     Evaluate(*report);
   } else if (const auto* lineage = std::get_if<LineageStarted>(&fact)) {
@@ -105,8 +112,18 @@ void RunHistory::Publish(const VersionPublished& published, double time) {
 }
 
 void RunHistory::Evaluate(const EvalReported& report) {
-  eval_.loss_sum += report.loss_sum;
-  eval_.tokens += report.tokens;
+  const std::vector<std::string>& names = eval_.slice_sets;
+  const std::string set =
+      report.slice < names.size() ? names[report.slice] : "";
+  if (!set.empty()) {
+    eval_.sets[set].first += report.loss_sum;
+    eval_.sets[set].second += report.tokens;
+  }
+  // The named sets make up the run's loss only if there is no eval.shard.
+  if (set.empty() || !names.front().empty()) {
+    eval_.loss_sum += report.loss_sum;
+    eval_.tokens += report.tokens;
+  }
   if (--eval_.slices_left > 0) return;
   const auto point = std::find_if(
       points_.rbegin(), points_.rend(),
@@ -114,6 +131,10 @@ void RunHistory::Evaluate(const EvalReported& report) {
   if (point == points_.rend()) return;
   point->eval_loss =
       Rounded(eval_.loss_sum / static_cast<double>(eval_.tokens));
+  point->set_losses.clear();
+  for (const auto& [name, sum] : eval_.sets)
+    point->set_losses[name] =
+        Rounded(sum.first / static_cast<double>(sum.second));
   revision_ = sequence_;
 }
 
@@ -147,7 +168,10 @@ void RunHistory::Thin() {
       continue;
     }
     const double eval_loss = std::fmax(kept->eval_loss, point->eval_loss);
+    auto set_losses =
+        (eval_loss == point->eval_loss ? point : kept)->set_losses;
     if (point->train_loss > kept->train_loss) *kept = *point;
+    kept->set_losses = std::move(set_losses);
     kept->eval_loss = eval_loss;
   }
   points_.erase(kept + 1, recent);
@@ -160,6 +184,7 @@ nlohmann::json RunHistory::ToJson() const {
     points.push_back({p.version, p.fragment, p.round, p.tokens, p.time,
                       p.seconds, p.tokens_per_second, p.train_loss, p.eval_loss,
                       p.norm, p.lr});
+    if (!p.set_losses.empty()) points.back().push_back(p.set_losses);
   }
   Json events = Json::array();
   for (const NotableEvent& event : events_) {
@@ -180,7 +205,9 @@ nlohmann::json RunHistory::ToJson() const {
           {"sequence", sequence_},
           {"revision", revision_},
           {"version", version_},
-          {"open_eval", {eval_.slices_left, eval_.tokens, eval_.loss_sum}},
+          {"open_eval",
+           {eval_.slices_left, eval_.tokens, eval_.loss_sum, eval_.slice_sets,
+            eval_.sets}},
           {"fragments", std::move(fragments)},
           {"points", std::move(points)},
           {"workers", std::move(workers)},
@@ -196,6 +223,12 @@ RunHistory RunHistory::FromJson(const nlohmann::json& json) {
   history.version_ = json.at("version");
   const nlohmann::json& eval = json.at("open_eval");
   history.eval_ = {eval.at(0), eval.at(1), FigureOf(eval.at(2))};
+  // Releases before 0.4.0 have no named sets.
+  if (eval.size() > 3) {
+    eval.at(3).get_to(history.eval_.slice_sets);
+    for (const auto& [name, sum] : eval.at(4).items())
+      history.eval_.sets[name] = {FigureOf(sum.at(0)), sum.at(1)};
+  }
   uint32_t index = 0;
   // Release 0.2.0 writes neither learning rates nor the workers' curves.
   for (const nlohmann::json& track : json.at("fragments")) {
@@ -220,6 +253,9 @@ RunHistory RunHistory::FromJson(const nlohmann::json& json) {
                                FigureOf(p.at(6)), FigureOf(p.at(7)),
                                FigureOf(p.at(8)), FigureOf(p.at(9)),
                                p.size() > 10 ? FigureOf(p.at(10)) : kNotKnown});
+    if (p.size() <= 11) continue;
+    for (const auto& [name, loss] : p.at(11).items())
+      history.points_.back().set_losses[name] = FigureOf(loss);
   }
   for (const nlohmann::json& event : json.at("events")) {
     history.events_.push_back(

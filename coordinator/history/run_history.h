@@ -32,6 +32,7 @@ struct CurvePoint {
   // fragments.
   double norm = kNotKnown;
   double lr = kNotKnown;  // The mean inner learning rate of the round's steps.
+  std::map<std::string, double> set_losses = {};  // These are on eval.sets.
 };
 
 // Returns the mean pseudo-gradient norm of a round's members.
@@ -87,6 +88,9 @@ class RunHistory {
     uint64_t slices_left = 0;
     uint64_t tokens = 0;
     double loss_sum = 0;
+    // These name each slice's set, and sum each set's losses and tokens.
+    std::vector<std::string> slice_sets = {};
+    std::map<std::string, std::pair<double, uint64_t>> sets = {};
   };
 
   void Commit(const UpdateCommitted& update);

@@ -130,7 +130,9 @@ Headline MakeHeadline(const StatusReport& status) {
     return {AsSentence("the run has finished: " + status.phase_reason)};
   }
   if (!status.not_ready.empty()) return {AsSentence(status.not_ready), true};
-  if (!status.health.empty() && status.phase != RunPhase::kPaused) {
+  // Advice can stand for the rest of a run, and must not hide the round.
+  if (!status.health.empty() && !status.health[0].is_advice() &&
+      status.phase != RunPhase::kPaused) {
     return {AsSentence(status.health[0].text), true};
   }
   for (const StatusReport::Fragment& fragment : status.fragments) {

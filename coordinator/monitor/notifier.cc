@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_replace.h"
 #include "common/base/logging.h"
@@ -17,23 +18,20 @@ constexpr absl::Duration kLongestRetry = absl::Minutes(5);
 constexpr size_t kMostFindingsInText = 5;
 constexpr char kHealthy[] = "healthy";
 
-// Waiting costs time, but the run is sound.
-bool IsAlarming(const HealthFinding& finding) {
-  return finding.kind != HealthFinding::kWaiting;
-}
-
 std::string StateOf(const StatusReport& status) {
   if (status.phase == RunPhase::kFinished) return "finished";
   if (status.phase == RunPhase::kPaused) return "paused";
-  return std::ranges::any_of(status.health, IsAlarming) ? "unhealthy"
-                                                        : kHealthy;
+  return std::ranges::all_of(status.health, &HealthFinding::is_advice)
+             ? kHealthy
+             : "unhealthy";
 }
 
 // Leaves out the figures, which change with every round.
 std::string NewsOf(const StatusReport& status) {
   std::string news = StateOf(status);
   for (const HealthFinding& finding : status.health) {
-    if (!IsAlarming(finding)) continue;
+    // Waiting costs only time.
+    if (finding.kind == HealthFinding::kWaiting) continue;
     absl::StrAppend(&news, " ", HealthFinding::kNames[finding.kind],
                     finding.worker);
   }
@@ -49,7 +47,8 @@ std::string BodyOf(const StatusReport& status) {
     absl::StrAppend(&text, ": ", reason);
   nlohmann::json findings = nlohmann::json::array();
   for (const HealthFinding& finding : status.health) {
-    if (findings.size() < kMostFindingsInText)
+    if (findings.size() < kMostFindingsInText &&
+        !absl::StrContains(text, finding.text))
       absl::StrAppend(&text, "\n", finding.text);
     findings.push_back({{"kind", HealthFinding::kNames[finding.kind]},
                         {"worker", finding.worker},

@@ -55,6 +55,7 @@ nlohmann::json SnapshotJson(const RunSnapshot& run) {
   for (const HealthFinding& finding : run.status.health) {
     health.push_back({{"kind", HealthFinding::kNames[finding.kind]},
                       {"worker", finding.worker},
+                      {"advice", finding.is_advice()},
                       {"text", Printable(finding.text)}});
   }
   return {{"time", run.time},

@@ -29,6 +29,14 @@ Samples HealthSamples(const std::vector<HealthFinding>& findings) {
   return samples;
 }
 
+Samples SetLossSamples(const std::optional<EvalResult>& eval) {
+  Samples samples;
+  if (!eval.has_value()) return samples;
+  for (const auto& [name, loss] : eval->sets)
+    samples.push_back({loss, {{"set", name}}});
+  return samples;
+}
+
 std::vector<CollectedMetric> RunMetrics(const RunSnapshot& run) {
   const StatusReport& status = run.status;
   return {
@@ -38,6 +46,10 @@ std::vector<CollectedMetric> RunMetrics(const RunSnapshot& run) {
       {"diloco_coordinator_phase",
        "1 for the phase that the run is in, and 0 for the others.",
        PhaseSamples(status.phase)},
+      {"diloco_coordinator_eval_set_loss",
+       "Loss of the latest evaluated model version on each of eval.sets, in "
+       "nats per token.",
+       SetLossSamples(status.eval)},
       {"diloco_coordinator_health_findings",
        "Findings on the run's health, by kind; 0 in a healthy run. dilococtl "
        "status gives their causes.",

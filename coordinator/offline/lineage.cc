@@ -28,14 +28,17 @@ namespace diloco {
 namespace {
 
 absl::Status AppendToJournal(FileSystem* fs, const std::string& state_dir,
-                             const Fact& fact, Leadership* store = nullptr) {
+                             const std::vector<Fact>& facts,
+                             Leadership* store = nullptr) {
   ASSIGN_OR_RETURN(std::unique_ptr<Journal> journal,
                    Journal::Open(fs, state_dir, [](const Journal::Record&) {
                      return absl::OkStatus();
                    }));
   if (store != nullptr) journal = store->Replicate(std::move(journal));
-  const EncodedFact encoded = EncodeFact(fact);
-  journal->Append(encoded.type, encoded.payload);
+  for (const Fact& fact : facts) {
+    const EncodedFact encoded = EncodeFact(fact);
+    journal->Append(encoded.type, encoded.payload);
+  }
   return journal->Commit();
 }
 
@@ -184,7 +187,7 @@ absl::StatusOr<LineageStarted> RollBack(FileSystem* fs,
     absl::StrAppend(&fact.reason, "; the journal had lost its end, and ",
                     ahead.size(), " objects of later rounds are deleted");
   }
-  RETURN_IF_ERROR(AppendToJournal(fs, state_dir, fact, store));
+  RETURN_IF_ERROR(AppendToJournal(fs, state_dir, {fact}, store));
   if (!ahead.empty()) {
     RETURN_IF_ERROR(WithContext(RemoveObjects(*bucket, ahead),
                                 "the rollback must be repeated"));
@@ -237,7 +240,7 @@ absl::StatusOr<LineageStarted> RestoreBackup(
       fact.folded_tokens = 0;
       RETURN_IF_ERROR(BeginBeforeDamage(*archive, backup, fact));
     }
-    return AppendToJournal(fs, dir, fact);
+    return AppendToJournal(fs, dir, {fact});
   };
   CopyOptions options;
   options.accept_loss = accept_loss;
@@ -269,6 +272,7 @@ absl::StatusOr<RunCreated> Fork(FileSystem* fs, const std::string& state_dir,
   RunCreated created;
   created.run = target.run;
   created.lineage = lineage;
+  created.trained_files = target.trained_files;
   created.settings_digest = target.settings_digest;
   created.layout_digest = target.layout_digest;
   const auto write = [&](const std::string& dir) -> absl::Status {
@@ -292,7 +296,11 @@ absl::StatusOr<RunCreated> Fork(FileSystem* fs, const std::string& state_dir,
     }
     RETURN_IF_ERROR(WriteFileAtomic(fs, JoinPath(dir, kSettingsFile),
                                     target.settings_text));
-    return AppendToJournal(fs, dir, created, target.store);
+    if (target.with_credentials)
+      RETURN_IF_ERROR(CopyPrivateFiles(fs, state_dir, dir));
+    std::vector<Fact> records = {created};
+    records.insert(records.end(), target.records.begin(), target.records.end());
+    return AppendToJournal(fs, dir, records, target.store);
   };
   if (target.store != nullptr) {
     RETURN_IF_ERROR(write(out));

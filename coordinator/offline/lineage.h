@@ -61,6 +61,9 @@ struct ForkTarget {
   std::string optimizer = "nesterov";
   // If set, it leads a store without a run, and `state_dir` is its mirror.
   Leadership* store = nullptr;
+  std::vector<uint64_t> trained_files;  // They go into RunCreated.
+  std::vector<Fact> records;      // They follow RunCreated in the same commit.
+  bool with_credentials = false;  // The fork gets the run's CA and enrolments.
 };
 // Makes a state directory whose version 0 has theta and momentum of `version`
 // of the run in `state_dir`, which is only read and may go on. INVALID_ARGUMENT

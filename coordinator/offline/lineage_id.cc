@@ -3,11 +3,12 @@
 #include <cstdint>
 
 #include "common/base/ids.h"
+#include "common/protocol/lineage.h"
 
 namespace diloco {
 namespace {
 
-constexpr size_t kRunBytes = 6;
+constexpr size_t kRunBytes = kLineageRunBytes;
 constexpr size_t kTimeBytes = 6;
 constexpr size_t kLineageIdBytes = 16;
 
@@ -21,6 +22,14 @@ std::string NewLineageId(const State& state, absl::Time now) {
   for (size_t i = kTimeBytes; i-- > 0;)
     id += static_cast<char>(time >> (8 * i));
   return id + RandomBytes(kLineageIdBytes - id.size());
+}
+
+std::string RelatedLineageId(const std::string& trunk) {
+  const std::string family = trunk.substr(0, kLineageFamilyBytes);
+  std::string id = trunk;
+  while (id.compare(0, kRunBytes, trunk, 0, kRunBytes) == 0)
+    id = family + RandomBytes(kLineageIdBytes - family.size());
+  return id;
 }
 
 bool IsEarlierLineage(const std::string& other, const std::string& own) {

@@ -18,6 +18,9 @@ std::string NewLineageId(const State& state, absl::Time now);
 // not the run's first lineage.
 bool IsEarlierLineage(const std::string& other, const std::string& own);
 
+// Returns the first lineage of a fork that continues the run of `trunk`.
+std::string RelatedLineageId(const std::string& trunk);
+
 }  // namespace diloco
 
 #endif  // COORDINATOR_OFFLINE_LINEAGE_ID_H_

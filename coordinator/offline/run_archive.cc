@@ -63,6 +63,12 @@ absl::Status RunArchive::Take(const Journal::Record& record) {
   // Evolve has checked that each belongs to a round that is open or folding.
   if (const auto* created = std::get_if<RunCreated>(&fact)) {
     created_ = *created;
+  } else if (const auto* continued = std::get_if<RunContinued>(&fact)) {
+    continued_ = *continued;
+  } else if (const auto* eval = std::get_if<EvalOpened>(&fact)) {
+    for (const EvalOpened::Slice& slice : eval->slices) {
+      if (!slice.set.empty()) eval_sets_.insert(slice.set);
+    }
   } else if (const auto* opened = std::get_if<RoundOpened>(&fact)) {
     by_round_[{opened->fragment, opened->round}] = rounds_.size();
     rounds_.emplace_back().opened = *opened;
@@ -142,7 +148,9 @@ absl::StatusOr<std::vector<uint64_t>> RunArchive::VersionsWith(
 
 uint64_t RunArchive::FoldedTokensAt(uint32_t fragment, uint64_t version) const {
   const RoundRecord* const round = RoundOfVersion(fragment, version);
-  return round == nullptr ? 0 : round->folded_tokens;
+  if (round != nullptr) return round->folded_tokens;
+  return continued_.has_value() ? continued_->fragments[fragment].folded_tokens
+                                : 0;
 }
 
 }  // namespace diloco

@@ -10,6 +10,7 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -65,6 +66,10 @@ class RunArchive {
   const std::string& dir() const { return dir_; }
   const Journal::Scanned& journal() const { return journal_; }
   const RunCreated& created() const { return created_; }
+  // It is absent unless the run is a fork that continues another.
+  const std::optional<RunContinued>& continued() const { return continued_; }
+  // Returns the tokens of version 0.
+  uint64_t first_tokens() const { return history_.first_tokens; }
   const State& state() const { return state_; }
   const Ledger& ledger() const { return ledger_; }
   // Processes of workers that began with nothing, in their order.
@@ -80,6 +85,8 @@ class RunArchive {
   const std::map<uint64_t, Evaluation>& evaluations() const {
     return history_.evaluations;
   }
+  // Returns the name of every validation set that the run has had.
+  const std::set<std::string>& eval_sets() const { return eval_sets_; }
   // The round that made a version; null for version 0 and unknown ones. What a
   // rollback undid is unknown.
   const RoundRecord* RoundOfVersion(uint32_t fragment, uint64_t version) const;
@@ -114,6 +121,8 @@ class RunArchive {
   Journal::Scanned journal_;
   JournalTail tail_;
   RunCreated created_;
+  std::set<std::string> eval_sets_;
+  std::optional<RunContinued> continued_;
   State state_;
   Ledger ledger_;
   std::vector<Start> starts_;

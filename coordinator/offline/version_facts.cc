@@ -111,6 +111,7 @@ VersionFacts FactsOf(const VersionHistory& history, uint64_t version,
                      Settings settings) {
   VersionFacts facts;
   facts.version = version;
+  facts.folded_tokens = history.first_tokens;
   facts.versions = history.VersionsAt(version);
   std::vector<VersionFacts::Worker> workers(history.workers.size());
   uint64_t applied = 0;

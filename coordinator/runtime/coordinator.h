@@ -149,6 +149,7 @@ struct SettingsChange {
   uint64_t decay_tokens = 0;  // 0: none.
   std::string by;
   std::string reason;
+  bool restart_schedule = false;
 };
 
 struct SettingsReport {
@@ -201,8 +202,7 @@ struct CoordinatorOptions {
   // With less left on the disk no round opens, and older images go first, those
   // of keep_every last.
   uint64_t keep_free_bytes = 0;
-  // Pause a run that is found to diverge or not to advance.
-  bool pause_if_unhealthy = false;
+
   std::function<absl::Time()> certificate_expires = absl::InfiniteFuture;
   uint64_t journal_segment_bytes = Journal::kSegmentBytes;
   int max_parallel_uploads = 8;
@@ -210,6 +210,9 @@ struct CoordinatorOptions {
   std::function<absl::Status(int64_t first, absl::Span<float>)> initial_theta;
   // Evaluation shard (uint16 ids), empty: no evaluation.
   std::string eval_shard;
+  // Each of policy.eval_sets has the path of the run's copy, which may be made
+  // after the start, and that of the original.
+  std::map<std::string, std::pair<std::string, std::string>> eval_set_paths;
   double bytes_per_token = 0;
   // Files that exports carry, e.g. the tokenizer's: name, path.
   std::vector<std::pair<std::string, std::string>> tokenizer_files;

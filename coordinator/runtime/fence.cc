@@ -5,6 +5,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/ids.h"
 #include "common/base/logging.h"
+#include "common/protocol/lineage.h"
 #include "common/security/boot_nonce.h"
 #include "coordinator/offline/lineage_id.h"
 #include "coordinator/store/state_dir.h"
@@ -14,6 +15,7 @@ namespace diloco {
 bool Fence::IsPast(const std::string& lineage) const {
   return std::count(past_lineages_.begin(), past_lineages_.end(), lineage) >
              0 ||
+         AreRelatedRuns(lineage, fencing_.lineage) ||
          (!past_lineages_.empty() &&
           IsEarlierLineage(lineage, fencing_.lineage));
 }
@@ -25,10 +27,11 @@ absl::Status Fence::Check(const Fencing& fencing) {
   }
   if (fencing.lineage.empty()) return absl::OkStatus();
   if (IsPast(fencing.lineage)) {
-    return absl::UnauthenticatedError(absl::StrCat(
-        "the run continues in lineage ", ToHex(fencing_.lineage),
-        " after a rollback or a restored backup, the caller belongs to ",
-        ToHex(fencing.lineage), ": join again"));
+    return absl::UnauthenticatedError(
+        absl::StrCat("the run continues in lineage ", ToHex(fencing_.lineage),
+                     " after a rollback, a fork or a restored backup, the "
+                     "caller belongs to ",
+                     ToHex(fencing.lineage), ": join again"));
   }
   if (fencing.lineage != fencing_.lineage) {
     return absl::FailedPreconditionError(absl::StrCat(

@@ -1,19 +1,18 @@
 #include "coordinator/runtime/health.h"
 
 #include <algorithm>
-#include <cmath>
 #include <utility>
 #include <variant>
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
+#include "coordinator/core/loss_watch.h"
 
 namespace diloco {
 namespace {
 
-// One bad round is noise. Evaluations are rarer, and less noisy.
+// One bad round is noise.
 constexpr int kRoundsInARow = 3;
-constexpr int kEvaluationsInARow = 2;
 constexpr int kVoidRoundsInARow = 5;
 // Kinds of text differ by less than this in loss, and in norm.
 constexpr double kOddLossFactor = 2;
@@ -35,21 +34,7 @@ void Health::Streak::Note(std::string now) {
   cause = std::move(now);
 }
 
-Health::Health(int64_t vocab)
-    : guessing_loss_(vocab > 0 ? std::log(static_cast<double>(vocab)) : 0) {}
-
-std::string Health::TooHigh(double loss, double& lowest) const {
-  if (!std::isfinite(loss)) return "is not finite";
-  if (lowest == 0 || loss < lowest) lowest = loss;
-  if (guessing_loss_ > 0 && loss > guessing_loss_ + 2) {
-    return absl::StrFormat("is %.3g, where guessing gives %.3g", loss,
-                           guessing_loss_);
-  }
-  if (loss <= lowest + 0.5 * std::abs(lowest) + 1) return "";
-  return absl::StrFormat("has risen from %.3g to %.3g", lowest, loss);
-}
-
-void Health::Learn(const Fact& fact, const State& state) {
+void Health::Learn(const Fact& fact) {
   if (const auto* update = std::get_if<UpdateCommitted>(&fact)) {
     workers_[update->worker].loss = update->value.loss;
   } else if (const auto* refused = std::get_if<UpdateRefused>(&fact)) {
@@ -60,30 +45,9 @@ void Health::Learn(const Fact& fact, const State& state) {
     Close(*closed);
   } else if (const auto* departed = std::get_if<WorkerDeparted>(&fact)) {
     workers_.erase(departed->worker);
-  } else if (const auto* changed = std::get_if<SettingsChanged>(&fact)) {
-    for (const SettingsChanged::Change& change : changed->changes) {
-      if (change.key.starts_with("data.") || change.key.starts_with("eval."))
-        old_data_until_ = changed->from_round + 1;
-    }
   } else if (std::holds_alternative<LineageStarted>(fact)) {
     workers_.clear();
     void_rounds_.clear();
-    training_ = evaluation_ = {};
-    lowest_evaluation_ = 0;
-    evaluated_version_ = 0;
-  } else if (std::holds_alternative<EvalReported>(fact) &&
-             state.last_eval.has_value() &&
-             std::exchange(evaluated_version_, state.last_eval->version) !=
-                 state.last_eval->version) {
-    // The guard's lowest loss starts afresh when other workers evaluate on
-    // their own data, and this one follows it.
-    const EvalResult& result = *state.last_eval;
-    if (!result.slices.empty() && result.slices.front().windows == 0 &&
-        state.guard.lowest.has_value() &&
-        state.guard.lowest->version == result.version) {
-      lowest_evaluation_ = 0;
-    }
-    evaluation_.Note(TooHigh(state.last_eval->loss, lowest_evaluation_));
   }
 }
 
@@ -94,24 +58,13 @@ void Health::Close(const RoundClosed& closed) {
           : "");
   // The intervals of the fragments overlap, so all would see one spike.
   if (closed.members.empty() || closed.fragment != 0) return;
-  if (old_data_until_ > 0 && closed.round <= old_data_until_) {
-    lowest_evaluation_ = 0;
-    for (auto& [name, worker] : workers_) worker.lowest = 0;
-  }
   std::vector<double> norms, norms_per_lr, losses;
-  // Each worker is compared with its own past, since their texts may differ.
-  std::string high;
-  bool all_high = true;
   for (const RoundMember& member : closed.members) {
     norms.push_back(member.norm.whole);
     norms_per_lr.push_back(member.norm.per_lr);
-    Worker& worker = workers_[member.worker];
-    if (worker.loss == 0) continue;
-    losses.push_back(worker.loss);
-    high = TooHigh(worker.loss, worker.lowest);
-    all_high &= !high.empty();
+    if (const double loss = workers_[member.worker].loss; loss != 0)
+      losses.push_back(loss);
   }
-  training_.Note(all_high ? high : "");
   const double norm = LowerMedian(norms), per_lr = LowerMedian(norms_per_lr),
                loss = LowerMedian(losses);
   for (const RoundMember& member : closed.members) {
@@ -132,18 +85,11 @@ std::string Health::Oddity(const RoundMember& member, double peer_norm,
   return absl::StrFormat("its loss is %.3g, and theirs %.3g", loss, peer_loss);
 }
 
-std::vector<HealthFinding> Health::Findings(const Host& host) const {
+std::vector<HealthFinding> Health::Findings(const State& state,
+                                            const Host& host) const {
   std::vector<HealthFinding> findings;
-  const bool by_evaluation = evaluation_.length >= kEvaluationsInARow;
-  if (by_evaluation || training_.length >= kRoundsInARow) {
-    findings.push_back(
-        {HealthFinding::kDiverging, "",
-         absl::StrCat("the run is diverging: the ",
-                      by_evaluation ? "evaluation" : "training", " loss ",
-                      by_evaluation ? evaluation_.cause : training_.cause,
-                      ". Roll back to a good version, and lower the inner or "
-                      "the outer learning rate")});
-  }
+  if (std::string verdict = Divergence(state); !verdict.empty())
+    findings.push_back({HealthFinding::kDiverging, "", std::move(verdict)});
   const auto voided = std::ranges::find_if(void_rounds_, [](const auto& entry) {
     return entry.second.length >= kVoidRoundsInARow;
   });

@@ -44,10 +44,7 @@ absl::Status AskForBackup(const absl::Status& status) {
 
 class Recovery {
  public:
-  explicit Recovery(RunContext& run) : run_(run), options_(run.options) {
-    const ModelConfig& model = options_.settings.model;
-    out_.health = Health(model.named_tensors ? 0 : model.vocab);
-  }
+  explicit Recovery(RunContext& run) : run_(run), options_(run.options) {}
 
   absl::StatusOr<Recovered> Run();
 
@@ -126,7 +123,7 @@ absl::Status Recovery::ReplayJournal() {
     RETURN_IF_ERROR(refused);
     run_.versions.Learn(fact);
     LearnKnownFiles(fact, known_files_);
-    out_.health.Learn(fact, state);
+    out_.health.Learn(fact);
     if (const auto* update = std::get_if<UpdateRefused>(&fact))
       run_.pruner.KeepEvidence(*update);
     EventReport event{record.sequence, std::nullopt, fact, std::nullopt};
@@ -288,6 +285,9 @@ absl::Status Recovery::StartEpoch() {
   started.boot_nonce = SignedBootNonce(
       {out_.state.lineage, started.epoch, options_.random_bytes(8)},
       options_.fencing_key);
+  const ModelConfig& model = options_.settings.model;
+  started.vocab = model.named_tensors ? 0 : model.vocab;
+  started.expected_workers = options_.policy.expected_workers;
   Append(started);
   return AsSpaceAllows([&] {
     absl::Status status = out_.journal->Commit();

@@ -28,9 +28,23 @@ absl::StatusOr<FileRef> ServedFiles::Add(const std::string& path) {
   return ref;
 }
 
+const EvalSet* ServedFiles::FindSet(const Digest& digest) const {
+  for (const EvalSet& set : run_->options.policy.eval_sets) {
+    if (set.file.digest == digest) return &set;
+  }
+  return nullptr;
+}
+
 absl::StatusOr<ServedFile> ServedFiles::Find(const Digest& digest) const {
   if (const auto it = inputs_.find(digest); it != inputs_.end())
     return it->second;
+  if (const EvalSet* set = FindSet(digest)) {
+    const auto& [copy, original] = run_->options.eval_set_paths.at(set->name);
+    const auto file = run_->options.fs->OpenForRead(copy);
+    const bool copied =
+        file.ok() && (*file)->Size().value_or(0) == set->file.bytes;
+    return ServedFile{copied ? copy : original, set->file.bytes};
+  }
   if (run_->store == nullptr) return FindVersionFile(digest);
   return absl::FailedPreconditionError(
       "this run keeps its model in a store, which needs a newer release of "
@@ -40,7 +54,9 @@ absl::StatusOr<ServedFile> ServedFiles::Find(const Digest& digest) const {
 absl::StatusOr<LocatedFile> ServedFiles::Locate(const std::string& reader,
                                                 const Digest& digest,
                                                 uint32_t first) const {
-  if (run_->store == nullptr || inputs_.contains(digest)) return LocatedFile();
+  if (run_->store == nullptr || inputs_.contains(digest) ||
+      FindSet(digest) != nullptr)
+    return LocatedFile();
   return run_->store->locator().Locate(reader, digest, first);
 }
 

@@ -1,5 +1,5 @@
 // Finds the files that callers fetch by digest: the run's versions, its
-// evaluation shard and its tokenizer.
+// validation shards and its tokenizer.
 #ifndef COORDINATOR_RUNTIME_SERVED_FILES_H_
 #define COORDINATOR_RUNTIME_SERVED_FILES_H_
 
@@ -38,6 +38,7 @@ class ServedFiles {
   explicit ServedFiles(RunContext& run) : run_(&run) {}
   absl::StatusOr<ServedFile> FindVersionFile(const Digest& digest) const;
   absl::StatusOr<FileRef> Add(const std::string& path);
+  const EvalSet* FindSet(const Digest& digest) const;
 
   RunContext* run_;
   std::optional<FileRef> eval_shard_;

@@ -6,6 +6,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/protocol/lineage.h"
 #include "common/security/session_tag.h"
 #include "coordinator/core/soft.h"
 #include "coordinator/runtime/store_aggregator.h"
@@ -67,10 +68,13 @@ void Sessions::Join(JoinEvent event, Fencing last_seen,
                     const Done<JoinReply>& done) {
   const absl::Status stalled = sequencer_.Stalled();
   if (!stalled.ok()) return done(stalled);
+  if (AreRelatedRuns(last_seen.lineage, fence_.fencing().lineage))
+    settings_digest.reset();
   if (fence_.IsPast(last_seen.lineage)) {
     // Its values and its session are of a lineage that has ended.
     event.previous_session.clear();
     event.fresh = true;
+    event.data_cursor = 0;
     last_seen = Fencing{};
   }
   const absl::Status fencing = fence_.Check(last_seen);
@@ -116,16 +120,21 @@ void Sessions::Admit(const JoinEvent& event, const Done<JoinReply>& done) {
     progress_[worker].store_trouble.clear();
     const uint64_t revoked =
         it->second.data.revoked * joined.data.window_tokens;
+    const std::vector<DataStage>& stages = it->second.stages;
+    const uint64_t stage_begin =
+        stages.empty() ? 0 : stages.back().begin * stages.back().seq_len;
     const SettingsView& settings = *run_.settings.in_force();
-    done(JoinReply{.fencing = fence_.fencing(),
-                   .session = it->second.session,
-                   .settings = settings.run,
-                   .settings_digest = joined.settings_digest,
-                   .lease = settings.policy.lease,
-                   .beat_every = BeatInterval(settings.policy),
-                   .settings_revision = settings.revision,
-                   .data_end = std::max(it->second.data_end, revoked),
-                   .data_numbers = FileNumbers(sequencer_.policy(), files)});
+    done(JoinReply{
+        .fencing = fence_.fencing(),
+        .session = it->second.session,
+        .settings = settings.run,
+        .settings_digest = joined.settings_digest,
+        .lease = settings.policy.lease,
+        .beat_every = BeatInterval(settings.policy),
+        .settings_revision = settings.revision,
+        .data_end = std::max({it->second.data_end, revoked, stage_begin}),
+        .data_numbers = FileNumbers(sequencer_.policy(), files),
+        .data_stages = stages});
   });
 }
 

@@ -11,6 +11,9 @@
 #include "absl/strings/str_split.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/protocol/progress.h"
+#include "coordinator/core/evolve_round.h"
+#include "coordinator/core/round_policy.h"
 
 namespace diloco {
 namespace {
@@ -18,6 +21,9 @@ namespace {
 constexpr char kNotSet[] = "not set";
 // Its value is what the file holds, and only the run file says where it lies.
 constexpr char kFileKey[] = "eval.shard";
+// It follows the run file without --accept, until `dilococtl set` changes it.
+// The settings' text leaves out its default.
+constexpr char kHealthKey[] = "guard.health";
 
 std::string ValueOf(const SettingValues& values, const std::string& key) {
   const auto found = values.find(key);
@@ -41,24 +47,6 @@ bool IsChangedDefault(const SettingValues& seen, const std::string& key,
          change == "outer.lr 0.6 7.0";
 }
 
-// Tokens that will be folded once the open round has closed.
-uint64_t TokensAtBoundary(const State& state) {
-  uint64_t tokens = 0;
-  for (const FragmentState& fragment : state.fragments) {
-    tokens += fragment.folded_tokens;
-    if (fragment.open.has_value()) {
-      for (const auto& [name, lease] : fragment.open->leases) {
-        tokens += lease.tokens;
-      }
-    }
-    if (!fragment.folding.has_value()) continue;
-    for (const RoundMember& member : fragment.folding->members) {
-      tokens += member.tokens;
-    }
-  }
-  return tokens / std::max<uint64_t>(1, state.fragments.size());
-}
-
 }  // namespace
 
 SettingValues ParseSettings(absl::string_view text) {
@@ -68,7 +56,16 @@ SettingValues ParseSettings(absl::string_view text) {
         absl::StrSplit(line, absl::MaxSplits(" = ", 1));
     values.insert(pair);
   }
+  if (values.contains("guard.action")) values.emplace(kHealthKey, "warn");
   return values;
+}
+
+absl::Status CheckScheduleFits(const TrainSettings& train, uint64_t from) {
+  if (train.tokens > from + train.warmup_tokens) return absl::OkStatus();
+  return absl::InvalidArgumentError(absl::StrCat(
+      "a schedule that begins at ", from, " tokens and warms up for ",
+      train.warmup_tokens, " does not fit into train.tokens ", train.tokens,
+      ": raise that, or lower train.schedule.warmup_tokens"));
 }
 
 Settings::Settings(SettingsView file, SettingsSource source)
@@ -79,6 +76,7 @@ Settings::Settings(SettingsView file, SettingsSource source)
 
 absl::Status Settings::SetCreated(const std::string& created) {
   created_ = ParseSettings(created);
+  created_.erase(kHealthKey);
   base_.clear();
   std::set<std::string> keys;
   for (const auto& [key, value] : file_values_) keys.insert(key);
@@ -154,6 +152,9 @@ void Settings::Follow(const State& state) {
   absl::StatusOr<SettingsView> view = With(state.settings.in_force);
   DILOCO_CHECK(view.ok()) << "settings in force: " << view.status().message();
   view->revision = state.settings.applied;
+  // Workers need the length of the schedule.
+  uint64_t& tokens = view->run.train.tokens;
+  tokens -= std::min(tokens, state.settings.schedule_from);
   in_force_ = std::make_shared<SettingsView>(*std::move(view));
 }
 
@@ -164,8 +165,15 @@ absl::StatusOr<SettingsView> Settings::Accepted(const State& state) const {
 absl::StatusOr<SettingsEvent> Settings::Plan(const State& state,
                                              const SettingValues& values,
                                              const std::string& by,
-                                             const std::string& reason) const {
+                                             const std::string& reason,
+                                             bool restart_schedule) const {
   ASSIGN_OR_RETURN(const SettingsView accepted, Accepted(state));
+  if (values.contains(kFileKey) &&
+      values.at(kFileKey) != ValueOf(file_values_, kFileKey) &&
+      source_.with != nullptr) {
+    // The source explains why only the run file can name another file.
+    RETURN_IF_ERROR(source_.with(values).status());
+  }
   SettingValues changed = state.settings.accepted;
   for (const auto& [key, value] : values) changed[key] = value;
   ASSIGN_OR_RETURN(const SettingsView wanted, With(changed));
@@ -173,10 +181,17 @@ absl::StatusOr<SettingsEvent> Settings::Plan(const State& state,
   SettingsEvent event;
   event.base_revision = state.settings.revision;
   event.train_tokens = wanted.policy.train_tokens;
+  event.restart_schedule = restart_schedule;
+  if (restart_schedule)
+    RETURN_IF_ERROR(
+        CheckScheduleFits(wanted.run.train, TokensAtBoundary(state)));
   event.settings_digest = Sha256(wanted.text);
   event.by = by;
   event.reason = reason;
-  for (const auto& [key, value] : ParseSettings(wanted.text)) {
+  SettingValues after = ParseSettings(wanted.text);
+  // An edited run file may have replaced eval.shard with eval.sets.
+  if (values.contains(kFileKey)) after.emplace(kFileKey, kNotSet);
+  for (const auto& [key, value] : after) {
     const auto known = state.settings.accepted.find(key);
     const std::string old = known != state.settings.accepted.end()
                                 ? known->second
@@ -188,7 +203,6 @@ absl::StatusOr<SettingsEvent> Settings::Plan(const State& state,
         {key, old, value,
          changeable != source_.changeable.end() && changeable->second});
   }
-  const SettingValues after = ParseSettings(wanted.text);
   std::string same;
   for (const auto& [key, value] : values) {
     const bool of_rule = key.starts_with("sync.") || key.starts_with("outer.");
@@ -221,10 +235,16 @@ absl::StatusOr<SettingValues> Settings::PlanDecay(const State& state,
       reached = std::max(reached, window.progress_reached);
     }
   }
-  const double now =
-      std::max(reached, static_cast<double>(begin) /
-                            static_cast<double>(std::max<uint64_t>(
-                                1, accepted.policy.train_tokens)));
+  const auto share_done = [&](uint64_t train_tokens) {
+    Policy policy = accepted.policy;
+    policy.train_tokens = train_tokens;
+    return ShareOfSchedule(std::max(reached, ProgressAt(policy, state, begin)));
+  };
+  if (state.settings.restart_due) {
+    return absl::FailedPreconditionError(
+        "a new schedule begins with the next round; try again then");
+  }
+  const double now = share_done(accepted.policy.train_tokens);
   if (now > 1 - train.decay_share) {
     return absl::FailedPreconditionError(
         absl::StrFormat("the decay has begun already, at %.1f%% of the run, "
@@ -237,8 +257,7 @@ absl::StatusOr<SettingValues> Settings::PlanDecay(const State& state,
         absl::StrCat("the decay cannot last ", tokens, " tokens"));
   }
   const uint64_t end = begin + tokens;
-  const double share = 1 - std::max(reached, static_cast<double>(begin) /
-                                                 static_cast<double>(end));
+  const double share = 1 - share_done(end);
   return SettingValues{
       {"train.tokens", absl::StrCat(end)},
       // A millionth of the run more makes it a figure that can be read.

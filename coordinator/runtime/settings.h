@@ -45,6 +45,10 @@ struct SettingsSource {
 // A line "key = value" each.
 SettingValues ParseSettings(absl::string_view text);
 
+// Returns INVALID_ARGUMENT unless a schedule from these tokens on outlasts its
+// warm-up.
+absl::Status CheckScheduleFits(const TrainSettings& train, uint64_t from);
+
 class Settings {
  public:
   // `file`: those of the run file.
@@ -73,7 +77,8 @@ class Settings {
   absl::StatusOr<SettingsEvent> Plan(const State& state,
                                      const SettingValues& values,
                                      const std::string& by,
-                                     const std::string& reason) const;
+                                     const std::string& reason,
+                                     bool restart_schedule = false) const;
   // The values that let the decay begin now and the run end `tokens` later.
   absl::StatusOr<SettingValues> PlanDecay(const State& state,
                                           uint64_t tokens) const;

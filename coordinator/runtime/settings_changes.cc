@@ -19,8 +19,8 @@ void SubmitSettingsChange(const Settings& settings, Sequencer& sequencer,
     if (!decay.ok()) return done(decay.status());
     values = *std::move(decay);
   }
-  const absl::StatusOr<SettingsEvent> event =
-      settings.Plan(state, values, change.by, change.reason);
+  const absl::StatusOr<SettingsEvent> event = settings.Plan(
+      state, values, change.by, change.reason, change.restart_schedule);
   if (!event.ok()) return done(event.status());
   sequencer.Submit(*event, [changed = ToFact(*event, state), done](
                                const absl::Status& status, uint64_t) {

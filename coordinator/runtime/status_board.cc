@@ -66,6 +66,20 @@ WorkerReport WorkerStatusOf(const Policy& policy, const State& state,
   return out;
 }
 
+bool LacksWorkers(const Policy& policy, const State& state) {
+  return std::ranges::count_if(state.workers, [](const auto& entry) {
+           return entry.second.membership == Membership::kActive;
+         }) < policy.min_updates;
+}
+
+bool ChangesDataFindings(const Fact& fact) {
+  const auto* closed = std::get_if<RoundClosed>(&fact);
+  const auto* departed = std::get_if<WorkerDeparted>(&fact);
+  return (closed != nullptr && closed->fragment == 0) ||
+         (departed != nullptr && departed->departure == Departure::kEvicted) ||
+         std::holds_alternative<RunFinished>(fact);
+}
+
 }  // namespace
 
 bool CarriesStatus(const State& state, const Fact& fact) {
@@ -180,10 +194,16 @@ void StatusBoard::CountBulkBytes(uint64_t received, uint64_t sent) {
 }
 
 void StatusBoard::OnDurable(const AppliedFact& applied, absl::Time wall_time) {
-  health_.Learn(applied.fact, from_.sequencer.state());
-  if (std::holds_alternative<RoundClosed>(applied.fact) ||
-      std::holds_alternative<EvalReported>(applied.fact)) {
-    FollowHealth(/*after_result=*/true);
+  const Fact& fact = applied.fact;
+  health_.Learn(fact);
+  if (ChangesDataFindings(fact))
+    data_findings_ =
+        DataFindings(from_.sequencer.policy(), from_.sequencer.state());
+  if (std::holds_alternative<RoundClosed>(fact) ||
+      std::holds_alternative<EvalReported>(fact) ||
+      std::holds_alternative<SettingsChanged>(fact)) {
+    LogNewFindings();
+    PauseIfUnhealthy();
   }
   EventReport event{applied.sequence, wall_time, applied.fact, std::nullopt};
   if (CarriesStatus(from_.sequencer.state(), applied.fact))
@@ -195,17 +215,22 @@ std::vector<HealthFinding> StatusBoard::Findings() const {
   const CoordinatorOptions& options = from_.run.options;
   const Instant now = options.clock->Now();
   std::vector<HealthFinding> findings = health_.Findings(
+      from_.sequencer.state(),
       {from_.space.alarm(),
        options.certificate_expires() - options.clock->WallTime(),
        now - idle_since_.value_or(now), from_.run.aggregator->trouble(),
        waiting_.finding()});
   findings.insert(findings.end(), stuck_.findings().begin(),
                   stuck_.findings().end());
+  findings.insert(findings.end(), data_findings_.begin(), data_findings_.end());
+  for (const auto& [name, progress] : from_.sessions.progress()) {
+    if (!progress.data_repeats.empty())
+      findings.push_back(RepeatingData(name, progress.data_repeats));
+  }
   // The first finding is the headline.
-  std::stable_partition(findings.begin(), findings.end(),
-                        [](const HealthFinding& finding) {
-                          return finding.kind != HealthFinding::kWaiting;
-                        });
+  std::stable_partition(
+      findings.begin(), findings.end(),
+      [](const HealthFinding& finding) { return !finding.is_advice(); });
   return findings;
 }
 
@@ -223,7 +248,7 @@ void StatusBoard::NoteWork(const StatusReport& status, Instant now) {
   idle_since_ = idle ? std::optional(idle_since_.value_or(now)) : std::nullopt;
 }
 
-void StatusBoard::FollowHealth(bool after_result) {
+void StatusBoard::LogNewFindings() {
   const auto before = std::exchange(logged_findings_, {});
   for (const HealthFinding& finding : Findings()) {
     logged_findings_.emplace(finding.kind, finding.worker);
@@ -234,18 +259,27 @@ void StatusBoard::FollowHealth(bool after_result) {
   if (!before.empty() && logged_findings_.empty()) {
     DILOCO_LOG(INFO) << "the run looks healthy again";
   }
-  if (!after_result || !from_.run.options.pause_if_unhealthy) return;
-  const auto known = std::exchange(paused_for_, {});
-  // Only the journal's findings count. A pause would keep an idle run from
-  // resuming when its workers return.
-  for (const HealthFinding& finding : health_.Findings({})) {
-    if (finding.kind == HealthFinding::kOddWorker) continue;
-    paused_for_.insert(finding.kind);
-    if (known.contains(finding.kind) || from_.sequencer.state().paused)
+}
+
+void StatusBoard::PauseIfUnhealthy() {
+  if (!from_.sequencer.policy().guard_health) return;
+  const State& state = from_.sequencer.state();
+  const bool known_voids = std::exchange(paused_for_voids_, false);
+  // Only the journal's findings count, and void rounds only if enough workers
+  // are there. A pause would keep the run from resuming when its workers
+  // return.
+  for (const HealthFinding& finding : health_.Findings(state, {})) {
+    const bool voids = finding.kind == HealthFinding::kNotAdvancing &&
+                       !LacksWorkers(from_.sequencer.policy(), state);
+    const bool diverges = finding.kind == HealthFinding::kDiverging;
+    paused_for_voids_ |= voids;
+    if (state.paused ||
+        !((voids && !known_voids) || (diverges && !state.guard.dismissed)))
       continue;
     // This fails only if the run has finished meanwhile.
-    from_.sequencer.Submit(PauseEvent{true, "guard.health: " + finding.text},
-                           [](const absl::Status&, uint64_t) {});
+    from_.sequencer.Submit(
+        PauseEvent{true, "guard.health: " + finding.text, /*guard=*/true},
+        [](const absl::Status&, uint64_t) {});
   }
 }
 
@@ -263,7 +297,7 @@ void StatusBoard::KeepStatus() {
   // No setting helps against waiting for a stuck worker, so that time must not
   // count afterwards either.
   if (!stuck_.findings().empty()) waiting_ = WaitingWatch();
-  FollowHealth(/*after_result=*/false);
+  LogNewFindings();
   MutexLock lock(&mu_);
   kept_ = std::move(status);
 }

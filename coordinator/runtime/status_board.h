@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "common/base/mutex.h"
+#include "coordinator/runtime/data_findings.h"
 #include "coordinator/runtime/event_log.h"
 #include "coordinator/runtime/sessions.h"
 #include "coordinator/runtime/space_guard.h"
@@ -40,7 +41,9 @@ class StatusBoard {
   StatusBoard(Sources sources, EventLog events, Health health)
       : from_(std::move(sources)),
         events_(std::move(events)),
-        health_(std::move(health)) {}
+        health_(std::move(health)),
+        data_findings_(
+            DataFindings(from_.sequencer.policy(), from_.sequencer.state())) {}
 
   // Any thread may call these three.
   void GetStatus(const Done<StatusReport>& done);
@@ -65,9 +68,9 @@ class StatusBoard {
   };
 
   std::vector<HealthFinding> Findings() const;
-  // Logs new findings. After a round or an evaluation, it also pauses the run
-  // for them if guard.health asks for that.
-  void FollowHealth(bool after_result);
+  void LogNewFindings();
+  // Pauses the run if guard.health asks for that, once for each finding.
+  void PauseIfUnhealthy();
   void NoteWork(const StatusReport& status, Instant now);
   StatusReport MakeStatus() const;
   EventsOutcome MakeEvents(uint64_t after) const;
@@ -79,10 +82,11 @@ class StatusBoard {
   // These belong to the sequencer's thread.
   EventLog events_;
   Health health_;
+  std::vector<HealthFinding> data_findings_;
   WaitingWatch waiting_;
   StuckFindings stuck_;
   std::set<std::pair<HealthFinding::Kind, std::string>> logged_findings_;
-  std::set<HealthFinding::Kind> paused_for_;
+  bool paused_for_voids_ = false;
   std::optional<Instant> idle_since_;
   uint64_t seen_bulk_bytes_ = 0;
   std::vector<Waiter> waiters_;

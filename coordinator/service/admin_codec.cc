@@ -51,7 +51,8 @@ void EncodeStatus(const StatusReport& report, v1::StatusResponse* out) {
     }
   }
   if (report.eval.has_value()) {
-    EncodeEval(report.eval->version, report.eval->loss, report.eval->tokens,
+    EncodeEval(report.eval->version,
+               {report.eval->loss, report.eval->tokens, report.eval->sets},
                report.bytes_per_token, out->mutable_eval());
   }
   for (const HealthFinding& finding : report.health) {
@@ -94,6 +95,7 @@ absl::StatusOr<SettingsChange> DecodeSettingsChange(
   change.decay_tokens = request.decay_tokens();
   change.by = request.by().empty() ? peer : request.by();
   change.reason = request.reason();
+  change.restart_schedule = request.restart_schedule();
   for (const v1::SettingValue& value : request.values()) {
     if (!change.values.emplace(value.key(), value.value()).second) {
       return absl::InvalidArgumentError(
@@ -118,7 +120,9 @@ std::string SettingsMessage(const SettingsChanged& changed) {
   }
   return absl::StrCat(
       message,
-      changed.reopens ? "; the run continues at its last learning rate" : "",
+      changed.restarts_schedule ? "; a new learning-rate schedule begins"
+      : changed.reopens ? "; the run continues at its last learning rate"
+                        : "",
       " (settings revision ", changed.revision, ")");
 }
 

@@ -52,7 +52,10 @@ DILOCO_FIELDS(UpdateNorm, (whole, AS, norm), (per_lr, AS, norm_per_lr));
 DILOCO_FIELDS(RoundMember, worker, weight, digest, tokens, (norm, FLAT));
 DILOCO_FIELDS(DroppedFiles::Versions, first, last);
 DILOCO_FIELDS(DroppedFiles, snapshots, changes);
-DILOCO_FIELDS(EvalOpened::Slice, worker, first_window, windows);
+DILOCO_FIELDS(EvalOpened::Slice, worker, first_window, windows, set, text);
+DILOCO_FIELDS(RunContinued::Fragment, folded_tokens, round);
+DILOCO_FIELDS(RunContinued::Worker, name, evicted, rounds_folded, data_end,
+              stages, files);
 DILOCO_FIELDS(LineageStarted::Fragment, version, digest, theta_image,
               momentum_image, folded_tokens);
 DILOCO_FIELDS(SettingsChanged::Change, key, before, after, at_once);
@@ -74,10 +77,13 @@ DILOCO_FIELDS(SettingsChanged::Change, key, before, after, at_once);
 // NOLINTEND(bugprone-macro-parentheses)
 
 DILOCO_RECORD(RunCreated, run_created, run, lineage, settings_digest,
-              layout_digest, fragments);
-DILOCO_RECORD(EpochStarted, epoch_started, epoch, boot_nonce);
+              layout_digest, fragments, trained_files);
+DILOCO_RECORD(RunContinued, run_continued, run, version, fragments,
+              schedule_from, progress, workers, leased, returned, same_text);
+DILOCO_RECORD(EpochStarted, epoch_started, epoch, boot_nonce, vocab,
+              expected_workers);
 DILOCO_RECORD(WorkerJoined, worker_joined, worker, session, attempt, fresh,
-              peer, previous_session, files);
+              peer, previous_session, files, knows_stages, stage);
 DILOCO_RECORD(WorkerReturned, worker_returned, worker);
 DILOCO_RECORD(WorkerDeparted, worker_departed, worker, departure, reason);
 DILOCO_RECORD(DrainRequested, drain_requested, worker);
@@ -104,7 +110,7 @@ DILOCO_RECORD(RunFinished, run_finished, reason);
 DILOCO_RECORD(LineageStarted, lineage_started, lineage, fragments,
               folded_tokens, reason);
 DILOCO_RECORD(SettingsChanged, settings_changed, revision, changes, from_round,
-              reopens, settings_digest, by, reason);
+              reopens, settings_digest, by, reason, restarts_schedule);
 DILOCO_RECORD(LeaseAdded, lease_added, fragment, round, lease, reason);
 DILOCO_RECORD(DataLeased, data_leased, worker, (grant, FLAT), window_tokens);
 DILOCO_RECORD(DataReclaimed, data_reclaimed, worker);

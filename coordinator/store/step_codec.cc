@@ -14,6 +14,7 @@ constexpr absl::string_view kNumberedMerges[] = {
     "mean", "norm_clipped", "radial_directional", "sender_mean"};
 
 bool NamesRules(const v1::Record& record) {
+  if (record.settings_changed().restarts_schedule()) return true;
   for (const auto& change : record.settings_changed().changes()) {
     if (change.key() == "sync.merge_rule" &&
         std::ranges::count(kNumberedMerges, change.after()) == 0)

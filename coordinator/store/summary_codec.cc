@@ -16,7 +16,7 @@ namespace {
 
 // Raise it when a struct in the summary changes, or what Evolve makes of a
 // record.
-constexpr int kLayout = 2;
+constexpr int kLayout = 3;
 
 // A structured binding must name every member, so a new one fails to compile.
 #define DILOCO_MEMBERS(Type, ...) \
@@ -26,7 +26,7 @@ constexpr int kLayout = 2;
   }
 DILOCO_MEMBERS(JournalSummary, end, state, facts, known_files, history)
 DILOCO_MEMBERS(VersionHistory, versions_at, evaluations, made, under_way,
-               workers, settings)
+               workers, settings, first_tokens)
 DILOCO_MEMBERS(VersionHistory::Made, fragment, version, folded_tokens, loss,
                settings, members)
 DILOCO_MEMBERS(State, run, lineage, past_lineages, settings_digest, settings,
@@ -35,14 +35,19 @@ DILOCO_MEMBERS(State, run, lineage, past_lineages, settings_digest, settings,
                stop_after_round, stop_reason, finished, finish_reason, eval,
                last_eval, evaluated_until)
 DILOCO_MEMBERS(SettingsState, revision, accepted, in_force, applied, former,
-               progress_floor)
+               progress_floor, schedule_from, schedule_restarts, restart_due)
+DILOCO_MEMBERS(GuardState, vocab, expected_workers, workers, texts, high, risen,
+               good_version, steady_rounds, text_missing, alarmed, dismissed)
 DILOCO_MEMBERS(WorkerState, membership, session, previous_session,
                replaced_session, attempt, blank_attempts, peer, draining,
                refusal, rounds_folded, fragment_tokens, tokens_folded, data_end,
-               departed_at, data)
+               departed_at, data, stages, knows_stages, rounds_missed)
+DILOCO_MEMBERS(DataStage, begin, seq_len, seed, sources)
+DILOCO_MEMBERS(StageSource, name, weight, id, sequences, files)
 DILOCO_MEMBERS(LeasedData, files, grants, end, settled, revoked)
 DILOCO_MEMBERS(DataGrant, first, ranges)
-DILOCO_MEMBERS(DataState, window_tokens, files, mixed, returned, folded)
+DILOCO_MEMBERS(DataState, window_tokens, files, mixed, returned, folded,
+               trained_files)
 DILOCO_MEMBERS(FragmentState, version, digest, former, last_round, first_round,
                due_step, folded_tokens, voids, windows, norms, open, folding,
                last_committed, last_refused, seen, norm_history)
@@ -51,9 +56,11 @@ DILOCO_MEMBERS(OpenRound, round, base_version, steps, leases, late, committed,
 DILOCO_MEMBERS(Lease, worker, steps, tokens, carried_tokens, progress,
                progress_step, window_steps)
 DILOCO_MEMBERS(SeenUpdate, digest, round, worker)
-DILOCO_MEMBERS(EvalSlice, worker, first_window, windows, loss_sum, tokens)
+DILOCO_MEMBERS(EvalSlice, worker, first_window, windows, loss_sum, tokens, set,
+               text)
 DILOCO_MEMBERS(EvalState, version, versions, slices)
-DILOCO_MEMBERS(EvalResult, version, loss, tokens, slices)
+DILOCO_MEMBERS(EvalResult, version, loss, tokens, slices, sets)
+DILOCO_MEMBERS(Evaluation, loss, tokens, sets)
 #undef DILOCO_MEMBERS
 
 auto Members(StoredUpdate& update) {

@@ -6,6 +6,8 @@ void VersionHistory::Learn(const Fact& fact, const State& state) {
   const uint64_t newest = ThetaVersion(state);
   if (const auto* changed = std::get_if<SettingsChanged>(&fact)) {
     settings.push_back(*changed);
+  } else if (std::holds_alternative<RunContinued>(fact)) {
+    first_tokens = state.folded_tokens;
   } else if (const auto* opened = std::get_if<RoundOpened>(&fact)) {
     under_way[opened->fragment] = {.fragment = opened->fragment,
                                    .settings = settings.size()};
@@ -33,7 +35,7 @@ void VersionHistory::Learn(const Fact& fact, const State& state) {
   }
   if (const auto& eval = state.last_eval;
       eval.has_value() && eval->version <= newest)
-    evaluations[eval->version] = {eval->loss, eval->tokens};
+    evaluations[eval->version] = {eval->loss, eval->tokens, eval->sets};
   std::vector<uint64_t>& versions = versions_at[newest];
   versions.clear();
   for (const FragmentState& fragment : state.fragments)

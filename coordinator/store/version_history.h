@@ -17,6 +17,8 @@ namespace diloco {
 struct Evaluation {
   double loss = 0;  // Nats per token.
   uint64_t tokens = 0;
+  std::map<std::string, double> sets =
+      {};  // These are the losses on eval.sets.
 };
 
 struct VersionHistory {
@@ -49,6 +51,7 @@ struct VersionHistory {
   std::map<uint32_t, Made> under_way;  // By fragment.
   std::map<std::string, uint32_t> workers;
   std::vector<SettingsChanged> settings;
+  uint64_t first_tokens = 0;  // A fork that continues a run starts with these.
 };
 
 }  // namespace diloco

@@ -107,7 +107,8 @@ sync:
 #   cosine: never            # or the smallest cosine to the other updates, such as -0.3
 
 join:
-  wait_for: 2                # workers for the first round, and for auto values; default: 1
+  wait_for: 2                # workers for the first round; default: 1
+  # expected: auto           # workers that auto values are derived for; auto: wait_for
   # ramp_steps: 50
   # max_workers: 256
   # lease: 30s               # heartbeat timeout
@@ -115,6 +116,7 @@ join:
 
 # eval:
 #   shard: none              # validation tokens, up to 64 MiB
+#   sets: none               # or named shards, such as {web: web.bin, code: code.bin}
 #   dtype: uint16            # or uint32; for a shard without a header
 #   every: 1 round           # or "N rounds", never
 #   tokens: all              # or a count: 32k

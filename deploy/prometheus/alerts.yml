@@ -145,10 +145,10 @@ groups:
           summary: The training loss at {{ $labels.instance }} is over 20% above its recent median.
           runbook_url: "{{ $externalLabels.diloco_docs }}/runbook.md#dilocolossspike"
 
-      # Disk and certificates have their own alerts, and waiting only costs time.
+      # Disk and certificates have their own alerts, and the other three are advice.
       - alert: DilocoRunUnhealthy
         expr: |
-          diloco_coordinator_health_findings{kind!~"disk|certificate|waiting"} > 0
+          diloco_coordinator_health_findings{kind!~"disk|certificate|waiting|absent_site|repeating_data"} > 0
           unless on (job, instance) diloco_coordinator_phase{phase="finished"} == 1
         for: 2m
         labels:

@@ -126,7 +126,11 @@ def scrape_tiny_run() -> dict[str, str]:
     addresses = {name: f"127.0.0.1:{harness.free_port()}" for name in ("Coordinator", "Worker")}
     settings = {
         "listen": {"metrics": addresses["Coordinator"]},
-        "eval": {"shard": Path(harness.data_dir(), "valid.bin"), "every": "1 round", "tokens": 64},
+        "eval": {
+            "sets": {"genesis": Path(harness.data_dir(), "valid.bin")},
+            "every": "1 round",
+            "tokens": 64,
+        },
         "export": {"every": 1_000_000},
         "security": {"tls": "auto"},
     }

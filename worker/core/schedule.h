@@ -10,7 +10,7 @@
 #include <cstdint>
 #include <optional>
 
-#include "common/config/run_settings.h"
+#include "common/config/learning_rate.h"
 
 namespace diloco {
 
@@ -28,15 +28,6 @@ double ProgressAtStep(double progress, double progress_step, uint64_t step);
 // of them, is at `target` at once.
 double FollowProgress(std::optional<double> reached, double target, double step,
                       uint32_t steps);
-
-// The learning rate at `progress` (folded tokens / train.tokens; 0 to 1, more
-// counts as 1). Warm-up is linear from 0 over train.warmup_tokens. Then, with
-// `min` = train.min_lr as a factor of the peak:
-//   constant  the peak
-//   cosine    half a cosine from the peak to min at the end
-//   linear    a line from the peak to min at the end
-//   wsd       the peak, then a line to min over the last decay_share
-double LearningRate(const TrainSettings& train, double progress);
 
 // Multiplier for step `steps_since_start` (from 0) after a cold start of the
 // optimiser: rises linearly to 1, which step ramp_steps - 1 has. 0 ramp steps:

@@ -19,9 +19,9 @@
 #include "absl/status/statusor.h"
 #include "common/data/data_range.h"
 #include "common/data/dataset_manifest.h"
+#include "common/data/permutation.h"
 #include "common/data/token_file.h"
 #include "common/io/file_system.h"
-#include "worker/data/permutation.h"
 #include "worker/data/token_dataset.h"
 
 namespace diloco {
@@ -43,7 +43,7 @@ class LeasedDataset {
   const std::string& dir() const { return dir_; }
   const DatasetManifest& manifest() const { return manifest_; }
   // The path of file i.
-  const std::string& path(size_t i) const { return files_[i].file.path(); }
+  const TokenFile& file(size_t i) const { return files_[i].file; }
 
   // `numbers`: that of each file in the run, from 1 on; 0: not in it.
   void Use(const std::vector<uint32_t>& numbers, const DatasetOptions& options);

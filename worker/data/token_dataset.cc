@@ -9,7 +9,7 @@
 #include "absl/types/span.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
-#include "worker/data/permutation.h"
+#include "common/data/permutation.h"
 
 namespace diloco {
 namespace {

@@ -7,6 +7,7 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/model/fragments.h"
+#include "common/protocol/lineage.h"
 
 namespace diloco {
 namespace {
@@ -31,6 +32,14 @@ absl::Status AsConfigured(const absl::Status& status) {
     return status;
   }
   return absl::InvalidArgumentError(status.message());
+}
+
+// Returns whether the view is of a fork that has just continued its trunk.
+bool BeganWithTokens(const RunView& view) {
+  return view.folded_tokens > 0 &&
+         std::ranges::all_of(view.fragments, [](const FragmentView& of) {
+           return of.version == 0;
+         });
 }
 
 // A lease that the view has, as an action of it is under way.
@@ -76,7 +85,7 @@ absl::Status Agent::Run() {
     const std::string lineage = membership_.lineage();
     status = JoinRun(/*fresh=*/false);
     may_join = status.ok() && s_.joined.fencing.lineage != lineage;
-    if (may_join) status = StartTrainer();
+    if (may_join) status = ChangeLineage(lineage);
     if (status.ok()) status = Loop();
     if (absl::IsCancelled(status) && s_.options.stop_requested()) {
       status = absl::OkStatus();
@@ -99,7 +108,9 @@ absl::Status Agent::JoinRun(bool fresh) {
     EndJobs();
   }
   const std::string lineage = membership_.lineage();
-  RETURN_IF_ERROR(membership_.Join(steps_.data(), fresh));
+  RETURN_IF_ERROR(
+      membership_.Join(steps_.data(), fresh,
+                       std::max(steps_.cursor(), checkpoints_.found_cursor())));
   if (membership_.lineage() != lineage) DropHeld();
   s_.Report("starting");
   s_.link->Start();
@@ -117,9 +128,22 @@ absl::Status Agent::PrepareTraining() {
         ": run the same build on both sides"));
   }
   RETURN_IF_ERROR(steps_.data().Prepare(settings, s_.joined.data_numbers));
+  RETURN_IF_ERROR(steps_.FollowStages());
 
   HoldNothing();
   return absl::OkStatus();
+}
+
+absl::Status Agent::ChangeLineage(const std::string& before) {
+  if (AreRelatedRuns(before, s_.joined.fencing.lineage)) {
+    // A fork has its own settings and data position. A Python loop reads on.
+    if (s_.options.tensors.empty()) steps_.Seek(0);
+    RETURN_IF_ERROR(AsConfigured(steps_.OpenData()));
+    RETURN_IF_ERROR(PrepareTraining());
+  } else {
+    RETURN_IF_ERROR(steps_.FollowStages());
+  }
+  return StartTrainer();
 }
 
 absl::Status Agent::StartTrainer() {
@@ -158,10 +182,10 @@ void Agent::DropHeld() {
       s_.local.fragments.begin(), s_.local.fragments.end(),
       [](const HeldFragment& held) { return held.version.has_value(); });
   if (holds || checkpoints_.found_any()) {
-    DILOCO_LOG(WARNING)
-        << "the run was rolled back or restored; this worker discards its "
-           "state and downloads the global model worker="
-        << s_.options.worker;
+    DILOCO_LOG(WARNING) << "the run was rolled back or restored, or is a fork; "
+                           "this worker discards its "
+                           "state and downloads the global model worker="
+                        << s_.options.worker;
   }
   checkpoints_.ForgetFound();
   HoldNothing();
@@ -307,7 +331,8 @@ absl::Status Agent::Perform(const Action& action, const RunView& view) {
       s_.Report("downloading");
       status = inbox_.Pull(action.fragment);
       // At the start of a run nobody is warm.
-      if (status.ok() && action.version == 0) steps_.set_ramp_left(0);
+      if (status.ok() && action.version == 0 && !BeganWithTokens(view))
+        steps_.set_ramp_left(0);
       break;
     case Kind::kCatchUp: {
       const HeldFragment& fragment = s_.local.fragments[action.fragment];
@@ -350,6 +375,7 @@ absl::Status Agent::Perform(const Action& action, const RunView& view) {
       status = steps_.TrainStep(view);
       break;
     case Kind::kSubmit:
+      if (action.fragment == 0) steps_.WarnOfRepeats();
       status =
           outbox_.Submit(LeaseOf(view, action.fragment), steps_.position());
       if (status.ok()) s_.Report("waiting");

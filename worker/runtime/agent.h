@@ -41,6 +41,8 @@ class Agent {
   // Joins and starts the link: beats flow while the rest is prepared.
   absl::Status JoinRun(bool fresh);
   absl::Status PrepareTraining();
+  // Starts afresh after a join has led from lineage `before` to another.
+  absl::Status ChangeLineage(const std::string& before);
   // A new trainer, with what the scratch directory has for it.
   absl::Status StartTrainer();
   // Moves the training state to a new trainer through a checkpoint, at the

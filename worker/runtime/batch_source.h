@@ -9,6 +9,7 @@
 #include "absl/status/statusor.h"
 #include "common/config/run_settings.h"
 #include "common/data/data_range.h"
+#include "common/data/data_stage.h"
 #include "worker/sync/batch.h"
 
 namespace diloco {
@@ -27,6 +28,10 @@ class BatchSource {
   virtual std::string Describe() const = 0;
   // Returns the block digests of the files that a coordinator could lease.
   virtual std::vector<Digest> files() const { return {}; }
+  // Returns the sources that the worker draws from if nothing is leased.
+  virtual std::vector<OfferedSource> sources() const { return {}; }
+  // Sets the positions in them, after Prepare. The last stage has sources().
+  virtual void SetStages(const std::vector<DataStage>&) {}
   // Call it once, before the first Read. In a run that leases its data,
   // `numbers` has the run's number for each of files(), counted from 1, or 0
   // for a file that is not part of the run. Returns INVALID_ARGUMENT if the

@@ -32,6 +32,10 @@ class Checkpointer {
   bool found_current() const {
     return checkpoint_.has_value() && !record_.has_value();
   }
+  uint64_t found_cursor() const {
+    if (record_.has_value()) return record_->data_cursor;
+    return checkpoint_.has_value() ? checkpoint_->header.data_cursor : 0;
+  }
   void ForgetFound();
   // Loads what was found into a new trainer.
   absl::Status Restore();

@@ -9,21 +9,27 @@
 
 namespace diloco {
 
-absl::StatusOr<LossSum> SliceEvaluator::EvaluateWindows(const EvalView& eval) {
+absl::StatusOr<const TokenFile*> SliceEvaluator::FileOf(const EvalView& eval) {
   const TokenFormat format = s_.joined.settings.eval_format;
   const std::string wanted =
       absl::StrCat(eval.shard_digest.ToHex(), " ", TokenFormatName(format));
-  if (eval_shard_ != wanted) {
-    ASSIGN_OR_RETURN(
-        const std::string path,
-        inbox_.Fetch(eval.shard_digest, eval.shard_bytes, "eval.bin"));
+  if (!files_.contains(wanted)) {
+    const std::string name = files_.empty()
+                                 ? "eval.bin"
+                                 : absl::StrCat("eval-", files_.size(), ".bin");
+    ASSIGN_OR_RETURN(const std::string path,
+                     inbox_.Fetch(eval.shard_digest, eval.shard_bytes, name));
     ASSIGN_OR_RETURN(TokenFile file,
                      TokenFile::Open(s_.options.fs, path, format));
-    eval_file_.emplace(std::move(file));
-    eval_shard_ = wanted;
+    files_.emplace(wanted, std::move(file));
   }
+  return &files_.at(wanted);
+}
+
+absl::StatusOr<LossSum> SliceEvaluator::EvaluateWindows(const EvalView& eval) {
+  ASSIGN_OR_RETURN(const TokenFile* const file, FileOf(eval));
   const int64_t seq_len = s_.joined.settings.train.seq_len;
-  const int64_t ids = static_cast<int64_t>(eval_file_->tokens());
+  const int64_t ids = static_cast<int64_t>(file->tokens());
   const int64_t total = ids < seq_len + 1 ? 0 : (ids - 1) / seq_len;
   const int64_t end = static_cast<int64_t>(eval.first_window + eval.windows);
   if (end > total) {
@@ -47,10 +53,10 @@ absl::StatusOr<LossSum> SliceEvaluator::EvaluateWindows(const EvalView& eval) {
     batch.ids.resize(static_cast<size_t>(batch.windows * batch.ids_per_window));
     for (int64_t row = 0; row < batch.windows; ++row) {
       RETURN_IF_ERROR(
-          eval_file_->Read(static_cast<uint64_t>((w + row) * seq_len),
-                           absl::MakeSpan(batch.ids).subspan(
-                               static_cast<size_t>(row * batch.ids_per_window),
-                               static_cast<size_t>(batch.ids_per_window))));
+          file->Read(static_cast<uint64_t>((w + row) * seq_len),
+                     absl::MakeSpan(batch.ids).subspan(
+                         static_cast<size_t>(row * batch.ids_per_window),
+                         static_cast<size_t>(batch.ids_per_window))));
     }
     ASSIGN_OR_RETURN(const LossSum part, s_.trainer->EvaluateAnchor(batch));
     sum.loss_sum += part.loss_sum;

@@ -1,8 +1,8 @@
-// Evaluates the global model on slices of the run's evaluation shard.
+// Evaluates the global model on slices of the run's validation shards.
 #ifndef WORKER_RUNTIME_EVALUATION_H_
 #define WORKER_RUNTIME_EVALUATION_H_
 
-#include <optional>
+#include <map>
 #include <string>
 
 #include "common/data/token_file.h"
@@ -24,12 +24,13 @@ class SliceEvaluator {
   absl::Status Probe(const RunView& view);
 
  private:
+  // Downloads the slice's shard, unless this process has done so before.
+  absl::StatusOr<const TokenFile*> FileOf(const EvalView& eval);
   absl::StatusOr<LossSum> EvaluateWindows(const EvalView& eval);
 
   AgentSession& s_;
   const Inbox& inbox_;
-  std::optional<TokenFile> eval_file_;
-  std::string eval_shard_;  // The digest and format of `eval_file_`.
+  std::map<std::string, TokenFile> files_;  // The key has digest and format.
 };
 
 }  // namespace diloco

@@ -7,6 +7,7 @@
 #include "absl/strings/str_format.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/protocol/progress.h"
 #include "worker/core/schedule.h"
 
 namespace diloco {
@@ -33,6 +34,27 @@ absl::Status InnerSteps::OpenData() {
   DILOCO_LOG(INFO) << "data " << data_->Describe()
                    << " worker=" << s_.options.worker;
   return absl::OkStatus();
+}
+
+absl::Status InnerSteps::FollowStages() {
+  const std::vector<DataStage>& stages = s_.joined.data_stages;
+  plan_.reset();
+  if (stages.empty()) return absl::OkStatus();
+  if (stages.back().sources.size() != data_->sources().size())
+    return absl::InternalError(
+        "the coordinator lists other sources than this worker has");
+  data_->SetStages(stages);
+  plan_.emplace(stages);
+  return absl::OkStatus();
+}
+
+void InnerSteps::WarnOfRepeats() {
+  if (!plan_.has_value()) return;
+  for (const std::string& cause : plan_->Repeats(cursor_)) {
+    if (!repeats_.insert(cause).second) continue;
+    DILOCO_LOG(WARNING) << "the data repeats: " << cause
+                        << " worker=" << s_.options.worker;
+  }
 }
 
 void InnerSteps::WantData(uint32_t steps) {
@@ -95,8 +117,9 @@ absl::Status InnerSteps::TrainStep(const RunView& view) {
   const double data_seconds =
       absl::ToDoubleSeconds(s_.options.clock->Now() - begin);
   s_.metrics.data_wait_seconds->Increment(data_seconds);
-  const double progress = FollowProgress(
+  const double reached = FollowProgress(
       s_.local.progress, ProgressOfNextStep(s_.local), pace, leased);
+  const double progress = ShareOfSchedule(reached);
   double lr = LearningRate(train, progress);
   if (ramp_left_ > 0) {
     const uint32_t ramp = s_.joined.settings.join_ramp_steps;
@@ -110,7 +133,7 @@ absl::Status InnerSteps::TrainStep(const RunView& view) {
   windows = result.own_windows.value_or(windows);
   cursor_ += static_cast<uint64_t>(windows);
   ++s_.progress.inner_steps;
-  s_.local.progress = progress;
+  s_.local.progress = reached;
   // Those that it drew: the run's account is of them, whatever did not count.
   const uint64_t tokens = static_cast<uint64_t>(windows) * train.seq_len;
   s_.progress.tokens += tokens;

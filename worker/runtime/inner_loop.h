@@ -5,7 +5,10 @@
 
 #include <memory>
 #include <optional>
+#include <set>
+#include <string>
 
+#include "common/data/draw_plan.h"
 #include "worker/runtime/session.h"
 
 namespace diloco {
@@ -25,6 +28,10 @@ class InnerSteps {
     return cursor_ * s_.joined.settings.train.seq_len;
   }
   void Seek(uint64_t cursor) { cursor_ = cursor; }
+  // Applies the stages of the last join, once the data is prepared.
+  absl::Status FollowStages();
+  // Logs each cause of repeating data once.
+  void WarnOfRepeats();
   // Applies the data leases of `view`. Returns true if steps were made on data
   // that has been reassigned to other workers; the caller must drop them.
   bool FollowData(const RunView& view);
@@ -47,6 +54,8 @@ class InnerSteps {
 
   AgentSession& s_;
   std::unique_ptr<BatchSource> data_;
+  std::optional<DrawPlan> plan_;
+  std::set<std::string> repeats_;  // These have been logged.
   uint64_t cursor_ = 0;
   uint32_t ramp_left_ = 0;
   uint32_t skipped_in_a_row_ = 0;

@@ -56,7 +56,8 @@ absl::Status RunMembership::OpenScratch() {
   return absl::OkStatus();
 }
 
-absl::Status RunMembership::Join(const BatchSource& data, bool fresh) {
+absl::Status RunMembership::Join(const BatchSource& data, bool fresh,
+                                 uint64_t cursor) {
   JoinCall call;
   call.run = s_.options.run;
   call.worker = s_.options.worker;
@@ -71,6 +72,8 @@ absl::Status RunMembership::Join(const BatchSource& data, bool fresh) {
   call.data_tokens = data.tokens();
   call.max_token = data.max_token();
   call.data_files = data.files();
+  call.sources = data.sources();
+  call.data_cursor = cursor;
   call.tensors = s_.options.tensors;
   Backoff backoff;
   Instant give_up = s_.options.clock->Now() + s_.options.connect_timeout;

@@ -23,8 +23,9 @@ class RunMembership {
   }
   // Joins the run, retrying for up to `connect_timeout`. It sets the session's
   // `joined`, and gives the session a link that is not started yet. `fresh`
-  // says that the steps since the last update are lost.
-  absl::Status Join(const BatchSource& data, bool fresh);
+  // says that the steps since the last update are lost, and `cursor` is how
+  // many sequences the worker has drawn.
+  absl::Status Join(const BatchSource& data, bool fresh, uint64_t cursor);
   // Adopts a new epoch, and settings that were changed in mid-run.
   absl::Status Follow(const RunView& view);
 

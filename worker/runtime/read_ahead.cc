@@ -27,6 +27,9 @@ class AheadSource final : public BatchSource {
   uint32_t max_token() const override { return source_->max_token(); }
   std::string Describe() const override { return source_->Describe(); }
   std::vector<Digest> files() const override { return source_->files(); }
+  std::vector<OfferedSource> sources() const override {
+    return source_->sources();
+  }
   // Reads and Has change nothing in the source, and may meet.
   bool Has(uint64_t cursor, int64_t windows) const override {
     return source_->Has(cursor, windows);
@@ -37,6 +40,11 @@ class AheadSource final : public BatchSource {
     MutexLock lock(&mu_);
     DropAll();
     return source_->Prepare(settings, numbers);
+  }
+  void SetStages(const std::vector<DataStage>& stages) override {
+    MutexLock lock(&mu_);
+    DropAll();
+    source_->SetStages(stages);
   }
   void SetGrants(const std::vector<DataGrant>& grants) override {
     MutexLock lock(&mu_);

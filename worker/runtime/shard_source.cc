@@ -7,12 +7,12 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/data/dataset_manifest.h"
+#include "common/data/draw_plan.h"
+#include "common/data/fingerprint.h"
 #include "common/data/split_names.h"
 #include "common/data/token_files.h"
 #include "common/io/digest.h"
 #include "worker/data/leased_dataset.h"
-#include "worker/data/mixed_order.h"
-#include "worker/data/permutation.h"
 #include "worker/data/token_dataset.h"
 
 namespace diloco {
@@ -35,12 +35,23 @@ Batch EmptyBatch(int64_t windows, uint32_t seq_len) {
   return batch;
 }
 
+absl::Status AddToOffer(const TokenFile& file, OfferedSource& offer) {
+  // So many tokens tell texts apart, and a file that has grown keeps them.
+  constexpr uint64_t kFingerprinted = 4096;
+  std::vector<int32_t> ids(std::min(kFingerprinted, file.tokens()));
+  RETURN_IF_ERROR(file.Read(0, absl::MakeSpan(ids)));
+  offer.files.push_back(Fingerprint(
+      Sha256(absl::string_view(reinterpret_cast<const char*>(ids.data()),
+                               ids.size() * sizeof(ids[0])))));
+  offer.tokens.push_back(file.tokens());
+  return absl::OkStatus();
+}
+
 // A worker's own shards: of one source, or of several that it mixes.
 class ShardSource final : public BatchSource {
  public:
   struct Part {
-    std::string name;
-    double weight = 1;
+    OfferedSource offer;
     std::vector<TokenShard> shards;
   };
 
@@ -50,7 +61,8 @@ class ShardSource final : public BatchSource {
     std::string largest;
     size_t files = 0;
     for (const Part& part : parts_) {
-      absl::StrAppend(&names, names.empty() ? "" : " + ", part.name);
+      absl::StrAppend(&names, names.empty() ? "" : " + ", part.offer.name);
+      offers_.push_back(part.offer);
       files += part.shards.size();
     }
     for (const Part& part : parts_) {
@@ -71,6 +83,10 @@ class ShardSource final : public BatchSource {
   uint64_t tokens() const override { return tokens_; }
   uint32_t max_token() const override { return max_token_; }
   std::string Describe() const override { return description_; }
+  std::vector<OfferedSource> sources() const override { return offers_; }
+  void SetStages(const std::vector<DataStage>& stages) override {
+    plan_.emplace(stages);
+  }
   absl::Status Prepare(const RunSettings& settings,
                        const std::vector<uint32_t>&) override {
     if (settings.leased_data) {
@@ -84,32 +100,24 @@ class ShardSource final : public BatchSource {
     seq_len_ = settings.train.seq_len;
     masked_ = settings.document_end >= 0;
     DatasetOptions options = OptionsOf(settings);
-    // Workers that have the same file do not make the same steps.
-    options.seed = SeedFor(settings.seed, Sha256(worker_));
-    std::vector<double> weights;
+    options.seed = WorkerSeed(settings.seed, worker_);
     for (Part& part : parts_) {
       ASSIGN_OR_RETURN(TokenDataset data, TokenDataset::FromShards(
                                               std::move(part.shards), options));
       data_.push_back(std::move(data));
-      weights.push_back(part.weight);
     }
     parts_.clear();
-    if (data_.size() > 1) order_.emplace(weights, options.seed);
+    SetStages({MakeStage(offers_, seq_len_, options.seed)});
     return absl::OkStatus();
   }
   absl::StatusOr<Batch> Read(uint64_t cursor, int64_t windows) override {
     Batch batch = EmptyBatch(windows, seq_len_);
     std::vector<uint8_t>* const ends = masked_ ? &batch.ends : nullptr;
-    if (!order_.has_value()) {
-      ASSIGN_OR_RETURN(
-          batch.ids,
-          data_[0].Next(cursor, static_cast<uint64_t>(windows), ends));
-      return batch;
-    }
+
     batch.ids.reserve(static_cast<size_t>(windows) * (seq_len_ + 1));
     for (int64_t i = 0; i < windows; ++i) {
       const MixedOrder::Place place =
-          order_->At(cursor + static_cast<uint64_t>(i));
+          plan_->At(cursor + static_cast<uint64_t>(i));
       ASSIGN_OR_RETURN(const std::vector<int32_t> window,
                        data_[place.source].Next(place.index, 1, ends));
       batch.ids.insert(batch.ids.end(), window.begin(), window.end());
@@ -124,15 +132,20 @@ class ShardSource final : public BatchSource {
   std::string description_;
   std::vector<Part> parts_;  // Until Prepare.
   std::vector<TokenDataset> data_;
-  std::optional<MixedOrder> order_;  // Of several.
+  std::vector<OfferedSource> offers_;
+  std::optional<DrawPlan> plan_;
   uint32_t seq_len_ = 0;
   bool masked_ = false;  // Documents do not see each other.
 };
 
 class DirectorySource final : public BatchSource {
  public:
-  DirectorySource(FileSystem* fs, LeasedDataset data, std::string worker)
-      : fs_(fs), worker_(std::move(worker)), data_(std::move(data)) {}
+  DirectorySource(FileSystem* fs, LeasedDataset data, std::string worker,
+                  std::vector<OfferedSource> offers)
+      : fs_(fs),
+        worker_(std::move(worker)),
+        offers_(std::move(offers)),
+        data_(std::move(data)) {}
 
   uint64_t tokens() const override { return data_.tokens(); }
   uint32_t max_token() const override { return data_.max_id(); }
@@ -142,6 +155,10 @@ class DirectorySource final : public BatchSource {
                         data_.max_id(), ")");
   }
   std::vector<Digest> files() const override { return data_.digests(); }
+  std::vector<OfferedSource> sources() const override { return offers_; }
+  void SetStages(const std::vector<DataStage>& stages) override {
+    if (own_ != nullptr) own_->SetStages(stages);
+  }
   absl::Status Prepare(const RunSettings& settings,
                        const std::vector<uint32_t>& numbers) override {
     seq_len_ = settings.train.seq_len;
@@ -157,7 +174,7 @@ class DirectorySource final : public BatchSource {
           "own (data.assignment: local): name it as `shard` in the worker's "
           "file"));
     }
-    ASSIGN_OR_RETURN(own_, OpenShardSource(fs_, data_.path(0),
+    ASSIGN_OR_RETURN(own_, OpenShardSource(fs_, data_.file(0).path(),
                                            data_.manifest().dtype, worker_));
     return own_->Prepare(settings, numbers);
   }
@@ -185,6 +202,7 @@ class DirectorySource final : public BatchSource {
  private:
   FileSystem* const fs_;
   const std::string worker_;
+  const std::vector<OfferedSource> offers_;
   LeasedDataset data_;
   std::unique_ptr<BatchSource> own_;  // Where nothing is leased.
   uint32_t seq_len_ = 0;
@@ -222,7 +240,10 @@ absl::StatusOr<std::unique_ptr<BatchSource>> OpenMixedSource(
       DILOCO_LOG(WARNING) << warning;
     }
     RETURN_IF_ERROR(CheckSameTokenizer(shards, &made_with));
-    parts.push_back({path, weight, std::move(shards)});
+    OfferedSource offer = {path, weight};
+    for (const TokenShard& shard : shards)
+      RETURN_IF_ERROR(AddToOffer(shard.file, offer));
+    parts.push_back({std::move(offer), std::move(shards)});
   }
   return std::make_unique<ShardSource>(std::move(parts), worker);
 }
@@ -230,7 +251,13 @@ absl::StatusOr<std::unique_ptr<BatchSource>> OpenMixedSource(
 absl::StatusOr<std::unique_ptr<BatchSource>> OpenDirectorySource(
     FileSystem* fs, const std::string& dir, const std::string& worker) {
   ASSIGN_OR_RETURN(LeasedDataset data, LeasedDataset::Open(fs, dir));
-  return std::make_unique<DirectorySource>(fs, std::move(data), worker);
+  std::vector<OfferedSource> offers;
+  if (data.files() == 1) {
+    offers.push_back({data.file(0).path()});
+    RETURN_IF_ERROR(AddToOffer(data.file(0), offers.back()));
+  }
+  return std::make_unique<DirectorySource>(fs, std::move(data), worker,
+                                           std::move(offers));
 }
 
 }  // namespace diloco

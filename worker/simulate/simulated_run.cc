@@ -41,6 +41,9 @@ class PacedData final : public BatchSource {
                        const std::vector<uint32_t>& numbers) override {
     return data_->Prepare(settings, numbers);
   }
+  std::vector<OfferedSource> sources() const override {
+    return data_->sources();
+  }
   void SetGrants(const std::vector<DataGrant>& grants) override {
     data_->SetGrants(grants);
   }

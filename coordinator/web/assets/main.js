@@ -53,7 +53,7 @@ function show() {
   if (status) {
     // A report from release 0.2.0 has no findings.
     const { phase, headline, warning, health = [] } = status;
-    const sick = health.some(({ kind }) => kind !== 'waiting');
+    const sick = health.some(({ kind, advice = kind === 'waiting' }) => !advice);
     showBanner(sick && phase === 'running' ? 'unhealthy' : phase, headline, warning || sick,
       roundDetail(status), health);
     showFacts(status);

@@ -22,13 +22,13 @@ struct HealthCase {
         UpdateCommitted committed;
         committed.worker = absl::StrCat("w", closed.members.size());
         committed.value.loss = update.loss;
-        health.Learn(committed, state);
+        health.Learn(committed);
         closed.members.push_back({committed.worker, 1, {}, 1, update.norm});
       }
-      health.Learn(closed, state);
+      health.Learn(closed);
     }
     std::string found;
-    for (const HealthFinding& finding : health.Findings(host)) {
+    for (const HealthFinding& finding : health.Findings(State(), host)) {
       absl::StrAppend(&found, HealthFinding::kNames[finding.kind],
                       finding.worker, ";");
     }
@@ -37,26 +37,9 @@ struct HealthCase {
 
   uint32_t fragment = 0;
   uint64_t round = 0;
-  State state;
   Health::Host host;
-  Health health{50000};
+  Health health;
 };
-
-TEST_CASE_METHOD(HealthCase,
-                 "a loss that stays high is divergence, until it falls") {
-  CHECK(After(9, {{3}, {3}}).empty());
-  CHECK(After(2, {{6}, {6}}).empty());
-  CHECK(After(1, {{6}, {6}}) == "diverging;");
-  CHECK(After(1, {{3.5}, {3.5}}).empty());
-}
-
-TEST_CASE_METHOD(
-    HealthCase,
-    "a run that is worse than guessing diverges, until a rollback") {
-  CHECK(After(3, {{200}}) == "diverging;");
-  health.Learn(LineageStarted{}, state);
-  CHECK(After(0, {}).empty());
-}
 
 TEST_CASE_METHOD(HealthCase,
                  "a full disk and an expiring certificate are found") {
@@ -74,21 +57,7 @@ TEST_CASE_METHOD(HealthCase, "a run that stays idle is not advancing") {
   CHECK(After(5, {}) == "not_advancing;");
 }
 
-TEST_CASE_METHOD(HealthCase, "harder data is no divergence") {
-  After(5, {{1}});
-  SettingsChanged changed;
-  changed.changes = {{"data.mixture", "code", "prose"}};
-  changed.from_round = 7;
-  health.Learn(changed, state);
-  After(1, {{1}});
-  CHECK(After(9, {{3}}).empty());
-  CHECK(After(3, {{9}}) == "diverging;");
-}
-
-TEST_CASE_METHOD(HealthCase,
-                 "fragments neither multiply a spike nor hide void rounds") {
-  After(1, {{3}});
-  for (fragment = 0; fragment < 8; ++fragment) CHECK(After(1, {{9}}).empty());
+TEST_CASE_METHOD(HealthCase, "fragments do not hide void rounds") {
   for (int i = 0; i < 5; ++i) {
     fragment = 1;
     After(1, {});
@@ -96,19 +65,6 @@ TEST_CASE_METHOD(HealthCase,
     After(1, {{3}});
   }
   CHECK(After(0, {}) == "not_advancing;");
-}
-
-TEST_CASE_METHOD(HealthCase, "two high evaluations are divergence") {
-  for (const double loss : {3.0, 9.0, 9.0}) {
-    CHECK(After(1, {{3}}).empty());
-    const uint64_t version =
-        state.last_eval.has_value() ? state.last_eval->version + 1 : 1;
-    state.last_eval.emplace().version = version;
-    state.last_eval->loss = loss;
-    // One record for each slice.
-    for (int slice = 0; slice < 2; ++slice) health.Learn(EvalReported{}, state);
-  }
-  CHECK(After(0, {}) == "diverging;");
 }
 
 TEST_CASE_METHOD(HealthCase, "void rounds in a row do not advance the run") {
@@ -121,7 +77,7 @@ TEST_CASE_METHOD(HealthCase,
                  "a worker unlike its peers is named, from two on") {
   CHECK(After(3, {{}, {3, {50, 5000}}}) == "odd_workerw1;");
   CHECK(After(3, {{9}, {}, {}}) == "odd_workerw0;");
-  health.Learn(WorkerDeparted{"w0", Departure::kEvicted, ""}, state);
+  health.Learn(WorkerDeparted{"w0", Departure::kEvicted, ""});
   CHECK(After(0, {}).empty());
 }
 

@@ -166,13 +166,14 @@ class CoreRun {
   Instant now = absl::Seconds(1000);
   std::deque<Fact> facts;  // Pointers into it stay good.
 
- private:
+ protected:
   void Record(const Fact& fact) {
     const absl::Status status = Evolve(state, fact);
     DILOCO_CHECK(status.ok()) << status.ToString();
     facts.push_back(fact);
   }
 
+ private:
   int joins_ = 0;
 };
 

@@ -115,7 +115,7 @@ TEST_CASE("without a guard nothing pauses, and the operator's pause is his") {
   REQUIRE_FALSE(run.state.paused);
   run.Do(PauseEvent{true, "mine"});
   run.Do(PauseEvent{false, ""});
-  REQUIRE(run.state.guard.lowest->loss == 3.0);
+  REQUIRE(run.state.guard.texts.at("").lowest == 3.0);
 }
 
 }  // namespace

@@ -9,11 +9,11 @@
 
 #include "common/base/status_macros.h"
 #include "common/data/dataset_manifest.h"
+#include "common/data/mixed_order.h"
+#include "common/data/permutation.h"
 #include "tests/support/catch.h"
 #include "tests/support/temp_dir.h"
 #include "tests/unit/data/data_files.h"
-#include "worker/data/mixed_order.h"
-#include "worker/data/permutation.h"
 
 namespace diloco {
 namespace {

@@ -120,7 +120,21 @@ inline std::vector<Fact> SampleFacts() {
                   .missing = {"b"},
                   .duration = absl::Seconds(1),
                   .step = {.share = 0.5},
-                  .reason = "quorum"}};
+                  .reason = "quorum"},
+      RunContinued{"trunk",
+                   40,
+                   {{900, 41}},
+                   800,
+                   0.25,
+                   {{"a",
+                     true,
+                     39,
+                     700,
+                     {{5, 16, 77, {{"web", 0.5, 88, 99, {3, 4}}}}},
+                     {1, 2}}},
+                   {{1, 2, 0, 30}},
+                   {{1, 2, 10, 5}},
+                   true}};
 }
 
 }  // namespace diloco

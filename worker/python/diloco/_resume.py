@@ -28,7 +28,7 @@ Parts = bool | Literal["state", "data"]
 _SMALL_BYTES = 1 << 20  # So little is saved at every sync.
 _BYTES_PER_SECOND = 200e6  # Until a save has been timed.
 _PAUSE_FACTOR = 50  # Saving takes at most 2% of the time.
-_RUN_DIGITS = 12  # A rollback or a restore keeps this much of the lineage.
+_RUN_DIGITS = 8  # A rollback, a restore or a continuing fork keeps this much of the lineage.
 _OPTIMIZER, _LOCAL, _DATA = "the optimiser's state", "local tensors", "the place in the data"
 
 

@@ -1,19 +1,14 @@
 // Implements mixed_order.h.
-#include "worker/data/mixed_order.h"
+#include "common/data/mixed_order.h"
 
 #include <algorithm>
 #include <numeric>
 
 #include "common/base/logging.h"
 #include "common/data/data_range.h"
-#include "worker/data/permutation.h"
+#include "common/data/permutation.h"
 
 namespace diloco {
-namespace {
-
-constexpr uint64_t kBlock = 1000;
-
-}  // namespace
 
 MixedOrder::MixedOrder(const std::vector<double>& weights, uint64_t seed)
     : seed_(~seed) {  // Not as windows within a source are shuffled.

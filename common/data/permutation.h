@@ -1,8 +1,8 @@
 // A keyed order of [0, size) without a table: a Feistel network with cycle
 // walking. Used by token_dataset.cc to shuffle windows, so that any position of
 // any epoch is found in constant time after a restart.
-#ifndef WORKER_DATA_PERMUTATION_H_
-#define WORKER_DATA_PERMUTATION_H_
+#ifndef COMMON_DATA_PERMUTATION_H_
+#define COMMON_DATA_PERMUTATION_H_
 
 #include <array>
 #include <cstdint>
@@ -34,4 +34,4 @@ class Permutation {
 
 }  // namespace diloco
 
-#endif  // WORKER_DATA_PERMUTATION_H_
+#endif  // COMMON_DATA_PERMUTATION_H_

@@ -7,8 +7,8 @@
 // Of each 1,000 windows in a row, from the first on, a source gives as many as
 // its share says, spread at random; each gives its own windows in turn. So a
 // place follows from its position alone.
-#ifndef WORKER_DATA_MIXED_ORDER_H_
-#define WORKER_DATA_MIXED_ORDER_H_
+#ifndef COMMON_DATA_MIXED_ORDER_H_
+#define COMMON_DATA_MIXED_ORDER_H_
 
 #include <cstddef>
 #include <cstdint>
@@ -19,6 +19,8 @@ namespace diloco {
 // Immutable; thread-safe. The order is part of a run's identity.
 class MixedOrder {
  public:
+  static constexpr uint64_t kBlock = 1000;
+
   // Weights above 0, which need not add up to anything; up to kMaxSources. A
   // source gives at least one window in 1,000.
   MixedOrder(const std::vector<double>& weights, uint64_t seed);
@@ -36,4 +38,4 @@ class MixedOrder {
 
 }  // namespace diloco
 
-#endif  // WORKER_DATA_MIXED_ORDER_H_
+#endif  // COMMON_DATA_MIXED_ORDER_H_

@@ -1,5 +1,5 @@
 // Implements permutation.h.
-#include "worker/data/permutation.h"
+#include "common/data/permutation.h"
 
 #include "common/base/logging.h"
 

@@ -1,0 +1,41 @@
+// Works out what a fork takes from its trunk besides the model: tokens,
+// schedule, settings, workers and data positions.
+#ifndef COORDINATOR_FORK_PLAN_H_
+#define COORDINATOR_FORK_PLAN_H_
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "coordinator/config/config.h"
+
+namespace diloco {
+
+struct ForkRequest {
+  std::string trunk_dir;
+  uint64_t version = 0;
+  // The fork continues the trunk. The next two fields need this.
+  bool continues = false;
+  bool restart_schedule = false;
+  uint64_t cooldown_tokens = 0;
+  std::string by = "";
+};
+
+struct ForkPlan {
+  RunConfig config;  // The fork is created with it.
+  std::string lineage = "";
+  // These two are as in ForkTarget.
+  std::vector<uint64_t> trained_files = {};
+  std::vector<Fact> records = {};
+  uint64_t first_tokens = 0;
+  std::string warning = "";  // It says why data may repeat.
+};
+
+// `config` is the fork's run file. Returns NOT_FOUND if the trunk has no such
+// version, and INVALID_ARGUMENT if the fork would have nothing to train.
+absl::StatusOr<ForkPlan> PlanFork(FileSystem* fs, const ForkRequest& request,
+                                  const RunConfig& config);
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_FORK_PLAN_H_

@@ -1,0 +1,99 @@
+#include "common/protocol/progress.h"
+#include "tests/support/catch.h"
+#include "tests/unit/core/core_run.h"
+
+namespace diloco {
+namespace {
+
+struct StagedRun : CoreRun {
+  StagedRun() {
+    policy.wait_for = 1;
+    policy.seq_len = 10;
+  }
+  absl::Status Offer(const std::vector<OfferedSource>& sources,
+                     uint64_t cursor = 0) {
+    JoinEvent event;
+    event.worker = "a";
+    event.new_session = absl::StrCat("session", state.revision);
+    event.take_over = event.knows_stages = true;
+    event.sources = sources;
+    event.data_cursor = cursor;
+    return Do(event).status;
+  }
+  absl::Status RestartSchedule() {
+    SettingsEvent event;
+    event.changes = {{"train.optimizer.lr", "1", "2"}};
+    event.restart_schedule = true;
+    return Do(event).status;
+  }
+  void Round() {
+    Deliver("a");
+    Fold();
+  }
+  double progress() { return View("a").leases.at(0).progress; }
+};
+
+TEST_CASE_METHOD(StagedRun, "only other data or weights begin a stage") {
+  REQUIRE(Offer({{"here", 1, {5}, {1000}}}, 3).ok());
+  REQUIRE(Offer({{"moved", 1, {5}, {1000}}}, 7).ok());
+  REQUIRE(Offer({{"moved", 1, {6}, {1000}}}, 9).ok());
+  const std::vector<DataStage> stages = state.workers.at("a").stages;
+  REQUIRE(stages.size() == 2);
+  CHECK(stages[0].begin == 0);
+  CHECK(stages[1].begin == 9);
+  CHECK(absl::IsInvalidArgument(Offer({{"x", -1, {5}, {1000}}})));
+  CHECK(absl::IsInvalidArgument(Offer({{"x", 1, {5}, {}}})));
+  // An earlier release would read the new data from the wrong place.
+  CHECK(absl::IsFailedPrecondition(Join("a", "", true).status));
+}
+
+TEST_CASE_METHOD(StagedRun, "a schedule restarts after the open round") {
+  REQUIRE(Offer({}).ok());
+  Round();
+  REQUIRE(RestartSchedule().ok());
+  CHECK(progress() == 0.01);
+  Round();
+  CHECK(state.settings.schedule_from == 2000);
+  CHECK(progress() == kProgressPerSchedule);
+  Round();
+  CHECK(ShareOfSchedule(progress()) == Approx(1.0 / 98));
+  CHECK(absl::IsFailedPrecondition(Join("old").status));
+  // The rate would otherwise stay at 0 until the schedule's begin.
+  LineageStarted lineage;
+  lineage.fragments.push_back({1, {}, {}, {}});
+  lineage.folded_tokens = 1000;
+  Record(lineage);
+  CHECK(state.settings.schedule_from == 1000);
+}
+
+TEST_CASE_METHOD(StagedRun,
+                 "an older worker prevents a restart of the schedule") {
+  Join("old");
+  CHECK(absl::IsFailedPrecondition(RestartSchedule()));
+}
+
+TEST_CASE_METHOD(StagedRun, "a replaced validation text is not used any more") {
+  policy.eval_every = 1;
+  policy.eval_sets = {{"code", {Sha256("code"), 9}, 4},
+                      {"web", {Sha256("web"), 9}, 4}};
+  Join("a");
+  REQUIRE(View("a").evals.at(1).shard_digest == Sha256("web"));
+  Do(EvalReportEvent{"a", 0, 0, 10, 10});
+  REQUIRE(View("a").probe.has_value());
+  SECTION("by the open evaluation") {
+    policy.eval_sets.pop_back();
+    CHECK(View("a").evals.empty());
+    Tick();
+    CHECK(Count<EvalAbandoned>() == 1);
+  }
+  SECTION("by a probe") {
+    Do(EvalReportEvent{"a", 0, 1, 90, 30});
+    CHECK(state.last_eval->loss == 2.5);
+    CHECK(state.last_eval->sets.at("web") == 3);
+    policy.eval_sets[0].file.digest = Sha256("other");
+    CHECK_FALSE(View("a").probe.has_value());
+  }
+}
+
+}  // namespace
+}  // namespace diloco

@@ -4,8 +4,10 @@ import os
 import re
 import unittest
 from pathlib import Path
+from typing import Any
 
 import harness
+import yaml
 
 ENV = {
     "PATH": f"{harness.BIN}:{os.environ['PATH']}",
@@ -30,10 +32,36 @@ def write_corpus(path):
     return path
 
 
-def on_loopback(cluster):
-    """The change to a guide's run file that keeps the coordinator on this machine."""
-    listen = f"listen: {{control: 127.0.0.1:{cluster.port}, metrics: none}}"
-    return {"[vm.example.org]}": "[127.0.0.1]}\n" + listen}
+def edit(path: Path, block: str, *changes: dict[str, Any]) -> None:
+    """Changes the keys that a page's YAML block shows, and then those of `changes`."""
+    settings = yaml.safe_load(path.read_text())
+    for change in (yaml.safe_load(block), *changes):
+        if "from" in change.get("model", {}):
+            del settings["model"]
+        settings = harness.merged(settings, change)
+    path.write_text(yaml.safe_dump(settings))
+
+
+def on_loopback(cluster: harness.Cluster) -> dict[str, Any]:
+    """Returns the change to a guide's run file that keeps the coordinator on this machine."""
+    return {
+        "listen": {"control": f"127.0.0.1:{cluster.port}", "metrics": "none"},
+        "security": {"hosts": ["127.0.0.1"]},
+    }
+
+
+def two_rounds(batch_tokens: int) -> dict[str, Any]:
+    """Returns the change that leaves two rounds of one step, which wait for both workers."""
+    return {
+        "train": {
+            "tokens": 4 * batch_tokens,
+            "batch_tokens": batch_tokens,
+            "schedule": {"warmup_tokens": batch_tokens},
+        },
+        "sync": {"interval": 1},
+        "eval": {"tokens": 2 * batch_tokens},
+        "join": {"wait_for": 2},
+    }
 
 
 def start(cluster, machine, script):

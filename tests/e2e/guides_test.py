@@ -84,17 +84,11 @@ class Guides(guide.Case):
             "--ranks 8": "--ranks 2",
             "--valid-every 1000": "--valid-every 20",
             "--batch 128 --seq-len 2048 --steps 10": "--batch 2 --seq-len 32 --steps 1",
-            **guide.on_loopback(self.cluster),
-            # Two rounds of one step, with one sequence on each rank.
             "seq_len: 2048": "seq_len: 32",
-            "tokens: 4B": "tokens: 256",
-            "batch_tokens: 262144": "batch_tokens: 64",
-            "warmup_tokens: 20M": "warmup_tokens: 64",
-            "interval: 350": "interval: 1",
-            "tokens: 256k": "tokens: 128",
         }
         text = self.replaced(guide.page("docs/hub-model.md"), changes)
-        doctor, tokenize, measure, check, serve, invite, train, use, compare = blocks("sh", text)
+        commands = blocks("sh", text)
+        doctor, tokenize, measure, init, check, serve, invite, train, use, compare = commands
         home, site = self.dir / "coordinator", self.dir / "site-a"
         for machine in (site, self.dir / "site-b"):
             (machine / "corpus").mkdir(parents=True)
@@ -102,10 +96,10 @@ class Guides(guide.Case):
             self.shell(tokenize, machine)
         self.shell(doctor + measure, site)
 
-        (home / "data").mkdir(parents=True)
-        for name in ("valid.bin", "dataset.json"):
-            shutil.copy(site / "data" / name, home / "data")
-        (home / "run.yaml").write_text(blocks("yaml", text)[0])
+        shutil.copytree(site / "data", home / "data", ignore=shutil.ignore_patterns("train-0.bin"))
+        self.shell(init, home)
+        (edits,) = blocks("yaml", text)
+        guide.edit(home / "run.yaml", edits, guide.on_loopback(self.cluster), guide.two_rounds(64))
         self.assertIn("in bf16", self.shell(check, home))
         self.serve(self.cluster, serve)
         self.train(self.cluster, invite, {"site-a": train, "site-b": train})

@@ -40,11 +40,11 @@ class Readme(guide.Case):
         _, commands = blocks("sh", README)
         self.assertEqual(
             [line.partition("#")[0].strip() for line in commands.splitlines()],
-            [block.strip() for block in blocks("sh", GUIDE)[3:6]])
+            [block.strip() for block in blocks("sh", GUIDE)[4:7]])
 
     def test_several_machines_as_written(self):
-        prepare, measure, check, serve, invite, train, watch, use = blocks("sh", GUIDE)
-        (run_file,) = blocks("yaml", GUIDE)
+        prepare, init, measure, check, serve, invite, train, watch, use = blocks("sh", GUIDE)
+        (edits,) = blocks("yaml", GUIDE)
         with harness.Cluster() as cluster:
             home = cluster.path("coordinator")
             guide.write_corpus(cluster.path("corpus.txt"))
@@ -52,12 +52,9 @@ class Readme(guide.Case):
             for machine in ("coordinator", "site-a", "site-b"):
                 copy_data(cluster, machine)
 
-            # Two rounds of one step on one sequence.
-            Path(home, "run.yaml").write_text(self.replaced(run_file, {
-                **guide.on_loopback(cluster),
-                "tokens: 4M, batch_tokens: 1024": "tokens: 512, batch_tokens: 128",
-                "warmup_tokens: 200k": "warmup_tokens: 128",
-                "interval: 25": "interval: 1", "tokens: 32k": "tokens: 256"}))
+            self.shell(init, home)
+            guide.edit(
+                Path(home, "run.yaml"), edits, guide.on_loopback(cluster), guide.two_rounds(128))
             brief = self.replaced(measure, {"--batch 8": "--batch 1", "--steps 10": "--steps 1"})
             self.assertRegex(self.shell("exec 2>&1; " + brief, cluster.path("site-a")), r"\d ms")
             self.assertIn("sync.interval", self.shell(check, home))

@@ -125,7 +125,15 @@ def run_rows() -> dict[str, list[Panel]]:
             number("Active workers", "none", f"sum({run('worker_up')})"),
         ],
         "Is the model learning?": [
-            graph("Loss", "none", {"training": run("train_loss"), "evaluation": run("eval_loss")}),
+            graph(
+                "Loss",
+                "none",
+                {
+                    "training": run("train_loss"),
+                    "evaluation": run("eval_loss"),
+                    "evaluation: {{set}}": run("eval_set_loss"),
+                },
+            ),
             graph("Pseudo-gradient norm", "none", {"mean": run("pseudogradient_norm")}),
             graph("Inner learning rate", "sci", {"mean": f"avg({run('worker_learning_rate')})"}),
         ],

@@ -7,6 +7,7 @@ import math
 import re
 import shutil
 import subprocess
+import tempfile
 import unittest
 import urllib.parse
 import urllib.request
@@ -17,6 +18,7 @@ import yaml
 from browser import Browser
 from security_test import SecureCluster
 from selenium.webdriver import ActionChains
+from staged_run import write_text
 from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
 
 DEPLOY = Path(harness.ROOT, "deploy")
@@ -49,8 +51,11 @@ def losses(points):
 class Monitoring(unittest.TestCase):
     def test_watch_a_run(self):
         self.address = f"127.0.0.1:{harness.free_port()}"
+        valid = Path(harness.data_dir(), "valid.bin")
+        verses = Path(self.enterContext(tempfile.TemporaryDirectory()), "verses.bin")
+        write_text(verses, 32)
         settings = {
-            "eval": {"shard": Path(harness.data_dir(), "valid.bin"), "every": "2 rounds"},
+            "eval": {"shard": valid, "sets": {"verses": verses}, "every": "2 rounds"},
             "listen": {"metrics": self.address},
             "keep": {"last": 1000},
         }
@@ -77,6 +82,7 @@ class Monitoring(unittest.TestCase):
         self.assertEqual(self.cluster.coordinator.terminate(), 0)
         self.check_report("--state", self.state)
         self.check_rollback_cuts_the_curves()
+        self.check_a_fork_whose_sets_change()
 
     def ctl(self, *arguments):
         done = self.cluster.ctl(*arguments)
@@ -164,6 +170,7 @@ class Monitoring(unittest.TestCase):
         self.assertCountEqual(self.page.texts("#workers td:first-child"), ["worker-0", "worker-1"])
         for canvas, color in (("#loss", "training"), ("#loss", "eval"), ("#lanes", "transfer")):
             self.wait_painted(canvas, color)
+        self.page.wait_text("#loss .sets", "verses")
         self.page.wait_text("#lr .legend", "e-")
         curves = "[...document.querySelectorAll('td polyline')].map((c) => c.points.length > 1)"
         self.cluster.wait(lambda: self.page.evaluate(curves) == [True, True], "the loss curves")
@@ -319,9 +326,42 @@ class Monitoring(unittest.TestCase):
         self.page.wait_text("#events", REASON)
         self.assertAlmostEqual(float(self.tiles()["Evaluation loss"]), self.eval_loss, delta=1e-3)
         self.wait_painted("#loss", "eval")
+        self.wait_painted("#loss", "set-0")
         self.wait_painted("#lanes", "unreachable")
         self.assertEqual(self.page.texts("#bold"), [])
         self.assertEqual(self.page.evaluate("performance.getEntriesByType('resource')"), [])
+        self.assertEqual(self.page.problems(), [])
+
+    def show_points(self, points: list[list[object]]) -> None:
+        """Has the live page receive these points as the run's history."""
+        self.page.driver.execute_script(
+            """const [history, status] = arguments;
+            const real = window.fetch;
+            const given = { 'api/history': history, 'api/status': status };
+            window.fetch = async (url) => given[url] ? Response.json(given[url]) : real(url);""",
+            self.api("history") | {"points": points},
+            self.api("status") | {"history_revision": -1},
+        )
+
+    def check_a_fork_whose_sets_change(self) -> None:
+        many = {f"site-{number:02}": 4 + number / 8 for number in range(15)}
+        sets = [[], [{"old": 3.5}], [{"old": 3.25, **many}], [{"constructor": None, **many}]]
+        points = [
+            [version, 0, version, 9000 + 100 * version, None, 1, 100, 2, 3, 1, 0.1, *own]
+            for version, own in enumerate(sets)
+        ]
+        self.page.driver.get(f"http://{self.address}/")
+        self.page.wait_text("#loss .sets", "verses")
+        self.show_points(points)
+        self.page.wait_text("#loss .sets", "site-14")
+        latest = [f"{name} {loss:.3f}" for name, loss in many.items()]
+        *finite, other = self.page.texts("#loss .sets .key")
+        self.assertEqual(finite, ["old (removed) 3.250", *latest])
+        self.assertRegex(other, r"^constructor \W$")
+        self.wait_painted("#loss", "set-7")
+        self.assertEqual(self.page.texts("#loss .dygraph-axis-label-x")[0].lower(), "9k")
+        self.show_points(points[:1])
+        self.cluster.wait(lambda: not self.page.texts("#loss .sets .key"), "the sets are gone")
         self.assertEqual(self.page.problems(), [])
 
     def check_rollback_cuts_the_curves(self):

@@ -3,39 +3,65 @@
 // The columns of a point in RunHistory::ToJson.
 const POINT = {
   round: 2, tokens: 3, seconds: 5, throughput: 6, trainLoss: 7, evalLoss: 8, norm: 9, lr: 10,
+  sets: 11,
 };
+
+const SET_COLORS = 8; // The style sheet has this many. Further sets reuse them with dashes.
 
 // The built-in legend sets style attributes, which the security policy forbids.
 Dygraph.PLUGINS.splice(Dygraph.PLUGINS.indexOf(Dygraph.Plugins.Legend), 1);
 
 const latestWith = (points, column) => points.findLast((point) => point[column] !== null);
 
+// A loss is undefined if the set was not evaluated at that point, and null if it is not finite.
+const setLoss = (point, name) => (
+  Object.hasOwn(point?.[POINT.sets] ?? {}, name) ? point[POINT.sets][name] : undefined);
+
+const valueAt = (point, { column, set }) => (set ? setLoss(point, set) : point?.[column]) ?? null;
+
+// Sets are ordered by their first appearance, so that a new one leaves the others' colours alone.
+function setSeries(points) {
+  const names = new Set(points.flatMap((point) => Object.keys(point[POINT.sets] ?? {})));
+  const newest = points.findLast((point) => point[POINT.sets] || point[POINT.evalLoss] !== null);
+  return [...names].map((set, i) => ({
+    set,
+    label: setLoss(newest, set) === undefined ? `${set} (removed)` : set,
+    color: `set-${i % SET_COLORS}`,
+    dashed: Math.floor(i / SET_COLORS) % 2 === 1,
+  }));
+}
+
 class Chart {
-  // Each series has a column and a colour, and a label if there are several.
+  // Each series has a column or a validation set, a colour, and a label if there are several.
   constructor(id, series, format, options) {
     this.series = series;
     this.format = format;
     this.options = options;
     this.plot = find(`#${id} .plot`);
     this.legend = find(`#${id} .legend`);
+    this.setLegend = find(`#${id} .sets`);
   }
 
   draw(points, dateWindow) {
     this.points = points;
-    const counts = this.series.map(({ column }) => points.filter((p) => p[column] !== null).length);
+    const counts = this.series.map((each) => points.filter((p) => valueAt(p, each) !== null).length);
     const empty = counts.every((count) => count === 0);
     this.plot.classList.toggle('empty', empty);
     this.showValues();
     if (empty) return;
-    const file = points.map((p) => [p[POINT.tokens], ...this.series.map(({ column }) => p[column])]);
+    const file = points.map((p) => [p[POINT.tokens], ...this.series.map((each) => valueAt(p, each))]);
     const options = {
       dateWindow,
+      labels: ['tokens', ...this.series.map((_, i) => `y${i}`)],
       colors: this.series.map(({ color }) => themeColor(color)),
       gridLineColor: themeColor('grid'),
       axisLineColor: themeColor('border'),
       // Browsers stroke thousands of segments much faster as hairlines.
-      series: Object.fromEntries(this.series.map(({ color }, i) => (
-        [color, { drawPoints: counts[i] <= 20, strokeWidth: counts[i] > 1000 ? 1 : 2 }]))),
+      series: Object.fromEntries(this.series.map(({ set, dashed }, i) => [`y${i}`, {
+        drawPoints: counts[i] <= (set ? 5 : 20),
+        strokeWidth: counts[i] > 1000 ? 1 : 2,
+        strokePattern: dashed ? [5, 3] : null,
+      }])),
     };
     if (this.graph) {
       this.graph.updateOptions({ ...options, file });
@@ -47,7 +73,6 @@ class Chart {
   create(file, options) {
     const axis = { axisLabelFormatter: (value) => formatTick(value), axisLabelFontSize: 11 };
     this.graph = new Dygraph(this.plot.appendChild(element('div')), file, {
-      labels: ['tokens', ...this.series.map(({ color }) => color)],
       resizable: 'passive',
       pointSize: 2.5,
       gridLineWidth: 1,
@@ -71,10 +96,20 @@ class Chart {
 
   // Shows the values of the point under the mouse, or else the latest ones.
   showValues(point) {
-    const keys = this.series.map(({ label, column, color }) => {
-      const value = this.format((point ?? latestWith(this.points, column))?.[column]);
-      return label ? element('span', `key ${color}`, `${label} ${value}`) : element('span', '', value);
+    const keys = this.series.map((series) => {
+      const { label, column, set, color, dashed } = series;
+      const shown = point ?? (set
+        ? this.points.findLast((each) => setLoss(each, set) !== undefined)
+        : latestWith(this.points, column));
+      const value = this.format(valueAt(shown, series));
+      if (!label) return element('span', '', value);
+      const key = element('span', dashed ? 'key dashed' : 'key', `${label} ${value}`);
+      key.style.setProperty('--key', `var(--${color})`);
+      return key;
     });
+    // The sets have their own legend below the plot, where many of them fit.
+    const firstSet = this.series.filter(({ set }) => !set).length;
+    this.setLegend?.replaceChildren(...keys.splice(firstSet));
     if (point) keys.unshift(element('span', '', `Round ${point[POINT.round]}`));
     else if (keys.length === 1) keys[0].prepend('Last round: ');
     this.legend.replaceChildren(...keys);
@@ -107,8 +142,13 @@ class Curves {
     ];
   }
 
-  get end() {
-    return this.points.at(-1)?.[POINT.tokens] || 1;
+  // A continuing fork begins at its trunk's tokens.
+  get start() {
+    return this.points[0]?.[POINT.tokens] ?? 0;
+  }
+
+  get span() {
+    return (this.points.at(-1)?.[POINT.tokens] ?? 0) - this.start || this.start || 1;
   }
 
   showLast(share) {
@@ -120,7 +160,9 @@ class Curves {
   draw(points = this.points) {
     this.points = points;
     const margin = 0.012 * this.share; // Keeps the first and last dots whole.
-    const range = this.zoom ?? [this.end * (1 - this.share - margin), this.end * (1 + margin)];
+    const range = this.zoom ?? [1 - this.share - margin, 1 + margin].map((at) => this.start + at * this.span);
+    const [loss] = this.charts;
+    loss.series = [...loss.series.filter(({ set }) => !set), ...setSeries(points)];
     for (const chart of this.charts) chart.draw(points, range);
   }
 }

@@ -1,9 +1,10 @@
 """The callback for Hugging Face's Trainer."""
 
 import unittest
+from typing import Any
 
 import torch
-from support import INTERVAL, Run, children
+from support import INTERVAL, TOKENS, Run, children
 from torch import nn
 from transformers import PrinterCallback, Trainer, TrainerCallback, TrainingArguments
 
@@ -84,6 +85,31 @@ class Callback(unittest.TestCase):
         endless.train()
         wanted = [0.01 * min(1, step / 2) * (11 - step) / 12 for step in range(3 * INTERVAL)]
         torch.testing.assert_close(endless.watch.rates, wanted, rtol=0, atol=1e-6)
+
+    def test_a_restarted_schedule_warms_up_a_running_trainer_and_a_new_one(self) -> None:
+        def extend(rounds: int) -> None:
+            tokens = str(rounds * INTERVAL * TOKENS)
+            self.cluster.must("set", "train.tokens", tokens, "--restart-schedule")
+
+        class Extend(TrainerCallback):
+            def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+                if state.global_step == INTERVAL + 1:
+                    extend(5)
+
+        running, new = (trainer(self.cluster, max_steps=1_000_000) for _ in range(2))
+        running.add_callback(Extend())
+        running.train()
+        extend(8)
+        new.train()
+        wanted = [0.01 * min(1, step / 2) * (11 - step) / 12 for step in range(3 * INTERVAL)]
+        for rates in (running.watch.rates[2 * INTERVAL :], new.watch.rates):
+            torch.testing.assert_close(rates, wanted, rtol=0, atol=1e-6)
+
+    def test_a_second_epoch_is_reported(self) -> None:
+        for site, (steps, reports) in enumerate(((5, 0), (7, 1))):
+            with self.assertLogs("diloco", "INFO") as logs:
+                trainer(self.cluster, site, max_steps=steps).train()
+            self.assertEqual("".join(logs.output).count("a further pass"), reports)
 
     def test_the_validation_loss_and_metrics_reach_the_run(self):
         first = trainer(

@@ -25,6 +25,9 @@ void ForwardFigures(AgentSession& session, const nlohmann::json& reply) {
       session.progress.metrics[name] = NumberOrNan(value);
     }
   }
+  if (const auto cause = reply.find("data_repeats"); cause != reply.end()) {
+    cause->get_to(session.progress.data_repeats);
+  }
   const auto validation = reply.find("validation");
   if (validation == reply.end() || session.link->away()) return;
   const auto version = validation->at("version").get<uint64_t>();

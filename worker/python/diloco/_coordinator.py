@@ -155,9 +155,12 @@ class Coordinator:
         so on. If one raises, the others are stopped, and its traceback is raised here.
 
         Args:
-            count: The number of processes. Defaults to `workers`.
+            count: The number of processes. Defaults to `join["expected"]`, or else `workers`.
         """
-        count = self._sections["join"]["wait_for"] if count is None else count
+        if count is None:
+            join = self._sections["join"]
+            expected = join.get("expected", "auto")
+            count = join["wait_for"] if expected == "auto" else max(int(expected), join["wait_for"])
         if not isinstance(count, int) or count < 1:
             raise ValueError(f"count={count!r}: expected a number of workers, at least 1")
         if self._sections.get("security", {}).get("tls", "off") != "off":

@@ -52,6 +52,7 @@ class Resume:
         ranks: Ranks,
     ) -> None:
         self.reader: Reader[Any] | None = None  # The one that served the last step.
+        self.has_lost_place = False  # It is final after the first step.
         self._directory = directory
         self._ranks = ranks
         self._keeps_state, self._keeps_data = parts != "data", parts != "state"
@@ -69,7 +70,7 @@ class Resume:
         self._left_out: list[str] = []
         self._outcome: Outcome | None = None
         self._where = ""
-        self._seeks = self._has_stepped = self._has_unused_state = False
+        self._seeks = self._has_stepped = self._has_unused_state = self._is_place_stale = False
         self._saved_at = time.monotonic()
         self._save_seconds: float | None = None
         self._failed: set[str] = set()
@@ -141,6 +142,7 @@ class Resume:
             notify(f"resumed at {position} tokens with {restored}{left_out}")
 
     def _report_data(self, outcome: Outcome) -> None:
+        self.has_lost_place = bool(outcome.refusal) or self._is_place_stale
         if outcome.refusal:
             self._left_out.append(_DATA)
             self._warn(
@@ -321,6 +323,7 @@ class Resume:
         elif own and own[:2] == (at, ranks):
             self._pending = own[2]
         if at != position:
+            self._is_place_stale = True
             self._warn(
                 f"{_DATA} was saved at {at} tokens, but the worker continues at {position}, so "
                 "the data in between may be repeated"

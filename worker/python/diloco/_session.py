@@ -20,6 +20,7 @@ from ._membership import Membership
 from ._optimizers import Optimizers
 from ._parameters import Parameters
 from ._ranks import Order, Ranks
+from ._repeats import Repeats
 from ._resume import Parts, Resume
 from ._scratch import default_scratch, set_aside_if_stale
 from ._streams import Streams
@@ -54,6 +55,7 @@ class Session:
         self.flattened: tuple[str, ...] = ()
         self.version = 0
         self.figures = Figures()
+        self.repeats = Repeats()
         self.streams = Streams(options.model)
         # Given the version before, it returns what is to run on the new global model, if anything.
         self.hooks_for: Callable[[int, bool], Callable[[], None] | None] = lambda *_: None
@@ -79,6 +81,7 @@ class Session:
 
     def join(self) -> None:
         ranks = self._ranks = Ranks()
+        self.repeats.prints = ranks.leads
         self.streams.synchronize()
         with torch.inference_mode(False):
             selection = self._select(ranks)
@@ -122,7 +125,8 @@ class Session:
                 self._batch_tokens,
             )
         report = {"loss": loss if math.isfinite(loss) else None, "tokens": counted, "lr": lr}
-        self._exchange(report | self.figures.take_message(self.version, *validation))
+        figures = self.figures.take_message(self.version, *validation)
+        self._exchange(report | figures | {"data_repeats": self.repeats.cause})
 
     def show_final(self, hooks: Callable[[], None]) -> None:
         """Runs hooks without the bridge, on a model that already holds the final version."""

@@ -17,6 +17,7 @@ from ._flatten import Patterns, flatten_patterns
 from ._loader import Loader
 from ._optimizers import OneOrMore, Optimizers
 from ._random import random_state, set_random_state
+from ._repeats import LOST_PLACE, NOT_RESUMED
 from ._resume import Parts
 from ._session import Options, Session
 from ._signals import on_sigterm
@@ -146,7 +147,10 @@ class Worker:
 
     @property
     def progress(self) -> float:
-        """The share of the run, from 0 to 1, that is done after the coming step."""
+        """The share of the run, from 0 to 1, that is done after the coming step.
+
+        After `--restart-schedule`, it runs from 0 to 1 again over the remaining tokens.
+        """
         return self._session.progress
 
     @property
@@ -339,6 +343,7 @@ class Worker:
     def _after_step(self, *_: object) -> None:
         if not self._stepping:
             return
+        is_first = not self._has_stepped
         self._stepping, self._warned_of_stall, self._has_stepped = False, False, True
         self._idle.clear()
         session = self._session
@@ -349,9 +354,23 @@ class Worker:
             session.drift.after_step()
         if session.resume and session.running:
             session.resume.note_step(self._reader)
+        if session.running:
+            self._check_for_repeats(is_first)
         self._unreported_lr = self._stepped_lr = self._options.optimizers.learning_rate()
         if self._reporter is None:
             self._report_step()
+
+    def _check_for_repeats(self, is_first_step: bool) -> None:
+        session, reader = self._session, self._reader
+        if session.resume and session.resume.has_lost_place:
+            session.repeats.note(LOST_PLACE)
+        if reader is None:
+            return
+        if is_first_step and session.position and not self._options.resume:
+            # A script that has read its position may have found its own place.
+            if reader.loader.is_rewindable and not self._position_was_read:
+                session.repeats.note(NOT_RESUMED)
+        session.repeats.note_step(reader)
 
     def _count_late_step(self) -> None:
         self._late_steps += 1

@@ -16,6 +16,7 @@ from ._data import Reader
 from ._errors import DilocoError
 from ._loader import Loader
 from ._optimizers import Optimizers
+from ._repeats import FURTHER_PASS
 from ._scheduler import RunScheduler
 from ._worker import Worker
 
@@ -61,6 +62,8 @@ class DilocoCallback(TrainerCallback):
             control.should_log = True  # Otherwise the run has no loss until logging_steps.
         if self.worker and not self.worker.running:
             control.should_training_stop = True
+        elif self.worker and not self.worker._reader and (state.epoch or 0) > 1:
+            self.worker._session.repeats.note(FURTHER_PASS)
 
     def on_log(
         self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kwargs: Any
@@ -180,7 +183,9 @@ class _Factor:
         self._steps = 0
 
     def __call__(self, progress: float) -> float:
-        if progress != self._last:
+        if progress < self._last:  # The schedule has restarted, or the run was rolled back.
+            self._first, self._last, self._steps = progress, progress, 0
+        elif progress > self._last:
             self._last, self._steps = progress, self._steps + 1
         stretched = max(0.0, progress * (self._length or self._max_steps) - 1)
         if self._warmup_is_ratio:

@@ -12,6 +12,7 @@ from ._callback import enter, leave, leave_data_alone, log_metrics
 from ._data import Reader
 from ._errors import DilocoError
 from ._loader import Loader
+from ._repeats import FURTHER_PASS
 from ._scheduler import scheduler
 from ._worker import Worker
 
@@ -65,6 +66,10 @@ class DilocoCallback(Callback):
     def on_train_batch_start(self, trainer: Any, module: Any, batch: Any, index: int) -> None:
         if self._data:
             self._data.reader.use()
+        # A loader that the Trainer has reloaded may hold new data.
+        elif self.worker and trainer.current_epoch:
+            if trainer.reload_dataloaders_every_n_epochs != 1:
+                self.worker._session.repeats.note(FURTHER_PASS)
 
     def on_before_optimizer_step(self, trainer: Any, module: Any, optimizer: Any) -> None:
         # Lightning makes one step even if the run was already over. It must change nothing.

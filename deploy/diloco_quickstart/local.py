@@ -29,6 +29,7 @@ def _train(
         batch=BATCH_TOKENS // run.model.seq_len * len(shards),
         device=machine.devices.gpu_for(slot),
         precision=run.settings.precision,
+        optimizer=run.settings.optimizer,
         threads=1,
         json=True,
     )

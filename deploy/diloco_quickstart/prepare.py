@@ -61,6 +61,8 @@ def create(processes: Processes, base: Path, options: Options) -> tuple[Machine,
         tokens=0,
         precision=machine.devices.precision,
         ranks=options.ranks,
+        # The other presets are published recipes for AdamW.
+        optimizer="muon" if options.sync == "spectral" and not hf else "adamw",
     )
     dataset.prepare(machine, base / draft.data_name, text, chosen, workers)
     directory = _make_numbered_directory(base, f"{dataset.source_name(text)}-{chosen.name}")

@@ -49,7 +49,7 @@ data: {{manifest: {data}/dataset.json,{tokenizer} seq_len: {model.seq_len}}}
 train:
   tokens: {settings.tokens}
   batch_tokens: {BATCH_TOKENS}{precision}
-  optimizer: {{name: adamw, lr: {model.lr}}}
+  optimizer: {{name: {settings.optimizer}, lr: {model.lr}}}
   schedule: {{shape: wsd, warmup_tokens: {settings.tokens // WARMUP_DIVISOR}, decay_share: 0.2}}
 sync:
   preset: {settings.sync}

@@ -30,6 +30,7 @@ class Settings:
     ranks: int = 1
     momentum: float = 0.5
     outer_lr: float | None = None  # Of a preset without momentum. None selects its default.
+    optimizer: str = "adamw"
 
 
 def outer_momentum(sync: str, workers: int, rounds: int) -> float:
@@ -83,6 +84,7 @@ def load(path: Path) -> Settings:
             ranks=int(values.get("ranks", 1)),
             momentum=float(values.get("momentum", Settings.momentum)),
             outer_lr=float(values["outer_lr"]) if "outer_lr" in values else None,
+            optimizer=values.get("optimizer", Settings.optimizer),
         )
     except KeyError as error:
         raise QuickstartError(f"{path}: the key {error} is missing; {advice}") from error

@@ -87,7 +87,8 @@ class LongRuns(unittest.TestCase):
             serve(run, "state-branch")
             self.assertEqual(train(run, 2)[0], [4, 5])
             serve(run, "state")
-            self.assert_reports(run, "lost its place", 2)
+            self.assertEqual(train(run, 2)[0], [12, 13])
+            self.assertEqual(repeats(run), "")
 
     def test_a_coordinator_starts_the_expected_workers(self) -> None:
         def work(number: int) -> bool:

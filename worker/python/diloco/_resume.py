@@ -19,6 +19,7 @@ from ._marks import FORMAT, Marks, load_saved
 from ._optimizer_state import OptimizerState
 from ._optimizers import Optimizers
 from ._ranks import Ranks
+from ._related_runs import RUN_DIGITS
 from ._seek import OldPlace, Outcome, seek, seek_old
 from ._tensors import Selection, listed_names
 from ._watchdog import notify
@@ -28,7 +29,6 @@ Parts = bool | Literal["state", "data"]
 _SMALL_BYTES = 1 << 20  # So little is saved at every sync.
 _BYTES_PER_SECOND = 200e6  # Until a save has been timed.
 _PAUSE_FACTOR = 50  # Saving takes at most 2% of the time.
-_RUN_DIGITS = 8  # A rollback, a restore or a continuing fork keeps this much of the lineage.
 _OPTIMIZER, _LOCAL, _DATA = "the optimiser's state", "local tensors", "the place in the data"
 
 
@@ -80,7 +80,7 @@ class Resume:
         is_foreign = False
         with self._reported("read"):
             path = self._finished_path
-            is_foreign = path.exists() and path.read_text()[:_RUN_DIGITS] != lineage[:_RUN_DIGITS]
+            is_foreign = path.exists() and path.read_text()[:RUN_DIGITS] != lineage[:RUN_DIGITS]
         if any(self._ranks.collect(position == 0 or is_foreign)):
             self._clear()
         elif not finished:

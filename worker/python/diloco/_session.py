@@ -20,6 +20,7 @@ from ._membership import Membership
 from ._optimizers import Optimizers
 from ._parameters import Parameters
 from ._ranks import Order, Ranks
+from ._related_runs import state_directory
 from ._repeats import Repeats
 from ._resume import Parts, Resume
 from ._scratch import default_scratch, set_aside_if_stale
@@ -94,7 +95,8 @@ class Session:
             self._lineage, self.position = ranks.collect((self._lineage, self.position))[0]
             parts, optimizers = self._options.resume, self._options.optimizers
             if parts and (self.running or self.finished) and isinstance(scratch, Path):
-                self.resume = Resume(scratch / "python", parts, selection, optimizers, ranks)
+                directory = state_directory(scratch, self._lineage, self.position)
+                self.resume = Resume(directory, parts, selection, optimizers, ranks)
                 self.resume.restore(self.position, self._lineage, self.finished)
                 if self.finished:
                     self.resume.note_finish(self._lineage)

@@ -1,0 +1,44 @@
+"""Keeps the saved states of a run and of the forks that continue it apart."""
+
+import contextlib
+import shutil
+import tempfile
+from pathlib import Path
+
+RUN_DIGITS = 12  # A rollback or a restore keeps this much of the lineage.
+_FAMILY_DIGITS = 8  # A fork that continues a run keeps this much.
+
+
+def state_directory(scratch: Path, lineage: str, position: int) -> Path:
+    """Returns where this run's state is saved. A related run starts with a copy of another's.
+
+    A failure to copy is left to the restart, which reports what it could not restore.
+    """
+    first, owner_file, run = scratch / "python", scratch / "python.run", lineage[:RUN_DIGITS]
+    owner = ""
+    for path in (first / "finished", owner_file):  # Release 0.3.0 writes only the first.
+        with contextlib.suppress(OSError):
+            owner = path.read_text()[:RUN_DIGITS] or owner
+    if owner == run or owner[:_FAMILY_DIGITS] != run[:_FAMILY_DIGITS]:
+        with contextlib.suppress(OSError):
+            scratch.mkdir(parents=True, exist_ok=True)
+            owner_file.write_text(run)
+        return first
+    own = scratch / f"python-{run}"
+    if not own.exists():
+        relatives = [first, *scratch.glob(f"python-{run[:_FAMILY_DIGITS]}????")]
+        trunk = next((d for d in relatives if any(d.glob(f"data-*-at-{position}.pt"))), first)
+        # The rename fails if another rank was faster.
+        with contextlib.suppress(OSError), tempfile.TemporaryDirectory(dir=scratch) as partial:
+            copy = Path(partial, "copy")
+            shutil.copytree(trunk, copy, copy_function=_link, ignore=lambda *_: ["finished"])
+            copy.rename(own)
+    return own
+
+
+def _link(source: str, target: str) -> None:
+    """Saved files are replaced and never changed, so two runs can share them."""
+    try:
+        Path(target).hardlink_to(source)
+    except OSError:
+        shutil.copy(source, target)

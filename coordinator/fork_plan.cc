@@ -48,6 +48,11 @@ absl::Status ReadStates(FileSystem* fs, const ForkRequest& request,
   };
   RETURN_IF_ERROR(Journal::Scan(fs, request.trunk_dir, visit).status());
   const uint64_t newest = ThetaVersion(trunk.newest);
+  // The trunk itself would continue its newest version with all changes.
+  if (request.version == newest) {
+    trunk.state.settings = trunk.newest.settings;
+    trunk.state.settings.in_force = trunk.newest.settings.accepted;
+  }
   if (request.version <= newest && trunk.state.revision > 0)
     return absl::OkStatus();
   return absl::NotFoundError(absl::StrCat(
@@ -183,10 +188,14 @@ void KeepDerived(const Trunk& trunk, RunConfig& config) {
       (values[kFlattenKey] == "false" || values.contains("sync.flatten_rule"));
 }
 
-// Returns the trunk's changes of the keys that the two run files agree on.
+// Returns the version's values of the keys that the two run files agree on.
+// They differ from the files after a `set`, and before an accepted edit.
 SettingValues KeptChanges(const Trunk& trunk, const RunConfig& config) {
   const SettingValues own = ParseSettings(SettingsText(config));
-  SettingValues changes = trunk.state.settings.in_force;
+  SettingValues changes;
+  for (const auto& [key, unused] : trunk.newest.settings.accepted) {
+    if (trunk.settings.contains(key)) changes[key] = trunk.settings.at(key);
+  }
   std::erase_if(changes, [&](const auto& change) {
     return change.first == "eval.shard" ||
            !FirstDifference(trunk.run_file, own, {change.first.c_str()})

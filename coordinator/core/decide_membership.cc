@@ -85,7 +85,12 @@ absl::Status CheckKnownName(const Draft& draft, const WorkerState& worker,
         "; use the newest scratch directory, or an empty one to start this "
         "worker afresh"));
   }
-  if (LeaseAlive(draft, event.worker) && !event.take_over) {
+  // A worker that moved while this coordinator was down could not leave.
+  const auto soft = draft.soft().workers.find(event.worker);
+  const bool moves_back =
+      event.from_related_run && (soft == draft.soft().workers.end() ||
+                                 !soft->second.last_heard.has_value());
+  if (LeaseAlive(draft, event.worker) && !event.take_over && !moves_back) {
     const absl::Duration left =
         draft.policy().lease -
         (draft.now() - LastHeard(draft.soft(), event.worker));
@@ -114,11 +119,15 @@ absl::Status CheckRoom(const Draft& draft, const std::string& joiner) {
 }
 
 absl::Status CheckKnowsStages(const Draft& draft, const JoinEvent& event) {
+  if (event.knows_stages) return absl::OkStatus();
+  if (event.from_related_run)
+    return absl::FailedPreconditionError(
+        "this worker's release cannot move between a run and its fork; upgrade "
+        "it, or give it another `scratch`");
   const SettingsState& settings = draft.state().settings;
   const WorkerState* worker = FindWorker(draft, event.worker);
   const bool restarted = settings.schedule_restarts > 0 || settings.restart_due;
-  if (event.knows_stages ||
-      !(restarted || (worker != nullptr && worker->stages.size() > 1)))
+  if (!restarted && (worker == nullptr || worker->stages.size() < 2))
     return absl::OkStatus();
   return absl::FailedPreconditionError(absl::StrCat(
       restarted ? "this run has restarted its schedule"

@@ -78,7 +78,9 @@ uint64_t WindowsToEvaluate(const Policy& policy, const State& state,
        *state.evaluated_until >= version)) {
     return 0;
   }
-  return (policy.eval_windows + workers - 1) / workers;
+  windows = policy.eval_windows;
+  for (const EvalSet& set : policy.eval_sets) windows += set.windows;
+  return (windows + workers - 1) / workers;
 }
 
 // With the time of its evaluation, by the tokens that windows had the last
@@ -89,13 +91,14 @@ Pace WithEvaluation(const Policy& policy, const State& state, Pace pace,
       !state.last_eval.has_value() || policy.batch_tokens == 0) {
     return pace;
   }
-  uint64_t evaluated = 0;
+  uint64_t evaluated = 0, evaluated_tokens = 0;
   for (const EvalSlice& slice : state.last_eval->slices) {
     evaluated += slice.windows;
+    evaluated_tokens += slice.tokens;
   }
   if (evaluated == 0) return pace;
   const double tokens = static_cast<double>(windows) *
-                        static_cast<double>(state.last_eval->tokens) /
+                        static_cast<double>(evaluated_tokens) /
                         static_cast<double>(evaluated);
   pace.evaluation = kEvaluationShare * pace.step * tokens /
                     static_cast<double>(policy.batch_tokens);

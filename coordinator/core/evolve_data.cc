@@ -134,7 +134,7 @@ void PutInForce(State& state, const std::string& key,
   std::string& in_force = state.settings.in_force[key];
   if (key == "data.mixture" && in_force != value) {
     state.data.mixed = state.data.files;
-    WatchNewStage(state);
+    WatchNewMixture(state);
   }
   in_force = value;
 }

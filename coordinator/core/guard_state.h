@@ -53,6 +53,7 @@ struct GuardState {
   // The workers' losses are `high` if they alone show divergence, and `risen`
   // if they would confirm a validation loss.
   Streak high, risen;
+  double lowest = kNoLoss;    // It is the lowest training loss on any text.
   uint64_t good_version = 0;  // They last trained normally from this version.
   uint32_t steady_rounds = kRoundsToSettle;  // They had the same, whole mix.
   bool text_missing = false;

@@ -63,6 +63,12 @@ void Unsettle(GuardState& guard) {
   for (auto& [set, text] : guard.texts) text.settled = false;
 }
 
+void ForgetTraining(GuardState& guard) {
+  for (auto& [name, worker] : guard.workers) worker = {.share = worker.share};
+  guard.lowest = GuardState::kNoLoss;
+  guard.risen = {};
+}
+
 void ForgetNorms(State& state) {
   for (FragmentState& fragment : state.fragments) fragment.norms.clear();
 }
@@ -101,7 +107,7 @@ bool NoteShares(State& state, const RoundClosed& closed) {
 
 void JudgeTraining(State& state, const RoundClosed& closed) {
   GuardState& guard = state.guard;
-  bool judged = false, any_sound = false, all_risen = true;
+  bool judged = false, any_sound = false, all_high = true, all_risen = true;
   std::optional<std::pair<double, double>> high;
   for (const RoundMember& member : closed.members) {
     const UpdateValue& update =
@@ -118,20 +124,27 @@ void JudgeTraining(State& state, const RoundClosed& closed) {
                 .stale = worker.stale - 1};
     judged = true;
     all_risen &= !(loss <= worker.lowest_since_return + kClearRise);
-    if (!IsHigh(guard, loss, worker.lowest)) {
+    // On any text, a model that has learnt soon does better than guessing.
+    const double lowest =
+        loss > 0.9 * GuessingLoss(guard) ? guard.lowest : worker.lowest;
+    const bool catches_up =
+        loss < 0.99 * worker.lowest_since_return && !IsAbsurd(guard, loss);
+    if (!IsHigh(guard, loss, lowest)) {
+      all_high = false;
       // A worker that came during the streak has never seen a sound model.
       any_sound |= worker.rounds > guard.high.length;
-    } else if (IsAbsurd(guard, loss) || loss >= worker.lowest_since_return) {
-      high = {loss, worker.lowest};
+    } else if (!catches_up) {
+      high = {loss, lowest};
     }
     ++worker.rounds;
+    guard.lowest = std::fmin(guard.lowest, loss);
     worker.lowest = std::fmin(worker.lowest, loss);
     worker.lowest_since_return = std::fmin(worker.lowest_since_return, loss);
   }
   if (!judged) return;
   if (high.has_value() && !any_sound) {
     Lengthen(guard, high->first, high->second, kHighRounds, guard.high);
-  } else {
+  } else if (!all_high) {
     guard.high = {};
   }
   if (all_risen) {
@@ -139,7 +152,7 @@ void JudgeTraining(State& state, const RoundClosed& closed) {
   } else {
     guard.risen = {};
   }
-  if (guard.high.length + guard.risen.length > 0) return;
+  if (all_high || guard.high.length + guard.risen.length > 0) return;
   // The other fragments have each published a version during this interval.
   const uint64_t version = ThetaVersion(state);
   guard.good_version =
@@ -213,8 +226,7 @@ void WatchRound(State& state, const RoundClosed& closed) {
       std::ranges::any_of(closed.members, [&](const RoundMember& member) {
         return IsArriving(state.workers.at(member.worker));
       })) {
-    Unsettle(guard);
-    ForgetNorms(state);
+    WatchNewStage(state);
   }
   // The intervals of the fragments overlap, so all would see one spike.
   if (closed.members.empty() || closed.fragment != 0) return;
@@ -255,9 +267,7 @@ void WatchJoin(State& state, const std::string& worker, bool new_data) {
   if (known != state.guard.workers.end() &&
       (new_data || (unknown_data && state.guard.high.length == 0)))
     known->second.stale = kStaleUpdates;
-  if (!new_data) return;
-  Unsettle(state.guard);
-  ForgetNorms(state);
+  if (new_data) WatchNewStage(state);
 }
 
 void WatchDeparture(State& state) {
@@ -266,14 +276,28 @@ void WatchDeparture(State& state) {
 }
 
 void WatchNewStage(State& state) {
-  for (auto& [name, worker] : state.guard.workers) worker.stale = kStaleUpdates;
   Unsettle(state.guard);
   ForgetNorms(state);
 }
 
+void WatchNewMixture(State& state) {
+  for (auto& [name, worker] : state.guard.workers) worker.stale = kStaleUpdates;
+  WatchNewStage(state);
+}
+
 void WatchResume(State& state) {
-  for (auto& [set, text] : state.guard.texts) text.lowest = GuardState::kNoLoss;
-  state.guard.dismissed = AnyStreak(state.guard);
+  GuardState& guard = state.guard;
+  // An absurd loss stays a finding, since it needs no comparison.
+  const auto accept = [&guard](LossStreak& streak) {
+    if (!IsAbsurd(guard, streak.loss)) streak = {};
+  };
+  for (auto& [set, text] : guard.texts) {
+    text.lowest = GuardState::kNoLoss;
+    accept(text.high);
+  }
+  accept(guard.high);
+  ForgetTraining(guard);
+  guard.dismissed = AnyStreak(guard);
   ForgetNorms(state);
 }
 
@@ -281,7 +305,7 @@ void WatchRollback(State& state) {
   GuardState& guard = state.guard;
   const uint64_t version = ThetaVersion(state);
   // The lowest losses may come from later versions.
-  if (version < guard.good_version) guard.workers.clear();
+  if (version < guard.good_version) ForgetTraining(guard);
   guard.good_version = std::min(guard.good_version, version);
   guard.texts.clear();
   guard.high = guard.risen = {};
@@ -295,7 +319,7 @@ void WatchRollback(State& state) {
 std::string RollbackAdvice(uint64_t version) {
   return absl::StrCat(
       "Lower the inner or the outer learning rate, and roll back to version ",
-      version, " or earlier");
+      version, version > 0 ? " or earlier" : "");
 }
 
 std::string Divergence(const State& state) {

@@ -17,8 +17,10 @@ void WatchRound(State& state, const RoundClosed& closed);
 void WatchEvaluation(State& state);
 void WatchJoin(State& state, const std::string& worker, bool new_data);
 void WatchDeparture(State& state);
-// All workers get other data, or a new learning-rate schedule begins.
+// A new learning-rate schedule begins, or the mix of text changes.
 void WatchNewStage(State& state);
+// Every worker gets other data.
+void WatchNewMixture(State& state);
 // The run is resumed from a guard's pause.
 void WatchResume(State& state);
 // The run has returned to an earlier model. This ends a guard's pause.

@@ -119,6 +119,7 @@ struct JoinEvent {
   std::vector<OfferedSource> sources = {};
   uint64_t data_cursor = 0;
   bool knows_stages = false;
+  bool from_related_run = false;  // It last joined this run's trunk or a fork.
 };
 // The worker was heard of; `step_seconds` 0 when it has none to report.
 struct BeatEvent {

@@ -11,14 +11,6 @@
 namespace diloco {
 namespace {
 
-// Returns whether data.mixture gives none of the worker's files a share.
-bool HasOnlyDroppedFiles(const Policy& policy, const WorkerState& worker) {
-  return policy.mixture != nullptr &&
-         std::ranges::all_of(worker.data.files, [&](uint32_t file) {
-           return IsDropped(policy, file);
-         });
-}
-
 // In a worker's update: a lease allows more where little is known of its
 // window.
 uint64_t TokensExpected(const Policy& policy, const Lease& lease) {
@@ -204,6 +196,13 @@ bool IsDropped(const Policy& policy, uint32_t file) {
          std::ranges::any_of(*policy.mixture, [file](const DataSource& source) {
            return source.weight == 0 &&
                   std::ranges::binary_search(source.files, file);
+         });
+}
+
+bool HasOnlyDroppedFiles(const Policy& policy, const WorkerState& worker) {
+  return policy.mixture != nullptr &&
+         std::ranges::all_of(worker.data.files, [&](uint32_t file) {
+           return IsDropped(policy, file);
          });
 }
 
@@ -401,7 +400,8 @@ std::string WhyNoRound(const Policy& policy, const State& state,
                         state.pause_reason);
   }
   if (!soft.no_room.empty()) return soft.no_room;
-  if (state.settings.in_force != state.settings.accepted &&
+  if ((state.settings.in_force != state.settings.accepted ||
+       state.settings.restart_due) &&
       !NoRoundOpen(state)) {
     return "the settings were changed: waiting for the rounds that opened "
            "under the previous settings";

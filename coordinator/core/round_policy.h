@@ -94,6 +94,8 @@ double ProgressAt(const Policy& policy, const State& state, uint64_t tokens);
 
 // Returns whether data.mixture gives this file the weight 0.
 bool IsDropped(const Policy& policy, uint32_t file);
+// Returns whether data.mixture gives none of the worker's files a share.
+bool HasOnlyDroppedFiles(const Policy& policy, const WorkerState& worker);
 
 // "round 5", or "round 5 of fragment 2" when there are several.
 std::string RoundName(const State& state, uint32_t fragment, uint64_t round);

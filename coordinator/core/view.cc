@@ -2,6 +2,7 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
+#include "common/protocol/notices.h"
 #include "coordinator/core/machine.h"
 #include "coordinator/core/quorum.h"
 #include "coordinator/core/round_policy.h"
@@ -55,8 +56,9 @@ void ShowFragment(const Policy& policy, const State& state, const Soft& soft,
     waited.resize(kMostNamed);
   }
   Note(view.notice,
-       absl::StrCat(RoundName(state, fragment, of.open->round), " waits for ",
-                    waited.empty() ? "more workers" : NameList(waited)));
+       absl::StrCat(RoundName(state, fragment, of.open->round),
+                    waited.empty() ? std::string(kAwaitsWorkersNotice)
+                                   : " waits for " + NameList(waited)));
   if (waited.empty() && of.open->committed.size() < policy.min_updates &&
       policy.min_updates > 1) {
     absl::StrAppend(&view.notice, ": sync.min_updates is ", policy.min_updates,
@@ -119,6 +121,8 @@ RunView ViewFor(const Policy& policy, const State& state, const Soft& soft,
     view.leases.clear();
     return view;
   }
+  if (!state.finished && HasOnlyDroppedFiles(policy, known->second))
+    Note(view.notice, kNoShareNotice);
   view.drain = known->second.draining;
   view.data.revoked = known->second.data.revoked;
   view.data.grants = known->second.data.grants;

@@ -68,8 +68,9 @@ void Sessions::Join(JoinEvent event, Fencing last_seen,
                     const Done<JoinReply>& done) {
   const absl::Status stalled = sequencer_.Stalled();
   if (!stalled.ok()) return done(stalled);
-  if (AreRelatedRuns(last_seen.lineage, fence_.fencing().lineage))
-    settings_digest.reset();
+  event.from_related_run =
+      AreRelatedRuns(last_seen.lineage, fence_.fencing().lineage);
+  if (event.from_related_run) settings_digest.reset();
   if (fence_.IsPast(last_seen.lineage)) {
     // Its values and its session are of a lineage that has ended.
     event.previous_session.clear();

@@ -197,7 +197,8 @@ absl::StatusOr<SettingsEvent> Settings::Plan(const State& state,
                                 ? known->second
                             : base_.count(key) != 0 ? base_.at(key)
                                                     : ValueOf(before, key);
-    if (old == value) continue;
+    // A restart of the schedule is recorded even if nothing else changes.
+    if (old == value && !(restart_schedule && key == "train.tokens")) continue;
     const auto changeable = source_.changeable.find(key);
     event.changes.push_back(
         {key, old, value,

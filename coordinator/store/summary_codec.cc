@@ -37,7 +37,8 @@ DILOCO_MEMBERS(State, run, lineage, past_lineages, settings_digest, settings,
 DILOCO_MEMBERS(SettingsState, revision, accepted, in_force, applied, former,
                progress_floor, schedule_from, schedule_restarts, restart_due)
 DILOCO_MEMBERS(GuardState, vocab, expected_workers, workers, texts, high, risen,
-               good_version, steady_rounds, text_missing, alarmed, dismissed)
+               lowest, good_version, steady_rounds, text_missing, alarmed,
+               dismissed)
 DILOCO_MEMBERS(WorkerState, membership, session, previous_session,
                replaced_session, attempt, blank_attempts, peer, draining,
                refusal, rounds_folded, fragment_tokens, tokens_folded, data_end,

@@ -57,7 +57,8 @@ class Health(unittest.TestCase):
                 pace = ("--step-time", "150s", "--speeds", "1,1,0.5")
                 done = simulate(cluster, "out", *pace, data=",".join(map(cluster.path, texts)))
                 self.assertEqual(done.returncode, 0, done.stderr)
-                self.assertNotIn("health=", done.stderr)
+                # These texts are short, and do run out.
+                self.assertNotRegex(done.stderr, "health=(?!repeating_data)")
 
     def test_a_diverging_run_pauses_if_asked_and_the_webhook_is_told(self):
         hook = self.enterContext(http.server.HTTPServer(("127.0.0.1", 0), Webhook))

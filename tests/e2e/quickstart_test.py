@@ -276,7 +276,8 @@ class Quickstart(unittest.TestCase):
                 self.assertGreater(row["eval_loss"] or 0, 0, log)
         # The sentence under the first round continues the text's first words.
         self.assertRegex(log, r'(?m)^ +1  .*\n +"In the beginning God')
-        self.assertNotRegex(self.run_file("coordinator.log"), r" warning (?!.*worker-1 is lost)")
+        self.assertNotRegex(self.run_file("coordinator.log"),
+                            r" warning (?!.*(worker-1 is lost|has run out|has been missing))")
 
 
 class Short(Quickstart):

@@ -144,7 +144,8 @@ class Stuck(unittest.TestCase):
                     run.wait_training(1)
                 self.assertLessEqual(run.coordinator.log()[seen:].count("closed: deadline"), 3)
             self.assertLess(run.wait_training(), 45)
-            self.assertEqual(findings(), [])
+            # The endless run uses up its shards.
+            self.assertLessEqual({kind for kind, _ in findings()}, {"repeating_data"})
 
     def test_rounds_stop_waiting_for_a_worker_whose_transfers_hang(self):
         self.check_worker("iifname", "oifname")

@@ -65,12 +65,25 @@ class Stages(unittest.TestCase):
                 self.check_ledger(run, repeated=0)
 
                 # This time the worker resumes from a checkpoint at the end of a schedule.
+                run.must("set", "train.tokens", 25 * SEQ_LEN)
                 run.must("set", "train.tokens", 25 * SEQ_LEN, "--restart-schedule")
                 log = run.train(**data)
                 self.assertEqual(rates(run)[20:], [0.5, 1, 1, 1, 0.1])
                 self.check_ledger(run, repeated=5)
                 self.assertEqual(log.count("a.bin has run out"), int(not leased))
                 self.assertEqual(run.coordinator.log().count("health=repeating_data"), 1)
+
+    def test_a_fork_has_the_settings_of_its_version(self):
+        with frozen_run(10) as run:
+            write_text(run.path("a.bin"), 20)
+            run.start_coordinator()
+            run.train(shard="a.bin")
+            run.coordinator.terminate()
+            run.settings["train"] |= {"tokens": "1M", "optimizer": {"lr": 0.5}}
+            run.start_coordinator(flags=["--accept"])
+            run.must("set", "sync.interval", 7)
+            self.assertRegex(run.fork("cool", 4, "--cooldown", "1k"), r"lr is 1(\.0)?e-20")
+            self.assertIn("sync.interval is 7", run.fork("same", 10, "--continue"))
 
     def check_ledger(self, run, repeated):
         ledger = run.ledger()

@@ -1,6 +1,7 @@
 #include "worker/core/idle_timer.h"
 
 #include "absl/strings/match.h"
+#include "common/protocol/notices.h"
 
 namespace diloco {
 
@@ -9,10 +10,10 @@ absl::string_view WhyRunStandsStill(const RunView& view) {
   if (view.phase == RunPhase::kWaiting) return "the run has not started";
   // Only the notice tells this case from a wait for a peer that is training.
   if (view.phase == RunPhase::kRunning &&
-      absl::StrContains(view.notice, " waits for more workers")) {
+      absl::StrContains(view.notice, kAwaitsWorkersNotice)) {
     return "the round waits for more workers";
   }
-  return "";
+  return absl::StrContains(view.notice, kNoShareNotice) ? kNoShareNotice : "";
 }
 
 void IdleTimer::Observe(const RunView& view, bool has_work, Instant now) {

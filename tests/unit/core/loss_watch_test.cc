@@ -175,6 +175,28 @@ TEST_CASE_METHOD(WatchedRun, "sites that come and go do not hide divergence") {
   CHECK(After(1, {{"a", 6}, {"c", 6}}));
 }
 
+TEST_CASE_METHOD(WatchedRun, "divergence is found right after a change") {
+  After(3, {{"a", 2}, {"b", 2}});
+  After(6, {{"a", 2}});
+  std::string site = "a";
+  SECTION("of the schedule") { WatchNewStage(state); }
+  SECTION("to a site that returns") { site = "b"; }
+  SECTION("to a new site") { site = "c"; }
+  for (const double loss : {12.0, 10.9, 10.89, 10.88, 10.87})
+    After(1, {{site, loss}});
+  CHECK(Divergence(state).ends_with(RollbackAdvice(8)));
+}
+
+TEST_CASE_METHOD(WatchedRun, "a resumed run is guarded from its new level") {
+  After(3, {{"a", 1}});
+  REQUIRE(After(3, {{"a", 4}}));
+  Record(PauseChanged{true, "why", /*guard=*/true});
+  Record(PauseChanged{false, ""});
+  CHECK_FALSE(After(GENERATE(0, 4), {{"a", 4}}));
+  CHECK(After(3, {{"a", 100}}));
+  CHECK_FALSE(state.guard.dismissed);
+}
+
 TEST_CASE_METHOD(WatchedRun, "text is missing only if nobody else holds it") {
   After(1, {{"a1", 1}, {"a2", 1}, {"b", 1}});
   After(1, {{"a1", 1}});

@@ -1,3 +1,4 @@
+#include "common/protocol/notices.h"
 #include "common/protocol/progress.h"
 #include "tests/support/catch.h"
 #include "tests/unit/core/core_run.h"
@@ -64,6 +65,35 @@ TEST_CASE_METHOD(StagedRun, "a schedule restarts after the open round") {
   lineage.folded_tokens = 1000;
   Record(lineage);
   CHECK(state.settings.schedule_from == 1000);
+}
+
+TEST_CASE_METHOD(StagedRun, "a worker returns from a fork without waiting") {
+  REQUIRE(Offer({}).ok());
+  JoinEvent event;
+  event.worker = "a";
+  event.new_session = "returned";
+  event.from_related_run = true;
+  event.knows_stages = GENERATE(true, false);
+  CHECK(absl::IsAlreadyExists(Do(event).status));
+  soft = StartSoft(state, now);
+  CHECK(Do(event).status.ok() == event.knows_stages);
+}
+
+TEST_CASE_METHOD(StagedRun,
+                 "a worker with only dropped files is told to idle") {
+  policy.files = std::make_shared<std::vector<DataFile>>(
+      std::vector<DataFile>{{Sha256("old"), 999}, {Sha256("new"), 999}});
+  policy.mixture = std::make_shared<std::vector<DataSource>>(
+      std::vector<DataSource>{{0, {0}}, {1, {1}}});
+  for (const char* name : {"old", "new"}) {
+    JoinEvent event;
+    event.worker = event.new_session = name;
+    event.files = {Sha256(name)};
+    REQUIRE(Do(event).status.ok());
+  }
+  CHECK(View("old").leases.empty());
+  CHECK(View("old").notice.ends_with(std::string(kNoShareNotice)));
+  CHECK(View("new").leases.size() == 1);
 }
 
 TEST_CASE_METHOD(StagedRun,

@@ -183,7 +183,7 @@ void Simulation::ReadHealth() {
   server_->coordinator->GetStatus([this](absl::StatusOr<StatusReport> status) {
     if (!status.ok()) return;
     for (const HealthFinding& finding : status->health) {
-      if (!finding.worker.empty()) continue;
+      if (!finding.worker.empty() || finding.is_advice()) continue;
       if (findings_.insert(finding.kind).second) Say("health", finding.text);
       if (oracle_->diverged()) verdict_ = finding.text;
     }

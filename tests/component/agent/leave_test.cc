@@ -93,8 +93,14 @@ TEST_CASE("C5.4 a stopped worker that comes back goes on, counted once") {
     REQUIRE(goes.status.ok());
     first = stop.steps;
   }
+  // An open round would give it only the steps that still fit.
+  fixture.Admin(PauseEvent{true, ""});
+  fixture.Await([&] { return fixture.Status().fragments[0].open_round == 0; });
   Worker back(fixture, 1);
   back.Start();
+  fixture.Await(
+      [&] { return fixture.Status().workers[1].progress.state == "waiting"; });
+  fixture.Admin(PauseEvent{false, ""});
   fixture.Await([&] { return fixture.Status().workers[1].rounds_folded >= 3; });
   fixture.Admin(StopEvent{});
   back.Join();

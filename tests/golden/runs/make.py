@@ -55,6 +55,7 @@ ISLANDS = RUN_FILE.replace("{lr:", "{name: muon, lr:").replace("76800", "7680") 
 STORE = RUN_FILE.replace("layers: 2", "layers: 1") + DILOCO
 # The journal's first pack, of 128 objects, then ends within the first rounds.
 STORE_COMMITS = 120
+STAGES = RUN_FILE.replace("76800", "12800") + DILOCO + "eval: {sets: {genesis: data/valid.bin}}\n"
 TLS = DILOCO + "security: {tls: auto}\n"
 TENSORS = """\
 run: {name: genesis, seed: 1}
@@ -131,6 +132,31 @@ def enrol(run):
         run.start_worker(number, token)
 
 
+def begin_a_later_stage(run, out):
+    """Replaces the run with a fork of it, which has a restarted schedule and another mixture."""
+    run.start_all()
+    run.finish()
+    run.coordinator.terminate()
+    Path(run.path("state")).rename(run.path("trunk"))
+    for name, old, new in (
+        ("run.yaml", "12800", "89600"),
+        ("worker-0.yaml", "shard: train-0.bin", "mixture: {train-0.bin: 3, train-1.bin: 1}"),
+    ):
+        for path in (out / name, Path(run.path(name))):
+            path.write_text(path.read_text().replace(old, new))
+    fork = [harness.CTL, "fork", "trunk", "--at", "1", "--continue", "--config", "run.yaml"]
+    harness.run(fork, cwd=run.dir, check=True)
+    shutil.rmtree(run.path("trunk"))
+    run.start_coordinator()
+    # The journal records who asked, and on which host.
+    anonymous = ["unshare", "--uts", "sh", "-c", 'hostname example && exec "$@"', "sh"]
+    restart = ["set", "train.tokens", "89600", "--restart-schedule"]
+    address = f"--coordinator=127.0.0.1:{run.port}"
+    harness.run([*anonymous, harness.CTL, address, *restart], check=True)
+    for number in range(run.count):
+        run.start_worker(number)
+
+
 def store(out, run_file, worker_file, interrupt):
     out.mkdir()
     (out / "run.yaml").write_text(run_file)
@@ -141,6 +167,8 @@ def store(out, run_file, worker_file, interrupt):
     with open_run(out) as run:
         if out.name == "tls":
             enrol(run)
+        elif out.name == "stages":
+            begin_a_later_stage(run, out)
         elif out.name == "store":
             lengthen_journal(run)
             for number in range(run.count):
@@ -177,6 +205,7 @@ def main():
         "islands": (ISLANDS, OWN_SHARD, stop_with_updates_pending),
         "tls": (RUN_FILE + TLS, OWN_SHARD, stop_gracefully),
         "store": (STORE, OWN_SHARD, stop_and_lose_the_disk),
+        "stages": (STAGES, OWN_SHARD, stop_gracefully),
         "tensors": (TENSORS, WORKER_FILE, stop_gracefully),
     }
     if len(sys.argv) < 2 or not runs.keys() >= set(sys.argv[2:]):

@@ -85,7 +85,7 @@ TEST_CASE("auto warns when it does not know the number of workers") {
   const auto loaded = Parse(std::string(kRunBase) + "sync: {preset: spectral}");
   REQUIRE(loaded.ok());
   REQUIRE(loaded->warnings.size() == 1);
-  CHECK(absl::StrContains(loaded->warnings[0], "join.wait_for"));
+  CHECK(absl::StrContains(loaded->warnings[0], "join.expected"));
 }
 
 TEST_CASE("auto flattens only in a run that is long for the model's width") {

@@ -121,7 +121,8 @@ TEST_CASE("a mixture that does not fit the files is refused") {
   const std::pair<const char*, const char*> cases[] = {
       {"{\"web-*\": 1}", "no pattern matches the training file code.bin"},
       {"{\"*\": 1, \"code*\": 1}", "\"code*\" matches no training file"},
-      {"{\"*\": 0}", "a share is a number above 0"},
+      {"{\"*\": -1}", "a share is a number above 0"},
+      {"{\"*\": 0}", "every share is 0"},
       {"{\"*\": much}", "a share is a number above 0"},
       {"{}", "the map is empty"},
       {"0.5", "it is not a map"},

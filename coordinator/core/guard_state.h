@@ -3,6 +3,7 @@
 #ifndef COORDINATOR_CORE_GUARD_STATE_H_
 #define COORDINATOR_CORE_GUARD_STATE_H_
 
+#include <array>
 #include <cstdint>
 #include <limits>
 #include <map>
@@ -33,6 +34,11 @@ struct GuardState {
     uint32_t stale = 0;
     friend bool operator==(const Worker&, const Worker&) = default;
   };
+  struct Result {
+    double loss = -kNoLoss;
+    uint64_t version = 0;
+    friend bool operator==(const Result&, const Result&) = default;
+  };
   // This follows the loss on one validation text.
   struct Text {
     uint64_t identity = 0;
@@ -43,6 +49,10 @@ struct GuardState {
     // The loss has stopped rising since the mix of training text changed.
     bool settled = true;
     Streak high = {};
+    // The model swings between the texts after such a change, so a low then
+    // counts only if it has held for all `recent` results.
+    bool swings = false;
+    std::array<Result, 4> recent = {};
     friend bool operator==(const Text&, const Text&) = default;
   };
 

@@ -177,10 +177,12 @@ void JudgeText(const State& state, double loss, GuardState::Text& text) {
   const uint64_t version = state.last_eval->version;
   if (!IsComparable(state, text) && !text.settled &&
       guard.steady_rounds == GuardState::kRoundsToSettle && loss <= text.loss) {
-    text.settled = true;
+    text.settled = text.swings = true;
     text.lowest = GuardState::kNoLoss;
   }
   text.loss = loss;
+  std::ranges::rotate(text.recent, text.recent.begin() + 1);
+  text.recent.back() = {loss, version};
   if (IsHigh(guard, loss, text.lowest) &&
       (IsComparable(state, text) || text.high.length == kHighEvaluations ||
        !std::isfinite(loss))) {
@@ -189,9 +191,12 @@ void JudgeText(const State& state, double loss, GuardState::Text& text) {
   }
   text.high = {};
   if (loss <= text.lowest + kNearLowest) text.good_version = version;
-  if (loss < text.lowest) {
-    text.lowest = loss;
-    text.lowest_version = version;
+  const GuardState::Result low =
+      text.swings ? std::ranges::max(text.recent, {}, &GuardState::Result::loss)
+                  : text.recent.back();
+  if (low.loss < text.lowest) {
+    text.lowest = low.loss;
+    text.lowest_version = low.version;
   }
 }
 

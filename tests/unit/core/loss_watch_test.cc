@@ -161,6 +161,7 @@ TEST_CASE_METHOD(WatchedRun,
   }
   SECTION("the comparison starts again once the loss has settled") {
     CHECK_FALSE(After(7, {{"a", 2}, {"b", 2}}, 2));
+    for (const double swing : {1.7, 2.3}) After(1, {{"a", 2}, {"b", 2}}, swing);
     CHECK_FALSE(Rises());
     After(1, {{"a", 2}, {"b", 2}}, 2.6);
     CHECK(Rises());

@@ -114,6 +114,11 @@ SWEEPS = {
         ),
     },
 }
+MUON = {"train.optimizer.name": "muon"}
+MUON_SWEEPS = {
+    50: sweep(spectral(SHORT), (MUON, [0.003, 0.005])),
+    500: sweep(spectral(LONG), (MUON, [0.002])),
+}
 SEEDS = {50: (1, 2, 3), 500: (1,)}
 PUBLISHED_PERPLEXITY = {ALONE: "16.23", SYNCHRONOUS: "15.30", DILOCO: "15.02"}
 TRAFFIC = "MB per worker, up / down"
@@ -172,14 +177,45 @@ def main_table(lab: Lab) -> Report:
 
 
 def muon(lab: Lab) -> Report:
-    """Compares the inner optimisers under `spectral`, against AdamW's baselines."""
-    alone, best = (lab.loss(tuned(lab, method)) for method in (ALONE, SYNCHRONOUS))
+    """Compares the inner optimisers under `spectral`, against AdamW's baselines.
+
+    Synchronous Muon has one seed, and the settings that were tuned for AdamW.
+    """
     rows = []
-    for name, keys in (("AdamW", {}), ("Muon", {"train.optimizer.name": "muon"})):
-        for run in SWEEPS[SHORT.interval][SPECTRAL]:
-            loss = lab.loss(run.but(keys))
-            rows.append([name, str(run.lr), loss, f"{(alone - loss) / (alone - best):.2f}"])
-    return Report(["Inner optimiser", "Inner rate", "Loss", "G"], rows, [])
+    for interval, seeds in SEEDS.items():
+        bounds = [tuned(lab, method, interval) for method in (ALONE, SYNCHRONOUS)]
+        alone, best = ([lab.loss(run.but(seed=s)) for s in seeds] for run in bounds)
+        synchronous = bounds[1].but(MUON)
+        chosen = min(MUON_SWEEPS[interval], key=lambda run: lab.result(run).selection or 0)
+        for name, run, own_seeds in (
+            ("`spectral`, AdamW", tuned(lab, SPECTRAL, interval), seeds),
+            ("`spectral`, Muon", chosen, seeds),
+            ("Synchronous Muon", synchronous, seeds[:1]),
+        ):
+            own = [lab.loss(run.but(seed=s)) for s in own_seeds]
+            shares = [(a - loss) / (a - b) for loss, a, b in zip(own, alone, best, strict=False)]
+            against_muon = (alone[0] - own[0]) / (alone[0] - lab.loss(synchronous))
+            figures = [mean_and_spread(own, 3), mean_and_spread(shares, 2), f"{against_muon:.2f}"]
+            rows.append([interval, name, str(run.lr), *figures])
+    header = ["H", "Method", "Inner rate", "Loss", "G", "G against synchronous Muon"]
+    return Report(header, rows, [])
+
+
+def muon_settings(lab: Lab) -> Report:
+    """Varies the derived settings of Muon, and the model that it starts from."""
+    derived = spectral(TINY).but(MUON)
+    fresh = spectral(TINY.but(rounds=32, pretrain_steps=0))
+    runs = {
+        "AdamW": spectral(TINY),
+        "Muon, derived: outer 1.1 / 0.85": derived,
+        "Muon, outer 1.1 / 0.75": derived.but(outer(1.1, 0.75)),
+        "Muon, outer 1.2 / 0.88": derived.but(outer(1.2, 0.88)),
+        "Muon, flattened": derived.but({"sync.flatten": True}),
+        "Muon, inner momentum 0.8": derived.but({"train.optimizer.betas": [0.8, 0.999]}),
+        "AdamW, 32 rounds from random weights": fresh,
+        "Muon, 32 rounds from random weights": fresh.but(MUON),
+    }
+    return Report(["Run", "Loss"], [[name, lab.loss(run)] for name, run in runs.items()], [])
 
 
 def untuned(lab: Lab) -> Report:
@@ -376,6 +412,7 @@ def sparse_rate(lab: Lab) -> Report:
 EXPERIMENTS: dict[str, Callable[[Lab], Report]] = {
     "main": main_table,
     "muon": muon,
+    "muon-settings": muon_settings,
     "untuned": untuned,
     "intervals": intervals,
     "spectral": spectral_variants,

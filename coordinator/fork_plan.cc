@@ -26,12 +26,16 @@
 namespace diloco {
 namespace {
 
+constexpr char kCooldownReason[] = "cooldown";
+
 struct Trunk {
   State state;  // It is the state in which the version became the newest.
   State newest;
   SettingValues settings;       // These were in force at the version.
   SettingValues run_file;       // These are from the coordinator's last start.
   std::vector<DataFile> files;  // It is empty unless the data is leased.
+  // The trunk is a cooldown if it has these values from its own fork.
+  SettingValues cooldown;
 };
 
 absl::Status ReadStates(FileSystem* fs, const ForkRequest& request,
@@ -39,6 +43,15 @@ absl::Status ReadStates(FileSystem* fs, const ForkRequest& request,
   const auto visit = [&](const Journal::Record& record) -> absl::Status {
     ASSIGN_OR_RETURN(const Fact fact, DecodeFact(record.type, record.payload));
     RETURN_IF_ERROR(Evolve(trunk.newest, fact));
+    const auto* changed = std::get_if<SettingsChanged>(&fact);
+    if (changed != nullptr && changed->reason == kCooldownReason &&
+        trunk.newest.epoch == 0) {
+      for (const SettingsChanged::Change& change : changed->changes) {
+        if (change.key == "train.optimizer.lr" ||
+            change.key.starts_with("train.schedule."))
+          trunk.cooldown[change.key] = change.after;
+      }
+    }
     // After a rollback, a version's number is used again.
     if (ThetaVersion(trunk.newest) == request.version &&
         (!trunk.newest.started ||
@@ -253,7 +266,7 @@ absl::Status RecordChanges(FileSystem* fs, const SettingValues& changes,
   fork.fragments = trunk.fragments;
   const absl::StatusOr<SettingsEvent> event = settings.Plan(
       fork, changes, request.by,
-      request.cooldown_tokens > 0 ? "cooldown" : "as in the trunk");
+      request.cooldown_tokens > 0 ? kCooldownReason : "as in the trunk");
   if (absl::IsAlreadyExists(event.status())) return absl::OkStatus();
   RETURN_IF_ERROR(event.status());
   plan.records.emplace_back(ToFact(*event, fork));
@@ -266,6 +279,11 @@ absl::Status PlanContinuation(FileSystem* fs, const ForkRequest& request,
   plan.first_tokens = trunk.state.folded_tokens;
   KeepDerived(trunk, plan.config);
   SettingValues changes = KeptChanges(trunk, plan.config);
+  // A new schedule after a cooldown is the run file's again.
+  std::erase_if(changes, [&](const auto& change) {
+    return request.restart_schedule &&
+           std::ranges::count(trunk.cooldown, change) > 0;
+  });
   ASSIGN_OR_RETURN(RunConfig config, ChangeSettings(plan.config, changes));
   if (request.cooldown_tokens > 0) {
     ASSIGN_OR_RETURN(const SettingValues cooldown,

@@ -20,6 +20,7 @@
 #include "coordinator/config/config.h"
 #include "coordinator/config/run_inputs.h"
 #include "coordinator/config/store_config.h"
+#include "coordinator/export/exports.h"
 #include "coordinator/fork_plan.h"
 #include "coordinator/offline/lineage.h"
 #include "coordinator/remote/inventory.h"
@@ -73,6 +74,19 @@ absl::StatusOr<ForkRequest> RequestOf(const Invocation& invocation) {
   return request;
 }
 
+// A fork numbers its versions from 0, and would replace or prune these exports.
+absl::Status CheckNoExports(const RunConfig& config) {
+  const auto names = FileSystem::Posix()->List(config.exports.dir);
+  if (config.exports.every == 0 || !names.ok()) return absl::OkStatus();
+  for (const std::string& name : *names) {
+    if (!VersionOfExport(config.run, name).has_value()) continue;
+    return absl::AlreadyExistsError(absl::StrCat(
+        "the fork's exports would replace ", JoinPath(config.exports.dir, name),
+        "; give it another export.dir or run.name"));
+  }
+  return absl::OkStatus();
+}
+
 void PrintPlan(const ForkPlan& plan) {
   if (!plan.warning.empty()) std::printf("warning: %s\n", plan.warning.c_str());
   for (const Fact& record : plan.records) {
@@ -100,6 +114,7 @@ absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
   ASSIGN_OR_RETURN(const ForkPlan plan,
                    PlanFork(FileSystem::Posix(), request, loaded.config));
   const RunConfig& config = plan.config;
+  RETURN_IF_ERROR(CheckNoExports(config));
   ASSIGN_OR_RETURN(const Layout layout,
                    ModelLayout(config.model, config.sync.fragments));
   const NewOwner owner(config.state.dir);

@@ -37,6 +37,10 @@ bool IsAbsurd(const GuardState& guard, double loss) {
   return !std::isfinite(loss) || loss > 4 * GuessingLoss(guard) + 2;
 }
 
+bool IsNearGuessing(const GuardState& guard, double loss) {
+  return loss > 0.9 * GuessingLoss(guard);
+}
+
 bool IsHigh(const GuardState& guard, double loss, double lowest) {
   return IsAbsurd(guard, loss) || loss > lowest + 0.5 * std::abs(lowest) + 1 ||
          (loss > GuessingLoss(guard) + 2 && loss > lowest + 1);
@@ -126,7 +130,7 @@ void JudgeTraining(State& state, const RoundClosed& closed) {
     all_risen &= !(loss <= worker.lowest_since_return + kClearRise);
     // On any text, a model that has learnt soon does better than guessing.
     const double lowest =
-        loss > 0.9 * GuessingLoss(guard) ? guard.lowest : worker.lowest;
+        IsNearGuessing(guard, loss) ? guard.lowest : worker.lowest;
     const bool catches_up =
         loss < 0.99 * worker.lowest_since_return && !IsAbsurd(guard, loss);
     if (!IsHigh(guard, loss, lowest)) {
@@ -152,7 +156,9 @@ void JudgeTraining(State& state, const RoundClosed& closed) {
   } else {
     guard.risen = {};
   }
-  if (all_high || guard.high.length + guard.risen.length > 0) return;
+  if (all_high || IsNearGuessing(guard, closed.loss) ||
+      guard.high.length + guard.risen.length > 0)
+    return;
   // The other fragments have each published a version during this interval.
   const uint64_t version = ThetaVersion(state);
   guard.good_version =
@@ -198,6 +204,14 @@ void JudgeText(const State& state, double loss, GuardState::Text& text) {
     text.lowest = low.loss;
     text.lowest_version = low.version;
   }
+}
+
+double MeanRise(const GuardState& guard) {
+  double sum = 0;
+  for (const auto& [set, text] : guard.texts) {
+    if (std::isfinite(text.lowest)) sum += text.loss - text.lowest;
+  }
+  return sum / static_cast<double>(guard.texts.size());
 }
 
 std::string OnSet(const std::string& set) {
@@ -351,6 +365,8 @@ std::string EvaluationRise(const State& state, double limit) {
   for (const auto& entry : guard.texts) {
     if (!has_risen(entry)) continue;
     const auto& [set, text] = entry;
+    // One site's loss may rise at the others' gain, if its share is small.
+    if (!set.empty() && MeanRise(guard) <= limit) continue;
     uint64_t good_version = guard.good_version;
     if (IsComparable(state, text)) {
       good_version =

@@ -13,6 +13,23 @@
 
 namespace diloco {
 
+namespace {
+
+// Earlier releases did not record a worker's sources.
+void WarnOfUnknownMixture(const State& state, const WorkerJoined& joined) {
+  const auto worker = state.workers.find(joined.worker);
+  if (!joined.stage.has_value() || joined.stage->sources.size() < 2 ||
+      worker == state.workers.end() || worker->second.stages.size() > 1 ||
+      worker->second.data_end == 0)
+    return;
+  DILOCO_LOG(WARNING) << "assuming that this worker had the same mixture "
+                         "before its upgrade; if not, its data may repeat, and "
+                         "the ledger's counts by source are wrong worker="
+                      << joined.worker;
+}
+
+}  // namespace
+
 Sessions::Sessions(RunContext& run, Sequencer& sequencer, Fence& fence,
                    std::function<std::string()> write_trouble)
     : run_(run),
@@ -324,6 +341,7 @@ void Sessions::OnDurable(const Fact& fact) {
   }
   // A join can make the state forget workers that left long ago.
   if (!std::holds_alternative<WorkerJoined>(fact)) return;
+  WarnOfUnknownMixture(state, std::get<WorkerJoined>(fact));
   const auto forgotten = [&state](const auto& entry) {
     return !state.workers.contains(entry.first);
   };

@@ -27,7 +27,8 @@ def recommended(tokens):
     """The run has the file of `config init`, with a smaller model and the first site's text."""
     run = two_sites({"train": {"tokens": tokens}})
     run.must("config", "init", run.path("first.yaml"))
-    sections = dict(re.findall(r"^ *(\w+): +({.*})$", Path(run.path("first.yaml")).read_text(), re.M))
+    text = Path(run.path("first.yaml")).read_text()
+    sections = dict(re.findall(r"^ *(\w+): +({.*})$", text, re.M))
     run.settings |= {name: sections[name] for name in ("sync", "join", "guard")}
     run.settings["train"]["optimizer"] = sections["optimizer"]
     run.settings["train"]["schedule"] = {"warmup_tokens": 4 * ROUND_TOKENS}

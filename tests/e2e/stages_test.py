@@ -84,6 +84,11 @@ class Stages(unittest.TestCase):
             run.must("set", "sync.interval", 7)
             self.assertRegex(run.fork("cool", 4, "--cooldown", "1k"), r"lr is 1(\.0)?e-20")
             self.assertIn("sync.interval is 7", run.fork("same", 10, "--continue"))
+            again = ("--at=0", "--restart-schedule", "--config", run.path("again.yaml"))
+            self.assertNotRegex(run.must("fork", run.path("cool.yaml"), *again), "lr is|shape is")
+            Path(run.path("export", "genesis-v000005")).mkdir(parents=True)
+            with self.assertRaisesRegex(AssertionError, "exports would replace"):
+                run.fork("clash", 10, "--continue", change={"export": {"every": 5}})
 
     def check_ledger(self, run, repeated):
         ledger = run.ledger()
@@ -147,8 +152,8 @@ class Stages(unittest.TestCase):
                 run.switch_to(name)
                 run.train(shard="a.bin", scratch=name)
                 self.assertIn("before this run was forked", run.findings("repeating_data"))
-            refused = run.path("refused.yaml")
-            done = run.ctl("fork", run.path("run.yaml"), "--at=4", "--continue", "--config", refused)
+            trunk, refused = run.path("run.yaml"), run.path("refused.yaml")
+            done = run.ctl("fork", trunk, "--at=4", "--continue", "--config", refused)
             self.assertIn("counts the trunk's tokens too", done.stderr)
             self.assertFalse(Path(refused).exists())
 

@@ -2,6 +2,7 @@
 
 import json
 import unittest
+from pathlib import Path
 
 import harness
 from stored_run import RUNS, BucketRun, checkpoint_header, open_run
@@ -53,6 +54,15 @@ class Upgrade(unittest.TestCase):
 
     def test_a_store_run_whose_packs_replace_its_objects(self):
         self.resume(RUNS / "15600ba/store")
+
+    def test_a_mixture_that_may_have_changed_with_the_upgrade_is_reported(self):
+        with open_run(RUNS / "f32423b/diloco") as run:
+            file = Path(run.path("worker-0.yaml"))
+            mixture = "mixture: {train-0.bin: 1, train-1.bin: 1}"
+            file.write_text(file.read_text().replace("shard: train-0.bin", mixture))
+            run.start_coordinator()
+            run.wait_log(run.start_worker(0), "joined run")
+            run.wait_log(run.coordinator, "its data may repeat")
 
     def test_partial_steps_and_last_calls_replay(self):
         done = harness.run([harness.CTL, "verify", RUNS.parent / "partial_rounds/state"])

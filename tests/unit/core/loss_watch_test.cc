@@ -198,6 +198,24 @@ TEST_CASE_METHOD(WatchedRun, "a resumed run is guarded from its new level") {
   CHECK_FALSE(state.guard.dismissed);
 }
 
+TEST_CASE_METHOD(WatchedRun, "named sets must rise on average") {
+  for (const double second : {3.0, 3.8, 4.2}) {
+    CHECK_FALSE(Rises());
+    After(1, {{"a", 3}});
+    Record(
+        EvalOpened{version(), {}, {{"a", 0, 4, "x", 1}, {"a", 0, 4, "y", 2}}});
+    Record(EvalReported{version(), 0, "a", 3, 1});
+    Record(EvalReported{version(), 1, "a", second, 1});
+  }
+  CHECK(Rises());
+}
+
+TEST_CASE_METHOD(WatchedRun, "a version that only guesses is not a good one") {
+  After(2, {{"a", 11}});
+  After(3, {{"a", 20}});
+  CHECK(Divergence(state).ends_with(RollbackAdvice(0)));
+}
+
 TEST_CASE_METHOD(WatchedRun, "text is missing only if nobody else holds it") {
   After(1, {{"a1", 1}, {"a2", 1}, {"b", 1}});
   After(1, {{"a1", 1}});

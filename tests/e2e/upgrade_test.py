@@ -64,6 +64,9 @@ class Upgrade(unittest.TestCase):
             run.wait_log(run.start_worker(0), "joined run")
             run.wait_log(run.coordinator, "its data may repeat")
 
+    def test_a_fork_in_a_later_stage_of_its_schedule_and_its_data(self):
+        self.resume(RUNS / "6c21ec6/stages")
+
     def test_partial_steps_and_last_calls_replay(self):
         done = harness.run([harness.CTL, "verify", RUNS.parent / "partial_rounds/state"])
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)

@@ -187,7 +187,7 @@ void JudgeText(const State& state, double loss, GuardState::Text& text) {
     text.lowest = GuardState::kNoLoss;
   }
   text.loss = loss;
-  std::ranges::rotate(text.recent, text.recent.begin() + 1);
+  std::rotate(text.recent.begin(), text.recent.begin() + 1, text.recent.end());
   text.recent.back() = {loss, version};
   if (IsHigh(guard, loss, text.lowest) &&
       (IsComparable(state, text) || text.high.length == kHighEvaluations ||

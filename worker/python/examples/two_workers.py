@@ -10,7 +10,7 @@ def train(site: int, address: str) -> None:
     model = torch.nn.Linear(8, 1)
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
     with diloco.Worker(model, optimizer, coordinator=address, name=f"site-{site}") as worker:
-        for x in worker.batches(torch.randn(100, 32, 8)):
+        for x in worker.batches(torch.randn(1000, 32, 8)):
             loss = (model(x) - x.sum(1, keepdim=True) - torch.randn(32, 1) / 1000).square().mean()
             loss.backward()
             optimizer.step()

@@ -62,6 +62,10 @@ void Sequencer::Submit(Event event, Reply reply) {
   }
 }
 
+void Sequencer::SubmitFirst(Event event, Reply reply) {
+  first_.push_back({std::move(event), std::move(reply), nullptr});
+}
+
 void Sequencer::Post(std::function<void(bool)> closure) {
   bool refused = false;
   {
@@ -208,6 +212,8 @@ void Sequencer::Loop() {
     for (Item& item : batch) {
       if (item.closure) item.closure(!broken);
     }
+    batch.insert(batch.begin(), first_.begin(), first_.end());
+    first_.clear();
     // An event may open a round, as a tick does.
     options_.soft.no_room = options_.no_room();
     std::vector<AppliedFact> applied;

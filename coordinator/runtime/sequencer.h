@@ -68,6 +68,11 @@ class Sequencer {
   // durable state only. It gets true, or false when the sequencer has stopped.
   void Post(std::function<void(bool alive)> closure);
 
+  // A closure of Post calls this for an event that it has computed from the
+  // state. The event is decided before those that are queued, so no round opens
+  // or closes in between.
+  void SubmitFirst(Event event, Reply reply);
+
   // As Post, but `done` gets UNAVAILABLE instead if the sequencer has stopped.
   template <typename Done>
   void Serve(Done done, std::function<void()> work) {
@@ -129,6 +134,7 @@ class Sequencer {
 
   Options options_;
   std::vector<LogLine> unlogged_;  // It belongs to the thread.
+  std::vector<Item> first_;        // So do the events of SubmitFirst.
   std::unique_ptr<Threads::Thread> thread_;
   mutable Mutex mu_;
   WaitPoint wake_{options_.threads};

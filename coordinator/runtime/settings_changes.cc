@@ -22,8 +22,8 @@ void SubmitSettingsChange(const Settings& settings, Sequencer& sequencer,
   const absl::StatusOr<SettingsEvent> event = settings.Plan(
       state, values, change.by, change.reason, change.restart_schedule);
   if (!event.ok()) return done(event.status());
-  sequencer.Submit(*event, [changed = ToFact(*event, state), done](
-                               const absl::Status& status, uint64_t) {
+  sequencer.SubmitFirst(*event, [changed = ToFact(*event, state), done](
+                                    const absl::Status& status, uint64_t) {
     if (!status.ok()) return done(status);
     done(changed);
   });

@@ -9,7 +9,8 @@
 
 namespace diloco {
 
-// Submits an operator's change. Coordinator::ChangeSettings has the contract.
+// Submits an operator's change from a closure of Sequencer::Post.
+// Coordinator::ChangeSettings has the contract.
 void SubmitSettingsChange(const Settings& settings, Sequencer& sequencer,
                           const SettingsChange& change,
                           const Done<SettingsChanged>& done);

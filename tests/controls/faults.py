@@ -132,6 +132,9 @@ FAULTS = [
           "    }\n"
           "    if (!applied.empty() && !CommitOrWait()) {",
           "component_coordinator", "component_agent"),
+    fault("a round opens between a change's planning and its record",
+          "coordinator/runtime/settings_changes.cc",
+          "sequencer.SubmitFirst(", "sequencer.Submit(", "component_coordinator"),
     fault("versions are renamed before they are fsynced",
           "coordinator/store/version_store.cc",
           "    RETURN_IF_ERROR((pending.*file.pending)->Sync());\n", "",

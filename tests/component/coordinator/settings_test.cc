@@ -117,6 +117,39 @@ TEST_CASE("a round keeps the settings that it opened under, over restarts") {
   CHECK(rates == std::vector<double>{0.5, 0.25});
 }
 
+TEST_CASE("no round opens between the planning of a change and its record") {
+  TestRun run(1);
+  UseRunFile(run, RunFile());
+  REQUIRE(run.Start().ok());
+  run.JoinAll();
+  run.Pause(true);
+  run.DeliverAll();
+  REQUIRE(run.AwaitVersion(1).ok());
+
+  // The callback holds the sequencer, so the next two calls share a batch.
+  std::promise<void> held;
+  std::promise<void> release;
+  run.coordinator->GetSettings(
+      [&held, released = release.get_future().share()](const auto&) {
+        held.set_value();
+        released.wait();
+      });
+  held.get_future().wait();
+  std::promise<absl::StatusOr<SettingsChanged>> reply;
+  run.coordinator->ChangeSettings({{{"sync.interval", "7"}}, 0, "ann@desk", ""},
+                                  [&](absl::StatusOr<SettingsChanged> got) {
+                                    reply.set_value(std::move(got));
+                                  });
+  run.coordinator->Admin(PauseEvent{false, ""}, [](const absl::Status&) {});
+  release.set_value();
+
+  const absl::StatusOr<SettingsChanged> changed = reply.get_future().get();
+  REQUIRE(changed.ok());
+  CHECK(changed->from_round == 2);
+  CHECK(run.Status().fragments[0].open_round == 2);
+  CHECK(StepsOf(run) == 7);
+}
+
 TEST_CASE("an upgrade that knows more settings goes on with an old run") {
   TestRun run(1);
   UseRunFile(run, RunFile());

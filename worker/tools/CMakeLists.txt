@@ -10,7 +10,9 @@ else()
     PRIVATE nlohmann_json::nlohmann_json
     EXCLUDE ${needs_torch})
 endif()
-target_link_libraries(worker_tools PRIVATE common_flags common_hub yaml-cpp PkgConfig::ZSTD ZLIB::ZLIB ${CMAKE_DL_LIBS})
+find_package(Iconv REQUIRED)  # In a conda environment, it is a library of its own.
+target_link_libraries(worker_tools PRIVATE
+  common_flags common_hub yaml-cpp Iconv::Iconv PkgConfig::ZSTD ZLIB::ZLIB ${CMAKE_DL_LIBS})
 add_subdirectory(arrow)
 if(DILOCO_BUILD_WORKER_TORCH)
   target_link_libraries(worker_tools INTERFACE $<LINK_ONLY:common_rpc>)  # For doctor.

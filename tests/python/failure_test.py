@@ -8,6 +8,7 @@ import signal
 import time
 import unittest
 from pathlib import Path
+from unittest import mock
 
 import torch
 from support import INTERVAL, TOKENS, Net, Run, adam, children, data, diloco, step
@@ -72,6 +73,13 @@ class Failures(unittest.TestCase):
 
         self.cluster.fork(join)
         self.cluster.join_forks()
+
+    def test_a_python_without_memfd_create_trains(self):
+        with mock.patch.dict(vars(os)):
+            vars(os).pop("memfd_create", None)
+            self.train(steps=INTERVAL)
+        self.cluster.wait_version(1)
+        self.assertEqual(self.cluster.folded(), INTERVAL * TOKENS)
 
     def test_non_finite_parameters_are_never_sent(self):
         model = Net()

@@ -1,6 +1,7 @@
 """Starts diloco-bridge and talks to it. bridge/README.md lists the messages."""
 
 import contextlib
+import ctypes
 import json
 import logging
 import mmap
@@ -21,10 +22,19 @@ Message = dict[str, Any]
 
 _WINDOW_BYTES = 16 << 20
 _EXIT_SECONDS = 4
+_MFD_CLOEXEC = 1
 _LEVELS = {"D": logging.DEBUG, "I": logging.INFO, "W": logging.WARNING, "E": logging.ERROR}
 _NOTICE = re.compile(r'the coordinator says notice="(.*)"')
 _NO_FILE = re.compile(r"no --config file:\d+:\d+: ")  # Worker's arguments have no line number.
 logger = logging.getLogger("diloco")
+
+
+def _create_memfd() -> int:
+    """Calls the C library, because conda's builds of Python lack os.memfd_create."""
+    memory: int = ctypes.CDLL(None, use_errno=True).memfd_create(b"diloco", _MFD_CLOEXEC)
+    if memory < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return memory
 
 
 class Bridge:
@@ -35,7 +45,7 @@ class Bridge:
         program = find_program("diloco-bridge")
         with contextlib.ExitStack() as passed:
             try:
-                memory = os.memfd_create("diloco")
+                memory = _create_memfd()
                 passed.callback(os.close, memory)
                 os.posix_fallocate(memory, 0, _WINDOW_BYTES)
                 self.window = torch.frombuffer(mmap.mmap(memory, 0), dtype=torch.float32)

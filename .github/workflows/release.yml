@@ -21,11 +21,18 @@ jobs:
         with:
           persist-credentials: false
 
+      # deploy/release needs it to build for glibc 2.28.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+          micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
+
       # The build and its dependencies stay in the container, which frees their disk for the images.
       - name: Build the wheel, the packages and the tarball on Debian 12
         run: |
           mkdir dist
           git archive HEAD | docker run --rm -i -v "$PWD/dist:/dist" -w /src -e GITHUB_REF_NAME \
+            -v "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro" \
             debian:12 sh -ec 'tar -x; deploy/release --tag "$GITHUB_REF_NAME" --out /dist'
 
       - name: Build the images

@@ -14,6 +14,7 @@ dependencies:
   - pkg-config
   - python=3.11
   - pip
+  - pyelftools  # deploy/release edits the bundled libraries with it.
   - cli11
   - libabseil
   - libcurl

@@ -1,5 +1,9 @@
 # One Debian package for each install component, and one tarball with all of them.
 set(CPACK_GENERATOR DEB TGZ)
+if(DILOCO_BUNDLE_CONDA)
+  set(CPACK_GENERATOR TGZ)
+  set(CPACK_DILOCO_CONDA ${DILOCO_BUNDLE_CONDA})
+endif()
 set(CPACK_VERBATIM_VARIABLES ON)
 set(CPACK_PACKAGE_DIRECTORY ${PROJECT_BINARY_DIR}/packages)
 set(CPACK_PACKAGE_FILE_NAME diloco-${PROJECT_VERSION}-linux-${CMAKE_SYSTEM_PROCESSOR})

@@ -2,6 +2,8 @@
 # the prefix is fixed, because the launcher and the tarball find their files by relative paths.
 set(deploy ${PROJECT_SOURCE_DIR}/deploy)
 set(DILOCO_COMPONENTS dilococtl diloco-coordinator)
+set(DILOCO_BUNDLE_CONDA "" CACHE PATH
+  "The conda environment whose libraries the wheel and the tarball carry (preset portable sets it)")
 
 install(TARGETS dilococtl DESTINATION bin COMPONENT dilococtl)
 
@@ -63,6 +65,7 @@ install(TARGETS diloco-bridge DESTINATION libexec/diloco COMPONENT diloco-bridge
 install(CODE "
   set(build [[${PROJECT_BINARY_DIR}]])
   set(components ${DILOCO_COMPONENTS} diloco-bridge)
+  set(CPACK_DILOCO_CONDA [[${DILOCO_BUNDLE_CONDA}]])
   set(grpc [[${gRPC_DIR}]])
   set(torch [[${torch}]])
   include([[${deploy}/package/stage_wheel.cmake]])" COMPONENT wheel EXCLUDE_FROM_ALL)

@@ -1,5 +1,5 @@
 # Installs the wheel's programs: the tarball's tree and the bridge, inside the diloco package.
-# install.cmake sets `build`, `components`, `grpc` and `torch`.
+# install.cmake sets `build`, `components`, `grpc`, `torch` and CPACK_DILOCO_CONDA.
 cmake_policy(VERSION 3.25)
 set(prefix ${CMAKE_INSTALL_PREFIX}/diloco)
 foreach(component IN LISTS components)
@@ -13,13 +13,13 @@ if(NOT "diloco-worker" IN_LIST components)
   endforeach()
 endif()
 
-if(EXISTS /etc/debian_version AND grpc MATCHES "^(/usr)?/lib/")
+if(CPACK_DILOCO_CONDA OR (EXISTS /etc/debian_version AND grpc MATCHES "^(/usr)?/lib/"))
   set(CPACK_TEMPORARY_DIRECTORY ${prefix})
   include(${CMAKE_CURRENT_LIST_DIR}/bundle_libraries.cmake)
   return()
 endif()
 
-# Other libraries, such as conda's, are used in place. The launcher supplies LibTorch.
+# Other libraries, such as those of the user's conda environment, are used in place. The launcher supplies LibTorch.
 find_program(patchelf patchelf REQUIRED)
 file(GLOB binaries ${prefix}/bin/diloco-coordinator ${prefix}/bin/dilococtl ${prefix}/libexec/diloco/*)
 foreach(binary IN LISTS binaries)

@@ -1,11 +1,13 @@
-"""What a fresh machine starts from: a minimal Debian, our packages and LibTorch's wheels."""
+"""What a fresh machine starts from: a minimal system, our packages and LibTorch's wheels."""
 
+import os
 import re
 import shutil
 import sys
 import zipfile
+from unittest import mock
 
-from support import BUILD, CACHE, LIBTORCH, need_debian, sh
+from support import BUILD, CACHE, LIBTORCH, conda_environment, need_debian, sh
 
 PIP_CONF = "[global]\nno-index = true\nfind-links = /wheels\n"
 
@@ -22,6 +24,30 @@ def debian_tarball(release="bookworm"):
         sh("mmdebstrap", *options, release, CACHE / "partial.tar")
         (CACHE / "partial.tar").rename(tarball)
     return tarball
+
+
+def unpack_old_system(root):
+    """Fills `root` with the C library of RHEL 8 and the oldest C++ runtime that manylinux_2_28
+    allows. Returns the mounts that supply a shell and Python, which run on that C library."""
+    runtime = conda_environment(
+        "old-runtime", "--no-deps", "sysroot_linux-64=2.28", "libstdcxx-ng=7.5", "libgcc-ng=7.5"
+    )
+    with mock.patch.dict(os.environ, CONDA_OVERRIDE_GLIBC="2.28"):
+        tools = conda_environment("old-tools", "python=3.11", "pip", "bash", "coreutils", "sed")
+    sh("cp", "-aT", runtime / "x86_64-conda-linux-gnu/sysroot", root)
+    for name in ("libstdc++.so.6", "libgcc_s.so.1"):
+        shutil.copy(runtime / "lib" / name, root / "lib64")
+    for program in tools.glob("bin/*"):
+        if not (root / "usr/bin" / program.name).exists():
+            (root / "usr/bin" / program.name).symlink_to(program)
+    (root / "usr/bin/sh").symlink_to("bash")
+    (root / "bin").symlink_to("usr/bin")
+    for name in ("dev", "proc", "tmp"):
+        (root / name).mkdir()
+    (root / "tmp").chmod(0o1777)
+    sh("cp", "-a", "/dev/null", "/dev/urandom", root / "dev")
+    (root / "etc/passwd").write_text("root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n")
+    return {tools: tools}
 
 
 def make_packages(generator, directory):

@@ -1,37 +1,44 @@
-"""The packages, tarball and wheel of deploy/release train in a fresh Debian root."""
+"""The packages, tarball and wheel of deploy/release train in fresh roots, new and old."""
 
+import functools
 import json
 import re
 import shutil
 import sysconfig
 import tempfile
+import unittest
 import zipfile
 from pathlib import Path
 
 import artifacts
 import yaml
 from fresh_root import chroot
-from support import BUILD, DEPLOY, LIBTORCH, ROOT, SMALL, Case, harness, need_debian
-from support import read_yaml, sh, write_yaml
+from support import BUILD, DEPLOY, JOBS, LIBTORCH, ROOT, SMALL, Case, harness, need_debian
+from support import need_micromamba, read_yaml, sh, write_yaml
 
 CLOUD_CONFIG = read_yaml(DEPLOY / "cloud-init/coordinator.yaml")
 (RUN_FILE,) = CLOUD_CONFIG["write_files"]
 RUN = harness.merged(yaml.safe_load(RUN_FILE["content"]), SMALL)
 
 
-class FreshRoot(Case):
-    @classmethod
-    def setUpClass(cls):
-        need_debian("dpkg-dev", "file", "patchelf")
-        cls.release = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        sh(DEPLOY / "release", "--build", BUILD, "--out", cls.release)
+@functools.cache
+def release():
+    sh(DEPLOY / "package/build-portable", JOBS, timeout=3600)
+    out = Path(unittest.enterModuleContext(tempfile.TemporaryDirectory()))
+    sh(DEPLOY / "release", "--build", BUILD, "--portable", ROOT / "build/portable", "--out", out)
+    return out
+
+
+class InRoot:
+    """The cases that every system must pass. A subclass unpacks the system and adds Python."""
 
     def setUp(self):
         super().setUp()
+        self.release = release()
         self.root = self.dir / "root"
         self.root.mkdir()
         self.mounts = {}
-        sh("tar", "-xf", artifacts.debian_tarball(), "-C", self.root)
+        self.unpack_system()
         shutil.copy("/etc/resolv.conf", self.root / "etc")
         shutil.copy("/etc/hosts", self.root / "etc")
         shutil.copytree(harness.data_dir(), self.root / "srv/diloco")
@@ -47,6 +54,77 @@ class FreshRoot(Case):
 
     def shell(self, script):
         return sh(*self.inside(), "sh", "-ec", script)
+
+    def test_tarball_without_root_or_any_package(self):
+        (tarball,) = self.release.glob("*.tar.gz")
+        (self.root / "any place").mkdir()
+        sh("tar", "-xf", tarball, "--strip-components=1", "-C", self.root / "any place")
+        libraries = "torch/lib/lib{torch_cpu,c10,gomp}.so* nvidia/*/lib/libcu{dart,pti}.so*"
+        sh("bash", "-c", f'cp -r --parents torch/share {libraries} "$0"', self.root, cwd=LIBTORCH)
+        self.go_offline()
+        path = "PATH=/any place/bin:/usr/bin"
+        self.train_natively([*self.inside("nobody"), path, "DILOCO_LIBTORCH=/torch"])
+
+    def test_wheel_without_a_compiler(self):
+        self.add_python()
+        self.shell("! command -v cc c++; python3 -m venv '/any place'")
+        (wheel,) = self.release.glob("*.whl")
+        for file in (wheel, ROOT / "worker/python/examples/two_workers.py"):
+            shutil.copy(file, self.root / "tmp")
+        self.go_offline()
+        self.shell(f"'/any place/bin/pip' install --no-deps /tmp/{wheel.name}")
+        user = [*self.inside("nobody"), "PATH=/any place/bin:/usr/bin"]
+        done = harness.run([*user, "diloco-worker", "--version"])
+        self.assertRegex(done.stderr, "has no PyTorch.*pip install torch==")
+
+        # The tests' own packages stand in for `pip install torch`.
+        borrowed = {"/packages": sysconfig.get_path("purelib"), "/libtorch": LIBTORCH}
+        self.mounts |= borrowed
+        (site,) = {path.resolve() for path in self.root.glob("any place/lib/*/site-packages")}
+        (site / "borrowed.pth").write_text("\n".join(borrowed))
+        user = [*self.inside("nobody"), "PATH=/any place/bin:/usr/bin"]
+        output = sh(*user, "env", "-C", "/tmp", "python", "two_workers.py")
+        self.assertEqual(output, "1 + 2 + ... + 8 = 36.0")
+        self.train_natively(user)
+
+    def train_natively(self, user):
+        for_two = {"join": {"wait_for": 2}, "train": {"tokens": 2 * RUN["train"]["tokens"]}}
+        write_yaml(self.root / "tmp/run.yaml", harness.merged(RUN, for_two))
+        # These two need the files beside the worker.
+        self.assertIn("simulate", sh(*user, "diloco-worker", "simulate", "--help"))
+        self.assert_plugins_load(user, self.root)
+
+        ctl = [*user, "dilococtl", "--credentials", "/tmp/state/operator"]
+        coordinator = [*user, "diloco-coordinator", "--config", "/tmp/run.yaml"]
+        token = self.start_coordinator(coordinator, ctl)
+        command = [*user, f"DILOCO_JOIN_TOKEN={token}", "diloco-worker", "run"]
+        workers = [
+            self.start(f"worker-{n}", *command, "--name", f"site-a-{n}",
+                       "--shard", f"train-{n}.bin", "--scratch", f"/tmp/scratch-{n}")
+            for n in range(2)
+        ]
+        self.wait(lambda: any(w.code() for w in workers) or all(w.code() == 0 for w in workers),
+                  "the workers")
+        self.assertEqual([w.code() for w in workers], [0, 0], [w.log() for w in workers])
+        self.assert_trained(ctl)
+
+
+class Glibc228(InRoot, Case):
+    def unpack_system(self):
+        self.mounts = artifacts.unpack_old_system(self.root)
+        getconf = [*chroot(self.root, "root", self.mounts), "/usr/bin/getconf"]
+        self.assertEqual(sh(*getconf, "GNU_LIBC_VERSION"), "glibc 2.28")
+
+    def add_python(self):
+        """The system's other tools have brought it."""
+
+
+class Debian(InRoot, Case):
+    def unpack_system(self):
+        sh("tar", "-xf", artifacts.debian_tarball(), "-C", self.root)
+
+    def add_python(self):
+        self.shell("apt-get update; apt-get install -y --no-install-recommends python3-venv")
 
     def start_command(self, unit):
         """A unit's user, environment and command, as systemd expands them for instance 0."""
@@ -94,69 +172,37 @@ class FreshRoot(Case):
         self.assertFalse((self.root / "usr/lib/diloco-libtorch").exists())
         self.assertTrue((self.root / "var/lib/diloco-coordinator/state").exists())
 
-    def test_tarball_without_root_or_any_package(self):
-        (tarball,) = self.release.glob("*.tar.gz")
-        (self.root / "any place").mkdir()
-        sh("tar", "-xf", tarball, "--strip-components=1", "-C", self.root / "any place")
-        libraries = "torch/lib/lib{torch_cpu,c10,gomp}.so* nvidia/*/lib/libcu{dart,pti}.so*"
-        sh("bash", "-c", f'cp -r --parents torch/share {libraries} "$0"', self.root, cwd=LIBTORCH)
-        self.go_offline()
-        path = "PATH=/any place/bin:/usr/bin"
-        self.train_natively([*self.inside("nobody"), path, "DILOCO_LIBTORCH=/torch"])
 
-    def test_the_files_of_a_release(self):
+class Files(Case):
+    def test_names_checksums_and_libraries(self):
         version = sh(harness.COORDINATOR, "--version").split()[-1]
-        checked = sh("sha256sum", "--check", "SHA256SUMS", cwd=self.release).splitlines()
+        checked = sh("sha256sum", "--check", "SHA256SUMS", cwd=release()).splitlines()
         self.assertEqual([version in line for line in checked], [True] * 5)
-        self.assertEqual(len(list(self.release.iterdir())), 6)
+        self.assertEqual(len(list(release().iterdir())), 6)
 
-        (wheel,) = self.release.glob(f"diloco-{version}-py3-none-manylinux_2_35_*.whl")
+        (wheel,) = release().glob(f"diloco-{version}-py3-none-manylinux_2_28_*.whl")
         self.assertLess(wheel.stat().st_size, 100e6)  # PyPI's default limit.
         with zipfile.ZipFile(wheel) as archive:
             paths = archive.namelist()
         libraries = [Path(path).name for path in paths if ".so" in path]
         self.assertCountEqual(libraries, set(libraries))
         self.assertLessEqual({"libdiloco_cuda.so", "libdiloco_nccl.so"}, set(libraries))
-        (tarball,) = self.release.glob("*.tar.gz")
+        (tarball,) = release().glob("*.tar.gz")
         # Then auditwheel's verdict also holds for the tarball.
         packed = sh("tar", "-tf", tarball).splitlines()
         self.assertCountEqual([Path(path).name for path in packed if ".so" in path], libraries)
         # auditwheel copies here whatever the wheel would take from the host.
         self.assertEqual([path for path in paths if path.startswith("diloco.libs")], [])
 
-    def test_wheel_without_a_compiler(self):
-        self.shell("apt-get update; apt-get install -y --no-install-recommends python3-venv")
-        self.shell("! command -v cc c++; python3 -m venv '/any place'")
-        (wheel,) = self.release.glob("*.whl")
-        for file in (wheel, ROOT / "worker/python/examples/two_workers.py"):
-            shutil.copy(file, self.root / "tmp")
-        self.go_offline()
-        self.shell(f"'/any place/bin/pip' install --no-deps /tmp/{wheel.name}")
-        user = [*self.inside("nobody"), "PATH=/any place/bin:/usr/bin"]
-        done = harness.run([*user, "diloco-worker", "--version"])
-        self.assertRegex(done.stderr, "has no PyTorch.*pip install torch==")
-
-        # The tests' own packages stand in for `pip install torch`.
-        self.mounts = {"/packages": sysconfig.get_path("purelib"), "/libtorch": LIBTORCH}
-        (site,) = self.root.glob("any place/lib/*/site-packages")
-        (site / "borrowed.pth").write_text("\n".join(self.mounts))
-        user = [*self.inside("nobody"), "PATH=/any place/bin:/usr/bin"]
-        output = sh(*user, "env", "-C", "/tmp", "python", "two_workers.py")
-        self.assertEqual(output, "1 + 2 + ... + 8 = 36.0")
-        self.train_natively(user)
-
-    def train_natively(self, user):
-        write_yaml(self.root / "tmp/run.yaml", RUN)
-        # These two need the files beside the worker.
-        self.assertIn("simulate", sh(*user, "diloco-worker", "simulate", "--help"))
-        self.assert_plugins_load(user, self.root)
-
-        ctl = [*user, "dilococtl", "--credentials", "/tmp/state/operator"]
-        coordinator = [*user, "diloco-coordinator", "--config", "/tmp/run.yaml"]
-        token = self.start_coordinator(coordinator, ctl)
-        worker = ["diloco-worker", "run", "--shard", "train-*.bin", "--scratch", "/tmp/scratch"]
-        sh(*user, f"DILOCO_JOIN_TOKEN={token}", *worker)
-        self.assert_trained(ctl)
+    def test_no_library_looks_for_settings_where_it_was_built(self):
+        (tarball,) = release().glob("*.tar.gz")
+        sh("tar", "-xf", tarball, "--strip-components=1", "-C", self.dir)
+        libraries = {path.name: path for path in self.dir.glob("lib/diloco/*")}
+        self.assertIn("libcrypto.so.3", libraries)
+        for name, path in libraries.items():
+            self.assertFalse(bytes(ROOT / ".deps") in path.read_bytes(), name)
+        for package in ("openssl", "libgrpc", "libcurl"):
+            self.assertTrue(list(self.dir.glob(f"share/doc/diloco-libraries/{package}/[CL]*")))
 
 
 class CloudInit(Case):
@@ -168,5 +214,6 @@ class CloudInit(Case):
 
 
 if __name__ == "__main__":
-    need_debian("python3-jsonschema")
+    need_debian("dpkg-dev", "file", "patchelf", "python3-jsonschema")
+    need_micromamba()
     harness.main()

@@ -31,6 +31,7 @@ class Release(Case):
         for plugin in ("arrow", "cuda", "nccl"):
             refuses(1, f"no libdiloco_{plugin}.so", "--tag", f"v{VERSION}")
             (build / f"bin/libdiloco_{plugin}.so").touch()
+        refuses(1, "is not a result of deploy/package/build-portable", "--portable", BUILD)
 
 
 if __name__ == "__main__":

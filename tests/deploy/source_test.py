@@ -8,11 +8,10 @@ import shutil
 
 import artifacts
 from fresh_root import chroot
-from support import CACHE, DEPLOY, LIBTORCH, ROOT, SMALL, Case, harness, need_conda, need_debian
-from support import sh, write_yaml
+from support import CACHE, DEPLOY, JOBS, LIBTORCH, ROOT, SMALL, Case, harness, need_conda
+from support import need_debian, sh, write_yaml
 
 RUN = {"run": {"name": "source"}, "model": {"from": "config"}, "security": {"tls": "auto"}}
-JOBS = os.environ.get("CMAKE_BUILD_PARALLEL_LEVEL", len(os.sched_getaffinity(0)))
 CLONE = """
     git config --global --replace-all safe.directory /origin.git
     test -d /src/.git || git clone file:///origin.git /src
@@ -75,21 +74,13 @@ class FromGit(Case):
         sh(*self.inside("root"), "/src/build/release/bin/unit_base")
         self.train_without_the_checkout()
 
-    def civetweb_from_debian(self):
-        sources = self.root / "etc/apt/sources.list"
-        binary = sources.read_text().splitlines()[0]
-        sources.write_text(f"{binary}\n{binary.replace('deb', 'deb-src', 1)}\n")
-        sh(*self.inside("root"), "sh", "-ec", "apt-get update; apt-get source -d civetweb")
-        (archive,) = self.root.glob("tmp/run/civetweb*.orig.tar.*z")
-        sh("tar", "-xf", archive, "--strip-components=1", "-C", self.dir)
-        return self.dir
-
     def test_conda_forge_without_root_or_any_package(self):
         self.open_root("bookworm")
         self.addCleanup(os.environ.update, PATH=os.environ["PATH"])
         prefix = need_conda("conda", "-f", DEPLOY / "conda/environment.yml")
         # Debian's copies stand in for the two downloads.
-        source = f"DILOCO_CIVETWEB_SOURCE={self.civetweb_from_debian()}"
+        sh(DEPLOY / "package/fetch-civetweb", self.dir / "civetweb")
+        source = f"DILOCO_CIVETWEB_SOURCE={self.dir}/civetweb"
         dygraphs = "DILOCO_DYGRAPHS=/usr/share/javascript/dygraphs/dygraph.min.js"
         sh("env", source, dygraphs, "micromamba", "run", "-p", prefix, DEPLOY / "conda/setup")
         self.mounts[prefix] = prefix
@@ -101,5 +92,5 @@ class FromGit(Case):
 
 
 if __name__ == "__main__":
-    need_debian("git")
+    need_debian("dpkg-dev", "git")
     harness.main()

@@ -22,6 +22,7 @@ DEPLOY = ROOT / "deploy"
 BUILD = Path(harness.BIN).parent
 CACHE = ROOT / ".deps/deploy"
 LIBTORCH = ROOT / ".deps/libtorch"
+JOBS = os.environ.get("CMAKE_BUILD_PARALLEL_LEVEL", str(len(os.sched_getaffinity(0))))
 # Shrinks a shipped run file to four rounds of one worker, on harness.data_dir().
 SMALL = {
     "model": {"layers": 2, "hidden": 32, "heads": 2, "ffn": 64, "vocab": harness.VOCAB},
@@ -55,13 +56,23 @@ def need_debian(*packages):
         sh(*apt, "install", "-y", "--no-install-recommends", *packages)
 
 
-def need_conda(name, *packages):
-    """Puts an environment with these packages on the PATH, and returns its prefix."""
+def need_micromamba():
     if not shutil.which("micromamba"):
         skip_file("this test needs micromamba")
+
+
+def conda_environment(name, *packages):
+    """Returns the prefix of an environment with these packages."""
+    need_micromamba()
     prefix = CACHE / name
     verb = "install" if (prefix / "conda-meta").exists() else "create"
     sh("micromamba", verb, "-qy", "-p", prefix, "-c", "conda-forge", *packages)
+    return prefix
+
+
+def need_conda(name, *packages):
+    """Puts an environment with these packages on the PATH, and returns its prefix."""
+    prefix = conda_environment(name, *packages)
     os.environ["PATH"] = f"{prefix}/bin:{os.environ['PATH']}"
     return prefix
 

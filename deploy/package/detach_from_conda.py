@@ -1,0 +1,116 @@
+"""Makes a staged tarball or wheel independent of the conda environment that built it.
+
+usage: detach_from_conda.py ENVIRONMENT LICENCE_DIRECTORY BINARY...
+
+bundle_libraries.cmake runs this with the environment's Python, after it has copied the libraries.
+"""
+
+import json
+import re
+import shutil
+import struct
+import sys
+from pathlib import Path
+
+from elftools.elf.elffile import ELFFile
+
+# These are the newest versions that manylinux_2_28 may ask of the host's libstdc++.
+HOST_VERSIONS = {"GLIBCXX": (3, 4, 24), "CXXABI": (1, 3, 11)}
+NOWHERE = b"/nonexistent"
+UNVERSIONED = 1
+# These are the offsets of fields in Elf_Verneed and Elf_Vernaux.
+VN_CNT, VN_AUX, VNA_NEXT = 2, 8, 12
+
+
+def copy_licences(environment: Path, names: set[str], licences: Path) -> None:
+    """Copies the licences of the packages that own the libraries with these names."""
+    for record in (environment / "conda-meta").glob("*.json"):
+        package = json.loads(record.read_text())
+        if not any(f"lib/{name}" in package["files"] for name in names):
+            continue
+        target = licences / package["name"]
+        target.mkdir(parents=True, exist_ok=True)
+        summary = f"{package['name']} {package['version']} from conda-forge: {package['license']}\n"
+        (target / "package.txt").write_text(summary)
+        texts = Path(package["extracted_package_dir"], "info")
+        if not texts.is_dir():
+            sys.exit(f"{texts} held the licence of {package['name']}; delete {environment} and "
+                     "build again")
+        if (texts / "licenses").is_dir():
+            shutil.copytree(texts / "licenses", target, dirs_exist_ok=True)
+    shutil.copytree(environment / "share/licenses", licences, dirs_exist_ok=True)
+
+
+def without_prefix(content: bytes, environment: Path) -> bytes:
+    """Rewrites the C strings that name the environment, and keeps their lengths.
+
+    OpenSSL and Kerberos would read settings and load modules from there, and on the user's machine
+    that path may belong to anyone.
+    """
+    prefix = bytes(environment)
+    if len(prefix) < len(NOWHERE):
+        sys.exit(f"the path {environment} must have at least {len(NOWHERE)} characters")
+    return re.sub(
+        re.escape(prefix) + rb"[^\0]*",
+        lambda found: found[0].replace(prefix, NOWHERE).ljust(len(found[0]), b"\0"),
+        content,
+    )
+
+
+def is_newer_than_host(version: str) -> bool:
+    family, _, number = version.partition("_")
+    numbered = re.fullmatch(r"[\d.]+", number) is not None
+    return numbered and tuple(map(int, number.split("."))) > HOST_VERSIONS[family]
+
+
+def drop_new_cxx_versions(path: Path) -> None:
+    """Removes the binary's demand for versions of libstdc++ that an old host lacks.
+
+    The bundled libstdc++ has those symbols, and they bind to it by name. auditwheel takes every
+    demand as one on the host. The bundle cannot be renamed as other libraries can, because
+    LibTorch must share it.
+    """
+    with path.open("r+b") as file:
+        elf = ELFFile(file)
+        needs = next(elf.iter_sections("SHT_GNU_verneed"), None)
+        if needs is None:
+            return
+
+        def put(offset: int, layout: str, value: int) -> None:
+            file.seek(offset)
+            file.write(struct.pack(layout, value))
+
+        entry = needs["sh_offset"]
+        dropped = set()
+        for library, versions in [(need, list(more)) for need, more in needs.iter_versions()]:
+            kept = []
+            at = entry + library["vn_aux"]
+            for version in versions:
+                if library.name == "libstdc++.so.6" and is_newer_than_host(version.name):
+                    dropped.add(version["vna_other"])
+                else:
+                    kept.append(at)
+                at += version["vna_next"]
+            # The remaining versions form a linked list of relative offsets, which ends with 0.
+            put(entry + VN_CNT, "=H", len(kept))
+            put(entry + VN_AUX, "=I", kept[0] - entry)
+            for here, following in zip(kept, kept[1:] + kept[-1:], strict=True):
+                put(here + VNA_NEXT, "=I", following - here)
+            entry += library["vn_next"]
+
+        symbols = next(elf.iter_sections("SHT_GNU_versym"))
+        for index, (version,) in enumerate(struct.iter_unpack("=H", symbols.data())):
+            if version in dropped:
+                put(symbols["sh_offset"] + 2 * index, "=H", UNVERSIONED)
+
+
+def main() -> None:
+    environment, licences, *binaries = map(Path, sys.argv[1:])
+    copy_licences(environment, {binary.name for binary in binaries}, licences)
+    for binary in binaries:
+        binary.write_bytes(without_prefix(binary.read_bytes(), environment))
+        drop_new_cxx_versions(binary)
+
+
+if __name__ == "__main__":
+    main()

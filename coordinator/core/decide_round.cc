@@ -131,9 +131,8 @@ void Close(Draft& draft, uint32_t fragment, absl::string_view why,
   if (loss_tokens > 0) closed.loss = loss_sum / loss_tokens;
   std::vector<std::string> missing;
   for (const auto& [name, lease] : open.leases) {
-    const bool in_fold = std::any_of(
-        closed.members.begin(), closed.members.end(),
-        [&](const RoundMember& member) { return member.worker == name; });
+    const bool in_fold =
+        std::ranges::count(closed.members, name, &RoundMember::worker) > 0;
     // Who came late and has not delivered was not waited for.
     const bool delivered =
         open.committed.count(name) != 0 || open.refused.count(name) != 0;

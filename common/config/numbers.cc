@@ -46,7 +46,7 @@ std::string Peculiarity(absl::string_view text) {
     body.remove_prefix(1);
   if (absl::StartsWithIgnoreCase(body, "0x") ||
       absl::StartsWithIgnoreCase(body, "0o") ||
-      absl::StartsWithIgnoreCase(body, "0b")) {
+      (absl::StartsWithIgnoreCase(body, "0b") && body != "0B")) {
     return "numbers are decimal";
   }
   if (text.find_first_of("_,'") != absl::string_view::npos) {

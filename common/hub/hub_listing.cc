@@ -38,19 +38,18 @@ absl::StatusOr<std::string> NextQuery(const std::string& links) {
 bool StaysInside(const std::string& path) {
   const std::vector<absl::string_view> parts = absl::StrSplit(path, '/');
   return std::ranges::none_of(parts, [](absl::string_view part) {
-    return part.empty() || part == "." || part == "..";
+    // The system ends a path at a NUL, so that "..\0a" would be "..".
+    return part.empty() || part == "." || part == ".." ||
+           part.find('\0') != part.npos;
   });
 }
 
 }  // namespace
 
-absl::StatusOr<HubListing> ListRevision(const HubName& name,
-                                        HubPatience patience) {
-  ASSIGN_OR_RETURN(const HubPage page,
-                   HubGetPage(ApiPath(name, "revision"), patience));
+absl::StatusOr<HubListing> ParseRevisionReply(const std::string& body) {
   HubListing listing;
   try {
-    const auto json = nlohmann::json::parse(page.body);
+    const auto json = nlohmann::json::parse(body);
     listing.commit = json.at("sha").get<std::string>();
     for (const auto& file : json.at("siblings")) {
       listing.files.insert(file.at("rfilename").get<std::string>());
@@ -62,6 +61,29 @@ absl::StatusOr<HubListing> ListRevision(const HubName& name,
   return listing;
 }
 
+absl::StatusOr<HubTreePage> ParseTreeReply(const std::string& body,
+                                           const std::string& links) {
+  HubTreePage page;
+  try {
+    for (const auto& entry : nlohmann::json::parse(body)) {
+      if (entry.at("type") != "file") continue;
+      page.files.push_back(entry.at("path").get<std::string>());
+      if (!StaysInside(page.files.back())) return NotAListing();
+    }
+  } catch (const nlohmann::json::exception&) {
+    return NotAListing();
+  }
+  ASSIGN_OR_RETURN(page.next_query, NextQuery(links));
+  return page;
+}
+
+absl::StatusOr<HubListing> ListRevision(const HubName& name,
+                                        HubPatience patience) {
+  ASSIGN_OR_RETURN(const HubPage page,
+                   HubGetPage(ApiPath(name, "revision"), patience));
+  return ParseRevisionReply(page.body);
+}
+
 absl::StatusOr<std::vector<std::string>> ListTree(
     const HubName& pinned, const std::string& directory) {
   const std::string path =
@@ -70,17 +92,11 @@ absl::StatusOr<std::vector<std::string>> ListTree(
   std::set<std::string> asked;
   for (std::string query = "?recursive=true"; !query.empty();) {
     if (!asked.insert(query).second) return NotAListing();
-    ASSIGN_OR_RETURN(HubPage page, HubGetPage(path + query));
-    try {
-      for (const auto& entry : nlohmann::json::parse(page.body)) {
-        if (entry.at("type") != "file") continue;
-        files.push_back(entry.at("path").get<std::string>());
-        if (!StaysInside(files.back())) return NotAListing();
-      }
-    } catch (const nlohmann::json::exception&) {
-      return NotAListing();
-    }
-    ASSIGN_OR_RETURN(query, NextQuery(page.headers["link"]));
+    ASSIGN_OR_RETURN(HubPage reply, HubGetPage(path + query));
+    ASSIGN_OR_RETURN(const HubTreePage page,
+                     ParseTreeReply(reply.body, reply.headers["link"]));
+    files.insert(files.end(), page.files.begin(), page.files.end());
+    query = page.next_query;
   }
   return files;
 }

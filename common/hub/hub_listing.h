@@ -26,6 +26,19 @@ absl::StatusOr<HubListing> ListRevision(const HubName& name,
 absl::StatusOr<std::vector<std::string>> ListTree(const HubName& pinned,
                                                   const std::string& directory);
 
+// The functions above read the hub's replies with these two, which send no
+// request. They return UNAVAILABLE for a reply of any other form.
+absl::StatusOr<HubListing> ParseRevisionReply(const std::string& body);
+
+struct HubTreePage {
+  std::vector<std::string> files;
+  std::string next_query;  // It is empty on the last page.
+};
+
+// `links` is the reply's Link header.
+absl::StatusOr<HubTreePage> ParseTreeReply(const std::string& body,
+                                           const std::string& links);
+
 }  // namespace diloco
 
 #endif  // COMMON_HUB_HUB_LISTING_H_

@@ -70,6 +70,8 @@ absl::StatusOr<std::string> StrongPublicKey(EVP_PKEY* key) {
 }
 
 bool IsIpAddress(const std::string& text) {
+  // inet_pton would not see what follows a NUL.
+  if (text.find('\0') != std::string::npos) return false;
   in6_addr address;
   return inet_pton(AF_INET, text.c_str(), &address) == 1 ||
          inet_pton(AF_INET6, text.c_str(), &address) == 1;

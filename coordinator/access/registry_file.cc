@@ -3,6 +3,7 @@
 #include <nlohmann/json.hpp>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/json_integer.h"
 #include "common/base/status_macros.h"
 #include "common/io/file_system.h"
 #include "common/security/credentials.h"
@@ -15,7 +16,20 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(Identity, role, key, invitation, expires,
                                    revoked, issued, revoked_until)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(Registry, invitations, identities)
 
+namespace {
+
 constexpr int kRegistryFormat = 1;
+
+// The conversions above take any number, so that -1 uses would be unlimited.
+template <typename T>
+void CheckIntegers(const nlohmann::json& entries,
+                   std::initializer_list<const char*> keys) {
+  for (const nlohmann::json& entry : entries) {
+    for (const char* key : keys) IntegerOf<T>(entry.at(key));
+  }
+}
+
+}  // namespace
 
 absl::StatusOr<Registry> ReadRegistry(const std::string& path) {
   ASSIGN_OR_RETURN(const std::string text, ReadFile(FileSystem::Posix(), path));
@@ -30,6 +44,10 @@ absl::StatusOr<Registry> ReadRegistry(const std::string& path) {
       identity.emplace("issued", 0);
       identity.emplace("revoked_until", 0);
     }
+    CheckIntegers<int64_t>(json.at("identities"),
+                           {"expires", "issued", "revoked_until"});
+    CheckIntegers<int64_t>(json.at("invitations"), {"expires"});
+    CheckIntegers<uint64_t>(json.at("invitations"), {"uses", "used"});
     return json.get<Registry>();
   } catch (const nlohmann::json::exception& error) {
     return absl::DataLossError(absl::StrCat(path, " is damaged (", error.what(),

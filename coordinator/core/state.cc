@@ -509,6 +509,10 @@ std::vector<uint64_t> ThetaVersions(const State& state) {
 }
 
 absl::Status Evolve(State& state, const Fact& fact) {
+  if (state.fragments.empty() && !std::holds_alternative<RunCreated>(fact)) {
+    return absl::InvalidArgumentError(
+        "the journal does not begin with the creation of a run");
+  }
   RETURN_IF_ERROR(std::visit(Apply{state}, fact));
   ++state.revision;
   return absl::OkStatus();

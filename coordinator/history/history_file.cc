@@ -1,6 +1,7 @@
 #include "coordinator/history/history_file.h"
 
 #include "common/base/ids.h"
+#include "common/base/json_text.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
@@ -17,6 +18,7 @@ constexpr int kHistoryFormat = 1;
 absl::StatusOr<SavedHistory> ReadHistory(FileSystem* fs,
                                          const std::string& path) {
   ASSIGN_OR_RETURN(const std::string text, ReadFile(fs, path));
+  RETURN_IF_ERROR(CheckJsonText(text));
   try {
     const nlohmann::json json = nlohmann::json::parse(text);
     if (json.at("format") != kHistoryFormat) {

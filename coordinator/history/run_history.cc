@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "common/base/ids.h"
+#include "common/base/json_integer.h"
 
 namespace diloco {
 
@@ -23,6 +24,8 @@ void RunHistory::Add(const Fact& fact, double time) {
     for (uint32_t f = 0; f < created->fragments.size(); ++f) fragments_[f] = {};
     points_.push_back({.time = time});  // Version 0 may be evaluated, too.
   } else if (const auto* continued = std::get_if<RunContinued>(&fact)) {
+    // A damaged history file may have lost the point of version 0.
+    if (points_.empty()) points_.emplace_back();
     uint64_t& tokens = points_.front().tokens;
     for (const auto& fragment : continued->fragments)
       tokens += fragment.folded_tokens;
@@ -218,41 +221,42 @@ RunHistory RunHistory::FromJson(const nlohmann::json& json) {
   RunHistory history;
   history.run_ = json.at("run");
   history.lineage_ = json.at("lineage");
-  history.sequence_ = json.at("sequence");
-  history.revision_ = json.at("revision");
-  history.version_ = json.at("version");
+  history.sequence_ = IntegerOf(json.at("sequence"));
+  history.revision_ = IntegerOf(json.at("revision"));
+  history.version_ = IntegerOf(json.at("version"));
   const nlohmann::json& eval = json.at("open_eval");
-  history.eval_ = {eval.at(0), eval.at(1), FigureOf(eval.at(2))};
+  history.eval_ = {IntegerOf(eval.at(0)), IntegerOf(eval.at(1)),
+                   FigureOf(eval.at(2))};
   // Releases before 0.4.0 have no named sets.
   if (eval.size() > 3) {
     eval.at(3).get_to(history.eval_.slice_sets);
     for (const auto& [name, sum] : eval.at(4).items())
-      history.eval_.sets[name] = {FigureOf(sum.at(0)), sum.at(1)};
+      history.eval_.sets[name] = {FigureOf(sum.at(0)), IntegerOf(sum.at(1))};
   }
   uint32_t index = 0;
   // Release 0.2.0 writes neither learning rates nor the workers' curves.
   for (const nlohmann::json& track : json.at("fragments")) {
     FragmentTrack& read = history.fragments_[index++];
-    read = {FigureOf(track.at(0)), track.at(1), FigureOf(track.at(2)),
-            FigureOf(track.at(3))};
+    read = {FigureOf(track.at(0)), IntegerOf(track.at(1)),
+            FigureOf(track.at(2)), FigureOf(track.at(3))};
     if (track.size() <= 4) continue;
     read.lr_sum = FigureOf(track.at(4));
-    read.steps = track.at(5);
+    read.steps = IntegerOf(track.at(5));
   }
   const nlohmann::json workers =
       json.value("workers", nlohmann::json::object());
   for (const auto& [name, curve] : workers.items()) {
     WorkerCurve& read = history.workers_[name];
-    read.sequence = curve.at("sequence");
+    read.sequence = IntegerOf(curve.at("sequence"));
     for (const nlohmann::json& loss : curve.at("losses"))
       read.losses.push_back(FigureOf(loss));
   }
   for (const nlohmann::json& p : json.at("points")) {
-    history.points_.push_back({p.at(0), p.at(1), p.at(2), p.at(3),
-                               FigureOf(p.at(4)), FigureOf(p.at(5)),
-                               FigureOf(p.at(6)), FigureOf(p.at(7)),
-                               FigureOf(p.at(8)), FigureOf(p.at(9)),
-                               p.size() > 10 ? FigureOf(p.at(10)) : kNotKnown});
+    history.points_.push_back(
+        {IntegerOf(p.at(0)), IntegerOf<uint32_t>(p.at(1)), IntegerOf(p.at(2)),
+         IntegerOf(p.at(3)), FigureOf(p.at(4)), FigureOf(p.at(5)),
+         FigureOf(p.at(6)), FigureOf(p.at(7)), FigureOf(p.at(8)),
+         FigureOf(p.at(9)), p.size() > 10 ? FigureOf(p.at(10)) : kNotKnown});
     if (p.size() <= 11) continue;
     for (const auto& [name, loss] : p.at(11).items())
       history.points_.back().set_losses[name] = FigureOf(loss);

@@ -30,6 +30,16 @@ size_t LevelCovering(double span) {
   return level;
 }
 
+// Refuses a time whose buckets could not be numbered.
+double TimeOf(const nlohmann::json& json) {
+  constexpr double kFurthestSeconds = 1e15;
+  constexpr int kNumberOverflow = 406;  // This is nlohmann's id of the error.
+  const double seconds = json;
+  if (std::abs(seconds) <= kFurthestSeconds) return seconds;
+  throw nlohmann::json::out_of_range::create(kNumberOverflow,
+                                             "a time is out of range", &json);
+}
+
 }  // namespace
 
 int64_t Timeline::NewestBucket(size_t level) const {
@@ -126,8 +136,8 @@ nlohmann::json Timeline::ToJson() const {
 
 Timeline Timeline::FromJson(const nlohmann::json& json) {
   Timeline timeline;
-  timeline.start_ = json.at(0).at("start");
-  timeline.end_ = json.at(0).at("end");
+  timeline.start_ = TimeOf(json.at(0).at("start"));
+  timeline.end_ = TimeOf(json.at(0).at("end"));
   for (size_t level = 0; level < kBucketSeconds.size(); ++level) {
     const int64_t first = timeline.NewestBucket(level) - kBuckets + 1;
     for (const auto& entry : json.at(level).at("rows").items()) {

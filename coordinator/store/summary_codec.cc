@@ -109,6 +109,14 @@ class Archive {
     return ok_ ? count : 0;
   }
 
+  // Reading a bool whose byte is neither 0 nor 1 would be undefined.
+  void Visit(bool& flag) {
+    uint8_t byte = flag;
+    Visit(byte);
+    ok_ &= byte <= 1;
+    flag = byte == 1;
+  }
+
   void Visit(std::string& text) {
     text.resize(Count(text.size()));
     Bytes(text.data(), text.size());
@@ -169,7 +177,11 @@ std::string EncodeSummary(const JournalSummary& summary) {
   JournalSummary copy = summary;
   std::string bytes;
   summary_codec::Archive(&bytes).Visit(copy);
-  return bytes + summary_codec::Seal(bytes);
+  return SealSummary(bytes);
+}
+
+std::string SealSummary(absl::string_view content) {
+  return absl::StrCat(content, summary_codec::Seal(content));
 }
 
 absl::StatusOr<JournalSummary> DecodeSummary(absl::string_view bytes) {

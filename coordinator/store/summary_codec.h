@@ -11,6 +11,9 @@ namespace diloco {
 std::string EncodeSummary(const JournalSummary& summary);
 absl::StatusOr<JournalSummary> DecodeSummary(absl::string_view bytes);
 
+// Appends the digest that ends a summary. EncodeSummary does so by itself.
+std::string SealSummary(absl::string_view content);
+
 }  // namespace diloco
 
 #endif  // COORDINATOR_STORE_SUMMARY_CODEC_H_

@@ -3,6 +3,7 @@
 #include <nlohmann/json.hpp>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/json_text.h"
 #include "common/base/status_macros.h"
 
 namespace diloco {
@@ -42,6 +43,7 @@ std::string UnfinishedToJson(const Unfinished& unfinished) {
 
 absl::StatusOr<Unfinished> ParseUnfinished(const std::string& name,
                                            const std::string& text) {
+  RETURN_IF_ERROR(WithContext(CheckJsonText(text), name));
   const auto json = Json::parse(text, nullptr,
                                 /*allow_exceptions=*/false);
   Unfinished out;

@@ -9,6 +9,8 @@
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/ids.h"
+#include "common/base/json_integer.h"
+#include "common/base/json_text.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/wire/value_fields.h"
@@ -140,11 +142,19 @@ std::vector<Stretch> StretchesFrom(const json& in) {
   std::vector<Stretch> stretches;
   if (!in.contains("stretches")) return stretches;
   for (const json& stretch : in["stretches"]) {
-    stretches.push_back({stretch.at(0).get<uint64_t>(),
-                         stretch.at(1).get<uint64_t>(),
-                         stretch.at(2).get<uint64_t>()});
+    stretches.push_back({IntegerOf(stretch.at(0)), IntegerOf(stretch.at(1)),
+                         IntegerOf(stretch.at(2))});
   }
   return stretches;
+}
+
+ShareRanges RangesFrom(const json& in) {
+  ShareRanges ranges;
+  for (const json& range : in) {
+    ranges.emplace_back(IntegerOf<int64_t>(range.at(0)),
+                        IntegerOf<int64_t>(range.at(1)));
+  }
+  return ranges;
 }
 
 template <typename T>
@@ -155,6 +165,8 @@ absl::Status ReadMember(const json& in, const char* key, T& member) {
     ASSIGN_OR_RETURN(member, ParseCodec(in.at(key).get<std::string>()));
   } else if constexpr (std::is_same_v<T, std::vector<Stretch>>) {
     member = StretchesFrom(in);
+  } else if constexpr (std::is_integral_v<T> && !std::is_same_v<T, bool>) {
+    if (in.contains(key)) member = IntegerOf<T>(in[key]);
   } else {
     member = in.value(key, member);
   }
@@ -182,14 +194,14 @@ absl::Status ReadWindow(const json& in, Window& window) {
 
 absl::Status ReadSpooled(const json& in, SpooledUpdate& spooled) {
   spooled.file = in.at("file").get<std::string>();
-  spooled.round = in.at("round").get<uint64_t>();
+  spooled.round = IntegerOf(in.at("round"));
   return ReadMembers(in, spooled.value,
                      {"base_version", "bytes", "tokens", "steps", "loss"});
 }
 
 absl::Status AddFragment(const json& in, CheckpointHeader& header) {
   HeldFragment fragment;
-  if (in.contains("version")) fragment.version = in["version"].get<uint64_t>();
+  if (in.contains("version")) fragment.version = IntegerOf(in["version"]);
   RETURN_IF_ERROR(ReadWindow(in.at("window"), fragment.window));
   if (in.contains("ahead"))
     RETURN_IF_ERROR(ReadWindow(in["ahead"], fragment.ahead));
@@ -205,7 +217,7 @@ absl::Status AddFragment(const json& in, CheckpointHeader& header) {
 
 absl::StatusOr<CheckpointHeader> FromJson(const json& in) {
   CheckpointHeader header;
-  header.sequence = in.at("sequence").get<uint64_t>();
+  header.sequence = IntegerOf(in.at("sequence"));
   header.run = in.at("run").get<std::string>();
   ASSIGN_OR_RETURN(header.lineage,
                    FromHex(in.at("lineage").get<std::string>()));
@@ -221,18 +233,17 @@ absl::StatusOr<CheckpointHeader> FromJson(const json& in) {
   if (in.contains("progress")) {
     header.local.progress = in["progress"].get<double>();
   }
-  header.data_cursor = in.at("data_cursor").get<uint64_t>();
-  header.inner_steps = in.at("inner_steps").get<uint64_t>();
-  header.optimizer_steps = in.at("optimizer_steps").get<uint64_t>();
-  header.ramp_steps_left = in.at("ramp_steps_left").get<uint32_t>();
+  header.data_cursor = IntegerOf(in.at("data_cursor"));
+  header.inner_steps = IntegerOf(in.at("inner_steps"));
+  header.optimizer_steps = IntegerOf(in.at("optimizer_steps"));
+  header.ramp_steps_left = IntegerOf<uint32_t>(in.at("ramp_steps_left"));
   if (in.contains("step_seconds")) {
     header.step_seconds = in["step_seconds"].get<double>();
   }
   header.shares.buffers = in.value("share_buffers", std::vector<std::string>());
   for (const json& share : in.value("shares", json::array())) {
     ASSIGN_OR_RETURN(const Digest digest, DigestField(share, "digest"));
-    header.shares.shares.push_back(
-        {share.at("ranges").get<ShareRanges>(), digest});
+    header.shares.shares.push_back({RangesFrom(share.at("ranges")), digest});
     for (const json& part : share.value("parts", json::array())) {
       RETURN_IF_ERROR(
           ReadMembers(part, header.shares.shares.back().parts.emplace_back(),
@@ -254,13 +265,14 @@ struct ParsedHeader {
 };
 
 absl::StatusOr<ParsedHeader> ParseHeader(const std::string& text) {
+  RETURN_IF_ERROR(WithContext(CheckJsonText(text), "header"));
   try {
     const json in = json::parse(text);
     ParsedHeader parsed;
     ASSIGN_OR_RETURN(parsed.header, FromJson(in));
     for (const json& buffer : in.at("buffers")) {
       parsed.buffers.push_back({buffer.at("name").get<std::string>(),
-                                buffer.at("elements").get<uint64_t>()});
+                                IntegerOf(buffer.at("elements"))});
     }
     return parsed;
   } catch (const json::exception& error) {

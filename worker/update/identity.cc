@@ -2,6 +2,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/ids.h"
+#include "common/base/json_integer.h"
 #include "common/base/status_macros.h"
 #include "nlohmann/json.hpp"
 
@@ -24,7 +25,7 @@ absl::StatusOr<WorkerIdentity> Parse(const std::string& text) {
                      FromHex(in.at("session").get<std::string>()));
     ASSIGN_OR_RETURN(identity.fencing.lineage,
                      FromHex(in.at("lineage").get<std::string>()));
-    identity.fencing.epoch = in.at("epoch").get<uint64_t>();
+    identity.fencing.epoch = IntegerOf(in.at("epoch"));
     ASSIGN_OR_RETURN(identity.fencing.boot_nonce,
                      FromHex(in.at("boot_nonce").get<std::string>()));
     ASSIGN_OR_RETURN(

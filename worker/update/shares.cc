@@ -13,6 +13,9 @@
 namespace diloco {
 namespace {
 
+// No layout has more.
+constexpr int64_t kMostElements = int64_t{1} << 48;
+
 struct StoredRange {
   int64_t first = 0, count = 0;
   std::shared_ptr<ReadableFile> file;
@@ -57,6 +60,28 @@ absl::StatusOr<Digest> FillShare(WritableFile& file,
   }
   RETURN_IF_ERROR(file.Sync());
   return digester.Finish();
+}
+
+// Returns whether a share's file of `bytes` has the values that its index
+// lists, and no sum of their positions can overflow.
+bool HoldsListedValues(const ShareIndex::Share& share, size_t buffers,
+                       uint64_t bytes) {
+  auto left = static_cast<int64_t>(bytes / sizeof(float));
+  const auto take = [&left](int64_t first, int64_t count) {
+    if (first < 0 || first > kMostElements || count < 0 || count > left)
+      return false;
+    left -= count;
+    return true;
+  };
+  for (size_t buffer = 0; buffer < buffers; ++buffer) {
+    for (const auto& [first, count] : share.ranges) {
+      if (!take(first, count)) return false;
+    }
+  }
+  return std::ranges::all_of(share.parts, [&](const SharePart& part) {
+    return part.elements >= 0 && part.elements <= kMostElements &&
+           take(part.first, part.count);
+  });
 }
 
 }  // namespace
@@ -130,6 +155,10 @@ absl::StatusOr<std::vector<std::pair<std::string, Values>>> JoinShares(
     if (digest != index.shares[rank].digest || index.buffers.empty()) {
       return absl::DataLossError(
           absl::StrCat("the share ", path, " does not match its digest"));
+    }
+    if (!HoldsListedValues(index.shares[rank], index.buffers.size(), bytes)) {
+      return absl::DataLossError(absl::StrCat(
+          "the share ", path, " lacks values that the checkpoint lists"));
     }
     int64_t offset = 0;
     for (const std::string& name : index.buffers) {

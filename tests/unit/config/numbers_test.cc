@@ -153,5 +153,12 @@ TEST_CASE("printed numbers read back to the same bits") {
   }
 }
 
+TEST_CASE("a size of zero reads back as it is printed") {
+  uint64_t bytes = 1;
+  REQUIRE(ParseBytes(PrintBytes(0), &bytes).empty());
+  REQUIRE(bytes == 0);
+  REQUIRE(ParseBytes("0B1", &bytes) == "numbers are decimal");
+}
+
 }  // namespace
 }  // namespace diloco

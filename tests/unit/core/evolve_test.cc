@@ -97,5 +97,13 @@ TEST_CASE("the revision grows with every fact") {
   REQUIRE(run.state.revision == before + 1);
 }
 
+TEST_CASE("no record is possible before the creation of the run") {
+  for (const Fact& fact :
+       std::vector<Fact>{PauseChanged{}, RunFinished{}, LineageStarted{}}) {
+    State state;
+    REQUIRE(absl::IsInvalidArgument(Evolve(state, fact)));
+  }
+}
+
 }  // namespace
 }  // namespace diloco

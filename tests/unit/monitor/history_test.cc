@@ -1,5 +1,6 @@
 #include <algorithm>
 
+#include "absl/strings/str_replace.h"
 #include "coordinator/history/history_file.h"
 #include "coordinator/store/fact_codec.h"
 #include "coordinator/store/journal.h"
@@ -165,6 +166,29 @@ TEST_CASE("each level of the timeline forgets what is older than its span") {
     timeline.Advance(7194.5);
     CHECK(timeline.Recent("a", 119)[Activity::kTraining] == Approx(4));
   }
+}
+
+TEST_CASE("a history file with impossible numbers or nesting is ignored") {
+  const TempDir dir;
+  FileSystem* const fs = FileSystem::Posix();
+  REQUIRE(
+      SaveHistory(fs, dir.path(), {HistoryOf({SampleCreation()}), {}}).ok());
+  const std::string good = *ReadFile(fs, dir.File("history.json"));
+  const std::string deep =
+      std::string(1 << 20, '[') + std::string(1 << 20, ']');
+  const std::pair<std::string, std::string> changes[] = {
+      {"\"version\":0", "\"version\":1e300"},
+      {"\"version\":0", "\"version\":-1"},
+      {"\"end\":0.0", "\"end\":1e300"},
+      {"\"workers\":{}", "\"workers\":" + deep}};
+  for (const auto& [from, to] : changes) {
+    dir.Write("history.json", absl::StrReplaceAll(good, {{from, to}}));
+    CHECK(LoadHistory(fs, dir.path()).history.sequence() == 0);
+  }
+}
+
+TEST_CASE("a history without points can follow a continued run") {
+  CHECK(HistoryOf({RunContinued{}}).points().size() == 1);
 }
 
 }  // namespace

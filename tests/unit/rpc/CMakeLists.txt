@@ -1,1 +1,1 @@
-diloco_test(unit rpc LIBS common_rpc worker_transport)
+diloco_test(unit rpc LIBS common_rpc coordinator_access worker_transport)

@@ -6,6 +6,7 @@
 
 #include "common/base/ids.h"
 #include "coordinator/store/journal_format.h"
+#include "coordinator/store/summary_codec.h"
 #include "tests/support/catch.h"
 #include "tests/unit/store/sample_facts.h"
 
@@ -207,6 +208,19 @@ TEST_CASE("C7.4 the journal's bytes are those of the golden file") {
   const absl::StatusOr<std::string> golden = ReadFile(fs, path);
   REQUIRE(golden.ok());
   REQUIRE(*golden == JournalAsText());
+}
+
+TEST_CASE("a summary whose flag is neither true nor false is refused") {
+  JournalSummary summary;
+  summary.state.pause_reason = "the reason";
+  std::string content = EncodeSummary(summary);
+  content.resize(content.size() - sizeof(Digest));
+  // The flag `paused` stands before the reason and its length.
+  char& paused = content[content.find("the reason") - sizeof(uint64_t) - 1];
+  paused = 1;
+  REQUIRE(DecodeSummary(SealSummary(content)).value().state.paused);
+  paused = 2;
+  REQUIRE(absl::IsDataLoss(DecodeSummary(SealSummary(content)).status()));
 }
 
 }  // namespace

@@ -5,6 +5,7 @@
 #include <numeric>
 
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_replace.h"
 #include "tests/support/catch.h"
 #include "tests/support/fault_file_system.h"
 #include "tests/support/temp_dir.h"
@@ -320,6 +321,48 @@ TEST_CASE("C7.4 a checkpoint of format 1 is read: it has one fragment") {
   REQUIRE(header.spooled.at(0).value().value.digest ==
           SampleSpool().value.digest);
   REQUIRE(Loaded((*loaded)->buffers) == Loaded(SampleBuffers(2)));
+}
+
+TEST_CASE("a header with impossible numbers or nesting is passed over") {
+  FaultFileSystem fs;
+  REQUIRE(fs.CreateDirs("scratch").ok());
+  CheckpointStore store(&fs, "scratch");
+  REQUIRE(store.Write(SampleHeader(1), {}).ok());
+  const std::string path = "scratch/checkpoint-000001.ckpt";
+  const std::string good = *ReadFile(&fs, path);
+  const auto loads_with = [&](const std::string& from, const std::string& to) {
+    const std::string header =
+        absl::StrReplaceAll(good.substr(16, good.size() - 48), {{from, to}});
+    std::string file = good.substr(0, 12);
+    for (int i = 0; i < 4; ++i)
+      file += static_cast<char>(header.size() >> (8 * i));
+    file += header;
+    REQUIRE(
+        WriteFileAtomic(&fs, path, file + BlockDigest(file).ToBytes()).ok());
+    return store.LoadNewest().value().has_value();
+  };
+  CHECK(loads_with("\"inner_steps\":8", "\"inner_steps\":9"));
+  CHECK_FALSE(loads_with("\"inner_steps\":8", "\"inner_steps\":1e300"));
+  CHECK_FALSE(loads_with("\"steps\":3", "\"steps\":-3"));
+  const std::string deep =
+      std::string(1 << 20, '[') + std::string(1 << 20, ']');
+  CHECK_FALSE(loads_with("\"run\":", "\"shares\":" + deep + ",\"run\":"));
+}
+
+TEST_CASE("a share must hold the values that its index lists") {
+  FaultFileSystem fs;
+  const std::vector<Values> values = {std::vector<float>{1, 2, 3, 4}};
+  const Digest digest = *WriteShare(&fs, SharePath("scratch", 1, 0), values);
+  const auto join = [&](const ShareRanges& ranges, const SharePart& part) {
+    return JoinShares(&fs, "scratch", 1,
+                      {{"local"}, {{ranges, digest, {part}}}}, nullptr)
+        .status();
+  };
+  CHECK(join({{0, 2}}, {"anchor", 8, 4, 2}).ok());
+  CHECK(absl::IsDataLoss(join({{0, 3}}, {"anchor", 8, 4, 2})));
+  CHECK(absl::IsDataLoss(join({{0, -2}}, {"anchor", 8, 4, 2})));
+  CHECK(absl::IsDataLoss(join({{INT64_MAX, 2}}, {"anchor", 8, 4, 2})));
+  CHECK(absl::IsDataLoss(join({{0, 2}}, {"anchor", -8, 4, 2})));
 }
 
 }  // namespace

@@ -43,6 +43,8 @@ TEST_CASE("a damaged identity names its file and what to do") {
   const std::string damaged = GENERATE_COPY(
       std::string(), good.substr(0, good.size() / 2),
       absl::StrReplaceAll(good, {{"\"epoch\": 3", "\"epoch\": \"x\""}}),
+      absl::StrReplaceAll(good, {{"\"epoch\": 3", "\"epoch\": -3"}}),
+      absl::StrReplaceAll(good, {{"\"epoch\": 3", "\"epoch\": 3e300"}}),
       absl::StrReplaceAll(good, {{"session", "sessiom"}}),
       absl::StrReplaceAll(good, {{"22222222", "2222zz22"}}));
   REQUIRE(damaged != good);

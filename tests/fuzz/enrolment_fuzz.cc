@@ -13,6 +13,12 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
   }
   diloco::PublicKeyOfRequest(text).IgnoreError();
   diloco::InspectCertificate(text).IgnoreError();
+  // A credentials directory holds a key and certificates. PEM readers skip the
+  // blocks of other kinds, so one text can stand for all its files.
+  diloco::InspectKey({text, text}).IgnoreError();
+  diloco::VerifyChain(text, text, diloco::CertificateUse::kClient)
+      .IgnoreError();
+  diloco::CertifiesHost(text, "localhost");
   DILOCO_CHECK(
       !diloco::VerifyChain(text, "", diloco::CertificateUse::kClient).ok());
   return 0;

@@ -2,33 +2,23 @@
 // in places that a fixed seed chooses. Finds what breaks at once; coverage and
 // sanitizers are tests/fuzz/run's.
 //
-//   fuzz_short TARGET INPUTS FILE...
+//   fuzz_short INPUTS DIR...
 //
+// Each DIR is named after a target and holds its seeds. One process tries all
+// targets, because loading its libraries takes longer than most of them do.
 // Before it tries an input it writes it to ./broken-TARGET, which is removed
 // when all held.
+#include <dlfcn.h>
+
 #include <algorithm>
 #include <cstdio>
 #include <cstdlib>
-#include <map>
 #include <random>
 #include <string>
 #include <vector>
 
 #include "common/base/logging.h"
 #include "common/io/file_system.h"
-
-// The targets, renamed by the build.
-#define DILOCO_FUZZ_TARGETS(X) \
-  X(token_file)                \
-  X(safetensors)               \
-  X(hf_config)                 \
-  X(tokenizer)                 \
-  X(tokenizer_json)            \
-  X(manifest)                  \
-  X(text) X(part_file) X(sparse) X(enrolment) X(store_reply) X(aws_profile)
-#define DILOCO_DECLARE(name) \
-  extern "C" int Fuzz_##name(const uint8_t* data, size_t size);
-DILOCO_FUZZ_TARGETS(DILOCO_DECLARE)
 
 namespace diloco {
 namespace {
@@ -66,37 +56,50 @@ std::string Changed(std::string input, std::mt19937& random) {
   return input;
 }
 
+std::vector<std::string> ReadSeeds(const std::string& dir) {
+  FileSystem* const fs = FileSystem::Posix();
+  const std::vector<std::string> names = fs->List(dir).value();
+  DILOCO_CHECK(!names.empty()) << dir;
+  std::vector<std::string> seeds;
+  seeds.reserve(names.size());
+  for (const std::string& name : names)
+    seeds.push_back(ReadFile(fs, JoinPath(dir, name)).value());
+  return seeds;
+}
+
+void TryTarget(const std::string& name, const std::vector<std::string>& seeds,
+               size_t inputs) {
+  // The build renames each target to Fuzz_TARGET, and exports it.
+  const auto target = reinterpret_cast<int (*)(const uint8_t*, size_t)>(
+      dlsym(RTLD_DEFAULT, ("Fuzz_" + name).c_str()));
+  DILOCO_CHECK(target != nullptr) << "there is no target " << name;
+  const std::string broken = "broken-" + name;
+  // The file stays open, because ext4 flushes a rewritten file when it closes.
+  const auto file = FileSystem::Posix()->OpenForWrite(broken).value();
+  std::mt19937 random(1);
+  for (size_t i = 0; i < inputs; ++i) {
+    const std::string& seed = seeds[i % seeds.size()];
+    const std::string input = i < seeds.size() ? seed : Changed(seed, random);
+    DILOCO_CHECK(file->WriteAt(0, input).ok()) << broken;
+    DILOCO_CHECK(file->Truncate(input.size()).ok()) << broken;
+    target(reinterpret_cast<const uint8_t*>(input.data()), input.size());
+  }
+  std::remove(broken.c_str());
+}
+
 int Main(int argc, char** argv) {
-#define DILOCO_ENTRY(name) {#name, Fuzz_##name},
-  const std::map<std::string, int (*)(const uint8_t*, size_t)> targets = {
-      DILOCO_FUZZ_TARGETS(DILOCO_ENTRY)};
-  if (argc < 4 || targets.count(argv[1]) == 0) {
-    std::fprintf(stderr, "usage: fuzz_short TARGET INPUTS FILE...\n");
+  if (argc < 3) {
+    std::fprintf(stderr, "usage: fuzz_short INPUTS DIR...\n");
     return 2;
   }
   SetLogLevel(LogLevel::kError);
-  FileSystem* const fs = FileSystem::Posix();
-  std::vector<std::string> seeds;
-  for (int i = 3; i < argc; ++i) {
-    const auto seed = ReadFile(fs, argv[i]);
-    DILOCO_CHECK(seed.ok()) << seed.status();
-    seeds.push_back(*seed);
+  for (int i = 2; i < argc; ++i) {
+    const std::string dir = argv[i];
+    const std::string name = dir.substr(dir.rfind('/') + 1);
+    TryTarget(name, ReadSeeds(dir), std::atoi(argv[1]));
+    std::printf("%s: held\n", name.c_str());
+    std::fflush(stdout);
   }
-  const std::string broken = std::string("broken-") + argv[1];
-  std::mt19937 random(1);
-  const int inputs = std::atoi(argv[2]);
-  for (int i = 0; i < inputs; ++i) {
-    const std::string& seed = seeds[static_cast<size_t>(i) % seeds.size()];
-    const std::string input =
-        static_cast<size_t>(i) < seeds.size() ? seed : Changed(seed, random);
-    std::FILE* const file = std::fopen(broken.c_str(), "wb");
-    DILOCO_CHECK(file != nullptr) << broken;
-    std::fwrite(input.data(), 1, input.size(), file);
-    std::fclose(file);
-    targets.at(argv[1])(reinterpret_cast<const uint8_t*>(input.data()),
-                        input.size());
-  }
-  std::remove(broken.c_str());
   return 0;
 }
 

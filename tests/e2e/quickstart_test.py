@@ -267,12 +267,12 @@ class Quickstart(unittest.TestCase):
         self.assertEqual(len(rows), len(ROUND.findall(log)))
         cut = [row for row in rows if row["bytes_up"] is None]
         self.assertLessEqual(len(cut), 1)
-        # A worker that is killed while it evaluates takes that evaluation along.
-        abandoned = re.findall(
-            r"worker-1: lost; evaluation of version (\d+) is abandoned",
-            self.run_file("coordinator.log"))[:1]
+        # Rounds are so short that the next one can close before a worker that
+        # is killed, comes back or reconnects has reported its evaluation.
+        abandoned = re.findall(r"evaluation of version (\d+) is abandoned",
+                               self.run_file("coordinator.log"))
         for row in rows:
-            if str(row["version"]) not in abandoned:
+            if str(row["version"]) not in abandoned or row in (rows[0], rows[-1]):
                 self.assertGreater(row["eval_loss"] or 0, 0, log)
         # The sentence under the first round continues the text's first words.
         self.assertRegex(log, r'(?m)^ +1  .*\n +"In the beginning God')

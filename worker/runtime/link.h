@@ -87,6 +87,8 @@ class Link {
   // while the view still asks for it: an answer may be lost, or the slice come
   // back to this worker. Results of older versions are forgotten.
   void AddEval(uint64_t version, uint32_t slice, const LossSum& sum);
+  // Sends the results that the view still asks for, and tries each once.
+  void ReportEvals();
 
  private:
   void WatchLoop();
@@ -100,7 +102,6 @@ class Link {
   // Ends the transfers that nobody wants any more.
   void LookAtTransfers() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   void NoteAnswer() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
-  void ReportEvals();
 
   const Options options_;
   std::unique_ptr<Threads::Thread> watch_thread_;

@@ -49,6 +49,28 @@ TEST_CASE("a result that is not taken at once is sent again, not computed") {
   REQUIRE(evaluations == 1);
 }
 
+TEST_CASE("a result is sent before the update that would abandon it") {
+  Fixture fixture(1);
+  fixture.EvaluateEveryVersion(4);
+  Worker worker(fixture, 0);
+  uint64_t evaluated = 0;
+  worker.options.after_apply = [&](uint64_t version, Trainer&) {
+    if (version == 2) worker.port.FailEvals(absl::StatusCode::kUnavailable, 1);
+    if (version == 3) evaluated = fixture.Status().eval.value().version;
+  };
+  // The round follows the failed report, and is over before the next beat.
+  worker.prepare = [&](FakeTrainer& trainer) {
+    trainer.SpendBeforeStep([&] {
+      while (worker.port.will_fail_eval()) std::this_thread::yield();
+    });
+  };
+  fixture.StartCoordinator();
+  worker.Start();
+  worker.Join();
+  REQUIRE(worker.status.ok());
+  REQUIRE(evaluated == 2);
+}
+
 TEST_CASE("evaluations change nothing in training") {
   Fixture calm(2);
   const Digest expected = RunToEnd(calm, 2);

@@ -46,6 +46,7 @@ class MemoryWire : public sim::Wire {
     eval_code_ = code;
     eval_failures_ = n;
   }
+  bool will_fail_eval() const { return eval_failures_ > 0; }
 
   absl::StatusOr<std::string> Send(const Call& call, Handler handler) override;
 

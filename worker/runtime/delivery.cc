@@ -289,7 +289,7 @@ Outbox::Sent Outbox::Upload(uint32_t fragment, const SpooledUpdate& spooled,
   const Link::Transfer transfer(s_.link.get(), Link::Transfer::Kind::kUpload,
                                 fragment, guard_version);
   // This update may close the round, which abandons an incomplete evaluation.
-  s_.link->ReportEvals();
+  s_.link->AwaitEvalReports(transfer);
   const Instant begin = s_.options.clock->Now();
   absl::StatusOr<UploadOutcome> outcome =
       s_.options.port->Upload(offer, *file, transfer.cancel());

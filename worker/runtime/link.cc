@@ -194,19 +194,38 @@ void Link::AddEval(uint64_t version, uint32_t slice, const LossSum& sum) {
   changed_.SignalAll();
 }
 
+std::map<uint32_t, LossSum> Link::WantedEvals() const {
+  std::map<uint32_t, LossSum> wanted;
+  if (!view_.has_value()) return wanted;
+  for (const EvalView& eval : view_->evals) {
+    const auto found = evals_.find(eval.slice);
+    if (eval.version == eval_version_ && found != evals_.end()) {
+      wanted.insert(*found);
+    }
+  }
+  return wanted;
+}
+
+void Link::AwaitEvalReports(const Transfer& transfer) {
+  MutexLock lock(&mu_);
+  if (WantedEvals().empty()) return;
+  const uint64_t beat = beats_begun_ + 1;
+  beat_now_ = true;
+  changed_.SignalAll();
+  while (beats_done_ < beat && !transfer.cancel() && !ended_ &&
+         !away_since_.has_value() && !hand_in_by_.has_value()) {
+    changed_.WaitFor(&mu_, kStopPoll);
+    LookForLeaving();
+  }
+}
+
 void Link::ReportEvals() {
-  std::vector<std::pair<uint32_t, LossSum>> wanted;
+  std::map<uint32_t, LossSum> wanted;
   uint64_t version = 0;
   {
     MutexLock lock(&mu_);
-    if (!view_.has_value()) return;
     version = eval_version_;
-    for (const EvalView& eval : view_->evals) {
-      const auto found = evals_.find(eval.slice);
-      if (eval.version == version && found != evals_.end()) {
-        wanted.push_back(*found);
-      }
-    }
+    wanted = WantedEvals();
   }
   for (const auto& [slice, sum] : wanted) {
     const absl::Status status =
@@ -309,6 +328,7 @@ void Link::BeatLoop() {
       }
       if (stop_ || !fatal_.ok()) return;
       beat_now_ = false;
+      ++beats_begun_;
       const Instant now = options_.clock->Now();
       if (progress_.state != "waiting" || !view_.has_value()) {
         worked_at = now;
@@ -320,6 +340,9 @@ void Link::BeatLoop() {
     }
     BeatNow();
     ReportEvals();
+    MutexLock lock(&mu_);
+    ++beats_done_;
+    if (!ended_) changed_.SignalAll();
   }
 }
 

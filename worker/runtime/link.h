@@ -87,8 +87,10 @@ class Link {
   // while the view still asks for it: an answer may be lost, or the slice come
   // back to this worker. Results of older versions are forgotten.
   void AddEval(uint64_t version, uint32_t slice, const LossSum& sum);
-  // Sends the results that the view still asks for, and tries each once.
-  void ReportEvals();
+  // Waits until the results that the view still asks for have been tried once
+  // more. It returns early if `transfer` is cancelled, if nobody answers, or if
+  // this worker is to leave.
+  void AwaitEvalReports(const Transfer& transfer);
 
  private:
   void WatchLoop();
@@ -102,6 +104,9 @@ class Link {
   // Ends the transfers that nobody wants any more.
   void LookAtTransfers() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   void NoteAnswer() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
+  std::map<uint32_t, LossSum> WantedEvals() const
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
+  void ReportEvals();
 
   const Options options_;
   std::unique_ptr<Threads::Thread> watch_thread_;
@@ -116,6 +121,8 @@ class Link {
   bool beat_now_ ABSL_GUARDED_BY(mu_) = false;
   uint64_t eval_version_ ABSL_GUARDED_BY(mu_) = 0;
   std::map<uint32_t, LossSum> evals_ ABSL_GUARDED_BY(mu_);  // By slice.
+  uint64_t beats_begun_ ABSL_GUARDED_BY(mu_) = 0;
+  uint64_t beats_done_ ABSL_GUARDED_BY(mu_) = 0;
   // Since when the coordinator does not answer.
   std::optional<Instant> away_since_ ABSL_GUARDED_BY(mu_);
   bool ended_ ABSL_GUARDED_BY(mu_) = false;  // The port was shut down.

@@ -1,5 +1,6 @@
 // Evaluations of theta by the workers, and how their results arrive.
 
+#include "absl/cleanup/cleanup.h"
 #include "tests/component/agent/agent_run.h"
 
 namespace diloco {
@@ -69,6 +70,27 @@ TEST_CASE("a result is sent before the update that would abandon it") {
   worker.Join();
   REQUIRE(worker.status.ok());
   REQUIRE(evaluated == 2);
+}
+
+TEST_CASE("a report that hangs does not hold up a stopping worker's update") {
+  Fixture fixture(1);
+  fixture.EvaluateEveryVersion(4);
+  Worker worker(fixture, 0);
+  const absl::Cleanup release = [&] { worker.port.set_evals_held(false); };
+  bool holding = false;
+  worker.options.after_apply = [&](uint64_t version, Trainer&) {
+    if (version == 2) worker.port.set_evals_held(holding = true);
+  };
+  worker.prepare = [&](FakeTrainer& trainer) {
+    trainer.SpendBeforeStep([&] { worker.stop = holding; });
+  };
+  fixture.StartCoordinator();
+  worker.Start();
+  fixture.AwaitVersion(3);
+  CHECK(fixture.Status().eval.value().version == 1);
+  worker.port.set_evals_held(false);
+  worker.Join();
+  REQUIRE(worker.status.ok());
 }
 
 TEST_CASE("evaluations change nothing in training") {

@@ -44,6 +44,8 @@ absl::StatusOr<std::string> MemoryWire::Send(const Call& call,
   const bool commits = call.message == Message::kFinish;
   const bool uploads = commits || call.message == Message::kBegin ||
                        call.message == Message::kWrite;
+  while (call.message == Message::kEval && evals_held_)
+    absl::SleepFor(absl::Milliseconds(1));
   const std::shared_ptr<sim::Server> server = slot_->server();
   if (cut_ || (uploads && uploads_cut_) || server == nullptr)
     return absl::UnavailableError("the coordinator is away");

@@ -47,6 +47,8 @@ class MemoryWire : public sim::Wire {
     eval_failures_ = n;
   }
   bool will_fail_eval() const { return eval_failures_ > 0; }
+  // Evaluation reports hang for as long as this is set.
+  void set_evals_held(bool held) { evals_held_ = held; }
 
   absl::StatusOr<std::string> Send(const Call& call, Handler handler) override;
 
@@ -58,6 +60,7 @@ class MemoryWire : public sim::Wire {
   std::atomic<bool> cut_after_commit_{false};
   std::atomic<absl::StatusCode> eval_code_{absl::StatusCode::kOk};
   std::atomic<int> eval_failures_{0};
+  std::atomic<bool> evals_held_{false};
 };
 
 class MemoryPort final : public MemoryWire, public CoordinatorClient {

@@ -127,8 +127,9 @@ TEST_CASE("what a crash left damaged is fetched again from the start") {
   const Served served(&fixture.fake, dir, SampleBytes(2 * kMebi));
   const CancelFlag cancel{false};
   // A reused file is as long as the one that it held before.
+  const size_t left = GENERATE(1, 2) * kMebi;
   REQUIRE(WriteFileAtomic(FileSystem::Posix(), served.target + ".part",
-                          std::string(GENERATE(kMebi, 2 * kMebi), '\0'))
+                          std::string(left, '\0'))
               .ok());
   REQUIRE(
       fixture.port

@@ -24,6 +24,7 @@
 #include "common/base/status_macros.h"
 #include "common/base/version.h"
 #include "common/bucket/store_reply.h"
+#include "common/hub/curl_trust.h"
 #include "common/hub/hub_environment.h"
 #include "common/security/http_proxy.h"
 
@@ -178,10 +179,7 @@ class Exchange {
         Set(CURLOPT_PROXYHEADER, proxy_headers_.get());
       }
     }
-    if (const std::string bundle = CaBundle(); !bundle.empty())
-      Set(CURLOPT_CAINFO, bundle.c_str());
-    if (const std::string directory = HubCaDirectory(); !directory.empty())
-      Set(CURLOPT_CAPATH, directory.c_str());
+    TrustAuthorities(curl_, CaBundle());
   }
 
   std::string Header(const char* name) const {

@@ -79,7 +79,6 @@ long HubTimeoutSeconds() {
 }
 
 std::string HubCaBundle() {
-  // The tarball's libcurl knows only Debian's path.
   const Variables named = {"SSL_CERT_FILE", "REQUESTS_CA_BUNDLE",
                            "CURL_CA_BUNDLE"};
   for (const char* system : {
@@ -94,6 +93,10 @@ std::string HubCaBundle() {
   return FirstSet(named);
 }
 
-std::string HubCaDirectory() { return FirstSet({"SSL_CERT_DIR"}); }
+std::string HubCaDirectory() {
+  const char* const system = "/etc/ssl/certs";
+  return FirstSet({"SSL_CERT_DIR"},
+                  FileSystem::Posix()->Exists(system) ? system : "");
+}
 
 }  // namespace diloco

@@ -20,6 +20,7 @@
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/base/version.h"
+#include "common/hub/curl_trust.h"
 #include "common/hub/hub_environment.h"
 
 namespace diloco {
@@ -114,12 +115,7 @@ class Request {
     Set(CURLOPT_HEADERDATA, this);
     Set(CURLOPT_XFERINFOFUNCTION, &OnTick);
     Set(CURLOPT_NOPROGRESS, 0L);
-    const std::string bundle = HubCaBundle();
-    const std::string certificates = HubCaDirectory();
-    if (!certificates.empty()) Set(CURLOPT_CAPATH, certificates.c_str());
-    if (!bundle.empty() || !certificates.empty()) {
-      Set(CURLOPT_CAINFO, bundle.empty() ? nullptr : bundle.c_str());
-    }
+    TrustAuthorities(curl_.get(), HubCaBundle());
     if (const std::string token = HubToken(); !token.empty()) {
       Set(CURLOPT_HTTPAUTH, CURLAUTH_BEARER);
       Set(CURLOPT_XOAUTH2_BEARER, token.c_str());

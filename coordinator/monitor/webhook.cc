@@ -6,6 +6,7 @@
 
 #include "absl/strings/cord.h"
 #include "absl/strings/str_cat.h"
+#include "common/hub/curl_trust.h"
 #include "common/hub/hub_environment.h"
 
 namespace diloco {
@@ -32,9 +33,7 @@ absl::Status PostJson(const std::string& url, const std::string& body) {
   curl_easy_setopt(curl.get(), CURLOPT_WRITEFUNCTION, Discard);
   curl_easy_setopt(curl.get(), CURLOPT_NOSIGNAL, 1L);
   curl_easy_setopt(curl.get(), CURLOPT_TIMEOUT, 10L);
-  if (const std::string bundle = HubCaBundle(); !bundle.empty()) {
-    curl_easy_setopt(curl.get(), CURLOPT_CAINFO, bundle.c_str());
-  }
+  TrustAuthorities(curl.get(), HubCaBundle());
   const CURLcode result = curl_easy_perform(curl.get());
   if (result != CURLE_OK)
     return absl::UnavailableError(curl_easy_strerror(result));

@@ -4,6 +4,8 @@ import json
 import os
 import shutil
 import signal
+import socket
+import ssl
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -186,6 +188,26 @@ class HubNames(Case):
                     self.hub.faults = [(request, 429, {"Retry_After": 3600})]
                     self.assertIn("run the command again in 1h", self.call(command, code=75))
         self.cluster.start_coordinator()
+
+    def test_a_proxy_that_speaks_tls_is_checked_with_ssl_cert_file(self):
+        make = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=proxy -keyout p.key -out p.crt"
+        self.call([*make.split(), "-addext", "subjectAltName=IP:127.0.0.1"])
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(self.dir / "p.crt", self.dir / "p.key")
+        proxy = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        proxy.settimeout(harness.PATIENCE)
+        os.environ.update(
+            HF_ENDPOINT="https://127.0.0.1:1",
+            https_proxy=f"https://127.0.0.1:{proxy.getsockname()[1]}",
+            no_proxy="hub.invalid",
+            SSL_CERT_FILE=str(self.dir / "p.crt"),
+        )
+        download = harness.Process(
+            [harness.WORKER, "download", "--model", NAME], str(self.dir / "download.log")
+        )
+        self.addCleanup(download.kill)
+        with context.wrap_socket(proxy.accept()[0], server_side=True) as connection:
+            self.assertRegex(connection.recv(4096), rb"^CONNECT 127\.0\.0\.1:1 ")
 
     def test_a_stop_signal_ends_the_wait(self):
         self.hub.faults = [("GET /api/", 429, {"Retry_After": 500})]

@@ -16,6 +16,8 @@ from elftools.elf.elffile import ELFFile
 
 # These are the newest versions that manylinux_2_28 may ask of the host's libstdc++.
 HOST_VERSIONS = {"GLIBCXX": (3, 4, 24), "CXXABI": (1, 3, 11)}
+# The programs contain code of these packages without linking a shared library.
+HEADER_ONLY = {"cli11", "nlohmann_json"}
 NOWHERE = b"/nonexistent"
 UNVERSIONED = 1
 # These are the offsets of fields in Elf_Verneed and Elf_Vernaux.
@@ -26,18 +28,29 @@ def copy_licences(environment: Path, names: set[str], licences: Path) -> None:
     """Copies the licences of the packages that own the libraries with these names."""
     for record in (environment / "conda-meta").glob("*.json"):
         package = json.loads(record.read_text())
-        if not any(f"lib/{name}" in package["files"] for name in names):
+        bundled = any(f"lib/{name}" in package["files"] for name in names)
+        if not bundled and package["name"] not in HEADER_ONLY:
             continue
         target = licences / package["name"]
         target.mkdir(parents=True, exist_ok=True)
-        summary = f"{package['name']} {package['version']} from conda-forge: {package['license']}\n"
-        (target / "package.txt").write_text(summary)
         texts = Path(package["extracted_package_dir"], "info")
         if not texts.is_dir():
             sys.exit(f"{texts} held the licence of {package['name']}; delete {environment} and "
                      "build again")
+        home = json.loads((texts / "about.json").read_text()).get("home", "")
+        (target / "package.txt").write_text(
+            f"{package['name']} {package['version']} ({package['build']}) from conda-forge\n"
+            f"Licence: {package['license']}\n"
+            f"Project: {home}\n"
+            "The recipe in the conda package names the source archive and its patches.\n"
+        )
         if (texts / "licenses").is_dir():
             shutil.copytree(texts / "licenses", target, dirs_exist_ok=True)
+        for file in package["files"]:
+            if re.fullmatch(r"share/doc/[^/]+/LICEN[CS]E[^/]*", file):
+                shutil.copy(environment / file, target)
+        if package["license"].startswith("GPL-3.0"):
+            shutil.copy("/usr/share/common-licenses/GPL-3", target)
     shutil.copytree(environment / "share/licenses", licences, dirs_exist_ok=True)
 
 

@@ -19,7 +19,8 @@ if(CPACK_DILOCO_CONDA OR (EXISTS /etc/debian_version AND grpc MATCHES "^(/usr)?/
   return()
 endif()
 
-# Other libraries, such as those of the user's conda environment, are used in place. The launcher supplies LibTorch.
+# Other libraries, such as those of the user's conda environment, are used in place. The launcher
+# supplies LibTorch.
 find_program(patchelf patchelf REQUIRED)
 file(GLOB binaries ${prefix}/bin/diloco-coordinator ${prefix}/bin/dilococtl ${prefix}/libexec/diloco/*)
 foreach(binary IN LISTS binaries)

@@ -201,8 +201,10 @@ class Files(Case):
         self.assertIn("libcrypto.so.3", libraries)
         for name, path in libraries.items():
             self.assertFalse(bytes(ROOT / ".deps") in path.read_bytes(), name)
-        for package in ("openssl", "libgrpc", "libcurl"):
-            self.assertTrue(list(self.dir.glob(f"share/doc/diloco-libraries/{package}/[CL]*")))
+        licences = self.dir / "share/doc/diloco-libraries"
+        for package in ("openssl", "libgrpc", "libcurl", "civetweb", "pcre2", "nlohmann_json"):
+            self.assertTrue(list(licences.glob(f"{package}/[CL]*")), package)
+        self.assertTrue((licences / "libstdcxx/GPL-3").exists())
 
 
 class CloudInit(Case):

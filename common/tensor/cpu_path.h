@@ -33,9 +33,15 @@ inline size_t PathIndex(CpuPath path) { return static_cast<size_t>(path); }
 
 #if defined(__x86_64__)
 #define DILOCO_TARGET_AVX2 __attribute__((target("avx2,f16c")))
+#ifdef __clang__
+// Clang ignores the whole attribute if it has prefer-vector-width.
+#define DILOCO_TARGET_AVX512 \
+  __attribute__((target("f16c,avx512f,avx512bw,avx512dq,avx512vl")))
+#else
 #define DILOCO_TARGET_AVX512 \
   __attribute__((target(     \
       "f16c,avx512f,avx512bw,avx512dq,avx512vl,prefer-vector-width=512")))
+#endif
 #else
 #define DILOCO_TARGET_AVX2
 #define DILOCO_TARGET_AVX512

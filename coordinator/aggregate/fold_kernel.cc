@@ -100,13 +100,7 @@ namespace avx2 {
 }  // namespace avx2
 
 namespace avx512 {
-#ifdef __clang__
-// Clang ignores the whole attribute if it has prefer-vector-width.
-#define FOLD_TARGET \
-  __attribute__((target("f16c,avx512f,avx512bw,avx512dq,avx512vl")))
-#else
 #define FOLD_TARGET DILOCO_TARGET_AVX512
-#endif
 #define FOLD_VECTOR_BYTES 64
 // g++ 12 makes several instructions of __builtin_convertvector here, and warns
 // without cause about the form that has no mask.

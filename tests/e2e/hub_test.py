@@ -5,7 +5,6 @@ import os
 import shutil
 import signal
 import socket
-import ssl
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -16,6 +15,7 @@ from pyarrow import parquet, table
 from safetensors.numpy import load, save
 
 import harness
+import loopback_tls
 from inputs_test import CORPUS, LINE, TEMPLATE, Case
 from mock_hub import NAME, Hub
 
@@ -190,10 +190,7 @@ class HubNames(Case):
         self.cluster.start_coordinator()
 
     def test_a_proxy_that_speaks_tls_is_checked_with_ssl_cert_file(self):
-        make = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=proxy -keyout p.key -out p.crt"
-        self.call([*make.split(), "-addext", "subjectAltName=IP:127.0.0.1"])
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.load_cert_chain(self.dir / "p.crt", self.dir / "p.key")
+        context = loopback_tls.server_context(self.dir / "p.crt")
         proxy = self.enterContext(socket.create_server(("127.0.0.1", 0)))
         proxy.settimeout(harness.PATIENCE)
         os.environ.update(

@@ -2,12 +2,11 @@
 
 import json
 import os
-import ssl
-import subprocess
 import unittest
 from pathlib import Path
 
 import harness
+import loopback_tls
 import store_run
 import store_server
 from store_proxies import Front
@@ -70,12 +69,8 @@ class Access(store_run.StoreTest):
 
     def test_a_private_ca(self) -> None:
         with StoreRun(self.server, front=True, change=SMALL) as run:
-            key, certificate = run.path("store.key"), run.path("store.crt")
-            make = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=store -addext".split()
-            names = ["subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", certificate]
-            subprocess.run([*make, *names], check=True, capture_output=True)
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-            context.load_cert_chain(certificate, key)
+            certificate = run.path("store.crt")
+            context = loopback_tls.server_context(certificate)
             run.front.socket = context.wrap_socket(run.front.socket, server_side=True)
             run.settings["store"]["endpoint"] = f"https://{run.front.address}"
             untrusting = run.start_coordinator(ready=False)

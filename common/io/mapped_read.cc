@@ -33,6 +33,11 @@ bool ReadMapped(absl::FunctionRef<void()> read) {
   sigjmp_buf here;
   if (sigsetjmp(here, /*savemask=*/0) != 0) {
     way_out = nullptr;
+    // ThreadSanitizer blocks the signal in its handler despite SA_NODEFER.
+    sigset_t bus;
+    sigemptyset(&bus);
+    sigaddset(&bus, SIGBUS);
+    pthread_sigmask(SIG_UNBLOCK, &bus, nullptr);
     return false;
   }
   way_out = &here;

@@ -22,6 +22,7 @@
 #include "common/base/random_source.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
+#include "common/base/utf8.h"
 #include "common/base/version.h"
 #include "common/bucket/store_reply.h"
 #include "common/hub/curl_trust.h"

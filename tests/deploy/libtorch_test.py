@@ -9,6 +9,7 @@ import venv
 import zipfile
 from pathlib import Path
 
+import pip
 from support import DEPLOY, ROOT, Case, harness, sh
 
 
@@ -39,12 +40,12 @@ class LibTorch(Case):
             (directory / name).write_text(text)
             (directory / name).chmod(0o755)
 
-    def wheel(self, name, files, metadata=""):
-        with zipfile.ZipFile(self.dir / f"{name}-9.1.0-py3-none-any.whl", "w") as wheel:
+    def wheel(self, name, files, metadata="", version="9.1.0"):
+        with zipfile.ZipFile(self.dir / f"{name}-{version}-py3-none-any.whl", "w") as wheel:
             for path, text in files.items():
                 wheel.writestr(path, text)
-            info = f"{name}-9.1.0.dist-info"
-            header = f"Metadata-Version: 2.1\nName: {name}\nVersion: 9.1.0\n"
+            info = f"{name}-{version}.dist-info"
+            header = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
             wheel.writestr(f"{info}/METADATA", header + metadata)
             wheel.writestr(f"{info}/WHEEL", "Wheel-Version: 1.0\n")
             wheel.writestr(f"{info}/RECORD", "")
@@ -110,6 +111,33 @@ class LibTorch(Case):
         self.assertEqual(self.call("diloco-worker").stdout, f"{store}/9.1.0-cuda/torch/lib|")
         for library in ("torch/lib/libtorch_cuda.so", "nvidia/lib/libblas.so"):
             self.assertTrue((store / "9.1.0-cuda" / library).exists())
+
+    def test_fetch_works_where_pip_installs_for_the_user_by_default(self):
+        self.wheel("torch", torch_files("9.1.0"))
+        done = self.call(
+            "diloco-libtorch", "fetch", "--cpu", PIP_USER="1", PIP_REQUIRE_VIRTUALENV="1"
+        )
+        self.assertEqual(done.returncode, 0, done.stderr)
+
+    def test_an_old_pip_only_fetches_a_newer_one(self):
+        # The stand-in for pip 9 lacks the newer flags, and passes the rest to a real pip.
+        real = Path(pip.__file__).parent
+        files = {path.relative_to(real.parent): path for path in real.rglob("*") if path.is_file()}
+        self.wheel("pip", {str(name): path.read_bytes() for name, path in files.items()}, "", "99")
+        old = f"""import os, sys
+if "--version" in sys.argv:
+    sys.exit(print("pip 9.0.3 from /usr/lib (python 3.6)"))
+if "--python-version" in sys.argv:
+    sys.exit("no such option: --python-version")
+os.environ["PYTHONPATH"] = {str(real.parent)!r}
+os.execv(sys.executable, [sys.executable, "-m", "pip", *sys.argv[1:]])
+"""
+        self.write(self.dir, {"old/pip/__init__.py": "", "old/pip/__main__.py": old})
+        self.wheel("torch", torch_files("9.1.0"))
+        done = self.call("diloco-libtorch", "fetch", "--cpu", PYTHONPATH=self.dir / "old")
+        self.assertEqual(done.returncode, 0, done.stderr)
+        store = self.prefix / "lib/diloco-libtorch"
+        self.assertEqual([path.name for path in store.iterdir()], ["9.1.0-cpu"])
 
 
 class SourceInstall(Case):

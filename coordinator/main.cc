@@ -17,6 +17,7 @@
 #include "common/base/version.h"
 #include "common/flags/command_line.h"
 #include "common/flags/help.h"
+#include "common/io/openssl_check.h"
 #include "common/security/http_proxy.h"
 #include "coordinator/aggregator_process.h"
 #include "coordinator/server.h"
@@ -159,6 +160,7 @@ int main(int argc, char** argv) {
   mallopt(M_MMAP_THRESHOLD, 2 << 20);
   mallopt(M_TRIM_THRESHOLD, 4 << 20);
   PrepareProcess();
+  ExitIfOpenSslIsUnusable();
   for (int i = 1; i < argc; ++i) {
     const std::string flag = argv[i];
     if (flag == "--help" || flag == "-h") {

@@ -17,6 +17,7 @@
 #include "common/base/version.h"
 #include "common/flags/help.h"
 #include "common/hub/hub_dataset.h"
+#include "common/io/openssl_check.h"
 #include "worker/run_command.h"
 #include "worker/tools/doctor.h"
 #include "worker/tools/download.h"
@@ -127,6 +128,7 @@ int Dispatch(int argc, char** argv) {
 
 int main(int argc, char** argv) {
   diloco::PrepareProcess();
+  diloco::ExitIfOpenSslIsUnusable();
   const int code = Dispatch(argc, argv);
   diloco::DeleteLastDatasetFile();
   // Exit handlers would tear OpenSSL down under gRPC's threads, and LibTorch's

@@ -1,6 +1,7 @@
 """Command lines of the real programs: what they refuse, and how they end."""
 import os
 import subprocess
+import tempfile
 import unittest
 
 import harness
@@ -42,6 +43,21 @@ class CommandLine(unittest.TestCase):
             done = harness.run([program, "version"])
             self.assertEqual(done.returncode, 0, done.stderr)
             self.assertIn(os.path.basename(program), done.stdout)
+
+    def test_openssl_settings_that_cannot_work_are_named(self):
+        for settings in ("alg_section=a\n[a]\ndefault_properties=fips=yes\n",
+                         "alg_section=a\n[a]\nan-unknown-option=yes\n"):
+            with tempfile.NamedTemporaryFile("w") as file:
+                file.write("config_diagnostics=1\nopenssl_conf=i\n[i]\n" +
+                           settings)
+                file.flush()
+                for program in harness.WORKER, harness.COORDINATOR, harness.CTL:
+                    done = harness.run(
+                        [program, "--help"],
+                        env=os.environ | {"OPENSSL_CONF": file.name})
+                    self.assertEqual(done.returncode, 2, done.stderr)
+                    self.assertIn(file.name, done.stderr)
+                    self.assertTrue(harness.one_line(done.stderr), done.stderr)
 
     def test_output_that_cannot_be_written_is_a_failure(self):
         with open("/dev/full", "w", encoding="utf-8") as full:

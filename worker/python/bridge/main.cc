@@ -14,6 +14,7 @@
 #include "common/base/process.h"
 #include "common/base/status_macros.h"
 #include "common/base/version.h"
+#include "common/io/openssl_check.h"
 #include "common/model/named_tensors.h"
 #include "worker/daemon.h"
 #include "worker/python/bridge/global_model.h"
@@ -136,6 +137,7 @@ int RunBridge(int socket, int memory) {
 
 int main(int argc, char** argv) {
   diloco::PrepareProcess();
+  diloco::ExitIfOpenSslIsUnusable();
   int socket = 0;
   int memory = 0;
   if (argc != 3 || !absl::SimpleAtoi(argv[1], &socket) ||

@@ -31,7 +31,8 @@ void SendAndWait(int number) {
   } while (sigismember(&pending, number) == 1);
 }
 
-TEST_CASE("a signal asks for the end, and a second one ends at once") {
+TEST_CASE("a signal asks for the end, and a second one ends at once",
+          "[.][forks]") {
   CHECK(ExitCodeOf([] {
           kill(getpid(), SIGTERM);
           while (!WaitForShutdown(absl::Seconds(1))) {
@@ -48,7 +49,8 @@ TEST_CASE("a signal asks for the end, and a second one ends at once") {
         }) == 128 + SIGTERM);
 }
 
-TEST_CASE("the same signal twice at once, as timeout sends it, is one") {
+TEST_CASE("the same signal twice at once, as timeout sends it, is one",
+          "[.][forks]") {
   int code = 0;
   // A machine may stand still between the two.
   for (int tries = 0; tries < 5 && code != 128 + SIGINT; ++tries) {

@@ -23,17 +23,16 @@ absl::Status RunVersion(const Invocation& invocation) {
       google::protobuf::internal::VersionString(GOOGLE_PROTOBUF_VERSION);
   json["coordinator"] = nullptr;
   AdminClient client(invocation.coordinator);
-  if (auto status = client.GetStatus(); status.ok()) {
-    json["coordinator"] = status->build();
-  }
+  const auto status = client.GetStatus();
+  if (status.ok()) json["coordinator"] = status->build();
   if (invocation.json) {
     std::printf("%s\n", JsonLine(json).c_str());
     return absl::OkStatus();
   }
   const std::string coordinator =
-      json["coordinator"].is_null()
-          ? absl::StrCat("none at ", invocation.coordinator)
-          : json["coordinator"].get<std::string>();
+      status.ok() ? status->build()
+                  : absl::StrCat("unknown at ", invocation.coordinator,
+                                 "; dilococtl status says why");
   std::printf("dilococtl %s (gRPC %s, protobuf %s)\ncoordinator: %s\n",
               BuildVersion(), json["grpc"].get<std::string>().c_str(),
               json["protobuf"].get<std::string>().c_str(), coordinator.c_str());

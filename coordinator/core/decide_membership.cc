@@ -4,6 +4,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/ids.h"
 #include "common/base/status_macros.h"
+#include "common/protocol/stale_join.h"
 #include "coordinator/core/decide.h"
 #include "coordinator/core/round_policy.h"
 #include "coordinator/core/soft.h"
@@ -68,9 +69,8 @@ absl::Status CheckNotLate(const WorkerState& worker, const JoinEvent& event) {
     return absl::OkStatus();
   }
   return absl::FailedPreconditionError(
-      absl::StrCat("this join of worker ", event.worker,
-                   " was answered before and the worker has joined again "
-                   "since: join again"));
+      absl::StrCat("this join of worker ", event.worker, kStaleJoin,
+                   "joined again since: join again"));
 }
 
 absl::Status CheckKnownName(const Draft& draft, const WorkerState& worker,
@@ -173,9 +173,9 @@ absl::Status OnEvent(Draft& draft, const JoinEvent& event) {
     if (!event.attempt.empty() && event.attempt == worker->attempt) {
       if (worker->membership == Membership::kLeft) {
         // It came late: a session that nobody gets must not take the name.
-        return absl::FailedPreconditionError(absl::StrCat(
-            "this join of worker ", event.worker,
-            " was answered before and the worker has left since: join again"));
+        return absl::FailedPreconditionError(
+            absl::StrCat("this join of worker ", event.worker, kStaleJoin,
+                         "left since: join again"));
       }
       TakeBack(draft, event.worker);
       return absl::OkStatus();

@@ -10,6 +10,7 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/protocol/recovering.h"
+#include "common/protocol/stale_join.h"
 
 namespace diloco {
 namespace {
@@ -87,7 +88,12 @@ absl::Status RunMembership::Join(const BatchSource& data, bool fresh,
     if (absl::IsInvalidArgument(refusal)) {
       return WithContext(refusal, data.Describe());
     }
-    if (!MayJoinLater(refusal)) return refusal;
+    if (absl::StrContains(refusal.message(), kStaleJoin)) {
+      // The reply was lost, and a rollback has ended that session.
+      call.attempt = s_.options.random_bytes(16);
+    } else if (!MayJoinLater(refusal)) {
+      return refusal;
+    }
     if (absl::StrContains(refusal.message(), kRecovering)) {
       give_up = s_.options.clock->Now() + s_.options.connect_timeout;
     }

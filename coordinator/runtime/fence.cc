@@ -34,6 +34,12 @@ absl::Status Fence::Check(const Fencing& fencing) {
                      ToHex(fencing.lineage), ": join again"));
   }
   if (fencing.lineage != fencing_.lineage) {
+    // A leader that was paused may wake after a rollback of its store.
+    if (options_.store != nullptr &&
+        fencing.lineage.compare(0, kLineageRunBytes, fencing_.lineage, 0,
+                                kLineageRunBytes) == 0) {
+      return Superseded("the caller belongs to a later lineage");
+    }
     return absl::FailedPreconditionError(absl::StrCat(
         "this coordinator serves lineage ", ToHex(fencing_.lineage),
         " of run \"", options_.run, "\", the caller belongs to ",

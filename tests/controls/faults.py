@@ -352,7 +352,8 @@ FAULTS = [
           "worker/train/kernels/fused_ops.cc",
           "at::_fused_adamw_(", "at::_fused_adam_(", "unit_train"),
     fault("AdamW's step count stands still", "worker/train/torch_replica.cc",
-          "DescribeStep(train_, number,", "DescribeStep(train_, 1,", "unit_train"),
+          "DescribeStep(train_, number,", "DescribeStep(train_, 1 + 0 * number,",
+          "unit_train"),
     # Leadership in a store.
     fault("claims are deleted with the other packed objects",
           "coordinator/remote/journal_packing.cc",

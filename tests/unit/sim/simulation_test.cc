@@ -88,19 +88,28 @@ TEST_CASE("a transfer outlasts the loss, repeat or damage of any message") {
   }
 }
 
-// A plan in which a worker comes back with a window whose data others were
-// leased meanwhile: should the planner draw otherwise, find such a seed again.
+// The worker is cut off in the middle of a window, and returns after its data
+// has been leased to the others.
 TEST_CASE("a worker drops its steps on data that went to others") {
   SimOptions options;
-  options.seed = 70260;
-  options.workers = 6;
+  options.workers = 3;
   options.rounds = 12;
-  options.faults_per_hour = 95.9;
+  options.faults_per_hour = 0;
   options.preset = &RowOf(Preset::kDiloco);
-  std::string trace;
-  const SimResult result = RunQuiet(options, &trace);
-  CHECK(result.broken == "");
-  CHECK(trace.find("data_reclaimed worker-02") != std::string::npos);
+  for (int reclaimed = 0; reclaimed < 5; ++options.seed) {
+    CAPTURE(options.seed);
+    REQUIRE(options.seed < 200);
+    Plan plan = DrawPlan(options);
+    if (plan.policy.files == nullptr) continue;
+    plan.faults = {{.kind = FaultKind::kCut,
+                    .at = 0.13 * plan.nominal,
+                    .worker = 0,
+                    .lasts = 0.6 * plan.nominal}};
+    std::string trace;
+    CHECK(RunQuiet(options, plan, &trace).broken == "");
+    if (trace.find("data_reclaimed worker-00") != std::string::npos)
+      ++reclaimed;
+  }
 }
 
 // Each outer step overshoots. Later every update is rejected as infinite, and

@@ -30,7 +30,7 @@ endforeach()
 # ctest starts the highest COST first, so that no slow test ends the run alone.
 set_tests_properties(e2e_hugging_face e2e_leased e2e_quickstart e2e_stop e2e_store_faults
   PROPERTIES COST 200)
-# These mostly wait for their links, and would take over an hour in turn.
+# These wait for their links, not for a core, and would take over an hour in turn.
 set_tests_properties(e2e_routed_long e2e_routed_recovery_long e2e_slow_line_long e2e_http_proxy_long
   PROPERTIES RUN_SERIAL OFF)
 

@@ -64,6 +64,7 @@ class OnTheGpu(unittest.TestCase):
             ledger = harness.run([harness.CTL, "ledger", cluster.path("state")])
             self.assertEqual(ledger.returncode, 0, ledger.stdout + ledger.stderr)
 
+    @harness.long
     def test_bf16_ends_within_one_percent_of_fp32(self):
         losses = []
         for precision in ("fp32", "bf16"):
@@ -76,6 +77,7 @@ class OnTheGpu(unittest.TestCase):
         self.assertNotEqual(losses[0], losses[1])
         self.assertAlmostEqual(losses[1] / losses[0], 1, delta=0.01)
 
+    @harness.long
     def test_doctor_tests_every_fast_operation(self):
         done = harness.run([GPU_WORKER, "doctor"], env=GPU_ENV)
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)

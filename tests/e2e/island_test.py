@@ -94,6 +94,7 @@ class Case(unittest.TestCase):
 
 
 class OnTheGpu(Case):
+    @harness.long
     def test_bf16_ranks_follow_one_gpu(self):
         flags = ["--device=cuda", "--precision=bf16", "--micro-batch=2"]
         env = {**GPU_ENV, "DILOCO_TEST_GPUS": "2"}
@@ -119,6 +120,7 @@ class Training(Case):
         alone = self.loss(harness.WORKER)
         self.assertAlmostEqual(self.loss(harness.WORKER, *island(3)), alone, delta=1e-5)
 
+    @harness.long
     def test_an_island_and_a_single_worker_finish_a_run_in_every_preset(self):
         presets = {"diloco": 1, "fedavg": 1, "streaming": 2, "decoupled": 2, "sparse": 1}
         for i, (preset, fragments) in enumerate(presets.items()):
@@ -134,6 +136,7 @@ class Training(Case):
                 self.assertEqual(first["progress"]["ranks"], 2)
                 self.assertLess(first["progress"]["loss"], 5.3)
 
+    @harness.long
     def test_torchrun_starts_and_restarts_an_island(self):
         with harness.Cluster(workers=1, rounds=FOREVER) as cluster:
             cluster.start_coordinator()
@@ -307,6 +310,7 @@ class Failures(Case):
 
 
 class Checkpoints(Case):
+    @harness.long
     def test_the_state_survives_other_ranks_and_node_local_disks(self):
         change = {"model": DIVISIBLE, "sync": {"interval": 2, "up": "int8"}}
         with harness.Cluster(workers=1, rounds=FOREVER, change=change) as cluster:

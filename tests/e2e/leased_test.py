@@ -158,6 +158,7 @@ class Leased(unittest.TestCase):
 
         self.check_optimiser_kept(kill_with_unsent_update)
 
+    @harness.long
     def test_shards_that_others_made_are_indexed_and_leased(self):
         first, second, third = (ids_of(f"train-{n}.bin") for n in range(3))
         total = sum(windows for _, windows in training_files())
@@ -201,6 +202,7 @@ class Leased(unittest.TestCase):
             cluster.finish()
             self.assertIn("300 training files", worker.log())
 
+    @harness.long
     def test_theta_is_the_same_whoever_is_killed(self):
         for sync in ({}, {"fragments": 3, "overlap": 2, "mix": 0.5}):
             change = harness.merged(harness.leased(), {"sync": sync})

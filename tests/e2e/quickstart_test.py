@@ -282,6 +282,7 @@ class Quickstart(unittest.TestCase):
 
 class Short(Quickstart):
 
+    @harness.long
     def test_a_new_model_on_own_text_finishes_and_can_be_extended(self):
         # As other systems write text: CRLF, and no newline at the end.
         text = self.write_bible("My, text!.txt", "\r\n")
@@ -340,6 +341,7 @@ exec $REAL "$@"
         self.check_result(log)
         self.check_faults(log)
 
+    @harness.long
     def test_a_model_of_ones_own_goes_on_with_other_text(self):
         model = pretrained()
         psalms = "\n".join(bible("Ps1:1-Ps150:6")).split("\n\n")
@@ -371,6 +373,7 @@ exec $REAL "$@"
                 open(os.path.join(model, "..", "t.model"), "rb") as given:
             self.assertEqual(pieces.read(), given.read())
 
+    @harness.long
     def test_ctrl_c_leaves_no_process_and_says_how_to_go_on(self):
         # One document a line: blank lines would make one of nearly all of it.
         lines = list(filter(None, bible("Ge1:1-Ex40:38")))

@@ -84,6 +84,7 @@ class Simulate(unittest.TestCase):
         self.same_theta({"sync": {"fragments": 2, "pattern": "balanced",
                                   "overlap": 2, "mix": 0.5}})
 
+    @harness.long
     def test_theta_is_that_of_real_processes_with_leased_data(self):
         self.same_theta(harness.leased())
         self.same_theta(harness.merged(harness.leased(), {
@@ -97,6 +98,7 @@ class Simulate(unittest.TestCase):
         self.same_theta(harness.merged(harness.leased(), {"data": {
             "packing": "masked", "eos_id": ord("\n")}}))
 
+    @harness.long
     def test_decisions_of_a_run_are_taken_again(self):
         """One worker misses rounds, one comes back with nothing, a setting
         changes: the simulation of the state directory has the same theta."""

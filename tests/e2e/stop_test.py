@@ -96,6 +96,7 @@ class Stop(unittest.TestCase):
                 "worker-1": steps * harness.BATCH_TOKENS})
 
     @harness.margins(*WINDOWS)
+    @harness.long
     def test_C5_4_worker_ends_in_drain_timeout_though_nobody_answers(
             self, window):
         change = long_windows(window, rounds=1)
@@ -172,6 +173,7 @@ class Stop(unittest.TestCase):
             self.assertEqual(cluster.finish(), undisturbed)
 
     @harness.margins(65536, 262144)
+    @harness.long
     def test_C5_4_coordinator_stopped_during_a_fold_folds_to_the_same_theta(
             self, vocab):
         # Two million parameters, nearly all of them rows that the data does

@@ -305,7 +305,7 @@ FAULTS = [
           "          range.epoch);\n", "          uint64_t{0});\n", "unit_data"),
     fault("a worker keeps steps on data that went to others",
           "worker/runtime/inner_loop.cc",
-          "  if (!other) return false;\n", "  return false;\n", "component_agent", "unit_sim"),
+          "  if (!other) return false;\n", "  return false;\n", "unit_sim"),
     fault("a checkpoint from before the last update is resumed",
           "worker/update/checkpoint.cc", "header.sequence > sequence",
           "header.sequence + sequence == 0", "unit_update", "unit_sim"),

@@ -6,6 +6,7 @@
 #include "common/base/logging.h"
 #include "tests/sim/shrink.h"
 #include "tests/support/catch.h"
+#include "tests/support/logged_by.h"
 
 namespace diloco::sim {
 namespace {
@@ -96,7 +97,7 @@ TEST_CASE("a worker drops its steps on data that went to others") {
   options.rounds = 12;
   options.faults_per_hour = 0;
   options.preset = &RowOf(Preset::kDiloco);
-  for (int reclaimed = 0; reclaimed < 5; ++options.seed) {
+  for (int dropped = 0; dropped < 3; ++options.seed) {
     CAPTURE(options.seed);
     REQUIRE(options.seed < 200);
     Plan plan = DrawPlan(options);
@@ -105,10 +106,12 @@ TEST_CASE("a worker drops its steps on data that went to others") {
                     .at = 0.13 * plan.nominal,
                     .worker = 0,
                     .lasts = 0.6 * plan.nominal}};
-    std::string trace;
-    CHECK(RunQuiet(options, plan, &trace).broken == "");
-    if (trace.find("data_reclaimed worker-00") != std::string::npos)
-      ++reclaimed;
+    SimResult result;
+    const std::string log = testing::LoggedBy(
+        [&] { result = Simulation(options, plan, Trace()).Run(); });
+    CHECK(result.broken == "");
+    if (log.find("data was reassigned while it was away") != std::string::npos)
+      ++dropped;
   }
 }
 

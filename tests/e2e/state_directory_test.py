@@ -101,7 +101,9 @@ class StateDirectory(unittest.TestCase):
             self.go_on(cluster)
 
     def test_live_workers_follow_two_rollbacks(self):
-        with harness.Cluster(rounds=100000) as cluster:
+        # The run may be many versions ahead by the time it is stopped.
+        every_version = {"state": {"image_every": 1}, "keep": {"last": 100000}}
+        with harness.Cluster(rounds=100000, change=every_version) as cluster:
             cluster.start_all()
             for version in (2, 3):
                 cluster.wait_version(version + 2)

@@ -214,6 +214,17 @@ double MeanRise(const GuardState& guard) {
   return sum / static_cast<double>(guard.texts.size());
 }
 
+// A model that does well on one validation text and in training is sound, even
+// if it gets worse on a text that it does not train on.
+bool IsSoundElsewhere(const GuardState& guard) {
+  return guard.high.length + guard.risen.length == 0 &&
+         std::ranges::any_of(guard.texts, [&](const auto& entry) {
+           const GuardState::Text& text = entry.second;
+           return text.loss <= text.lowest + kClearRise &&
+                  !IsNearGuessing(guard, text.loss);
+         });
+}
+
 std::string OnSet(const std::string& set) {
   return set.empty() ? "" : " on " + set;
 }
@@ -345,6 +356,7 @@ std::string Divergence(const State& state) {
   const GuardState& guard = state.guard;
   for (const auto& [set, text] : guard.texts) {
     if (text.high.length < kHighEvaluations) continue;
+    if (!IsAbsurd(guard, text.loss) && IsSoundElsewhere(guard)) continue;
     return Diverging(guard, "evaluation loss" + OnSet(set), text.high,
                      text.settled ? text.good_version : guard.good_version);
   }

@@ -62,6 +62,12 @@ struct WatchedRun : CoreRun {
     Record(EvalOpened{ThetaVersion(state), {}, {{"a", 0, 4, "", text}}});
     Record(EvalReported{ThetaVersion(state), 0, "a", loss, 1});
   }
+  void EvaluateSets(double x, double y) {
+    Record(
+        EvalOpened{version(), {}, {{"a", 0, 4, "x", 1}, {"a", 0, 4, "y", 2}}});
+    Record(EvalReported{version(), 0, "a", x, 1});
+    Record(EvalReported{version(), 1, "a", y, 1});
+  }
   bool Rises() const { return !EvaluationRise(state, 0.5).empty(); }
   void ReturnTo(uint64_t target) {
     LineageStarted lineage;
@@ -202,12 +208,24 @@ TEST_CASE_METHOD(WatchedRun, "named sets must rise on average") {
   for (const double second : {3.0, 3.8, 4.2}) {
     CHECK_FALSE(Rises());
     After(1, {{"a", 3}});
-    Record(
-        EvalOpened{version(), {}, {{"a", 0, 4, "x", 1}, {"a", 0, 4, "y", 2}}});
-    Record(EvalReported{version(), 0, "a", 3, 1});
-    Record(EvalReported{version(), 1, "a", second, 1});
+    EvaluateSets(3, second);
   }
   CHECK(Rises());
+}
+
+TEST_CASE_METHOD(WatchedRun, "one set's rise at another's gain is sound") {
+  for (int i = 0; i < 8; ++i) {
+    After(1, {{"a", 4 - 0.1 * i}});
+    EvaluateSets(4 - 0.1 * i, 4 + 2 * i);
+    CHECK(Divergence(state).empty());
+  }
+  double training = 3, x = 3, y = 18;
+  SECTION("until the other set rises too") { x = 4; }
+  SECTION("until the training loss rises") { training = 4; }
+  SECTION("until its loss is absurd") { y = 100; }
+  After(1, {{"a", training}});
+  EvaluateSets(x, y);
+  CHECK_FALSE(Divergence(state).empty());
 }
 
 TEST_CASE_METHOD(WatchedRun, "a version that only guesses is not a good one") {

@@ -10,13 +10,16 @@ namespace diloco {
 inline constexpr size_t kLineageFamilyBytes = 4;
 inline constexpr size_t kLineageRunBytes = 6;
 
+// Returns whether the lineages belong to one run, before and after a rollback.
+inline bool AreOfOneRun(const std::string& a, const std::string& b) {
+  return a.compare(0, kLineageRunBytes, b, 0, kLineageRunBytes) == 0;
+}
+
 // Returns whether the lineages belong to different runs of one family. A worker
 // may move between such runs with its scratch directory.
 inline bool AreRelatedRuns(const std::string& a, const std::string& b) {
-  const auto share = [&](size_t bytes) {
-    return a.compare(0, bytes, b, 0, bytes) == 0;
-  };
-  return share(kLineageFamilyBytes) && !share(kLineageRunBytes);
+  return a.compare(0, kLineageFamilyBytes, b, 0, kLineageFamilyBytes) == 0 &&
+         !AreOfOneRun(a, b);
 }
 
 }  // namespace diloco

@@ -27,14 +27,14 @@ std::string NewLineageId(const State& state, absl::Time now) {
 std::string RelatedLineageId(const std::string& trunk) {
   const std::string family = trunk.substr(0, kLineageFamilyBytes);
   std::string id = trunk;
-  while (id.compare(0, kRunBytes, trunk, 0, kRunBytes) == 0)
+  while (AreOfOneRun(id, trunk))
     id = family + RandomBytes(kLineageIdBytes - family.size());
   return id;
 }
 
 bool IsEarlierLineage(const std::string& other, const std::string& own) {
   return other.size() == kLineageIdBytes && own.size() == kLineageIdBytes &&
-         other.compare(0, kRunBytes, own, 0, kRunBytes) == 0 &&
+         AreOfOneRun(other, own) &&
          other.compare(kRunBytes, kTimeBytes, own, kRunBytes, kTimeBytes) < 0;
 }
 

@@ -36,8 +36,7 @@ absl::Status Fence::Check(const Fencing& fencing) {
   if (fencing.lineage != fencing_.lineage) {
     // A leader that was paused may wake after a rollback of its store.
     if (options_.store != nullptr &&
-        fencing.lineage.compare(0, kLineageRunBytes, fencing_.lineage, 0,
-                                kLineageRunBytes) == 0) {
+        AreOfOneRun(fencing.lineage, fencing_.lineage)) {
       return Superseded("the caller belongs to a later lineage");
     }
     return absl::FailedPreconditionError(absl::StrCat(

@@ -6,6 +6,7 @@ import json
 import math
 import re
 import shutil
+import signal
 import subprocess
 import tempfile
 import unittest
@@ -58,6 +59,7 @@ class Monitoring(unittest.TestCase):
             "eval": {"shard": valid, "sets": {"verses": verses}, "every": "2 rounds"},
             "listen": {"metrics": self.address},
             "keep": {"last": 1000},
+            "join": {"lease": "20m"},
         }
         self.cluster = self.enterContext(SecureCluster(rounds=10000, change=settings))
         self.state = self.cluster.path("state")
@@ -164,7 +166,8 @@ class Monitoring(unittest.TestCase):
             self.assertNotIn(unknown, metrics)
 
     def check_page_follows_the_run(self):
-        self.cluster.wait_version(5)
+        # By then the loss on the verses, which nobody trains on, is worse than a guess.
+        self.cluster.wait_version(10)
         self.page.wait_text("#tiles", "Evaluation loss")
         self.page.wait_text("#headline", "is waiting for")
         self.assertCountEqual(self.page.texts("#workers td:first-child"), ["worker-0", "worker-1"])
@@ -193,8 +196,29 @@ class Monitoring(unittest.TestCase):
         for metrics in (run, own):
             self.assertGreater(metrics["process_resident_memory_bytes"], 1e6)
 
+    def holds_up_a_round(self, worker):
+        """Stops the worker, and lets it continue if the next round opens without it."""
+
+        def is_left_out(status):
+            return "without worker-1" in status["rounds"][0].get("opened_because", "")
+
+        self.cluster.wait_status(lambda status: not is_left_out(status), "both workers train")
+        worker.freeze()
+        self.cluster.wait(
+            lambda: is_left_out(self.cluster.status())
+            or "worker-1, which has not responded" in self.api("status")["headline"],
+            "the coordinator notices the silence",
+            pause=0.5,
+        )
+        if not is_left_out(self.cluster.status()):
+            return True
+        worker.signal(signal.SIGCONT)
+        return False
+
     def check_killed_worker_is_named(self):
-        self.cluster.workers.pop(1).kill()
+        worker = self.cluster.workers.pop(1)
+        self.cluster.wait(lambda: self.holds_up_a_round(worker), "a round waits for worker-1")
+        worker.kill()
         self.page.wait_text("#headline", "is waiting for worker-1, which has not responded for")
         self.assertIn("warning", self.page.find("#banner").get_attribute("class"))
         self.assertRegex(self.page.texts("#workers tbody tr")[0], "^worker-1Silent for")

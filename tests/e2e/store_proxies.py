@@ -65,7 +65,7 @@ class Forward(http.server.BaseHTTPRequestHandler):
         request = Request(self.command, self.path, headers, self.rfile.read(length))
         verdict = self.server.rule(request) if len(request.body) == length else DROP
         if isinstance(verdict, int):
-            answer = verdict, [], b"<Error><Code>SlowDown</Code></Error>"
+            answer = verdict, [], b"" if verdict == 200 else b"<Error><Code>SlowDown</Code></Error>"
         elif verdict != DROP:
             answer = request.send(self.server.store_port)
         if verdict in (DROP, LOSE_REPLY):

@@ -309,12 +309,15 @@ class BadInput(store_run.StoreTest):
             self.assertEqual({key: self.server.get(key) for key in first.keys()}, before)
 
     def test_a_store_that_accepts_a_second_create(self):
-        def overwrite(request):
-            if request.method == "PUT":
-                self.server.request("DELETE", request.matches(r" /[^/]+/(.*)")[1])
+        first = {}
+
+        def accept_every_create(request):
+            if request.method == "PUT" and first.setdefault(request.target, request) is not request:
+                return 200
+            return None
 
         with StoreRun(self.server, front=True) as run:
-            run.front.rule = overwrite
+            run.front.rule = accept_every_create
             self.assert_no_start(run, 1, "If-None-Match|second create")
             self.assertEqual(run.keys(), [])
 

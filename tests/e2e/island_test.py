@@ -266,7 +266,7 @@ class Failures(Case):
             cluster.wait(lambda: "joined" in worker.log() or worker.code(), "the island starts")
             harness.require(worker.code() is None, "both ranks start in time")
             time.sleep(seconds + 0.5)  # The run waits for its second worker.
-            self.assertIsNone(worker.code(), worker.log())
+            harness.require(worker.code() is None, f"a waiting island lives on:\n{worker.log()}")
             os.kill(pid_of(cluster, worker, 1), signal.SIGSTOP)
             self.check_one_error(worker, 75, f"rank 1 has been silent for {seconds}s")
 
@@ -408,6 +408,9 @@ class Checkpoints(Case):
                 if kill:
                     cluster.wait_log(worker, "round 3 (2/2)")
                     worker.kill()
+                    # Rank 0 may outlive its launcher, and holds this lock until then.
+                    with open(cluster.path("scratch-0", "LOCK"), "ab") as lock:
+                        fcntl.flock(lock, fcntl.LOCK_EX)
                     cluster.start_worker(0, flags=island(2))
                 digests.add(cluster.finish())
         self.assertEqual(len(digests), 1)

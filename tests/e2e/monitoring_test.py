@@ -205,8 +205,10 @@ class Monitoring(unittest.TestCase):
         self.cluster.wait_status(lambda status: not is_left_out(status), "both workers train")
         worker.freeze()
         self.cluster.wait(
-            lambda: is_left_out(self.cluster.status())
-            or "worker-1, which has not responded" in self.api("status")["headline"],
+            lambda: (
+                is_left_out(self.cluster.status())
+                or "worker-1, which has not responded" in self.api("status")["headline"]
+            ),
             "the coordinator notices the silence",
             pause=0.5,
         )

@@ -262,11 +262,12 @@ class Quickstart(unittest.TestCase):
                                        "worker-1.log"))
         self.assertIn("state=checkpoint", worker)
         # Written as they came: also those before the coordinator's restart
-        # have their traffic, but for the round that was open then.
+        # have their traffic, but for the round that was open then and any whose
+        # events were still on their way to the recorder.
         rows = self.rows()
         self.assertEqual(len(rows), len(ROUND.findall(log)))
-        cut = [row for row in rows if row["bytes_up"] is None]
-        self.assertLessEqual(len(cut), 1)
+        measured = "".join("-" if row["bytes_up"] is None else "m" for row in rows)
+        self.assertRegex(measured, r"^mm+-*m*$")
         # Rounds are so short that the next one can close before a worker that
         # is killed, comes back or reconnects has reported its evaluation.
         abandoned = re.findall(r"evaluation of version (\d+) is abandoned",

@@ -27,7 +27,7 @@ def train(model, hook, site=0, every=1, **options):
 class GlobalModel(unittest.TestCase):
     def coordinator(self, rounds, workers=1, **sections):
         directory = self.enterContext(tempfile.TemporaryDirectory())
-        sections["sync"] = {"interval": INTERVAL, **sections.get("sync", {})}
+        sections["sync"] = {"interval": INTERVAL, "deadline": "10m", **sections.get("sync", {})}
         self.options = {"name": "a", "scratch": f"{directory}/a"}
         return diloco.Coordinator(
             Net(),

@@ -14,6 +14,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/strip.h"
 #include "common/base/environment.h"
+#include "common/base/ids.h"
 #include "common/base/mutex.h"
 #include "common/base/status_macros.h"
 
@@ -42,9 +43,9 @@ std::string PercentDecoded(absl::string_view text) {
   std::string decoded;
   for (size_t at = 0; at < text.size(); ++at) {
     const absl::string_view digits = text.substr(at + 1, 2);
-    if (text[at] == '%' && digits.size() == 2 &&
-        std::ranges::all_of(digits, absl::ascii_isxdigit)) {
-      decoded += absl::HexStringToBytes(digits);
+    const absl::StatusOr<std::string> byte = FromHex(digits);
+    if (text[at] == '%' && digits.size() == 2 && byte.ok()) {
+      decoded += *byte;
       at += 2;
     } else {
       decoded += text[at];

@@ -7,7 +7,11 @@
 #include <vector>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/backoff.h"
 #include "common/base/clock.h"
+#include "common/base/ids.h"
+#include "common/base/random_source.h"
+#include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/rpc/connection.h"
 #include "common/rpc/status_codec.h"
@@ -23,6 +27,7 @@ namespace {
 constexpr absl::Duration kHeartbeatDeadline = absl::Seconds(4);
 // A call of this size fills whole packets, as a worker's join does.
 constexpr uint64_t kLargeCallBytes = 16 << 10;
+constexpr int kMostAttempts = 4;
 
 class LinkProber {
  public:
@@ -129,11 +134,7 @@ class LinkProber {
   std::unique_ptr<v1::Access::Stub> stub_;
 };
 
-}  // namespace
-
-absl::StatusOr<LinkReport> ProbeLink(const ProbeTarget& target) {
-  LinkProber prober(target);
-  RETURN_IF_ERROR(prober.Connect());
+absl::StatusOr<LinkReport> Measure(LinkProber& prober) {
   const Instant first = Clock::Real()->Now();
   RETURN_IF_ERROR(prober.Call(kControlDeadline).status());
   const Instant asked = Clock::Real()->Now();
@@ -154,6 +155,27 @@ absl::StatusOr<LinkReport> ProbeLink(const ProbeTarget& target) {
   ASSIGN_OR_RETURN(report.down, prober.Rate(LinkProber::Direction::kDown));
   report.store = prober.AskForStoreTrial();
   return report;
+}
+
+// gRPC ends connections and calls when a server's buffers are full, as they are
+// when several sites measure their links at once.
+bool WasShed(const absl::Status& status) {
+  return absl::IsUnavailable(status) || absl::IsResourceExhausted(status);
+}
+
+}  // namespace
+
+absl::StatusOr<LinkReport> ProbeLink(const ProbeTarget& target) {
+  Backoff backoff({.initial = absl::Seconds(1)});
+  for (int attempt = 1;; ++attempt) {
+    LinkProber prober(target);
+    RETURN_IF_ERROR(prober.Connect());
+    absl::StatusOr<LinkReport> report = Measure(prober);
+    if (!WasShed(report.status()) || attempt == kMostAttempts ||
+        WaitForShutdown(backoff.Next(Draw(RandomBytes)))) {
+      return report;
+    }
+  }
 }
 
 }  // namespace diloco

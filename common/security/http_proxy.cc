@@ -42,10 +42,10 @@ absl::Status BadProxyUrl(absl::string_view problem) {
 std::string PercentDecoded(absl::string_view text) {
   std::string decoded;
   for (size_t at = 0; at < text.size(); ++at) {
-    const absl::string_view digits = text.substr(at + 1, 2);
-    const absl::StatusOr<std::string> byte = FromHex(digits);
-    if (text[at] == '%' && digits.size() == 2 && byte.ok()) {
-      decoded += *byte;
+    const std::string byte =
+        text[at] == '%' ? FromHex(text.substr(at + 1, 2)).value_or("") : "";
+    if (!byte.empty()) {
+      decoded += byte;
       at += 2;
     } else {
       decoded += text[at];

@@ -262,12 +262,12 @@ class Quickstart(unittest.TestCase):
                                        "worker-1.log"))
         self.assertIn("state=checkpoint", worker)
         # Written as they came: also those before the coordinator's restart
-        # have their traffic, but for the round that was open then and any whose
-        # events were still on their way to the recorder.
+        # have their traffic, but for the round that was open then and the one
+        # before it, whose events may not have reached the recorder.
         rows = self.rows()
         self.assertEqual(len(rows), len(ROUND.findall(log)))
         measured = "".join("-" if row["bytes_up"] is None else "m" for row in rows)
-        self.assertRegex(measured, r"^mm+-*m*$")
+        self.assertRegex(measured, r"^mm+-{0,2}m*$")
         # Rounds are so short that the next one can close before a worker that
         # is killed, comes back or reconnects has reported its evaluation.
         abandoned = re.findall(r"evaluation of version (\d+) is abandoned",

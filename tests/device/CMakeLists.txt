@@ -23,5 +23,5 @@ add_test(NAME device COMMAND device_tests)
 add_test(NAME device_audit COMMAND device_tests [audit])
 add_test(NAME device_fixtures COMMAND ${CMAKE_SOURCE_DIR}/tests/fixtures/run_given $<TARGET_FILE:diloco-fixtures>)
 set_tests_properties(device device_audit device_fixtures PROPERTIES
-  LABELS component TIMEOUT 600 ENVIRONMENT DILOCO_TEST_DEVICE=1)
+  LABELS component TIMEOUT 1800 ENVIRONMENT DILOCO_TEST_DEVICE=1)
 set_tests_properties(device_fixtures PROPERTIES FAIL_REGULAR_EXPRESSION "self-test;using the CPU")

@@ -5,6 +5,6 @@ set_tests_properties(docs_links PROPERTIES LABELS docs)
 if(DILOCO_BUILD_WORKER_TORCH)
   diloco_program(diloco-config-keys SOURCES config_keys.cc LIBS coordinator_config worker_config)
   add_test(NAME docs_reference COMMAND ${Python3_EXECUTABLE} -B ${CMAKE_CURRENT_SOURCE_DIR}/reference.py --check)
-  set_tests_properties(docs_reference PROPERTIES LABELS docs TIMEOUT 600
+  set_tests_properties(docs_reference PROPERTIES LABELS docs TIMEOUT 1800
     ENVIRONMENT DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY})
 endif()

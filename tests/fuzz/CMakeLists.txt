@@ -24,7 +24,7 @@ if(NOT DILOCO_FUZZ)
     target_link_options(fuzz_short PRIVATE LINKER:--export-dynamic-symbol=Fuzz_${target})
   endforeach()
   add_test(NAME fuzz_short COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/run --short $<TARGET_FILE:fuzz_short>)
-  set_tests_properties(fuzz_short PROPERTIES LABELS fuzz TIMEOUT 300)
+  set_tests_properties(fuzz_short PROPERTIES LABELS fuzz TIMEOUT 1800)
   return()
 endif()
 

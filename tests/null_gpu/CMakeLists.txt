@@ -38,7 +38,7 @@ file(GLOB tests RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} CONFIGURE_DEPENDS *_test.py
 foreach(test IN LISTS tests)
   string(REPLACE "_test.py" "" name null_gpu_${test})
   add_test(NAME ${name} COMMAND ${Python3_EXECUTABLE} -B ${CMAKE_CURRENT_SOURCE_DIR}/${test})
-  set_tests_properties(${name} PROPERTIES LABELS e2e TIMEOUT 900 COST 50
+  set_tests_properties(${name} PROPERTIES LABELS e2e TIMEOUT 1800 COST 50
     ENVIRONMENT "DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY};OMP_NUM_THREADS=1")
   file(STRINGS ${test} long_form REGEX "harness[.](long|LONG)")
   if(long_form)

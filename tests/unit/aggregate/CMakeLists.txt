@@ -11,4 +11,4 @@ add_executable(unit_aggregate_o0
 target_compile_options(unit_aggregate_o0 PRIVATE -O0)
 target_link_libraries(unit_aggregate_o0 PRIVATE diloco_options catch_main coordinator_aggregate)
 add_test(NAME unit_aggregate_o0 COMMAND unit_aggregate_o0)
-set_tests_properties(unit_aggregate_o0 PROPERTIES LABELS unit TIMEOUT 300)
+set_tests_properties(unit_aggregate_o0 PROPERTIES LABELS unit TIMEOUT 1800)

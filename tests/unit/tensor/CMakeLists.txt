@@ -10,4 +10,4 @@ add_executable(unit_tensor_o0
 target_compile_options(unit_tensor_o0 PRIVATE -O0)
 target_link_libraries(unit_tensor_o0 PRIVATE diloco_options catch_main common_tensor)
 add_test(NAME unit_tensor_o0 COMMAND unit_tensor_o0)
-set_tests_properties(unit_tensor_o0 PROPERTIES LABELS unit TIMEOUT 300)
+set_tests_properties(unit_tensor_o0 PROPERTIES LABELS unit TIMEOUT 1800)

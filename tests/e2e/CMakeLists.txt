@@ -27,6 +27,15 @@ foreach(test IN LISTS tests)
     diloco_long(e2e_${name}_long ${test})
   endif()
 endforeach()
+# These test what surrounds the engine. CI runs them after the default tests.
+set(features
+  columns export hub hub_datasets hugging_face inputs tables token_checks token_formats tokenizer
+  experiments island muon outer_rules queues recipes simulate spectral stages
+  store store_access store_age store_faults store_tools
+  http_proxy routed routed_recovery slow_line
+  follow monitoring monitoring_files)
+list(TRANSFORM features PREPEND e2e_)
+set_property(TEST ${features} APPEND PROPERTY LABELS features)
 # ctest starts the highest COST first, so that no slow test ends the run alone.
 set_tests_properties(e2e_hugging_face e2e_leased e2e_quickstart e2e_stop e2e_store_faults
   PROPERTIES COST 200)

@@ -1,4 +1,4 @@
-# The default tests share one process, so that torch is imported once.
+# The short tests share one process, so that torch is imported once.
 set(unittest ${Python3_EXECUTABLE} -B -m unittest -v)
 add_test(NAME python
   COMMAND ${unittest} equivalence_test run_test failure_test loops_test examples_test
@@ -21,6 +21,6 @@ set_tests_properties(python_frameworks python_restarts PROPERTIES
   WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}
   ENVIRONMENT
   "DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY};PYTHONPATH=${PROJECT_SOURCE_DIR}/.deps/frameworks")
-set_tests_properties(python PROPERTIES LABELS e2e TIMEOUT 3600 COST 200)
+set_tests_properties(python PROPERTIES LABELS "e2e;features" TIMEOUT 3600 COST 200)
 set_tests_properties(python_adapters python_inductor python_install python_torchrun PROPERTIES
   LABELS long TIMEOUT 3600 RUN_SERIAL ON ENVIRONMENT_MODIFICATION DILOCO_E2E_LONG=set:1)

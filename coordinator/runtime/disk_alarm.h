@@ -4,6 +4,7 @@
 #ifndef COORDINATOR_RUNTIME_DISK_ALARM_H_
 #define COORDINATOR_RUNTIME_DISK_ALARM_H_
 
+#include <cstdint>
 #include <string>
 
 #include "absl/status/status.h"
@@ -14,8 +15,8 @@ namespace diloco {
 
 class DiskAlarm {
  public:
-  // Why a spool cannot be begun or written.
-  void Raise(const absl::Status& status) {
+  // Records why a spool cannot be begun or written, and returns failures().
+  uint64_t Raise(const absl::Status& status) {
     MutexLock lock(&mu_);
     if (trouble_.empty()) {
       DILOCO_LOG(ERROR)
@@ -23,13 +24,16 @@ class DiskAlarm {
           << status.message() << "\"";
     }
     trouble_ = std::string(status.message());
+    return ++failures_;
   }
 
   // A whole update was written: only that ends the alarm, so that a disk that
-  // is nearly full does not report in turns.
-  void Clear() {
+  // is nearly full does not report in turns. `seen` is failures() as of when
+  // the upload began or last failed. If another has failed since, the alarm
+  // stays, because this one may have reserved its room before the disk filled.
+  void Clear(uint64_t seen) {
     MutexLock lock(&mu_);
-    if (trouble_.empty()) return;
+    if (trouble_.empty() || seen != failures_) return;
     trouble_.clear();
     DILOCO_LOG(INFO) << "updates can be written again";
   }
@@ -40,9 +44,16 @@ class DiskAlarm {
     return trouble_;
   }
 
+  // Returns how often Raise has been called.
+  uint64_t failures() const {
+    MutexLock lock(&mu_);
+    return failures_;
+  }
+
  private:
   mutable Mutex mu_;
   std::string trouble_ ABSL_GUARDED_BY(mu_);
+  uint64_t failures_ ABSL_GUARDED_BY(mu_) = 0;
 };
 
 }  // namespace diloco

@@ -28,7 +28,7 @@ absl::Status ActiveUpload::Check() const {
 }
 
 absl::Status ActiveUpload::Judge(const absl::Status& status) {
-  if (absl::IsResourceExhausted(status)) alarm_->Raise(status);
+  if (absl::IsResourceExhausted(status)) failures_seen_ = alarm_->Raise(status);
   if (!absl::IsInternal(status)) return status;
   broken_ = true;
   sync_failed_ = spool_->sync_failed();
@@ -54,7 +54,7 @@ absl::StatusOr<UploadSpool::Verified> ActiveUpload::Finish() {
   RETURN_IF_ERROR(Check());
   absl::StatusOr<UploadSpool::Verified> verified = spool_->Finish();
   RETURN_IF_ERROR(Judge(verified.status()));
-  alarm_->Clear();
+  alarm_->Clear(failures_seen_);
   return verified;
 }
 
@@ -126,6 +126,7 @@ absl::StatusOr<std::shared_ptr<ActiveUpload>> UploadTable::Open(
     }
     opening_.insert(key);
   }
+  const uint64_t failures_seen = alarm_->failures();
   absl::StatusOr<std::unique_ptr<UploadSpool>> spool =
       OpenSpool(key, value, expect, std::move(old));
   // All but what the caller asked wrongly is the disk's: no space, or a
@@ -136,7 +137,7 @@ absl::StatusOr<std::shared_ptr<ActiveUpload>> UploadTable::Open(
   std::shared_ptr<ActiveUpload> upload;
   if (spool.ok()) {
     upload = std::make_shared<ActiveUpload>(key, value, *std::move(spool),
-                                            clock_, alarm_);
+                                            clock_, alarm_, failures_seen);
   }
   MutexLock lock(&mu_);
   opening_.erase(key);

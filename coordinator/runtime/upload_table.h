@@ -30,14 +30,15 @@ class ActiveUpload final : public Coordinator::Upload {
  public:
   ActiveUpload(UploadKey key, UpdateValue value,
                std::unique_ptr<UploadSpool> spool, Clock* clock,
-               std::shared_ptr<DiskAlarm> alarm)
+               std::shared_ptr<DiskAlarm> alarm, uint64_t failures_seen)
       : key_(std::move(key)),
         value_(value),
         clock_(clock),
         alarm_(std::move(alarm)),
         opened_at_(clock->Now()),
         last_write_ns_(absl::ToInt64Nanoseconds(opened_at_)),
-        spool_(std::move(spool)) {}
+        spool_(std::move(spool)),
+        failures_seen_(failures_seen) {}
 
   const UpdateValue& value() const { return value_; }
 
@@ -79,6 +80,8 @@ class ActiveUpload final : public Coordinator::Upload {
   std::unique_ptr<UploadSpool> spool_
       ABSL_GUARDED_BY(mu_);                      // Null once closed.
   uint64_t closed_at_ ABSL_GUARDED_BY(mu_) = 0;  // Offset then.
+  // DiskAlarm::Clear explains this count.
+  uint64_t failures_seen_ ABSL_GUARDED_BY(mu_);
 };
 
 // Thread-safe.

@@ -123,6 +123,44 @@ TEST_CASE("C7.1 a full disk at any write is told, and is over by itself") {
   CHECK(run.digest() == expected);
 }
 
+TEST_CASE("an upload that reserved its room earlier does not end the alarm") {
+  TestRun run(2);
+  REQUIRE(run.Start().ok());
+  run.JoinAll();
+  const TestUpdate a = run.NextUpdate("a");
+  const TestUpdate b = run.NextUpdate("b");
+  const bool alarm_was_on = GENERATE(false, true);
+  CAPTURE(alarm_was_on);
+  if (alarm_was_on) {
+    run.fs.set_full("/b.");
+    REQUIRE(run.Begin("b", b).status().code() == Code::kResourceExhausted);
+  }
+  REQUIRE(run.Begin("a", a).ok());
+  run.fs.set_full("/b.");
+  REQUIRE(run.Begin("b", b).status().code() == Code::kResourceExhausted);
+  REQUIRE(run.Deliver("a", a).ok());
+  CHECK(absl::StrContains(run.coordinator->NotReady(), "no space left"));
+
+  run.fs.set_full("");
+  REQUIRE(run.Deliver("b", b).ok());
+  CHECK(run.coordinator->NotReady().empty());
+}
+
+TEST_CASE("an upload that met a full disk halfway ends the alarm itself") {
+  TestRun run(2);
+  REQUIRE(run.Start().ok());
+  run.JoinAll();
+  const TestUpdate a = run.NextUpdate("a");
+  REQUIRE(run.Begin("a", a).ok());
+  run.fs.set_full(".part");
+  REQUIRE(run.Deliver("a", a).status().code() == Code::kResourceExhausted);
+  CHECK(absl::StrContains(run.coordinator->NotReady(), "no space left"));
+
+  run.fs.set_full("");
+  REQUIRE(run.Deliver("a", a).ok());
+  CHECK(run.coordinator->NotReady().empty());
+}
+
 TEST_CASE("uploads that cannot be begun are told, and it is over by itself") {
   TestRun run(2);
   REQUIRE(run.Start().ok());

@@ -123,6 +123,8 @@ class UploadTable {
   void CancelRound(uint32_t fragment, uint64_t round);
   // Why updates cannot be written now; empty: they can.
   std::string trouble() const { return alarm_->trouble(); }
+  // Ends the alarm of a run that wants no more updates.
+  void EndAlarm() { alarm_->Clear(alarm_->failures()); }
 
  private:
   bool IsClosed(const UploadKey& key) const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);

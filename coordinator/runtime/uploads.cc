@@ -154,6 +154,7 @@ absl::StatusOr<FinishOutcome> Uploads::Accept(
 void Uploads::OnDurable(const Fact& fact) {
   if (const auto* closed = std::get_if<RoundClosed>(&fact))
     table_.CancelRound(closed->fragment, closed->round);
+  if (std::holds_alternative<RunFinished>(fact)) table_.EndAlarm();
 }
 
 absl::StatusOr<FinishOutcome> Uploads::Decided(const UploadKey& key,

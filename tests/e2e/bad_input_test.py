@@ -312,10 +312,12 @@ class BadInputTest(bad_input.BadInput):
                 worker.signal(signal.SIGCONT)
             status = cluster.wait(
                 lambda: (lambda status: status and
-                         "No space left" in
+                         "space" in
                          status.get("not_ready_reason", "") and status)(
                              cluster.try_status()),
                 "the coordinator reports the full disk")
+            harness.require("No space left" in status["not_ready_reason"],
+                            "the disk fills within a round")
             self.assertFalse(status.get("ready", False))
             code, reason = harness.get(f"http://{http}/readyz")
             self.assertEqual(code, 503)

@@ -146,6 +146,26 @@ TEST_CASE("an upload that reserved its room earlier does not end the alarm") {
   CHECK(run.coordinator->NotReady().empty());
 }
 
+TEST_CASE("a run that finishes without the upload that failed is ready") {
+  TestRun run(2);
+  REQUIRE(run.Start().ok());
+  run.JoinAll();
+  std::promise<absl::Status> stopping;
+  run.coordinator->Admin(StopEvent{1, "test"}, [&](const absl::Status& status) {
+    stopping.set_value(status);
+  });
+  REQUIRE(stopping.get_future().get().ok());
+  REQUIRE(run.Deliver("a", run.NextUpdate("a")).ok());
+  run.fs.set_full("/b.");
+  REQUIRE_FALSE(run.Deliver("b", run.NextUpdate("b")).ok());
+  REQUIRE_FALSE(run.coordinator->NotReady().empty());
+
+  run.clock.Advance(absl::Minutes(11));
+  REQUIRE(run.AwaitVersion(1).ok());
+  REQUIRE(run.Status().phase == RunPhase::kFinished);
+  CHECK(run.coordinator->NotReady().empty());
+}
+
 TEST_CASE("an upload that met a full disk halfway ends the alarm itself") {
   TestRun run(2);
   REQUIRE(run.Start().ok());

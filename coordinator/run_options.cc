@@ -41,6 +41,7 @@ absl::StatusOr<CoordinatorOptions> OptionsOfRun(FileSystem* fs,
   options.image_every = config.state.image_every;
   options.keep_images = static_cast<int>(config.keep.last);
   options.keep_every = config.keep.every;
+  options.keep_in_rounds = config.keep.in_rounds;
 
   options.keep_free_bytes = config.keep.free_space;
   const ModelConfig model = config.model;

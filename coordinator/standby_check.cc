@@ -50,7 +50,8 @@ absl::Status CheckMachine(const RunConfig& config) {
 
 std::string DescribeKeep(const RunConfig& config) {
   return absl::StrCat("keep.last ", config.keep.last, " and keep.every ",
-                      config.keep.every);
+                      config.keep.every,
+                      config.keep.in_rounds ? " rounds" : "");
 }
 
 // These keys may change at any restart, so a difference is only a warning.

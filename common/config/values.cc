@@ -395,6 +395,25 @@ Value Path(std::string* target, std::string base) {
   return value;
 }
 
+Value OrRounds(const Value& inner, bool* in_rounds) {
+  Value value;
+  value.expected = absl::StrCat(inner.expected, ", or \"N rounds\"");
+  value.read = [inner, in_rounds](const Node& node) {
+    absl::string_view text = node.text;
+    const bool rounds = absl::ConsumeSuffix(&text, " rounds") ||
+                        absl::ConsumeSuffix(&text, " round");
+    Node count = node;
+    count.text = std::string(absl::StripTrailingAsciiWhitespace(text));
+    std::string problem = inner.read(count);
+    if (problem.empty()) *in_rounds = rounds;
+    return problem;
+  };
+  value.print = [inner, in_rounds] {
+    return absl::StrCat(inner.print(), *in_rounds ? " rounds" : "");
+  };
+  return value;
+}
+
 Value OrPercent(Value inner, double* share, std::function<void()> clear) {
   Value value;
   value.expected = absl::StrCat(inner.expected, ", or a share up to 100%");

@@ -48,6 +48,8 @@ Value Count(int64_t* target, int64_t min, int64_t max);
 
 // "N rounds"; the unit is required.
 Value Rounds(uint32_t* target, uint32_t max);
+// `inner`, which is a count, or that count with the unit "rounds".
+Value OrRounds(const Value& inner, bool* in_rounds);
 
 Value ByteRate(uint64_t* target, uint64_t min);  // 10MiB/s
 Value Bytes(uint64_t* target);                   // 10GB, 0

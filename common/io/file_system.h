@@ -38,6 +38,9 @@ class ReadableFile {
   // read a range from disk.
   virtual void ExpectRandomReads() {}
   virtual void WillRead(uint64_t /*offset*/, uint64_t /*bytes*/) const {}
+  // Takes the mapping's pages out of the process's memory. They return when
+  // read.
+  virtual void ReleaseMapped() {}
   // Frees the cached pages that are durable, and that nobody has mapped.
   virtual void WillNotRead() const {}
 };

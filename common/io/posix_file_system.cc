@@ -144,6 +144,11 @@ class PosixReadableFile : public ReadableFile {
     madvise(const_cast<char*>(map_.data()), map_.size(), MADV_RANDOM);
   }
 
+  void ReleaseMapped() override {
+    MutexLock lock(&mu_);
+    madvise(const_cast<char*>(map_.data()), map_.size(), MADV_DONTNEED);
+  }
+
   void WillRead(uint64_t offset, uint64_t bytes) const override {
     posix_fadvise(fd_.get(), offset, bytes, POSIX_FADV_WILLNEED);
   }

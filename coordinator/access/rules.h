@@ -57,6 +57,7 @@ inline constexpr AccessRule kAccessRules[] = {
     {"DrainWorker", kOperatorRole},
     {"EvictWorker", kOperatorRole},
     {"ChangeSettings", kOperatorRole},
+    {"ChangeKept", kOperatorRole},
     {"DescribeExport", kOperatorRole},
     {"Invite", kOperatorRole},
     {"Revoke", kOperatorRole},

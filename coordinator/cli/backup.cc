@@ -2,6 +2,7 @@
 #include <cstdio>
 #include <string>
 
+#include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/io/path.h"
@@ -44,11 +45,18 @@ absl::Status RunBackup(const Invocation& invocation) {
   auto left_out = nlohmann::ordered_json::array();
   for (const RunCopy::LeftOut& file : result.left_out) {
     DILOCO_LOG(WARNING) << "the backup leaves out a file of version "
-                        << file.version << ": " << file.reason;
+                        << file.version << " of fragment " << file.fragment
+                        << ": " << file.reason;
     left_out.push_back({{"fragment", file.fragment},
                         {"version", file.version},
                         {"reason", file.reason}});
   }
+  auto missing = nlohmann::ordered_json::array();
+  for (const KeptModel& kept : result.missing) {
+    DILOCO_LOG(WARNING) << "the backup lacks kept " << kept.Describe();
+    missing.push_back(kept.model.version);
+  }
+  const bool complete = left_out.empty() && missing.empty();
   if (invocation.json) {
     nlohmann::ordered_json json;
     json["out"] = out;
@@ -57,14 +65,20 @@ absl::Status RunBackup(const Invocation& invocation) {
     json["files"] = result.files;
     json["bytes"] = result.bytes;
     json["left_out"] = left_out;
+    json["missing_versions"] = missing;
+    json["complete"] = complete;
     std::printf("%s\n", JsonLine(json).c_str());
-    return absl::OkStatus();
+  } else {
+    std::printf("%s: version %lu, %lu files, %s, verified%s\n", out.c_str(),
+                static_cast<unsigned long>(result.version),
+                static_cast<unsigned long>(result.files),
+                FormatBytes(static_cast<double>(result.bytes)).c_str(),
+                complete ? "" : ", but INCOMPLETE");
   }
-  std::printf("%s: version %lu, %lu files, %s, verified\n", out.c_str(),
-              static_cast<unsigned long>(result.version),
-              static_cast<unsigned long>(result.files),
-              FormatBytes(static_cast<double>(result.bytes)).c_str());
-  return absl::OkStatus();
+  if (complete || !invocation.Has("strict")) return absl::OkStatus();
+  return absl::DataLossError(absl::StrCat(
+      out, " can be restored, but lacks older versions; see dilococtl verify ",
+      invocation.positional[0]));
 }
 
 }  // namespace
@@ -74,7 +88,9 @@ CommandSpec BackupCommand() {
   command.name = "backup";
   command.summary = "back up a run";
   command.positional = {"DIR"};
-  command.flags = {{"out", "DIR", "output directory; new or empty (required)"}};
+  command.flags = {
+      {"out", "DIR", "output directory; new or empty (required)"},
+      {"strict", "", "exit with 1 if an older version is missing or damaged"}};
   command.details =
       "Safe while the coordinator runs. The copy is consistent, and appears\n"
       "only after it has been verified. Leftovers of an interrupted backup\n"

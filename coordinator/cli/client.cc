@@ -118,6 +118,12 @@ absl::StatusOr<v1::AdminReply> AdminClient::ChangeSettings(
               request);
 }
 
+absl::StatusOr<v1::AdminReply> AdminClient::ChangeKept(
+    const v1::ChangeKeptRequest& request) {
+  return Call(connection_, coordinator_, &v1::Admin::Stub::ChangeKept, request,
+              kDescribeDeadline);
+}
+
 absl::StatusOr<v1::SettingsResponse> AdminClient::GetSettings() {
   return Call(connection_, coordinator_, &v1::Admin::Stub::GetSettings,
               v1::SettingsRequest());
@@ -129,9 +135,14 @@ absl::StatusOr<v1::ReportResponse> AdminClient::GetReport() {
 }
 
 absl::StatusOr<v1::ExportDescription> AdminClient::DescribeExport(
-    std::optional<uint64_t> version) {
+    const std::optional<ModelName>& name) {
   v1::ExportRequest request;
-  if (version.has_value()) request.set_version(*version);
+  if (name.has_value() && name->kind == ModelName::kVersion) {
+    request.set_version(name->number);
+  } else if (name.has_value()) {
+    request.set_version(UINT64_MAX);
+    request.set_name(name->ToString());
+  }
   return Call(connection_, coordinator_, &v1::Admin::Stub::DescribeExport,
               request, kDescribeDeadline);
 }

@@ -12,6 +12,7 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "common/rpc/connection.h"
+#include "coordinator/offline/whole_models.h"
 #include "diloco/v1/admin.grpc.pb.h"
 
 namespace diloco {
@@ -34,11 +35,13 @@ class AdminClient {
                                              const std::string& reason);
   absl::StatusOr<v1::AdminReply> ChangeSettings(
       const v1::ChangeSettingsRequest& request);
+  absl::StatusOr<v1::AdminReply> ChangeKept(
+      const v1::ChangeKeptRequest& request);
   absl::StatusOr<v1::SettingsResponse> GetSettings();
   absl::StatusOr<v1::ReportResponse> GetReport();
   // Of the newest version by default.
   absl::StatusOr<v1::ExportDescription> DescribeExport(
-      std::optional<uint64_t> version);
+      const std::optional<ModelName>& name);
 
   const std::string& coordinator() const { return coordinator_; }
 

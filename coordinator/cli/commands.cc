@@ -46,16 +46,15 @@ absl::Status FlushOutput() {
 }
 
 std::vector<CommandSpec> AllCommands() {
-  return {StatusCommand(),   WatchCommand(),      ReportCommand(),
-          PauseCommand(),    ResumeCommand(),     StopCommand(),
-          DrainCommand(),    EvictCommand(),      InviteCommand(),
-          RevokeCommand(),   IdentitiesCommand(), LoginCommand(),
-          SetCommand(),      DecayCommand(),      ExportCommand(),
-          ConfigCommand(),   PlanCommand(),       InspectCommand(),
-          VerifyCommand(),   HistoryCommand(),    LedgerCommand(),
-          DataCommand(),     BackupCommand(),     RestoreCommand(),
-          RollbackCommand(), ForkCommand(),       RefoldCommand(),
-          RepairCommand(),   PruneCommand(),      VersionCommand()};
+  return {
+      StatusCommand(), WatchCommand(),   ReportCommand(),     PauseCommand(),
+      ResumeCommand(), StopCommand(),    DrainCommand(),      EvictCommand(),
+      InviteCommand(), RevokeCommand(),  IdentitiesCommand(), LoginCommand(),
+      SetCommand(),    DecayCommand(),   ExportCommand(),     PinCommand(),
+      UnpinCommand(),  ConfigCommand(),  PlanCommand(),       InspectCommand(),
+      VerifyCommand(), HistoryCommand(), LedgerCommand(),     DataCommand(),
+      BackupCommand(), RestoreCommand(), RollbackCommand(),   ForkCommand(),
+      RefoldCommand(), RepairCommand(),  PruneCommand(),      VersionCommand()};
 }
 
 int RunDilococtl(const std::vector<std::string>& args) {

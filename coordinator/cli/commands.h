@@ -15,6 +15,8 @@ CommandSpec PauseCommand();
 CommandSpec ResumeCommand();
 CommandSpec StopCommand();
 CommandSpec DrainCommand();
+CommandSpec PinCommand();
+CommandSpec UnpinCommand();
 CommandSpec EvictCommand();
 CommandSpec SetCommand();
 CommandSpec DecayCommand();

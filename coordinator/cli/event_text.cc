@@ -280,6 +280,9 @@ std::string FactText(const v1::Record& record) {
       return absl::StrCat("snapshot of version ",
                           record.snapshot_written().version(),
                           FragmentText(record.snapshot_written()), " written");
+    case v1::Record::kKeepChanged:
+      return absl::StrCat("version ", record.keep_changed().model().version(),
+                          " ", record.keep_changed().reason());
     case v1::Record::FACT_NOT_SET:
       break;
   }

@@ -30,6 +30,7 @@
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
+#include "coordinator/cli/model_name.h"
 #include "coordinator/cli/run_file.h"
 #include "coordinator/cli/run_source.h"
 #include "coordinator/config/config.h"
@@ -96,7 +97,7 @@ struct Wanted {
   std::string out;
   WeightType type = WeightType::kFp32;
   uint64_t shard_bytes = kDefaultShardBytes;
-  std::optional<uint64_t> version;
+  std::optional<ModelName> version;
 };
 
 // One attempt: NOT_FOUND when a file went meanwhile.
@@ -220,7 +221,7 @@ absl::StatusOr<Wanted> ParseWanted(const Invocation& invocation) {
   }
   if (invocation.Has("version")) {
     ASSIGN_OR_RETURN(wanted.version,
-                     ParseCount("version", invocation.Get("version")));
+                     ParseModelName("--version", invocation.Get("version")));
   }
   if (invocation.Has("state") && !invocation.Has("config")) {
     return absl::InvalidArgumentError(
@@ -280,15 +281,15 @@ CommandSpec ExportCommand() {
   command.summary = "export the model as a Hugging Face directory";
   command.flags = {
       {"out", "DIR", "output directory; new or empty (required)"},
-      {"version", "N", "version to export (default: the newest)"},
+      {"version", "VERSION", "version to export (default: the newest)"},
       {"dtype", "TYPE", "weight type: fp32 (default), bf16 or fp16"},
       {"shard-size", "SIZE", "maximum size of a weights file (default: 5GB)"},
       {"config", "FILE", "export offline from this run file's state.dir"},
       {"state", "DIR", "with --config: read this copy or backup instead"}};
   command.details =
       "Writes the configuration, safetensors weights, tokenizer and a model\n"
-      "card, for transformers or diloco-worker sample. Works during a run.\n"
-      "keep.last and keep.every decide which versions are available.\n";
+      "card, for transformers or diloco-worker sample. Works during a run.\n";
+  command.details += kModelNameHelp;
   command.example =
       "  dilococtl export --out model\n"
       "  dilococtl export --out model-bf16 --dtype bf16\n"

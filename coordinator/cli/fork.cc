@@ -13,6 +13,7 @@
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
+#include "coordinator/cli/model_name.h"
 #include "coordinator/cli/new_owner.h"
 #include "coordinator/cli/run_file.h"
 #include "coordinator/cli/run_source.h"
@@ -59,7 +60,6 @@ absl::StatusOr<ForkRequest> RequestOf(const Invocation& invocation) {
         "run");
   }
   ForkRequest request;
-  ASSIGN_OR_RETURN(request.version, ParseCount("at", invocation.Get("at")));
   request.restart_schedule = invocation.Has("restart-schedule");
   if (invocation.Has("cooldown")) {
     if (request.restart_schedule)
@@ -103,7 +103,8 @@ void PrintPlan(const ForkPlan& plan) {
 }
 
 absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
-  const uint64_t version = request.version;
+  ASSIGN_OR_RETURN(const ModelName name,
+                   ParseModelName("--at", invocation.Get("at")));
   ASSIGN_OR_RETURN(const auto source,
                    RunSource::Open(invocation.positional[0],
                                    request.continues ? RunSource::kSecrets
@@ -111,6 +112,10 @@ absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
   request.trunk_dir = source->dir();
   ASSIGN_OR_RETURN(const LoadedRun loaded,
                    LoadRunFile(invocation.Get("config"), source->dir()));
+  ASSIGN_OR_RETURN(const ModelVersion model,
+                   FindWholeModel(FileSystem::Posix(), source->dir(), name,
+                                  source->bucket()));
+  const uint64_t version = request.version = model.version;
   ASSIGN_OR_RETURN(const ForkPlan plan,
                    PlanFork(FileSystem::Posix(), request, loaded.config));
   const RunConfig& config = plan.config;
@@ -192,6 +197,7 @@ CommandSpec ForkCommand() {
       "A plain fork starts its tokens, warm-up and data again. For one that\n"
       "continues, FILE is written from the trunk's run file if it is "
       "missing.\n";
+  command.details += kModelNameHelp;
   command.details += kRunSourceHelp;
   command.example =
       "  dilococtl fork state --at 40 --config lower-lr.yaml\n"

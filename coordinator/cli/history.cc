@@ -96,7 +96,7 @@ void PrintRound(const RoundRecord& round, bool several) {
   const RoundClosed& closed = *round.closed;
   const std::string version = round.undone ? "undone"
                               : round.published.has_value()
-                                  ? absl::StrCat(round.published->version)
+                                  ? absl::StrCat(round.theta_version)
                               : closed.members.empty() ? "void"
                                                        : "pending";
   std::printf(
@@ -193,6 +193,7 @@ nlohmann::ordered_json HistoryJson(const RunArchive& archive,
   json["missing"] = round.closed->missing;
   if (!round.published.has_value()) return json;
   json["version"] = round.published->version;
+  json["model_version"] = round.theta_version;
   json["digest"] = round.published->digest.ToHex();
   json["folded_tokens"] = round.published->folded_tokens;
   const auto eval = archive.evaluations().find(round.theta_version);
@@ -206,14 +207,11 @@ absl::Status ExportHistory(const Invocation& invocation,
                            const RunArchive& archive) {
   FileSystem* const fs = archive.fs();
   const RunHistory timed = LoadHistory(fs, archive.dir()).history;
-  if (invocation.Has("csv")) {
-    std::fputs(HistoryCsv(archive, timed).c_str(), stdout);
-    return absl::OkStatus();
-  }
+  if (invocation.Has("csv")) return PrintHistoryCsv(archive, timed);
   const std::string dir = invocation.Get("tensorboard");
   const std::string path = EventFilePath(dir, archive);
   RETURN_IF_ERROR(fs->CreateDirs(dir));
-  RETURN_IF_ERROR(WriteFileAtomic(fs, path, HistoryEvents(archive, timed)));
+  RETURN_IF_ERROR(WriteHistoryEvents(archive, timed, path));
   std::printf("wrote %s\n", Printable(path).c_str());
   return absl::OkStatus();
 }
@@ -242,14 +240,13 @@ absl::Status RunHistoryCommand(const Invocation& invocation) {
     std::printf("%6s %8s %8s %9s %9s  %s\n", "ROUND", "VERSION", "LOSS", "TOOK",
                 "TOKENS", "WHY; WORKER SHARE |NORM OF ITS UPDATE|");
   }
-  for (const RoundRecord& round : archive->rounds()) {
+  return archive->ForEachRound([&](const RoundRecord& round) {
     if (invocation.json) {
       std::printf("%s\n", JsonLine(HistoryJson(*archive, round)).c_str());
     } else {
       PrintRound(round, several);
     }
-  }
-  return absl::OkStatus();
+  });
 }
 
 }  // namespace
@@ -270,7 +267,11 @@ CommandSpec HistoryCommand() {
       "time from its opening to its close, and is unknown if the coordinator\n"
       "restarted in between. A round is undone if a rollback or a restore\n"
       "discarded it. --json prints one object per round, with each worker's\n"
-      "weight and norm and the reason for each rejected update.\n";
+      "weight and norm and the reason for each rejected update.\n"
+      "\n"
+      "VERSION, or model_version in JSON and CSV, counts the whole model as\n"
+      "export, fork and rollback do. inspect lists the versions that are "
+      "kept.\n";
   command.details += kRunSourceHelp;
   command.example =
       "  dilococtl history state\n"

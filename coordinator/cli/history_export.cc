@@ -2,6 +2,8 @@
 
 #include <algorithm>
 #include <cmath>
+#include <cstdio>
+#include <map>
 #include <optional>
 #include <vector>
 
@@ -10,6 +12,7 @@
 #include "absl/strings/str_format.h"
 #include "absl/strings/str_join.h"
 #include "absl/strings/str_replace.h"
+#include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/tensorboard.h"
@@ -95,74 +98,95 @@ std::string CsvText(absl::string_view text) {
                       absl::StrReplaceAll(plain, {{"\"", "\"\""}}), "\"");
 }
 
-std::string HistoryCsv(const RunArchive& archive, const RunHistory& timed) {
+absl::Status PrintHistoryCsv(const RunArchive& archive,
+                             const RunHistory& timed) {
   std::string csv = "fragment,round,undone,model_version,tokens,time,";
   for (const auto& [name, value] : RoundScalars(archive, {}, {})) {
     absl::StrAppend(&csv, name, ",");
   }
   csv += "closed_because,settings_changed\r\n";
-  for (const RoundRecord& round : archive.rounds()) {
-    if (!round.closed.has_value()) continue;
+  std::fputs(csv.c_str(), stdout);
+  return archive.ForEachRound([&](const RoundRecord& round) {
+    if (!round.closed.has_value()) return;
     const CurvePoint point = TimedPoint(timed, round);
-    absl::StrAppend(&csv, round.opened.fragment, ",", round.opened.round,
-                    round.undone ? ",true," : ",false,",
-                    round.published.has_value()
-                        ? absl::StrCat(round.theta_version, ",",
-                                       round.published->folded_tokens)
-                        : ",",
-                    ",",
-                    std::isnan(point.time)
-                        ? ""
-                        : FormatWallTime(std::llround(point.time * 1000)),
-                    ",");
+    csv = absl::StrCat(round.opened.fragment, ",", round.opened.round,
+                       round.undone ? ",true," : ",false,",
+                       round.published.has_value()
+                           ? absl::StrCat(round.theta_version, ",",
+                                          round.published->folded_tokens)
+                           : ",",
+                       ",",
+                       std::isnan(point.time)
+                           ? ""
+                           : FormatWallTime(std::llround(point.time * 1000)),
+                       ",");
     for (const auto& [name, value] : RoundScalars(archive, round, point)) {
       csv += std::isnan(value) ? "," : absl::StrFormat("%.9g,", value);
     }
     absl::StrAppend(&csv, CsvText(round.closed->reason), ",",
                     SettingsCell(round), "\r\n");
-  }
-  return csv;
+    std::fputs(csv.c_str(), stdout);
+  });
 }
 
-std::vector<ScalarsAtStep> HistoryPoints(const RunArchive& archive,
-                                         const RunHistory& timed, double now) {
-  std::vector<const RoundRecord*> rounds;
-  for (const RoundRecord& round : archive.rounds()) {
-    if (IsInModel(round)) rounds.push_back(&round);
-  }
-  // The rounds of different fragments need not end in the order they opened.
-  std::sort(rounds.begin(), rounds.end(), [](const auto* a, const auto* b) {
-    return a->theta_version < b->theta_version;
-  });
+absl::Status ForEachPoint(
+    const RunArchive& archive, const RunHistory& timed, double now,
+    const std::function<void(const ScalarsAtStep&)>& visit) {
   // A round without a time takes the last known one, or else the first.
   double time = now;
   for (const CurvePoint& point : timed.points())
     time = std::fmin(time, point.time);
   time = std::fmax(time, 0);
-  std::vector<ScalarsAtStep> points = {
-      {time, archive.first_tokens(), EvalScalars(archive, 0)}};
-  for (const RoundRecord* round : rounds) {
-    const CurvePoint point = TimedPoint(timed, *round);
+  visit({time, archive.first_tokens(), EvalScalars(archive, 0)});
+  // The rounds of different fragments need not end in the order they opened.
+  std::multimap<uint64_t, RoundRecord> waiting;
+  uint64_t shown = 0;
+  const auto show_first = [&] {
+    const RoundRecord round =
+        std::move(waiting.extract(waiting.begin()).mapped());
+    const CurvePoint point = TimedPoint(timed, round);
     const bool newer = timed.points().empty() ||
-                       round->theta_version > timed.points().back().version;
+                       round.theta_version > timed.points().back().version;
     time = std::fmax(time, newer ? now : point.time);
-    points.push_back({time, round->published->folded_tokens,
-                      RoundScalars(archive, *round, point)});
-  }
-  return points;
+    shown = round.theta_version;
+    visit({time, round.published.value_or(VersionPublished()).folded_tokens,
+           RoundScalars(archive, round, point)});
+  };
+  RETURN_IF_ERROR(archive.ForEachRound([&](const RoundRecord& round) {
+    if (IsInModel(round)) waiting.emplace(round.theta_version, round);
+    while (!waiting.empty() && waiting.begin()->first <= shown + 1)
+      show_first();
+  }));
+  while (!waiting.empty()) show_first();
+  return absl::OkStatus();
 }
 
 std::string EventFilePath(const std::string& dir, const RunArchive& archive) {
   return JoinPath(dir, "events.out.tfevents.0." + archive.state().run);
 }
 
-std::string HistoryEvents(const RunArchive& archive, const RunHistory& timed) {
-  const std::vector<ScalarsAtStep> points = HistoryPoints(archive, timed);
-  std::string file = EventFileHeader(points.front().unix_seconds);
-  for (const ScalarsAtStep& point : points) {
-    file += ScalarEvent(point.unix_seconds, point.step, point.scalars);
-  }
-  return file;
+absl::Status WriteHistoryEvents(const RunArchive& archive,
+                                const RunHistory& timed,
+                                const std::string& path) {
+  FileSystem* const fs = archive.fs();
+  // TensorBoard would read a file whose name has "tfevents" in it.
+  const std::string staged =
+      NewNameBeside(fs, JoinPath(DirName(path), ".history"));
+  ASSIGN_OR_RETURN(const auto file, fs->OpenForWrite(staged));
+  absl::Status status;
+  uint64_t size = 0;
+  const auto append = [&](const ScalarsAtStep& point) {
+    const std::string events =
+        (size == 0 ? EventFileHeader(point.unix_seconds) : "") +
+        ScalarEvent(point.unix_seconds, point.step, point.scalars);
+    if (status.ok()) status = file->WriteAt(size, events);
+    size += events.size();
+  };
+  status.Update(ForEachPoint(archive, timed, kNotKnown, append));
+  if (status.ok()) status = file->Sync();
+  if (status.ok()) status = fs->Rename(staged, path);
+  if (!status.ok()) fs->Remove(staged).IgnoreError();
+  return status;
 }
 
 }  // namespace diloco

@@ -4,6 +4,7 @@
 #include <cstdio>
 #include <memory>
 #include <utility>
+#include <vector>
 
 #include "common/base/clock.h"
 #include "common/base/logging.h"
@@ -44,8 +45,8 @@ absl::Status Refresh(FollowedRun& run) {
     run.archive.reset();
   }
   ASSIGN_OR_RETURN(run.source, RunSource::Open(run.path, RunSource::kJournal));
-  ASSIGN_OR_RETURN(run.archive,
-                   RunArchive::Read(FileSystem::Posix(), run.source->dir()));
+  ASSIGN_OR_RETURN(run.archive, RunArchive::ReadAllRounds(FileSystem::Posix(),
+                                                          run.source->dir()));
   return absl::OkStatus();
 }
 
@@ -86,8 +87,11 @@ absl::Status FollowToEnd(FollowedRun& run, LiveEventFile& file) {
     const Instant begin = clock.Now();
     const RunArchive& archive = *run.archive;
     const RunHistory timed = LoadHistory(archive.fs(), archive.dir()).history;
-    RETURN_IF_ERROR(file.Show(
-        HistoryPoints(archive, timed, UnixSeconds(clock.WallTime()))));
+    std::vector<ScalarsAtStep> points;
+    RETURN_IF_ERROR(ForEachPoint(
+        archive, timed, UnixSeconds(clock.WallTime()),
+        [&points](const ScalarsAtStep& point) { points.push_back(point); }));
+    RETURN_IF_ERROR(file.Show(points));
     if (!archive.state().finished) {
       unfinished_at = begin;
     } else if (begin - unfinished_at >= PatienceAtEnd(archive.state(), timed)) {

@@ -1,14 +1,16 @@
 // `dilococtl inspect`: what a state directory holds, without a coordinator.
+#include <algorithm>
 #include <cstdio>
+#include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <utility>
 #include <vector>
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
-#include "absl/strings/str_join.h"
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
@@ -20,6 +22,7 @@
 #include "coordinator/cli/run_source.h"
 #include "coordinator/offline/run_archive.h"
 #include "coordinator/offline/store_archive.h"
+#include "coordinator/offline/whole_models.h"
 #include "coordinator/remote/retention.h"
 #include "coordinator/store/fact_codec.h"
 #include "coordinator/store/state_dir.h"
@@ -27,13 +30,15 @@
 namespace diloco {
 namespace {
 
-// What is there of one kind of file.
+// What is there of one kind of file. The versions are those of the whole model.
 struct Kept {
   std::vector<uint64_t> versions;
   uint64_t bytes = 0;
 };
 
-struct KeptFiles {
+struct Contents {
+  Restorable restorable;
+  std::vector<ModelVersion> whole;
   Kept images, blobs;
   uint64_t updates = 0;
   uint64_t update_bytes = 0;
@@ -72,24 +77,37 @@ std::vector<VersionPart> PartsThere(RunArchive& archive, Bucket* bucket) {
   std::vector<VersionPart> parts;
   for (uint32_t f = 0; f < archive.state().fragments.size(); ++f) {
     for (const VersionPart& part : RetainedParts(versions, f)) {
-      const FileRef file = RetainedFile(versions, part).value_or(FileRef());
-      if (by_journal || versions.Find(file.digest).has_value())
+      if (by_journal ||
+          archive.fs()->Exists(JoinPath(archive.dir(), part.LocalName())))
         parts.push_back(part);
     }
   }
   return parts;
 }
 
-KeptFiles FilesThere(RunArchive& archive, Bucket* bucket) {
-  KeptFiles kept;
+Contents FilesThere(RunArchive& archive, Bucket* bucket) {
+  Contents kept;
+  const VersionStore& versions = archive.versions();
+  Restorable snapshots(archive.state().fragments.size());
+  std::set<VersionIndex::Key> thetas;
   for (const VersionPart& part : PartsThere(archive, bucket)) {
     Kept& kind = part.kind == VersionPart::kChange ? kept.blobs : kept.images;
-    if (kind.versions.empty() || kind.versions.back() != part.version) {
-      kind.versions.push_back(part.version);
+    kind.bytes += RetainedFile(versions, part).value_or(FileRef()).bytes;
+    if (part.kind == VersionPart::kChange) {
+      kind.versions.push_back(
+          archive.FilesOf(part.fragment, part.version).model_version);
+    } else if (part.kind == VersionPart::kTheta) {
+      thetas.emplace(part.fragment, part.version);
+    } else if (thetas.contains({part.fragment, part.version})) {
+      snapshots[part.fragment].insert(part.version);
     }
-    kind.bytes +=
-        RetainedFile(archive.versions(), part).value_or(FileRef()).bytes;
   }
+  std::ranges::sort(kept.blobs.versions);
+  kept.images.versions = VersionsOf(WholeModels(versions, snapshots));
+  const bool in_store = bucket != nullptr || archive.fs()->Exists(JoinPath(
+                                                 archive.dir(), kStoreMark));
+  kept.restorable = in_store ? snapshots : versions.AllRestorable();
+  kept.whole = WholeModels(versions, kept.restorable);
   for (const RoundRecord& round : archive.rounds()) {
     for (const auto& [worker, update] : round.updates) {
       if (!archive.fs()->Exists(archive.spools().CompletePath(
@@ -113,22 +131,20 @@ std::string RoundState(const FragmentState& fragment) {
                       fragment.open->leases.size(), " updates in");
 }
 
-// "0, 8, 16 to 24 (42.2 MB)"
-std::string VersionList(const Kept& kept) {
-  if (kept.versions.empty()) return "none";
-  std::vector<std::string> runs;
-  for (size_t first = 0, last = 0; first < kept.versions.size();
-       first = last = last + 1) {
-    while (last + 1 < kept.versions.size() &&
-           kept.versions[last + 1] == kept.versions[last] + 1) {
-      ++last;
-    }
-    runs.push_back(last == first ? absl::StrCat(kept.versions[first])
-                                 : absl::StrCat(kept.versions[first], " to ",
-                                                kept.versions[last]));
+std::string KeptText(const State& state, const Contents& kept) {
+  std::string text = absl::StrCat("\n  kept      versions ",
+                                  VersionRanges(VersionsOf(kept.whole)));
+  for (const KeptModel& model : state.kept.Promised()) {
+    const bool whole = IsWhole(model.model, kept.restorable);
+    if (whole && model.reasons == kKeptPeriodically) continue;
+    absl::StrAppend(&text, whole ? "\n            " : "\n  gone      ",
+                    model.Describe());
   }
-  return absl::StrCat("of versions ", absl::StrJoin(runs, ", "), " (",
-                      FormatBytes(static_cast<double>(kept.bytes)), ")");
+  return absl::StrCat(text, "\n  snapshots of versions ",
+                      VersionRanges(kept.images.versions), " (",
+                      FormatBytes(static_cast<double>(kept.images.bytes)),
+                      ")\n  blobs     ", kept.blobs.versions.size(), " (",
+                      FormatBytes(static_cast<double>(kept.blobs.bytes)), ")");
 }
 
 std::string RunState(const State& state) {
@@ -137,7 +153,7 @@ std::string RunState(const State& state) {
   return state.started ? "running" : "waiting for workers";
 }
 
-void PrintText(RunArchive& archive, const KeptFiles& kept) {
+void PrintText(RunArchive& archive, const Contents& kept) {
   const State& state = archive.state();
   std::string text = absl::StrCat(
       "run ", state.run, ": ", RunState(state), "\n  lineage   ",
@@ -151,17 +167,17 @@ void PrintText(RunArchive& archive, const KeptFiles& kept) {
     absl::StrAppend(&text, ", then a torn tail of ",
                     archive.journal().tail_bytes, " bytes");
   }
+  absl::StrAppend(&text, "\n  version   ", ThetaVersion(state));
   for (size_t f = 0; f < state.fragments.size(); ++f) {
     const FragmentState& fragment = state.fragments[f];
     absl::StrAppend(
-        &text, "\n  ",
-        state.fragments.size() < 2 ? "" : absl::StrCat("fragment ", f, ": "),
-        "version   ", fragment.version, ", digest ", fragment.digest.Short(),
-        "; ", RoundState(fragment));
+        &text,
+        state.fragments.size() < 2 ? ", "
+                                   : absl::StrCat("\n  fragment ", f, ": "),
+        "digest ", fragment.digest.Short(), "; ", RoundState(fragment));
   }
   absl::StrAppend(&text, "\n  tokens    ", FormatCount(state.folded_tokens),
-                  " trained\n  snapshots ", VersionList(kept.images),
-                  "\n  blobs     ", VersionList(kept.blobs), "\n  updates   ",
+                  " trained", KeptText(state, kept), "\n  updates   ",
                   kept.updates, " (",
                   FormatBytes(static_cast<double>(kept.update_bytes)), ")\n");
   for (const auto& [name, worker] : state.workers) {
@@ -181,7 +197,22 @@ nlohmann::ordered_json KeptJson(const Kept& kept) {
   return json;
 }
 
-void PrintJson(RunArchive& archive, const KeptFiles& kept) {
+nlohmann::ordered_json ModelsJson(const State& state, const Contents& kept) {
+  std::map<uint64_t, std::vector<std::string>> reasons;
+  for (const KeptModel& model : state.kept.Promised())
+    reasons[model.model.version] = model.ReasonNames();
+  auto json = nlohmann::ordered_json::array();
+  for (const ModelVersion& model : kept.whole) {
+    json.push_back({{"version", model.version},
+                    {"round", nullptr},
+                    {"reasons", reasons[model.version]}});
+    if (model.round > 0 || model.version == 0)
+      json.back()["round"] = model.round;
+  }
+  return json;
+}
+
+void PrintJson(RunArchive& archive, const Contents& kept) {
   const State& state = archive.state();
   nlohmann::ordered_json json;
   json["run"] = state.run;
@@ -202,6 +233,8 @@ void PrintJson(RunArchive& archive, const KeptFiles& kept) {
                                  {"last_round", fragment.last_round},
                                  {"state", RoundState(fragment)}});
   }
+  json["version"] = ThetaVersion(state);
+  json["kept"] = ModelsJson(state, kept);
   json["images"] = KeptJson(kept.images);
   json["blobs"] = KeptJson(kept.blobs);
   json["updates"] = {{"count", kept.updates}, {"bytes", kept.update_bytes}};
@@ -252,7 +285,7 @@ absl::Status RunInspect(const Invocation& invocation) {
   }
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                    RunArchive::Read(fs, dir));
-  const KeptFiles kept = FilesThere(*archive, source->bucket());
+  const Contents kept = FilesThere(*archive, source->bucket());
   if (invocation.json) {
     PrintJson(*archive, kept);
   } else {
@@ -270,6 +303,7 @@ CommandSpec InspectCommand() {
   command.positional = {"DIR"};
   command.flags = {{"records", "", "print every journal record"}};
   command.details =
+      "Lists the kept versions, which export, fork and rollback all accept.\n"
       "Read-only, and safe while the coordinator runs. With --records, a\n"
       "damaged journal is printed up to the damage.\n";
   command.details += kRunSourceHelp;

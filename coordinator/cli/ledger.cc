@@ -5,6 +5,7 @@
 #include <map>
 #include <memory>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "absl/strings/str_cat.h"
@@ -22,6 +23,9 @@ namespace diloco {
 namespace {
 
 using Tokens = std::map<WindowFate, uint64_t>;
+// For each fragment and worker, these are its tokens, and those trained again.
+using Sums =
+    std::map<uint32_t, std::map<std::string, std::pair<Tokens, uint64_t>>>;
 
 std::string FateColumns(const Tokens& tokens) {
   std::string text;
@@ -121,23 +125,11 @@ nlohmann::ordered_json SourcesJson(const State& state) {
 }
 
 void PrintText(const RunArchive& archive,
-               const std::vector<LedgerBalance>& balances, bool windows) {
-  const Ledger& ledger = archive.ledger();
-  if (windows) {
-    std::printf("%4s %6s  %-16s %20s %10s  %s\n", "FRAG", "ROUND", "WORKER",
-                "RANGE", "TOKENS", "FATE");
-    for (const LedgerWindow& window : ledger.windows()) PrintWindow(window);
-  }
+               const std::vector<LedgerBalance>& balances, Sums& by_fragment) {
   std::printf("%4s  %-16s%s %12s\n", "FRAG", "WORKER", FateHeader().c_str(),
               "again");
   for (uint32_t f = 0; f < balances.size(); ++f) {
-    std::map<std::string, std::pair<Tokens, uint64_t>> by_worker;
-    for (const LedgerWindow& window : ledger.windows()) {
-      if (window.fragment != f) continue;
-      by_worker[window.worker].first[window.fate] += window.tokens;
-      by_worker[window.worker].second += window.again;
-    }
-    for (const auto& [worker, sums] : by_worker) {
+    for (const auto& [worker, sums] : by_fragment[f]) {
       std::printf("%4u  %-16s%s %12llu\n", f, Printable(worker).c_str(),
                   FateColumns(sums.first).c_str(),
                   static_cast<unsigned long long>(sums.second));
@@ -176,19 +168,46 @@ nlohmann::ordered_json DataJson(const State& state) {
   return json;
 }
 
+// Prints `json` with a last key, "windows", whose array is never in memory.
+absl::Status PrintWithWindows(const RunArchive& archive,
+                              const nlohmann::ordered_json& json) {
+  std::string begin = JsonLine(json);
+  begin.back() = ',';
+  std::printf("%s\"windows\":[", begin.c_str());
+  const char* separator = "";
+  const auto print = [&separator](const LedgerWindow& window) {
+    std::printf("%s%s", std::exchange(separator, ","),
+                JsonLine(WindowJson(window)).c_str());
+  };
+  RETURN_IF_ERROR(archive.ForEachWindow(print).status());
+  std::printf("]}\n");
+  return absl::OkStatus();
+}
+
 absl::Status RunLedger(const Invocation& invocation) {
   const std::string& dir = invocation.positional[0];
   ASSIGN_OR_RETURN(const auto source, RunSource::Open(invocation.positional[0],
                                                       RunSource::kJournal));
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                    RunArchive::Read(FileSystem::Posix(), source->dir()));
-  const Ledger& ledger = archive->ledger();
-  std::vector<LedgerBalance> balances;
+  const bool list = invocation.Has("windows") && !invocation.json;
+  if (list) {
+    std::printf("%4s %6s  %-16s %20s %10s  %s\n", "FRAG", "ROUND", "WORKER",
+                "RANGE", "TOKENS", "FATE");
+  }
+  Sums sums;
+  const auto add = [&](const LedgerWindow& window) {
+    if (list) PrintWindow(window);
+    auto& [tokens, again] = sums[window.fragment][window.worker];
+    tokens[window.fate] += window.tokens;
+    again += window.again;
+  };
+  ASSIGN_OR_RETURN(const std::vector<LedgerBalance> balances,
+                   archive->ForEachWindow(add));
   std::vector<std::string> open;
   uint64_t unplaced = 0;
   for (uint32_t f = 0; f < archive->state().fragments.size(); ++f) {
-    balances.push_back(ledger.Balance(f, archive->state().fragments[f]));
-    const LedgerBalance& balance = balances.back();
+    const LedgerBalance& balance = balances[f];
     unplaced += balance.unplaced;
     if (balance.closes()) continue;
     open.push_back(absl::StrCat("fragment ", f, ": ", balance.unexplained,
@@ -206,13 +225,9 @@ absl::Status RunLedger(const Invocation& invocation) {
       json["data"] = DataJson(archive->state());
     }
     json["sources"] = SourcesJson(archive->state());
-    json["windows"] = nlohmann::ordered_json::array();
-    for (const LedgerWindow& window : ledger.windows()) {
-      json["windows"].push_back(WindowJson(window));
-    }
-    std::printf("%s\n", JsonLine(json).c_str());
+    RETURN_IF_ERROR(PrintWithWindows(*archive, json));
   } else {
-    PrintText(*archive, balances, invocation.Has("windows"));
+    PrintText(*archive, balances, sums);
     if (unplaced > 0) {
       std::printf(
           "%llu tokens belong to updates that did not report their position in "

@@ -123,7 +123,8 @@ std::string StorePlanText(const RunConfig& config, const StorePlan& store,
       "  a round      %s: upload %s, validation %s, outer step %s, download "
       "%s\n"
       "  aggregators  %d (--aggregators), with up to %s of memory each\n"
-      "  storage      %s, and %s by the end with keep.every; peak traffic "
+      "  storage      %s, and %s by the end with the kept versions; peak "
+      "traffic "
       "%.1f Gbit/s\n"
       "  requests     about %s PUT and %s GET a round, in %d slice%s\n"
       "  egress       %s a round, which costs %.2f, or %.2f over the run, at "
@@ -278,6 +279,9 @@ std::string PlanText(const RunConfig& config, const RunPlan& plan,
         FormatBytes(plan.disk.full),
         FormatBytes(std::min(plan.disk.full, plan.disk.least)),
         FormatBytes(plan.scratch_bytes));
+    absl::StrAppendFormat(&text,
+                          "               each pinned version adds up to %s\n",
+                          FormatBytes(plan.disk.kept_model));
   }
   if (!in_store && plan.snapshot_interval < config.state.image_every) {
     absl::StrAppendFormat(&text,
@@ -387,6 +391,7 @@ nlohmann::ordered_json PlanJson(const RunConfig& config, const RunPlan& plan,
   }
   json["disk_bytes"] = plan.disk.full;
   json["disk_bytes_least"] = plan.disk.least;
+  json["disk_bytes_per_pin"] = plan.disk.kept_model;
   json["scratch_bytes"] = plan.scratch_bytes;
   json["store"] = StorePlanJson(config, plan);
   json["advice"] = nlohmann::ordered_json::array();

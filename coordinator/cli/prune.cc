@@ -1,26 +1,73 @@
-// `dilococtl prune`: deletes old versions from a store, without writing to it.
+// `dilococtl prune`: deletes old versions from a store, even a full one.
+#include <algorithm>
 #include <cstdio>
 #include <string>
 #include <vector>
 
+#include "absl/strings/strip.h"
+#include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_source.h"
+#include "coordinator/offline/whole_models.h"
+#include "coordinator/remote/retention.h"
 #include "coordinator/remote/sweeper.h"
 #include "coordinator/store/journal_summary.h"
 
 namespace diloco {
 namespace {
 
-absl::Status RunPrune(const Invocation& invocation) {
+absl::StatusOr<Cadence> CadenceToSpare(const Invocation& invocation) {
   if (!invocation.Has("keep-every")) {
     return absl::InvalidArgumentError(
-        "prune needs --keep-every N, which spares the snapshots of every Nth "
-        "version; 0 spares none");
+        "prune needs --keep-every N, which spares every Nth version, or "
+        "--keep-every \"N rounds\"; 0 spares none");
   }
-  ASSIGN_OR_RETURN(const uint64_t every,
-                   ParseCount("keep-every", invocation.Get("keep-every")));
+  const std::string text = invocation.Get("keep-every");
+  absl::string_view count = text;
+  Cadence every = {.in_rounds = absl::ConsumeSuffix(&count, " rounds") ||
+                                absl::ConsumeSuffix(&count, " round")};
+  ASSIGN_OR_RETURN(every.count, ParseCount("keep-every", std::string(count)));
+  return every;
+}
+
+// `every` takes the place of keep.every, and the other reasons still hold.
+std::vector<KeptModel> ModelsToSpare(const State& state, const Cadence& every,
+                                     const std::vector<ModelVersion>& whole) {
+  std::vector<KeptModel> models = state.kept.All();
+  std::erase_if(models, [](const KeptModel& kept) {
+    return kept.reasons == kKeptPeriodically;
+  });
+  for (const ModelVersion& model : whole) {
+    if (every.Includes(model)) models.push_back({model});
+  }
+  return models;
+}
+
+absl::Status MarkPruned(Bucket& bucket, const std::vector<KeptModel>& models) {
+  for (const KeptModel& kept : models)
+    RETURN_IF_ERROR(bucket.Overwrite(PrunedMark(kept.model), "pruned\n"));
+  return absl::OkStatus();
+}
+
+absl::StatusOr<uint64_t> DeleteUnretained(Bucket& bucket, const State& state,
+                                          const VersionStore& versions) {
+  uint64_t deleted = 0;
+  for (uint32_t f = 0; f < state.fragments.size(); ++f) {
+    const FragmentState& fragment = state.fragments[f];
+    uint64_t settled = fragment.last_round;
+    if (fragment.open.has_value()) settled = fragment.open->round - 1;
+    if (fragment.folding.has_value()) settled = fragment.folding->round - 1;
+    ASSIGN_OR_RETURN(const uint64_t objects,
+                     PruneFragment(bucket, versions, f, settled));
+    deleted += objects;
+  }
+  return deleted;
+}
+
+absl::Status RunPrune(const Invocation& invocation) {
+  ASSIGN_OR_RETURN(const Cadence every, CadenceToSpare(invocation));
   ASSIGN_OR_RETURN(const auto source, RunSource::Open(invocation.positional[0],
                                                       RunSource::kObjects));
   if (source->store() == nullptr) {
@@ -31,27 +78,50 @@ absl::Status RunPrune(const Invocation& invocation) {
   }
   ASSIGN_OR_RETURN(const JournalSummary journal,
                    SummariseWholeJournal(FileSystem::Posix(), source->dir()));
-  VersionStore versions;
-  for (const Fact& fact : journal.facts) versions.Learn(fact);
+  const State& state = journal.state;
+  // The mirror has a manifest for each file that an earlier prune has left.
+  VersionStore versions, mirrored(FileSystem::Posix(), source->dir());
+  for (const Fact& fact : journal.facts) {
+    versions.Learn(fact);
+    mirrored.Learn(fact);
+  }
+  const std::vector<ModelVersion> whole =
+      WholeModels(mirrored, mirrored.AllRestorable());
+  DropAllBut(ModelsToSpare(state, every, whole), versions);
+  const Restorable left = versions.AllRestorable();
+  std::vector<uint64_t> spared, doomed;
+  for (const ModelVersion& model : whole)
+    (IsWhole(model, left) ? spared : doomed).push_back(model.version);
+  const bool dry = invocation.Has("dry-run");
   uint64_t deleted = 0;
-  for (uint32_t f = 0; f < journal.state.fragments.size(); ++f) {
-    const FragmentState& fragment = journal.state.fragments[f];
-    uint64_t settled = fragment.last_round;
-    if (fragment.open.has_value()) settled = fragment.open->round - 1;
-    if (fragment.folding.has_value()) settled = fragment.folding->round - 1;
-    ASSIGN_OR_RETURN(
-        const uint64_t objects,
-        PruneFragment(*source->store()->bucket, versions, f, every, settled));
-    deleted += objects;
+  if (!dry) {
+    Bucket& bucket = *source->store()->bucket;
+    const std::vector<KeptModel> given_up = MissingModels(state, left);
+    const bool marked = MarkPruned(bucket, given_up).ok();
+    ASSIGN_OR_RETURN(deleted, DeleteUnretained(bucket, state, versions));
+    // A full bucket takes the marks only now.
+    if (!marked && !MarkPruned(bucket, given_up).ok()) {
+      DILOCO_LOG(WARNING)
+          << "the bucket refuses writes, so the run will report "
+             "these versions as lost; run dilococtl unpin --lost";
+    }
   }
   if (invocation.json) {
-    std::printf("%s\n", JsonLine({{"deleted_objects", deleted}}).c_str());
-  } else {
-    std::printf(
-        "deleted %llu objects; lower keep.last or raise keep.every if the "
-        "bucket would fill again\n",
-        static_cast<unsigned long long>(deleted));
+    std::printf("%s\n", JsonLine({{"deleted_objects", deleted},
+                                  {"dry_run", dry},
+                                  {"deleted_versions", doomed},
+                                  {"kept_versions", spared}})
+                            .c_str());
+    return absl::OkStatus();
   }
+  std::printf("%s versions: %s\nkept versions: %s\n",
+              dry ? "would delete" : "deleted", VersionRanges(doomed).c_str(),
+              VersionRanges(spared).c_str());
+  if (dry) return absl::OkStatus();
+  std::printf(
+      "deleted %llu objects; lower keep.last or raise keep.every if the "
+      "bucket would fill again\n",
+      static_cast<unsigned long long>(deleted));
   return absl::OkStatus();
 }
 
@@ -62,17 +132,21 @@ CommandSpec PruneCommand() {
   command.name = "prune";
   command.summary = "free room in a store by deleting old versions";
   command.positional = {"DIR"};
-  command.flags = {
-      {"keep-every", "N",
-       "spare every Nth version's snapshot; 0 spares none (required)"}};
+  command.flags = {{"keep-every", "N",
+                    "spare every Nth version, or with \"N rounds\" every Nth "
+                    "round (required)"},
+                   {"dry-run", "", "list the versions, and delete nothing"}};
   command.details =
-      "Permanently deletes all snapshots but the newest two and those of\n"
-      "--keep-every, and all changes but the newest. Accepted updates stay.\n"
+      "Permanently deletes old versions. It spares the newest, those of\n"
+      "--keep-every (0 spares none), the pinned ones, the best, the last "
+      "before\n"
+      "the decay, and those that a guard may name. Accepted updates stay.\n"
       "\n"
-      "It writes nothing, so it works on a full bucket, with or without a\n"
-      "running coordinator. The run continues once the store has room.\n";
+      "It works on a full bucket, with or without a running coordinator. The\n"
+      "run continues once the store has room.\n";
   command.details += kRunSourceHelp;
-  command.example = "  dilococtl prune run.yaml --keep-every 500\n";
+  command.example =
+      "  dilococtl prune run.yaml --keep-every \"500 rounds\" --dry-run\n";
   command.run = RunPrune;
   return command;
 }

@@ -22,6 +22,7 @@
 #include "coordinator/config/run_inputs.h"
 #include "coordinator/offline/replay.h"
 #include "coordinator/offline/run_archive.h"
+#include "coordinator/offline/whole_models.h"
 
 namespace diloco {
 namespace {
@@ -43,6 +44,12 @@ absl::StatusOr<const RoundRecord*> FindRound(const RunArchive& archive,
     return absl::FailedPreconditionError(
         absl::StrCat("round ", number, " was not aggregated"));
   }
+  const std::vector<FragmentState>& fragments = archive.state().fragments;
+  if (fragment < fragments.size() && number > 0 &&
+      number <= fragments[fragment].last_round) {
+    return absl::NotFoundError(
+        absl::StrCat("the updates of round ", number, " are no longer kept"));
+  }
   return absl::NotFoundError(absl::StrCat("there is no round ", number,
                                           " of fragment ", fragment,
                                           "; dilococtl history lists them"));
@@ -53,8 +60,11 @@ absl::StatusOr<Refolded> RefoldRound(RunArchive& archive, uint32_t fragment,
                                      const std::set<std::string>& without) {
   ASSIGN_OR_RETURN(const RoundRecord* const round,
                    FindRound(archive, fragment, number));
-  ASSIGN_OR_RETURN(const std::vector<uint64_t> versions,
-                   archive.VersionsWith(fragment, round->published->version));
+  ASSIGN_OR_RETURN(const ModelVersion model,
+                   FindModel(round->theta_version, archive.state(),
+                             WholeModels(archive.versions(),
+                                         archive.versions().AllRestorable())));
+  const std::vector<uint64_t>& versions = model.fragments;
   for (const std::string& worker : without) {
     bool member = false;
     for (const RoundMember& other : round->closed->members) {

@@ -7,6 +7,7 @@
 #include "common/base/status_macros.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/lineage_text.h"
+#include "coordinator/cli/model_name.h"
 #include "coordinator/cli/run_source.h"
 #include "coordinator/offline/lineage.h"
 
@@ -16,20 +17,24 @@ namespace {
 absl::Status RunRollback(const Invocation& invocation) {
   if (!invocation.Has("to")) {
     return absl::InvalidArgumentError(
-        "rollback needs --to VERSION; dilococtl history lists versions");
+        "rollback needs --to VERSION; dilococtl inspect lists the kept ones");
   }
-  ASSIGN_OR_RETURN(const uint64_t version,
-                   ParseCount("to", invocation.Get("to")));
+  ASSIGN_OR_RETURN(const ModelName name,
+                   ParseModelName("--to", invocation.Get("to")));
   ASSIGN_OR_RETURN(const auto source, RunSource::Open(invocation.positional[0],
                                                       RunSource::kObjects));
   StoreRun* const store = source->store();
   if (store != nullptr) RETURN_IF_ERROR(store->LeadIfIdle());
   ASSIGN_OR_RETURN(
       const LineageStarted fact,
-      RollBack(FileSystem::Posix(), source->dir(), version, /*lineage=*/"",
-               store == nullptr ? nullptr : store->leadership.get()));
+      RollBack(FileSystem::Posix(), source->dir(), name, /*lineage=*/"",
+               store == nullptr ? nullptr : store->leadership.get(),
+               invocation.Has("discard-pins")));
   PrintLineage(invocation, invocation.positional[0], fact);
   if (!invocation.json) {
+    uint64_t version = 0;
+    for (const LineageStarted::Fragment& fragment : fact.fragments)
+      version += fragment.version;
     std::printf(
         "the versions after %llu are discarded permanently once the run "
         "continues\n"
@@ -47,7 +52,9 @@ CommandSpec RollbackCommand() {
   command.name = "rollback";
   command.summary = "return a run to an earlier version";
   command.positional = {"DIR"};
-  command.flags = {{"to", "VERSION", "version to resume from (required)"}};
+  command.flags = {
+      {"to", "VERSION", "version to resume from (required)"},
+      {"discard-pins", "", "also discard later versions that are pinned"}};
   command.details =
       "Stop the coordinator first. Later versions are discarded permanently,\n"
       "so take a backup or use fork if you may need them.\n"
@@ -55,6 +62,7 @@ CommandSpec RollbackCommand() {
       "Rebuilds the global model and outer state of that version. The run\n"
       "gets a new lineage, so workers discard their state and download the\n"
       "model again. A finished run resumes if train.tokens allows.\n";
+  command.details += kModelNameHelp;
   command.details += kRunSourceHelp;
   command.example = "  dilococtl rollback state --to 32\n";
   command.run = RunRollback;

@@ -88,6 +88,7 @@ StorePlan StorePlanOfRun(const RunConfig& config, const PlanInput& input,
   store.rounds = plan.rounds;
   store.keep_last = config.keep.last;
   store.keep_every = config.keep.every;
+  store.selected_models = SelectedModels(config);
   if (config.prices.egress_gb > 0) store.egress_price = config.prices.egress_gb;
   return StorePlanOf(store);
 }

@@ -67,7 +67,11 @@ void AddStorage(const StorePlanInput& input, const FragmentLoad& load,
   const double stored =
       load.validated + static_cast<double>(recent + 1) * version;
   plan.stored_bytes += stored;
-  plan.stored_bytes_at_end += stored + static_cast<double>(older) * version;
+  plan.stored_bytes_at_end +=
+      stored + static_cast<double>(older) * version +
+      static_cast<double>(
+          std::min(input.selected_models, input.rounds - recent)) *
+          load.snapshot;
   // Each file is its slices and a manifest. An update is read to validate it
   // and again to aggregate it, and every worker reads the change.
   const uint64_t workers = input.workers;

@@ -34,6 +34,7 @@ struct StorePlanInput {
   uint64_t rounds = 1;
   uint64_t keep_last = 5;
   uint64_t keep_every = 0;
+  uint64_t selected_models = 0;  // See SelectedModels in disk_need.h.
   double egress_price = kAssumedEgressPrice;
 };
 
@@ -55,7 +56,7 @@ struct StorePlan {
   // This counts a round's uploads, the recent versions and the version that is
   // being written.
   double stored_bytes = 0;
-  // This adds the versions that `keep_every` retains.
+  // This adds the versions that `keep_every` and `selected_models` count.
   double stored_bytes_at_end = 0;
   uint64_t puts = 0;  // Requests for slices and manifests.
   uint64_t gets = 0;

@@ -75,13 +75,21 @@ absl::StatusOr<std::string> VerifySource(
 }
 
 absl::Status RunVerify(const Invocation& invocation) {
-  int problems = 0;
+  int problems = 0, lost = 0;
   const auto report = [&](const Finding& finding) {
-    if (finding.kind == Finding::Kind::kProblem) ++problems;
+    if (finding.kind != Finding::Kind::kGood) ++problems;
+    if (finding.kind == Finding::Kind::kLost) ++lost;
     PrintFinding(finding, invocation.json);
   };
-  ASSIGN_OR_RETURN(const std::string remedy,
+  ASSIGN_OR_RETURN(std::string remedy,
                    VerifySource(invocation.positional[0], report));
+  if (remedy.empty() && lost > 0) {
+    remedy =
+        "all other versions are intact. Export or fork the missing ones from "
+        "an "
+        "earlier backup; dilococtl unpin --lost makes the run stop expecting "
+        "them";
+  }
   if (remedy.empty()) return absl::OkStatus();
   return absl::DataLossError(
       absl::StrCat(invocation.positional[0], ": ", problems,
@@ -99,7 +107,7 @@ CommandSpec VerifyCommand() {
       "Reads every retained snapshot, change and update, recomputes the\n"
       "rounds whose updates remain, and compares digests with the journal.\n"
       "Read-only, and safe while the coordinator runs. Exits with 1 if it\n"
-      "finds a problem.\n";
+      "finds a problem, or if a version that the run keeps is missing.\n";
   command.details += kRunSourceHelp;
   command.example = "  dilococtl verify state\n";
   command.run = RunVerify;

@@ -168,7 +168,8 @@ struct RunConfig {
 
   // What the coordinator writes by itself.
   struct Exports {
-    uint64_t every = 0;  // Versions; 0: never.
+    uint64_t every = 0;      // Versions; 0: never.
+    bool in_rounds = false;  // `every` counts rounds instead.
     uint32_t keep = 3;
     std::string dir = "export";
     WeightType type = WeightType::kFp32;
@@ -186,8 +187,9 @@ struct RunConfig {
   std::string notify_url;  // With its variables unexpanded; empty: none.
 
   struct Keep {
-    uint32_t last = 5;    // Images kept.
-    uint64_t every = 50;  // And each version that this divides; 0: none.
+    uint32_t last = 5;       // Images kept.
+    uint64_t every = 50;     // And each version that this divides; 0: none.
+    bool in_rounds = false;  // `every` counts rounds instead.
     uint64_t free_space = 100'000'000;  // Bytes left to others.
   } keep;
 

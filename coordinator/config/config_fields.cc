@@ -470,11 +470,13 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
              .value = Count(&config->keep.last, 2u, 100000u),
              .doc = "Number of recent snapshots to keep.",
              .change = local});
-  table.Add(
-      {.path = "keep.every",
-       .value = Count(&config->keep.every, 0, 1'000'000'000),
-       .doc = "Also keep one snapshot per this many versions; 0 disables it.",
-       .change = local});
+  table.Add({.path = "keep.every",
+             .value = OrRounds(Count(&config->keep.every, 0, 1'000'000'000),
+                               &config->keep.in_rounds),
+             .doc = "Also keep the model of every Nth round; 0 disables it. A "
+                    "plain number counts the versions of each fragment, so 50 "
+                    "keeps versions 200, 400 and so on of 4 fragments.",
+             .change = local});
   table.Add({.path = "keep.free_space",
              .value = Bytes(&config->keep.free_space),
              .doc = "Disk space to leave free. Below it, old snapshots are "

@@ -34,6 +34,10 @@ Policy MakePolicy(const RunConfig& config) {
   policy.outer_schedule = config.outer.schedule;
   policy.exact = config.sync.merge == MergeMode::kExact;
   policy.inner_lr = config.train.lr;
+  // A Python loop has a schedule of its own.
+  if (config.train.schedule == ScheduleShape::kWsd &&
+      config.train.decay_share > 0 && !config.model.named_tensors)
+    policy.decay_from = 1 - config.train.decay_share;
   policy.screen_norm = config.screen.norm;
   policy.screen_replay = config.screen.replay;
   policy.screen_cosine = config.screen.cosine;

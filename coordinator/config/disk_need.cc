@@ -1,6 +1,7 @@
 #include "coordinator/config/disk_need.h"
 
 #include <algorithm>
+#include <numeric>
 
 #include "common/tensor/part_file.h"
 #include "coordinator/aggregate/outer_rules.h"
@@ -22,6 +23,14 @@ uint64_t SnapshotIntervalOf(const RunConfig& config, const Layout& layout,
                           sizeof(float)));
 }
 
+uint64_t SelectedModels(const RunConfig& config) {
+  const bool validates = config.eval.shard.has_value() ||
+                         !config.eval.sets.empty() ||
+                         config.model.named_tensors;
+  // One more is the model that a verdict would name.
+  return 1 + validates + MakePolicy(config).decay_from.has_value();
+}
+
 DiskNeed DiskNeedOf(const RunConfig& config, const Layout& layout,
                     uint64_t workers, uint64_t rounds) {
   const uint64_t uploads =
@@ -33,19 +42,18 @@ DiskNeed DiskNeedOf(const RunConfig& config, const Layout& layout,
   // Old files go one round after a new snapshot makes them unnecessary.
   const uint64_t recent = std::min(rounds, config.keep.last * every);
   uint64_t snapshots = recent / every + 1;
-  if (config.keep.every > 0 && rounds > recent) {
-    snapshots +=
-        (rounds - recent) / std::max<uint64_t>(every, config.keep.every) + 1;
+  const uint64_t kept_model = snapshot + (every - 1) * (uploads + change);
+  if (const uint64_t period = config.keep.every; period > 0) {
+    if (rounds > recent) snapshots += (rounds - recent) / period + 1;
+    // These fall between the regular snapshots.
+    snapshots += recent / period - recent / std::lcm(period, every);
   }
-  // All fragments but the first have their first snapshot early.
-  const uint64_t fragments = layout.fragments.size();
-  const uint64_t early =
-      rounds > recent
-          ? 0
-          : snapshot * std::min(rounds % every, fragments - 1) / fragments;
+  // The uploads and changes of the last two snapshots are counted already.
+  const uint64_t selected = rounds > 2 * every ? SelectedModels(config) : 0;
   return {.least = uploads + 2 * change + 3 * snapshot + config.keep.free_space,
           .full = std::min(rounds, 2 * every + 1) * uploads + recent * change +
-                  snapshots * snapshot + early};
+                  snapshots * snapshot + selected * kept_model,
+          .kept_model = kept_model};
 }
 
 }  // namespace diloco

@@ -15,9 +15,16 @@ struct DiskNeed {
   uint64_t least = 0;
   // This is the peak if nothing has to be deleted early.
   uint64_t full = 0;
+  // A model without snapshots of its own, such as a pinned one, takes up to
+  // this.
+  uint64_t kept_model = 0;
 };
 DiskNeed DiskNeedOf(const RunConfig& config, const Layout& layout,
                     uint64_t workers, uint64_t rounds);
+
+// Returns how many old models a run keeps by itself, besides those of
+// keep.every.
+uint64_t SelectedModels(const RunConfig& config);
 
 // Returns the number of versions between snapshots with `workers` workers.
 uint64_t SnapshotIntervalOf(const RunConfig& config, const Layout& layout,

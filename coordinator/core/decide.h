@@ -54,6 +54,7 @@ absl::Status OnEvent(Draft& draft, const StopEvent& event);
 absl::Status OnEvent(Draft& draft, const DrainEvent& event);
 absl::Status OnEvent(Draft& draft, const EvictEvent& event);
 absl::Status OnEvent(Draft& draft, const SettingsEvent& event);
+absl::Status OnEvent(Draft& draft, const KeepEvent& event);
 
 inline absl::Status OnEvent(Draft&, const TickEvent&) {
   return absl::OkStatus();

@@ -93,6 +93,11 @@ absl::Status OnEvent(Draft& draft, const EvictEvent& event) {
   return absl::OkStatus();
 }
 
+absl::Status OnEvent(Draft& draft, const KeepEvent& event) {
+  for (const KeepChanged& change : event.changes) draft.Add(change);
+  return absl::OkStatus();
+}
+
 SettingsChanged ToFact(const SettingsEvent& event, const State& state) {
   SettingsChanged changed;
   changed.revision = event.base_revision + 1;

@@ -95,6 +95,10 @@ void Close(Draft& draft, uint32_t fragment, absl::string_view why,
            bool discard) {
   const Policy& policy = draft.policy();
   const OpenRound& open = *draft.state().fragments[fragment].open;
+  if (policy.decay_from.has_value()) {
+    if (auto keep = KeepBeforeDecay(draft.state(), open, *policy.decay_from))
+      draft.Add(*std::move(keep));
+  }
   RoundClosed closed;
   closed.fragment = fragment;
   closed.round = open.round;
@@ -424,6 +428,7 @@ absl::Status OnEvent(Draft& draft, const FoldDoneEvent& event) {
   }
   published.folded_tokens =
       FoldedTokensAfter(draft.state(), published.fragment);
+  published.model_version = ThetaVersion(draft.state()) + 1;
   // After a move, GCC 12 takes `dropped` for uninitialised.
   draft.Add(published);
   return absl::OkStatus();

@@ -44,6 +44,31 @@ struct FileRef {
   friend bool operator==(const FileRef&, const FileRef&) = default;
 };
 
+// A version of the whole global model. Its number is the sum of its fragments'
+// versions (ThetaVersion in state.h).
+struct ModelVersion {
+  uint64_t version = 0;
+  std::vector<uint64_t> fragments = {};
+  // The version completes this round in all fragments. It is 0 in mid-round.
+  uint64_t round = 0;
+
+  friend bool operator==(const ModelVersion&, const ModelVersion&) = default;
+};
+
+// Selects the multiples of `count` among the versions or the rounds. A count of
+// 0 selects nothing.
+struct Cadence {
+  uint64_t count = 0;
+  bool in_rounds = false;
+
+  bool Includes(const ModelVersion& model) const {
+    if (count == 0 || (in_rounds && model.round == 0 && model.version > 0))
+      return false;
+    return (in_rounds ? model.round : model.version) % count == 0;
+  }
+  friend bool operator==(const Cadence&, const Cadence&) = default;
+};
+
 // First record of a state directory.
 struct RunCreated {
   std::string run;
@@ -104,6 +129,8 @@ struct EpochStarted {
   // The guards judge losses by these two from now on. Each is 0 if unknown.
   uint64_t vocab = 0;
   uint32_t expected_workers = 0;
+  // Releases up to 0.4.0 omit this, and promise to keep no model.
+  std::optional<Cadence> keep_every = {};
   friend bool operator==(const EpochStarted&, const EpochStarted&) = default;
 };
 
@@ -322,6 +349,8 @@ struct VersionPublished {
   // If it is present, the store retains every other file that the journal names
   // of this fragment. Local runs and release 0.3.0 delete without a record.
   std::optional<DroppedFiles> dropped = {};
+  // The whole model has this version now. Releases up to 0.4.0 write 0.
+  uint64_t model_version = 0;
   friend bool operator==(const VersionPublished&,
                          const VersionPublished&) = default;
 };
@@ -334,6 +363,15 @@ struct SnapshotWritten {
   FileRef momentum_image;
   friend bool operator==(const SnapshotWritten&,
                          const SnapshotWritten&) = default;
+};
+
+// The run gains or loses reasons to keep a model (KeepReason in kept_models.h).
+struct KeepChanged {
+  ModelVersion model;
+  uint32_t added = 0;
+  uint32_t removed = 0;
+  std::string reason = "";
+  friend bool operator==(const KeepChanged&, const KeepChanged&) = default;
 };
 
 // `version` numbers the copies of theta: ThetaVersion (state.h).
@@ -448,7 +486,7 @@ using Fact =
                  EvalOpened, EvalReassigned, EvalReported, EvalAbandoned,
                  PauseChanged, StopRequested, RunFinished, LineageStarted,
                  SettingsChanged, LeaseAdded, DataLeased, DataReclaimed,
-                 SnapshotWritten, UpdatesRequested, RunContinued>;
+                 SnapshotWritten, UpdatesRequested, RunContinued, KeepChanged>;
 
 }  // namespace diloco
 

@@ -74,7 +74,7 @@ struct Ledger::Apply {
     }
     stream.gap = WindowFate::kOverwritten;
     stream.reason.clear();
-    ledger.received_[key] = ledger.windows_.size();
+    ledger.received_[key] = ledger.forgotten_ + ledger.windows_.size();
     ledger.windows_.push_back(std::move(window));
   }
 
@@ -96,7 +96,7 @@ struct Ledger::Apply {
       const auto received =
           ledger.received_.find({fact.fragment, member.worker});
       if (received == ledger.received_.end()) continue;
-      ledger.windows_[received->second].counted = member.tokens;
+      ledger.At(received->second).counted = member.tokens;
     }
     DropReceived(fact.fragment, /*members=*/false,
                  fact.members.empty() ? absl::StrCat("void: ", fact.reason)
@@ -104,15 +104,17 @@ struct Ledger::Apply {
   }
 
   void operator()(const VersionPublished& fact) {
-    std::vector<size_t>& folded =
-        ledger.versions_[{fact.fragment, fact.version}];
-    folded.clear();
+    if (ledger.is_undone_ && ledger.is_undone_(fact))
+      return DropReceived(fact.fragment, /*members=*/true, "undone");
+    std::vector<size_t> folded;
     for (auto it = ledger.received_.lower_bound({fact.fragment, ""});
          it != ledger.received_.end() && it->first.first == fact.fragment;) {
-      ledger.windows_[it->second].fate = WindowFate::kFolded;
+      ledger.At(it->second).fate = WindowFate::kFolded;
       folded.push_back(it->second);
       it = ledger.received_.erase(it);
     }
+    if (!ledger.is_undone_)
+      ledger.versions_[{fact.fragment, fact.version}] = std::move(folded);
   }
 
   void operator()(const LineageStarted& fact) {
@@ -129,7 +131,7 @@ struct Ledger::Apply {
   }
 
   void Discard(size_t index, const std::string& reason) {
-    LedgerWindow& window = ledger.windows_[index];
+    LedgerWindow& window = ledger.At(index);
     window.fate = WindowFate::kDiscarded;
     window.counted = 0;
     window.reason = reason;
@@ -140,7 +142,7 @@ struct Ledger::Apply {
                     const std::string& reason) {
     for (auto it = ledger.received_.lower_bound({fragment, ""});
          it != ledger.received_.end() && it->first.first == fragment;) {
-      if (!members && ledger.windows_[it->second].counted > 0) {
+      if (!members && ledger.At(it->second).counted > 0) {
         ++it;
         continue;
       }
@@ -150,23 +152,36 @@ struct Ledger::Apply {
   }
 };
 
-void Ledger::Add(const Fact& fact) { std::visit(Apply{*this}, fact); }
+void Ledger::Totals::Add(const LedgerWindow& window) {
+  ++balance.windows;
+  balance.tokens[window.fate] += window.tokens;
+  balance.again += window.again;
+  (window.end == 0 ? balance.unplaced : placed) += window.tokens;
+  if (window.fate == WindowFate::kFolded) counted += window.counted;
+}
+
+void Ledger::Add(const Fact& fact) {
+  std::visit(Apply{*this}, fact);
+  while (settled_ && !windows_.empty() &&
+         windows_.front().fate != WindowFate::kPending) {
+    settled_(windows_.front());
+    forgotten_totals_[windows_.front().fragment].Add(windows_.front());
+    windows_.pop_front();
+    ++forgotten_;
+  }
+}
 
 LedgerBalance Ledger::Balance(uint32_t fragment,
                               const FragmentState& state) const {
-  LedgerBalance balance;
-  for (const WindowFate fate : kWindowFates) balance.tokens[fate] = 0;
-  uint64_t placed = 0;
-  uint64_t counted =
-      inherited_.contains(fragment) ? inherited_.at(fragment) : 0;
+  Totals totals = forgotten_totals_.contains(fragment)
+                      ? forgotten_totals_.at(fragment)
+                      : Totals();
   for (const LedgerWindow& window : windows_) {
-    if (window.fragment != fragment) continue;
-    ++balance.windows;
-    balance.tokens[window.fate] += window.tokens;
-    balance.again += window.again;
-    (window.end == 0 ? balance.unplaced : placed) += window.tokens;
-    if (window.fate == WindowFate::kFolded) counted += window.counted;
+    if (window.fragment == fragment) totals.Add(window);
   }
+  auto& [balance, placed, counted] = totals;
+  for (const WindowFate fate : kWindowFates) balance.tokens.emplace(fate, 0);
+  if (inherited_.contains(fragment)) counted += inherited_.at(fragment);
   for (const auto& [key, stream] : streams_) {
     if (key.first == fragment)
       balance.reached += stream.reached - stream.inherited;

@@ -11,6 +11,8 @@
 #define COORDINATOR_CORE_LEDGER_H_
 
 #include <cstdint>
+#include <deque>
+#include <functional>
 #include <map>
 #include <string>
 #include <utility>
@@ -68,11 +70,20 @@ struct LedgerBalance {
 
 class Ledger {
  public:
+  Ledger() = default;
+  // A ledger that knows which versions will be undone can settle each window
+  // when its round ends. It then passes the window to `settled`, and forgets
+  // it.
+  Ledger(std::function<bool(const VersionPublished&)> is_undone,
+         std::function<void(const LedgerWindow&)> settled)
+      : is_undone_(std::move(is_undone)), settled_(std::move(settled)) {}
+
   // Facts in the journal's order, each of which Evolve has accepted.
   void Add(const Fact& fact);
 
-  // In the order of their facts; gaps before the window behind them.
-  const std::vector<LedgerWindow>& windows() const { return windows_; }
+  // In the order of their facts; gaps before the window behind them. They
+  // follow those that were passed to `settled`.
+  const std::deque<LedgerWindow>& windows() const { return windows_; }
   // `state`: the fragment after the same facts.
   LedgerBalance Balance(uint32_t fragment, const FragmentState& state) const;
 
@@ -88,7 +99,20 @@ class Ledger {
   struct Apply;
   using Key = std::pair<uint32_t, std::string>;  // Fragment, worker.
 
-  std::vector<LedgerWindow> windows_;
+  // These sum up windows of one fragment.
+  struct Totals {
+    void Add(const LedgerWindow& window);
+
+    LedgerBalance balance;
+    uint64_t placed = 0, counted = 0;
+  };
+  LedgerWindow& At(size_t index) { return windows_[index - forgotten_]; }
+
+  std::function<bool(const VersionPublished&)> is_undone_;
+  std::function<void(const LedgerWindow&)> settled_;
+  size_t forgotten_ = 0;
+  std::map<uint32_t, Totals> forgotten_totals_;
+  std::deque<LedgerWindow> windows_;
   std::map<Key, Stream> streams_;
   // A fork starts with these tokens of each fragment.
   std::map<uint32_t, uint64_t> inherited_;

@@ -346,6 +346,18 @@ void WatchRollback(State& state) {
   state.pause_reason.clear();
 }
 
+std::set<uint64_t> TrustedVersions(const State& state) {
+  std::set<uint64_t> versions = {state.guard.good_version};
+  for (const auto& [set, text] : state.guard.texts) {
+    versions.insert(text.good_version);
+    if (std::isfinite(text.lowest)) versions.insert(text.lowest_version);
+    if (!text.swings) continue;
+    for (const GuardState::Result& result : text.recent)
+      versions.insert(result.version);
+  }
+  return versions;
+}
+
 std::string RollbackAdvice(uint64_t version) {
   return absl::StrCat(
       "Lower the inner or the outer learning rate, and roll back to version ",

@@ -6,6 +6,7 @@
 #ifndef COORDINATOR_CORE_LOSS_WATCH_H_
 #define COORDINATOR_CORE_LOSS_WATCH_H_
 
+#include <set>
 #include <string>
 
 #include "coordinator/core/state.h"
@@ -32,6 +33,8 @@ bool IsArriving(const WorkerState& worker);
 // These return a verdict that names the version to roll back to, or "".
 std::string Divergence(const State& state);
 std::string EvaluationRise(const State& state, double limit);
+// Returns every version that those two could name now.
+std::set<uint64_t> TrustedVersions(const State& state);
 // Returns the last sentence of a verdict.
 std::string RollbackAdvice(uint64_t version);
 

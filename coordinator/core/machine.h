@@ -72,6 +72,9 @@ struct Policy {
   OuterSchedule outer_schedule;
   bool exact = true;       // Workers train on only once they have a result.
   double inner_lr = 4e-4;  // At its peak.
+  // The inner rate decays from this share of the schedule on, if it has a
+  // stable phase.
+  std::optional<double> decay_from;
   // Screens (screen.h).
   double screen_norm = 0;  // Times the median; 0: none.
   bool screen_replay = false;
@@ -161,6 +164,10 @@ struct FoldDoneEvent {
 struct SnapshotDoneEvent {
   SnapshotWritten written;
 };
+// The caller has checked that the models which gain a reason are whole.
+struct KeepEvent {
+  std::vector<KeepChanged> changes;
+};
 struct EvalReportEvent {
   std::string worker;
   uint64_t version = 0;
@@ -212,7 +219,7 @@ using Event =
     std::variant<JoinEvent, BeatEvent, ProbeEvent, UpdateVerifiedEvent,
                  UpdateUnusableEvent, FoldDoneEvent, SnapshotDoneEvent,
                  EvalReportEvent, LeaveEvent, PauseEvent, StopEvent, DrainEvent,
-                 EvictEvent, SettingsEvent, TickEvent>;
+                 EvictEvent, SettingsEvent, KeepEvent, TickEvent>;
 
 struct Decision {
   absl::Status status;  // What the caller is told; facts only when OK.

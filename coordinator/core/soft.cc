@@ -78,6 +78,7 @@ struct Hear {
   void operator()(const DrainEvent&) {}
   void operator()(const EvictEvent&) {}
   void operator()(const SettingsEvent&) {}
+  void operator()(const KeepEvent&) {}
   void operator()(const TickEvent& event) { soft.no_room = event.no_room; }
 };
 

@@ -194,6 +194,10 @@ struct Apply {
         fact.fragment, ", which is not the newest"));
   }
 
+  absl::Status operator()(const KeepChanged& fact) {
+    return ChangeKept(state, fact);
+  }
+
   absl::Status operator()(const EvalOpened& fact) {
     if (state.eval.has_value()) {
       return absl::InvalidArgumentError(
@@ -514,6 +518,7 @@ absl::Status Evolve(State& state, const Fact& fact) {
         "the journal does not begin with the creation of a run");
   }
   RETURN_IF_ERROR(std::visit(Apply{state}, fact));
+  EvolveKeptModels(state, fact);
   ++state.revision;
   return absl::OkStatus();
 }

@@ -15,6 +15,7 @@
 #include "common/protocol/progress_report.h"
 #include "coordinator/core/facts.h"
 #include "coordinator/core/guard_state.h"
+#include "coordinator/core/kept_models.h"
 
 namespace diloco {
 
@@ -238,6 +239,7 @@ struct State {
   bool paused = false;
   std::string pause_reason;
   GuardState guard;
+  KeptModels kept;
   DataState data;
   std::optional<uint64_t> stop_after_round;
   std::string stop_reason;

@@ -14,19 +14,20 @@
 #include "absl/strings/str_format.h"
 #include "absl/strings/strip.h"
 #include "common/base/command.h"
+#include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/periodic_task.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/io/remove_tree.h"
 #include "coordinator/export/description.h"
+#include "coordinator/export/export_rotation.h"
 #include "coordinator/export/write_export.h"
 #include "coordinator/remote/leadership.h"
 
 namespace diloco {
 namespace {
 
-constexpr char kLatest[] = "latest";
 constexpr absl::Duration kEventWait = absl::Minutes(1);
 // After an export that failed, or a coordinator that did not answer.
 constexpr absl::Duration kRetry = absl::Seconds(30);
@@ -73,27 +74,6 @@ std::optional<uint64_t> VersionOfExport(const std::string& run,
     return std::nullopt;
   }
   return version;
-}
-
-std::vector<std::string> ExportsToRemove(const std::string& run,
-                                         const std::vector<std::string>& names,
-                                         uint64_t newest, uint32_t keep) {
-  std::vector<std::pair<uint64_t, std::string>> exports;
-  for (const std::string& name : names) {
-    const std::optional<uint64_t> version = VersionOfExport(run, name);
-    if (version.has_value()) exports.emplace_back(*version, name);
-  }
-  std::sort(exports.rbegin(), exports.rend());
-  std::vector<std::string> removed;
-  uint32_t kept = 0;
-  for (const auto& [version, name] : exports) {
-    if (version > newest || kept == keep) {
-      removed.push_back(name);
-    } else {
-      ++kept;
-    }
-  }
-  return removed;
 }
 
 Exports::Exports(const RunConfig& config, Coordinator* coordinator,
@@ -146,7 +126,7 @@ bool Exports::Sleep(absl::Duration duration) {
 }
 
 std::optional<uint64_t> Exports::LastExported() const {
-  const std::string link = JoinPath(config_.exports.dir, kLatest);
+  const std::string link = JoinPath(config_.exports.dir, kLatestExport);
   const absl::StatusOr<std::string> path = fs_->FollowLinks(link);
   if (!path.ok() || *path == link || !fs_->Exists(*path)) return std::nullopt;
   return VersionOfExport(config_.run, path->substr(path->rfind('/') + 1));
@@ -166,7 +146,10 @@ void Exports::Loop() {
       continue;
     }
     seen = std::max(seen, status->last_sequence);
-    if (IsExportDue(config_.exports.every, exported_, VersionOf(*status),
+    const uint64_t every =
+        config_.exports.every *
+        (config_.exports.in_rounds ? status->fragments.size() : 1);
+    if (IsExportDue(every, exported_, VersionOf(*status),
                     status->phase == RunPhase::kFinished)) {
       const absl::Status exported = Export(status->reserved_bytes);
       if (!exported.ok()) {
@@ -278,19 +261,11 @@ absl::Status Exports::Write(const std::string& partial, uint64_t reserved_bytes,
         return file.path;
       },
       stopping_));
-  const std::string name = ExportName(config_.run, *version);
-  // Of a version that a rollback gave up, or of a start that did not get to
-  // make the link.
-  RemoveTree(fs_, JoinPath(dir, name));
-  RETURN_IF_ERROR(fs_->Rename(target.dir, JoinPath(dir, name)));
-  RETURN_IF_ERROR(fs_->SyncDir(dir));
-  RETURN_IF_ERROR(fs_->Link(name, JoinPath(dir, kLatest)));
-  ASSIGN_OR_RETURN(const std::vector<std::string> names, fs_->List(dir));
-  for (const std::string& old :
-       ExportsToRemove(config_.run, names, *version, config_.exports.keep)) {
-    RemoveTree(fs_, JoinPath(dir, old));
-  }
-  return absl::OkStatus();
+  return RotateExports(
+      fs_,
+      {dir, config_.run, ToHex(coordinator_->fencing().lineage),
+       config_.exports.keep},
+      target.dir, *version);
 }
 
 void Exports::RunCommandOn(const std::string& dir, uint64_t version) {

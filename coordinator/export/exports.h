@@ -4,7 +4,8 @@
 //
 //   export.dir/kjv-v000050/      complete, or not there
 //   export.dir/latest            link to the newest
-//   export.dir/.kjv.partial/     what is being written; worth nothing
+//   export.dir/.kjv.exports      the lineage, and the exports that it has
+//   written export.dir/.kjv.partial/     what is being written; worth nothing
 #ifndef COORDINATOR_EXPORT_EXPORTS_H_
 #define COORDINATOR_EXPORT_EXPORTS_H_
 
@@ -34,12 +35,6 @@ bool IsExportDue(uint64_t every, std::optional<uint64_t> last, uint64_t version,
 std::string ExportName(const std::string& run, uint64_t version);
 std::optional<uint64_t> VersionOfExport(const std::string& run,
                                         const std::string& name);
-
-// Of `names`, those that go once `newest` is exported: versions that were given
-// up, and all but the `keep` newest. Names of others stay.
-std::vector<std::string> ExportsToRemove(const std::string& run,
-                                         const std::vector<std::string>& names,
-                                         uint64_t newest, uint32_t keep);
 
 class Exports {
  public:

@@ -102,6 +102,9 @@ struct Describe {
     }
     return Info(absl::StrCat(fact.by, " changed ", changes), fact.reason);
   }
+  MaybeEvent operator()(const KeepChanged& fact) const {
+    return Info(absl::StrCat("Version ", fact.model.version, " ", fact.reason));
+  }
   template <typename Routine>
   MaybeEvent operator()(const Routine&) const {
     return std::nullopt;

@@ -65,6 +65,28 @@ absl::StatusOr<std::optional<StoreArchive>> ReadIfInStore(
   return std::make_optional(std::move(stored));
 }
 
+absl::StatusOr<ModelVersion> FindWhole(
+    const RunArchive& archive, const std::optional<StoreArchive>& stored,
+    const ModelName& name) {
+  const Restorable restorable = stored.has_value()
+                                    ? stored->Snapshots()
+                                    : archive.versions().AllRestorable();
+  return FindModel(name, archive.state(),
+                   WholeModels(archive.versions(), restorable));
+}
+
+absl::Status CheckNoPinAfter(const State& state, uint64_t version) {
+  std::vector<uint64_t> pinned;
+  for (const KeptModel& kept : state.kept.All()) {
+    if (kept.model.version > version && (kept.reasons & kKeptByPin) != 0)
+      pinned.push_back(kept.model.version);
+  }
+  if (pinned.empty()) return absl::OkStatus();
+  return absl::FailedPreconditionError(absl::StrCat(
+      "the rollback would discard pinned versions (", VersionRanges(pinned),
+      "); export or fork them first, and then pass --discard-pins"));
+}
+
 absl::Status RemoveObjects(Bucket& bucket, const Bucket::Page& keys) {
   constexpr ptrdiff_t kPage = 1000;
   for (auto first = keys.begin(); first != keys.end();) {
@@ -150,9 +172,9 @@ absl::Status BeginBeforeDamage(RunArchive& archive, const std::string& damaged,
 
 absl::StatusOr<LineageStarted> RollBack(FileSystem* fs,
                                         const std::string& state_dir,
-                                        uint64_t version,
+                                        const ModelName& name,
                                         const std::string& lineage,
-                                        Leadership* store) {
+                                        Leadership* store, bool discard_pins) {
   RETURN_IF_ERROR(CheckMayGoOn(fs, state_dir));
   ASSIGN_OR_RETURN(const std::unique_ptr<FileLock> lock,
                    fs->Lock(JoinPath(state_dir, kLockName)));
@@ -162,7 +184,10 @@ absl::StatusOr<LineageStarted> RollBack(FileSystem* fs,
   ASSIGN_OR_RETURN(const auto stored, ReadIfInStore(*archive, bucket));
   LineageStarted fact;
   fact.lineage = GivenOrNew(lineage, archive->state());
-  const std::vector<uint64_t> versions = archive->VersionsAt(version);
+  ASSIGN_OR_RETURN(const ModelVersion model, FindWhole(*archive, stored, name));
+  if (!discard_pins)
+    RETURN_IF_ERROR(CheckNoPinAfter(archive->state(), model.version));
+  const std::vector<uint64_t>& versions = model.fragments;
   for (uint32_t f = 0; f < versions.size(); ++f) {
     ASSIGN_OR_RETURN(const SnapshotFiles image,
                      SnapshotToResume(*archive, f, versions[f], stored));
@@ -248,6 +273,16 @@ absl::StatusOr<LineageStarted> RestoreBackup(
   return fact;
 }
 
+absl::StatusOr<ModelVersion> FindWholeModel(FileSystem* fs,
+                                            const std::string& state_dir,
+                                            const ModelName& name,
+                                            Bucket* source) {
+  ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
+                   RunArchive::Read(fs, state_dir));
+  ASSIGN_OR_RETURN(const auto stored, ReadIfInStore(*archive, source));
+  return FindWhole(*archive, stored, name);
+}
+
 absl::StatusOr<RunCreated> Fork(FileSystem* fs, const std::string& state_dir,
                                 uint64_t version, const ForkTarget& target,
                                 const std::string& lineage, Bucket* source) {
@@ -269,6 +304,8 @@ absl::StatusOr<RunCreated> Fork(FileSystem* fs, const std::string& state_dir,
         "); a fork needs the same model and fragments"));
   }
   ASSIGN_OR_RETURN(const auto stored, ReadIfInStore(*archive, source));
+  ASSIGN_OR_RETURN(const ModelVersion model,
+                   FindWhole(*archive, stored, version));
   RunCreated created;
   created.run = target.run;
   created.lineage = lineage;
@@ -276,7 +313,7 @@ absl::StatusOr<RunCreated> Fork(FileSystem* fs, const std::string& state_dir,
   created.settings_digest = target.settings_digest;
   created.layout_digest = target.layout_digest;
   const auto write = [&](const std::string& dir) -> absl::Status {
-    const std::vector<uint64_t> versions = archive->VersionsAt(version);
+    const std::vector<uint64_t>& versions = model.fragments;
     for (uint32_t f = 0; f < versions.size(); ++f) {
       ASSIGN_OR_RETURN(FragmentValues values,
                        stored.has_value() ? stored->Values(f, versions[f])

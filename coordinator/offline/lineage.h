@@ -13,6 +13,7 @@
 #include "common/io/file_system.h"
 #include "common/tensor/codec.h"
 #include "coordinator/core/facts.h"
+#include "coordinator/offline/whole_models.h"
 
 namespace diloco {
 
@@ -22,18 +23,20 @@ class RunArchive;
 
 // For RollBack and RestoreBackup, an empty `lineage` means NewLineageId.
 
-// Rebuilds theta and momentum at `version`, writes an image of it where there
-// is none, and records that the run goes on from there. What came later stays
-// in the journal and does not count. FAILED_PRECONDITION while a coordinator
-// runs in `state_dir`; NOT_FOUND when nothing that is kept leads to the
-// version. `lineage` is 16 random bytes. For a run in a store, `store` leads
-// it, and `state_dir` is its mirror. Objects that are ahead of its journal are
-// deleted.
+// Rebuilds theta and momentum of the named model, writes an image of it where
+// there is none, and records that the run goes on from there. What came later
+// stays in the journal and does not count. FAILED_PRECONDITION while a
+// coordinator runs in `state_dir`; NOT_FOUND when nothing that is kept leads to
+// the version. `lineage` is 16 random bytes. For a run in a store, `store`
+// leads it, and `state_dir` is its mirror. Objects that are ahead of its
+// journal are deleted. Without `discard_pins`, a later pinned model is
+// FAILED_PRECONDITION.
 absl::StatusOr<LineageStarted> RollBack(FileSystem* fs,
                                         const std::string& state_dir,
-                                        uint64_t version,
+                                        const ModelName& name,
                                         const std::string& lineage,
-                                        Leadership* store = nullptr);
+                                        Leadership* store = nullptr,
+                                        bool discard_pins = false);
 
 // Copies a backup (or any state directory without a coordinator) to `out`,
 // which must not exist, verifies it, and records the new lineage at its newest
@@ -50,6 +53,13 @@ absl::StatusOr<LineageStarted> RestoreBackup(
 LineageStarted LineageOfRestore(const RunArchive& archive,
                                 const std::string& backup,
                                 const std::string& lineage);
+
+// Returns the named model if a fork could start from it. If `source` is set,
+// `state_dir` is its mirror.
+absl::StatusOr<ModelVersion> FindWholeModel(FileSystem* fs,
+                                            const std::string& state_dir,
+                                            const ModelName& name,
+                                            Bucket* source = nullptr);
 
 struct ForkTarget {
   std::string state_dir;  // Must not exist.

@@ -1,14 +1,15 @@
 #include "coordinator/offline/replay.h"
 
+#include <algorithm>
 #include <memory>
 #include <optional>
 #include <utility>
 
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_join.h"
 #include "common/base/status_macros.h"
 #include "common/tensor/part_file.h"
 #include "coordinator/store/part_values.h"
+#include "coordinator/store/state_dir.h"
 
 namespace diloco {
 namespace {
@@ -21,10 +22,9 @@ absl::Status Gone(const RunArchive& archive, uint32_t fragment,
 }
 
 absl::StatusOr<std::string> PathOf(const RunArchive& archive, uint32_t fragment,
-                                   uint64_t version, const FileRef& file,
+                                   uint64_t version, const char* suffix,
                                    const char* what) {
-  std::optional<VersionStore::Found> found;
-  if (file.bytes > 0) found = archive.versions().Find(file.digest);
+  const auto found = archive.versions().Find(fragment, version, suffix);
   if (!found.has_value()) return Gone(archive, fragment, version, what);
   return found->path;
 }
@@ -44,21 +44,9 @@ absl::StatusOr<PartReader> OpenPart(FileSystem* fs, const std::string& path,
 absl::StatusOr<PartReader> OpenBlob(const RunArchive& archive,
                                     uint32_t fragment, uint64_t version) {
   const FileRef blob = archive.FilesOf(fragment, version).blob;
-  ASSIGN_OR_RETURN(const std::string path,
-                   PathOf(archive, fragment, version, blob, "model change"));
+  ASSIGN_OR_RETURN(const std::string path, PathOf(archive, fragment, version,
+                                                  kBlobSuffix, "model change"));
   return OpenPart(archive.fs(), path, blob);
-}
-
-std::string KeptSnapshots(const RunArchive& archive, uint32_t fragment) {
-  std::vector<uint64_t> kept;
-  for (uint64_t v = 0; v <= archive.state().fragments[fragment].version; ++v) {
-    const FileRef image = archive.FilesOf(fragment, v).momentum_image;
-    if (image.bytes > 0 && PathOf(archive, fragment, v,
-                                  archive.FilesOf(fragment, v).theta_image, "")
-                               .ok())
-      kept.push_back(v);
-  }
-  return absl::StrJoin(kept, ", ");
 }
 
 }  // namespace
@@ -68,9 +56,9 @@ absl::StatusOr<FragmentValues> LoadImage(const RunArchive& archive,
   const VersionEntry files = archive.FilesOf(fragment, version);
   ASSIGN_OR_RETURN(
       const std::string theta,
-      PathOf(archive, fragment, version, files.theta_image, "model snapshot"));
+      PathOf(archive, fragment, version, kThetaSuffix, "model snapshot"));
   ASSIGN_OR_RETURN(const std::string momentum,
-                   PathOf(archive, fragment, version, files.momentum_image,
+                   PathOf(archive, fragment, version, kMomentumSuffix,
                           "outer state snapshot"));
   FragmentValues values;
   values.version = version;
@@ -148,25 +136,27 @@ absl::StatusOr<FragmentValues> ValuesAt(RunArchive& archive, uint32_t fragment,
                      archive.state().fragments[fragment].version));
   }
   absl::Status last;
-  for (uint64_t image = version + 1; image-- > 0;) {
-    absl::StatusOr<FragmentValues> values = LoadImage(archive, fragment, image);
+  const std::vector<uint64_t> images = archive.versions().Snapshots(fragment);
+  for (auto image = std::ranges::upper_bound(images, version);
+       image != images.begin();) {
+    absl::StatusOr<FragmentValues> values =
+        LoadImage(archive, fragment, *--image);
+    if (!values.ok()) {
+      last = values.status();
+      continue;
+    }
     while (values.ok() && values->version < version) {
       const absl::Status status = Advance(archive, fragment, &*values);
       if (!status.ok()) values = status;
     }
-    if (values.ok()) return values;
-    if (!absl::IsNotFound(values.status())) last = values.status();
+    // An older snapshot would need the same steps.
+    if (!absl::IsNotFound(values.status())) return values;
+    break;
   }
   if (!last.ok()) return last;
-  return absl::NotFoundError(
-      absl::StrCat("version ", version,
-                   archive.state().fragments.size() > 1
-                       ? absl::StrCat(" of fragment ", fragment)
-                       : "",
-                   " can no longer be rebuilt, because its files were deleted. "
-                   "Choose a version with a snapshot (",
-                   KeptSnapshots(archive, fragment),
-                   "), or one after the second-newest of them"));
+  return absl::NotFoundError(absl::StrCat(
+      "version ", version, " of fragment ", fragment,
+      " can no longer be rebuilt, because its files were deleted"));
 }
 
 }  // namespace diloco

@@ -1,5 +1,6 @@
 #include "coordinator/offline/run_archive.h"
 
+#include <algorithm>
 #include <utility>
 #include <variant>
 
@@ -9,6 +10,16 @@
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
+namespace {
+
+constexpr size_t kRoundsBetweenForgetting = 256;
+
+bool HasEnded(const RoundRecord& round) {
+  return round.undone || round.published.has_value() ||
+         (round.closed.has_value() && round.closed->members.empty());
+}
+
+}  // namespace
 
 RunArchive::RunArchive(FileSystem* fs, std::string dir)
     : fs_(fs),
@@ -21,14 +32,21 @@ absl::StatusOr<std::unique_ptr<RunArchive>> RunArchive::Read(FileSystem* fs,
   return ReadWith(&Journal::Scan, fs, std::move(dir));
 }
 
+absl::StatusOr<std::unique_ptr<RunArchive>> RunArchive::ReadAllRounds(
+    FileSystem* fs, std::string dir) {
+  return ReadWith(&Journal::Scan, fs, std::move(dir), /*all_rounds=*/true);
+}
+
 absl::StatusOr<std::unique_ptr<RunArchive>> RunArchive::ReadToDamage(
     FileSystem* fs, std::string dir) {
   return ReadWith(&Journal::ScanGood, fs, std::move(dir));
 }
 
 absl::StatusOr<std::unique_ptr<RunArchive>> RunArchive::ReadWith(
-    decltype(&Journal::Scan) scan, FileSystem* fs, std::string dir) {
+    decltype(&Journal::Scan) scan, FileSystem* fs, std::string dir,
+    bool all_rounds) {
   std::unique_ptr<RunArchive> archive(new RunArchive(fs, std::move(dir)));
+  archive->all_rounds_ = all_rounds;
   ASSIGN_OR_RETURN(archive->journal_,
                    scan(fs, archive->dir_, [&](const Journal::Record& record) {
                      archive->tail_.MovePast(record);
@@ -40,6 +58,7 @@ absl::StatusOr<std::unique_ptr<RunArchive>> RunArchive::ReadWith(
                      " has no record: the run was never created, or the "
                      "journal is lost"));
   }
+  archive->ForgetDeleted();
   return archive;
 }
 
@@ -49,6 +68,93 @@ absl::Status RunArchive::ReadMore() {
   });
 }
 
+absl::Status RunArchive::ForEachFact(
+    const std::function<void(const Fact&)>& visit) const {
+  const auto take = [&](const Journal::Record& record) -> absl::Status {
+    if (record.sequence > state_.revision) return absl::OkStatus();
+    ASSIGN_OR_RETURN(const Fact fact, DecodeFact(record.type, record.payload));
+    visit(fact);
+    return absl::OkStatus();
+  };
+  return Journal::Scan(fs_, dir_, take).status();
+}
+
+absl::Status RunArchive::ForEachRound(
+    const std::function<void(const RoundRecord&)>& visit) const {
+  if (all_rounds_) {
+    std::ranges::for_each(rounds_, visit);
+    return absl::OkStatus();
+  }
+  RunArchive again(fs_, dir_);
+  const auto hand_over = [&](bool at_end) {
+    bool waits = false;
+    again.ForgetRounds([&](const RoundRecord& round) {
+      waits |= !at_end && !HasEnded(round);
+      if (waits) return false;
+      RoundRecord judged = round;
+      judged.undone |=
+          round.published.has_value() && IsUndone(*round.published);
+      visit(judged);
+      return true;
+    });
+  };
+  absl::Status learnt;
+  RETURN_IF_ERROR(ForEachFact([&](const Fact& fact) {
+    learnt.Update(again.Learn(fact));
+    if (again.rounds_.size() >= again.forget_at_) hand_over(/*at_end=*/false);
+  }));
+  hand_over(/*at_end=*/true);
+  return learnt;
+}
+
+absl::StatusOr<std::vector<LedgerBalance>> RunArchive::ForEachWindow(
+    const std::function<void(const LedgerWindow&)>& visit) const {
+  Ledger ledger(
+      [this](const VersionPublished& version) { return IsUndone(version); },
+      visit);
+  RETURN_IF_ERROR(
+      ForEachFact([&ledger](const Fact& fact) { ledger.Add(fact); }));
+  std::ranges::for_each(ledger.windows(), visit);
+  std::vector<LedgerBalance> balances;
+  for (uint32_t f = 0; f < state_.fragments.size(); ++f)
+    balances.push_back(ledger.Balance(f, state_.fragments[f]));
+  return balances;
+}
+
+bool RunArchive::IsUndone(const VersionPublished& published) const {
+  return std::ranges::any_of(restarts_, [&published](const auto& fragments) {
+    const Restart& restart = fragments[published.fragment];
+    return published.round <= restart.last_round &&
+           published.version > restart.version;
+  });
+}
+
+void RunArchive::ForgetDeleted() {
+  if (all_rounds_) return;
+  // The cache of a store need not have a file for each that the store retains.
+  versions_.ForgetDeleted(
+      /*ask_disk=*/!fs_->Exists(JoinPath(dir_, kStoreMark)) &&
+      !IsStoreBackup(fs_, dir_));
+  ForgetRounds([this](const RoundRecord& round) {
+    const uint32_t fragment = round.opened.fragment;
+    return HasEnded(round) && !spools_.HasRound(fragment, round.opened.round) &&
+           !(round.published.has_value() &&
+             FilesOf(fragment, round.published->version).round ==
+                 round.opened.round);
+  });
+}
+
+void RunArchive::ForgetRounds(
+    const std::function<bool(const RoundRecord&)>& forget) {
+  by_round_.clear();
+  for (RoundRecord& round : std::exchange(rounds_, {})) {
+    if (forget(round)) continue;
+    by_round_[{round.opened.fragment, round.opened.round}] = rounds_.size();
+    rounds_.push_back(std::move(round));
+  }
+  forget_at_ = 2 * rounds_.size() + kRoundsBetweenForgetting;
+}
+
 RoundRecord* RunArchive::Find(uint32_t fragment, uint64_t round) {
   const auto it = by_round_.find({fragment, round});
   return it == by_round_.end() ? nullptr : &rounds_[it->second];
@@ -56,10 +162,16 @@ RoundRecord* RunArchive::Find(uint32_t fragment, uint64_t round) {
 
 absl::Status RunArchive::Take(const Journal::Record& record) {
   ASSIGN_OR_RETURN(const Fact fact, DecodeFact(record.type, record.payload));
-  RETURN_IF_ERROR(Evolve(state_, fact));
-  ledger_.Add(fact);
+  RETURN_IF_ERROR(Learn(fact));
   versions_.Learn(fact);
   history_.Learn(fact, state_);
+  history_.made.clear();  // Only an export needs these.
+  if (rounds_.size() >= forget_at_) ForgetDeleted();
+  return absl::OkStatus();
+}
+
+absl::Status RunArchive::Learn(const Fact& fact) {
+  RETURN_IF_ERROR(Evolve(state_, fact));
   // Evolve has checked that each belongs to a round that is open or folding.
   if (const auto* created = std::get_if<RunCreated>(&fact)) {
     created_ = *created;
@@ -80,10 +192,12 @@ absl::Status RunArchive::Take(const Journal::Record& record) {
       Find(f, fragment.open->round)->restarted = true;
     }
   } else if (const auto* joined = std::get_if<WorkerJoined>(&fact)) {
-    if (joined->fresh) {
-      starts_.push_back({joined->worker,
-                         state_.workers[joined->worker].data_end,
-                         VersionsAt(ThetaVersion(state_))});
+    if (joined->fresh && all_rounds_) {
+      Start& start = starts_.emplace_back();
+      start.worker = joined->worker;
+      start.data_end = state_.workers[joined->worker].data_end;
+      for (const FragmentState& fragment : state_.fragments)
+        start.versions.push_back(fragment.version);
     }
   } else if (const auto* changed = std::get_if<SettingsChanged>(&fact)) {
     settings_.push_back(*changed);
@@ -105,17 +219,14 @@ absl::Status RunArchive::Take(const Journal::Record& record) {
     round.published = *published;
     round.theta_version = ThetaVersion(state_);
     round.folded_tokens = state_.fragments[published->fragment].folded_tokens;
-  } else if (const auto* lineage = std::get_if<LineageStarted>(&fact)) {
-    for (uint32_t f = 0; f < lineage->fragments.size(); ++f) {
-      const LineageStarted::Fragment& begin = lineage->fragments[f];
-      for (RoundRecord& round : rounds_) {
-        if (round.opened.fragment != f) continue;
-        const bool kept =
-            round.published.has_value()
-                ? round.published->version <= begin.version
-                : round.closed.has_value() && round.closed->members.empty();
-        if (!kept) round.undone = true;
-      }
+  } else if (std::holds_alternative<LineageStarted>(fact)) {
+    std::vector<Restart>& restart = restarts_.emplace_back();
+    for (const FragmentState& fragment : state_.fragments)
+      restart.push_back({fragment.version, fragment.last_round});
+    for (RoundRecord& round : rounds_) {
+      round.undone = round.published.has_value()
+                         ? IsUndone(*round.published)
+                         : round.undone || !HasEnded(round);
     }
   }
   return absl::OkStatus();
@@ -133,17 +244,6 @@ std::optional<Digest> RunArchive::DigestOf(uint32_t fragment,
   const Digest digest = FilesOf(fragment, version).digest;
   if (digest == Digest{}) return std::nullopt;
   return digest;
-}
-
-absl::StatusOr<std::vector<uint64_t>> RunArchive::VersionsWith(
-    uint32_t fragment, uint64_t version) const {
-  for (const auto& [theta_version, versions] : history_.versions_at) {
-    if (fragment < versions.size() && versions[fragment] == version) {
-      return versions;
-    }
-  }
-  return absl::NotFoundError(absl::StrCat("version ", version, " of fragment ",
-                                          fragment, " is not in ", dir_));
 }
 
 uint64_t RunArchive::FoldedTokensAt(uint32_t fragment, uint64_t version) const {

@@ -1,12 +1,16 @@
 // A state directory as it lies on disk, read without changing anything, also
 // while its coordinator runs: what the journal says, and the files it names.
 //
+// It forgets the rounds whose files are gone as it reads, so its memory follows
+// what the run keeps and not the run's age.
+//
 //   ASSIGN_OR_RETURN(auto archive, RunArchive::Read(fs, "state"));
-//   for (const RoundRecord& round : archive->rounds()) ...
+//   RETURN_IF_ERROR(archive->ForEachRound([](const RoundRecord& round) {...}));
 #ifndef COORDINATOR_OFFLINE_RUN_ARCHIVE_H_
 #define COORDINATOR_OFFLINE_RUN_ARCHIVE_H_
 
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -54,6 +58,9 @@ class RunArchive {
   // (damaged, newer format) as Journal::Scan; a torn tail is no error.
   static absl::StatusOr<std::unique_ptr<RunArchive>> Read(FileSystem* fs,
                                                           std::string dir);
+  // The same without forgetting any round.
+  static absl::StatusOr<std::unique_ptr<RunArchive>> ReadAllRounds(
+      FileSystem* fs, std::string dir);
   // What the journal says before the first damage (Journal::ScanGood).
   static absl::StatusOr<std::unique_ptr<RunArchive>> ReadToDamage(
       FileSystem* fs, std::string dir);
@@ -61,6 +68,17 @@ class RunArchive {
   // Adds the records that the journal has gained, although journal() still
   // describes the first read. After an error the archive must be discarded.
   absl::Status ReadMore();
+
+  // These three read the journal again, as far as this archive has read it.
+  absl::Status ForEachFact(const std::function<void(const Fact&)>& visit) const;
+  // It visits every round that the run has had, in the order of their opening.
+  absl::Status ForEachRound(
+      const std::function<void(const RoundRecord&)>& visit) const;
+  // It visits every window of the ledger, and returns each fragment's balance.
+  absl::StatusOr<std::vector<LedgerBalance>> ForEachWindow(
+      const std::function<void(const LedgerWindow&)>& visit) const;
+  // Whether a later rollback or restore went back before this version.
+  bool IsUndone(const VersionPublished& published) const;
 
   FileSystem* fs() const { return fs_; }
   const std::string& dir() const { return dir_; }
@@ -71,15 +89,16 @@ class RunArchive {
   // Returns the tokens of version 0.
   uint64_t first_tokens() const { return history_.first_tokens; }
   const State& state() const { return state_; }
-  const Ledger& ledger() const { return ledger_; }
-  // Processes of workers that began with nothing, in their order.
+  // Processes of workers that began with nothing, in their order. Only
+  // ReadAllRounds collects them.
   struct Start {
     std::string worker;
     uint64_t data_end = 0;           // Where it went on in its data, tokens.
     std::vector<uint64_t> versions;  // Of the fragments at that time.
   };
   const std::vector<Start>& starts() const { return starts_; }
-  // In the order of their opening.
+  // Returns the rounds that have not ended or that still have files, in the
+  // order of their opening.
   const std::vector<RoundRecord>& rounds() const { return rounds_; }
   // Complete evaluations by the copy of theta that they are of (ThetaVersion).
   const std::map<uint64_t, Evaluation>& evaluations() const {
@@ -92,12 +111,6 @@ class RunArchive {
   const RoundRecord* RoundOfVersion(uint32_t fragment, uint64_t version) const;
   // Digest of theta at a version; absent for an unknown one.
   std::optional<Digest> DigestOf(uint32_t fragment, uint64_t version) const;
-  std::vector<uint64_t> VersionsAt(uint64_t theta_version) const {
-    return history_.VersionsAt(theta_version);
-  }
-  // Those of the copy of theta that a version of a fragment began with.
-  absl::StatusOr<std::vector<uint64_t>> VersionsWith(uint32_t fragment,
-                                                     uint64_t version) const;
   // Into the fragment, when the version was published.
   uint64_t FoldedTokensAt(uint32_t fragment, uint64_t version) const;
   // The files of a version as recorded; empty ones where there is none.
@@ -112,8 +125,12 @@ class RunArchive {
  private:
   RunArchive(FileSystem* fs, std::string dir);
   static absl::StatusOr<std::unique_ptr<RunArchive>> ReadWith(
-      decltype(&Journal::Scan) scan, FileSystem* fs, std::string dir);
+      decltype(&Journal::Scan) scan, FileSystem* fs, std::string dir,
+      bool all_rounds = false);
   absl::Status Take(const Journal::Record& record);
+  absl::Status Learn(const Fact& fact);
+  void ForgetDeleted();
+  void ForgetRounds(const std::function<bool(const RoundRecord&)>& forget);
   RoundRecord* Find(uint32_t fragment, uint64_t round);
 
   FileSystem* const fs_;
@@ -124,7 +141,13 @@ class RunArchive {
   std::set<std::string> eval_sets_;
   std::optional<RunContinued> continued_;
   State state_;
-  Ledger ledger_;
+  bool all_rounds_ = false;
+  size_t forget_at_ = 0;  // With so many rounds it is time to forget again.
+  // For each rollback and restore, these are the fragments as it left them.
+  struct Restart {
+    uint64_t version = 0, last_round = 0;
+  };
+  std::vector<std::vector<Restart>> restarts_;
   std::vector<Start> starts_;
   std::vector<RoundRecord> rounds_;
   std::vector<SettingsChanged> settings_;     // Since the newest round opened.

@@ -1,5 +1,6 @@
 #include "coordinator/offline/run_copy.h"
 
+#include <algorithm>
 #include <memory>
 #include <optional>
 #include <utility>
@@ -14,6 +15,7 @@
 #include "coordinator/offline/copy.h"
 #include "coordinator/offline/run_archive.h"
 #include "coordinator/offline/verify.h"
+#include "coordinator/offline/whole_models.h"
 #include "coordinator/store/journal_format.h"
 #include "coordinator/store/state_dir.h"
 
@@ -28,13 +30,12 @@ std::vector<std::string> NamedFiles(RunArchive& archive) {
   std::vector<std::string> paths;
   for (uint32_t f = 0; f < archive.state().fragments.size(); ++f) {
     for (uint64_t v = 0; v <= archive.state().fragments[f].version; ++v) {
-      const VersionEntry files = archive.FilesOf(f, v);
-      for (const FileRef& file :
-           {files.theta_image, files.momentum_image, files.blob}) {
-        if (file.bytes == 0) continue;
-        const auto found = archive.versions().Find(file.digest);
-        if (found.has_value()) paths.push_back(found->path);
-      }
+      const auto theta = archive.versions().Find(f, v, kThetaSuffix);
+      const auto momentum = archive.versions().Find(f, v, kMomentumSuffix);
+      if (theta.has_value() && momentum.has_value())
+        paths.insert(paths.end(), {theta->path, momentum->path});
+      if (const auto blob = archive.versions().Find(f, v, kBlobSuffix))
+        paths.push_back(blob->path);
     }
   }
   for (const RoundRecord& round : archive.rounds()) {
@@ -87,7 +88,9 @@ absl::StatusOr<RunCopy> CopyFiles(FileSystem* fs, const std::string& state_dir,
   return result;
 }
 
-absl::Status Verify(FileSystem* fs, const std::string& dir) {
+// Returns the kept models that the copy lacks.
+absl::StatusOr<std::vector<KeptModel>> Verify(FileSystem* fs,
+                                              const std::string& dir) {
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                    RunArchive::Read(fs, dir));
   std::string problem;
@@ -96,10 +99,22 @@ absl::Status Verify(FileSystem* fs, const std::string& dir) {
       problem = finding.text;
     }
   });
-  return good ? absl::OkStatus() : absl::DataLossError(problem);
+  if (!good) return absl::DataLossError(problem);
+  return MissingModels(archive->state(), archive->versions().AllRestorable());
 }
 
 }  // namespace
+
+bool AreStillPromised(FileSystem* fs, const std::string& dir,
+                      const std::vector<KeptModel>& models) {
+  if (models.empty()) return true;
+  const auto archive = RunArchive::Read(fs, dir);
+  if (!archive.ok()) return true;
+  const std::vector<KeptModel> promised = (*archive)->state().kept.Promised();
+  return std::ranges::all_of(models, [&promised](const KeptModel& kept) {
+    return std::ranges::count(promised, kept.model, &KeptModel::model) > 0;
+  });
+}
 
 absl::Status CopyJournal(const RunArchive& archive, TreeCopy& copy) {
   for (const Journal::Segment& segment : archive.journal().segments) {
@@ -190,7 +205,10 @@ absl::StatusOr<RunCopy> CopyRun(
     RETURN_IF_ERROR(CopyPrivateFiles(fs, state_dir, dir));
     // First, as a run with losses may have to go back to be whole.
     RETURN_IF_ERROR(finish(dir, result));
-    RETURN_IF_ERROR(Verify(fs, dir));
+    ASSIGN_OR_RETURN(result.missing, Verify(fs, dir));
+    if (!options.mark.empty() &&
+        !AreStillPromised(fs, state_dir, result.missing))
+      return absl::NotFoundError("a kept version was replaced meanwhile");
     return result;
   };
   absl::Status last;

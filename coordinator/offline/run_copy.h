@@ -10,6 +10,7 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "common/io/file_system.h"
+#include "coordinator/core/kept_models.h"
 
 namespace diloco {
 
@@ -30,6 +31,8 @@ struct RunCopy {
   absl::Status damage;  // Of the journal; what was behind it is not copied.
   // These are the damaged files of older versions in a store.
   std::vector<LeftOut> left_out;
+  // The run has promised to keep these models, and the copy lacks them.
+  std::vector<KeptModel> missing;
 };
 
 struct CopyOptions {
@@ -50,6 +53,11 @@ absl::StatusOr<RunCopy> WriteNewDirectory(
     FileSystem* fs, const std::string& out,
     const std::function<absl::StatusOr<RunCopy>(const std::string& dir)>&
         write);
+
+// Whether the journal in `dir` still promises all of `models`. If not, the run
+// has overtaken the copy that misses them, and another attempt can be whole.
+bool AreStillPromised(FileSystem* fs, const std::string& dir,
+                      const std::vector<KeptModel>& models);
 
 // These copy the parts that local runs and runs in a store have in common.
 absl::Status CopyJournal(const RunArchive& archive, TreeCopy& copy);

@@ -5,7 +5,6 @@
 #include <string>
 
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_join.h"
 #include "common/base/concurrently.h"
 #include "common/base/status_macros.h"
 #include "common/base/threads.h"
@@ -54,6 +53,16 @@ std::vector<VersionPart> StoreArchive::Parts() const {
   return parts;
 }
 
+Restorable StoreArchive::Snapshots() const {
+  Restorable versions(archive_->state().fragments.size());
+  for (const auto& [key, part] : parts_) {
+    if (part.kind == VersionPart::kState &&
+        parts_.contains({part.fragment, part.version, VersionPart::kTheta}))
+      versions[part.fragment].insert(part.version);
+  }
+  return versions;
+}
+
 absl::StatusOr<std::map<VersionIndex::Key, bool>>
 StoreArchive::SnapshotsWithoutManifest() const {
   std::map<VersionIndex::Key, bool> snapshots;
@@ -91,14 +100,8 @@ absl::StatusOr<VersionPart> StoreArchive::Find(uint32_t fragment,
                                                VersionPart::Kind kind) const {
   const auto found = parts_.find({fragment, version, kind});
   if (found != parts_.end()) return found->second;
-  std::vector<uint64_t> kept;
-  for (const auto& [key, part] : parts_) {
-    if (part.fragment == fragment && part.kind == kind)
-      kept.push_back(part.version);
-  }
-  return absl::NotFoundError(
-      absl::StrCat("the store has no version ", version, " of fragment ",
-                   fragment, "; it has ", absl::StrJoin(kept, ", ")));
+  return absl::NotFoundError(absl::StrCat("the store has no version ", version,
+                                          " of fragment ", fragment));
 }
 
 absl::StatusOr<SliceManifest> StoreArchive::Manifest(

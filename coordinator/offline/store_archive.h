@@ -28,6 +28,8 @@ class StoreArchive {
   // The files that the journal knows and that had a manifest, oldest first
   // within a fragment. The newest snapshots are listed even without one.
   std::vector<VersionPart> Parts() const;
+  // Returns the versions for which those include both files of the snapshot.
+  Restorable Snapshots() const;
   // Returns the other snapshots that the journal retains, and for each whether
   // the bucket has slices of it. Those that have none were pruned or lost.
   absl::StatusOr<std::map<VersionIndex::Key, bool>> SnapshotsWithoutManifest()
@@ -43,7 +45,7 @@ class StoreArchive {
   // Reads every slice, a few at a time, and checks the model's digest.
   absl::Status Check(const VersionPart& part) const;
 
-  // For both, NOT_FOUND names the versions that are retained.
+  // Both return NOT_FOUND unless Snapshots has the version.
   absl::Status CheckSnapshot(uint32_t fragment, uint64_t version) const;
   absl::StatusOr<FragmentValues> Values(uint32_t fragment,
                                         uint64_t version) const;

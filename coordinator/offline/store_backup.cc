@@ -74,6 +74,15 @@ class PartCopy {
   uint64_t bytes_ ABSL_GUARDED_BY(mu_) = 0;
 };
 
+absl::Status CopyPrunedMarks(Bucket& from, Bucket& to) {
+  ASSIGN_OR_RETURN(const Bucket::Page marks, from.List(kPrunedObjects));
+  for (const std::string& mark : marks) {
+    ASSIGN_OR_RETURN(const std::string text, from.Read(mark));
+    RETURN_IF_ERROR(to.CreateOrCompare(mark, text));
+  }
+  return absl::OkStatus();
+}
+
 // Returns the damaged files that it has left out. ABORTED if retention has
 // deleted a snapshot that was the newest.
 absl::StatusOr<std::vector<RunCopy::LeftOut>> DownloadVersions(
@@ -86,6 +95,14 @@ absl::StatusOr<std::vector<RunCopy::LeftOut>> DownloadVersions(
   ASSIGN_OR_RETURN(const StoreArchive stored,
                    StoreArchive::Read(archive, bucket));
   std::vector<VersionPart> parts = stored.Parts();
+  // The run deletes the newest snapshot soonest, and then those that the losses
+  // select.
+  std::stable_partition(parts.begin(), parts.end(), [&](const auto& part) {
+    return std::ranges::any_of(
+        archive.state().kept.moving, [&](const auto& kept) {
+          return kept.second.model.fragments[part.fragment] == part.version;
+        });
+  });
   std::stable_partition(parts.begin(), parts.end(), [&](const auto& part) {
     return stored.IsOfNewestSnapshot(part);
   });
@@ -115,6 +132,7 @@ absl::StatusOr<std::vector<RunCopy::LeftOut>> DownloadVersions(
     }
     RemoveTree(fs, objects.ReadUrl(part.Directory()));
   }
+  RETURN_IF_ERROR(CopyPrunedMarks(bucket, objects));
   ASSIGN_OR_RETURN(const auto unlisted, stored.SnapshotsWithoutManifest());
   for (const auto& [key, has_slices] : unlisted) {
     if (has_slices) left_out.push_back({key.first, key.second, kNoManifest});
@@ -174,7 +192,7 @@ absl::Status CheckStoreBackup(FileSystem* fs, const std::string& backup) {
 }
 
 absl::StatusOr<RunCopy> WriteStoreBackup(
-    Mirror& mirror, const std::string& dir,
+    Mirror& mirror, const std::string& dir, bool last_attempt,
     const std::function<void(uint64_t)>& progress) {
   const MirrorOptions& options = mirror.options();
   FileSystem* const fs = options.fs;
@@ -193,6 +211,14 @@ absl::StatusOr<RunCopy> WriteStoreBackup(
   RunCopy result;
   ASSIGN_OR_RETURN(result.left_out,
                    DownloadVersions(mirror, *archive, dir, progress));
+  DirectoryBucket objects(fs, JoinPath(dir, kBackupObjects));
+  ASSIGN_OR_RETURN(const StoreArchive copied,
+                   StoreArchive::Read(*archive, objects));
+  ASSIGN_OR_RETURN(result.missing,
+                   LostModels(archive->state(), copied.Snapshots(), objects));
+  if (!result.missing.empty() && !last_attempt && mirror.CatchUp().ok() &&
+      !AreStillPromised(fs, options.dir, result.missing))
+    return absl::AbortedError("a kept version was replaced meanwhile");
   result.records = archive->journal().records;
   result.version = ThetaVersion(archive->state());
   RETURN_IF_ERROR(WriteChecksums(fs, dir, result));
@@ -234,7 +260,8 @@ absl::Status UploadVersions(const RunArchive& backup, Leadership& store,
     ASSIGN_OR_RETURN(const SliceManifest manifest, stored.Manifest(part));
     RETURN_IF_ERROR(copy.Copy(part, manifest));
   }
-  return absl::OkStatus();
+  return store.Patiently(
+      [&] { return CopyPrunedMarks(objects, store.bucket()); });
 }
 
 absl::Status UploadSmallFiles(const RunArchive& backup, StoreRun& store) {
@@ -290,7 +317,8 @@ absl::StatusOr<RunCopy> BackUpStore(
   for (int attempt = 1;; ++attempt) {
     absl::StatusOr<RunCopy> copy = WriteNewDirectory(
         mirror.options().fs, out, [&](const std::string& dir) {
-          return WriteStoreBackup(mirror, dir, progress);
+          return WriteStoreBackup(mirror, dir, attempt == kStoreBackupAttempts,
+                                  progress);
         });
     if (!absl::IsAborted(copy.status()) || attempt == kStoreBackupAttempts)
       return copy;

@@ -1,5 +1,6 @@
 #include "coordinator/offline/store_verify.h"
 
+#include <algorithm>
 #include <memory>
 #include <set>
 #include <string>
@@ -9,8 +10,10 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "coordinator/offline/store_archive.h"
+#include "coordinator/offline/whole_models.h"
 #include "coordinator/remote/inventory.h"
 #include "coordinator/remote/leadership.h"
+#include "coordinator/remote/retention.h"
 #include "coordinator/remote/store_log.h"
 
 namespace diloco {
@@ -21,7 +24,11 @@ class StoreVerifier {
   // `mirror` is null for a backup.
   StoreVerifier(const RunArchive& archive, Bucket& bucket, Mirror* mirror,
                 const std::function<void(const Finding&)>& report)
-      : archive_(archive), bucket_(bucket), mirror_(mirror), report_(report) {}
+      : archive_(archive),
+        bucket_(bucket),
+        mirror_(mirror),
+        report_(report),
+        intact_snapshots_(archive.state().fragments.size()) {}
 
   absl::StatusOr<StoreVerdict> Run() {
     ASSIGN_OR_RETURN(const StoreArchive stored,
@@ -33,7 +40,10 @@ class StoreVerifier {
       RETURN_IF_ERROR(CheckRetainedSnapshots(stored));
       RETURN_IF_ERROR(CheckUpdates());
     }
-    verdict_.intact_version = NewestIntactVersion();
+    RETURN_IF_ERROR(CheckKeptModels());
+    const std::vector<ModelVersion> intact =
+        WholeModels(archive_.versions(), intact_snapshots_);
+    if (!intact.empty()) verdict_.intact_version = intact.back().version;
     return verdict_;
   }
 
@@ -94,7 +104,7 @@ class StoreVerifier {
       return absl::OkStatus();
     }
     if (status.ok() && !intact_models_.contains(key)) return absl::OkStatus();
-    if (status.ok()) intact_snapshots_.insert(key);
+    if (status.ok()) intact_snapshots_[part.fragment].insert(part.version);
     return Say(
         absl::StrCat(
             "snapshot of ", version, ", digest ",
@@ -111,11 +121,13 @@ class StoreVerifier {
     for (const auto& [key, has_slices] : snapshots) {
       const std::string what = absl::StrCat("snapshot of version ", key.second,
                                             " of fragment ", key.first);
-      // `prune` cannot write to the journal, so it looks like a loss.
-      RETURN_IF_ERROR(has_slices
-                          ? Say(what, absl::DataLossError(kNoManifest), false)
-                          : Say(what + " is absent: pruned, or else lost",
-                                absl::OkStatus(), false));
+      if (has_slices) {
+        RETURN_IF_ERROR(Say(what, absl::DataLossError(kNoManifest), false));
+      } else if (!archive_.state().kept.every.has_value()) {
+        // Releases up to 0.4.0 leave no trace of a `prune`.
+        RETURN_IF_ERROR(Say(what + " is absent: pruned, or else lost",
+                            absl::OkStatus(), false));
+      }
     }
     return absl::OkStatus();
   }
@@ -143,28 +155,35 @@ class StoreVerifier {
     return absl::OkStatus();
   }
 
-  absl::StatusOr<bool> IsAggregatedByNow(const UpdateCommitted& update) {
+  absl::Status CheckKeptModels() {
+    ASSIGN_OR_RETURN(const std::vector<KeptModel> lost,
+                     LostModels(archive_.state(), intact_snapshots_, bucket_));
+    if (lost.empty()) return absl::OkStatus();
+    // A better model may have replaced the best one meanwhile.
+    ASSIGN_OR_RETURN(const State* const now, StateByNow());
+    const std::vector<KeptModel> promised = now->kept.Promised();
+    for (const KeptModel& kept : lost) {
+      if (std::ranges::count(promised, kept.model, &KeptModel::model) > 0)
+        report_(LostModel(kept));
+    }
+    return absl::OkStatus();
+  }
+
+  absl::StatusOr<const State*> StateByNow() {
     ASSIGN_OR_RETURN(const bool live, IsLive());
-    if (!live) return false;
+    if (!live) return &archive_.state();
     if (later_ == nullptr ||
         later_->journal().records < mirror_->log().end().records()) {
       ASSIGN_OR_RETURN(later_, RunArchive::Read(archive_.fs(), archive_.dir()));
     }
-    const FragmentState& now = later_->state().fragments[update.fragment];
-    return !(now.open.has_value() && now.open->round == update.round) &&
-           !(now.folding.has_value() && now.folding->round == update.round);
+    return &later_->state();
   }
 
-  std::optional<uint64_t> NewestIntactVersion() const {
-    for (uint64_t version = ThetaVersion(archive_.state()) + 1;
-         version-- > 0;) {
-      const std::vector<uint64_t> versions = archive_.VersionsAt(version);
-      bool intact = true;
-      for (uint32_t f = 0; f < versions.size(); ++f)
-        intact &= intact_snapshots_.contains({f, versions[f]});
-      if (intact) return version;
-    }
-    return std::nullopt;
+  absl::StatusOr<bool> IsAggregatedByNow(const UpdateCommitted& update) {
+    ASSIGN_OR_RETURN(const State* const state, StateByNow());
+    const FragmentState& now = state->fragments[update.fragment];
+    return !(now.open.has_value() && now.open->round == update.round) &&
+           !(now.folding.has_value() && now.folding->round == update.round);
   }
 
   const RunArchive& archive_;
@@ -172,7 +191,8 @@ class StoreVerifier {
   Mirror* const mirror_;
   const std::function<void(const Finding&)>& report_;
   std::unique_ptr<RunArchive> later_;  // The journal of a live run, read again.
-  std::set<VersionIndex::Key> intact_models_, intact_snapshots_;
+  std::set<VersionIndex::Key> intact_models_;
+  Restorable intact_snapshots_;
   StoreVerdict verdict_;
 };
 
@@ -181,6 +201,18 @@ class StoreVerifier {
 absl::StatusOr<bool> HasAdvanced(Mirror& mirror, const RunArchive& archive) {
   RETURN_IF_ERROR(mirror.CatchUp());
   return mirror.log().end().records() > archive.journal().records;
+}
+
+absl::StatusOr<std::vector<KeptModel>> LostModels(const State& state,
+                                                  const Restorable& restorable,
+                                                  Bucket& bucket) {
+  std::vector<KeptModel> lost = MissingModels(state, restorable);
+  ASSIGN_OR_RETURN(const std::vector<KeptModel> pruned,
+                   PrunedAmong(bucket, lost));
+  std::erase_if(lost, [&pruned](const KeptModel& kept) {
+    return std::ranges::count(pruned, kept) > 0;
+  });
+  return lost;
 }
 
 absl::StatusOr<StoreVerdict> VerifyStore(

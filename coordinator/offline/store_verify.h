@@ -6,6 +6,7 @@
 #include <cstdint>
 #include <functional>
 #include <optional>
+#include <vector>
 
 #include "absl/status/statusor.h"
 #include "common/bucket/bucket.h"
@@ -37,6 +38,12 @@ absl::StatusOr<StoreVerdict> VerifyVersions(
 // Whether a leader has committed anything since `archive` was read from the
 // mirror. It brings the mirror up to date.
 absl::StatusOr<bool> HasAdvanced(Mirror& mirror, const RunArchive& archive);
+
+// Returns the models that the journal promises and `restorable` lacks, except
+// for those that `prune` has deleted from `bucket`.
+absl::StatusOr<std::vector<KeptModel>> LostModels(const State& state,
+                                                  const Restorable& restorable,
+                                                  Bucket& bucket);
 
 }  // namespace diloco
 

@@ -9,6 +9,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "coordinator/offline/replay.h"
+#include "coordinator/offline/whole_models.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
@@ -33,6 +34,7 @@ class Verifier {
       CheckBlobs();
       CheckFolds();
     }
+    CheckKeptModels();
     CheckPending();
     return good_;
   }
@@ -60,8 +62,8 @@ class Verifier {
     }
   }
 
-  bool Has(const FileRef& file) const {
-    return file.bytes > 0 && archive_.versions().Find(file.digest).has_value();
+  bool Has(uint64_t version, const char* suffix) const {
+    return archive_.versions().Find(fragment_, version, suffix).has_value();
   }
 
   std::string Version(uint64_t version) const {
@@ -70,9 +72,8 @@ class Verifier {
 
   void CheckImages() {
     for (uint64_t version = 0; version <= newest_; ++version) {
-      const VersionEntry files = archive_.FilesOf(fragment_, version);
-      const bool theta = Has(files.theta_image);
-      if (!theta && !Has(files.momentum_image)) continue;
+      if (!Has(version, kThetaSuffix) && !Has(version, kMomentumSuffix))
+        continue;
       const absl::Status status =
           LoadImage(archive_, fragment_, version).status();
       if (status.ok()) {
@@ -96,7 +97,7 @@ class Verifier {
   // The version from which on all stored changes are there.
   uint64_t FirstBlob() {
     uint64_t first = newest_ + 1;
-    while (first > 1 && Has(archive_.FilesOf(fragment_, first - 1).blob)) {
+    while (first > 1 && Has(first - 1, kBlobSuffix)) {
       --first;
     }
     return first;
@@ -193,6 +194,28 @@ class Verifier {
                      newest_, " again gives the published digests"));
   }
 
+  // CheckImages has read the models that have snapshots of their own.
+  void CheckKeptModels() {
+    const Restorable restorable = archive_.versions().AllRestorable();
+    for (const KeptModel& kept : archive_.state().kept.Promised()) {
+      if (!IsWhole(kept.model, restorable)) {
+        report_(LostModel(kept));
+        continue;
+      }
+      absl::Status status;
+      for (fragment_ = 0; fragment_ < restorable.size(); ++fragment_) {
+        const uint64_t version = kept.model.fragments[fragment_];
+        if (!Has(version, kThetaSuffix))
+          status.Update(ValuesAt(archive_, fragment_, version).status());
+      }
+      if (!status.ok()) {
+        Say(Finding::Kind::kProblem,
+            absl::StrCat("kept ", kept.Describe(),
+                         " is damaged: ", status.message()));
+      }
+    }
+  }
+
   void CheckUpdate(const UpdateCommitted& update) {
     absl::StatusOr<PartReader> reader = archive_.spools().OpenComplete(
         update.fragment, update.round, update.worker, update.value.digest);
@@ -240,6 +263,11 @@ class Verifier {
 
 }  // namespace
 
+Finding LostModel(const KeptModel& kept) {
+  return {Finding::Kind::kLost,
+          absl::StrCat("kept ", kept.Describe(), " is missing")};
+}
+
 bool VerifyRun(RunArchive& archive,
                const std::function<void(const Finding&)>& report) {
   return Verifier(archive, report).Run();
@@ -263,18 +291,18 @@ absl::StatusOr<bool> VerifyStateDir(
                                    " bytes that a restart discards"))});
     std::vector<Finding> problems;
     const bool good = VerifyRun(*archive, [&](const Finding& finding) {
-      if (finding.kind == Finding::Kind::kProblem) {
+      if (finding.kind != Finding::Kind::kGood) {
         problems.push_back(finding);
       } else {
         report(finding);
       }
     });
-    if (good) return true;
+    if (problems.empty()) return true;
     ASSIGN_OR_RETURN(std::unique_ptr<RunArchive> now,
                      RunArchive::Read(fs, dir));
     if (now->journal().records == journal.records || attempt == kReadings) {
       for (const Finding& problem : problems) report(problem);
-      return false;
+      return good;
     }
     report({Finding::Kind::kGood,
             absl::StrCat("the run has advanced meanwhile; ", problems.size(),

@@ -15,10 +15,13 @@ struct Finding {
   enum class Kind {
     kGood,     // Checked.
     kProblem,  // A start, a worker's catching up or a tool will miss it.
+    kLost,     // A kept model is gone, which leaves the rest usable.
   };
   Kind kind = Kind::kGood;
   std::string text;  // One line: what, which file, what was expected.
 };
+
+Finding LostModel(const KeptModel& kept);
 
 // Reports each finding as it comes; false when one is a problem.
 //  - the settings of the run's creation: their digest
@@ -28,6 +31,7 @@ struct Finding {
 //  - rounds whose updates are kept: folded again, all digests compared
 //  - accepted updates of the open and the folding round: digests
 //  - what a start needs: an image, and the updates behind it
+//  - the models that the run keeps: rebuilt, and their digests compared
 bool VerifyRun(RunArchive& archive,
                const std::function<void(const Finding&)>& report);
 

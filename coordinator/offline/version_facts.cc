@@ -4,7 +4,6 @@
 #include <map>
 
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_join.h"
 #include "absl/strings/str_split.h"
 #include "common/base/status_macros.h"
 #include "coordinator/store/state_dir.h"
@@ -12,68 +11,22 @@
 namespace diloco {
 namespace {
 
-// Of a fragment: whether the files that are there lead to each version.
-std::vector<bool> Reachable(const State& state, const VersionStore& store,
-                            uint32_t fragment) {
-  const auto there = [&store](const FileRef& file) {
-    return file.bytes > 0 && store.Find(file.digest).has_value();
-  };
-  std::vector<bool> reachable;
-  const uint64_t newest = state.fragments[fragment].version;
-  for (uint64_t version = 0; version <= newest; ++version) {
-    const VersionEntry files = store.Version(fragment, version);
-    const bool before = version > 0 && reachable.back();
-    reachable.push_back(there(files.theta_image) ||
-                        (before && there(files.blob)));
-  }
-  return reachable;
-}
-
-// "0, 8, 16 to 21".
-std::string VersionsThere(const JournalSummary& run,
-                          const VersionStore& store) {
-  std::vector<std::vector<bool>> reachable;
-  for (uint32_t f = 0; f < run.state.fragments.size(); ++f) {
-    reachable.push_back(Reachable(run.state, store, f));
-  }
-  const auto there = [&](uint64_t version) {
-    const std::vector<uint64_t> versions = run.history.VersionsAt(version);
-    for (uint32_t f = 0; f < versions.size(); ++f) {
-      if (versions[f] >= reachable[f].size() || !reachable[f][versions[f]]) {
-        return false;
-      }
-    }
-    return true;
-  };
-  std::vector<std::string> ranges;
-  const uint64_t newest = ThetaVersion(run.state);
-  for (uint64_t first = 0; first <= newest; ++first) {
-    if (!there(first)) continue;
-    uint64_t last = first;
-    while (last < newest && there(last + 1)) ++last;
-    ranges.push_back(first == last ? absl::StrCat(first)
-                                   : absl::StrCat(first, " to ", last));
-    first = last;
-  }
-  return ranges.empty() ? "none" : absl::StrJoin(ranges, ", ");
-}
-
 // Of each of kCurvePoints stretches the last point with an evaluation, or the
 // last one; and the newest of all.
 std::vector<VersionFacts::Point> Thinned(
     const std::vector<VersionFacts::Point>& points) {
   if (points.size() <= kCurvePoints) return points;
   std::vector<VersionFacts::Point> kept;
-  const size_t before_last = points.size() - 1;
-  for (size_t i = 0; i + 1 < kCurvePoints; ++i) {
-    const size_t begin = before_last * i / (kCurvePoints - 1);
-    size_t chosen = before_last * (i + 1) / (kCurvePoints - 1) - 1;
-    for (size_t at = chosen + 1; at-- > begin;) {
-      if (!points[at].eval_loss.has_value()) continue;
-      chosen = at;
-      break;
+  const uint64_t before_last = points.back().version - 1;
+  auto next = points.begin();
+  for (size_t i = 1; i < kCurvePoints; ++i) {
+    std::optional<VersionFacts::Point> chosen;
+    for (; next->version <= before_last * i / (kCurvePoints - 1); ++next) {
+      if (next->eval_loss.has_value() || !chosen.has_value() ||
+          !chosen->eval_loss.has_value())
+        chosen = *next;
     }
-    kept.push_back(points[chosen]);
+    if (chosen.has_value()) kept.push_back(*chosen);
   }
   kept.push_back(points.back());
   return kept;
@@ -107,21 +60,22 @@ void Apply(const SettingsChanged& changed, Settings& settings) {
   }
 }
 
-VersionFacts FactsOf(const VersionHistory& history, uint64_t version,
+VersionFacts FactsOf(const VersionHistory& history, const ModelVersion& model,
                      Settings settings) {
+  const uint64_t version = model.version;
   VersionFacts facts;
   facts.version = version;
   facts.folded_tokens = history.first_tokens;
-  facts.versions = history.VersionsAt(version);
+  facts.versions = model.fragments;
   std::vector<VersionFacts::Worker> workers(history.workers.size());
   uint64_t applied = 0;
   for (const auto& [theta_version, step] : history.made) {
     if (theta_version > version) break;
     for (; applied < step.settings; ++applied)
       Apply(history.settings[applied], settings);
-    for (const auto& [worker, tokens] : step.members) {
-      ++workers[worker].updates;
-      workers[worker].tokens += tokens;
+    for (const auto& [worker, share] : step.members) {
+      workers[worker].updates += share.updates;
+      workers[worker].tokens += share.tokens;
     }
     facts.curve.push_back(
         {theta_version, step.folded_tokens, step.loss, std::nullopt});
@@ -154,24 +108,25 @@ VersionFacts FactsOf(const VersionHistory& history, uint64_t version,
 absl::StatusOr<VersionSource> SourceOf(FileSystem* fs, const std::string& dir,
                                        const JournalSummary& run,
                                        VersionStore& files,
-                                       std::optional<uint64_t> version,
+                                       const std::optional<ModelName>& name,
                                        Instant pinned_until) {
-  const uint64_t newest = ThetaVersion(run.state);
-  const uint64_t wanted = version.value_or(newest);
-  if (wanted > newest) {
-    return absl::NotFoundError(absl::StrCat("there is no version ", wanted,
-                                            ": the newest is ", newest));
-  }
+  const ModelName wanted = name.value_or(ThetaVersion(run.state));
+  // An export needs no outer state, so it also works for some models that are
+  // not whole. A refusal offers only those that are.
+  const auto refusal = [&] {
+    const auto whole =
+        FindModel(wanted, run.state, WholeModels(files, files.AllRestorable()));
+    return whole.ok() ? absl::NotFoundError("its files have just changed")
+                      : whole.status();
+  };
+  const auto model = FindModel(wanted, run.state, files.Models());
+  if (!model.ok()) return refusal();
   VersionSource source;
-  source.facts = FactsOf(run.history, wanted, SettingsAtCreation(fs, dir));
+  source.facts = FactsOf(run.history, *model, SettingsAtCreation(fs, dir));
   for (uint32_t f = 0; f < source.facts.versions.size(); ++f) {
     absl::StatusOr<std::vector<VersionStore::Step>> steps =
         files.Resolve(f, std::nullopt, source.facts.versions[f], pinned_until);
-    if (absl::IsNotFound(steps.status())) {
-      return absl::NotFoundError(absl::StrCat(
-          "version ", wanted,
-          " is no longer kept; these are: ", VersionsThere(run, files)));
-    }
+    if (absl::IsNotFound(steps.status())) return refusal();
     RETURN_IF_ERROR(steps.status());
     source.files.push_back(*std::move(steps));
   }

@@ -11,6 +11,7 @@
 
 #include "absl/status/statusor.h"
 #include "common/base/clock.h"
+#include "coordinator/offline/whole_models.h"
 #include "coordinator/store/journal_summary.h"
 #include "coordinator/store/version_store.h"
 
@@ -47,13 +48,13 @@ struct VersionSource {
   std::vector<std::vector<VersionStore::Step>> files;
 };
 
-// Of `version`, or of the newest; `run` is the whole summary of the journal in
-// `dir`. `files` is asked for what leads there, and keeps it until
+// Of the named model, or of the newest; `run` is the whole summary of the
+// journal in `dir`. `files` is asked for what leads there, and keeps it until
 // `pinned_until`. NOT_FOUND names the versions that can be had.
 absl::StatusOr<VersionSource> SourceOf(FileSystem* fs, const std::string& dir,
                                        const JournalSummary& run,
                                        VersionStore& files,
-                                       std::optional<uint64_t> version,
+                                       const std::optional<ModelName>& name,
                                        Instant pinned_until);
 
 }  // namespace diloco

@@ -22,6 +22,7 @@ inline constexpr char kCopyObjects[] = "files/";
 inline constexpr char kManifestObjects[] = "manifests/";
 inline constexpr char kVersionObjects[] = "versions/";
 inline constexpr char kUploadObjects[] = "uploads/";
+inline constexpr char kPrunedObjects[] = "pruned/";
 // It exists from the start of a restore until its end.
 inline constexpr char kRestoreObject[] = "restoring";
 

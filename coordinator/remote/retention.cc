@@ -1,5 +1,10 @@
 #include "coordinator/remote/retention.h"
 
+#include <algorithm>
+
+#include "absl/strings/str_format.h"
+#include "common/base/status_macros.h"
+
 namespace diloco {
 
 const FileRef& FileOfKind(const VersionEntry& entry, VersionPart::Kind kind) {
@@ -42,19 +47,35 @@ bool IsNewest(const VersionStore& versions, const VersionPart& part) {
 }
 
 std::vector<VersionPart> PartsToDrop(const std::vector<VersionPart>& retained,
-                                     const RetentionRule& rule,
+                                     const KeptFiles& kept,
                                      const HeldVersions& held) {
   const auto stays = [&](const VersionPart& part) {
-    const uint64_t age = retained.back().version - part.version;
     if (held.all_up_to >= part.version) return true;
     if (part.kind == VersionPart::kChange)
-      return age < rule.changes || held.changes.contains(part.version);
-    return age < rule.snapshots || KeptImages{rule.every}.Has(part.version) ||
+      return kept.HasChange(part.version) ||
+             held.changes.contains(part.version);
+    return kept.HasSnapshot(part.version) ||
            held.snapshots.contains(part.version);
   };
   std::vector<VersionPart> parts = retained;
   std::erase_if(parts, stays);
   return parts;
+}
+
+std::string PrunedMark(const ModelVersion& model) {
+  return absl::StrFormat("%sv%06d-r%06d", kPrunedObjects, model.version,
+                         model.round);
+}
+
+absl::StatusOr<std::vector<KeptModel>> PrunedAmong(
+    Bucket& bucket, std::vector<KeptModel> models) {
+  if (models.empty()) return models;
+  ASSIGN_OR_RETURN(const Bucket::Page marks, bucket.List(kPrunedObjects));
+  const std::set<std::string> marked(marks.begin(), marks.end());
+  std::erase_if(models, [&marked](const KeptModel& kept) {
+    return !marked.contains(PrunedMark(kept.model));
+  });
+  return models;
 }
 
 void AddDropped(const std::vector<VersionPart>& parts, DroppedFiles& dropped) {

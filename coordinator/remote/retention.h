@@ -9,8 +9,10 @@
 #include <cstdint>
 #include <optional>
 #include <set>
+#include <string>
 #include <vector>
 
+#include "common/bucket/bucket.h"
 #include "coordinator/remote/object_names.h"
 #include "coordinator/store/version_store.h"
 
@@ -29,12 +31,6 @@ std::vector<VersionPart> RetainedParts(const VersionStore& versions,
 // Whether the fragment has no later version than the part's.
 bool IsNewest(const VersionStore& versions, const VersionPart& part);
 
-struct RetentionRule {
-  uint64_t snapshots = 0;  // So many of the newest stay.
-  uint64_t every = 0;      // Those of its multiples also stay, unless it is 0.
-  uint64_t changes = 0;    // So many of the newest stay.
-};
-
 // The versions of one fragment whose files are being downloaded.
 struct HeldVersions {
   std::set<uint64_t> snapshots = {}, changes = {};
@@ -43,8 +39,16 @@ struct HeldVersions {
 
 // `retained` is a result of RetainedParts, whose order is kept.
 std::vector<VersionPart> PartsToDrop(const std::vector<VersionPart>& retained,
-                                     const RetentionRule& rule,
+                                     const KeptFiles& kept,
                                      const HeldVersions& held);
+
+// `prune` cannot write to the journal, so it leaves this object for each kept
+// model that it deletes. That tells a deletion from a loss.
+std::string PrunedMark(const ModelVersion& model);
+// Returns those of `models` that have such a mark.
+absl::StatusOr<std::vector<KeptModel>> PrunedAmong(
+    Bucket& bucket, std::vector<KeptModel> models);
+
 // Adds the parts of one fragment to a journal record. A snapshot goes whole.
 void AddDropped(const std::vector<VersionPart>& parts, DroppedFiles& dropped);
 

@@ -56,7 +56,7 @@ absl::StatusOr<uint64_t> UpdateStoredSummary(
     for (const v1::JournalGroup& group : groups)
       RETURN_IF_ERROR(AddGroup(group, known.summary));
     if (groups.size() > 1 || log.size() == last)
-      DropOldRounds(versions, known.summary.facts);
+      DropOldRounds(versions, known.summary);
   }
   v1::StoredSummary stored;
   *stored.mutable_point() = log.end();

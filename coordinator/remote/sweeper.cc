@@ -80,14 +80,24 @@ absl::Status LeftoverSearch::Continue() {
   return absl::OkStatus();
 }
 
-absl::StatusOr<uint64_t> PruneFragment(Bucket& bucket, VersionStore& versions,
-                                       uint32_t fragment, uint64_t every,
+void DropAllBut(const std::vector<KeptModel>& models, VersionStore& versions) {
+  const uint32_t fragments = versions.ReadIndex(
+      [](const VersionIndex& index) { return index.fragments(); });
+  for (uint32_t f = 0; f < fragments; ++f) {
+    const std::vector<VersionPart> retained = RetainedParts(versions, f);
+    // The snapshot before the newest is what rebuilds the newest.
+    KeptFiles kept = versions.FilesToKeep(f, /*recent=*/2, models);
+    kept.changes_from = retained.back().version;
+    DroppedFiles dropped;
+    AddDropped(PartsToDrop(retained, kept, {}), dropped);
+    versions.Drop(f, dropped);
+  }
+}
+
+absl::StatusOr<uint64_t> PruneFragment(Bucket& bucket,
+                                       const VersionStore& versions,
+                                       uint32_t fragment,
                                        uint64_t settled_round) {
-  // The snapshot before the newest is what rebuilds the newest.
-  const RetentionRule rule = {.snapshots = 2, .every = every, .changes = 1};
-  DroppedFiles dropped;
-  AddDropped(PartsToDrop(RetainedParts(versions, fragment), rule, {}), dropped);
-  versions.Drop(fragment, dropped);
   uint64_t deleted = 0;
   // A leader may write a manifest again while its slices are still there.
   for (int pass = 0; pass < 2; ++pass) {

@@ -66,11 +66,15 @@ class LeftoverSearch {
   uint64_t listed_ = 0, deleted_ = 0;
 };
 
-// Deletes the leftovers of a fragment, and every file that the run can continue
-// without, except for the snapshots at multiples of `every`. It writes nothing,
-// and is safe beside a leader. Returns the number of deleted objects.
-absl::StatusOr<uint64_t> PruneFragment(Bucket& bucket, VersionStore& versions,
-                                       uint32_t fragment, uint64_t every,
+// Takes every file that the run can continue without out of `versions`, except
+// for those of `models`.
+void DropAllBut(const std::vector<KeptModel>& models, VersionStore& versions);
+
+// Deletes the fragment's objects that `versions` does not retain. It writes
+// nothing, and is safe beside a leader. Returns the number of deleted objects.
+absl::StatusOr<uint64_t> PruneFragment(Bucket& bucket,
+                                       const VersionStore& versions,
+                                       uint32_t fragment,
                                        uint64_t settled_round = 0);
 
 // Thread-safe.

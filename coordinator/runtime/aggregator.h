@@ -67,6 +67,7 @@ struct AggregatorOptions {
   std::string optimizer = "nesterov";
   uint64_t snapshot_every = 8;
   uint64_t deferred_snapshot_bytes = UINT64_MAX;  // As in CoordinatorOptions.
+  Cadence keep_every = {};  // These models get snapshots too.
 };
 
 // Returns an Aggregator that keeps the model and the outer state in this

@@ -152,7 +152,7 @@ class CoordinatorImpl final : public Coordinator {
     return files_.Find(digest);
   }
   absl::StatusOr<VersionSource> DescribeVersion(
-      std::optional<uint64_t> version) override {
+      std::optional<ModelName> name) override {
     RETURN_IF_ERROR(sequencer_.Stalled());
     // The newest one whose files the store knows; the journal may be ahead.
     ASSIGN_OR_RETURN(const uint64_t newest, sequencer_.Ask<uint64_t>([this] {
@@ -163,7 +163,7 @@ class CoordinatorImpl final : public Coordinator {
     ASSIGN_OR_RETURN(
         VersionSource source,
         SourceOf(options().fs, options().state_dir, run, run_->versions,
-                 version.value_or(newest), sequencer_.Now() + kReaderPin));
+                 name.value_or(newest), sequencer_.Now() + kReaderPin));
     if (run_->store != nullptr) run_->store->holds().BeginExport(source.files);
     return source;
   }
@@ -188,6 +188,11 @@ class CoordinatorImpl final : public Coordinator {
   void GetSettings(Done<SettingsReport> done) override {
     sequencer_.Serve(done, [=, this] {
       done(ReportSettings(run_->settings, sequencer_.state(), fencing()));
+    });
+  }
+  void ChangeKept(KeepRequest request, Done<std::string> done) override {
+    sequencer_.Serve(done, [=, this] {
+      steps_.ChangeKept(request, space_.LeastBytes(), done);
     });
   }
   void Admin(Event event, std::function<void(absl::Status)> done) override {
@@ -269,6 +274,7 @@ class CoordinatorImpl final : public Coordinator {
       board_.OnDurable(applied, now);
       published |= std::holds_alternative<VersionPublished>(applied.fact);
     }
+    run_->keeper.Follow(sequencer_.state().kept);
     run_->metrics.SetState(sequencer_.state());
     if (keeper_.has_value()) keeper_->OnCommit();
     if (published) PickUplink(run_->settings, sequencer_);

@@ -152,6 +152,13 @@ struct SettingsChange {
   bool restart_schedule = false;
 };
 
+struct KeepRequest {
+  enum Action { kPin, kUnpin, kForgetLost };
+  Action action = kPin;
+  ModelName name = {};
+  std::string reason = "";
+};
+
 struct SettingsReport {
   Fencing fencing;
   uint64_t revision = 0;
@@ -198,9 +205,9 @@ struct CoordinatorOptions {
   // published. A smaller one is not worth the extra journal record.
   uint64_t deferred_snapshot_bytes = 16 << 20;
   int keep_images = 5;
-  uint64_t keep_every = 50;  // Versions whose images stay, too; 0: none.
-  // With less left on the disk no round opens, and older images go first, those
-  // of keep_every last.
+  uint64_t keep_every = 50;  // See KeepEvery in model_keeper.h; 0: none.
+  bool keep_in_rounds = false;
+  // With less left on the disk no round opens, and Pruner::MakeRoom deletes.
   uint64_t keep_free_bytes = 0;
 
   std::function<absl::Time()> certificate_expires = absl::InfiniteFuture;
@@ -314,7 +321,7 @@ class Coordinator {
   // What leads from nothing to a version, the newest by default, and what is to
   // be told of it, for exports. NOT_FOUND names the versions that are kept.
   virtual absl::StatusOr<VersionSource> DescribeVersion(
-      std::optional<uint64_t> version) = 0;
+      std::optional<ModelName> name) = 0;
   // Tells that an export no longer needs what DescribeVersion returned.
   virtual void EndExport(const VersionSource&) {}
   // For the bulk counters.
@@ -329,6 +336,8 @@ class Coordinator {
   virtual void ChangeSettings(SettingsChange change,
                               Done<SettingsChanged> done) = 0;
   virtual void GetSettings(Done<SettingsReport> done) = 0;
+  // `done` gets what to tell the operator.
+  virtual void ChangeKept(KeepRequest request, Done<std::string> done) = 0;
   // PauseEvent, StopEvent, DrainEvent or EvictEvent.
   virtual void Admin(Event event, std::function<void(absl::Status)> done) = 0;
 

@@ -24,12 +24,13 @@ struct HealthFinding {
     kWaiting,
     kStuckWorker,
     kAbsentSite,
-    kRepeatingData
+    kRepeatingData,
+    kLostVersion
   };
   static constexpr const char* kNames[] = {
-      "diverging",   "not_advancing", "odd_worker", "disk",
-      "certificate", "store",         "waiting",    "stuck_worker",
-      "absent_site", "repeating_data"};
+      "diverging",   "not_advancing",  "odd_worker",  "disk",
+      "certificate", "store",          "waiting",     "stuck_worker",
+      "absent_site", "repeating_data", "lost_version"};
 
   Kind kind = kDiverging;
   std::string worker;  // It is empty unless the finding is about one worker.

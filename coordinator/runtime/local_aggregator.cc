@@ -1,4 +1,5 @@
 // The Aggregator in the coordinator's own memory.
+#include <algorithm>
 #include <utility>
 #include <vector>
 
@@ -59,10 +60,15 @@ class LocalAggregator final : public Aggregator {
     if (versions_.Version(index, version).theta_image.bytes > 0) {
       fragment.snapshot_version = version;
     }
+    fragment.published = version;
+    fragment.round = versions_.Version(index, version).round.value_or(0);
+    const auto owes_snapshot = [&](const ModelVersion& model) {
+      return model.fragments[index] == version && IsScheduled(model);
+    };
     fragment.snapshot_due =
-        fragment.snapshot_version != version && IsDeferred(values) &&
-        IsDue(index, versions_.Version(index, version).round.value_or(0),
-              version);
+        fragment.snapshot_version != version &&
+        (UploadsPileUp(index, fragment.round, version) ||
+         std::ranges::any_of(versions_.Models(), owes_snapshot));
     fragment.valid = true;
     return absl::OkStatus();
   }
@@ -98,6 +104,8 @@ class LocalAggregator final : public Aggregator {
     bool valid = false;  // The values are those of their version.
     bool snapshot_due = false;
     uint64_t snapshot_version = 0;  // Of the newest one.
+    // This is its newest version, and the round that made it.
+    uint64_t published = 0, round = 0;
   };
 
   static uint64_t BytesOf(const FragmentValues& values) {
@@ -106,10 +114,23 @@ class LocalAggregator final : public Aggregator {
   bool IsDeferred(const FragmentValues& values) const {
     return BytesOf(values) >= options_.deferred_snapshot_bytes;
   }
-  bool IsDue(uint32_t index, uint64_t round, uint64_t version) const {
-    // Fragments take turns, so that they never all write one at once.
-    if (version % options_.snapshot_every == index % options_.snapshot_every)
-      return true;
+  // Returns the model that the outer step of `closed` makes.
+  ModelVersion NextModel(const RoundClosed& closed) const {
+    ModelVersion model = {.version = 1};
+    std::vector<uint64_t> rounds;
+    for (const Fragment& fragment : fragments_) {
+      model.version += fragment.published;
+      rounds.push_back(fragment.round);
+    }
+    rounds[closed.fragment] = closed.round;
+    model.round = CompletedRound(rounds, closed.round);
+    return model;
+  }
+  bool IsScheduled(const ModelVersion& model) const {
+    return model.version % (options_.snapshot_every * fragments_.size()) == 0 ||
+           options_.keep_every.Includes(model);
+  }
+  bool UploadsPileUp(uint32_t index, uint64_t round, uint64_t version) const {
     const Fragment& fragment = fragments_[index];
     const double to_model = static_cast<double>(options_.layout.elements) /
                             static_cast<double>(fragment.values.theta.size());
@@ -154,8 +175,10 @@ class LocalAggregator final : public Aggregator {
     const RoundClosed& closed = order.closed;
     Fragment& fragment = fragments_[closed.fragment];
     const uint64_t version = order.base_version + 1;
-    const bool due =
-        fragment.snapshot_due || IsDue(closed.fragment, closed.round, version);
+    const bool whole_model =
+        IsScheduled(NextModel(closed)) ||
+        UploadsPileUp(closed.fragment, closed.round, version);
+    const bool due = fragment.snapshot_due || whole_model;
     // On a full disk the next round cannot open before the snapshot frees
     // space.
     const bool snapshot =
@@ -170,6 +193,12 @@ class LocalAggregator final : public Aggregator {
     fragment.valid = true;
     fragment.snapshot_due = due && !snapshot;
     if (snapshot) fragment.snapshot_version = version;
+    fragment.published = version;
+    fragment.round = closed.round;
+    // Snapshots are of use to people only if they form a model.
+    for (Fragment& other : fragments_)
+      other.snapshot_due |=
+          whole_model && other.snapshot_version != other.published;
     return VersionPublished{
         closed.fragment,
         closed.round,

@@ -1,5 +1,6 @@
 #include "coordinator/runtime/pruner.h"
 
+#include <algorithm>
 #include <optional>
 #include <utility>
 
@@ -20,65 +21,99 @@ void WarnUnlessOk(const char* what, const absl::Status& status) {
                       << "\"";
 }
 
-// The oldest round that may be aggregated again.
-std::optional<uint64_t> OldestClosedRound(const VersionIndex& index,
-                                          uint32_t fragment) {
-  const auto first = index.rounds.lower_bound({fragment, 0});
-  if (first == index.rounds.end() || first->first.first != fragment ||
-      !first->second.closed.has_value()) {
-    return std::nullopt;
-  }
-  return first->first.second;
-}
-
 }  // namespace
 
 Pruner::Pruner(const CoordinatorOptions& options, VersionStore& versions,
-               SpoolStore& spools)
+               SpoolStore& spools, ModelKeeper& keeper)
     : options_(options),
       versions_(versions),
       spools_(spools),
-      kept_{options.keep_every, options.image_every},
+      keeper_(keeper),
       fragments_(options.layout.fragments.size()),
-      covered_by_(fragments_) {}
+      covered_by_(fragments_),
+      covered_rounds_(fragments_) {}
 
 void Pruner::Prune(uint32_t fragment) {
+  Apply(fragment, options_.keep_images, keeper_.Models(), kKeptEvidence,
+        options_.clock->Now());
+}
+
+std::vector<uint64_t> Pruner::Apply(uint32_t fragment, uint64_t recent,
+                                    const std::vector<KeptModel>& models,
+                                    size_t evidence, Instant now) {
+  const KeptFiles kept = versions_.FilesToKeep(fragment, recent, models);
   // Should the newest snapshot be damaged, the one before it and the uploads
   // since then still lead to every later version.
-  if (const std::optional<uint64_t> base = Snapshot(fragment, 1)) {
-    if (const std::optional<uint64_t> round =
-            versions_.Version(fragment, *base).round) {
-      PruneUploads(fragment, *round, kKeptEvidence);
-      versions_.ForgetRounds(fragment, *round);
-    }
-  }
+  const uint64_t base = Snapshot(fragment, 1).value_or(0);
+  const uint64_t round = versions_.Version(fragment, base).round.value_or(0);
+  WarnUnlessOk(
+      "delete old uploads",
+      spools_.Prune(fragment, std::max(round, covered_rounds_[fragment]),
+                    evidence, kept.rounds));
+  versions_.ForgetRounds(fragment, round, kept.rounds);
   // A store run drops its files when it publishes a version.
-  if (versions_.in_store()) return;
-  WarnUnlessOk("delete old versions", versions_
-                                          .Prune(fragment, options_.keep_images,
-                                                 kept_, options_.clock->Now())
-                                          .status());
+  if (versions_.in_store()) return {};
+  const auto deleted = versions_.Prune(fragment, kept, now);
+  WarnUnlessOk("delete old versions", deleted.status());
+  return deleted.value_or(std::vector<uint64_t>());
 }
 
 void Pruner::MakeRoom(uint64_t free_bytes) {
   for (uint32_t f = 0; f < fragments_; ++f) Prune(f);
   // Giving up the versions in a store would free nothing here.
-  if (options_.store != nullptr || HasFree(free_bytes)) return;
-  for (uint32_t f = 0; f < fragments_; ++f) {
-    const std::optional<uint64_t> oldest = versions_.ReadIndex(
-        [f](const VersionIndex& index) { return OldestClosedRound(index, f); });
-    if (oldest.has_value()) PruneUploads(f, *oldest - 1, /*evidence=*/0);
-  }
-  DropSnapshots(kept_, free_bytes);
-  if (kept_.every != 0) DropSnapshots({}, free_bytes);
-  for (uint32_t f = 0; f < fragments_ && !HasFree(free_bytes); ++f) {
+  if (options_.store != nullptr) return;
+  uint64_t recent = std::clamp<uint64_t>(
+      versions_.Snapshots(0).size(), kSnapshotsForStart, options_.keep_images);
+  for (; recent >= kSnapshotsForStart && !HasFree(free_bytes); --recent)
+    Shrink(recent, options_.clock->Now());
+  GiveUpModels(/*age=*/1, free_bytes);
+  for (uint32_t f = 0; f < fragments_ && !HasFree(free_bytes); ++f)
     DropCoveredUploads(f);
+  // Most readers have finished, and the others can resolve again.
+  if (!HasFree(free_bytes))
+    Shrink(kSnapshotsForStart, absl::InfiniteDuration());
+  GiveUpModels(/*age=*/0, free_bytes);
+}
+
+std::vector<KeptModel> Pruner::NeededModels() const {
+  std::vector<KeptModel> models = keeper_.Models();
+  std::erase_if(models, [](const KeptModel& kept) {
+    return kept.reasons == kKeptAsRecent;
+  });
+  return models;
+}
+
+void Pruner::Shrink(uint64_t recent, Instant now) {
+  const std::vector<KeptModel> models = NeededModels();
+  for (uint32_t f = 0; f < fragments_; ++f) {
+    for (const uint64_t version :
+         Apply(f, recent, models, /*evidence=*/0, now)) {
+      DILOCO_LOG(WARNING)
+          << "deleted a snapshot for disk space fragment=" << f
+          << " version=" << version
+          << " hint=\"keep.last and keep.every hold only while there is room\"";
+    }
   }
-  // Last, what is kept for readers: most have finished, and the others can
-  // resolve again.
-  for (uint32_t f = 0; f < fragments_ && !HasFree(free_bytes); ++f) {
-    versions_.Prune(f, kSnapshotsForStart, {}, absl::InfiniteDuration())
-        .IgnoreError();
+}
+
+bool Pruner::ReachesBack(const KeptModel& kept, size_t age) const {
+  for (uint32_t f = 0; f < fragments_; ++f) {
+    const uint64_t version = kept.model.fragments[f];
+    const uint64_t before = Snapshot(f, 1).value_or(0);  // A start needs it.
+    if (version < Snapshot(f, age).value_or(0) && version != before)
+      return true;
+  }
+  return false;
+}
+
+void Pruner::GiveUpModels(size_t age, uint64_t free_bytes) {
+  std::vector<KeptModel> models = NeededModels();
+  std::ranges::stable_sort(models, {}, &KeptModel::Worth);
+  for (const KeptModel& kept : models) {
+    if (HasFree(free_bytes)) return;
+    if ((kept.reasons & kKeptByPin) != 0 || !ReachesBack(kept, age)) continue;
+    keeper_.GiveUp(kept, "was deleted for disk space");
+    Shrink(kSnapshotsForStart, options_.clock->Now());
   }
 }
 
@@ -108,30 +143,6 @@ std::optional<uint64_t> Pruner::Snapshot(uint32_t fragment, size_t age) const {
       });
 }
 
-void Pruner::PruneUploads(uint32_t fragment, uint64_t round, size_t evidence) {
-  WarnUnlessOk("delete old uploads", spools_.Prune(fragment, round, evidence));
-}
-
-void Pruner::DropSnapshots(const KeptImages& spared, uint64_t free_bytes) {
-  for (bool more = true; more && !HasFree(free_bytes);) {
-    more = false;
-    for (uint32_t f = 0; f < fragments_; ++f) {
-      const absl::StatusOr<std::optional<uint64_t>> dropped =
-          versions_.DropOldestImage(f, kSnapshotsForStart, spared,
-                                    options_.clock->Now());
-      WarnUnlessOk("delete an old snapshot", dropped.status());
-      const std::optional<uint64_t> version = dropped.value_or(std::nullopt);
-      if (!version.has_value()) continue;
-      more = true;
-      DILOCO_LOG(WARNING)
-          << "deleted a snapshot "
-          << (kept_.Has(*version) ? "of keep.every " : "")
-          << "for disk space fragment=" << f << " version=" << *version
-          << " hint=\"keep.last and keep.every hold only while there is room\"";
-    }
-  }
-}
-
 // They are what rebuilds the newest snapshot, so that is read back first.
 void Pruner::DropCoveredUploads(uint32_t fragment) {
   const uint64_t newest = Snapshot(fragment, 0).value_or(0);
@@ -142,7 +153,9 @@ void Pruner::DropCoveredUploads(uint32_t fragment) {
       !versions_.HasGoodImage(fragment, newest)) {
     return;
   }
-  PruneUploads(fragment, *round, /*evidence=*/0);
+  covered_rounds_[fragment] = *round;
+  Apply(fragment, kSnapshotsForStart, NeededModels(), /*evidence=*/0,
+        options_.clock->Now());
   DILOCO_LOG(WARNING) << "deleted uploads for disk space; the newest snapshot "
                          "cannot be rebuilt if it is damaged fragment="
                       << fragment << " version=" << newest;

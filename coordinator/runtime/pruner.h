@@ -4,9 +4,11 @@
 #define COORDINATOR_RUNTIME_PRUNER_H_
 
 #include <cstdint>
+#include <optional>
 #include <vector>
 
 #include "coordinator/runtime/coordinator.h"
+#include "coordinator/runtime/model_keeper.h"
 #include "coordinator/store/spool.h"
 #include "coordinator/store/version_store.h"
 
@@ -17,15 +19,14 @@ namespace diloco {
 class Pruner {
  public:
   Pruner(const CoordinatorOptions& options, VersionStore& versions,
-         SpoolStore& spools);
+         SpoolStore& spools, ModelKeeper& keeper);
 
-  // Deletes a fragment's old files, except those that recovery, readers or the
-  // run file's `keep` need.
+  // Deletes a fragment's old files, except those that recovery, readers,
+  // keep.last or the kept models need.
   void Prune(uint32_t fragment);
   // Prunes all fragments. Until `free_bytes` are free it then deletes the
-  // oldest snapshots, those of keep.every after all others, but never the
-  // newest two. After that it deletes the uploads that the newest snapshot
-  // covers.
+  // recent snapshots but the newest two, the kept models that are not pinned,
+  // and the uploads that the newest snapshot covers.
   void MakeRoom(uint64_t free_bytes);
   // Moves the file of a rejected update aside for inspection, so that it is not
   // deleted with its round.
@@ -35,18 +36,30 @@ class Pruner {
   bool HasFree(uint64_t bytes) const;
   // Returns the version of the `age`-th newest snapshot, counted from 0.
   std::optional<uint64_t> Snapshot(uint32_t fragment, size_t age) const;
-  void PruneUploads(uint32_t fragment, uint64_t round, size_t evidence);
-  void DropSnapshots(const KeptImages& spared, uint64_t free_bytes);
+  // Returns the versions of the snapshots that it has deleted.
+  std::vector<uint64_t> Apply(uint32_t fragment, uint64_t recent,
+                              const std::vector<KeptModel>& models,
+                              size_t evidence, Instant now);
+  // Prunes all fragments to `recent` snapshots, and keeps no evidence.
+  void Shrink(uint64_t recent, Instant now);
+  // Returns the kept models, apart from those that are merely recent.
+  std::vector<KeptModel> NeededModels() const;
+  // Whether the model needs a file from before the `age`-th newest snapshot.
+  bool ReachesBack(const KeptModel& kept, size_t age) const;
+  void GiveUpModels(size_t age, uint64_t free_bytes);
   void DropCoveredUploads(uint32_t fragment);
 
   const CoordinatorOptions& options_;
   VersionStore& versions_;
   SpoolStore& spools_;
-  const KeptImages kept_;
+  ModelKeeper& keeper_;
   const uint32_t fragments_;
   // For each fragment, this is the snapshot that DropCoveredUploads last
   // checked.
   std::vector<uint64_t> covered_by_;
+  // The uploads up to these rounds are deleted for room, unless a model needs
+  // them.
+  std::vector<uint64_t> covered_rounds_;
 };
 
 }  // namespace diloco

@@ -288,7 +288,11 @@ absl::Status Recovery::StartEpoch() {
   const ModelConfig& model = options_.settings.model;
   started.vocab = model.named_tensors ? 0 : model.vocab;
   started.expected_workers = options_.policy.expected_workers;
+  started.keep_every = KeepEvery(options_);
+  for (const KeepChanged& change : run_.keeper.Adopt(out_.state))
+    Append(change);
   Append(started);
+  run_.keeper.Follow(out_.state.kept);
   return AsSpaceAllows([&] {
     absl::Status status = out_.journal->Commit();
     if (absl::IsResourceExhausted(status))

@@ -17,16 +17,18 @@ RunContext::RunContext(CoordinatorOptions given)
                options.state_dir),
       spools(options.fs, JoinPath(options.state_dir, kSpoolDir)),
       metrics(options.metrics),
+      keeper(options, versions),
       settings({0, options.policy, options.settings, options.settings_text},
                options.changes),
-      aggregator(options.store != nullptr
-                     ? std::make_unique<StoreAggregator>(options, versions)
-                     : MakeLocalAggregator(
-                           {options.layout, options.settings.codec_down,
-                            options.policy.step.optimizer, options.image_every,
-                            options.deferred_snapshot_bytes},
-                           versions, spools)),
-      pruner(options, versions, spools),
+      aggregator(
+          options.store != nullptr
+              ? std::make_unique<StoreAggregator>(options, versions, keeper)
+              : MakeLocalAggregator(
+                    {options.layout, options.settings.codec_down,
+                     options.policy.step.optimizer, options.image_every,
+                     options.deferred_snapshot_bytes, KeepEvery(options)},
+                    versions, spools)),
+      pruner(options, versions, spools, keeper),
       store(dynamic_cast<StoreAggregator*>(aggregator.get())) {}
 
 void RunContext::Fatal(const absl::Status& status) const {

@@ -7,6 +7,7 @@
 #include "coordinator/runtime/aggregator.h"
 #include "coordinator/runtime/coordinator.h"
 #include "coordinator/runtime/coordinator_metrics.h"
+#include "coordinator/runtime/model_keeper.h"
 #include "coordinator/runtime/pruner.h"
 #include "coordinator/runtime/settings.h"
 
@@ -31,6 +32,7 @@ struct RunContext {
   VersionStore versions;
   SpoolStore spools;
   CoordinatorMetrics metrics;
+  ModelKeeper keeper;
 
   // After recovery, only the sequencer's thread uses this.
   Settings settings;

@@ -22,6 +22,9 @@ class SpaceGuard {
   // Returns the bytes that one more round may write: an update from each
   // worker, the change, and a snapshot, since any round may have to write one.
   uint64_t RoundBytes() const;
+  // Returns the room without which the run cannot continue. That is a round's,
+  // and two earlier snapshots.
+  uint64_t LeastBytes() const { return WantedBytes() + 2 * run_.StepBytes(); }
   // Asks the StepQueue to free enough space for a round plus keep.free_space.
   void RequestRoom();
   // Returns why that much space is not free, or "" if it is. It also requests

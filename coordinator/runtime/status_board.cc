@@ -222,6 +222,8 @@ std::vector<HealthFinding> StatusBoard::Findings() const {
        waiting_.finding()});
   findings.insert(findings.end(), stuck_.findings().begin(),
                   stuck_.findings().end());
+  if (std::string lost = from_.run.keeper.finding(); !lost.empty())
+    findings.push_back({HealthFinding::kLostVersion, "", std::move(lost)});
   findings.insert(findings.end(), data_findings_.begin(), data_findings_.end());
   for (const auto& [name, progress] : from_.sessions.progress()) {
     if (!progress.data_repeats.empty())

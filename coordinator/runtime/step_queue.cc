@@ -25,7 +25,6 @@ StepQueue::StepQueue(RunContext& run, Sequencer& sequencer,
 void StepQueue::Start(const std::vector<VersionPublished>& made) {
   for (const VersionPublished& version : made) {
     queued_[version.fragment] = true;
-    stepped_.insert(version.fragment);
     Publish(version);
   }
   thread_ = run_.options.threads->Start([this] { Loop(); });
@@ -40,6 +39,8 @@ void StepQueue::RequestStop() {
 void StepQueue::Join() {
   if (thread_ != nullptr) thread_->Join();
   thread_.reset();
+  MutexLock lock(&mu_);
+  for (const auto& request : std::exchange(requests_, {})) request(false);
 }
 
 void StepQueue::OnDurable(const Fact& fact) {
@@ -64,6 +65,41 @@ void StepQueue::QueueClosedRounds(const std::function<bool()>& short_of_space) {
   }
 }
 
+void StepQueue::ChangeKept(const KeepRequest& request, uint64_t least_bytes,
+                           const Done<std::string>& done) {
+  MutexLock lock(&mu_);
+  requests_.emplace_back([=, this, state = sequencer_.state()](bool alive) {
+    if (!alive) return done(Sequencer::Stopping());
+    const auto answer = run_.keeper.Request(request, state, least_bytes);
+    if (!answer.ok()) return done(answer);
+    SubmitProposals([done, answer](const absl::Status& status) {
+      done(status.ok() ? answer : status);
+    });
+  });
+  wake_.Signal();
+}
+
+void StepQueue::SubmitProposals(const std::function<void(absl::Status)>& done) {
+  KeepEvent event = {run_.keeper.TakeProposals()};
+  const size_t count = event.changes.size();
+  if (count == 0) return done(absl::OkStatus());
+  sequencer_.Submit(std::move(event),
+                    [this, count, done](const absl::Status& status, uint64_t) {
+                      if (status.ok()) run_.keeper.Settle(count);
+                      done(status);
+                    });
+}
+
+void StepQueue::ServeKeeper() {
+  std::vector<std::function<void(bool)>> requests;
+  {
+    MutexLock lock(&mu_);
+    requests.swap(requests_);
+  }
+  for (const auto& request : requests) request(true);
+  SubmitProposals([](const absl::Status&) {});
+}
+
 void StepQueue::RequestRoom(uint64_t free_bytes) {
   MutexLock lock(&mu_);
   room_wanted_ = free_bytes;
@@ -81,14 +117,17 @@ std::string StepQueue::trouble() const {
 }
 
 void StepQueue::Loop() {
+  for (uint32_t f = 0; f < run_.options.layout.fragments.size(); ++f)
+    run_.keeper.Audit(f);
   while (true) {
+    ServeKeeper();
     std::vector<UpdateRefused> refused;
     std::optional<uint64_t> room;
     std::optional<FoldOrder> order;
     {
       MutexLock lock(&mu_);
       while (orders_.empty() && stepped_.empty() && !room_wanted_.has_value() &&
-             !stopping_)
+             requests_.empty() && !stopping_)
         wake_.Wait(&mu_);
       if (stopping_) return;
       refused.swap(refused_);
@@ -102,6 +141,7 @@ void StepQueue::Loop() {
       run_.pruner.KeepEvidence(update);
     if (room.has_value()) {
       run_.pruner.MakeRoom(*room);
+      ServeKeeper();
       MutexLock lock(&mu_);
       room_wanted_.reset();
       disk_changed_ = true;
@@ -142,6 +182,7 @@ bool StepQueue::RunStep(const FoldOrder& order) {
   absl::StatusOr<VersionPublished> version = run_.aggregator->Step(order);
   while (absl::IsResourceExhausted(version.status())) {
     run_.pruner.MakeRoom(run_.StepBytes());
+    ServeKeeper();  // Unpinning a model may be what makes room.
     {
       MutexLock lock(&mu_);
       if (trouble_.empty()) {
@@ -163,12 +204,14 @@ bool StepQueue::RunStep(const FoldOrder& order) {
       absl::ToDoubleSeconds(sequencer_.Now() - begin));
   Publish(*version);
   run_.spools.Uncache(order.closed);
-  stepped_.insert(version->fragment);
+  run_.keeper.Audit(version->fragment);
   SummariseIfSealed();
   return true;
 }
 
 void StepQueue::Publish(const VersionPublished& version) {
+  for (uint32_t f = 0; f < run_.options.layout.fragments.size(); ++f)
+    stepped_.insert(f);
   {
     MutexLock lock(&mu_);
     if (!std::exchange(trouble_, "").empty()) {

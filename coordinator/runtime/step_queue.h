@@ -31,10 +31,13 @@ class StepQueue {
   void RequestStop();
   void Join();
 
-  // Only the sequencer's thread may call the next two methods.
+  // Only the sequencer's thread may call the next three methods.
   void OnDurable(const Fact& fact);
   // Queues the step of each round that has closed.
   void QueueClosedRounds(const std::function<bool()>& short_of_space);
+  // Queues the request, so that no file is deleted while it is judged.
+  void ChangeKept(const KeepRequest& request, uint64_t least_bytes,
+                  const Done<std::string>& done);
 
   // Any thread may call the remaining methods. RequestRoom asks for old files
   // to be deleted until `free_bytes` are free.
@@ -54,6 +57,9 @@ class StepQueue {
   void Publish(const VersionPublished& version);
   void WriteDueSnapshot(uint32_t fragment);
   void SummariseIfSealed();
+  // Runs the queued requests, and journals what the ModelKeeper proposes.
+  void ServeKeeper();
+  void SubmitProposals(const std::function<void(absl::Status)>& done);
 
   RunContext& run_;
   Sequencer& sequencer_;
@@ -67,6 +73,7 @@ class StepQueue {
   mutable Mutex mu_;
   WaitPoint wake_{run_.options.threads};
   std::deque<FoldOrder> orders_ ABSL_GUARDED_BY(mu_);
+  std::vector<std::function<void(bool alive)>> requests_ ABSL_GUARDED_BY(mu_);
   std::vector<UpdateRefused> refused_ ABSL_GUARDED_BY(mu_);
   // This many bytes should be free. It stays set until the pruner has deleted
   // all that it can.

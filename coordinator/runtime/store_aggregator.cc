@@ -1,6 +1,7 @@
 #include "coordinator/runtime/store_aggregator.h"
 
 #include <algorithm>
+#include <set>
 #include <utility>
 #include <vector>
 
@@ -32,10 +33,11 @@ std::vector<int64_t> ElementsByFragment(const Layout& layout) {
 }  // namespace
 
 StoreAggregator::StoreAggregator(const CoordinatorOptions& options,
-                                 VersionStore& versions)
+                                 VersionStore& versions, ModelKeeper& keeper)
     : options_(options),
       store_(*options.store),
       versions_(versions),
+      keeper_(keeper),
       stop_(options.threads),
       work_(store_.bucket(), options.clock, options.threads,
             options.random_bytes(8), options.metrics),
@@ -234,9 +236,16 @@ void StoreAggregator::DropOldFiles(VersionPublished& published) {
   const uint64_t changes =
       std::clamp(published.theta_image.bytes / published.blob.bytes, last,
                  last * options_.image_every);
-  const RetentionRule rule = {last, options_.keep_every, changes - 1};
-  std::vector<VersionPart> parts = RetainedParts(versions_, fragment);
-  parts = PartsToDrop(parts, rule, holds_.Held(fragment));
+  KeptFiles kept = versions_.FilesToKeep(fragment, last, keeper_.Models());
+  kept.changes_from =
+      published.version + 1 - std::min(published.version, changes);
+  std::vector<VersionPart> parts = PartsToDrop(
+      RetainedParts(versions_, fragment), kept, holds_.Held(fragment));
+  std::set<uint64_t> snapshots;
+  for (const VersionPart& part : parts) {
+    if (part.kind == VersionPart::kTheta) snapshots.insert(part.version);
+  }
+  keeper_.NoteDropping(fragment, std::move(snapshots));
   AddDropped(parts, *published.dropped);
   MutexLock lock(&mu_);
   dropping_[fragment] = std::move(parts);

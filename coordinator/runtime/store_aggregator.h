@@ -23,13 +23,15 @@
 #include "coordinator/remote/sweeper.h"
 #include "coordinator/runtime/aggregator.h"
 #include "coordinator/runtime/coordinator.h"
+#include "coordinator/runtime/model_keeper.h"
 
 namespace diloco {
 
 // The methods that it adds to Aggregator are thread-safe.
 class StoreAggregator final : public Aggregator {
  public:
-  StoreAggregator(const CoordinatorOptions& options, VersionStore& versions);
+  StoreAggregator(const CoordinatorOptions& options, VersionStore& versions,
+                  ModelKeeper& keeper);
   ~StoreAggregator() override { StoreAggregator::Stop(); }
 
   absl::StatusOr<RunCreated> CreateRun(const Initialiser& initial) override;
@@ -71,6 +73,7 @@ class StoreAggregator final : public Aggregator {
   const CoordinatorOptions& options_;
   Leadership& store_;
   VersionStore& versions_;
+  ModelKeeper& keeper_;
   StopSignal stop_;
   SliceWork work_;
   ManifestCache manifests_;

@@ -140,6 +140,36 @@ grpc::ServerUnaryReactor* AdminService::ChangeSettings(
       });
 }
 
+grpc::ServerUnaryReactor* AdminService::ChangeKept(
+    grpc::CallbackServerContext* context, const v1::ChangeKeptRequest* request,
+    v1::AdminReply* response) {
+  return HandleUnary(
+      context_, *context, "ChangeKept", *request, kSmallRequest,
+      [&](const std::shared_ptr<UnaryCall>& call) -> absl::Status {
+        KeepRequest keep = {.reason = request->reason()};
+        if (request->action() == v1::ChangeKeptRequest::ACTION_FORGET_LOST) {
+          keep.action = KeepRequest::kForgetLost;
+        } else {
+          if (request->action() == v1::ChangeKeptRequest::ACTION_UNPIN) {
+            keep.action = KeepRequest::kUnpin;
+          } else if (request->action() != v1::ChangeKeptRequest::ACTION_PIN) {
+            return absl::InvalidArgumentError("the action is unknown");
+          }
+          ASSIGN_OR_RETURN(keep.name, ModelName::Parse(request->name()));
+        }
+        Coordinator* const coordinator = context_.coordinator;
+        coordinator->ChangeKept(
+            std::move(keep),
+            Answer<std::string>(
+                call, [coordinator, response](const std::string& message) {
+                  EncodeFencing(coordinator->fencing(),
+                                response->mutable_fencing());
+                  response->set_message(message);
+                }));
+        return absl::OkStatus();
+      });
+}
+
 grpc::ServerUnaryReactor* AdminService::GetSettings(
     grpc::CallbackServerContext* context, const v1::SettingsRequest* request,
     v1::SettingsResponse* response) {
@@ -158,9 +188,12 @@ grpc::ServerUnaryReactor* AdminService::DescribeExport(
     v1::ExportDescription* response) {
   return HandleUnary(
       context_, *context, "DescribeExport", *request, kSmallRequest,
-      [&](const std::shared_ptr<UnaryCall>& call) {
-        std::optional<uint64_t> version;
+      [&](const std::shared_ptr<UnaryCall>& call) -> absl::Status {
+        std::optional<ModelName> version;
         if (request->has_version()) version = request->version();
+        if (!request->name().empty()) {
+          ASSIGN_OR_RETURN(version, ModelName::Parse(request->name()));
+        }
         return context_.disk->Run([call, version, response,
                                    coordinator = context_.coordinator] {
           const absl::StatusOr<VersionSource> source =

@@ -33,6 +33,9 @@ class AdminService final : public v1::Admin::CallbackService {
       grpc::CallbackServerContext* context,
       const v1::ChangeSettingsRequest* request,
       v1::AdminReply* response) override;
+  grpc::ServerUnaryReactor* ChangeKept(grpc::CallbackServerContext* context,
+                                       const v1::ChangeKeptRequest* request,
+                                       v1::AdminReply* response) override;
   grpc::ServerUnaryReactor* GetSettings(
       grpc::CallbackServerContext* context, const v1::SettingsRequest* request,
       v1::SettingsResponse* response) override;

@@ -42,6 +42,8 @@ static absl::Status FromWire(const v1::StoredFile& from, FileRef* to) {
   return from.digest().empty() ? absl::OkStatus() : DecodeFields(from, to);
 }
 
+DILOCO_FIELDS(ModelVersion, version, fragments, round);
+DILOCO_FIELDS(Cadence, count, in_rounds);
 DILOCO_FIELDS(MergeTensor, elements, embedding, buffer);
 DILOCO_FIELDS(RunCreated::Fragment, digest, theta_image, momentum_image,
               tensors);
@@ -81,7 +83,7 @@ DILOCO_RECORD(RunCreated, run_created, run, lineage, settings_digest,
 DILOCO_RECORD(RunContinued, run_continued, run, version, fragments,
               schedule_from, progress, workers, leased, returned, same_text);
 DILOCO_RECORD(EpochStarted, epoch_started, epoch, boot_nonce, vocab,
-              expected_workers);
+              expected_workers, keep_every);
 DILOCO_RECORD(WorkerJoined, worker_joined, worker, session, attempt, fresh,
               peer, previous_session, files, knows_stages, stage);
 DILOCO_RECORD(WorkerReturned, worker_returned, worker);
@@ -97,8 +99,8 @@ DILOCO_RECORD(UpdateRefused, update_refused, fragment, round, worker, digest,
 DILOCO_RECORD(RoundClosed, round_closed, fragment, round, members, missing,
               loss, (duration, AS, duration_ms), (step, FLAT), reason);
 DILOCO_RECORD(VersionPublished, version_published, fragment, round, version,
-              digest, blob, theta_image, momentum_image, folded_tokens,
-              dropped);
+              digest, blob, theta_image, momentum_image, folded_tokens, dropped,
+              model_version);
 DILOCO_RECORD(EvalOpened, eval_opened, version, versions, slices);
 DILOCO_RECORD(EvalReassigned, eval_reassigned, version, slice, worker, reason);
 DILOCO_RECORD(EvalReported, eval_reported, version, slice, worker, loss_sum,
@@ -117,6 +119,7 @@ DILOCO_RECORD(DataReclaimed, data_reclaimed, worker);
 DILOCO_RECORD(SnapshotWritten, snapshot_written, fragment, version, theta_image,
               momentum_image);
 DILOCO_RECORD(UpdatesRequested, updates_requested, fragment, round, workers);
+DILOCO_RECORD(KeepChanged, keep_changed, model, added, removed, reason);
 #undef DILOCO_RECORD
 
 namespace {

@@ -68,6 +68,9 @@ absl::Status CheckRecordSequence(uint64_t found, uint64_t expected,
                    ": records are missing or out of order", kChoices));
 }
 
+// A scan has about this much of a segment in memory.
+constexpr uint64_t kResidentBytes = 1 << 20;
+
 class Scanner {
  public:
   Scanner(FileSystem* fs, std::string dir, const Journal::Visitor& visit,
@@ -207,6 +210,8 @@ class Scanner {
       scanned_.records = next;
       scanned_.chain = ExtendChain(scanned_.chain, record->crc);
       segment_.good_bytes = record->end;
+      if (record->end / kResidentBytes != offset / kResidentBytes)
+        readable->ReleaseMapped();
     }
     RETURN_IF_ERROR(CheckTail(file, segment_, newest));
     scanned_.tail_bytes = file.size() - segment_.good_bytes;

@@ -18,6 +18,7 @@ constexpr char kSummaryFile[] = "journal.summary";
 // Recovery falls back by one snapshot, and the newest may not be pruned for
 // yet.
 constexpr int kSnapshotsToRefold = 3;
+constexpr size_t kFactsBetweenDrops = 512;
 
 bool ConcernsVersions(const Fact& fact) {
   const auto* closed = std::get_if<RoundClosed>(&fact);
@@ -92,13 +93,16 @@ absl::Status AddToSummary(const Journal::Record& record,
   RETURN_IF_ERROR(Evolve(summary.state, fact));
   LearnKnownFiles(fact, summary.known_files);
   summary.history.Learn(fact, summary.state);
+  if (auto* published = std::get_if<VersionPublished>(&fact))
+    published->model_version = ThetaVersion(summary.state);
   if (ConcernsVersions(fact)) summary.facts.push_back(std::move(fact));
   return absl::OkStatus();
 }
 
 // Walks back from the newest. A round's close and a later snapshot share the
 // fate of their version.
-void DropOldRounds(const VersionStore& versions, std::vector<Fact>& facts) {
+void DropOldRounds(const VersionStore& versions, JournalSummary& summary) {
+  std::vector<Fact>& facts = summary.facts;
   struct Walk {
     int snapshots = 0;
     bool keep = true;
@@ -135,6 +139,15 @@ void DropOldRounds(const VersionStore& versions, std::vector<Fact>& facts) {
   }
   std::reverse(kept.begin(), kept.end());
   facts = std::move(kept);
+  // A local run's files tell nothing of the time at which the summary ends, and
+  // a later record may roll back to a version that is gone by now.
+  if (!in_store) return;
+  std::erase_if(index.versions,
+                [](const auto& entry) { return !entry.second.HasAnyFile(); });
+  std::set<uint64_t> retained;
+  for (const ModelVersion& model : index.Models())
+    retained.insert(model.version);
+  summary.history.Condense(retained);
 }
 
 absl::StatusOr<JournalSummary> SummariseJournal(FileSystem* fs,
@@ -145,14 +158,14 @@ absl::StatusOr<JournalSummary> SummariseJournal(FileSystem* fs,
   uint32_t segment = first;
   const auto visit = [&](const Journal::Record& record) -> absl::Status {
     if (std::exchange(segment, record.segment) != record.segment) {
-      DropOldRounds(versions, summary.facts);
+      DropOldRounds(versions, summary);
     }
     return AddToSummary(record, summary);
   };
   ASSIGN_OR_RETURN(summary.end,
                    Journal::ScanSealed(fs, dir, summary.end, visit));
   if (summary.end.segment == first) return summary;
-  DropOldRounds(versions, summary.facts);
+  DropOldRounds(versions, summary);
   const absl::Status stored = SaveSummary(fs, dir, summary);
   if (!stored.ok()) {
     DILOCO_LOG(WARNING) << "failed to store the journal's summary; a restart "
@@ -165,7 +178,15 @@ absl::StatusOr<JournalSummary> SummariseJournal(FileSystem* fs,
 absl::StatusOr<JournalSummary> SummariseWholeJournal(FileSystem* fs,
                                                      const std::string& dir) {
   JournalSummary summary = LoadSummary(fs, dir).value_or(JournalSummary{});
-  const auto visit = [&summary](const Journal::Record& record) {
+  // A new mirror of a store has no summary to begin with.
+  const bool in_store =
+      fs->Exists(JoinPath(dir, kStoreMark)) || IsStoreBackup(fs, dir);
+  size_t drop_at = 2 * summary.facts.size() + kFactsBetweenDrops;
+  const auto visit = [&](const Journal::Record& record) {
+    if (in_store && summary.facts.size() >= drop_at) {
+      DropOldRounds(VersionStore(), summary);
+      drop_at = 2 * summary.facts.size() + kFactsBetweenDrops;
+    }
     return AddToSummary(record, summary);
   };
   ASSIGN_OR_RETURN(const Journal::Scanned scanned,

@@ -49,8 +49,9 @@ absl::Status SaveSummary(FileSystem* fs, const std::string& dir,
 // Adds the next record to `summary`. The caller must update `end`.
 absl::Status AddToSummary(const Journal::Record& record,
                           JournalSummary& summary);
-// Drops the records of the versions that `versions` no longer retains.
-void DropOldRounds(const VersionStore& versions, std::vector<Fact>& facts);
+// Drops the records of the versions that `versions` no longer retains. In a
+// store run it also condenses their history.
+void DropOldRounds(const VersionStore& versions, JournalSummary& summary);
 
 // Updates the highest round and version for which the state directory may have
 // files after this record.

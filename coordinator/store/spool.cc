@@ -120,6 +120,10 @@ void SpoolStore::Uncache(const RoundClosed& closed) {
   }
 }
 
+bool SpoolStore::HasRound(uint32_t fragment, uint64_t round) const {
+  return fs_->Exists(DirName(CompletePath(fragment, round, "", {})));
+}
+
 absl::Status SpoolStore::Quarantine(uint32_t fragment, uint64_t round,
                                     const std::string& worker,
                                     const Digest& digest) {
@@ -138,13 +142,15 @@ absl::Status SpoolStore::Discard(uint32_t fragment, uint64_t round,
 }
 
 absl::Status SpoolStore::Prune(uint32_t fragment, uint64_t round,
-                               size_t evidence) {
+                               size_t evidence,
+                               const std::set<uint64_t>& spared) {
   if (!fs_->Exists(dir_)) return absl::OkStatus();
   ASSIGN_OR_RETURN(const std::vector<std::string> names, fs_->List(dir_));
   std::map<uint64_t, std::string, std::greater<>> dirs;  // Newest first.
   for (const std::string& name : names) {
     const std::optional<uint64_t> found = RoundOfDir(name, fragment);
-    if (found.has_value() && *found <= round) dirs[*found] = name;
+    if (found.has_value() && *found <= round && !spared.contains(*found))
+      dirs[*found] = name;
   }
   for (const auto& [number, name] : dirs) {
     const std::string dir = JoinPath(dir_, name);

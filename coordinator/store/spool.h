@@ -8,6 +8,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <set>
 #include <string>
 
 #include "absl/status/statusor.h"
@@ -72,6 +73,8 @@ class SpoolStore {
   std::string CompletePath(uint32_t fragment, uint64_t round,
                            const std::string& worker,
                            const Digest& digest) const;
+  // Whether anything is left of the round's uploads.
+  bool HasRound(uint32_t fragment, uint64_t round) const;
   // Keeps a refused update as evidence: NAME.DIGEST.refused. OK when there is
   // nothing to keep.
   absl::Status Quarantine(uint32_t fragment, uint64_t round,
@@ -80,8 +83,9 @@ class SpoolStore {
   absl::Status Discard(uint32_t fragment, uint64_t round,
                        const std::string& worker, const Digest& digest);
   // Removes the spools of all rounds up to and including `round`, but for the
-  // `evidence` refused ones of the newest rounds.
-  absl::Status Prune(uint32_t fragment, uint64_t round, size_t evidence = 0);
+  // `evidence` refused ones of the newest rounds, and the rounds in `spared`.
+  absl::Status Prune(uint32_t fragment, uint64_t round, size_t evidence = 0,
+                     const std::set<uint64_t>& spared = {});
 
  private:
   std::string Path(uint32_t fragment, uint64_t round, const std::string& worker,

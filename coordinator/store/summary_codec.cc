@@ -16,7 +16,7 @@ namespace {
 
 // Raise it when a struct in the summary changes, or what Evolve makes of a
 // record.
-constexpr int kLayout = 3;
+constexpr int kLayout = 4;
 
 // A structured binding must name every member, so a new one fails to compile.
 #define DILOCO_MEMBERS(Type, ...) \
@@ -25,13 +25,13 @@ constexpr int kLayout = 3;
     return std::tie(__VA_ARGS__); \
   }
 DILOCO_MEMBERS(JournalSummary, end, state, facts, known_files, history)
-DILOCO_MEMBERS(VersionHistory, versions_at, evaluations, made, under_way,
-               workers, settings, first_tokens)
+DILOCO_MEMBERS(VersionHistory, evaluations, made, under_way, workers, settings,
+               first_tokens)
 DILOCO_MEMBERS(VersionHistory::Made, fragment, version, folded_tokens, loss,
                settings, members)
 DILOCO_MEMBERS(State, run, lineage, past_lineages, settings_digest, settings,
                layout_digest, epoch, boot_nonce, revision, workers, fragments,
-               folded_tokens, started, paused, pause_reason, guard, data,
+               folded_tokens, started, paused, pause_reason, guard, kept, data,
                stop_after_round, stop_reason, finished, finish_reason, eval,
                last_eval, evaluated_until)
 DILOCO_MEMBERS(SettingsState, revision, accepted, in_force, applied, former,
@@ -43,6 +43,9 @@ DILOCO_MEMBERS(WorkerState, membership, session, previous_session,
                replaced_session, attempt, blank_attempts, peer, draining,
                refusal, rounds_folded, fragment_tokens, tokens_folded, data_end,
                departed_at, data, stages, knows_stages, rounds_missed)
+DILOCO_MEMBERS(KeptModels, every, lasting, moving, rounds, best)
+DILOCO_MEMBERS(KeptModel, model, reasons)
+DILOCO_MEMBERS(ModelVersion, version, fragments, round)
 DILOCO_MEMBERS(DataStage, begin, seq_len, seed, sources)
 DILOCO_MEMBERS(StageSource, name, weight, id, sequences, files)
 DILOCO_MEMBERS(LeasedData, files, grants, end, settled, revoked)

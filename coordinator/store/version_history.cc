@@ -1,5 +1,8 @@
 #include "coordinator/store/version_history.h"
 
+#include <bit>
+#include <iterator>
+
 namespace diloco {
 
 void VersionHistory::Learn(const Fact& fact, const State& state) {
@@ -17,13 +20,12 @@ void VersionHistory::Learn(const Fact& fact, const State& state) {
     for (const RoundMember& member : closed->members)
       step.members.emplace_back(
           workers.emplace(member.worker, workers.size()).first->second,
-          member.tokens);
+          Made::Share{1, member.tokens});
   } else if (const auto* published = std::get_if<VersionPublished>(&fact)) {
     Made& step = made[newest] = std::move(under_way[published->fragment]);
     step.version = published->version;
     step.folded_tokens = published->folded_tokens;
   } else if (std::holds_alternative<LineageStarted>(fact)) {
-    versions_at.erase(versions_at.upper_bound(newest), versions_at.end());
     // Without an evaluation, the newest copy may have other values now.
     evaluations.erase(
         evaluations.lower_bound(newest + state.last_eval.has_value()),
@@ -36,19 +38,45 @@ void VersionHistory::Learn(const Fact& fact, const State& state) {
   if (const auto& eval = state.last_eval;
       eval.has_value() && eval->version <= newest)
     evaluations[eval->version] = {eval->loss, eval->tokens, eval->sets};
-  std::vector<uint64_t>& versions = versions_at[newest];
-  versions.clear();
-  for (const FragmentState& fragment : state.fragments)
-    versions.push_back(fragment.version);
 }
 
-std::vector<uint64_t> VersionHistory::VersionsAt(uint64_t theta_version) const {
-  const auto found = versions_at.find(theta_version);
-  if (found != versions_at.end()) return found->second;
-  std::vector<uint64_t> unknown(
-      versions_at.empty() ? 0 : versions_at.begin()->second.size(),
-      theta_version);
-  return unknown;
+void VersionHistory::Condense(const std::set<uint64_t>& versions) {
+  if (made.empty()) return;
+  // A power of two makes later stretches begin where earlier ones did.
+  constexpr uint64_t kStretches = 64;
+  const uint64_t newest = made.rbegin()->first;
+  const uint64_t stretch = std::bit_ceil(newest / kStretches + 1);
+  std::set<uint64_t> drawn, evaluated;
+  std::map<uint32_t, Made::Share> shares;
+  uint64_t changes = 0;
+  for (auto it = made.begin(); it != made.end();) {
+    auto& [version, step] = *it;
+    for (const auto& [worker, share] : step.members) {
+      shares[worker].updates += share.updates;
+      shares[worker].tokens += share.tokens;
+    }
+    changes = std::max(changes, step.settings);
+    bool stays = drawn.insert(version / stretch).second;
+    if (evaluations.contains(version))
+      stays |= evaluated.insert(version / stretch).second;
+    if (!stays && version != newest && !versions.contains(version)) {
+      it = made.erase(it);
+      continue;
+    }
+    step.members.assign(shares.begin(), shares.end());
+    step.settings = changes;
+    shares.clear();
+    ++it;
+  }
+  // An export reports the newest evaluation up to its version.
+  for (auto it = evaluations.upper_bound(0); it != evaluations.end();) {
+    const auto next = std::next(it);
+    const auto user = made.lower_bound(it->first);
+    if (next != evaluations.end() && user != made.end() &&
+        next->first <= user->first)
+      evaluations.erase(it);
+    it = next;
+  }
 }
 
 }  // namespace diloco

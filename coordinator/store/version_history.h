@@ -1,11 +1,11 @@
 // Records what an export reports about the versions in the current lineage. It
-// is small enough to live in the journal's summary, so an export reads only the
-// newest segment.
+// lives in the journal's summary, so an export reads only the newest segment.
 #ifndef COORDINATOR_STORE_VERSION_HISTORY_H_
 #define COORDINATOR_STORE_VERSION_HISTORY_H_
 
 #include <cstdint>
 #include <map>
+#include <set>
 #include <string>
 #include <utility>
 #include <vector>
@@ -30,21 +30,23 @@ struct VersionHistory {
     double loss = 0;
     // This many changes of settings came before its round opened.
     uint64_t settings = 0;
-    // Each pair is a member's number in `workers`, and its tokens.
-    std::vector<std::pair<uint32_t, uint64_t>> members = {};
+    // These cover all steps since the entry before. The key is a number in
+    // `workers`.
+    struct Share {
+      uint64_t updates = 0, tokens = 0;
+    };
+    std::vector<std::pair<uint32_t, Share>> members = {};
   };
 
   // Call it with each journal record in order. `state` already includes the
   // record.
   void Learn(const Fact& fact, const State& state);
 
-  // Returns each fragment's version at `theta_version`, a version of the whole
-  // global model (ThetaVersion in state.h). If that is unknown, every entry is
-  // `theta_version` itself, which no fragment has reached.
-  std::vector<uint64_t> VersionsAt(uint64_t theta_version) const;
+  // Keeps the entries of `versions`, and enough others to draw the loss curve.
+  // The totals of the entries that stay do not change.
+  void Condense(const std::set<uint64_t>& versions);
 
-  // These three are keyed by the version of the whole global model.
-  std::map<uint64_t, std::vector<uint64_t>> versions_at;
+  // These two are keyed by the version of the whole global model.
   std::map<uint64_t, Evaluation> evaluations;  // Only complete ones.
   std::map<uint64_t, Made> made;
 

@@ -1,8 +1,45 @@
 #include "coordinator/store/version_index.h"
 
+#include <algorithm>
+#include <numeric>
 #include <variant>
 
+#include "coordinator/core/kept_models.h"
+
 namespace diloco {
+namespace {
+
+uint64_t NewestModelVersion(const VersionIndex& index) {
+  uint64_t sum = 0;
+  for (uint32_t f = 0; f < index.fragments(); ++f) {
+    const auto end = index.versions.upper_bound({f, UINT64_MAX});
+    if (end != index.versions.lower_bound({f, 0}))
+      sum += std::prev(end)->first.second;
+  }
+  return sum;
+}
+
+}  // namespace
+
+std::vector<ModelVersion> VersionIndex::Models() const {
+  std::multimap<uint64_t, Key> published;
+  for (const auto& [key, entry] : versions)
+    published.emplace(entry.model_version, key);
+  std::vector<ModelVersion> models;
+  std::vector<uint64_t> newest(fragments()), made_by(fragments());
+  std::set<uint32_t> seen;
+  for (const auto& [version, key] : published) {
+    newest[key.first] = key.second;
+    made_by[key.first] = versions.at(key).round.value_or(0);
+    seen.insert(key.first);
+    // A fragment without its entry leaves the sum short.
+    if (seen.size() == newest.size() &&
+        std::reduce(newest.begin(), newest.end()) == version)
+      models.push_back(
+          {version, newest, CompletedRound(made_by, made_by[key.first])});
+  }
+  return models;
+}
 
 void VersionIndex::Drop(uint32_t fragment, const DroppedFiles& dropped) {
   const auto clear = [&](const std::vector<DroppedFiles::Versions>& ranges,
@@ -34,9 +71,11 @@ void VersionIndex::Learn(const Fact& fact) {
     rounds[key].closed = *closed;
     if (closed->members.empty()) rounds.erase(key);
   } else if (const auto* made = std::get_if<VersionPublished>(&fact)) {
-    versions[{made->fragment, made->version}] = {
-        made->digest, made->blob, made->theta_image, made->momentum_image,
-        made->round};
+    VersionEntry& entry = versions[{made->fragment, made->version}];
+    entry = {made->digest,         made->blob,  made->theta_image,
+             made->momentum_image, made->round, made->model_version};
+    if (made->model_version == 0)
+      entry.model_version = NewestModelVersion(*this);
     if (made->dropped.has_value()) {
       Drop(made->fragment, *made->dropped);
       exact.insert(made->fragment);
@@ -48,12 +87,20 @@ void VersionIndex::Learn(const Fact& fact) {
     entry.theta_image = written->theta_image;
     entry.momentum_image = written->momentum_image;
   } else if (const auto* lineage = std::get_if<LineageStarted>(&fact)) {
+    uint64_t sum = 0;
+    for (const LineageStarted::Fragment& begin : lineage->fragments)
+      sum += begin.version;
     for (uint32_t f = 0; f < lineage->fragments.size(); ++f) {
       const LineageStarted::Fragment& begin = lineage->fragments[f];
       // Later versions belong to the lineage before.
       versions.erase(versions.upper_bound({f, begin.version}),
                      versions.upper_bound({f, UINT64_MAX}));
       VersionEntry& entry = versions[{f, begin.version}];
+      // A summary may have left the entry out, and a salvaged model may combine
+      // versions that never met.
+      if (begin.version > 0 &&
+          (entry.model_version == 0 || entry.model_version > sum))
+        entry.model_version = sum;
       entry.digest = begin.digest;
       entry.theta_image = begin.theta_image;
       entry.momentum_image = begin.momentum_image;

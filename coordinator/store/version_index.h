@@ -10,6 +10,7 @@
 #include <set>
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "coordinator/core/facts.h"
 
@@ -20,6 +21,7 @@ struct VersionEntry {
   // A file of 0 bytes was never written, or has been deleted.
   FileRef blob, theta_image, momentum_image;
   std::optional<uint64_t> round;  // Absent for version 0.
+  uint64_t model_version = 0;  // The whole model had it from this version on.
 
   bool HasAnyFile() const { return blob.bytes > 0 || theta_image.bytes > 0; }
 };
@@ -41,6 +43,13 @@ struct VersionIndex {
   // Marks the `dropped` files as deleted. Their entries keep their digests and
   // rounds.
   void Drop(uint32_t fragment, const DroppedFiles& dropped);
+
+  // Returns the versions of the whole model for which every fragment has an
+  // entry, oldest first. Their files may be gone.
+  std::vector<ModelVersion> Models() const;
+  uint32_t fragments() const {
+    return versions.empty() ? 0 : versions.rbegin()->first.first + 1;
+  }
 
   std::map<Key, VersionEntry> versions;
   std::map<Key, RoundEntry> rounds;  // Void rounds are left out.

@@ -8,6 +8,7 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "coordinator/store/part_values.h"
+#include "coordinator/store/spool.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
@@ -89,7 +90,14 @@ class Doomed {
     files_.emplace_back(key, kBlobSuffix);
     entry.blob = FileRef{};
   }
-  bool empty() const { return files_.empty(); }
+  std::vector<uint64_t> images() const {
+    std::vector<uint64_t> versions;
+    for (const auto& [key, suffix] : files_) {
+      if (suffix == absl::string_view(kThetaSuffix))
+        versions.push_back(key.second);
+    }
+    return versions;
+  }
   absl::Status RemoveFrom(FileSystem* fs, const std::string& dir) const {
     for (const auto& [key, suffix] : files_) {
       const std::string path =
@@ -206,10 +214,36 @@ RoundEntry VersionStore::Round(uint32_t fragment, uint64_t round) const {
   return found == index_.rounds.end() ? RoundEntry{} : found->second;
 }
 
-void VersionStore::ForgetRounds(uint32_t fragment, uint64_t round) {
+std::vector<ModelVersion> VersionStore::Models() const {
   MutexLock lock(&mu_);
-  index_.rounds.erase(index_.rounds.lower_bound({fragment, 0}),
-                      index_.rounds.lower_bound({fragment, round}));
+  return index_.Models();
+}
+
+void VersionStore::ForgetRounds(uint32_t fragment, uint64_t round,
+                                const std::set<uint64_t>& spared) {
+  MutexLock lock(&mu_);
+  const auto end = index_.rounds.lower_bound({fragment, round});
+  for (auto it = index_.rounds.lower_bound({fragment, 0}); it != end;)
+    it = spared.contains(it->first.second) ? std::next(it)
+                                           : index_.rounds.erase(it);
+}
+
+void VersionStore::ForgetDeleted(bool ask_disk) {
+  MutexLock lock(&mu_);
+  for (auto it = index_.versions.begin(); it != index_.versions.end();) {
+    const auto& [key, entry] = *it;
+    const auto next = std::next(it);
+    bool stays =
+        next == index_.versions.end() || next->first.first != key.first;
+    for (const VersionFile& file : kVersionFiles)
+      stays = stays || ((entry.*file.recorded).bytes > 0 &&
+                        (!ask_disk || Exists(key, file.suffix)));
+    if (!stays) {
+      index_.rounds.erase({key.first, entry.round.value_or(0)});
+      index_.versions.erase(it);
+    }
+    it = next;
+  }
 }
 
 bool VersionStore::HasAnyFile(uint32_t fragment, uint64_t version) const {
@@ -245,6 +279,18 @@ std::optional<VersionStore::Found> VersionStore::Find(
     const Digest& digest) const {
   MutexLock lock(&mu_);
   return FindLocked(digest);
+}
+
+std::optional<VersionStore::Found> VersionStore::Find(
+    uint32_t fragment, uint64_t version, absl::string_view suffix) const {
+  const Key key = {fragment, version};
+  const VersionEntry entry = Version(fragment, version);
+  for (const VersionFile& file : kVersionFiles) {
+    const uint64_t bytes = (entry.*file.recorded).bytes;
+    if (suffix == file.suffix && bytes > 0 && Exists(key, file.suffix))
+      return Found{in_store() ? "" : Path(key, file.suffix), bytes};
+  }
+  return std::nullopt;
 }
 
 std::optional<VersionStore::Found> VersionStore::FindAndPin(
@@ -348,79 +394,97 @@ absl::StatusOr<uint64_t> VersionStore::LoadNewestImage(
       ": restore the state directory from a backup"));
 }
 
-absl::StatusOr<uint64_t> VersionStore::Prune(uint32_t fragment, int keep_images,
-                                             const KeptImages& kept,
-                                             Instant now) {
-  Doomed doomed;
-  std::optional<uint64_t> oldest;
-  {
-    MutexLock lock(&mu_);
-    DropPins(pins_, now);
-    const auto begin = index_.versions.lower_bound({fragment, 0});
-    int images = 0;
-    for (auto it = index_.versions.upper_bound({fragment, UINT64_MAX});
-         it != begin && images < keep_images;) {
-      --it;
-      if (!HasImage(it->first, it->second)) continue;
-      oldest = it->first.second;
-      ++images;
-    }
-    if (!oldest.has_value()) {
-      return absl::NotFoundError(
-          absl::StrCat("fragment ", fragment, " has no snapshot"));
-    }
-    const auto end = index_.versions.lower_bound({fragment, *oldest});
-    std::optional<uint64_t> kept_period;
-    for (auto it = begin; it != end;) {
-      auto& [key, entry] = *it;
-      doomed.AddBlob(pins_, key, entry);
-      // Only the first of several in one period stays.
-      if (kept.Has(key.second) && kept_period != key.second / kept.every &&
-          HasImage(key, entry)) {
-        kept_period = key.second / kept.every;
-      } else {
-        doomed.AddImage(pins_, key, entry);
-      }
-      const bool empty = entry.blob.bytes == 0 && entry.theta_image.bytes == 0;
-      it = empty ? index_.versions.erase(it) : std::next(it);
-    }
-    // The oldest image stands in for its own blob.
-    doomed.AddBlob(pins_, end->first, end->second);
+std::vector<uint64_t> VersionStore::Snapshots(uint32_t fragment) const {
+  MutexLock lock(&mu_);
+  std::vector<uint64_t> versions;
+  const auto end = index_.versions.upper_bound({fragment, UINT64_MAX});
+  for (auto it = index_.versions.lower_bound({fragment, 0}); it != end; ++it) {
+    if (HasImage(it->first, it->second)) versions.push_back(it->first.second);
   }
-  RETURN_IF_ERROR(doomed.RemoveFrom(fs_, dir_));
-  return *oldest;
+  return versions;
 }
 
-absl::StatusOr<std::optional<uint64_t>> VersionStore::DropOldestImage(
-    uint32_t fragment, int keep_images, const KeptImages& spared, Instant now) {
+bool VersionStore::HasUploads(uint32_t fragment, uint64_t round) const {
+  const auto found = index_.rounds.find({fragment, round});
+  if (in_store() || found == index_.rounds.end()) return false;
+  const std::optional<RoundClosed>& closed = found->second.closed;
+  const SpoolStore spools(fs_, JoinPath(dir_, kSpoolDir));
+  return closed.has_value() &&
+         std::ranges::all_of(closed->members, [&](const RoundMember& member) {
+           return fs_->Exists(spools.CompletePath(
+               fragment, round, member.worker, member.digest));
+         });
+}
+
+std::set<uint64_t> VersionStore::RestorableOf(uint32_t fragment) const {
+  MutexLock lock(&mu_);
+  std::set<uint64_t> versions;
+  const auto end = index_.versions.upper_bound({fragment, UINT64_MAX});
+  for (auto it = index_.versions.lower_bound({fragment, 0}); it != end; ++it) {
+    const auto& [key, entry] = *it;
+    if (HasImage(key, entry) ||
+        (versions.contains(key.second - 1) && entry.blob.bytes > 0 &&
+         HasUploads(fragment, entry.round.value_or(0)) &&
+         Exists(key, kBlobSuffix)))
+      versions.insert(key.second);
+  }
+  return versions;
+}
+
+Restorable VersionStore::AllRestorable() const {
+  Restorable all(
+      ReadIndex([](const VersionIndex& index) { return index.fragments(); }));
+  for (uint32_t f = 0; f < all.size(); ++f) all[f] = RestorableOf(f);
+  return all;
+}
+
+KeptFiles VersionStore::FilesToKeep(
+    uint32_t fragment, uint64_t recent,
+    const std::vector<KeptModel>& models) const {
+  const std::vector<uint64_t> snapshots = Snapshots(fragment);
+  KeptFiles kept;
+  if (snapshots.empty()) return kept;
+  kept.snapshots_from =
+      snapshots[snapshots.size() - std::min(snapshots.size(), recent)];
+  // The oldest recent snapshot stands in for its own change.
+  kept.changes_from = kept.snapshots_from + 1;
+  MutexLock lock(&mu_);
+  for (const KeptModel& model : models) {
+    const uint64_t version = model.model.fragments[fragment];
+    // What is left of a damaged snapshot stays, too.
+    kept.snapshots.insert(version);
+    const auto after = std::ranges::upper_bound(snapshots, version);
+    if (in_store() || after == snapshots.begin()) continue;
+    const uint64_t base = *std::prev(after);
+    if (!BlobChain(fragment, base, version).has_value()) continue;
+    kept.snapshots.insert(base);
+    for (uint64_t step = base + 1; step <= version; ++step) {
+      kept.changes.insert(step);
+      kept.rounds.insert(
+          index_.versions.at({fragment, step}).round.value_or(0));
+    }
+  }
+  return kept;
+}
+
+absl::StatusOr<std::vector<uint64_t>> VersionStore::Prune(uint32_t fragment,
+                                                          const KeptFiles& kept,
+                                                          Instant now) {
   Doomed doomed;
-  std::optional<uint64_t> dropped;
   {
     MutexLock lock(&mu_);
     DropPins(pins_, now);
-    std::vector<uint64_t> images;
-    for (auto it = index_.versions.lower_bound({fragment, 0});
-         it != index_.versions.upper_bound({fragment, UINT64_MAX}); ++it) {
-      if (HasImage(it->first, it->second)) images.push_back(it->first.second);
+    const auto end = index_.versions.upper_bound({fragment, UINT64_MAX});
+    for (auto it = index_.versions.lower_bound({fragment, 0}); it != end;
+         ++it) {
+      auto& [key, entry] = *it;
+      if (!kept.HasChange(key.second)) doomed.AddBlob(pins_, key, entry);
+      if (!kept.HasSnapshot(key.second)) doomed.AddImage(pins_, key, entry);
     }
-    for (size_t i = 0; i + keep_images < images.size(); ++i) {
-      if (spared.Has(images[i])) continue;
-      const Key key = {fragment, images[i]};
-      doomed.AddImage(pins_, key, index_.versions[key]);
-      if (doomed.empty()) continue;  // It has a reader.
-      dropped = images[i];
-      // An older image that stays still leads on by blobs up to here,
-      // to versions that nobody asks for.
-      const auto end = index_.versions.upper_bound({fragment, images[i + 1]});
-      for (auto it = index_.versions.lower_bound({fragment, 0}); it != end;
-           ++it) {
-        doomed.AddBlob(pins_, it->first, it->second);
-      }
-      break;
-    }
+    EraseEmptyEntries(fragment);
   }
   RETURN_IF_ERROR(doomed.RemoveFrom(fs_, dir_));
-  return dropped;
+  return doomed.images();
 }
 
 }  // namespace diloco

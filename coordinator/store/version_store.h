@@ -15,6 +15,7 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <utility>
 #include <vector>
@@ -25,20 +26,29 @@
 #include "common/io/file_system.h"
 #include "common/protocol/remote_file.h"
 #include "common/tensor/part_file.h"
+#include "coordinator/core/kept_models.h"
 #include "coordinator/store/version_index.h"
 
 namespace diloco {
 
-// The images that stay, however old: the first one at or after each multiple of
-// `every`, where a fragment's images are `apart` versions apart. 0: none.
-struct KeptImages {
-  uint64_t every = 0;
-  uint64_t apart = 1;
+// Says which files of one fragment stay.
+struct KeptFiles {
+  // The recent ones stay from these versions on.
+  uint64_t snapshots_from = 0, changes_from = 0;
+  // Each kept model has one of these snapshots. If its version is later, the
+  // changes and the rounds' uploads lead there.
+  std::set<uint64_t> snapshots = {}, changes = {}, rounds = {};
 
-  bool Has(uint64_t version) const {
-    return every != 0 && version % every < apart;
+  bool HasSnapshot(uint64_t version) const {
+    return version >= snapshots_from || snapshots.contains(version);
+  }
+  bool HasChange(uint64_t version) const {
+    return version >= changes_from || changes.contains(version);
   }
 };
+
+// For each fragment, these versions can be rebuilt with their outer state.
+using Restorable = std::vector<std::set<uint64_t>>;
 
 // Thread-safe.
 class VersionStore {
@@ -87,8 +97,14 @@ class VersionStore {
   // Each is empty if the index has none.
   VersionEntry Version(uint32_t fragment, uint64_t version) const;
   RoundEntry Round(uint32_t fragment, uint64_t round) const;
-  // The rounds before `round` will not be aggregated again.
-  void ForgetRounds(uint32_t fragment, uint64_t round);
+  // As VersionIndex::Models.
+  std::vector<ModelVersion> Models() const;
+  // The rounds before `round` will not be aggregated again, except `spared`.
+  void ForgetRounds(uint32_t fragment, uint64_t round,
+                    const std::set<uint64_t>& spared = {});
+  // Forgets the versions that have no file, but never a fragment's newest. With
+  // `ask_disk`, a file that the journal records must also exist.
+  void ForgetDeleted(bool ask_disk);
 
   // Whether the run still retains the version's blob or image.
   bool HasAnyFile(uint32_t fragment, uint64_t version) const;
@@ -101,7 +117,10 @@ class VersionStore {
   };
   // Absent also when the file is gone.
   std::optional<Found> Find(const Digest& digest) const;
-  // The same for a reader: retention leaves the file alone until then.
+  // The same by name. `suffix` is one of those in state_dir.h.
+  std::optional<Found> Find(uint32_t fragment, uint64_t version,
+                            absl::string_view suffix) const;
+  // Finds by digest for a reader: retention leaves the file alone until then.
   std::optional<Found> FindAndPin(const Digest& digest, Instant until);
 
   using Step = RemoteFile;
@@ -120,18 +139,22 @@ class VersionStore {
                                            absl::Span<float> momentum,
                                            uint64_t* passed_over = nullptr);
 
-  // Keeps the newest `keep_images` images, the blobs after the oldest of them,
-  // the images of `kept`, and what is pinned beyond `now`. Returns the version
-  // of the oldest of the newest images; NOT_FOUND without images.
-  absl::StatusOr<uint64_t> Prune(uint32_t fragment, int keep_images,
-                                 const KeptImages& kept, Instant now);
+  // Returns the fragment's versions that have a snapshot, oldest first.
+  std::vector<uint64_t> Snapshots(uint32_t fragment) const;
+  // Returns those, and the versions to which changes and uploads lead from
+  // them.
+  std::set<uint64_t> RestorableOf(uint32_t fragment) const;
+  Restorable AllRestorable() const;
 
-  // Removes the oldest image that is not pinned, and the blobs that only led on
-  // from it, for space: its version. The newest `keep_images` stay, and those
-  // of `spared`; absent when that is all there is.
-  absl::StatusOr<std::optional<uint64_t>> DropOldestImage(
-      uint32_t fragment, int keep_images, const KeptImages& spared,
-      Instant now);
+  // Returns the files of `models`, the newest `recent` snapshots, and the
+  // changes after the oldest of those.
+  KeptFiles FilesToKeep(uint32_t fragment, uint64_t recent,
+                        const std::vector<KeptModel>& models) const;
+  // Deletes the fragment's other files, unless they are pinned beyond `now`.
+  // Returns the versions of the deleted snapshots.
+  absl::StatusOr<std::vector<uint64_t>> Prune(uint32_t fragment,
+                                              const KeptFiles& kept,
+                                              Instant now);
 
  private:
   using Key = VersionIndex::Key;
@@ -142,6 +165,8 @@ class VersionStore {
   }
   void EraseEmptyEntries(uint32_t fragment) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   bool HasImage(Key key, const VersionEntry& entry) const;
+  bool HasUploads(uint32_t fragment, uint64_t round) const
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   // The blobs from `from` + 1 to `to`; absent when one is not there.
   std::optional<std::vector<Step>> BlobChain(uint32_t fragment, uint64_t from,
                                              uint64_t to) const

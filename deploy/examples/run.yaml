@@ -123,11 +123,11 @@ join:
 
 # keep:
 #   last: 5                  # recent snapshots to keep
-#   every: 50                # also keep one snapshot per this many versions
+#   every: 50                # also keep every 50th version of each fragment, or say `50 rounds`
 #   free_space: 100MB        # below this, old snapshots are deleted and then the run waits
 
 # export:                    # automatic exports; `dilococtl export` works at any time
-#   every: never             # or a number of versions, such as 50
+#   every: never             # or a number of versions, or `50 rounds`
 #   keep: 3
 #   dir: export              # export/latest is a link to the newest
 #   dtype: fp32              # or bf16, fp16

@@ -27,7 +27,7 @@ def read(*parts):
 class Exports(unittest.TestCase):
 
     def exports(self, cluster, folder="export"):
-        return sorted(os.listdir(cluster.path(folder)))
+        return sorted(set(os.listdir(cluster.path(folder))) - {".genesis.exports"})
 
     def ok(self, cluster, *arguments):
         done = cluster.ctl(*arguments)
@@ -127,11 +127,11 @@ class Exports(unittest.TestCase):
             gone = cluster.ctl("export", "--config", cluster.path("run.yaml"),
                                "--version", "4", "--out", cluster.path("none"))
             self.assertEqual(gone.returncode, 1)
-            self.assertIn("version 4 is no longer kept; these are: 0 to 2, "
-                          "8 to 9", gone.stderr)
+            self.assertIn("version 4 is no longer kept; these are: 0, "
+                          "8 to 9; the nearest are 0 and 8", gone.stderr)
             self.assertFalse(os.path.exists(cluster.path("none")))
 
-    def test_a_rollback_takes_its_exports_back(self):
+    def test_a_rollback_leaves_the_later_exports(self):
         with harness.Cluster(rounds=6, change=merged(
                 self.settings(every=4, keep=9),
                 {"sync": {"fragments": 2}})) as cluster:
@@ -145,13 +145,14 @@ class Exports(unittest.TestCase):
                         re.findall(r"(?m)^\| (\d+) \| [\d,]+ \| ", card)]
             self.assertEqual(versions, list(range(1, last + 1)))
             cluster.coordinator.terminate()
+            before = self.exports(cluster)
             self.ok(cluster, "rollback", cluster.path("state"), "--to", "7")
             cluster.start_coordinator()
             cluster.wait_log(cluster.coordinator, "version=7 dir=")
             self.assertEqual(os.readlink(cluster.path("export", "latest")),
                              "genesis-v000007")
-            self.assertEqual([name for name in self.exports(cluster)
-                              if name > "genesis-v000007"], ["latest"])
+            self.assertIn(f"genesis-v{last:06}", before)
+            self.assertLessEqual(set(before), set(self.exports(cluster)))
             self.ok(cluster, "export", "--version", "7", "--out",
                     cluster.path("seven"))
             self.assertEqual(weights(cluster.path("seven")),

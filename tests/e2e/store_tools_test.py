@@ -178,7 +178,7 @@ class Tools(store_run.StoreTest):
             run.json("verify", run.path("run.yaml"))
 
     def test_retention_and_prune_delete_old_versions(self):
-        keep = {"keep": {"last": 2, "every": 4}}
+        keep = {"keep": {"last": 2, "every": 4}, "train": {"schedule": {"shape": "constant"}}}
         with StoreRun(self.server, workers=1, rounds=8, change=keep) as run:
             run.start_all()
             run.finish()
@@ -192,6 +192,9 @@ class Tools(store_run.StoreTest):
             run.json("verify", file)
 
             self.assert_refused(run.tool("prune", file), 2, "--keep-every")
+            dry = run.json("prune", file, "--keep-every", "8 rounds", "--dry-run")[0]
+            self.assertEqual((dry["deleted_versions"], dry["kept_versions"]), ([4, 6], [0, 7, 8]))
+            self.assertEqual(snapshots(run), {0, 4, 6, 7, 8})
             run.json("prune", file, "--keep-every", "8")
             self.assertEqual(snapshots(run), {0, 7, 8})
             state = run.path(run.settings["state"]["dir"])
@@ -210,7 +213,8 @@ class Tools(store_run.StoreTest):
             self.server.delete(run.keys("manifests/f00/v000000")[0])
             self.server.delete(run.keys("versions/f00/v000007")[-1])
             problems = run.tool("verify", file)
-            self.assertEqual(problems.stdout.count("PROBLEM"), 2, problems.stdout)
+            self.assertEqual(problems.stdout.count("PROBLEM"), 3, problems.stdout)
+            self.assertIn("kept version 0 (every) is missing", problems.stdout)
             backup = run.tool("backup", file, "--out", run.path("backup"), "--json")
             self.assertEqual(backup.returncode, 0, backup.stderr)
             for version in (0, 7):

@@ -63,8 +63,10 @@ void FuzzRecords(const Pieces& input) {
   if (const auto archive = RunArchive::Read(&fs, kStateDir); archive.ok()) {
     const std::vector<FragmentState>& fragments = (*archive)->state().fragments;
     DILOCO_CHECK(!fragments.empty());
+    (*archive)->ForEachWindow([](const LedgerWindow&) {}).IgnoreError();
+    (*archive)->ForEachRound([](const RoundRecord&) {}).IgnoreError();
+    (*archive)->versions().Models();
     for (uint32_t f = 0; f < fragments.size(); ++f) {
-      (*archive)->ledger().Balance(f, fragments[f]);
       (*archive)->FoldedTokensAt(f, fragments[f].version);
     }
   }

@@ -108,6 +108,13 @@ void Simulation::Strike(const Fault& fault) {
       });
       return;
     case FaultKind::kDrain:
+      // The operator first pins a recent version, which may be gone already.
+      if (IsServing()) {
+        const uint64_t newest = ThetaVersion(oracle_->state());
+        server_->coordinator->ChangeKept(
+            {.name = newest - std::min<uint64_t>(newest, fault.keep % 5)},
+            [](const absl::StatusOr<std::string>&) {});
+      }
       machine->back_after = fault.lasts;
       machine->drained = true;
       Order(DrainEvent{WorkerName(fault.worker)}, nullptr);

@@ -44,8 +44,7 @@ bool Simulation::Succeeded(const char* operation, const absl::Status& status) {
                         absl::IsUnavailable(status) ||
                         absl::StrContains(status.message(), "planted fault") ||
                         (rotten_ && absl::IsDataLoss(status));
-  if (!injected &&
-      !absl::StrContains(status.message(), "can no longer be rebuilt")) {
+  if (!injected && !absl::StrContains(status.message(), "is no longer kept")) {
     oracle_->Break(absl::StrCat(operation, " fails: ", status.ToString()));
   }
   return false;
@@ -75,7 +74,8 @@ void Simulation::RollBackRun(const Fault& fault) {
       newest - std::min(newest, static_cast<uint64_t>(fault.n - 1) / 2);
   lineage_pending_ = true;
   const auto started =
-      RollBack(coordinator_fs_.get(), state_dir_, version, NextLineage());
+      RollBack(coordinator_fs_.get(), state_dir_, version, NextLineage(),
+               /*store=*/nullptr, /*discard_pins=*/true);
   if (Succeeded("rollback", started.status())) ++done_.rollbacks;
 }
 
@@ -115,12 +115,10 @@ bool Simulation::SucceededInStore(const char* operation,
                fault.kind == FaultKind::kLostSlice ||
                fault.kind == FaultKind::kLostManifest;
       });
-  const bool expected =
-      (loses_objects &&
-       (absl::IsDataLoss(status) || absl::IsNotFound(status))) ||
-      absl::IsAborted(status) || absl::IsCancelled(status) ||
-      absl::IsDeadlineExceeded(status) ||
-      absl::StrContains(status.message(), "the store has no version");
+  const bool expected = (loses_objects && (absl::IsDataLoss(status) ||
+                                           absl::IsNotFound(status))) ||
+                        absl::IsAborted(status) || absl::IsCancelled(status) ||
+                        absl::IsDeadlineExceeded(status);
   return Succeeded(
       operation, expected ? absl::UnavailableError(status.message()) : status);
 }
@@ -155,7 +153,9 @@ void Simulation::RollBackStoreRun(const Fault& fault) {
                     : absl::OkStatus();
     }}));
     const MirrorOptions& own = mirror.options();
-    return RollBack(own.fs, own.dir, version, NextLineage(), &store).status();
+    return RollBack(own.fs, own.dir, version, NextLineage(), &store,
+                    /*discard_pins=*/true)
+        .status();
   };
   const auto random = [this](size_t n) { return random_.Bytes(n); };
   store_->RunTool(random, [=, this](Mirror& mirror, Leadership& store) {

@@ -197,6 +197,7 @@ CoordinatorOptions Simulation::MakeCoordinatorOptions(
     options.deferred_snapshot_bytes = 0;
   options.keep_images = 2;
   options.keep_every = KeepEvery();
+  options.keep_in_rounds = options_.seed % 3 == 0;
   options.journal_segment_bytes = 8 << 10;
   options.initial_theta = [this](int64_t first, absl::Span<float> theta) {
     std::copy_n(&initial_[first], theta.size(), theta.begin());
@@ -358,6 +359,7 @@ void Simulation::EndCoordinator(bool power_cut, uint64_t keep,
 
 // Everything that the journal holds at a start, against what was seen.
 void Simulation::CheckJournal() {
+  CheckKeptModels();
   uint64_t last = 0;
   const auto visit = [&](const Journal::Record& record) -> absl::Status {
     ASSIGN_OR_RETURN(const Fact fact, DecodeFact(record.type, record.payload));
@@ -642,8 +644,8 @@ void Simulation::CheckRetainedVersions() {
   absl::Status whole = absl::UnavailableError("no coordinator serves");
   for (const Instant end = world_.Now() + absl::Hours(1); world_.Now() < end;) {
     if (IsServing())
-      whole =
-          store_->CheckVersions(coordinator_fs_.get(), state_dir_, KeepEvery());
+      whole = store_->CheckVersions(coordinator_fs_.get(), state_dir_);
+    whole.Update(CheckCadence(oracle_->state()));
     if (whole.ok()) return;
     const Instant again = world_.Now() + absl::Seconds(15);
     world_.At(again, [] {});
@@ -702,6 +704,7 @@ SimResult Simulation::Run() {
                                    MeanTransfer(result.ledger.update_bytes);
   result.busy = std::max(absl::ZeroDuration(), busy_ - transfers);
   if (store_ != nullptr && oracle_->broken().empty()) CheckRetainedVersions();
+  CheckKeptModels();
   result.broken = oracle_->broken();
   if (!result.broken.empty()) Say("oracle", result.broken);
   for (int i = 0; i < options_.workers; ++i) {

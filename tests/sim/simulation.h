@@ -146,7 +146,11 @@ class Simulation {
                  const EventsOutcome& events);
   void CheckJournal();
   void CheckRetainedVersions();
-  uint64_t KeepEvery() const { return options_.store ? options_.seed % 4 : 0; }
+  uint64_t KeepEvery() const { return options_.seed % 4; }
+  // Checks that the journal keeps the models of keep.every.
+  absl::Status CheckCadence(const State& state) const;
+  // Rebuilds every model that a local run has promised to keep.
+  void CheckKeptModels();
   CoordinatorOptions MakeCoordinatorOptions(std::shared_ptr<Server> server);
 
   // A worker's machine.

@@ -9,6 +9,7 @@
 #include "coordinator/remote/object_names.h"
 #include "coordinator/remote/retention.h"
 #include "coordinator/remote/run_task.h"
+#include "coordinator/remote/sliced_snapshot.h"
 #include "coordinator/remote/store_log.h"
 #include "coordinator/remote/task_queue.h"
 #include "coordinator/store/journal_summary.h"
@@ -179,8 +180,7 @@ absl::Status SimStore::ScanJournal(const Journal::Visitor& visit) {
   }
 }
 
-absl::Status SimStore::CheckVersions(FileSystem* fs, const std::string& dir,
-                                     uint64_t keep_every) {
+absl::Status SimStore::CheckVersions(FileSystem* fs, const std::string& dir) {
   ASSIGN_OR_RETURN(const JournalSummary journal,
                    SummariseWholeJournal(fs, dir));
   VersionStore versions;
@@ -189,11 +189,20 @@ absl::Status SimStore::CheckVersions(FileSystem* fs, const std::string& dir,
   ManifestCache manifests(bucket, versions, world_, fs, dir, /*elements=*/{});
   for (uint32_t f = 0; f < journal.state.fragments.size(); ++f) {
     const uint64_t newest = journal.state.fragments[f].version;
-    for (uint64_t version = 0; keep_every > 0 && version <= newest;
-         version += keep_every) {
-      if (versions.Version(f, version).theta_image.bytes == 0)
-        return absl::NotFoundError(
-            absl::StrCat("version ", version, " of keep.every is gone"));
+    for (const KeptModel& kept : journal.state.kept.Promised()) {
+      const uint64_t version = kept.model.fragments[f];
+      const VersionEntry entry = versions.Version(f, version);
+      const VersionPart part = {f, version, entry.round.value_or(0)};
+      if (entry.theta_image.bytes == 0)
+        return absl::NotFoundError("kept " + kept.Describe() + " is gone");
+      if (version == newest && struck_directories_.contains(part.Directory()))
+        continue;
+      ASSIGN_OR_RETURN(const SliceManifest manifest,
+                       manifests.ReadFromStore(part));
+      ASSIGN_OR_RETURN(const Digest digest,
+                       DigestOfSlicedTheta(bucket, manifest));
+      if (digest != entry.digest)
+        return absl::DataLossError("kept " + kept.Describe() + " has changed");
     }
     for (const VersionPart& part : RetainedParts(versions, f)) {
       // No outer step has read these back, so their loss may go unnoticed.

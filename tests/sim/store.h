@@ -56,10 +56,9 @@ class SimStore {
   bool WasImpairedSince(Instant since) const {
     return std::max({down_until_, throttled_until_, full_until_}) > since;
   }
-  // Returns an error unless the store has the snapshots of `keep_every`, and
-  // all files whole that the journal in `dir` retains.
-  absl::Status CheckVersions(FileSystem* fs, const std::string& dir,
-                             uint64_t keep_every);
+  // Returns an error unless the store has the kept models, and all files whole
+  // that the journal in `dir` retains.
+  absl::Status CheckVersions(FileSystem* fs, const std::string& dir);
 
   // Deletes a single object or a pack of which `cache` has a copy, unless one
   // is missing already. Returns its key, or the empty text.

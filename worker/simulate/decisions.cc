@@ -10,7 +10,7 @@ namespace diloco::sim {
 absl::StatusOr<std::shared_ptr<Decisions>> Decisions::Read(
     FileSystem* fs, const std::string& dir) {
   ASSIGN_OR_RETURN(std::unique_ptr<RunArchive> archive,
-                   RunArchive::Read(fs, dir));
+                   RunArchive::ReadAllRounds(fs, dir));
   if (!archive->state().past_lineages.empty()) {
     return absl::FailedPreconditionError(
         absl::StrCat(dir,

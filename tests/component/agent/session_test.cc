@@ -83,7 +83,7 @@ TEST_CASE(
   REQUIRE(archive.ok());
   const State& state = (*archive)->state();
   const LedgerBalance balance =
-      (*archive)->ledger().Balance(0, state.fragments[0]);
+      (*archive)->ForEachWindow([](const LedgerWindow&) {}).value()[0];
   CHECK(balance.closes());
   CHECK(balance.unplaced == 0);
   CHECK(balance.again == 0);

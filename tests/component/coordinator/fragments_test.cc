@@ -1,5 +1,7 @@
 // Several fragments in flight: crashes, offline tools, rollback.
 #include <algorithm>
+#include <future>
+#include <thread>
 #include <vector>
 
 #include "absl/strings/match.h"
@@ -185,6 +187,130 @@ TEST_CASE("a run of several fragments goes back to a vector of versions") {
   CHECK(run.Status().folded_tokens == restored->folded_tokens);
   run.End();
   CHECK(ProblemIn(run, "again") == "");
+}
+
+absl::StatusOr<std::string> Keep(TestRun& run, const KeepRequest& request) {
+  std::promise<absl::StatusOr<std::string>> answer;
+  run.coordinator->ChangeKept(request,
+                              [&answer](absl::StatusOr<std::string> said) {
+                                answer.set_value(std::move(said));
+                              });
+  return answer.get_future().get();
+}
+
+std::vector<uint64_t> WholeVersions(TestRun& run, uint64_t below = UINT64_MAX) {
+  const auto archive = RunArchive::Read(&run.fs, kStateDir).value();
+  std::vector<uint64_t> versions = VersionsOf(
+      WholeModels(archive->versions(), archive->versions().AllRestorable()));
+  std::erase_if(versions,
+                [below](uint64_t version) { return version >= below; });
+  return versions;
+}
+
+// Three fragments, a snapshot every four rounds, and a kept model every five.
+void StartKeeping(TestRun& run) {
+  CutInThree(run);
+  run.options.policy.train_tokens *= 100;
+  run.options.keep_images = 2;
+  run.options.keep_every = 5;
+  REQUIRE(run.Start().ok());
+  run.JoinAll();
+}
+
+TEST_CASE("the kept snapshots of fragments form whole models") {
+  TestRun run(2);
+  run.options.keep_in_rounds = GENERATE(false, true);
+  run.options.deferred_snapshot_bytes = GENERATE(uint64_t{0}, UINT64_MAX);
+  StartKeeping(run);
+  REQUIRE(Train(run, 5));
+  const std::vector<Digest> fifth = Digests(run);
+  REQUIRE(Train(run, 18));
+  run.End();
+  CHECK(WholeVersions(run, 45) == std::vector<uint64_t>{0, 15, 30});
+  CHECK(run.FilesWith("v000005.theta").size() == 3);
+  CHECK(run.FilesWith("v000005.blob").empty());
+  CHECK(ProblemIn(run, kStateDir) == "");
+  CHECK(absl::StrContains(
+      RollBack(&run.fs, kStateDir, 20, kNextLineage).status().message(),
+      "the nearest are 15 and 30"));
+  REQUIRE(
+      RollBack(&run.fs, kStateDir, {5, ModelName::kRound}, kNextLineage).ok());
+  REQUIRE(run.Start().ok());
+  CHECK(Digests(run) == fifth);
+}
+
+TEST_CASE("a pinned version outlasts retention, a restart and a full disk") {
+  TestRun run(2);
+  StartKeeping(run);
+  REQUIRE(Train(run, 3));
+  CHECK(Keep(run, {.name = 8}).value() == "version 8 is pinned");
+  REQUIRE(Train(run, 14));
+  CHECK(absl::IsNotFound(Keep(run, {.name = 9}).status()));
+  run.End();
+  REQUIRE(run.Start().ok());
+  run.JoinAll();
+  run.fs.set_space(run.fs.bytes_used() + 2000);
+  run.clock.Advance(absl::Seconds(1));
+  const auto given_up = [&run] {
+    return std::ranges::any_of(run.Events(), [](const EventReport& event) {
+      const auto* change = std::get_if<KeepChanged>(&event.fact);
+      return change != nullptr &&
+             change->reason == "was deleted for disk space";
+    });
+  };
+  while (!given_up()) std::this_thread::yield();
+  run.fs.set_space(UINT64_MAX);
+  run.End();
+  CHECK(std::ranges::count(WholeVersions(run), 8) == 1);
+  CHECK(absl::IsFailedPrecondition(
+      RollBack(&run.fs, kStateDir, 0, kNextLineage).status()));
+  CHECK(RollBack(&run.fs, kStateDir, 8, kNextLineage).ok());
+}
+
+TEST_CASE("a pin that would stall the run is refused with the figures") {
+  TestRun run(2);
+  run.options.keep_free_bytes = 10'000'000;
+  StartKeeping(run);
+  REQUIRE(Train(run, 1));
+  run.fs.set_space(run.fs.bytes_used() + run.options.keep_free_bytes);
+  const absl::Status refused = Keep(run, {.name = 3}).status();
+  CHECK(absl::IsFailedPrecondition(refused));
+  CHECK(absl::StrContains(refused.message(), "needs 10.0 MB to continue"));
+}
+
+TEST_CASE("verify, backup and the health name a kept model that is gone") {
+  TestRun run(2);
+  StartKeeping(run);
+  REQUIRE(Train(run, 14));
+  REQUIRE(run.fs.Remove("state/images/f01-v000005.theta").ok());
+  REQUIRE(run.fs.Remove("state/images/f01-v000005.momentum").ok());
+  REQUIRE(Train(run, 16));
+  const auto findings = [&run] {
+    std::string text;
+    for (const HealthFinding& finding : run.Status().health) {
+      if (finding.kind == HealthFinding::kLostVersion) text += finding.text;
+    }
+    return text;
+  };
+  CHECK(
+      absl::StrContains(findings(), "version 15 (round 5; every) is missing"));
+  std::vector<std::string> lost;
+  const auto note = [&lost](const Finding& finding) {
+    if (finding.kind != Finding::Kind::kGood) lost.push_back(finding.text);
+  };
+  REQUIRE(VerifyStateDir(&run.fs, kStateDir, note).ok());
+  CHECK(lost == std::vector<std::string>{
+                    "kept version 15 (round 5; every) is missing"});
+  const RunCopy copy =
+      BackUp(&run.fs, kStateDir, "backup", IgnoreProgress).value();
+  REQUIRE(copy.missing.size() == 1);
+  CHECK(copy.missing[0].model.version == 15);
+  CHECK(RestoreBackup(&run.fs, "backup", "restored", kNextLineage, false,
+                      IgnoreProgress)
+            .ok());
+  REQUIRE(Keep(run, {KeepRequest::kForgetLost}).ok());
+  CHECK(findings().empty());
+  CHECK(BackUp(&run.fs, kStateDir, "whole", IgnoreProgress)->missing.empty());
 }
 
 }  // namespace

@@ -56,7 +56,7 @@ TEST_CASE("a round that was open over a restart has no duration to tell") {
   REQUIRE(run.Start().ok());
   run.DeliverAll();
   REQUIRE(run.AwaitVersion(6).ok());
-  const auto archive = offline.Archive();
+  const auto archive = RunArchive::ReadAllRounds(&run.fs, kStateDir).value();
   REQUIRE(archive->rounds().size() >= 6);
   for (const RoundRecord& round : archive->rounds()) {
     CHECK(round.restarted == (round.opened.round == 6));

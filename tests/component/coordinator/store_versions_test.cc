@@ -375,7 +375,8 @@ TEST_CASE_METHOD(
   const JournalSummary journal = SummariseWholeJournal(&run.fs, "one").value();
   VersionStore versions;
   for (const Fact& fact : journal.facts) versions.Learn(fact);
-  CHECK(PruneFragment(bucket, versions, 0, 8).value() > 0);
+  DropAllBut({{{0, {0}}}, {{8, {8}}}}, versions);
+  CHECK(PruneFragment(bucket, versions, 0).value() > 0);
   CHECK(Stored("theta") == VersionSet{0, 8, 13, 14});
   CHECK(Stored("change") == VersionSet{14});
   CHECK(Objects(kUploadObjects).size() == 2);

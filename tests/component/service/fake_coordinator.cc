@@ -330,11 +330,11 @@ void FakeCoordinator::Resolve(std::string, Fencing, uint32_t,
 }
 
 absl::StatusOr<VersionSource> FakeCoordinator::DescribeVersion(
-    std::optional<uint64_t> version) {
+    std::optional<ModelName> name) {
   VersionSource source;
   MutexLock lock(&mu_);
   const ResolveOutcome outcome = Steps();
-  if (version.value_or(outcome.version) != outcome.version) {
+  if (name.value_or(outcome.version).number != outcome.version) {
     return absl::NotFoundError("no longer kept; these are: 2");
   }
   source.facts.version = outcome.version;

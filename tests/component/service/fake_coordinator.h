@@ -94,7 +94,10 @@ class FakeCoordinator : public Coordinator {
   TaskQueue* tasks() override { return nullptr; }
   absl::StatusOr<ServedFile> FindFile(const Digest& digest) override;
   absl::StatusOr<VersionSource> DescribeVersion(
-      std::optional<uint64_t> version) override;
+      std::optional<ModelName> name) override;
+  void ChangeKept(KeepRequest request, Done<std::string> done) override {
+    done(request.name.ToString());
+  }
   void CountBulkBytes(uint64_t received, uint64_t sent) override;
   void GetStatus(Done<StatusReport> done) override;
   void GetEvents(uint64_t after_sequence, absl::Duration max_wait,

@@ -1,6 +1,8 @@
 #include "coordinator/export/exports.h"
 
+#include "coordinator/export/export_rotation.h"
 #include "tests/support/catch.h"
+#include "tests/support/temp_dir.h"
 
 namespace diloco {
 namespace {
@@ -31,16 +33,34 @@ TEST_CASE("names of exports tell run and version, and no other name does") {
   }
 }
 
-TEST_CASE("the newest exports stay, and what is none of this run's") {
-  const Names names = {"kjv-v000010", "kjv-v000020",   "kjv-v000030",
-                       "kjv-v000040", "other-v000010", "latest",
-                       "notes.txt",   ".kjv.partial"};
-  CHECK(ExportsToRemove("kjv", names, 40, 4).empty());
-  CHECK(ExportsToRemove("kjv", names, 40, 2) ==
-        Names{"kjv-v000020", "kjv-v000010"});
-  // After a rollback from 40 to 20.
-  CHECK(ExportsToRemove("kjv", names, 20, 2) ==
-        Names{"kjv-v000040", "kjv-v000030"});
+TEST_CASE("only the lineage that wrote an export deletes it") {
+  const TempDir temp;
+  FileSystem* const fs = FileSystem::Posix();
+  const std::string dir = temp.File("export");
+  const auto add = [&](const std::string& lineage, uint64_t version) {
+    const std::string written = temp.File("written");
+    REQUIRE(fs->CreateDirs(written).ok());
+    REQUIRE(WriteFileAtomic(fs, JoinPath(written, "by"), lineage).ok());
+    REQUIRE(RotateExports(fs, {dir, "kjv", lineage, 2}, written, version).ok());
+    Names names = fs->List(dir).value();
+    std::erase_if(names,
+                  [](const auto& name) { return !name.starts_with("kjv"); });
+    return names;
+  };
+  // An earlier release has written these, and the run was then restored.
+  for (const char* name :
+       {"kjv-v000010", "kjv-v000020", "kjv-v000090", "other-v000010"})
+    REQUIRE(fs->CreateDirs(JoinPath(dir, name)).ok());
+  CHECK(add("a", 30) == Names{"kjv-v000020", "kjv-v000030", "kjv-v000090"});
+  CHECK(add("a", 40) == Names{"kjv-v000030", "kjv-v000040", "kjv-v000090"});
+  add("b", 20);
+  add("b", 30);
+  add("b", 50);
+  CHECK(add("b", 60) == Names{"kjv-v000030.earlier-1", "kjv-v000040",
+                              "kjv-v000050", "kjv-v000060", "kjv-v000090"});
+  CHECK(ReadFile(fs, JoinPath(dir, "kjv-v000030.earlier-1/by")).value() == "a");
+  CHECK(ReadFile(fs, JoinPath(dir, "latest/by")).value() == "b");
+  CHECK(fs->Exists(JoinPath(dir, "other-v000010")));
 }
 
 }  // namespace

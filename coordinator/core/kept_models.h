@@ -1,0 +1,93 @@
+// The rule that says which versions of the whole model a run keeps. It follows
+// from the journal alone, so the coordinator and the offline tools agree on it.
+// VersionStore::FilesToKeep derives each fragment's files from these models.
+#ifndef COORDINATOR_CORE_KEPT_MODELS_H_
+#define COORDINATOR_CORE_KEPT_MODELS_H_
+
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "absl/status/status.h"
+#include "coordinator/core/facts.h"
+
+namespace diloco {
+
+struct State;
+
+// The journal stores these bits, so never renumber them. A full disk gives up
+// models in the order of KeptModel::Worth.
+enum KeepReason : uint32_t {
+  kKeptPeriodically = 1,  // keep.every selects the model.
+  kKeptByPin = 2,
+  kKeptBeforeDecay = 4,
+  kKeptAsBest = 8,       // No model has had a lower validation loss.
+  kKeptForVerdict = 16,  // A verdict of the guards stands, and may name it.
+  // The last two promise nothing. They hold a model that may soon gain one of
+  // the reasons above.
+  kKeptAsCandidate = 32,  // The model is being evaluated, or a guard trusts it.
+  kKeptAsRecent = 64,     // The model is at most one round old.
+  kKeptForAnyReason = 127,
+};
+
+struct KeptModel {
+  ModelVersion model;
+  uint32_t reasons = 0;
+
+  // The run has told its operator that the model stays, so its loss is a fault.
+  bool promised() const { return (reasons & (kKeptAsCandidate - 1)) != 0; }
+  // Returns the highest of the reasons that promise the model, or 0.
+  uint32_t Worth() const;
+  // Returns those reasons by name: every, pinned, decay, best and verdict.
+  std::vector<std::string> ReasonNames() const;
+  // Returns, for example, "version 48 (round 12; every, best)".
+  std::string Describe() const;
+
+  friend bool operator==(const KeptModel&, const KeptModel&) = default;
+};
+
+// This is a part of the run's durable state.
+struct KeptModels {
+  // It is absent until a release that keeps whole models has started the run.
+  std::optional<Cadence> every;
+  // Both maps are by version. Only a record changes a model in `lasting`. The
+  // few in `moving` follow the losses, and are judged again after each of them.
+  std::map<uint64_t, KeptModel> lasting, moving;
+  std::vector<uint64_t> rounds;  // Each fragment's version is from this round.
+  struct Best {
+    uint64_t version = 0;
+    double loss = 0;
+    uint64_t text = 0;  // Losses compare only on the same validation text.
+    friend bool operator==(const Best&, const Best&) = default;
+  };
+  std::optional<Best> best;
+
+  void Apply(const KeepChanged& change);
+  // Returns each model once, oldest first.
+  std::vector<KeptModel> All() const;
+  // Returns the models that verify and backup must find.
+  std::vector<KeptModel> Promised() const;
+
+  friend bool operator==(const KeptModels&, const KeptModels&) = default;
+};
+
+// Returns the round that a model completes, or 0, if round `newest` has just
+// published it and its fragments are from `rounds`.
+uint64_t CompletedRound(const std::vector<uint64_t>& rounds, uint64_t newest);
+
+// Evolve calls the first for a KeepChanged, and the second after each record.
+absl::Status ChangeKept(State& state, const KeepChanged& fact);
+void EvolveKeptModels(State& state, const Fact& fact);
+
+// Returns the record that keeps the newest model, if `closing` is the first
+// round to train beyond the share `decay_from` of the schedule.
+struct OpenRound;
+std::optional<KeepChanged> KeepBeforeDecay(const State& state,
+                                           const OpenRound& closing,
+                                           double decay_from);
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_CORE_KEPT_MODELS_H_

@@ -1,0 +1,263 @@
+#include "coordinator/runtime/model_keeper.h"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+#include "absl/strings/str_cat.h"
+#include "absl/strings/str_format.h"
+#include "common/base/logging.h"
+#include "common/base/status_macros.h"
+#include "coordinator/remote/leadership.h"
+#include "coordinator/remote/retention.h"
+
+namespace diloco {
+namespace {
+
+// Returns the bytes of the fragment's files that `kept` includes.
+uint64_t BytesOf(const VersionIndex& index, uint32_t fragment,
+                 const KeptFiles& kept, uint64_t upload_bytes) {
+  uint64_t bytes = 0;
+  const auto end = index.versions.upper_bound({fragment, UINT64_MAX});
+  for (auto it = index.versions.lower_bound({fragment, 0}); it != end; ++it) {
+    const auto& [key, entry] = *it;
+    if (kept.HasSnapshot(key.second))
+      bytes += entry.theta_image.bytes + entry.momentum_image.bytes;
+    if (!kept.HasChange(key.second)) continue;
+    bytes += entry.blob.bytes;
+    const auto round = index.rounds.find({fragment, entry.round.value_or(0)});
+    if (round == index.rounds.end()) continue;
+    if (const std::optional<RoundClosed>& closed = round->second.closed)
+      bytes += closed->members.size() * upload_bytes;
+  }
+  return bytes;
+}
+
+}  // namespace
+
+Cadence KeepEvery(const CoordinatorOptions& options) {
+  if (options.keep_in_rounds) return {options.keep_every, true};
+  return {options.keep_every * options.layout.fragments.size(), false};
+}
+
+std::vector<KeepChanged> ModelKeeper::Adopt(const State& state) const {
+  const Cadence every = KeepEvery(options_);
+  if (state.kept.every == every || state.epoch == 0) return {};
+  const Restorable restorable = versions_.AllRestorable();
+  Restorable snapshots;
+  for (uint32_t f = 0; f < restorable.size(); ++f) {
+    const std::vector<uint64_t> versions = versions_.Snapshots(f);
+    snapshots.emplace_back(versions.begin(), versions.end());
+  }
+  // Releases up to 0.4.0 kept the first snapshot at or after each multiple.
+  const uint64_t fragments = restorable.size();
+  const uint64_t period = options_.keep_every * fragments;
+  const uint64_t reach =
+      (versions_.in_store() ? 1 : options_.image_every) * fragments;
+  std::set<uint64_t> periods;
+  std::map<uint64_t, ModelVersion> wanted;
+  for (const ModelVersion& model : WholeModels(versions_, restorable)) {
+    const auto known = state.kept.lasting.find(model.version);
+    const bool was_kept = known != state.kept.lasting.end() &&
+                          (known->second.reasons & kKeptPeriodically) != 0;
+    const bool first = period > 0 &&
+                       (was_kept || (model.version % period < reach &&
+                                     IsWhole(model, snapshots))) &&
+                       periods.insert(model.version / period).second;
+    if (first || every.Includes(model)) wanted[model.version] = model;
+  }
+  std::vector<KeepChanged> changes;
+  for (const KeptModel& kept : state.kept.All()) {
+    // A release that made no promises has deleted the files.
+    if (!state.kept.every.has_value() && !IsWhole(kept.model, restorable)) {
+      changes.push_back({kept.model, 0, kKeptForAnyReason,
+                         "was not kept by an earlier release"});
+    } else if ((kept.reasons & kKeptPeriodically) != 0 &&
+               wanted.erase(kept.model.version) == 0) {
+      changes.push_back({kept.model, 0, kKeptPeriodically,
+                         "is no longer selected by keep.every"});
+      DILOCO_LOG(WARNING)
+          << "keep.every has changed, and no longer keeps version "
+          << kept.model.version;
+    }
+  }
+  for (const auto& [version, model] : wanted)
+    changes.push_back({model, kKeptPeriodically, 0, "is kept by keep.every"});
+  return changes;
+}
+
+void ModelKeeper::Follow(const KeptModels& kept) {
+  MutexLock lock(&mu_);
+  if (kept_ != kept) kept_ = kept;
+}
+
+std::vector<KeptModel> ModelKeeper::Models() const {
+  MutexLock lock(&mu_);
+  KeptModels kept = kept_;
+  for (const KeepChanged& change : proposed_) kept.Apply(change);
+  return kept.All();
+}
+
+void ModelKeeper::Propose(KeepChanged change) {
+  MutexLock lock(&mu_);
+  proposed_.push_back(std::move(change));
+}
+
+std::vector<KeepChanged> ModelKeeper::TakeProposals() {
+  MutexLock lock(&mu_);
+  const auto first =
+      static_cast<ptrdiff_t>(std::exchange(taken_, proposed_.size()));
+  return {proposed_.begin() + first, proposed_.end()};
+}
+
+void ModelKeeper::Settle(size_t count) {
+  MutexLock lock(&mu_);
+  proposed_.erase(proposed_.begin(),
+                  proposed_.begin() + static_cast<ptrdiff_t>(count));
+  taken_ -= count;
+}
+
+void ModelKeeper::GiveUp(const KeptModel& kept, const std::string& why) {
+  if (kept.promised()) {
+    DILOCO_LOG(WARNING) << "kept " << kept.Describe() << " " << why;
+  }
+  Propose({kept.model, 0, kKeptForAnyReason, why});
+}
+
+void ModelKeeper::NoteDropping(uint32_t fragment,
+                               std::set<uint64_t> snapshots) {
+  MutexLock lock(&mu_);
+  dropping_[fragment] = std::move(snapshots);
+}
+
+absl::Status ModelKeeper::CheckRoom(const ModelVersion& model,
+                                    uint64_t round_bytes) const {
+  if (versions_.in_store()) return absl::OkStatus();
+  std::vector<KeptModel> pinned = Models();
+  std::erase_if(pinned, [](const KeptModel& kept) {
+    return (kept.reasons & kKeptByPin) == 0;
+  });
+  pinned.push_back({model});
+  ASSIGN_OR_RETURN(uint64_t room, options_.fs->FreeBytes(options_.state_dir));
+  uint64_t pinned_bytes = 0;
+  for (uint32_t f = 0; f < model.fragments.size(); ++f) {
+    KeptFiles files = versions_.FilesToKeep(f, /*recent=*/1, pinned);
+    files.snapshots_from = files.changes_from = UINT64_MAX;
+    const uint64_t upload = PartFileBytes(
+        options_.policy.codec_up, options_.layout.fragments[f].elements);
+    versions_.ReadIndex([&](const VersionIndex& index) {
+      room += BytesOf(index, f, KeptFiles(), upload);
+      pinned_bytes += BytesOf(index, f, files, upload);
+    });
+  }
+  if (pinned_bytes + round_bytes <= room) return absl::OkStatus();
+  const auto megabytes = [](uint64_t bytes) {
+    return static_cast<double>(bytes) / 1e6;
+  };
+  return absl::FailedPreconditionError(absl::StrFormat(
+      "version %d does not fit: the pinned versions would take %.1f MB and the "
+      "run needs %.1f MB to continue, but %s has room for %.1f MB. Export it, "
+      "unpin another, or enlarge the disk",
+      model.version, megabytes(pinned_bytes), megabytes(round_bytes),
+      options_.state_dir, megabytes(room)));
+}
+
+absl::StatusOr<std::string> ModelKeeper::Pin(const KeepRequest& request,
+                                             const State& state,
+                                             uint64_t round_bytes) {
+  // After a restart, the index still has files that were deleted before it.
+  if (!versions_.in_store()) versions_.ForgetDeleted(/*ask_disk=*/true);
+  Restorable restorable = versions_.AllRestorable();
+  {
+    MutexLock lock(&mu_);
+    for (const auto& [fragment, snapshots] : dropping_) {
+      for (const uint64_t version : snapshots)
+        restorable[fragment].erase(version);
+    }
+  }
+  ASSIGN_OR_RETURN(
+      const ModelVersion model,
+      FindModel(request.name, state, WholeModels(versions_, restorable)));
+  RETURN_IF_ERROR(CheckRoom(model, round_bytes));
+  Propose({model, kKeptByPin, 0,
+           absl::StrCat("is pinned", request.reason.empty() ? "" : ": ",
+                        request.reason)});
+  return absl::StrCat("version ", model.version, " is pinned");
+}
+
+absl::StatusOr<std::string> ModelKeeper::Request(const KeepRequest& request,
+                                                 const State& state,
+                                                 uint64_t round_bytes) {
+  if (request.action == KeepRequest::kPin)
+    return Pin(request, state, round_bytes);
+  std::vector<ModelVersion> models;
+  if (request.action == KeepRequest::kForgetLost) {
+    for (uint32_t f = 0; f < state.fragments.size(); ++f) Audit(f);
+    for (const KeptModel& kept : Lost()) {
+      GiveUp(kept, "is lost, and no longer expected");
+      models.push_back(kept.model);
+    }
+    return "lost versions that are no longer expected: " +
+           VersionRanges(VersionsOf(models));
+  }
+  for (const KeptModel& kept : Models()) {
+    if ((kept.reasons & kKeptByPin) != 0) models.push_back(kept.model);
+  }
+  const auto model = FindModel(request.name, state, models);
+  if (!model.ok()) {
+    return absl::NotFoundError(absl::StrCat(
+        "version ", request.name.ToString(),
+        " is not pinned; pinned: ", VersionRanges(VersionsOf(models))));
+  }
+  Propose({*model, 0, kKeptByPin, "is unpinned"});
+  return absl::StrCat("version ", model->version, " is no longer pinned");
+}
+
+void ModelKeeper::Audit(uint32_t fragment) {
+  // The index learns of a version before this class does, so it is read later.
+  const std::vector<KeptModel> models = Models();
+  const std::set<uint64_t> restorable = versions_.RestorableOf(fragment);
+  {
+    MutexLock lock(&mu_);
+    missing_.erase(missing_.lower_bound({fragment, 0}),
+                   missing_.upper_bound({fragment, UINT64_MAX}));
+    for (const KeptModel& kept : models) {
+      if (kept.promised() &&
+          !restorable.contains(kept.model.fragments[fragment]))
+        missing_.emplace(fragment, kept.model.version);
+    }
+  }
+  if (options_.store == nullptr) return;
+  // If the store fails, the next audit asks again.
+  const auto pruned = PrunedAmong(options_.store->bucket(), Lost());
+  for (const KeptModel& kept : pruned.value_or(std::vector<KeptModel>()))
+    GiveUp(kept, "was deleted by dilococtl prune");
+}
+
+std::vector<KeptModel> ModelKeeper::Lost() const {
+  std::set<uint64_t> versions;
+  {
+    MutexLock lock(&mu_);
+    for (const auto& [fragment, version] : missing_) versions.insert(version);
+  }
+  if (versions.empty()) return {};
+  std::vector<KeptModel> lost = Models();
+  std::erase_if(lost, [&versions](const KeptModel& kept) {
+    return !kept.promised() || !versions.contains(kept.model.version);
+  });
+  return lost;
+}
+
+std::string ModelKeeper::finding() const {
+  const std::vector<KeptModel> lost = Lost();
+  if (lost.empty()) return "";
+  return absl::StrCat(
+      "kept ", lost.front().Describe(), " is missing",
+      lost.size() > 1 ? absl::StrCat(", and so are ", lost.size() - 1, " more")
+                      : "",
+      ". Find what deletes the run's files, such as a lifecycle rule. "
+      "dilococtl "
+      "verify lists the losses, and dilococtl unpin --lost accepts them");
+}
+
+}  // namespace diloco

@@ -1,9 +1,12 @@
 // `dilococtl prune`: deletes old versions from a store, even a full one.
 #include <algorithm>
 #include <cstdio>
+#include <set>
 #include <string>
 #include <vector>
 
+#include "absl/strings/numbers.h"
+#include "absl/strings/str_cat.h"
 #include "absl/strings/strip.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
@@ -28,19 +31,41 @@ absl::StatusOr<Cadence> CadenceToSpare(const Invocation& invocation) {
   absl::string_view count = text;
   Cadence every = {.in_rounds = absl::ConsumeSuffix(&count, " rounds") ||
                                 absl::ConsumeSuffix(&count, " round")};
-  ASSIGN_OR_RETURN(every.count, ParseCount("keep-every", std::string(count)));
-  return every;
+  if (absl::SimpleAtoi(count, &every.count)) return every;
+  return absl::InvalidArgumentError(
+      absl::StrCat("--keep-every ", text,
+                   ": expected a whole number, such as 12, or \"12 rounds\""));
+}
+
+// Returns the last round that the model has completed.
+uint64_t RoundsIn(const ModelVersion& model, const VersionStore& versions) {
+  uint64_t round = UINT64_MAX;
+  for (uint32_t f = 0; f < model.fragments.size(); ++f)
+    round = std::min(round,
+                     versions.Version(f, model.fragments[f]).round.value_or(0));
+  return round;
 }
 
 // `every` takes the place of keep.every, and the other reasons still hold.
+// Where a multiple was never kept, the next model of keep.every stands in for
+// it.
 std::vector<KeptModel> ModelsToSpare(const State& state, const Cadence& every,
-                                     const std::vector<ModelVersion>& whole) {
+                                     const VersionStore& versions) {
   std::vector<KeptModel> models = state.kept.All();
   std::erase_if(models, [](const KeptModel& kept) {
     return kept.reasons == kKeptPeriodically;
   });
-  for (const ModelVersion& model : whole) {
-    if (every.Includes(model)) models.push_back({model});
+  if (every.count == 0) return models;
+  std::set<uint64_t> periods;
+  for (const ModelVersion& model :
+       WholeModels(versions, versions.AllRestorable())) {
+    if (!every.Includes(model) &&
+        !state.kept.Has(model.version, kKeptPeriodically))
+      continue;
+    const uint64_t place =
+        every.in_rounds ? RoundsIn(model, versions) : model.version;
+    if (periods.insert(place / every.count).second || every.Includes(model))
+      models.push_back({model});
   }
   return models;
 }
@@ -87,7 +112,8 @@ absl::Status RunPrune(const Invocation& invocation) {
   }
   const std::vector<ModelVersion> whole =
       WholeModels(mirrored, mirrored.AllRestorable());
-  DropAllBut(ModelsToSpare(state, every, whole), versions);
+  const Restorable before = versions.AllRestorable();
+  DropAllBut(ModelsToSpare(state, every, versions), versions);
   const Restorable left = versions.AllRestorable();
   std::vector<uint64_t> spared, doomed;
   for (const ModelVersion& model : whole)
@@ -96,7 +122,11 @@ absl::Status RunPrune(const Invocation& invocation) {
   uint64_t deleted = 0;
   if (!dry) {
     Bucket& bucket = *source->store()->bucket;
-    const std::vector<KeptModel> given_up = MissingModels(state, left);
+    std::vector<KeptModel> given_up = MissingModels(state, left);
+    // A mark must not excuse an earlier loss.
+    std::erase_if(given_up, [&before](const KeptModel& kept) {
+      return !IsWhole(kept.model, before);
+    });
     const bool marked = MarkPruned(bucket, given_up).ok();
     ASSIGN_OR_RETURN(deleted, DeleteUnretained(bucket, state, versions));
     // A full bucket takes the marks only now.

@@ -17,8 +17,9 @@ void AddExportFields(FieldTable& table, RunConfig::Exports* exports,
                     &exports->in_rounds),
            "never", [exports] { return exports->every == 0; },
            [exports] { exports->every = 0; }),
-       .doc = "Versions or rounds between automatic exports. If set, the final "
-              "version is exported too.",
+       .doc =
+           "Versions between automatic exports. A round counts as one version "
+           "of each fragment. If set, the final version is exported too.",
        .change = local});
   table.Add({.path = "export.keep",
              .value = Count(&exports->keep, 1u, 100000u),

@@ -194,16 +194,17 @@ void EvolveKeptModels(State& state, const Fact& fact) {
 std::optional<KeepChanged> KeepBeforeDecay(const State& state,
                                            const OpenRound& closing,
                                            double decay_from) {
-  const auto begins_decay = [decay_from](const auto& entry) {
-    const Lease& lease = entry.second;
-    const double begin = ShareOfSchedule(lease.progress);
-    const double length = lease.steps * lease.progress_step;
-    // The last step is the first whose rate may be lower. A run that is forked
-    // or upgraded long after that has no such model.
-    return begin + length - lease.progress_step > decay_from &&
-           begin <= decay_from + length;
-  };
-  if (std::ranges::none_of(closing.leases, begins_decay)) return std::nullopt;
+  double begin = 0, last_step = 0, length = 0;
+  for (const auto& [worker, lease] : closing.leases) {
+    const double share = ShareOfSchedule(lease.progress);
+    begin = std::max(begin, share);
+    last_step =
+        std::max(last_step, share + (lease.steps - 1.0) * lease.progress_step);
+    length = std::max(length, lease.steps * lease.progress_step);
+  }
+  // A run that is forked or upgraded in mid-decay has no such model.
+  if (last_step <= decay_from || begin > decay_from + length)
+    return std::nullopt;
   // The other fragments, and the next round, meet that condition too.
   const uint64_t newest = ThetaVersion(state);
   const uint64_t lately = std::min(newest, 3 * state.fragments.size());

@@ -65,6 +65,11 @@ struct KeptModels {
   std::optional<Best> best;
 
   void Apply(const KeepChanged& change);
+  // Whether `lasting` has the version for this reason.
+  bool Has(uint64_t version, KeepReason reason) const {
+    return lasting.contains(version) &&
+           (lasting.at(version).reasons & reason) != 0;
+  }
   // Returns each model once, oldest first.
   std::vector<KeptModel> All() const;
   // Returns the models that verify and backup must find.

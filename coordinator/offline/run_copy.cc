@@ -13,9 +13,9 @@
 #include "common/io/remove_tree.h"
 #include "common/security/credentials.h"
 #include "coordinator/offline/copy.h"
+#include "coordinator/offline/replay.h"
 #include "coordinator/offline/run_archive.h"
 #include "coordinator/offline/verify.h"
-#include "coordinator/offline/whole_models.h"
 #include "coordinator/store/journal_format.h"
 #include "coordinator/store/state_dir.h"
 
@@ -94,13 +94,33 @@ absl::StatusOr<std::vector<KeptModel>> Verify(FileSystem* fs,
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                    RunArchive::Read(fs, dir));
   std::string problem;
-  const bool good = VerifyRun(*archive, [&problem](const Finding& finding) {
+  std::vector<KeptModel> lost;
+  const bool good = VerifyRun(*archive, [&](const Finding& finding) {
+    if (finding.kind == Finding::Kind::kLost) lost.push_back(finding.lost);
     if (finding.kind == Finding::Kind::kProblem && problem.empty()) {
       problem = finding.text;
     }
   });
   if (!good) return absl::DataLossError(problem);
-  return MissingModels(archive->state(), archive->versions().AllRestorable());
+  return lost;
+}
+
+// Takes the damaged snapshots that a start does not need out of the copy.
+absl::Status LeaveOutDamaged(FileSystem* fs, const std::string& dir,
+                             RunCopy& copy) {
+  ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
+                   RunArchive::Read(fs, dir));
+  for (uint32_t f = 0; f < archive->state().fragments.size(); ++f) {
+    const std::vector<uint64_t> versions = archive->versions().Snapshots(f);
+    for (size_t i = 0; i + 2 < versions.size(); ++i) {
+      if (LoadImage(*archive, f, versions[i]).ok()) continue;
+      copy.left_out.push_back({f, versions[i], "its snapshot is damaged"});
+      for (const char* suffix : {kThetaSuffix, kMomentumSuffix})
+        RETURN_IF_ERROR(
+            fs->Remove(JoinPath(dir, VersionFileName(f, versions[i], suffix))));
+    }
+  }
+  return fs->SyncDir(JoinPath(dir, kImageDir));
 }
 
 }  // namespace
@@ -205,9 +225,13 @@ absl::StatusOr<RunCopy> CopyRun(
     RETURN_IF_ERROR(CopyPrivateFiles(fs, state_dir, dir));
     // First, as a run with losses may have to go back to be whole.
     RETURN_IF_ERROR(finish(dir, result));
-    ASSIGN_OR_RETURN(result.missing, Verify(fs, dir));
-    if (!options.mark.empty() &&
-        !AreStillPromised(fs, state_dir, result.missing))
+    const bool is_backup = !options.mark.empty();
+    absl::StatusOr<std::vector<KeptModel>> missing = Verify(fs, dir);
+    if (is_backup && absl::IsDataLoss(missing.status()) &&
+        LeaveOutDamaged(fs, dir, result).ok() && !result.left_out.empty())
+      missing = Verify(fs, dir);
+    ASSIGN_OR_RETURN(result.missing, std::move(missing));
+    if (is_backup && !AreStillPromised(fs, state_dir, result.missing))
       return absl::NotFoundError("a kept version was replaced meanwhile");
     return result;
   };

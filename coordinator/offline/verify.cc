@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <memory>
 #include <optional>
+#include <set>
 #include <utility>
 #include <vector>
 
@@ -78,6 +79,7 @@ class Verifier {
           LoadImage(archive_, fragment_, version).status();
       if (status.ok()) {
         images_.push_back(version);
+        intact_.emplace(fragment_, version);
         Say(Finding::Kind::kGood,
             absl::StrCat("snapshot of ", Version(version), ", digest ",
                          archive_.DigestOf(fragment_, version)->Short()));
@@ -205,14 +207,14 @@ class Verifier {
       absl::Status status;
       for (fragment_ = 0; fragment_ < restorable.size(); ++fragment_) {
         const uint64_t version = kept.model.fragments[fragment_];
-        if (!Has(version, kThetaSuffix))
+        if (!intact_.contains({fragment_, version}))
           status.Update(ValuesAt(archive_, fragment_, version).status());
       }
-      if (!status.ok()) {
-        Say(Finding::Kind::kProblem,
-            absl::StrCat("kept ", kept.Describe(),
-                         " is damaged: ", status.message()));
-      }
+      if (status.ok()) continue;
+      report_({Finding::Kind::kLost,
+               absl::StrCat("kept ", kept.Describe(),
+                            " is damaged: ", status.message()),
+               kept});
     }
   }
 
@@ -258,14 +260,15 @@ class Verifier {
   bool good_ = true;
   uint32_t fragment_ = 0;
   uint64_t newest_ = 0;
-  std::vector<uint64_t> images_;  // Good ones of the fragment, ascending.
+  std::vector<uint64_t> images_;        // Good ones of the fragment, ascending.
+  std::set<VersionIndex::Key> intact_;  // These are the good ones of all.
 };
 
 }  // namespace
 
 Finding LostModel(const KeptModel& kept) {
   return {Finding::Kind::kLost,
-          absl::StrCat("kept ", kept.Describe(), " is missing")};
+          absl::StrCat("kept ", kept.Describe(), " is missing"), kept};
 }
 
 bool VerifyRun(RunArchive& archive,

@@ -18,7 +18,8 @@ struct Finding {
     kLost,     // A kept model is gone, which leaves the rest usable.
   };
   Kind kind = Kind::kGood;
-  std::string text;  // One line: what, which file, what was expected.
+  std::string text;     // One line: what, which file, what was expected.
+  KeptModel lost = {};  // It is set for kLost.
 };
 
 Finding LostModel(const KeptModel& kept);

@@ -94,7 +94,8 @@ absl::StatusOr<ModelVersion> FindModel(
   if (name.kind == ModelName::kBest) {
     if (!state.kept.best.has_value()) {
       return absl::NotFoundError(
-          "no version has a validation loss, so none is the best");
+          "no version has been evaluated since the run began or was rolled "
+          "back, so none is the best");
     }
     version = state.kept.best->version;
   }

@@ -13,6 +13,7 @@ namespace {
 // So often the newest version of one fragment is checked, in turns.
 constexpr absl::Duration kLookEvery = absl::Seconds(15);
 constexpr absl::Duration kMendAgain = absl::Seconds(2);
+constexpr uint64_t kRecentVersions = 8;
 
 // Returns the retained files of the part's version.
 std::vector<VersionPart> FilesOfVersion(const VersionStore& versions,
@@ -256,6 +257,7 @@ absl::Status Mender::MendIfLost(const VersionPart& part, size_t slice,
   }
   if (RetainedFile(options_.versions, part).has_value() &&
       reported_.insert(part).second) {
+    options_.on_loss(part);
     DILOCO_LOG(ERROR)
         << "the store has lost a slice of a retained version fragment="
         << part.fragment << " version=" << part.version << " error=\""
@@ -304,6 +306,13 @@ absl::Status Mender::CheckNextVersion(uint32_t fragment) {
   absl::Status status;
   for (const VersionPart& file : FilesOfVersion(options_.versions, *next))
     status.Update(MendManifest(file));
+  // Nobody reads an old version, so nothing else would miss one of its slices.
+  if (next->version + kRecentVersions >= parts.back().version) return status;
+  ASSIGN_OR_RETURN(const auto missing, MissingSlices(*next));
+  for (const auto& [file, slices] : missing) {
+    if (!reported_.contains(file))
+      status.Update(MendSlice(file, *slices.begin()));
+  }
   return status;
 }
 

@@ -43,6 +43,8 @@ class Mender {
     std::function<absl::StatusOr<SlicedRound>(const VersionPart&)> inputs;
     // Returns whether this process has just been found to lead.
     std::function<bool()> still_leads;
+    // It is told of each file that has lost a slice for good.
+    std::function<void(const VersionPart&)> on_loss = [](const VersionPart&) {};
   };
   struct Suspicion;
 

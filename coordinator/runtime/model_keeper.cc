@@ -12,38 +12,38 @@
 #include "coordinator/remote/retention.h"
 
 namespace diloco {
-namespace {
-
-// Returns the bytes of the fragment's files that `kept` includes.
-uint64_t BytesOf(const VersionIndex& index, uint32_t fragment,
-                 const KeptFiles& kept, uint64_t upload_bytes) {
-  uint64_t bytes = 0;
-  const auto end = index.versions.upper_bound({fragment, UINT64_MAX});
-  for (auto it = index.versions.lower_bound({fragment, 0}); it != end; ++it) {
-    const auto& [key, entry] = *it;
-    if (kept.HasSnapshot(key.second))
-      bytes += entry.theta_image.bytes + entry.momentum_image.bytes;
-    if (!kept.HasChange(key.second)) continue;
-    bytes += entry.blob.bytes;
-    const auto round = index.rounds.find({fragment, entry.round.value_or(0)});
-    if (round == index.rounds.end()) continue;
-    if (const std::optional<RoundClosed>& closed = round->second.closed)
-      bytes += closed->members.size() * upload_bytes;
-  }
-  return bytes;
-}
-
-}  // namespace
 
 Cadence KeepEvery(const CoordinatorOptions& options) {
   if (options.keep_in_rounds) return {options.keep_every, true};
   return {options.keep_every * options.layout.fragments.size(), false};
 }
 
-std::vector<KeepChanged> ModelKeeper::Adopt(const State& state) const {
+// The journal does not know at once what `prune` has deleted.
+absl::StatusOr<Restorable> ModelKeeper::ListStore(
+    const std::vector<std::string>& prefixes) const {
+  Restorable stored(options_.layout.fragments.size());
+  const auto add = [&](const Bucket::Page& keys) {
+    for (const std::string& key : keys) {
+      const std::optional<VersionPart> part = VersionPart::Parse(key);
+      if (part.has_value() && part->kind == VersionPart::kTheta &&
+          RetainedFile(versions_, *part).has_value())
+        stored[part->fragment].insert(part->version);
+    }
+    return absl::OkStatus();
+  };
+  for (const std::string& prefix : prefixes)
+    RETURN_IF_ERROR(options_.store->bucket().ForEachPage(prefix, "", add));
+  return stored;
+}
+
+absl::StatusOr<std::vector<KeepChanged>> ModelKeeper::Adopt(
+    const State& state) const {
   const Cadence every = KeepEvery(options_);
-  if (state.kept.every == every || state.epoch == 0) return {};
-  const Restorable restorable = versions_.AllRestorable();
+  if (state.kept.every == every || state.epoch == 0)
+    return std::vector<KeepChanged>();
+  ASSIGN_OR_RETURN(const Restorable restorable,
+                   options_.store != nullptr ? ListStore({kVersionObjects})
+                                             : versions_.AllRestorable());
   Restorable snapshots;
   for (uint32_t f = 0; f < restorable.size(); ++f) {
     const std::vector<uint64_t> versions = versions_.Snapshots(f);
@@ -57,9 +57,7 @@ std::vector<KeepChanged> ModelKeeper::Adopt(const State& state) const {
   std::set<uint64_t> periods;
   std::map<uint64_t, ModelVersion> wanted;
   for (const ModelVersion& model : WholeModels(versions_, restorable)) {
-    const auto known = state.kept.lasting.find(model.version);
-    const bool was_kept = known != state.kept.lasting.end() &&
-                          (known->second.reasons & kKeptPeriodically) != 0;
+    const bool was_kept = state.kept.Has(model.version, kKeptPeriodically);
     const bool first = period > 0 &&
                        (was_kept || (model.version % period < reach &&
                                      IsWhole(model, snapshots))) &&
@@ -130,25 +128,53 @@ void ModelKeeper::NoteDropping(uint32_t fragment,
   dropping_[fragment] = std::move(snapshots);
 }
 
+void ModelKeeper::NoteDamaged(VersionIndex::Key snapshot) {
+  MutexLock lock(&mu_);
+  damaged_.insert(snapshot);
+}
+
+uint64_t ModelKeeper::BytesOf(uint32_t fragment, const KeptFiles& files) const {
+  const uint64_t upload = PartFileBytes(
+      options_.policy.codec_up, options_.layout.fragments[fragment].elements);
+  return versions_.ReadIndex([&](const VersionIndex& index) {
+    uint64_t bytes = 0;
+    const auto end = index.versions.upper_bound({fragment, UINT64_MAX});
+    for (auto it = index.versions.lower_bound({fragment, 0}); it != end; ++it) {
+      const auto& [key, entry] = *it;
+      if (files.HasSnapshot(key.second))
+        bytes += entry.theta_image.bytes + entry.momentum_image.bytes;
+      if (!files.HasChange(key.second)) continue;
+      bytes += entry.blob.bytes;
+      const auto round = index.rounds.find({fragment, entry.round.value_or(0)});
+      if (round == index.rounds.end()) continue;
+      if (const std::optional<RoundClosed>& closed = round->second.closed)
+        bytes += closed->members.size() * upload;
+    }
+    return bytes;
+  });
+}
+
+uint64_t ModelKeeper::StoredBytes() const {
+  uint64_t bytes = 0;
+  for (uint32_t f = 0; f < options_.layout.fragments.size(); ++f)
+    bytes += BytesOf(f, KeptFiles());
+  return bytes;
+}
+
 absl::Status ModelKeeper::CheckRoom(const ModelVersion& model,
                                     uint64_t round_bytes) const {
-  if (versions_.in_store()) return absl::OkStatus();
   std::vector<KeptModel> pinned = Models();
   std::erase_if(pinned, [](const KeptModel& kept) {
     return (kept.reasons & kKeptByPin) == 0;
   });
   pinned.push_back({model});
   ASSIGN_OR_RETURN(uint64_t room, options_.fs->FreeBytes(options_.state_dir));
+  room += StoredBytes();
   uint64_t pinned_bytes = 0;
   for (uint32_t f = 0; f < model.fragments.size(); ++f) {
     KeptFiles files = versions_.FilesToKeep(f, /*recent=*/1, pinned);
     files.snapshots_from = files.changes_from = UINT64_MAX;
-    const uint64_t upload = PartFileBytes(
-        options_.policy.codec_up, options_.layout.fragments[f].elements);
-    versions_.ReadIndex([&](const VersionIndex& index) {
-      room += BytesOf(index, f, KeptFiles(), upload);
-      pinned_bytes += BytesOf(index, f, files, upload);
-    });
+    pinned_bytes += BytesOf(f, files);
   }
   if (pinned_bytes + round_bytes <= room) return absl::OkStatus();
   const auto megabytes = [](uint64_t bytes) {
@@ -178,7 +204,20 @@ absl::StatusOr<std::string> ModelKeeper::Pin(const KeepRequest& request,
   ASSIGN_OR_RETURN(
       const ModelVersion model,
       FindModel(request.name, state, WholeModels(versions_, restorable)));
-  RETURN_IF_ERROR(CheckRoom(model, round_bytes));
+  if (options_.store == nullptr) {
+    RETURN_IF_ERROR(CheckRoom(model, round_bytes));
+  } else {
+    std::vector<std::string> prefixes;
+    for (uint32_t f = 0; f < model.fragments.size(); ++f)
+      prefixes.push_back(VersionPrefix(kVersionObjects, f, model.fragments[f]));
+    ASSIGN_OR_RETURN(const Restorable stored, ListStore(prefixes));
+    if (!IsWhole(model, stored)) {
+      return absl::NotFoundError(
+          absl::StrCat("version ", model.version,
+                       " is no longer in the store; dilococtl inspect lists "
+                       "those that are"));
+    }
+  }
   Propose({model, kKeptByPin, 0,
            absl::StrCat("is pinned", request.reason.empty() ? "" : ": ",
                         request.reason)});
@@ -222,8 +261,9 @@ void ModelKeeper::Audit(uint32_t fragment) {
     missing_.erase(missing_.lower_bound({fragment, 0}),
                    missing_.upper_bound({fragment, UINT64_MAX}));
     for (const KeptModel& kept : models) {
-      if (kept.promised() &&
-          !restorable.contains(kept.model.fragments[fragment]))
+      const uint64_t version = kept.model.fragments[fragment];
+      if (kept.promised() && (!restorable.contains(version) ||
+                              damaged_.contains({fragment, version})))
         missing_.emplace(fragment, kept.model.version);
     }
   }

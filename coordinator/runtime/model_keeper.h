@@ -31,7 +31,7 @@ class ModelKeeper {
 
   // Returns the records that precede a start with another keep.every, or the
   // first start after an upgrade.
-  std::vector<KeepChanged> Adopt(const State& state) const;
+  absl::StatusOr<std::vector<KeepChanged>> Adopt(const State& state) const;
 
   // Call it whenever records are durable.
   void Follow(const KeptModels& kept);
@@ -49,6 +49,10 @@ class ModelKeeper {
   void GiveUp(const KeptModel& kept, const std::string& why);
   // A store deletes these snapshots once its newest version is durable.
   void NoteDropping(uint32_t fragment, std::set<uint64_t> snapshots);
+  // The store has lost a slice of this snapshot. Any thread may call it.
+  void NoteDamaged(VersionIndex::Key snapshot);
+  // Returns about how many bytes the local run's files take.
+  uint64_t StoredBytes() const;
 
   // Looks for the fragment's files of every promised model.
   void Audit(uint32_t fragment);
@@ -56,6 +60,10 @@ class ModelKeeper {
   std::string finding() const;
 
  private:
+  // Returns the snapshots with a slice of the model below any of `prefixes`.
+  absl::StatusOr<Restorable> ListStore(
+      const std::vector<std::string>& prefixes) const;
+  uint64_t BytesOf(uint32_t fragment, const KeptFiles& files) const;
   absl::StatusOr<std::string> Pin(const KeepRequest& request,
                                   const State& state, uint64_t round_bytes);
   absl::Status CheckRoom(const ModelVersion& model, uint64_t round_bytes) const;
@@ -72,6 +80,7 @@ class ModelKeeper {
   size_t taken_ ABSL_GUARDED_BY(mu_) = 0;
   // For each fragment, these are its own versions.
   std::map<uint32_t, std::set<uint64_t>> dropping_ ABSL_GUARDED_BY(mu_);
+  std::set<VersionIndex::Key> damaged_ ABSL_GUARDED_BY(mu_);
   // Each pair is a fragment and the version of a model that lacks it.
   std::set<VersionIndex::Key> missing_ ABSL_GUARDED_BY(mu_);
 };

@@ -66,13 +66,13 @@ void Pruner::MakeRoom(uint64_t free_bytes) {
       versions_.Snapshots(0).size(), kSnapshotsForStart, options_.keep_images);
   for (; recent >= kSnapshotsForStart && !HasFree(free_bytes); --recent)
     Shrink(recent, options_.clock->Now());
-  GiveUpModels(/*age=*/1, free_bytes);
+  GiveUpModels(kKeptPeriodically, /*age=*/1, free_bytes);
   for (uint32_t f = 0; f < fragments_ && !HasFree(free_bytes); ++f)
     DropCoveredUploads(f);
   // Most readers have finished, and the others can resolve again.
   if (!HasFree(free_bytes))
     Shrink(kSnapshotsForStart, absl::InfiniteDuration());
-  GiveUpModels(/*age=*/0, free_bytes);
+  GiveUpModels(kKeptForAnyReason, /*age=*/0, free_bytes);
 }
 
 std::vector<KeptModel> Pruner::NeededModels() const {
@@ -106,11 +106,15 @@ bool Pruner::ReachesBack(const KeptModel& kept, size_t age) const {
   return false;
 }
 
-void Pruner::GiveUpModels(size_t age, uint64_t free_bytes) {
+void Pruner::GiveUpModels(uint32_t most_worth, size_t age,
+                          uint64_t free_bytes) {
+  // No model is given up for room that the run could never make.
+  if (!HasFree(free_bytes - std::min(free_bytes, keeper_.StoredBytes())))
+    return;
   std::vector<KeptModel> models = NeededModels();
   std::ranges::stable_sort(models, {}, &KeptModel::Worth);
   for (const KeptModel& kept : models) {
-    if (HasFree(free_bytes)) return;
+    if (kept.Worth() > most_worth || HasFree(free_bytes)) return;
     if ((kept.reasons & kKeptByPin) != 0 || !ReachesBack(kept, age)) continue;
     keeper_.GiveUp(kept, "was deleted for disk space");
     Shrink(kSnapshotsForStart, options_.clock->Now());

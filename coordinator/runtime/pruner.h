@@ -25,8 +25,9 @@ class Pruner {
   // keep.last or the kept models need.
   void Prune(uint32_t fragment);
   // Prunes all fragments. Until `free_bytes` are free it then deletes the
-  // recent snapshots but the newest two, the kept models that are not pinned,
-  // and the uploads that the newest snapshot covers.
+  // recent snapshots but the newest two, the models of keep.every, the uploads
+  // that the newest snapshot covers, what readers hold, and last the other
+  // models that are not pinned.
   void MakeRoom(uint64_t free_bytes);
   // Moves the file of a rejected update aside for inspection, so that it is not
   // deleted with its round.
@@ -46,7 +47,7 @@ class Pruner {
   std::vector<KeptModel> NeededModels() const;
   // Whether the model needs a file from before the `age`-th newest snapshot.
   bool ReachesBack(const KeptModel& kept, size_t age) const;
-  void GiveUpModels(size_t age, uint64_t free_bytes);
+  void GiveUpModels(uint32_t most_worth, size_t age, uint64_t free_bytes);
   void DropCoveredUploads(uint32_t fragment);
 
   const CoordinatorOptions& options_;

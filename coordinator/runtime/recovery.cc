@@ -289,8 +289,13 @@ absl::Status Recovery::StartEpoch() {
   started.vocab = model.named_tensors ? 0 : model.vocab;
   started.expected_workers = options_.policy.expected_workers;
   started.keep_every = KeepEvery(options_);
-  for (const KeepChanged& change : run_.keeper.Adopt(out_.state))
-    Append(change);
+  const auto adopt = [this]() -> absl::Status {
+    ASSIGN_OR_RETURN(const auto changes, run_.keeper.Adopt(out_.state));
+    for (const KeepChanged& change : changes) Append(change);
+    return absl::OkStatus();
+  };
+  RETURN_IF_ERROR(options_.store == nullptr ? adopt()
+                                            : options_.store->Patiently(adopt));
   Append(started);
   run_.keeper.Follow(out_.state.kept);
   return AsSpaceAllows([&] {

@@ -51,6 +51,11 @@ StoreAggregator::StoreAggregator(const CoordinatorOptions& options,
            [this](const VersionPart& part) { return GatherPublished(part); },
            [this] {
              return !store_.mirror().log().IsOvertaken().value_or(true);
+           },
+           [this](const VersionPart& part) {
+             if (part.kind != VersionPart::kChange &&
+                 !IsNewest(versions_, part))
+               keeper_.NoteDamaged({part.fragment, part.version});
            }}),
       locator_(store_.bucket(), versions, manifests_, mender_, holds_) {}
 

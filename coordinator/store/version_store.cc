@@ -235,9 +235,10 @@ void VersionStore::ForgetDeleted(bool ask_disk) {
     const auto next = std::next(it);
     bool stays =
         next == index_.versions.end() || next->first.first != key.first;
+    // The record of a rollback's snapshot may be yet to come.
     for (const VersionFile& file : kVersionFiles)
-      stays = stays || ((entry.*file.recorded).bytes > 0 &&
-                        (!ask_disk || Exists(key, file.suffix)));
+      stays = stays || (ask_disk ? Exists(key, file.suffix)
+                                 : (entry.*file.recorded).bytes > 0);
     if (!stays) {
       index_.rounds.erase({key.first, entry.round.value_or(0)});
       index_.versions.erase(it);

@@ -103,7 +103,7 @@ class VersionStore {
   void ForgetRounds(uint32_t fragment, uint64_t round,
                     const std::set<uint64_t>& spared = {});
   // Forgets the versions that have no file, but never a fragment's newest. With
-  // `ask_disk`, a file that the journal records must also exist.
+  // `ask_disk`, the disk says which files there are, and not the journal.
   void ForgetDeleted(bool ask_disk);
 
   // Whether the run still retains the version's blob or image.

@@ -177,6 +177,21 @@ class Tools(store_run.StoreTest):
             self.assertEqual(snapshots(run), {0, 1})
             run.json("verify", run.path("run.yaml"))
 
+    def test_prune_spares_stand_ins_and_excuses_no_earlier_loss(self):
+        keep = {"keep": {"last": 2, "every": 2}, "train": {"schedule": {"shape": "constant"}}}
+        with StoreRun(self.server, workers=1, rounds=12, change=keep) as run:
+            run.start_all()
+            run.finish()
+            file = run.path("run.yaml")
+            self.assertEqual(run.ctl("pin", "4").returncode, 0)
+            for key in run.keys("manifests/f00/v000004") + run.keys("versions/f00/v000004"):
+                self.server.delete(key)
+            pruned = run.json("prune", file, "--keep-every", "5 rounds")[0]
+            self.assertEqual(pruned["kept_versions"], [0, 6, 10, 11, 12])
+            self.assertIn("version 8 is no longer", run.ctl("pin", "8").stderr)
+            problems = re.findall("PROBLEM +(.*)", run.tool("verify", file).stdout)
+            self.assertEqual(problems, ["kept version 4 (round 4; every, pinned) is missing"])
+
     def test_retention_and_prune_delete_old_versions(self):
         keep = {"keep": {"last": 2, "every": 4}, "train": {"schedule": {"shape": "constant"}}}
         with StoreRun(self.server, workers=1, rounds=8, change=keep) as run:

@@ -277,7 +277,8 @@ TEST_CASE("for space the images of keep.every go after all others") {
   REQUIRE(run.Start().ok());
   run.JoinAll();
   run.Pause(true);
-  grown.SetFree(grown.round + run.options.keep_free_bytes - 1);
+  // The two blobs after image 0 are not enough.
+  grown.SetFree(grown.round + run.options.keep_free_bytes - 3 * grown.image);
   run.Pause(false);
   while (run.Status().fragments[0].open_round != 9) std::this_thread::yield();
   CHECK(grown.Images() ==

@@ -1,7 +1,6 @@
 // Several fragments in flight: crashes, offline tools, rollback.
 #include <algorithm>
 #include <future>
-#include <thread>
 #include <vector>
 
 #include "absl/strings/match.h"
@@ -79,7 +78,7 @@ std::string ProblemIn(TestRun& run, const std::string& dir) {
   return problem;
 }
 
-TEST_CASE("fragments have versions and images of their own, never all at once",
+TEST_CASE("fragments have versions and images of their own, all of one model",
           "[fragments]") {
   TestRun run(2);
   CutInThree(run);
@@ -93,11 +92,11 @@ TEST_CASE("fragments have versions and images of their own, never all at once",
   CHECK(view->leases[2].steps == 4);
   REQUIRE(Train(run, 6));
   for (const char* image :
-       {"f00-v000004.theta", "f01-v000005.theta", "f02-v000006.theta"}) {
+       {"f00-v000004.theta", "f01-v000004.theta", "f02-v000004.theta"}) {
     INFO(image);
     CHECK(run.FilesWith(image).size() == 1);
   }
-  for (const char* image : {"f01-v000004.theta", "f00-v000005.theta"}) {
+  for (const char* image : {"f01-v000005.theta", "f02-v000006.theta"}) {
     INFO(image);
     CHECK(run.FilesWith(image).empty());
   }
@@ -247,10 +246,14 @@ TEST_CASE("a pinned version outlasts retention, a restart and a full disk") {
   REQUIRE(Train(run, 14));
   CHECK(absl::IsNotFound(Keep(run, {.name = 9}).status()));
   run.End();
+  run.options.keep_free_bytes = 10'000'000;
   REQUIRE(run.Start().ok());
   run.JoinAll();
+  // No deletion could make up for this shortage.
   run.fs.set_space(run.fs.bytes_used() + 2000);
   run.clock.Advance(absl::Seconds(1));
+  run.AwaitTrouble("keep.free_space");
+  CHECK(std::ranges::count(WholeVersions(run), 15) == 1);
   const auto given_up = [&run] {
     return std::ranges::any_of(run.Events(), [](const EventReport& event) {
       const auto* change = std::get_if<KeepChanged>(&event.fact);
@@ -258,13 +261,50 @@ TEST_CASE("a pinned version outlasts retention, a restart and a full disk") {
              change->reason == "was deleted for disk space";
     });
   };
-  while (!given_up()) std::this_thread::yield();
+  while (!given_up()) {
+    run.fs.set_space(run.fs.bytes_used() + run.options.keep_free_bytes);
+    run.clock.Advance(absl::Milliseconds(100));
+  }
   run.fs.set_space(UINT64_MAX);
   run.End();
   CHECK(std::ranges::count(WholeVersions(run), 8) == 1);
   CHECK(absl::IsFailedPrecondition(
       RollBack(&run.fs, kStateDir, 0, kNextLineage).status()));
   CHECK(RollBack(&run.fs, kStateDir, 8, kNextLineage).ok());
+}
+
+TEST_CASE("a second rollback to a version finds its tokens and its round") {
+  TestRun run(2);
+  StartKeeping(run);
+  REQUIRE(Train(run, 3));
+  REQUIRE(Keep(run, {.name = 9}).ok());
+  // The archive forgets deleted rounds while it reads a journal of this length.
+  REQUIRE(Train(run, 100));
+  run.End();
+  const auto first = RollBack(&run.fs, kStateDir, 9, kNextLineage);
+  REQUIRE(first.value().folded_tokens > 0);
+  REQUIRE(run.Start().ok());
+  run.JoinAll();
+  REQUIRE(Train(run, 14));
+  run.End();
+  REQUIRE(run.FilesWith("v000003.blob").empty());
+  const auto second = RollBack(&run.fs, kStateDir, {3, ModelName::kRound},
+                               std::string(16, 'M'));
+  CHECK(second.value().folded_tokens == first->folded_tokens);
+}
+
+TEST_CASE("a backup leaves out a damaged old snapshot, and names its model") {
+  TestRun run(2);
+  StartKeeping(run);
+  REQUIRE(Train(run, 14));
+  run.End();
+  run.fs.FlipBit("state/images/f01-v000005.theta", 100, 0);
+  const RunCopy copy =
+      BackUp(&run.fs, kStateDir, "backup", IgnoreProgress).value();
+  CHECK(copy.left_out.size() == 1);
+  REQUIRE(copy.missing.size() == 1);
+  CHECK(copy.missing[0].model.version == 15);
+  CHECK(ProblemIn(run, "backup") == "");
 }
 
 TEST_CASE("a pin that would stall the run is refused with the figures") {

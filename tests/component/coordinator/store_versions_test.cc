@@ -227,6 +227,19 @@ TEST_CASE_METHOD(
   CHECK(KeepsSnapshots({0, 4, 8, 12, 16, 20, 24, 28, 32, 36, 39, 40, 41}));
 }
 
+TEST_CASE_METHOD(VersionsInStore,
+                 "a kept version that has lost a slice is a finding") {
+  Lead();
+  TrainTo(14);
+  REQUIRE(
+      bucket.Remove(bucket.List("versions/f00/v000004-000004/state/").value())
+          .ok());
+  while (std::ranges::count(run.Status().health, HealthFinding::kLostVersion,
+                            &HealthFinding::kind) == 0)
+    TrainTo(Newest() + 1);
+  CHECK(run.Status().health[0].text.starts_with("kept version 4 "));
+}
+
 TEST_CASE_METHOD(
     VersionsInStore,
     "deleted versions stay deleted when keep.last and keep.every change") {

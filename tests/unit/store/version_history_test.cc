@@ -33,7 +33,9 @@ TEST_CASE(
   std::set<uint64_t> kept;
   for (uint64_t version = 1; version <= 20'000; ++version) {
     const VersionHistory::Made step = {
-        .version = version, .members = {{random() % 4, {1, random() % 100}}}};
+        .version = version,
+        .members = {
+            {static_cast<uint32_t>(random() % 4), {1, random() % 100}}}};
     whole.made[version] = condensed.made[version] = step;
     if (random() % 7 == 0)
       whole.evaluations[version] = condensed.evaluations[version] = {};

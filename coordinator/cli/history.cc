@@ -268,10 +268,7 @@ CommandSpec HistoryCommand() {
       "restarted in between. A round is undone if a rollback or a restore\n"
       "discarded it. --json prints one object per round, with each worker's\n"
       "weight and norm and the reason for each rejected update.\n"
-      "\n"
-      "VERSION, or model_version in JSON and CSV, counts the whole model as\n"
-      "export, fork and rollback do. inspect lists the versions that are "
-      "kept.\n";
+      "VERSION is model_version in JSON and CSV.\n";
   command.details += kRunSourceHelp;
   command.example =
       "  dilococtl history state\n"

@@ -68,8 +68,7 @@ CommandSpec UnpinCommand() {
   command.details =
       "The version is then deleted, unless the run keeps it for another "
       "reason.\n";
-  command.details += kModelNameHelp;
-  command.example = "  dilococtl unpin round:120\n  dilococtl unpin --lost\n";
+  command.example = "  dilococtl unpin round:120\n";
   command.run = RunUnpin;
   return command;
 }

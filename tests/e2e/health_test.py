@@ -117,7 +117,7 @@ class Health(unittest.TestCase):
             cluster.finish()
             cluster.coordinator.terminate()
             done = cluster.ctl("rollback", cluster.path("state"), "--to", "2")
-            self.assertIn("0, 4, 8, 12", done.stderr)
+            self.assertIn("0, 4, 8 to 13", done.stderr)
 
     def test_a_worker_rejoins_when_one_backup_is_restored_twice(self):
         with harness.Cluster(workers=1, rounds=100000) as cluster:

@@ -16,7 +16,7 @@ from staged_run import SEQ_LEN, VOCAB, write_text
 # A round of one worker is one step on two sequences.
 ROUND = 2 * SEQ_LEN
 SIZES = {
-    "--at 50 --cooldown 500k": f"--at 4 --cooldown {4 * ROUND}",
+    "--at round:50 --cooldown 500k": f"--at round:4 --cooldown {4 * ROUND}",
     "train.tokens 8M": f"train.tokens {20 * ROUND}",
     "seq_len: 1024": f"seq_len: {ROUND}",
     "tokens: 10M": f"tokens: {16 * ROUND}",

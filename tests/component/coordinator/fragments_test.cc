@@ -254,14 +254,10 @@ TEST_CASE("a pinned version outlasts retention, a restart and a full disk") {
   run.clock.Advance(absl::Seconds(1));
   run.AwaitTrouble("keep.free_space");
   CHECK(std::ranges::count(WholeVersions(run), 15) == 1);
-  const auto given_up = [&run] {
-    return std::ranges::any_of(run.Events(), [](const EventReport& event) {
-      const auto* change = std::get_if<KeepChanged>(&event.fact);
-      return change != nullptr &&
-             change->reason == "was deleted for disk space";
-    });
-  };
-  while (!given_up()) {
+  while (RunArchive::Read(&run.fs, kStateDir)
+             .value()
+             ->state()
+             .kept.Has(15, kKeptPeriodically)) {
     run.fs.set_space(run.fs.bytes_used() + run.options.keep_free_bytes);
     run.clock.Advance(absl::Milliseconds(100));
   }

@@ -134,7 +134,9 @@ inline std::vector<Fact> SampleFacts() {
                      {1, 2}}},
                    {{1, 2, 0, 30}},
                    {{1, 2, 10, 5}},
-                   true}};
+                   true},
+      KeepChanged{{7, {4, 3}, 3}, 2, 1, "is pinned"},
+      EpochStarted{3, "nonce003", 0, 0, Cadence{50, true}}};
 }
 
 }  // namespace diloco

@@ -136,7 +136,7 @@ class Archive {
   template <typename T>
   void Visit(std::optional<T>& value) {
     if (Count(value.has_value()) == 0) return;
-    Visit(value.has_value() ? *value : value.emplace());
+    Visit(value.has_value() ? *value : value.emplace(T{}));
   }
   template <typename T>
   void Visit(std::vector<T>& items) {

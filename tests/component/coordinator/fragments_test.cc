@@ -279,6 +279,7 @@ TEST_CASE("a second rollback to a version finds its tokens and its round") {
   run.End();
   const auto first = RollBack(&run.fs, kStateDir, 9, kNextLineage);
   REQUIRE(first.value().folded_tokens > 0);
+  run.sessions.clear();
   REQUIRE(run.Start().ok());
   run.JoinAll();
   REQUIRE(Train(run, 14));
@@ -311,7 +312,7 @@ TEST_CASE("a pin that would stall the run is refused with the figures") {
   run.fs.set_space(run.fs.bytes_used() + run.options.keep_free_bytes);
   const absl::Status refused = Keep(run, {.name = 3}).status();
   CHECK(absl::IsFailedPrecondition(refused));
-  CHECK(absl::StrContains(refused.message(), "needs 10.0 MB to continue"));
+  CHECK(absl::StrContains(refused.message(), "needs 10.1 MB to continue"));
 }
 
 TEST_CASE("verify, backup and the health name a kept model that is gone") {

@@ -220,6 +220,7 @@ TEST_CASE("momentum of a fragment that missed a round stays as it is") {
   CHECK(momentum(0, 3) == 0.5f * (0.5f * 8 + 8) + 8);
   CHECK(momentum(1, 1) == 4);
   // Neither zero nor decayed by the rounds that it was not in.
+  fold(0, 4, 8);  // The next step then makes a model that gets a snapshot.
   fold(1, 2, 1);
   CHECK(momentum(1, 2) == 0.5f * 4 + 1);
 }

@@ -82,7 +82,7 @@ class StoreProcess {
 
   absl::StatusOr<std::unique_ptr<RunArchive>> Archive() const {
     RETURN_IF_ERROR(store.mirror->CatchUp());
-    return RunArchive::Read(fs_, dir_);
+    return RunArchive::ReadAllRounds(fs_, dir_);
   }
 
   absl::Status CheckStart() const {

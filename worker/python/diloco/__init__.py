@@ -4,6 +4,7 @@ from ._coordinator import Coordinator
 from ._errors import DilocoError
 from ._initial import load_export, save_initial
 from ._scheduler import scheduler
+from ._shards import Shard
 from ._status import Round, Status, Validation, WorkerStatus
 from ._worker import Sync, Worker
 
@@ -11,6 +12,7 @@ __all__ = [
     "Coordinator",
     "DilocoError",
     "Round",
+    "Shard",
     "Status",
     "Sync",
     "Validation",

@@ -29,7 +29,7 @@ def adapter_files(model: Any, selection: Selection) -> tuple[dict[str, str], lis
     slots = list(selection.slots())
     stand_ins = {
         slot.name: torch.tensor(float(_FIRST_TAG + tag), dtype=torch.float32, device="cpu").expand(
-            slot.held.shape
+            selection.whole_shape(slot)
         )
         for tag, slot in enumerate(slots)
     }
@@ -43,7 +43,7 @@ def adapter_files(model: Any, selection: Selection) -> tuple[dict[str, str], lis
     keys: dict[str, list[str]] = {}
     frozen = []
     for key, values in saved.items():
-        slot = _source(key, values, slots)
+        slot = _source(key, values, slots, selection)
         if id(slot.held) in selection.excluded_ids:
             raise NotExportableError(f"exclude= keeps {slot.name} of the adapter out of the run")
         if identity(slot.held) not in owners:
@@ -90,11 +90,11 @@ def _save_added(model: Any, stand_ins: Tensors, directory: Path) -> Tensors:
     return {_PREFIX + key: values for key, values in saved.items()}
 
 
-def _source(key: str, values: torch.Tensor, slots: list[Slot]) -> Slot:
+def _source(key: str, values: torch.Tensor, slots: list[Slot], selection: Selection) -> Slot:
     """The tensor that was saved under that key. Prompt tuning saves a copy of the real one."""
     first = values.flatten()[:1].tolist()
     tag = first[0] - _FIRST_TAG if first else -1
-    if 0 <= tag < len(slots) and values.shape == slots[int(tag)].held.shape:
+    if 0 <= tag < len(slots) and values.shape == selection.whole_shape(slots[int(tag)]):
         return slots[int(tag)]
     for slot in slots:
         tensor = local_part(slot.tensor)

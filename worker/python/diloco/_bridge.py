@@ -22,6 +22,7 @@ Message = dict[str, Any]
 
 _WINDOW_BYTES = 16 << 20
 _EXIT_SECONDS = 4
+_CONNECTING = "connecting"
 _MFD_CLOEXEC = 1
 _LEVELS = {"D": logging.DEBUG, "I": logging.INFO, "W": logging.WARNING, "E": logging.ERROR}
 _NOTICE = re.compile(r'the coordinator says notice="(.*)"')
@@ -69,7 +70,7 @@ class Bridge:
             )
         self._lines = self._socket.makefile("rb")
         self._last_words = ""
-        self.status = "connecting"
+        self.status = _CONNECTING
         self._logs = threading.Thread(target=self._forward_logs, name="diloco-log", daemon=True)
         self._logs.start()
 
@@ -100,6 +101,8 @@ class Bridge:
         message: Message = json.loads(line.decode())
         if message["op"] == "error":
             raise DilocoError(_NO_FILE.sub("", message["message"]))
+        if self.status == _CONNECTING:
+            self.status = "synchronising the model"
         return message
 
     def drain(self) -> None:

@@ -15,7 +15,8 @@ from ._bridge import logger
 from ._errors import DilocoError
 from ._optimizers import Optimizers
 from ._samples import Values, on_host, sample
-from ._tensors import Selection, Slot, has_values, listed, local_part
+from ._select import Selected
+from ._tensors import Slot, has_values, listed, local_part
 
 _FIRST_STEPS = 4
 _WATCHED_AT_FIRST = 256
@@ -31,6 +32,7 @@ class _Track:
 
     slot: Slot
     tensor: torch.Tensor
+    is_master: bool = False  # The tensor is part of the slot's master weights.
     # One from the last sync, and then one from before and one from after each step.
     samples: list[torch.Tensor] = field(default_factory=list)
     start: Values = field(default_factory=lambda: np.zeros(0))  # The values after the last sync.
@@ -92,20 +94,23 @@ class _Track:
 class Drift:
     """Call `lend` before the bridge touches the model, and `take_back` afterwards."""
 
-    def __init__(self, selection: Selection, optimizers: Optimizers) -> None:
+    def __init__(self, selected: Selected, optimizers: Optimizers) -> None:
         self._optimizers = optimizers
         stepped = set(map(id, optimizers.last_tensors()))
-        slots = [
-            slot
-            for slot in selection.synced
+        tracks = [
+            _Track(slot, shard.values, is_master=True)
+            for shard, slot in zip(selected.synced.shards, selected.synced.owners, strict=True)
+            if shard.master and shard.values.numel()
+        ] or [
+            _Track(slot, slot.held)
+            for slot in selected.selection.synced
             if slot.kind != "buffer" and has_values(slot.held) and local_part(slot.held).numel()
             if getattr(slot.owner, "max_norm", None) is None  # Its forward pass rescales rows.
         ]
         # Another optimiser's steps would look like changes in a gap.
-        own = [slot for slot in slots if id(slot.held) in stepped]
+        own = [track for track in tracks if track.is_master or id(track.tensor) in stepped]
         self._owns = bool(own)
-        tracks = [_Track(slot, slot.held) for slot in own or slots]
-        self._tracks = _spread(tracks, _WATCHED_AT_FIRST)
+        self._tracks = _spread(own or tracks, _WATCHED_AT_FIRST)
         self._steps = 0
         self._saw_gradient = False
         self._saw_rate = False
@@ -154,7 +159,8 @@ class Drift:
 
     def take_back(self, written: bool) -> None:
         for track in self._tracks:
-            track.tensor = track.slot.held
+            if not track.is_master:
+                track.tensor = track.slot.held
             track.restart()
             if written:
                 track.trained_before, track.trained = _norm(track.trained), 0.0

@@ -49,18 +49,20 @@ class Figures:
         self._names.add(name)
 
     def take_validation(self) -> list[float]:
-        """Returns the sum of the losses and the tokens, both of which add up over ranks."""
+        """Returns the sum of the losses, the tokens and 1 if there are any, to add up over ranks."""
         parts, self._validation = self._validation, []
         return [
             sum(float(loss) * int(tokens) for loss, tokens in parts),
             sum(int(tokens) for _, tokens in parts),
+            bool(parts),
         ]
 
     def take_message(self, version: int, loss_sum: float, tokens: float) -> Message:
         """Returns the fields that the bridge passes on to the coordinator."""
         message: Message = {}
         if tokens:
-            sums = {"loss_sum": _for_json(loss_sum), "tokens": int(tokens)}
+            count = max(1, round(tokens))
+            sums = {"loss_sum": _for_json(loss_sum * (count / tokens)), "tokens": count}
             message["validation"] = {"version": version, **sums}
         if self._metrics:
             metrics, self._metrics = self._metrics, {}

@@ -5,7 +5,6 @@ Only a Python loop can mask single weights, so only this code has to keep them i
 """
 
 from collections.abc import Iterable
-from fnmatch import fnmatchcase
 
 import torch
 from torch import nn
@@ -13,8 +12,10 @@ from torch.distributed.tensor import DTensor
 
 from ._bridge import logger
 from ._errors import DilocoError
+from ._ranks import Ranks
 from ._roles import hidden_weights
-from ._tensors import Selection, Slot, identity, listed
+from ._select import Selected
+from ._tensors import Selection, Slot, identity, listed_names, matches
 
 Patterns = str | Iterable[str] | None
 
@@ -68,9 +69,9 @@ def flatten_patterns(patterns: Patterns) -> list[str] | None:
     return checked
 
 
-def hidden_matrices(selection: Selection) -> list[Slot]:
+def hidden_matrices(selection: Selection, ranks: Ranks | None = None) -> list[Slot]:
     """Returns the weights of linear layers but heads, routers and adapters."""
-    hidden = hidden_weights(selection)
+    hidden = hidden_weights(selection, ranks or Ranks(alone=True))
     return [slot for slot in _matrices(selection) if identity(slot.held) in hidden]
 
 
@@ -78,28 +79,20 @@ def _matrices(selection: Selection) -> list[Slot]:
     return [
         slot
         for slot in selection.synced
-        if slot.kind != "buffer" and slot.held.dim() == 2 and not slot.held.is_complex()
+        if slot.kind != "buffer" and len(selection.whole_shape(slot)) == 2
+        if not slot.held.is_complex()
     ]
 
 
-def _matching(selection: Selection, patterns: list[str]) -> list[Slot]:
+def _matching(selection: Selection, pattern: str) -> list[Slot]:
     """Returns the matrices that match a pattern under any of their names."""
-    matrices, slots = _matrices(selection), list(selection.slots())
-    chosen = set()
-    for pattern in patterns:
-        matched = {
-            identity(slot.held)
-            for slot in slots
-            if fnmatchcase(slot.name, pattern) or fnmatchcase(slot.name, f"{pattern}.*")
-        }
-        found = {slot.name for slot in matrices if identity(slot.held) in matched}
-        if not found:
-            raise DilocoError(
-                f"flatten={pattern!r} matches no trained matrix; the model has "
-                f"{listed(matrices) or 'none'}"
-            )
-        chosen |= found
-    return [slot for slot in matrices if slot.name in chosen]
+    matched = {identity(slot.held) for slot in selection.slots() if matches(slot.name, pattern)}
+    return [
+        slot
+        for slot in _matrices(selection)
+        if (identity(slot.held) in matched and selection.run_names(slot) == {slot.name})
+        or any(matches(name, pattern) for name in selection.run_names(slot))
+    ]
 
 
 def _hidden_by_name(selection: Selection) -> list[Slot]:
@@ -130,22 +123,34 @@ def _head(selection: Selection) -> torch.Tensor | None:
 class Flattener:
     """Takes one matrix's update from the bridge in slices, and returns it flattened."""
 
-    def __init__(self, selection: Selection, patterns: list[str] | None) -> None:
-        if patterns is None:
-            by_name, by_role = _hidden_by_name(selection), hidden_matrices(selection)
-        else:
-            by_name = by_role = _matching(selection, patterns)
-        self.rule = "off"  # The bridge reports the run's rule.
-        self._patterns = patterns
-        self._matrices = _matrices(selection)
-        self._chosen = {"off": [], "by_name": by_name, "by_role": by_role}
-        self._slots = {slot.name: slot for slot in self._matrices}
-        self._update = torch.empty(0)
+    def __init__(
+        self, selected: Selected, ranks: Ranks, patterns: list[str] | None, hidden: list[str] | None
+    ) -> None:
+        """Every rank takes part in the choice. Without `patterns`, `hidden` replaces the roles."""
+        selection, self._parameters = selected.selection, selected.synced
 
-    @property
-    def names(self) -> dict[str, list[str]]:
-        """The matrices that each rule flattens."""
-        return {rule: [slot.name for slot in slots] for rule, slots in self._chosen.items()}
+        def named(slots: list[Slot]) -> list[str]:
+            own = {name for slot in slots for name in selection.run_names(slot)}
+            names = set().union(*ranks.collect(own))
+            return [name for name in self._parameters.catalog.tensors if name in names]
+
+        self._matrices = named(_matrices(selection))
+        if (given := hidden if patterns is None else patterns) is None:
+            by_name = named(_hidden_by_name(selection))
+            by_role = named(hidden_matrices(selection, ranks))
+        else:
+            by_name = by_role = named([s for each in given for s in _matching(selection, each)])
+        for pattern in patterns or ():
+            if not named(_matching(selection, pattern)):
+                raise DilocoError(
+                    f"flatten={pattern!r} matches no trained matrix; the model has "
+                    f"{listed_names(self._matrices) or 'none'}"
+                )
+        self.rule = "off"  # The bridge reports the run's rule.
+        self.names = {"off": [], "by_name": by_name, "by_role": by_role}  # What each rule flattens.
+        self._patterns = patterns
+        self._tensors = {slot.name: slot.held for slot in selection.synced}
+        self._update = torch.empty(0)
 
     def report(self) -> None:
         """Logs the choice, once the run's rule is known."""
@@ -156,7 +161,7 @@ class Flattener:
                 "lists the choice, and flatten= changes it",
                 len(chosen),
                 len(self._matrices),
-                listed([slot for slot in self._matrices if slot.name not in chosen]) or "none",
+                listed_names([name for name in self._matrices if name not in chosen]) or "none",
             )
         elif self._patterns:
             logger.warning(
@@ -166,12 +171,13 @@ class Flattener:
 
     def put(self, name: str, first: int, values: torch.Tensor) -> None:
         if first == 0:
-            tensor = self._slots[name].held
-            # FSDP2 may have moved the shards to the host.
-            device = (
-                tensor.device_mesh.device_type if isinstance(tensor, DTensor) else tensor.device
-            )
-            self._update = torch.empty(tuple(tensor.shape), dtype=torch.float32, device=device)
+            tensor, device = self._tensors.get(name), self._parameters.device
+            if isinstance(tensor, DTensor):  # FSDP2 may have moved the shards to the host.
+                device = torch.device(tensor.device_mesh.device_type)
+            elif tensor is not None:
+                device = tensor.device
+            shape = self._parameters.catalog.tensors[name].shape
+            self._update = torch.empty(shape, dtype=torch.float32, device=device)
         self._update.view(-1)[first : first + values.numel()] = values
 
     def get(self, _name: str, first: int, out: torch.Tensor) -> None:

@@ -1,143 +1,169 @@
 """Writes the file that a run starts from, and loads what the run exports."""
 
+import contextlib
 import json
+import math
 import os
+import tempfile
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import torch
 import torch.distributed as dist
 from safetensors import safe_open
-from safetensors.torch import save, save_file
+from safetensors.torch import save
 from torch.distributed.tensor import DTensor
 
+from ._boxes import Box
 from ._bridge import logger
 from ._errors import DilocoError
 from ._frozen import frozen_checksums
+from ._parameters import Parameters
 from ._pretrained import pretrained_files
-from ._tensors import (
-    Exclude,
-    Names,
-    Selection,
-    Slot,
-    as_real,
-    check_finite,
-    gathered,
-    identity,
-    listed,
-    store,
-)
+from ._ranks import Ranks
+from ._safetensors import Entry, write_safetensors
+from ._select import Selected
+from ._shards import Shards, overwrite
+from ._tensors import Exclude, Model, Names, Slot, Stages, as_module, check_finite, identity, listed
 
 _ATTACHMENT_BYTES = 64 << 20  # An export reads no attachment above 256 MiB.
 
 
 def save_initial(
-    model: torch.nn.Module,
+    model: Model,
     path: str | os.PathLike[str],
     *,
     tokenizer: Any = None,
     exclude: Exclude = (),
+    shards: Shards | None = None,
 ) -> None:
     """Saves the trainable parameters and float buffers for the run file's `model.from`.
 
     The file also carries checksums of the frozen weights, and what the exports of a transformers
-    or PEFT model need. Only rank 0 writes. If the model is sharded, every rank must call this.
+    or PEFT model need. Only rank 0 writes. If the model has DTensors, is a list of stages or
+    comes with `shards`, every rank must call this.
 
     Args:
         tokenizer: A transformers tokenizer for the exports. Defaults to that of the directory or
             cached repository that the model was loaded from.
-        exclude: Tensors that stay local, as for Worker.
+        exclude, shards: As for Worker.
     """
     target = Path(path)
     if target.suffix != ".safetensors":
         raise ValueError(f"{target}: the name must end in .safetensors")
-    writes = not dist.is_initialized() or dist.get_rank() == 0
-    selection = Selection(model, exclude)
-    values, metadata = {}, {"format": "pt"}
-    for slot in selection.synced:
-        tensor = as_real(gathered(slot.tensor))
-        check_finite(slot.name, tensor)
-        if writes:
-            dtype = torch.float32 if tensor.dtype == torch.float64 else tensor.dtype
-            # safetensors refuses views of a shared storage.
-            is_view = tensor._base is not None or tensor.untyped_storage().nbytes() != tensor.nbytes
-            values[slot.name] = tensor.to("cpu", dtype, copy=is_view)
-            metadata[f"diloco.kind.{slot.name}"] = slot.kind
-    if checksums := frozen_checksums(selection.frozen, writes):
-        metadata["diloco.file.frozen.json"] = json.dumps(checksums)
-    if not (writes or any(isinstance(slot.held, DTensor) for slot in selection.slots())):
-        return
-    files, frozen = pretrained_files(selection, tokenizer)
-    for name, text in files.items():
-        metadata[f"diloco.file.{name}"] = text
-    for number, attachment in enumerate(_frozen_attachments(frozen, writes)):
-        values[f"diloco.file.frozen-{number}.safetensors"] = attachment
-    if not writes:
-        return
-    target.parent.mkdir(parents=True, exist_ok=True)
-    partial = target.with_name(f".{target.name}.{os.getpid()}")
-    try:
-        save_file(values, partial, metadata)
-        partial.replace(target)
-    finally:
-        partial.unlink(missing_ok=True)
+    module = as_module(model)
+    with contextlib.closing(_ranks_of(module, shards, "save_initial")) as ranks:
+        selected = Selected(module, exclude, shards, ranks)
+        if ranks.size == 1 and dist.is_initialized() and dist.get_rank():
+            return  # Rank 0 has the whole model too.
+        ranks.agree(lambda: _check_buffers(selected.synced))
+        entries, metadata = {}, {"format": "pt"}
+        for name, whole in selected.synced.catalog.tensors.items():
+            entries[name] = Entry(_stored(whole.dtype), whole.shape, selected.synced.chunks(name))
+            metadata[f"diloco.kind.{name}"] = whole.kind
+        if checksums := frozen_checksums(selected.frozen):
+            metadata["diloco.file.frozen.json"] = json.dumps(checksums)
+        files, slots = pretrained_files(selected.selection, tokenizer)
+        metadata |= {f"diloco.file.{name}": text for name, text in files.items()}
+        with tempfile.TemporaryFile() as spool:  # The header needs the attachments' sizes.
+            for number, data in enumerate(_attachments(selected.selection, slots, ranks)):
+                chunks = _read_back(spool, spool.tell(), spool.write(data))
+                name = f"diloco.file.frozen-{number}.safetensors"
+                entries[name] = Entry(torch.uint8, (len(data),), chunks)
+            write_safetensors(target, entries, metadata, ranks)
 
 
-def _frozen_attachments(frozen: list[Slot], writes: bool) -> Iterator[torch.Tensor]:
-    """Yields the bytes of safetensors files. A large tensor's rows continue in the next one."""
+def _ranks_of(model: torch.nn.Module, shards: Shards | None, function: str) -> Ranks:
+    """A rank that has the whole model may make the call alone."""
+    has_dtensors = any(isinstance(slot.held, DTensor) for slot in Names(model).slots())
+    is_split = has_dtensors or shards is not None or isinstance(model, Stages)
+    return Ranks(f"call diloco.{function}", alone=not is_split)
 
-    def packed() -> torch.Tensor:
-        return torch.frombuffer(bytearray(save(pieces)), dtype=torch.uint8)
 
+def _check_buffers(parameters: Parameters) -> None:
+    for shard, slot in zip(parameters.shards, parameters.owners, strict=True):
+        if slot.kind == "buffer":
+            check_finite(shard.name, shard.values)
+
+
+def _stored(dtype: torch.dtype) -> torch.dtype:
+    return torch.float32 if dtype == torch.float64 else dtype
+
+
+def _read_back(spool: IO[bytes], start: int, count: int) -> Iterator[torch.Tensor]:
+    spool.seek(start)
+    yield torch.frombuffer(bytearray(spool.read(count)), dtype=torch.uint8)
+
+
+def _attachments(names: Names, slots: list[Slot], ranks: Ranks) -> Iterator[bytes]:
+    """Yields safetensors files to the leader. A large tensor's rows continue in the next file."""
+    frozen = Parameters(names, slots, ranks)
     pieces: dict[str, torch.Tensor] = {}
-    for slot in frozen:
-        tensor = gathered(slot.tensor)
-        if not writes:
-            continue
-        dtype = torch.float32 if tensor.dtype == torch.float64 else tensor.dtype
-        rows = _ATTACHMENT_BYTES * len(tensor) // tensor.nbytes if tensor.ndim else 0
-        for piece in torch.split(tensor, max(rows, 1)) if tensor.ndim else [tensor]:
-            size = piece.nbytes + sum(each.nbytes for each in pieces.values())
-            if pieces and (slot.name in pieces or size > _ATTACHMENT_BYTES):
-                yield packed()
+    for name, whole in frozen.catalog.tensors.items():
+        dtype, size, row = _stored(whole.dtype), math.prod(whole.shape), math.prod(whole.shape[1:])
+        step = row * max(1, _ATTACHMENT_BYTES // (row * whole.dtype.itemsize))
+        for first in range(0, size, step):
+            count = min(step, size - first)
+            window = torch.empty(count * ranks.leads, dtype=torch.float32, device="cpu")
+            frozen.read([(name, first, 0, count)], window)
+            if not ranks.leads:
+                continue
+            piece = window.to(dtype).view((-1, *whole.shape[1:]) if whole.shape else ())
+            total = piece.nbytes + sum(each.nbytes for each in pieces.values())
+            if pieces and (name in pieces or total > _ATTACHMENT_BYTES):
+                yield save(pieces)
                 pieces.clear()
-            pieces[slot.name] = piece.to("cpu", dtype, copy=True)
+            pieces[name] = piece
     if pieces:
-        yield packed()
+        yield save(pieces)
 
 
-def load_export(model: torch.nn.Module, directory: str | os.PathLike[str]) -> None:
+def load_export(
+    model: Model, directory: str | os.PathLike[str], *, shards: Shards | None = None
+) -> None:
     """Copies the tensors of an export into `model`, or raises before it has changed any.
 
-    If the model is sharded, every rank must call this.
+    Each rank reads its own parts. If the model has DTensors, is a list of stages or comes with
+    `shards`, every rank must call this.
     """
-    paths = sorted(Path(directory).glob("model*.safetensors"))
-    if not paths:
-        raise DilocoError(f"{directory} has no model.safetensors; expected dilococtl's export")
-    files: list[Any] = [safe_open(path, "pt") for path in paths]
-    sources = {name: file for file in files for name in file.keys()}
-    index = Path(directory, "model.safetensors.index.json")
-    if index.exists() and (lost := json.loads(index.read_text())["weight_map"].keys() - sources):
-        raise DilocoError(f"{directory} lacks the file that holds {min(lost)}; export it again")
-    slots = {slot.name: slot for slot in Names(model).slots()}
-    for name, file in sources.items():
-        shape = tuple(file.get_slice(name).get_shape())
-        if name not in slots or slots[name].shape != shape:
+    names = Names(as_module(model), declare=shards)
+    slots = [slot for slot in names.slots() if slot.held.layout == torch.strided]
+    with contextlib.closing(_ranks_of(names.model, shards, "load_export")) as ranks:
+        sources = ranks.agree(lambda: _open_export(directory))
+        own = ranks.agree(lambda: [(slot, names.run_names(slot) & sources.keys()) for slot in slots])
+        parts = ranks.agree(lambda: [s for slot, found in own if found for s in names.shards(slot)])
+        shapes = set().union(*ranks.collect({(each.name, tuple(each.shape)) for each in parts}))
+    known = Counter(name for name, _ in shapes)
+    for name, source in sources.items():
+        if (name, tuple(source.get_shape())) not in shapes or known[name] > 1:
             raise DilocoError(
-                f"{directory} has {name} of shape {list(shape)}, but the model has no such tensor; "
-                "build the model as for training"
+                f"{directory} has {name} of shape {source.get_shape()}, but the model has no such "
+                "tensor; build the model as for training"
             )
-    loaded = {identity(slots[name].held) for name in sources}
-    trainable = [slot for slot in slots.values() if slot.held.requires_grad and slot.held.numel()]
+    loaded = {identity(slot.held) for slot, found in own if found}
+    trainable = [s for s in slots if s.held.requires_grad and 0 not in names.whole_shape(s)]
     if missing := [slot for slot in trainable if identity(slot.held) not in loaded]:
         logger.warning(
             "the export lacks %s, so the model keeps its own values there. That is right only if "
             "they were frozen or excluded in training",
             listed(missing),
         )
-    for name, file in sources.items():
-        tensor, values = slots[name].tensor, file.get_tensor(name)
-        if tensor.is_complex():
-            values = torch.view_as_complex(values.float())
-        store(values.to(tensor.device, tensor.dtype), tensor)
+    for shard in parts:
+        if shard.name in sources and shard.values.numel():
+            whole = Box((0,) * len(shard.shape), tuple(shard.shape))
+            overwrite(shard.values, sources[shard.name][shard.box.within(whole) or ...])
+
+
+def _open_export(directory: str | os.PathLike[str]) -> dict[str, Any]:
+    """Returns each tensor as an object that reads slices of it."""
+    paths = sorted(Path(directory).glob("model*.safetensors"))
+    if not paths:
+        raise DilocoError(f"{directory} has no model.safetensors; expected dilococtl's export")
+    files: list[Any] = [safe_open(path, "pt") for path in paths]
+    sources = {name: file.get_slice(name) for file in files for name in file.keys()}
+    index = Path(directory, "model.safetensors.index.json")
+    if index.exists() and (lost := json.loads(index.read_text())["weight_map"].keys() - sources):
+        raise DilocoError(f"{directory} lacks the file that holds {min(lost)}; export it again")
+    return sources

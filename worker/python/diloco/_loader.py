@@ -62,6 +62,7 @@ class Loader:
         self.is_torchdata = any(
             kind.__module__.startswith("torchdata.") for kind in type(inner).mro()
         )
+        self.is_accelerate = hasattr(outer, "use_stateful_dataloader")
         self.has_shuffle_buffer = any(map(_has_shuffle_buffer, parts))
 
     def _describe(self, loader: DataLoader[Any], ranks: int) -> None:

@@ -5,7 +5,9 @@ from typing import Any
 import torch
 from torch.distributed.tensor import DTensor
 
-from ._samples import sample
+from ._ranks import Ranks
+from ._samples import checksum, sample
+from ._shards import own_shards
 from ._tensors import Selection, Slot, has_values, listed_names, local_part
 
 
@@ -15,7 +17,7 @@ class LocalState:
     A tensor that is neither trainable nor has changed is the script's to set, so it is not saved.
     """
 
-    def __init__(self, selection: Selection, stepped: dict[str, torch.Tensor]) -> None:
+    def __init__(self, selection: Selection, stepped: dict[str, torch.Tensor], ranks: Ranks) -> None:
         """`stepped` names the optimisers' tensors, of which some may be outside the model."""
         synced = {id(slot.held) for slot in selection.synced}
         slots = [
@@ -32,7 +34,16 @@ class LocalState:
         }
         tensors = self._tensors()
         self.trainable = [name for name, tensor in tensors.items() if tensor.requires_grad]
-        self.is_sharded = any(isinstance(tensor, DTensor) for tensor in tensors.values())
+        self._boxes = {
+            name: [str(shard.box) for shard in own_shards(name, slot.held, slot.is_fsdp)]
+            for name, slot in self._slots.items()
+            if isinstance(slot.held, DTensor)
+        }
+        has_dtensors = any(isinstance(tensor, DTensor) for tensor in tensors.values())
+        # Ranks whose local tensors have other names or values must each keep their own.
+        trained = [local_part(tensors[name]).detach() for name in self.trainable if ranks.size > 1]
+        outline = has_dtensors, *tensors, *(checksum(each.real) for each in trained)
+        self.is_sharded = len(set(ranks.collect(outline))) > 1 or has_dtensors
         self._first_shapes = {name: _shape(tensor) for name, tensor in tensors.items()}
         self._unchanged = {
             name: (tensor, _version(tensor), sample(tensor))
@@ -45,7 +56,11 @@ class LocalState:
 
     def state(self) -> dict[str, Any]:
         return {
-            name: {"values": local_part(tensor).detach(), "first_shape": self._first_shapes[name]}
+            name: {
+                "values": local_part(tensor).detach(),
+                "first_shape": self._first_shapes[name],
+                "boxes": self._boxes.get(name),
+            }
             for name, tensor in self._changed().items()
         }
 
@@ -54,6 +69,10 @@ class LocalState:
         restored, lost = [], []
         for name, tensor in self._tensors().items():
             entry, slot = saved.get(name), self._slots.get(name)
+            boxes = self._boxes.get(name)
+            if entry and entry.get("boxes", boxes) != boxes:
+                lost.append(name)
+                continue
             if entry and _shape(entry["values"]) == _shape(tensor):
                 with torch.inference_mode(tensor.is_inference()):
                     local_part(tensor).detach().copy_(entry["values"])

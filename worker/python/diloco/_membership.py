@@ -16,12 +16,12 @@ from ._tensors import Selection, Slot, has_values, identity, listed, local_part
 class Membership:
     """Compares the optimiser's tensors and the model's with the run's."""
 
-    def __init__(self, selection: Selection, optimizers: Optimizers) -> None:
+    def __init__(self, selection: Selection, optimizers: Optimizers, warns: bool) -> None:
         self._selection = selection
         self._optimizers = optimizers
         self._parameters = [slot for slot in selection.synced if slot.kind != "buffer"]
         self._unsynced = {slot.name: sample(slot.held) for slot in selection.frozen}
-        self._warned = False
+        self._warned = not warns
 
     def check(self) -> None:
         slots = list(self._selection.slots())
@@ -40,7 +40,9 @@ class Membership:
             if key not in ids and key not in excluded and tensor.numel()
         ]
         if outside:
+            declared = (self._selection.declared(slot) or () for slot in self._parameters)
             memory = {_memory(slot.held) for slot in slots}
+            memory.update(_memory(shard.values) for shards in declared for shard in shards)
             self._check_outside([each for each in outside if _memory(each) not in memory], stepped)
 
     def _check_unsynced(self, slots: list[Slot], stepped: dict[int, torch.Tensor]) -> None:

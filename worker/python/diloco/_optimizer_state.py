@@ -1,5 +1,7 @@
 """Saves and restores the optimisers' state under the names of the parameters."""
 
+import bisect
+import zlib
 from collections import Counter
 from collections.abc import Iterable
 from typing import Any
@@ -9,7 +11,8 @@ from torch.distributed.tensor import DTensor
 from torch.optim import Optimizer
 
 from ._optimizers import RATE_KEYS, Optimizers
-from ._tensors import Selection, listed_names, local_part
+from ._ranks import Ranks
+from ._tensors import Selection, has_values, listed_names, local_part
 
 Saved = dict[str, Any]
 
@@ -24,16 +27,20 @@ _FREE_OPTIONS = (
 class OptimizerState:
     """Create this before the first step, when the groups hold only what the script has set."""
 
-    def __init__(self, selection: Selection, optimizers: Optimizers) -> None:
+    def __init__(self, selection: Selection, optimizers: Optimizers, ranks: Ranks) -> None:
         self._selection = selection
         # ZeroRedundancyOptimizer keeps this rank's share in another optimiser.
         self.members = [
             inner if isinstance(inner := getattr(member, "optim", None), Optimizer) else member
             for member in optimizers.members
         ]
-        self.is_sharded = self.members != optimizers.members or any(
+        is_sharded = self.members != optimizers.members or any(
             isinstance(tensor, DTensor) for tensor in optimizers.tensors()
         )
+        boxes = self._boxes()
+        layout = zlib.crc32(repr([boxes[id(each)] for each in self.named().values()]).encode())
+        reports = ranks.collect((is_sharded, layout))
+        self.is_sharded = is_sharded or len(set(reports)) > 1
         self._first = {id(group): _plain_values(group) for group in self._groups()}
 
     def is_unused(self) -> bool:
@@ -93,37 +100,85 @@ class OptimizerState:
             raise ValueError("it is of another optimiser, or of other parameter groups")
         return self._by_name(saved["optimizers"])
 
-    def restore(self, saved: list[Saved]) -> tuple[bool, list[str]]:
-        """Returns whether any state was restored, and a sentence on each thing that was not."""
+    def misfits(self, saved: list[Saved]) -> dict[str, str]:
+        """Says why the saved state does not fit, for each parameter that it does not."""
+        names, boxes = {id(tensor): name for name, tensor in self.named().items()}, self._boxes()
+        sources = {name: each for each in saved for name in each["parameters"]}
+        reasons = {}
+        for member in self.members:
+            for number, tensor in _numbered(member):
+                name, group = names[id(tensor)], member.param_groups[number]
+                source = sources.get(name)
+                reason = self._change(member, group, tensor, name, source, names)
+                if source and not reason:
+                    before = source["parameters"][name].get("boxes", boxes[id(tensor)])
+                    reason = "the ranks now hold other parts of it" * (before != boxes[id(tensor)])
+                if reason and (tensor.requires_grad or source):
+                    reasons[name] = reason
+        return reasons
+
+    def restore(self, saved: list[Saved], misfits: dict[str, str]) -> tuple[bool, list[str]]:
+        """Returns whether any state was restored, and a sentence on each thing that was not.
+
+        `misfits` are those of all ranks, because a parameter must not get only some of its state.
+        """
         names = {id(tensor): name for name, tensor in self.named().items()}
         sources = {name: each for each in saved for name in each["parameters"]}
-        cold: dict[str, list[str]] = {}
         is_warm = False
         for member in self.members:
-            matches = {}
-            for group in member.param_groups:
-                for tensor in group["params"]:
-                    name = names[id(tensor)]
-                    source = sources.get(name)
-                    if reason := self._change(member, group, tensor, name, source, names):
-                        if tensor.requires_grad or source:
-                            cold.setdefault(reason, []).append(name)
-                    elif source:
-                        matches[id(tensor)] = source, source["parameters"][name]
+            matches = {
+                id(tensor): (sources[name], sources[name]["parameters"][name])
+                for _, tensor in _numbered(member)
+                if (name := names[id(tensor)]) in sources and name not in misfits
+            }
             if matches:
                 _load(member, matches)
                 is_warm = True
+        cold: dict[str, list[str]] = {}
+        for name, reason in misfits.items():
+            cold.setdefault(reason, []).append(name)
         problems = [
             f"the optimiser starts without its state for {listed_names(each)}, because {reason}"
             for reason, each in cold.items()
         ]
-        shapes = Counter(t.shape for name, t in self.named().items() if name.startswith("#"))
+        entries = [entry for each in saved for entry in each["parameters"].values()]
+        if is_warm and self.is_sharded and any("boxes" not in entry for entry in entries):
+            problems.append(
+                "an earlier release saved the optimiser's state without its layout, which is "
+                "right only if the model is sharded as before"
+            )
+        boxes = self._boxes()
+        shapes = Counter(
+            tensor.shape
+            for name, tensor in self.named().items()
+            if name.startswith("#") and not boxes[id(tensor)]
+        )
         if any(count > 1 for count in shapes.values()):
             problems.append(
                 "the optimiser's tensors that are not in the model got their state by position, "
                 "which is right only if their order is the same; give it (name, tensor) pairs"
             )
         return is_warm, problems
+
+    def _boxes(self) -> dict[int, list[str]]:
+        """Lists the parts of the model in each of the optimisers' tensors, by the tensor's id.
+
+        The parts are found by their addresses, because one flat tensor may hold many.
+        """
+        slots = {id(s.held): s for s in self._selection.slots() if has_values(s.held)}
+        parts = sorted(
+            (shard.values.data_ptr(), f"{shard.name}{shard.box}")
+            for slot in slots.values()
+            for shard in self._selection.shards(slot)
+            if shard.values.numel()
+        )
+        boxes = {}
+        for tensor in self.named().values():
+            local = local_part(tensor)
+            start, size = (local.data_ptr(), local.nbytes) if has_values(local) else (0, 0)
+            first, end = (bisect.bisect_left(parts, (at, "")) for at in (start, start + size))
+            boxes[id(tensor)] = [f"{text} at {at - start}" for at, text in parts[first:end]]
+        return boxes
 
     def _groups(self) -> list[dict[str, Any]]:
         return [group for member in self.members for group in member.param_groups]
@@ -142,7 +197,7 @@ class OptimizerState:
     def _by_name(self, states: list[Saved]) -> list[Saved]:
         """Each state is a state_dict() whose groups hold only their counters."""
         names = {id(tensor): name for name, tensor in self.named().items()}
-        result = []
+        result, boxes = [], self._boxes()
         for member, state in zip(self.members, states, strict=True):
             entries, parameters = dict(state.pop("state")), {}
             groups = [
@@ -154,6 +209,7 @@ class OptimizerState:
             for index, (number, tensor) in enumerate(_numbered(member)):
                 parameters[names[id(tensor)]] = {
                     "tensor": _described(tensor),
+                    "boxes": boxes[id(tensor)],
                     "group": number,
                     "state": entries.pop(index, None),
                 }
@@ -212,7 +268,7 @@ def _plain_values(group: dict[str, Any]) -> Saved:
 
 def _load(optimizer: Optimizer, matches: dict[int, tuple[Saved, Saved]]) -> None:
     """`matches` has the saved optimiser and the saved entry of each parameter, by its id."""
-    groups, state = list(optimizer.param_groups), optimizer.state_dict()
+    groups, states, state = list(optimizer.param_groups), optimizer.state, optimizer.state_dict()
     source = next(iter(matches.values()))[0]
     state.update(source["other_keys"])
     state["state"].update(source["other_state"])
@@ -226,8 +282,9 @@ def _load(optimizer: Optimizer, matches: dict[int, tuple[Saved, Saved]]) -> None
             state["state"][index] = _resharded(entry["state"], tensor)
             loaded.append((tensor, state["state"][index]))
     optimizer.load_state_dict(state)
-    # Loading replaces the groups, but wrappers and scripts hold on to them.
-    optimizer.param_groups = groups
+    # Loading replaces the groups and the state, but wrappers and scripts hold on to them.
+    states.update(optimizer.state)
+    optimizer.param_groups, optimizer.state = groups, states
     for number, values in counters.items():
         groups[number].update(values)
     for tensor, values in loaded:

@@ -7,6 +7,8 @@ from typing import Any
 import torch
 from torch.optim import Optimizer
 
+from ._errors import UnusableOptimizerError
+
 OneOrMore = Optimizer | Sequence[Optimizer]
 
 # A group's rate, its peak, and the rate that diloco.scheduler has last written.
@@ -68,9 +70,18 @@ class Optimizers:
 def _chain(optimizer: object) -> list[Optimizer]:
     """The wrappers from the outside in, and then the optimiser."""
     if not isinstance(optimizer, Optimizer):
-        raise TypeError(f"optimizer must be a torch Optimizer, not {type(optimizer).__name__}")
+        package = type(optimizer).__module__.partition(".")[0]
+        advice = f"; use diloco.{package}.Worker" * (package in ("deepspeed", "megatron"))
+        raise UnusableOptimizerError(
+            f"optimizer must be a torch Optimizer, not {type(optimizer).__name__}{advice}"
+        )
     inner = getattr(optimizer, "optimizer", None)
     wraps = isinstance(inner, Optimizer) and inner is not optimizer
+    if not (wraps or hasattr(optimizer, "_optimizer_step_post_hooks")):
+        raise UnusableOptimizerError(
+            f"the steps of {type(optimizer).__name__} cannot be hooked, because it has not called "
+            "Optimizer.__init__; pass the optimiser that it wraps"
+        )
     return [optimizer, *_chain(inner)] if wraps else [optimizer]
 
 

@@ -1,92 +1,126 @@
-"""Copies slices of the model's tensors to and from the shared window."""
+"""Copies ranges of the run's tensors between the ranks' shards and a window on rank 0."""
+
+import itertools
+import math
+from collections.abc import Iterator, Sequence
 
 import torch
-from torch.distributed.tensor import DTensor
 
+from ._boxes import Boxes, range_boxes
+from ._catalog import Catalog, Part, Piece
 from ._errors import DilocoError
-from ._ranks import Order, Ranks
-from ._tensors import Selection, as_real, gathered, reshard, store
+from ._ranks import Ranks
+from ._shards import Shard, overwrite
+from ._tensors import Names, Slot, reshard
+
+# A tensor's name, the range's start in that tensor and in the window, and its length.
+Slice = tuple[str, int, int, int]
+
+_CHUNK = 1 << 22  # The frozen checksums depend on this size.
 
 
 class Parameters:
-    """The leader works on one whole tensor at a time, however the ranks share it."""
+    """Every rank makes the same calls, and only the leader's window counts.
 
-    def __init__(self, selection: Selection, ranks: Ranks) -> None:
-        self._model = selection.model
-        self._slots = selection.synced
+    A rank needs memory for one window besides its shards, however large a tensor is.
+    """
+
+    def __init__(self, names: Names, slots: list[Slot], ranks: Ranks) -> None:
+        self._names = names
+        self._slots = slots
         self._ranks = ranks
-        self._indices = {slot.name: index for index, slot in enumerate(self._slots)}
-        self._shapes = [slot.shape for slot in self._slots]
+        self.shards, self._parts, self.owners = ranks.agree(self._declare)
+        devices = [shard.values.device for shard in self.shards if not shard.values.is_cpu]
+        lists, have_gpus = zip(*ranks.collect((self._parts, bool(devices))), strict=True)
+        self.catalog = Catalog(list(lists))
+        self.device = devices[0] if all(have_gpus) else torch.device("cpu")
+        self._numbers: dict[str, list[int]] = {}
+        for number, part in enumerate(self._parts):
+            self._numbers.setdefault(part.name, []).append(number)
         # The buffers as the run last wrote them. They stand in for infinities, which stay local.
         self._written = {
-            slot.name: torch.zeros(slot.shape, dtype=torch.float32, device="cpu").view(-1)
-            for slot in self._slots
-            if slot.kind == "buffer" and ranks.leads
+            number: torch.zeros(part.box.size, dtype=torch.float32, device="cpu")
+            for number, part in enumerate(self._parts)
+            if part.kind == "buffer"
         }
-        self._open: tuple[int, torch.Tensor, torch.Tensor] | None = None
-        self._changed = False
-        self._resharded = False
 
-    def read(self, name: str, first: int, out: torch.Tensor) -> None:
-        part = slice(first, first + out.numel())
-        out.copy_(self._flat(name)[part])
-        if name in self._written:
-            torch.where(out.isinf(), self._written[name][part], out, out=out)
+    def refresh(self) -> None:
+        """Finds this rank's shards again, because training may have moved them. It is local."""
+        reshard(self._names.model)
+        self.shards, parts, _ = self._declare()
+        before, now = ([(p.name, p.shape, p.box) for p in each] for each in (self._parts, parts))
+        if before == now:
+            return
+        name = min(set(before) ^ set(now) or before)[0]
+        old, new = ([list(shape) for n, shape, _ in each if n == name] for each in (before, now))
+        if old and new and old[0] != new[0]:
+            raise DilocoError(
+                f"{name} has changed its shape from {old[0]} to {new[0]}; if it is a cache, "
+                "register it with persistent=False"
+            )
+        raise DilocoError(f"the shards of {name} have changed; they are fixed inside the block")
 
-    def write(self, name: str, first: int, values: torch.Tensor) -> None:
-        part = slice(first, first + values.numel())
-        target = self._flat(name)[part]
-        if name in self._written:
-            self._written[name][part] = values
+    def read(self, slices: Sequence[Slice], window: torch.Tensor) -> None:
+        pieces: list[list[tuple[Piece, int]]] = [[] for _ in range(self._ranks.size)]
+        for name, first, at, count in slices:
+            for piece in self.catalog.pieces(name, first, count):
+                pieces[piece.holder.rank].append((piece, at + piece.start))
+        values = [self._values(piece) for piece, _ in pieces[self._ranks.rank]]
+        if any(pieces[1:]):
+            sizes = [[piece.box.volume for piece, _ in each] for each in pieces]
+            values += self._ranks.gather(values, sizes, self.device)
+        if self._ranks.leads:
+            for (piece, at), source in zip(itertools.chain(*pieces), values, strict=True):
+                run = window[at : at + piece.run.volume].view(piece.run.size)
+                run[piece.box.within(piece.run)].copy_(source.view(piece.box.size))
+
+    def write(self, slices: Sequence[Slice], window: torch.Tensor) -> None:
+        """Many ranks may hold a value, so all get the window, and each takes its parts."""
+        if self._ranks.size > 1:
+            size = max((at + count for _, _, at, count in slices), default=0)
+            if self._ranks.leads:
+                window = window[:size].to(self.device)
+            else:
+                window = torch.empty(size, dtype=torch.float32, device=self.device)
+            self._ranks.broadcast(window)
+        for name, first, at, count in slices:
+            shape, numbers = self.catalog.tensors[name].shape, self._numbers.get(name, [])
+            own = Boxes([self._parts[number].box for number in numbers], shape)
+            for run, start in range_boxes(shape, first, first + count):
+                values = window[at + start - first :][: run.volume].view(run.size)
+                for place, box in own.meeting(run):
+                    index = box.within(own.boxes[place])
+                    self._store(numbers[place], index, values[box.within(run)])
+
+    def chunks(self, name: str) -> Iterator[torch.Tensor]:
+        """Reads a whole tensor in flat pieces of fp32. Only the leader's pieces have values."""
+        size = math.prod(self.catalog.tensors[name].shape)
+        for first in range(0, size, _CHUNK):
+            count = min(_CHUNK, size - first)
+            window = torch.empty(count * self._ranks.leads, dtype=torch.float32, device=self.device)
+            self.read([(name, first, 0, count)], window)
+            yield window
+
+    def _declare(self) -> tuple[list[Shard], list[Part], list[Slot]]:
+        found = [(shard, slot) for slot in self._slots for shard in self._names.shards(slot)]
+        parts = [
+            Part(each.name, tuple(each.shape), slot.kind, each.values.dtype, each.box, each.master)
+            for each, slot in found
+        ]
+        return [shard for shard, _ in found], parts, [slot for _, slot in found]
+
+    def _values(self, piece: Piece) -> torch.Tensor:
+        number = piece.holder.number
+        index = piece.box.within(self._parts[number].box)
+        values = self.shards[number].values[index]
+        if number not in self._written:
+            return values
+        values = values.to("cpu", torch.float32)
+        return torch.where(values.isinf(), self._written[number][index], values)
+
+    def _store(self, number: int, index: tuple[slice, ...], values: torch.Tensor) -> None:
+        target = self.shards[number].values[index]
+        if number in self._written:
+            self._written[number][index] = values
             values = torch.where(target.isinf(), target, values.to(target))
-        target.copy_(values)
-        self._changed = True
-
-    def reshard(self) -> None:
-        if not self._resharded:
-            reshard(self._model)
-            self._resharded = True
-
-    def release(self) -> None:
-        """Completes all writes, before the model goes back to the training loop."""
-        self._flush()
-        self._resharded = False
-
-    def follow(self, order: Order, index: int) -> None:
-        self.reshard()
-        tensor = self._slots[index].tensor
-        if order == Order.GATHER:
-            gathered(tensor)
-        else:
-            whole = torch.empty(tensor.shape, dtype=tensor.dtype, device=tensor.device)
-            self._scatter(whole, tensor)
-
-    def _flat(self, name: str) -> torch.Tensor:
-        index = self._indices[name]
-        if self._open is None or self._open[0] != index:
-            self._flush()
-            self.reshard()
-            slot = self._slots[index]
-            if slot.shape != self._shapes[index]:
-                raise DilocoError(
-                    f"{name} has changed its shape from {list(self._shapes[index])} to "
-                    f"{list(slot.shape)}; if it is a cache, register it with persistent=False"
-                )
-            tensor = slot.tensor
-            if isinstance(tensor, DTensor):
-                self._ranks.order(Order.GATHER, index)
-            whole = gathered(tensor)
-            self._open = index, whole, as_real(whole).view(-1)
-        return self._open[2]
-
-    def _flush(self) -> None:
-        if self._open and self._changed:
-            index, whole, _ = self._open
-            self._ranks.order(Order.SCATTER, index)
-            self._scatter(whole, self._slots[index].tensor)
-        self._open, self._changed = None, False
-
-    def _scatter(self, whole: torch.Tensor, tensor: torch.Tensor) -> None:
-        if not isinstance(tensor, DTensor):
-            self._ranks.broadcast(as_real(whole))
-        store(whole, tensor)
+        overwrite(target, values)

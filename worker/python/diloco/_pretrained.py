@@ -1,6 +1,7 @@
 """The files with which transformers and PEFT load an export."""
 
 import copy
+import math
 import sys
 import tempfile
 from collections.abc import Hashable
@@ -42,7 +43,7 @@ def pretrained_files(selection: Selection, tokenizer: Any) -> tuple[dict[str, st
                 described, frozen = (adapter_files if has_adapter else _model_files)(
                     model, selection
                 )
-                _check_size(frozen)
+                _check_size(frozen, selection)
             except NotExportableError as reason:
                 # With a configuration, from_pretrained would fill the gaps with random values.
                 logger.warning(
@@ -71,13 +72,13 @@ def _model_files(model: Any, selection: Selection) -> tuple[dict[str, str], list
     unsaved = model._keys_to_ignore_on_save or ()
     frozen: dict[Hashable, Slot] = {}
     for slot in selection.frozen:
-        if slot.name not in unsaved and has_values(slot.held) and slot.held.numel():
+        if slot.name not in unsaved and has_values(slot.held) and 0 not in selection.whole_shape(slot):
             frozen.setdefault(identity(slot.held), slot)
     return files, list(frozen.values())
 
 
-def _check_size(frozen: list[Slot]) -> None:
-    size = sum(slot.held.numel() * slot.held.element_size() for slot in frozen)
+def _check_size(frozen: list[Slot], selection: Selection) -> None:
+    size = sum(math.prod(selection.whole_shape(slot)) * slot.held.itemsize for slot in frozen)
     if size > _MOST_FROZEN_BYTES:
         raise NotExportableError(
             f"the frozen {listed(frozen)} take {size / 2**30:.1f} GiB, and the initial file "

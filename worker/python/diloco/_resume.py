@@ -56,8 +56,8 @@ class Resume:
         self._directory = directory
         self._ranks = ranks
         self._keeps_state, self._keeps_data = parts != "data", parts != "state"
-        self._optimizer = OptimizerState(selection, optimizers)
-        self._local = LocalState(selection, self._optimizer.named())
+        self._optimizer = OptimizerState(selection, optimizers, ranks)
+        self._local = LocalState(selection, self._optimizer.named(), ranks)
         self._is_sharded = self._optimizer.is_sharded or self._local.is_sharded
         self._state_path = directory / f"state-{ranks.rank if self._is_sharded else 0}.pt"
         self._finished_path = directory / "finished"
@@ -273,9 +273,13 @@ class Resume:
             return
         problems: list[str] = []
         if not finished:
-            is_warm = False
+            is_warm, own = False, None
             with self._reported("read"):
-                is_warm, problems = self._optimizer.restore(saved["optimizers"])
+                own = self._optimizer.misfits(saved["optimizers"])
+            if None not in (reports := self._ranks.collect(own)):
+                misfits = {name: why for each in reports for name, why in (each or {}).items()}
+                with self._reported("read"):
+                    is_warm, problems = self._optimizer.restore(saved["optimizers"], misfits)
             (self._restored if is_warm else self._left_out).append(_OPTIMIZER)
         names, lost = self._local.restore(saved["local"])
         self._restored += [f"{_LOCAL} ({listed_names(names)})"] * bool(names)

@@ -1,20 +1,24 @@
 """Tells a model's hidden matrices from its heads, routers, tables and adapters.
 
 A role follows from the types, ties and shapes of the modules, never from their names. Where these
-leave a doubt, a matrix is not hidden, because leaving one unflattened costs little.
+leave a doubt, a matrix is not hidden, because leaving one unflattened costs little. The shapes are
+those of whole tensors, and a pipeline's stages share what they know, so any layout chooses alike.
 """
 
 import contextlib
 import dis
 import inspect
 from collections import Counter
-from collections.abc import Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass
 
 import torch
 from torch import nn
 
+from ._ranks import Ranks
 from ._tensors import Selection, identity
+
+ShapeOf = Callable[[torch.Tensor], tuple[int, ...]]
 
 _PRODUCTS = {"linear", "matmul", "mm", "addmm", "@"}
 _TRANSPOSES = {"linear", "T", "t", "mT", "transpose"}
@@ -30,24 +34,17 @@ class _Layer:
     module: nn.Module
     inputs: int
     outputs: int
-
-    def weights(self) -> Iterator[torch.Tensor]:
-        # Pruning and parametrisations keep the weight under another name.
-        shapes = (self.outputs, self.inputs), (self.inputs, self.outputs)
-        known = (each for each in self.module.parameters() if not nn.parameter.is_lazy(each))
-        return (weight for weight in known if weight.shape in shapes)
+    weights: list[torch.Tensor]
 
 
-def hidden_weights(selection: Selection) -> set[Hashable]:
+def hidden_weights(selection: Selection, ranks: Ranks) -> set[Hashable]:
     """Returns the `identity` of each matrix that maps activations to further activations."""
-    structure = _Structure(selection)
+    structure = _Structure(selection, ranks)
     hidden: set[Hashable] = set()
     others: set[Hashable] = set()
     for _, module in selection.modules():
         if layer := structure.layers.get(module):
-            (hidden if structure.is_hidden(layer) else others).update(
-                map(identity, layer.weights())
-            )
+            (hidden if structure.is_hidden(layer) else others).update(map(identity, layer.weights))
         elif isinstance(module, _MIXERS):
             hidden.update(map(identity, module.parameters(recurse=False)))
         for part in _declared_parts(module):
@@ -66,13 +63,28 @@ def _declared_parts(module: nn.Module) -> list[nn.Module]:
     return [part for part in parts if isinstance(part, nn.Module)]
 
 
-def _as_layer(module: nn.Module) -> _Layer | None:
+def _parameters(module: nn.Module, recurse: bool = False) -> list[nn.Parameter]:
+    return [each for each in module.parameters(recurse) if not nn.parameter.is_lazy(each)]
+
+
+def _as_layer(module: nn.Module, shape_of: ShapeOf) -> _Layer | None:
+    if not (widths := _widths(module, shape_of)):
+        return None
+    # Pruning and parametrisations keep the weight under another name.
+    weights = _parameters(module, recurse=True)
+    return _Layer(module, *widths, [w for w in weights if shape_of(w) in (widths, widths[::-1])])
+
+
+def _widths(module: nn.Module, shape_of: ShapeOf) -> tuple[int, int] | None:
+    """Returns the inputs and outputs of a module that multiplies its input by one matrix."""
+    matrices = [each for each in _parameters(module) if len(shape_of(each)) > 1]
+    is_single = len(matrices) == 1 and len(shape_of(matrices[0])) == 2
     if isinstance(module, nn.Linear):
-        return _Layer(module, module.in_features, module.out_features)
+        if is_single and shape_of(matrices[0]) != matrices[0].shape:  # The layer is split.
+            return shape_of(matrices[0])[1], shape_of(matrices[0])[0]
+        return module.in_features, module.out_features
     # Others, such as GPT-2's Conv1D, hold one matrix and have a product in their forward().
-    own = [each for each in module.parameters(recurse=False) if not nn.parameter.is_lazy(each)]
-    matrices = [each for each in own if each.dim() > 1]
-    if len(matrices) != 1 or matrices[0].dim() != 2 or any(True for _ in module.children()):
+    if not is_single or any(True for _ in module.children()):
         return None
     forward = getattr(module, "forward", None)
     code = getattr(inspect.unwrap(forward), "__code__", None) if forward else None
@@ -81,24 +93,32 @@ def _as_layer(module: nn.Module) -> _Layer | None:
     words = {*code.co_names, *(each.argrepr for each in dis.get_instructions(code))}
     if not words & _PRODUCTS:
         return None
-    rows, columns = matrices[0].shape
-    return _Layer(module, columns, rows) if words & _TRANSPOSES else _Layer(module, rows, columns)
+    rows, columns = shape_of(matrices[0])
+    return (columns, rows) if words & _TRANSPOSES else (rows, columns)
 
 
 class _Structure:
     """A model's layers, frozen ones included, and what surrounds each."""
 
-    def __init__(self, selection: Selection) -> None:
+    def __init__(self, selection: Selection, ranks: Ranks) -> None:
         modules = list(selection.modules())
-        self.layers = {module: layer for _, module in modules if (layer := _as_layer(module))}
+        slots = [slot for slot in selection.slots() if not nn.parameter.is_lazy(slot.held)]
+        shapes = {id(slot.held): selection.whole_shape(slot) for slot in slots}
+        self._shape_of: ShapeOf = lambda tensor: shapes.get(id(tensor), tuple(tensor.shape))
+        self.layers = {m: layer for _, m in modules if (layer := _as_layer(m, self._shape_of))}
         self._parents = {child: module for _, module in modules for child in module.children()}
         self._roots = {module for prefix, module in modules if not prefix}  # With its wrappers.
-        self._tables = {
-            (module.embedding_dim, module.num_embeddings)
-            for _, module in modules
-            if isinstance(module, _TABLES)
-        }
-        self._readers = Counter(width for _, m in modules for width in self._input_widths(m))
+        # A module's path is its prefix in the run, where shards= may have renamed its tensors.
+        self._paths = {module: tuple(prefix.split(".")[:-1]) for prefix, module in modules}
+        for slot in slots:
+            if names := selection.run_names(slot) - {slot.name}:
+                self._paths[slot.owner] = tuple(min(names).split(".")[:-1])
+        tables = {(m.embedding_dim, m.num_embeddings) for _, m in modules if isinstance(m, _TABLES)}
+        readers = {self._paths[m]: widths for _, m in modules if (widths := self._input_widths(m))}
+        self._tables: set[tuple[int, int]] = set().union(*ranks.collect(tables))
+        readers = {path: each for own in ranks.collect(readers) for path, each in own.items()}
+        self._reader_paths = list(readers)
+        self._readers = Counter(width for widths in readers.values() for width in widths)
 
     def is_hidden(self, layer: _Layer) -> bool:
         return not (self._is_router(layer) or self._is_factor(layer) or self._is_head(layer))
@@ -107,7 +127,8 @@ class _Structure:
         if layer := self.layers.get(module):
             return [layer.inputs]
         if isinstance(module, _MIXERS):
-            return [each.size(1) for each in module.parameters(recurse=False) if each.dim() == 2]
+            shapes = map(self._shape_of, module.parameters(recurse=False))
+            return [shape[1] for shape in shapes if len(shape) == 2]
         return [module.in_channels] if isinstance(module, nn.modules.conv._ConvNd) else []
 
     def _ancestors(self, module: nn.Module) -> Iterator[nn.Module]:
@@ -123,7 +144,7 @@ class _Structure:
         ancestors = list(self._ancestors(layer.module))
         for parent in ancestors:
             beside = [child for child in parent.children() if child not in ancestors]
-            counts = _stack_sizes(parent).union(*map(_expert_counts, beside))
+            counts = self._stack_sizes(parent).union(*map(self._expert_counts, beside))
             if layer.outputs in counts:
                 return True
             if len(self._layers_in(parent)) > 1:
@@ -143,7 +164,7 @@ class _Structure:
             pair = {(base.inputs, rank), (rank, base.outputs)}
             if (
                 (layer.inputs, layer.outputs) in pair
-                and not any(weight.requires_grad for weight in base.weights())
+                and not any(weight.requires_grad for weight in base.weights)
                 and pair <= {(each.inputs, each.outputs) for each in near}
             ):
                 return True
@@ -160,6 +181,8 @@ class _Structure:
             later = list(parent)[list(parent).index(module) + 1 :]
             if any(self._input_widths(each) for child in later for each in child.modules()):
                 return False
+            if self._continues_in_another_stage(layer, parent):
+                return False
             module = parent
         else:
             return True
@@ -169,6 +192,21 @@ class _Structure:
         # A vocabulary may happen to be as large as some layer is wide.
         beside_tables = parent in self._roots or _has_table(parent)
         return not readers or (beside_tables and (layer.inputs, layer.outputs) in self._tables)
+
+    def _continues_in_another_stage(self, layer: _Layer, sequence: nn.Module) -> bool:
+        """Whether a pipeline has cut the Sequential, and a later part of it has a layer."""
+        own, paths = self._paths[layer.module], self._reader_paths
+        depth = len(own) - 1 - list(self._ancestors(layer.module)).index(sequence)
+        here = {self._paths.get(module) for module in sequence.modules()}
+        for path in paths:
+            if path in here or not 0 <= depth < len(path) or path[:depth] != own[:depth]:
+                continue
+            if path[depth].isdigit() and own[depth].isdigit():
+                if int(path[depth]) > int(own[depth]):
+                    return True
+            elif paths.index(path) > paths.index(own):
+                return True
+        return False
 
     def _is_in_block(self, layer: _Layer, parent: nn.Module) -> bool:
         """Whether the layer's output is split or repeated, and then projected back to its input.
@@ -187,19 +225,16 @@ class _Structure:
         # Fused grouped-query attention has a square output projection and nothing else.
         return widths == [layer.inputs] and layer.inputs < layer.outputs < 3 * layer.inputs
 
+    def _expert_counts(self, module: nn.Module) -> set[int]:
+        """Returns the size of a collection of modules, or of each stack of matrices in a module."""
+        if isinstance(module, nn.ModuleList | nn.ModuleDict):
+            alike = len({type(child) for child in module.children()}) == 1
+            return {len(module)} if alike else set()
+        return set() if isinstance(module, nn.modules.conv._ConvNd) else self._stack_sizes(module)
+
+    def _stack_sizes(self, module: nn.Module) -> set[int]:
+        return {shape[0] for shape in map(self._shape_of, _parameters(module)) if len(shape) == 3}
+
 
 def _has_table(module: nn.Module) -> bool:
     return any(isinstance(child, _TABLES) for child in module.children())
-
-
-def _expert_counts(module: nn.Module) -> set[int]:
-    """Returns the size of a collection of modules, or of each stack of matrices in a module."""
-    if isinstance(module, nn.ModuleList | nn.ModuleDict):
-        alike = len({type(child) for child in module.children()}) == 1
-        return {len(module)} if alike else set()
-    return set() if isinstance(module, nn.modules.conv._ConvNd) else _stack_sizes(module)
-
-
-def _stack_sizes(module: nn.Module) -> set[int]:
-    own = [each for each in module.parameters(recurse=False) if not nn.parameter.is_lazy(each)]
-    return {each.size(0) for each in own if each.dim() == 3}

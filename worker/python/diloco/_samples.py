@@ -7,11 +7,13 @@ from typing import Any
 import numpy.typing as npt
 import torch
 
+from ._boxes import Box, range_boxes
 from ._tensors import local_part
 
 Values = npt.NDArray[Any]
 
 _ELEMENTS = 32
+_CHUNK = 1 << 22
 _GOLDEN_RATIO = 0.6180339887
 
 
@@ -22,6 +24,16 @@ def sample(tensor: torch.Tensor) -> torch.Tensor:
     if values.dtype is torch.complex32:  # It has no take().
         values = torch.view_as_real(values.conj() if values.is_conj() else values)
     return values.take(_indices(values.numel(), values.device))
+
+
+def checksum(values: torch.Tensor) -> int:
+    """Covers every element, and is the same on any device and for any strides."""
+    whole, sums = Box((0,) * values.ndim, tuple(values.shape)), []
+    for first in range(0, whole.volume, _CHUNK):
+        for box, _ in range_boxes(whole.size, first, min(first + _CHUNK, whole.volume)):
+            bits = (values[box.within(whole)].float() + 0).flatten().view(torch.int32)  # -0 is 0.
+            sums += [bits.sum(), bits[::7].sum(), bits[: len(bits) // 2].sum()]
+    return hash(tuple(torch.stack(sums).tolist())) if sums else 0
 
 
 def on_host(samples: Sequence[torch.Tensor]) -> Values:

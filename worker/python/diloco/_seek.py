@@ -147,6 +147,8 @@ def _can_use_snapshot(reader: Reader[Any], place: Place) -> bool:
     old, new = place.layout, reader.loader.layout
     if not place.snapshot or reader.loader.stateful is None:
         return False
+    if reader.loader.is_accelerate and not new.is_stream:  # Its state loses a shuffled order.
+        return False
     if reader.loader.has_shuffle_buffer and place.batches <= _MOST_REPLAYED:
         return False
     keys = ("ranks", "batch_size", "processes", "length")

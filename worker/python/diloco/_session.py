@@ -1,6 +1,6 @@
 """What happens between two steps: the model is lent to the bridge until it grants the next."""
 
-import hashlib
+import contextlib
 import math
 import os
 from collections.abc import Callable
@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import torch
-from torch.distributed.tensor import DTensor
 
 from ._bridge import Bridge, Message, logger
 from ._drift import Drift
@@ -18,14 +17,17 @@ from ._flatten import Flattener
 from ._frozen import Checksums, frozen_checksums
 from ._membership import Membership
 from ._optimizers import Optimizers
-from ._parameters import Parameters
+from ._parameters import Parameters, Slice
 from ._ranks import Order, Ranks
 from ._related_runs import state_directory
 from ._repeats import Repeats
 from ._resume import Parts, Resume
 from ._scratch import default_scratch, set_aside_if_stale
+from ._select import Selected
+from ._shards import Shards, overwrite
 from ._streams import Streams
-from ._tensors import Exclude, Selection, check_finite, local_part
+from ._tensors import Exclude, reshard
+from ._tokens import Tokens
 from ._watchdog import Watchdog
 
 _TINY_LOSS = 1e-30  # Stands for a loss of 0, which the run takes for none at all.
@@ -42,6 +44,9 @@ class Options:
     settings: Message
     environment: dict[str, str]
     flatten: list[str] | None = None
+    shards: Shards | None = None
+    data_parallel: int | None = None
+    hidden: list[str] | None = None  # An adapter's patterns, for layers that only it recognises.
 
 
 class Session:
@@ -79,15 +84,23 @@ class Session:
         self._is_showing = False  # It stays set if a hook raises.
         self._batch_tokens = 0
         self._warned_of_tokens = False
+        self._has_stepped = False
+        self._is_open = False  # The ranks have found their shards, and wait for transfers.
 
     def join(self) -> None:
         ranks = self._ranks = Ranks()
         self.repeats.prints = ranks.leads
         self.streams.synchronize()
         with torch.inference_mode(False):
-            selection = self._select(ranks)
-            selection = self._introduce(ranks, selection)
-            self._joined, self._synced = True, selection.synced
+            if len(set(ranks.collect(self._options.settings.get("name")))) > 1:
+                raise DilocoError(
+                    "the ranks of a process group are one worker, so they need the same name; "
+                    "start one torchrun job for each worker"
+                )
+            self._select(ranks)
+            self._introduce(ranks)
+            self._joined = True
+            self._selected.replicas.note_start()
             self.flattened = tuple(self._flattener.names[ranks.collect(self._flattener.rule)[0]])
             if ranks.leads:
                 self._flattener.report()
@@ -96,7 +109,7 @@ class Session:
             parts, optimizers = self._options.resume, self._options.optimizers
             if parts and (self.running or self.finished) and isinstance(scratch, Path):
                 directory = state_directory(scratch, self._lineage, self.position)
-                self.resume = Resume(directory, parts, selection, optimizers, ranks)
+                self.resume = Resume(directory, parts, self._selected.selection, optimizers, ranks)
                 self.resume.restore(self.position, self._lineage, self.finished)
                 if self.finished:
                     self.resume.note_finish(self._lineage)
@@ -107,8 +120,9 @@ class Session:
         assert self._ranks
         # The losses include those of any batches that a GradScaler has skipped.
         losses = list(filter(math.isfinite, losses)) or losses
-        own = [sum(losses), len(losses), sum(tokens), len(tokens), self.stopping]
-        loss_sum, loss_count, token_sum, token_count, stopping, *validation = self._ranks.sum(
+        self._has_stepped = True
+        own = [sum(losses), len(losses), sum(tokens), bool(tokens), self.stopping]
+        loss_sum, loss_count, token_sum, loggers, stopping, *validation = self._ranks.sum(
             own + self.figures.take_validation()
         )
         if stopping and not self.stopping:
@@ -117,7 +131,9 @@ class Session:
         if math.isfinite(loss):
             self._loss = loss
         # The coordinator refuses an update without tokens.
-        counted = max(1, int(token_sum)) if token_count else self._batch_tokens
+        counted = self._batch_tokens
+        if loggers and self._ranks.leads:
+            counted = max(1, round(token_sum * self._tokens.share(loggers)))
         if self._bridge and counted > self._batch_tokens and not self._warned_of_tokens:
             self._warned_of_tokens = True
             logger.warning(
@@ -127,22 +143,23 @@ class Session:
                 self._batch_tokens,
             )
         report = {"loss": loss if math.isfinite(loss) else None, "tokens": counted, "lr": lr}
-        figures = self.figures.take_message(self.version, *validation)
+        figures = self._figures(*validation)
         self._exchange(report | figures | {"data_repeats": self.repeats.cause})
 
     def show_final(self, hooks: Callable[[], None]) -> None:
         """Runs hooks without the bridge, on a model that already holds the final version."""
         with torch.inference_mode(False):
-            self._parameters.reshard()
-            kept = [local_part(slot.held).detach().to("cpu", copy=True) for slot in self._synced]
-            self._parameters.release()
+            self._parameters.refresh()
+            kept = [shard.values.to("cpu", copy=True) for shard in self._parameters.shards]
             hooks()
             self.streams.synchronize()
-            self._parameters.reshard()
-            for slot, values in zip(self._synced, kept, strict=True):
-                with torch.inference_mode(slot.held.is_inference()):
-                    local_part(slot.held).detach().copy_(values)
-            self._parameters.release()
+            self._parameters.refresh()
+            for shard, values in zip(self._parameters.shards, kept, strict=True):
+                overwrite(shard.values, values)
+
+    @property
+    def _parameters(self) -> Parameters:
+        return self._selected.synced
 
     @property
     def ranks(self) -> Ranks:
@@ -157,8 +174,7 @@ class Session:
 
     def leave(self) -> None:
         while self.running:
-            validation = self.figures.take_validation()
-            self._exchange({"leave": True} | self.figures.take_message(self.version, *validation))
+            self._exchange({"leave": True} | self._figures(*self.figures.take_validation()))
 
     def stop(self) -> None:
         self.stopping = True
@@ -174,52 +190,35 @@ class Session:
         if self._ranks:
             self._ranks.close()
 
-    def _select(self, ranks: Ranks, legacy: bool = False) -> Selection:
-        """Raises on every rank if the model is unusable on any."""
-        options, selection, problem = self._options, None, ""
-        outline: list[object] = [options.settings.get("name")]
-        try:
-            selection = Selection(options.model, options.exclude, legacy)
-            for slot in selection.synced:
-                tensor = slot.tensor
-                if slot.kind != "buffer" or local_part(tensor).isnan().any():
-                    check_finite(slot.name, local_part(tensor))
-                if isinstance(tensor, DTensor) and tensor.device_mesh.size() != ranks.size:
-                    raise DilocoError(f"the device mesh of {slot.name} must include every rank")
-                outline.append((slot.name, slot.shape))
-            if ranks.leads:
-                self._membership = Membership(selection, options.optimizers)
-                self._membership.check()
-        except DilocoError as error:
-            problem = str(error)
-        reports = ranks.collect((problem, hashlib.sha256(repr(outline).encode()).digest()))
-        for problem, _ in reports:
-            if problem:
-                raise DilocoError(problem)
-        if len(set(reports)) > 1:
-            raise DilocoError(
-                "the ranks of a process group are one worker, so they need the same name and the "
-                "same tensors; start one torchrun job for each worker"
-            )
-        assert selection
-        return selection
+    def _figures(self, loss_sum: float, tokens: float, loggers: float) -> Message:
+        share = self._tokens.share(loggers) if self.ranks.leads else 1
+        return self.figures.take_message(self.version, loss_sum * share, tokens * share)
 
-    def _introduce(self, ranks: Ranks, selection: Selection) -> Selection:
+    def _select(self, ranks: Ranks, legacy: bool = False) -> None:
+        """Raises on every rank if the model is unusable on any."""
+        options = self._options
+        self._selected = Selected(options.model, options.exclude, options.shards, ranks, legacy)
+        selection = self._selected.selection
+        self._membership = Membership(selection, options.optimizers, warns=ranks.leads)
+        ranks.agree(self._membership.check)
+        self._tokens = Tokens(options.data_parallel, selection, self._parameters, ranks)
+        self._flattener = Flattener(self._selected, ranks, options.flatten, options.hidden)
+
+    def _introduce(self, ranks: Ranks) -> None:
         """Joins, and tries again after the refusals that need no help from the user."""
         settings, scratch = dict(self._options.settings), None
         if not ("scratch" in settings or "config" in settings or os.environ.get("DILOCO_SCRATCH")):
             scratch = default_scratch(settings.get("name"))
             settings["scratch"] = str(scratch)
-        frozen: Checksums | None = frozen_checksums(selection.frozen, ranks.leads)
+        frozen: Checksums | None = frozen_checksums(self._selected.frozen)
         mismatch = None
         while True:
-            self._parameters = Parameters(selection, ranks)
-            self._flattener = Flattener(selection, self._options.flatten)
             settings["hidden"] = self._flattener.names
-            self.drift = Drift(selection, self._options.optimizers) if ranks.leads else None
+            if ranks.leads:
+                self.drift = Drift(self._selected, self._options.optimizers)
+            tensors = _describe(self._parameters, frozen)
             try:
-                self._exchange({**settings, "ranks": ranks.size, **_describe(selection, frozen)})
-                return selection
+                return self._exchange({**settings, "ranks": ranks.size, **tensors})
             except DilocoError as refusal:
                 self._close_bridge()
                 if "malformed tensor list" in str(refusal) and frozen is not None:
@@ -227,9 +226,9 @@ class Session:
                 elif "tensors differ from" in str(refusal):
                     if mismatch:
                         raise mismatch from None
-                    mismatch, current = refusal, selection
-                    selection = self._select(ranks, legacy=True)
-                    if selection.synced == current.synced:
+                    mismatch = refusal
+                    self._select(ranks, legacy=True)
+                    if _describe(self._parameters, frozen) == tensors:
                         raise
                 elif scratch and "LOCK is locked" in str(refusal):
                     raise DilocoError(
@@ -253,7 +252,7 @@ class Session:
                 return self._exchange(message)
         ranks = self._ranks
         assert ranks
-        self.running = self._was_saved = False
+        self.running = self._was_saved = self._is_open = False
         order, first, second = self._lead(ranks, message) if ranks.leads else self._follow(ranks)
         if order == Order.STEP:
             self.running, self.progress, self.position = True, first, int(second)
@@ -296,52 +295,73 @@ class Session:
         self._reached = self.position + message.get("tokens", 0)
         watchdog.begin(waiting=True)
         bridge.send(message)
-        copies: dict[str, Callable[[str, int, torch.Tensor], None]] = {}
-        written = False
+        lent = written = False
         while (request := bridge.receive())["op"] not in ("step", "end"):
             if request["op"] == "version":
                 bridge.send({"show": self._announce(ranks, bridge, request)})
                 continue
             if request["op"] == "show":
-                self._parameters.release()
+                self._is_open = False
                 ranks.order(Order.SHOW)
                 watchdog.begin(waiting=False)
                 bridge.send(self._show(ranks))
                 watchdog.begin(waiting=True)
                 continue
             self._flattener.rule = request["flatten"]
-            copies = copies or self._lend(ranks, drift)
-            written = written or request["op"] == "write"
-            copy = copies[request["op"]]
-            for name, first, at, count in request["slices"]:
-                copy(name, first, bridge.window[at : at + count])
+            if not lent:
+                self._lend(ranks, drift)
+            lent, written = True, written or request["op"] == "write"
+            self._transfer(ranks, request, bridge.window)
             bridge.send({})
-        if copies:
-            self._parameters.release()
+        if lent:
             drift.take_back(written)
             self.streams.synchronize()
         watchdog.begin(waiting=False)
         return request
 
-    def _lend(
-        self, ranks: Ranks, drift: Drift
-    ) -> dict[str, Callable[[str, int, torch.Tensor], None]]:
-        """Prepares the model for the bridge, and returns the function for each transfer."""
+    def _transfer(self, ranks: Ranks, request: Message, window: torch.Tensor) -> None:
+        operation, slices = request["op"], request["slices"]
+        if operation in ("put_update", "get_flattened"):
+            copy = self._flattener.put if operation == "put_update" else self._flattener.get
+            for name, first, at, count in slices:
+                copy(name, first, window[at : at + count])
+            return
+        self._open(ranks)
+        order = Order.GATHER if operation == "read" else Order.SCATTER
+        ranks.order(order)
+        self._copy(order, ranks.share(slices), window)
+
+    def _copy(self, order: Order, slices: list[Slice], window: torch.Tensor) -> None:
+        copy = self._parameters.read if order == Order.GATHER else self._parameters.write
+        copy(slices, window)
+
+    def _open(self, ranks: Ranks) -> None:
+        """Has every rank check its model and find its shards, which a step or a hook may move."""
+
+        def prepare() -> None:
+            reshard(self._options.model)
+            if self._joined:
+                self._membership.check()
+            self._parameters.refresh()
+
+        if ranks.leads:
+            if self._is_open:
+                return
+            ranks.order(Order.OPEN)
+        ranks.agree(prepare)
+        if self._has_stepped:
+            self._selected.replicas.check_trained_alike()
+        self._is_open = True
+
+    def _lend(self, ranks: Ranks, drift: Drift) -> None:
+        """Prepares the model for the bridge."""
         self.streams.synchronize()
-        self._parameters.reshard()
-        if self._joined:
-            self._membership.check()
+        self._open(ranks)
         drift.lend()
         if self.resume:
             saves = self.resume.save_is_due()
             ranks.order(Order.MARK, self._reached, saves)
             self._mark(self._reached, saves)
-        return {
-            "read": self._parameters.read,
-            "write": self._parameters.write,
-            "put_update": self._flattener.put,
-            "get_flattened": self._flattener.get,
-        }
 
     def _announce(self, ranks: Ranks, bridge: Bridge, request: Message) -> bool:
         """Returns whether a hook wants to see the new version."""
@@ -362,7 +382,7 @@ class Session:
             self._hooks()
             self.streams.synchronize()
             self._is_showing = False
-        return self.figures.take_message(self.version, *ranks.sum(self.figures.take_validation()))
+        return self._figures(*ranks.sum(self.figures.take_validation()))
 
     def _start_bridge(self) -> Bridge:
         bridge = self._bridge = Bridge(self._options.environment)
@@ -382,7 +402,7 @@ class Session:
         assert self.resume
         self.resume.mark(position)
         if saves:
-            self._parameters.reshard()
+            reshard(self._options.model)
             self.resume.save(position)
             self._was_saved = True
 
@@ -393,7 +413,6 @@ class Session:
             if order == Order.FAIL:
                 raise DilocoError(ranks.collect("")[0])
             if order in (Order.STEP, Order.END, Order.END_IDLE):
-                self._parameters.release()
                 if lent:
                     self.streams.synchronize()
                 return order, first, second
@@ -405,15 +424,18 @@ class Session:
             elif order == Order.VERSION:
                 self._note_version(int(first), bool(second))
             elif order == Order.SHOW:
-                self._parameters.release()
                 self._show(ranks)
+            elif order == Order.OPEN:
+                with contextlib.suppress(DilocoError):  # The leader raises too, and orders FAIL.
+                    self._open(ranks)
             else:
-                self._parameters.follow(order, int(first))
+                self._copy(order, ranks.share([]), torch.empty(0))
 
 
-def _describe(selection: Selection, frozen: Checksums | None) -> Message:
-    tensors: list[object] = [(slot.name, slot.shape, slot.kind) for slot in selection.synced]
+def _describe(parameters: Parameters, frozen: Checksums | None) -> Message:
+    wholes = parameters.catalog.tensors
+    tensors: list[object] = [(name, whole.shape, whole.kind) for name, whole in wholes.items()]
     return {
         "tensors": [*tensors, frozen] if frozen else tensors,
-        "dtypes": {slot.name: str(slot.held.dtype.to_real()) for slot in selection.synced},
+        "dtypes": {name: str(whole.dtype) for name, whole in wholes.items()},
     }

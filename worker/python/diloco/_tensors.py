@@ -2,7 +2,7 @@
 
 import contextlib
 import weakref
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import cast
@@ -10,10 +10,12 @@ from typing import cast
 import torch
 from torch import nn
 from torch.distributed.fsdp import FSDPModule, FullyShardedDataParallel
-from torch.distributed.tensor import DTensor, distribute_tensor
+from torch.distributed.tensor import DTensor
 
 from ._errors import DilocoError
+from ._shards import Shard, Shards, declared_shards, own_shards, real_shards
 
+Model = nn.Module | Sequence[nn.Module]
 Excluded = str | torch.Tensor | nn.Module
 Exclude = Excluded | Iterable[Excluded]
 
@@ -24,6 +26,20 @@ _WRAPPED = ("_orig_mod", "_checkpoint_wrapped_module")
 # Whether a buffer was unset when it was first seen. An observer's soon gets values, but a model
 # that joins again must bring the same tensors.
 _unset: weakref.WeakKeyDictionary[nn.Module, dict[str, bool]] = weakref.WeakKeyDictionary()
+
+
+class Stages(nn.ModuleList):
+    """The pipeline stages of one rank. Their tensors keep their own names."""
+
+
+def as_module(model: Model) -> nn.Module:
+    stages = model if isinstance(model, list | tuple) and model else [model]
+    for stage in stages:
+        if not isinstance(stage, nn.Module):
+            raise TypeError(
+                f"model must be a torch.nn.Module or a list of stages, not {type(stage).__name__}"
+            )
+    return model if isinstance(model, nn.Module) else Stages(model)
 
 
 @dataclass(frozen=True)
@@ -45,16 +61,20 @@ class Slot:
         return self.held.detach()
 
     @property
-    def shape(self) -> tuple[int, ...]:
-        """The shape in the run, where a complex number is a pair."""
-        return (*self.held.shape, 2) if self.held.is_complex() else tuple(self.held.shape)
+    def is_fsdp(self) -> bool:
+        return self.kind != "buffer" and hasattr(self.owner, "_is_fsdp_managed_module")
 
 
 class Names:
     """Names a model's tensors as they were before DDP, torch.compile or another wrapper."""
 
-    def __init__(self, model: nn.Module, legacy: bool = False) -> None:
+    def __init__(
+        self, model: nn.Module, legacy: bool = False, declare: Shards | None = None
+    ) -> None:
+        if not (declare is None or callable(declare)):
+            raise DilocoError("shards= takes a function of a tensor's name and the tensor")
         self.model = model
+        self.declare = declare
         self._legacy = legacy
         self._hidden: dict[tuple[type, str], bool] = {}
         reshard(model)
@@ -68,6 +88,31 @@ class Names:
         for prefix, module in self.modules():
             yield from _own_slots(prefix, module)
 
+    def shards(self, slot: Slot) -> list[Shard]:
+        """The parts of the run's tensors that this rank holds in a slot, as real numbers."""
+        shards = self.declared(slot)
+        if shards is None:
+            shards = own_shards(slot.name, slot.held, slot.is_fsdp)
+        return [each for shard in shards for each in real_shards(shard)]
+
+    def declared(self, slot: Slot) -> list[Shard] | None:
+        if self.declare and slot.held.dtype in _DTYPES:
+            return declared_shards(self.declare, slot.name, slot.held)
+        if not self.declare and (hasattr(slot.held, "ds_id") or hasattr(slot.held, "_hp_mapping")):
+            raise DilocoError(
+                f"DeepSpeed has partitioned {slot.name} or its master weights; use "
+                "diloco.deepspeed.Worker, and elsewhere pass shards=diloco.deepspeed.shards(engine)"
+            )
+        return None
+
+    def run_names(self, slot: Slot) -> set[str]:
+        shards = self.declared(slot)
+        return {slot.name} if shards is None else {shard.name for shard in shards}
+
+    def whole_shape(self, slot: Slot) -> tuple[int, ...]:
+        shards = self.declared(slot)
+        return tuple(shards[0].shape if shards else slot.held.shape)
+
     def _modules(self, module: nn.Module, prefix: str) -> Iterator[tuple[str, nn.Module]]:
         if isinstance(module, FullyShardedDataParallel):
             raise DilocoError(
@@ -80,7 +125,7 @@ class Names:
 
     def _hides(self, module: nn.Module, name: str, child: nn.Module) -> bool:
         """Whether `module` is a wrapper, which leaves `name` out of its state_dict()."""
-        if isinstance(module, nn.DataParallel | nn.parallel.DistributedDataParallel):
+        if isinstance(module, nn.DataParallel | nn.parallel.DistributedDataParallel | Stages):
             return True
         plain = type(module).state_dict is nn.Module.state_dict and not module._state_dict_hooks
         if plain or self._legacy:
@@ -103,11 +148,16 @@ class Selection(Names):
     fewer wrappers.
     """
 
-    def __init__(self, model: nn.Module, exclude: Exclude = (), legacy: bool = False) -> None:
-        super().__init__(model, legacy)
+    def __init__(
+        self,
+        model: nn.Module,
+        exclude: Exclude = (),
+        legacy: bool = False,
+        declare: Shards | None = None,
+    ) -> None:
+        super().__init__(model, legacy, declare)
         self._exclude = exclusions(exclude)
         slots = list(self.slots())
-        self._check_exclude(slots)
         self.excluded_ids = self.find_excluded(slots)
         self.excluded = [slot for slot in slots if id(slot.held) in self.excluded_ids]
         slots = [slot for slot in slots if id(slot.held) not in self.excluded_ids]
@@ -115,12 +165,6 @@ class Selection(Names):
         for slot in filter(self._is_synced, slots):
             found.setdefault(identity(slot.held), slot)
         self.synced = list(found.values())
-        if all(slot.kind == "buffer" for slot in self.synced):
-            beyond = ", apart from those in exclude=" if self.excluded else ""
-            raise DilocoError(
-                f"the model has no parameter with requires_grad=True{beyond}; "
-                "unfreeze those that the run should train"
-            )
         self.frozen = [
             slot
             for slot in slots
@@ -131,19 +175,17 @@ class Selection(Names):
         ids: set[int] = set()
         for item in self._exclude:
             if isinstance(item, str):
-                ids.update(id(slot.held) for slot in slots if _matches(slot.name, item))
+                ids.update(id(slot.held) for slot in slots if matches(slot.name, item))
             elif isinstance(item, nn.Module):
                 ids.update(map(id, (*item.parameters(), *item.buffers())))
             else:
                 ids.add(id(item))
         return ids
 
-    def _check_exclude(self, slots: list[Slot]) -> None:
-        for item in self._exclude:
-            if isinstance(item, str) and not any(_matches(slot.name, item) for slot in slots):
-                raise DilocoError(
-                    f"exclude={item!r} matches no tensor; the model has {listed(slots)}"
-                )
+    def unmatched_exclusions(self) -> set[str]:
+        names = [slot.name for slot in self.slots()]
+        patterns = [item for item in self._exclude if isinstance(item, str)]
+        return {each for each in patterns if not any(matches(name, each) for name in names)}
 
     def _is_synced(self, slot: Slot) -> bool:
         tensor, name = slot.held, slot.name
@@ -161,7 +203,7 @@ class Selection(Names):
             )
         if tensor.layout != torch.strided:
             raise DilocoError(f"{name} is sparse; make it dense, or name it in exclude=")
-        return not (slot.kind == "buffer" and _is_unset(slot)) and tensor.numel() > 0
+        return not (slot.kind == "buffer" and _is_unset(slot)) and 0 not in self.whole_shape(slot)
 
 
 def exclusions(exclude: Exclude) -> list[Excluded]:
@@ -202,34 +244,6 @@ def local_part(tensor: torch.Tensor) -> torch.Tensor:
     return tensor._local_tensor if isinstance(tensor, DTensor) else tensor
 
 
-def as_real(tensor: torch.Tensor) -> torch.Tensor:
-    return torch.view_as_real(tensor) if tensor.is_complex() else tensor
-
-
-def gathered(tensor: torch.Tensor) -> torch.Tensor:
-    """The whole tensor, dense and writable. If it is sharded, every rank must call this."""
-    if not isinstance(tensor, DTensor):
-        tensor = tensor.resolve_conj().resolve_neg().contiguous()
-        return tensor.clone() if tensor.is_inference() else tensor
-    if tensor.device.type == "cpu":  # NCCL cannot gather shards that FSDP2 has offloaded.
-        tensor = cast(DTensor, tensor.to(tensor.device_mesh.device_type))
-    return tensor.full_tensor().contiguous()
-
-
-def store(whole: torch.Tensor, tensor: torch.Tensor) -> None:
-    """Overwrites `tensor`. If it is sharded, every rank must call this, and rank 0's counts."""
-    if isinstance(tensor, DTensor):
-        whole = distribute_tensor(whole, tensor.device_mesh, tensor.placements).to_local()
-        tensor = tensor.to_local()
-    elif whole.data_ptr() == tensor.data_ptr():
-        return
-    if 0 in tensor.stride():  # An expanded dimension has one element in memory.
-        index = tuple(slice(None if stride else 1) for stride in tensor.stride())
-        tensor, whole = tensor[index], whole[index]
-    with torch.inference_mode(tensor.is_inference()):
-        tensor.copy_(whole)
-
-
 def reshard(model: nn.Module) -> None:
     """Drops the gathered weights that FSDP2 keeps after a forward pass without a backward."""
     for module in model.modules():
@@ -250,11 +264,13 @@ def identity(tensor: torch.Tensor) -> Hashable:
     """Equal for tied tensors, including `a.data = b.data` and `Parameter(b.T)`."""
     if type(tensor) not in (torch.Tensor, nn.Parameter) or tensor.layout != torch.strided:
         return id(tensor)
+    if not tensor.numel():  # ZeRO 3 leaves every parameter empty.
+        return id(tensor)
     axes = sorted(zip(tensor.stride(), tensor.shape, strict=True))
     return tensor.device, tensor.data_ptr(), *axes
 
 
-def _matches(name: str, pattern: str) -> bool:
+def matches(name: str, pattern: str) -> bool:
     return fnmatchcase(name, pattern) or fnmatchcase(name, f"{pattern}.*")
 
 

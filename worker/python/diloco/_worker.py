@@ -20,8 +20,9 @@ from ._random import random_state, set_random_state
 from ._repeats import LOST_PLACE, NOT_RESUMED
 from ._resume import Parts
 from ._session import Options, Session
+from ._shards import Shards
 from ._signals import on_sigterm
-from ._tensors import Exclude, check_finite, exclusions, local_part
+from ._tensors import Exclude, Model, as_module, check_finite, exclusions, local_part
 
 _STALLED_COUNT = 1000
 _LATE_STEPS = 10
@@ -55,6 +56,7 @@ class Worker:
     block raised. Under torchrun, all ranks do this together and count as one worker.
 
     Args:
+        model: The model, or a list of this rank's pipeline stages.
         optimizer: The optimiser, or a list of all of them in the order in which they step.
         coordinator: HOST:PORT. Defaults to DILOCO_COORDINATOR or the invitation's address.
         name: Unique in the run. Defaults to DILOCO_NAME, the invited name or the host name.
@@ -75,11 +77,18 @@ class Worker:
         on_sync: A hook for every version of the global model, as for the method `on_sync`.
         flatten: Names or patterns of the matrices that `sync.flatten` applies to. Defaults to the
             hidden linear layers. Give every worker the same.
+        shards: For tensors that a trainer splits, renames or keeps master weights of. This function
+            gets the name and tensor of each parameter and buffer, and returns the `Shard`s that
+            this rank holds of it, or None for the default. It is called again before every sync.
+        data_parallel: How many different batches the ranks train on in a step, so that `log`
+            counts each once. The default follows from DTensors and pipeline stages.
     """
+
+    _hidden: list[str] | None = None  # An adapter's default for `flatten`.
 
     def __init__(
         self,
-        model: torch.nn.Module,
+        model: Model,
         optimizer: OneOrMore,
         coordinator: str | None = None,
         name: str | None = None,
@@ -96,9 +105,12 @@ class Worker:
         resume: Parts = True,
         on_sync: SyncHook | None = None,
         flatten: Patterns = None,
+        shards: Shards | None = None,
+        data_parallel: int | None = None,
     ) -> None:
-        if not isinstance(model, torch.nn.Module):
-            raise TypeError(f"model must be a torch.nn.Module, not {type(model).__name__}")
+        model = as_module(model)
+        if data_parallel is not None and (not isinstance(data_parallel, int) or data_parallel < 1):
+            raise ValueError(f"data_parallel={data_parallel!r}: expected a number, at least 1")
         if isinstance(resume, str) and resume not in ("state", "data"):
             raise ValueError(f'resume={resume!r}: expected True, False, "state" or "data"')
         given = {"coordinator": coordinator, "name": name, "scratch": scratch, "config": config}
@@ -118,6 +130,9 @@ class Worker:
             settings,
             environment,
             flatten=flatten_patterns(flatten),
+            shards=shards,
+            data_parallel=data_parallel,
+            hidden=self._hidden,
         )
         self._cleanup: contextlib.ExitStack | None = None
         self._listeners: list[Callable[[], None]] = []  # Called when `progress` has changed.
@@ -191,17 +206,11 @@ class Worker:
         if self._cleanup:
             raise DilocoError("this Worker has already joined a run; leave its `with` block first")
         self._reset()
-        optimizer = self._options.optimizers.last
         with contextlib.ExitStack() as cleanup:
             cleanup.callback(self._session.close)
             cleanup.callback(self._announce_leaving)
             cleanup.enter_context(on_sigterm(self.stop))
-            for register, hook in (
-                (optimizer.register_step_pre_hook, self._before_step),
-                (optimizer.register_step_post_hook, self._after_step),
-            ):
-                eager = torch.compiler.disable(hook)  # type: ignore[no-untyped-call]
-                cleanup.enter_context(register(eager))
+            self._observe_steps(cleanup)
             self._session.join()
             self._announce_progress()
             if self._session.finished:
@@ -277,6 +286,8 @@ class Worker:
     ) -> None:
         """Describes this rank's batch. Within a step, losses are averaged and tokens summed.
 
+        Ranks that share a batch may each log its tokens, which then count once.
+
         Args:
             validation_loss: A mean loss on held-out data, which counts for `version`. Log it in
                 a hook of `on_sync`, where the model is that version.
@@ -307,6 +318,15 @@ class Worker:
     def stop(self) -> None:
         """Drains the worker as SIGTERM does. Safe on any one rank, and in any thread."""
         self._session.stop()
+
+    def _observe_steps(self, cleanup: contextlib.ExitStack) -> None:
+        optimizer = self._options.optimizers.last
+        for register, hook in (
+            (optimizer.register_step_pre_hook, self._before_step),
+            (optimizer.register_step_post_hook, self._after_step),
+        ):
+            eager = torch.compiler.disable(hook)  # type: ignore[no-untyped-call]
+            cleanup.enter_context(register(eager))
 
     def _count_idle(self, what: str) -> None:
         """Counts a sign that the loop goes round, to notice one whose optimiser never steps."""
@@ -341,8 +361,10 @@ class Worker:
         self._stepping = True
 
     def _after_step(self, *_: object) -> None:
-        if not self._stepping:
-            return
+        if self._stepping:
+            self._note_step(self._options.optimizers.learning_rate())
+
+    def _note_step(self, rate: float) -> None:
         is_first = not self._has_stepped
         self._stepping, self._warned_of_stall, self._has_stepped = False, False, True
         self._idle.clear()
@@ -356,7 +378,7 @@ class Worker:
             session.resume.note_step(self._reader)
         if session.running:
             self._check_for_repeats(is_first)
-        self._unreported_lr = self._stepped_lr = self._options.optimizers.learning_rate()
+        self._unreported_lr = self._stepped_lr = rate
         if self._reporter is None:
             self._report_step()
 

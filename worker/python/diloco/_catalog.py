@@ -1,0 +1,109 @@
+"""Which rank holds which part of each tensor. Every rank derives the same from all the lists."""
+
+import functools
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+import torch
+
+from ._boxes import Box, Boxes, Index, range_boxes
+from ._errors import DilocoError
+
+
+class Part(NamedTuple):
+    """What a rank tells the others about one of its shards."""
+
+    name: str
+    shape: Index
+    kind: str
+    dtype: torch.dtype
+    box: Box
+    master: bool
+
+
+class Holder(NamedTuple):
+    rank: int
+    number: int  # The shard's place in that rank's list.
+
+
+class Piece(NamedTuple):
+    """A box that a read takes from one holder. It lies in `run`, which is contiguous."""
+
+    holder: Holder
+    box: Box
+    run: Box
+    start: int  # The place of `run` in the range that is read.
+
+
+@dataclass
+class Whole:
+    """One of the run's tensors, with the holders of each of its boxes."""
+
+    shape: Index
+    kind: str
+    dtype: torch.dtype
+    masters: dict[Box, list[Holder]] = field(default_factory=dict)
+    others: dict[Box, list[Holder]] = field(default_factory=dict)
+
+    @property
+    def sources(self) -> dict[Box, list[Holder]]:
+        """The boxes that are read."""
+        return self.masters or self.others
+
+
+class Catalog:
+    """Raises DilocoError unless the ranks' parts cover each tensor, and are equal or disjoint."""
+
+    def __init__(self, lists: list[list[Part]]) -> None:
+        self.tensors: dict[str, Whole] = {}
+        first_ranks: dict[str, int] = {}
+        for rank, parts in enumerate(lists):
+            for number, part in enumerate(parts):
+                if part.name not in first_ranks:
+                    first_ranks[part.name] = rank
+                    self.tensors[part.name] = Whole(part.shape, part.kind, part.dtype)
+                self._add(part, Holder(rank, number), first_ranks[part.name])
+        tile = functools.cache(_tiling)  # A model's layers repeat a few layouts.
+        self._sources: dict[str, Boxes] = {}
+        for name, whole in self.tensors.items():
+            self._sources[name], overlap, hole = tile(whole.shape, tuple(whole.sources))
+            if overlap:
+                first, second = (f"{name}{b} on rank {whole.sources[b][0].rank}" for b in overlap)
+                raise DilocoError(
+                    f"{first} overlaps {second}; two shards must be the same box or disjoint, "
+                    "unless one is a copy of master weights"
+                )
+            if hole:
+                raise DilocoError(
+                    f"no rank holds {'master weights for ' * bool(whole.masters)}{name}{hole}; "
+                    f"the shards of all ranks must cover its shape {list(whole.shape)}"
+                )
+
+    def pieces(self, name: str, first: int, count: int) -> Iterator[Piece]:
+        """Plans the read of a range of the flattened tensor, from the first holder of each box."""
+        whole, sources = self.tensors[name], self._sources[name]
+        for run, start in range_boxes(whole.shape, first, first + count):
+            for number, box in sources.meeting(run):
+                yield Piece(whole.sources[sources.boxes[number]][0], box, run, start - first)
+
+    def _add(self, part: Part, holder: Holder, first_rank: int) -> None:
+        whole = self.tensors[part.name]
+        if part.shape != whole.shape:
+            raise DilocoError(
+                f"{part.name} has the shape {list(whole.shape)} on rank {first_rank}, but "
+                f"{list(part.shape)} on rank {holder.rank}. If the ranks hold parts of it, "
+                "describe them with shards=; if they are separate workers, start a job for each"
+            )
+        if part.master:
+            whole.dtype = part.dtype
+        if part.box.volume:
+            (whole.masters if part.master else whole.others).setdefault(part.box, []).append(holder)
+
+
+def _tiling(
+    shape: Index, boxes: tuple[Box, ...]
+) -> tuple[Boxes, tuple[Box, Box] | None, Box | None]:
+    """Returns the boxes with two that overlap, if any, and a hole, if any."""
+    tiles = Boxes(boxes, shape)
+    return tiles, tiles.overlap(), tiles.hole()

@@ -1,0 +1,94 @@
+"""Checks that the ranks that hold the same part of a parameter have the same values there."""
+
+from collections.abc import Callable, Iterable
+from typing import TypeVar
+
+import numpy as np
+import torch
+from torch.distributed.tensor import DTensor
+
+from ._catalog import Holder
+from ._errors import DilocoError
+from ._parameters import Parameters
+from ._ranks import Ranks
+from ._samples import Values, checksum, on_host, sample
+from ._tensors import listed_names
+
+T = TypeVar("T")
+
+# Kernels that are not deterministic let replicas drift by much less than this share of a change.
+_MOST_DRIFT = 0.25
+
+
+class Replicas:
+    """Every rank makes the same calls, and raises the same error. Buffers may differ."""
+
+    def __init__(self, parameters: Parameters, ranks: Ranks) -> None:
+        self._parameters = parameters
+        self._ranks = ranks
+        self._starts: dict[int, Values] | None = None
+        self._groups = [
+            (name, holders, boxes is whole.sources)
+            for name, whole in parameters.catalog.tensors.items()
+            for boxes in (whole.masters, whole.others)
+            for holders in boxes.values()
+            if len(holders) > 1 and whole.kind != "buffer"
+        ]
+
+    def check_equal(self) -> None:
+        """A DTensor is known to be replicated, so its ranks may begin with different values."""
+        owners, shards = self._parameters.owners, self._parameters.shards
+        own = {
+            number: checksum(shards[number].values)
+            for number in self._own_numbers()
+            if not isinstance(owners[number].held, DTensor)
+        }
+        self._compare(
+            own,
+            lambda first, second: first != second,
+            "at the start, which a sync would overwrite. If the ranks hold different parts of "
+            "a tensor, describe them with shards=. If they are replicas, give them the same seed",
+        )
+
+    def note_start(self) -> None:
+        self._starts = {number: self._sample(number) for number in self._own_numbers(sources=True)}
+
+    def check_trained_alike(self) -> None:
+        """Before the first update, this finds the tensors that only began with equal values."""
+        starts, self._starts = self._starts, None
+        if starts is None:
+            return
+        own = {}
+        for number, start in starts.items():
+            now, dtype = self._sample(number), self._parameters.shards[number].values.dtype
+            rounding = torch.finfo(dtype).eps * np.linalg.norm(now)
+            own[number] = now, _MOST_DRIFT * np.linalg.norm(now - start) + rounding
+        self._compare(
+            own,
+            lambda first, second: bool(np.linalg.norm(first[0] - second[0]) > first[1]),
+            "after training, so nothing was submitted. If the ranks hold different parts of a "
+            "tensor, describe them with shards=. If they are replicas, average their gradients",
+        )
+
+    def _own_numbers(self, sources: bool = False) -> Iterable[int]:
+        groups = (holders for _, holders, is_read in self._groups if is_read or not sources)
+        return (each.number for group in groups for each in group if each.rank == self._ranks.rank)
+
+    def _sample(self, number: int) -> Values:
+        row: Values = on_host([sample(self._parameters.shards[number].values)])[0]
+        return row
+
+    def _compare(self, own: dict[int, T], differ: Callable[[T, T], bool], advice: str) -> None:
+        reports = self._ranks.collect(own)
+        faults: dict[str, tuple[Holder, Holder]] = {}
+        for name, holders, _ in self._groups:
+            known = [each for each in holders if each.number in reports[each.rank]]
+            for other in known[1:]:
+                if differ(*(reports[rank][number] for rank, number in (known[0], other))):
+                    faults.setdefault(name, (known[0], other))
+        if faults:
+            first, second = next(iter(faults.values()))
+            raise DilocoError(
+                f"ranks {first.rank} and {second.rank} hold different values of "
+                f"{listed_names(list(faults))} {advice}"
+            )

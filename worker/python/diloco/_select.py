@@ -1,0 +1,66 @@
+"""The ranks agree on the tensors that the run synchronises, and on who holds them."""
+
+from torch import nn
+
+from ._errors import DilocoError
+from ._parameters import Parameters
+from ._ranks import Ranks
+from ._replicas import Replicas
+from ._shards import Shards
+from ._tensors import Exclude, Selection, check_finite, listed, listed_names
+
+
+class Selected:
+    """Every rank creates this together. If the model is unusable on any rank, all of them raise."""
+
+    def __init__(
+        self,
+        model: nn.Module,
+        exclude: Exclude,
+        shards: Shards | None,
+        ranks: Ranks,
+        legacy: bool = False,
+    ) -> None:
+        selection = self.selection = ranks.agree(lambda: Selection(model, exclude, legacy, shards))
+        if unmatched := set.intersection(*ranks.collect(selection.unmatched_exclusions())):
+            raise DilocoError(
+                f"exclude={min(unmatched)!r} matches no tensor; the model has "
+                f"{listed(list(selection.slots()))}"
+            )
+        self.synced = Parameters(selection, selection.synced, ranks)
+        self.frozen = Parameters(selection, selection.frozen, ranks)
+        tensors = self.synced.catalog.tensors
+        if all(whole.kind == "buffer" for whole in tensors.values()):
+            beyond = ", apart from those in exclude=" if selection.excluded else ""
+            raise DilocoError(
+                f"the model has no parameter with requires_grad=True{beyond}; "
+                "unfreeze those that the run should train"
+            )
+        ranks.agree(self._check_own)
+        self.replicas = Replicas(self.synced, ranks)
+        self.replicas.check_equal()
+
+    def _check_own(self) -> None:
+        selection, first = self.selection, self.synced.shards
+        self.synced.refresh()
+        for before, shard, slot in zip(first, self.synced.shards, self.synced.owners, strict=True):
+            if shard.values.numel() and shard.values.data_ptr() != before.values.data_ptr():
+                raise DilocoError(
+                    f"shards= returns a copy of {slot.name}, so a sync would not reach the model; "
+                    "return a view"
+                )
+            if slot.kind != "buffer" or shard.values.isnan().any():
+                check_finite(shard.name, shard.values)
+        others = [*selection.frozen, *selection.excluded]
+        names = {name for slot in others for name in selection.run_names(slot)}
+        if mixed := sorted(names & self.synced.catalog.tensors.keys()):
+            raise DilocoError(
+                f"{listed_names(mixed)} is frozen or excluded, but another rank trains it; the "
+                "ranks are one worker, so they must agree"
+            )
+        for slot in selection.excluded:
+            if any(shard.master for shard in selection.declared(slot) or ()):
+                raise DilocoError(
+                    f"exclude= names {slot.name}, whose master weights a restart would not "
+                    "restore; synchronise or freeze it"
+                )

@@ -1,0 +1,51 @@
+"""Counts a batch once, although several ranks work on it and may each log its tokens."""
+
+from collections import Counter
+
+from torch.distributed.tensor import DTensor
+
+from ._bridge import logger
+from ._errors import DilocoError
+from ._parameters import Parameters
+from ._ranks import Ranks
+from ._tensors import Selection, Slot
+
+
+class Tokens:
+    """Every rank creates this together, and only the leader asks it."""
+
+    def __init__(
+        self, given: int | None, selection: Selection, parameters: Parameters, ranks: Ranks
+    ) -> None:
+        degree = max(ranks.collect(max(map(_tensor_parallel_degree, selection.synced), default=1)))
+        # The ranks of a pipeline stage have the same modules, even if they hold no values of some.
+        # An embedding does not show a stage, because it may be tied to the last stage's head.
+        names = {name for slot in selection.synced for name in selection.run_names(slot)}
+        stages = Counter(name for each in ranks.collect(names) for name in each)
+        tensors = parameters.catalog.tensors
+        sizes = [stages[name] for name in tensors if tensors[name].kind == "parameter"]
+        self._batches = given or max(1, max(sizes, default=ranks.size) // degree)
+        self._is_guess = not given and selection.declare is not None
+        if self._batches > ranks.size:
+            raise DilocoError(f"data_parallel={given}, but this worker has {ranks.size} ranks")
+
+    def share(self, loggers: float) -> float:
+        """The factor for a sum of tokens to which so many ranks have contributed."""
+        if self._is_guess and min(loggers, self._batches) > 1:
+            self._is_guess = False
+            logger.warning(
+                "the ranks are taken to train on %d different batches in a step, and their tokens "
+                "are added up accordingly; with shards=, pass that number as data_parallel=",
+                self._batches,
+            )
+        return min(1.0, self._batches / max(loggers, 1))
+
+
+def _tensor_parallel_degree(slot: Slot) -> int:
+    """Ranks that split a matrix share their batch, unless FSDP2 has made that cut."""
+    tensor = slot.held
+    if not isinstance(tensor, DTensor) or tensor.ndim != 2:
+        return 1
+    mesh = zip(tensor.placements, tensor.device_mesh.shape, strict=True)
+    cuts = [count for placement, count in mesh if not placement.is_replicate()]
+    return int(cuts[-1]) if len(cuts) > slot.is_fsdp else 1

@@ -1,10 +1,10 @@
 # The short tests share one process, so that torch is imported once.
 set(unittest ${Python3_EXECUTABLE} -B -m unittest -v)
-add_test(NAME python
-  COMMAND ${unittest} equivalence_test run_test failure_test loops_test examples_test
+set(short_tests equivalence_test run_test failure_test loops_test examples_test
   behind_proxy_test checks_test tensors_test restart_test waiting_test trainer_test coordinator_test
   export_test flatten_test roles_test seek_test resume_test global_model_test left_idle_test
-  long_runs_test)
+  long_runs_test boxes_test layouts_test)
+add_test(NAME python COMMAND ${unittest} ${short_tests})
 add_test(NAME python_adapters COMMAND ${unittest} export_test -k adapters)
 add_test(NAME python_inductor COMMAND ${unittest} equivalence_test -k compiled)
 add_test(NAME python_install COMMAND ${unittest} install_test)
@@ -15,12 +15,23 @@ set_tests_properties(python python_adapters python_inductor python_install pytho
 add_test(NAME python_frameworks_setup COMMAND ${PROJECT_SOURCE_DIR}/tests/setup --frameworks)
 add_test(NAME python_frameworks COMMAND ${unittest} frameworks_test)
 add_test(NAME python_restarts COMMAND ${unittest} random_restarts_test)
+add_test(NAME python_deepspeed COMMAND ${unittest} deepspeed_test)
+add_test(NAME python_megatron COMMAND ${unittest} megatron_test)
 set_tests_properties(python_frameworks_setup PROPERTIES LABELS long FIXTURES_SETUP frameworks)
-set_tests_properties(python_frameworks python_restarts PROPERTIES
+set_tests_properties(python_frameworks python_restarts python_deepspeed python_megatron PROPERTIES
   LABELS long TIMEOUT 3600 FIXTURES_REQUIRED frameworks
   WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}
   ENVIRONMENT
   "DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY};PYTHONPATH=${PROJECT_SOURCE_DIR}/.deps/frameworks")
+set(newest ${PROJECT_SOURCE_DIR}/.deps/newest/bin/python -B -m unittest -v)
+add_test(NAME python_newest_setup COMMAND ${PROJECT_SOURCE_DIR}/tests/setup --newest)
+add_test(NAME python_newest COMMAND ${newest} ${short_tests})
+add_test(NAME python_torchtitan COMMAND ${newest} torchtitan_test)
+set_tests_properties(python_newest_setup PROPERTIES LABELS long TIMEOUT 3600 FIXTURES_SETUP newest)
+set_tests_properties(python_newest python_torchtitan PROPERTIES
+  LABELS long TIMEOUT 3600 FIXTURES_REQUIRED newest
+  WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}
+  ENVIRONMENT DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY})
 set_tests_properties(python PROPERTIES LABELS "e2e;features" TIMEOUT 3600 COST 200)
 set_tests_properties(python_adapters python_inductor python_install python_torchrun PROPERTIES
   LABELS long TIMEOUT 3600 RUN_SERIAL ON ENVIRONMENT_MODIFICATION DILOCO_E2E_LONG=set:1)

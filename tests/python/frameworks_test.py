@@ -1,6 +1,7 @@
 """Lightning, TRL and torchtitan, from `tests/setup --frameworks`."""
 
 import contextlib
+import itertools
 import logging
 import runpy
 import signal
@@ -12,12 +13,14 @@ from pathlib import Path
 import lightning
 import torch
 import torchtitan.models.llama3  # noqa: F401  Imported once, before the forks.
+from accelerate import Accelerator, DataLoaderConfiguration
 from equivalence_test import EXACT, ROUNDS, reference
 from examples_test import run_example, short_run, tiny_llama
 from support import INTERVAL, ROOT, Net, Run, adam, assert_holds, data, load_file, step
 from torch.utils.data import DataLoader, DistributedSampler
 from transformers import AutoModelForCausalLM, AutoTokenizer
 from trl import SFTTrainer  # noqa: F401
+from two_layouts import job
 
 from diloco.lightning import DilocoCallback
 
@@ -129,6 +132,26 @@ class Lightning(unittest.TestCase):
                 for batch in worker.batches(data(0)):
                     step(model, optimizer, batch)
             assert_holds(inner, run.export())
+
+
+class Accelerate(unittest.TestCase):
+    def test_a_stateful_shuffled_loader_continues_its_epoch(self):
+        def start(steps):
+            settings = DataLoaderConfiguration(use_stateful_dataloader=True)
+            accelerator, model, seen = Accelerator(cpu=True, dataloader_config=settings), Net(), []
+            loader = DataLoader(torch.arange(64), 4, shuffle=True)
+            model, optimizer, loader = accelerator.prepare(model, adam(model), loader)
+            with run.worker(model, optimizer) as worker:
+                for rows in itertools.islice(worker.batches(loader), steps):
+                    step(model, optimizer, rows % 17)
+                    seen += accelerator.gather(rows).tolist()
+            torch.save(seen, run.path(f"seen-{steps}-{accelerator.process_index}"))
+
+        with Run(Net(), rounds=100) as run:
+            for steps in (12, 4):
+                job(run, 2, start, steps)
+            seen = torch.load(run.path("seen-12-0")) + torch.load(run.path("seen-4-0"))
+        self.assertCountEqual(seen[64:], range(64))
 
 
 class Examples(unittest.TestCase):

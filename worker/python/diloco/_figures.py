@@ -49,7 +49,7 @@ class Figures:
         self._names.add(name)
 
     def take_validation(self) -> list[float]:
-        """Returns the sum of the losses, the tokens and 1 if there are any, to add up over ranks."""
+        """Returns the losses' sum, the tokens, and 1 if there are any. All add up over ranks."""
         parts, self._validation = self._validation, []
         return [
             sum(float(loss) * int(tokens) for loss, tokens in parts),

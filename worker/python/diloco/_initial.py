@@ -132,7 +132,9 @@ def load_export(
     slots = [slot for slot in names.slots() if slot.held.layout == torch.strided]
     with contextlib.closing(_ranks_of(names.model, shards, "load_export")) as ranks:
         sources = ranks.agree(lambda: _open_export(directory))
-        own = ranks.agree(lambda: [(slot, names.run_names(slot) & sources.keys()) for slot in slots])
+        own = ranks.agree(
+            lambda: [(slot, names.run_names(slot) & sources.keys()) for slot in slots]
+        )
         parts = ranks.agree(lambda: [s for slot, found in own if found for s in names.shards(slot)])
         shapes = set().union(*ranks.collect({(each.name, tuple(each.shape)) for each in parts}))
     known = Counter(name for name, _ in shapes)

@@ -17,7 +17,9 @@ class LocalState:
     A tensor that is neither trainable nor has changed is the script's to set, so it is not saved.
     """
 
-    def __init__(self, selection: Selection, stepped: dict[str, torch.Tensor], ranks: Ranks) -> None:
+    def __init__(
+        self, selection: Selection, stepped: dict[str, torch.Tensor], ranks: Ranks
+    ) -> None:
         """`stepped` names the optimisers' tensors, of which some may be outside the model."""
         synced = {id(slot.held) for slot in selection.synced}
         slots = [

@@ -30,9 +30,10 @@ class Parameters:
         self._slots = slots
         self._ranks = ranks
         self.shards, self._parts, self.owners = ranks.agree(self._declare)
-        devices = [shard.values.device for shard in self.shards if not shard.values.is_cpu]
+        devices = [t.device for t in names.model.parameters() if not (t.is_cpu or t.is_meta)]
         lists, have_gpus = zip(*ranks.collect((self._parts, bool(devices))), strict=True)
         self.catalog = Catalog(list(lists))
+        # Values travel on this device, and so over the default process group unless it is the CPU.
         self.device = devices[0] if all(have_gpus) else torch.device("cpu")
         self._numbers: dict[str, list[int]] = {}
         for number, part in enumerate(self._parts):

@@ -72,7 +72,11 @@ def _model_files(model: Any, selection: Selection) -> tuple[dict[str, str], list
     unsaved = model._keys_to_ignore_on_save or ()
     frozen: dict[Hashable, Slot] = {}
     for slot in selection.frozen:
-        if slot.name not in unsaved and has_values(slot.held) and 0 not in selection.whole_shape(slot):
+        if (
+            slot.name not in unsaved
+            and has_values(slot.held)
+            and 0 not in selection.whole_shape(slot)
+        ):
             frozen.setdefault(identity(slot.held), slot)
     return files, list(frozen.values())
 

@@ -65,7 +65,7 @@ class Ranks:
     def gather(
         self, own: list[torch.Tensor], sizes: list[list[int]], device: torch.device
     ) -> list[torch.Tensor]:
-        """Gives the leader the other ranks' tensors, flat and in fp32. `sizes` lists each rank's."""
+        """Gives the leader the other ranks' tensors, flat and in fp32. `sizes` is by rank."""
         nothing = [0] * self.size
         totals = [0, *map(sum, sizes[1:])]
         incoming = totals if self.leads else nothing
@@ -74,12 +74,12 @@ class Ranks:
             for count in (totals[self.rank], sum(incoming))
         )
         if not self.leads:
-            for target, values in zip(sent.split(sizes[self.rank]), own, strict=False):
+            for target, values in zip(torch.split(sent, sizes[self.rank]), own, strict=False):
                 target.view(values.shape).copy_(values)
         group = self._group if sent.is_cpu else None
         dist.all_to_all_single(received, sent, incoming, [len(sent), *nothing[1:]], group)
         parts = [size for each in sizes[1:] for size in each]
-        return list(received.cpu().split(parts)) if self.leads else []
+        return list(torch.split(received.cpu(), parts)) if self.leads else []
 
     def agree(self, action: Callable[[], T]) -> T:
         """Returns the action's result, or raises on every rank if the action has failed on any."""

@@ -16,7 +16,7 @@ import torch
 from torch import nn
 
 from ._ranks import Ranks
-from ._tensors import Selection, identity
+from ._tensors import Selection, Stages, identity
 
 ShapeOf = Callable[[torch.Tensor], tuple[int, ...]]
 
@@ -109,15 +109,19 @@ class _Structure:
         self._parents = {child: module for _, module in modules for child in module.children()}
         self._roots = {module for prefix, module in modules if not prefix}  # With its wrappers.
         # A module's path is its prefix in the run, where shards= may have renamed its tensors.
-        self._paths = {module: tuple(prefix.split(".")[:-1]) for prefix, module in modules}
-        for slot in slots:
-            if names := selection.run_names(slot) - {slot.name}:
-                self._paths[slot.owner] = tuple(min(names).split(".")[:-1])
+        renamed = {
+            slot.owner: min(names)
+            for slot in slots
+            if (names := selection.run_names(slot) - {slot.name})
+        }
+        paths = [(m, tuple(renamed.get(m, prefix).split(".")[:-1])) for prefix, m in modules]
+        self._paths = dict(paths)
         tables = {(m.embedding_dim, m.num_embeddings) for _, m in modules if isinstance(m, _TABLES)}
-        readers = {self._paths[m]: widths for _, m in modules if (widths := self._input_widths(m))}
         self._tables: set[tuple[int, int]] = set().union(*ranks.collect(tables))
-        readers = {path: each for own in ranks.collect(readers) for path, each in own.items()}
-        self._reader_paths = list(readers)
+        own = {path: widths for m, path in paths if (widths := self._input_widths(m))}
+        readers = {path: widths for each in ranks.collect(own) for path, widths in each.items()}
+        is_cut = len(readers) > len(own) or isinstance(selection.model, Stages)
+        self._pipeline = list(readers) if is_cut else []  # The paths of all stages' layers.
         self._readers = Counter(width for widths in readers.values() for width in widths)
 
     def is_hidden(self, layer: _Layer) -> bool:
@@ -181,7 +185,7 @@ class _Structure:
             later = list(parent)[list(parent).index(module) + 1 :]
             if any(self._input_widths(each) for child in later for each in child.modules()):
                 return False
-            if self._continues_in_another_stage(layer, parent):
+            if self._pipeline and self._continues_in_another_stage(layer, parent):
                 return False
             module = parent
         else:
@@ -195,7 +199,7 @@ class _Structure:
 
     def _continues_in_another_stage(self, layer: _Layer, sequence: nn.Module) -> bool:
         """Whether a pipeline has cut the Sequential, and a later part of it has a layer."""
-        own, paths = self._paths[layer.module], self._reader_paths
+        own, paths = self._paths[layer.module], self._pipeline
         depth = len(own) - 1 - list(self._ancestors(layer.module)).index(sequence)
         here = {self._paths.get(module) for module in sequence.modules()}
         for path in paths:

@@ -41,14 +41,8 @@ class Selected:
         self.replicas.check_equal()
 
     def _check_own(self) -> None:
-        selection, first = self.selection, self.synced.shards
-        self.synced.refresh()
-        for before, shard, slot in zip(first, self.synced.shards, self.synced.owners, strict=True):
-            if shard.values.numel() and shard.values.data_ptr() != before.values.data_ptr():
-                raise DilocoError(
-                    f"shards= returns a copy of {slot.name}, so a sync would not reach the model; "
-                    "return a view"
-                )
+        selection = self.selection
+        for shard, slot in zip(self.synced.shards, self.synced.owners, strict=True):
             if slot.kind != "buffer" or shard.values.isnan().any():
                 check_finite(shard.name, shard.values)
         others = [*selection.frozen, *selection.excluded]

@@ -59,14 +59,19 @@ _Cut = tuple[int, int, int, int]
 
 def declared_shards(declare: Shards, name: str, tensor: torch.Tensor) -> list[Shard] | None:
     """Calls the function that was given as `shards=`, and checks its result."""
-    try:
+
+    def call() -> list[Shard] | None:
         with torch.no_grad():
             given = declare(name, tensor)
-            if given is None:
-                return None
-            shards = [given] if isinstance(given, Shard) else list(given)
-        for shard in shards:
+            return None if given is None else [given] if isinstance(given, Shard) else list(given)
+
+    try:
+        if (shards := call()) is None:
+            return None
+        for shard, again in zip(shards, call() or (), strict=True):
             _check(shard)
+            if shard.values.numel() and shard.values.data_ptr() != again.values.data_ptr():
+                raise ValueError("a Shard's values are a copy, so the model would not get a sync")
     except Exception as error:  # The other ranks must hear of any failure.
         raise DilocoError(f"cannot find the shards of {name}: {error}") from error
     return [

@@ -2,6 +2,7 @@
 
 from collections import Counter
 
+from torch import nn
 from torch.distributed.tensor import DTensor
 
 from ._bridge import logger
@@ -42,9 +43,9 @@ class Tokens:
 
 
 def _tensor_parallel_degree(slot: Slot) -> int:
-    """Ranks that split a matrix share their batch, unless FSDP2 has made that cut."""
+    """Ranks that split a layer share their batch, unless FSDP2 has made that cut."""
     tensor = slot.held
-    if not isinstance(tensor, DTensor) or tensor.ndim != 2:
+    if not (isinstance(tensor, DTensor) and isinstance(slot.owner, nn.Linear | nn.Embedding)):
         return 1
     mesh = zip(tensor.placements, tensor.device_mesh.shape, strict=True)
     cuts = [count for placement, count in mesh if not placement.is_replicate()]

@@ -1,0 +1,172 @@
+"""DeepSpeed's own engine on Gloo ranks, from `tests/setup --frameworks`."""
+
+import itertools
+import os
+import sys
+import unittest
+from typing import Any
+from unittest import mock
+
+os.environ["DS_ACCELERATOR"] = "cpu"
+
+import deepspeed
+import torch
+import torch.distributed as dist
+from support import INTERVAL, Run, diloco, load_file
+from two_layouts import (
+    ADAM,
+    ROUNDS,
+    ROWS,
+    Mlp,
+    Site,
+    assert_equal,
+    batches,
+    job,
+    loss_of,
+    new_run,
+    options,
+    plain_mlp,
+    run_example,
+    train_with_restart,
+)
+
+import diloco.deepspeed  # noqa: F811
+
+CASE = unittest.TestCase()
+# DeepSpeed would compile an extension for collectives in shared memory.
+sys.modules["deepspeed.comm.torch"].build_shm_op = lambda: None
+
+
+def new_engine(stage: int, model: Any = None, halves: int = 1, **config: Any) -> Any:
+    model = model or Mlp()
+    groups = [{"params": [p for p in model.parameters() if p.ndim == n]} for n in (1, 2)]
+    zero = {"stage": stage, "reduce_bucket_size": 1000, "allgather_bucket_size": 1000}
+    # Some parameters stay gathered, and a group has several flat partitions.
+    zero |= {"stage3_param_persistence_threshold": 10, "sub_group_size": 50} if stage == 3 else {}
+    config |= {
+        "train_batch_size": ROWS,
+        "gradient_accumulation_steps": halves,
+        "gradient_clipping": 0,
+        "zero_optimization": zero,
+    }
+    optimizer = torch.optim.AdamW(groups, **ADAM)
+    return deepspeed.initialize(model=model, optimizer=optimizer, config=config)[0]
+
+
+def train(worker: diloco.Worker, engine: Any, site: int, steps: int) -> None:
+    halves = engine.gradient_accumulation_steps()
+    rows = batches(site, dist.get_rank(), dist.get_world_size())
+    parts = (half for ids in rows for half in ids.chunk(halves))
+    for ids in itertools.islice(worker.batches(parts), steps * halves):
+        engine.backward(loss_of(engine(ids), ids))
+        engine.step()
+        worker.log(tokens=len(ids))
+
+
+def zero(stage: int, halves: int = 1) -> Site:
+    def main(site: int, joins: dict[str, Any], steps: int) -> None:
+        engine = new_engine(stage, halves=halves)
+        with CASE.assertNoLogs("diloco", "WARNING"):
+            with diloco.deepspeed.Worker(engine, **joins) as worker:
+                worker.on_sync(lambda sync: sync.model(torch.arange(3)))
+                train(worker, engine, site, steps)
+        CASE.assertCountEqual(worker.flattened, Mlp.HIDDEN)
+
+    return main
+
+
+class DeepSpeed(unittest.TestCase):
+    def check(self, *sites: tuple[int, Site]) -> None:
+        def save() -> None:
+            engine = new_engine(3)
+            diloco.save_initial(engine.module, run.initial, shards=diloco.deepspeed.shards(engine))
+
+        def load() -> None:
+            engine, plain, ids = new_engine(3), Mlp(), torch.arange(17)
+            shards = diloco.deepspeed.shards(engine)
+            diloco.load_export(engine.module, run.path("export"), shards=shards)
+            plain.load_state_dict(found)
+            torch.testing.assert_close(engine(ids), plain(ids))
+
+        with new_run() as run:
+            job(run, 2, save)
+            found = train_with_restart(run, *sites)
+            assert_equal(found, plain_mlp())
+            self.assertEqual(run.folded(), run.settings["train"]["tokens"])
+            job(run, 2, load)
+
+    def test_zero_2_beside_zero_3(self) -> None:
+        self.check((2, zero(2, halves=2)), (4, zero(3)))
+
+    def test_zero_1_beside_zero_2(self) -> None:
+        self.check((2, zero(1)), (4, zero(2)))
+
+    def test_bf16_synchronises_the_master_weights_and_follows_the_schedule(self) -> None:
+        def main(stage: int, more: dict[str, Any]) -> None:
+            limits = {"total_num_steps": 2 * ROUNDS * INTERVAL, "warmup_num_steps": 2}
+            schedule = {"type": "WarmupDecayLR", "params": {**limits, "warmup_max_lr": 0.01}}
+            engine = new_engine(stage, bf16={"enabled": True}, scheduler=schedule, **more)
+            rates: list[float] = []
+            engine.basic_optimizer.register_step_pre_hook(
+                lambda inner, *_: rates.append(inner.param_groups[0]["lr"])
+            )
+            with diloco.deepspeed.Worker(engine, **options(run)) as worker:
+                train(worker, engine, 0, 100)
+            self.assertAlmostEqual(rates[-1], 0.01 / (limits["total_num_steps"] - 2))
+            full = deepspeed.utils.safe_get_full_fp32_param
+            masters = {name: full(each) for name, each in engine.module.named_parameters()}
+            logits = engine(torch.arange(17)).detach()
+            torch.save((masters, logits), run.path(f"out-{dist.get_rank()}"))
+
+        accumulation = {"data_types": {"grad_accum_dtype": "fp32"}}
+        for stage, more in ((1, accumulation), (2, {}), (3, {})):
+            settings = {"batch_tokens": ROWS, "tokens": 2 * INTERVAL * ROWS}
+            with self.subTest(stage), Run(Mlp(), train=settings, sync={"up": "fp32"}) as run:
+                job(run, 2, main, stage, more)
+                (masters, logits), plain = torch.load(run.path("out-1")), Mlp()
+                torch.testing.assert_close(masters, run.export(), rtol=0, atol=0)
+                plain.load_state_dict(masters)
+                torch.testing.assert_close(logits, plain.bfloat16()(torch.arange(17)))
+
+    def test_checkpoints_are_loaded_before_the_block_and_not_inside(self) -> None:
+        def main() -> None:
+            engine = new_engine(2)
+            with diloco.deepspeed.Worker(engine, **options(run)) as worker:
+                train(worker, engine, 0, 1)
+                engine.save_checkpoint(run.path("checkpoint"))
+                train(worker, engine, 0, 2 * INTERVAL - 1)
+            engine = new_engine(2)
+            engine.load_checkpoint(run.path("checkpoint"))
+            with self.assertRaisesRegex(diloco.DilocoError, "as if a checkpoint had been loaded"):
+                with diloco.deepspeed.Worker(engine, **options(run)) as worker:
+                    self.assertEqual(worker.version, 2)
+                    engine.load_checkpoint(run.path("checkpoint"))
+                    train(worker, engine, 0, INTERVAL)
+
+        with Run(Mlp(), train={"batch_tokens": ROWS, "tokens": 100 * ROWS}) as run:
+            job(run, 2, main)
+
+    def test_refusals(self) -> None:
+        def main() -> None:
+            def refused(words: str) -> Any:
+                return self.assertRaisesRegex(diloco.DilocoError, words)
+
+            engine = new_engine(3)
+            version = ("0.20.4", "0.21.0")[dist.get_rank()]
+            with (
+                refused("on rank 1, DeepSpeed 0.21.0"),
+                mock.patch("deepspeed.__version__", version),
+            ):
+                diloco.deepspeed.Worker(engine)
+            with refused("use diloco.deepspeed.Worker"):
+                diloco.Worker(engine, engine.optimizer)
+            with refused("DeepSpeed has partitioned"):
+                diloco.save_initial(engine.module, run.initial)
+            with refused("stage of 1, 2 or 3"):
+                diloco.deepspeed.Worker(new_engine(0))
+
+        with Run() as run:
+            job(run, 2, main)
+
+    def test_the_example(self) -> None:
+        run_example("deepspeed_zero.py", ["--stage", "3"], ["--stage", "1"])

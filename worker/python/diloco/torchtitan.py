@@ -1,0 +1,81 @@
+"""Joins a run from torchtitan's Trainer, in any of its parallel layouts.
+
+trainer = config.build()
+diloco.torchtitan.train(trainer, coordinator="host:7600", name="site-a")
+"""
+
+import contextlib
+from typing import Any
+
+import torchtitan
+
+from ._callback import leave_data_alone
+from ._frameworks import FrameworkWorker, check_support, replaced
+from ._worker import Worker
+
+_TESTED = "0.4"
+
+
+def train(trainer: Any, **options: Any) -> Worker:
+    """Runs `trainer.train()` until the run ends or the worker is stopped, and returns the worker.
+
+    The schedule of `training.steps` steps is stretched over the run. A checkpoint supplies the
+    optimiser's state and the place in the data, but the weights are always the run's. `options`
+    are the keyword arguments of `diloco.Worker`.
+    """
+    check_support("torchtitan", torchtitan.__version__, _TESTED, dict)
+    engine = trainer.engine
+    engine.load_checkpoint()  # train() would load it over the global model.
+    with _Worker(trainer, options) as worker, contextlib.ExitStack() as overrides:
+        microbatches, save = trainer.microbatch_generator, engine.save_checkpoint
+        has_checkpoint = engine.num_completed_steps > 0
+        if has_checkpoint:
+            leave_data_alone(worker, "torchtitan resumes from its own checkpoint")
+
+        def read(loader: Any) -> Any:
+            return microbatches(loader if has_checkpoint else worker.batches(loader))
+
+        for owner, name, method in (
+            (engine, "load_checkpoint", lambda: False),
+            (engine, "save_checkpoint", lambda **_: save(last_step=worker.finished)),
+            (trainer, "microbatch_generator", read),
+            (trainer, "should_continue_training", lambda: worker.running),
+        ):
+            overrides.enter_context(replaced(owner, name, method))
+        trainer.train()
+    return worker
+
+
+class _Worker(FrameworkWorker):
+    def __init__(self, trainer: Any, options: dict[str, Any]) -> None:
+        self._trainer, self._engine = trainer, trainer.engine
+        # Each rank logs the tokens of the whole step.
+        optimizers = self._engine.optim.optimizers
+        super().__init__(self._engine.model_parts, optimizers, data_parallel=1, **options)
+        self._step_method = trainer, "train_step"
+
+    def _observe_steps(self, cleanup: contextlib.ExitStack) -> None:
+        super()._observe_steps(cleanup)
+        engine, own = self._engine, self._engine.forward_backward
+        loss_mesh = engine.parallelism_context.get_optional_mesh("loss")
+
+        def forward_backward(**inputs: Any) -> Any:
+            result = own(**inputs)
+            self.log(tokens=inputs["global_loss_token_counts"].flatten()[0])
+            if engine.pp_has_last_stage:  # A rank has its share of the mean loss.
+                self.log(loss=result.loss * (loss_mesh.size() if loss_mesh else 1))
+            return result
+
+        cleanup.enter_context(replaced(engine, "forward_backward", forward_backward))
+
+    def _set_rates(self) -> None:
+        step = self._schedule_step(self._trainer.config.training.steps)
+        for scheduler in self._engine.optim.lr_schedulers:
+            if scheduler.last_epoch != step:
+                scheduler.last_epoch = step - 1
+                scheduler._step_count += 1  # Otherwise PyTorch warns of a step before the first.
+                scheduler.step()
+
+    def _end_step(self, result: Any) -> bool:
+        self._reporter = None  # The sync comes before torchtitan's checkpoint and validation.
+        return True

@@ -12,7 +12,9 @@ os.environ["DS_ACCELERATOR"] = "cpu"
 import deepspeed
 import torch
 import torch.distributed as dist
-from support import INTERVAL, Run, diloco, load_file
+from examples_test import tiny_llama
+from support import INTERVAL, Run, diloco
+from transformers import AutoModelForCausalLM
 from two_layouts import (
     ADAM,
     ROUNDS,
@@ -39,7 +41,8 @@ sys.modules["deepspeed.comm.torch"].build_shm_op = lambda: None
 
 def new_engine(stage: int, model: Any = None, halves: int = 1, **config: Any) -> Any:
     model = model or Mlp()
-    groups = [{"params": [p for p in model.parameters() if p.ndim == n]} for n in (1, 2)]
+    trained = [each for each in model.parameters() if each.requires_grad]
+    groups = [{"params": [each for each in trained if each.ndim == n]} for n in (1, 2)]
     zero = {"stage": stage, "reduce_bucket_size": 1000, "allgather_bucket_size": 1000}
     # Some parameters stay gathered, and a group has several flat partitions.
     zero |= {"stage3_param_persistence_threshold": 10, "sub_group_size": 50} if stage == 3 else {}
@@ -100,6 +103,52 @@ class DeepSpeed(unittest.TestCase):
 
     def test_zero_1_beside_zero_2(self) -> None:
         self.check((2, zero(1)), (4, zero(2)))
+
+    def test_staggered_fragments_with_overlap_are_as_without_sharding(self) -> None:
+        def plain() -> None:
+            model = Mlp()
+            optimizer = torch.optim.AdamW(model.parameters(), **ADAM)
+            with diloco.Worker(model, optimizer, **options(run)) as worker:
+                for ids in worker.batches(batches(0)):
+                    loss_of(model(ids), ids).backward()
+                    optimizer.step()
+                    optimizer.zero_grad()
+
+        def sharded() -> None:
+            zero(3)(0, options(run), 100)
+
+        exports = []
+        for size, main in ((1, plain), (2, sharded)):
+            with new_run(sync={"stagger": True, "overlap": 1, "mix": 0.5}, join={"wait_for": 1}) as run:
+                diloco.save_initial(Mlp(), run.initial)
+                run.start_coordinator()
+                job(run, size, main)
+                exports.append(run.export())
+        assert_equal(*exports)
+
+    def test_the_export_of_a_partly_frozen_model_loads(self) -> None:
+        def main(joins: bool) -> None:
+            model = AutoModelForCausalLM.from_pretrained(base)
+            model.model.layers[0].requires_grad_(False)
+            engine = new_engine(3, model)
+            if not joins:
+                diloco.save_initial(model, run.initial, shards=diloco.deepspeed.shards(engine))
+                return
+            with diloco.deepspeed.Worker(engine, **options(run)) as worker:
+                for ids in worker.batches(batches(0, dist.get_rank(), 2)):
+                    engine.backward(engine(ids[None], labels=ids[None]).loss)
+                    engine.step()
+            torch.save(engine(probe).logits.detach(), run.path(f"logits-{dist.get_rank()}"))
+
+        probe = torch.arange(8)[None]
+        with Run(rounds=1) as run:
+            base = tiny_llama(run.path("base"))
+            job(run, 2, main, False)
+            run.start_coordinator()
+            job(run, 2, main, True)
+            run.export()
+            exported = AutoModelForCausalLM.from_pretrained(run.path("export"))
+            torch.testing.assert_close(exported(probe).logits, torch.load(run.path("logits-1")))
 
     def test_bf16_synchronises_the_master_weights_and_follows_the_schedule(self) -> None:
         def main(stage: int, more: dict[str, Any]) -> None:

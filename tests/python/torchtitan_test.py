@@ -88,6 +88,7 @@ def use_cpu() -> None:
     FSDPModule.set_gradient_divide_factor = divide
     VarlenInnerAttention.forward = attend
     torch._grouped_mm = grouped
+    torch.Tensor.bfloat16 = lambda self: self  # The experts would compute in bf16.
     torchtitan.trainer.time = types.SimpleNamespace(
         sleep=lambda _: None, perf_counter=torchtitan.trainer.time.perf_counter
     )
@@ -143,6 +144,8 @@ def model_config(parallelism: Any, has_experts: bool) -> Any:
         sizes |= {"n_kv_heads": 2, "head_dim": 4, "moe_hidden_dim": 8, "num_experts": 4, "top_k": 2}
         enable_ep = parallelism.expert_parallel_degree > 1
         config.layers = qwen._build_qwen3_moe_layers(**sizes, rope=rope, enable_ep=enable_ep)
+        for layer in config.layers:  # This loss depends on how the batch is divided.
+            layer.feed_forward.router.aux_loss = None
     else:
         config.layers = llama._build_llama3_layers(**sizes, rope=rope, hidden_dim=12)
     config.dim = config.norm.normalized_shape = WIDTH

@@ -119,7 +119,9 @@ class DeepSpeed(unittest.TestCase):
 
         exports = []
         for size, main in ((1, plain), (2, sharded)):
-            with new_run(sync={"stagger": True, "overlap": 1, "mix": 0.5}, join={"wait_for": 1}) as run:
+            with new_run(
+                sync={"stagger": True, "overlap": 1, "mix": 0.5}, join={"wait_for": 1}
+            ) as run:
                 diloco.save_initial(Mlp(), run.initial)
                 run.start_coordinator()
                 job(run, size, main)

@@ -14,7 +14,7 @@ from unittest import mock
 
 import torch
 import torchtitan.tools.utils
-from support import INTERVAL, diloco, load_file
+from support import INTERVAL, Run, diloco, load_file
 from torch.distributed.fsdp import FSDPModule
 from two_layouts import (
     ADAM,
@@ -26,6 +26,7 @@ from two_layouts import (
     batches,
     job,
     new_run,
+    options,
     plain_diloco,
     run_example,
     train_with_restart,
@@ -44,7 +45,10 @@ torchtitan.tools.utils.device_module = types.SimpleNamespace(
 )
 
 from torchtitan.components.checkpointer import CheckpointManager  # noqa: E402
-from torchtitan.components.data.loader import BaseDataLoader  # noqa: E402
+from torchtitan.components.data.dataset import SingleDatasetConfig  # noqa: E402
+from torchtitan.components.data.loader import BaseDataLoader, GrainDataLoader  # noqa: E402
+from torchtitan.components.data.packing import ConcatThenSplitPackingConfig  # noqa: E402
+from torchtitan.components.data.text_datasets import TextProcessor  # noqa: E402
 from torchtitan.components.data.types import TokenizedTrainingMicrobatch  # noqa: E402
 from torchtitan.components.loss import CrossEntropyLoss  # noqa: E402
 from torchtitan.components.optim import LRSchedulersContainer, Optim  # noqa: E402
@@ -257,6 +261,47 @@ class Torchtitan(unittest.TestCase):
         self.check(
             (2, own()), (2, layout(**PIPELINE, pipeline_parallel_schedule="Interleaved1F1B"))
         )
+
+    def test_its_own_loader_continues_after_a_restart(self) -> None:
+        def build() -> tuple[Any, Any]:
+            """Returns a trainer, and a second loader of the same data."""
+            config = recipe()
+            config.tokenizer.build().configure_mock(
+                encode=lambda text, **_: [int(each) for each in text], eos_id=17, bos_id=16
+            )
+            rows = SingleDatasetConfig(
+                source=types.SimpleNamespace(build=lambda: texts), processor=TextProcessor.Config()
+            )
+            dataset = ConcatThenSplitPackingConfig(dataset=rows)
+            config.dataloader = GrainDataLoader.Config(dataset=dataset, max_num_documents=16)
+            trainer, shares = config.build(), torch.distributed.get_world_size()
+            sizes = {"max_context_length": LENGTH, "num_tokens_per_microbatch": ROWS // 4}
+            share = {"dp_world_size": shares, "dp_rank": torch.distributed.get_rank()}
+            return trainer, config.dataloader.build(tokenizer=trainer.tokenizer, **share, **sizes)
+
+        def start(stops: bool) -> None:
+            (trainer, loader), path = build(), run.path(f"read-{torch.distributed.get_rank()}")
+            wanted = [each.input.tolist() for each in islice(loader, 4 * STEPS)]
+            engine, stop = trainer.engine, (lambda sync: sync.worker.stop()) if stops else None
+            with mock.patch.object(
+                engine, "forward_backward", wraps=engine.forward_backward
+            ) as step:
+                with self.assertNoLogs("diloco", "WARNING"):
+                    diloco.torchtitan.train(trainer, **options(run), on_sync=stop)
+            trainer.close()
+            calls = [call.kwargs["microbatch_groups"] for call in step.call_args_list]
+            read = [] if stops else torch.load(path)
+            read += [each.input.tolist() for groups in calls for (each,) in groups]
+            self.assertTrue(calls)
+            self.assertEqual(read, wanted[: len(read)])
+            torch.save(read, path)
+
+        texts = [{"text": str(7**power)} for power in range(5, 60)]
+        with Run(train={"batch_tokens": ROWS, "tokens": STEPS * ROWS}) as run:
+            job(run, 2, lambda: diloco.save_initial(build()[0].engine.model_parts, run.initial))
+            run.start_coordinator()
+            job(run, 2, start, True)
+            job(run, 2, start, False)
 
     def test_another_release_is_refused(self) -> None:
         with mock.patch("torchtitan.__version__", "0.5.0"):

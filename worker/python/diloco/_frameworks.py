@@ -38,7 +38,7 @@ def replaced(owner: object, name: str, method: Callable[..., Any]) -> Iterator[N
     try:
         yield
     finally:
-        if before:
+        if before is not None:
             setattr(owner, name, before)
         else:
             delattr(owner, name)

@@ -23,6 +23,8 @@ set_tests_properties(python_frameworks python_restarts python_deepspeed python_m
   WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}
   ENVIRONMENT
   "DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY};PYTHONPATH=${PROJECT_SOURCE_DIR}/.deps/frameworks")
+set_tests_properties(python_deepspeed python_megatron PROPERTIES
+  ENVIRONMENT_MODIFICATION PYTHONPATH=path_list_append:${PROJECT_SOURCE_DIR}/.deps/trainers)
 set(newest ${PROJECT_SOURCE_DIR}/.deps/newest/bin/python -B -m unittest -v)
 add_test(NAME python_newest_setup COMMAND ${PROJECT_SOURCE_DIR}/tests/setup --newest)
 add_test(NAME python_newest COMMAND ${newest} ${short_tests})

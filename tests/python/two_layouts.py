@@ -27,7 +27,7 @@ SETTINGS = {
 }
 ADAM = {"lr": 0.003, "eps": 1e-3, "weight_decay": 0.01}
 Tensors = dict[str, torch.Tensor]
-# It gets the site's number, the Worker's options and the most steps that it may make.
+# A site's function gets its number, the Worker's options and the most steps that it may make.
 Site = Callable[[int, dict[str, Any], int], None]
 _jobs = itertools.count()
 

@@ -46,7 +46,7 @@ class Parameters:
         }
 
     def refresh(self) -> None:
-        """Finds this rank's shards again, because training may have moved them. It is local."""
+        """Finds this rank's shards again, which training may have moved. No rank waits here."""
         reshard(self._names.model)
         self.shards, parts, _ = self._declare()
         before, now = ([(p.name, p.shape, p.box) for p in each] for each in (self._parts, parts))

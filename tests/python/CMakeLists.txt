@@ -25,7 +25,8 @@ set_tests_properties(python_frameworks python_restarts python_deepspeed python_m
   "DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY};PYTHONPATH=${PROJECT_SOURCE_DIR}/.deps/frameworks")
 set_tests_properties(python_deepspeed python_megatron PROPERTIES
   ENVIRONMENT_MODIFICATION PYTHONPATH=path_list_append:${PROJECT_SOURCE_DIR}/.deps/trainers)
-set(newest ${PROJECT_SOURCE_DIR}/.deps/newest/bin/python -B -m unittest -v)
+# ctest looks for a command before the test that installs it has run, so env stands in front.
+set(newest env ${PROJECT_SOURCE_DIR}/.deps/newest/bin/python -B -m unittest -v)
 add_test(NAME python_newest_setup COMMAND ${PROJECT_SOURCE_DIR}/tests/setup --newest)
 add_test(NAME python_newest COMMAND ${newest} ${short_tests})
 add_test(NAME python_torchtitan COMMAND ${newest} torchtitan_test)

@@ -241,6 +241,19 @@ class Megatron(unittest.TestCase):
                     found = load_file(run.path(f"{name}.safetensors"))
                     torch.testing.assert_close(found, wanted, rtol=0, atol=0)
 
+    def test_a_tied_master_weight_may_differ_from_its_bf16_copy(self) -> None:
+        def main() -> None:
+            gpt = new_gpt(pp=2, bf16=True, params_dtype=torch.bfloat16)
+            model, optimizer = wrapped(gpt, False)
+            for parameter in gpt.parameters():  # A checkpoint's masters have more bits than bf16.
+                parameter.main_param.detach().mul_(1 + 2**-12)
+            diloco.save_initial(model, run.initial, shards=diloco.megatron.shards(model, optimizer))
+
+        with Run() as run:
+            job(run, 2, main)
+            tied = load_file(run.initial)["embedding.word_embeddings.weight"]
+            self.assertFalse(tied.equal(tied.bfloat16().float()))
+
     def test_refusals(self) -> None:
         def main() -> None:
             def refused(words: str) -> Any:

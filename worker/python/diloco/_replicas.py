@@ -79,13 +79,17 @@ class Replicas:
         return row
 
     def _compare(self, own: dict[int, T], differ: Callable[[T, T], bool], advice: str) -> None:
-        reports = self._ranks.collect(own)
+        """Only holders of one dtype are compared, because a copy of master weights is rounded."""
+        shards = self._parameters.shards
+        reports = self._ranks.collect({n: (shards[n].values.dtype, own[n]) for n in own})
         faults: dict[str, tuple[Holder, Holder]] = {}
         for name, holders, _ in self._groups:
-            known = [each for each in holders if each.number in reports[each.rank]]
-            for other in known[1:]:
-                if differ(*(reports[rank][number] for rank, number in (known[0], other))):
-                    faults.setdefault(name, (known[0], other))
+            firsts: dict[torch.dtype, tuple[Holder, T]] = {}
+            for holder in (each for each in holders if each.number in reports[each.rank]):
+                dtype, value = reports[holder.rank][holder.number]
+                first, wanted = firsts.setdefault(dtype, (holder, value))
+                if differ(wanted, value):
+                    faults.setdefault(name, (first, holder))
         if faults:
             first, second = next(iter(faults.values()))
             raise DilocoError(

@@ -267,6 +267,21 @@ class Refusals(unittest.TestCase):
             job(run, 2, rank_main)
             self.assertEqual(run.folded(), 0)
 
+    def test_dtensors_may_differ_only_within_their_mesh(self) -> None:
+        def save(mesh: Any, seed: int) -> None:
+            torch.manual_seed(seed)
+            diloco.save_initial(fully_shard(nn.Linear(3, 4, bias=False), mesh=mesh), run.initial)
+
+        def rank_main() -> None:
+            mesh = init_device_mesh("cpu", (2, 2), mesh_dim_names=("a", "b"))
+            save(mesh, dist.get_rank())
+            save(mesh["b"], 0)
+            with self.assertRaisesRegex(diloco.DilocoError, "ranks 0 and 2 hold different values"):
+                save(mesh["b"], mesh["a"].get_local_rank())
+
+        with Run() as run:
+            job(run, 4, rank_main)
+
     def test_an_optimiser_that_cannot_be_hooked(self) -> None:
         class Shell(torch.optim.Optimizer):
             def __init__(self) -> None:

@@ -36,22 +36,23 @@ class Replicas:
         ]
 
     def check_equal(self) -> None:
-        """A DTensor is known to be replicated, so its ranks may begin with different values."""
-        owners, shards = self._parameters.owners, self._parameters.shards
+        """Within its mesh, a DTensor is known to be replicated and may begin with any values."""
         own = {
-            number: checksum(shards[number].values)
-            for number in self._own_numbers()
-            if not isinstance(owners[number].held, DTensor)
+            holder.number: checksum(self._parameters.shards[holder.number].values)
+            for _, holders, _ in self._groups
+            for holder in holders
+            if holder.rank == self._ranks.rank and self._is_compared(holder, holders)
         }
         self._compare(
             own,
             lambda first, second: first != second,
             "at the start, which a sync would overwrite. If the ranks hold different parts of "
-            "a tensor, describe them with shards=. If they are replicas, give them the same seed",
+            "a tensor, describe them with shards=. If they are replicas, give them the same seed. "
+            "Pipeline stages must keep the whole model's names",
         )
 
     def note_start(self) -> None:
-        self._starts = {number: self._sample(number) for number in self._own_numbers(sources=True)}
+        self._starts = {number: self._sample(number) for number in self._own_sources()}
 
     def check_trained_alike(self) -> None:
         """Before the first update, this finds the tensors that only began with equal values."""
@@ -70,8 +71,17 @@ class Replicas:
             "tensor, describe them with shards=. If they are replicas, average their gradients",
         )
 
-    def _own_numbers(self, sources: bool = False) -> Iterable[int]:
-        groups = (holders for _, holders, is_read in self._groups if is_read or not sources)
+    def _is_compared(self, own: Holder, holders: list[Holder]) -> bool:
+        """The first holder in a mesh stands for that mesh, if there are holders outside it."""
+        tensor = self._parameters.owners[own.number].held
+        if not isinstance(tensor, DTensor):
+            return True
+        mesh = set(tensor.device_mesh.mesh.flatten().tolist())
+        inside = [each for each in holders if each.rank in mesh]
+        return own == inside[0] and inside != holders
+
+    def _own_sources(self) -> Iterable[int]:
+        groups = (holders for _, holders, is_read in self._groups if is_read)
         return (each.number for group in groups for each in group if each.rank == self._ranks.rank)
 
     def _sample(self, number: int) -> Values:

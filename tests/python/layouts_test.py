@@ -318,6 +318,30 @@ class SavedState(unittest.TestCase):
         with Run(nn.Linear(3, 4, bias=False)) as run:
             job(run, 2, rank_main)
 
+    def test_an_excluded_tensor_returns_only_to_the_same_parts(self) -> None:
+        def start(offsets: tuple[int, int], steps: int) -> list[float]:
+            model = nn.Linear(3, 2)
+            nn.init.zeros_(model.weight)
+            nn.init.zeros_(model.bias)
+            optimizer = torch.optim.SGD([model.bias])
+            more = {"shards": rows_of((4, 3), offsets), "exclude": "weight"}
+            with run.worker(model, optimizer, resume="state", **more) as worker:
+                for _ in itertools.islice(worker.batches([0]), steps):
+                    model.weight.detach().fill_(dist.get_rank() + 1)
+                    model.bias.grad = torch.ones(2)
+                    optimizer.step()
+            return model.weight.unique().tolist()
+
+        def rank_main() -> None:
+            start((0, 2), INTERVAL)
+            self.assertEqual(start((0, 2), 0), [dist.get_rank() + 1])
+            with self.assertLogs("diloco", "WARNING") as logs:
+                self.assertEqual(start((2, 0), 0), [0])
+            self.assertIn("no saved values fit weight", logs.output[-1])
+
+        with Run(nn.ParameterDict({"bias": torch.zeros(2)})) as run:
+            job(run, 2, rank_main)
+
     def test_sharded_state_of_the_last_release_is_restored_with_a_warning(self) -> None:
         def start(steps: int) -> list[torch.Tensor]:
             model = fully_shard(Mlp())

@@ -7,7 +7,6 @@ from torch.distributed.tensor import DTensor
 
 from ._ranks import Ranks
 from ._samples import checksum, sample
-from ._shards import own_shards
 from ._tensors import Selection, Slot, has_values, listed_names, local_part
 
 
@@ -37,14 +36,15 @@ class LocalState:
         tensors = self._tensors()
         self.trainable = [name for name, tensor in tensors.items() if tensor.requires_grad]
         self._boxes = {
-            name: [str(shard.box) for shard in own_shards(name, slot.held, slot.is_fsdp)]
+            name: [f"{shard.name}{shard.box}" for shard in selection.shards(slot)]
             for name, slot in self._slots.items()
-            if isinstance(slot.held, DTensor)
+            if isinstance(slot.held, DTensor) or selection.declared(slot) is not None
         }
         has_dtensors = any(isinstance(tensor, DTensor) for tensor in tensors.values())
-        # Ranks whose local tensors have other names or values must each keep their own.
+        # Ranks whose local tensors have other names, boxes or values must each keep their own.
         trained = [local_part(tensors[name]).detach() for name in self.trainable if ranks.size > 1]
-        outline = has_dtensors, *tensors, *(checksum(each.real) for each in trained)
+        checksums = (checksum(each.real) for each in trained)
+        outline = has_dtensors, repr(self._boxes), *tensors, *checksums
         self.is_sharded = len(set(ranks.collect(outline))) > 1 or has_dtensors
         self._first_shapes = {name: _shape(tensor) for name, tensor in tensors.items()}
         self._unchanged = {

@@ -262,6 +262,30 @@ class Torchtitan(unittest.TestCase):
             (2, own()), (2, layout(**PIPELINE, pipeline_parallel_schedule="Interleaved1F1B"))
         )
 
+    def test_a_site_that_stops_saves_a_full_checkpoint(self) -> None:
+        def build() -> Any:
+            checkpointer = CheckpointManager.Config(interval=100, keep_latest_k=0)
+            return recipe(checkpointer=checkpointer).build()
+
+        def start(trains: bool) -> None:
+            trainer, path = build(), run.path(f"place-{torch.distributed.get_rank()}")
+            if trains:
+                diloco.torchtitan.train(trainer, **options(run), on_sync=lambda s: s.worker.stop())
+            else:
+                trainer.engine.load_checkpoint()
+            place = trainer.engine.num_completed_steps, trainer.dataloader.state_dict()
+            trainer.close()
+            if trains:
+                torch.save(place, path)
+            self.assertGreaterEqual(place[0], INTERVAL)
+            self.assertEqual(place, torch.load(path))
+
+        with Run(train={"batch_tokens": ROWS, "tokens": 100 * ROWS}) as run:
+            job(run, 2, lambda: diloco.save_initial(build().engine.model_parts, run.initial))
+            run.start_coordinator()
+            job(run, 2, start, True)
+            job(run, 2, start, False)
+
     def test_its_own_loader_continues_after_a_restart(self) -> None:
         def build() -> tuple[Any, Any]:
             """Returns a trainer, and a second loader of the same data."""

@@ -31,10 +31,10 @@ def check_support(
 
 
 @contextlib.contextmanager
-def replaced(owner: object, name: str, method: Callable[..., Any]) -> Iterator[None]:
-    """Overrides a method of one object."""
+def replaced(owner: object, name: str, value: object) -> Iterator[None]:
+    """Overrides a method or another attribute of one object."""
     before = vars(owner).get(name)
-    setattr(owner, name, method)
+    setattr(owner, name, value)
     try:
         yield
     finally:

@@ -20,12 +20,13 @@ def train(trainer: Any, **options: Any) -> Worker:
     """Runs `trainer.train()` until the run ends or the worker is stopped, and returns the worker.
 
     The schedule of `training.steps` steps is stretched over the run. A checkpoint supplies the
-    optimiser's state and the place in the data, but the weights are always the run's. `options`
-    are the keyword arguments of `diloco.Worker`.
+    optimiser's state and the place in the data, but the weights are always the run's. A worker
+    that stops early saves one. `options` are the keyword arguments of `diloco.Worker`.
     """
     check_support("torchtitan", torchtitan.__version__, _TESTED, dict)
     engine = trainer.engine
     engine.load_checkpoint()  # train() would load it over the global model.
+    saved_step = engine.num_completed_steps
     with _Worker(trainer, options) as worker, contextlib.ExitStack() as overrides:
         microbatches, save = trainer.microbatch_generator, engine.save_checkpoint
         has_checkpoint = engine.num_completed_steps > 0
@@ -35,14 +36,24 @@ def train(trainer: Any, **options: Any) -> Worker:
         def read(loader: Any) -> Any:
             return microbatches(loader if has_checkpoint else worker.batches(loader))
 
+        def save_if_due(**_: object) -> None:
+            nonlocal saved_step
+            if save(last_step=worker.finished):
+                saved_step = engine.num_completed_steps
+
         for owner, name, method in (
             (engine, "load_checkpoint", lambda: False),
-            (engine, "save_checkpoint", lambda **_: save(last_step=worker.finished)),
+            (engine, "save_checkpoint", save_if_due),
             (trainer, "microbatch_generator", read),
             (trainer, "should_continue_training", lambda: worker.running),
         ):
             overrides.enter_context(replaced(owner, name, method))
         trainer.train()
+    is_unsaved = engine.num_completed_steps > saved_step
+    if is_unsaved and not worker.finished and hasattr(engine, "checkpointer"):
+        # With last_step=True, torchtitan would save only the model.
+        with replaced(engine.checkpointer, "interval", 1):
+            engine.save_checkpoint()
     return worker
 
 

@@ -1,15 +1,16 @@
 """Sites in PyTorch's own parallel layouts and with shards=, on real ranks."""
 
+import contextlib
 import itertools
 import unittest
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 from unittest import mock
 
 import torch
 import torch.distributed as dist
 from safetensors import safe_open
-from support import INTERVAL, Run, assert_holds, diloco, load_file
+from support import INTERVAL, STALLS, Run, assert_holds, data, diloco, load_file
 from torch import nn
 from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.fsdp import fully_shard
@@ -34,6 +35,19 @@ from two_layouts import (
 CASE = unittest.TestCase()
 
 
+@contextlib.contextmanager
+def inferring(count: int) -> Iterator[None]:
+    """The only warning is the leader's, about the number of batches that it has inferred."""
+    with mock.patch("diloco._bridge.logger.handle") as handle:
+        yield
+    records = (call.args[0] for call in handle.call_args_list)
+    warnings = [each.getMessage() for each in records if each.levelname == "WARNING"]
+    warnings = [each for each in warnings if not each.startswith(STALLS)]
+    CASE.assertEqual(len(warnings), dist.get_rank() == 0, warnings)
+    for warning in warnings:
+        CASE.assertRegex(warning, f"were {count};.*data_parallel=")
+
+
 def loop(worker: diloco.Worker, rows: Any, steps: int, step: Callable[[Any], None]) -> None:
     for ids in itertools.islice(worker.batches(rows), steps):
         step(ids)
@@ -54,7 +68,7 @@ def fsdp_with_tensor_parallel(site: int, joins: dict[str, Any], steps: int) -> N
         optimizer.step()
         optimizer.zero_grad()
 
-    with CASE.assertNoLogs("diloco", "WARNING"), diloco.Worker(model, optimizer, **joins) as worker:
+    with inferring(2), diloco.Worker(model, optimizer, **joins) as worker:
         loop(worker, batches(site, mesh["a"].get_local_rank(), 2), steps, step)
 
 
@@ -85,10 +99,7 @@ def pipeline(site: int, joins: dict[str, Any], steps: int) -> None:
         optimizer.step()
         optimizer.zero_grad()
 
-    with (
-        CASE.assertNoLogs("diloco", "WARNING"),
-        diloco.Worker(stages, optimizer, **joins) as worker,
-    ):
+    with inferring(1), diloco.Worker(stages, optimizer, **joins) as worker:
         loop(worker, batches(site), steps, step)
 
 
@@ -368,6 +379,28 @@ class SavedState(unittest.TestCase):
 
 
 class Notices(unittest.TestCase):
+    def test_a_sharded_table_is_not_silently_taken_for_a_shared_batch(self) -> None:
+        def start(**more: Any) -> int:
+            model, mesh = nn.Embedding(4, 3), init_device_mesh("cpu", (2,))
+            model.weight = nn.Parameter(distribute_tensor(model.weight.data, mesh, [Shard(0)]))
+            optimizer = torch.optim.SGD(model.parameters())
+            with run.worker(model, optimizer, resume="state", **more) as worker:
+                before = worker.position
+                for _ in itertools.islice(worker.batches(data(0)), 3):
+                    model.weight.grad = torch.full_like(model.weight, 1 + worker.position)
+                    optimizer.step()
+                    worker.log(tokens=2)
+                return worker.position - before
+
+        def rank_main() -> None:
+            with inferring(1):
+                inferred = start()
+            with self.assertNoLogs("diloco", "WARNING"):
+                self.assertEqual(start(data_parallel=2), 2 * inferred)
+
+        with Run(nn.Embedding(4, 3)) as run:
+            job(run, 2, rank_main)
+
     def test_a_long_sync_is_not_reported_as_connecting(self) -> None:
         model = Mlp()
         with Run(model) as run, mock.patch("diloco._session.Watchdog") as watchdog:

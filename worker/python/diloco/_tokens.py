@@ -26,20 +26,23 @@ class Tokens:
         tensors = parameters.catalog.tensors
         sizes = [stages[name] for name in tensors if tensors[name].kind == "parameter"]
         self._batches = given or max(1, max(sizes, default=ranks.size) // degree)
-        self._is_guess = not given and selection.declare is not None
+        self._may_warn, self._has_shards = not given, selection.declare is not None
         if self._batches > ranks.size:
             raise DilocoError(f"data_parallel={given}, but this worker has {ranks.size} ranks")
 
     def share(self, loggers: float) -> float:
         """The factor for a sum of tokens to which so many ranks have contributed."""
-        if self._is_guess and min(loggers, self._batches) > 1:
-            self._is_guess = False
+        share = min(1.0, self._batches / max(loggers, 1))
+        may_count_twice = self._has_shards and min(loggers, self._batches) > 1
+        if self._may_warn and (share < 1 or may_count_twice):
+            self._may_warn = False
             logger.warning(
-                "the ranks are taken to train on %d different batches in a step, and their tokens "
-                "are added up accordingly; with shards=, pass that number as data_parallel=",
+                "%d ranks log tokens, which are counted as if the number of different batches in "
+                "a step were %d; confirm or correct that number with data_parallel=",
+                loggers,
                 self._batches,
             )
-        return min(1.0, self._batches / max(loggers, 1))
+        return share
 
 
 def _tensor_parallel_degree(slot: Slot) -> int:

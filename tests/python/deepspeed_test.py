@@ -197,6 +197,27 @@ class DeepSpeed(unittest.TestCase):
         with Run(Mlp(), train={"batch_tokens": ROWS, "tokens": 100 * ROWS}) as run:
             job(run, 2, main)
 
+    def test_zero_3_gets_back_the_counters_of_its_groups(self) -> None:
+        def count(optimizer: Any, *_: object) -> None:
+            for group in optimizer.param_groups:
+                group["step"] = group.get("step", 0) + 1
+
+        def start(steps: int) -> list[int | None]:
+            engine = new_engine(3)
+            inner = engine.optimizer.optimizer
+            inner.register_step_post_hook(count)
+            with diloco.deepspeed.Worker(engine, **options(run)) as worker:
+                train(worker, engine, 0, steps)
+            return [group.get("step") for group in inner.param_groups]
+
+        def main() -> None:
+            saved = start(INTERVAL)
+            self.assertTrue(all(saved))
+            self.assertEqual(start(0), saved)
+
+        with Run(Mlp(), train={"batch_tokens": ROWS, "tokens": 100 * ROWS}) as run:
+            job(run, 2, main)
+
     def test_refusals(self) -> None:
         def main() -> None:
             def refused(words: str) -> Any:

@@ -65,6 +65,13 @@ def _partitioned(zero: Any, name: str, tensor: Any) -> list[Shard]:
     return found
 
 
+class _Group(ChainMap[str, Any]):
+    """A parameter group with its own `params`. Any other key is written to the real group."""
+
+    def __setitem__(self, key: str, value: Any) -> None:
+        self.maps[0 if key == "params" else 1][key] = value
+
+
 def _with_partitions(zero: Any) -> Optimizer:
     """ZeRO 3 keeps its optimiser's groups empty between steps. This view of it has them filled."""
     inner = zero.optimizer
@@ -72,7 +79,7 @@ def _with_partitions(zero: Any) -> Optimizer:
         return inner  # type: ignore[no-any-return]
     flats = zero.fp32_partitioned_groups_flat
     view: Optimizer = type(type(inner).__name__, (Optimizer,), {})(flats, {})
-    groups: list[Any] = [ChainMap({"params": []}, group) for group in inner.param_groups]
+    groups: list[Any] = [_Group({"params": []}, group) for group in inner.param_groups]
     for number, flat in enumerate(flats):
         groups[zero.sub_group_to_group_id[number]]["params"].append(flat)
     view.state, view.param_groups = inner.state, groups

@@ -278,6 +278,21 @@ class Refusals(unittest.TestCase):
             job(run, 2, rank_main)
             self.assertEqual(run.folded(), 0)
 
+    def test_replicas_are_checked_after_a_warm_up_without_changes(self) -> None:
+        def rank_main() -> None:
+            model = nn.Linear(3, 2, bias=False)
+            nn.init.zeros_(model.weight)
+            optimizer = torch.optim.SGD(model.parameters())
+            with self.assertRaisesRegex(diloco.DilocoError, "values of weight after training"):
+                with run.worker(model, optimizer) as worker:
+                    for step, _ in enumerate(worker.batches([0])):
+                        optimizer.param_groups[0]["lr"] = 0.1 * (step >= 2 * INTERVAL)
+                        model.weight.grad = torch.full((2, 3), float(dist.get_rank()))
+                        optimizer.step()
+
+        with Run(nn.Linear(3, 2, bias=False)) as run:
+            job(run, 2, rank_main)
+
     def test_dtensors_may_differ_only_within_their_mesh(self) -> None:
         def save(mesh: Any, seed: int) -> None:
             torch.manual_seed(seed)

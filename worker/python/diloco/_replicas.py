@@ -34,6 +34,7 @@ class Replicas:
             for holders in boxes.values()
             if len(holders) > 1 and whole.kind != "buffer"
         ]
+        self._awaits_training = any(is_read for _, _, is_read in self._groups)
 
     def check_equal(self) -> None:
         """Within its mesh, a DTensor is known to be replicated and may begin with any values."""
@@ -52,10 +53,12 @@ class Replicas:
         )
 
     def note_start(self) -> None:
-        self._starts = {number: self._sample(number) for number in self._own_sources()}
+        """Call this before each step, so that a sync's changes are not taken for training."""
+        if self._awaits_training and self._starts is None:
+            self._starts = {number: self._sample(number) for number in self._own_sources()}
 
     def check_trained_alike(self) -> None:
-        """Before the first update, this finds the tensors that only began with equal values."""
+        """Until training has moved a weight, this looks for tensors that only began equal."""
         starts, self._starts = self._starts, None
         if starts is None:
             return
@@ -64,6 +67,8 @@ class Replicas:
             now, dtype = self._sample(number), self._parameters.shards[number].values.dtype
             rounding = torch.finfo(dtype).eps * np.linalg.norm(now)
             own[number] = now, _MOST_DRIFT * np.linalg.norm(now - start) + rounding
+        has_moved = any((own[number][0] != start).any() for number, start in starts.items())
+        self._awaits_training = not any(self._ranks.collect(has_moved))
         self._compare(
             own,
             lambda first, second: bool(np.linalg.norm(first[0] - second[0]) > first[1]),

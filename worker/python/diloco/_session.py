@@ -100,7 +100,6 @@ class Session:
             self._select(ranks)
             self._introduce(ranks)
             self._joined = True
-            self._selected.replicas.note_start()
             self.flattened = tuple(self._flattener.names[ranks.collect(self._flattener.rule)[0]])
             if ranks.leads:
                 self._flattener.report()
@@ -256,6 +255,7 @@ class Session:
         order, first, second = self._lead(ranks, message) if ranks.leads else self._follow(ranks)
         if order == Order.STEP:
             self.running, self.progress, self.position = True, first, int(second)
+            self._selected.replicas.note_start()
             return
         if self._watchdog:
             self._watchdog.close()

@@ -143,6 +143,23 @@ class Layouts(unittest.TestCase):
             self.assertEqual(run.folded(), run.settings["train"]["tokens"])
             job(run, 2, save_and_load, run.path("export"))
 
+    def test_each_stage_may_name_its_own_layers_to_flatten(self) -> None:
+        def flattened(patterns: list[str] | None) -> tuple[str, ...]:
+            stage = (Mlp()[:3], Mlp()[3:])[dist.get_rank()]
+            optimizer = torch.optim.SGD(stage.parameters())
+            with run.worker([stage], optimizer, flatten=patterns) as worker:
+                return worker.flattened
+
+        def rank_main() -> None:
+            rank = dist.get_rank()
+            self.assertEqual(flattened((["0", "2"], ["4"])[rank]), ("0.weight", *Mlp.HIDDEN))
+            self.assertEqual(flattened((None, ["4"])[rank]), ("4.weight",))
+            with self.assertRaisesRegex(diloco.DilocoError, "'typo' matches no"):
+                flattened((["2"], ["4", "typo"])[rank])
+
+        with Run(Mlp(), sync={"flatten": True}) as run:
+            job(run, 2, rank_main)
+
     def test_interleaved_and_replicated_dtensors_are_saved_and_loaded(self) -> None:
         def make(sharded: bool) -> nn.Module:
             torch.manual_seed(0)

@@ -128,6 +128,9 @@ class Flattener:
     ) -> None:
         """Every rank takes part in the choice. Without `patterns`, `hidden` replaces the roles."""
         selection, self._parameters = selected.selection, selected.synced
+        # Each pipeline stage may name its own layers, so the patterns of all ranks count.
+        if lists := [each for each in ranks.collect(patterns) if each is not None]:
+            patterns = list(dict.fromkeys(pattern for each in lists for pattern in each))
 
         def named(slots: list[Slot]) -> list[str]:
             own = {name for slot in slots for name in selection.run_names(slot)}

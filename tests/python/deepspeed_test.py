@@ -231,7 +231,7 @@ class DeepSpeed(unittest.TestCase):
             ):
                 diloco.deepspeed.Worker(engine)
             with refused("use diloco.deepspeed.Worker"):
-                diloco.Worker(engine, engine.optimizer)
+                diloco.Worker(engine, engine.optimizer).__enter__()
             with refused("DeepSpeed has partitioned"):
                 diloco.save_initial(engine.module, run.initial)
             with refused("stage of 1, 2 or 3"):

@@ -295,6 +295,29 @@ class Refusals(unittest.TestCase):
             job(run, 2, rank_main)
             self.assertEqual(run.folded(), 0)
 
+    def test_arguments_that_differ_or_are_invalid_on_one_rank(self) -> None:
+        def refused(words: str, **on_rank_1: Any) -> None:
+            model = Mlp()
+            given = {"optimizer": torch.optim.SGD(model.parameters()), **options(run)}
+            worker = diloco.Worker(model, **given | (on_rank_1 if dist.get_rank() else {}))
+            dist.barrier()  # A script may make collective calls of its own before the block.
+            with self.assertRaisesRegex(diloco.DilocoError, words), worker:
+                pass
+
+        def rank_main() -> None:
+            refused("rank 0 has resume=True, but rank 1 has resume=False", resume=False)
+            refused("rank 1 has data_parallel=2", data_parallel=2)
+            refused("need the same name", name="other")
+            refused("on rank 1, data_parallel=0", data_parallel=0)
+            refused("on rank 1, flatten= takes", flatten=True)
+            refused("on rank 1, the hook must be", on_sync=1)
+            refused("on rank 1, optimizer must be", optimizer=None)
+
+        with Run(Mlp()) as run:
+            job(run, 2, rank_main)
+        with self.assertRaisesRegex(ValueError, "data_parallel=0"):
+            diloco.Worker(model := Mlp(), torch.optim.SGD(model.parameters()), data_parallel=0)
+
     def test_replicas_are_checked_after_a_warm_up_without_changes(self) -> None:
         def rank_main() -> None:
             model = nn.Linear(3, 2, bias=False)

@@ -264,7 +264,7 @@ class Megatron(unittest.TestCase):
                 diloco.Worker(gpt, torch.optim.SGD(gpt.parameters())).__enter__()
             model, optimizer = wrapped(gpt, True)
             with refused("use diloco.megatron.Worker"):
-                diloco.Worker(model, optimizer)
+                diloco.Worker(model, optimizer).__enter__()
             version = ("0.16.1", "0.17.0")[dist.get_rank()]
             with refused("on rank 1, .*0.17.0"), mock.patch("diloco.megatron.__version__", version):
                 diloco.megatron.Worker(model, optimizer)

@@ -27,12 +27,16 @@ class Order(IntEnum):
     OPEN = 9
 
 
+def world_size() -> int:
+    return dist.get_world_size() if dist.is_initialized() else 1
+
+
 class Ranks:
     """The default process group, or this process alone."""
 
     def __init__(self, duty: str = "enter the diloco.Worker block", alone: bool = False) -> None:
         """`duty` is what every rank must do to get here."""
-        self.size = dist.get_world_size() if dist.is_initialized() and not alone else 1
+        self.size = 1 if alone else world_size()
         self.rank = dist.get_rank() if self.size > 1 else 0
         self.leads = self.rank == 0
         self._group = None

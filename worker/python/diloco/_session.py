@@ -47,6 +47,37 @@ class Options:
     shards: Shards | None = None
     data_parallel: int | None = None
     hidden: list[str] | None = None  # An adapter's patterns, for layers that only it recognises.
+    problem: Exception | None = None  # An argument is invalid, and joining tells every rank.
+
+    @staticmethod
+    def refused(problem: Exception) -> "Options":
+        """Returns stand-ins with which a rank gets as far as meeting the others."""
+        optimizers = Optimizers(torch.optim.SGD([{"params": []}]))
+        return Options(torch.nn.Module(), optimizers, (), False, {}, {}, problem=problem)
+
+    def check(self, ranks: Ranks) -> None:
+        """Raises on every rank if an argument is invalid on any, or differs where it must not."""
+
+        def check_own() -> None:
+            if self.problem:
+                raise DilocoError(str(self.problem)) from self.problem
+
+        ranks.agree(check_own)
+        resume = self.resume if isinstance(self.resume, str) else bool(self.resume)
+        own = {"resume": resume, "data_parallel": self.data_parallel}
+        names, arguments = zip(*ranks.collect((self.settings.get("name"), own)), strict=True)
+        if len(set(names)) > 1:
+            raise DilocoError(
+                "the ranks of a process group are one worker, so they need the same name; "
+                "start one torchrun job for each worker"
+            )
+        for rank, given in enumerate(arguments):
+            for key, first in arguments[0].items():
+                if given[key] != first:
+                    raise DilocoError(
+                        f"rank 0 has {key}={first!r}, but rank {rank} has {key}={given[key]!r}; "
+                        "the ranks are one worker, so they must agree"
+                    )
 
 
 class Session:
@@ -92,11 +123,7 @@ class Session:
         self.repeats.prints = ranks.leads
         self.streams.synchronize()
         with torch.inference_mode(False):
-            if len(set(ranks.collect(self._options.settings.get("name")))) > 1:
-                raise DilocoError(
-                    "the ranks of a process group are one worker, so they need the same name; "
-                    "start one torchrun job for each worker"
-                )
+            self._options.check(ranks)
             self._select(ranks)
             self._introduce(ranks)
             self._joined = True

@@ -17,6 +17,7 @@ from ._flatten import Patterns, flatten_patterns
 from ._loader import Loader
 from ._optimizers import OneOrMore, Optimizers
 from ._random import random_state, set_random_state
+from ._ranks import world_size
 from ._repeats import LOST_PLACE, NOT_RESUMED
 from ._resume import Parts
 from ._session import Options, Session
@@ -108,38 +109,44 @@ class Worker:
         shards: Shards | None = None,
         data_parallel: int | None = None,
     ) -> None:
-        model = as_module(model)
-        if data_parallel is not None and (not isinstance(data_parallel, int) or data_parallel < 1):
-            raise ValueError(f"data_parallel={data_parallel!r}: expected a number, at least 1")
-        if isinstance(resume, str) and resume not in ("state", "data"):
-            raise ValueError(f'resume={resume!r}: expected True, False, "state" or "data"')
-        given = {"coordinator": coordinator, "name": name, "scratch": scratch, "config": config}
-        settings: Message = {key: str(value) for key, value in given.items() if value}
-        settings["take_over"] = bool(take_over)
-        timeouts = {"connect": connect_timeout, "drain": drain_timeout, "idle": idle_timeout}
-        for key, seconds in timeouts.items():
-            if seconds is not None:
-                settings[f"{key}_timeout"] = f"{round(float(seconds) * 1000)}ms"
-        secrets = {"DILOCO_JOIN_TOKEN": token, "DILOCO_PROXY": proxy}
-        environment = {key: value for key, value in secrets.items() if value}
-        self._options = Options(
-            model,
-            Optimizers(optimizer),
-            exclusions(exclude),
-            resume,
-            settings,
-            environment,
-            flatten=flatten_patterns(flatten),
-            shards=shards,
-            data_parallel=data_parallel,
-            hidden=self._hidden,
-        )
         self._cleanup: contextlib.ExitStack | None = None
         self._listeners: list[Callable[[], None]] = []  # Called when `progress` has changed.
         self._on_leaving: list[Callable[[], None]] = []
         self._sync_hooks: list[tuple[SyncHook, int]] = []
-        if on_sync is not None:
-            self.on_sync(on_sync)
+        try:
+            model = as_module(model)
+            is_count = isinstance(data_parallel, int) and data_parallel >= 1
+            if not (data_parallel is None or is_count):
+                raise ValueError(f"data_parallel={data_parallel!r}: expected a number, at least 1")
+            if isinstance(resume, str) and resume not in ("state", "data"):
+                raise ValueError(f'resume={resume!r}: expected True, False, "state" or "data"')
+            given = {"coordinator": coordinator, "name": name, "scratch": scratch, "config": config}
+            settings: Message = {key: str(value) for key, value in given.items() if value}
+            settings["take_over"] = bool(take_over)
+            timeouts = {"connect": connect_timeout, "drain": drain_timeout, "idle": idle_timeout}
+            for key, seconds in timeouts.items():
+                if seconds is not None:
+                    settings[f"{key}_timeout"] = f"{round(float(seconds) * 1000)}ms"
+            secrets = {"DILOCO_JOIN_TOKEN": token, "DILOCO_PROXY": proxy}
+            environment = {key: value for key, value in secrets.items() if value}
+            self._options = Options(
+                model,
+                Optimizers(optimizer),
+                exclusions(exclude),
+                resume,
+                settings,
+                environment,
+                flatten=flatten_patterns(flatten),
+                shards=shards,
+                data_parallel=data_parallel,
+                hidden=self._hidden,
+            )
+            if on_sync is not None:
+                self.on_sync(on_sync)
+        except (TypeError, ValueError) as error:
+            if world_size() == 1:
+                raise
+            self._options = Options.refused(error)
         self._reset()
 
     def _reset(self) -> None:

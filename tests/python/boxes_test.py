@@ -85,7 +85,8 @@ class Geometry(unittest.TestCase):
                     )
                 for values in held:
                     values.zero_()
-            selection = Selection(nn.Linear(1, 1, False), declare=lambda *_, own=shards: own)
+            emptied = nn.ParameterList([torch.empty(0)])  # ZeRO 3 leaves a parameter like this.
+            selection = Selection(emptied, declare=lambda *_, own=shards: own)
             parameters = Parameters(selection, selection.synced, Ranks())
             first = draw.randrange(outer.volume)
             count = draw.randint(1, outer.volume - first)

@@ -272,6 +272,8 @@ class Refusals(unittest.TestCase):
             refused("not Tensor", layer(), shards=lambda _, tensor: tensor)
             refused("takes a function", layer(), shards=[])
             refused("a copy", layer(), shards=lambda n, t: diloco.Shard(n, t.shape, (0, 0), t + 0))
+            kept = diloco.Shard("weight", (2, 3), (0, 0), layer().weight.detach())
+            refused("on rank 1, .*a copy", layer(), shards=lambda *_: kept if rank else None)
             refused("on rank 1, weight is frozen", layer().requires_grad_(rank == 0))
             with self.assertRaisesRegex(diloco.DilocoError, "cannot write"):
                 path = f"{run.initial}/below-a-file.safetensors"

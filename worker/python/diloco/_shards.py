@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 import torch
 from torch.distributed.tensor import DTensor
 
-from ._boxes import Box, range_boxes
+from ._boxes import Box, Boxes, range_boxes
 from ._errors import DilocoError
 
 
@@ -72,6 +72,7 @@ def declared_shards(declare: Shards, name: str, tensor: torch.Tensor) -> list[Sh
             _check(shard)
             if shard.values.numel() and shard.values.data_ptr() != again.values.data_ptr():
                 raise ValueError("a Shard's values are a copy, so the model would not get a sync")
+        _check_views(shards, tensor)
     except Exception as error:  # The other ranks must hear of any failure.
         raise DilocoError(f"cannot find the shards of {name}: {error}") from error
     return [
@@ -95,6 +96,28 @@ def _check(shard: Shard) -> None:
             f"values of shape {list(size)} at offset {list(offset)} do not fit into "
             f"{shard.name} of shape {shape}"
         )
+
+
+def _check_views(shards: list[Shard], tensor: torch.Tensor) -> None:
+    """Refuses values that are kept apart from the tensor, where training would not reach them."""
+    local = tensor._local_tensor if isinstance(tensor, DTensor) else tensor
+    if type(local) not in (torch.Tensor, torch.nn.Parameter) or local.layout != torch.strided:
+        return
+    memory = local.untyped_storage().data_ptr()
+    # A trainer with master weights, or one that has emptied the tensor, keeps the values elsewhere.
+    if any(shard.master for shard in shards) or not (local.numel() and memory):
+        return
+    views = [shard for shard in shards if shard.values.untyped_storage().data_ptr() == memory]
+    for shard in shards:
+        if shard in views or not shard.values.numel():
+            continue
+        # A second copy of what a view holds, such as Megatron's of a tied head, does no harm.
+        boxes = Boxes([view.box for view in views if view.name == shard.name], tuple(shard.shape))
+        if not boxes.meeting(shard.box):
+            raise ValueError(
+                "a Shard's values are a copy, so the run would not get the tensor's training; "
+                "return a view of the tensor, or pass master=True if the optimiser steps the copy"
+            )
 
 
 def own_shards(name: str, tensor: torch.Tensor, is_fsdp: bool) -> list[Shard]:

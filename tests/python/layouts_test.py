@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import tempfile
 import unittest
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -10,6 +11,7 @@ from unittest import mock
 import torch
 import torch.distributed as dist
 from safetensors import safe_open
+from safetensors.torch import save_file
 from support import INTERVAL, STALLS, Run, assert_holds, data, diloco, load_file
 from torch import nn
 from torch.distributed.device_mesh import init_device_mesh
@@ -457,6 +459,47 @@ class Notices(unittest.TestCase):
 
         with Run(nn.Embedding(4, 3)) as run:
             job(run, 2, rank_main)
+
+    def test_a_weight_that_is_tied_across_stages_needs_one_name(self) -> None:
+        def make(tied: bool) -> nn.Sequential:
+            torch.manual_seed(0)
+            model = nn.Sequential(nn.Embedding(4, 3), nn.Linear(3, 4, bias=False))
+            if tied:
+                model[1].weight = model[0].weight
+            return model
+
+        def join(**more: Any) -> None:
+            stage = (make(True)[:1], make(True)[1:])[dist.get_rank()]
+            with run.worker([stage], torch.optim.SGD(stage.parameters()), **more):
+                pass
+
+        def rank_main() -> None:
+            with mock.patch("diloco._bridge.logger.warning") as warning:
+                with self.assertRaisesRegex(diloco.DilocoError, "(?s)not in the run.*two names"):
+                    join()
+                has_warned = "0.weight and 1.weight" in str(warning.mock_calls)
+                self.assertEqual(has_warned, dist.get_rank() == 0)
+                warning.reset_mock()
+                join(shards=lambda _, tensor: diloco.Shard("0.weight", (4, 3), (0, 0), tensor))
+                stage = (make(False)[:1], make(False)[1:])[dist.get_rank()]
+                diloco.save_initial([stage], run.path("untied.safetensors"))
+                self.assertNotIn("untie", str(warning.mock_calls))
+
+        with Run(make(True)) as run:
+            job(run, 2, rank_main)
+
+    def test_different_values_are_not_silently_loaded_into_a_tied_tensor(self) -> None:
+        model = nn.Sequential(nn.Embedding(4, 3), nn.Linear(3, 4, bias=False))
+        model[1].weight = model[0].weight
+        with tempfile.TemporaryDirectory() as export:
+            path, values = f"{export}/model.safetensors", torch.rand(4, 3)
+            save_file({"0.weight": values, "1.weight": values.clone()}, path)
+            with self.assertNoLogs("diloco", "WARNING"):
+                diloco.load_export(model, export)
+            save_file({"0.weight": values, "1.weight": values + 1}, path)
+            with self.assertLogs("diloco", "WARNING") as logs:
+                diloco.load_export(model, export)
+        self.assertIn("ties 0.weight to 1.weight", logs.output[0])
 
     def test_a_long_sync_is_not_reported_as_connecting(self) -> None:
         model = Mlp()

@@ -6,7 +6,7 @@ import math
 import os
 import tempfile
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from pathlib import Path
 from typing import IO, Any
 
@@ -25,7 +25,7 @@ from ._pretrained import pretrained_files
 from ._ranks import Ranks
 from ._safetensors import Entry, write_safetensors
 from ._select import Selected
-from ._shards import Shards, overwrite
+from ._shards import Shard, Shards, overwrite
 from ._tensors import Exclude, Model, Names, Slot, Stages, as_module, check_finite, identity, listed
 
 _ATTACHMENT_BYTES = 64 << 20  # An export reads no attachment above 256 MiB.
@@ -152,10 +152,25 @@ def load_export(
             "they were frozen or excluded in training",
             listed(missing),
         )
+    _load_parts(parts, sources)
+
+
+def _load_parts(parts: list[Shard], sources: dict[str, Any]) -> None:
+    first_names: dict[Hashable, str] = {}
     for shard in parts:
-        if shard.name in sources and shard.values.numel():
-            whole = Box((0,) * len(shard.shape), tuple(shard.shape))
-            overwrite(shard.values, sources[shard.name][shard.box.within(whole) or ...])
+        if shard.name not in sources or not shard.values.numel():
+            continue
+        whole = Box((0,) * len(shard.shape), tuple(shard.shape))
+        values = sources[shard.name][shard.box.within(whole) or ...]
+        first = first_names.setdefault(identity(shard.values), shard.name)
+        if first != shard.name and not shard.values.equal(values.to(shard.values)):
+            logger.warning(
+                "the model ties %s to %s, but the export has different values for them, and the "
+                "model keeps only the latter's; load it into an untied model",
+                first,
+                shard.name,
+            )
+        overwrite(shard.values, values)
 
 
 def _open_export(directory: str | os.PathLike[str]) -> dict[str, Any]:

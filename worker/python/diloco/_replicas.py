@@ -1,12 +1,13 @@
 """Checks that the ranks that hold the same part of a parameter have the same values there."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from typing import TypeVar
 
 import numpy as np
 import torch
 from torch.distributed.tensor import DTensor
 
+from ._bridge import logger
 from ._catalog import Holder
 from ._errors import DilocoError
 from ._parameters import Parameters
@@ -18,6 +19,11 @@ T = TypeVar("T")
 
 # Kernels that are not deterministic let replicas drift by much less than this share of a change.
 _MOST_DRIFT = 0.25
+
+TIE_ADVICE = (
+    "If pipeline stages share a weight under two names, such as an embedding and a head, give "
+    "both the embedding's name with shards="
+)
 
 
 class Replicas:
@@ -51,6 +57,30 @@ class Replicas:
             "a tensor, describe them with shards=. If they are replicas, give them the same seed. "
             "Pipeline stages must keep the whole model's names",
         )
+
+    def warn_of_ties(self) -> None:
+        """Looks for a copy of an embedding on another stage. Other layers often begin as clones."""
+        tensors = self._parameters.catalog.tensors
+        tables = {name for name, whole in tensors.items() if whole.kind == "embedding"}
+        shapes = {tensors[name].shape for name in tables}
+        own: dict[Hashable, set[str]] = {}
+        for number, shard in enumerate(self._parameters.shards):
+            if shard.shape in shapes and len(np.unique(values := self._sample(number))) > 1:
+                own.setdefault((shard.box, values.tobytes()), set()).add(shard.name)
+        reports = self._ranks.collect(own)
+        if not self._ranks.leads:
+            return
+        for key in dict.fromkeys(key for report in reports for key in report):
+            groups = [report[key] for report in reports if key in report]
+            names = set().union(*groups)
+            if names & tables and names not in groups:
+                logger.warning(
+                    "%s are equal on different ranks, but the run takes them for separate "
+                    "tensors, so a sync may untie them. %s",
+                    " and ".join(sorted(names)),
+                    TIE_ADVICE,
+                )
+                return
 
     def note_start(self) -> None:
         """Call this before each step, so that a sync's changes are not taken for training."""

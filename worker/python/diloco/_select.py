@@ -39,6 +39,8 @@ class Selected:
         ranks.agree(self._check_own)
         self.replicas = Replicas(self.synced, ranks)
         self.replicas.check_equal()
+        if ranks.size > 1 and not legacy:  # A legacy selection is a second attempt.
+            self.replicas.warn_of_ties()
 
     def _check_own(self) -> None:
         selection = self.selection

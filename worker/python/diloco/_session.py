@@ -21,6 +21,7 @@ from ._parameters import Parameters, Slice
 from ._ranks import Order, Ranks
 from ._related_runs import state_directory
 from ._repeats import Repeats
+from ._replicas import TIE_ADVICE
 from ._resume import Parts, Resume
 from ._scratch import default_scratch, set_aside_if_stale
 from ._select import Selected
@@ -253,9 +254,11 @@ class Session:
                     if mismatch:
                         raise mismatch from None
                     mismatch = refusal
+                    if ranks.size > 1 and "not in the run" in str(refusal):
+                        mismatch = DilocoError(f"{refusal}\n{TIE_ADVICE}")
                     self._select(ranks, legacy=True)
                     if _describe(self._parameters, frozen) == tensors:
-                        raise
+                        raise mismatch from None
                 elif scratch and "LOCK is locked" in str(refusal):
                     raise DilocoError(
                         f"{refusal}. Each worker on a machine needs its own name="

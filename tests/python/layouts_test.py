@@ -105,7 +105,7 @@ def pipeline(site: int, joins: dict[str, Any], steps: int) -> None:
         loop(worker, batches(site), steps, step)
 
 
-def rows_of(shape: tuple[int, ...], offsets: tuple[int, int]) -> Any:
+def rows_of(shape: tuple[int, ...], offsets: tuple[int, Any]) -> Any:
     def shards(name: str, tensor: torch.Tensor) -> diloco.Shard | None:
         offset = offsets[dist.get_rank()], 0
         return diloco.Shard(name, shape, offset, tensor) if name == "weight" else None
@@ -270,6 +270,7 @@ class Refusals(unittest.TestCase):
             refused(r"no rank holds weight\[2:3, 0:3\]", layer(), shards=rows_of((5, 3), (0, 3)))
             refused(r"0:2, 0:3\] on rank 0 overlaps", layer(), shards=rows_of((3, 3), (0, 1)))
             refused("on rank 1, .*do not fit", layer(), shards=rows_of((4, 3), (0, 3)))
+            refused("on rank 1, .*whole numbers", layer(), shards=rows_of((4, 3), (0, 2.5)))
             refused("on rank 0, .*by zero", layer(), shards=lambda *_: 1 / rank and None)
             refused("not Tensor", layer(), shards=lambda _, tensor: tensor)
             refused("takes a function", layer(), shards=[])

@@ -88,6 +88,9 @@ def _check(shard: Shard) -> None:
         raise TypeError("a Shard's values must be a local tensor; call to_local()")
     if not (shard.values.is_floating_point() or shard.values.is_complex()):
         raise TypeError(f"a Shard's values must be floats, not {shard.values.dtype}")
+    for what, numbers in (("offset", shard.offset), ("shape", shard.shape)):
+        if any(number != int(number) for number in numbers):
+            raise ValueError(f"a Shard's {what} must be whole numbers, not {list(numbers)}")
     (offset, size), shape = shard.box, list(shard.shape)
     if not len(offset) == len(size) == len(shape) or any(
         at < 0 or at + n > whole for at, n, whole in zip(offset, size, shape, strict=True)

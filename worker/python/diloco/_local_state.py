@@ -5,7 +5,8 @@ from typing import Any
 import torch
 from torch.distributed.tensor import DTensor
 
-from ._samples import sample
+from ._ranks import Ranks
+from ._samples import checksum, sample
 from ._tensors import Selection, Slot, has_values, listed_names, local_part
 
 
@@ -15,7 +16,9 @@ class LocalState:
     A tensor that is neither trainable nor has changed is the script's to set, so it is not saved.
     """
 
-    def __init__(self, selection: Selection, stepped: dict[str, torch.Tensor]) -> None:
+    def __init__(
+        self, selection: Selection, stepped: dict[str, torch.Tensor], ranks: Ranks
+    ) -> None:
         """`stepped` names the optimisers' tensors, of which some may be outside the model."""
         synced = {id(slot.held) for slot in selection.synced}
         slots = [
@@ -32,7 +35,17 @@ class LocalState:
         }
         tensors = self._tensors()
         self.trainable = [name for name, tensor in tensors.items() if tensor.requires_grad]
-        self.is_sharded = any(isinstance(tensor, DTensor) for tensor in tensors.values())
+        self._boxes = {
+            name: [f"{shard.name}{shard.box}" for shard in selection.shards(slot)]
+            for name, slot in self._slots.items()
+            if isinstance(slot.held, DTensor) or selection.declared(slot) is not None
+        }
+        has_dtensors = any(isinstance(tensor, DTensor) for tensor in tensors.values())
+        # Ranks whose local tensors have other names, boxes or values must each keep their own.
+        trained = [local_part(tensors[name]).detach() for name in self.trainable if ranks.size > 1]
+        checksums = (checksum(each.real) for each in trained)
+        outline = has_dtensors, repr(self._boxes), *tensors, *checksums
+        self.is_sharded = len(set(ranks.collect(outline))) > 1 or has_dtensors
         self._first_shapes = {name: _shape(tensor) for name, tensor in tensors.items()}
         self._unchanged = {
             name: (tensor, _version(tensor), sample(tensor))
@@ -45,7 +58,11 @@ class LocalState:
 
     def state(self) -> dict[str, Any]:
         return {
-            name: {"values": local_part(tensor).detach(), "first_shape": self._first_shapes[name]}
+            name: {
+                "values": local_part(tensor).detach(),
+                "first_shape": self._first_shapes[name],
+                "boxes": self._boxes.get(name),
+            }
             for name, tensor in self._changed().items()
         }
 
@@ -54,6 +71,10 @@ class LocalState:
         restored, lost = [], []
         for name, tensor in self._tensors().items():
             entry, slot = saved.get(name), self._slots.get(name)
+            boxes = self._boxes.get(name)
+            if entry and entry.get("boxes", boxes) != boxes:
+                lost.append(name)
+                continue
             if entry and _shape(entry["values"]) == _shape(tensor):
                 with torch.inference_mode(tensor.is_inference()):
                     local_part(tensor).detach().copy_(entry["values"])

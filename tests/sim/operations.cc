@@ -115,10 +115,13 @@ bool Simulation::SucceededInStore(const char* operation,
                fault.kind == FaultKind::kLostSlice ||
                fault.kind == FaultKind::kLostManifest;
       });
-  const bool expected = (loses_objects && (absl::IsDataLoss(status) ||
-                                           absl::IsNotFound(status))) ||
-                        absl::IsAborted(status) || absl::IsCancelled(status) ||
-                        absl::IsDeadlineExceeded(status);
+  const bool expected =
+      (loses_objects &&
+       (absl::IsDataLoss(status) || absl::IsNotFound(status))) ||
+      absl::IsAborted(status) || absl::IsCancelled(status) ||
+      absl::IsDeadlineExceeded(status) ||
+      // The oracle learns of an earlier rollback only at the next start.
+      absl::StrContains(status.message(), "there is no version");
   return Succeeded(
       operation, expected ? absl::UnavailableError(status.message()) : status);
 }

@@ -89,7 +89,7 @@ absl::StatusOr<AgentOptions> TrainAlone(const WorkerConfig& config) {
 AgentOptions TrainOnIsland(Island& island) {
   AgentOptions options;
   options.ranks = island.ranks();
-  options.share_holders = &island;
+  options.share_holders = island.share_holders();
   options.make_trainer = [&island](const RunSettings& settings, const Layout&) {
     return island.MakeTrainer(settings);
   };

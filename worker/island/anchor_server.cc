@@ -46,8 +46,13 @@ absl::StatusOr<std::string> AnchorServer::Answer(const RankMessage& request) {
   }
   if (call == "frames") {
     std::string bytes(request.at("size").get<size_t>(), '\0');
-    RETURN_IF_ERROR(
-        encoded_.ReadAt(request.at("offset"), absl::MakeSpan(bytes)));
+    const uint64_t offset = request.at("offset");
+    RETURN_IF_ERROR(encoded_.ReadAt(offset, absl::MakeSpan(bytes)));
+    // A take that saves the copy also saves this memory for the change.
+    if (!fragments_[fragment].ticket.options.copy &&
+        offset + bytes.size() == *encoded_.Size()) {
+      encoded_.Take();
+    }
     return bytes;
   }
   RETURN_IF_ERROR(Follow(fragment, request));
@@ -63,7 +68,8 @@ absl::Status AnchorServer::Follow(uint32_t fragment,
   if (call == "take") {
     ASSIGN_OR_RETURN(
         fragments_[fragment].ticket,
-        anchors_.Take(fragment, {.flatten = request.at("flatten"),
+        anchors_.Take(fragment, {.copy = request.at("copy"),
+                                 .flatten = request.at("flatten"),
                                  .keep = request.at("keep"),
                                  .feedback = request.at("feedback")}));
     return absl::OkStatus();

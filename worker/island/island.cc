@@ -13,29 +13,19 @@
 #include "worker/island/collective_watch.h"
 #include "worker/island/leading_trainer.h"
 #include "worker/island/rank_server.h"
+#include "worker/island/rank_servers.h"
 #include "worker/island/rendezvous.h"
 #include "worker/train/diagnosis.h"
+#include "worker/train/gpu_platform.h"
 #include "worker/train/island/c10d_group.h"
 
 namespace diloco {
 namespace {
 
 // Raise it whenever the requests or the order of collectives change.
-constexpr int kIslandProtocol = 4;
+constexpr int kIslandProtocol = 5;
 // Rank 0 relays, hashes and encrypts while it launches kernels.
 constexpr int kFewestCoresOfRankZero = 4;
-
-void Ask(RankLinks& links, int rank, RankMessage request) {
-  request["wants_reply"] = true;
-  links.Send(rank, request);
-}
-
-absl::StatusOr<RankMessage> ReplyOf(RankLinks& links, int rank) {
-  RankMessage reply = links.Receive(rank);
-  RETURN_IF_ERROR(
-      WithContext(StatusOfMessage(reply), absl::StrCat("rank ", rank)));
-  return reply;
-}
 
 // Takes whole batches, and has the other ranks repeat each call. After an error
 // the ranks are out of step, so it ends the island.
@@ -131,54 +121,17 @@ class LeadingReplica final : public RankReplica {
   RankReplica& own_;
 };
 
-// A share on the disk of rank `holder`. For the training thread only.
-class RemoteShare final : public ReadableFile {
- public:
-  RemoteShare(RankLinks& links, int holder, uint64_t sequence, int rank)
-      : links_(links), holder_(holder), sequence_(sequence), rank_(rank) {}
-
-  absl::Status ReadAt(uint64_t offset, absl::Span<char> out) const override {
-    ASSIGN_OR_RETURN(const RankMessage reply, Fetch(offset, out.size()));
-    const auto& bytes = reply.at("bytes").get_ref<const std::string&>();
-    if (bytes.size() != out.size())
-      return absl::DataLossError("a checkpoint share arrived incomplete");
-    std::ranges::copy(bytes, out.begin());
-    return absl::OkStatus();
-  }
-  absl::StatusOr<uint64_t> Size() const override {
-    ASSIGN_OR_RETURN(const RankMessage reply, Fetch(0, 0));
-    return reply.at("size").get<uint64_t>();
-  }
-  absl::StatusOr<absl::Span<const char>> Map() override {
-    return absl::UnimplementedError("a remote share cannot be mapped");
-  }
-
- private:
-  absl::StatusOr<RankMessage> Fetch(uint64_t first, size_t count) const {
-    Ask(links_, holder_,
-        {{"op", "read_share"},
-         {"sequence", sequence_},
-         {"rank", rank_},
-         {"first", first},
-         {"count", count}});
-    return ReplyOf(links_, holder_);
-  }
-
-  RankLinks& links_;
-  const int holder_;
-  const uint64_t sequence_;
-  const int rank_;
-};
-
 class RankZero final : public Island {
  public:
   RankZero(RankLinks& links, CollectiveWatch& watch, int ranks, Device device,
-           RankServer server)
+           RankServer& server)
       : links_(links),
         watch_(watch),
         ranks_(ranks),
         device_(std::move(device)),
-        server_(std::move(server)) {}
+        server_(server),
+        all_(links, ranks, server,
+             {std::begin(kStateNames), std::end(kStateNames)}) {}
 
   int ranks() const override { return ranks_; }
   const Device& device() const override { return device_; }
@@ -195,10 +148,11 @@ class RankZero final : public Island {
     }
     const CollectiveWatch::Operation watched(watch_, "setup of the model");
     const std::string bytes = SerializeRunSettings(settings);
-    RETURN_IF_ERROR(AskAll({{"op", "make"},
-                            {"settings", RankMessage::binary(
-                                             {bytes.begin(), bytes.end()})}})
-                        .status());
+    RETURN_IF_ERROR(
+        all_.AskAll({{"op", "make"},
+                     {"settings",
+                      RankMessage::binary({bytes.begin(), bytes.end()})}})
+            .status());
     return AsReplica(std::make_unique<LeadingReplica>(links_, watch_, ranks_,
                                                       server_.replica()));
   }
@@ -208,103 +162,31 @@ class RankZero final : public Island {
     ASSIGN_OR_RETURN(Layout layout,
                      ModelLayout(settings.model, settings.fragments));
     ASSIGN_OR_RETURN(auto replica, MakeReplica(settings));
-    RETURN_IF_ERROR(AskAll({{"op", "hold"}}).status());
-    std::unique_ptr<Trainer> trainer = MakeLeadingTrainer(
-        std::move(layout), std::move(replica), ranks_, links_, watch_);
+    RETURN_IF_ERROR(all_.AskAll({{"op", "hold"}}).status());
+    std::unique_ptr<Trainer> trainer =
+        MakeLeadingTrainer(std::move(layout), std::move(replica), ranks_,
+                           links_, watch_, TakeMode::kAlwaysCopy);
     server_.set_anchors(trainer.get());
     return trainer;
   }
 
-  std::vector<std::string> buffers() const override {
-    return {std::begin(kStateNames), std::end(kStateNames)};
-  }
-
-  bool HasRoomForCopies() override {
-    const auto replies = AskAll({{"op", "memory"}});
-    if (!replies.ok()) return false;
-    uint64_t shares = 0, room = UINT64_MAX;
-    for (const RankMessage& reply : *replies) {
-      shares = std::max(shares, reply.at("node_bytes").get<uint64_t>());
-      room = std::min(room, reply.at("room").get<uint64_t>());
-    }
-    return shares <= room;
-  }
-
-  Pending Write(uint64_t sequence, const std::vector<uint64_t>& kept,
-                bool from_copy) override {
-    const RankMessage request = {{"op", "write_share"},
-                                 {"sequence", sequence},
-                                 {"kept", kept},
-                                 {"from_copy", from_copy}};
-    for (int rank = 1; rank < ranks_; ++rank) links_.Send(rank, request);
-    const std::function<RankMessage()> finish = server_.BeginShare(request);
-    // A rank that still reads its state would hold up the next collective.
-    for (int rank = 1; rank < ranks_; ++rank) links_.Receive(rank);
-    return [this, finish]() -> absl::StatusOr<ShareIndex> {
-      std::vector<RankMessage> outcomes;
-      outcomes.reserve(ranks_);
-      for (int rank = 0; rank < ranks_; ++rank)
-        outcomes.push_back(
-            rank == 0 ? finish()
-                      : links_.Receive(rank, RankChannel::kCheckpoints));
-      ShareIndex index = {buffers(), {}};
-      for (int rank = 0; rank < ranks_; ++rank) {
-        const RankMessage& outcome = outcomes[rank];
-        RETURN_IF_ERROR(
-            WithContext(StatusOfMessage(outcome), absl::StrCat("rank ", rank)));
-        ASSIGN_OR_RETURN(
-            const Digest digest,
-            Digest::FromHex(outcome.at("digest").get<std::string>()));
-        index.shares.push_back(
-            {outcome.at("ranges").get<ShareRanges>(), digest});
-        for (const RankMessage& part : outcome.at("parts")) {
-          index.shares.back().parts.push_back(
-              {part.at(0), part.at(1), part.at(2), part.at(3)});
-        }
-      }
-      return index;
-    };
-  }
-
-  absl::StatusOr<std::unique_ptr<ReadableFile>> Open(uint64_t sequence,
-                                                     int rank) override {
-    for (int i = 0; i < ranks_; ++i) {
-      const int holder = (rank + i) % ranks_;
-      auto share =
-          std::make_unique<RemoteShare>(links_, holder, sequence, rank);
-      if (holder != 0 && share->Size().ok()) return share;
-    }
-    return absl::NotFoundError("no rank has it");
-  }
+  ShareHolders* share_holders() override { return &all_; }
 
   absl::StatusOr<double> AllReduceBandwidth() override {
     const CollectiveWatch::Operation watched(watch_, "trial all-reduce");
-    ASSIGN_OR_RETURN(const auto replies, AskAll({{"op", "bandwidth"}}));
+    ASSIGN_OR_RETURN(const auto replies, all_.AskAll({{"op", "bandwidth"}}));
     return replies[0].at("bytes_per_second").get<double>();
   }
 
   void Exit(int code) override { links_.Exit(code); }
 
  private:
-  // Waits for every reply, even after an error.
-  absl::StatusOr<std::vector<RankMessage>> AskAll(const RankMessage& request) {
-    for (int rank = 1; rank < ranks_; ++rank) Ask(links_, rank, request);
-    std::vector<RankMessage> replies;
-    absl::Status status;
-    for (int rank = 0; rank < ranks_; ++rank) {
-      auto reply = rank == 0 ? server_.Answer(request) : ReplyOf(links_, rank);
-      status.Update(reply.status());
-      if (reply.ok()) replies.push_back(*std::move(reply));
-    }
-    RETURN_IF_ERROR(status);
-    return replies;
-  }
-
   RankLinks& links_;
   CollectiveWatch& watch_;
   const int ranks_;
   const Device device_;
-  RankServer server_;
+  RankServer& server_;
+  RankServers all_;
 };
 
 std::map<std::string, std::string> SettingsToMatch(const IslandOptions& options,
@@ -328,14 +210,15 @@ std::map<std::string, std::string> SettingsToMatch(const IslandOptions& options,
 // would wait for ranks that are gone.
 Island& Island::Form(IslandOptions options) {
   const Placement& place = options.place;
-  static auto* const links =
-      new RankLinks(place.rank, options.settings.timeout, options.exit_code);
+  static auto* const links = new RankLinks(
+      place.rank, options.settings.timeout,
+      {options.exit_code, WaitsInCollective, PinFailureHandler()});
   const absl::StatusOr<Device> device =
       OpenDeviceOfRank(options.torch.device, place);
   const absl::StatusOr<GroupAddress> address =
       Rendezvous(place, options.settings.timeout,
                  SettingsToMatch(options, device.value_or(Device())),
-                 device.status(), *links);
+                 device.status(), *links, ExchangePort);
   if (absl::IsCancelled(address.status())) links->Exit(0);
   if (!address.ok()) links->Fail(address.status());
   static auto* const watch =
@@ -363,13 +246,19 @@ Island& Island::Form(IslandOptions options) {
                         << ", as with Slurm's --cpus-per-task cores="
                         << UsableCpus();
   }
-  RankServer server(options.torch,
-                    {place.rank, place.ranks, place.local_ranks,
-                     options.settings.shard, group->release()},
-                    options.scratch);
-  if (place.rank != 0) server.Serve(*links);
+  static auto* const server =
+      new RankServer(options.torch,
+                     {place.rank, place.ranks, place.local_ranks,
+                      options.settings.shard, group->release()},
+                     options.scratch);
+  if (place.rank != 0) {
+    PinFailureHandler() = [](const std::string& details) {
+      links->Send(0, {{"op", "unpinned"}, {"details", details}});
+    };
+    server->Serve(*links);
+  }
   static auto* const island =
-      new RankZero(*links, *watch, place.ranks, *device, std::move(server));
+      new RankZero(*links, *watch, place.ranks, *device, *server);
   return *island;
 }
 

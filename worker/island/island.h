@@ -23,8 +23,10 @@ struct IslandOptions {
   std::function<int(const absl::Status&)> exit_code;
 };
 
-class Island : public ShareHolders {
+class Island {
  public:
+  virtual ~Island() = default;
+
   // Returns on rank 0 only; the other ranks serve it until it calls Exit. If
   // the island cannot form, or a rank fails later, all processes exit.
   static Island& Form(IslandOptions options);
@@ -34,11 +36,13 @@ class Island : public ShareHolders {
 
   // Each of these replaces the previous result of either, which must have been
   // destroyed. A trainer also divides the global model among the ranks, and the
-  // methods of ShareHolders need one.
+  // share holders need one.
   virtual absl::StatusOr<std::unique_ptr<Replica>> MakeReplica(
       const RunSettings& settings) = 0;
   virtual absl::StatusOr<std::unique_ptr<Trainer>> MakeTrainer(
       const RunSettings& settings) = 0;
+
+  virtual ShareHolders* share_holders() = 0;
 
   // Runs MeasureAllReduce on all ranks.
   virtual absl::StatusOr<double> AllReduceBandwidth() = 0;

@@ -54,10 +54,11 @@ void AppendBlocks(const RankMessage& reply, std::vector<Digest>& blocks) {
 class LeadingTrainer final : public Trainer {
  public:
   LeadingTrainer(Layout layout, std::shared_ptr<Replica> model, int ranks,
-                 RankLinks& links, CollectiveWatch& watch)
+                 RankLinks& links, CollectiveWatch& watch, TakeMode mode)
       : Trainer(std::move(layout), std::move(model), ranks),
         links_(links),
         watch_(watch),
+        take_mode_(mode),
         delivered_(own_layout.fragments.size()) {}
 
   absl::Status Rewind(uint32_t fragment) override {
@@ -67,10 +68,12 @@ class LeadingTrainer final : public Trainer {
   }
 
   absl::StatusOr<Ticket> Take(uint32_t fragment, TakeOptions options) override {
+    options.copy |= take_mode_ == TakeMode::kAlwaysCopy;
     absl::StatusOr<Ticket> ticket;
     Together("reading of an update",
              Request("take", fragment,
-                     {{"flatten", options.flatten},
+                     {{"copy", options.copy},
+                      {"flatten", options.flatten},
                       {"keep", options.keep},
                       {"feedback", options.feedback}}),
              [&] {
@@ -84,16 +87,19 @@ class LeadingTrainer final : public Trainer {
                                      const FileOptions& options,
                                      WritableFile& file) override {
     const uint32_t fragment = ticket.fragment;
+    // Without a copy, the ranks' training threads read their parameters now.
+    const RankChannel channel =
+        ticket.options.copy ? RankChannel::kUpdates : RankChannel::kTraining;
     MutexLock lock(&updates_);
     SendToAll(Request("encode", fragment,
                       {{"codec", options.codec},
                        {"stochastic", options.rounding.stochastic},
                        {"seed", options.rounding.seed}}),
-              RankChannel::kUpdates);
+              channel);
     OrFail(encoded_.Reserve(
         PartFileBytes(options.codec, division(fragment).own().count)));
     OrFail(Trainer::WriteUpdate(ticket, options, encoded_).status());
-    ReceiveFromAll(RankChannel::kUpdates);
+    ReceiveFromAll(channel);
     PartEncoding encoding;
     encoding.write_back = options.write_back;
     PartWriter writer(
@@ -101,6 +107,7 @@ class LeadingTrainer final : public Trainer {
         {options.codec, fragment, 0, layout().fragments[fragment].elements},
         encoding);
     RETURN_IF_ERROR(JoinFrames(fragment, options.codec, writer));
+    if (!ticket.options.copy) encoded_.Take();  // This frees its memory.
     return writer.Finish();
   }
 
@@ -341,6 +348,7 @@ class LeadingTrainer final : public Trainer {
 
   RankLinks& links_;
   CollectiveWatch& watch_;
+  const TakeMode take_mode_;
   // Each is held for a whole exchange on the channel of its name.
   Mutex updates_, changes_;
   MemoryFile encoded_ ABSL_GUARDED_BY(updates_);  // This is rank 0's share.
@@ -354,9 +362,10 @@ class LeadingTrainer final : public Trainer {
 std::unique_ptr<Trainer> MakeLeadingTrainer(Layout layout,
                                             std::shared_ptr<Replica> replica,
                                             int ranks, RankLinks& links,
-                                            CollectiveWatch& watch) {
+                                            CollectiveWatch& watch,
+                                            TakeMode mode) {
   return std::make_unique<LeadingTrainer>(std::move(layout), std::move(replica),
-                                          ranks, links, watch);
+                                          ranks, links, watch, mode);
 }
 
 }  // namespace diloco

@@ -13,13 +13,18 @@
 
 namespace diloco {
 
+// Says whether the ranks copy their shares for an update that needs no copy.
+// The copy takes memory, and lets a GPU's values cross in one transfer.
+enum class TakeMode { kAlwaysCopy, kCopyIfNeeded };
+
 // Every other rank must have an AnchorServer for the same layout. A bad file is
 // reported as in a single process. Any error after the ranks have begun a call
 // leaves them out of step, and so ends the island.
 std::unique_ptr<Trainer> MakeLeadingTrainer(Layout layout,
                                             std::shared_ptr<Replica> replica,
                                             int ranks, RankLinks& links,
-                                            CollectiveWatch& watch);
+                                            CollectiveWatch& watch,
+                                            TakeMode mode);
 
 }  // namespace diloco
 

@@ -12,8 +12,6 @@
 #include "common/base/logging.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
-#include "worker/train/gpu_platform.h"
-#include "worker/train/island/c10d_group.h"
 
 namespace diloco {
 namespace {
@@ -85,7 +83,7 @@ void RankLinks::Add(int peer, Socket socket) {
       --listening_;
       changed_.SignalAll();
     }
-    End(exit_code_(failure), failure.message());
+    End(hooks_.exit_code(failure), failure.message());
   }).detach();
   std::thread([this, &link] {
     while (true) {
@@ -131,7 +129,7 @@ absl::Status RankLinks::Listen(int peer, Link& link) {
       continue;
     }
     if (op == "unpinned") {
-      PinFailureHandler()(message["details"]);
+      if (hooks_.unpinned) hooks_.unpinned(message["details"]);
       continue;
     }
     const RankChannel channel =
@@ -166,7 +164,7 @@ RankMessage RankLinks::Receive(int peer, RankChannel channel) {
 }
 
 RankActivity RankLinks::OwnActivity() const {
-  if (WaitsInCollective()) return RankActivity::kInCollective;
+  if (hooks_.waits_in_collective()) return RankActivity::kInCollective;
   return receiving_ ? RankActivity::kIdle : RankActivity::kBusy;
 }
 
@@ -188,7 +186,7 @@ void RankLinks::Fail(absl::Status status) {
     MutexLock lock(&mu_);
     return !links_.empty();
   }();
-  if (rank_ == 0 || !linked) End(exit_code_(status), status.message());
+  if (rank_ == 0 || !linked) End(hooks_.exit_code(status), status.message());
   Send(0, {{"op", "failed"},
            {"cause",
             ErrorMessage({status.code(), absl::StrCat("rank ", rank_, ": ",
@@ -220,6 +218,7 @@ void RankLinks::End(int code, absl::string_view error) {
   while ((sending > 0 || listening_ > 0) &&
          !changed_.WaitFor(&mu_, absl::Seconds(2)))
     continue;
+  if (rank_ == 0) hooks_.before_exit();
   std::_Exit(code);
 }
 

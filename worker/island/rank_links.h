@@ -11,6 +11,7 @@
 #include <map>
 #include <nlohmann/json.hpp>
 #include <optional>
+#include <string>
 #include <vector>
 
 #include "common/base/mutex.h"
@@ -34,9 +35,18 @@ enum class RankActivity { kBusy, kInCollective, kIdle };
 
 class RankLinks {
  public:
-  RankLinks(int rank, absl::Duration timeout,
-            std::function<int(const absl::Status&)> exit_code)
-      : rank_(rank), timeout_(timeout), exit_code_(std::move(exit_code)) {}
+  // The links call these on any thread.
+  struct Hooks {
+    std::function<int(const absl::Status&)> exit_code;
+    std::function<bool()> waits_in_collective = [] { return false; };
+    // This receives the details if another rank cannot pin memory.
+    std::function<void(const std::string&)> unpinned = nullptr;
+    // On rank 0, this runs last, when the other ranks have been ended.
+    std::function<void()> before_exit = [] {};
+  };
+
+  RankLinks(int rank, absl::Duration timeout, Hooks hooks)
+      : rank_(rank), timeout_(timeout), hooks_(std::move(hooks)) {}
 
   void Add(int peer, Socket socket);
   // `bytes` arrives as the message's "bytes", and is sent without a copy.
@@ -75,7 +85,7 @@ class RankLinks {
 
   const int rank_;
   const absl::Duration timeout_;
-  const std::function<int(const absl::Status&)> exit_code_;
+  const Hooks hooks_;
   std::atomic<bool> ending_ = false;
   std::atomic<bool> receiving_ = false;
   Mutex mu_;

@@ -1,14 +1,11 @@
 #include "worker/island/rank_server.h"
 
 #include <algorithm>
-#include <thread>
 
 #include "common/base/status_macros.h"
 #include "common/model/fragments.h"
 #include "common/wire/settings_bytes.h"
 #include "worker/train/diagnosis.h"
-#include "worker/train/gpu_platform.h"
-#include "worker/update/host_copy.h"
 #include "worker/update/shares.h"
 
 namespace diloco {
@@ -67,42 +64,6 @@ void PutBatch(const Batch& part, BatchTotals totals, RankMessage& message) {
   message["windows"] = totals.windows;
 }
 
-void RankServer::Serve(RankLinks& links) {
-  PinFailureHandler() = [&links](const std::string& details) {
-    links.Send(0, {{"op", "unpinned"}, {"details", details}});
-  };
-  for (const RankChannel channel :
-       {RankChannel::kUpdates, RankChannel::kChanges}) {
-    std::thread([this, &links, channel] {
-      while (true) ServeAnchors(links, channel, links.Receive(0, channel));
-    }).detach();
-  }
-  std::jthread writer;
-  while (true) {
-    const RankMessage request = links.Receive(0);
-    if (request.at("op") == "write_share") {
-      writer = std::jthread([&links, finish = BeginShare(request)] {
-        links.Send(0, finish(), RankChannel::kCheckpoints);
-      });
-      links.Send(0, {{"op", "reply"}});
-    } else if (request.at("op") == "anchors") {
-      ServeAnchors(links, RankChannel::kTraining, request);
-    } else if (request.contains("wants_reply")) {
-      const absl::StatusOr<RankMessage> reply = Answer(request);
-      links.Send(0, reply.ok() ? *reply : ErrorMessage(reply.status()));
-    } else if (const absl::Status status = Follow(request); !status.ok()) {
-      links.Fail(status);
-    }
-  }
-}
-
-void RankServer::ServeAnchors(RankLinks& links, RankChannel channel,
-                              const RankMessage& request) {
-  const absl::StatusOr<std::string> bytes = anchor_server_->Answer(request);
-  if (!bytes.ok()) links.Fail(bytes.status());
-  links.Send(0, {{"op", "reply"}}, channel, *bytes);
-}
-
 absl::Status RankServer::Follow(const RankMessage& request) {
   const RankMessage& op = request.at("op");
   if (op == "read")
@@ -120,7 +81,7 @@ absl::Status RankServer::Follow(const RankMessage& request) {
     return replica_->Evaluate(part, totals, std::nullopt, nullptr).status();
   return replica_
       ->Evaluate(part, totals, request["revision"].get<uint64_t>(),
-                 anchors_->values().data())
+                 anchors().values().data())
       .status();
 }
 
@@ -128,11 +89,7 @@ absl::StatusOr<RankMessage> RankServer::Answer(const RankMessage& request) {
   const RankMessage& op = request.at("op");
   if (op == "make") return Make(request);
   if (op == "hold") {
-    if (rank_.rank != 0) {
-      anchor_server_ = std::make_unique<AnchorServer>(layout_, whole_.get(),
-                                                      rank_.rank, rank_.ranks);
-      anchors_ = &anchor_server_->anchors();
-    }
+    if (rank_.rank != 0) HoldAnchors(layout_, whole_.get(), rank_.ranks);
     return RankMessage({{"op", "reply"}});
   }
   if (op == "bandwidth") {
@@ -140,14 +97,12 @@ absl::StatusOr<RankMessage> RankServer::Answer(const RankMessage& request) {
     ASSIGN_OR_RETURN(const double rate, MeasureAllReduce(device, rank_));
     return RankMessage({{"op", "reply"}, {"bytes_per_second", rate}});
   }
-  if (op == "memory") return Memory();
-  return Fetch(request);
+  return SyncServer::Answer(request);
 }
 
 absl::StatusOr<RankMessage> RankServer::Make(const RankMessage& request) {
   // A device may not have room for two.
-  anchors_ = nullptr;
-  anchor_server_.reset();
+  DropAnchors();
   replica_ = nullptr;
   whole_.reset();
   const auto& bytes = request.at("settings").get_binary();
@@ -161,68 +116,19 @@ absl::StatusOr<RankMessage> RankServer::Make(const RankMessage& request) {
   return RankMessage({{"op", "reply"}});
 }
 
-RankMessage RankServer::Memory() const {
-  uint64_t share_bytes = 0;
+uint64_t RankServer::StateBytes() const {
+  uint64_t bytes = 0;
   for (const auto& range : replica_->Share())
-    share_bytes += kStateBuffers * sizeof(float) * range.second;
-  for (const Anchors::Held& held : anchors_->AllHeld())
-    share_bytes += sizeof(float) * held.values.size();
-  return {{"op", "reply"},
-          {"room", RoomForCopyBytes()},
-          {"node_bytes", share_bytes * rank_.local_ranks}};
+    bytes += kStateBuffers * sizeof(float) * range.second;
+  return bytes;
 }
 
-std::function<RankMessage()> RankServer::BeginShare(
-    const RankMessage& request) {
+absl::StatusOr<SyncServer::State> RankServer::ReadState() {
   Values::Reader buffers[kStateBuffers];
   for (size_t i = 0; i < kStateBuffers; ++i)
     buffers[i] = std::bind_front(&RankReplica::ReadShare, replica_, i);
   const ShareRanges ranges = replica_->Share();
-  std::vector<Values> share = ValuesOfShare(ranges, buffers);
-  RankMessage parts = RankMessage::array();
-  for (const Anchors::Held& held : anchors_->AllHeld()) {
-    if (held.values.empty()) continue;
-    share.emplace_back(held.values);
-    parts.push_back(
-        {held.name, held.buffer_elements, held.first, held.values.size()});
-  }
-  const auto write = [this, request, ranges,
-                      parts](const std::vector<Values>& values) {
-    FileSystem* const fs = FileSystem::Posix();
-    RemoveSharesExcept(fs, scratch_, request.at("kept"));
-    const absl::StatusOr<Digest> digest = WriteShare(
-        fs, SharePath(scratch_, request.at("sequence"), rank_.rank), values);
-    if (!digest.ok()) return ErrorMessage(digest.status());
-    return RankMessage({{"op", "reply"},
-                        {"ranges", ranges},
-                        {"parts", parts},
-                        {"digest", digest->ToHex()}});
-  };
-  if (request.at("from_copy").get<bool>()) {
-    if (absl::StatusOr<std::vector<Values>> copy = CopyToHost(share);
-        copy.ok()) {
-      // The copy is freed once it is written, however long the result lives.
-      return [write,
-              held = std::make_shared<std::vector<Values>>(*std::move(copy))] {
-        return write(std::exchange(*held, {}));
-      };
-    }
-  }
-  const auto outcome = std::make_shared<const RankMessage>(write(share));
-  return [outcome] { return *outcome; };
-}
-
-absl::StatusOr<RankMessage> RankServer::Fetch(
-    const RankMessage& request) const {
-  ASSIGN_OR_RETURN(const auto file,
-                   FileSystem::Posix()->OpenForRead(SharePath(
-                       scratch_, request.at("sequence"), request.at("rank"))));
-  ASSIGN_OR_RETURN(const uint64_t size, file->Size());
-  std::string bytes(request.value("count", size_t{0}), '\0');
-  RETURN_IF_ERROR(
-      file->ReadAt(request.value("first", uint64_t{0}), absl::MakeSpan(bytes)));
-  return RankMessage(
-      {{"op", "reply"}, {"size", size}, {"bytes", std::move(bytes)}});
+  return State{ranges, ValuesOfShare(ranges, buffers)};
 }
 
 }  // namespace diloco

@@ -9,7 +9,6 @@
 #include "common/base/logging.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
-#include "worker/train/island/c10d_group.h"
 
 namespace diloco {
 namespace {
@@ -105,8 +104,8 @@ absl::StatusOr<std::string> GatherRanks(const Socket& listener,
 }
 
 absl::StatusOr<GroupAddress> HostRanks(const Placement& place, const Hello& own,
-                                       absl::Duration timeout,
-                                       RankLinks& links) {
+                                       absl::Duration timeout, RankLinks& links,
+                                       const PortExchange& exchange_port) {
   Socket listener(place.listener);
   if (place.listener < 0) {
     ASSIGN_OR_RETURN(
@@ -115,7 +114,7 @@ absl::StatusOr<GroupAddress> HostRanks(const Placement& place, const Hello& own,
   }
   if (place.agent_store)
     RETURN_IF_ERROR(
-        ExchangePort(place.host, place.port, listener.LocalAddress().port)
+        exchange_port(place.host, place.port, listener.LocalAddress().port)
             .status());
   ASSIGN_OR_RETURN(const std::string host,
                    GatherRanks(listener, own, timeout, links));
@@ -128,13 +127,14 @@ absl::StatusOr<GroupAddress> HostRanks(const Placement& place, const Hello& own,
 }
 
 absl::StatusOr<Socket> FindRankZero(const Placement& place,
-                                    absl::Duration timeout) {
+                                    absl::Duration timeout,
+                                    const PortExchange& exchange_port) {
   const std::string host = place.one_node ? kLoopback : place.host;
   const Instant end = Clock::Real()->Now() + timeout;
   do {
     int port = place.port;
     if (place.agent_store) {
-      ASSIGN_OR_RETURN(port, ExchangePort(place.host, place.port, 0));
+      ASSIGN_OR_RETURN(port, exchange_port(place.host, place.port, 0));
     }
     absl::StatusOr<Socket> socket = Socket::Connect(host, port);
     if (socket.ok()) return socket;
@@ -152,7 +152,8 @@ absl::StatusOr<Socket> FindRankZero(const Placement& place,
 absl::StatusOr<GroupAddress> Rendezvous(
     const Placement& place, absl::Duration timeout,
     const std::map<std::string, std::string>& settings,
-    const absl::Status& ready, RankLinks& links) {
+    const absl::Status& ready, RankLinks& links,
+    const PortExchange& exchange_port) {
   const Hello own = {place.rank,
                      place.ranks,
                      ShortHostName(),
@@ -161,8 +162,9 @@ absl::StatusOr<GroupAddress> Rendezvous(
                      absl::IsUnavailable(ready)};
   DILOCO_LOG(INFO) << "joining the island rank=" << place.rank
                    << " ranks=" << place.ranks << " pid=" << getpid();
-  if (place.rank == 0) return HostRanks(place, own, timeout, links);
-  ASSIGN_OR_RETURN(Socket socket, FindRankZero(place, timeout));
+  if (place.rank == 0)
+    return HostRanks(place, own, timeout, links, exchange_port);
+  ASSIGN_OR_RETURN(Socket socket, FindRankZero(place, timeout, exchange_port));
   const Socket::Address here = socket.LocalAddress();
   socket.Send(RankMessage(own).dump(-1, ' ', false,
                                     RankMessage::error_handler_t::replace));

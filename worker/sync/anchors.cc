@@ -320,8 +320,11 @@ absl::StatusOr<Anchors::Ticket> Anchors::Take(uint32_t fragment,
     return absl::FailedPreconditionError(absl::StrCat(
         "fragment ", fragment, " is taken already and not yet encoded"));
   }
-  // Ranks encode independently, so they must have finished their collectives.
-  options.copy |= ranks_ > 1;
+  // Ranks read in step, which a matrix or an empty share would upset.
+  const auto is_empty = [](ElementRange part) { return part.count == 0; };
+  options.copy |=
+      ranks_ > 1 && (options.flatten ||
+                     std::ranges::any_of(share.division.parts(), is_empty));
   const FragmentSpec& spec = layout_.fragments[fragment];
   const size_t count = share.anchor.size();
   share.kept.reset();
@@ -346,6 +349,18 @@ absl::StatusOr<Anchors::Ticket> Anchors::Take(uint32_t fragment,
 
 absl::Status Anchors::EncodeLocal(uint32_t fragment, bool flatten,
                                   PartWriter& writer) {
+  if (ranks_ > 1) {
+    const Division& all = division(fragment);
+    for (int64_t at = 0; at < all.longest(); at += PieceElements()) {
+      const Division piece = all.Piece(at, PieceElements());
+      const absl::Span<float> delta = Piece(piece.own().count);
+      RETURN_IF_ERROR(local_->ReadParts(piece, delta));
+      if (delta.empty()) continue;
+      Subtract(fragment, piece.own().first, delta, delta);
+      RETURN_IF_ERROR(writer.Append(delta));
+    }
+    return absl::OkStatus();
+  }
   const FragmentSpec& spec = layout_.fragments[fragment];
   const int64_t end = spec.first + spec.elements;
   std::vector<int64_t> counts;

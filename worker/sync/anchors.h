@@ -60,7 +60,7 @@ class Anchors {
   struct TakeOptions {
     // With a copy the result is independent of later steps, and there is at
     // most one ticket per fragment. Without one no memory is needed, but the
-    // next call must encode it, on the same thread. Islands always copy.
+    // next call must encode it, on the same thread and on all ranks.
     bool copy = false;
     bool flatten = false;  // See Parameters::ReadFlattened.
     bool keep = false;     // The local values are kept for kMixTaken.

@@ -91,9 +91,9 @@ class Geometry(unittest.TestCase):
             first = draw.randrange(outer.volume)
             count = draw.randint(1, outer.volume - first)
             window = torch.zeros(count + 2)
-            parameters.read([("t", first, 2, count)], window)
+            parameters.read([[("t", first, 2, count)]], window)
             self.assertEqual(window[2:].tolist(), whole.flatten()[first : first + count].tolist())
-            parameters.write([("t", first, 2, count)], -window)
+            parameters.write([[("t", first, 2, count)]], -window)
             whole.view(-1)[first : first + count] *= -1
             if is_zero:
                 self.assertEqual(flat.tolist(), [*whole.flatten().tolist(), 0, 0, 0])

@@ -1,7 +1,7 @@
 diloco_program(diloco-bridge
-  SOURCES bridge/client_link.cc bridge/global_model.cc bridge/main.cc
-    bridge/python_replica.cc
-  LIBS worker_daemon nlohmann_json::nlohmann_json)
+  SOURCES bridge/client_link.cc bridge/farewell.cc bridge/global_model.cc
+    bridge/main.cc bridge/python_replica.cc bridge/site.cc bridge/waves.cc
+  LIBS worker_daemon worker_island_sync)
 # Its copy loops are vectorised, which -O2 does not do here.
 target_compile_options(diloco-bridge PRIVATE ${DILOCO_VECTORISE})
 target_link_options(diloco-bridge PRIVATE LINKER:--as-needed)

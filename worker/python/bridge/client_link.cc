@@ -9,6 +9,7 @@
 #include <cstdlib>
 #include <cstring>
 #include <thread>
+#include <utility>
 
 #include "absl/strings/str_cat.h"
 #include "common/base/shutdown.h"
@@ -17,8 +18,6 @@ namespace diloco {
 namespace {
 
 constexpr int kParentPollMs = 200;
-// Time to tell the coordinator, so that no round waits for the lease to expire.
-constexpr unsigned kFarewellSeconds = 2;
 
 absl::Status ClientGone() {
   return absl::InternalError("the Python loop was interrupted or has failed");
@@ -69,8 +68,8 @@ absl::StatusOr<nlohmann::json> ClientLink::Receive() {
   return absl::StatusOr<nlohmann::json>(absl::in_place, std::move(message));
 }
 
-void WatchClient(int socket) {
-  std::thread([socket, parent = getppid()] {
+void WatchClient(int socket, std::function<void()> on_gone) {
+  std::thread([socket, on_gone = std::move(on_gone), parent = getppid()] {
     pollfd watched[] = {{socket, POLLRDHUP, 0}, {STDIN_FILENO, POLLIN, 0}};
     // Forked data loaders may keep the socket of a dead parent open.
     while (watched[0].revents == 0 && getppid() == parent) {
@@ -81,6 +80,7 @@ void WatchClient(int socket) {
       poll(watched, std::size(watched), kParentPollMs);
     }
     shutdown(socket, SHUT_RDWR);
+    on_gone();
     RequestShutdown();
     sleep(kFarewellSeconds);
     std::_Exit(EXIT_FAILURE);

@@ -3,6 +3,7 @@
 #ifndef WORKER_PYTHON_BRIDGE_CLIENT_LINK_H_
 #define WORKER_PYTHON_BRIDGE_CLIENT_LINK_H_
 
+#include <functional>
 #include <string>
 
 #include "absl/status/statusor.h"
@@ -29,9 +30,14 @@ class ClientLink {
   std::string received_;
 };
 
+// A bridge that has failed takes at most this long to tell the coordinator, so
+// that no round waits for the lease to expire.
+inline constexpr int kFarewellSeconds = 2;
+
 // Starts a thread that drains the worker when standard input becomes readable,
 // and ends this process when the Python process closes the socket or dies.
-void WatchClient(int socket);
+// That thread calls `on_gone` first.
+void WatchClient(int socket, std::function<void()> on_gone);
 
 }  // namespace diloco
 

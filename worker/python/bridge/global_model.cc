@@ -2,8 +2,6 @@
 
 #include <cmath>
 #include <functional>
-#include <utility>
-#include <vector>
 
 #include "common/base/ids.h"
 #include "common/base/logging.h"
@@ -62,19 +60,16 @@ absl::Status GlobalModel::Announce(AgentSession& session, uint64_t position,
 }
 
 absl::Status GlobalModel::Show(AgentSession& session) {
-  Trainer& trainer = *session.trainer;
-  std::vector<float> local(session.layout.elements);
-  for (uint32_t i = 0; i < session.layout.fragments.size(); ++i) {
-    const auto& fragment = session.layout.fragments[i];
-    RETURN_IF_ERROR(trainer.ReadLocal(
-        i, absl::MakeSpan(local).subspan(fragment.first, fragment.elements)));
-    RETURN_IF_ERROR(trainer.Rewind(i));
-  }
-  session.Report("evaluating");
-  RETURN_IF_ERROR(client_.link.Send({{"op", "show"}}));
-  ASSIGN_OR_RETURN(const nlohmann::json reply, client_.link.Receive());
-  ForwardFigures(session, reply);
-  return trainer.ImportState(kLocalBuffer, std::move(local));
+  return site_.KeepingLocal([&]() -> absl::Status {
+    for (uint32_t i = 0; i < session.layout.fragments.size(); ++i) {
+      RETURN_IF_ERROR(session.trainer->Rewind(i));
+    }
+    session.Report("evaluating");
+    RETURN_IF_ERROR(client_.link.Send({{"op", "show"}}));
+    ASSIGN_OR_RETURN(const nlohmann::json reply, client_.link.Receive());
+    ForwardFigures(session, reply);
+    return absl::OkStatus();
+  });
 }
 
 }  // namespace diloco

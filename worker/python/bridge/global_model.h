@@ -8,15 +8,16 @@
 #include <string>
 
 #include "absl/status/status.h"
-#include "worker/python/bridge/python_replica.h"
+#include "worker/python/bridge/site.h"
 #include "worker/runtime/session.h"
 
 namespace diloco {
 
 class GlobalModel {
  public:
-  // `client` must outlive this object.
-  explicit GlobalModel(PythonClient& client) : client_(client) {}
+  // Both arguments must outlive this object.
+  GlobalModel(PythonClient& client, Site& site)
+      : client_(client), site_(site) {}
 
   // Announces the global model's version if it is new or the run has finished.
   // It is the agent's AgentOptions::between_steps.
@@ -29,6 +30,7 @@ class GlobalModel {
   absl::Status Show(AgentSession& session);
 
   PythonClient& client_;
+  Site& site_;
   std::optional<uint64_t> version_;  // The last one that was announced.
   std::string lineage_;
 };

@@ -1,6 +1,7 @@
 // diloco-bridge: the worker process that the Python package starts.
 
 #include <cstdio>
+#include <cstdlib>
 #include <functional>
 #include <memory>
 #include <string>
@@ -17,9 +18,9 @@
 #include "common/io/openssl_check.h"
 #include "common/model/named_tensors.h"
 #include "worker/daemon.h"
+#include "worker/python/bridge/farewell.h"
 #include "worker/python/bridge/global_model.h"
-#include "worker/python/bridge/python_replica.h"
-#include "worker/sync/trainer.h"
+#include "worker/python/bridge/site.h"
 #include "worker/update/identity.h"
 
 namespace diloco {
@@ -55,7 +56,8 @@ absl::StatusOr<WorkerConfig> ConfigOf(const nlohmann::json& hello) {
                     {"scratch", true, ""},
                     {"connect_timeout", false, ""},
                     {"idle_timeout", false, ""},
-                    {"drain_timeout", false, ""}};
+                    {"drain_timeout", false, ""},
+                    {"island-timeout", false, "", "", "island.timeout"}};
   for (KeyFlag& key : keys) key.value = hello.value(key.name, "");
   ASSIGN_OR_RETURN(
       LoadedWorker loaded,
@@ -67,34 +69,50 @@ absl::StatusOr<WorkerConfig> ConfigOf(const nlohmann::json& hello) {
   return std::move(loaded.config);
 }
 
-absl::StatusOr<DaemonEnd> Serve(PythonClient& client, int memory) {
+nlohmann::json LastMessage(const absl::StatusOr<DaemonEnd>& end) {
+  if (!end.ok()) {
+    return {{"op", "error"}, {"message", std::string(end.status().message())}};
+  }
+  return {{"op", "end"},
+          {"finished", *end == DaemonEnd::kRunFinished},
+          {"idle", *end == DaemonEnd::kLeftIdle}};
+}
+
+absl::StatusOr<DaemonEnd> Serve(PythonClient& client, Site& site,
+                                Farewell& farewell, int memory) {
   ASSIGN_OR_RETURN(const nlohmann::json hello, client.link.Receive());
   RETURN_IF_ERROR(client.link.MapWindow(memory));
-  ASSIGN_OR_RETURN(WorkerConfig config, ConfigOf(hello));
-  EndWhenDrainIsOver(config);
+  hello.at("rank").get_to(client.rank);
+  hello.at("ranks").get_to(client.ranks);
   hello.at("dtypes").get_to(client.dtypes);
   hello.at("hidden").get_to(client.hidden);
+  if (client.rank != 0) site.Follow(hello);
+  ASSIGN_OR_RETURN(WorkerConfig config, ConfigOf(hello));
+  RETURN_IF_ERROR(site.Lead(hello, config.scratch, config.island.timeout));
+  EndWhenDrainIsOver(config, [&site, &farewell](int code) {
+ farewell.Set(LastMessage(DaemonEnd::kLeft));
+    site.Exit();
+    std::_Exit(code);
+  });
   AgentOptions options;
   options.end_on_global_model = true;
-  options.ranks = hello.value("ranks", 0u);
+  options.ranks = client.ranks;
+  options.share_holders = site.share_holders();
   options.take_over = hello.value("take_over", false);
   options.tensors = hello.at("tensors").dump();
   options.open_data = [tensors = options.tensors] {
     return std::make_unique<PythonData>(tensors);
   };
-  options.make_trainer = [&client](const RunSettings& settings,
-                                   const Layout& layout) {
-    client.flatten = !settings.flatten          ? "off"
-                     : settings.flatten_by_role ? "by_role"
-                                                : "by_name";
-    return std::make_unique<Trainer>(
-        layout,
-        std::make_unique<PythonReplica>(client, layout, settings.codec_up));
-  };
+  options.make_trainer = std::bind_front(&Site::MakeTrainer, &site);
   options.may_step = [&client] { return client.in_loop; };
-  GlobalModel global_model(client);
-  options.between_steps =
-      std::bind_front(&GlobalModel::Announce, &global_model);
+  GlobalModel global_model(client, site);
+  // The agent destroys this function, and so the loan, before its port.
+  options.between_steps = [&, loan = std::shared_ptr<void>()](
+                              AgentSession& session, uint64_t position,
+                              bool finished) mutable {
+    if (loan == nullptr) loan = farewell.Borrow(session);
+    return global_model.Announce(session, position, finished);
+  };
   absl::StatusOr<DaemonEnd> end = RunDaemon(config, std::move(options));
   // Most scripts never name the directory, and use it for one run after
   // another.
@@ -114,22 +132,22 @@ int RunBridge(int socket, int memory) {
   SetLogFormat("json").IgnoreError();
   SetLogComponent("worker");
   HandleWorkerSignals();
-  WatchClient(socket);
-  PythonClient client{ClientLink(socket)};
-  const absl::StatusOr<DaemonEnd> end = Serve(client, memory);
-  if (!end.ok()) {
-    client.link
-        .Send(
-            {{"op", "error"}, {"message", std::string(end.status().message())}})
-        .IgnoreError();
-    return 1;
-  }
-  client.link
-      .Send({{"op", "end"},
-             {"finished", *end == DaemonEnd::kRunFinished},
-             {"idle", *end == DaemonEnd::kLeftIdle}})
-      .IgnoreError();
-  return 0;
+  // Detached threads use these until the process exits.
+  static auto* const client = new PythonClient{ClientLink(socket)};
+  static auto* const farewell = new Farewell(socket);
+  static auto* const site = new Site(*client, [] { farewell->Send(); });
+  WatchClient(socket, [] {
+    site->Fail(absl::UnavailableError(
+        absl::StrCat(client->rank == 0 ? "rank 0: " : "",
+                     "its Python process has died or raised an exception; see "
+                     "its output, and start the worker again")));
+  });
+  const absl::StatusOr<DaemonEnd> end =
+      Serve(*client, *site, *farewell, memory);
+  farewell->Set(LastMessage(end));
+  site->Exit();
+  farewell->Send();
+  return end.ok() ? EXIT_SUCCESS : EXIT_FAILURE;
 }
 
 }  // namespace

@@ -3,13 +3,16 @@
 #include <algorithm>
 #include <cmath>
 #include <limits>
+#include <utility>
 
 #include "absl/strings/str_cat.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
+#include "common/model/training_cost.h"
 #include "common/tensor/flat_math.h"
 #include "common/tensor/half_math.h"
 #include "common/tensor/scan.h"
+#include "worker/python/bridge/waves.h"
 
 namespace diloco {
 namespace {
@@ -34,105 +37,200 @@ void SubtractRoundingError(const float* anchor, absl::Span<float> delta) {
 
 }  // namespace
 
-std::vector<PythonReplica::Slice> PythonReplica::SlicesOf(int64_t first,
-                                                          int64_t count) const {
+std::vector<PythonReplica::Slice> PythonReplica::SlicesOf(
+    ElementRange range) const {
   std::vector<Slice> slices;
-  auto tensor = std::partition_point(
-      layout_.tensors.begin(), layout_.tensors.end(),
-      [first](const TensorSpec& t) { return t.offset + t.elements <= first; });
-  for (; tensor != layout_.tensors.end() && tensor->offset < first + count;
+  if (range.count == 0) return slices;
+  auto tensor = std::ranges::partition_point(
+      layout_.tensors, [range](const TensorSpec& t) {
+        return t.offset + t.elements <= range.first;
+      });
+  for (; tensor != layout_.tensors.end() && tensor->offset < range.end();
        ++tensor) {
-    const int64_t begin = std::max(first, tensor->offset);
+    const int64_t begin = std::max(range.first, tensor->offset);
     const int64_t end =
-        std::min(first + count, tensor->offset + tensor->elements);
-    slices.push_back({&*tensor, begin - first, end - begin});
+        std::min(range.end(), tensor->offset + tensor->elements);
+    slices.push_back({&*tensor, begin, end - begin});
   }
   return slices;
 }
 
-absl::Status PythonReplica::Transfer(const char* op, int64_t first,
-                                     int64_t count) {
-  nlohmann::json slices = nlohmann::json::array();
-  for (const auto& [tensor, at, size] : SlicesOf(first, count)) {
-    slices.push_back(
-        {tensor->decl.name, first + at - tensor->offset, at, size});
+PythonReplica::SlicesByRank PythonReplica::SlicesOf(
+    const Division& range) const {
+  SlicesByRank slices(client_.ranks);
+  for (size_t rank = 0; rank < range.parts().size(); ++rank) {
+    slices[rank] = SlicesOf(range.parts()[rank]);
   }
-  RETURN_IF_ERROR(client_.link.Send(
-      {{"op", op}, {"slices", slices}, {"flatten", client_.flatten}}));
-  return client_.link.Receive().status();
+  return slices;
+}
+
+absl::Status PythonReplica::Transfer(nlohmann::json request,
+                                     SlicesByRank slices, const Copy& fill,
+                                     const Copy& drain) {
+  const absl::Span<float> window = client_.link.window();
+  request["flatten"] = client_.flatten;
+  for (std::vector<Slice>& left : slices) std::ranges::reverse(left);
+  while (!std::ranges::all_of(slices, &std::vector<Slice>::empty)) {
+    std::vector<std::pair<Slice, absl::Span<float>>> own;
+    nlohmann::json& lists = request["slices"] = nlohmann::json::array();
+    for (int rank = 0; rank < client_.ranks; ++rank) {
+      lists.push_back(nlohmann::json::array());
+      std::vector<Slice>& left = slices[rank];
+      for (int64_t at = 0; !left.empty() && at < std::ssize(window);) {
+        Slice part = left.back();
+        part.count = std::min(part.count, std::ssize(window) - at);
+        lists.back().push_back({part.tensor->decl.name,
+                                part.first - part.tensor->offset, at,
+                                part.count});
+        if (rank == client_.rank)
+          own.emplace_back(part, window.subspan(at, part.count));
+        at += part.count;
+        left.back().first += part.count;
+        left.back().count -= part.count;
+        if (left.back().count == 0) left.pop_back();
+      }
+    }
+    for (const auto& [slice, values] : own) {
+      if (fill) fill(slice, values);
+    }
+    RETURN_IF_ERROR(client_.link.Send(request));
+    RETURN_IF_ERROR(client_.link.Receive().status());
+    for (const auto& [slice, values] : own) {
+      if (drain) drain(slice, values);
+    }
+  }
+  return absl::OkStatus();
+}
+
+absl::Status PythonReplica::Read(
+    SlicesByRank slices, const std::function<float*(const Slice&)>& place) {
+  absl::Status status = client_.rank == 0 ? absl::OkStatus() : Overflow();
+  const auto drain = [&](const Slice& slice, absl::Span<float> values) {
+    if (CopyFinite(values.data(), slice.count, place(slice))) return;
+    const int64_t bad = FindBeyond(values, std::numeric_limits<float>::max());
+    status.Update(absl::InternalError(absl::StrCat(
+        layout_.Describe(slice.first + bad), " is not finite (", values[bad],
+        "), so the update was not sent; check the data and the learning "
+        "rate")));
+  };
+  RETURN_IF_ERROR(
+      Transfer({{"op", "read"}}, std::move(slices), nullptr, drain));
+  return status;
+}
+
+absl::Status PythonReplica::ReadParts(const Division& range,
+                                      absl::Span<float> own) {
+  const auto place = [&](const Slice& slice) {
+    return own.data() + (slice.first - range.own().first);
+  };
+  SlicesByRank slices = SlicesOf(range);
+  float* padding = own.data();
+  for (const Slice& slice : slices[client_.rank]) {
+    std::fill(padding, place(slice), 0.0f);
+    padding = place(slice) + slice.count;
+  }
+  std::fill(padding, own.end(), 0.0f);
+  return Read(std::move(slices), place);
+}
+
+absl::Status PythonReplica::Send(nlohmann::json request, const Division& range,
+                                 absl::Span<const float> own) {
+  const auto fill = [&](const Slice& slice, absl::Span<float> window) {
+    std::copy_n(&own[slice.first - range.own().first], slice.count,
+                window.begin());
+  };
+  return Transfer(std::move(request), SlicesOf(range), fill, nullptr);
+}
+
+absl::Status PythonReplica::WriteParts(const Division& range,
+                                       absl::Span<const float> own) {
+  return Send({{"op", "write"}}, range, own);
+}
+
+absl::Status PythonReplica::Blend(const Division& range, float keep,
+                                  absl::Span<const float> addend) {
+  return Send({{"op", "write"}, {"keep", keep}}, range, addend);
 }
 
 absl::Status PythonReplica::ReadParameters(int64_t first,
                                            absl::Span<float> out) {
-  fp16_up_ = codec_up_ == Codec::kFp16;
-  const absl::Span<const float> window = client_.link.window();
-  while (!out.empty()) {
-    const int64_t count = std::min(std::ssize(out), std::ssize(window));
-    RETURN_IF_ERROR(Transfer("read", first, count));
-    float* padding = out.data();
-    for (const auto& [tensor, at, size] : SlicesOf(first, count)) {
-      std::fill(padding, &out[at], 0.0f);
-      padding = &out[at] + size;
-      if (CopyFinite(&window[at], size, &out[at])) continue;
-      const int64_t bad =
-          FindBeyond(out.subspan(at, size), std::numeric_limits<float>::max());
-      return absl::InternalError(absl::StrCat(
-          layout_.Describe(first + at + bad), " is not finite (", out[at + bad],
-          "), so the update was not sent; check the data and the learning "
-          "rate"));
-    }
-    std::fill(padding, out.data() + count, 0.0f);
-    first += count;
-    out.remove_prefix(count);
-  }
-  return absl::OkStatus();
+  return ReadParts(Division::OnRankZero({first, std::ssize(out)}, client_.rank),
+                   out);
 }
 
 absl::Status PythonReplica::WriteParameters(int64_t first,
                                             absl::Span<const float> values) {
-  const absl::Span<float> window = client_.link.window();
-  while (!values.empty()) {
-    const int64_t count = std::min(std::ssize(values), std::ssize(window));
-    std::copy_n(values.begin(), count, window.begin());
-    RETURN_IF_ERROR(Transfer("write", first, count));
-    first += count;
-    values.remove_prefix(count);
-  }
-  return absl::OkStatus();
+  return WriteParts(
+      Division::OnRankZero({first, std::ssize(values)}, client_.rank), values);
 }
 
 absl::Status PythonReplica::ReadFlattened(
     absl::Span<const HiddenMatrix> matrices) {
+  std::vector<const TensorSpec*> tensors;
+  std::vector<Division> parts;
+  std::vector<MatrixJob> jobs;
   for (const HiddenMatrix& matrix : matrices) {
-    const absl::Span<const float> anchor(matrix.anchor, matrix.elements());
-    const absl::Span<float> update(matrix.update, matrix.elements());
-    RETURN_IF_ERROR(ReadParameters(matrix.first, update));
+    tensors.push_back(SlicesOf({matrix.first, 1})[0].tensor);
+    parts.push_back(
+        Division::Of(layout_.fragments[tensors.back()->decl.fragment],
+                     client_.rank, client_.ranks)
+            .Within({matrix.first, matrix.elements()}));
+    const std::vector<ElementRange>& held = parts.back().parts();
+    jobs.push_back({NewtonSchulzFlops(tensors.back()->decl),
+                    static_cast<int>(std::ranges::max_element(
+                                         held, {}, &ElementRange::count) -
+                                     held.begin())});
+  }
+  const auto place = [&](const Slice& slice) {
+    const HiddenMatrix& matrix = *std::ranges::lower_bound(
+        matrices, slice.tensor->offset, {}, &HiddenMatrix::first);
+    return matrix.update + (slice.first - matrix.first - matrix.before);
+  };
+  const auto add = [&](size_t matrix, SlicesByRank& slices) {
+    for (int rank = 0; rank < client_.ranks; ++rank) {
+      const ElementRange part = parts[matrix].parts()[rank];
+      if (part.count > 0)
+        slices[rank].push_back({tensors[matrix], part.first, part.count});
+    }
+  };
+  SlicesByRank all(client_.ranks);
+  for (size_t i = 0; i < matrices.size(); ++i) add(i, all);
+  RETURN_IF_ERROR(Read(std::move(all), place));
+  for (const HiddenMatrix& matrix : matrices) {
+    const absl::Span<const float> anchor(matrix.anchor, matrix.held());
+    const absl::Span<float> update(matrix.update, matrix.held());
     Difference(anchor, update, update);
-    DiscountRounding(matrix.first, anchor, update);
-    RETURN_IF_ERROR(Flatten(matrix.first, update));
+    DiscountRounding(matrix.first + matrix.before, anchor, update);
+  }
+  const auto fill = [&](const Slice& slice, absl::Span<float> window) {
+    std::copy_n(place(slice), slice.count, window.begin());
+  };
+  const auto drain = [&](const Slice& slice, absl::Span<float> window) {
+    std::ranges::copy(window, place(slice));
+  };
+  for (const Wave& wave : PlanWaves(jobs, client_.ranks)) {
+    SlicesByRank slices(client_.ranks);
+    nlohmann::json roots;
+    for (const auto& [matrix, root] : wave) {
+      add(matrix, slices);
+      roots[tensors[matrix]->decl.name] = root;
+    }
+    RETURN_IF_ERROR(Transfer({{"op", "put_update"}, {"roots", roots}}, slices,
+                             fill, nullptr));
+    RETURN_IF_ERROR(Transfer({{"op", "get_flattened"}, {"roots", roots}},
+                             slices, nullptr, drain));
   }
   return absl::OkStatus();
 }
 
-absl::Status PythonReplica::Flatten(int64_t first, absl::Span<float> update) {
-  const absl::Span<float> window = client_.link.window();
-  const size_t size = window.size();
-  for (size_t at = 0; at < update.size(); at += size) {
-    const absl::Span<float> piece = update.subspan(at, size);
-    std::ranges::copy(piece, window.begin());
-    RETURN_IF_ERROR(Transfer("put_update", first + at, piece.size()));
-  }
-  for (size_t at = 0; at < update.size(); at += size) {
-    const absl::Span<float> piece = update.subspan(at, size);
-    RETURN_IF_ERROR(Transfer("get_flattened", first + at, piece.size()));
-    std::copy_n(window.begin(), piece.size(), piece.begin());
-  }
-  return absl::OkStatus();
+absl::Status PythonReplica::Overflow() {
+  MutexLock lock(&mu_);
+  return overflow_;
 }
 
 void PythonReplica::CheckRange(int64_t first, absl::Span<const float> delta) {
   constexpr float kFp16Max = 65504;
-  if (!fp16_up_) return;
+  if (!client_.fp16_up) return;
   const auto bad = std::ranges::find_if(
       delta, [](float change) { return std::abs(change) > kFp16Max; });
   MutexLock lock(&mu_);
@@ -152,9 +250,11 @@ void PythonReplica::CheckRange(int64_t first, absl::Span<const float> delta) {
 void PythonReplica::DiscountRounding(int64_t first,
                                      absl::Span<const float> anchor,
                                      absl::Span<float> delta) {
-  for (const auto& [tensor, at, size] : SlicesOf(first, std::ssize(delta))) {
+  for (const auto& [tensor, begin, size] :
+       SlicesOf({first, std::ssize(delta)})) {
+    const int64_t at = begin - first;
     if (tensor->decl.tensor_class == TensorClass::kBuffer) {
-      CheckRange(first + at, delta.subspan(at, size));
+      CheckRange(begin, delta.subspan(at, size));
     }
     const std::string& dtype = client_.dtypes.at(tensor->decl.name);
     if (dtype == "torch.bfloat16") {
@@ -168,10 +268,7 @@ void PythonReplica::DiscountRounding(int64_t first,
 }
 
 absl::StatusOr<StepResult> PythonReplica::Step(const Batch& batch, double) {
-  {
-    MutexLock lock(&mu_);
-    RETURN_IF_ERROR(overflow_);
-  }
+  RETURN_IF_ERROR(Overflow());
   // In a run of named tensors, a window is one token.
   RETURN_IF_ERROR(
       client_.link.Send({{"op", "step"},

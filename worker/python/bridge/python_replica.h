@@ -10,7 +10,6 @@
 #include <vector>
 
 #include "common/base/mutex.h"
-#include "common/tensor/codec.h"
 #include "common/tensor/layout.h"
 #include "worker/python/bridge/client_link.h"
 #include "worker/sync/replica.h"
@@ -21,30 +20,41 @@ namespace diloco {
 // after a rollback.
 struct PythonClient {
   ClientLink link;
+  int rank = 0;
+  int ranks = 1;
   // This maps each tensor's name to its PyTorch dtype.
   std::map<std::string, std::string> dtypes = {};
   // These are the tensors that each rule of sync.flatten applies to.
   std::map<std::string, std::set<std::string>> hidden = {};
   std::string flatten = "off";  // The run's rule: off, by_name or by_role.
-  bool in_loop = true;          // False once the user's loop has ended.
+  // This says whether updates are sent in fp16. Any thread may read it.
+  std::atomic<bool> fp16_up = false;
+  bool in_loop = true;  // False once the user's loop has ended.
   // This forwards the metrics and the validation loss in one of Python's
   // replies.
   std::function<void(const nlohmann::json&)> forward_figures =
       [](const nlohmann::json&) {};
 };
 
-class PythonReplica final : public Replica {
+// Each rank of a site has one. All ranks make the same calls, with the same
+// ranges, except that only rank 0 calls Step.
+class PythonReplica : public Replica {
  public:
-  // All arguments must outlive this object. `codec_up` refers to the run's
-  // setting, which may change.
-  PythonReplica(PythonClient& client, const Layout& layout,
-                const Codec& codec_up)
-      : client_(client), layout_(layout), codec_up_(codec_up) {}
+  // Both arguments must outlive this object.
+  PythonReplica(PythonClient& client, const Layout& layout)
+      : client_(client), layout_(layout) {}
 
-  // Returns INTERNAL, with the value's position, if a value is not finite.
+  // The values of these two are on rank 0.
   absl::Status ReadParameters(int64_t first, absl::Span<float> out) override;
   absl::Status WriteParameters(int64_t first,
                                absl::Span<const float> values) override;
+  // Returns INTERNAL, with the value's position, if a value is not finite. The
+  // ranks are still in step then.
+  absl::Status ReadParts(const Division& range, absl::Span<float> own) override;
+  absl::Status WriteParts(const Division& range,
+                          absl::Span<const float> own) override;
+  absl::Status Blend(const Division& range, float keep,
+                     absl::Span<const float> addend) override;
   void DiscountRounding(int64_t first, absl::Span<const float> anchor,
                         absl::Span<float> delta) override;
   bool IsHiddenMatrix(const TensorSpec& tensor) const override {
@@ -75,21 +85,32 @@ class PythonReplica final : public Replica {
   void set_optimizer_steps(uint64_t steps) override { steps_ = steps; }
 
  private:
-  // Describes the part of one tensor that lies in a range of the layout.
+  // Describes a range of the layout that lies in one tensor.
   struct Slice {
     const TensorSpec* tensor;
-    int64_t at;  // The offset from the start of the range.
+    int64_t first;
     int64_t count;
   };
+  using SlicesByRank = std::vector<std::vector<Slice>>;
+  // This gets a part of one of this rank's slices, and its place in the window.
+  using Copy = std::function<void(const Slice&, absl::Span<float> window)>;
 
   static absl::Status NotOurs() {
     return absl::UnimplementedError(
         "a Python worker keeps its own evaluation and optimiser state");
   }
-  std::vector<Slice> SlicesOf(int64_t first, int64_t count) const;
-  // Asks Python to copy a range to or from the start of the shared memory.
-  absl::Status Transfer(const char* op, int64_t first, int64_t count);
-  absl::Status Flatten(int64_t first, absl::Span<float> update);
+  std::vector<Slice> SlicesOf(ElementRange range) const;
+  SlicesByRank SlicesOf(const Division& range) const;
+  // Sends `request` as often as it takes to pass each rank's slices through its
+  // window. `fill` runs before each request and `drain` after it, if not null.
+  absl::Status Transfer(nlohmann::json request, SlicesByRank slices,
+                        const Copy& fill, const Copy& drain);
+  absl::Status Send(nlohmann::json request, const Division& range,
+                    absl::Span<const float> own);
+  // Works like ReadParts. `place` returns the memory of a slice.
+  absl::Status Read(SlicesByRank slices,
+                    const std::function<float*(const Slice&)>& place);
+  absl::Status Overflow();
   // Makes the next step fail if a buffer's update overflows fp16 twice in a
   // row. Unlike a weight, a running variance can change by that much. The
   // coordinator would then reject every update, and the run would never end.
@@ -97,13 +118,10 @@ class PythonReplica final : public Replica {
 
   PythonClient& client_;
   const Layout& layout_;
-  const Codec& codec_up_;
-  // It is refreshed by each ReadParameters.
-  std::atomic<bool> fp16_up_ = false;
   Mutex mu_;
   // These are the starts of the ranges that overflowed in the last update.
   std::set<int64_t> overflowed_ ABSL_GUARDED_BY(mu_);
-  // An error here fails the next step.
+  // An error here fails the next step, or on other ranks than 0 the next read.
   absl::Status overflow_ ABSL_GUARDED_BY(mu_);
   uint64_t steps_ = 0;
 };

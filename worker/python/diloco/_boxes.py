@@ -22,6 +22,13 @@ class Box(NamedTuple):
     def volume(self) -> int:
         return math.prod(self.size)
 
+    def span(self, shape: Index) -> range:
+        """The shortest range of the flattened tensor that contains this box."""
+        first = last = 0
+        for at, n, size in zip(self.offset, self.size, shape, strict=True):
+            first, last = first * size + at, last * size + at + n - 1
+        return range(first, last + 1)
+
     def within(self, outer: "Box") -> tuple[slice, ...]:
         """The index of this box in a tensor that holds `outer`."""
         axes = zip(self.offset, self.size, outer.offset, strict=True)

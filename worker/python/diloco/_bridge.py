@@ -27,6 +27,7 @@ _MFD_CLOEXEC = 1
 _LEVELS = {"D": logging.DEBUG, "I": logging.INFO, "W": logging.WARNING, "E": logging.ERROR}
 _NOTICE = re.compile(r'the coordinator says notice="(.*)"')
 _NO_FILE = re.compile(r"no --config file:\d+:\d+: ")  # Worker's arguments have no line number.
+_SITE_END = re.compile(r"(?:the island ends|exiting with the island rank=\d+): (.*)", re.DOTALL)
 logger = logging.getLogger("diloco")
 
 
@@ -36,6 +37,10 @@ def _create_memfd() -> int:
     if memory < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return memory
+
+
+def _cuda() -> Any:
+    return torch.cuda.cudart()  # type: ignore[no-untyped-call]
 
 
 class Bridge:
@@ -69,7 +74,8 @@ class Bridge:
                 start_new_session=True,  # Ctrl-C is for Python to handle.
             )
         self._lines = self._socket.makefile("rb")
-        self._last_words = ""
+        self._last_words = self._site_end = ""
+        self._is_pinned: bool | None = None
         self.status = _CONNECTING
         self._logs = threading.Thread(target=self._forward_logs, name="diloco-log", daemon=True)
         self._logs.start()
@@ -77,6 +83,33 @@ class Bridge:
     @property
     def exited(self) -> bool:
         return self._process.returncode is not None
+
+    def failure(self, seconds: float) -> str:
+        """Returns why the bridge has failed, if it has, after waiting so long for it to exit."""
+        self._logs.join(seconds)
+        code = self._process.returncode
+        if not code:
+            return ""
+        if self._site_end:
+            return self._site_end
+        cause = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
+        return f"diloco-bridge {cause}{self._last_words}; start the worker again"
+
+    def pin(self, device: torch.device) -> None:
+        """Page-locks the window once, so that a GPU copies straight to it."""
+        if device.type != "cuda" or self._is_pinned is not None:
+            return
+        with torch.cuda.device(device):
+            error = int(_cuda().cudaHostRegister(self.window.data_ptr(), self.window.nbytes, 0))
+            self._is_pinned = not error
+            if error:
+                logger.warning(
+                    "host memory cannot be pinned (CUDA error %d), so syncs copy to and from the "
+                    "GPU more slowly; check the free memory and `ulimit -l`",
+                    error,
+                )
+                with contextlib.suppress(RuntimeError):  # The next launch reports the error again.
+                    torch.ones(1, device=device)
 
     def scratch(self) -> Path | None:
         """The directory that the bridge has locked, which a worker file may have named."""
@@ -122,15 +155,15 @@ class Bridge:
             self._logs.join(_EXIT_SECONDS)
             self._process.kill()
             self._logs.join()
+        if self._is_pinned:
+            _cuda().cudaHostUnregister(self.window.data_ptr())
         del self.window
 
     def _exit_message(self) -> Message:
         self._logs.join()
-        code = self._process.returncode
-        if code == 0:  # drain_timeout has expired.
-            return {"op": "end", "finished": False}
-        cause = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
-        raise DilocoError(f"diloco-bridge {cause}{self._last_words}; start the worker again")
+        if cause := self.failure(0):
+            raise DilocoError(cause)
+        return {"op": "end", "finished": False}  # drain_timeout has expired.
 
     def _forward_logs(self) -> None:
         assert self._process.stderr
@@ -141,7 +174,10 @@ class Bridge:
             except (ValueError, LookupError, TypeError):  # From the loader or a library.
                 level, text = logging.ERROR, line.decode(errors="replace").strip()
             self._last_words = f": {text}" if level == logging.ERROR else ""
-            if notice := _NOTICE.fullmatch(text):
+            if end := _SITE_END.fullmatch(text):
+                # The ranks raise this, unless they have raised what has caused it.
+                self._site_end, level = end[1], logging.INFO
+            elif notice := _NOTICE.fullmatch(text):
                 self.status = notice[1]
             elif level >= logging.WARNING:
                 self.status = text

@@ -1,5 +1,6 @@
 """Which rank holds which part of each tensor. Every rank derives the same from all the lists."""
 
+import bisect
 import functools
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -28,12 +29,12 @@ class Holder(NamedTuple):
 
 
 class Piece(NamedTuple):
-    """A box that a read takes from one holder. It lies in `run`, which is contiguous."""
+    """A box that some ranks hold. It lies in `run`, which is contiguous."""
 
-    holder: Holder
+    holders: list[Holder]  # These are in the order of the ranks.
     box: Box
     run: Box
-    start: int  # The place of `run` in the range that is read.
+    start: int  # The place of `run` in the range that is moved.
 
 
 @dataclass
@@ -45,11 +46,27 @@ class Whole:
     dtype: torch.dtype
     masters: dict[Box, list[Holder]] = field(default_factory=dict)
     others: dict[Box, list[Holder]] = field(default_factory=dict)
+    # Each holder of a box has the same values in memory of its own, so any can stand for all.
+    is_uniform: bool = True
 
     @property
     def sources(self) -> dict[Box, list[Holder]]:
         """The boxes that are read."""
         return self.masters or self.others
+
+    @functools.cached_property
+    def targets(self) -> dict[Box, list[Holder]]:
+        """The boxes that are written."""
+        if not (self.masters and self.others):
+            return self.sources
+        boxes = self.masters | self.others
+        return {box: sorted(self.masters.get(box, []) + self.others.get(box, [])) for box in boxes}
+
+    def source(self, holders: list[Holder], reader: int) -> Holder:
+        """Chooses the holder that a rank reads from: itself or a near one, if all are alike."""
+        if not self.is_uniform:
+            return holders[0]
+        return holders[bisect.bisect_left(holders, (reader, 0)) % len(holders)]
 
 
 class Catalog:
@@ -65,9 +82,12 @@ class Catalog:
                     self.tensors[part.name] = Whole(part.shape, part.kind, part.dtype)
                 self._add(part, Holder(rank, number), first_ranks[part.name])
         tile = functools.cache(_tiling)  # A model's layers repeat a few layouts.
+        arrange = functools.cache(Boxes)
         self._sources: dict[str, Boxes] = {}
+        self._targets: dict[str, Boxes] = {}
         for name, whole in self.tensors.items():
             self._sources[name], overlap, hole = tile(whole.shape, tuple(whole.sources))
+            self._targets[name] = arrange(tuple(whole.targets), whole.shape)
             if overlap:
                 first, second = (f"{name}{b} on rank {whole.sources[b][0].rank}" for b in overlap)
                 raise DilocoError(
@@ -80,12 +100,15 @@ class Catalog:
                     f"the shards of all ranks must cover its shape {list(whole.shape)}"
                 )
 
-    def pieces(self, name: str, first: int, count: int) -> Iterator[Piece]:
-        """Plans the read of a range of the flattened tensor, from the first holder of each box."""
-        whole, sources = self.tensors[name], self._sources[name]
+    def pieces(self, name: str, first: int, count: int, writes: bool = False) -> Iterator[Piece]:
+        """Cuts a range of the flattened tensor at the boxes that are read, or else written."""
+        whole = self.tensors[name]
+        holders, boxes = (
+            (whole.targets, self._targets) if writes else (whole.sources, self._sources)
+        )
         for run, start in range_boxes(whole.shape, first, first + count):
-            for number, box in sources.meeting(run):
-                yield Piece(whole.sources[sources.boxes[number]][0], box, run, start - first)
+            for number, box in boxes[name].meeting(run):
+                yield Piece(holders[boxes[name].boxes[number]], box, run, start - first)
 
     def _add(self, part: Part, holder: Holder, first_rank: int) -> None:
         whole = self.tensors[part.name]
@@ -95,10 +118,15 @@ class Catalog:
                 f"{list(part.shape)} on rank {holder.rank}. If the ranks hold parts of it, "
                 "describe them with shards=; if they are separate workers, start a job for each"
             )
+        if part.kind == "buffer" or part.dtype != whole.dtype:
+            whole.is_uniform = False
         if part.master:
             whole.dtype = part.dtype
         if part.box.volume:
-            (whole.masters if part.master else whole.others).setdefault(part.box, []).append(holder)
+            holders = (whole.masters if part.master else whole.others).setdefault(part.box, [])
+            if (whole.masters and whole.others) or (holders and holders[-1].rank == holder.rank):
+                whole.is_uniform = False
+            holders.append(holder)
 
 
 def _tiling(

@@ -12,6 +12,8 @@ from torch.distributed.tensor import DTensor
 
 from ._bridge import logger
 from ._errors import DilocoError
+from ._exchange import Exchange
+from ._parameters import Slices
 from ._ranks import Ranks
 from ._roles import hidden_weights
 from ._select import Selected
@@ -121,7 +123,10 @@ def _head(selection: Selection) -> torch.Tensor | None:
 
 
 class Flattener:
-    """Takes one matrix's update from the bridge in slices, and returns it flattened."""
+    """Collects a matrix's update from the ranks' windows, and returns it to them flattened.
+
+    The bridges name the rank that flattens each matrix, its root. A rank has one at a time.
+    """
 
     def __init__(
         self, selected: Selected, ranks: Ranks, patterns: list[str] | None, hidden: list[str] | None
@@ -153,7 +158,12 @@ class Flattener:
         self.names = {"off": [], "by_name": by_name, "by_role": by_role}  # What each rule flattens.
         self._patterns = patterns
         self._tensors = {slot.name: slot.held for slot in selection.synced}
+        self._ranks = ranks
+        meshes = (t.device_mesh for t in self._tensors.values() if isinstance(t, DTensor))
+        # FSDP2 may have moved the shards to the host.
+        self._device = next((torch.device(m.device_type) for m in meshes), self._parameters.device)
         self._update = torch.empty(0)
+        self._left = 0  # The root has yet to collect this many values, or else to return them.
 
     def report(self) -> None:
         """Logs the choice, once the run's rule is known."""
@@ -172,26 +182,45 @@ class Flattener:
                 "it so in a short run"
             )
 
-    def put(self, name: str, first: int, values: torch.Tensor) -> None:
-        if first == 0:
-            tensor, device = self._tensors.get(name), self._parameters.device
-            if isinstance(tensor, DTensor):  # FSDP2 may have moved the shards to the host.
-                device = torch.device(tensor.device_mesh.device_type)
-            elif tensor is not None:
-                device = tensor.device
-            shape = self._parameters.catalog.tensors[name].shape
-            self._update = torch.empty(shape, dtype=torch.float32, device=device)
-        self._update.view(-1)[first : first + values.numel()] = values
+    def put(self, slices: Slices, roots: dict[str, int], window: torch.Tensor) -> None:
+        exchange, own = Exchange(self._ranks, self._parameters.device), self._ranks.rank
+        for rank, each in enumerate(slices):
+            for name, first, at, count in each:
+                if rank == own:
+                    exchange.send(roots[name], window[at : at + count])
+                if roots[name] == own:
+                    if not self._left:
+                        self._begin(name)
+                    self._left -= count
+                    exchange.receive(rank, [count], self._update.view(-1)[first:][:count].copy_)
+        exchange.run()
 
-    def get(self, _name: str, first: int, out: torch.Tensor) -> None:
-        device = self._update.device
-        if first == 0:
-            fast = device.type == "cuda" and torch.cuda.get_device_capability(device) >= (8, 0)
-            dtype = torch.bfloat16 if fast else torch.float32
-            with torch.autocast(device.type, enabled=False):
-                flat = flatten_spectrum(self._update, dtype, keep_zeros=self.rule == "by_role")
-            self._update = flat.contiguous()
-        end = first + out.numel()
-        out.copy_(self._update.view(-1)[first:end])
-        if end == self._update.numel():
+    def get(self, slices: Slices, roots: dict[str, int], window: torch.Tensor) -> None:
+        exchange, own = Exchange(self._ranks, self._parameters.device), self._ranks.rank
+        # The roots all compute before the first values return, so that none waits for another.
+        if self._update.numel() and not self._left:
+            self._flatten()
+        for rank, each in enumerate(slices):
+            for name, first, at, count in each:
+                if roots[name] == own:
+                    exchange.send(rank, self._update.view(-1)[first:][:count])
+                    self._left -= count
+                if rank == own:
+                    exchange.receive(roots[name], [count], window[at : at + count].copy_)
+        if not self._left:
             self._update = torch.empty(0)
+        exchange.run()
+
+    def _begin(self, name: str) -> None:
+        tensor, shape = self._tensors.get(name), self._parameters.catalog.tensors[name].shape
+        device = self._device if tensor is None or isinstance(tensor, DTensor) else tensor.device
+        self._update = torch.empty(shape, dtype=torch.float32, device=device)
+        self._left = self._update.numel()
+
+    def _flatten(self) -> None:
+        device = self._update.device
+        fast = device.type == "cuda" and torch.cuda.get_device_capability(device) >= (8, 0)
+        dtype = torch.bfloat16 if fast else torch.float32
+        with torch.autocast(device.type, enabled=False):
+            flat = flatten_spectrum(self._update, dtype, keep_zeros=self.rule == "by_role")
+        self._update, self._left = flat.contiguous(), flat.numel()

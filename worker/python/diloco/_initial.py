@@ -107,7 +107,7 @@ def _attachments(names: Names, slots: list[Slot], ranks: Ranks) -> Iterator[byte
         for first in range(0, size, step):
             count = min(step, size - first)
             window = torch.empty(count * ranks.leads, dtype=torch.float32, device="cpu")
-            frozen.read([(name, first, 0, count)], window)
+            frozen.read([[(name, first, 0, count)]], window)
             if not ranks.leads:
                 continue
             piece = window.to(dtype).view((-1, *whole.shape[1:]) if whole.shape else ())

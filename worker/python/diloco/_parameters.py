@@ -1,28 +1,32 @@
-"""Copies ranges of the run's tensors between the ranks' shards and a window on rank 0."""
+"""Copies ranges of the run's tensors between the ranks' shards and their windows."""
 
+import contextlib
+import functools
 import itertools
 import math
 from collections.abc import Iterator, Sequence
 
 import torch
 
-from ._boxes import Boxes, range_boxes
 from ._catalog import Catalog, Part, Piece
 from ._errors import DilocoError
+from ._exchange import Exchange
 from ._ranks import Ranks
 from ._shards import Shard, overwrite
 from ._tensors import Names, Slot, reshard
 
 # A tensor's name, the range's start in that tensor and in the window, and its length.
 Slice = tuple[str, int, int, int]
+# These are the slices in each rank's window. Further ranks have none.
+Slices = Sequence[Sequence[Slice]]
 
 _CHUNK = 1 << 22  # The frozen checksums depend on this size.
 
 
 class Parameters:
-    """Every rank makes the same calls, and only the leader's window counts.
+    """Every rank makes the same calls, with the same slices.
 
-    A rank needs memory for one window besides its shards, however large a tensor is.
+    A rank needs memory for a few windows besides its shards, however large a tensor is.
     """
 
     def __init__(self, names: Names, slots: list[Slot], ranks: Ranks) -> None:
@@ -35,12 +39,12 @@ class Parameters:
         self.catalog = Catalog(list(lists))
         # Values travel on this device, and so over the default process group unless it is the CPU.
         self.device = devices[0] if all(have_gpus) else torch.device("cpu")
-        self._numbers: dict[str, list[int]] = {}
-        for number, part in enumerate(self._parts):
-            self._numbers.setdefault(part.name, []).append(number)
+        self._spans: dict[str, list[range]] = {}
+        for part in self._parts:
+            self._spans.setdefault(part.name, []).append(part.box.span(part.shape))
         # The buffers as the run last wrote them. They stand in for infinities, which stay local.
         self._written = {
-            number: torch.zeros(part.box.size, dtype=torch.float32, device="cpu")
+            number: torch.zeros(part.box.size, dtype=torch.float32, device=self.device)
             for number, part in enumerate(self._parts)
             if part.kind == "buffer"
         }
@@ -61,37 +65,58 @@ class Parameters:
             )
         raise DilocoError(f"the shards of {name} have changed; they are fixed inside the block")
 
-    def read(self, slices: Sequence[Slice], window: torch.Tensor) -> None:
-        pieces: list[list[tuple[Piece, int]]] = [[] for _ in range(self._ranks.size)]
-        for name, first, at, count in slices:
-            for piece in self.catalog.pieces(name, first, count):
-                pieces[piece.holder.rank].append((piece, at + piece.start))
-        values = [self._values(piece) for piece, _ in pieces[self._ranks.rank]]
-        if any(pieces[1:]):
-            sizes = [[piece.box.volume for piece, _ in each] for each in pieces]
-            values += self._ranks.gather(values, sizes, self.device)
-        if self._ranks.leads:
-            for (piece, at), source in zip(itertools.chain(*pieces), values, strict=True):
-                run = window[at : at + piece.run.volume].view(piece.run.size)
-                run[piece.box.within(piece.run)].copy_(source.view(piece.box.size))
+    def read(self, slices: Slices, window: torch.Tensor) -> None:
+        exchange, own = Exchange(self._ranks, self.device), self._ranks.rank
+        for rank, name, piece, at in self._pieces(slices, writes=False):
+            holder = self.catalog.tensors[name].source(piece.holders, rank)
+            if holder.rank == own:
+                exchange.send(rank, self._values(holder.number, piece))
+            if rank == own:
+                exchange.receive(holder.rank, piece.box.size, _place(window, at, piece).copy_)
+        exchange.run()
 
-    def write(self, slices: Sequence[Slice], window: torch.Tensor) -> None:
-        """Many ranks may hold a value, so all get the window, and each takes its parts."""
-        if self._ranks.size > 1:
-            size = max((at + count for _, _, at, count in slices), default=0)
-            if self._ranks.leads:
-                window = window[:size].to(self.device)
-            else:
-                window = torch.empty(size, dtype=torch.float32, device=self.device)
-            self._ranks.broadcast(window)
-        for name, first, at, count in slices:
-            shape, numbers = self.catalog.tensors[name].shape, self._numbers.get(name, [])
-            own = Boxes([self._parts[number].box for number in numbers], shape)
-            for run, start in range_boxes(shape, first, first + count):
-                values = window[at + start - first :][: run.volume].view(run.size)
-                for place, box in own.meeting(run):
-                    index = box.within(own.boxes[place])
-                    self._store(numbers[place], index, values[box.within(run)])
+    def write(self, slices: Slices, window: torch.Tensor, keep: float | None = None) -> None:
+        """With `keep`, the window is added to so many times the values, in fp32.
+
+        That sum is made where the values are, unless their holders may differ.
+        """
+        exchange, own = Exchange(self._ranks, self.device), self._ranks.rank
+        tensors = self.catalog.tensors
+        if keep is not None:
+            odd = [[s for s in each if not tensors[s[0]].is_uniform] for each in slices]
+            if any(odd):
+                self.read(odd, values := torch.empty_like(window))
+                for _, _, at, count in odd[own]:
+                    window[at : at + count] += values[at : at + count].mul_(keep)
+        for rank, name, piece, at in self._pieces(slices, writes=True):
+            if rank == own:
+                for target in dict.fromkeys(holder.rank for holder in piece.holders):
+                    exchange.send(target, _place(window, at, piece))
+            if numbers := [holder.number for holder in piece.holders if holder.rank == own]:
+                factor = keep if tensors[name].is_uniform else None
+                store = functools.partial(self._store, numbers, piece, factor)
+                exchange.receive(rank, piece.box.size, store)
+        exchange.run()
+
+    @contextlib.contextmanager
+    def kept(self) -> Iterator[None]:
+        """Puts the values back after the block. Each rank keeps an equal part on its host."""
+        kept, size = [], self._ranks.size
+        for name, whole in self.catalog.tensors.items():
+            total = math.prod(whole.shape)
+            for first in range(0, total, size * _CHUNK):
+                count = min(size * _CHUNK, total - first)
+                ends = [first + count * rank // size for rank in range(size + 1)]
+                slices = [[(name, a, 0, b - a)] for a, b in itertools.pairwise(ends)]
+                window = torch.empty(
+                    slices[self._ranks.rank][0][3], dtype=torch.float32, device="cpu"
+                )
+                self.read(slices, window)
+                kept.append((slices, window))
+        yield
+        self.refresh()
+        for slices, window in kept:
+            self.write(slices, window)
 
     def chunks(self, name: str) -> Iterator[torch.Tensor]:
         """Reads a whole tensor in flat pieces of fp32. Only the leader's pieces have values."""
@@ -99,7 +124,7 @@ class Parameters:
         for first in range(0, size, _CHUNK):
             count = min(_CHUNK, size - first)
             window = torch.empty(count * self._ranks.leads, dtype=torch.float32, device=self.device)
-            self.read([(name, first, 0, count)], window)
+            self.read([[(name, first, 0, count)]], window)
             yield window
 
     def _declare(self) -> tuple[list[Shard], list[Part], list[Slot]]:
@@ -110,18 +135,40 @@ class Parameters:
         ]
         return [shard for shard, _ in found], parts, [slot for _, slot in found]
 
-    def _values(self, piece: Piece) -> torch.Tensor:
-        number = piece.holder.number
+    def _pieces(self, slices: Slices, writes: bool) -> Iterator[tuple[int, str, Piece, int]]:
+        """Yields the pieces that may concern this rank, each with its window's rank and place."""
+        for rank, each in enumerate(slices):
+            for name, first, at, count in each:
+                spans = self._spans.get(name, ())
+                if rank == self._ranks.rank or any(
+                    span.start < first + count and first < span.stop for span in spans
+                ):
+                    for piece in self.catalog.pieces(name, first, count, writes):
+                        yield rank, name, piece, at
+
+    def _values(self, number: int, piece: Piece) -> torch.Tensor:
         index = piece.box.within(self._parts[number].box)
         values = self.shards[number].values[index]
         if number not in self._written:
             return values
-        values = values.to("cpu", torch.float32)
+        values = values.to(self.device, torch.float32)
         return torch.where(values.isinf(), self._written[number][index], values)
 
-    def _store(self, number: int, index: tuple[slice, ...], values: torch.Tensor) -> None:
-        target = self.shards[number].values[index]
-        if number in self._written:
-            self._written[number][index] = values
-            values = torch.where(target.isinf(), target, values.to(target))
-        overwrite(target, values)
+    def _store(
+        self, numbers: list[int], piece: Piece, keep: float | None, given: torch.Tensor
+    ) -> None:
+        for number in numbers:
+            index = piece.box.within(self._parts[number].box)
+            target, values = self.shards[number].values[index], given
+            if keep is not None:
+                values = target.to(values, copy=True).mul_(keep).add_(values)
+            if number in self._written:
+                self._written[number][index] = values
+                values = torch.where(target.isinf(), target, values.to(target))
+            overwrite(target, values)
+
+
+def _place(window: torch.Tensor, at: int, piece: Piece) -> torch.Tensor:
+    """Returns the view of a piece in a window whose slice begins at `at`."""
+    run = window[at + piece.start :][: piece.run.volume].view(piece.run.size)
+    return run[piece.box.within(piece.run)]

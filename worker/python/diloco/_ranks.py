@@ -1,9 +1,12 @@
 """Keeps the ranks of a torchrun job in step. Rank 0 leads, and the others follow."""
 
-from collections.abc import Callable
+import contextlib
+import ctypes
+import time
+from collections.abc import Callable, Iterator
 from datetime import timedelta
 from enum import IntEnum
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import torch
 import torch.distributed as dist
@@ -13,11 +16,15 @@ from ._watchdog import waiting_for
 
 T = TypeVar("T")
 
+_POLL = timedelta(seconds=0.5)
+_DEVICE_POLL_SECONDS = 1e-4
+_GRACE_SECONDS = 6  # When a site fails, its last bridge ends within this time of its first.
+
 
 class Order(IntEnum):
     STEP = 0
-    GATHER = 1
-    SCATTER = 2
+    MEET = 1
+    TRANSFER = 2
     END = 3
     FAIL = 4
     MARK = 5
@@ -39,6 +46,9 @@ class Ranks:
         self.size = 1 if alone else world_size()
         self.rank = dist.get_rank() if self.size > 1 else 0
         self.leads = self.rank == 0
+        # Given the seconds that it may wait, this returns why the site has failed, if it has.
+        self.failure: Callable[[float], str] | None = None
+        self._is_broken = False
         self._group = None
         if self.size > 1:
             with waiting_for("the other ranks", f"every rank must {duty}"):
@@ -47,43 +57,30 @@ class Ranks:
 
     def order(self, order: Order, first: float = 0, second: float = 0) -> None:
         if self.size > 1:
-            self.broadcast(torch.tensor([order, first, second], dtype=torch.float64, device="cpu"))
+            self._broadcast(torch.tensor([order, first, second], dtype=torch.float64, device="cpu"))
 
     def next_order(self) -> tuple[Order, float, float]:
         message = torch.empty(3, dtype=torch.float64, device="cpu")
-        self.broadcast(message)
+        self._broadcast(message)
         order, first, second = message.tolist()
         return Order(int(order)), first, second
-
-    def broadcast(self, tensor: torch.Tensor) -> None:
-        if self.size > 1:
-            dist.broadcast(tensor, 0, self._group if tensor.is_cpu else None)
 
     def share(self, value: T) -> T:
         """Returns the leader's value."""
         values = [value]
         if self.size > 1:
-            dist.broadcast_object_list(values, 0, self._group, torch.device("cpu"))
+            with self._met():
+                dist.broadcast_object_list(values, 0, self._group, torch.device("cpu"))
         return values[0]
 
-    def gather(
-        self, own: list[torch.Tensor], sizes: list[list[int]], device: torch.device
-    ) -> list[torch.Tensor]:
-        """Gives the leader the other ranks' tensors, flat and in fp32. `sizes` is by rank."""
-        nothing = [0] * self.size
-        totals = [0, *map(sum, sizes[1:])]
-        incoming = totals if self.leads else nothing
-        sent, received = (
-            torch.empty(count, dtype=torch.float32, device=device)
-            for count in (totals[self.rank], sum(incoming))
-        )
-        if not self.leads:
-            for target, values in zip(torch.split(sent, sizes[self.rank]), own, strict=False):
-                target.view(values.shape).copy_(values)
+    def all_to_all(self, sent: torch.Tensor, out: list[int], into: list[int]) -> torch.Tensor:
+        """`out` and `into` have the number of values for each rank and from each rank."""
+        received = sent.new_empty(sum(into))
         group = self._group if sent.is_cpu else None
-        dist.all_to_all_single(received, sent, incoming, [len(sent), *nothing[1:]], group)
-        parts = [size for each in sizes[1:] for size in each]
-        return list(torch.split(received.cpu(), parts)) if self.leads else []
+        with self._explained():
+            work = dist.all_to_all_single(received, sent, into, out, group, async_op=True)
+            self._wait(work, sent.is_cpu)
+        return received
 
     def agree(self, action: Callable[[], T]) -> T:
         """Returns the action's result, or raises on every rank if the action has failed on any."""
@@ -91,7 +88,7 @@ class Ranks:
             result, problem = action(), None
         except DilocoError as error:
             problem = error
-        problems = self.collect(problem and str(problem))
+        problems = self.collect(problem and str(problem)) if self.most(bool(problem)) else []
         for rank, text in enumerate(problems):
             if text:
                 where = "" if all(problems) else f"on rank {rank}, "
@@ -100,20 +97,75 @@ class Ranks:
 
     def sum(self, values: list[float]) -> list[float]:
         """Only the leader's result is the sum."""
+        return values if self.size == 1 else self._gather(values).sum(0).tolist()
+
+    def most(self, value: int) -> int:
+        """Returns the largest value of any rank. Gloo's all-reduce would go round a ring."""
         if self.size == 1:
-            return values
-        own = torch.tensor(values, dtype=torch.float64, device="cpu")
-        rows = own.repeat(self.size, 1)
-        dist.gather(own, list(rows) if self.leads else None, 0, self._group)
-        return rows.sum(0).tolist()
+            return value
+        largest = self._gather([value]).amax(0)
+        self._broadcast(largest)
+        return int(largest)
 
     def collect(self, value: T) -> list[T]:
         values = [value] * self.size
         if self.size > 1:
-            dist.all_gather_object(values, value, self._group)
+            with self._met():
+                dist.all_gather_object(values, value, self._group)
         return values
 
     def close(self) -> None:
         if self._group is not None and dist.is_initialized():
             dist.destroy_process_group(self._group)
         self._group = None
+
+    def _broadcast(self, tensor: torch.Tensor) -> None:
+        with self._explained():
+            self._wait(dist.broadcast(tensor, 0, self._group, async_op=True))
+
+    def _gather(self, values: list[float]) -> torch.Tensor:
+        own = torch.tensor(values, dtype=torch.float64, device="cpu")
+        rows = own.repeat(self.size if self.leads else 1, 1)
+        with self._explained():
+            targets = list(rows) if self.leads else None
+            self._wait(dist.gather(own, targets, 0, self._group, async_op=True))
+        return rows
+
+    def _wait(self, work: Any, is_gloo: bool = True) -> None:
+        """Gives up if the site has failed, since a rank that has vanished closes no connection."""
+        deadline = None
+        while self.failure and not work.is_completed():
+            if is_gloo:
+                with contextlib.suppress(RuntimeError):  # A failure is raised again below.
+                    work.wait(_POLL)
+            else:
+                time.sleep(_DEVICE_POLL_SECONDS)
+            if not work.is_completed() and (cause := self.failure(0)):
+                deadline = deadline or time.monotonic() + _GRACE_SECONDS
+                if time.monotonic() > deadline:
+                    self._is_broken = True
+                    # The group's destructor would wait for this work, so it must never run.
+                    ctypes.pythonapi.Py_IncRef(ctypes.py_object(self._group))
+                    raise DilocoError(cause)
+        work.wait()
+
+    @contextlib.contextmanager
+    def _met(self) -> Iterator[None]:
+        """Surrounds a collective that cannot be given up, which begins once all ranks are there."""
+        if self.failure:
+            self.most(0)
+        with self._explained():
+            yield
+
+    @contextlib.contextmanager
+    def _explained(self) -> Iterator[None]:
+        """Replaces Gloo's error about a connection with the cause that the bridges have found."""
+        if self._is_broken and self.failure:
+            raise DilocoError(self.failure(0))
+        try:
+            yield
+        except RuntimeError as error:
+            if self.failure and (cause := self.failure(_GRACE_SECONDS)):
+                self._is_broken = True
+                raise DilocoError(cause) from error
+            raise

@@ -15,9 +15,10 @@ from ._errors import DilocoError
 from ._figures import Figures
 from ._flatten import Flattener
 from ._frozen import Checksums, frozen_checksums
+from ._hosts import placement
 from ._membership import Membership
 from ._optimizers import Optimizers
-from ._parameters import Parameters, Slice
+from ._parameters import Parameters
 from ._ranks import Order, Ranks
 from ._related_runs import state_directory
 from ._repeats import Repeats
@@ -25,7 +26,7 @@ from ._replicas import TIE_ADVICE
 from ._resume import Parts, Resume
 from ._scratch import default_scratch, set_aside_if_stale
 from ._select import Selected
-from ._shards import Shards, overwrite
+from ._shards import Shards
 from ._streams import Streams
 from ._tensors import Exclude, reshard
 from ._tokens import Tokens
@@ -177,12 +178,9 @@ class Session:
         """Runs hooks without the bridge, on a model that already holds the final version."""
         with torch.inference_mode(False):
             self._parameters.refresh()
-            kept = [shard.values.to("cpu", copy=True) for shard in self._parameters.shards]
-            hooks()
-            self.streams.synchronize()
-            self._parameters.refresh()
-            for shard, values in zip(self._parameters.shards, kept, strict=True):
-                overwrite(shard.values, values)
+            with self._parameters.kept():
+                hooks()
+                self.streams.synchronize()
 
     @property
     def _parameters(self) -> Parameters:
@@ -205,7 +203,7 @@ class Session:
 
     def stop(self) -> None:
         self.stopping = True
-        if bridge := self._bridge:
+        if (bridge := self._bridge) and self.ranks.leads:
             bridge.drain()
 
     def close(self) -> None:
@@ -238,14 +236,14 @@ class Session:
             scratch = default_scratch(settings.get("name"))
             settings["scratch"] = str(scratch)
         frozen: Checksums | None = frozen_checksums(self._selected.frozen)
-        mismatch = None
+        mismatch, place = None, placement(ranks)
         while True:
             settings["hidden"] = self._flattener.names
             if ranks.leads:
                 self.drift = Drift(self._selected, self._options.optimizers)
             tensors = _describe(self._parameters, frozen)
             try:
-                return self._exchange({**settings, "ranks": ranks.size, **tensors})
+                return self._exchange({**settings, **place, **tensors})
             except DilocoError as refusal:
                 self._close_bridge()
                 if "malformed tensor list" in str(refusal) and frozen is not None:
@@ -273,6 +271,7 @@ class Session:
             self._watchdog.close()
         bridge, self._bridge = self._bridge, None
         if bridge:
+            self.ranks.failure = None
             bridge.close()
 
     def _exchange(self, message: Message) -> None:
@@ -282,7 +281,7 @@ class Session:
         ranks = self._ranks
         assert ranks
         self.running = self._was_saved = self._is_open = False
-        order, first, second = self._lead(ranks, message) if ranks.leads else self._follow(ranks)
+        order, first, second = (self._lead if ranks.leads else self._follow)(ranks, message)
         if order == Order.STEP:
             self.running, self.progress, self.position = True, first, int(second)
             self._selected.replicas.note_start()
@@ -303,8 +302,9 @@ class Session:
         except DilocoError as error:
             # The followers take no orders during a hook, so they learn of it when the group closes.
             if not self._is_showing:
-                ranks.order(Order.FAIL)
-                ranks.collect(str(error))
+                with contextlib.suppress(DilocoError):  # A rank may be gone.
+                    ranks.order(Order.FAIL)
+                    ranks.share(str(error))
             raise
         if request["op"] == "step":
             self._batch_tokens = request["tokens"]
@@ -327,6 +327,11 @@ class Session:
         bridge.send(message)
         lent = written = False
         while (request := bridge.receive())["op"] not in ("step", "end"):
+            if request["op"] == "meet":
+                ranks.order(Order.MEET)
+                self._meet(ranks, request | {"host": message["host"]})
+                bridge.send({})
+                continue
             if request["op"] == "version":
                 bridge.send({"show": self._announce(ranks, bridge, request)})
                 continue
@@ -337,33 +342,57 @@ class Session:
                 bridge.send(self._show(ranks))
                 watchdog.begin(waiting=True)
                 continue
-            self._flattener.rule = request["flatten"]
             if not lent:
                 self._lend(ranks, drift)
             lent, written = True, written or request["op"] == "write"
-            self._transfer(ranks, request, bridge.window)
-            bridge.send({})
+            self._open(ranks)
+            ranks.order(Order.TRANSFER)
+            self._transfer(ranks, request)
         if lent:
             drift.take_back(written)
             self.streams.synchronize()
         watchdog.begin(waiting=False)
         return request
 
-    def _transfer(self, ranks: Ranks, request: Message, window: torch.Tensor) -> None:
-        operation, slices = request["op"], request["slices"]
-        if operation in ("put_update", "get_flattened"):
-            copy = self._flattener.put if operation == "put_update" else self._flattener.get
-            for name, first, at, count in slices:
-                copy(name, first, window[at : at + count])
-            return
-        self._open(ranks)
-        order = Order.GATHER if operation == "read" else Order.SCATTER
-        ranks.order(order)
-        self._copy(order, ranks.share(slices), window)
+    def _meet(self, ranks: Ranks, message: Message) -> None:
+        """Starts the other ranks' bridges. The leader's message says where its own listens."""
+        hello = message | ranks.share(message)
 
-    def _copy(self, order: Order, slices: list[Slice], window: torch.Tensor) -> None:
-        copy = self._parameters.read if order == Order.GATHER else self._parameters.write
-        copy(slices, window)
+        def start() -> None:
+            if not ranks.leads:
+                self._bridge = Bridge({})
+                self._bridge.send(hello)
+
+        ranks.agree(start)
+        assert self._bridge
+        ranks.failure = self._bridge.failure
+
+    def _transfer(self, ranks: Ranks, given: Message | None) -> None:
+        """Carries out the request that every bridge has made, of which the leader has its own."""
+        bridge, device = self._bridge, self._parameters.device
+        assert bridge
+        request: Message = {}
+        with contextlib.suppress(DilocoError):
+            request = given or bridge.receive()
+        # No rank enters a collective of the default group unless all have heard from their bridges.
+        if ranks.most("slices" not in request):
+            return  # A bridge has ended, so the leader's ends too and says why.
+        operation, slices = request["op"], request["slices"]
+        self._flattener.rule = request["flatten"]
+        bridge.pin(device)
+        window = bridge.window[: sum(count for _, _, _, count in slices[ranks.rank])]
+        if operation == "write":
+            self._parameters.write(slices, window.to(device), request.get("keep"))
+        elif operation == "put_update":
+            self._flattener.put(slices, request["roots"], window.to(device))
+        else:
+            values = window if device.type == "cpu" else torch.empty_like(window, device=device)
+            if operation == "read":
+                self._parameters.read(slices, values)
+            else:
+                self._flattener.get(slices, request["roots"], values)
+            window.copy_(values)
+        bridge.send({})
 
     def _open(self, ranks: Ranks) -> None:
         """Has every rank check its model and find its shards, which a step or a hook may move."""
@@ -436,12 +465,12 @@ class Session:
             self.resume.save(position)
             self._was_saved = True
 
-    def _follow(self, ranks: Ranks) -> tuple[Order, float, float]:
+    def _follow(self, ranks: Ranks, message: Message) -> tuple[Order, float, float]:
         lent = False
         while True:
             order, first, second = ranks.next_order()
             if order == Order.FAIL:
-                raise DilocoError(ranks.collect("")[0])
+                raise DilocoError(ranks.share(""))
             if order in (Order.STEP, Order.END, Order.END_IDLE):
                 if lent:
                     self.streams.synchronize()
@@ -455,11 +484,14 @@ class Session:
                 self._note_version(int(first), bool(second))
             elif order == Order.SHOW:
                 self._show(ranks)
-            elif order == Order.OPEN:
-                with contextlib.suppress(DilocoError):  # The leader raises too, and orders FAIL.
-                    self._open(ranks)
             else:
-                self._copy(order, ranks.share([]), torch.empty(0))
+                with contextlib.suppress(DilocoError):  # The leader raises too, and orders FAIL.
+                    if order == Order.MEET:
+                        self._meet(ranks, message)
+                    elif order == Order.OPEN:
+                        self._open(ranks)
+                    else:
+                        self._transfer(ranks, None)
 
 
 def _describe(parameters: Parameters, frozen: Checksums | None) -> Message:

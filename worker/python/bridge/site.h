@@ -1,0 +1,69 @@
+// Makes one worker of the bridges of a site's ranks, with the means of an
+// island (worker/island). Rank 0's bridge runs the agent, and each bridge holds
+// a share of the global model. A single process is a site of one rank, without
+// links.
+#ifndef WORKER_PYTHON_BRIDGE_SITE_H_
+#define WORKER_PYTHON_BRIDGE_SITE_H_
+
+#include <atomic>
+#include <functional>
+#include <memory>
+#include <string>
+
+#include "common/config/run_settings.h"
+#include "worker/island/collective_watch.h"
+#include "worker/island/rank_servers.h"
+#include "worker/python/bridge/python_replica.h"
+#include "worker/sync/trainer.h"
+
+namespace diloco {
+
+class SiteServer;
+
+// It lives until the process exits. Only Exit and Fail are thread-safe.
+class Site {
+ public:
+  // `client` must outlive this object. In a site of several ranks, rank 0 calls
+  // `before_exit` on any thread, once the other bridges have been ended.
+  Site(PythonClient& client, std::function<void()> before_exit)
+      : client_(client), before_exit_(std::move(before_exit)) {}
+
+  // On rank 0, this has Python start the other bridges, and waits for them.
+  // `hello` is Python's first message.
+  absl::Status Lead(const nlohmann::json& hello, const std::string& scratch,
+                    absl::Duration timeout);
+  // Every other rank spends its life in this method.
+  [[noreturn]] void Follow(const nlohmann::json& hello);
+
+  // The previous result must have been destroyed. `settings` must outlive the
+  // result, which follows their changes.
+  absl::StatusOr<std::unique_ptr<Trainer>> MakeTrainer(
+      const RunSettings& settings, const Layout& layout);
+  // This is null in a site of one rank.
+  ShareHolders* share_holders() { return client_.ranks > 1 ? all_ : nullptr; }
+
+  // Has each rank keep its share of the local parameters while `work` runs, and
+  // put it back afterwards.
+  absl::Status KeepingLocal(const std::function<absl::Status()>& work);
+
+  // These end the bridges of all ranks. They return if this one has no links.
+  void Exit();
+  void Fail(const absl::Status& cause);
+
+ private:
+  // Makes the server, and connects the links if there are several ranks.
+  void Meet(const nlohmann::json& hello, const std::string& scratch,
+            absl::Duration timeout, int listener);
+
+  PythonClient& client_;
+  const std::function<void()> before_exit_;
+  RankLinks* links_ = nullptr;
+  std::atomic<bool> is_linked_ = false;
+  CollectiveWatch* watch_ = nullptr;
+  SiteServer* server_ = nullptr;
+  RankServers* all_ = nullptr;
+};
+
+}  // namespace diloco
+
+#endif  // WORKER_PYTHON_BRIDGE_SITE_H_

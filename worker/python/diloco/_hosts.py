@@ -1,0 +1,43 @@
+"""Finds where the bridges of a site's ranks can meet."""
+
+import contextlib
+import fcntl
+import os
+import socket
+from pathlib import Path
+
+from ._bridge import Message
+from ._ranks import Ranks
+
+_SIOCGIFADDR = 0x8915
+_ADDRESS_IN_IFREQ = slice(20, 24)
+
+
+def placement(ranks: Ranks) -> Message:
+    """Every rank must call this. Only the leader's result has the address of its host."""
+    machines = ranks.collect(_machine())
+    local = machines.count(machines[ranks.rank])
+    host = "127.0.0.1" if local == ranks.size else _gloo_address()
+    return {"rank": ranks.rank, "ranks": ranks.size, "local_ranks": local, "host": host}
+
+
+def _machine() -> list[str]:
+    """This is equal in processes that share their loopback interface."""
+    marks = [socket.gethostname()]
+    with contextlib.suppress(OSError):
+        marks += (
+            os.readlink("/proc/self/ns/net"),
+            Path("/proc/sys/kernel/random/boot_id").read_text(),
+        )
+    return marks
+
+
+def _gloo_address() -> str:
+    """Chooses as Gloo does, through which the ranks have already reached this host."""
+    interface = os.environ.get("GLOO_SOCKET_IFNAME", "").partition(",")[0]
+    with contextlib.suppress(OSError), socket.socket() as probe:
+        if interface:
+            reply = fcntl.ioctl(probe, _SIOCGIFADDR, interface.encode().ljust(256, b"\0"))
+            return socket.inet_ntoa(reply[_ADDRESS_IN_IFREQ])
+        return str(socket.getaddrinfo(socket.gethostname(), None)[0][4][0])
+    return socket.gethostname()

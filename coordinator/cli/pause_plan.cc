@@ -1,10 +1,18 @@
 #include "coordinator/cli/pause_plan.h"
 
 #include <algorithm>
+#include <cmath>
+#include <functional>
+#include <utility>
 #include <vector>
 
+#include "absl/strings/str_format.h"
+#include "common/model/fragments.h"
 #include "common/model/training_cost.h"
 #include "common/tensor/part_file.h"
+#include "coordinator/cli/format.h"
+#include "coordinator/cli/run_plan.h"
+#include "nlohmann/json.hpp"
 
 namespace diloco {
 namespace {
@@ -26,6 +34,14 @@ constexpr double kDigestSeconds = 1.35e-9 / 8;
 constexpr double kCheckpointPeriod = 300;
 // A worker spaces its checkpoints so that they take no larger share.
 constexpr double kLargestCheckpointShare = 0.05;
+// A Python rank passes this many values through its window in one request. For
+// each request the ranks plan and meet, which is assumed to take these seconds,
+// and those for each rank.
+constexpr double kWindowElements = 1 << 22;
+constexpr double kRequestSeconds = 2e-3;
+constexpr double kRequestSecondsPerRank = 25e-6;
+// This covers a bridge's window, its threads' buffers and the program.
+constexpr uint64_t kFixedBridgeBytes = 200 << 20;
 
 // Returns the time to move fp32 values between the ranks' hosts and all GPUs.
 // `copiers` ranks use their own link to the host at once.
@@ -51,6 +67,55 @@ double FlatteningSeconds(const Layout& layout, int ranks) {
   }
   for (size_t i = 0; i < sums.size(); ++i) {
     seconds += std::max(largest[i], sums[i] / ranks) / kProductRate;
+  }
+  return seconds;
+}
+
+// Returns the time in which each Python rank moves so many values between its
+// bridge and the other ranks' GPUs. All ranks do so at once.
+double WindowSeconds(double elements, int ranks) {
+  return std::ceil(elements / kWindowElements) *
+             (kRequestSeconds + ranks * kRequestSecondsPerRank) +
+         4 * elements *
+             (1 / kPlainCopyRate + 1 / kPinnedCopyRate +
+              (ranks > 1 ? 1 / kCollectiveRate : 0));
+}
+
+// The matrices of a fragment go to their roots and back in waves, in which each
+// rank has one (worker/python/bridge/waves.h). At worst, a rank's whole share
+// is in every wave.
+double PythonFlatteningSeconds(const Layout& layout, int fragment, int ranks) {
+  std::vector<std::pair<double, double>>
+      matrices;  // These are FLOPs and values.
+  for (const TensorSpec& tensor : layout.tensors) {
+    if (tensor.decl.fragment == fragment && tensor.decl.shape.size() == 2 &&
+        tensor.decl.tensor_class == TensorClass::kMatrix) {
+      matrices.emplace_back(NewtonSchulzFlops(tensor.decl), tensor.elements);
+    }
+  }
+  std::ranges::sort(matrices, std::greater());
+  const double share =
+      static_cast<double>(layout.fragments[fragment].elements) / ranks;
+  double seconds = 0;
+  for (size_t first = 0; first < matrices.size(); first += ranks) {
+    const auto [flops, elements] = matrices[first];
+    seconds += flops / kProductRate +
+               2 * WindowSeconds(std::min(share, elements), ranks) +
+               (ranks > 1 ? 2 * 4 * elements / kCollectiveRate : 0);
+  }
+  return seconds;
+}
+
+double PythonSyncSeconds(const RunConfig::Sync& sync, const Layout& layout,
+                         int ranks) {
+  // A merge that slips also needs the weights that were flattened.
+  const int crossings = sync.flatten && sync.merge == MergeMode::kSlip ? 3 : 2;
+  double seconds = 0;
+  for (int i = 0; i < std::ssize(layout.fragments); ++i) {
+    const double share =
+        static_cast<double>(layout.fragments[i].elements) / ranks;
+    seconds += crossings * WindowSeconds(share, ranks) + share * kMergeSeconds;
+    if (sync.flatten) seconds += PythonFlatteningSeconds(layout, i, ranks);
   }
   return seconds;
 }
@@ -136,24 +201,69 @@ OptimizerPlan OptimizerPlanOf(const RunConfig& config, const Layout& layout,
 PausePlan PausePlanOf(const RunConfig& config, const Layout& layout,
                       const PausePlanInput& input) {
   PausePlan plan;
-  plan.sync_seconds = LocalSyncSeconds(config.sync, layout, input.ranks) +
+  const bool in_python = config.model.named_tensors != nullptr;
+  plan.sync_seconds = (in_python ? PythonSyncSeconds : LocalSyncSeconds)(
+                          config.sync, layout, input.ranks) +
                       UnhiddenSeconds(config.sync, layout, input);
-  plan.optimizer = OptimizerPlanOf(config, layout, input.ranks);
+  if (!in_python) plan.optimizer = OptimizerPlanOf(config, layout, input.ranks);
   plan.network_seconds = input.network_seconds;
   plan.evaluation_seconds = EvaluationSeconds(config, layout, input);
   const double steps = input.step_seconds * config.sync.interval;
   const double interval = steps + plan.sync_seconds + plan.network_seconds +
                           plan.evaluation_seconds;
   // Each rank copies its share of the state, the global model and any residual.
-  const double copies =
-      (MakeRunSettings(config, layout).error_feedback ? 5.0 : 4.0) /
-      input.ranks;
+  const double copies = ((in_python ? 2.0 : 4.0) +
+                         MakeRunSettings(config, layout).error_feedback) /
+                        input.ranks;
   const double copying =
       4 * copies * static_cast<double>(layout.elements) / kPlainCopyRate;
   plan.checkpoint_seconds =
       interval * std::min(copying / kCheckpointPeriod, kLargestCheckpointShare);
   plan.share_in_steps = steps / (interval + plan.checkpoint_seconds);
   return plan;
+}
+
+std::optional<SitePlan> PlanPythonSite(const RunConfig& config,
+                                       const PlanInput& input, RunPlan& plan) {
+  if (config.model.named_tensors == nullptr) return std::nullopt;
+  plan.pauses = PausePlanOf(
+      config, ModelLayout(config.model, config.sync.fragments).value(),
+      {input.workers, input.ranks, absl::ToDoubleSeconds(input.step),
+       plan.wait_seconds / static_cast<double>(plan.rounds),
+       plan.sync_seconds});
+  SitePlan site = {input.ranks, plan.host_bytes,
+                   plan.checkpoint_bytes / input.ranks};
+  if (input.ranks > 1) {
+    // The ranks also keep their frames of the update and of the change.
+    site.bridge_bytes =
+        kFixedBridgeBytes +
+        (plan.host_bytes + plan.bytes_up + plan.bytes_down) / input.ranks;
+    // A rank reads its local parameters before it copies or writes its share.
+    site.checkpoint_bytes += 4 * plan.parameters / input.ranks;
+    site.other_disk_bytes = 3 * plan.checkpoint_bytes / input.ranks;
+  }
+  site.first_disk_bytes =
+      plan.scratch_bytes - (input.ranks - 1) * site.other_disk_bytes;
+  return site;
+}
+
+std::string SitePlan::Text() const {
+  if (ranks == 1) return "";
+  return absl::StrFormat(
+      "  %-12s each bridge %s, and %s more for a checkpoint (computed)\n"
+      "  %-12s disk %s on rank 0, %s on each other rank\n",
+      absl::StrFormat("%d ranks", ranks), FormatBytes(bridge_bytes),
+      FormatBytes(checkpoint_bytes), "", FormatBytes(first_disk_bytes),
+      FormatBytes(other_disk_bytes));
+}
+
+nlohmann::ordered_json SitePlan::Json() const {
+  return {{"basis", "computed"},
+          {"ranks", ranks},
+          {"bridge_bytes", bridge_bytes},
+          {"checkpoint_bytes", checkpoint_bytes},
+          {"first_disk_bytes", first_disk_bytes},
+          {"other_disk_bytes", other_disk_bytes}};
 }
 
 }  // namespace diloco

@@ -4,9 +4,12 @@
 #define COORDINATOR_CLI_PAUSE_PLAN_H_
 
 #include <cstdint>
+#include <optional>
+#include <string>
 
 #include "common/tensor/layout.h"
 #include "coordinator/config/config.h"
+#include "nlohmann/json_fwd.hpp"
 
 namespace diloco {
 
@@ -35,8 +38,29 @@ struct PausePlan {
   double share_in_steps = 0;
 };
 
+// A Python site is taken to shard its model over all ranks, as FSDP2 does.
 PausePlan PausePlanOf(const RunConfig& config, const Layout& layout,
                       const PausePlanInput& input);
+
+struct PlanInput;
+struct RunPlan;
+
+// Describes what the bridges of a Python site need, in bytes.
+struct SitePlan {
+  int ranks = 1;
+  uint64_t bridge_bytes = 0;      // This is the memory of each.
+  uint64_t checkpoint_bytes = 0;  // Each takes this too, for a checkpoint.
+  uint64_t first_disk_bytes = 0;  // Rank 0 also keeps the encoded files.
+  uint64_t other_disk_bytes = 0;
+
+  std::string Text() const;
+  nlohmann::ordered_json Json() const;
+};
+
+// Returns nothing for a run of the built-in trainer. Otherwise it also sets the
+// pauses in `plan`, which PlanOf must have made from the same arguments.
+std::optional<SitePlan> PlanPythonSite(const RunConfig& config,
+                                       const PlanInput& input, RunPlan& plan);
 
 }  // namespace diloco
 

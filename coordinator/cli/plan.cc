@@ -168,6 +168,7 @@ nlohmann::ordered_json StorePlanJson(const RunConfig& config,
 }
 
 std::string PlanText(const RunConfig& config, const RunPlan& plan,
+                     const std::optional<SitePlan>& site,
                      const PlanInput& input,
                      const std::vector<Advice>& advice) {
   const RunConfig::Sync& sync = config.sync;
@@ -248,6 +249,7 @@ std::string PlanText(const RunConfig& config, const RunPlan& plan,
         absl::StrCat(input.ranks, " ranks"), FormatBytes(rank.device_bytes),
         FormatBytes(rank.device_bytes_recompute), rank.shard);
   }
+  if (site.has_value()) text += site->Text();
   if (!plan.island.empty()) {
     absl::StrAppendFormat(&text, "  %-12s %s\n", "",
                           "use the first mode that fits without recomputation");
@@ -329,6 +331,7 @@ std::string PlanText(const RunConfig& config, const RunPlan& plan,
 }
 
 nlohmann::ordered_json PlanJson(const RunConfig& config, const RunPlan& plan,
+                                const std::optional<SitePlan>& site,
                                 const std::vector<Advice>& advice) {
   nlohmann::ordered_json json;
   const PresetRow& preset = RowOf(config.sync.preset);
@@ -389,6 +392,7 @@ nlohmann::ordered_json PlanJson(const RunConfig& config, const RunPlan& plan,
                          {"flops_per_step", pauses->optimizer.flops},
                          {"seconds_per_step", pauses->optimizer.seconds}};
   }
+  if (site.has_value()) json["python_site"] = site->Json();
   json["disk_bytes"] = plan.disk.full;
   json["disk_bytes_least"] = plan.disk.least;
   json["disk_bytes_per_pin"] = plan.disk.kept_model;
@@ -408,11 +412,13 @@ absl::Status RunPlanCommand(const Invocation& invocation) {
   ASSIGN_OR_RETURN(const LoadedRun loaded,
                    LoadRunFile(invocation.positional[0]));
   ASSIGN_OR_RETURN(const PlanInput input, InputOf(invocation, loaded.config));
-  ASSIGN_OR_RETURN(const RunPlan plan, PlanOf(loaded.config, input));
+  ASSIGN_OR_RETURN(RunPlan plan, PlanOf(loaded.config, input));
+  const auto site = PlanPythonSite(loaded.config, input, plan);
   const std::vector<Advice> advice = AdviceFor(loaded.config, plan, input);
   const std::string text =
-      invocation.json ? JsonLine(PlanJson(loaded.config, plan, advice)) + "\n"
-                      : PlanText(loaded.config, plan, input, advice);
+      invocation.json
+          ? JsonLine(PlanJson(loaded.config, plan, site, advice)) + "\n"
+          : PlanText(loaded.config, plan, site, input, advice);
   std::fputs(text.c_str(), stdout);
   return absl::OkStatus();
 }

@@ -90,7 +90,7 @@ absl::StatusOr<DaemonEnd> Serve(PythonClient& client, Site& site,
   ASSIGN_OR_RETURN(WorkerConfig config, ConfigOf(hello));
   RETURN_IF_ERROR(site.Lead(hello, config.scratch, config.island.timeout));
   EndWhenDrainIsOver(config, [&site, &farewell](int code) {
- farewell.Set(LastMessage(DaemonEnd::kLeft));
+    farewell.Set(LastMessage(DaemonEnd::kLeft));
     site.Exit();
     std::_Exit(code);
   });

@@ -19,7 +19,7 @@ from torch.distributed.fsdp import fully_shard
 
 import diloco
 
-WIDTH = 64
+WIDTH = 1024
 ALONE = ("none", "stream")
 
 
@@ -42,7 +42,9 @@ def train(wrapper, rank, coordinator, directory):
     scratch = f"{directory}/scratch"
     stream = torch.cuda.Stream() if wrapper == "stream" else None
     torch.cuda.synchronize()
-    with diloco.Worker(model, optimizer, coordinator, "site", scratch=scratch) as worker:
+    # Saving the optimiser's state would copy it to pageable memory.
+    options = {"scratch": scratch, "resume": "data", "flatten": "*.weight"}
+    with diloco.Worker(model, optimizer, coordinator, "site", **options) as worker:
         for batch in worker.batches(batches):
             with torch.cuda.stream(stream):
                 loss = model(batch).square().mean()

@@ -8,13 +8,17 @@ from safetensors.numpy import save_file
 from support import Case, harness
 
 LOOP = str(Path(__file__).with_name("python_loop.py"))
-SHAPES = {"0.weight": (64, 64), "0.bias": (64,), "2.weight": (64, 64), "2.bias": (64,)}
+WIDTH = 1024
+SHAPES = {
+    f"{n}.{kind}": (WIDTH,) * dims for n in (0, 2) for kind, dims in (("weight", 2), ("bias", 1))
+}
+MODEL_BYTES = 4 * 2 * (WIDTH + 1) * WIDTH
 
 
 class PythonWorker(Case):
-    def train(self, wrapper):
-        machine = self.machine(count=2)
-        cluster = self.cluster(rounds=2)
+    def train(self, wrapper, **driver):
+        machine = self.machine(count=2, **driver)
+        cluster = self.cluster(rounds=2, sync={"flatten": True})
         del cluster.settings["data"]["seq_len"], cluster.settings["train"]["optimizer"]
         del cluster.settings["eval"]
         cluster.settings["model"] = {"from": "initial.safetensors"}
@@ -29,6 +33,7 @@ class PythonWorker(Case):
         }
         cluster.workers[0] = cluster.start_program(command, "python", env)
         cluster.finish()
+        self.log = cluster.workers[0].log()
         return machine
 
     def check_steps(self, calls):
@@ -38,9 +43,21 @@ class PythonWorker(Case):
         for step in steps[12:]:
             self.check_warm_step(step)
 
+    def check_sync(self, calls, ranks):
+        """A rank's share crosses twice, and twice more to be flattened."""
+
+        def copied(place):
+            return sum(int(call["bytes"]) for call in sync.of("copy", place))
+
+        sync = calls.steps()[harness.INTERVAL]
+        self.assertAlmostEqual(copied("pinned") / MODEL_BYTES, 4 / ranks, delta=0.5)
+        # The checks take samples of the weights.
+        self.assertLess(copied("pageable") / MODEL_BYTES, 0.01)
+
     def test_fsdp2(self):
         for calls in self.check_ranks(self.train("fsdp"), 2):
             self.check_steps(calls)
+            self.check_sync(calls, 2)
             names = {call["name"] for call in calls.steps()[-1].of("collective")}
             self.assertEqual(names, {"AllGather", "ReduceScatter"})
 
@@ -61,6 +78,12 @@ class PythonWorker(Case):
         (calls,) = self.train("none").processes()
         self.check_process(calls)
         self.check_steps(calls)
+        self.check_sync(calls, 1)
+
+    @harness.long
+    def test_a_window_that_cannot_be_pinned_is_only_slower(self):
+        self.train("none", pin_error=2)
+        self.assertEqual(self.log.count("host memory cannot be pinned"), 1)
 
 
 if __name__ == "__main__":

@@ -168,6 +168,14 @@ CUresult cuMemHostUnregister(void* pointer) {
   Log("invalid unpin: %p is not pinned", pointer);
   return CUDA_ERROR_HOST_MEMORY_NOT_REGISTERED;
 }
+// The runtime's errors have the numbers of the driver's.
+cudaError_t cudaHostRegister(void* pointer, size_t bytes, unsigned flags) {
+  const CUresult error = cuMemHostRegister(pointer, bytes, flags);
+  return error ? Fail(static_cast<cudaError_t>(error)) : cudaSuccess;
+}
+cudaError_t cudaHostUnregister(void* pointer) {
+  return static_cast<cudaError_t>(cuMemHostUnregister(pointer));
+}
 
 cudaError_t cudaMemGetInfo(size_t* free, size_t* total) {
   const auto lock = Lock();

@@ -1,0 +1,265 @@
+"""A site with a bridge on every rank: its results, its traffic, its restarts and its failures."""
+
+import itertools
+import os
+import signal
+import unittest
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import torch
+import torch.distributed as dist
+from support import INTERVAL, TOKENS, Run, assert_holds, children, diloco, harness
+from torch import nn
+from torch.distributed.device_mesh import init_device_mesh
+from torch.distributed.fsdp import fully_shard
+from torch.distributed.tensor import DTensor, distribute_tensor
+from two_layouts import Tensors, job, start_job
+
+from diloco._ranks import Ranks
+from diloco._session import Session
+
+PRESETS = ("diloco", "fedavg", "streaming", "sparse", "spectral", "spectral_streaming")
+CODECS = ("fp32", "fp16", "bf16", "int8", "e3m0", "int8_buckets", "topk2", "topk4")
+EXACT = {"sync": {"up": "fp32"}, "outer": {"lr": 1, "momentum": 0}, "screen": {"replay": False}}
+
+
+def make(layout: Callable[[nn.Module], object] | None = None) -> nn.Module:
+    """The model has five frames, so that shares end inside tensors and inside their rows."""
+    torch.manual_seed(0)
+    widths = (30, 12001, 30, 9001, 30)
+    layers = [nn.Linear(*pair) for pair in itertools.pairwise(widths)]
+    model = nn.Sequential(nn.Embedding(11, 30), *layers, nn.BatchNorm1d(30), nn.Linear(30, 11))
+    for parameter in model.parameters():  # Sums of such values are exact.
+        parameter.detach().mul_(1024).round_().div_(1024)
+    if layout:
+        layout(model)
+    return model
+
+
+def sharded(model: nn.Module) -> None:
+    fully_shard(model, mesh=init_device_mesh("cpu", (dist.get_world_size(),)))
+
+
+def hybrid(model: nn.Module) -> None:
+    fully_shard(model, mesh=init_device_mesh("cpu", (2, 2), mesh_dim_names=("a", "b")))
+
+
+def steps(worker: diloco.Worker, model: nn.Module, optimizer: Any, noise: float) -> Iterator[None]:
+    """The gradient is 1 plus noise that depends only on the position."""
+    for _ in worker.batches(itertools.count()):
+        generator = torch.Generator().manual_seed(worker.position)
+        for tensor in model.parameters():
+            gradient = torch.rand(tensor.shape, generator=generator).mul_(noise).add_(1)
+            if isinstance(tensor, DTensor):
+                mesh, placements = tensor.device_mesh, tensor.placements
+                gradient = distribute_tensor(gradient, mesh, placements, src_data_rank=None)
+            tensor.grad = gradient
+        # Only the first rank's buffers count.
+        model[5].running_mean += noise * (1 + dist.get_rank())
+        optimizer.step()
+        yield
+
+
+def train(
+    run: Run, layout: Any = sharded, noise: float = 0, most: int | None = None, **options: Any
+) -> nn.Module:
+    model = make(layout)
+    optimizer = torch.optim.SGD(model.parameters(), lr=2**-10)
+    with run.worker(model, optimizer, resume=False, **options) as worker:
+        list(itertools.islice(steps(worker, model, optimizer, noise), most))
+    return model
+
+
+def after(count: int) -> Tensors:
+    """Returns the parameters after so many steps without noise."""
+    return {name: each.detach() - count * 2**-10 for name, each in make().named_parameters()}
+
+
+class Results(unittest.TestCase):
+    def result(self, sync: dict[str, Any], ranks: int, layout: Any) -> Tensors:
+        def rank_main() -> None:
+            # The transfers then take several windows, and a window several turns.
+            with (
+                mock.patch("diloco._bridge._WINDOW_BYTES", 4 * 200_000),
+                mock.patch("diloco._exchange._MOST_BUFFERED", 300_000),
+            ):
+                model = train(run, layout, noise=100, on_sync=lambda _: None)
+            assert_holds(model, run.export(out=f"rank-{dist.get_rank()}"))
+
+        with Run(make(), rounds=3, sync=sync, outer={"momentum": 0}) as run:
+            job(run, ranks, rank_main)
+            return run.export()
+
+    def check(self, sync: dict[str, Any], *sites: tuple[int, Any]) -> None:
+        wanted = self.result(sync, 1, None)
+        for ranks, layout in sites:
+            with self.subTest(sync=sync, ranks=ranks):
+                found = self.result(sync, ranks, layout)
+                torch.testing.assert_close(found, wanted, rtol=0, atol=0)
+
+    def test_a_blocking_sync_with_a_residual(self) -> None:
+        self.check({"up": "int8"}, (3, sharded))
+
+    def test_a_flattened_sync_with_overlap(self) -> None:
+        sync = {"preset": "spectral_streaming", "flatten": True, "fragments": 2, "overlap": 1}
+        self.check(sync, (3, None), (4, hybrid))
+
+    @harness.long
+    def test_every_exact_preset_and_every_codec(self) -> None:
+        presets = [{"preset": name, "flatten": "spectral" in name} for name in PRESETS]
+        for sync in (*presets, *({"up": codec, "down": codec} for codec in CODECS)):
+            streams = {"fragments": 2, "overlap": 1} if "streaming" in str(sync) else {}
+            self.check(sync | streams, *((ranks, sharded) for ranks in (2, 3, 4)))
+
+    def test_a_value_passes_between_ranks_at_most_once_in_each_direction(self) -> None:
+        def rank_main() -> None:
+            def counted(ranks: Ranks, sent: torch.Tensor, *sizes: Any) -> torch.Tensor:
+                moved.add_(len(sent))
+                return all_to_all(ranks, sent, *sizes)
+
+            model, moved, all_to_all = make(sharded), torch.tensor(0), Ranks.all_to_all
+            optimizer = torch.optim.SGD(model.parameters(), lr=0.01)
+            with run.worker(model, optimizer, resume=False) as worker:
+                loop = steps(worker, model, optimizer, 1)
+                with mock.patch.object(Ranks, "all_to_all", counted):
+                    list(itertools.islice(loop, INTERVAL + 2))
+            dist.all_reduce(moved)
+            self.assertGreater(worker.version, 0)
+            # Half of the values are on the rank of their frames already.
+            size = sum(each.numel() for each in model.parameters())
+            self.assertAlmostEqual(moved.item() / size, 1, delta=0.1)
+
+        with Run(make(), sync={"overlap": 1, "mix": 0.5}) as run:
+            job(run, 2, rank_main)
+
+
+class Restarts(unittest.TestCase):
+    def test_a_checkpoint_resumes_on_another_number_of_ranks(self) -> None:
+        """One rank writes the single file that earlier releases wrote for any number."""
+
+        def rank_main(done: int) -> None:
+            model = make(sharded)
+            optimizer = torch.optim.SGD(model.parameters(), lr=2**-10)
+            with run.worker(model, optimizer, resume=False) as worker:
+                assert_holds(model, after(done))
+                next(steps(worker, model, optimizer, 0))
+                if dist.get_rank() == 0:  # The step cannot be submitted, so it is saved.
+                    os.kill(run.coordinator.pid, signal.SIGKILL)
+
+        with Run(make(), **EXACT) as run:
+            for done, ranks in enumerate((1, 3, 2)):
+                start_job(run, ranks, rank_main, done)
+                run.coordinator.wait()
+                run.coordinator = None
+                run.join_forks()
+                run.start_coordinator()
+            self.assertTrue(list(Path(run.path("site-0")).glob("checkpoint-*.rank-1")))
+            job(run, 1, train, run)
+            assert_holds_after(run)
+
+
+def assert_holds_after(run: Run) -> None:
+    """The global model has each step that the run has counted exactly once."""
+    wanted, found = after(run.folded() // TOKENS), run.export()
+    torch.testing.assert_close({name: found[name] for name in wanted}, wanted, rtol=0, atol=0)
+
+
+class Failures(unittest.TestCase):
+    def fail_in(
+        self, run: Run, victim: int, number: int, harm: Callable[[], None], cause: str
+    ) -> None:
+        """Harms a site of three ranks just before a transfer, counted from the first step."""
+
+        def rank_main() -> None:
+            def transfer(session: Session, *arguments: Any, own: Any = Session._transfer) -> None:
+                if session._has_stepped and next(count) == number and dist.get_rank() == victim:
+                    harm()
+                own(session, *arguments)
+
+            count = itertools.count()
+            with mock.patch.object(Session, "_transfer", transfer):
+                with self.assertRaisesRegex(diloco.DilocoError, cause):
+                    train(run)
+            self.assertFalse(children())
+            os._exit(0)  # The group may lack a rank.
+
+        start_job(run, 3, rank_main)
+        harmed = run._forks.pop(victim - 3)
+        run.join_forks()
+        harmed.kill()
+        harmed.join()
+
+    def kill(self, *cases: tuple[str, int, int], **sync: Any) -> None:
+        def kill_bridge() -> None:
+            os.kill(children().pop(), signal.SIGKILL)
+
+        with Run(make(), rounds=2 * len(cases) + 2, **harness.merged(EXACT, {"sync": sync})) as run:
+            for what, victim, number in cases:
+                with self.subTest(what=what, victim=victim, number=number):
+                    folded = run.folded()
+                    if what == "bridge":
+                        cause = (
+                            f"rank {victim} is gone" if victim else "killed by signal 9|0 is gone"
+                        )
+                        self.fail_in(run, victim, number, kill_bridge, cause)
+                    else:
+                        cause = f"rank {victim}: its Python process has died"
+                        self.fail_in(run, victim, number, lambda: os._exit(0), cause)
+                    self.assertGreaterEqual(run.folded(), folded)
+            job(run, 2, train, run)
+            self.assertEqual(run.folded(), run.settings["train"]["tokens"])
+            assert_holds_after(run)
+
+    def test_a_killed_rank_or_bridge_ends_every_rank_with_the_cause(self) -> None:
+        self.kill(("bridge", 2, 0), ("rank", 1, 1))
+
+    @harness.long
+    def test_any_process_at_any_transfer(self) -> None:
+        self.kill(*itertools.product(("bridge", "rank"), (0, 1, 2), (0, 1, 2)))
+
+    @harness.long
+    def test_a_node_that_falls_silent(self) -> None:
+        def freeze() -> None:
+            (bridge,) = children()
+            pid.write_text(str(bridge))
+            os.kill(bridge, signal.SIGSTOP)
+            signal.raise_signal(signal.SIGSTOP)
+
+        with Run(make(), **EXACT) as run, mock.patch.dict(os.environ, DILOCO_ISLAND_TIMEOUT="10s"):
+            pid = Path(run.path("pid"))
+            for victim in (0, 2):
+                try:
+                    self.fail_in(run, victim, 1, freeze, f"rank {victim} has been silent for 10s")
+                finally:
+                    os.kill(int(pid.read_text()), signal.SIGKILL)
+
+    def test_a_value_that_is_not_finite_in_another_share_is_named_and_the_site_leaves(self) -> None:
+        def rank_main() -> None:
+            model = make()
+            optimizer = torch.optim.SGD(model.parameters())
+            with self.assertRaisesRegex(diloco.DilocoError, r"rank 1: 4.bias\[7\] is not finite"):
+                with run.worker(model, optimizer) as worker:
+                    for _ in steps(worker, model, optimizer, 0):
+                        model[4].bias.data[7] = torch.nan
+
+        with Run(make()) as run:
+            job(run, 2, rank_main)
+            self.assertEqual(run.folded(), 0)
+            self.assertEqual([each["membership"] for each in run.status()["workers"]], ["left"])
+
+    def test_a_buffer_in_another_share_that_overflows_fp16_is_named(self) -> None:
+        def rank_main() -> None:
+            model = make()
+            optimizer = torch.optim.SGD(model.parameters())
+            with self.assertRaisesRegex(
+                diloco.DilocoError, "rank 1: 5.running_var.*overflows fp16"
+            ):
+                with run.worker(model, optimizer) as worker:
+                    for _ in steps(worker, model, optimizer, 0):
+                        model[5].running_var += 1e6
+
+        with Run(make()) as run:
+            job(run, 2, rank_main)

@@ -9,6 +9,8 @@
 #   DILOCO_JOIN_TOKEN=... sbatch --nodes=2 --ntasks-per-node=8 --gpus-per-node=8 \
 #     --cpus-per-task=8 worker.sbatch
 #
+# If the first argument is a Python script, each task runs that as a rank (docs/torchtitan.md).
+#
 # The worker drains on pre-emption and before the time limit, and the job returns to the queue.
 # With --idle-timeout, it also waits in the queue while the run is paused or lacks workers.
 # Where compute nodes reach the internet only through an HTTP proxy, also export DILOCO_PROXY.
@@ -69,6 +71,14 @@ if ((tasks > 1)); then
   cpus=${SLURM_CPUS_PER_TASK:-1}
 fi
 
+program=(diloco-worker run)
+if [[ ${1:-} == *.py ]]; then
+  export MASTER_ADDR=${MASTER_ADDR:-$SLURMD_NODENAME} WORLD_SIZE=$tasks
+  export MASTER_PORT=${MASTER_PORT:-$((20000 + SLURM_JOB_ID % 10000))}
+  # shellcheck disable=SC2016 # Each task expands its own numbers.
+  program=(bash -c 'RANK=$SLURM_PROCID LOCAL_RANK=$SLURM_LOCALID exec python "$@"' python)
+fi
+
 # On pre-emption and scancel, Slurm itself sends SIGTERM to the worker, and a second one would cut
 # the drain short. The script only has to stay alive until the worker is done.
 out_of_time=0
@@ -76,7 +86,7 @@ trap 'out_of_time=1; scancel --signal=TERM "$job"' USR1
 trap : TERM
 
 # Ranks exit together, so --wait kills only one that hangs.
-srun --wait=15 --ntasks="$tasks" --cpus-per-task="$cpus" diloco-worker run "$@" &
+srun --wait=15 --ntasks="$tasks" --cpus-per-task="$cpus" "${program[@]}" "$@" &
 step=$!
 while kill -0 "$step" 2>/dev/null; do
   wait "$step" # Every trapped signal interrupts this.

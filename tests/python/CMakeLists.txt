@@ -3,13 +3,15 @@ set(unittest ${Python3_EXECUTABLE} -B -m unittest -v)
 set(short_tests equivalence_test run_test failure_test loops_test examples_test
   behind_proxy_test checks_test tensors_test restart_test waiting_test trainer_test coordinator_test
   export_test flatten_test roles_test seek_test resume_test global_model_test left_idle_test
-  long_runs_test boxes_test layouts_test)
+  long_runs_test boxes_test layouts_test sites_test)
 add_test(NAME python COMMAND ${unittest} ${short_tests})
 add_test(NAME python_adapters COMMAND ${unittest} export_test -k adapters)
 add_test(NAME python_inductor COMMAND ${unittest} equivalence_test -k compiled)
 add_test(NAME python_install COMMAND ${unittest} install_test)
+add_test(NAME python_sites COMMAND ${unittest} sites_test)
 add_test(NAME python_torchrun COMMAND ${unittest} torchrun_test)
-set_tests_properties(python python_adapters python_inductor python_install python_torchrun PROPERTIES
+set_tests_properties(python python_adapters python_inductor python_install python_sites
+  python_torchrun PROPERTIES
   WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}
   ENVIRONMENT DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY})
 add_test(NAME python_frameworks_setup COMMAND ${PROJECT_SOURCE_DIR}/tests/setup --frameworks)
@@ -29,12 +31,12 @@ set_tests_properties(python_deepspeed python_megatron PROPERTIES
 set(newest env ${PROJECT_SOURCE_DIR}/.deps/newest/bin/python -B -m unittest -v)
 add_test(NAME python_newest_setup COMMAND ${PROJECT_SOURCE_DIR}/tests/setup --newest)
 add_test(NAME python_newest COMMAND ${newest} ${short_tests})
-add_test(NAME python_torchtitan COMMAND ${newest} torchtitan_test)
+add_test(NAME python_torchtitan COMMAND ${newest} torchtitan_test torchtitan_page_test)
 set_tests_properties(python_newest_setup PROPERTIES LABELS long TIMEOUT 3600 FIXTURES_SETUP newest)
 set_tests_properties(python_newest python_torchtitan PROPERTIES
   LABELS long TIMEOUT 3600 FIXTURES_REQUIRED newest
   WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}
   ENVIRONMENT DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY})
 set_tests_properties(python PROPERTIES LABELS "e2e;features" TIMEOUT 3600 COST 200)
-set_tests_properties(python_adapters python_inductor python_install python_torchrun PROPERTIES
-  LABELS long TIMEOUT 3600 RUN_SERIAL ON ENVIRONMENT_MODIFICATION DILOCO_E2E_LONG=set:1)
+set_tests_properties(python_adapters python_inductor python_install python_sites python_torchrun
+  PROPERTIES LABELS long TIMEOUT 3600 RUN_SERIAL ON ENVIRONMENT_MODIFICATION DILOCO_E2E_LONG=set:1)

@@ -1,6 +1,8 @@
 """A site with a bridge on every rank: its results, its traffic, its restarts and its failures."""
 
 import itertools
+import json
+import math
 import os
 import signal
 import unittest
@@ -134,6 +136,43 @@ class Results(unittest.TestCase):
 
         with Run(make(), sync={"overlap": 1, "mix": 0.5}) as run:
             job(run, 2, rank_main)
+
+
+class Plan(unittest.TestCase):
+    def plan(self, layers: int, width: int, ffn: int, ranks: int, **sync: Any) -> Any:
+        """Plans a Llama 3, whose file has only a header and a hole."""
+        block = [*2 * [(width, width), (1024, width), (ffn, width), (width,)], (width, ffn)]
+        shapes = {f"layers.{n}.w{k}": s for n in range(layers) for k, s in enumerate(block)}
+        shapes |= {"table": (128256, width), "head": (128256, width)}
+        header, end = {"__metadata__": {"diloco.kind.table": "embedding"}}, 0
+        for name, shape in shapes.items():
+            offsets = [end, end := end + 2 * math.prod(shape)]
+            header[name] = {"dtype": "BF16", "shape": shape, "data_offsets": offsets}
+        text = json.dumps(header).encode()
+        train = {"tokens": "100B", "batch_tokens": 1 << 22}
+        with Run(train=train, sync={"interval": 100, "overlap": 5, **sync}) as run:
+            Path(run.initial).write_bytes(len(text).to_bytes(8, "little") + text)
+            os.truncate(run.initial, 8 + len(text) + end)
+            Path(path := run.path("plan.yaml")).write_text(json.dumps(run.settings))
+            flags = f"--ranks={ranks}", "--step=2s", "--port=1000000", "--json"
+            return json.loads(run.must("plan", path, *flags))
+
+    def test_the_ranks_divide_the_pause_the_memory_and_the_checkpoints(self) -> None:
+        alone, site = (self.plan(32, 4096, 14336, ranks, flatten=True) for ranks in (1, 64))
+        self.assertEqual(alone["python_site"]["bridge_bytes"], alone["worker_bytes"])
+        self.assertGreater(alone["pauses"]["sync_seconds"], 15)
+        self.assertLess(site["pauses"]["sync_seconds"], 5)
+        sizes = site["python_site"]
+        self.assertEqual(sizes["basis"], "computed")
+        # A rank has 0.5 GB of the model, a copy of that, and half as much of each fp16 file.
+        self.assertAlmostEqual(sizes["bridge_bytes"] / 1e9, 1.5 + 0.2, delta=0.05)
+        disk = sizes["first_disk_bytes"] + 63 * sizes["other_disk_bytes"]
+        self.assertEqual(disk, site["scratch_bytes"])
+
+    def test_llama_3_70b_on_512_gpus(self) -> None:
+        plan = self.plan(80, 8192, 28672, 512, preset="spectral_streaming", flatten=True)
+        self.assertLess(plan["pauses"]["sync_seconds"], 10)
+        self.assertLess(plan["python_site"]["bridge_bytes"], 2e9)
 
 
 class Restarts(unittest.TestCase):

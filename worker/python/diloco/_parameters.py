@@ -1,8 +1,6 @@
 """Copies ranges of the run's tensors between the ranks' shards and their windows."""
 
-import contextlib
 import functools
-import itertools
 import math
 from collections.abc import Iterator, Sequence
 
@@ -97,26 +95,6 @@ class Parameters:
                 store = functools.partial(self._store, numbers, piece, factor)
                 exchange.receive(rank, piece.box.size, store)
         exchange.run()
-
-    @contextlib.contextmanager
-    def kept(self) -> Iterator[None]:
-        """Puts the values back after the block. Each rank keeps an equal part on its host."""
-        kept, size = [], self._ranks.size
-        for name, whole in self.catalog.tensors.items():
-            total = math.prod(whole.shape)
-            for first in range(0, total, size * _CHUNK):
-                count = min(size * _CHUNK, total - first)
-                ends = [first + count * rank // size for rank in range(size + 1)]
-                slices = [[(name, a, 0, b - a)] for a, b in itertools.pairwise(ends)]
-                window = torch.empty(
-                    slices[self._ranks.rank][0][3], dtype=torch.float32, device="cpu"
-                )
-                self.read(slices, window)
-                kept.append((slices, window))
-        yield
-        self.refresh()
-        for slices, window in kept:
-            self.write(slices, window)
 
     def chunks(self, name: str) -> Iterator[torch.Tensor]:
         """Reads a whole tensor in flat pieces of fp32. Only the leader's pieces have values."""

@@ -88,7 +88,7 @@ class Ranks:
             result, problem = action(), None
         except DilocoError as error:
             problem = error
-        problems = self.collect(problem and str(problem)) if self.most(bool(problem)) else []
+        problems = self.collect(str(problem or "")) if self.most(bool(problem)) else []
         for rank, text in enumerate(problems):
             if text:
                 where = "" if all(problems) else f"on rank {rank}, "

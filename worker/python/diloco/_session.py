@@ -26,7 +26,7 @@ from ._replicas import TIE_ADVICE
 from ._resume import Parts, Resume
 from ._scratch import default_scratch, set_aside_if_stale
 from ._select import Selected
-from ._shards import Shards
+from ._shards import Shards, overwrite
 from ._streams import Streams
 from ._tensors import Exclude, reshard
 from ._tokens import Tokens
@@ -178,9 +178,13 @@ class Session:
         """Runs hooks without the bridge, on a model that already holds the final version."""
         with torch.inference_mode(False):
             self._parameters.refresh()
-            with self._parameters.kept():
-                hooks()
-                self.streams.synchronize()
+            # No step follows, so the device has the room of the gradients.
+            kept = [shard.values.clone() for shard in self._parameters.shards]
+            hooks()
+            self.streams.synchronize()
+            self._parameters.refresh()
+            for shard, values in zip(self._parameters.shards, kept, strict=True):
+                overwrite(shard.values, values)
 
     @property
     def _parameters(self) -> Parameters:

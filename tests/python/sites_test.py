@@ -13,6 +13,7 @@ from unittest import mock
 
 import torch
 import torch.distributed as dist
+import yaml
 from support import INTERVAL, TOKENS, Run, assert_holds, children, diloco, harness
 from torch import nn
 from torch.distributed.device_mesh import init_device_mesh
@@ -153,7 +154,7 @@ class Plan(unittest.TestCase):
         with Run(train=train, sync={"interval": 100, "overlap": 5, **sync}) as run:
             Path(run.initial).write_bytes(len(text).to_bytes(8, "little") + text)
             os.truncate(run.initial, 8 + len(text) + end)
-            Path(path := run.path("plan.yaml")).write_text(json.dumps(run.settings))
+            Path(path := run.path("plan.yaml")).write_text(yaml.safe_dump(run.settings))
             flags = f"--ranks={ranks}", "--step=2s", "--port=1000000", "--json"
             return json.loads(run.must("plan", path, *flags))
 
@@ -210,15 +211,16 @@ class Failures(unittest.TestCase):
     def fail_in(
         self, run: Run, victim: int, number: int, harm: Callable[[], None], cause: str
     ) -> None:
-        """Harms a site of three ranks just before a transfer, counted from the first step."""
+        """Harms a site of three ranks just before a transfer. Number 0 loads the model."""
 
         def rank_main() -> None:
             def transfer(session: Session, *arguments: Any, own: Any = Session._transfer) -> None:
-                if session._has_stepped and next(count) == number and dist.get_rank() == victim:
+                place = next(count) if session._has_stepped else 0
+                if place == number and dist.get_rank() == victim:
                     harm()
                 own(session, *arguments)
 
-            count = itertools.count()
+            count = itertools.count(1)
             with mock.patch.object(Session, "_transfer", transfer):
                 with self.assertRaisesRegex(diloco.DilocoError, cause):
                     train(run)
@@ -253,11 +255,11 @@ class Failures(unittest.TestCase):
             assert_holds_after(run)
 
     def test_a_killed_rank_or_bridge_ends_every_rank_with_the_cause(self) -> None:
-        self.kill(("bridge", 2, 0), ("rank", 1, 1))
+        self.kill(("rank", 2, 0), ("bridge", 2, 1), ("rank", 1, 2))
 
     @harness.long
     def test_any_process_at_any_transfer(self) -> None:
-        self.kill(*itertools.product(("bridge", "rank"), (0, 1, 2), (0, 1, 2)))
+        self.kill(*itertools.product(("bridge", "rank"), range(3), range(4)))
 
     @harness.long
     def test_a_node_that_falls_silent(self) -> None:
@@ -271,9 +273,18 @@ class Failures(unittest.TestCase):
             pid = Path(run.path("pid"))
             for victim in (0, 2):
                 try:
-                    self.fail_in(run, victim, 1, freeze, f"rank {victim} has been silent for 10s")
+                    self.fail_in(run, victim, 2, freeze, f"rank {victim} has been silent for 10s")
                 finally:
                     os.kill(int(pid.read_text()), signal.SIGKILL)
+
+    def test_an_expired_drain_timeout_ends_every_rank_without_an_error(self) -> None:
+        def hook(sync: diloco.Sync) -> None:
+            sync.worker.stop()
+            run.wait(lambda: not children(), "the bridge ends")
+
+        with Run(make()) as run:
+            job(run, 2, lambda: train(run, on_sync=hook, drain_timeout=1))
+            self.assertEqual(run.folded(), INTERVAL * TOKENS)
 
     def test_a_value_that_is_not_finite_in_another_share_is_named_and_the_site_leaves(self) -> None:
         def rank_main() -> None:

@@ -24,7 +24,7 @@ from ._related_runs import state_directory
 from ._repeats import Repeats
 from ._replicas import TIE_ADVICE
 from ._resume import Parts, Resume
-from ._scratch import default_scratch, set_aside_if_stale
+from ._scratch import default_scratch, set_aside
 from ._select import Selected
 from ._shards import Shards, overwrite
 from ._streams import Streams
@@ -265,10 +265,12 @@ class Session:
                     raise DilocoError(
                         f"{refusal}. Each worker on a machine needs its own name="
                     ) from None
-                else:
-                    moved = ranks.leads and scratch and set_aside_if_stale(scratch, refusal)
+                elif "another `scratch`" in str(refusal):
+                    moved = ranks.leads and scratch and set_aside(scratch)
                     if not any(ranks.collect(moved)):
                         raise
+                else:  # A rank may be gone, so the others must not meet again.
+                    raise
 
     def _close_bridge(self) -> None:
         if self._watchdog:

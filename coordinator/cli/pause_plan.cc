@@ -99,8 +99,12 @@ double PythonFlatteningSeconds(const Layout& layout, int fragment, int ranks) {
   double seconds = 0;
   for (size_t first = 0; first < matrices.size(); first += ranks) {
     const auto [flops, elements] = matrices[first];
+    double in_wave = 0;
+    for (size_t i = first; i < std::min(first + ranks, matrices.size()); ++i) {
+      in_wave += matrices[i].second;
+    }
     seconds += flops / kProductRate +
-               2 * WindowSeconds(std::min(share, elements), ranks) +
+               2 * WindowSeconds(std::min(share, in_wave), ranks) +
                (ranks > 1 ? 2 * 4 * elements / kCollectiveRate : 0);
   }
   return seconds;

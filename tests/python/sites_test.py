@@ -117,13 +117,40 @@ class Results(unittest.TestCase):
             streams = {"fragments": 2, "overlap": 1} if "streaming" in str(sync) else {}
             self.check(sync | streams, *((ranks, sharded) for ranks in (2, 3, 4)))
 
+    def test_a_replica_that_drifts_changes_nothing_and_is_brought_back(self) -> None:
+        def rank_main(drift: float) -> None:
+            model = make()
+            optimizer = torch.optim.SGD(model.parameters(), lr=2**-10)
+            with run.worker(model, optimizer, resume=False) as worker:
+                for step, _ in enumerate(steps(worker, model, optimizer, 1)):
+                    if step == INTERVAL + 2:
+                        for tensor in model.parameters():
+                            tensor.data += drift * dist.get_rank()
+                    if step == 3 * INTERVAL:
+                        own = nn.utils.parameters_to_vector(model.parameters()).detach()
+                        dist.broadcast(first := own.clone(), 0)
+                        torch.testing.assert_close(own, first, rtol=0, atol=0)
+
+        results = []
+        for drift in (0, 2**-8):
+            with Run(make(), rounds=4, sync={"overlap": 1, "mix": 0.5}) as run:
+                job(run, 2, rank_main, drift)
+                results.append(run.export())
+        torch.testing.assert_close(*results, rtol=0, atol=0)
+
     def test_a_value_passes_between_ranks_at_most_once_in_each_direction(self) -> None:
+        # Half of the values are on the rank of their frames already.
+        self.check_traffic(sharded, 1, overlap=1, mix=0.5)
+        # Rank 1 fetches its two frames from the first replica, and each rank writes to the other.
+        self.check_traffic(None, 1.4)
+
+    def check_traffic(self, layout: Any, models: float, **sync: Any) -> None:
         def rank_main() -> None:
             def counted(ranks: Ranks, sent: torch.Tensor, *sizes: Any) -> torch.Tensor:
                 moved.add_(len(sent))
                 return all_to_all(ranks, sent, *sizes)
 
-            model, moved, all_to_all = make(sharded), torch.tensor(0), Ranks.all_to_all
+            model, moved, all_to_all = make(layout), torch.tensor(0), Ranks.all_to_all
             optimizer = torch.optim.SGD(model.parameters(), lr=0.01)
             with run.worker(model, optimizer, resume=False) as worker:
                 loop = steps(worker, model, optimizer, 1)
@@ -131,11 +158,10 @@ class Results(unittest.TestCase):
                     list(itertools.islice(loop, INTERVAL + 2))
             dist.all_reduce(moved)
             self.assertGreater(worker.version, 0)
-            # Half of the values are on the rank of their frames already.
             size = sum(each.numel() for each in model.parameters())
-            self.assertAlmostEqual(moved.item() / size, 1, delta=0.1)
+            self.assertAlmostEqual(moved.item() / size, models, delta=0.1)
 
-        with Run(make(), sync={"overlap": 1, "mix": 0.5}) as run:
+        with Run(make(), sync=sync) as run:
             job(run, 2, rank_main)
 
 

@@ -1,6 +1,5 @@
 """Which rank holds which part of each tensor. Every rank derives the same from all the lists."""
 
-import bisect
 import functools
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -46,8 +45,8 @@ class Whole:
     dtype: torch.dtype
     masters: dict[Box, list[Holder]] = field(default_factory=dict)
     others: dict[Box, list[Holder]] = field(default_factory=dict)
-    # Each holder of a box has the same values in memory of its own, so any can stand for all.
-    is_uniform: bool = True
+    # Each box has one holder, which stores what it is given. Replicas may drift apart.
+    is_held_once: bool = True
 
     @property
     def sources(self) -> dict[Box, list[Holder]]:
@@ -61,12 +60,6 @@ class Whole:
             return self.sources
         boxes = self.masters | self.others
         return {box: sorted(self.masters.get(box, []) + self.others.get(box, [])) for box in boxes}
-
-    def source(self, holders: list[Holder], reader: int) -> Holder:
-        """Chooses the holder that a rank reads from: itself or a near one, if all are alike."""
-        if not self.is_uniform:
-            return holders[0]
-        return holders[bisect.bisect_left(holders, (reader, 0)) % len(holders)]
 
 
 class Catalog:
@@ -119,13 +112,13 @@ class Catalog:
                 "describe them with shards=; if they are separate workers, start a job for each"
             )
         if part.kind == "buffer" or part.dtype != whole.dtype:
-            whole.is_uniform = False
+            whole.is_held_once = False
         if part.master:
             whole.dtype = part.dtype
         if part.box.volume:
             holders = (whole.masters if part.master else whole.others).setdefault(part.box, [])
-            if (whole.masters and whole.others) or (holders and holders[-1].rank == holder.rank):
-                whole.is_uniform = False
+            if (whole.masters and whole.others) or holders:
+                whole.is_held_once = False
             holders.append(holder)
 
 

@@ -65,8 +65,8 @@ class Parameters:
 
     def read(self, slices: Slices, window: torch.Tensor) -> None:
         exchange, own = Exchange(self._ranks, self.device), self._ranks.rank
-        for rank, name, piece, at in self._pieces(slices, writes=False):
-            holder = self.catalog.tensors[name].source(piece.holders, rank)
+        for rank, _, piece, at in self._pieces(slices, writes=False):
+            holder = piece.holders[0]
             if holder.rank == own:
                 exchange.send(rank, self._values(holder.number, piece))
             if rank == own:
@@ -76,12 +76,13 @@ class Parameters:
     def write(self, slices: Slices, window: torch.Tensor, keep: float | None = None) -> None:
         """With `keep`, the window is added to so many times the values, in fp32.
 
-        That sum is made where the values are, unless their holders may differ.
+        That sum is made where the values are if they have one holder. Otherwise it is made once,
+        from the first holder's values, so that all holders end up equal.
         """
         exchange, own = Exchange(self._ranks, self.device), self._ranks.rank
         tensors = self.catalog.tensors
         if keep is not None:
-            odd = [[s for s in each if not tensors[s[0]].is_uniform] for each in slices]
+            odd = [[s for s in each if not tensors[s[0]].is_held_once] for each in slices]
             if any(odd):
                 self.read(odd, values := torch.empty_like(window))
                 for _, _, at, count in odd[own]:
@@ -91,7 +92,7 @@ class Parameters:
                 for target in dict.fromkeys(holder.rank for holder in piece.holders):
                     exchange.send(target, _place(window, at, piece))
             if numbers := [holder.number for holder in piece.holders if holder.rank == own]:
-                factor = keep if tensors[name].is_uniform else None
+                factor = keep if tensors[name].is_held_once else None
                 store = functools.partial(self._store, numbers, piece, factor)
                 exchange.receive(rank, piece.box.size, store)
         exchange.run()

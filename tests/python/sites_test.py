@@ -1,10 +1,13 @@
 """A site with a bridge on every rank: its results, its traffic, its restarts and its failures."""
 
+import contextlib
 import itertools
 import json
 import math
 import os
 import signal
+import socket
+import struct
 import unittest
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -163,6 +166,37 @@ class Results(unittest.TestCase):
 
         with Run(make(), sync=sync) as run:
             job(run, 2, rank_main)
+
+
+class Meeting(unittest.TestCase):
+    def test_strangers_neither_join_nor_delay_nor_end_the_site(self) -> None:
+        def meet(session: Session, ranks: Ranks, message: Any, own: Any = Session._meet) -> None:
+            if ranks.leads:
+                port = message["port"]
+                with self.assertRaises(ConnectionRefusedError):
+                    socket.create_connection(("127.0.0.1", port))
+                hello = json.dumps({"rank": 1, "ranks": 2}).encode()
+                for frames in (*[[]] * 20, [b"{}"], [hello], [b"0" * 32, hello]):
+                    strangers.append(socket.create_connection(("127.0.0.2", port)))
+                    strangers[-1].sendall(b"".join(struct.pack("=I", len(f)) + f for f in frames))
+            own(session, ranks, message)
+
+        def rank_main() -> None:
+            with (
+                mock.patch.object(Session, "_meet", meet),
+                mock.patch("diloco._hosts._machine", lambda: [str(dist.get_rank())]),
+                mock.patch("diloco._hosts._gloo_address", lambda: "127.0.0.2"),
+                mock.patch.dict(os.environ, DILOCO_ISLAND_TIMEOUT="20s"),
+            ):
+                train(run)
+            for stranger in strangers:
+                with stranger, contextlib.suppress(ConnectionResetError):
+                    self.assertEqual(stranger.recv(1), b"")
+
+        strangers: list[socket.socket] = []
+        with Run(make(), rounds=1) as run:
+            job(run, 2, rank_main)
+            self.assertEqual(run.folded(), INTERVAL * TOKENS)
 
 
 class Plan(unittest.TestCase):

@@ -28,6 +28,8 @@ struct Placement {
   int port = 0;
   bool agent_store = false;  // torchrun's agent listens there.
   int listener = -1;         // Or this socket does.
+  bool bridges = false;      // Python has placed the ranks, and has the groups.
+  std::string secret = {};  // If there is one, rank 0 admits nobody without it.
 };
 
 // With --ranks, this is the placement of the node's first rank.

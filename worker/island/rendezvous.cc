@@ -1,5 +1,7 @@
 #include "worker/island/rendezvous.h"
 
+#include <algorithm>
+#include <list>
 #include <set>
 
 #include "absl/strings/str_cat.h"
@@ -15,6 +17,7 @@ namespace {
 
 constexpr absl::Duration kRendezvousPoll = absl::Milliseconds(50);
 constexpr uint32_t kHelloBytes = 1 << 16;
+constexpr size_t kMostUnproven = 256;
 constexpr char kLoopback[] = "127.0.0.1";
 
 // The first frame, in JSON. Only add optional fields, so that any two versions
@@ -41,6 +44,35 @@ std::optional<Hello> ReadHello(const Socket& socket) {
   }
 }
 
+// The time that this takes does not depend on where the two differ.
+bool IsSecret(absl::string_view given, absl::string_view secret) {
+  if (given.size() != secret.size()) return false;
+  int difference = 0;
+  for (size_t i = 0; i < secret.size(); ++i) difference |= given[i] ^ secret[i];
+  return difference == 0;
+}
+
+// Returns a connection whose first frame was the secret, if there is one. The
+// others stay in `unproven` until that frame arrives, so they delay nobody.
+absl::StatusOr<Socket> Admit(const Socket& listener, const std::string& secret,
+                             std::list<Socket>& unproven) {
+  absl::StatusOr<Socket> accepted = listener.Accept(
+      unproven.empty() ? kRendezvousPoll : absl::Milliseconds(1));
+  if (secret.empty()) return accepted;
+  if (accepted.ok()) unproven.push_back(*std::move(accepted));
+  if (unproven.size() > kMostUnproven) unproven.pop_front();
+  const auto ready = std::ranges::find_if(unproven, [&](const Socket& each) {
+    return each.HasFrameOf(secret.size());
+  });
+  if (ready == unproven.end()) return absl::UnavailableError("no rank yet");
+  Socket socket = std::move(*ready);
+  unproven.erase(ready);
+  ASSIGN_OR_RETURN(const std::string given,
+                   socket.Receive(kRendezvousPoll, secret.size()));
+  if (!IsSecret(given, secret)) return absl::UnauthenticatedError("a stranger");
+  return socket;
+}
+
 absl::Status Refuse(const Hello& hello, const std::string& why) {
   return absl::InvalidArgumentError(
       absl::StrCat("rank ", hello.rank, " on ", hello.host, ": ", why));
@@ -62,10 +94,12 @@ absl::Status Compare(const Hello& own, Hello other) {
 }
 
 // Returns an address of this host that all ranks can reach.
-absl::StatusOr<std::string> GatherRanks(const Socket& listener,
+absl::StatusOr<std::string> GatherRanks(const Placement& place,
+                                        const Socket& listener,
                                         const Hello& own,
                                         absl::Duration timeout,
                                         RankLinks& links) {
+  std::list<Socket> unproven;
   std::set<int> missing;
   for (int rank = 1; rank < own.ranks; ++rank) missing.insert(rank);
   std::string host = kLoopback;
@@ -74,7 +108,7 @@ absl::StatusOr<std::string> GatherRanks(const Socket& listener,
   const Instant end = Clock::Real()->Now() + timeout;
   while (!missing.empty() && Clock::Real()->Now() < end) {
     if (ShutdownRequested()) return absl::CancelledError();
-    absl::StatusOr<Socket> socket = listener.Accept(kRendezvousPoll);
+    absl::StatusOr<Socket> socket = Admit(listener, place.secret, unproven);
     const std::optional<Hello> hello =
         socket.ok() ? ReadHello(*socket) : std::nullopt;
     if (!hello.has_value()) continue;
@@ -100,7 +134,7 @@ absl::StatusOr<std::string> GatherRanks(const Socket& listener,
       "rank ", absl::StrJoin(missing, ", "), " did not arrive within ",
       absl::FormatDuration(timeout),
       " (island.timeout); check that it started and can reach port ", here.port,
-      " of ", here.loopback() ? here.host : own.host));
+      " of ", here.loopback() || place.bridges ? here.host : own.host));
 }
 
 absl::StatusOr<GroupAddress> HostRanks(const Placement& place, const Hello& own,
@@ -117,9 +151,12 @@ absl::StatusOr<GroupAddress> HostRanks(const Placement& place, const Hello& own,
         exchange_port(place.host, place.port, listener.LocalAddress().port)
             .status());
   ASSIGN_OR_RETURN(const std::string host,
-                   GatherRanks(listener, own, timeout, links));
-  ASSIGN_OR_RETURN(Socket store, Socket::Listen(host == kLoopback, 0));
-  const int port = store.LocalAddress().port;
+                   GatherRanks(place, listener, own, timeout, links));
+  Socket store;
+  if (!place.bridges) {
+    ASSIGN_OR_RETURN(store, Socket::Listen(host == kLoopback, 0));
+  }
+  const int port = place.bridges ? 0 : store.LocalAddress().port;
   for (int rank = 1; rank < place.ranks; ++rank)
     links.Send(rank, {{"op", "welcome"}, {"host", host}, {"port", port}});
   return GroupAddress{0,    place.ranks, host, port, store.Release(),
@@ -142,7 +179,8 @@ absl::StatusOr<Socket> FindRankZero(const Placement& place,
     return absl::UnavailableError(absl::StrCat(
         "rank 0 did not arrive within ", absl::FormatDuration(timeout),
         " (island.timeout): ", host, " port ", port, ": ",
-        socket.status().message(), "; check that it started, and MASTER_ADDR"));
+        socket.status().message(), "; check that it started, and ",
+        place.bridges ? "GLOO_SOCKET_IFNAME" : "MASTER_ADDR"));
   } while (!WaitForShutdown(kRendezvousPoll));
   return absl::CancelledError();
 }
@@ -166,6 +204,7 @@ absl::StatusOr<GroupAddress> Rendezvous(
     return HostRanks(place, own, timeout, links, exchange_port);
   ASSIGN_OR_RETURN(Socket socket, FindRankZero(place, timeout, exchange_port));
   const Socket::Address here = socket.LocalAddress();
+  if (!place.secret.empty()) socket.Send(place.secret);
   socket.Send(RankMessage(own).dump(-1, ' ', false,
                                     RankMessage::error_handler_t::replace));
   links.Add(0, std::move(socket));

@@ -4,6 +4,7 @@
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <poll.h>
+#include <sys/ioctl.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -57,7 +58,7 @@ void Socket::SetTimeout(int name, absl::Duration timeout) const {
   setsockopt(fd_, SOL_SOCKET, name, &value, sizeof(value));
 }
 
-absl::StatusOr<Socket> Socket::Listen(bool loopback, int port) {
+absl::StatusOr<Socket> Socket::Bind(const std::string& host, int port) {
   const auto use = [](const Socket& socket, const addrinfo& address) {
     socket.SetOption(SOL_SOCKET, SO_REUSEADDR, 1);
     socket.SetOption(IPPROTO_IPV6, IPV6_V6ONLY, 0);
@@ -65,9 +66,18 @@ absl::StatusOr<Socket> Socket::Listen(bool loopback, int port) {
     return bind(socket.fd_, address.ai_addr, address.ai_addrlen) == 0 &&
            listen(socket.fd_, SOMAXCONN) == 0;
   };
-  absl::StatusOr<Socket> bound =
-      FirstUsable(loopback ? "127.0.0.1" : "::", port, use);
-  if (!bound.ok() && !loopback) bound = FirstUsable("0.0.0.0", port, use);
+  return FirstUsable(host, port, use);
+}
+
+absl::StatusOr<Socket> Socket::ListenAt(const std::string& host) {
+  absl::StatusOr<Socket> bound = Bind(host, 0);
+  if (bound.ok()) return bound;
+  return WithContext(bound.status(), absl::StrCat("cannot listen on ", host));
+}
+
+absl::StatusOr<Socket> Socket::Listen(bool loopback, int port) {
+  absl::StatusOr<Socket> bound = Bind(loopback ? "127.0.0.1" : "::", port);
+  if (!bound.ok() && !loopback) bound = Bind("0.0.0.0", port);
   if (bound.ok()) return bound;
   return absl::UnavailableError(absl::StrCat("cannot listen on port ", port,
                                              ": ", bound.status().message(),
@@ -131,6 +141,12 @@ absl::StatusOr<std::string> Socket::Receive(absl::Duration silence,
   std::string frame(size, '\0');
   RETURN_IF_ERROR(Fill(frame.data(), size));
   return frame;
+}
+
+bool Socket::HasFrameOf(size_t size) const {
+  int arrived = 0;
+  return ioctl(fd_, FIONREAD, &arrived) == 0 &&
+         std::cmp_greater_equal(arrived, sizeof(uint32_t) + size);
 }
 
 Socket::Address Socket::LocalAddress() const {

@@ -22,6 +22,8 @@ class Socket {
 
   // On 127.0.0.1 or on all interfaces. Port 0 picks a free one.
   static absl::StatusOr<Socket> Listen(bool loopback, int port);
+  // Listens on a free port of one address.
+  static absl::StatusOr<Socket> ListenAt(const std::string& host);
   static absl::StatusOr<Socket> Connect(const std::string& host, int port);
   absl::StatusOr<Socket> Accept(absl::Duration timeout) const;
 
@@ -30,6 +32,9 @@ class Socket {
   // DEADLINE_EXCEEDED when no byte arrives for `silence`.
   absl::StatusOr<std::string> Receive(absl::Duration silence,
                                       uint32_t limit = UINT32_MAX) const;
+
+  // Returns whether enough bytes have arrived for a frame of this size.
+  bool HasFrameOf(size_t size) const;
 
   struct Address {
     std::string host;
@@ -40,6 +45,7 @@ class Socket {
   int Release() { return std::exchange(fd_, -1); }
 
  private:
+  static absl::StatusOr<Socket> Bind(const std::string& host, int port);
   void SetOption(int level, int name, int value) const;
   void SetTimeout(int name, absl::Duration timeout) const;
   absl::Status Fill(char* out, size_t size) const;

@@ -177,21 +177,21 @@ void Site::Meet(const nlohmann::json& hello, const std::string& scratch,
                            .one_node = false,
                            .host = hello.at("host"),
                            .port = hello.value("port", 0),
-                           .listener = listener};
+                           .listener = listener,
+                           .bridges = true,
+                           .secret = hello.at("secret")};
   const absl::StatusOr<GroupAddress> address =
       Rendezvous(place, timeout, {{"build version", BuildVersion()}},
                  absl::OkStatus(), *links_);
   if (absl::IsCancelled(address.status())) links_->Exit(EXIT_SUCCESS);
   if (!address.ok()) links_->Fail(address.status());
-  const Socket unused(address->listener);  // Python has its own process groups.
 }
 
 absl::Status Site::Lead(const nlohmann::json& hello, const std::string& scratch,
                         absl::Duration timeout) {
   Socket listener;
   if (client_.ranks > 1) {
-    ASSIGN_OR_RETURN(listener,
-                     Socket::Listen(hello.at("host") == "127.0.0.1", 0));
+    ASSIGN_OR_RETURN(listener, Socket::ListenAt(hello.at("host")));
     RETURN_IF_ERROR(client_.link.Send(
         {{"op", "meet"},
          {"port", listener.LocalAddress().port},

@@ -3,6 +3,7 @@
 import contextlib
 import fcntl
 import os
+import secrets
 import socket
 from pathlib import Path
 
@@ -18,7 +19,8 @@ def placement(ranks: Ranks) -> Message:
     machines = ranks.collect(_machine())
     local = machines.count(machines[ranks.rank])
     host = "127.0.0.1" if local == ranks.size else _gloo_address()
-    return {"rank": ranks.rank, "ranks": ranks.size, "local_ranks": local, "host": host}
+    place = {"rank": ranks.rank, "ranks": ranks.size, "local_ranks": local, "host": host}
+    return place | {"secret": ranks.share(secrets.token_hex(16))}
 
 
 def _machine() -> list[str]:

@@ -8,6 +8,7 @@ import os
 import signal
 import socket
 import struct
+import time
 import unittest
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -25,6 +26,7 @@ from torch.distributed.tensor import DTensor, distribute_tensor
 from two_layouts import Tensors, job, start_job
 
 from diloco._ranks import Ranks
+from diloco._resume import Resume
 from diloco._session import Session
 
 PRESETS = ("diloco", "fedavg", "streaming", "sparse", "spectral", "spectral_streaming")
@@ -259,6 +261,26 @@ class Restarts(unittest.TestCase):
             self.assertTrue(list(Path(run.path("site-0")).glob("checkpoint-*.rank-1")))
             job(run, 1, train, run)
             assert_holds_after(run)
+
+    def test_no_rank_leaves_the_block_while_another_saves_its_state(self) -> None:
+        def save(resume: Resume, position: int, own: Any = Resume.save) -> None:
+            time.sleep(2 * dist.get_rank())
+            own(resume, position)
+            Path(run.path(f"saved-{dist.get_rank()}")).touch()
+
+        def rank_main() -> None:
+            model = make(sharded)
+            optimizer = torch.optim.SGD(model.parameters(), lr=2**-10)
+            with (
+                mock.patch.object(Resume, "save", save),
+                mock.patch.object(Resume, "save_is_due", lambda _: False),
+                run.worker(model, optimizer) as worker,
+            ):
+                next(steps(worker, model, optimizer, 0))
+            self.assertTrue(Path(run.path("saved-1")).exists())
+
+        with Run(make()) as run:
+            job(run, 2, rank_main)
 
 
 def assert_holds_after(run: Run) -> None:

@@ -301,6 +301,8 @@ class Session:
             self._mark(int(second), saves=True)
         if self.resume and self.finished:
             self.resume.note_finish(self._lineage)
+        if self.resume:  # A launcher may kill the ranks that still save once the first has exited.
+            ranks.most(0)
 
     def _lead(self, ranks: Ranks, message: Message) -> tuple[Order, float, float]:
         try:

@@ -25,6 +25,7 @@ from torch.distributed.fsdp import fully_shard
 from torch.distributed.tensor import DTensor, distribute_tensor
 from two_layouts import Tensors, job, start_job
 
+from diloco import _hosts
 from diloco._ranks import Ranks
 from diloco._resume import Resume
 from diloco._session import Session
@@ -199,6 +200,26 @@ class Meeting(unittest.TestCase):
         with Run(make(), rounds=1) as run:
             job(run, 2, rank_main)
             self.assertEqual(run.folded(), INTERVAL * TOKENS)
+
+    def test_an_interface_may_have_only_ipv6(self) -> None:
+        table = f"fe80{1:028x} 09 40 20 80 only6\nfd00{7:028x} 09 40 00 80 only6\n"
+        with (
+            mock.patch.dict(os.environ, GLOO_SOCKET_IFNAME="only6,lo"),
+            mock.patch.object(Path, "read_text", lambda _: table),
+        ):
+            self.assertEqual(_hosts._gloo_address(), "fd00::7")
+
+    def test_an_address_of_the_host_name_that_cannot_be_bound_is_passed_over(self) -> None:
+        found = [(socket.AF_INET, 0, 0, "", (host, 0)) for host in ("192.0.2.1", "127.0.0.2")]
+        with (
+            mock.patch.dict(os.environ, GLOO_SOCKET_IFNAME=""),
+            mock.patch("socket.getaddrinfo", lambda *_: found),
+        ):
+            self.assertEqual(_hosts._gloo_address(), "127.0.0.2")
+
+    def test_containers_that_share_a_network_are_one_machine(self) -> None:
+        with mock.patch("socket.gethostname", side_effect=["a", "b"]):
+            self.assertEqual(_hosts._machine(), _hosts._machine())
 
 
 class Plan(unittest.TestCase):

@@ -2,6 +2,7 @@
 
 import contextlib
 import fcntl
+import ipaddress
 import os
 import secrets
 import socket
@@ -25,21 +26,30 @@ def placement(ranks: Ranks) -> Message:
 
 def _machine() -> list[str]:
     """This is equal in processes that share their loopback interface."""
-    marks = [socket.gethostname()]
-    with contextlib.suppress(OSError):
-        marks += (
+    try:
+        return [
             os.readlink("/proc/self/ns/net"),
             Path("/proc/sys/kernel/random/boot_id").read_text(),
-        )
-    return marks
+        ]
+    except OSError:
+        return [socket.gethostname()]
 
 
 def _gloo_address() -> str:
     """Chooses as Gloo does, through which the ranks have already reached this host."""
-    interface = os.environ.get("GLOO_SOCKET_IFNAME", "").partition(",")[0]
-    with contextlib.suppress(OSError), socket.socket() as probe:
-        if interface:
+    if interface := os.environ.get("GLOO_SOCKET_IFNAME", "").partition(",")[0]:
+        with contextlib.suppress(OSError), socket.socket() as probe:
             reply = fcntl.ioctl(probe, _SIOCGIFADDR, interface.encode().ljust(256, b"\0"))
             return socket.inet_ntoa(reply[_ADDRESS_IN_IFREQ])
-        return str(socket.getaddrinfo(socket.gethostname(), None)[0][4][0])
-    return socket.gethostname()
+        with contextlib.suppress(OSError):
+            rows = map(str.split, Path("/proc/net/if_inet6").read_text().splitlines())
+            # The fourth column is the scope, which is lowest for a global address.
+            if found := sorted((row[3], row[0]) for row in rows if row[-1] == interface):
+                address = ipaddress.IPv6Address(int(found[0][1], 16))
+                return f"{address}%{interface}" if address.is_link_local else str(address)
+    with contextlib.suppress(OSError):
+        for family, *_, where in socket.getaddrinfo(socket.gethostname(), None):
+            with contextlib.suppress(OSError), socket.socket(family) as probe:
+                probe.bind(where)
+                return socket.getnameinfo(probe.getsockname(), socket.NI_NUMERICHOST)[0]
+    return "127.0.0.1"

@@ -283,6 +283,30 @@ class Restarts(unittest.TestCase):
             job(run, 1, train, run)
             assert_holds_after(run)
 
+    def test_a_checkpoint_copies_a_share_of_the_local_model_once(self) -> None:
+        def rank_main() -> None:
+            model, peaks = nn.Linear(4096, 4096), []
+            dist.broadcast(model.weight.data, 0)
+            dist.broadcast(model.bias.data, 0)
+            optimizer = torch.optim.SGD(model.parameters())
+            with run.worker(model, optimizer, resume=False) as worker:
+                (bridge,) = children()
+                for _ in itertools.islice(worker.batches(itertools.count()), 3):
+                    status = Path(f"/proc/{bridge}/status").read_text()
+                    peaks.append(int(status.partition("VmHWM:")[2].split()[0]) << 10)
+                    if len(peaks) == 1 and dist.get_rank() == 0:
+                        os.kill(bridge, signal.SIGUSR1)  # This asks for a checkpoint.
+                    time.sleep(1)
+                    model.bias.grad = torch.ones(4096)
+                    optimizer.step()
+            if dist.get_rank() == 1:
+                share = 4 * model.weight.numel() / 2
+                # Buffers of fixed size add about half a share to the two copies.
+                self.assertAlmostEqual((peaks[-1] - peaks[0]) / share, 2.4, delta=0.5)
+
+        with Run(nn.Linear(4096, 4096), sync={"interval": 100}) as run:
+            job(run, 2, rank_main)
+
     def test_no_rank_leaves_the_block_while_another_saves_its_state(self) -> None:
         def save(resume: Resume, position: int, own: Any = Resume.save) -> None:
             time.sleep(2 * dist.get_rank())

@@ -73,6 +73,7 @@ std::function<RankMessage()> SyncServer::BeginShare(
     return [failure = state.status()] { return ErrorMessage(failure); };
   }
   std::vector<Values>& share = state->values;
+  const int64_t copied = state->is_copy ? std::ssize(share) : 0;
   RankMessage parts = RankMessage::array();
   for (const Anchors::Held& held : anchors_->AllHeld()) {
     if (held.values.empty()) continue;
@@ -93,8 +94,10 @@ std::function<RankMessage()> SyncServer::BeginShare(
                         {"digest", digest->ToHex()}});
   };
   if (request.at("from_copy").get<bool>()) {
-    if (absl::StatusOr<std::vector<Values>> copy = CopyToHost(share);
+    if (absl::StatusOr<std::vector<Values>> copy =
+            CopyToHost(absl::MakeConstSpan(share).subspan(copied));
         copy.ok()) {
+      copy->insert(copy->begin(), share.begin(), share.begin() + copied);
       // The copy is freed once it is written, however long the result lives.
       return [write,
               held = std::make_shared<std::vector<Values>>(*std::move(copy))] {

@@ -43,6 +43,7 @@ class SyncServer {
   struct State {
     ShareRanges ranges;
     std::vector<Values> values;  // These are in the order of ValuesOfShare.
+    bool is_copy = false;  // The values own their memory, so none is copied.
   };
 
   // Carries out a request that has no reply. An error ends the island.

@@ -121,6 +121,7 @@ class SiteServer final : public SyncServer {
     ASSIGN_OR_RETURN(PageBuffer share, ReadShare());
     const auto local = std::make_shared<const PageBuffer>(std::move(share));
     State state;
+    state.is_copy = true;
     for (uint32_t i = 0; i < layout_.fragments.size(); ++i) {
       const ElementRange own = anchors().division(i).own();
       state.ranges.emplace_back(own.first, own.count);

@@ -2,9 +2,11 @@
 
 #include <algorithm>
 #include <atomic>
+#include <cstdlib>
 #include <memory>
 #include <vector>
 
+#include "absl/strings/numbers.h"
 #include "common/base/executor.h"
 #include "common/base/resources.h"
 
@@ -33,10 +35,19 @@ struct SharedLoop {
   int64_t done ABSL_GUARDED_BY(mu) = 0;
 };
 
+// The Python package sets this for bridges that run on the same CPUs.
+int CpuSharers() {
+  const char* text = std::getenv("DILOCO_CPU_SHARERS");
+  int sharers = 0;
+  return text != nullptr && absl::SimpleAtoi(text, &sharers) && sharers > 0
+             ? sharers
+             : 1;
+}
+
 }  // namespace
 
 int ParallelThreads() {
-  static const int threads = UsableCpus();
+  static const int threads = std::max(1, UsableCpus() / CpuSharers());
   return threads;
 }
 

@@ -201,6 +201,26 @@ class Meeting(unittest.TestCase):
             job(run, 2, rank_main)
             self.assertEqual(run.folded(), INTERVAL * TOKENS)
 
+    @unittest.skipIf(len(os.sched_getaffinity(0)) < 2, "a pool needs two CPUs")
+    def test_ranks_on_the_same_cpus_divide_them(self) -> None:
+        def rank_main() -> None:
+            def threads(cpus: set[int]) -> int:
+                model = make()
+                optimizer = torch.optim.SGD(model.parameters())
+                with (
+                    mock.patch("os.sched_getaffinity", lambda _: cpus),
+                    run.worker(model, optimizer, resume=False) as worker,
+                ):
+                    list(itertools.islice(steps(worker, model, optimizer, 0), INTERVAL + 1))
+                    return len(os.listdir(f"/proc/{children().pop()}/task"))
+
+            shared, pinned = threads({0, 1}), threads({dist.get_rank()})
+            if dist.get_rank() == 1:
+                self.assertLess(shared, pinned)
+
+        with Run(make(), rounds=9, **EXACT) as run:
+            job(run, 2, rank_main)
+
     def test_an_interface_may_have_only_ipv6(self) -> None:
         table = f"fe80{1:028x} 09 40 20 80 only6\nfd00{7:028x} 09 40 00 80 only6\n"
         with (

@@ -21,6 +21,8 @@ def placement(ranks: Ranks) -> Message:
     local = machines.count(machines[ranks.rank])
     host = "127.0.0.1" if local == ranks.size else _gloo_address()
     place = {"rank": ranks.rank, "ranks": ranks.size, "local_ranks": local, "host": host}
+    cpus = ranks.collect((_machine(), os.sched_getaffinity(0)))
+    place["cpu_sharers"] = cpus.count(cpus[ranks.rank])
     return place | {"secret": ranks.share(secrets.token_hex(16))}
 
 

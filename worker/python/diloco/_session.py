@@ -368,7 +368,8 @@ class Session:
 
         def start() -> None:
             if not ranks.leads:
-                self._bridge = Bridge({})
+                # The leader's bridge relays every share, so only it uses all of its CPUs.
+                self._bridge = Bridge({"DILOCO_CPU_SHARERS": str(message["cpu_sharers"])})
                 self._bridge.send(hello)
 
         ranks.agree(start)

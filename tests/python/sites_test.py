@@ -365,13 +365,22 @@ class Failures(unittest.TestCase):
                 place = next(count) if session._has_stepped else 0
                 if place == number and dist.get_rank() == victim:
                     harm()
+                assert session._bridge
+                session._bridge._is_pinned = True
                 own(session, *arguments)
 
             count = itertools.count(1)
-            with mock.patch.object(Session, "_transfer", transfer):
+            with (
+                mock.patch.object(Session, "_transfer", transfer),
+                mock.patch("diloco._bridge._cuda") as cuda,
+                mock.patch.object(Ranks, "close", autospec=True, side_effect=Ranks.close) as close,
+            ):
                 with self.assertRaisesRegex(diloco.DilocoError, cause):
                     train(run)
             self.assertFalse(children())
+            # A broken collective may have left a kernel that never ends.
+            if close.call_args.args[0].is_broken:
+                cuda().cudaHostUnregister.assert_not_called()
             os._exit(0)  # The group may lack a rank.
 
         start_job(run, 3, rank_main)

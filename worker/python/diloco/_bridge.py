@@ -28,6 +28,7 @@ _LEVELS = {"D": logging.DEBUG, "I": logging.INFO, "W": logging.WARNING, "E": log
 _NOTICE = re.compile(r'the coordinator says notice="(.*)"')
 _NO_FILE = re.compile(r"no --config file:\d+:\d+: ")  # Worker's arguments have no line number.
 _SITE_END = re.compile(r"(?:the island ends|exiting with the island rank=\d+): (.*)", re.DOTALL)
+_still_pinned: list[torch.Tensor] = []
 logger = logging.getLogger("diloco")
 
 
@@ -149,13 +150,15 @@ class Bridge:
         with contextlib.suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
 
-    def close(self) -> None:
+    def close(self, gpu_may_hang: bool = False) -> None:
         with self._process, self._socket, self._lines:
             self.hang_up()
             self._logs.join(_EXIT_SECONDS)
             self._process.kill()
             self._logs.join()
-        if self._is_pinned:
+        if self._is_pinned and gpu_may_hang:  # Unpinning waits for the GPU's kernels.
+            _still_pinned.append(self.window)
+        elif self._is_pinned:
             _cuda().cudaHostUnregister(self.window.data_ptr())
         del self.window
 

@@ -48,7 +48,7 @@ class Ranks:
         self.leads = self.rank == 0
         # Given the seconds that it may wait, this returns why the site has failed, if it has.
         self.failure: Callable[[float], str] | None = None
-        self._is_broken = False
+        self.is_broken = False
         self._group = None
         if self.size > 1:
             with waiting_for("the other ranks", f"every rank must {duty}"):
@@ -143,7 +143,7 @@ class Ranks:
             if not work.is_completed() and (cause := self.failure(0)):
                 deadline = deadline or time.monotonic() + _GRACE_SECONDS
                 if time.monotonic() > deadline:
-                    self._is_broken = True
+                    self.is_broken = True
                     # The group's destructor would wait for this work, so it must never run.
                     ctypes.pythonapi.Py_IncRef(ctypes.py_object(self._group))
                     raise DilocoError(cause)
@@ -160,12 +160,12 @@ class Ranks:
     @contextlib.contextmanager
     def _explained(self) -> Iterator[None]:
         """Replaces Gloo's error about a connection with the cause that the bridges have found."""
-        if self._is_broken and self.failure:
+        if self.is_broken and self.failure:
             raise DilocoError(self.failure(0))
         try:
             yield
         except RuntimeError as error:
             if self.failure and (cause := self.failure(_GRACE_SECONDS)):
-                self._is_broken = True
+                self.is_broken = True
                 raise DilocoError(cause) from error
             raise

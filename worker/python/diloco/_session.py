@@ -278,7 +278,7 @@ class Session:
         bridge, self._bridge = self._bridge, None
         if bridge:
             self.ranks.failure = None
-            bridge.close()
+            bridge.close(self.ranks.is_broken)
 
     def _exchange(self, message: Message) -> None:
         if torch.is_inference_mode_enabled():

@@ -224,10 +224,10 @@ class Network:
         for ip in (host.ip, host.ip6):
             self.router.run("conntrack", "--delete", "--orig-src", ip)
 
-    def narrow(self, host, up, bits_per_second, queue_seconds):
+    def narrow(self, host, up, bits_per_second, queue_seconds, burst="4k"):
         """Limits one direction of a host's link, behind a queue as a modem has."""
         limit = int(bits_per_second / 8 * queue_seconds)
-        queue = f"root tbf rate {bits_per_second} burst 4k limit {limit}"
+        queue = f"root tbf rate {bits_per_second} burst {burst} limit {limit}"
         device = f"from-{host.name}" if up else host.port
         if up:  # A queue on the host itself would hold TCP back, so the packets take a detour.
             self.router.sh(

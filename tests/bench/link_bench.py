@@ -1,0 +1,146 @@
+#!/usr/bin/env python3
+"""Times a sync of 10 M parameters over rate-limited links, beside Gloo's all-reduce and torchft.
+
+Each site is a network namespace whose link `tc tbf` limits in both directions. The systems are:
+
+  ours       the real daemons with TLS, and the `sync` section of `dilococtl config init`
+  ours-fp16  the same, pipelined in fp16 both ways; only at four sites with a fast coordinator
+  gloo       an all-reduce in fp16 and a Nesterov step, as in OpenDiLoCo
+  torchft    its DiLoCo in fp32, since it quantises only on a GPU
+
+A sync is an interval's time minus its inner steps, for the site that waited least. The targets
+apply at four sites of 50 Mbit/s, with a coordinator at 500 and no delay. The benchmark exits
+with 1 if `ours` is less than 2.3 times as fast as `gloo` there, or if `ours-fp16` reaches less
+than 85% of the link's limit. If `gloo` is not run, its saved time is used.
+
+It needs root. DILOCO_BIN names the directory of the programs.
+"""
+
+import argparse
+import importlib.util
+import itertools
+import json
+import signal
+import sys
+import unittest
+from pathlib import Path
+
+import link_results
+import link_systems
+from link_network import Links
+
+BASELINES = ("gloo", "torchft")
+SYSTEMS = (*BASELINES, "ours", "ours-fp16")
+EQUAL_BYTES = {"up": "fp16", "down": "fp16", "stagger": False}
+TARGET_CASE = {"site_mbit": 50, "coordinator_mbit": 500, "round_trip_ms": 0, "sites": 4}
+LEAST_SPEED_UP = 2.3
+LEAST_SHARE = 0.85
+
+
+def cases(args):
+    """Yields the key of each row to measure. Gloo comes first, since ours is compared with it."""
+    systems = [system for system in SYSTEMS if system in args.systems]
+    for sites, round_trip, system in itertools.product(args.sites, args.round_trip, systems):
+        for coordinator in [0] if system in BASELINES else args.coordinator:
+            if system != "ours-fp16" or (sites == 4 and coordinator >= sites * args.link):
+                key = system, args.link, coordinator, round_trip, sites
+                yield dict(zip(link_results.KEY, key, strict=True))
+
+
+def measure(case, args):
+    system, sites, coordinator = case["system"], case["sites"], case["coordinator_mbit"]
+    with Links(sites, args.link, case["round_trip_ms"], args.queue) as links:
+        if system in BASELINES:
+            return case | link_systems.measure_baseline(links, system, args.rounds)
+        sync = link_systems.first_sync_settings() | args.sync if system == "ours" else EQUAL_BYTES
+        row = case | link_systems.measure_ours(links, sync, coordinator, args.rounds)
+    megabits = min(args.link, coordinator / sites)
+    return row | {"share": round(8 * row["payload_mb"] / megabits / row["seconds"], 3)}
+
+
+def speed_up(row, known):
+    """How many times as fast as the all-reduce on the same links a row is, if that is known."""
+    gloo = known.get(link_results.key_of(row | {"system": "gloo", "coordinator_mbit": 0}))
+    return gloo and gloo["seconds"] / row["seconds"]
+
+
+def describe(row, ratio):
+    case = f"{row['system']}, {row['sites']} sites, {row['round_trip_ms']} ms"
+    if row["coordinator_mbit"]:
+        case += f", coordinator at {row['coordinator_mbit']} Mbit/s"
+    time = f"{row['seconds']:.2f} s ({' '.join(f'{each:.2f}' for each in row['syncs'])})"
+    if ratio and row["system"] != "gloo":
+        time += f", {ratio:.2f} times as fast as gloo"
+    lines = [
+        f"{case}: {time}",
+        f"CPU {row['cpu_seconds']:.2f} s, with {row['idle_cpu_seconds']:.2f} s left idle; "
+        f"a site's wire {row['wire_up_mb']:.2f} MB up, {row['wire_down_mb']:.2f} MB down; "
+        f"{row['dropped_packets']:.0f} packets dropped",
+    ]
+    if "share" in row:
+        lines.append(
+            f"{row['share']:.0%} of the link's limit for {row['payload_mb']:.2f} MB; "
+            f"sync: {json.dumps(row['sync'])}"
+        )
+    return "\n  ".join(lines)
+
+
+def missed_target(row, ratio):
+    """Says which target a row misses, if any."""
+    if any(row[name] != value for name, value in TARGET_CASE.items()):
+        return None
+    if row["system"] == "ours-fp16":
+        return row["share"] < LEAST_SHARE and f"at least {LEAST_SHARE:.0%} of the link's limit"
+    if not ratio or ratio < LEAST_SPEED_UP:
+        return f"at least {LEAST_SPEED_UP} times as fast as a measured or saved gloo"
+    return None
+
+
+def parse_arguments():
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+    add("--systems", nargs="+", choices=SYSTEMS, default=SYSTEMS)
+    add("--sites", type=int, nargs="+", default=[2, 4, 8])
+    add("--round-trip", type=int, nargs="+", default=[0, 100], help="ms between any two hosts")
+    add("--coordinator", type=int, nargs="+", default=[500, 50], help="Mbit/s each way")
+    add("--link", type=int, default=50, help="a site's Mbit/s each way")
+    add("--queue", type=int, default=100, help="ms of traffic that a link's queue holds")
+    add("--rounds", type=int, default=3, help="how many syncs are measured")
+    add("--sync", type=json.loads, default={}, help="run-file keys to change in `ours`, as JSON")
+    add("--results", type=Path, default=link_results.FILE, help="the file of saved figures")
+    add("--save", action="store_true", help="write each measured case to that file")
+    args = parser.parse_args()
+    if min(args.sites) < 2 or min(args.rounds, args.link, args.queue, *args.coordinator) < 1:
+        parser.error("a case needs at least two sites, and positive rates, queues and rounds")
+    if not any(cases(args)):
+        parser.error("ours-fp16 needs four sites, and a coordinator as fast as all of them")
+    if "torchft" in args.systems and not importlib.util.find_spec("torchft"):
+        parser.error("torchft is missing: see tests/bench/README.md, or choose --systems")
+    return args
+
+
+def main():
+    args = parse_arguments()
+    # Unwinding removes the namespaces and the run's files.
+    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    known = link_results.load(args.results)
+    failed = False
+    for case in cases(args):
+        row = known[link_results.key_of(case)] = measure(case, args)
+        ratio = speed_up(row, known)
+        print(describe(row, ratio), flush=True)
+        if args.save:
+            link_results.save(args.results, row)
+        if target := missed_target(row, ratio):
+            print(f"  misses its target: {target}", flush=True)
+            failed = True
+    return int(failed)
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except unittest.SkipTest as reason:
+        sys.exit(str(reason))

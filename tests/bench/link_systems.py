@@ -1,0 +1,167 @@
+"""Starts each system of link_bench.py on a link_network.Links, and times all in the same way."""
+
+import contextlib
+import json
+import statistics
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+import psutil
+import yaml
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "e2e"))
+import harness
+from link_network import local_page
+from routed_run import NAME, RoutedRun
+from sync_bench import number_after
+
+MODEL = {"layers": 8, "hidden": 320, "heads": 5, "ffn": 864}
+PARAMETERS = 9_999_680
+METRICS_PORT = 9600
+WARM_UP = 1
+POLL_SECONDS = 0.05
+# A system that begins no sync for this long has hung.
+PATIENCE = 180
+
+
+def usage(links, processes):
+    """The counters whose growth over the measured syncs is reported."""
+    up, down, drops = links.counters()
+    machine = psutil.cpu_times()
+    return {
+        "cpu_seconds": sum(sum(psutil.Process(each.pid).cpu_times()[:2]) for each in processes),
+        "idle_cpu_seconds": machine.idle + machine.iowait,
+        "wire_up_mb": up / 1e6,
+        "wire_down_mb": down / 1e6,
+        "dropped_packets": drops,
+    }
+
+
+def time_syncs(links, processes, progress, rounds, started=lambda: None):
+    """Returns the figures of one sync, as means over `rounds` syncs.
+
+    `progress(site)` gives the syncs that a site has begun and its seconds in inner steps. The
+    time is that of the site that waited least. `started` runs once all sites have begun a sync.
+    """
+    marks = [[] for _ in links.sites]
+    usages = []
+    deadline = time.monotonic() + PATIENCE
+    while len(usages) <= WARM_UP + rounds:
+        time.sleep(POLL_SECONDS)
+        for site, seen in enumerate(marks):
+            begun, busy = progress(site)
+            seen += [time.monotonic() - busy] * (begun - len(seen))
+        ended = [each for each in processes if each.code() is not None]
+        if ended or time.monotonic() > deadline:
+            logs = "".join(harness.tail(each.log_path) for each in ended or processes[:2])
+            raise AssertionError(f"the syncs have stopped\n{logs}")
+        if min(map(len, marks)) > len(usages):
+            if not usages:
+                started()
+            usages.append(usage(links, processes))
+            deadline = time.monotonic() + PATIENCE
+    measured = (seen[WARM_UP : WARM_UP + rounds + 1] for seen in marks)
+    least = min(measured, key=lambda seen: seen[-1] - seen[0])
+    syncs = [least[index + 1] - least[index] for index in range(rounds)]
+    first, last = usages[WARM_UP], usages[-1]
+    return {
+        "seconds": round(statistics.mean(syncs), 2),
+        "syncs": [round(seconds, 2) for seconds in syncs],
+        **{name: round((last[name] - first[name]) / rounds, 2) for name in first},
+    }
+
+
+def measure_baseline(links, system, rounds):
+    script = Path(__file__).with_name("link_baselines.py")
+    env = ["env", "GLOO_SOCKET_IFNAME=eth0", "TORCHFT_USE_OTEL=false", "no_proxy=*"]
+    processes = []
+    for rank, site in enumerate(links.sites):
+        arguments = system, rank, len(links.sites), PARAMETERS, site.ip, links.sites[0].ip
+        command = site.command(*env, sys.executable, script, *arguments)
+        processes.append(links.start(f"{system}-{rank}", command))
+    return time_syncs(
+        links, processes, lambda site: (processes[site].log().count("a sync begins"), 0), rounds
+    )
+
+
+def plan_of(run_file):
+    done = harness.run([harness.CTL, "plan", run_file, "--json"])
+    if done.returncode:
+        raise AssertionError(done.stderr)
+    return json.loads(done.stdout)
+
+
+def first_sync_settings():
+    """The `sync` section that `dilococtl config init` writes, without its interval."""
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory, "run.yaml")
+        harness.run([harness.CTL, "config", "init", path], check=True)
+        # The values stay strings, because PyYAML would read `on` as a boolean.
+        sync = yaml.load(path.read_text(), yaml.BaseLoader)["sync"]
+        plan = plan_of(path)
+    sync.pop("interval", None)
+    # `flatten: auto` follows the inner optimiser. The benchmark takes AdamW for its cheap steps,
+    # so it needs the value that the first run file gets with its own optimiser.
+    for advice in plan["advice"]:
+        if advice["key"] == "sync.flatten":
+            sync["flatten"] = advice["file"]
+    return sync
+
+
+class LinkRun(RoutedRun):
+    """A run with TLS and tiny batches, on a network that the caller owns."""
+
+    def __init__(self, links, sync):
+        change = {
+            "model": MODEL,
+            "data": {"seq_len": 8},
+            "train": {"batch_tokens": 8, "optimizer": {"lr": 0.0001}},
+            "sync": {"interval": 1, "deadline": "10m", **sync},
+            "join": {"lease": "2m"},
+            "state": {"image_every": 8},
+        }
+        super().__init__(len(links.sites), change=change)
+        self.network, self.leader = links, links.coordinator
+        links.name(NAME, self.leader.ip)
+
+    def __enter__(self):
+        self.stack.callback(harness.Cluster.__exit__, self)
+        return self
+
+    def progress(self, site):
+        with contextlib.suppress(ConnectionError):  # The worker is still starting.
+            page = local_page(self.network.sites[site], METRICS_PORT, "/metrics")
+            name = "diloco_worker_step_duration_seconds"
+            if name in page:
+                steps, busy = (number_after(name + end, page) for end in ("_count", "_sum"))
+                return int(steps) // self.settings["sync"]["interval"], busy
+        return 0, 0
+
+    def payload_bytes(self):
+        """The bytes that one site must move in the busier direction in one sync."""
+        plan = plan_of(self.write_run_file())
+        assert plan["parameters"] == PARAMETERS, plan["parameters"]
+        fragments = plan["fragments"]
+        return max(sum(each[key] for each in fragments) for key in ("bytes_up", "bytes_down"))
+
+
+def measure_ours(links, sync, coordinator_megabits, rounds):
+    with LinkRun(links, sync) as run:
+        payload = run.payload_bytes()
+        run.lead()
+        change = {"bulk": {}, "listen": {"metrics": f"127.0.0.1:{METRICS_PORT}"}}
+        workers = [run.work(number, site, change=change) for number, site in enumerate(links.sites)]
+        # The coordinator's limit comes after the downloads of the starting weights, to save time.
+        figures = time_syncs(
+            links,
+            [run.coordinator, *workers],
+            run.progress,
+            rounds,
+            started=lambda: links.limit(links.coordinator, coordinator_megabits),
+        )
+        counted = [int(row.get("rounds_folded", 0)) for row in run.status()["workers"]]
+        if min(counted) < WARM_UP + rounds:
+            run.fail("some updates were not aggregated")
+    return figures | {"payload_mb": round(payload / 1e6, 2), "sync": sync}

@@ -20,7 +20,8 @@ from sync_bench import number_after
 MODEL = {"layers": 8, "hidden": 320, "heads": 5, "ffn": 864}
 PARAMETERS = 9_999_680
 METRICS_PORT = 9600
-WARM_UP = 1
+# Syncs before the measured ones. The coordinator's limit begins during our first.
+OUR_WARM_UP, BASELINE_WARM_UP = 2, 1
 POLL_SECONDS = 0.05
 # A system that begins no sync for this long has hung.
 PATIENCE = 180
@@ -39,8 +40,8 @@ def usage(links, processes):
     }
 
 
-def time_syncs(links, processes, progress, rounds, started=lambda: None):
-    """Returns the figures of one sync, as means over `rounds` syncs.
+def time_syncs(links, processes, progress, warm_up, rounds, started=lambda: None):
+    """Returns the figures of one sync, as means over `rounds` syncs after the first `warm_up`.
 
     `progress(site)` gives the syncs that a site has begun and its seconds in inner steps. The
     time is that of the site that waited least. `started` runs once all sites have begun a sync.
@@ -48,7 +49,7 @@ def time_syncs(links, processes, progress, rounds, started=lambda: None):
     marks = [[] for _ in links.sites]
     usages = []
     deadline = time.monotonic() + PATIENCE
-    while len(usages) <= WARM_UP + rounds:
+    while len(usages) <= warm_up + rounds:
         time.sleep(POLL_SECONDS)
         for site, seen in enumerate(marks):
             begun, busy = progress(site)
@@ -62,10 +63,10 @@ def time_syncs(links, processes, progress, rounds, started=lambda: None):
                 started()
             usages.append(usage(links, processes))
             deadline = time.monotonic() + PATIENCE
-    measured = (seen[WARM_UP : WARM_UP + rounds + 1] for seen in marks)
+    measured = (seen[warm_up : warm_up + rounds + 1] for seen in marks)
     least = min(measured, key=lambda seen: seen[-1] - seen[0])
     syncs = [least[index + 1] - least[index] for index in range(rounds)]
-    first, last = usages[WARM_UP], usages[-1]
+    first, last = usages[warm_up], usages[-1]
     return {
         "seconds": round(statistics.mean(syncs), 2),
         "syncs": [round(seconds, 2) for seconds in syncs],
@@ -81,9 +82,11 @@ def measure_baseline(links, system, rounds):
         arguments = system, rank, len(links.sites), PARAMETERS, site.ip, links.sites[0].ip
         command = site.command(*env, sys.executable, script, *arguments)
         processes.append(links.start(f"{system}-{rank}", command))
-    return time_syncs(
-        links, processes, lambda site: (processes[site].log().count("a sync begins"), 0), rounds
-    )
+
+    def progress(site):
+        return processes[site].log().count("a sync begins"), 0
+
+    return time_syncs(links, processes, progress, BASELINE_WARM_UP, rounds)
 
 
 def plan_of(run_file):
@@ -158,10 +161,11 @@ def measure_ours(links, sync, coordinator_megabits, rounds):
             links,
             [run.coordinator, *workers],
             run.progress,
+            OUR_WARM_UP,
             rounds,
             started=lambda: links.limit(links.coordinator, coordinator_megabits),
         )
         counted = [int(row.get("rounds_folded", 0)) for row in run.status()["workers"]]
-        if min(counted) < WARM_UP + rounds:
+        if min(counted) < OUR_WARM_UP + rounds:
             run.fail("some updates were not aggregated")
     return figures | {"payload_mb": round(payload / 1e6, 2), "sync": sync}

@@ -39,7 +39,7 @@ class Links(namespaces.Network):
     def __init__(self, sites, megabits, round_trip_ms, queue_ms):
         self._count = sites
         self._megabits = megabits
-        self._round_trip_ms = round_trip_ms
+        self.round_trip_ms = round_trip_ms
         self._queue_ms = queue_ms
 
     def __enter__(self):
@@ -52,7 +52,7 @@ class Links(namespaces.Network):
             self.sites = [self._add(f"site{number}") for number in range(self._count)]
             for site in self.sites:
                 self.limit(site, self._megabits)
-            if self._round_trip_ms:
+            if self.round_trip_ms:
                 self._start_relay()
             stack.pop_all()
         return self
@@ -66,7 +66,7 @@ class Links(namespaces.Network):
         return host
 
     def _start_relay(self):
-        seconds = self._round_trip_ms / 2000
+        seconds = self.round_trip_ms / 2000
         relay = self.start(RELAY, self.router.command(sys.executable, __file__, seconds))
         namespaces.until(lambda: relay.log(), "the relay has its device")
         self.router.sh(

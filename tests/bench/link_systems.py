@@ -77,9 +77,12 @@ def time_syncs(links, processes, progress, warm_up, rounds, started=lambda: None
 def measure_baseline(links, system, rounds):
     script = Path(__file__).with_name("link_baselines.py")
     env = ["env", "GLOO_SOCKET_IFNAME=eth0", "TORCHFT_USE_OTEL=false", "no_proxy=*"]
+    # Concurrent all-reduces keep the link busy, but each adds round trips. With a delay, Gloo is
+    # faster with two than with eight, and torchft is faster with eight than with one.
+    pieces = 2 if system == "gloo" and links.round_trip_ms else 8
     processes = []
     for rank, site in enumerate(links.sites):
-        arguments = system, rank, len(links.sites), PARAMETERS, site.ip, links.sites[0].ip
+        arguments = system, rank, len(links.sites), PARAMETERS, pieces, site.ip, links.sites[0].ip
         command = site.command(*env, sys.executable, script, *arguments)
         processes.append(links.start(f"{system}-{rank}", command))
 

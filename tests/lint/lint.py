@@ -13,32 +13,15 @@ import sys
 
 MAX_BYTES = 30 * 1024
 CLANG_FORMAT_MAJOR = "14"  # Debian 12's; other versions format differently.
-SKIPPED_DIRS = {
-    ".git",
-    ".deps",
-    ".quickstart",
-    "build",
-    "__pycache__",
-    ".mypy_cache",
-    ".ruff_cache",
-}
+SKIPPED_DIRS = {".git", ".deps", ".quickstart", "build", "__pycache__",
+                ".mypy_cache", ".ruff_cache"}
 CODE_SUFFIXES = (".h", ".cc", ".cu", ".py", ".proto", ".cmake", ".sh")
 
 # Which directories of ours each directory may include, besides itself.
-COMMON_NO_RPC = [
-    "common/base",
-    "common/io",
-    "common/config",
-    "common/tensor",
-    "common/model",
-    "common/metrics",
-    "common/data",
-    "common/protocol",
-    "common/security",
-    "common/flags",
-    "common/hub",
-    "common/bucket",
-]
+COMMON_NO_RPC = ["common/base", "common/io", "common/config", "common/tensor",
+                 "common/model", "common/metrics", "common/data",
+                 "common/protocol", "common/security", "common/flags", "common/hub",
+                 "common/bucket"]
 # These see protobuf messages, but not gRPC.
 MESSAGES = COMMON_NO_RPC + ["common/wire", "common/transfer"]
 COMMON = MESSAGES + ["common/rpc"]
@@ -50,231 +33,116 @@ MAY_INCLUDE = {
     # Of the same library: kernels behind the one interface, codec.h.
     "common/tensor/codec": ["common/base", "common/tensor"],
     "common/model": ["common/base", "common/io", "common/tensor"],
-    "common/config": ["common/base", "common/io", "common/data", "common/tensor", "common/model"],
+    "common/config": ["common/base", "common/io", "common/data",
+                      "common/tensor", "common/model"],
     "common/flags": ["common/base"],
-    "common/bucket": ["common/base", "common/io", "common/tensor", "common/hub", "common/security"],
+    "common/bucket": ["common/base", "common/io", "common/tensor", "common/hub",
+                      "common/security"],
     "common/hub": ["common/base", "common/io", "common/config", "common/model"],
-    "common/protocol": [
-        "common/base",
-        "common/io",
-        "common/data",
-        "common/tensor",
-        "common/config",
-    ],
-    "common/wire": [
-        "common/base",
-        "common/io",
-        "common/data",
-        "common/tensor",
-        "common/model",
-        "common/config",
-        "common/protocol",
-    ],
+    "common/protocol": ["common/base", "common/io", "common/data", "common/tensor",
+                        "common/config"],
+    "common/wire": ["common/base", "common/io", "common/data", "common/tensor",
+                    "common/model", "common/config", "common/protocol"],
     "common/security": ["common/base", "common/io"],
     "coordinator/access": COMMON_NO_RPC + ["coordinator/config"],
     "common/metrics": ["common/base"],
     "common/transfer": COMMON_NO_RPC + ["common/wire"],
     "common/rpc": MESSAGES,
     "coordinator/api": MESSAGES + ["coordinator/core", "coordinator/runtime"],
-    "coordinator/core": [
-        "common/base",
-        "common/io",
-        "common/data",
-        "common/tensor",
-        "common/config",
-        "common/model",
-        "common/protocol",
-    ],
+    "coordinator/core": ["common/base", "common/io", "common/data",
+                         "common/tensor", "common/config", "common/model", "common/protocol"],
     "coordinator/store": COMMON_NO_RPC + ["common/wire", "coordinator/core"],
     "coordinator/aggregate": COMMON_NO_RPC + ["coordinator/core"],
-    "coordinator/runtime": COMMON_NO_RPC
-    + [
-        "coordinator/core",
-        "coordinator/store",
-        "coordinator/aggregate",
-        "coordinator/offline",
-        "coordinator/remote",
-    ],
-    "coordinator/remote": COMMON_NO_RPC
-    + ["common/wire", "coordinator/core", "coordinator/store", "coordinator/aggregate"],
-    "coordinator/offline": COMMON_NO_RPC
-    + ["coordinator/core", "coordinator/store", "coordinator/aggregate", "coordinator/remote"],
-    "coordinator/service": COMMON
-    + [
+    "coordinator/runtime": COMMON_NO_RPC + [
+        "coordinator/core", "coordinator/store", "coordinator/aggregate",
+        "coordinator/offline", "coordinator/remote"],
+    "coordinator/remote": COMMON_NO_RPC + [
+        "common/wire", "coordinator/core", "coordinator/store", "coordinator/aggregate"],
+    "coordinator/offline": COMMON_NO_RPC + [
+        "coordinator/core", "coordinator/store", "coordinator/aggregate", "coordinator/remote"],
+    "coordinator/service": COMMON + [
         "coordinator/api",
-        "coordinator/remote",
-        "coordinator/core",
-        "coordinator/store",
-        "coordinator/runtime",
-        "coordinator/offline",
-        "coordinator/export",
-        "coordinator/access",
-    ],
+        "coordinator/remote", "coordinator/core", "coordinator/store", "coordinator/runtime",
+        "coordinator/offline", "coordinator/export", "coordinator/access"],
     # Any version as a Hugging Face directory, on demand or on a schedule.
-    "coordinator/export": COMMON
-    + [
-        "coordinator/config",
-        "coordinator/runtime",
-        "coordinator/core",
-        "coordinator/store",
-        "coordinator/offline",
-        "coordinator/remote",
-    ],
-    "coordinator/cli": COMMON
-    + [
-        "coordinator",
-        "coordinator/aggregate",
-        "coordinator/config",
-        "coordinator/core",
-        "coordinator/store",
-        "coordinator/remote",
-        "coordinator/offline",
-        "coordinator/export",
-        "coordinator/history",
-        "coordinator/web",
-    ],
-    "coordinator/config": COMMON_NO_RPC
-    + ["coordinator/core", "coordinator/aggregate", "coordinator/store"],
-    "coordinator": COMMON
-    + [
-        "coordinator/access",
-        "coordinator/config",
-        "coordinator/remote",
-        "coordinator/core",
-        "coordinator/store",
-        "coordinator/aggregate",
-        "coordinator/offline",
-        "coordinator/export",
-        "coordinator/runtime",
-        "coordinator/service",
-        "coordinator/monitor",
-    ],
+    "coordinator/export": COMMON + [
+        "coordinator/config", "coordinator/runtime", "coordinator/core", "coordinator/store",
+        "coordinator/offline", "coordinator/remote"],
+    "coordinator/cli": COMMON + [
+        "coordinator", "coordinator/aggregate", "coordinator/config", "coordinator/core",
+        "coordinator/store", "coordinator/remote",
+        "coordinator/offline", "coordinator/export", "coordinator/history", "coordinator/web"],
+    "coordinator/config": COMMON_NO_RPC + ["coordinator/core", "coordinator/aggregate", "coordinator/store"],
+    "coordinator": COMMON + [
+        "coordinator/access", "coordinator/config", "coordinator/remote",
+        "coordinator/core", "coordinator/store", "coordinator/aggregate",
+        "coordinator/offline", "coordinator/export", "coordinator/runtime",
+        "coordinator/service", "coordinator/monitor"],
     "coordinator/history": COMMON_NO_RPC + ["coordinator/core", "coordinator/store"],
     "coordinator/web": ["common/base", "common/io"],
-    "coordinator/monitor": COMMON_NO_RPC
-    + ["coordinator/core", "coordinator/history", "coordinator/runtime", "coordinator/web"],
-    "worker/core": [
-        "common/base",
-        "common/io",
-        "common/data",
-        "common/tensor",
-        "common/config",
-        "common/protocol",
-    ],
+    "coordinator/monitor": COMMON_NO_RPC + [
+        "coordinator/core", "coordinator/history", "coordinator/runtime", "coordinator/web"],
+    "worker/core": ["common/base", "common/io", "common/data",
+                    "common/tensor", "common/config", "common/protocol"],
     "worker/data": COMMON_NO_RPC + ["worker/data/sentencepiece"],
     "worker/data/sentencepiece": [],
     "worker/update": COMMON_NO_RPC + ["common/wire", "worker/core"],
     "worker/sync": COMMON_NO_RPC + ["worker/core", "worker/update"],
-    "worker/train": COMMON_NO_RPC
-    + [
-        "worker/sync",
-        "worker/train/kernels",
-        "worker/train/cpu",
-        "worker/train/cuda",
-        "worker/train/island",
-    ],
+    "worker/train": COMMON_NO_RPC + [
+        "worker/sync", "worker/train/kernels", "worker/train/cpu", "worker/train/cuda",
+        "worker/train/island"],
     "worker/train/island": ["common/base", "worker/train"],
-    "worker/island": COMMON
-    + ["worker/sync", "worker/train", "worker/train/island", "worker/update"],
-    "worker/train/kernels": COMMON_NO_RPC
-    + ["worker/sync", "worker/train", "worker/train/cpu", "worker/train/cuda"],
+    "worker/island": COMMON + [
+        "worker/sync", "worker/train", "worker/train/island", "worker/update"],
+    "worker/train/kernels": COMMON_NO_RPC + [
+        "worker/sync", "worker/train", "worker/train/cpu", "worker/train/cuda"],
     "worker/train/cpu": [],
     "worker/train/cuda": [],
-    "worker/python/bridge": COMMON_NO_RPC
-    + ["worker", "worker/island", "worker/runtime", "worker/sync", "worker/update"],
+    "worker/python/bridge": COMMON_NO_RPC + [
+        "worker", "worker/island", "worker/runtime", "worker/sync",
+        "worker/update"],
     "worker/transport": COMMON + ["worker/core"],
-    "worker/runtime": COMMON_NO_RPC
-    + [
-        "worker/core",
-        "worker/data",
-        "worker/update",
-        "worker/train",
-        "worker/transport",
-        "worker/sync",
-    ],
+    "worker/runtime": COMMON_NO_RPC + [
+        "worker/core", "worker/data", "worker/update", "worker/train",
+        "worker/transport", "worker/sync"],
     "worker/tools/arrow": [],
-    "worker/tools": COMMON
-    + [
-        "worker/island",
-        "worker/train/island",
+    "worker/tools": COMMON + [
+        "worker/island", "worker/train/island",
         "worker/tools/arrow",
-        "worker",
-        "worker/core",
-        "worker/data",
-        "worker/update",
-        "worker/train",
-        "worker/train/cpu",
-        "worker/runtime",
-        "worker/sync",
-    ],
+        "worker", "worker/core", "worker/data", "worker/update",
+        "worker/train", "worker/train/cpu", "worker/runtime", "worker/sync"],
     # A whole run in one process: both sides, without gRPC between them.
-    "worker/simulate": MESSAGES
-    + [
+    "worker/simulate": MESSAGES + [
         "coordinator/api",
-        "coordinator",
-        "coordinator/config",
-        "coordinator/core",
-        "coordinator/offline",
-        "coordinator/runtime",
-        "worker",
-        "worker/core",
-        "worker/tools",
-        "worker/train",
-        "worker/runtime",
-        "worker/transport",
-        "worker/sync",
-    ],
-    "worker": COMMON
-    + [
-        "worker/island",
-        "worker/train/island",
-        "worker/core",
-        "worker/data",
-        "worker/update",
-        "worker/train",
-        "worker/transport",
-        "worker/runtime",
-        "worker/tools",
-        "worker/sync",
-    ],
+        "coordinator", "coordinator/config", "coordinator/core", "coordinator/offline",
+        "coordinator/runtime", "worker", "worker/core", "worker/tools", "worker/train", "worker/runtime", "worker/transport",
+        "worker/sync"],
+    "worker": COMMON + [
+        "worker/island", "worker/train/island",
+        "worker/core", "worker/data", "worker/update", "worker/train",
+        "worker/transport", "worker/runtime", "worker/tools",
+        "worker/sync"],
 }
 TORCH_DIRS = {"worker/train", "worker/train/kernels", "worker/train/cuda", "worker/train/island"}
 GRPC_DIRS = {"common/rpc", "coordinator/service", "coordinator/cli"}
-PROTO_DIRS = GRPC_DIRS | {
-    "common/wire",
-    "common/transfer",
-    "coordinator/api",
-    "worker/transport",
-    "coordinator/store",
-    "coordinator/export",
-    "coordinator/remote",
-}
+PROTO_DIRS = GRPC_DIRS | {"common/wire", "common/transfer", "coordinator/api", "worker/transport",
+                          "coordinator/store", "coordinator/export", "coordinator/remote"}
 PURE_DIRS = {"coordinator/core", "worker/core"}
 
 # What deciding code does not touch: files, threads, clocks, random numbers.
 IMPURE_HEADERS = {
-    "thread",
-    "mutex",
-    "shared_mutex",
-    "condition_variable",
-    "future",
-    "fstream",
-    "filesystem",
-    "cstdio",
-    "chrono",
-    "ctime",
-    "random",
-    "common/base/mutex.h",
-    "common/base/shutdown.h",
-    "common/io/file_system.h",
+    "thread", "mutex", "shared_mutex", "condition_variable", "future",
+    "fstream", "filesystem", "cstdio", "chrono", "ctime", "random",
+    "common/base/mutex.h", "common/base/shutdown.h", "common/io/file_system.h",
 }
-IMPURE_CALLS = re.compile(r"Clock::Real\(|WallTime\(|RandomBytes\(|\bstd::rand\b|\bfopen\(")
+IMPURE_CALLS = re.compile(
+    r"Clock::Real\(|WallTime\(|RandomBytes\(|\bstd::rand\b|\bfopen\(")
 CLOCK_FILES = {"common/base/clock.cc", "common/base/logging.cc"}
 CLOCK_CALLS = re.compile(
     r"(steady|system|high_resolution)_clock::now|absl::Now\(|\btime\(nullptr\)"
-    r"|\bclock_gettime\(|\bgettimeofday\("
-)
-MACHINE_PATH = re.compile(r"(?<![\w.$}*-])/(home|root|work|Users|mnt|opt)/\w")
+    r"|\bclock_gettime\(|\bgettimeofday\(")
+MACHINE_PATH = re.compile(
+    r"(?<![\w.$}*-])/(home|root|work|Users|mnt|opt)/\w")
 NAMESPACE = re.compile(r"^namespace ([\w:]+) {$")
 TYPE = re.compile(r"^(?:struct|class) (\w+)(?: final)?(?: : .*)? {")
 INCLUDE = re.compile(r'^\s*#\s*include\s*([<"])([^>"]+)[>"]')
@@ -291,7 +159,8 @@ def list_files(root):
 
 def is_code(path, data):
     name = os.path.basename(path)
-    return path.endswith(CODE_SUFFIXES) or name == "CMakeLists.txt" or data.startswith(b"#!")
+    return (path.endswith(CODE_SUFFIXES) or name == "CMakeLists.txt"
+            or data.startswith(b"#!"))
 
 
 def project_dir(include):
@@ -313,34 +182,31 @@ def check_includes(path, lines, report):
         header = match.group(2)
         target = project_dir(header)
         is_torch = header.startswith(("torch/", "ATen/", "c10/"))
-        is_proto = header.endswith(".pb.h") or header.startswith("google/protobuf/")
-        is_grpc = header.startswith(("grpcpp/", "grpc/")) or header.endswith(".grpc.pb.h")
+        is_proto = header.endswith(".pb.h") or header.startswith(
+            "google/protobuf/")
+        is_grpc = header.startswith(("grpcpp/", "grpc/")) or header.endswith(
+            ".grpc.pb.h")
         sees_torch = sees_torch or (is_torch and number)
         sees_proto = sees_proto or (is_proto and number)
         if product:
-            if target and target != folder and (target not in MAY_INCLUDE[folder]):
-                report(
-                    path,
-                    number,
-                    f"{folder} may not include {header}: "
-                    "dependencies point inward (see MAY_INCLUDE)",
-                )
+            if target and target != folder and (
+                    target not in MAY_INCLUDE[folder]):
+                report(path, number, f"{folder} may not include {header}: "
+                       "dependencies point inward (see MAY_INCLUDE)")
             if is_torch and folder not in TORCH_DIRS:
                 report(path, number, f"{header}: torch only in worker/train")
             if is_grpc and folder not in GRPC_DIRS:
-                report(path, number, f"{header}: gRPC only in " + ", ".join(sorted(GRPC_DIRS)))
+                report(path, number, f"{header}: gRPC only in "
+                       + ", ".join(sorted(GRPC_DIRS)))
             elif is_proto and folder not in PROTO_DIRS:
-                report(path, number, f"{header}: protobuf only in " + ", ".join(sorted(PROTO_DIRS)))
+                report(path, number, f"{header}: protobuf only in "
+                       + ", ".join(sorted(PROTO_DIRS)))
             if folder in PURE_DIRS and header in IMPURE_HEADERS:
-                report(
-                    path, number, f"{header}: {folder} is pure (no file, thread, clock or random)"
-                )
+                report(path, number, f"{header}: {folder} is pure (no file, "
+                       "thread, clock or random)")
         # Files of the kernel have no size, which FileSystem needs.
-        if (
-            header == "fstream"
-            and product
-            and path not in ("common/base/resources.cc", "worker/update/host_copy.cc")
-        ):
+        if header == "fstream" and product and path not in (
+                "common/base/resources.cc", "worker/update/host_copy.cc"):
             report(path, number, "file I/O goes through common/io FileSystem")
     if sees_torch and sees_proto:
         report(path, sees_torch, "torch and protobuf headers in one file")
@@ -366,10 +232,7 @@ def check_shape(path, lines, report):
         guard = re.sub(r"[^A-Z0-9]", "_", path.upper()) + "_"
         text = "\n".join(lines)
         if f"#ifndef {guard}\n" not in text and path.split("/")[0] in (
-            "common",
-            "coordinator",
-            "worker",
-        ):
+                "common", "coordinator", "worker"):
             if "#ifndef" in text or "#pragma once" in text:
                 report(path, 1, f"include guard should be {guard}")
 
@@ -396,7 +259,8 @@ def check_file(root, path, types, report):
     if (code or path.endswith(".md")) and len(data) > MAX_BYTES:
         report(path, 1, f"{len(data)} bytes, more than {MAX_BYTES}")
     if code and not data.isascii():
-        line = data[: next(i for i, b in enumerate(data) if b > 127)].count(b"\n") + 1
+        line = data[:next(i for i, b in enumerate(data) if b > 127)].count(
+            b"\n") + 1
         report(path, line, "code and comments are ASCII")
     lines = data.decode("utf-8", "replace").split("\n")
     for number, line in enumerate(lines, 1):
@@ -412,12 +276,9 @@ def check_file(root, path, types, report):
 
 
 def check_readmes(files, report):
-    with_sources = {
-        os.path.dirname(path)
-        for path in files
-        if path.split("/")[0] in ("common", "coordinator", "worker")
-        and path.endswith((".h", ".cc"))
-    }
+    with_sources = {os.path.dirname(path) for path in files
+                    if path.split("/")[0] in ("common", "coordinator", "worker")
+                    and path.endswith((".h", ".cc"))}
     for folder in sorted(with_sources | {"proto", "deploy", "tests"}):
         if f"{folder}/README.md" not in files:
             report(folder, 0, "has no README.md")
@@ -428,25 +289,24 @@ def format_tool():
     tool = shutil.which("clang-format")
     if not tool:
         return None
-    version = subprocess.run([tool, "--version"], capture_output=True, text=True, check=True).stdout
+    version = subprocess.run([tool, "--version"], capture_output=True,
+                             text=True, check=True).stdout
     return tool if f"version {CLANG_FORMAT_MAJOR}." in version else None
 
 
 def check_format(root, files, report):
     tool = format_tool()
     if not tool:
-        print(f"lint: formatting not checked: no clang-format {CLANG_FORMAT_MAJOR} here")
+        print("lint: formatting not checked: no clang-format "
+              f"{CLANG_FORMAT_MAJOR} here")
         return
     sources = [path for path in files if path.endswith((".h", ".cc", ".cu"))]
     for start in range(0, len(sources), 100):
         result = subprocess.run(
-            [tool, "--dry-run", "-Werror", *sources[start : start + 100]],
-            cwd=root,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        bad = sorted(set(re.findall(r"^(.*?):\d+:\d+: error", result.stderr, re.MULTILINE)))
+            [tool, "--dry-run", "-Werror", *sources[start:start + 100]],
+            cwd=root, capture_output=True, text=True, check=False)
+        bad = sorted(set(re.findall(r"^(.*?):\d+:\d+: error", result.stderr,
+                                    re.MULTILINE)))
         for path in bad:
             report(path, 0, f"not formatted: clang-format -i {path}")
         if result.returncode and not bad:

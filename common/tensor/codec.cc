@@ -11,6 +11,7 @@
 #include "absl/strings/str_join.h"
 #include "common/base/logging.h"
 #include "common/tensor/codec/e3m0.h"
+#include "common/tensor/codec/int4.h"
 #include "common/tensor/codec/int8.h"
 #include "common/tensor/codec/int8_buckets.h"
 #include "common/tensor/codec/topk.h"
@@ -203,6 +204,13 @@ constexpr CodecRow kCodecTable[] = {
      Sparse<topk_codec::kTopk2>()},
     {{.name = "topk4", .error_feedback = true, .error_decay = 0.95f},
      Sparse<topk_codec::kTopk4>()},
+    {{.name = "int4"},
+     {int4_codec::EncodedBytes,
+      [](CpuPath path, Floats in, absl::Span<char> out, const Rounding&) {
+        int4_codec::Encode(path, in, out);
+      },
+      DecodeBlocks<int4_codec::EncodedBytes, int4_codec::Decode>,
+      int4_codec::FindBadScale}},
 };
 static_assert(std::size(kCodecTable) == std::size(kCodecs));
 

@@ -31,11 +31,13 @@ enum class Codec : uint32_t {
   kE3m0 = 6,         // codec/e3m0.h
   kTopk2 = 7,        // codec/topk.h
   kTopk4 = 8,
+  kInt4 = 9,  // codec/int4.h
 };
 
 inline constexpr Codec kCodecs[] = {
-    Codec::kFp32, Codec::kFp16,        Codec::kBf16,  Codec::kInt8,
-    Codec::kE3m0, Codec::kInt8Buckets, Codec::kTopk2, Codec::kTopk4};
+    Codec::kFp32,  Codec::kFp16,  Codec::kBf16,
+    Codec::kInt8,  Codec::kE3m0,  Codec::kInt8Buckets,
+    Codec::kTopk2, Codec::kTopk4, Codec::kInt4};
 
 // Values that share a scale in kInt8 and kE3m0; tensors are padded to it.
 inline constexpr size_t kCodecBlock = 256;
@@ -59,8 +61,8 @@ absl::StatusOr<Codec> CodecFromId(uint32_t id);            // From wire or disk.
 // Each value alone and of one width: fp32, fp16, bf16. The others have scales.
 bool IsPlain(Codec codec);
 // Bytes of a run of `elements` encoded values. Those of two runs add up to
-// those of the joined run for plain codecs, and for int8 and E3M0 when the
-// first run has whole blocks.
+// those of the joined run for plain codecs, and for int8, int4 and E3M0 when
+// the first run has whole blocks.
 size_t EncodedBytes(Codec codec, size_t elements);
 
 // How int8 and E3M0 round; the other codecs always round to nearest.

@@ -6,16 +6,18 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/version.h"
 #include "common/model/inner_optimizers.h"
+#include "common/tensor/codec.h"
 
 namespace diloco {
 
 ProtocolRange OurProtocol() {
   // eval: evaluates slices of theta when named. copy-digest: beats carry the
   // digest of the worker's copy.
-  ProtocolRange ours = {.min = 2,
-                        .max = 2,
-                        .features = {"eval", "copy-digest", kFlattenFeature,
-                                     kStoreFeature, kStagesFeature}};
+  ProtocolRange ours = {
+      .min = 2,
+      .max = 2,
+      .features = {"eval", "copy-digest", CodecName(Codec::kInt4),
+                   kFlattenFeature, kStoreFeature, kStagesFeature}};
   for (const InnerOptimizer& optimizer : kInnerOptimizers) {
     if (&optimizer != &kDefaultOptimizer)
       ours.features.emplace_back(optimizer.name);

@@ -48,6 +48,7 @@ void Downlink::Apply(size_t first, absl::Span<float> change,
                      CpuPath path) const {
   if (residual_.empty()) {
     EncodeOnPath(path, codec_, change, encoded);
+    if (codec_ != Codec::kFp32) DecodeOnPath(path, codec_, encoded, change);
     ApplyChangeOnPath(path, change, theta);
     return;
   }

@@ -28,6 +28,10 @@ absl::Status CheckWorkerFeatures(const RunSettings& settings,
                                  const v1::JoinRequest& join) {
   if (settings.flatten && !HasFeature(join, kFlattenFeature))
     return WorkerTooOld("sync.flatten");
+  if ((settings.codec_up == Codec::kInt4 ||
+       settings.codec_down == Codec::kInt4) &&
+      !HasFeature(join, CodecName(Codec::kInt4)))
+    return WorkerTooOld("the codec int4 (sync.transfer: fast)");
   const InnerOptimizer* const optimizer = settings.train.optimizer;
   if (optimizer != &kDefaultOptimizer && !HasFeature(join, optimizer->name))
     return WorkerTooOld(

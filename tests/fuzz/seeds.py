@@ -311,6 +311,7 @@ def frame() -> Iterator[bytes]:
         yield pieces(choice, part[32:34], part[88:], part[:88])
     for choice in (6, 7):
         yield pieces(choice, b"\x40\0", bytes.fromhex("0200 803f 8040 05 0334"))
+    yield pieces(8, b"\x05\0", bytes.fromhex("80bf 80cf06"))
     yield pieces(0, b"\x08\0", "", "", ZSTD_FRAME)
 
 

@@ -36,6 +36,16 @@ TEST_CASE("a worker that does not know the inner optimiser is refused") {
   CHECK(absl::StrContains(refusal.message(), "train.optimizer.name: muon"));
 }
 
+TEST_CASE("a worker that cannot decode int4 is refused before it joins") {
+  v1::JoinRequest today;
+  ToWire(OurProtocol(), today.mutable_protocol());
+  RunSettings settings;
+  settings.codec_down = Codec::kInt4;
+  CHECK(CheckWorkerFeatures(settings, today).ok());
+  CHECK(absl::StrContains(
+      CheckWorkerFeatures(settings, v1::JoinRequest()).message(), "int4"));
+}
+
 TEST_CASE("a store run refuses a worker that cannot use the store") {
   v1::JoinRequest older, today;
   older.mutable_protocol()->add_features("eval");

@@ -38,6 +38,7 @@ TEST_CASE("every path gives the same bits, which do not change") {
       {Codec::kE3m0, true, "e7c1db6c57cd9069", "a7caeee016352c03"},
       {Codec::kTopk2, false, "197b552400e65516", "a979e0ac10e1bfc1"},
       {Codec::kTopk4, false, "57d96f973ad17df1", "675b78a79d028fbe"},
+      {Codec::kInt4, false, "67c68ffa7bf0429a", "0fadcd31381efe2a"},
   };
   for (CpuPath path : kCpuPaths) {
     if (!CpuHasPath(path)) {

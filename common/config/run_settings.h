@@ -70,7 +70,9 @@ struct RunSettings {
   ModelConfig model;
   TrainSettings train;
   Fragmentation fragments;
-  bool stagger = true;   // Otherwise all fragments are due at the same step.
+  bool stagger = true;  // Otherwise all fragments are due at the same step.
+  // The fragments of a sync are reported as one round.
+  bool whole_rounds = false;
   bool flatten = false;  // Updates of hidden matrices are flattened.
   // Python workers recognise those matrices by their role, not by their names,
   // and leave unchanged entries alone. Runs that began without it keep false.

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <deque>
 #include <memory>
+#include <optional>
 #include <utility>
 #include <vector>
 
@@ -127,15 +128,17 @@ class Downloader {
     const uint64_t start = have_;
     uint64_t asked = have_;
     size_t turn = 0;
-    if (options_.down != nullptr) options_.down->Start();
+    if (options_.down != nullptr) options_.down->Start(options_.beside_upload);
     absl::Status status;
     while (status.ok() && have_ < bytes_) {
       const size_t connections =
           options_.down == nullptr
               ? 1
               : static_cast<size_t>(options_.down->connections());
+      const std::optional<uint64_t> window =
+          options_.beside_upload ? options_.up->OppositeWindow() : std::nullopt;
       const size_t wanted =
-          connections == 1 ? 1 : connections * kRangesPerConnection;
+          connections == 1 && !window ? 1 : connections * kRangesPerConnection;
       while (ranges.size() < wanted && asked < bytes_) {
         uint64_t size = kRangeBytes;
         if (options_.down == nullptr) {
@@ -143,6 +146,7 @@ class Downloader {
         } else if (connections == 1) {
           size = std::max(kFirstRangeBytes, have_ - start);
         }
+        if (window) size = std::max(options_.min_chunk_bytes, *window / wanted);
         // A link that breaks or damages every full chunk may carry small ones.
         if (little_came_ && asked - start < kMaxChunkBytes) {
           size = std::max(options_.min_chunk_bytes, asked - start);

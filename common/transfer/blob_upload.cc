@@ -34,6 +34,8 @@ class Uploader {
            const TransferCancel& cancel)
       : transfer_(transport, options, NameOfUpload(key), "uploading",
                   value.bytes(), cancel),
+        calls_(options.calls != nullptr ? options.calls : transport, options,
+               NameOfUpload(key), "uploading", value.bytes(), cancel),
         options_(options),
         identity_(identity),
         key_(key),
@@ -54,7 +56,7 @@ class Uploader {
  private:
   // One pass: a verdict, nothing (begin again at once) or what went wrong.
   absl::StatusOr<std::optional<UploadResult>> Try() {
-    RETURN_IF_ERROR(transfer_.Connect());
+    RETURN_IF_ERROR(calls_.Connect());
     ASSIGN_OR_RETURN(const v1::BeginUploadResponse begun, Begin());
     if (begun.verdict() == v1::VERDICT_QUEUED) {
       if (begun.waited()) return std::optional<UploadResult>();
@@ -73,6 +75,8 @@ class Uploader {
     max_streams_ = std::max(begun.streams(), 1u);
     zstd_ = options_.zstd && begun.zstd();
     if (begun.offset() < value_.bytes()) {
+      if (options_.before_send) options_.before_send();
+      if (options_.calls != nullptr) RETURN_IF_ERROR(transfer_.Connect());
       const absl::Status sent = Send(begun.offset());
       // Content that can never be used has a verdict, which Finish asks for.
       if (!absl::IsInvalidArgument(sent)) RETURN_IF_ERROR(sent);
@@ -97,8 +101,9 @@ class Uploader {
     v1::BeginUploadResponse response;
     const Instant start = options_.clock->Now();
     const absl::Status status =
-        transfer_.Call(Method::kBeginUpload, request, &response);
-    if (status.ok() && !response.waited() && options_.up != nullptr) {
+        calls_.Call(Method::kBeginUpload, request, &response);
+    if (status.ok() && !response.waited() && options_.up != nullptr &&
+        options_.calls == nullptr) {
       options_.up->NoteRoundTrip(options_.clock->Now() - start);
     }
     // Its refusals are about key, value or session: they stay.
@@ -115,7 +120,8 @@ class Uploader {
     v1::WriteChunk chunk;
     const uint64_t start_offset = offset;
     chunk_bytes_ = options_.min_chunk_bytes;
-    if (options_.up != nullptr) options_.up->Start();
+    if (options_.up != nullptr)
+      options_.up->Start(/*pipelined=*/options_.calls != nullptr);
     const Fencing asked = identity_->fencing();
     absl::Status read_status;
     for (size_t turn = 0; offset < value_.bytes(); ++turn) {
@@ -192,13 +198,14 @@ class Uploader {
   }
 
   absl::StatusOr<std::optional<UploadResult>> Finish() {
+    if (options_.calls != nullptr) RETURN_IF_ERROR(calls_.Connect());
     v1::FinishUploadRequest request;
     const Fencing asked = identity_->Identify(&request);
     *request.mutable_key() = key_;
     request.set_digest(value_.digest());
     v1::FinishUploadResponse response;
     const absl::Status status =
-        transfer_.Call(Method::kFinishUpload, request, &response);
+        calls_.Call(Method::kFinishUpload, request, &response);
     if (status.code() == absl::StatusCode::kDataLoss &&
         ++digest_mismatches_ >= kMaxDigestMismatches) {
       return Permanent(status);
@@ -223,7 +230,10 @@ class Uploader {
         break;
     }
     // No answer, or no progress.
-    if (absl::IsDeadlineExceeded(status)) transfer_.transport().Renew();
+    if (absl::IsDeadlineExceeded(status)) {
+      transfer_.transport().Renew();
+      if (options_.calls != nullptr) options_.calls->Renew();
+    }
     // The other side refused a chunk or the end. Begin tells where it stands or
     // gives a verdict; a refusal that comes back at the same offset is final.
     if (!IsTransient(status) && ++refusals_ > kMaxRefusals) {
@@ -271,6 +281,7 @@ class Uploader {
   }
 
   Transfer transfer_;
+  Transfer calls_;
   const TransferOptions& options_;
   CallerIdentity* const identity_;
   const v1::UpdateKey& key_;

@@ -71,14 +71,15 @@ void Line::SetPace(double pace) {
   bucket_.SetRate(static_cast<uint64_t>(pace));
 }
 
-void Line::Start() {
+void Line::Start(bool pipelined) {
   MutexLock lock(&mu_);
-  full_at_.reset();
+  if (!pipelined || clock_->Now() - passed_at_ > kLate) full_at_.reset();
 }
 
 void Line::Passed(uint64_t bytes, absl::Duration waited) {
   MutexLock lock(&mu_);
   const Instant now = clock_->Now();
+  passed_at_ = now;
   since_full_ += bytes;
   if (waited < kWait) return;
   if (!full_at_.has_value()) {
@@ -129,6 +130,17 @@ uint64_t Line::MaxPiece() const {
   return pace_ == 0
              ? ~0ull
              : static_cast<uint64_t>(pace_ * absl::ToDoubleSeconds(kLate) / 2);
+}
+
+std::optional<uint64_t> Line::OppositeWindow() const {
+  constexpr absl::Duration kQueue = absl::Milliseconds(30);
+  MutexLock lock(&mu_);
+  if (rate_ == 0 || rate_ >= kFastLine ||
+      RoundTrip() == absl::InfiniteDuration() ||
+      clock_->Now() - passed_at_ > kInterval)
+    return std::nullopt;
+  return static_cast<uint64_t>(rate_ *
+                               absl::ToDoubleSeconds(RoundTrip() + kQueue));
 }
 
 int Line::connections() const {

@@ -44,8 +44,9 @@ class Line {
   // Mbit/s and more are not paced.
   void NoteRoundTrip(absl::Duration took);
 
-  // A stream begins: nothing is on its way.
-  void Start();
+  // A stream begins: nothing is on its way. A `pipelined` one may be too short
+  // to measure, and continues the measurement of one that has just ended.
+  void Start(bool pipelined = false);
   // `bytes` passed, after the transfer had waited so long: for room when
   // sending, for data when receiving. What passes between two waits is what the
   // line carries, unless the sender was told to pause in between.
@@ -58,6 +59,11 @@ class Line {
   // What should be sent at a time: while bulk is paced, no more than a call can
   // wait behind.
   uint64_t MaxPiece() const;
+
+  // Returns how many bytes a transfer in the other direction may have on their
+  // way, or nothing if this direction is idle or fast. More would form a queue,
+  // in which the acknowledgements of this direction would wait.
+  std::optional<uint64_t> OppositeWindow() const;
 
   // How many a transfer should have, and has or had last.
   int connections() const;
@@ -83,6 +89,7 @@ class Line {
   size_t next_round_trip_ ABSL_GUARDED_BY(mu_) = 0;
   std::optional<Instant> full_at_ ABSL_GUARDED_BY(mu_);  // The first wait.
   uint64_t since_full_ ABSL_GUARDED_BY(mu_) = 0;         // Bytes after it.
+  Instant passed_at_ ABSL_GUARDED_BY(mu_) = Instant();
   double rate_ ABSL_GUARDED_BY(mu_) = 0;
   double pace_ ABSL_GUARDED_BY(mu_) = 0;
   int connections_ ABSL_GUARDED_BY(mu_) = 1;

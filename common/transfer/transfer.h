@@ -61,6 +61,8 @@ struct TransferOptions {
   uint64_t max_chunk_bytes = kMaxChunkBytes;
   // Chunks are compressed where that saves something (chunk_codec.h).
   bool zstd = false;
+  // A download leaves room for the uploads that run over `up` meanwhile.
+  bool beside_upload = false;
 
   // Environment; not owned.
   Clock* clock = Clock::Real();
@@ -72,6 +74,11 @@ struct TransferOptions {
   TrafficCounter* traffic = nullptr;         // It may be null.
   StoreNews* store_news = nullptr;           // It may be null.
   const TransferCancel* shutdown = nullptr;  // If set, it ends all transfers.
+  // If set, it carries an upload's calls, which then do not queue behind
+  // chunks.
+  Transport* calls = nullptr;
+  // It precedes the first chunk of an attempt.
+  std::function<void()> before_send;
   std::function<void()> on_sent;  // It follows the last chunk of an upload.
   std::function<double()> draw;   // It gives jitter in [0, 1); null is random.
 };

@@ -28,7 +28,7 @@ DILOCO_FIELDS(TrainSettings, tokens, batch_tokens, seq_len, lr, beta1, beta2,
 DILOCO_FIELDS(Fragmentation, (pattern, APART), (count, AS, fragments),
               (names, AS, fragment_names));
 DILOCO_FIELDS(RunSettings, run, seed, (model, APART), train, (fragments, FLAT),
-              (stagger, APART), flatten, flatten_by_role, overlap,
+              (stagger, APART), whole_rounds, flatten, flatten_by_role, overlap,
               (merge, APART), mix, codec_up, codec_down, zstd, error_feedback,
               stochastic_rounding, (late, APART), join_ramp_steps, join_probe,
               leased_data, (document_end, APART), (eval_format, APART),

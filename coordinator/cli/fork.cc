@@ -132,6 +132,7 @@ absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
   target.codec_down = config.sync.down;
   target.optimizer = config.outer.rule;
   target.trained_files = plan.trained_files;
+  target.whole_rounds = config.sync.whole_rounds();
   target.records = plan.records;
   target.with_credentials =
       request.continues && config.security.tls != TlsMode::kOff;

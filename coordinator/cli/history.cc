@@ -17,6 +17,7 @@
 #include "coordinator/cli/run_source.h"
 #include "coordinator/history/history_file.h"
 #include "coordinator/offline/run_archive.h"
+#include "coordinator/offline/whole_rounds.h"
 
 namespace diloco {
 namespace {
@@ -222,6 +223,8 @@ absl::Status RunHistoryCommand(const Invocation& invocation) {
     return absl::InvalidArgumentError(
         "choose one of --json, --csv and --tensorboard");
   }
+  if (exports > 0 && invocation.Has("parts"))
+    return absl::InvalidArgumentError("--parts is for the table and --json");
   if (invocation.Has("follow")) {
     if (!invocation.Has("tensorboard")) {
       return absl::InvalidArgumentError("--follow needs --tensorboard");
@@ -234,19 +237,23 @@ absl::Status RunHistoryCommand(const Invocation& invocation) {
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                    RunArchive::Read(FileSystem::Posix(), source->dir()));
   if (exports > 0) return ExportHistory(invocation, *archive);
-  const bool several = archive->state().fragments.size() > 1;
+  const bool whole =
+      archive->created().whole_rounds && !invocation.Has("parts");
+  const bool several = archive->state().fragments.size() > 1 && !whole;
   if (!invocation.json) {
     if (several) std::printf("%4s ", "FRAG");
     std::printf("%6s %8s %8s %9s %9s  %s\n", "ROUND", "VERSION", "LOSS", "TOOK",
                 "TOKENS", "WHY; WORKER SHARE |NORM OF ITS UPDATE|");
   }
-  return archive->ForEachRound([&](const RoundRecord& round) {
+  const auto print = [&](const RoundRecord& round) {
     if (invocation.json) {
       std::printf("%s\n", JsonLine(HistoryJson(*archive, round)).c_str());
     } else {
       PrintRound(round, several);
     }
-  });
+  };
+  return whole ? ForEachWholeRound(*archive, print)
+               : archive->ForEachRound(print);
 }
 
 }  // namespace
@@ -257,17 +264,18 @@ CommandSpec HistoryCommand() {
   command.summary = "list the rounds, or export them to CSV or TensorBoard";
   command.positional = {"DIR"};
   command.flags = {
+      {"parts", "", "list each fragment of a fast transfer"},
       {"csv", "", "print one row of CSV per closed round"},
       {"tensorboard", "OUT",
        "write a TensorBoard event file into this directory"},
       {"follow", "", "keep appending to that file until the run has finished"}};
   command.details =
-      "Reads the journal in the state directory DIR, which is safe while the\n"
-      "coordinator runs. LOSS is the round's mean training loss. TOOK is the\n"
-      "time from its opening to its close, and is unknown if the coordinator\n"
-      "restarted in between. A round is undone if a rollback or a restore\n"
-      "discarded it. --json prints one object per round, with each worker's\n"
-      "weight and norm and the reason for each rejected update.\n"
+      "Reads the journal in the state directory DIR, also while the\n"
+      "coordinator runs. LOSS is the mean training loss. TOOK is the time\n"
+      "from opening to close, unknown across a restart of the coordinator.\n"
+      "A round is undone if a rollback or a restore discarded it. --json\n"
+      "prints one object per round, with each worker's weight and norm and\n"
+      "the reason for each rejected update.\n"
       "VERSION is model_version in JSON and CSV.\n";
   command.details += kRunSourceHelp;
   command.example =

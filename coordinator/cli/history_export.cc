@@ -16,6 +16,7 @@
 #include "common/base/utf8.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/tensorboard.h"
+#include "coordinator/offline/whole_rounds.h"
 
 namespace diloco {
 namespace {
@@ -106,7 +107,7 @@ absl::Status PrintHistoryCsv(const RunArchive& archive,
   }
   csv += "closed_because,settings_changed\r\n";
   std::fputs(csv.c_str(), stdout);
-  return archive.ForEachRound([&](const RoundRecord& round) {
+  return ForEachWholeRound(archive, [&](const RoundRecord& round) {
     if (!round.closed.has_value()) return;
     const CurvePoint point = TimedPoint(timed, round);
     csv = absl::StrCat(round.opened.fragment, ",", round.opened.round,
@@ -141,6 +142,8 @@ absl::Status ForEachPoint(
   // The rounds of different fragments need not end in the order they opened.
   std::multimap<uint64_t, RoundRecord> waiting;
   uint64_t shown = 0;
+  const uint64_t stride =
+      archive.created().whole_rounds ? archive.created().fragments.size() : 1;
   const auto show_first = [&] {
     const RoundRecord round =
         std::move(waiting.extract(waiting.begin()).mapped());
@@ -152,9 +155,9 @@ absl::Status ForEachPoint(
     visit({time, round.published.value_or(VersionPublished()).folded_tokens,
            RoundScalars(archive, round, point)});
   };
-  RETURN_IF_ERROR(archive.ForEachRound([&](const RoundRecord& round) {
+  RETURN_IF_ERROR(ForEachWholeRound(archive, [&](const RoundRecord& round) {
     if (IsInModel(round)) waiting.emplace(round.theta_version, round);
-    while (!waiting.empty() && waiting.begin()->first <= shown + 1)
+    while (!waiting.empty() && waiting.begin()->first <= shown + stride)
       show_first();
   }));
   while (!waiting.empty()) show_first();

@@ -20,6 +20,7 @@
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_source.h"
+#include "coordinator/core/round_policy.h"
 #include "coordinator/offline/run_archive.h"
 #include "coordinator/offline/store_archive.h"
 #include "coordinator/offline/whole_models.h"
@@ -182,10 +183,11 @@ void PrintText(RunArchive& archive, const Contents& kept) {
                   FormatBytes(static_cast<double>(kept.update_bytes)), ")\n");
   for (const auto& [name, worker] : state.workers) {
     absl::StrAppend(
-        &text, absl::StrFormat(
-                   "  worker    %-14s %-8s %d rounds, %s tokens trained\n",
-                   name, MembershipName(worker.membership),
-                   worker.rounds_folded, FormatCount(worker.tokens_folded)));
+        &text,
+        absl::StrFormat("  worker    %-14s %-8s %d rounds, %s tokens trained\n",
+                        name, MembershipName(worker.membership),
+                        RoundsOf(state, worker, archive.created().whole_rounds),
+                        FormatCount(worker.tokens_folded)));
   }
   std::fputs(text.c_str(), stdout);
 }
@@ -243,7 +245,8 @@ void PrintJson(RunArchive& archive, const Contents& kept) {
     json["workers"].push_back(
         {{"name", name},
          {"membership", MembershipName(worker.membership)},
-         {"rounds_folded", worker.rounds_folded},
+         {"rounds_folded",
+          RoundsOf(state, worker, archive.created().whole_rounds)},
          {"tokens_folded", worker.tokens_folded}});
   }
   std::printf("%s\n", JsonLine(json).c_str());

@@ -1,7 +1,10 @@
 // `dilococtl refold`: what theta would have been without a worker's update.
+#include <algorithm>
 #include <cmath>
 #include <cstdio>
+#include <map>
 #include <memory>
+#include <optional>
 #include <set>
 #include <string>
 #include <utility>
@@ -55,44 +58,70 @@ absl::StatusOr<const RoundRecord*> FindRound(const RunArchive& archive,
                                           "; dilococtl history lists them"));
 }
 
-absl::StatusOr<Refolded> RefoldRound(RunArchive& archive, uint32_t fragment,
-                                     uint64_t number,
-                                     const std::set<std::string>& without) {
-  ASSIGN_OR_RETURN(const RoundRecord* const round,
-                   FindRound(archive, fragment, number));
-  ASSIGN_OR_RETURN(const ModelVersion model,
-                   FindModel(round->theta_version, archive.state(),
-                             WholeModels(archive.versions(),
-                                         archive.versions().AllRestorable())));
-  const std::vector<uint64_t>& versions = model.fragments;
-  for (const std::string& worker : without) {
-    bool member = false;
-    for (const RoundMember& other : round->closed->members) {
-      member = member || other.worker == worker;
-    }
-    if (!member) {
-      return absl::InvalidArgumentError(
-          absl::StrCat(worker, " has no update in round ", number));
-    }
+// Returns the parts of the round without those workers, by fragment. A part
+// that has none of them is left out.
+absl::StatusOr<std::map<uint32_t, RoundClosed>> Reduce(
+    const std::vector<const RoundRecord*>& parts,
+    const std::set<std::string>& without) {
+  const uint64_t number = parts.front()->opened.round;
+  std::set<std::string> absent = without;
+  std::map<uint32_t, RoundClosed> reduced;
+  for (const RoundRecord* part : parts) {
+    RoundClosed closed = part->closed.value();
+    for (const RoundMember& member : closed.members)
+      absent.erase(member.worker);
+    const size_t removed =
+        std::erase_if(closed.members, [&](const RoundMember& member) {
+          return without.contains(member.worker);
+        });
+    if (removed > 0) reduced[closed.fragment] = std::move(closed);
   }
-  RoundClosed reduced = *round->closed;
-  std::erase_if(reduced.members, [&](const RoundMember& member) {
-    return without.contains(member.worker);
-  });
-  if (reduced.members.empty()) {
+  if (!absent.empty()) {
+    return absl::InvalidArgumentError(
+        absl::StrCat(*absent.begin(), " has no update in round ", number));
+  }
+  for (const auto& [fragment, closed] : reduced) {
+    if (!closed.members.empty()) continue;
     return absl::FailedPreconditionError(
         absl::StrCat("round ", number, " has no other update to aggregate"));
   }
+  return reduced;
+}
+
+// Without `fragment`, it recomputes a whole round, or else that of fragment 0.
+absl::StatusOr<Refolded> RefoldRound(RunArchive& archive,
+                                     std::optional<uint32_t> fragment,
+                                     uint64_t number,
+                                     const std::set<std::string>& without) {
+  const bool whole = !fragment.has_value() && archive.created().whole_rounds;
+  std::vector<const RoundRecord*> parts;
+  uint64_t version = 0;
+  for (uint32_t f = 0; f < (whole ? archive.state().fragments.size() : 1);
+       ++f) {
+    ASSIGN_OR_RETURN(const RoundRecord* const part,
+                     FindRound(archive, fragment.value_or(f), number));
+    parts.push_back(part);
+    version = std::max(version, part->theta_version);
+  }
+  ASSIGN_OR_RETURN(const ModelVersion model,
+                   FindModel(version, archive.state(),
+                             WholeModels(archive.versions(),
+                                         archive.versions().AllRestorable())));
+  const std::vector<uint64_t>& versions = model.fragments;
+  ASSIGN_OR_RETURN(const auto reduced, Reduce(parts, without));
   Refolded result;
   for (uint32_t f = 0; f < versions.size(); ++f) {
     ASSIGN_OR_RETURN(
         FragmentValues values,
-        ValuesAt(archive, f, f == fragment ? versions[f] - 1 : versions[f]));
-    if (f == fragment) {
+        ValuesAt(archive, f,
+                 reduced.contains(f) ? versions[f] - 1 : versions[f]));
+    if (reduced.contains(f)) {
+      const RoundRecord* const round = parts[whole ? f : 0];
       FragmentValues published = values;
       ASSIGN_OR_RETURN(const Replayer replayer,
                        ReplayerTo(archive, f, versions[f]));
-      RETURN_IF_ERROR(replayer.Aggregate(reduced, nullptr, values).status());
+      RETURN_IF_ERROR(
+          replayer.Aggregate(reduced.at(f), nullptr, values).status());
       ASSIGN_OR_RETURN(const FoldResult as_published,
                        replayer.Aggregate(*round->closed, nullptr, published));
       RETURN_IF_ERROR(CheckReproduced(*round->published, as_published));
@@ -119,12 +148,12 @@ absl::Status RunRefold(const Invocation& invocation) {
   }
   ASSIGN_OR_RETURN(const uint64_t number,
                    ParseCount("round", invocation.Get("round")));
-  uint64_t fragment_number = 0;
+  std::optional<uint32_t> fragment;
   if (invocation.Has("fragment")) {
-    ASSIGN_OR_RETURN(fragment_number,
+    ASSIGN_OR_RETURN(const uint64_t given,
                      ParseCount("fragment", invocation.Get("fragment")));
+    fragment = static_cast<uint32_t>(given);
   }
-  const auto fragment = static_cast<uint32_t>(fragment_number);
   ASSIGN_OR_RETURN(const LoadedRun loaded,
                    LoadRunFile(invocation.Get("config")));
   const RunConfig& config = loaded.config;
@@ -179,7 +208,7 @@ CommandSpec RefoldCommand() {
   command.flags = {
       {"config", "FILE", "run file that names the state directory (required)"},
       {"round", "R", "round to recompute (required)"},
-      {"fragment", "F", "fragment that the round belongs to (default: 0)"},
+      {"fragment", "F", "the round's fragment (default: 0, or all if fast)"},
       {"without", "WORKER[,...]", "workers to leave out (required)"},
       {"out", "DIR", "output directory; new or empty (required)"}};
   command.details =

@@ -53,7 +53,9 @@ std::vector<RoundRow> RoundTable::Feed(const v1::AdminEvent& event) {
     Publish(event);
   }
   if (event.has_status()) AddEval(event.status());
-  for (RoundRow& row : TakeWhile(0)) complete.push_back(std::move(row));
+  // No version before an evaluated one will be evaluated any more.
+  for (RoundRow& row : TakeWhile(event.status().eval().version()))
+    complete.push_back(std::move(row));
   return complete;
 }
 

@@ -3,6 +3,7 @@
 #include <cmath>
 #include <cstdio>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "absl/strings/match.h"
@@ -23,11 +24,9 @@
 namespace diloco {
 namespace {
 
-std::string RoundText(const v1::RoundStatus& round, bool several) {
-  std::string text = absl::StrCat(
-      several ? absl::StrCat("  fragment ", round.fragment(), ": ") : "  ",
-      "version   ", round.version(), ", digest ",
-      ToHex(round.digest()).substr(0, 12));
+// `text` names the version that the round began with.
+std::string RoundText(std::string text, const v1::RoundStatus& round,
+                      bool several) {
   if (round.folding()) {
     absl::StrAppend(&text, ", aggregating");
   } else if (round.round() > 0) {
@@ -50,10 +49,25 @@ std::string RoundText(const v1::RoundStatus& round, bool several) {
   return text;
 }
 
+// The last of the fragments that are furthest behind stands for the round.
+std::string WholeRoundText(const v1::StatusResponse& status) {
+  const auto place = [](const v1::RoundStatus& round) {
+    return std::pair(!round.folding() && round.round() == 0, round.version());
+  };
+  uint64_t version = 0;
+  const v1::RoundStatus* lagging = &status.rounds(0);
+  for (const v1::RoundStatus& round : status.rounds()) {
+    version += round.version();
+    if (place(round) <= place(*lagging)) lagging = &round;
+  }
+  return RoundText(absl::StrCat("  version   ", version), *lagging, false);
+}
+
 // Of many fragments, only the first few that have a round under way.
 std::string RoundsText(const v1::StatusResponse& status) {
   constexpr int kMostShown = 8;
   const int fragments = status.rounds_size();
+  if (status.whole_rounds() && fragments > 0) return WholeRoundText(status);
   std::string text;
   int shown = 0;
   uint64_t oldest = UINT64_MAX, newest = 0;
@@ -63,7 +77,12 @@ std::string RoundsText(const v1::StatusResponse& status) {
     const bool idle = !round.folding() && round.round() == 0;
     if ((fragments > kMostShown && idle) || shown == kMostShown) continue;
     ++shown;
-    absl::StrAppend(&text, RoundText(round, fragments > 1));
+    const std::string name =
+        fragments > 1 ? absl::StrCat("fragment ", round.fragment(), ": ") : "";
+    text += RoundText(
+        absl::StrCat("  ", name, "version   ", round.version(), ", digest ",
+                     ToHex(round.digest()).substr(0, 12)),
+        round, fragments > 1);
   }
   if (shown == fragments) return text;
   return absl::StrFormat(

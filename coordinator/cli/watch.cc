@@ -3,6 +3,7 @@
 #include <cstdio>
 #include <string>
 #include <thread>
+#include <utility>
 #include <vector>
 
 #include "absl/strings/str_cat.h"
@@ -15,6 +16,7 @@
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/round_table.h"
+#include "coordinator/core/round_grouper.h"
 
 namespace diloco {
 namespace {
@@ -48,7 +50,16 @@ class Watcher {
         return absl::OkStatus();
       }
     }
-    if (rounds_ && !json_) PrintOut(RoundHeader(status.rounds_size() > 1));
+    const size_t parts = status.whole_rounds() ? status.rounds_size() : 1;
+    RoundGrouper<RoundRow> rows(parts, [this](std::vector<RoundRow> group) {
+      const RoundRow row = JoinRows(std::move(group));
+      PrintOut(json_ ? JsonLine(RoundJson(row)) + "\n" : RoundLine(row));
+    });
+    const auto print = [&rows](const std::vector<RoundRow>& complete) {
+      for (const RoundRow& row : complete) rows.Add(row.round, row);
+    };
+    if (rounds_ && !json_)
+      PrintOut(RoundHeader(status.rounds_size() > 1 && parts == 1));
     // If the run is under way, any end in its history has been undone since.
     const uint64_t undone_until =
         status.phase() == v1::PHASE_FINISHED ? 0 : status.last_sequence();
@@ -69,7 +80,11 @@ class Watcher {
       for (const v1::AdminEvent& event : response.events()) {
         if (event.sequence() <= after_) continue;
         after_ = event.sequence();
-        PrintEvent(event);
+        if (rounds_) {
+          print(table_.Feed(event));
+        } else {
+          PrintEvent(event);
+        }
         RETURN_IF_ERROR(FlushOutput());
         if (event.record().has_run_finished() && after_ > undone_until) {
           finished_ = true;
@@ -80,7 +95,8 @@ class Watcher {
         }
       }
     }
-    PrintRows(table_.Flush());
+    print(table_.Flush());
+    rows.Flush();
     return absl::OkStatus();
   }
 
@@ -110,10 +126,6 @@ class Watcher {
   }
 
   void PrintEvent(const v1::AdminEvent& event) {
-    if (rounds_) {
-      PrintRows(table_.Feed(event));
-      return;
-    }
     if (json_) {
       PrintOut(JsonLine(MessageToJson(event)) + "\n");
       return;
@@ -121,12 +133,6 @@ class Watcher {
     PrintOut(absl::StrCat(FormatWallTime(event.unix_ms()), " #",
                           event.sequence(), " ", EventText(event.record()),
                           "\n"));
-  }
-
-  void PrintRows(const std::vector<RoundRow>& rows) {
-    for (const RoundRow& row : rows) {
-      PrintOut(json_ ? JsonLine(RoundJson(row)) + "\n" : RoundLine(row));
-    }
   }
 
   static void PrintNote(const std::string& note) {

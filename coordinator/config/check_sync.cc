@@ -127,7 +127,7 @@ void CheckRules(const RunFile& file) {
         "sync.up",
         absl::StrCat(CodecName(config.sync.up),
                      " sends only the largest values, but sync.flatten makes "
-                     "updates dense; use e3m0, or sync.preset sparse"));
+                     "updates dense; use int4, or sync.preset sparse"));
   }
   if (config.outer.rule == "sgd") {
     if (!file.table.IsSet("outer.momentum")) config.outer.momentum = 0;
@@ -149,8 +149,6 @@ void CheckRules(const RunFile& file) {
                            "Use about 0.01, or raise outer.eps"));
   }
 }
-
-}  // namespace
 
 // What the file leaves open follows from the model and from other keys.
 void ResolveFragments(const RunFile& file) {
@@ -187,10 +185,37 @@ void ResolveDown(const RunFile& file) {
   }
 }
 
+}  // namespace
+
+void ResolveTransfer(const RunFile& file) {
+  RunConfig::Sync& sync = file.config.sync;
+  if (sync.fast_transfer) {
+    const auto [up, down] = FastCodecs(file.config);
+    if (!file.table.IsSet("sync.up")) sync.up = up;
+    if (!file.table.IsSet("sync.down")) sync.down = down;
+    // The streaming presets hide their transfers by staggering them.
+    if (!file.table.IsSet("sync.stagger"))
+      sync.stagger = RowOf(sync.preset).fragments != 1;
+  }
+  ResolveFragments(file);
+  ResolveDown(file);
+  // Most versions of such a run are from the middle of a sync.
+  RunConfig::Exports& exports = file.config.exports;
+  exports.in_rounds |= sync.whole_rounds() && exports.every > 0;
+  if ((!IsPlain(sync.up) || !IsPlain(sync.down)) &&
+      HasBuffers(file.config.model)) {
+    file.Warn(
+        "sync.up",
+        "the model has buffers, and a codec below 16 bits can make a running "
+        "variance negative; prefer fp16 for sync.up and sync.down");
+  }
+}
+
 void CheckSync(const RunFile& file) {
   RunConfig& config = file.config;
   CheckFragments(file);
-  if (!config.sync.stagger && config.sync.fragments.count == 1) {
+  if (!config.sync.stagger && config.sync.fragments.count == 1 &&
+      !config.sync.fast_transfer) {
     file.Warn("sync.stagger", "has no effect with one fragment");
   }
   if (const auto risk = SparseInstability(config)) {

@@ -67,8 +67,7 @@ class Checker {
     loaded_.warnings = UseSavedInputs(fs_, saved, &config, &extras_);
     config.train.precision_is_default = !table_.IsSet("train.precision");
     ResolveModel(fs_, table_, errors_, config);
-    ResolveFragments(file_);
-    ResolveDown(file_);
+    ResolveTransfer(file_);
     ResolveDerived(file_, config.state.dir);
     CheckTrain(file_);
     CheckSync(file_);
@@ -464,6 +463,7 @@ std::string SettingsText(const RunConfig& config) {
     }
     // Leaving these defaults out keeps the digests of earlier releases.
     if ((field.path == "sync.stagger" && config.sync.stagger) ||
+        (field.path == "sync.transfer" && !config.sync.fast_transfer) ||
         (field.path == "guard.health" && !config.guard.health) ||
         (field.path == "sync.flatten" && !config.sync.flatten)) {
       continue;

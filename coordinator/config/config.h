@@ -89,6 +89,7 @@ struct RunConfig {
 
   struct Sync {
     Preset preset = Preset::kDiloco;
+    bool fast_transfer = false;
     Fragmentation fragments;
     bool stagger = true;
     bool flatten = false;
@@ -117,6 +118,11 @@ struct RunConfig {
     bool stochastic_rounding = false;
     Codec down = Codec::kFp32;
     bool zstd = false;  // The lossless stage of transfers.
+
+    // Returns whether the fragments of a sync are reported as one round.
+    bool whole_rounds() const {
+      return fast_transfer && !stagger && fragments.count > 1;
+    }
   } sync;
 
   struct Outer {

@@ -10,17 +10,17 @@ namespace diloco {
 void AddExportFields(FieldTable& table, RunConfig::Exports* exports,
                      const std::string& base) {
   const Change local = Change::kLocal;
-  table.Add(
-      {.path = "export.every",
-       .value = OrWord(
-           OrRounds(Count(&exports->every, 1, 1'000'000'000),
-                    &exports->in_rounds),
-           "never", [exports] { return exports->every == 0; },
-           [exports] { exports->every = 0; }),
-       .doc =
-           "Versions between automatic exports. A round counts as one version "
-           "of each fragment. If set, the final version is exported too.",
-       .change = local});
+  table.Add({.path = "export.every",
+             .value = OrWord(
+                 OrRounds(Count(&exports->every, 1, 1'000'000'000),
+                          &exports->in_rounds),
+                 "never", [exports] { return exports->every == 0; },
+                 [exports] { exports->every = 0; }),
+             .doc =
+                 "Versions between automatic exports, or rounds with "
+                 "`sync.transfer: fast`. A round counts as one version "
+                 "of each fragment. If set, the final version is exported too.",
+             .change = local});
   table.Add({.path = "export.keep",
              .value = Count(&exports->keep, 1u, 100000u),
              .doc = "Number of automatic exports to keep.",

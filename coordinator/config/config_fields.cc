@@ -168,6 +168,12 @@ void AddSync(FieldTable& table, RunConfig* config) {
                              {"async", "eager"}),
              .doc = "Named defaults for `sync` and `outer`. Keys that you set "
                     "override them."});
+  table.Add(
+      {.path = "sync.transfer",
+       .value = Choice<bool>(&sync->fast_transfer,
+                             {{"plain", false}, {"fast", true}}),
+       .doc = "`fast` sends 4 bits a value each way, and downloads while it "
+              "uploads. It sets the defaults of `up`, `down` and `stagger`."});
   table.Add({.path = "sync.fragments",
              .value = Count(&sync->fragments.count, 1u, 100000u),
              .doc = "Number of model fragments that synchronise in turn; at "
@@ -345,9 +351,11 @@ void AddSync(FieldTable& table, RunConfig* config) {
              .value = Choice<Codec>(&sync->down, codecs),
              .doc =
                  "Codec for the model changes that workers download. A lossy "
-                 "codec costs the coordinator 4 bytes per parameter for error "
+                 "codec other than `int4` costs the coordinator 4 bytes per "
+                 "parameter for error "
                  "feedback. Default: `fp32`, or `fp16` from 100 M parameters; "
-                 "`topk4` in the `sparse` preset."});
+                 "`int4` with `transfer: fast`; `topk4` in the `sparse` "
+                 "preset."});
   table.Add(
       {.path = "sync.lossless",
        .value = Choice<bool>(&sync->zstd, {{"none", false}, {"zstd", true}}),
@@ -531,6 +539,7 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
        .value = Count(&config->listen.upload_slots, 1u, 128u),
        .doc = "Uploads received at once; the others wait their turn. Raise it "
               "until the workers' links together fill the coordinator's. "
+              "Four times as many pipelined fragments are admitted. "
               "Unused with a store.",
        .change = local});
   table.Add({.path = "state.dir",

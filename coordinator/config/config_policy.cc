@@ -49,6 +49,7 @@ Policy MakePolicy(const RunConfig& config) {
   policy.mixture = config.data.sources;
   policy.seq_len = config.train.seq_len;
   policy.stagger = config.sync.stagger;
+  policy.whole_rounds = config.sync.whole_rounds();
   policy.overlap = config.sync.overlap;
   policy.guard_health = config.guard.health;
   policy.expected_workers = config.join.expected;
@@ -77,6 +78,7 @@ RunSettings MakeRunSettings(const RunConfig& config, const Layout& layout) {
   settings.train = config.train;
   settings.fragments = config.sync.fragments;
   settings.stagger = config.sync.stagger;
+  settings.whole_rounds = config.sync.whole_rounds();
   settings.flatten = config.sync.flatten;
   settings.flatten_by_role = config.sync.flatten_by_role;
   settings.overlap = config.sync.overlap;

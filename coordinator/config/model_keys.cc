@@ -91,19 +91,6 @@ void ResolveTransformer(FileSystem* fs, const FieldTable& table,
   }
 }
 
-void WarnOfCoarseBuffers(FieldTable& table, const ConfigErrors& errors,
-                         const RunConfig& config) {
-  const bool coarse = !IsPlain(config.sync.up) || !IsPlain(config.sync.down);
-  if (coarse &&
-      std::ranges::count(*config.model.named_tensors, TensorClass::kBuffer,
-                         &TensorDecl::tensor_class) > 0) {
-    table.Warn(
-        errors, "sync.up",
-        "the model has buffers, and a codec below 16 bits can make a running "
-        "variance negative; prefer fp16 for sync.up and sync.down");
-  }
-}
-
 void ResolveNamedTensors(FileSystem* fs, FieldTable& table,
                          ConfigErrors& errors, RunConfig& config) {
   const auto model = ReadTensorFileModel(fs, config.model_dir);
@@ -122,7 +109,6 @@ void ResolveNamedTensors(FileSystem* fs, FieldTable& table,
       table.Warn(errors, key, kLeftToPython);
     }
   }
-  WarnOfCoarseBuffers(table, errors, config);
   // A step may have any number of tokens.
   config.train = {.tokens = config.train.tokens,
                   .batch_tokens = config.train.batch_tokens,
@@ -157,6 +143,19 @@ bool KeyApplies(const RunConfig& config, absl::string_view key) {
          std::ranges::none_of(kTrainerKeys, [key](absl::string_view prefix) {
            return absl::StartsWith(key, prefix);
          });
+}
+
+bool HasBuffers(const ModelConfig& model) {
+  return model.named_tensors &&
+         std::ranges::count(*model.named_tensors, TensorClass::kBuffer,
+                            &TensorDecl::tensor_class) > 0;
+}
+
+std::pair<Codec, Codec> FastCodecs(const RunConfig& config) {
+  const PresetRow& row = RowOf(config.sync.preset);
+  if (row.preset == Preset::kSparse) return {row.up, row.down};
+  const Codec codec = HasBuffers(config.model) ? Codec::kFp16 : Codec::kInt4;
+  return {codec, codec};
 }
 
 uint32_t DefaultFragments(const RunConfig& config) {

@@ -3,6 +3,8 @@
 #ifndef COORDINATOR_CONFIG_MODEL_KEYS_H_
 #define COORDINATOR_CONFIG_MODEL_KEYS_H_
 
+#include <utility>
+
 #include "absl/strings/string_view.h"
 #include "common/config/field_table.h"
 #include "coordinator/config/config.h"
@@ -22,6 +24,13 @@ bool KeyApplies(const RunConfig& config, absl::string_view key);
 inline constexpr char kLeftToPython[] =
     "does not apply when model.from is a safetensors file: the Python loop "
     "owns the model, optimiser, schedule, data and evaluation";
+
+// Returns whether the run synchronises buffers, such as running variances.
+bool HasBuffers(const ModelConfig& model);
+
+// Returns the codecs of `sync.transfer: fast`, for uploads and downloads. A
+// model with buffers keeps 16 bits, because fewer can make a variance negative.
+std::pair<Codec, Codec> FastCodecs(const RunConfig& config);
 
 // Returns the number of fragments into which the preset splits this model.
 uint32_t DefaultFragments(const RunConfig& config);

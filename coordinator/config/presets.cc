@@ -195,7 +195,10 @@ std::string PresetText(const RunConfig& config) {
       "preset ", row.name, " (", row.source, ": ", row.published, ")",
       other.empty()
           ? ", as it is"
-          : absl::StrCat("; the file has ", absl::StrJoin(other, ", ")));
+          : absl::StrCat(config.sync.fast_transfer
+                             ? "; with sync.transfer fast, the run has "
+                             : "; the file has ",
+                         absl::StrJoin(other, ", ")));
 }
 
 }  // namespace diloco

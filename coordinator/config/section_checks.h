@@ -34,8 +34,7 @@ void CheckExports(const RunFile& file);
 void CheckNotify(const RunFile& file);
 
 // These are defined in check_sync.cc.
-void ResolveFragments(const RunFile& file);
-void ResolveDown(const RunFile& file);
+void ResolveTransfer(const RunFile& file);
 void CheckSync(const RunFile& file);
 
 }  // namespace diloco

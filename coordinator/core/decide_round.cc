@@ -25,6 +25,13 @@ const RoundScript::Round* Scripted(const Policy& policy, uint32_t fragment,
   return found;
 }
 
+void SayOfRound(Draft& draft, uint32_t fragment, uint64_t round,
+                absl::string_view what, absl::string_view why) {
+  if (!IsReported(draft.policy(), draft.state(), fragment)) return;
+  draft.Say(absl::StrCat(
+      RoundName(draft.policy(), draft.state(), fragment, round), what, why));
+}
+
 // The committed updates that may be folded: an evicted worker's does not count.
 std::vector<const UpdateCommitted*> Usable(const Draft& draft,
                                            uint32_t fragment) {
@@ -157,9 +164,8 @@ void Close(Draft& draft, uint32_t fragment, absl::string_view why,
     absl::StrAppend(&closed.reason,
                     "; still in their windows: ", NameList(late));
   }
-  draft.Say(absl::StrCat(
-      RoundName(draft.state(), fragment, closed.round),
-      closed.members.empty() ? " void: " : " closed: ", closed.reason));
+  SayOfRound(draft, fragment, closed.round,
+             closed.members.empty() ? " void: " : " closed: ", closed.reason);
   draft.Add(std::move(closed));
 }
 
@@ -171,8 +177,7 @@ void Extend(Draft& draft, uint32_t fragment,
   extended.round = open.round;
   extended.added = MoreLeases(draft.policy(), draft.state(), fragment, joiners);
   extended.reason = std::string(why);
-  draft.Say(absl::StrCat(RoundName(draft.state(), fragment, open.round),
-                         " extended: ", why));
+  SayOfRound(draft, fragment, open.round, " extended: ", why);
   draft.Add(std::move(extended));
 }
 
@@ -402,8 +407,7 @@ void Open(Draft& draft, uint32_t fragment) {
   absl::StrAppend(&opened.reason, "; deadline ",
                   absl::ToDoubleSeconds(plan.deadline),
                   " s: ", plan.deadline_reason, WithoutText(opened.skipped));
-  draft.Say(absl::StrCat(RoundName(draft.state(), fragment, opened.round),
-                         " opened: ", opened.reason));
+  SayOfRound(draft, fragment, opened.round, " opened: ", opened.reason);
   draft.Add(std::move(opened));
 }
 
@@ -480,8 +484,8 @@ void LeaseLateWorkers(Draft& draft) {
       added.round = open.round;
       added.lease = LateLease(draft.policy(), draft.state(), i, late->seat);
       added.reason = late->reason;
-      draft.Say(absl::StrCat(RoundName(draft.state(), i, open.round), ": ",
-                             name, " ", added.reason));
+      SayOfRound(draft, i, open.round, absl::StrCat(": ", name, " "),
+                 added.reason);
       draft.Add(std::move(added));
     }
   }

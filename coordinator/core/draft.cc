@@ -9,7 +9,12 @@
 
 namespace diloco {
 
-void Draft::Hear(const Event& event) { HearEvent(soft_, event, now_); }
+void Draft::Hear(const Event& event) {
+  HearEvent(soft_, event, now_);
+  const auto* update = std::get_if<UpdateVerifiedEvent>(&event);
+  if (update != nullptr && !policy_.stagger)
+    SumUploads(soft_, *update, state_.fragments.size(), now_);
+}
 
 void Draft::Add(Fact fact) {
   const absl::Status status = Evolve(state_, fact);

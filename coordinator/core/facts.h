@@ -87,6 +87,7 @@ struct RunCreated {
   // A fork's model has trained on the files with these fingerprints, and the
   // fork does not know which of their sequences. They are in order.
   std::vector<uint64_t> trained_files = {};
+  bool whole_rounds = false;  // This is as in Policy.
   friend bool operator==(const RunCreated&, const RunCreated&) = default;
 };
 

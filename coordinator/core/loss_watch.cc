@@ -159,10 +159,15 @@ void JudgeTraining(State& state, const RoundClosed& closed) {
   if (all_high || IsNearGuessing(guard, closed.loss) ||
       guard.high.length + guard.risen.length > 0)
     return;
-  // The other fragments have each published a version during this interval.
+  // Staggered fragments have each published a version during this interval.
+  // Pipelined ones began it together, with a whole round's version.
   const uint64_t version = ThetaVersion(state);
+  const uint64_t fragments = state.fragments.size();
+  const bool pipelined =
+      state.fragments.back().due_step == state.fragments.front().due_step;
   guard.good_version =
-      version - std::min<uint64_t>(version, state.fragments.size() - 1);
+      version -
+      std::min(version, pipelined ? version % fragments : fragments - 1);
 }
 
 // Losses compare only on the same sequences. If workers validate on their own

@@ -99,6 +99,8 @@ struct Policy {
   uint32_t seq_len = 0;  // Tokens of a window.
   uint32_t overlap = 0;  // Steps that a worker may make before it has a lease.
   bool stagger = true;   // Otherwise all fragments are due at the same step.
+  // The fragments of a sync are reported as one round.
+  bool whole_rounds = false;
   // Rounds as another run had them; null but in a simulation.
   std::shared_ptr<const RoundScript> script;
 };

@@ -399,6 +399,14 @@ std::string WhyNoRound(const Policy& policy, const State& state,
     return absl::StrCat("paused", state.pause_reason.empty() ? "" : ": ",
                         state.pause_reason);
   }
+  // Otherwise a pause, a change of settings or a crash in the middle of a sync
+  // would leave some fragments a round ahead for good.
+  const auto lags = [&](const FragmentState& other) {
+    return (other.open || other.folding) &&
+           other.last_round <= state.fragments[fragment].last_round;
+  };
+  if (policy.whole_rounds && std::ranges::any_of(state.fragments, lags))
+    return "the round's other fragments are still under way";
   if (!soft.no_room.empty()) return soft.no_room;
   if ((state.settings.in_force != state.settings.accepted ||
        state.settings.restart_due) &&
@@ -431,11 +439,22 @@ std::vector<std::string> LateWorkers(const State& state,
   return Undelivered(state, open, /*late=*/true);
 }
 
-std::string RoundName(const State& state, uint32_t fragment, uint64_t round) {
+std::string RoundName(const Policy& policy, const State& state,
+                      uint32_t fragment, uint64_t round) {
   return absl::StrCat("round ", round,
-                      state.fragments.size() < 2
+                      state.fragments.size() < 2 || policy.whole_rounds
                           ? ""
                           : absl::StrCat(" of fragment ", fragment));
+}
+
+bool IsReported(const Policy& policy, const State& state, uint32_t fragment) {
+  return !policy.whole_rounds || fragment + 1 == state.fragments.size();
+}
+
+uint64_t RoundsOf(const State& state, const WorkerState& worker,
+                  bool whole_rounds) {
+  const uint64_t parts = whole_rounds ? state.fragments.size() : 1;
+  return (worker.rounds_folded + parts - 1) / parts;
 }
 
 std::string NameList(const std::vector<std::string>& names) {

@@ -97,8 +97,15 @@ bool IsDropped(const Policy& policy, uint32_t file);
 // Returns whether data.mixture gives none of the worker's files a share.
 bool HasOnlyDroppedFiles(const Policy& policy, const WorkerState& worker);
 
-// "round 5", or "round 5 of fragment 2" when there are several.
-std::string RoundName(const State& state, uint32_t fragment, uint64_t round);
+// "round 5", or "round 5 of fragment 2" where fragments are reported apart.
+std::string RoundName(const Policy& policy, const State& state,
+                      uint32_t fragment, uint64_t round);
+// Returns whether the log and the metrics report the fragment's rounds. With
+// whole rounds the last fragment stands for all, because it is uploaded last.
+bool IsReported(const Policy& policy, const State& state, uint32_t fragment);
+// Returns the number of rounds that have included an update of the worker.
+uint64_t RoundsOf(const State& state, const WorkerState& worker,
+                  bool whole_rounds);
 // "a, b and c"; "nobody" when empty.
 std::string NameList(const std::vector<std::string>& names);
 // Whole seconds of silence of a worker: "a (silent for 12 s)".

@@ -1,6 +1,7 @@
 #include "coordinator/core/soft.h"
 
 #include <cmath>
+#include <utility>
 
 #include "coordinator/core/stuck_workers.h"
 
@@ -59,7 +60,10 @@ struct Hear {
   }
   void operator()(const UpdateVerifiedEvent& event) {
     Soft::Worker& worker = From(event.worker);
-    if (worker.upload_codec != event.value.codec) worker.upload_seconds = 0;
+    if (worker.upload_codec != event.value.codec) {
+      worker.upload_seconds = 0;
+      worker.fragment_uploads.clear();
+    }
     worker.upload_codec = event.value.codec;
     Measure(event.upload_seconds, worker.upload_seconds);
     worker.starts_cold = false;
@@ -95,6 +99,23 @@ Soft::Round& MutableRound(Soft& soft, uint32_t fragment) {
 
 void HearEvent(Soft& soft, const Event& event, Instant now) {
   std::visit(Hear{soft, now}, event);
+}
+
+void SumUploads(Soft& soft, const UpdateVerifiedEvent& event, size_t fragments,
+                Instant now) {
+  Soft::Worker& worker = soft.workers[event.worker];
+  // Pipelined uploads overlap, and each counts from the end of the one before.
+  const std::optional<Instant> before = std::exchange(worker.uploaded_at, now);
+  worker.fragment_uploads[event.fragment] =
+      before
+          ? std::min(event.upload_seconds, absl::ToDoubleSeconds(now - *before))
+          : event.upload_seconds;
+  double sum = 0;
+  for (const auto& [fragment, seconds] : worker.fragment_uploads)
+    sum += seconds;
+  // The fragments that are still to come count as the mean of the others.
+  worker.upload_seconds = sum * static_cast<double>(fragments) /
+                          static_cast<double>(worker.fragment_uploads.size());
 }
 
 void NoteFact(Soft& soft, const Fact& fact, Instant now) {

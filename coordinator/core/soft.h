@@ -10,6 +10,9 @@ namespace diloco {
 
 // Whoever sent the event was heard of; beats and uploads carry measurements.
 void HearEvent(Soft& soft, const Event& event, Instant now);
+// Counts the upload as one of the `fragments` parts of its worker's update.
+void SumUploads(Soft& soft, const UpdateVerifiedEvent& event, size_t fragments,
+                Instant now);
 void NoteFact(Soft& soft, const Fact& fact, Instant now);
 
 // This process heard and decided nothing for `stall`: everything that waits for

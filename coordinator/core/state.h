@@ -270,6 +270,9 @@ struct Soft {
     std::optional<Instant> last_heard;
     double step_seconds = 0;    // 0: not measured yet.
     double upload_seconds = 0;  // Of its last update; 0: not measured yet.
+    // Without stagger, `upload_seconds` is the sum over these fragments.
+    std::optional<Instant> uploaded_at;
+    std::map<uint32_t, double> fragment_uploads;
     std::optional<Codec> upload_codec;  // Of that; absent: there was none yet.
     double download_seconds = 0;  // That training stood still for, each round.
     // From its last lease to the commit, without steps and the wait for a slot.

@@ -29,24 +29,20 @@ void TellRefused(const UpdateRefused& refused, std::string& notice) {
                             refused.round, " was refused: ", refused.reason));
 }
 
-void ShowFragment(const Policy& policy, const State& state, const Soft& soft,
-                  const std::string& worker, uint32_t fragment, Instant now,
-                  RunView& view) {
+// Says what the fragment's round is doing, or why it has none.
+void TellRound(const Policy& policy, const State& state, const Soft& soft,
+               uint32_t fragment, Instant now, std::string& notice) {
   const FragmentState& of = state.fragments[fragment];
-  const auto before = of.last_refused.find(worker);
-  if (before != of.last_refused.end() && ComparesRound(before->second.screen)) {
-    TellRefused(before->second, view.notice);
-  }
   if (of.folding.has_value()) {
-    Note(view.notice,
-         absl::StrCat(RoundName(state, fragment, of.folding->round),
+    Note(notice,
+         absl::StrCat(RoundName(policy, state, fragment, of.folding->round),
                       " is being aggregated"));
     return;
   }
   if (!of.open.has_value()) {
     const std::string why = WhyNoRound(policy, state, soft, fragment, now);
     // Mostly the same for all fragments.
-    if (!absl::StrContains(view.notice, why)) Note(view.notice, why);
+    if (!absl::StrContains(notice, why)) Note(notice, why);
     return;
   }
   std::vector<std::string> waited = WaitedFor(state, *of.open);
@@ -55,16 +51,38 @@ void ShowFragment(const Policy& policy, const State& state, const Soft& soft,
         absl::StrCat(waited.size() - kMostNamed + 1, " others");
     waited.resize(kMostNamed);
   }
-  Note(view.notice,
-       absl::StrCat(RoundName(state, fragment, of.open->round),
-                    waited.empty() ? std::string(kAwaitsWorkersNotice)
-                                   : " waits for " + NameList(waited)));
+  Note(notice, absl::StrCat(RoundName(policy, state, fragment, of.open->round),
+                            waited.empty() ? std::string(kAwaitsWorkersNotice)
+                                           : " waits for " + NameList(waited)));
   if (waited.empty() && of.open->committed.size() < policy.min_updates &&
       policy.min_updates > 1) {
-    absl::StrAppend(&view.notice, ": sync.min_updates is ", policy.min_updates,
+    absl::StrAppend(&notice, ": sync.min_updates is ", policy.min_updates,
                     " and it has ", of.open->committed.size(),
                     "; start a worker or lower that setting");
   }
+}
+
+// Returns the last of the fragments whose round is furthest behind.
+uint32_t LaggingFragment(const State& state) {
+  const auto place = [](const FragmentState& of) {
+    return std::pair(!of.open && !of.folding, of.last_round);
+  };
+  const auto found = std::ranges::min_element(
+      state.fragments.rbegin(), state.fragments.rend(), {}, place);
+  return static_cast<uint32_t>(state.fragments.rend() - found - 1);
+}
+
+void ShowFragment(const Policy& policy, const State& state, const Soft& soft,
+                  const std::string& worker, uint32_t fragment, Instant now,
+                  RunView& view) {
+  const FragmentState& of = state.fragments[fragment];
+  const auto before = of.last_refused.find(worker);
+  if (before != of.last_refused.end() && ComparesRound(before->second.screen)) {
+    TellRefused(before->second, view.notice);
+  }
+  if (!policy.whole_rounds || fragment == LaggingFragment(state))
+    TellRound(policy, state, soft, fragment, now, view.notice);
+  if (!of.open.has_value()) return;
   const auto refused = of.open->refused.find(worker);
   if (refused != of.open->refused.end()) {
     TellRefused(refused->second, view.notice);

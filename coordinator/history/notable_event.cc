@@ -26,14 +26,17 @@ NotableEvent Warning(const std::string& what, const std::string& reason = "") {
   return {true, Info(what, reason).text};
 }
 
-template <typename RoundFact>
-std::string RoundTitle(const RoundFact& fact) {
-  return absl::StrCat(
-      "Round ", fact.round,
-      fact.fragment == 0 ? "" : absl::StrCat(" of fragment ", fact.fragment));
-}
-
 struct Describe {
+  bool whole_rounds;
+
+  template <typename RoundFact>
+  std::string RoundTitle(const RoundFact& fact) const {
+    return absl::StrCat("Round ", fact.round,
+                        fact.fragment == 0 || whole_rounds
+                            ? ""
+                            : absl::StrCat(" of fragment ", fact.fragment));
+  }
+
   MaybeEvent operator()(const EpochStarted& fact) const {
     return Info(fact.epoch <= 1 ? "Coordinator started"
                                 : "Coordinator restarted");
@@ -113,8 +116,9 @@ struct Describe {
 
 }  // namespace
 
-std::optional<NotableEvent> ToNotableEvent(const Fact& fact) {
-  return std::visit(Describe{}, fact);
+std::optional<NotableEvent> ToNotableEvent(const Fact& fact,
+                                           bool whole_rounds) {
+  return std::visit(Describe{whole_rounds}, fact);
 }
 
 std::string WithoutPhase(const std::string& reason, const std::string& phase) {

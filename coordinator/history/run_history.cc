@@ -20,6 +20,7 @@ void RunHistory::Add(const Fact& fact, double time) {
   ++sequence_;
   if (const auto* created = std::get_if<RunCreated>(&fact)) {
     run_ = created->run;
+    whole_rounds_ = created->whole_rounds;
     lineage_ = ToHex(created->lineage);
     for (uint32_t f = 0; f < created->fragments.size(); ++f) fragments_[f] = {};
     points_.push_back({.time = time});  // Version 0 may be evaluated, too.
@@ -54,12 +55,22 @@ void RunHistory::Add(const Fact& fact, double time) {
     // A pause or downtime says nothing about the speed of the run.
     for (auto& [index, track] : fragments_) track.since = kNotKnown;
   }
-  if (std::optional<NotableEvent> event = ToNotableEvent(fact)) {
+  if (std::optional<NotableEvent> event = ToNotableEvent(fact, whole_rounds_);
+      event.has_value() && !Repeats(*event)) {
     event->time = time;
     events_.push_back(*std::move(event));
     if (events_.size() > kMaxEvents) events_.pop_front();
     revision_ = sequence_;
   }
+}
+
+// Each fragment of a whole round reports the same trouble, with its own reason.
+bool RunHistory::Repeats(const NotableEvent& event) const {
+  const auto title = [](const NotableEvent& of) {
+    return of.text.substr(0, of.text.find(':'));
+  };
+  return whole_rounds_ && event.text.starts_with("Round ") &&
+         std::ranges::count(events_, title(event), title) > 0;
 }
 
 void RunHistory::Commit(const UpdateCommitted& update) {
@@ -95,19 +106,27 @@ void RunHistory::Publish(const VersionPublished& published, double time) {
   for (const auto& [index, other] : fragments_) {
     norm = std::hypot(norm, other.norm);
   }
+  CurvePoint earlier;
+  if (whole_rounds_ && points_.size() > 1 &&
+      points_.back().round >= published.round) {
+    earlier = std::move(points_.back());
+    points_.pop_back();
+  }
   points_.push_back(
       {.version = ++version_,
-       .fragment = published.fragment,
-       .round = published.round,
+       .fragment = whole_rounds_ ? 0 : published.fragment,
+       .round = std::max(earlier.round, published.round),
        .tokens = published.folded_tokens,
        .time = time,
        .seconds = Rounded(seconds),
        .tokens_per_second =
            Rounded(static_cast<double>(track.tokens) / seconds),
        .train_loss = Rounded(track.loss),
+       .eval_loss = earlier.eval_loss,
        .norm = Rounded(norm),
-       .lr = Rounded(track.lr_sum /
-                     IfMeasured(static_cast<double>(track.steps)))});
+       .lr =
+           Rounded(track.lr_sum / IfMeasured(static_cast<double>(track.steps))),
+       .set_losses = std::move(earlier.set_losses)});
   track.lr_sum = 0;
   track.steps = 0;
   if (points_.size() > kMaxPoints) Thin();
@@ -205,6 +224,7 @@ nlohmann::json RunHistory::ToJson() const {
     workers[name] = {{"sequence", curve.sequence}, {"losses", curve.losses}};
   return {{"run", run_},
           {"lineage", lineage_},
+          {"whole_rounds", whole_rounds_},
           {"sequence", sequence_},
           {"revision", revision_},
           {"version", version_},
@@ -221,6 +241,7 @@ RunHistory RunHistory::FromJson(const nlohmann::json& json) {
   RunHistory history;
   history.run_ = json.at("run");
   history.lineage_ = json.at("lineage");
+  history.whole_rounds_ = json.value("whole_rounds", false);
   history.sequence_ = IntegerOf(json.at("sequence"));
   history.revision_ = IntegerOf(json.at("revision"));
   history.version_ = IntegerOf(json.at("version"));

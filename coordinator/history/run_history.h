@@ -99,9 +99,11 @@ class RunHistory {
   void Evaluate(const EvalReported& report);
   void Rewind(const LineageStarted& lineage);
   void Thin();
+  bool Repeats(const NotableEvent& event) const;
 
   std::string run_;
   std::string lineage_;
+  bool whole_rounds_ = false;  // The fragments of a sync share a point.
   uint64_t sequence_ = 0;
   uint64_t revision_ = 0;
   uint64_t version_ = 0;

@@ -91,7 +91,7 @@ std::string LatestSilence(const StatusReport& status) {
 Headline OpenRoundHeadline(const StatusReport& status, uint32_t fragment) {
   const StatusReport::Fragment& round = status.fragments[fragment];
   std::string text = absl::StrCat("Round ", round.open_round);
-  if (status.fragments.size() > 1)
+  if (status.fragments.size() > 1 && !status.whole_rounds)
     absl::StrAppend(&text, " of fragment ", fragment);
   absl::StrAppend(&text, " is waiting for ");
   const Awaited last = FurthestBehind(status, fragment);
@@ -120,7 +120,10 @@ const StatusReport::Fragment* NextRound(const StatusReport& status) {
   const StatusReport::Fragment* next = nullptr;
   for (const StatusReport::Fragment& fragment : status.fragments) {
     if (fragment.open_round == 0) continue;
-    if (next == nullptr || fragment.due_step < next->due_step) next = &fragment;
+    // A whole round is over when its last fragment is.
+    if (next == nullptr || fragment.due_step < next->due_step ||
+        (status.whole_rounds && fragment.due_step == next->due_step))
+      next = &fragment;
   }
   return next;
 }

@@ -310,6 +310,7 @@ absl::StatusOr<RunCreated> Fork(FileSystem* fs, const std::string& state_dir,
   created.run = target.run;
   created.lineage = lineage;
   created.trained_files = target.trained_files;
+  created.whole_rounds = target.whole_rounds;
   created.settings_digest = target.settings_digest;
   created.layout_digest = target.layout_digest;
   const auto write = [&](const std::string& dir) -> absl::Status {

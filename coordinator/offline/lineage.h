@@ -71,7 +71,8 @@ struct ForkTarget {
   std::string optimizer = "nesterov";
   // If set, it leads a store without a run, and `state_dir` is its mirror.
   Leadership* store = nullptr;
-  std::vector<uint64_t> trained_files;  // They go into RunCreated.
+  std::vector<uint64_t> trained_files;  // These two go into RunCreated.
+  bool whole_rounds = false;
   std::vector<Fact> records;      // They follow RunCreated in the same commit.
   bool with_credentials = false;  // The fork gets the run's CA and enrolments.
 };

@@ -264,7 +264,11 @@ class CoordinatorImpl final : public Coordinator {
     const absl::Time now = run_->options.clock->WallTime();
     bool published = false;
     for (const AppliedFact& applied : facts) {
-      run_->metrics.Count(applied.fact);
+      run_->metrics.Count(applied.fact,
+                          run_->options.policy.whole_rounds
+                              ? std::optional<uint32_t>(
+                                    run_->options.layout.fragments.size() - 1)
+                              : std::nullopt);
       run_->versions.Learn(applied.fact);
       steps_.OnDurable(applied.fact);
       uploads_.OnDurable(applied.fact);

@@ -141,6 +141,7 @@ struct StatusReport {
   };
   std::vector<HealthFinding> health;  // Empty: healthy.
   std::optional<Data> data;           // Where the coordinator leases it.
+  bool whole_rounds = false;          // This is as in Policy.
 };
 
 // Values for keys, or the start of the decay.

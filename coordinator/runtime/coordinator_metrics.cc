@@ -210,8 +210,16 @@ void CoordinatorMetrics::SetState(const State& state) {
   data_windows_.at("returned")->Set(static_cast<double>(data.returned));
 }
 
-void CoordinatorMetrics::Count(const Fact& fact) {
+void CoordinatorMetrics::Count(const Fact& fact, std::optional<uint32_t> only) {
   journal_records_->Increment();
+  const auto is_other_part = [only](const auto& record) {
+    if constexpr (requires { record.fragment; })
+      return only.has_value() && record.fragment != *only;
+    return false;
+  };
+  if (std::visit(is_other_part, fact) &&
+      !std::holds_alternative<UpdateRefused>(fact))
+    return;
   if (const auto* closed = std::get_if<RoundClosed>(&fact)) {
     (closed->members.empty() ? rounds_void_ : rounds_folded_)->Increment();
     updates_missing_->Increment(static_cast<double>(closed->missing.size()));

@@ -4,6 +4,7 @@
 #define COORDINATOR_RUNTIME_COORDINATOR_METRICS_H_
 
 #include <map>
+#include <optional>
 #include <string>
 
 #include "common/metrics/metrics.h"
@@ -20,7 +21,8 @@ class CoordinatorMetrics {
   // Gauges from a recovered or changed state; counters are not restored.
   void Restore(const State& state);
   void SetState(const State& state);
-  void Count(const Fact& fact);
+  // With `only`, that fragment's rounds stand for all. Rejections always count.
+  void Count(const Fact& fact, std::optional<uint32_t> only = std::nullopt);
   void CountProbe(ProbeVerdict::Kind kind);
   void SetWorker(const std::string& worker, const ProgressReport& progress);
   // Its series end.

@@ -240,6 +240,7 @@ absl::Status Recovery::CreateRun() {
   created.lineage = options_.random_bytes(16);
   created.settings_digest = options_.settings_digest;
   created.layout_digest = options_.layout.ComputeDigest();
+  created.whole_rounds = options_.policy.whole_rounds;
   Append(created);
   return absl::OkStatus();
 }

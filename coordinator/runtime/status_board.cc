@@ -52,7 +52,7 @@ WorkerReport WorkerStatusOf(const Policy& policy, const State& state,
   out.draining = worker.draining;
   out.refusal = worker.refusal;
   out.peer = worker.peer;
-  out.rounds_folded = worker.rounds_folded;
+  out.rounds_folded = RoundsOf(state, worker, policy.whole_rounds);
   out.tokens_folded = worker.tokens_folded;
   if (const auto it = soft.workers.find(name); it != soft.workers.end()) {
     out.since_heard = now - it->second.last_heard.value_or(started_at);
@@ -102,6 +102,7 @@ StatusReport JournalStatus(const CoordinatorOptions& options,
   report.eval = state.last_eval;
   report.bytes_per_token = options.bytes_per_token;
   report.settings_digest = state.settings_digest;
+  report.whole_rounds = options.policy.whole_rounds;
   return report;
 }
 

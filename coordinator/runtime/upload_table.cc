@@ -1,5 +1,6 @@
 #include "coordinator/runtime/upload_table.h"
 
+#include <algorithm>
 #include <utility>
 #include <vector>
 
@@ -121,7 +122,13 @@ absl::StatusOr<std::shared_ptr<ActiveUpload>> UploadTable::Open(
       old = found->second;
       if (old->value() == value && !old->broken()) return old;
     }
-    if (CountOthers(key) >= max_parallel_) {
+    // A later fragment's slot is of no use until this one has been sent.
+    const bool waited_for =
+        pipelined_ && std::ranges::any_of(uploads_, [&key](const auto& other) {
+          return other.first.worker == key.worker &&
+                 other.first.fragment > key.fragment;
+        });
+    if (!waited_for && CountOthers(key) >= max_parallel_) {
       return std::shared_ptr<ActiveUpload>();
     }
     opening_.insert(key);

@@ -11,6 +11,7 @@
 #include <string>
 
 #include "common/base/mutex.h"
+#include "common/protocol/pipeline.h"
 #include "coordinator/runtime/coordinator.h"
 #include "coordinator/runtime/disk_alarm.h"
 #include "coordinator/store/spool.h"
@@ -87,8 +88,13 @@ class ActiveUpload final : public Coordinator::Upload {
 // Thread-safe.
 class UploadTable {
  public:
-  UploadTable(SpoolStore* spools, Clock* clock, int max_parallel)
-      : spools_(spools), clock_(clock), max_parallel_(max_parallel) {}
+  // A `pipelined` worker takes several slots, so there are more of them.
+  UploadTable(SpoolStore* spools, Clock* clock, int max_parallel,
+              bool pipelined)
+      : spools_(spools),
+        clock_(clock),
+        max_parallel_(max_parallel * (pipelined ? 1 + kUploadsAhead : 1)),
+        pipelined_(pipelined) {}
 
   // The right to judge, open, finish and remove the upload of one key: what was
   // judged stays true until what follows from it is done.
@@ -138,6 +144,7 @@ class UploadTable {
   SpoolStore* const spools_;
   Clock* const clock_;
   const int max_parallel_;
+  const bool pipelined_;
   const std::shared_ptr<DiskAlarm> alarm_ = std::make_shared<DiskAlarm>();
   Mutex mu_;
   std::set<UploadKey> turns_ ABSL_GUARDED_BY(mu_);

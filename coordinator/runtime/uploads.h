@@ -21,8 +21,8 @@ class Uploads {
   Uploads(RunContext& run, Sequencer& sequencer)
       : run_(run),
         sequencer_(sequencer),
-        table_(&run.spools, run.options.clock,
-               run.options.max_parallel_uploads) {}
+        table_(&run.spools, run.options.clock, run.options.max_parallel_uploads,
+               !run.options.policy.stagger) {}
 
   absl::StatusOr<BeginOutcome> Begin(const UploadKey& key,
                                      const UpdateValue& value);

@@ -31,7 +31,7 @@ DILOCO_FIELDS(StatusReport, fencing, run, phase, phase_reason, folded_tokens,
               (bulk_bytes_sent, AS, bytes_sent), (uptime, AS, uptime_seconds),
               last_sequence, (not_ready, AS, not_ready_reason),
               (reserved_bytes, APART), settings_digest, settings_revision,
-              (health, APART), data);
+              (health, APART), data, whole_rounds);
 DILOCO_FIELDS(SettingsReport, fencing, revision, in_force, accepted);
 
 void EncodeStatus(const StatusReport& report, v1::StatusResponse* out) {

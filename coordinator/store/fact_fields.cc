@@ -79,7 +79,7 @@ DILOCO_FIELDS(SettingsChanged::Change, key, before, after, at_once);
 // NOLINTEND(bugprone-macro-parentheses)
 
 DILOCO_RECORD(RunCreated, run_created, run, lineage, settings_digest,
-              layout_digest, fragments, trained_files);
+              layout_digest, fragments, trained_files, whole_rounds);
 DILOCO_RECORD(RunContinued, run_continued, run, version, fragments,
               schedule_from, progress, workers, leased, returned, same_text);
 DILOCO_RECORD(EpochStarted, epoch_started, epoch, boot_nonce, vocab,

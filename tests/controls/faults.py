@@ -177,7 +177,7 @@ FAULTS = [
           "component_service"),
     fault("a transfer that stood still goes on over the dead connection",
           "common/transfer/blob_upload.cc",
-          "    if (absl::IsDeadlineExceeded(status)) transfer_.transport().Renew();\n",
+          "      transfer_.transport().Renew();\n",
           "", "unit_rpc"),
     fault("the upload loop takes its last chunk for a receipt",
           "common/transfer/blob_upload.cc",

@@ -218,7 +218,7 @@ class Syncs(Case):
 
     @harness.long
     def test_every_codec_and_shard_mode(self):
-        codecs = ("fp32", "fp16", "bf16", "int8", "int8_buckets", "e3m0", "topk2", "topk4")
+        codecs = ("fp32", "fp16", "bf16", "int8", "int8_buckets", "int4", "e3m0", "topk2", "topk4")
         for i, codec in enumerate(codecs):
             # Four ranks are more than the model has frames.
             with self.subTest(codec):
@@ -227,7 +227,7 @@ class Syncs(Case):
     @harness.long
     def test_fragments_under_way_at_once(self):
         model = {"layers": 2, "ffn": 6000}
-        for more in ({"overlap": 1, "mix": 0.5}, {"stagger": False}):
+        for more in ({"overlap": 1, "mix": 0.5}, {"stagger": False}, {"transfer": "fast"}):
             with self.subTest(more):
                 self.check(2, "gradients", {"fragments": 2, "up": "int8", **more}, model)
 

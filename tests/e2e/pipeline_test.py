@@ -1,5 +1,11 @@
-"""With `sync.stagger: false`, fragments travel one behind the other and train as one."""
+"""Pipelined fragments travel one behind the other, train as one, and read as one round."""
 
+import collections
+import csv
+import io
+import json
+import os
+import re
 import unittest
 
 import harness
@@ -43,6 +49,114 @@ class Pipeline(unittest.TestCase):
             fragments = cluster.status()["rounds"]
             self.assertEqual(len(fragments), PIPELINED["fragments"])
             self.assertEqual(len({fragment["version"] for fragment in fragments}), 1)
+
+
+def history(cluster, *flags):
+    done = harness.run([harness.CTL, "history", cluster.path("state"), *flags])
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def parts(cluster):
+    return [json.loads(line) for line in history(cluster, "--parts", "--json").splitlines()]
+
+
+def wide(width):
+    """The wider the model, the longer its uploads take."""
+    sync = {"transfer": "fast", "fragments": 6}
+    return {"model": {"ffn": width}, "sync": sync, "join": {"probe": False}}
+
+
+class Fast(unittest.TestCase):
+    def test_every_report_has_one_round_for_each_sync(self):
+        page = harness.free_port()
+        change = {
+            "sync": {"transfer": "fast"},
+            "eval": {"shard": os.path.join(harness.data_dir(), "valid.bin"), "every": "1 round"},
+            "listen": {"metrics": f"127.0.0.1:{page}"},
+        }
+        with harness.Cluster(rounds=3, change=change) as cluster:
+            cluster.start_coordinator()
+            for number in range(2):
+                cluster.start_worker(number, change={"checkpoint": {"every": "1h"}})
+            cluster.finish()
+            count = len(cluster.status()["rounds"])
+            self.assertEqual(count, 15)
+            self.assertEqual(len(parts(cluster)), 3 * count)
+
+            log = cluster.coordinator.log()
+            self.assertEqual(re.findall(r"round (\d+) closed", log), ["1", "2", "3"])
+            self.assertNotIn("of fragment", log)
+            log = cluster.workers[0].log()
+            self.assertEqual(re.findall(r"synchronised round=(\d+)", log), ["1", "2", "3"])
+            self.assertNotIn("uploaded", log)
+            # One checkpoint goes with each sync, and one with the end.
+            self.assertIn("checkpoint-000004.ckpt", os.listdir(cluster.path("scratch-0")))
+
+            status = cluster.ctl("status").stdout
+            self.assertNotIn("fragment", status)
+            self.assertRegex(status, r"worker-0 +\S+ +3 ")
+            watched = cluster.ctl("watch", "--rounds", "--from-start", "--json").stdout
+            rows = [json.loads(line) for line in watched.splitlines()]
+            self.assertEqual([row["version"] for row in rows], [count, 2 * count, 3 * count])
+            self.assertIsNotNone(rows[-1]["eval_loss"])
+            received = sum(row["bytes_up"] for row in rows)
+            self.assertEqual(received, cluster.status()["bytes_received"])
+
+            self.assertEqual(len(history(cluster).splitlines()), 1 + 3)
+            table = list(csv.DictReader(io.StringIO(history(cluster, "--csv"))))
+            self.assertEqual([row["round"] for row in table], ["1", "2", "3"])
+            self.assertAlmostEqual(float(table[-1]["eval_loss"]), rows[-1]["eval_loss"], 6)
+            norms = [part["members"][0]["norm"] for part in parts(cluster) if part["round"] == 1]
+            whole = json.loads(history(cluster, "--json").splitlines()[0])
+            self.assertAlmostEqual(whole["members"][0]["norm"], np.linalg.norm(norms))
+            out = ("--out", cluster.path("alone"), "--config", cluster.path("run.yaml"), "--json")
+            alone = cluster.ctl("refold", "--round", "3", "--without", "worker-1", *out)
+            self.assertEqual(json.loads(alone.stdout)["version"], 3 * count)
+            redone = load_file(cluster.path("alone", "model.safetensors"))
+            for name, values in model_of(cluster).items():
+                self.assertFalse(np.array_equal(redone[name], values), name)
+            metrics = harness.get(f"http://127.0.0.1:{page}/metrics")[1]
+            self.assertIn('diloco_coordinator_rounds_total{result="folded"} 3\n', metrics)
+
+    def kill_between_fragments(self, change, with_update):
+        """Returns the final model of a run whose worker dies in the middle of its uploads."""
+        with harness.Cluster(rounds=3, change=change) as cluster:
+            cluster.start_coordinator()
+            own = {"checkpoint": {"every": "1h", "with_update": with_update}}
+            # The worker gets the model before its link is limited.
+            cluster.start_worker(1, change=own)
+            cluster.wait_log(cluster.workers[1], "has the global model")
+            self.assertEqual(cluster.workers[1].terminate(), 0)
+            cluster.start_worker(1, change=own | {"bulk": {"max_rate": "64KiB/s"}})
+            cluster.start_worker(0, change=own)
+            cluster.wait_version(1)
+            cluster.workers[1].kill()
+            harness.require(cluster.status()["rounds"][-1]["version"] == 0, "a part is unsent")
+            cluster.start_worker(1, change=own)
+            cluster.finish()
+
+            members = collections.Counter(
+                member["digest"] for part in parts(cluster) for member in part["members"]
+            )
+            self.assertEqual(max(members.values()), 1)
+            ledger = harness.run([harness.CTL, "ledger", cluster.path("state")])
+            self.assertIn("the ledger closes to zero", ledger.stdout)
+            self.assertEqual(cluster.status()["folded_tokens"], cluster.settings["train"]["tokens"])
+            return model_of(cluster)
+
+    @harness.margins(4096, 16384)
+    def test_a_kill_between_fragments_counts_each_update_once(self, width):
+        self.kill_between_fragments(wide(width), with_update=False)
+
+    @harness.margins(4096, 16384)
+    def test_with_its_update_saved_such_a_kill_changes_nothing(self, width):
+        killed = self.kill_between_fragments(wide(width), with_update=True)
+        with harness.Cluster(rounds=3, change=wide(width)) as calm:
+            calm.start_all()
+            calm.finish()
+            for name, values in model_of(calm).items():
+                np.testing.assert_array_equal(killed[name], values, name)
 
 
 if __name__ == "__main__":

@@ -71,6 +71,7 @@ class Digests(store_run.StoreTest):
             (2, {"outer": {"rule": "yogi"}, "sync": {"up": "int8_buckets", "down": "e3m0"}}),
             (2, {"sync": {"up": "topk4", "down": "topk4", "lossless": "zstd"}}),
             (2, {"sync": {"stagger": False, "fragments": 2, "down": "fp16"}}),
+            (2, {"sync": {"transfer": "fast", "fragments": 3}}),
             (4, {"sync": {"merge_rule": "trimmed_mean", "up": "bf16"}}),
         ):
             for aggregators in (0, 3):

@@ -412,6 +412,8 @@ Plan DrawPlan(const SimOptions& options) {
   policy.seq_len = kSeqLen;
   policy.overlap = plan.overlap;
   policy.stagger = !Stream(options.seed, "stagger").Chance(0.25);
+  policy.whole_rounds = !policy.stagger && options.fragments > 1 &&
+                        Stream(options.seed, "whole rounds").Chance(0.75);
   DrawFiles(options, plan);
   Stream times(options.seed, "times");
   // Runs with faults take longer than the nominal time.

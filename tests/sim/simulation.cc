@@ -133,6 +133,7 @@ Simulation::Simulation(const SimOptions& options, const Plan& plan, Trace trace)
                          options.fragments,
                          {}};
   settings_.stagger = plan.policy.stagger;
+  settings_.whole_rounds = plan.policy.whole_rounds;
   settings_.overlap = plan.overlap;
   settings_.merge = plan.merge;
   settings_.mix = plan.mix;

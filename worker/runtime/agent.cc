@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_format.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/model/fragments.h"
@@ -265,7 +266,10 @@ absl::Status Agent::Loop() {
     if (!action.reason.empty() && action.reason != last_reason_) {
       last_reason_ = action.reason;
       // Waiting for the others is part of every round.
-      if (action.kind == Kind::kWait && !action.wants_data) {
+      if ((action.kind == Kind::kWait && !action.wants_data) ||
+          (action.kind == Kind::kCatchUp && s_.joined.settings.whole_rounds &&
+           (!s_.Reports(action.fragment) ||
+            s_.local.fragments[action.fragment].window.delivered))) {
         DILOCO_LOG(DEBUG) << action.reason << " worker=" << s_.options.worker;
       } else {
         DILOCO_LOG(INFO) << action.reason << " worker=" << s_.options.worker;
@@ -322,6 +326,7 @@ void Agent::EndJobs() {
 absl::Status Agent::Perform(const Action& action, const RunView& view) {
   using Kind = Action::Kind;
   const Instant begin = s_.options.clock->Now();
+  if (action.kind != Kind::kSubmit) RETURN_IF_ERROR(outbox_.SendCheckpointed());
   absl::Status status;
   switch (action.kind) {
     case Kind::kPull:
@@ -341,11 +346,19 @@ absl::Status Agent::Perform(const Action& action, const RunView& view) {
       if (status.ok() && s_.local.probe_due) status = steps_.TimeSteps();
       if (!status.ok()) break;
       s_.Report("downloading");
+      const uint64_t round = fragment.window.round;
       status = CatchUp(action.fragment, action.version,
                        action.carry && !fragment.window.delivered);
       CountSyncWork(begin);
       if (!status.ok()) break;
       s_.Report("applied");
+      if (!s_.Reports(action.fragment)) break;
+      if (s_.joined.settings.whole_rounds) {
+        DILOCO_LOG(INFO) << "synchronised round=" << round
+                         << absl::StrFormat(" seconds=%.2f",
+                                            absl::ToDoubleSeconds(stalled_))
+                         << " worker=" << s_.options.worker;
+      }
       s_.metrics.stall_seconds->Observe(absl::ToDoubleSeconds(stalled_));
       stalled_ = absl::ZeroDuration();
       break;
@@ -387,8 +400,11 @@ absl::Status Agent::Perform(const Action& action, const RunView& view) {
       s_.link->WaitForChange(view.revision,
                              std::min(kIdleWait, idle_.TimeLeft(begin)));
       const absl::Duration waited = s_.options.clock->Now() - begin;
-      // A pause is nobody's waste.
-      if (view.phase != RunPhase::kPaused) {
+      if (s_.Pipelined() &&
+          std::ranges::any_of(s_.local.fragments, &HeldFragment::busy)) {
+        s_.progress.transfer_seconds += absl::ToDoubleSeconds(waited);
+      } else if (view.phase != RunPhase::kPaused) {
+        // A pause is nobody's waste.
         s_.progress.wait_seconds += absl::ToDoubleSeconds(waited);
       }
       if (std::any_of(s_.local.fragments.begin(), s_.local.fragments.end(),
@@ -521,8 +537,10 @@ std::optional<Leaving> Agent::LookWhetherToLeave(
     if (!lease.has_value() || IsTaken(s_.local.fragments[i])) continue;
     to_go = std::max(to_go, StepsToGo(s_.local.fragments[i], *lease));
   }
+  // The last of pipelined fragments has waited for the others.
   const double hand_in =
-      outbox_.hand_in_seconds() * static_cast<double>(view->leases.size());
+      outbox_.hand_in_seconds() *
+      static_cast<double>(s_.Pipelined() ? 1 : view->leases.size());
   return WindowFits(to_go, s_.progress.step_seconds, hand_in, left)
              ? Leaving::kAfterWindow
              : Leaving::kWithSteps;

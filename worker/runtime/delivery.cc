@@ -7,6 +7,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/protocol/pipeline.h"
 
 namespace diloco {
 namespace {
@@ -86,6 +87,7 @@ void Outbox::ForgetSpooled(uint32_t fragment) {
                                            ? Trainer::Fate::kLost
                                            : Trainer::Fate::kNotCounted);
   copy.spooled.reset();
+  copy.awaits_checkpoint = false;
 }
 
 absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
@@ -187,9 +189,7 @@ absl::Status Outbox::Submit(const LeaseView& lease, uint64_t data_end) {
     RETURN_IF_ERROR(StartSpooling(lease, data_end));
   }
   RETURN_IF_ERROR(CollectHandIn(lease.fragment));
-  if (copy.spooling != nullptr || copy.sending != nullptr) {
-    return absl::OkStatus();
-  }
+  if (busy(lease.fragment)) return absl::OkStatus();
   const std::optional<RunView> view = s_.link->view();
   const bool closed = !s_.local.fragments[lease.fragment].window.delivered;
   for (const LeaseView& seen : view->leases) {
@@ -215,9 +215,12 @@ void Outbox::StartSending(uint32_t fragment) {
                                 spooling = copy.spooling] {
     const absl::StatusOr<SpooledUpdate> update =
         spooling != nullptr ? spooling->Await() : *spooled;
-    if (waits) uplink_.Wait(turn);
+    if (waits) uplink_.Wait(turn, kUploadsAhead);
+    const auto await_turn = [this, waits, turn] {
+      if (waits) uplink_.Wait(turn);
+    };
     const auto next = [this, turn] { uplink_.Return(turn); };
-    Sent sent = update.ok() ? Upload(fragment, *update, base, next)
+    Sent sent = update.ok() ? Upload(fragment, *update, base, await_turn, next)
                             : Sent{update.status(), {}};
     next();
     return sent;
@@ -240,8 +243,11 @@ absl::Status Outbox::CollectHandIn(uint32_t fragment) {
     }
     copy.spooled = *std::move(spooled);
     s_.progress.encode_seconds =
-        absl::ToDoubleSeconds(s_.options.clock->Now() - copy.hand_in_begin);
+        s_.PhaseSeconds(encode_seconds_, fragment,
+                        s_.options.clock->Now() - copy.hand_in_begin);
     if (s_.options.checkpoint_with_update) {
+      copy.awaits_checkpoint = s_.Pipelined();
+      if (copy.awaits_checkpoint) return absl::OkStatus();
       RETURN_IF_ERROR(durability_.checkpoint(copy.spooled->value.bytes));
     }
     if (copy.sending == nullptr) StartSending(fragment);
@@ -250,7 +256,24 @@ absl::Status Outbox::CollectHandIn(uint32_t fragment) {
       copy.sending->ready()) {
     const Sent sent = copy.sending->Take();
     copy.sending.reset();
+    s_.CountJob(sent.taken);
     return TakeOverOutcome(fragment, sent);
+  }
+  return absl::OkStatus();
+}
+
+absl::Status Outbox::SendCheckpointed() {
+  std::vector<uint32_t> waiting;
+  uint64_t bytes = 0;
+  for (uint32_t i = 0; i < copies_.size(); ++i) {
+    if (!copies_[i].awaits_checkpoint) continue;
+    waiting.push_back(i);
+    bytes += copies_[i].spooled->value.bytes;
+  }
+  if (!waiting.empty()) RETURN_IF_ERROR(durability_.checkpoint(bytes));
+  for (const uint32_t fragment : waiting) {
+    copies_[fragment].awaits_checkpoint = false;
+    StartSending(fragment);
   }
   return absl::OkStatus();
 }
@@ -276,16 +299,19 @@ absl::Status Outbox::Settle(uint32_t fragment) {
     return absl::OkStatus();
   }
   s_.Report("uploading");
-  return TakeOverOutcome(fragment, Upload(fragment, *spooled, ~0ull));
+  const Sent sent = Upload(fragment, *spooled, ~0ull);
+  s_.progress.transfer_seconds += absl::ToDoubleSeconds(sent.taken);
+  return TakeOverOutcome(fragment, sent);
 }
 
 Outbox::Sent Outbox::Upload(uint32_t fragment, const SpooledUpdate& spooled,
                             uint64_t guard_version,
+                            std::function<void()> before_send,
                             std::function<void()> on_sent) const {
   const std::unique_ptr<ReadableFile> file = OpenUpdate(
       s_.options.fs, JoinPath(s_.options.scratch, spooled.file), spooled.round);
   const UpdateOffer offer = {spooled.value, fragment, spooled.round,
-                             std::move(on_sent)};
+                             std::move(before_send), std::move(on_sent)};
   const Link::Transfer transfer(s_.link.get(), Link::Transfer::Kind::kUpload,
                                 fragment, guard_version);
   // This update may close the round, which abandons an incomplete evaluation.
@@ -300,7 +326,6 @@ absl::Status Outbox::TakeOverOutcome(uint32_t fragment, const Sent& sent) {
   Copy& copy = copies_[fragment];
   const SpooledUpdate& spooled = *copy.spooled;
   Window& window = s_.local.fragments[fragment].window;
-  s_.progress.transfer_seconds += absl::ToDoubleSeconds(sent.taken);
   // Cancelled: the round moved on, or this agent is to end. The loop sees
   // which, and asks once more what became of the update before its work is
   // carried on.
@@ -311,7 +336,7 @@ absl::Status Outbox::TakeOverOutcome(uint32_t fragment, const Sent& sent) {
       window.delivered = true;
       ForgetStretches(s_.local.fragments[fragment], spooled.value.stretches);
       s_.trainer->SettleResidual(fragment, Trainer::Fate::kAccepted);
-      s_.metrics.rounds->Increment();
+      if (s_.Reports(fragment)) s_.metrics.rounds->Increment();
       break;
     case UploadOutcome::Kind::kRefused:
       DILOCO_LOG(ERROR) << "the update was refused and does not count round="
@@ -325,6 +350,7 @@ absl::Status Outbox::TakeOverOutcome(uint32_t fragment, const Sent& sent) {
     case UploadOutcome::Kind::kLate:
       // The work is carried on, and encoded again with what came after it.
       s_.trainer->SettleResidual(fragment, Trainer::Fate::kNotCounted);
+      if (!s_.Reports(fragment)) break;
       DILOCO_LOG(WARNING) << "the update arrived after its round closed round="
                           << spooled.round << " worker=" << s_.options.worker
                           << " reason=\"" << outcome.reason << "\"";

@@ -6,6 +6,7 @@
 #define WORKER_RUNTIME_DELIVERY_H_
 
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <vector>
@@ -52,12 +53,16 @@ class Outbox {
   // wait in the residual for many rounds. If training did not see it, every
   // round would make the same move again, and their sum would overshoot.
   absl::Status ReturnResidual(uint32_t fragment);
+  // Writes one checkpoint for all pipelined updates that wait for one, and then
+  // starts their uploads.
+  absl::Status SendCheckpointed();
   void FinishSpooling();
   void EndJobs(uint32_t fragment);
 
   bool spooling() const;
   bool busy(uint32_t fragment) const {
     return copies_[fragment].spooling != nullptr ||
+           copies_[fragment].awaits_checkpoint ||
            copies_[fragment].sending != nullptr;
   }
   // Returns the round of the fragment's taken update, or 0 if there is none.
@@ -82,6 +87,7 @@ class Outbox {
     uint64_t spooling_round = 0;
     std::shared_ptr<Job<absl::StatusOr<SpooledUpdate>>> spooling;
     std::unique_ptr<Job<Sent>> sending;
+    bool awaits_checkpoint = false;
     Instant hand_in_begin;
   };
 
@@ -97,6 +103,7 @@ class Outbox {
   // is published. Any thread may call it.
   Sent Upload(uint32_t fragment, const SpooledUpdate& spooled,
               uint64_t guard_version,
+              std::function<void()> before_send = nullptr,
               std::function<void()> on_sent = nullptr) const;
   absl::Status TakeOverOutcome(uint32_t fragment, const Sent& sent);
 
@@ -105,6 +112,7 @@ class Outbox {
   Turnstile uplink_;          // It orders the uploads of pipelined fragments.
   std::vector<Copy> copies_;  // By fragment.
   double hand_in_seconds_ = 0;
+  std::map<uint32_t, double> encode_seconds_;
 };
 
 }  // namespace diloco

@@ -19,6 +19,16 @@ uint32_t AgentSession::FragmentAtWork() const {
   return nearest;
 }
 
+double AgentSession::PhaseSeconds(std::map<uint32_t, double>& parts,
+                                  uint32_t fragment,
+                                  absl::Duration taken) const {
+  if (!joined.settings.whole_rounds) parts.clear();
+  parts[fragment] = absl::ToDoubleSeconds(taken);
+  double sum = 0;
+  for (const auto& [part, seconds] : parts) sum += seconds;
+  return sum;
+}
+
 bool AgentSession::HoldsAll() const {
   return !local.fragments.empty() &&
          std::all_of(local.fragments.begin(), local.fragments.end(),

@@ -3,6 +3,7 @@
 #ifndef WORKER_RUNTIME_SESSION_H_
 #define WORKER_RUNTIME_SESSION_H_
 
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -28,6 +29,21 @@ struct AgentSession {
   // after another.
   bool Pipelined() const {
     return !joined.settings.stagger && layout.fragments.size() > 1;
+  }
+  // Returns whether the log reports on this fragment. In a whole round the last
+  // one stands for all.
+  bool Reports(uint32_t fragment) const {
+    return !joined.settings.whole_rounds ||
+           fragment + 1 == layout.fragments.size();
+  }
+  // Returns the duration of a phase of the latest sync, given its time for one
+  // fragment. `parts` remembers the others of a whole round.
+  double PhaseSeconds(std::map<uint32_t, double>& parts, uint32_t fragment,
+                      absl::Duration taken) const;
+  // Counts the time of an upload or download job. Pipelined ones run side
+  // by side, so the agent counts the time that it waits for them instead.
+  void CountJob(absl::Duration taken) {
+    if (!Pipelined()) progress.transfer_seconds += absl::ToDoubleSeconds(taken);
   }
   // Returns the threads for background jobs, or null if jobs run on the
   // training thread.

@@ -3,6 +3,7 @@
 #define WORKER_RUNTIME_TURNSTILE_H_
 
 #include <cstdint>
+#include <iterator>
 #include <set>
 
 #include "common/base/mutex.h"
@@ -21,10 +22,11 @@ class Turnstile {
     out_.insert(next_);
     return next_++;
   }
-  // Waits until all earlier tickets have been returned.
-  void Wait(uint64_t ticket) {
+  // Waits until at most `ahead` earlier tickets are out.
+  void Wait(uint64_t ticket, int ahead = 0) {
     MutexLock lock(&mu_);
-    while (!out_.empty() && *out_.begin() < ticket) returned_.Wait(&mu_);
+    while (std::distance(out_.begin(), out_.lower_bound(ticket)) > ahead)
+      returned_.Wait(&mu_);
   }
   // Gives the ticket back. Returning it again does nothing.
   void Return(uint64_t ticket) {

@@ -131,14 +131,13 @@ absl::Status Inbox::ApplyFiles(uint32_t fragment,
     // its local values stays there.
     carry = carry || mix > 0 || held.window.steps > 0;
   }
-  s_.progress.apply_seconds =
-      absl::ToDoubleSeconds(s_.options.clock->Now() - begin);
+  s_.progress.apply_seconds = s_.PhaseSeconds(apply_seconds_, fragment,
+                                              s_.options.clock->Now() - begin);
   return absl::OkStatus();
 }
 
 void Inbox::NoteFetch(const Fetching& fetching) {
   const double taken = absl::ToDoubleSeconds(fetching.taken);
-  s_.progress.transfer_seconds += taken;
   if (!fetching.files.ok() || fetching.files->empty()) return;
   // While it was fetched `overlap` steps were made, which count unless the
   // merge overwrites them.
@@ -161,6 +160,7 @@ absl::Status Inbox::Pull(uint32_t fragment) {
     return absl::UnavailableError(
         "the coordinator listed no files for this version");
   }
+  if (!s_.Reports(fragment)) return absl::OkStatus();
   DILOCO_LOG(INFO) << "has the global model version=" << *held
                    << " digest=" << s_.digests[fragment]->Short()
                    << " fragment=" << fragment;
@@ -172,6 +172,7 @@ absl::Status Inbox::FetchChanges(uint32_t fragment) {
   Copy& copy = copies_[fragment];
   if (!copy.fetched.has_value()) {
     Fetching fetching = FetchFiles(fragment, held.version);
+    s_.progress.transfer_seconds += absl::ToDoubleSeconds(fetching.taken);
     NoteFetch(fetching);
     RETURN_IF_ERROR(fetching.files.status());
     copy.fetched = *std::move(fetching.files);
@@ -199,6 +200,7 @@ absl::Status Inbox::CollectJob(uint32_t fragment, Leaving leaving) {
     return absl::OkStatus();
   }
   Fetching fetching = std::exchange(copy.fetching, nullptr)->Take();
+  s_.CountJob(fetching.taken);
   NoteFetch(fetching);
   // One that leaves takes on no version.
   if (absl::IsCancelled(fetching.files.status()) && leaving != Leaving::kNo) {

@@ -2,6 +2,7 @@
 #ifndef WORKER_RUNTIME_VERSIONS_H_
 #define WORKER_RUNTIME_VERSIONS_H_
 
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -79,6 +80,7 @@ class Inbox {
 
   AgentSession& s_;
   std::vector<Copy> copies_;  // By fragment.
+  std::map<uint32_t, double> apply_seconds_;
 };
 
 }  // namespace diloco

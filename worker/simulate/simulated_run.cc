@@ -9,6 +9,7 @@
 #include "common/base/fiber_world.h"
 #include "common/base/status_macros.h"
 #include "common/io/remove_tree.h"
+#include "coordinator/core/round_grouper.h"
 #include "worker/simulate/encoding_loss.h"
 #include "worker/simulate/killable_files.h"
 #include "worker/simulate/simulated_port.h"
@@ -202,6 +203,13 @@ class SimulatedRun {
   std::shared_ptr<Server> server_;
   std::vector<std::unique_ptr<Machine>> machines_;
   RoundLog log_;
+  std::vector<RoundRow> rounds_;
+  RoundGrouper<RoundRow> grouper_{
+      options_.run.policy.whole_rounds ? options_.run.layout.fragments.size()
+                                       : 1,
+      [this](std::vector<RoundRow> parts) {
+        options_.on_round(rounds_.emplace_back(JoinRows(std::move(parts))));
+      }};
   uint64_t last_sequence_ = 0;
   std::set<size_t> kills_planned_;  // Of options_.kills.
   uint64_t progress_ = 0;           // Of recorded decisions, and since when.
@@ -244,7 +252,8 @@ bool SimulatedRun::StepUntil(const std::function<bool()>& done) {
 }
 
 void SimulatedRun::Tell(bool all) {
-  for (const RoundRow& row : log_.Take(all)) options_.on_round(row);
+  for (const RoundRow& row : log_.Take(all)) grouper_.Add(row.round, row);
+  if (all) grouper_.Flush();
 }
 
 void SimulatedRun::CheckDecisions() {
@@ -581,7 +590,7 @@ absl::StatusOr<SimulationReport> SimulatedRun::Run() {
   StopCoordinator();
   RETURN_IF_ERROR(failed_);
   report.took = finished_.value_or(world_.Now());
-  report.rounds = log_.rows();
+  report.rounds = options_.run.policy.whole_rounds ? rounds_ : log_.rows();
   for (size_t i = 0; i < options_.kills.size(); ++i) {
     if (kills_planned_.count(i) > 0) continue;
     options_.on_note(absl::StrCat(options_.kills[i].worker,

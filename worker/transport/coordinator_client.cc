@@ -34,6 +34,7 @@ CoordinatorClient::CoordinatorClient(
       control_(connect(false)),
       bulk_(connect(true)),
       duplex_(connect(true)),
+      upload_calls_(connect(true)),
       beat_deadline_(options_.control_deadline) {
   options_.up = &up_;
   options_.down = &down_;
@@ -54,9 +55,11 @@ absl::Status CoordinatorClient::Call(Method method,
       control_->Call(method, request, response, deadline, &control_calls_);
   const bool unanswered = absl::IsDeadlineExceeded(status);
   // The coordinator answers these two at once, so they measure the link. One
-  // without an answer may be standing behind this worker's transfer.
+  // without an answer may be standing behind this worker's transfer. In a
+  // pipeline every ResolveFragment does, and would slow a link that is just
+  // busy.
   if ((method == Method::kReportProgress ||
-       method == Method::kResolveFragment) &&
+       (method == Method::kResolveFragment && !pipelined_)) &&
       (status.ok() || unanswered)) {
     const absl::Duration took = options_.clock->Now() - start;
     up_.NoteRoundTrip(took);
@@ -69,6 +72,7 @@ absl::Status CoordinatorClient::Call(Method method,
                         << options_.peer << " cause=\"no answer\"";
     bulk_->Doubt();
     duplex_->Doubt();
+    upload_calls_->Doubt();
   }
   traffic_.AddSent(WireBytes(request));
   if (status.ok()) traffic_.AddReceived(WireBytes(*response));
@@ -102,6 +106,7 @@ absl::StatusOr<JoinReply> CoordinatorClient::Join(const JoinCall& call) {
   run_ = reply->settings.run;
   zstd_ = reply->settings.zstd;
   pipelined_ = !reply->settings.stagger;
+  whole_rounds_ = reply->settings.whole_rounds;
   store_ = response.store();
   beat_deadline_ =
       std::min(options_.control_deadline, kBeatsToAnswer * reply->beat_every);
@@ -187,10 +192,18 @@ absl::StatusOr<UploadOutcome> CoordinatorClient::Upload(
     MutexLock lock(&mu_);
     EncodeOffer(offer, run_, &key, &value);
   }
-  const Instant start = options_.clock->Now();
+  Instant start = options_.clock->Now();
   TransferOptions options = options_;
   options.zstd = zstd_;
+  options.before_send = [&] {
+    // Waiting for its turn is no part of an upload's time.
+    const Instant before = options_.clock->Now();
+    if (offer.before_send) offer.before_send();
+    start += options_.clock->Now() - before;
+  };
   options.on_sent = offer.on_sent;
+  if (pipelined_) options.calls = upload_calls_.get();
+  if (store_) options.before_send();
   absl::StatusOr<UploadResult> result = (store_ ? UploadToStore : UploadBlob)(
       bulk_.get(), options, this, key, value, file, cancel);
   if (!result.ok()) return Named(result.status());
@@ -211,6 +224,7 @@ absl::Status CoordinatorClient::Download(const Digest& digest, uint64_t bytes,
   const Instant start = options_.clock->Now();
   TransferOptions options = options_;
   options.zstd = zstd_;
+  options.beside_upload = pipelined_;
   RETURN_IF_ERROR(Named((store_ ? DownloadFromStore : DownloadBlob)(
       (pipelined_ ? duplex_ : bulk_).get(), options, session(), digest, bytes,
       path, cancel)));
@@ -243,11 +257,15 @@ void CoordinatorClient::Account(const char* direction, uint64_t bytes,
                                 Instant start, const Line& line) const {
   const double seconds = absl::ToDoubleSeconds(options_.clock->Now() - start);
   const double rate = seconds > 0 ? static_cast<double>(bytes) / seconds : 0.0;
-  DILOCO_LOG(INFO) << direction << "loaded bytes=" << bytes
-                   << absl::StrFormat(
-                          " seconds=%.2f mb_per_second=%.2f connections=%d "
-                          "pace_mb_per_second=%.2f",
-                          seconds, rate / 1e6, line.used(), line.pace() / 1e6);
+  // The agent logs one line for all transfers of a whole round.
+  if (!whole_rounds_ || LogEnabled(LogLevel::kDebug)) {
+    DILOCO_LOG(INFO) << direction << "loaded bytes=" << bytes
+                     << absl::StrFormat(
+                            " seconds=%.2f mb_per_second=%.2f connections=%d "
+                            "pace_mb_per_second=%.2f",
+                            seconds, rate / 1e6, line.used(),
+                            line.pace() / 1e6);
+  }
   if (metrics_ == nullptr) return;
   const Labels labels = {{"direction", direction}};
   metrics_

@@ -92,8 +92,12 @@ class CoordinatorClient : public CoordinatorPort, public CallerIdentity {
   // It carries the downloads that run during an upload. On the upload's
   // connection, their requests and flow control would wait behind its bytes.
   const std::unique_ptr<Transport> duplex_;
-  // These three are as the last join said.
+  // It carries the calls of pipelined uploads, which would wait behind their
+  // chunks. On the control connection, a slow one would end the heartbeats.
+  const std::unique_ptr<Transport> upload_calls_;
+  // These four are as the last join said.
   std::atomic<bool> pipelined_ = false;
+  std::atomic<bool> whole_rounds_ = false;
   std::atomic<bool> store_ = false;
   std::atomic<bool> zstd_ = false;
 

@@ -4,6 +4,8 @@
 #include <thread>
 
 #include "absl/strings/match.h"
+#include "common/tensor/part_file.h"
+#include "coordinator/runtime/upload_table.h"
 #include "tests/component/coordinator/test_run.h"
 #include "tests/support/catch.h"
 
@@ -228,6 +230,26 @@ TEST_CASE("more uploads than allowed wait for their turn") {
   run.clock.Advance(absl::Seconds(31));
   CHECK_FALSE(run.Begin("b", b)->queued);
   CHECK(run.Begin("a", a).ok());
+}
+
+TEST_CASE("uploads that were begun ahead do not keep out the one before them") {
+  TestRun run(1);
+  SpoolStore spools(&run.fs, "spools");
+  UploadTable table(&spools, &run.clock, 1, /*pipelined=*/true);
+  const auto admits = [&](const std::string& worker, uint32_t fragment) {
+    UpdateValue value;
+    value.codec = Codec::kFp32;
+    value.bytes = PartFileBytes(value.codec, 256);
+    const auto upload = table.Open(*table.TryTurn({fragment, 1, worker}), value,
+                                   {value.codec, fragment, 256});
+    REQUIRE(upload.ok());
+    return *upload != nullptr;
+  };
+  for (const uint32_t fragment : {1, 2, 3}) CHECK(admits("a", fragment));
+  CHECK(admits("b", 1));
+  CHECK_FALSE(admits("c", 0));
+  CHECK_FALSE(admits("b", 2));
+  CHECK(admits("a", 0));
 }
 
 TEST_CASE("a slow disk under one upload holds up nobody else") {

@@ -50,6 +50,26 @@ TEST_CASE("a line is measured between two waits") {
   REQUIRE(line.bytes_per_second() == Approx(1 * kMega));
 }
 
+TEST_CASE("short pipelined streams are measured, and limit the other way") {
+  ManualClock clock;
+  Line line(&clock, nullptr);
+  line.NoteRoundTrip(absl::Milliseconds(70));
+  for (int fragment = 0; fragment < 4; ++fragment) {
+    CHECK(line.OppositeWindow().has_value() == (fragment == 3));
+    line.Start(/*pipelined=*/true);
+    Carry(&clock, &line, 2 * kMega, 0.2);
+  }
+  CHECK(static_cast<double>(line.OppositeWindow().value_or(0)) ==
+        Approx(0.2 * kMega));
+  // The pause between two syncs is no part of the line's rate.
+  clock.Advance(absl::Seconds(10));
+  CHECK_FALSE(line.OppositeWindow().has_value());
+  line.Start(/*pipelined=*/true);
+  Carry(&clock, &line, 20 * kMega, 0.6);
+  CHECK(line.bytes_per_second() == Approx(20 * kMega));
+  CHECK_FALSE(line.OppositeWindow().has_value());
+}
+
 TEST_CASE("the smallest of the last 16 round trips counts") {
   ManualClock clock;
   Line line(&clock, nullptr);

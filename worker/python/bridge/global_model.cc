@@ -50,8 +50,12 @@ absl::Status GlobalModel::Announce(AgentSession& session, uint64_t position,
   version_ = version;
   lineage_ = lineage;
   client_.forward_figures = std::bind_front(ForwardFigures, std::ref(session));
+  const size_t stride = session.joined.settings.whole_rounds
+                            ? session.layout.fragments.size()
+                            : 1;
   RETURN_IF_ERROR(client_.link.Send({{"op", "version"},
                                      {"version", version},
+                                     {"stride", stride},
                                      {"lineage", ToHex(lineage)},
                                      {"position", position},
                                      {"finished", finished}}));

@@ -97,6 +97,7 @@ class Session:
         self.repeats = Repeats()
         self.streams = Streams(options.model)
         # Given the version before, it returns what is to run on the new global model, if anything.
+        self.stride = 1  # The versions of one round, where a hook's `every` counts rounds.
         self.hooks_for: Callable[[int, bool], Callable[[], None] | None] = lambda *_: None
         self.drift: Drift | None = None  # The leader's.
         self.resume: Resume | None = None
@@ -437,6 +438,7 @@ class Session:
         if not self._joined:
             self._scratch, self.position = bridge.scratch(), request["position"]
         ranks.order(Order.VERSION, request["version"], request["finished"])
+        self.stride = ranks.share(request["stride"])
         self._note_version(request["version"], request["finished"])
         return self._hooks is not None
 
@@ -490,6 +492,7 @@ class Session:
             if order == Order.MARK:
                 self._mark(int(first), bool(second))
             elif order == Order.VERSION:
+                self.stride = ranks.share(self.stride)
                 self._note_version(int(first), bool(second))
             elif order == Order.SHOW:
                 self._show(ranks)

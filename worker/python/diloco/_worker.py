@@ -273,7 +273,8 @@ class Worker:
         synchronised tensors, the mode and the random generators are as they were before.
 
         Args:
-            every: Call it only for every so many versions, and for the final one.
+            every: Call it only for every so many versions, and for the final one. With
+                `sync.transfer: fast` it counts rounds.
         """
         if not callable(hook):
             raise TypeError(f"the hook must be a function of a diloco.Sync, not {hook!r}")
@@ -432,10 +433,11 @@ class Worker:
             listener()
 
     def _hooks_for(self, before: int, finished: bool) -> Callable[[], None] | None:
+        now, before = self.version // self._session.stride, before // self._session.stride
         due = [
             hook
             for hook, every in self._sync_hooks
-            if finished or self.version // every != before // every
+            if finished or now // every != before // every
         ]
         sync = Sync(self.version, self._options.model, finished, self)
         return (lambda: self._run_hooks(due, sync)) if due else None

@@ -1,0 +1,68 @@
+// Joins what the fragments of a pipelined sync report into one round, for the
+// tables of `watch`, `history` and `simulate`.
+#ifndef COORDINATOR_CORE_ROUND_GROUPER_H_
+#define COORDINATOR_CORE_ROUND_GROUPER_H_
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <utility>
+#include <vector>
+
+namespace diloco {
+
+// Groups parts that arrive in the order of time. A group ends when it has every
+// fragment, or when a later round begins. It may thus mix round numbers, which
+// can differ after a rollback to the middle of a sync.
+template <typename Part>
+class RoundGrouper {
+ public:
+  using Visit = std::function<void(std::vector<Part>)>;
+  RoundGrouper(size_t fragments, Visit visit)
+      : fragments_(fragments), visit_(std::move(visit)) {}
+
+  void Add(uint64_t round, Part part) {
+    if (round > round_) Flush();
+    round_ = std::max(round_, round);
+    parts_.push_back(std::move(part));
+    if (parts_.size() == fragments_) Flush();
+  }
+  void Flush() {
+    if (!parts_.empty()) visit_(std::exchange(parts_, {}));
+  }
+
+ private:
+  size_t fragments_;
+  Visit visit_;
+  uint64_t round_ = 0;
+  std::vector<Part> parts_;
+};
+
+// Returns the row of a whole round. It has the model of the newest part, the
+// traffic and time of all parts, and counts a worker only if all parts have it.
+template <typename Row>
+Row JoinRows(std::vector<Row> parts) {
+  std::ranges::stable_sort(parts, std::greater(), &Row::version);
+  Row whole = parts.front();
+  for (size_t i = 1; i < parts.size(); ++i) {
+    const Row& part = parts[i];
+    whole.fragment = 0;
+    whole.round = std::max(whole.round, part.round);
+    whole.updates = std::min(whole.updates, part.updates);
+    whole.missing = std::max(whole.missing, part.missing);
+    whole.bytes_up += part.bytes_up;
+    whole.bytes_down += part.bytes_down;
+    whole.train_seconds += part.train_seconds;
+    whole.transfer_seconds += part.transfer_seconds;
+    whole.wait_seconds += part.wait_seconds;
+    if (whole.eval_loss.has_value()) continue;
+    whole.eval_loss = part.eval_loss;
+    whole.bits_per_byte = part.bits_per_byte;
+  }
+  return whole;
+}
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_CORE_ROUND_GROUPER_H_

@@ -242,8 +242,6 @@ std::optional<SitePlan> PlanPythonSite(const RunConfig& config,
     site.bridge_bytes =
         kFixedBridgeBytes +
         (plan.host_bytes + plan.bytes_up + plan.bytes_down) / input.ranks;
-    // A rank reads its local parameters before it copies or writes its share.
-    site.checkpoint_bytes += 4 * plan.parameters / input.ranks;
     site.other_disk_bytes = 3 * plan.checkpoint_bytes / input.ranks;
   }
   site.first_disk_bytes =

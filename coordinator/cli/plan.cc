@@ -12,6 +12,7 @@
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
+#include "coordinator/cli/plan_advice.h"
 #include "coordinator/cli/run_file.h"
 #include "coordinator/cli/run_plan.h"
 #include "coordinator/config/presets.h"
@@ -129,7 +130,7 @@ std::string StorePlanText(const RunConfig& config, const StorePlan& store,
       "  requests     about %s PUT and %s GET a round, in %d slice%s\n"
       "  egress       %s a round, which costs %.2f, or %.2f over the run, at "
       "%g per GB (%sprices.egress_gb)\n",
-      Rate(input.link_rate), Rate(kAggregatorRate),
+      Rate(input.link_rate.value_or(kAssumedLinkRate)), Rate(kAggregatorRate),
       FormatSeconds(store.round_seconds), FormatSeconds(store.upload_seconds),
       FormatSeconds(store.validate_seconds),
       FormatSeconds(store.aggregate_seconds),
@@ -211,14 +212,18 @@ std::string PlanText(const RunConfig& config, const RunPlan& plan,
       "ways\n"
       "  memory       coordinator %s, worker %s and %s\n",
       input.workers, absl::FormatDuration(input.step), plan.inner_steps,
-      plan.rounds, plan.fragments.size() == 1 ? "" : " of each fragment",
+      plan.rounds,
+      plan.fragments.size() == 1 || sync.whole_rounds() ? ""
+                                                        : " of each fragment",
       FormatSeconds(static_cast<double>(plan.inner_steps) *
                     absl::ToDoubleSeconds(input.step)),
       plan.wait_seconds < 1
           ? ""
           : absl::StrCat(" and ", FormatSeconds(plan.wait_seconds),
                          " of waiting for the ",
-                         in_store ? "store" : "coordinator's port"),
+                         in_store                   ? "store"
+                         : input.limited_by_links() ? "links"
+                                                    : "coordinator's port"),
       Rate(plan.mean_up), Rate(plan.peak_up), Rate(plan.mean_down),
       Rate(plan.peak_down), in_store ? "the store" : "coordinator",
       Rate(k * plan.mean_up), Rate(k * plan.mean_down),
@@ -414,7 +419,8 @@ absl::Status RunPlanCommand(const Invocation& invocation) {
   ASSIGN_OR_RETURN(const PlanInput input, InputOf(invocation, loaded.config));
   ASSIGN_OR_RETURN(RunPlan plan, PlanOf(loaded.config, input));
   const auto site = PlanPythonSite(loaded.config, input, plan);
-  const std::vector<Advice> advice = AdviceFor(loaded.config, plan, input);
+  ASSIGN_OR_RETURN(const std::vector<Advice> advice,
+                   AdviceFor(loaded.config, input));
   const std::string text =
       invocation.json
           ? JsonLine(PlanJson(loaded.config, plan, site, advice)) + "\n"
@@ -436,7 +442,7 @@ CommandSpec PlanCommand() {
       {"step", "TIME", "time per inner step, such as 250ms (default: 1s)"},
       {"port", "MBIT/S", "coordinator's bandwidth (default: 1000)"},
       {"disk", "MB/S", "write speed of the coordinator's disk (default: 250)"},
-      {"link", "MBIT/S", "a worker's bandwidth to a store (default: 1000)"},
+      {"link", "MBIT/S", "a worker's bandwidth (default: 1000 to a store)"},
       {"aggregators", "N", "aggregators of a store run (default: enough)"}};
   command.details =
       "Starts nothing. Prints fragment sizes and offsets, mean bandwidth, the\n"

@@ -3,16 +3,11 @@
 #include <algorithm>
 #include <cmath>
 
-#include "absl/strings/str_cat.h"
-#include "absl/strings/str_format.h"
 #include "common/base/status_macros.h"
 #include "common/model/fragments.h"
 #include "common/model/training_cost.h"
 #include "common/tensor/part_file.h"
 #include "coordinator/aggregate/outer_rules.h"
-#include "coordinator/config/derived.h"
-#include "coordinator/config/presets.h"
-#include "coordinator/config/sync_advice.h"
 
 namespace diloco {
 namespace {
@@ -21,8 +16,6 @@ constexpr uint64_t kFixedMemory = 64 << 20;
 constexpr uint64_t kFixedWorkerMemory = 160 << 20;  // Mostly LibTorch.
 // The buffers of the threads that encode, download and hash beside training.
 constexpr uint64_t kBackgroundMemory = 200 << 20;
-// What exchanging may cost of the training time.
-constexpr double kSyncShare = 0.05;
 constexpr double kNoticeableSeconds = 5;  // Of transfers in a round.
 // A store is suggested if it makes a round at least this many times as fast.
 constexpr double kWorthwhileSpeedup = 2;
@@ -75,15 +68,16 @@ void AddCosts(const RunConfig& config, const PlanInput& input, RunPlan& plan) {
 }
 
 StorePlan StorePlanOfRun(const RunConfig& config, const PlanInput& input,
-                         const RunPlan& plan, Codec up, Codec down) {
+                         const RunPlan& plan) {
+  const Codec down = config.sync.down;
   StorePlanInput store;
   for (const FragmentPlan& fragment : plan.fragments)
     store.fragment_elements.push_back(fragment.elements);
-  store.up = up;
+  store.up = config.sync.up;
   store.down = down;
   store.copies = 1 + OuterStateLayout(config.outer.rule, down, 0).copies();
   store.workers = input.workers;
-  store.link_rate = input.link_rate;
+  store.link_rate = input.link_rate.value_or(kAssumedLinkRate);
   store.aggregators = input.aggregators;
   store.rounds = plan.rounds;
   store.keep_last = config.keep.last;
@@ -96,6 +90,7 @@ StorePlan StorePlanOfRun(const RunConfig& config, const PlanInput& input,
 // Replaces the times of the coordinator's port and disk with the store's.
 void UseStoreTimes(const RunConfig::Sync& sync, double step, RunPlan& plan) {
   plan.sync_seconds = plan.store.round_seconds;
+  plan.longest_exchange = std::ranges::max(plan.store.fragment_seconds);
   plan.disk_seconds = 0;
   plan.snapshot_interval = 1;
   plan.wait_seconds = 0;
@@ -105,65 +100,6 @@ void UseStoreTimes(const RunConfig::Sync& sync, double step, RunPlan& plan) {
   for (const double exchange : exchanges) {
     plan.wait_seconds += static_cast<double>(plan.rounds) *
                          std::max(0.0, exchange - sync.overlap * step);
-  }
-}
-
-// What is advised follows from model, preset, workers, port and length alone,
-// not from what the file has: so it stays advised once it is taken.
-struct Exchange {
-  Codec up = Codec::kFp16;
-  Codec down = Codec::kFp32;
-  double seconds = 0;
-  uint32_t interval = 0;
-  uint64_t rounds = 0;
-};
-
-Exchange AdvisedExchange(const RunConfig& config, const RunPlan& plan,
-                         const PlanInput& input, Codec up, Codec down) {
-  Exchange exchange;
-  exchange.up = up;
-  exchange.down = down;
-  for (const FragmentPlan& fragment : plan.fragments) {
-    exchange.seconds +=
-        input.workers / input.port_rate *
-        static_cast<double>(PartFileBytes(up, fragment.parameters) +
-                            PartFileBytes(exchange.down, fragment.parameters));
-  }
-  if (!config.store.url.empty()) {
-    exchange.seconds =
-        StorePlanOfRun(config, input, plan, up, down).round_seconds;
-  }
-  exchange.interval = static_cast<uint32_t>(
-      std::clamp(std::ceil(exchange.seconds /
-                           (kSyncShare * absl::ToDoubleSeconds(input.step))),
-                 30.0, 500.0));
-  exchange.rounds = plan.inner_steps / exchange.interval;
-  return exchange;
-}
-
-// Shows each `auto` key beside the value for the planned number of workers.
-void AddDerived(const RunConfig& config, uint32_t workers,
-                std::vector<Advice>& advice) {
-  const auto value = [](const RunConfig& of, const std::string& key) {
-    if (key == kFlattenKey)
-      return std::string(of.sync.flatten ? "true" : "false");
-    return absl::StrCat(key == kBetasKey         ? of.train.beta2
-                        : key == kWeightDecayKey ? of.train.weight_decay
-                        : key == kOuterLrKey     ? of.outer.lr
-                                                 : of.outer.momentum);
-  };
-  RunConfig planned = config;
-  for (const std::string key : kDerivedKeys) {
-    const bool derived = config.derived.contains(key);
-    if (!derived && !(config.sync.flatten && key.starts_with("outer.")))
-      continue;
-    Derive(key, workers, planned);
-    const bool stale = derived && workers != config.join.workers() &&
-                       value(planned, key) != value(config, key);
-    advice.push_back(
-        {key, value(config, key), value(planned, key),
-         absl::StrCat("auto: ", planned.derived[key],
-                      stale ? "; set join.expected to get it" : "")});
   }
 }
 
@@ -221,10 +157,12 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
   plan.egress = exchanges * static_cast<double>(plan.bytes_down);
   plan.ingress = exchanges * static_cast<double>(plan.bytes_up);
   const double k = input.workers;
+  const double rate =
+      std::min(input.port_rate / k, input.link_rate.value_or(input.port_rate));
   for (const FragmentPlan& fragment : plan.fragments) {
     const double exchange =
-        k * static_cast<double>(fragment.bytes_up + fragment.bytes_down) /
-        input.port_rate;
+        static_cast<double>(fragment.bytes_up + fragment.bytes_down) / rate;
+    plan.longest_exchange = std::max(plan.longest_exchange, exchange);
     plan.sync_seconds += exchange;
     plan.wait_seconds += static_cast<double>(plan.rounds) *
                          std::max(0.0, exchange - config.sync.overlap * step);
@@ -232,10 +170,9 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
   if (!config.sync.stagger) {
     // Only the slower direction counts, and one fragment of the other.
     const auto [less, more] = std::minmax(plan.bytes_up, plan.bytes_down);
-    plan.sync_seconds = k *
-                        (static_cast<double>(more) +
+    plan.sync_seconds = (static_cast<double>(more) +
                          plan.largest_share * static_cast<double>(less)) /
-                        input.port_rate;
+                        rate;
     plan.wait_seconds =
         static_cast<double>(plan.rounds) *
         std::max(0.0, plan.sync_seconds - config.sync.overlap * step);
@@ -245,8 +182,7 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
       input.disk_rate;
   plan.snapshot_interval = SnapshotIntervalOf(config, layout, input.workers);
   const bool in_store = !config.store.url.empty();
-  plan.store =
-      StorePlanOfRun(config, input, plan, config.sync.up, config.sync.down);
+  plan.store = StorePlanOfRun(config, input, plan);
   if (in_store) UseStoreTimes(config.sync, step, plan);
   plan.suggest_store =
       plan.sync_seconds > kNoticeableSeconds &&
@@ -329,117 +265,6 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
                    plan.sync_seconds});
   AddCosts(config, input, plan);
   return plan;
-}
-
-std::vector<Advice> AdviceFor(const RunConfig& config, const RunPlan& plan,
-                              const PlanInput& input) {
-  const RunConfig::Sync& sync = config.sync;
-  const uint32_t k = input.workers;
-  const bool sparse = sync.preset == Preset::kSparse;
-  const PresetRow& preset = RowOf(sync.preset);
-  const Codec down =
-      plan.parameters >= kLargeModel ? Codec::kFp16 : Codec::kFp32;
-  Exchange exchange =
-      AdvisedExchange(config, plan, input, sparse ? preset.up : Codec::kFp16,
-                      sparse ? preset.down : down);
-  // Smaller updates only make more rounds of it.
-  const bool brief = exchange.rounds < kShortRunSteps;
-  if (!brief && !sparse && k >= 8) {
-    exchange = AdvisedExchange(config, plan, input,
-                               k < 32 ? Codec::kInt8 : Codec::kE3m0, down);
-  }
-  std::vector<Advice> advice;
-  const std::string steps =
-      absl::StrFormat("%d outer steps with sync.interval %d", exchange.rounds,
-                      exchange.interval);
-  const std::string cause = brief ? absl::StrFormat("a short run: %s, under %d",
-                                                    steps, kShortRunSteps)
-                                  : absl::StrCat(k, " workers");
-  if (sync.preset == Preset::kStreaming || sync.preset == Preset::kDecoupled) {
-    advice.push_back(
-        {"sync.preset", preset.name, absl::StrCat("spectral_", preset.name),
-         "the same rounds with derived settings reach a lower loss"});
-  }
-  const bool any_short = brief && exchange.interval <= 50;
-  advice.push_back(
-      {"sync.interval", absl::StrCat(sync.interval),
-       any_short ? "10 to 50" : absl::StrCat(exchange.interval),
-       absl::StrFormat("exchange takes %.3g s %s%s", exchange.seconds,
-                       config.store.url.empty() ? "over the coordinator's port"
-                                                : "through the store",
-                       any_short ? "; " + cause
-                                 : ", for 5 % of the time; from 30 to 500")});
-  const char* lr = brief                     ? "0.7"
-                   : k >= 8                  ? "0.8"
-                   : exchange.interval < 100 ? "0.6"
-                                             : "0.7";
-  const uint64_t enough = StepsForHighMomentum(k);
-  const bool adaptive =
-      FindRule(OuterRules(), config.outer.rule)->step != nullptr;
-  const auto by_hand = [&](const char* key) {
-    return !config.derived.contains(key);
-  };
-  AddDerived(config, k, advice);
-  if (sparse && !adaptive && by_hand(kOuterLrKey) &&
-      sync.merge_rule == preset.merge_rule) {
-    advice.push_back({"outer.lr", absl::StrCat(config.outer.lr),
-                      absl::StrCat(exchange.rounds < enough ? kShortSparseRate
-                                                            : preset.outer_lr),
-                      absl::StrFormat("%s; with %d workers, %g needs %d", steps,
-                                      k, preset.outer_lr, enough)});
-  }
-  const bool nesterov =
-      config.outer.rule == "nesterov" && !sparse && !sync.flatten;
-  if (nesterov && by_hand(kOuterLrKey)) {
-    advice.push_back({"outer.lr", absl::StrCat(config.outer.lr), lr,
-                      sync.preset == Preset::kStreaming
-                          ? cause + "; published for streaming: 0.4"
-                          : cause});
-  }
-  if (nesterov && by_hand(kOuterMomentumKey)) {
-    advice.push_back({"outer.momentum", absl::StrCat(config.outer.momentum),
-                      exchange.rounds < enough ? "0.5" : "0.9",
-                      absl::StrFormat("%s; with %d workers, 0.9 needs %d",
-                                      steps, k, enough)});
-  }
-  const bool one_sync = !sync.stagger || plan.fragments.size() == 1;
-  if (one_sync && sync.overlap == 0 && exchange.seconds > kNoticeableSeconds) {
-    advice.push_back({"sync.stagger", sync.stagger ? "true" : "false", "false",
-                      "overlaps downloads with uploads; export.every then "
-                      "counts each fragment"});
-  }
-  advice.push_back({"sync.up", UplinkText(config), CodecName(exchange.up),
-                    sparse ? "the sparse preset" : cause});
-  advice.push_back(
-      {"sync.down", CodecName(sync.down), CodecName(exchange.down),
-       sparse
-           ? "the sparse preset"
-           : absl::StrCat(exchange.down == Codec::kFp16 ? "from" : "under", " ",
-                          kLargeModel / 1'000'000,
-                          " million parameters; each worker downloads it, and "
-                          "its rounding error is carried into the next one")});
-  const bool many = !brief && k >= 32;
-  const bool decoupled = preset.quorum > 0;
-  advice.push_back({"sync.quorum", QuorumText(sync.quorum, sync.quorum_share),
-                    decoupled ? QuorumText(preset.quorum, 0)
-                    : many    ? "90%"
-                              : "all",
-                    decoupled ? "published for decoupled: 1, with a grace"
-                    : many    ? "with many workers, some are always late; "
-                                "sync.grace 5% for the others"
-                              : cause});
-  advice.push_back({"sync.min_updates", absl::StrCat(sync.min_updates),
-                    brief || k < 8 ? "1" : absl::StrCat(k / 2),
-                    "half of the workers, in a long run with 8 or more"});
-  advice.push_back({"sync.deadline",
-                    sync.deadline.has_value()
-                        ? absl::FormatDuration(*sync.deadline)
-                        : "auto",
-                    "auto",
-                    k <= 3 ? "1.5 x the slowest predicted finish"
-                           : "median + 4 MAD of the predicted finishes, within "
-                             "1.2 to 2 x the median"});
-  return advice;
 }
 
 }  // namespace diloco

@@ -5,7 +5,6 @@
 
 #include <cstdint>
 #include <optional>
-#include <string>
 #include <vector>
 
 #include "absl/status/statusor.h"
@@ -17,15 +16,24 @@
 
 namespace diloco {
 
+// What exchanging may cost of the training time.
+inline constexpr double kSyncShare = 0.05;
+// A store run's workers have this many bytes/s, unless the input says more.
+inline constexpr double kAssumedLinkRate = 125e6;
+
 struct PlanInput {
   uint32_t workers = 2;
   absl::Duration step = absl::Seconds(1);  // An inner step of each worker.
   double port_rate = 125e6;  // The coordinator's port, bytes/s, each way.
   double disk_rate = 250e6;  // The coordinator's disk, bytes/s written.
   int ranks = 1;             // Of each worker.
-  // For a round through a store: a worker's link, and as in StorePlanInput.
-  double link_rate = 125e6;
-  std::optional<uint32_t> aggregators;
+  std::optional<double> link_rate;      // A worker's link, bytes/s, each way.
+  std::optional<uint32_t> aggregators;  // As in StorePlanInput.
+
+  // Returns whether a worker's link is slower than its share of the port.
+  bool limited_by_links() const {
+    return link_rate.value_or(port_rate) < port_rate / workers;
+  }
 };
 
 struct FragmentPlan {
@@ -66,7 +74,8 @@ struct RunPlan {
   double ratio_total = 0;
   // All workers' bytes over the port, in turn; or a round through the store.
   double sync_seconds = 0;
-  double disk_seconds = 0;  // To store their updates and the change.
+  double longest_exchange = 0;  // Seconds for one fragment, up and then down.
+  double disk_seconds = 0;      // To store their updates and the change.
   uint64_t snapshot_interval = 0;
   // Of that, over the run, for which no overlap hides that training waits.
   double wait_seconds = 0;
@@ -85,7 +94,7 @@ struct RunPlan {
     uint64_t device_bytes, device_bytes_recompute;
   };
   std::vector<Rank> island;
-  std::optional<PausePlan> pauses;  // Python workers have none.
+  std::optional<PausePlan> pauses;  // PlanPythonSite sets a Python run's.
   DiskNeed disk;                    // The coordinator's.
   uint64_t scratch_bytes = 0;       // A worker's disk.
   // For a local run, this is what a store would give.
@@ -93,16 +102,6 @@ struct RunPlan {
   bool suggest_store = false;  // The coordinator's port limits a local run.
 };
 absl::StatusOr<RunPlan> PlanOf(const RunConfig& config, const PlanInput& input);
-
-// A value that is known to do well, beside the file's.
-struct Advice {
-  std::string key;
-  std::string value;  // The file's.
-  std::string advised;
-  std::string reason;
-};
-std::vector<Advice> AdviceFor(const RunConfig& config, const RunPlan& plan,
-                              const PlanInput& input);
 
 }  // namespace diloco
 

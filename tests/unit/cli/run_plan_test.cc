@@ -3,10 +3,12 @@
 
 #include <map>
 
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "common/model/fragments.h"
 #include "common/tensor/part_file.h"
 #include "coordinator/cli/commands.h"
+#include "coordinator/cli/plan_advice.h"
 #include "tests/support/catch.h"
 
 namespace diloco {
@@ -156,8 +158,8 @@ std::map<std::string, Advice> Advised(const RunConfig& config, uint32_t workers,
   input.workers = workers;
   input.port_rate = port_rate;
   std::map<std::string, Advice> all;
-  for (const Advice& advice :
-       AdviceFor(config, *PlanOf(config, input), input)) {
+  const std::vector<Advice> list = *AdviceFor(config, input);
+  for (const Advice& advice : list) {
     all[advice.key] = advice;
   }
   return all;
@@ -169,31 +171,75 @@ TEST_CASE("plan: what is known to do well follows workers and length") {
     return Advised(Load("", tokens), workers, port_rate)[key].advised;
   };
   // 162 outer steps with two workers: a short run.
-  CHECK(advised(2, "5M", "sync.interval") == "10 to 50");
+  CHECK(advised(2, "5M", "sync.interval") == "30");
   CHECK(advised(2, "5M", "outer.momentum") == "0.5");
   CHECK(advised(2, "5M", "outer.lr") == "0.7");
   CHECK(advised(2, "10M", "sync.interval") == "30");
   CHECK(advised(2, "10M", "outer.momentum") == "0.9");
   CHECK(advised(2, "10M", "outer.lr") == "0.6");
   // What a slow port needs makes it short.
-  CHECK(std::stoi(advised(2, "10M", "sync.interval", 1e5)) > 50);
-  CHECK(advised(2, "10M", "outer.momentum", 1e5) == "0.5");
-  // 130 and 32 outer steps with eight workers.
+  CHECK(std::stoi(advised(2, "10M", "sync.interval", 3e3)) > 50);
+  CHECK(advised(2, "10M", "outer.momentum", 3e3) == "0.5");
+  // 130 and 24 outer steps with eight workers.
   CHECK(advised(8, "16M", "outer.momentum") == "0.9");
-  CHECK(advised(8, "4M", "outer.momentum") == "0.5");
+  CHECK(advised(8, "1M", "outer.momentum") == "0.5");
   CHECK(advised(8, "100M", "outer.lr") == "0.8");
-  CHECK(advised(8, "100M", "sync.up") == "int8");
+  CHECK(advised(8, "100M", "sync.up") == "int4");
   CHECK(advised(8, "100M", "sync.min_updates") == "4");
   CHECK(advised(8, "100M", "sync.quorum") == "all");
-  CHECK(advised(32, "1G", "sync.up") == "e3m0");
+  CHECK(advised(32, "1G", "sync.up") == "int4");
   CHECK(advised(32, "1G", "sync.min_updates") == "16");
   CHECK(advised(32, "1G", "sync.quorum") == "90%");
-  CHECK(advised(32, "1G", "sync.down") == "fp32");
+  CHECK(advised(32, "1G", "sync.down") == "int4");
+}
+
+TEST_CASE("plan: it compresses first, overlaps second and lengthens last") {
+  // This run has 8,160 steps, or 272 rounds at H = 30.
+  const RunConfig config = Load("", "8355840");
+  auto fast = Advised(config, 2, 1e6);
+  CHECK(fast["sync.transfer"].advised == "fast");
+  CHECK(fast["sync.overlap"].advised == "0");
+  CHECK(fast["sync.interval"].advised == "30");
+  CHECK_FALSE(fast.contains("sync.stagger"));
+
+  auto slow = Advised(config, 2, 3e4);
+  CHECK(slow["sync.overlap"].advised == "3");
+  CHECK(slow["sync.stagger"].advised == "true");
+  CHECK(slow["sync.fragments"].advised == "16");
+  CHECK(slow["sync.interval"].advised == "30");
+
+  auto slower = Advised(config, 2, 1.5e4);
+  CHECK(slower["sync.interval"].advised == "50");
+  CHECK_FALSE(absl::StrContains(slower["sync.interval"].reason, "MuLoCo"));
+
+  const std::string why = Advised(config, 2, 3e3)["sync.interval"].reason;
+  CHECK(absl::StrContains(why, "the links allow only 34 rounds"));
+  CHECK(absl::StrContains(why, "H = 240 cost 5% in loss"));
+  CHECK(absl::StrContains(why, "a store"));
+}
+
+TEST_CASE("plan: a short run gets a shorter interval, for 100 rounds") {
+  CHECK(Advised(Load("", "2048000"), 2)["sync.interval"].advised == "20");
+  // No link makes it fewer than ten.
+  CHECK(Advised(Load("", "2048000"), 2, 1)["sync.interval"].advised == "200");
+}
+
+TEST_CASE("plan: a site's link can limit a run without a store") {
+  const RunConfig config = Load("transfer: fast");
+  PlanInput input;
+  input.link_rate = 1e3;
+  const RunPlan plan = *PlanOf(config, input);
+  CHECK(plan.sync_seconds == Approx(static_cast<double>(plan.bytes_up) *
+                                    (1 + plan.largest_share) / 1e3));
+  const std::vector<Advice> advice = *AdviceFor(config, input);
+  CHECK(absl::StrContains(
+      std::ranges::find(advice, "sync.interval", &Advice::key)->reason,
+      "faster links at the sites"));
 }
 
 TEST_CASE("plan: the sparse preset keeps its codecs and a shorter interval") {
-  auto sparse = Advised(Load("preset: sparse", "1G"), 8, 1e5);
-  auto dense = Advised(Load("", "1G"), 8, 1e5);
+  auto sparse = Advised(Load("preset: sparse", "1G"), 8, 2e4);
+  auto dense = Advised(Load("", "1G"), 8, 2e4);
   CHECK(Advised(Load("preset: sparse", "1M"), 8, 1e5)["outer.lr"].advised ==
         "3");
   CHECK(Advised(Load("preset: sparse", "100G"), 8, 1e5)["outer.lr"].advised ==
@@ -208,7 +254,7 @@ TEST_CASE("plan: a store is suggested if the port limits a local run") {
   RunConfig config = Load("interval: 40");
   PlanInput input;
   input.workers = 8;
-  input.port_rate = input.link_rate = 1e5;
+  input.link_rate = input.port_rate = 1e5;
   const RunPlan local = *PlanOf(config, input);
   CHECK(local.suggest_store);
   input.link_rate = 1e4;  // The workers' own links are the limit.
@@ -228,7 +274,7 @@ TEST_CASE("plan: a store is suggested if the port limits a local run") {
   CHECK(plan.disk.full == 0);
   CHECK(plan.store.egress_bytes * static_cast<double>(plan.rounds) ==
         Approx(plan.egress));
-  CHECK(AdviceFor(config, plan, input)[0].reason.find("through the store") !=
+  CHECK(AdviceFor(config, input)->front().reason.find("through the store") !=
         std::string::npos);
 }
 
@@ -237,20 +283,21 @@ TEST_CASE("plan: advice that is taken stays the advice") {
   const std::string tokens = GENERATE("5M", "40M", "300M", "1G");
   const double port_rate = GENERATE(3e4, 1e6, 1e9);
   CAPTURE(workers, tokens, port_rate);
-  RunConfig config = Load("", tokens);
+  RunConfig config = Load("interval_first: 10, rounds_first: 2", tokens);
   const std::map<std::string, Advice> first =
       Advised(config, workers, port_rate);
-  const std::string interval = first.at("sync.interval").advised;
-  config = Load(
-      absl::StrCat("interval: ", interval == "10 to 50" ? "10" : interval,
-                   ", up: ", first.at("sync.up").advised,
-                   ", down: ", first.at("sync.down").advised,
-                   ", quorum: ", first.at("sync.quorum").advised,
-                   ", min_updates: ", first.at("sync.min_updates").advised),
-      tokens);
+  std::string taken = first.contains("sync.rounds_first")
+                          ? ""
+                          : "interval_first: 10, rounds_first: 2, ";
+  for (const auto& [key, advice] : first) {
+    if (key.starts_with("sync."))
+      absl::StrAppend(&taken, key.substr(5), ": ", advice.advised, ", ");
+  }
+  config = Load(taken, tokens);
   for (const auto& [key, again] : Advised(config, workers, port_rate)) {
     CAPTURE(key, again.reason);
-    CHECK(again.advised == first.at(key).advised);
+    CHECK(again.advised ==
+          (first.contains(key) ? first.at(key).advised : again.value));
   }
 }
 

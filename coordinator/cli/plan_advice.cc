@@ -1,0 +1,279 @@
+#include "coordinator/cli/plan_advice.h"
+
+#include <algorithm>
+#include <cmath>
+#include <tuple>
+
+#include "absl/strings/str_cat.h"
+#include "absl/strings/str_format.h"
+#include "common/base/status_macros.h"
+#include "coordinator/aggregate/outer_rules.h"
+#include "coordinator/config/derived.h"
+#include "coordinator/config/model_keys.h"
+#include "coordinator/config/presets.h"
+#include "coordinator/config/sync_advice.h"
+
+namespace diloco {
+namespace {
+
+constexpr uint64_t kWantedRounds = 100;
+constexpr uint64_t kFewestRounds = 10;
+constexpr uint64_t kShortestInterval = 10;
+// A shorter interval than this gains little in loss.
+constexpr uint64_t kUsualInterval = 30;
+constexpr uint64_t kLongestInterval = 500;
+// A merge overwrites the overlap's steps, so an interval has this many times as
+// many.
+constexpr double kIntervalPerOverlap = 10;
+
+struct Exchange {
+  RunConfig::Sync sync;  // These are the advised settings.
+  RunPlan plan;          // This is a compressed sync without overlap.
+  uint64_t rounds = 0;
+  bool lengthened = false;  // The links need more than the usual interval.
+  bool hidden = true;       // Training continues during all of each transfer.
+};
+
+absl::StatusOr<Exchange> AdvisedExchange(RunConfig config,
+                                         const PlanInput& input) {
+  RunConfig::Sync& sync = config.sync;
+  const PresetRow& preset = RowOf(sync.preset);
+  std::tie(sync.up, sync.down) = FastCodecs(config);
+  sync.overlap = 0;
+  sync.stagger = false;
+  if (preset.fragments == 1) {
+    const uint32_t count = DefaultFragments(config);
+    sync.fragments = {.pattern = count == 1 ? FragmentPattern::kWhole
+                                            : FragmentPattern::kBalanced,
+                      .count = count,
+                      .names = {}};
+  }
+  Exchange exchange;
+  ASSIGN_OR_RETURN(exchange.plan, PlanOf(config, input));
+  const RunPlan& plan = exchange.plan;
+  const double step = absl::ToDoubleSeconds(input.step);
+  const uint64_t usual = std::clamp(plan.inner_steps / kWantedRounds,
+                                    kShortestInterval, kUsualInterval);
+  uint64_t interval = usual;
+  if (preset.overlap > 0 ||
+      plan.sync_seconds > kSyncShare * step * static_cast<double>(usual)) {
+    sync.stagger = true;
+    const auto longest = static_cast<double>(
+        std::clamp(plan.inner_steps / kFewestRounds, usual, kLongestInterval));
+    const double overlap = std::min(std::ceil(plan.longest_exchange / step),
+                                    std::floor(longest / kIntervalPerOverlap));
+    sync.overlap = static_cast<uint32_t>(overlap);
+    // The link must also carry all fragments within an interval.
+    const double busy = std::min(std::ceil(plan.sync_seconds / step), longest);
+    interval = std::max(usual, static_cast<uint64_t>(std::max(
+                                   busy, kIntervalPerOverlap * overlap)));
+    // Each staggered fragment needs a step of its own.
+    if (preset.fragments == 1)
+      sync.fragments.count = std::min<uint64_t>(sync.fragments.count, interval);
+    interval = std::max<uint64_t>(interval, sync.fragments.count);
+    exchange.lengthened = interval > usual;
+    exchange.hidden = plan.longest_exchange <= step * sync.overlap &&
+                      plan.sync_seconds <= step * static_cast<double>(interval);
+  }
+  sync.interval = static_cast<uint32_t>(interval);
+  exchange.sync = sync;
+  exchange.rounds = (plan.inner_steps + interval - 1) / interval;
+  return exchange;
+}
+
+std::string WhatHelps(const RunConfig& config, const PlanInput& input) {
+  if (!config.store.url.empty() || input.limited_by_links())
+    return "faster links at the sites would help (--link)";
+  return "a store (docs/scale-out.md) or a faster port would help (--port)";
+}
+
+std::string IntervalReason(const RunConfig& config, const PlanInput& input,
+                           const Exchange& exchange) {
+  if (!exchange.lengthened) {
+    return absl::StrFormat("%d rounds; %s", exchange.rounds,
+                           exchange.rounds < kWantedRounds
+                               ? "the run is too short for 100"
+                               : "the links need no longer interval");
+  }
+  if (exchange.rounds >= kWantedRounds) {
+    return absl::StrCat(
+        exchange.rounds, " rounds; ",
+        exchange.hidden
+            ? "the shortest that hides the transfers"
+            : "workers still wait, and " + WhatHelps(config, input));
+  }
+  return absl::StrFormat(
+      "the links allow only %d rounds, not %d. In MuLoCo (arXiv 2505.23725), "
+      "H = 240 cost 5%% in loss and H = 30 cost 1%%; %s",
+      exchange.rounds, kWantedRounds, WhatHelps(config, input));
+}
+
+void AddTransfers(const RunConfig& config, const PlanInput& input,
+                  const Exchange& exchange, std::vector<Advice>& advice) {
+  const RunConfig::Sync& sync = config.sync;
+  const RunConfig::Sync& good = exchange.sync;
+  advice.push_back(
+      {"sync.transfer", sync.fast_transfer ? "fast" : "plain", "fast",
+       absl::StrFormat("a compressed, pipelined exchange takes %.3g s %s",
+                       exchange.plan.sync_seconds,
+                       config.store.url.empty() ? "through the coordinator"
+                                                : "through the store")});
+  const char* const why = sync.preset == Preset::kSparse ? "the sparse preset"
+                          : IsPlain(good.up)
+                              ? "fewer bits are unsafe for the model's buffers"
+                              : "as sync.transfer fast sets it";
+  advice.push_back({"sync.up", UplinkText(config), CodecName(good.up), why});
+  advice.push_back(
+      {"sync.down", CodecName(sync.down), CodecName(good.down), why});
+  advice.push_back(
+      {"sync.overlap", absl::StrCat(sync.overlap), absl::StrCat(good.overlap),
+       good.overlap == 0
+           ? "waiting costs at most 5% of the time"
+           : absl::StrFormat(
+                 "training continues while a fragment travels, for %.3g s",
+                 exchange.plan.longest_exchange)});
+  if (RowOf(sync.preset).fragments == 1 && good.fragments.count > 1 &&
+      (good.stagger || sync.fragments.count > 1)) {
+    const char* const purpose = good.stagger
+                                    ? "overlap needs fragments that take "
+                                      "turns, each with its own rounds"
+                                    : "fragments travel one behind the other";
+    advice.push_back({"sync.stagger", sync.stagger ? "true" : "false",
+                      good.stagger ? "true" : "false", purpose});
+    advice.push_back({"sync.fragments", absl::StrCat(sync.fragments.count),
+                      absl::StrCat(good.fragments.count), purpose});
+    advice.push_back({"sync.pattern",
+                      FragmentPatternName(sync.fragments.pattern), "balanced",
+                      "fragments of equal size"});
+  }
+  if (good.stagger && sync.rounds_first > 0) {
+    const char* const too_short =
+        "a shorter interval leaves no room for the overlap";
+    advice.push_back({"sync.interval_first", absl::StrCat(sync.interval_first),
+                      "0", too_short});
+    advice.push_back(
+        {"sync.rounds_first", absl::StrCat(sync.rounds_first), "0", too_short});
+  }
+  advice.push_back({"sync.interval", absl::StrCat(sync.interval),
+                    absl::StrCat(good.interval),
+                    IntervalReason(config, input, exchange)});
+}
+
+// Shows each `auto` key beside the value for the planned workers and interval.
+void AddDerived(const RunConfig& config, uint32_t workers, uint32_t interval,
+                std::vector<Advice>& advice) {
+  const auto value = [](const RunConfig& of, const std::string& key) {
+    if (key == kFlattenKey)
+      return std::string(of.sync.flatten ? "true" : "false");
+    return absl::StrCat(key == kBetasKey         ? of.train.beta2
+                        : key == kWeightDecayKey ? of.train.weight_decay
+                        : key == kOuterLrKey     ? of.outer.lr
+                                                 : of.outer.momentum);
+  };
+  RunConfig planned = config;
+  planned.sync.interval = interval;
+  for (const std::string key : kDerivedKeys) {
+    const bool derived = config.derived.contains(key);
+    if (!derived && !(config.sync.flatten && key.starts_with("outer.")))
+      continue;
+    Derive(key, workers, planned);
+    const bool stale = derived && workers != config.join.workers() &&
+                       value(planned, key) != value(config, key);
+    advice.push_back(
+        {key, value(config, key), value(planned, key),
+         absl::StrCat("auto: ", planned.derived[key],
+                      stale ? "; set join.expected to get it" : "")});
+  }
+}
+
+void AddOuter(const RunConfig& config, uint32_t k, const Exchange& exchange,
+              const std::string& cause, std::vector<Advice>& advice) {
+  const RunConfig::Sync& sync = config.sync;
+  const bool sparse = sync.preset == Preset::kSparse;
+  const PresetRow& preset = RowOf(sync.preset);
+  const bool brief = exchange.rounds < kShortRunSteps;
+  const std::string steps =
+      absl::StrFormat("%d outer steps with sync.interval %d", exchange.rounds,
+                      exchange.sync.interval);
+  const char* lr = brief                          ? "0.7"
+                   : k >= 8                       ? "0.8"
+                   : exchange.sync.interval < 100 ? "0.6"
+                                                  : "0.7";
+  const uint64_t enough = StepsForHighMomentum(k);
+  const bool adaptive =
+      FindRule(OuterRules(), config.outer.rule)->step != nullptr;
+  const auto by_hand = [&](const char* key) {
+    return !config.derived.contains(key);
+  };
+  AddDerived(config, k, exchange.sync.interval, advice);
+  if (sparse && !adaptive && by_hand(kOuterLrKey) &&
+      sync.merge_rule == preset.merge_rule) {
+    advice.push_back({"outer.lr", absl::StrCat(config.outer.lr),
+                      absl::StrCat(exchange.rounds < enough ? kShortSparseRate
+                                                            : preset.outer_lr),
+                      absl::StrFormat("%s; with %d workers, %g needs %d", steps,
+                                      k, preset.outer_lr, enough)});
+  }
+  const bool nesterov =
+      config.outer.rule == "nesterov" && !sparse && !sync.flatten;
+  if (nesterov && by_hand(kOuterLrKey)) {
+    advice.push_back({"outer.lr", absl::StrCat(config.outer.lr), lr,
+                      sync.preset == Preset::kStreaming
+                          ? cause + "; published for streaming: 0.4"
+                          : cause});
+  }
+  if (nesterov && by_hand(kOuterMomentumKey)) {
+    advice.push_back({"outer.momentum", absl::StrCat(config.outer.momentum),
+                      exchange.rounds < enough ? "0.5" : "0.9",
+                      absl::StrFormat("%s; with %d workers, 0.9 needs %d",
+                                      steps, k, enough)});
+  }
+}
+
+}  // namespace
+
+absl::StatusOr<std::vector<Advice>> AdviceFor(const RunConfig& config,
+                                              const PlanInput& input) {
+  const RunConfig::Sync& sync = config.sync;
+  const uint32_t k = input.workers;
+  const PresetRow& preset = RowOf(sync.preset);
+  ASSIGN_OR_RETURN(const Exchange exchange, AdvisedExchange(config, input));
+  const bool brief = exchange.rounds < kShortRunSteps;
+  const std::string cause =
+      brief ? absl::StrFormat(
+                  "a short run: %d outer steps with sync.interval %d, under %d",
+                  exchange.rounds, exchange.sync.interval, kShortRunSteps)
+            : absl::StrCat(k, " workers");
+  std::vector<Advice> advice;
+  if (sync.preset == Preset::kStreaming || sync.preset == Preset::kDecoupled) {
+    advice.push_back(
+        {"sync.preset", preset.name, absl::StrCat("spectral_", preset.name),
+         "the same rounds with derived settings reach a lower loss"});
+  }
+  AddTransfers(config, input, exchange, advice);
+  AddOuter(config, k, exchange, cause, advice);
+  const bool many = !brief && k >= 32;
+  const bool decoupled = preset.quorum > 0;
+  advice.push_back({"sync.quorum", QuorumText(sync.quorum, sync.quorum_share),
+                    decoupled ? QuorumText(preset.quorum, 0)
+                    : many    ? "90%"
+                              : "all",
+                    decoupled ? "published for decoupled: 1, with a grace"
+                    : many    ? "with many workers, some are always late; "
+                                "sync.grace 5% for the others"
+                              : cause});
+  advice.push_back({"sync.min_updates", absl::StrCat(sync.min_updates),
+                    brief || k < 8 ? "1" : absl::StrCat(k / 2),
+                    "half of the workers, in a long run with 8 or more"});
+  advice.push_back({"sync.deadline",
+                    sync.deadline.has_value()
+                        ? absl::FormatDuration(*sync.deadline)
+                        : "auto",
+                    "auto",
+                    k <= 3 ? "1.5 x the slowest predicted finish"
+                           : "median + 4 MAD of the predicted finishes, within "
+                             "1.2 to 2 x the median"});
+  return advice;
+}
+
+}  // namespace diloco

@@ -1,0 +1,30 @@
+// Recommends settings for a planned run, for `dilococtl plan`. It is pure.
+#ifndef COORDINATOR_CLI_PLAN_ADVICE_H_
+#define COORDINATOR_CLI_PLAN_ADVICE_H_
+
+#include <string>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "coordinator/cli/run_plan.h"
+#include "coordinator/config/config.h"
+
+namespace diloco {
+
+// A value that is known to do well, beside the file's.
+struct Advice {
+  std::string key;
+  std::string value;  // The file's.
+  std::string advised;
+  std::string reason;
+};
+
+// Slow transfers are first compressed, then overlapped with training, and only
+// then made rarer. The advice follows from the model, preset, workers, links
+// and length alone, so it stays the same once it is taken.
+absl::StatusOr<std::vector<Advice>> AdviceFor(const RunConfig& config,
+                                              const PlanInput& input);
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_CLI_PLAN_ADVICE_H_

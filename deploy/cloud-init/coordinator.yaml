@@ -11,6 +11,7 @@ write_files:
       model:    {from: config, layers: 6, hidden: 256, heads: 8, ffn: 688, vocab: 2048, tied: true}
       data:     {seq_len: 128}
       train:    {tokens: 100M, batch_tokens: 1024, precision: bf16}
+      sync:     {transfer: fast}
       listen:   {control: 0.0.0.0:7600}
       security: {tls: auto, hosts: [vm.example.org]}
 

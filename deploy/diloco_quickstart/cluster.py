@@ -17,14 +17,21 @@ FINISHED = "finished"
 _HOST = "127.0.0.1"
 _START_SECONDS = 60
 _PORT_ATTEMPTS = 10
+_MOST_DIGESTS_SHOWN = 4
 
 
 class ModelVersion(NamedTuple):
     number: int  # The sum over all fragments.
-    digest: str
+    digest: str  # Commas separate the fragments' digests.
+
+    @property
+    def fragments(self) -> int:
+        return self.digest.count(",") + 1
 
     def __str__(self) -> str:
-        return f"version {self.number}, digest {self.digest}"
+        many = self.fragments > _MOST_DIGESTS_SHOWN
+        digest = self.digest.partition(",")[0] + ",..." if many else self.digest
+        return f"version {self.number}, digest {digest}"
 
 
 def _is_free(port: int) -> bool:

@@ -63,6 +63,7 @@ def create(processes: Processes, base: Path, options: Options) -> tuple[Machine,
         ranks=options.ranks,
         # The other presets are published recipes for AdamW.
         optimizer="muon" if options.sync == "spectral" and not hf else "adamw",
+        transfer="fast" if options.sync == "spectral" else "plain",
     )
     dataset.prepare(machine, base / draft.data_name, text, chosen, workers)
     directory = _make_numbered_directory(base, f"{dataset.source_name(text)}-{chosen.name}")

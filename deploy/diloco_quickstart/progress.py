@@ -28,7 +28,7 @@ def follow(cluster: Cluster, faults: Faults) -> None:
     # The rows are recorded live, because a restarted coordinator forgets their traffic.
     recorder = processes.start([*watch, "--json"], rows_log, stdout=rows)
 
-    first_new = cluster.recovered.number // cluster.run.settings.fragments + 1
+    first_new = cluster.recovered.number // cluster.recovered.fragments + 1
     running = True
     while running:
         time.sleep(POLL_SECONDS)

@@ -41,6 +41,8 @@ class Run:
         outer = f"\nouter: {{lr: 0.7, momentum: {settings.momentum}}}" if nesterov else ""
         if settings.outer_lr:
             outer = f"\nouter: {{lr: {settings.outer_lr}}}"
+        fast = settings.transfer == "fast"
+        transfers = "transfer: fast" if fast else f"fragments: {settings.fragments}"
         return f"""\
 # deploy/quickstart writes this file at every start. All keys: deploy/examples/run.yaml.
 run: {{name: {self.dir.name}, seed: 1}}
@@ -53,7 +55,7 @@ train:
   schedule: {{shape: wsd, warmup_tokens: {settings.tokens // WARMUP_DIVISOR}, decay_share: 0.2}}
 sync:
   preset: {settings.sync}
-  fragments: {settings.fragments}
+  {transfers}
   interval: {INTERVAL}
   interval_first: {INTERVAL_FIRST}
   rounds_first: {ROUNDS_FIRST}

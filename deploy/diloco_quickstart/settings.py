@@ -31,6 +31,7 @@ class Settings:
     momentum: float = 0.5
     outer_lr: float | None = None  # Of a preset without momentum. None selects its default.
     optimizer: str = "adamw"
+    transfer: str = "plain"  # With "fast", the coordinator chooses the fragments.
 
 
 def outer_momentum(sync: str, workers: int, rounds: int) -> float:
@@ -85,6 +86,7 @@ def load(path: Path) -> Settings:
             momentum=float(values.get("momentum", Settings.momentum)),
             outer_lr=float(values["outer_lr"]) if "outer_lr" in values else None,
             optimizer=values.get("optimizer", Settings.optimizer),
+            transfer=values.get("transfer", Settings.transfer),
         )
     except KeyError as error:
         raise QuickstartError(f"{path}: the key {error} is missing; {advice}") from error

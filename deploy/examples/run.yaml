@@ -61,10 +61,12 @@ sync:
   preset: spectral           # or diloco (default), fedavg, streaming, decoupled, sparse;
                              # spectral_streaming hides transfers, and spectral_decoupled
                              # also suits unequal sites
+  transfer: fast             # 4 bits each way, pipelined. The default, plain, has one fragment,
+                             # fp16 uploads, and fp32 downloads (fp16 from 100 M parameters)
   # flatten: auto            # equalise singular values in long runs; other presets have false
-  # fragments: 1             # parts of the model that synchronise in turn
-  # stagger: true            # false: all fragments are due together, and their transfers overlap
-  # pattern: whole           # or sequential, balanced, names, strided (default if fragments > 1)
+  # fragments: 16            # parts of the model, each with its own outer step
+  # stagger: false           # true: fragments are due at different steps
+  # pattern: balanced        # or whole, sequential, names, strided
   # fragment_names: none     # one pattern per fragment: ["*embed*|*norm*", "*"]
   interval: 25               # inner steps per round (H); default: 100
   interval_first: 10         # H for the first rounds_first rounds; default: 0 (off)
@@ -83,10 +85,10 @@ sync:
   # weight: tokens           # or uniform
   # merge_rule: mean         # or norm_clipped, radial_directional, sender_mean, trimmed_mean
   # trim: 0.25               # share of the updates that trimmed_mean drops at each end
-  # up: fp16                 # upload codec; or fp32, bf16, int8, int8_buckets, e3m0, topk2, topk4, auto
+  # up: int4                 # upload codec; or fp32, fp16, bf16, int8, int8_buckets, e3m0, topk2, topk4, auto
   # error_feedback: auto     # or on, off; auto enables it for the int8 and topk codecs
   # rounding: nearest        # or stochastic, for int8 and e3m0
-  # down: fp32               # download codec; the default is fp16 from 100 M parameters
+  # down: int4               # download codec
   # lossless: none           # or zstd, to compress transfers
 
 # outer:

@@ -20,8 +20,8 @@ SIZES = {
     "train.tokens 8M": f"train.tokens {20 * ROUND}",
     "seq_len: 1024": f"seq_len: {ROUND}",
     "tokens: 10M": f"tokens: {16 * ROUND}",
-    "--at 150": "--at 10",
-    "--to 100": "--to 6",
+    "--at round:150": "--at round:10",
+    "--to round:100": "--to round:6",
 }
 TINY = {
     "model": {"layers": 1, "hidden": 16, "heads": 1, "ffn": 32},
@@ -109,7 +109,7 @@ class Recipes(guide.Case):
         """Returns each round's learning rate, as a share of the highest."""
         lines = self.operate(f"dilococtl inspect {state} --records --json").splitlines()
         updates = (json.loads(line)["record"].get("update_committed") for line in lines)
-        rates = [update["value"]["lr_sum"] for update in updates if update]
+        rates = [each["value"]["lr_sum"] for each in updates if each and each["fragment"] == 0]
         return [round(rate / max(rates), 3) for rate in rates]
 
     def drawn(self, state: str) -> list[int]:
@@ -186,8 +186,8 @@ class Recipes(guide.Case):
         self.finish()
         self.switch(*self.recipe("Skipping"))
         self.finish()
-        (ledger,) = self.ask("ledger state")["fragments"]
-        self.assertEqual((ledger["discarded"], ledger["again"]), (4 * ROUND, 0))
+        ledgers = self.ask("ledger state")["fragments"]
+        self.assertEqual({(each["discarded"], each["again"]) for each in ledgers}, {(4 * ROUND, 0)})
         self.assertEqual(self.drawn("state"), [28])
 
 

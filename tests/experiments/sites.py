@@ -154,8 +154,10 @@ def main() -> int:
     parser.add_argument("--seeds", nargs="+", type=int, default=[1])
     parser.add_argument("--by-speed", action="store_true", help="set sync.steps: by_speed")
     parser.add_argument("--own-text", action="store_true", help="give slow sites another text")
+    parser.add_argument("--transfer", default="plain", choices=("plain", "fast"))
     arguments = parser.parse_args()
-    sync = (("steps", "by_speed"),) if arguments.by_speed else ()
+    transfer = (("transfer", arguments.transfer),)
+    sync = (*transfer, ("steps", "by_speed")) if arguments.by_speed else transfer
     worst = 0.0
     with tempfile.TemporaryDirectory() as scratch:
         data = Path(scratch)
@@ -164,7 +166,7 @@ def main() -> int:
         print("| Preset | Workers | Loss if equal | Quorum |", " | ".join(arguments.sites), "|")
         print("|---" * (4 + len(arguments.sites)) + "|")
         for workers, preset in itertools.product(arguments.workers, arguments.presets):
-            equal = [Trial(preset, workers, seed=seed) for seed in arguments.seeds]
+            equal = [Trial(preset, workers, seed=seed, sync=transfer) for seed in arguments.seeds]
             base = statistics.mean(train(trial, data).loss for trial in equal)
             for quorum in arguments.quorums:
                 cells = []

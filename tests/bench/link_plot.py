@@ -7,6 +7,7 @@ from pathlib import Path
 
 import link_results
 
+PLOT = Path(__file__).resolve().parents[2] / "docs/images/sync-time.svg"
 SITE_MBIT = 50
 # This grey has about the same contrast with white as with GitHub's dark background.
 INK = "#757d87"
@@ -72,7 +73,7 @@ def draw(rows, path):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--results", type=Path, default=link_results.FILE)
-    parser.add_argument("--out", type=Path, default=link_results.FILE.with_suffix(".svg"))
+    parser.add_argument("--out", type=Path, default=PLOT)
     args = parser.parse_args()
     if not importlib.util.find_spec("matplotlib"):
         parser.error("matplotlib is missing: see tests/bench/README.md")

@@ -362,7 +362,8 @@ exec $REAL "$@"
                          ["--prompt", '"Blessed is the man'])
         before = float(re.search(r"before the first step: eval loss ([\d.]+)",
                                  log)[1])
-        after = float(re.search(r"eval loss +([\d.]+) at version 3", log)[1])
+        final = self.rows()[2]["version"]
+        after = float(re.search(rf"eval loss +([\d.]+) at version {final}", log)[1])
         self.assertLess(after, before)
         # Far from where a new model begins, which is log(448).
         self.assertLess(before, 5.9)
@@ -433,7 +434,7 @@ exec $REAL "$@"
         self.assertEqual(report["workers"], 3)
         self.assertEqual(report["inner_steps"],
                          3 * (10 * min(last, 10) + 25 * max(last - 10, 0)))
-        payload = 2 * report["parameters"] * last * 3
+        payload = last * rounds[-1]["bytes_up"]
         self.assertGreater(report["bytes_sent"], payload)
         for number in range(3):
             worker = self.log(os.path.join(

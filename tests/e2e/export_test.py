@@ -163,7 +163,8 @@ class Exports(unittest.TestCase):
                 every=1, keep=100)) as cluster:
             cluster.start_all()
             for version in (2, 5):
-                cluster.wait(lambda: os.path.isdir(cluster.path("export")) and
+                # The directory also lists an export that is still being written.
+                cluster.wait(lambda: glob.glob(cluster.path("export", "genesis-v*")) and
                              len(self.exports(cluster)) > version / 2,
                              "an export is there")
                 cluster.coordinator.kill()

@@ -88,25 +88,38 @@ class InRoot:
         self.train_natively(user)
 
     def train_natively(self, user):
-        for_two = {"join": {"wait_for": 2}, "train": {"tokens": 2 * RUN["train"]["tokens"]}}
-        write_yaml(self.root / "tmp/run.yaml", harness.merged(RUN, for_two))
+        """Trains the unchanged file of `config init` until both workers have contributed."""
         # These two need the files beside the worker.
         self.assertIn("simulate", sh(*user, "diloco-worker", "simulate", "--help"))
         self.assert_plugins_load(user, self.root)
 
-        ctl = [*user, "dilococtl", "--credentials", "/tmp/state/operator"]
-        coordinator = [*user, "diloco-coordinator", "--config", "/tmp/run.yaml"]
-        token = self.start_coordinator(coordinator, ctl)
+        user = [*user, "env", "-C", "/tmp"]
+        sh(*user, "diloco-worker", "tokenize", "--in", "/srv/diloco/text.txt", "--out", "data",
+           "--tokenizer", "bytes", "--document-per-line", "--parts", "2", "--valid-every", "200")
+        sh(*user, "dilococtl", "config", "init", "run.yaml")
+        ctl = [*user, "dilococtl", "--credentials", "state/operator"]
+        token = self.start_coordinator([*user, "diloco-coordinator", "--config", "run.yaml"], ctl)
         command = [*user, f"DILOCO_JOIN_TOKEN={token}", "diloco-worker", "run"]
         workers = [
             self.start(f"worker-{n}", *command, "--name", f"site-a-{n}",
-                       "--shard", f"train-{n}.bin", "--scratch", f"/tmp/scratch-{n}")
+                       "--shard", f"data/train-{n}.bin", "--scratch", f"scratch-{n}")
             for n in range(2)
         ]
-        self.wait(lambda: any(w.code() for w in workers) or all(w.code() == 0 for w in workers),
-                  "the workers")
+
+        def status():
+            return json.loads(sh(*ctl, "status", "--json"))
+
+        def contributors():
+            return sum(int(worker["tokens_folded"]) > 0 for worker in status()["workers"])
+
+        def failed():
+            return any(worker.code() for worker in workers)
+
+        self.wait(lambda: failed() or contributors() == 2, "an update from each worker")
+        sh(*ctl, "stop")
+        self.wait(lambda: failed() or all(w.code() == 0 for w in workers), "the workers")
         self.assertEqual([w.code() for w in workers], [0, 0], [w.log() for w in workers])
-        self.assert_trained(ctl)
+        self.assertIn("FINISHED", status()["phase"].upper())
 
 
 class Glibc228(InRoot, Case):

@@ -218,7 +218,7 @@ struct Grown {
     SetFree(round + run.options.keep_free_bytes - 1);
     for (const char* spool :
          {"state/spool/f00-r000006", "state/spool/f00-r000005"}) {
-      while (run.fs.Exists(spool)) std::this_thread::yield();
+      REQUIRE(Eventually([&] { return !run.fs.Exists(spool); }));
     }
   }
   void SetFree(uint64_t bytes) {
@@ -243,7 +243,8 @@ TEST_CASE("under the floor of free space the oldest images go first") {
   // An image is two files, and takes two blobs of its size along: two will do.
   grown.SetFree(grown.round + run.options.keep_free_bytes - 5 * grown.image);
   run.Pause(false);
-  while (run.Status().fragments[0].open_round != 9) std::this_thread::yield();
+  REQUIRE(
+      Eventually([&] { return run.Status().fragments[0].open_round == 9; }));
   CHECK(grown.Images() ==
         std::vector<std::string>{"000004", "000006", "000008"});
   CHECK(run.coordinator->NotReady().empty());
@@ -264,7 +265,8 @@ TEST_CASE("under the floor no round opens when no image is left to go") {
   CHECK(absl::StrContains(run.View("a")->notice, "keep.free_space"));
   run.fs.set_space(UINT64_MAX);
   run.clock.Advance(absl::Seconds(1));
-  while (run.Status().fragments[0].open_round != 9) std::this_thread::yield();
+  REQUIRE(
+      Eventually([&] { return run.Status().fragments[0].open_round == 9; }));
   Advance(run, 9);
   CHECK(run.coordinator->NotReady().empty());
 }
@@ -280,7 +282,8 @@ TEST_CASE("for space the images of keep.every go after all others") {
   // The two blobs after image 0 are not enough.
   grown.SetFree(grown.round + run.options.keep_free_bytes - 3 * grown.image);
   run.Pause(false);
-  while (run.Status().fragments[0].open_round != 9) std::this_thread::yield();
+  REQUIRE(
+      Eventually([&] { return run.Status().fragments[0].open_round == 9; }));
   CHECK(grown.Images() ==
         std::vector<std::string>{"000000", "000004", "000006", "000008"});
 }

@@ -252,7 +252,7 @@ TEST_CASE("a pinned version outlasts retention, a restart and a full disk") {
   // No deletion could make up for this shortage.
   run.fs.set_space(run.fs.bytes_used() + 2000);
   run.clock.Advance(absl::Seconds(1));
-  run.AwaitTrouble("keep.free_space");
+  REQUIRE_FALSE(run.AwaitTrouble("keep.free_space").empty());
   CHECK(std::ranges::count(WholeVersions(run), 15) == 1);
   while (RunArchive::Read(&run.fs, kStateDir)
              .value()

@@ -1,7 +1,6 @@
 // A journal that cannot be written for a while: what the run and its callers
 // see of it, and that it can be stopped.
 #include <future>
-#include <thread>
 
 #include "absl/strings/match.h"
 #include "common/base/clock.h"
@@ -169,7 +168,8 @@ TEST_CASE("a round opens only when its files have room, and then by itself") {
   CHECK(absl::StrContains(waiting.phase_reason, "a round needs"));
   run.fs.set_space(UINT64_MAX);
   run.clock.Advance(absl::Seconds(1));
-  while (run.Status().fragments[0].open_round != 3) std::this_thread::yield();
+  REQUIRE(
+      Eventually([&] { return run.Status().fragments[0].open_round == 3; }));
   run.DeliverAll();
   CHECK(run.AwaitVersion(3).ok());
   CHECK(run.coordinator->NotReady().empty());

@@ -155,13 +155,6 @@ class VersionsInStore {
     return versions;
   }
 
-  // Waits for the coordinator's threads.
-  bool Eventually(const std::function<bool()>& holds) {
-    const Instant give_up = Clock::Real()->Now() + absl::Seconds(120);
-    while (!holds() && Clock::Real()->Now() < give_up)
-      std::this_thread::sleep_for(std::chrono::milliseconds(1));
-    return holds();
-  }
   bool KeepsSnapshots(const VersionSet& versions) {
     return Eventually([&] {
       return Stored("theta") == versions && Stored("state") == versions;

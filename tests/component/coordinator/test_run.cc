@@ -19,6 +19,14 @@ constexpr uint64_t kChunk = 1000;
 
 }  // namespace
 
+bool Eventually(const std::function<bool()>& holds) {
+  const Instant give_up = Clock::Real()->Now() + absl::Seconds(120);
+  while (!holds() && Clock::Real()->Now() < give_up) {
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  }
+  return holds();
+}
+
 TestRun::TestRun(int count) {
   for (int i = 0; i < count; ++i) {
     workers.push_back(std::string(1, static_cast<char>('a' + i)));

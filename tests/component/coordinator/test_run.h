@@ -58,6 +58,10 @@ struct TestUpdate {
   std::string bytes;
 };
 
+// Waits for the coordinator's threads to make `holds` true. A test whose wait
+// would never end fails on the result instead of hanging.
+[[nodiscard]] bool Eventually(const std::function<bool()>& holds);
+
 // One thread, but for BeginUpload, Send and Finish, which may run on several.
 class TestRun {
  public:

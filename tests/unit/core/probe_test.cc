@@ -47,6 +47,7 @@ TEST_CASE("a probe with another loss is refused, with both figures") {
   const double loss = GENERATE(3.0301, 2.9699, 0.0, std::nan(""), INFINITY);
   const Decision decision = run.Do(ProbeOf(run, loss));
   REQUIRE(decision.status.ok());
+  REQUIRE_FALSE(decision.facts.empty());
   REQUIRE(run.LastFact<WorkerDeparted>()->departure == Departure::kRefused);
   const WorkerState& c = run.state.workers.at("c");
   REQUIRE(c.membership == Membership::kLeft);

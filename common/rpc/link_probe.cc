@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <atomic>
 #include <future>
+#include <map>
 #include <utility>
 #include <vector>
 
@@ -27,7 +28,14 @@ namespace {
 constexpr absl::Duration kHeartbeatDeadline = absl::Seconds(4);
 // A call of this size fills whole packets, as a worker's join does.
 constexpr uint64_t kLargeCallBytes = 16 << 10;
-constexpr int kMostAttempts = 4;
+// gRPC ends connections and calls when a server's buffers are full, as they are
+// when several sites measure their links at once. A dead address looks the
+// same, so there are only a few retries.
+constexpr int kRetriesIfUnavailable = 3;
+// A busy coordinator frees a place only some seconds after a measurement ends
+// (BufferQuota), and others may be waiting too. These retries take at least
+// half a minute.
+constexpr int kRetriesIfBusy = 15;
 
 class LinkProber {
  public:
@@ -157,21 +165,22 @@ absl::StatusOr<LinkReport> Measure(LinkProber& prober) {
   return report;
 }
 
-// gRPC ends connections and calls when a server's buffers are full, as they are
-// when several sites measure their links at once.
-bool WasShed(const absl::Status& status) {
-  return absl::IsUnavailable(status) || absl::IsResourceExhausted(status);
+int RetriesAfter(absl::StatusCode code) {
+  if (code == absl::StatusCode::kUnavailable) return kRetriesIfUnavailable;
+  return code == absl::StatusCode::kResourceExhausted ? kRetriesIfBusy : 0;
 }
 
 }  // namespace
 
 absl::StatusOr<LinkReport> ProbeLink(const ProbeTarget& target) {
   Backoff backoff({.initial = absl::Seconds(1)});
-  for (int attempt = 1;; ++attempt) {
+  std::map<absl::StatusCode, int> retries;
+  while (true) {
     LinkProber prober(target);
     RETURN_IF_ERROR(prober.Connect());
     absl::StatusOr<LinkReport> report = Measure(prober);
-    if (!WasShed(report.status()) || attempt == kMostAttempts ||
+    const absl::StatusCode code = report.status().code();
+    if (++retries[code] > RetriesAfter(code) ||
         WaitForShutdown(backoff.Next(Draw(RandomBytes)))) {
       return report;
     }

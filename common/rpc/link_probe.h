@@ -28,8 +28,8 @@ struct LinkReport {
   absl::StatusOr<StoreTrial> store = StoreTrial();
 };
 
-// Sends for about two seconds or 64 MiB in each direction. It starts again a
-// few times if the coordinator is too busy to keep the connection.
+// Sends for about two seconds or 64 MiB in each direction. If the coordinator
+// is busy with other measurements, the probe waits about a minute for its turn.
 absl::StatusOr<LinkReport> ProbeLink(const ProbeTarget& target);
 
 }  // namespace diloco

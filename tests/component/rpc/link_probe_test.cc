@@ -42,6 +42,15 @@ TEST_CASE("a link probe starts again after the server has shed it") {
   CHECK(ProbeBusyServer(grpc::StatusCode::RESOURCE_EXHAUSTED, 1).ok());
 }
 
+TEST_CASE("a link probe outwaits a server that is busy for some seconds") {
+  CHECK(ProbeBusyServer(grpc::StatusCode::RESOURCE_EXHAUSTED, 4).ok());
+}
+
+TEST_CASE("a link probe gives up on a server that stays busy", "[.long]") {
+  CHECK(absl::IsResourceExhausted(
+      ProbeBusyServer(grpc::StatusCode::RESOURCE_EXHAUSTED, 1000)));
+}
+
 TEST_CASE("a link probe reports a refusal and a lasting failure") {
   CHECK(absl::IsPermissionDenied(
       ProbeBusyServer(grpc::StatusCode::PERMISSION_DENIED, 1)));

@@ -147,7 +147,9 @@ class Slurm(Case):
 
         self.wait(lambda: delay() > 60, "a later start")
         self.wait_for_state(job, "PENDING")
-        sh("scontrol", "update", f"JobId={job}_0", "StartTime=now")
+        # A node refuses a job in the second in which it has revoked the job's credential. Slurm
+        # itself waits for cred_expire and one second more.
+        sh("scontrol", "update", f"JobId={job}_0", "StartTime=now+6")
         self.wait_for_state(job, "FAILED")
         self.assertEqual(self.count(0, "giving up after 1 retries"), 1)
 

@@ -1,13 +1,16 @@
 """Runs tests/lint/run and skips.py on small trees with injected faults."""
 
 import json
+import os
 import shutil
 import subprocess
 import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 
 import skips
+import tidy
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 UNUSED_IMPORT = "import os\n"
@@ -17,6 +20,8 @@ UNTYPED = "def same(x):\n    return x\n"
 class Tree(unittest.TestCase):
     def setUp(self):
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory())).resolve()
+        self.outside = Path(self.enterContext(tempfile.TemporaryDirectory())).resolve()
+        self.enterContext(mock.patch.dict(os.environ, XDG_CACHE_HOME=str(self.outside)))
 
     def write(self, name, text):
         path = self.root / name
@@ -70,6 +75,50 @@ class Linters(Tree):
             self.expect(1, "new.h:2", "modernize-use-nullptr")
         new.write_text("int Read() { int* p = nullptr; return *p; }\n")
         self.expect(1, "new.cc:1", "clang-analyzer-core.NullDereference")
+
+
+class Stamps(Tree):
+    def setUp(self):
+        super().setUp()
+        shutil.copy(CHECKOUT / ".clang-tidy", self.root)
+        self.write("plain.cc", "")
+        self.write("edge.cc", '#include "control.pb.h"\n')
+        self.write("forced.h", "#include <library.h>\n")
+        self.write(self.outside / "library.h", "")
+        self.write("build/control.pb.h", '#include "model.pb.h"\n')
+        self.write("build/model.pb.h", "")
+        self.write("build/admin.pb.h", "")
+        self.assertEqual(self.units_checked(), 2)
+
+    def units_checked(self, flags=""):
+        build, names = self.root / "build", ["plain.cc", "edge.cc"]
+        pch = self.write("build/pch.hxx", f'#include "{self.root}/forced.h"\n')
+        command = f"c++ -I{self.root} -isystem {build} -isystem {self.outside} -include {pch} "
+        entries = [{"file": str(self.root / name), "command": command + flags} for name in names]
+        self.write("build/compile_commands.json", json.dumps(entries))
+        tidy.digest.cache_clear()
+        with mock.patch("subprocess.run", wraps=subprocess.run) as run:
+            self.assertTrue(tidy.check(self.root, build, names))
+        return sum("--quiet" in call.args[0] for call in run.call_args_list)
+
+    def test_a_change_voids_only_the_units_that_it_reaches(self):
+        for name, units in (
+            ("build/admin.pb.h", 0),
+            ("build/model.pb.h", 1),
+            ("plain.cc", 1),
+            ("forced.h", 2),
+            (self.outside / "library.h", 2),
+            (".clang-tidy", 2),
+        ):
+            self.write(name, (self.root / name).read_text() + "\n")
+            self.assertEqual(self.units_checked(), units, name)
+        self.assertEqual(self.units_checked("-DNEW"), 2)
+
+    def test_another_checkout_shares_the_stamps_and_compares_its_own_files(self):
+        self.root = shutil.copytree(self.root, self.outside / "clone")
+        self.assertEqual(self.units_checked(), 0)
+        self.write("build/model.pb.h", "\n")
+        self.assertEqual(self.units_checked(), 1)
 
 
 class Skips(Tree):

@@ -2,7 +2,7 @@
 
 Most of clang-tidy's time goes into third-party headers. Files that the build
 compiles together are therefore checked together, and a group that has passed is
-not checked again until its flags or a project file that it includes change.
+not checked again until its flags or a file that it includes change.
 """
 
 import functools
@@ -13,6 +13,7 @@ import re
 import shlex
 import subprocess
 import tempfile
+import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -99,7 +100,43 @@ def assign(root: Path, units: list[Unit], paths: list[Path]) -> list[Path]:
     return unused
 
 
-def check_unit(root: Path, cache: Path, version: bytes, unit: Unit) -> bool:
+@functools.cache
+def digest(path: Path) -> str:
+    return hashlib.sha256(path.read_bytes()).hexdigest() if path.exists() else ""
+
+
+class Stamp:
+    """The record of a pass, which all of a user's checkouts share.
+
+    Its name is a hash of the command and the project's sources. It holds the digest of
+    every header that Clang read, including forced, generated and third-party ones. An
+    edited .proto file thus voids it through the headers that the build generates.
+    """
+
+    def __init__(self, root: Path, command: list[str], sources: set[Path]) -> None:
+        self.root = root
+        inputs = json.dumps([command, [digest(path) for path in sorted(sources)]])
+        portable = re.sub(re.escape(str(root)) + r"(?![\w.-])", "<root>", inputs)
+        cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+        self.path = cache / "diloco/clang-tidy" / hashlib.sha256(portable.encode()).hexdigest()
+
+    def is_valid(self) -> bool:
+        try:
+            headers = json.loads(self.path.read_text())
+        except (FileNotFoundError, json.JSONDecodeError):
+            return False
+        return all(digest(self.root / name) == expected for name, expected in headers.items())
+
+    def write(self, headers: set[str], started: float) -> None:
+        """Records the pass, unless a header has changed since the check `started`."""
+        if any(not os.path.exists(name) or os.path.getctime(name) > started for name in headers):
+            return
+        digests = {name.removeprefix(f"{self.root}/"): digest(Path(name)) for name in headers}
+        self.path.parent.mkdir(parents=True, exist_ok=True)
+        self.path.write_text(json.dumps(digests))
+
+
+def check_unit(root: Path, version: str, started: float, unit: Unit) -> bool:
     config = root / ".clang-tidy"
     options = [
         "--quiet",
@@ -112,23 +149,23 @@ def check_unit(root: Path, cache: Path, version: bytes, unit: Unit) -> bool:
         *ANALYZER_FLAGS,
         *unit.flags,
     ]
-    key = hashlib.sha256(version + repr(options).encode())
-    for path in sorted({config, *root.glob("proto/**/*.proto"), *reachable(root, unit.checked)}):
-        key.update(path.read_bytes())
-    stamp = cache / key.hexdigest()
-    if stamp.exists():
+    stamp = Stamp(root, [version, *options], {config, *reachable(root, unit.checked)})
+    if stamp.is_valid():
         return True
-    # The analyzer looks into included sources only under this file name.
-    with tempfile.NamedTemporaryFile("w", prefix="UnifiedSource", suffix=".cc") as main:
-        main.writelines(f'#include "{path}"\n' for path in unit.checked)
-        main.flush()
+    with tempfile.TemporaryDirectory() as scratch:
+        # The analyzer looks into included sources only under this file name.
+        main = Path(scratch, "UnifiedSource.cc")
+        main.write_text("".join(f'#include "{path}"\n' for path in unit.checked))
+        headers = Path(scratch, "headers")
+        for flag in ("-sys-header-deps", "-header-include-file", str(headers)):
+            options += ["-Xclang", flag]
         done = subprocess.run(
-            ["clang-tidy", main.name, *options], capture_output=True, text=True, check=False
+            ["clang-tidy", main, *options], capture_output=True, text=True, check=False
         )
-    if done.returncode != 0:
-        print(done.stdout or done.stderr, end="", flush=True)
-        return False
-    stamp.touch()
+        if done.returncode != 0:
+            print(done.stdout or done.stderr, end="", flush=True)
+            return False
+        stamp.write(set(headers.read_text().splitlines()), started)
     return True
 
 
@@ -140,10 +177,8 @@ def check(root: Path, build: Path, files: list[str]) -> bool:
     units = read_units(build)
     for path in assign(root, units, [root / name for name in files]):
         print(f"clang-tidy: {path.relative_to(root)} is not part of this build; not checked")
-    cache = build / "clang-tidy-passed"
-    cache.mkdir(exist_ok=True)
-    version = subprocess.check_output(["clang-tidy", "--version"])
-    run = functools.partial(check_unit, root, cache, version)
+    version = subprocess.check_output(["clang-tidy", "--version"], text=True)
+    run = functools.partial(check_unit, root, re.sub(r"Host CPU: .*", "", version), time.time())
     with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
         passed = list(pool.map(run, [unit for unit in units if unit.checked]))
     return all(passed)

@@ -2,13 +2,14 @@
 
 Each is a bug that a system of this kind has had, or could have without anybody
 noticing. `find` stands exactly once in `file`; `put` takes its place. `tests`
-are programs of the build, tried in this order until one fails.
+are programs of the build, tried in this order until one fails. `case` is the test
+case of the first program that is expected to fail, and runs before the others.
 """
 
 
-def fault(name, file, find, put, *tests):
+def fault(name, file, find, put, *tests, case=None):
     return {"name": name, "file": file, "find": find, "put": put,
-            "tests": tests}
+            "tests": tests, "case": case}
 
 
 FAULTS = [
@@ -254,7 +255,48 @@ FAULTS = [
           "  return (progress > 2 ? progress : 0) +\n"
           "         static_cast<double>(step + 1) * progress_step;",
           "unit_schedule", "component_agent"),
+    fault("round plan: stragglers are skipped below sync.min_updates",
+          "coordinator/core/round_plan.cc",
+          "std::max(rules.min_updates, (workers + 1) / 2)",
+          "std::max(0 * rules.min_updates, (workers + 1) / 2)", "unit_core",
+          case="where too few would be left the round makes room for slow workers"),
+    fault("round plan: a late worker begins its interval again",
+          "coordinator/core/round_plan.cc",
+          "interval > held ? interval - held : 1", "interval", "unit_core",
+          case="who misses the quorum finishes its window in the next round"),
+    fault("quorum: the last round closes without everybody",
+          "coordinator/core/quorum.cc",
+          "!round.rules.has_quorum || IsLastRound(round)",
+          "!round.rules.has_quorum", "unit_core",
+          case="the last round waits for everybody"),
+    fault("quorum: the grace counts from the round's start",
+          "coordinator/core/quorum.cc", "return in + round.rules.GraceAfter(",
+          "return round.times().started_at + round.rules.GraceAfter(", "unit_core",
+          case="a round closes with its quorum, once the grace is over"),
+    fault("pace: transfers take no time", "coordinator/core/pace.cc",
+          "(seconds - pace.BesideSteps()) / pace.step", "seconds / pace.step",
+          "unit_core",
+          case="steps by speed: the upload counts, the unmeasured make all"),
+    fault("pace: the slowest worker sets it", "coordinator/core/pace.cc",
+          "finishes[setters - 1]", "finishes.back()", "unit_core",
+          case="steps by speed: all finish together, and the run ends in time"),
+    # Kept models.
+    fault("kept models: any fragment completes a round",
+          "coordinator/core/kept_models.cc", "std::ranges::min(rounds) == newest",
+          "std::ranges::max(rounds) == newest", "unit_core",
+          case="a cadence in rounds means the same for any number of fragments"),
+    fault("kept models: a rollback keeps what it has undone",
+          "coordinator/core/kept_models.cc",
+          "  std::erase_if(kept.lasting, undone);\n", "", "unit_core",
+          case="after a rollback, rounds keep the numbers of the history"),
     # Codecs and error feedback.
+    fault("int4: the code 8 overflows into its neighbour",
+          "common/tensor/codec/int4.cc", "std::min(code + kZeroNibble, 15)",
+          "code + kZeroNibble", "unit_tensor",
+          case="int4: the largest value takes the code -8, whatever its sign"),
+    fault("int4: an infinite scale is accepted", "common/tensor/codec/int4.cc",
+          " && peak <= block_scale::kLimit", "", "unit_tensor",
+          case="int4: scales that no encoder writes are found"),
     fault("the residual is dropped", "worker/sync/residual.cc",
           "  before_ = std::move(after_);\n", "", "unit_update",
           "component_agent"),

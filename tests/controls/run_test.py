@@ -14,11 +14,11 @@ SIGNAL = "a_test.cc:7: FAILED:\ndue to a fatal error condition:\n  SIGSEGV\n"
 
 
 class Verdicts(unittest.TestCase):
-    def verdict(self, output, end):
+    def verdict(self, output, end, case=None):
         program = Path(self.enterContext(tempfile.TemporaryDirectory()), "program")
         program.write_text(f"#!/bin/sh\ncat <<'END'\n{output}END\n{end}\n")
         program.chmod(0o755)
-        return RUN["first_failure"](str(program))
+        return RUN["first_failure"](str(program), case)
 
     def test_a_failed_check_is_a_catch_even_if_a_crash_follows(self):
         self.assertIsNone(self.verdict(TITLE, "exit 0"))
@@ -35,6 +35,18 @@ class Verdicts(unittest.TestCase):
         expired = subprocess.TimeoutExpired("program", 1)
         with mock.patch("subprocess.run", side_effect=expired):
             self.assertRaisesRegex(RUN["Inconclusive"], "not at an end", self.verdict, "", "")
+
+    def test_a_case_is_selected_by_the_beginning_of_its_title(self):
+        selected = self.verdict("", 'printf "BROKEN %s" "$2"; exit 1', "one, [two] ")
+        self.assertEqual(selected, r"one\, \[two\]*")
+
+    def test_the_catching_case_runs_first_and_replaces_no_program(self):
+        fault = {"tests": ("a", "b", "diloco-sim"), "case": "named"}
+        whole = [(program, None) for program in fault["tests"]]
+        self.assertEqual(RUN["attempts"](fault, None), [("a", "named"), *whole])
+        self.assertEqual(RUN["attempts"](fault, ["b", "last"]), [("b", "last"), *whole])
+        for program in ("diloco-sim", "removed"):
+            self.assertEqual(RUN["attempts"](fault, [program, "last"]), whole)
 
 
 if __name__ == "__main__":

@@ -1,5 +1,5 @@
-# For a tag such as v1.2.3: builds the release and the images, pushes the images to the
-# repository's registry, and attaches the files to a draft release.
+# For a tag such as v1.2.3: runs the tests, builds the release and the images, pushes the images to
+# the repository's registry, and attaches the files to a draft release.
 name: release
 
 on:
@@ -7,11 +7,20 @@ on:
     tags: ["v*"]
 
 permissions:
-  contents: write
-  packages: write
+  contents: read
 
 jobs:
+  test:
+    uses: ./.github/workflows/test.yml
+
+  sanitizers:
+    uses: ./.github/workflows/sanitizers.yml
+
   release:
+    needs: [test, sanitizers]
+    permissions:
+      contents: write
+      packages: write
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     env:
@@ -35,25 +44,28 @@ jobs:
             -v "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro" \
             debian:12 sh -ec 'tar -x; deploy/release --tag "$GITHUB_REF_NAME" --out /dist'
 
-      - name: Build the images
-        run: |
-          for target in $TARGETS; do
-            docker build -f deploy/docker/Dockerfile --target "$target" -t "diloco-$target" dist
-            docker run --rm "diloco-$target" --version
-          done
-          docker build -f deploy/docker/Dockerfile --target worker-cuda --build-arg CUDA=12 \
-            -t diloco-worker-cuda12 dist
-          docker run --rm diloco-worker-cuda12 --version
-
-      - name: Publish
+      # Each image is deleted once it is pushed, so that the disk holds one CUDA image at a time.
+      - name: Build and push the images
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
-          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          for target in $TARGETS worker-cuda12; do
-            image=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/diloco-$target:${GITHUB_REF_NAME#v}
-            docker tag "diloco-$target" "$image"
+          publish() {
+            local image=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/diloco-$1:${GITHUB_REF_NAME#v}
+            docker build -f deploy/docker/Dockerfile "${@:2}" -t "$image" dist
+            docker run --rm "$image" --version
             docker push "$image"
+            docker image rm "$image"
+            if [[ $1 == *cuda* ]]; then docker builder prune --all --force; fi
+          }
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          for target in $TARGETS; do
+            publish "$target" --target "$target"
           done
+          publish worker-cuda12 --target worker-cuda --build-arg CUDA=12
+
+      - name: Draft the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
           gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "$GITHUB_REF_NAME" \
             --notes "See CHANGELOG.md." dist/*

@@ -1,0 +1,159 @@
+"""Runs the tests of several build trees in one ctest queue. tests/run calls this."""
+
+import argparse
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from catalog import SLOTS_PER_CORE, Catalog, Test
+from verdicts import Verdict, Verdicts
+
+QUEUE = Path("build/queue").absolute()
+REPORT = QUEUE / "junit.xml"
+MEASURE = [sys.executable, "-IS", Path(__file__).resolve().with_name("measure.py")]
+FINISHED = re.compile(r" *\d+/\d+ Test +#\d+: (\S+) \.*[ *]+(\w+)(?:.* ([\d.]+) sec$)?")
+SUMMARY = re.compile(r"\d+% tests passed")
+RESULTS = {"Passed": "passed", "Skipped": "skipped"}
+COSTLIEST = 20
+
+
+def quoted(value: object) -> str:
+    if isinstance(value, list):
+        value = ";".join(item.replace(";", r"\;") for item in value)
+    return f"[====[{value}]====]"
+
+
+def write_queue(tests: list[Test], unbuilt_parts: set[str]) -> None:
+    shutil.rmtree(QUEUE / "cpu", ignore_errors=True)
+    (QUEUE / "cpu").mkdir(parents=True)
+    lines = [f"include({quoted(Path('tests/offline.cmake').absolute())})"]
+    for test in tests:
+        command = [*MEASURE, QUEUE / "cpu" / test.name, *test.command]
+        if test.part in unbuilt_parts or not test.command:
+            command = ["sh", "-c", "echo 'The program of this test was not built.'; exit 1"]
+        properties = " ".join(f"{key} {quoted(value)}" for key, value in test.properties.items())
+        lines.append(f"add_test({test.name} {' '.join(map(quoted, command))})")
+        lines.append(f"set_tests_properties({test.name} PROPERTIES {properties})")
+    (QUEUE / "CTestTestfile.cmake").write_text("\n".join(lines) + "\n")
+
+
+def cpu_seconds(name: str) -> float:
+    try:
+        return float((QUEUE / "cpu" / name).read_text())
+    except (FileNotFoundError, ValueError):  # ctest killed the test, or never started it.
+        return 0
+
+
+def run_queue(
+    tests: list[Test], jobs: int, verdicts: Verdicts
+) -> tuple[bool, dict[str, Verdict], str]:
+    """Records each verdict at once. Returns ctest's success, the verdicts and ctest's summary."""
+    command = [
+        *("ctest", "--test-dir", QUEUE, "-j", str(jobs * SLOTS_PER_CORE), "--no-tests=error"),
+        *("--output-on-failure", "--no-label-summary"),
+        *("--output-junit", REPORT, "--test-output-size-passed", "10000000"),
+    ]
+    waiting = {test.name: test for test in tests}
+    results = {}
+    summary = ""
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, errors="replace") as ctest:
+        for line in ctest.stdout:
+            if (match := FINISHED.match(line)) and match[1] in waiting:
+                name, word, seconds = match.groups("0")
+                result = RESULTS.get(word, "failed")
+                results[name] = Verdict(result, float(seconds), cpu_seconds(name), verdicts.tree)
+                verdicts.record(waiting.pop(name), results[name])
+            if summary or (not waiting and SUMMARY.match(line)):
+                summary += line
+            else:
+                print(line, end="")
+    return ctest.returncode == 0, results, summary
+
+
+def still_to_run(tests: list[Test], passed: dict[str, Verdict]) -> list[Test]:
+    """Returns the tests that have not passed, and those that set up their fixtures."""
+    fixtures = {
+        fixture
+        for test in tests
+        if test.name not in passed
+        for fixture in test.properties.get("FIXTURES_REQUIRED", [])
+    }
+    return [
+        test
+        for test in tests
+        if test.name not in passed or fixtures & set(test.properties.get("FIXTURES_SETUP", []))
+    ]
+
+
+def print_costs(tests: list[Test], results: dict[str, Verdict], tree: str) -> None:
+    own = {name: verdict for name, verdict in results.items() if verdict.tree == tree}
+    print(f"\n{'Costliest tests':36}   CPU s  Wall s")
+    for name in sorted(own, key=lambda name: -own[name].cpu_seconds)[:COSTLIEST]:
+        print(f"{name:36}{own[name].cpu_seconds:8.0f}{own[name].seconds:8.0f}")
+    print(f"\n{'Part':36}   CPU s  Passed Skipped  Failed")
+    for part in [*sorted({test.part for test in tests}), "total"]:
+        rows = [own[t.name] for t in tests if part in (t.part, "total") and t.name in own]
+        counts = "".join(
+            f"{sum(row.result == result for row in rows):8}"
+            for result in ("passed", "skipped", "failed")
+        )
+        print(f"{part:36}{sum(row.cpu_seconds for row in rows):8.0f}{counts}")
+    print()
+    for name in sorted(results.keys() - own.keys()):
+        print(f"tests/run: {name} passed on {results[name].tree}, which has the same build files")
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--jobs", type=int, required=True)
+    parser.add_argument("--regex", default="")
+    parser.add_argument("--resume", action="store_true")
+    parser.add_argument("--check-skips", action="store_true")
+    parser.add_argument("parts", nargs="+")
+    arguments = parser.parse_args()
+
+    verdicts = Verdicts()
+    seed = os.environ.setdefault("DILOCO_SIM_SEED", str(int(verdicts.tree[:7] or "0", 16)))
+    title = f"tests/run: {verdicts.tree or 'no commit'}, DILOCO_SIM_SEED={seed}"
+    print(title)
+    catalog = Catalog(arguments.parts, arguments.regex, arguments.jobs)
+    catalog.configure()
+    tests = catalog.tests()
+    if all(test.part == "linters" for test in tests):
+        sys.exit("tests/run: no test matches")
+    earlier = {}
+    if arguments.resume:
+        earlier = {test.name: found for test in tests if (found := verdicts.earlier_pass(test))}
+        print(f"tests/run: {len(earlier)} of {len(tests)} tests have passed already")
+
+    passed, results, summary = True, {}, "Nothing is left to run; --fresh runs the tests again.\n"
+    if pending := still_to_run(tests, earlier):
+        unbuilt_parts = catalog.build(pending)
+        used = os.times()
+        title += f", {used.children_user + used.children_system:.0f} CPU s to set up and build"
+        tests = catalog.tests()  # ctest lists a command only once its program exists.
+        pending = still_to_run(tests, earlier)
+        write_queue(pending, unbuilt_parts)
+        passed, results, summary = run_queue(pending, arguments.jobs, verdicts)
+    print_costs(tests, earlier | results, verdicts.tree)
+    print(title)
+    if verdicts.tree_changed:
+        print("tests/run: the sources changed during the run; later verdicts are not recorded")
+    print(summary, end="")
+    if passed and arguments.check_skips:
+        check = [sys.executable, "tests/lint/skips.py", REPORT, "tests/expected_skips.txt"]
+        passed = subprocess.call(check) == 0
+    return 0 if passed else 1
+
+
+if __name__ == "__main__":
+    sys.stdout.reconfigure(line_buffering=True)
+    try:
+        sys.exit(main())
+    except subprocess.CalledProcessError as error:
+        sys.exit(f"tests/run: {error}")
+    except KeyboardInterrupt:
+        sys.exit(130)

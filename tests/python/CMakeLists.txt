@@ -3,7 +3,7 @@ set(unittest ${Python3_EXECUTABLE} -B -m unittest -v)
 set(short_tests equivalence_test run_test failure_test loops_test examples_test
   behind_proxy_test checks_test tensors_test restart_test waiting_test trainer_test coordinator_test
   export_test flatten_test roles_test seek_test resume_test global_model_test left_idle_test
-  long_runs_test boxes_test layouts_test sites_test doctor_test)
+  long_runs_test boxes_test layouts_test sites_test doctor_test mapping_test)
 add_test(NAME python COMMAND ${unittest} ${short_tests})
 add_test(NAME python_adapters COMMAND ${unittest} export_test -k adapters)
 add_test(NAME python_inductor COMMAND ${unittest} equivalence_test doctor_test -k compiled)
@@ -39,4 +39,6 @@ set_tests_properties(python_newest python_torchtitan PROPERTIES
   ENVIRONMENT DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY})
 set_tests_properties(python PROPERTIES LABELS "e2e;features" TIMEOUT 3600 COST 200)
 set_tests_properties(python_adapters python_inductor python_install python_sites python_torchrun
-  PROPERTIES LABELS long TIMEOUT 3600 RUN_SERIAL ON ENVIRONMENT_MODIFICATION DILOCO_E2E_LONG=set:1)
+  PROPERTIES LABELS long TIMEOUT 3600 PROCESSORS 3 ENVIRONMENT_MODIFICATION DILOCO_E2E_LONG=set:1)
+# pip compiles on every core.
+set_tests_properties(python_install PROPERTIES RUN_SERIAL ON)

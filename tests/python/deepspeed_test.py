@@ -1,5 +1,6 @@
 """DeepSpeed's own engine on Gloo ranks, from `tests/setup --frameworks`."""
 
+import dataclasses
 import itertools
 import os
 import sys
@@ -46,13 +47,14 @@ def new_engine(stage: int, model: Any = None, halves: int = 1, **config: Any) ->
     zero = {"stage": stage, "reduce_bucket_size": 1000, "allgather_bucket_size": 1000}
     # Some parameters stay gathered, and a group has several flat partitions.
     zero |= {"stage3_param_persistence_threshold": 10, "sub_group_size": 50} if stage == 3 else {}
+    zero |= config.pop("zero", {})
     config |= {
         "train_batch_size": ROWS,
         "gradient_accumulation_steps": halves,
         "gradient_clipping": 0,
         "zero_optimization": zero,
     }
-    optimizer = torch.optim.AdamW(groups, **ADAM)
+    optimizer = torch.optim.AdamW([each for each in groups if each["params"]], **ADAM)
     return deepspeed.initialize(model=model, optimizer=optimizer, config=config)[0]
 
 
@@ -218,6 +220,54 @@ class DeepSpeed(unittest.TestCase):
         with Run(Mlp(), train={"batch_tokens": ROWS, "tokens": 100 * ROWS}) as run:
             job(run, 2, main)
 
+    def test_options_that_move_the_weights_change_nothing(self) -> None:
+        def main() -> None:
+            engine = new_engine(stage, zero=more, zero_force_ds_cpu_optimizer=False)
+            with diloco.deepspeed.Worker(engine, **options(run)) as worker:
+                train(worker, engine, 0, 100)
+
+        on_cpu = {"device": "cpu", "pin_memory": False}
+        wanted = None
+        for stage, more in (
+            (2, {}),
+            (1, {"round_robin_gradients": True}),
+            (2, {"round_robin_gradients": True}),
+            (2, {"round_robin_gradients": True, "parameter_alignment": True}),
+            (2, {"round_robin_gradients": True, "offload_optimizer": on_cpu}),
+            (3, {"offload_optimizer": on_cpu, "offload_param": on_cpu}),
+            (3, {"zero_hpz_partition_size": 2}),
+            (3, {"stage3_module_granularity_threshold": 1000}),
+        ):
+            settings = {"batch_tokens": ROWS, "tokens": 2 * INTERVAL * ROWS}
+            with self.subTest((stage, more)), Run(Mlp(), train=settings, sync={"up": "fp32"}) as run:
+                job(run, 2, main)
+                assert_equal(found := run.export(), wanted := wanted or found)
+
+    def test_a_permuted_mapping_is_refused(self) -> None:
+        def swapped(*arguments: Any, own: Any = diloco.Shard.from_range, **keys: Any) -> Any:
+            return [
+                dataclasses.replace(each, offset=[2 - each.offset[0], 0])
+                for each in own(*arguments, **keys)
+            ]
+
+        def main() -> None:
+            # Equal values hide the fault until the run's model has been loaded and stepped.
+            for stage, when in itertools.product((2, 3), ("at the start", "after the first step")):
+                torch.manual_seed(0)
+                model = torch.nn.Linear(4, 4, bias=False)
+                model.weight.data *= when == "at the start"
+                engine = new_engine(stage, model)
+                with (
+                    mock.patch.object(diloco.Shard, "from_range", swapped),
+                    self.assertRaisesRegex(diloco.DilocoError, f"{when}.* of weight differ"),
+                    diloco.deepspeed.Worker(engine, **options(run)),
+                ):
+                    engine.backward(engine(torch.ones(4)).sum())
+                    engine.step()
+
+        with Run(torch.nn.Linear(4, 4, bias=False)) as run:
+            job(run, 2, main)
+
     def test_refusals(self) -> None:
         def main() -> None:
             def refused(words: str) -> Any:
@@ -226,10 +276,11 @@ class DeepSpeed(unittest.TestCase):
             engine = new_engine(3)
             version = ("0.20.4", "0.21.0")[dist.get_rank()]
             with (
-                refused("on rank 1, DeepSpeed 0.21.0"),
+                mock.patch("diloco._bridge.logger.warning") as warning,
                 mock.patch("deepspeed.__version__", version),
             ):
                 diloco.deepspeed.Worker(engine)
+            self.assertEqual("0.21.0" in str(warning.call_args), dist.get_rank() == 0)
             with refused("use diloco.deepspeed.Worker"):
                 diloco.Worker(engine, engine.optimizer).__enter__()
             with refused("DeepSpeed has partitioned"):

@@ -104,12 +104,16 @@ def new_gpt(tp: int = 1, pp: int = 1, ep: int = 1, **more: Any) -> Any:
         finalize_model_grads_func=finalize_model_grads,
         **more,
     )
+    spec = gpt_layer_specs.get_gpt_layer_local_spec(more.get("num_moe_experts"))
+    mtp = config.mtp_num_layers and gpt_layer_specs.get_gpt_mtp_block_spec(config, spec, False)
     return GPTModel(
         config,
-        gpt_layer_specs.get_gpt_layer_local_spec(more.get("num_moe_experts")),
+        spec,
+        mtp_block_spec=mtp,
+        position_embedding_type="rope" if config.mtp_num_layers else "learned_absolute",
         vocab_size=18,
         max_sequence_length=LENGTH,
-        share_embeddings_and_output_weights=True,
+        share_embeddings_and_output_weights=not config.mtp_num_layers,
         pre_process=parallel_state.is_pipeline_first_stage(),
         post_process=parallel_state.is_pipeline_last_stage(),
     )
@@ -254,6 +258,27 @@ class Megatron(unittest.TestCase):
             tied = load_file(run.initial)["embedding.word_embeddings.weight"]
             self.assertFalse(tied.equal(tied.bfloat16().float()))
 
+    def test_multi_token_prediction_in_a_pipeline(self) -> None:
+        def main() -> None:
+            model, optimizer = wrapped(new_gpt(pp=2, mtp_num_layers=1), True)
+            diloco.save_initial(model, run.initial, shards=diloco.megatron.shards(model, optimizer))
+
+        with Run() as run:
+            job(run, 2, main)
+            self.assertTrue([name for name in load_file(run.initial) if name.startswith("mtp.")])
+
+    def test_a_permuted_mapping_is_refused(self) -> None:
+        def main() -> None:
+            gpt = new_gpt(bf16=True, params_dtype=torch.bfloat16)
+            model, optimizer = wrapped(gpt, False)
+            first, second = (layer.mlp.linear_fc1.weight for layer in gpt.decoder.layers)
+            first.main_param, second.main_param = second.main_param, first.main_param
+            with self.assertRaisesRegex(diloco.DilocoError, "1.mlp.linear_fc1.weight differ"):
+                diloco.megatron.Worker(model, optimizer, **options(run)).__enter__()
+
+        with Run() as run:
+            job(run, 1, main)
+
     def test_refusals(self) -> None:
         def main() -> None:
             def refused(words: str) -> Any:
@@ -265,8 +290,10 @@ class Megatron(unittest.TestCase):
             model, optimizer = wrapped(gpt, True)
             with refused("use diloco.megatron.Worker"):
                 diloco.Worker(model, optimizer).__enter__()
-            version = ("0.16.1", "0.17.0")[dist.get_rank()]
-            with refused("on rank 1, .*0.17.0"), mock.patch("diloco.megatron.__version__", version):
+            with refused("on rank 1, .*KeyError"), contextlib.ExitStack() as faults:
+                if dist.get_rank():
+                    fault = mock.patch.object(gpt, "sharded_state_dict", side_effect=KeyError)
+                    faults.enter_context(fault)
                 diloco.megatron.Worker(model, optimizer)
             optimizer.config.use_precision_aware_optimizer = True
             with refused("does not support use_precision_aware_optimizer"):

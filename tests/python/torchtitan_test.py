@@ -327,8 +327,8 @@ class Torchtitan(unittest.TestCase):
             job(run, 2, start, True)
             job(run, 2, start, False)
 
-    def test_another_release_is_refused(self) -> None:
-        with mock.patch("torchtitan.__version__", "0.5.0"):
+    def test_another_release_gets_a_warning(self) -> None:
+        with mock.patch("torchtitan.__version__", "0.5.0"), self.assertLogs("diloco", "WARNING"):
             self.assertRaisesRegex(diloco.DilocoError, "0.5.0", diloco.torchtitan.train, None)
 
     def test_the_example(self) -> None:

@@ -2,32 +2,45 @@
 
 import contextlib
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, TypeVar
 
+from ._bridge import logger
 from ._errors import DilocoError
 from ._ranks import Ranks
 from ._worker import Worker
 
+T = TypeVar("T")
 
-def check_support(
-    framework: str, version: str, tested: str, unsupported: Callable[[], dict[str, object]]
-) -> None:
-    """Raises on every rank if any has another release, or uses a feature that is named.
 
-    An adapter reads private attributes, which another release may give another meaning.
-    """
+def inspected(framework: str, version: str, tested: tuple[str, ...], read: Callable[[], T]) -> T:
+    """Returns what `read` finds in the framework's objects. A failure raises on every rank."""
 
-    def check() -> None:
-        if not version.startswith(f"{tested}."):
+    def guarded() -> T:
+        try:
+            return read()
+        except Exception as error:
+            reason = error if isinstance(error, DilocoError) else f"this set-up ({error!r})"
             raise DilocoError(
-                f"{framework} {version} is installed, but the adapter is tested with {tested} "
-                "only; install that release, or use diloco.Worker with shards="
-            )
-        if used := [name for name, is_used in unsupported().items() if is_used]:
-            raise DilocoError(f"the adapter for {framework} does not support {used[0]}")
+                f"the adapter for {framework} {version} does not support {reason}"
+            ) from error
 
     with contextlib.closing(Ranks(f"use the adapter for {framework}")) as ranks:
-        ranks.agree(check)
+        for each in sorted(set(ranks.collect(version))):
+            if ranks.leads and ".".join(each.split(".")[:2]) not in tested:
+                logger.warning(
+                    "%s %s is installed, but the adapter is tested with %s only. It compares the "
+                    "weights that it finds with the model's; if it fails, install a tested release",
+                    framework,
+                    each,
+                    " and ".join(tested),
+                )
+        return ranks.agree(guarded)
+
+
+def refuse(features: dict[str, object]) -> None:
+    """Inside `inspected`, this refuses the first feature that is in use."""
+    if used := [name for name, is_used in features.items() if is_used]:
+        raise DilocoError(used[0])
 
 
 @contextlib.contextmanager
@@ -66,6 +79,7 @@ class FrameworkWorker(Worker):
 
     def _observe_steps(self, cleanup: contextlib.ExitStack) -> None:
         own = getattr(*self._step_method)
+        checked: list[int] = []  # The versions on which a step has been checked.
 
         def step(*arguments: Any, **options: Any) -> Any:
             self._before_step()
@@ -73,6 +87,10 @@ class FrameworkWorker(Worker):
             rate = self._options.optimizers.learning_rate()  # The step may advance the schedule.
             result = own(*arguments, **options)
             if self._end_step(result):
+                # A step copies the master weights to the model by the framework's own mapping.
+                if len(checked) < 2 and self.version not in checked and self._session.running:
+                    self._session.check_mapping(f"after the first {'sync' if checked else 'step'}")
+                    checked.append(self.version)
                 self._note_step(rate)
             return result
 

@@ -59,12 +59,15 @@ class Optimizers:
         if min(rates) == max(rates):
             return rates[0]
         if len(self._sizes) != len(groups):
-            self._sizes = [
-                sum(tensor.numel() for tensor in group["params"] if tensor.requires_grad)
-                for group in groups
-            ]
+            self._sizes = [sum(map(_trained_elements, group["params"])) for group in groups]
         squares = sum(size * rate**2 for size, rate in zip(self._sizes, rates, strict=True))
         return math.sqrt(squares / max(1, sum(self._sizes)))
+
+
+def _trained_elements(tensor: torch.Tensor) -> int:
+    """Master weights are plain tensors, which are trained even without requires_grad."""
+    is_frozen = isinstance(tensor, torch.nn.Parameter) and not tensor.requires_grad
+    return 0 if is_frozen else tensor.numel()
 
 
 def _chain(optimizer: object) -> list[Optimizer]:

@@ -3,6 +3,7 @@
 from torch import nn
 
 from ._errors import DilocoError
+from ._mapping import check_mapping
 from ._parameters import Parameters
 from ._ranks import Ranks
 from ._replicas import Replicas
@@ -37,6 +38,7 @@ class Selected:
                 "unfreeze those that the run should train"
             )
         ranks.agree(self._check_own)
+        ranks.agree(lambda: check_mapping(selection, "at the start"))
         self.replicas = Replicas(self.synced, ranks)
         self.replicas.check_equal()
         if ranks.size > 1 and not legacy:  # A legacy selection is a second attempt.

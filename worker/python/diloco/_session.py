@@ -16,6 +16,7 @@ from ._figures import Figures
 from ._flatten import Flattener
 from ._frozen import Checksums, frozen_checksums
 from ._hosts import placement
+from ._mapping import check_mapping
 from ._membership import Membership
 from ._optimizers import Optimizers
 from ._parameters import Parameters
@@ -174,6 +175,11 @@ class Session:
         report = {"loss": loss if math.isfinite(loss) else None, "tokens": counted, "lr": lr}
         figures = self._figures(*validation)
         self._exchange(report | figures | {"data_repeats": self.repeats.cause})
+
+    def check_mapping(self, when: str) -> None:
+        self.streams.synchronize()
+        reshard(self._options.model)
+        self.ranks.agree(lambda: check_mapping(self._selected.selection, when))
 
     def show_final(self, hooks: Callable[[], None]) -> None:
         """Runs hooks without the bridge, on a model that already holds the final version."""

@@ -13,31 +13,28 @@ import deepspeed
 import torch.distributed as dist
 from torch.optim import Optimizer
 
-from ._frameworks import FrameworkWorker, check_support
+from ._frameworks import FrameworkWorker, inspected, refuse
 from ._shards import Shard, Shards
 
-_TESTED = "0.20"
+_TESTED = ("0.20",)
 _OPTIMIZERS = ("DeepSpeedZeroOptimizer", "DeepSpeedZeroOptimizer_Stage3", "BF16_Optimizer")
 
 
 def shards(engine: Any) -> Shards:
     """The `shards=` of `engine.module` for `save_initial` and `load_export`. All ranks call it."""
-    kind = type(getattr(engine, "optimizer", engine)).__name__
-    check_support("DeepSpeed", deepspeed.__version__, _TESTED, lambda: _unsupported(engine, kind))
+    inspected("DeepSpeed", deepspeed.__version__, _TESTED, lambda: refuse(_unsupported(engine)))
 
     def declare(name: str, tensor: Any) -> list[Shard] | None:
         if hasattr(tensor, "ds_id"):
             return _partitioned(engine.optimizer, name, tensor)
         whole = Shard(name, tensor.shape, [0] * tensor.ndim, tensor)
-        if not (mapping := getattr(tensor, "_hp_mapping", None)):
-            return [whole]
-        start, values = mapping.lp_fragment_address.start, mapping.hp_fragment
-        return [whole, *Shard.from_range(name, tensor.shape, start, values, master=True)]
+        return [whole, *_flat_masters(engine.optimizer, name, tensor)]
 
     return declare
 
 
-def _unsupported(engine: Any, kind: str) -> dict[str, object]:
+def _unsupported(engine: Any) -> dict[str, object]:
+    kind = type(getattr(engine, "optimizer", engine)).__name__
     if kind not in _OPTIMIZERS:
         return {f"{kind}; pass the engine, with a zero_optimization.stage of 1, 2 or 3": True}
     zero = engine.optimizer
@@ -48,7 +45,31 @@ def _unsupported(engine: Any, kind: str) -> dict[str, object]:
         "offloading a part of the optimiser": hasattr(zero, "backup_optimizer"),
         "ZenFlow": engine.zenflow,
         "experts that DeepSpeed splits": engine.has_moe_layers,
+        "zero_quantized_nontrainable_weights": engine.zero_quantized_nontrainable_weights(),
     }
+
+
+def _flat_masters(zero: Any, name: str, tensor: Any) -> list[Shard]:
+    """Under ZeRO 1 and 2, a rank's master weights mirror its part of a group's flat buffer.
+
+    The parameter's address gives its place in that buffer. DeepSpeed's own `_hp_mapping` ignores
+    the reordering of `round_robin_gradients`.
+    """
+    if hasattr(zero, "bf16_groups_flat"):
+        flats, masters = zero.bf16_groups_flat, zero.fp32_groups_flat_partition
+    else:
+        flats, masters = zero.bit16_groups_flat, zero.single_partition_of_fp32_groups
+    for flat, master, group in zip(flats, masters, zero.real_dp_process_group, strict=True):
+        if flat.untyped_storage().data_ptr() == tensor.untyped_storage().data_ptr():
+            at = tensor.storage_offset() - flat.storage_offset()
+            at -= dist.get_rank(group) * master.numel()
+            if not -tensor.numel() < at < master.numel():
+                return []
+            values = master[max(at, 0) :]
+            return Shard.from_range(name, tensor.shape, max(-at, 0), values, master=True)
+    if hasattr(tensor, "_hp_mapping"):
+        raise ValueError("it has left DeepSpeed's buffer; do not move, cast or offload the model")
+    return []
 
 
 def _partitioned(zero: Any, name: str, tensor: Any) -> list[Shard]:

@@ -7,6 +7,7 @@ with diloco.megatron.Worker(chunks, optimizer, scheduler=scheduler, name="site-a
 """
 
 import re
+from collections.abc import Hashable
 from dataclasses import replace
 from typing import Any
 
@@ -16,13 +17,20 @@ from megatron.core.dist_checkpointing.dict_utils import nested_values
 from megatron.core.dist_checkpointing.mapping import ShardedTensor, ShardedTensorFactory
 from megatron.core.utils import unwrap_model
 
-from ._frameworks import FrameworkWorker, check_support
+from ._frameworks import FrameworkWorker, inspected, refuse
 from ._shards import Shard, Shards
 from ._tensors import Model, identity
 
-_TESTED = "0.16"
+_TESTED = ("0.16",)
 _OPTIMIZERS = ("DistributedOptimizer", "Float16OptimizerWithFloat16Params", "FP32Optimizer")
 _UNSUPPORTED = ("use_precision_aware_optimizer", "optimizer_cpu_offload")
+_UNSUPPORTED_IN_DDP = (
+    "use_megatron_fsdp",
+    "use_custom_fsdp",
+    "fp8_param_gather",
+    "fp4_param_gather",
+    "reuse_grad_buf_for_mxfp8_param_ag",
+)
 _STACK = re.compile(r"\b(layers|experts)\.(?!\d|experts\.)")
 
 
@@ -34,13 +42,7 @@ def shards(model: Model, optimizer: Any = None) -> Shards:
     """
     chunks = list(model) if isinstance(model, list | tuple) else [model]
     members = _members(optimizer)
-    check_support("Megatron-Core", __version__, _TESTED, lambda: _unsupported(chunks, members))
-    entries = {
-        identity(entry.data): entry
-        for chunk in unwrap_model(chunks)
-        for entry in nested_values(chunk.sharded_state_dict())
-        if isinstance(entry, ShardedTensor | ShardedTensorFactory)
-    }
+    entries = inspected("Megatron-Core", __version__, _TESTED, lambda: _entries(chunks, members))
 
     def declare(_: str, tensor: torch.Tensor) -> list[Shard]:
         if (entry := entries.get(identity(tensor))) is None:
@@ -60,6 +62,17 @@ def shards(model: Model, optimizer: Any = None) -> Shards:
     return declare
 
 
+def _entries(chunks: list[Any], members: list[Any]) -> dict[Hashable, Any]:
+    refuse(_unsupported(chunks, members))
+    metadata = {"dp_cp_group": parallel_state.get_data_parallel_group(with_context_parallel=True)}
+    return {
+        identity(entry.data): entry
+        for chunk in unwrap_model(chunks)
+        for entry in nested_values(chunk.sharded_state_dict(metadata=metadata))
+        if isinstance(entry, ShardedTensor | ShardedTensorFactory)
+    }
+
+
 def _members(optimizer: Any) -> list[Any]:
     if type(optimizer).__name__ == "ChainedOptimizer":
         return [member for each in optimizer.chained_optimizers for member in _members(each)]
@@ -76,7 +89,7 @@ def _unsupported(chunks: list[Any], members: list[Any]) -> dict[str, object]:
         **{name: any(getattr(each.config, name) for each in members) for name in _UNSUPPORTED},
         **{
             name: any(getattr(each, name, False) for each in wrappers)
-            for name in ("use_megatron_fsdp", "fp8_param_gather")
+            for name in _UNSUPPORTED_IN_DDP
         },
     }
 

@@ -10,10 +10,10 @@ from typing import Any
 import torchtitan
 
 from ._callback import leave_data_alone
-from ._frameworks import FrameworkWorker, check_support, replaced
+from ._frameworks import FrameworkWorker, inspected, replaced
 from ._worker import Worker
 
-_TESTED = "0.4"
+_TESTED = ("0.4",)
 
 
 def train(trainer: Any, **options: Any) -> Worker:
@@ -23,8 +23,7 @@ def train(trainer: Any, **options: Any) -> Worker:
     optimiser's state and the place in the data, but the weights are always the run's. A worker
     that stops early saves one. `options` are the keyword arguments of `diloco.Worker`.
     """
-    check_support("torchtitan", torchtitan.__version__, _TESTED, dict)
-    engine = trainer.engine
+    engine = inspected("torchtitan", torchtitan.__version__, _TESTED, lambda: trainer.engine)
     engine.load_checkpoint()  # train() would load it over the global model.
     saved_step = engine.num_completed_steps
     with _Worker(trainer, options) as worker, contextlib.ExitStack() as overrides:

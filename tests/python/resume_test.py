@@ -72,6 +72,24 @@ class State(unittest.TestCase):
                     )[1]
                 self.assertEqual(states["embed.weight"]["step"], 1)
 
+    def test_a_nan_does_not_replace_the_saved_state(self):
+        with Run(Net()) as run:
+            before, model = start(run, INTERVAL)[1], Net()
+            model.register_forward_hook(lambda _, __, loss: loss * torch.nan)
+            with self.assertRaisesRegex(diloco.DilocoError, "not finite"):
+                start(run, INTERVAL, model)
+            torch.testing.assert_close(start(run, 0)[1], before, rtol=0, atol=0)
+
+    def test_a_nan_that_an_earlier_release_has_saved_is_not_restored(self):
+        with Run(Net(), rounds=2) as run:
+            start(run, INTERVAL)
+            saved = torch.load(path := run.path("site-0", "python", "state-0.pt"))
+            saved["optimizers"][0]["parameters"]["embed.weight"]["state"]["exp_avg"] *= torch.nan
+            torch.save(saved, path)
+            with self.assertLogs("diloco", "WARNING") as logs:
+                start(run, None)
+            self.assertIn("state-0.pt is not finite", logs.output[0])
+
     def test_state_keeps_its_types(self):
         def trained(steps):
             state = start(run, steps, Net().bfloat16(), lambda m: Momentum(m.parameters()))[1]

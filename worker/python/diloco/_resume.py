@@ -14,6 +14,7 @@ import torch
 from ._bridge import logger
 from ._data import Place, Reader
 from ._errors import DilocoError
+from ._finite import is_finite
 from ._local_state import LocalState
 from ._marks import FORMAT, Marks, load_saved
 from ._optimizer_state import OptimizerState
@@ -55,6 +56,7 @@ class Resume:
         self.has_lost_place = False  # It is final after the first step.
         self._directory = directory
         self._ranks = ranks
+        self._optimizers = optimizers
         self._keeps_state, self._keeps_data = parts != "data", parts != "state"
         self._optimizer = OptimizerState(selection, optimizers, ranks)
         self._local = LocalState(selection, self._optimizer.named(), ranks)
@@ -171,7 +173,7 @@ class Resume:
     def save(self, position: int) -> None:
         """A start without a step leaves the earlier state, which it may have failed to use."""
         begin = time.monotonic()
-        if self._writes and self._keeps_state and self._has_stepped:
+        if self._keeps_state and self._has_stepped and self._is_sound() and self._writes:
             if self._has_unused_state:
                 self._keep_unused_state()
             self._write(self._state_path, lambda: self._state(position))
@@ -180,6 +182,19 @@ class Resume:
                     self._old_state_path().unlink(missing_ok=True)
         self._saved_at = time.monotonic()
         self._save_seconds = self._saved_at - begin
+
+    def _is_sound(self) -> bool:
+        """Whether training is finite on all ranks. The bridge checks only a sync's fragments."""
+        states = [member.state for member in self._optimizer.members]
+        if not self._ranks.most(not is_finite([*self._optimizers.tensors(), *states])):
+            return True
+        if "check" not in self._failed:
+            self._failed.add("check")
+            self._warn(
+                f"the weights or {_OPTIMIZER} are not finite, so a restart will use the last "
+                "state that was; check the data and the learning rate"
+            )
+        return False
 
     def _keep_unused_state(self) -> None:
         """The run has no copy of local tensors, so a file that may hold some is not replaced."""
@@ -266,6 +281,9 @@ class Resume:
         saved = None
         with self._reported("read"):
             saved = self._read_state()
+        if saved and not is_finite(saved["optimizers"]):  # Earlier releases saved such states.
+            self._warn(f"{self._state_path} is not finite, so it is not used", self._is_sharded)
+            saved = None
         found = self._ranks.collect(saved and (saved["shards"], saved["position"]))
         if not saved or len(set(found)) > 1 or saved["shards"] != self._shards():
             self._has_unused_state = True

@@ -25,7 +25,9 @@ if(NOT CMAKE_BUILD_TYPE)
 endif()
 set(CMAKE_UNITY_BUILD ${DILOCO_UNITY})
 set(CMAKE_UNITY_BUILD_BATCH_SIZE 16)
-set(CMAKE_CXX_FLAGS_RELEASE "-O2 -g1")
+# Most code runs once for a command or a message, and compiles much sooner at -O1. Code that
+# touches every parameter, token or byte adds DILOCO_HOT or DILOCO_VECTORISE.
+set(CMAKE_CXX_FLAGS_RELEASE "-O1 -g1")
 set(CMAKE_CXX_FLAGS_DEBUG "-O0 -g")
 
 find_program(DILOCO_CCACHE ccache)
@@ -51,6 +53,7 @@ if(DILOCO_SANITIZE)
   add_compile_options(-O1 -fsanitize=${DILOCO_SANITIZE} -fno-omit-frame-pointer)
   add_link_options(-fsanitize=${DILOCO_SANITIZE})
 else()
+  set(DILOCO_HOT $<$<CONFIG:Release>:-O2>)
   # This is for loops that -O2 does not vectorise. GCC 12 crashes on it if the
   # headers were precompiled at -O1.
   set(DILOCO_VECTORISE $<$<NOT:$<CONFIG:Debug,None>>:-O3>)
@@ -86,7 +89,10 @@ if(DILOCO_UNITY AND CMAKE_CXX_COMPILER_ID STREQUAL GNU)
   # Warns of anonymous namespaces in what it takes for headers.
   target_compile_options(diloco_options INTERFACE -Wno-subobject-linkage)
 endif()
-if(NOT CMAKE_CXX_COMPILER_ID STREQUAL GNU)
+if(CMAKE_CXX_COMPILER_ID STREQUAL GNU)
+  # GCC then collects no garbage until its heap has 768 MiB, which few units reach.
+  add_compile_options(--param=ggc-min-heapsize=786432)
+else()
   # Another compiler's warnings are no errors: it only builds the fuzz targets.
   target_compile_options(diloco_options INTERFACE -Wno-error)
 endif()
@@ -100,8 +106,27 @@ foreach(set IN ITEMS base edge)
   target_precompile_headers(precompiled_${set} PRIVATE common/precompiled/${set}.h)
 endforeach()
 
+# GCC needs the headers precompiled again for the higher levels of optimisation.
+add_library(precompiled_hot OBJECT common/precompiled/base.cc)
+target_link_libraries(precompiled_hot PRIVATE diloco_options)
+target_compile_options(precompiled_hot PRIVATE ${DILOCO_HOT})
+target_precompile_headers(precompiled_hot PRIVATE common/precompiled/base.h)
+
+# Gives a target the precompiled headers base, edge or none, or hot with its optimisation.
+function(diloco_precompiled name set)
+  if(set STREQUAL hot)
+    target_compile_options(${name} PRIVATE ${DILOCO_HOT})
+  elseif(CMAKE_CXX_COMPILER_ID STREQUAL GNU)
+    # At -O1, GCC takes the contents of a moved std::optional for uninitialised.
+    target_compile_options(${name} PRIVATE -Wno-maybe-uninitialized)
+  endif()
+  if(NOT set STREQUAL none)
+    target_precompile_headers(${name} REUSE_FROM precompiled_${set})
+  endif()
+endfunction()
+
 # diloco_library(NAME [PUBLIC lib ...] [PRIVATE lib ...] [EXCLUDE main.cc ...]
-# [PRECOMPILED edge]): all .cc files of the calling directory as one static library.
+# [PRECOMPILED edge|hot|none]): all .cc files of the calling directory as one static library.
 function(diloco_library name)
   cmake_parse_arguments(ARG "" "PRECOMPILED" "PUBLIC;PRIVATE;EXCLUDE" ${ARGN})
   if(NOT ARG_PRECOMPILED)
@@ -119,9 +144,7 @@ function(diloco_library name)
   add_library(${name} STATIC ${sources})
   target_link_libraries(${name} PUBLIC ${ARG_PUBLIC} PRIVATE diloco_options ${ARG_PRIVATE})
   target_include_directories(${name} PUBLIC ${CMAKE_SOURCE_DIR})
-  if(NOT ARG_PRECOMPILED STREQUAL none)
-    target_precompile_headers(${name} REUSE_FROM precompiled_${ARG_PRECOMPILED})
-  endif()
+  diloco_precompiled(${name} ${ARG_PRECOMPILED})
 endfunction()
 
 # diloco_program(NAME SOURCES a.cc ... LIBS lib ...)

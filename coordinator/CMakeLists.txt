@@ -22,4 +22,5 @@ add_library(coordinator_server STATIC reach.cc server.cc serving_plan.cc ${store
 target_link_libraries(coordinator_server
   PUBLIC coordinator_export coordinator_monitor coordinator_run_options coordinator_service common_metrics
   PRIVATE diloco_options)
+diloco_precompiled(coordinator_server edge)
 diloco_program(diloco-coordinator SOURCES main.cc LIBS common_flags coordinator_server)

@@ -13,12 +13,10 @@ if(Catch2_VERSION VERSION_GREATER_EQUAL 3)
   include_directories(support/catch3)
   target_link_libraries(catch_main PUBLIC Catch2::Catch2WithMain)
 endif()
-# Tests themselves are compiled for a short build; what they test has -O2.
+# Tests themselves are compiled for a short build.
 add_library(diloco_test_options INTERFACE)
 if(DILOCO_SANITIZE)
   target_compile_options(diloco_test_options INTERFACE -O0)
-else()
-  target_compile_options(diloco_test_options INTERFACE $<$<CONFIG:Release>:-O1>)
 endif()
 if(CMAKE_CXX_COMPILER_VERSION VERSION_GREATER_EQUAL 13)
   # At -O1, these versions of GCC parse again what was precompiled at -O2.

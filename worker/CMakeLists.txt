@@ -1,6 +1,7 @@
 # The local file of a worker.
 add_library(worker_config STATIC config.cc)
 target_link_libraries(worker_config PUBLIC common_base common_config common_io common_security PRIVATE diloco_options)
+diloco_precompiled(worker_config base)
 add_subdirectory(core)
 add_subdirectory(data)
 add_subdirectory(sync)
@@ -23,5 +24,4 @@ if(DILOCO_BUILD_WORKER_TORCH)
     PUBLIC worker_daemon worker_tools worker_island)
   target_precompile_headers(worker_main REUSE_FROM precompiled_base)
   diloco_program(diloco-worker LIBS worker_main)
-  add_dependencies(diloco-worker diloco-simulate)
 endif()

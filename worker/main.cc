@@ -38,7 +38,8 @@ int StartSimulator(int, char** argv) {
   execv(path.c_str(), argv);
   std::fprintf(
       stderr,
-      "diloco-worker: cannot start %s: %s; keep it beside diloco-worker\n",
+      "diloco-worker: cannot start %s: %s; keep it beside diloco-worker. In a "
+      "checkout, run cmake --build --preset release --target programs\n",
       path.c_str(), std::strerror(errno));
   return diloco::kExitFailed;
 }

@@ -1,4 +1,5 @@
-diloco_library(common_tensor PUBLIC common_base common_io)
+diloco_library(common_tensor PUBLIC common_base common_io
+  PRECOMPILED hot)
 file(GLOB codecs CONFIGURE_DEPENDS codec/*.cc)
 target_sources(common_tensor PRIVATE ${codecs})
 # The bulk loops are written to be vectorised, which -O2 does not do here. Same

@@ -38,4 +38,5 @@ class Programs:
         configure = ["cmake", "-S", str(_CHECKOUT), "--preset", "release"]
         if libtorch := os.environ.get("DILOCO_LIBTORCH"):
             configure.append(f"-DDILOCO_LIBTORCH={_CHECKOUT / libtorch}")
-        builder.build(configure, self._build, names)
+        # The quickstart does not start the bridge, but Python workers look for it in this build.
+        builder.build(configure, self._build, [*names, "diloco-bridge"])

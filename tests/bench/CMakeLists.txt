@@ -1,4 +1,5 @@
 # Speed claims; built on request, not run by ctest.
+add_compile_options(${DILOCO_HOT})
 add_executable(bench_fold EXCLUDE_FROM_ALL fold_bench.cc)
 target_link_libraries(bench_fold PRIVATE diloco_options coordinator_aggregate)
 add_executable(bench_codec EXCLUDE_FROM_ALL codec_bench.cc)

@@ -1,6 +1,7 @@
 diloco_library(worker_data
   PUBLIC common_base common_io common_config common_data common_model absl::flat_hash_map
-  PRIVATE PkgConfig::PCRE2 PkgConfig::UTF8PROC ${CMAKE_DL_LIBS})
+  PRIVATE PkgConfig::PCRE2 PkgConfig::UTF8PROC ${CMAKE_DL_LIBS}
+  PRECOMPILED hot)
 
 # A plug-in beside the programs: see sentencepiece/plugin.h.
 add_library(diloco_sentencepiece MODULE sentencepiece/plugin.cc)

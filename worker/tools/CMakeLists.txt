@@ -3,12 +3,14 @@ set(needs_torch doctor.cc doctor_site.cc eval.cc island_flags.cc local_run.cc sa
 if(DILOCO_BUILD_WORKER_TORCH)
   diloco_library(worker_tools
     PUBLIC common_base common_io common_config common_model worker_data
-    PRIVATE worker_config worker_core worker_island nlohmann_json::nlohmann_json)
+    PRIVATE worker_config worker_core worker_island nlohmann_json::nlohmann_json
+    PRECOMPILED hot)
 else()
   diloco_library(worker_tools
     PUBLIC common_base common_io common_config worker_data
     PRIVATE nlohmann_json::nlohmann_json
-    EXCLUDE ${needs_torch})
+    EXCLUDE ${needs_torch}
+    PRECOMPILED hot)
 endif()
 find_package(Iconv REQUIRED)  # In a conda environment, it is a library of its own.
 target_link_libraries(worker_tools PRIVATE

@@ -50,6 +50,7 @@ diloco_library(worker_train
   PRIVATE diloco_torch PRECOMPILED none)
 file(GLOB kernels CONFIGURE_DEPENDS kernels/*.cc)
 target_sources(worker_train PRIVATE ${kernels})
+target_compile_options(worker_train PRIVATE ${DILOCO_HOT})
 target_precompile_headers(worker_train PRIVATE torch_headers.h)
 add_subdirectory(cuda)
 add_subdirectory(island)

@@ -8,6 +8,7 @@ endif()
 add_library(diloco_arrow MODULE plugin.cc csv_column.cc ipc_column.cc parquet_column.cc)
 target_include_directories(diloco_arrow SYSTEM PRIVATE ${DILOCO_ARROW}/include)
 target_link_libraries(diloco_arrow PRIVATE diloco_options ${libraries})
+target_compile_options(diloco_arrow PRIVATE ${DILOCO_HOT})
 # One RUNPATH serves the build tree, with links beside the plug-in, and an installation.
 set_target_properties(diloco_arrow PROPERTIES
   LIBRARY_OUTPUT_DIRECTORY ${CMAKE_RUNTIME_OUTPUT_DIRECTORY}

@@ -139,7 +139,7 @@ class Checks(unittest.TestCase):
     def test_a_frozen_layer_may_change_or_be_flagged_but_not_be_trained(self):
         self.model[0].register_parameter("teacher", nn.Parameter(torch.ones(3), False))
         teacher = self.model[0].teacher
-        self.accepted(lambda _: teacher.mul_(0.9))
+        self.warned("has changed 0.teacher", lambda _: teacher.mul_(0.9))
         self.accepted(lambda _: self.model.requires_grad_(True))
         teacher.requires_grad = False
         self.optimizer = torch.optim.SGD(self.model.parameters(), lr=0.1)

@@ -239,7 +239,8 @@ class DeepSpeed(unittest.TestCase):
             (3, {"stage3_module_granularity_threshold": 1000}),
         ):
             settings = {"batch_tokens": ROWS, "tokens": 2 * INTERVAL * ROWS}
-            with self.subTest((stage, more)), Run(Mlp(), train=settings, sync={"up": "fp32"}) as run:
+            run = Run(Mlp(), train=settings, sync={"up": "fp32"})
+            with self.subTest((stage, more)), run:
                 job(run, 2, main)
                 assert_equal(found := run.export(), wanted := wanted or found)
 

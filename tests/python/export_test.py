@@ -68,6 +68,12 @@ class Exports(unittest.TestCase):
         self.assert_same(PeftModel.from_pretrained(self.load(), self.out), model)
         self.assertEqual(AutoTokenizer.from_pretrained(self.out)("a").input_ids, [97])
 
+    def test_an_export_has_the_processor_of_its_base(self):
+        Path(self.base, "preprocessor_config.json").write_text(text := '{"feature_size": 8}')
+        self.start(self.load())
+        self.cluster.export()
+        self.assertEqual(Path(self.out, "preprocessor_config.json").read_text(), text)
+
     def test_a_partly_frozen_model_loads_whole_in_its_dtype(self):
         model = self.load(dtype=torch.bfloat16).float()
         model.lm_head.requires_grad_(False)

@@ -16,7 +16,7 @@ import torchtitan.models.llama3  # noqa: F401  Imported once, before the forks.
 from accelerate import Accelerator, DataLoaderConfiguration
 from equivalence_test import EXACT, ROUNDS, reference
 from examples_test import run_example, short_run, tiny_llama
-from support import INTERVAL, ROOT, Net, Run, adam, assert_holds, data, load_file, step
+from support import INTERVAL, ROOT, Net, Run, adam, assert_holds, data, step
 from torch.utils.data import DataLoader, DistributedSampler
 from transformers import AutoModelForCausalLM, AutoTokenizer
 from trl import SFTTrainer  # noqa: F401
@@ -193,5 +193,5 @@ class Examples(unittest.TestCase):
             run.join_forks()
             words = Path(run.path("0-0")).read_text().split()
             self.assertLess(float(words[-1]), float(words[2]) - 1)
-            initial, final = load_file(run.initial), run.export()
+            initial, final = run.initial_tensors(), run.export()
             self.assertEqual([name for name in initial if final[name].equal(initial[name])], [])

@@ -7,7 +7,7 @@ import unittest
 from pathlib import Path
 
 import torch
-from safetensors.torch import load_file, save_file
+from safetensors.torch import save_file
 from support import INTERVAL, TOKENS, Net, Run, adam, assert_holds, data, harness, step
 from torch import nn
 
@@ -85,7 +85,7 @@ class NamedTensors(unittest.TestCase):
         model = Net(norm=nn.BatchNorm1d)
         optimizer = adam(model)
         with Run(model) as run:
-            count = sum(tensor.numel() for tensor in load_file(run.initial).values())
+            count = sum(tensor.numel() for tensor in run.initial_tensors().values())
             os.remove(run.initial)
             plan = json.loads(run.must("plan", run.path("run.yaml"), "--json"))
             self.assertEqual(plan["parameters"], count)

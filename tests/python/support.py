@@ -107,6 +107,10 @@ class Run(harness.Cluster):
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
+    def initial_tensors(self):
+        found = load_file(self.initial)
+        return {name: found[name] for name in found if not name.startswith("diloco.file.")}
+
     def folded(self):
         return int(self.status().get("folded_tokens", 0))
 

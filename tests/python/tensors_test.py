@@ -5,7 +5,7 @@ import unittest
 import warnings
 
 import torch
-from safetensors.torch import load_file, save_file
+from safetensors.torch import save_file
 from support import INTERVAL, Net, Run, adam, assert_holds, data, diloco, step
 from torch import nn
 from torch.ao import quantization
@@ -112,7 +112,7 @@ class Tensors(unittest.TestCase):
         model.inner.register_buffer("phase", torch.tensor([1j]))
         with Run(rounds=1) as run:
             diloco.save_initial(Net(), run.initial)
-            save_file({f"inner.{n}": t for n, t in load_file(run.initial).items()}, run.initial)
+            save_file({f"inner.{n}": t for n, t in run.initial_tensors().items()}, run.initial)
             run.start_coordinator()
             with self.assertNoLogs("diloco", "WARNING"):
                 train(run, model)

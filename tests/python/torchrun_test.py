@@ -40,7 +40,7 @@ class Torchrun(unittest.TestCase):
             torchrun += ["--master-addr=127.0.0.1", f"--master-port={harness.free_port()}"]
             run.workers[0] = run.start_program([*torchrun, __file__, run.dir, run.address], "job")
             run.wait(lambda: os.path.exists(run.initial), "the initial file is written")
-            assert_holds(Net(norm=torch.nn.BatchNorm1d), load_file(run.initial))
+            assert_holds(Net(norm=torch.nn.BatchNorm1d), run.initial_tensors())
             run.start_coordinator()
             run.finish()
             self.assertEqual([worker["name"] for worker in run.status()["workers"]], ["site-a"])

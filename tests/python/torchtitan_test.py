@@ -14,7 +14,7 @@ from unittest import mock
 
 import torch
 import torchtitan.tools.utils
-from support import INTERVAL, Run, diloco, load_file
+from support import INTERVAL, Run, diloco
 from torch.distributed.fsdp import FSDPModule
 from two_layouts import (
     ADAM,
@@ -226,7 +226,7 @@ class Torchtitan(unittest.TestCase):
             return dict(model.named_parameters()), loss
 
         def compare() -> None:
-            initial = load_file(run.initial)
+            initial = run.initial_tensors()
             hidden = [name for name in found if re.search(r"\.(wo|w2)\.weight", name)]
             hidden = [name for name in hidden if found[name].ndim == 2]
             wanted = plain_diloco(initial, make, hidden, lambda n: 1 - (2 * n + 1) / (2 * STEPS))

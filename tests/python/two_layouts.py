@@ -11,7 +11,7 @@ from unittest import mock
 
 import torch
 import torch.distributed as dist
-from support import INTERVAL, ROOT, Run, data, harness, load_file
+from support import INTERVAL, ROOT, Run, data, harness
 from torch import nn
 
 from diloco._session import Session
@@ -171,6 +171,6 @@ def run_example(name: str, *flags: list[str], tokens: int = 512) -> None:
         for site, own in enumerate(flags):
             start_job(run, 2, start, *own, "--coordinator", run.address, "--name", f"site-{site}")
         run.join_forks()
-        initial, final = load_file(run.initial), run.export()
+        initial, final = run.initial_tensors(), run.export()
         assert run.folded() == run.settings["train"]["tokens"], run.folded()
         assert not [name for name in initial if final[name].equal(initial[name])]

@@ -1,10 +1,13 @@
-"""Checksums by which the coordinator tells whether the sites have the same frozen weights."""
+"""Checksums by which the coordinator tells whether the sites have the same constants."""
 
+import re
 import zlib
 
 import torch
 
 from ._parameters import Parameters
+from ._ranks import Ranks
+from ._tensors import Selection
 
 Checksums = dict[str, dict[str, int]]
 
@@ -36,3 +39,24 @@ def frozen_checksums(frozen: Parameters) -> Checksums:
             for precision, each in sums.items()
         }
     return checksums
+
+
+def table_checksums(selection: Selection, ranks: Ranks) -> Checksums:
+    """Covers the integer tensors, apart from counters and those in which the ranks differ."""
+    own = {
+        slot.name: zlib.crc32(slot.tensor.cpu().contiguous().numpy().data)
+        for slot in selection.integers
+        if slot.held.numel() > 1
+    }
+    found: dict[str, set[int]] = {}
+    for report in ranks.collect(own):
+        for name, value in report.items():
+            found.setdefault(name, set()).add(value)
+    names = sorted(name for name in found if len(found[name]) == 1)
+    return {name: {"integers": found[name].pop()} for name in names[:_MOST_TENSORS]}
+
+
+def refused_tables(refusal: Exception, tables: Checksums) -> list[str]:
+    """Reads the list in the coordinator's refusal of constants, which has no typed cause."""
+    names = re.search(r"\n  different \(\d+\): (.*)", str(refusal))
+    return [name for name in names[1].split("; ") if name in tables] if names else []

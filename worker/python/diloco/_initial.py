@@ -18,8 +18,9 @@ from torch.distributed.tensor import DTensor
 
 from ._boxes import Box
 from ._bridge import logger
+from ._constants import CONSTANTS_FILE, constants_file, load_constants
 from ._errors import DilocoError
-from ._frozen import frozen_checksums
+from ._frozen import frozen_checksums, table_checksums
 from ._parameters import Parameters
 from ._pretrained import pretrained_files
 from ._ranks import Ranks
@@ -41,13 +42,13 @@ def save_initial(
 ) -> None:
     """Saves the trainable parameters and float buffers for the run file's `model.from`.
 
-    The file also carries checksums of the frozen weights, and what the exports of a transformers
+    The file also carries the constants or their checksums, and what the exports of a transformers
     or PEFT model need. Only rank 0 writes. If the model has DTensors, is a list of stages or
     comes with `shards`, every rank must call this.
 
     Args:
-        tokenizer: A transformers tokenizer for the exports. Defaults to that of the directory or
-            cached repository that the model was loaded from.
+        tokenizer: A transformers tokenizer or processor for the exports. Defaults to that of the
+            directory or cached repository that the model was loaded from.
         exclude, shards: As for Worker.
     """
     target = Path(path)
@@ -63,10 +64,15 @@ def save_initial(
         for name, whole in selected.synced.catalog.tensors.items():
             entries[name] = Entry(_stored(whole.dtype), whole.shape, selected.synced.chunks(name))
             metadata[f"diloco.kind.{name}"] = whole.kind
-        if checksums := frozen_checksums(selected.frozen):
+        tables = table_checksums(selected.selection, ranks)
+        if checksums := frozen_checksums(selected.frozen) | tables:
             metadata["diloco.file.frozen.json"] = json.dumps(checksums)
         files, slots = pretrained_files(selected.selection, tokenizer)
         metadata |= {f"diloco.file.{name}": text for name, text in files.items()}
+        if data := constants_file(selected, files, ranks):
+            chunk = torch.frombuffer(bytearray(data), dtype=torch.uint8)
+            name = f"diloco.file.{CONSTANTS_FILE}"
+            entries[name] = Entry(torch.uint8, (len(data),), iter([chunk]))
         with tempfile.TemporaryFile() as spool:  # The header needs the attachments' sizes.
             for number, data in enumerate(_attachments(selected.selection, slots, ranks)):
                 chunks = _read_back(spool, spool.tell(), spool.write(data))
@@ -153,6 +159,7 @@ def load_export(
             listed(missing),
         )
     _load_parts(parts, sources)
+    load_constants(names, Path(directory))
 
 
 def _load_parts(parts: list[Shard], sources: dict[str, Any]) -> None:
@@ -183,4 +190,5 @@ def _open_export(directory: str | os.PathLike[str]) -> dict[str, Any]:
     index = Path(directory, "model.safetensors.index.json")
     if index.exists() and (lost := json.loads(index.read_text())["weight_map"].keys() - sources):
         raise DilocoError(f"{directory} lacks the file that holds {min(lost)}; export it again")
-    return sources
+    # Integers are constants, which `load_constants` reads from their own file.
+    return {name: each for name, each in sources.items() if "F" in each.get_dtype()}

@@ -19,7 +19,18 @@ _TOKENIZER_FILES = (
     "special_tokens_map.json",
     "added_tokens.json",
     "chat_template.jinja",
+    "vocab.json",
+    "vocab.txt",
+    "merges.txt",
+    "normalizer.json",
 )
+_PROCESSOR_FILES = (
+    "processor_config.json",
+    "preprocessor_config.json",
+    "video_preprocessor_config.json",
+    "chat_template.json",
+)
+_VOCABULARIES = {"tokenizer.json", "vocab.json", "vocab.txt"}
 
 
 def pretrained_files(selection: Selection, tokenizer: Any) -> tuple[dict[str, str], list[Slot]]:
@@ -36,8 +47,12 @@ def pretrained_files(selection: Selection, tokenizer: Any) -> tuple[dict[str, st
         # A library that nobody has imported has made no model.
         kind = getattr(sys.modules.get(library), name, ())
         for model in (module for module in outermost if isinstance(module, kind)):
+            source = getattr(model, "name_or_path", "")
             if tokenizer is None:
-                files = _source_tokenizer_files(getattr(model, "name_or_path", ""))
+                files = _source_files(source, _TOKENIZER_FILES)
+                files = files if _VOCABULARIES & files.keys() else {}
+            if files.keys().isdisjoint(_PROCESSOR_FILES):
+                files |= _source_files(source, _PROCESSOR_FILES)
             has_adapter = library == "peft" or getattr(model, "_hf_peft_config_loaded", False)
             try:
                 described, frozen = (adapter_files if has_adapter else _model_files)(
@@ -94,7 +109,7 @@ def _tokenizer_files(tokenizer: Any) -> dict[str, str]:
     if not hasattr(tokenizer, "save_pretrained"):
         raise TypeError(f"tokenizer must be one of transformers, not {type(tokenizer).__name__}")
     files = _saved_files(tokenizer)
-    if not {"tokenizer.json", "vocab.json", "vocab.txt"} & files.keys():
+    if "tokenizer_config.json" in files and not _VOCABULARIES & files.keys():
         logger.warning(
             "the tokenizer has no vocabulary in text form for the initial file; save it to a "
             "directory, and name that in the run file's data.tokenizer"
@@ -102,12 +117,12 @@ def _tokenizer_files(tokenizer: Any) -> dict[str, str]:
     return files
 
 
-def _source_tokenizer_files(source: str) -> dict[str, str]:
+def _source_files(source: str, names: tuple[str, ...]) -> dict[str, str]:
     """Reads the directory that a model came from, or else the hub's cache. Downloads nothing."""
     from huggingface_hub import try_to_load_from_cache
 
     files = {}
-    for name in _TOKENIZER_FILES if source else ():
+    for name in names if source else ():
         try:
             local = Path(source).is_dir()
             path = Path(source, name) if local else try_to_load_from_cache(source, name)
@@ -115,7 +130,7 @@ def _source_tokenizer_files(source: str) -> dict[str, str]:
             return {}
         if isinstance(path, str | Path) and Path(path).is_file():
             files[name] = Path(path).read_text("utf-8")
-    return files if "tokenizer.json" in files else {}
+    return files
 
 
 def _saved_files(savable: Any) -> dict[str, str]:

@@ -13,7 +13,9 @@ import torch
 
 from ._bridge import logger
 from ._data import Place, Reader
+from ._entries import Entries
 from ._errors import DilocoError
+from ._extra_state import ExtraState
 from ._finite import is_finite
 from ._local_state import LocalState
 from ._marks import FORMAT, Marks, load_saved
@@ -49,6 +51,7 @@ class Resume:
         directory: Path,
         parts: Parts,
         selection: Selection,
+        entries: Entries,
         optimizers: Optimizers,
         ranks: Ranks,
     ) -> None:
@@ -59,7 +62,8 @@ class Resume:
         self._optimizers = optimizers
         self._keeps_state, self._keeps_data = parts != "data", parts != "state"
         self._optimizer = OptimizerState(selection, optimizers, ranks)
-        self._local = LocalState(selection, self._optimizer.named(), ranks)
+        self._local = LocalState(selection, entries, self._optimizer.named(), ranks)
+        self._extra = ExtraState(selection)
         self._is_sharded = self._optimizer.is_sharded or self._local.is_sharded
         self._state_path = directory / f"state-{ranks.rank if self._is_sharded else 0}.pt"
         self._finished_path = directory / "finished"
@@ -250,6 +254,7 @@ class Resume:
             "shards": self._shards(),
             "optimizers": self._optimizer.state(),
             "local": self._local.state(),
+            "extra": self._extra.state(),
         }
 
     def _shards(self) -> int:
@@ -300,6 +305,7 @@ class Resume:
                     is_warm, problems = self._optimizer.restore(saved["optimizers"], misfits)
             (self._restored if is_warm else self._left_out).append(_OPTIMIZER)
         names, lost = self._local.restore(saved["local"])
+        lost += self._extra.restore(saved.get("extra", {}))
         self._restored += [f"{_LOCAL} ({listed_names(names)})"] * bool(names)
         self._left_out += [f"some {_LOCAL}"] * bool(lost)
         if saved["position"] is None and not finished:

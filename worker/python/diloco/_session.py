@@ -11,10 +11,11 @@ import torch
 
 from ._bridge import Bridge, Message, logger
 from ._drift import Drift
+from ._entries import Entries
 from ._errors import Cause, DilocoError, caused
 from ._figures import Figures
 from ._flatten import Flattener
-from ._frozen import Checksums, frozen_checksums
+from ._frozen import Checksums, frozen_checksums, refused_tables, table_checksums
 from ._hosts import placement
 from ._mapping import check_mapping
 from ._membership import Membership
@@ -29,7 +30,7 @@ from ._scratch import default_scratch, set_aside
 from ._select import Selected
 from ._shards import Shards, overwrite
 from ._streams import Streams
-from ._tensors import Exclude, reshard
+from ._tensors import Exclude, listed_names, reshard
 from ._tokens import Tokens
 from ._watchdog import Watchdog
 
@@ -102,6 +103,7 @@ class Session:
         self.hooks_for: Callable[[int, bool], Callable[[], None] | None] = lambda *_: None
         self.drift: Drift | None = None  # The leader's.
         self.resume: Resume | None = None
+        self.entries: Entries | None = None
         # Asked from another thread. If it says yes, the worker leaves without submitting.
         self.is_abandoned: Callable[[], bool] = lambda: False
         self._options = options
@@ -131,6 +133,8 @@ class Session:
             self._select(ranks)
             self._introduce(ranks)
             self._joined = True
+            selection = self._selected.selection
+            self.entries = Entries(selection, ranks)
             self.flattened = tuple(self._flattener.names[ranks.collect(self._flattener.rule)[0]])
             if ranks.leads:
                 self._flattener.report()
@@ -139,7 +143,7 @@ class Session:
             parts, optimizers = self._options.resume, self._options.optimizers
             if parts and (self.running or self.finished) and isinstance(scratch, Path):
                 directory = state_directory(scratch, self._lineage, self.position)
-                self.resume = Resume(directory, parts, self._selected.selection, optimizers, ranks)
+                self.resume = Resume(directory, parts, selection, self.entries, optimizers, ranks)
                 self.resume.restore(self.position, self._lineage, self.finished)
                 if self.finished:
                     self.resume.note_finish(self._lineage)
@@ -247,12 +251,14 @@ class Session:
             scratch = default_scratch(settings.get("name"))
             settings["scratch"] = str(scratch)
         frozen: Checksums | None = frozen_checksums(self._selected.frozen)
+        tables = table_checksums(self._selected.selection, ranks)
         mismatch, place = None, placement(ranks)
         while True:
             settings["hidden"] = self._flattener.names
             if ranks.leads:
                 self.drift = Drift(self._selected, self._options.optimizers)
-            tensors = _describe(self._parameters, frozen)
+            checksums = None if frozen is None else frozen | tables
+            tensors = _describe(self._parameters, checksums)
             try:
                 return self._exchange({**settings, **place, **tensors})
             except DilocoError as refusal:
@@ -267,7 +273,7 @@ class Session:
                     if ranks.size > 1 and cause == Cause.EXTRA_TENSORS:
                         mismatch = DilocoError(f"{refusal}\n{TIE_ADVICE}")
                     self._select(ranks, legacy=True)
-                    if _describe(self._parameters, frozen) == tensors:
+                    if _describe(self._parameters, checksums) == tensors:
                         raise mismatch from None
                 elif scratch and cause == Cause.SCRATCH_LOCKED:
                     raise DilocoError(
@@ -277,6 +283,14 @@ class Session:
                     moved = ranks.leads and scratch and set_aside(scratch)
                     if not any(ranks.collect(moved)):
                         raise
+                elif different := refused_tables(refusal, tables):
+                    tables = {}  # They may be counts from the site's own checkpoint.
+                    if ranks.leads:
+                        logger.warning(
+                            "the integers in %s are not those that save_initial saw, which exports "
+                            "have. Seed them if they are random, or name them in exclude=",
+                            listed_names(different),
+                        )
                 else:  # A rank may be gone, so the others must not meet again.
                     raise
 
@@ -305,6 +319,9 @@ class Session:
         self.left_idle = order == Order.END_IDLE
         if first:
             self.finished, self.progress = True, 1.0
+        if self.entries and self._has_stepped:
+            reshard(self._options.model)
+            self._was_saved &= not self.entries.check(in_full=True)
         if self.resume and not self._was_saved:
             self._mark(int(second), saves=True)
         if self.resume and self.finished:
@@ -427,6 +444,8 @@ class Session:
         ranks.agree(prepare)
         if self._has_stepped:
             self._selected.replicas.check_trained_alike()
+        if self.entries:
+            self.entries.check()
         self._is_open = True
 
     def _lend(self, ranks: Ranks, drift: Drift) -> None:

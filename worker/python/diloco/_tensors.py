@@ -21,6 +21,7 @@ Exclude = Excluded | Iterable[Excluded]
 
 FLOATS = (torch.float32, torch.bfloat16, torch.float16, torch.float64)
 _DTYPES = (*FLOATS, torch.complex64, torch.complex128, torch.complex32)
+_INTEGERS = (torch.bool, torch.uint8, torch.int8, torch.int16, torch.int32, torch.int64)
 _WRAPPED = ("_orig_mod", "_checkpoint_wrapped_module")
 
 # Whether a buffer was unset when it was first seen. An observer's soon gets values, but a model
@@ -170,6 +171,7 @@ class Selection(Names):
             for slot in slots
             if slot.kind != "buffer" and has_values(slot.held) and identity(slot.held) not in found
         ]
+        self.integers = [slot for slot in slots if has_integers(slot.held)]
 
     def find_excluded(self, slots: list[Slot]) -> set[int]:
         ids: set[int] = set()
@@ -238,6 +240,16 @@ def has_values(tensor: torch.Tensor) -> bool:
     )
     dense = plain and not tensor.is_meta and tensor.layout == torch.strided
     return dense and tensor.dtype in _DTYPES
+
+
+def has_integers(tensor: torch.Tensor) -> bool:
+    is_dense = type(tensor) in (torch.Tensor, nn.Parameter) and tensor.layout == torch.strided
+    return is_dense and tensor.dtype in _INTEGERS and not tensor.is_meta
+
+
+def stored_part(tensor: torch.Tensor) -> torch.Tensor:
+    """Like `local_part`, but it also finds the partition of a parameter that ZeRO 3 has emptied."""
+    return local_part(getattr(tensor, "ds_tensor", tensor))
 
 
 def local_part(tensor: torch.Tensor) -> torch.Tensor:

@@ -11,6 +11,7 @@ import torch
 
 from ._bridge import Message, logger
 from ._data import Batch, Reader, repeated
+from ._entries import Treatment
 from ._errors import DilocoError
 from ._figures import Number
 from ._flatten import Patterns, flatten_patterns
@@ -208,6 +209,14 @@ class Worker:
     def flattened(self) -> tuple[str, ...]:
         """The names of the matrices whose updates are flattened. It is empty until joining."""
         return self._session.flattened
+
+    @property
+    def entries(self) -> dict[str, Treatment]:
+        """Whether each entry of this rank's `state_dict()` is synchronised, constant or local.
+
+        It is empty until joining. A constant that the loop changes becomes local.
+        """
+        return dict(self._session.entries.treatments) if self._session.entries else {}
 
     def __enter__(self) -> "Worker":
         if self._cleanup:

@@ -1,0 +1,82 @@
+"""Every entry of a state_dict() is synchronised, constant or local."""
+
+import unittest
+from typing import Any
+
+import torch
+from resume_test import start
+from support import INTERVAL, Net, Run, adam, assert_holds, diloco
+from torch import nn
+from torch.distributed.device_mesh import init_device_mesh
+from torch.distributed.fsdp import fully_shard
+from two_layouts import job
+
+
+class Mixed(Net):
+    def __init__(self, changes: bool = False) -> None:
+        super().__init__(norm=nn.BatchNorm1d)
+        self.teacher = nn.Parameter(torch.rand(5000), requires_grad=False)
+        self.register_buffer("table", torch.arange(9) + 2**40)
+        self.changes, self.calls = changes, 0
+
+    def forward(self, ids: torch.Tensor) -> torch.Tensor:
+        if self.changes:
+            self.calls += 1
+            self.teacher.data[1] += 1  # Neither a sample nor the tensor's version shows this.
+            self.head.bias.data[3] += 1
+        return super().forward(ids)
+
+    def get_extra_state(self) -> Any:
+        return {"calls": self.calls}
+
+    def set_extra_state(self, state: Any) -> None:
+        self.calls = state["calls"]
+
+
+class Entries(unittest.TestCase):
+    def test_each_is_listed_and_the_constants_are_checked_and_exported(self) -> None:
+        model = Mixed()
+        with Run(model) as run:
+            model.table += 1
+            with self.assertLogs("diloco", "WARNING") as logs:
+                with run.worker(model, adam(model)) as worker:
+                    wanted = dict.fromkeys(model.state_dict(), "synchronised")
+            self.assertIn("the integers in table are not", str(logs.output))
+            wanted |= dict.fromkeys(("teacher", "table", "head.bias"), "constant")
+            wanted |= dict.fromkeys(("_extra_state", "blocks.2.num_batches_tracked"), "local")
+            self.assertEqual(worker.entries, wanted)
+            model.teacher.zero_()
+            run.export("--dtype", "bf16")
+            with self.assertLogs("diloco", "WARNING"):
+                diloco.load_export(model, run.path("export"))
+            assert_holds(model, {"table": Mixed().table, "teacher": Mixed().teacher})
+            diloco.load_export(Net(norm=nn.BatchNorm1d), run.path("export"))
+
+    def test_a_constant_that_changes_is_named_and_survives_restarts(self) -> None:
+        with Run(Mixed()) as run:
+            with self.assertLogs("diloco", "WARNING") as logs:
+                first = start(run, INTERVAL, Mixed(changes=True))[0]
+                start(run, INTERVAL, Mixed())
+                last = start(run, 1, Mixed())[0]
+            self.assertRegex(str(logs.output), "changed head.bias, .*changed teacher, ")
+            run.export()
+            diloco.load_export(last, run.path("export"))
+        assert_holds(last, {"teacher": first.teacher, "head.bias": first.head.bias})
+        self.assertEqual(last.calls, INTERVAL)
+
+    def test_a_sharded_constant_may_change_on_one_rank(self) -> None:
+        def make() -> Any:
+            return fully_shard(Net(), mesh=init_device_mesh("cpu", (2,)))
+
+        def changing(model: Any) -> torch.optim.Optimizer:
+            optimizer, own = adam(model), model.head.bias.to_local()
+            optimizer.register_step_post_hook(lambda *_: own.add_(torch.distributed.get_rank()))
+            return optimizer
+
+        def main() -> None:
+            first = start(run, INTERVAL, make(), changing)[0].head.bias.full_tensor()
+            self.assertFalse(first.equal(Net().head.bias))
+            assert_holds(start(run, 0, make())[0], {"head.bias": first})
+
+        with Run(Net()) as run:
+            job(run, 2, main)

@@ -1,0 +1,103 @@
+"""Sorts the entries of a model's state_dict(), and notices when a constant changes."""
+
+import weakref
+from typing import Literal
+
+import torch
+from torch import nn
+
+from ._bridge import logger
+from ._extra_state import extra_state_owners
+from ._ranks import Ranks
+from ._samples import checksum, sample
+from ._tensors import Selection, Slot, has_integers, has_values, identity, listed_names, stored_part
+
+Treatment = Literal["synchronised", "constant", "local"]
+
+_SMALL = 4096  # A tensor of so many values is compared in full at every sync.
+_changed: weakref.WeakKeyDictionary[nn.Module, set[str]] = weakref.WeakKeyDictionary()
+
+
+def has_changed(slot: Slot) -> bool:
+    """Whether a worker of this process has seen the tensor change outside the run."""
+    return slot.attribute in _changed.get(slot.owner, ())
+
+
+class Entries:
+    """Every rank makes the same calls. A constant that changes on any rank becomes local."""
+
+    def __init__(self, selection: Selection, ranks: Ranks) -> None:
+        self._ranks = ranks
+        self.treatments: dict[str, Treatment] = {}
+        self.unchanged: dict[str, _Watch] = {}  # These are neither trained nor synchronised.
+        synced = {identity(slot.held) for slot in selection.synced}
+        for slot in selection.slots():
+            tensor = slot.held
+            if identity(tensor) in synced:
+                self.treatments[slot.name] = "synchronised"
+                continue
+            # Any other buffer is a counter, an observer or a mask.
+            is_constant = slot.kind != "buffer" or (has_integers(tensor) and tensor.numel() > 1)
+            is_constant &= id(tensor) not in selection.excluded_ids
+            self.treatments[slot.name] = "constant" if is_constant else "local"
+            if not tensor.requires_grad and (has_values(tensor) or has_integers(tensor)):
+                self.unchanged[slot.name] = _Watch(slot)
+        for name in extra_state_owners(selection):
+            self.treatments[name] = "local"
+        self._has_any = ranks.most(bool(self.unchanged))
+
+    def check(self, in_full: bool = False) -> bool:
+        """Returns whether a further tensor has changed."""
+        own = [name for name, watch in self.unchanged.items() if watch.differs(in_full)]
+        if not (self._has_any and self._ranks.most(bool(own))):
+            return False
+        reports = self._ranks.collect({name: self.treatments[name] for name in own})
+        found = {name: treatment for report in reports for name, treatment in report.items()}
+        for name in found.keys() & self.unchanged.keys():
+            slot = self.unchanged.pop(name).slot
+            _changed.setdefault(slot.owner, set()).add(slot.attribute)
+            self.treatments[name] = "local"
+        constants = [name for name, treatment in found.items() if treatment == "constant"]
+        if constants and self._ranks.leads:
+            logger.warning(
+                "the loop has changed %s, which the run takes for constant. Each site now keeps "
+                "its own values, and exports lack the change. To average such a tensor, make it a "
+                "float buffer before save_initial; if it is meant to be local, name it in exclude=",
+                listed_names(constants),
+            )
+        return True
+
+
+class _Watch:
+    """Reads a whole tensor only if it is small, or there is a sign of a write."""
+
+    def __init__(self, slot: Slot) -> None:
+        self.slot = slot
+        tensor = stored_part(slot.held)
+        self._stamp, self._checksum = _stamp(slot), _checksum(tensor)
+        self._sample = _sample(tensor).clone()
+
+    def differs(self, in_full: bool) -> bool:
+        if not (has_values(self.slot.held) or has_integers(self.slot.held)):
+            return False
+        tensor, before = stored_part(self.slot.held), self._stamp
+        self._stamp = _stamp(self.slot)
+        # A write through `.data` leaves the stamp as it is.
+        if not in_full and self._stamp == before:
+            now = _sample(tensor)
+            if now.equal(self._sample.to(now)):
+                return False
+        return _checksum(tensor) != self._checksum
+
+
+def _stamp(slot: Slot) -> tuple[int, int]:
+    return id(slot.held), 0 if slot.held.is_inference() else slot.held._version
+
+
+def _sample(tensor: torch.Tensor) -> torch.Tensor:
+    return tensor.detach() if tensor.numel() <= _SMALL else sample(tensor)
+
+
+def _checksum(tensor: torch.Tensor) -> object:
+    parts = (tensor.real, tensor.imag) if tensor.is_complex() else (tensor,)
+    return tensor.shape, [checksum(part.detach()) for part in parts]

@@ -67,7 +67,9 @@ identity_before=$(identity_stamp)
 
 # The worker creates this file if it leaves because of idle_timeout.
 export DILOCO_IDLE_FILE=$DILOCO_SCRATCH.idle-$job
-rm -f "$DILOCO_IDLE_FILE"
+# Python exits with 1 after any exception, so the package creates this file if the cause may pass.
+export DILOCO_RETRY_FILE=$DILOCO_SCRATCH.retry-$job
+rm -f "$DILOCO_IDLE_FILE" "$DILOCO_RETRY_FILE"
 
 cpus=$SLURM_CPUS_ON_NODE
 tasks=${SLURM_NTASKS:-$((SLURM_JOB_NUM_NODES * ${SLURM_NTASKS_PER_NODE:-1}))}
@@ -142,7 +144,9 @@ status=$?
 rank_killed=$((tasks > 1 && status >= 128))
 idle=0
 [[ ! -e $DILOCO_IDLE_FILE ]] || idle=1
-rm -f "$DILOCO_IDLE_FILE"
+temporary=$((status == TEMPORARY_FAILURE))
+[[ ! -e $DILOCO_RETRY_FILE ]] || temporary=$((status != 0))
+rm -f "$DILOCO_IDLE_FILE" "$DILOCO_RETRY_FILE"
 
 # The worker replaces identity.json whenever it joins. If --scratch has moved it, assume a join.
 joined() {
@@ -182,7 +186,7 @@ elif ((idle)); then
   # multiple of the period in Unix time, so that sites which wait for each other return together.
   delay=$((IDLE_PERIOD - $(date +%s) / 60 % IDLE_PERIOD))
   scontrol requeue "$job" && scontrol update JobId="$job" StartTime="now+${delay}minutes"
-elif ((out_of_time || status == TEMPORARY_FAILURE || rank_killed)) && may_retry; then
+elif ((out_of_time || temporary || rank_killed)) && may_retry; then
   scontrol requeue "$job" && ! joined && back_off
 else
   rm -f "$failures"

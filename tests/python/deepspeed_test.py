@@ -236,7 +236,7 @@ class DeepSpeed(unittest.TestCase):
             (2, {"round_robin_gradients": True, "offload_optimizer": on_cpu}),
             (3, {"offload_optimizer": on_cpu, "offload_param": on_cpu}),
             (3, {"zero_hpz_partition_size": 2}),
-            (3, {"stage3_module_granularity_threshold": 1000}),
+            (3, {"leaf_module": {"names": ["4"]}}),
         ):
             settings = {"batch_tokens": ROWS, "tokens": 2 * INTERVAL * ROWS}
             run = Run(Mlp(), train=settings, sync={"up": "fp32"})

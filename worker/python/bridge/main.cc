@@ -72,6 +72,7 @@ nlohmann::json LastMessage(const absl::StatusOr<DaemonEnd>& end) {
   if (!end.ok()) {
     return {{"op", "error"},
             {"message", std::string(end.status().message())},
+            {"temporary", MayPass(end.status())},
             {"cause", static_cast<int>(CauseOf(end.status()))}};
   }
   return {{"op", "end"},
@@ -130,6 +131,13 @@ absl::StatusOr<DaemonEnd> Serve(PythonClient& client, Site& site,
   return end;
 }
 
+// Returns -1 if the package has passed none.
+int PulseSocket() {
+  const char* const text = std::getenv("DILOCO_PULSE_FD");
+  int socket = -1;
+  return text != nullptr && absl::SimpleAtoi(text, &socket) ? socket : -1;
+}
+
 int RunBridge(int socket, int memory) {
   SetLogFormat("json").IgnoreError();
   SetLogComponent("worker");
@@ -137,13 +145,9 @@ int RunBridge(int socket, int memory) {
   // Detached threads use these until the process exits.
   static auto* const client = new PythonClient{ClientLink(socket)};
   static auto* const farewell = new Farewell(socket);
-  static auto* const site = new Site(*client, [] { farewell->Send(); });
-  WatchClient(socket, [] {
-    site->Fail(absl::UnavailableError(
-        absl::StrCat(client->rank == 0 ? "rank 0: " : "",
-                     "its Python process has died or raised an exception; see "
-                     "its output, and start the worker again")));
-  });
+  static auto* const watch = new RankWatch(PulseSocket());
+  static auto* const site = new Site(*client, *watch, [] { farewell->Send(); });
+  WatchClient(socket, [] { site->Fail(watch->WhyGone()); });
   const absl::StatusOr<DaemonEnd> end =
       Serve(*client, *site, *farewell, memory);
   farewell->Set(LastMessage(end));

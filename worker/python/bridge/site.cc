@@ -1,11 +1,14 @@
 #include "worker/python/bridge/site.h"
 
+#include <sysexits.h>
+
 #include <algorithm>
 #include <cstdlib>
 #include <filesystem>
 #include <utility>
 #include <vector>
 
+#include "absl/strings/str_cat.h"
 #include "common/base/page_buffer.h"
 #include "common/base/status_macros.h"
 #include "common/base/version.h"
@@ -68,7 +71,16 @@ class LeadingReplica final : public PythonReplica {
   RankLinks& links_;
 };
 
+int ExitCodeOfSite(const absl::Status& failure) {
+  return MayPass(failure) ? EX_TEMPFAIL : EXIT_FAILURE;
+}
+
 }  // namespace
+
+bool MayPass(const absl::Status& failure) {
+  return absl::IsUnavailable(failure) || absl::IsDeadlineExceeded(failure) ||
+         absl::IsResourceExhausted(failure);
+}
 
 // A rank's share of the local parameters has the ranges of its anchors.
 class SiteServer final : public SyncServer {
@@ -169,7 +181,8 @@ void Site::Meet(const nlohmann::json& hello, const std::string& scratch,
   server_ = new SiteServer(client_, hello.at("local_ranks"), scratch);
   links_ = new RankLinks(
       client_.rank, timeout,
-      {.exit_code = [](const absl::Status&) { return EXIT_FAILURE; },
+      {.exit_code = ExitCodeOfSite,
+       .waits_in_collective = [this] { return rank_watch_.rank_waits(); },
        .before_exit = before_exit_});
   if (client_.ranks == 1) return;
   is_linked_ = true;
@@ -188,6 +201,17 @@ void Site::Meet(const nlohmann::json& hello, const std::string& scratch,
   if (!address.ok()) links_->Fail(address.status());
 }
 
+void Site::WatchRank(const nlohmann::json& hello, absl::Duration timeout) {
+  const auto any_rank_waits = [this] {
+    return links_->Activities().contains(RankActivity::kInCollective);
+  };
+  rank_watch_.Start(
+      {.timeout = timeout,
+       .group_timeout = absl::Seconds(hello.value("group_timeout", 0.0)),
+       .any_rank_waits = any_rank_waits,
+       .fail = std::bind_front(&Site::Fail, this)});
+}
+
 absl::Status Site::Lead(const nlohmann::json& hello, const std::string& scratch,
                         absl::Duration timeout) {
   Socket listener;
@@ -201,13 +225,16 @@ absl::Status Site::Lead(const nlohmann::json& hello, const std::string& scratch,
     RETURN_IF_ERROR(client_.link.Receive().status());
   }
   Meet(hello, scratch, timeout, listener.Release());
+  WatchRank(hello, timeout);
   all_ = new RankServers(*links_, client_.ranks, *server_, {kLocalBuffer});
   return absl::OkStatus();
 }
 
 void Site::Follow(const nlohmann::json& hello) {
-  Meet(hello, hello.at("scratch"),
-       absl::Milliseconds(hello.at("timeout_ms").get<int64_t>()), -1);
+  const absl::Duration timeout =
+      absl::Milliseconds(hello.at("timeout_ms").get<int64_t>());
+  Meet(hello, hello.at("scratch"), timeout, -1);
+  WatchRank(hello, timeout);
   server_->Serve(*links_);
 }
 
@@ -228,7 +255,7 @@ absl::StatusOr<std::unique_ptr<Trainer>> Site::MakeTrainer(
     trainer = std::make_unique<Trainer>(layout, std::move(replica));
   } else {
     // A transfer may wait for a script that saves its state, for any time. So
-    // the watch has no limit, and PyTorch's own ends a collective that hangs.
+    // this watch has no limit, and RankWatch finds a rank that hangs.
     if (watch_ == nullptr)
       watch_ = new CollectiveWatch(*links_, absl::InfiniteDuration());
     trainer = MakeLeadingTrainer(layout, std::move(replica), client_.ranks,
@@ -249,7 +276,10 @@ void Site::Exit() {
 }
 
 void Site::Fail(const absl::Status& cause) {
-  if (is_linked_) links_->Fail(cause);
+  if (!is_linked_) return;
+  // The links add the number of any other rank.
+  const char* const rank = client_.rank == 0 ? "rank 0: " : "";
+  links_->Fail({cause.code(), absl::StrCat(rank, cause.message())});
 }
 
 }  // namespace diloco

@@ -14,19 +14,26 @@
 #include "worker/island/collective_watch.h"
 #include "worker/island/rank_servers.h"
 #include "worker/python/bridge/python_replica.h"
+#include "worker/python/bridge/rank_watch.h"
 #include "worker/sync/trainer.h"
 
 namespace diloco {
 
 class SiteServer;
 
+// Returns whether starting the worker again may get past this failure.
+bool MayPass(const absl::Status& failure);
+
 // It lives until the process exits. Only Exit and Fail are thread-safe.
 class Site {
  public:
-  // `client` must outlive this object. In a site of several ranks, rank 0 calls
-  // `before_exit` on any thread, once the other bridges have been ended.
-  Site(PythonClient& client, std::function<void()> before_exit)
-      : client_(client), before_exit_(std::move(before_exit)) {}
+  // Both references must outlive this object. In a site of several ranks, rank
+  // 0 calls `before_exit` on any thread, once the other bridges have ended.
+  Site(PythonClient& client, RankWatch& rank_watch,
+       std::function<void()> before_exit)
+      : client_(client),
+        rank_watch_(rank_watch),
+        before_exit_(std::move(before_exit)) {}
 
   // On rank 0, this has Python start the other bridges, and waits for them.
   // `hello` is Python's first message.
@@ -48,14 +55,17 @@ class Site {
 
   // These end the bridges of all ranks. They return if this one has no links.
   void Exit();
+  // The cause is this rank's, and gets its number.
   void Fail(const absl::Status& cause);
 
  private:
   // Makes the server, and connects the links if there are several ranks.
   void Meet(const nlohmann::json& hello, const std::string& scratch,
             absl::Duration timeout, int listener);
+  void WatchRank(const nlohmann::json& hello, absl::Duration timeout);
 
   PythonClient& client_;
+  RankWatch& rank_watch_;
   const std::function<void()> before_exit_;
   RankLinks* links_ = nullptr;
   std::atomic<bool> is_linked_ = false;

@@ -1,7 +1,7 @@
 """Join a DiLoCo run from your own PyTorch training loop."""
 
 from ._coordinator import Coordinator
-from ._errors import DilocoError
+from ._errors import DilocoError, TemporaryDilocoError
 from ._initial import load_export, save_initial
 from ._scheduler import scheduler
 from ._shards import Shard
@@ -15,6 +15,7 @@ __all__ = [
     "Shard",
     "Status",
     "Sync",
+    "TemporaryDilocoError",
     "Validation",
     "Worker",
     "WorkerStatus",

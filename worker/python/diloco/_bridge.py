@@ -15,8 +15,10 @@ from typing import Any
 
 import torch
 
-from ._errors import DilocoError, caused
+from ._errors import DilocoError, TemporaryDilocoError, caused
 from ._programs import find_program
+from ._pulse import Activity, answer_pulses
+from ._retry import request_retry
 
 Message = dict[str, Any]
 
@@ -47,8 +49,8 @@ def _cuda() -> Any:
 class Bridge:
     """The socket and the memory have no names, so nothing outlives the two processes."""
 
-    def __init__(self, environment: dict[str, str]) -> None:
-        """`environment` carries the secrets, which must be in no command line."""
+    def __init__(self, environment: dict[str, str], activity: Activity, rank: int | None) -> None:
+        """`environment` has the secrets, which no command line may. A lone process has no rank."""
         program = find_program("diloco-bridge")
         with contextlib.ExitStack() as passed:
             try:
@@ -63,15 +65,17 @@ class Bridge:
                 ) from error
             self._socket, theirs = socket.socketpair()
             passed.enter_context(theirs)
+            self._pulses, pulses = socket.socketpair(type=socket.SOCK_SEQPACKET)
+            passed.enter_context(pulses)
             for end in (self._socket, theirs):
                 end.setblocking(True)  # Whatever socket.setdefaulttimeout says.
             self._process = subprocess.Popen(
                 [program, str(theirs.fileno()), str(memory)],
-                pass_fds=(theirs.fileno(), memory),
+                pass_fds=(theirs.fileno(), memory, pulses.fileno()),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.PIPE,
-                env={**os.environ, **environment},
+                env={**os.environ, **environment, "DILOCO_PULSE_FD": str(pulses.fileno())},
                 start_new_session=True,  # Ctrl-C is for Python to handle.
             )
         self._lines = self._socket.makefile("rb")
@@ -80,21 +84,20 @@ class Bridge:
         self.status = _CONNECTING
         self._logs = threading.Thread(target=self._forward_logs, name="diloco-log", daemon=True)
         self._logs.start()
+        self._activity, self._rank = activity, rank
+        self._title = "diloco-bridge" if rank is None else f"rank {rank}: diloco-bridge"
+        self._is_released = threading.Event()  # The training thread knows that the bridge has gone.
+        threading.Thread(target=self._supervise, name="diloco-pulse", daemon=True).start()
 
     @property
     def exited(self) -> bool:
         return self._process.returncode is not None
 
-    def failure(self, seconds: float) -> str:
+    def failure(self, seconds: float) -> DilocoError | None:
         """Returns why the bridge has failed, if it has, after waiting so long for it to exit."""
         self._logs.join(seconds)
-        code = self._process.returncode
-        if not code:
-            return ""
-        if self._site_end:
-            return self._site_end
-        cause = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
-        return f"diloco-bridge {cause}{self._last_words}; start the worker again"
+        error = self._verdict()
+        return error and self._handed_over(error)
 
     def pin(self, device: torch.device) -> None:
         """Page-locks the window once, so that a GPU copies straight to it."""
@@ -122,19 +125,21 @@ class Bridge:
         return None
 
     def send(self, message: Message) -> None:
-        with contextlib.suppress(ConnectionError):  # The next receive reports it.
+        with self._activity.waiting(), contextlib.suppress(ConnectionError):  # receive reports it.
             self._socket.sendall(json.dumps(message).encode() + b"\n", socket.MSG_NOSIGNAL)
 
     def receive(self) -> Message:
         try:
-            line = self._lines.readline()
+            with self._activity.waiting():
+                line = self._lines.readline()
         except ConnectionError:
             line = b""
         if not line.endswith(b"\n"):
             return self._exit_message()
         message: Message = json.loads(line.decode())
         if message["op"] == "error":
-            raise caused(_NO_FILE.sub("", message["message"]), message.get("cause", 0))
+            text, cause = _NO_FILE.sub("", message["message"]), message.get("cause", 0)
+            raise self._handed_over(caused(text, cause, message.get("temporary", False)))
         if self.status == _CONNECTING:
             self.status = "synchronising the model"
         return message
@@ -147,11 +152,12 @@ class Bridge:
 
     def hang_up(self) -> None:
         """Makes the bridge leave without submitting. Safe in any thread."""
+        self._is_released.set()
         with contextlib.suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
 
     def close(self, gpu_may_hang: bool = False) -> None:
-        with self._process, self._socket, self._lines:
+        with self._process, self._socket, self._lines, self._pulses:
             self.hang_up()
             self._logs.join(_EXIT_SECONDS)
             self._process.kill()
@@ -164,9 +170,42 @@ class Bridge:
 
     def _exit_message(self) -> Message:
         self._logs.join()
-        if cause := self.failure(0):
-            raise DilocoError(cause)
+        if error := self.failure(0):
+            raise error
         return {"op": "end", "finished": False}  # drain_timeout has expired.
+
+    def _handed_over(self, error: DilocoError) -> DilocoError:
+        """Every failure passes through here on its way to the training thread."""
+        self._is_released.set()
+        if isinstance(error, TemporaryDilocoError):
+            request_retry()
+        return error
+
+    def _verdict(self) -> DilocoError | None:
+        if not (code := self._process.returncode):
+            return None
+        cause = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
+        text = self._site_end or f"{self._title} {cause}{self._last_words}; start the worker again"
+        return caused(text, is_temporary=code < 0 or code == os.EX_TEMPFAIL)
+
+    def _supervise(self) -> None:
+        """Ends a bridge that is frozen, and a rank that is stuck in a site that has failed."""
+        timeout, is_silent = answer_pulses(self._pulses, self._activity)
+        if is_silent:
+            self._site_end = (
+                f"{self._title} has been silent for {timeout:g}s (island.timeout); check its "
+                "node, and start the worker again"
+            )
+            self._process.kill()
+        self._logs.join()
+        if self._rank is None or not timeout or not (error := self._verdict()):
+            return
+        # No exception can reach a thread that hangs, or is in one of the script's own collectives.
+        if not self._is_released.wait(timeout / 2):
+            code = os.EX_TEMPFAIL if isinstance(error, TemporaryDilocoError) else 1
+            threading.Timer(_EXIT_SECONDS, os._exit, [code]).start()  # The log may hang too.
+            logger.error("rank %d exits, because its site has failed: %s", self._rank, error)
+            os._exit(code)
 
     def _forward_logs(self) -> None:
         assert self._process.stderr

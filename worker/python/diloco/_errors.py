@@ -1,4 +1,4 @@
-"""The package's exception."""
+"""The package's exceptions."""
 
 import enum
 
@@ -19,8 +19,12 @@ class DilocoError(RuntimeError):
     _cause = 0
 
 
-def caused(message: str, cause: int) -> DilocoError:
-    error = DilocoError(message)
+class TemporaryDilocoError(DilocoError):
+    """A restart may help, as when the coordinator is away, or a rank has died or hangs."""
+
+
+def caused(message: str, cause: int = 0, is_temporary: bool = False) -> DilocoError:
+    error = (TemporaryDilocoError if is_temporary else DilocoError)(message)
     error._cause = cause
     return error
 

@@ -11,7 +11,8 @@ from typing import Any, TypeVar
 import torch
 import torch.distributed as dist
 
-from ._errors import DilocoError
+from ._errors import DilocoError, TemporaryDilocoError
+from ._pulse import Activity
 from ._watchdog import waiting_for
 
 T = TypeVar("T")
@@ -38,6 +39,16 @@ def world_size() -> int:
     return dist.get_world_size() if dist.is_initialized() else 1
 
 
+def group_timeout() -> float:
+    """The seconds that the script's own collectives wait. PyTorch has no public way to ask."""
+    group: Any = dist.group.WORLD
+    try:
+        limit = max(group._get_backend(each).options._timeout for each in group._device_types)
+    except (AttributeError, RuntimeError, ValueError):
+        limit = dist.constants.default_pg_timeout
+    return float(limit.total_seconds())
+
+
 class Ranks:
     """The default process group, or this process alone."""
 
@@ -47,7 +58,8 @@ class Ranks:
         self.rank = dist.get_rank() if self.size > 1 else 0
         self.leads = self.rank == 0
         # Given the seconds that it may wait, this returns why the site has failed, if it has.
-        self.failure: Callable[[float], str] | None = None
+        self.failure: Callable[[float], DilocoError | None] | None = None
+        self.activity = Activity()
         self.is_broken = False
         self._group = None
         if self.size > 1:
@@ -141,12 +153,14 @@ class Ranks:
             else:
                 time.sleep(_DEVICE_POLL_SECONDS)
             if not work.is_completed() and (cause := self.failure(0)):
-                deadline = deadline or time.monotonic() + _GRACE_SECONDS
+                # After any other failure, the leader may still send a better message.
+                is_lost = isinstance(cause, TemporaryDilocoError)
+                deadline = deadline or time.monotonic() + (0 if is_lost else _GRACE_SECONDS)
                 if time.monotonic() > deadline:
                     self.is_broken = True
                     # The group's destructor would wait for this work, so it must never run.
                     ctypes.pythonapi.Py_IncRef(ctypes.py_object(self._group))
-                    raise DilocoError(cause)
+                    raise cause
         work.wait()
 
     @contextlib.contextmanager
@@ -160,12 +174,13 @@ class Ranks:
     @contextlib.contextmanager
     def _explained(self) -> Iterator[None]:
         """Replaces Gloo's error about a connection with the cause that the bridges have found."""
-        if self.is_broken and self.failure:
-            raise DilocoError(self.failure(0))
+        if self.is_broken and self.failure and (cause := self.failure(0)):
+            raise cause
         try:
-            yield
+            with self.activity.waiting():
+                yield
         except RuntimeError as error:
             if self.failure and (cause := self.failure(_GRACE_SECONDS)):
                 self.is_broken = True
-                raise DilocoError(cause) from error
+                raise cause from error
             raise

@@ -12,7 +12,7 @@ import torch
 from ._bridge import Bridge, Message, logger
 from ._drift import Drift
 from ._entries import Entries
-from ._errors import Cause, DilocoError, caused
+from ._errors import Cause, DilocoError
 from ._figures import Figures
 from ._flatten import Flattener
 from ._frozen import Checksums, frozen_checksums, refused_tables, table_checksums
@@ -21,11 +21,12 @@ from ._mapping import check_mapping
 from ._membership import Membership
 from ._optimizers import Optimizers
 from ._parameters import Parameters
-from ._ranks import Order, Ranks
+from ._ranks import Order, Ranks, group_timeout
 from ._related_runs import state_directory
 from ._repeats import Repeats
 from ._replicas import TIE_ADVICE
 from ._resume import Parts, Resume
+from ._retry import withdraw_retry
 from ._scratch import default_scratch, set_aside
 from ._select import Selected
 from ._shards import Shards, overwrite
@@ -126,6 +127,8 @@ class Session:
 
     def join(self) -> None:
         ranks = self._ranks = Ranks()
+        ranks.activity.is_stopping = self.stopping
+        withdraw_retry()
         self.repeats.prints = ranks.leads
         self.streams.synchronize()
         with torch.inference_mode(False):
@@ -218,6 +221,8 @@ class Session:
 
     def stop(self) -> None:
         self.stopping = True
+        if self._ranks:
+            self._ranks.activity.is_stopping = True
         if (bridge := self._bridge) and self.ranks.leads:
             bridge.drain()
 
@@ -252,7 +257,7 @@ class Session:
             settings["scratch"] = str(scratch)
         frozen: Checksums | None = frozen_checksums(self._selected.frozen)
         tables = table_checksums(self._selected.selection, ranks)
-        mismatch, place = None, placement(ranks)
+        mismatch, place = None, placement(ranks) | {"group_timeout": group_timeout()}
         while True:
             settings["hidden"] = self._flattener.names
             if ranks.leads:
@@ -337,7 +342,7 @@ class Session:
             if not self._is_showing:
                 with contextlib.suppress(DilocoError):  # A rank may be gone.
                     ranks.order(Order.FAIL)
-                    ranks.share((str(error), error._cause))
+                    ranks.share(error)
             raise
         if request["op"] == "step":
             self._batch_tokens = request["tokens"]
@@ -394,7 +399,8 @@ class Session:
         def start() -> None:
             if not ranks.leads:
                 # The leader's bridge relays every share, so only it uses all of its CPUs.
-                self._bridge = Bridge({"DILOCO_CPU_SHARERS": str(message["cpu_sharers"])})
+                sharers = {"DILOCO_CPU_SHARERS": str(message["cpu_sharers"])}
+                self._bridge = Bridge(sharers, ranks.activity, ranks.rank)
                 self._bridge.send(hello)
 
         ranks.agree(start)
@@ -475,13 +481,15 @@ class Session:
     def _show(self, ranks: Ranks) -> Message:
         if self._hooks:
             self._is_showing = True
-            self._hooks()
+            with ranks.activity.excused():
+                self._hooks()
             self.streams.synchronize()
             self._is_showing = False
         return self._figures(*ranks.sum(self.figures.take_validation()))
 
     def _start_bridge(self) -> Bridge:
-        bridge = self._bridge = Bridge(self._options.environment)
+        rank = 0 if self.ranks.size > 1 else None
+        bridge = self._bridge = Bridge(self._options.environment, self.ranks.activity, rank)
         if self.stopping:
             bridge.drain()
 
@@ -499,7 +507,8 @@ class Session:
         self.resume.mark(position)
         if saves:
             reshard(self._options.model)
-            self.resume.save(position)
+            with self.ranks.activity.excused():
+                self.resume.save(position)
             self._was_saved = True
 
     def _follow(self, ranks: Ranks, message: Message) -> tuple[Order, float, float]:
@@ -507,7 +516,7 @@ class Session:
         while True:
             order, first, second = ranks.next_order()
             if order == Order.FAIL:
-                raise caused(*ranks.share(("", 0)))
+                raise ranks.share(DilocoError())
             if order in (Order.STEP, Order.END, Order.END_IDLE):
                 if lent:
                     self.streams.synchronize()

@@ -1,0 +1,124 @@
+"""A rank and its bridge supervise each other, and a failure says whether it may pass."""
+
+import itertools
+import logging
+import os
+import signal
+import subprocess
+import time
+import unittest
+from collections.abc import Callable
+from pathlib import Path
+from unittest import mock
+
+import torch.distributed as dist
+from support import ROOT, Net, Run, adam, children, data, diloco, harness, step
+from two_layouts import start_job
+
+TIMEOUT = 10
+
+
+def freeze_rank() -> None:
+    signal.raise_signal(signal.SIGSTOP)
+
+
+def freeze_bridge() -> None:
+    os.kill(children().pop(), signal.SIGSTOP)
+
+
+def compute(seconds: float = 3600) -> None:
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        sum(range(300_000))
+        time.sleep(0.05)
+
+
+class Supervision(unittest.TestCase):
+    def outcome(
+        self, victim: int, harm: Callable[[], object], beside: Callable[[], object] = int
+    ) -> str:
+        """One rank of two is harmed after a step. Returns the other's log and exit code."""
+
+        def main() -> None:
+            os.environ["DILOCO_ISLAND_TIMEOUT"] = f"{TIMEOUT}s"
+            logger, model = logging.getLogger("diloco"), Net()
+            logger.addHandler(logging.FileHandler(run.path(f"log-{dist.get_rank()}")))
+            try:
+                with run.worker(model, optimizer := adam(model)) as worker:
+                    for number, batch in enumerate(worker.batches(data(0))):
+                        step(model, optimizer, batch)
+                        if number == 1:
+                            Path(run.path("harmed")).touch()
+                            (harm if dist.get_rank() == victim else beside)()
+            except Exception as error:
+                logger.error("%r", error)
+                os._exit(1)
+
+        with Run(Net(), rounds=2) as run:
+            start_job(run, 2, main)
+            other = run._forks[1 - victim]
+            run.wait(lambda: other.exitcode is not None, "the other rank ends")
+            seconds = time.time() - os.path.getmtime(run.path("harmed"))
+            print(f"ended in {seconds:.1f} s", flush=True)
+            return f"{Path(run.path(f'log-{1 - victim}')).read_text()}exit {other.exitcode}"
+
+    def test_a_rank_that_hangs_is_named(self) -> None:
+        self.assertRegex(self.outcome(1, signal.pause), "Temporary.*rank 1: .* blocked for 10s")
+
+    def test_a_bug_on_another_rank_is_not_temporary(self) -> None:
+        self.assertRegex(self.outcome(1, lambda: 1 / 0), r"\bDilocoError.*rank 1: .* exception")
+
+    @harness.long
+    def test_any_frozen_process_is_named_even_in_the_scripts_own_collective(self) -> None:
+        for victim, harm in itertools.product((0, 1), (freeze_rank, freeze_bridge)):
+            with self.subTest(victim=victim, harm=harm.__name__):
+                self.assertRegex(self.outcome(victim, harm), f"Temporary.*rank {victim}")
+        self.assertRegex(self.outcome(0, freeze_rank, dist.barrier), "rank 0: .*frozen.*\nexit 75")
+
+    @harness.long
+    def test_a_rank_that_spins_has_the_timeout_of_the_process_group(self) -> None:
+        with mock.patch("diloco._session.group_timeout", lambda: 12):
+            self.assertRegex(self.outcome(0, compute), "rank 0: .* waiting for 12s")
+
+    @harness.long
+    def test_a_long_pause_is_no_hang(self) -> None:
+        def sleep() -> None:
+            time.sleep(1.5 * TIMEOUT)
+
+        def work_alone() -> None:
+            compute(1.5 * TIMEOUT)
+            subprocess.run(["sleep", str(1.5 * TIMEOUT)], check=True)
+
+        self.assertEqual(self.outcome(0, sleep, sleep), "exit 0")
+        self.assertEqual(self.outcome(0, work_alone), "exit 0")
+
+    def test_sigterm_to_any_rank_ends_a_site_that_waits_for_the_run(self) -> None:
+        def main() -> None:
+            with run.worker(model := Net(), adam(model)) as worker:
+                self.assertFalse(worker.running)
+
+        with Run(Net(), workers=2) as run:
+            start_job(run, 2, main)
+            run.wait(lambda: run.status().get("workers"), "the site joins")
+            run._forks[1].terminate()
+            run.join_forks()
+
+    def test_an_absent_coordinator_is_temporary_but_a_bad_name_is_not(self) -> None:
+        with Run() as run, mock.patch.dict(os.environ, DILOCO_RETRY_FILE=run.path("retry")):
+            for name, may_pass in (("a", True), ("a b", False)):
+                worker = run.worker(model := Net(), adam(model), name=name, connect_timeout=1)
+                with self.assertRaises(diloco.DilocoError) as caught:
+                    worker.__enter__()
+                self.assertEqual(type(caught.exception) is diloco.TemporaryDilocoError, may_pass)
+                self.assertEqual(os.path.exists(run.path("retry")), may_pass)
+
+    def test_slurm_requeues_only_a_script_that_has_failed_for_a_temporary_cause(self) -> None:
+        env = {"SLURM_JOB_ID": "7", "SLURM_JOB_NAME": "a", "SLURM_NTASKS": "1"}
+        env |= {"SLURM_CPUS_ON_NODE": "1", "SLURMD_NODENAME": "localhost", "PATH": os.defpath}
+        ask = 'mkdir -p scratch; touch "$DILOCO_RETRY_FILE"'
+        for task, is_requeued in ((f"{ask}; false", True), ("false", False), (ask, False)):
+            script = f'srun() {{ {task}; }}; scontrol() {{ echo "$1" JobState=RUNNING; }}; . "$0"'
+            command = ["bash", "-c", script, f"{ROOT}/deploy/slurm/worker.sbatch", "train.py"]
+            with Run() as run:
+                done = subprocess.run(command, env=env, cwd=run.dir, capture_output=True)
+            self.assertEqual(b"requeue" in done.stdout, is_requeued, done)

@@ -1,0 +1,104 @@
+#include "worker/python/bridge/rank_watch.h"
+
+#include <poll.h>
+#include <sys/socket.h>
+
+#include <algorithm>
+#include <array>
+#include <fstream>
+#include <set>
+#include <string>
+#include <thread>
+#include <utility>
+
+#include "absl/strings/str_cat.h"
+#include "absl/time/clock.h"
+#include "common/base/shutdown.h"
+
+namespace diloco {
+namespace {
+
+constexpr int kPulseMs = 200;
+constexpr absl::Duration kPulse = absl::Milliseconds(kPulseMs);
+// The answers of a busy machine come unevenly.
+constexpr absl::Duration kAnswerLifetime = absl::Seconds(2);
+
+std::set<std::string> TakeAnswers(int socket) {
+  std::set<std::string> answers;
+  std::array<char, 16> word = {};
+  while (true) {
+    const ssize_t size = recv(socket, word.data(), word.size(), MSG_DONTWAIT);
+    if (size <= 0) return answers;
+    answers.emplace(word.data(), size);
+  }
+}
+
+void CountWhile(bool holds, absl::Duration& time) {
+  time = holds ? time + kPulse : absl::ZeroDuration();
+}
+
+}  // namespace
+
+void RankWatch::Start(Options options) {
+  if (socket_ < 0) return;
+  std::thread([this, options = std::move(options)] {
+    const std::string pulse =
+        absl::StrCat(absl::ToDoubleSeconds(options.timeout));
+    while (true) {
+      send(socket_, pulse.data(), pulse.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
+      absl::SleepFor(kPulse);
+      const absl::Status verdict = Tick(options);
+      if (!verdict.ok()) options.fail(verdict);
+    }
+  }).detach();
+}
+
+absl::Status RankWatch::Tick(const Options& options) {
+  const std::set<std::string> answers = TakeAnswers(socket_);
+  if (answers.contains("stop")) RequestShutdown();
+  CountWhile(answers.empty(), silent_);
+  if (!answers.empty() || silent_ > kAnswerLifetime) {
+    rank_waits_ = answers.contains("waiting");
+  }
+  const bool is_awaited =
+      !rank_waits_ && !answers.contains("excused") && options.any_rank_waits();
+  // A process that does not answer may be computing with the GIL held.
+  CountWhile(!HasRun() && answers.empty(), frozen_);
+  CountWhile(is_awaited, awaited_);
+  if (!answers.empty()) {
+    CountWhile(is_awaited && !answers.contains("busy"), blocked_);
+  }
+  const auto verdict = [](const char* what, absl::Duration time) {
+    return absl::UnavailableError(absl::StrCat(
+        "its Python process has ", what, " for ", absl::FormatDuration(time),
+        "; check its node and its file systems, and start the worker again. If "
+        "it was only slow, raise island.timeout (DILOCO_ISLAND_TIMEOUT)"));
+  };
+  if (frozen_ >= options.timeout) return verdict("been frozen", frozen_);
+  if (blocked_ >= options.timeout) return verdict("been blocked", blocked_);
+  if (awaited_ >= std::max(options.timeout, options.group_timeout)) {
+    return verdict("kept the other ranks waiting", awaited_);
+  }
+  return absl::OkStatus();
+}
+
+bool RankWatch::HasRun() {
+  std::ifstream file(absl::StrCat("/proc/", parent_, "/stat"));
+  std::string now;
+  if (!std::getline(file, now)) return true;
+  return std::exchange(counters_, now) != now;
+}
+
+absl::Status RankWatch::WhyGone() const {
+  // A process that lives keeps this socket open until the bridge has ended.
+  pollfd watched = {socket_, POLLRDHUP, 0};
+  if (poll(&watched, 1, kPulseMs) > 0 || getppid() != parent_) {
+    return absl::UnavailableError(
+        "its Python process has died; see its output, and start the worker "
+        "again");
+  }
+  return absl::AbortedError(
+      "its Python process has raised an exception; see its output");
+}
+
+}  // namespace diloco

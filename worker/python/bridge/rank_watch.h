@@ -1,0 +1,60 @@
+// Lets a bridge and its Python process supervise each other. The bridge sends
+// a pulse five times a second, and diloco/_pulse.py answers with what the
+// training thread is doing. Each bridge judges only its own rank, and the
+// island's links carry the verdict to the others.
+#ifndef WORKER_PYTHON_BRIDGE_RANK_WATCH_H_
+#define WORKER_PYTHON_BRIDGE_RANK_WATCH_H_
+
+#include <unistd.h>
+
+#include <atomic>
+#include <functional>
+#include <string>
+
+#include "absl/status/status.h"
+#include "absl/time/time.h"
+
+namespace diloco {
+
+// It is thread-safe, and is never destroyed.
+class RankWatch {
+ public:
+  struct Options {
+    // A rank may be frozen for so long, or blocked while another waits for it.
+    absl::Duration timeout;
+    // A rank may compute for so long while another waits for it.
+    absl::Duration group_timeout;
+    std::function<bool()> any_rank_waits;
+    std::function<void(const absl::Status&)> fail;
+  };
+
+  explicit RankWatch(int socket) : socket_(socket) {}
+
+  // Starts the thread that sends the pulses and calls the options' functions.
+  void Start(Options options);
+  // Returns whether the rank waits for other ranks or for its bridge.
+  bool rank_waits() const { return rank_waits_; }
+  // Returns why the rank has hung up: UNAVAILABLE if it has died, and ABORTED
+  // if its script has raised, which a restart would repeat.
+  absl::Status WhyGone() const;
+
+ private:
+  absl::Status Tick(const Options& options);
+  // Returns whether the process has used any CPU time since the last call.
+  bool HasRun();
+
+  const int socket_;
+  const pid_t parent_ = getppid();
+  std::atomic<bool> rank_waits_ = false;
+  // Only the thread uses the rest. The last four count ticks, so that a pause
+  // of the whole machine does not count.
+  std::string counters_;  // The process's, with its CPU time.
+  absl::Duration silent_;
+  absl::Duration frozen_;
+  absl::Duration blocked_;
+  absl::Duration awaited_;
+};
+
+}  // namespace diloco
+
+#endif  // WORKER_PYTHON_BRIDGE_RANK_WATCH_H_

@@ -63,6 +63,9 @@ endforeach()
 # Everything that a release holds. Only the wheel has the bridge.
 add_custom_target(programs)
 add_dependencies(programs ${DILOCO_COMPONENTS} diloco-bridge)
+if(DILOCO_BUILD_WORKER_TORCH)
+  add_dependencies(programs diloco-simulate)
+endif()
 install(TARGETS diloco-bridge DESTINATION libexec/diloco COMPONENT diloco-bridge EXCLUDE_FROM_ALL)
 install(CODE "
   set(build [[${PROJECT_BINARY_DIR}]])

@@ -30,8 +30,6 @@ from diloco._ranks import Ranks
 from diloco._resume import Resume
 from diloco._session import Session
 
-PRESETS = ("diloco", "fedavg", "streaming", "sparse", "spectral", "spectral_streaming")
-CODECS = ("fp32", "fp16", "bf16", "int8", "e3m0", "int8_buckets", "topk2", "topk4")
 EXACT = {"sync": {"up": "fp32"}, "outer": {"lr": 1, "momentum": 0}, "screen": {"replay": False}}
 
 
@@ -118,8 +116,11 @@ class Results(unittest.TestCase):
 
     @harness.long
     def test_every_exact_preset_and_every_codec(self) -> None:
-        presets = [{"preset": name, "flatten": "spectral" in name} for name in PRESETS]
-        for sync in (*presets, *({"up": codec, "down": codec} for codec in CODECS)):
+        import choices  # `support` puts it on the path.
+
+        exact = [name for name in choices.presets() if "decoupled" not in name]
+        presets = [{"preset": name, "flatten": "spectral" in name} for name in exact]
+        for sync in (*presets, *({"up": codec, "down": codec} for codec in choices.codecs())):
             streams = {"fragments": 2, "overlap": 1} if "streaming" in str(sync) else {}
             self.check(sync | streams, *((ranks, sharded) for ranks in (2, 3, 4)))
 

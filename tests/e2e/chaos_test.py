@@ -13,6 +13,7 @@ import sys
 import time
 import unittest
 
+import first_run
 import harness
 import journal
 import proxy
@@ -66,7 +67,8 @@ class Site:
                 "listen": {"metrics": self.http},
                 "state": {"dir": "disk/state", "image_every": 4},
             }, change))
-        self.disk = harness.SmallDisk(self.cluster.path("disk"), "24m")
+        self.disk = harness.SmallDisk(self.cluster.path("disk"),
+                                      "96m" if harness.LONG else "24m")
         self.state = self.cluster.path("disk", "state")
         self.lines = [proxy.Proxy(self.cluster.port) for _ in range(WORKERS)]
 
@@ -173,23 +175,25 @@ class Chaos(unittest.TestCase):
             "kill_coordinator", "kill_worker", "kill_coordinator_and_worker",
             "stop_coordinator", "stop_worker", "cut_line", "stall_line",
             "delay_line", "fill_disk", "kill_coordinator_on_a_full_disk"))
-        with Site(LONG, {}) as site:
+        with Site(LONG, first_run.settings()) as site:
+            first_run.check(site.cluster)
             site.start()
             for fault in plan:
                 site.suffer(fault)
             site.cluster.ctl("stop")
-            digest = site.cluster.finish()
+            digest = first_run.finish(site.cluster)
             version = site.version()
             journal.check(self, site.cluster)
             for closed in journal.closed_rounds(site.cluster):
                 self.assertEqual(len(closed["members"]), WORKERS)
             self.verify(site)
-        with harness.Cluster(workers=WORKERS, rounds=LONG) as undisturbed:
+        with harness.Cluster(workers=WORKERS, rounds=LONG,
+                             change=first_run.settings()) as undisturbed:
             undisturbed.start_coordinator()
             undisturbed.ctl("stop", "--after-round", str(version))
             for number in range(WORKERS):
                 undisturbed.start_worker(number)
-            self.assertEqual(undisturbed.finish(), digest)
+            self.assertEqual(first_run.finish(undisturbed), digest)
 
     def test_rounds_go_on_without_those_that_are_away_too_long(self):
         # Away longer than lease and deadline, all but one at once: whoever is

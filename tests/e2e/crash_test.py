@@ -10,18 +10,23 @@ import re
 import time
 import unittest
 
+import first_run
 import harness
 
 KILLS = int(os.environ.get("DILOCO_E2E_KILLS", 200 if harness.LONG else 6))
 SEED = int(os.environ.get("DILOCO_E2E_SEED", "11"))
-ROUNDS = 12 + 5 * KILLS
+ROUNDS = 6 + 2 * KILLS
+RUN = {"rounds": ROUNDS, "change": first_run.settings()}
 
 
 class Crash(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.undisturbed = harness.undisturbed_digest(rounds=ROUNDS)
+        with harness.Cluster(**RUN) as cluster:
+            first_run.check(cluster)
+            cluster.start_all()
+            cls.undisturbed = first_run.finish(cluster)
 
     def kill_at_random(self, cluster, random_seed, victim, start):
         """Kills `victim()` and calls `start()`, KILLS times, each after some
@@ -29,7 +34,7 @@ class Crash(unittest.TestCase):
         draw = random.Random(random_seed)
         version = 0
         for _ in range(KILLS):
-            version += draw.randint(2, 4)
+            version += draw.randint(1, 2)
             cluster.wait_version(version)
             # Any moment will do: this is when the process dies, not a wait
             # for something to happen.
@@ -39,21 +44,21 @@ class Crash(unittest.TestCase):
 
     def test_C7_1_coordinator_killed_at_random_moments_ends_with_the_same_theta(
             self):
-        with harness.Cluster(rounds=ROUNDS) as cluster:
+        with harness.Cluster(**RUN) as cluster:
             cluster.start_all()
             self.kill_at_random(cluster, SEED, lambda: cluster.coordinator,
                                 cluster.start_coordinator)
-            self.assertEqual(cluster.finish(), self.undisturbed)
+            self.assertEqual(first_run.finish(cluster), self.undisturbed)
             self.assertGreaterEqual(
                 int(cluster.status()["fencing"]["epoch"]), KILLS + 1)
 
     def test_C7_3_worker_killed_at_random_moments_ends_with_the_same_theta(
             self):
-        with harness.Cluster(rounds=ROUNDS) as cluster:
+        with harness.Cluster(**RUN) as cluster:
             cluster.start_all()
             self.kill_at_random(cluster, SEED + 1, lambda: cluster.workers[1],
                                 lambda: cluster.start_worker(1))
-            self.assertEqual(cluster.finish(), self.undisturbed)
+            self.assertEqual(first_run.finish(cluster), self.undisturbed)
 
     def test_C7_3_killed_worker_loses_at_most_checkpoint_every_of_work(self):
         # Windows of several seconds, checkpoints in the middle of them.

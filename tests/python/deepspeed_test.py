@@ -13,9 +13,10 @@ os.environ["DS_ACCELERATOR"] = "cpu"
 import deepspeed
 import torch
 import torch.distributed as dist
+from accelerate import DistributedType, PartialState
 from examples_test import tiny_llama
 from support import INTERVAL, Run, diloco
-from transformers import AutoModelForCausalLM
+from transformers import AutoModelForCausalLM, Trainer, TrainerCallback, TrainingArguments
 from two_layouts import (
     ADAM,
     ROUNDS,
@@ -34,6 +35,7 @@ from two_layouts import (
 )
 
 import diloco.deepspeed  # noqa: F811
+from diloco.huggingface import DilocoCallback
 
 CASE = unittest.TestCase()
 # DeepSpeed would compile an extension for collectives in shared memory.
@@ -78,6 +80,14 @@ def zero(stage: int, halves: int = 1) -> Site:
         CASE.assertCountEqual(worker.flattened, Mlp.HIDDEN)
 
     return main
+
+
+@dataclasses.dataclass
+class StopAt(TrainerCallback):
+    step: int
+
+    def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        control.should_training_stop |= state.global_step == self.step
 
 
 class DeepSpeed(unittest.TestCase):
@@ -268,6 +278,46 @@ class DeepSpeed(unittest.TestCase):
 
         with Run(torch.nn.Linear(4, 4, bias=False)) as run:
             job(run, 2, main)
+
+    def test_the_trainers_callback_is_as_without_deepspeed_across_restarts(self) -> None:
+        def main(last_step: int) -> None:
+            zero = {"stage": stage, "reduce_bucket_size": 1000, "allgather_bucket_size": 1000}
+            keys = "train_micro_batch_size_per_gpu", "gradient_accumulation_steps"
+            config = {"zero_optimization": zero, "gradient_clipping": 0}
+            os.environ["MASTER_PORT"] = "1"  # Accelerate wants one, although the group exists.
+            # Without a GPU, Accelerate would take each of DeepSpeed's ranks for a job of its own.
+            PartialState._prepare_backend = lambda *_: ("gloo", DistributedType.MULTI_CPU)
+            arguments = TrainingArguments(
+                run.path("trainer"),
+                deepspeed=config | dict.fromkeys(keys, "auto") if stage else None,
+                use_cpu=not stage,
+                ddp_backend="gloo",
+                per_device_train_batch_size=1,
+                gradient_accumulation_steps=2,
+                max_steps=100,
+                max_grad_norm=0,
+                learning_rate=ADAM["lr"],
+                adam_epsilon=ADAM["eps"],
+                save_strategy="no",
+                report_to="none",
+                disable_tqdm=True,
+            )
+            model = AutoModelForCausalLM.from_pretrained(base)
+            rows = [{"input_ids": ids, "labels": ids} for ids in torch.arange(128).view(-1, 4)]
+            callbacks = [DilocoCallback(**options(run)), StopAt(last_step)]
+            Trainer(model, arguments, train_dataset=rows, callbacks=callbacks).train()
+            torch.save(model(probe).logits.detach(), run.path(f"logits-{dist.get_rank()}"))
+
+        wanted, probe = None, torch.arange(8)[None]
+        base = tiny_llama(self.enterContext(Run()).path("base"))
+        for stage in (0, 2, 3):
+            initial = AutoModelForCausalLM.from_pretrained(base)
+            with self.subTest(stage), Run(initial, rounds=2, sync={"up": "fp32"}) as run:
+                for last_step in (INTERVAL, 100, 100):  # The last start finds the run finished.
+                    job(run, 2, main, last_step)
+                assert_equal(found := run.export(), wanted := wanted or found)
+                exported = AutoModelForCausalLM.from_pretrained(run.path("export"))
+                torch.testing.assert_close(exported(probe).logits, torch.load(run.path("logits-1")))
 
     def test_refusals(self) -> None:
         def main() -> None:

@@ -1,9 +1,11 @@
 """Runs the commands of docs/torchtitan.md on a tiny model. Only sizes and addresses change."""
 
 import os
+import re
 import shutil
 import sys
 from pathlib import Path
+from typing import Any
 from unittest import mock
 
 from support import INTERVAL, ROOT, harness, load_file
@@ -14,6 +16,7 @@ import guide  # isort: skip
 SIZES = {
     "from torchtitan_recipes.models.llama3 import": "from torchtitan_test import recipe as",
     "dataloader.seed": "dataloader.site",
+    "seq_len=8192": "",
     "1048576": str(ROWS),
     "160B": str(2 * 2 * INTERVAL * ROWS),
     "interval: 100, overlap: 5": f"interval: {INTERVAL}, overlap: 1, fragments: 2",
@@ -47,6 +50,18 @@ runpy.run_path(sys.argv[0], run_name="__main__")' "$@"
 
 
 class Page(guide.Case):
+    def test_the_real_recipe_fits_the_jobs(self) -> None:
+        page = guide.page("docs/torchtitan.md")
+        sites: dict[str, Any] = {}
+        exec(*guide.blocks("python", page), sites)
+        config = sites["site_a"]()
+        training = config.training
+        self.assertLess(config.optim.lr_scheduler.warmup_steps / training.steps, 0.02)
+        self.assertTrue(jobs := re.findall(r"--nodes=(\d+) --ntasks-per-node=(\d+)", page))
+        for nodes, tasks in jobs:
+            at_once = int(nodes) * int(tasks) * training.num_tokens_per_microbatch_per_dp_rank
+            self.assertEqual(training.num_tokens_per_train_step % at_once, 0)
+
     def test_two_clusters_train_and_export(self) -> None:
         page = self.replaced(guide.page("docs/torchtitan.md"), SIZES)
         initial, start, invite, submit, export = guide.blocks("sh", page)

@@ -14,8 +14,8 @@ from ._bridge import logger
 from ._callback import enter, leave, leave_data_alone, log_metrics
 from ._data import Reader
 from ._errors import DilocoError
+from ._frameworks import replaced
 from ._loader import Loader
-from ._optimizers import Optimizers
 from ._repeats import FURTHER_PASS
 from ._scheduler import RunScheduler
 from ._worker import Worker
@@ -34,13 +34,33 @@ class DilocoCallback(TrainerCallback):
     def on_train_begin(
         self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kwargs: Any
     ) -> None:
-        if args.deepspeed:
-            raise DilocoError("DeepSpeed keeps its own copy of the weights; use DDP or FSDP2")
-        worker = self.worker = Worker(kwargs["model"], kwargs["optimizer"], **self._options)
+        engine = _deepspeed_engine(kwargs["optimizer"])
+        if engine is None:
+            worker = Worker(kwargs["model"], kwargs["optimizer"], **self._options)
+        else:
+            from .deepspeed import Worker as EngineWorker
+
+            worker = EngineWorker(engine, **self._options)
+        self.worker = worker
         enter(worker)
         worker._session.is_abandoned = _has_returned("_inner_training_loop")
-        _follow_run(worker, kwargs["optimizer"], kwargs.get("lr_scheduler"), args, state)
+        _follow_run(worker, kwargs.get("lr_scheduler"), args, state)
         self._data = _Data(worker, kwargs.get("train_dataloader"), args, state)
+        self._steps_early = engine is not None
+        if self._steps_early:
+            self._precede_steps(worker, engine)
+
+    def _precede_steps(self, worker: Worker, engine: Any) -> None:
+        """DeepSpeed steps in the backward pass, when on_pre_optimizer_step is yet to come."""
+        own = engine.step
+
+        def step() -> None:
+            self._data.count_batch()
+            if worker._session.running:
+                own()
+
+        assert worker._cleanup
+        worker._cleanup.enter_context(replaced(engine, "step", step))
 
     def on_substep_end(
         self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kwargs: Any
@@ -50,7 +70,8 @@ class DilocoCallback(TrainerCallback):
     def on_pre_optimizer_step(
         self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kwargs: Any
     ) -> None:
-        self._data.count_batch()
+        if not self._steps_early:
+            self._data.count_batch()
         # Trainer makes one step even if the run was already over. It must change nothing.
         if self.worker and not self.worker._session.running:
             kwargs["model"].zero_grad(set_to_none=True)
@@ -79,6 +100,16 @@ class DilocoCallback(TrainerCallback):
     ) -> None:
         if self.worker:
             leave(self.worker, None, "max_steps or num_train_epochs")
+
+
+def _deepspeed_engine(optimizer: Any) -> Any:
+    """The Trainer does not give its callbacks the engine, so this finds it among the callers."""
+    if "DeepSpeed" not in type(optimizer).__name__:
+        return None
+    for frame, _ in traceback.walk_stack(inspect.currentframe()):
+        if (engine := getattr(frame.f_locals.get("self"), "deepspeed", None)) is not None:
+            return engine
+    raise DilocoError("cannot find the Trainer's DeepSpeed engine; use diloco.deepspeed.Worker")
 
 
 def _pass_on(worker: Worker, logs: dict[str, Any]) -> None:
@@ -146,9 +177,7 @@ def _interpose(loader: Any, ranks: int) -> Reader[Any]:
     return reader
 
 
-def _follow_run(
-    worker: Worker, optimizer: Any, own: Any, args: TrainingArguments, state: TrainerState
-) -> None:
+def _follow_run(worker: Worker, own: Any, args: TrainingArguments, state: TrainerState) -> None:
     """Stretches the Trainer's schedule over the run. A script's own schedule is left alone."""
     own = getattr(own, "scheduler", own)
     shape = next(iter(getattr(own, "lr_lambdas", [])), None)
@@ -159,7 +188,7 @@ def _follow_run(
     factor = _Factor(worker, shape, state.max_steps, is_ratio)
     own.lr_lambdas = [factor.at_step()] * len(own.lr_lambdas)
     follower = RunScheduler(
-        Optimizers(optimizer), worker, lambda: factor(worker.progress), is_shared=True
+        worker._options.optimizers, worker, lambda: factor(worker.progress), is_shared=True
     )
     own._last_lr = follower.get_last_lr()
 

@@ -3,11 +3,14 @@
 from ._coordinator import Coordinator
 from ._errors import DilocoError, TemporaryDilocoError
 from ._initial import load_export, save_initial
+from ._options import WorkerOptions
 from ._scheduler import scheduler
 from ._shards import Shard
 from ._status import Round, Status, Validation, WorkerStatus
+from ._version import find_version
 from ._worker import Sync, Worker
 
+__version__ = find_version()
 __all__ = [
     "Coordinator",
     "DilocoError",
@@ -18,6 +21,7 @@ __all__ = [
     "TemporaryDilocoError",
     "Validation",
     "Worker",
+    "WorkerOptions",
     "WorkerStatus",
     "load_export",
     "save_initial",

@@ -12,7 +12,9 @@ from typing import Any
 import deepspeed
 import torch.distributed as dist
 from torch.optim import Optimizer
+from typing_extensions import Unpack
 
+from ._options import WorkerOptions
 from ._frameworks import FrameworkWorker, inspected, refuse
 from ._shards import Shard, Shards
 
@@ -114,7 +116,7 @@ class Worker(FrameworkWorker):
     over the run. Load a checkpoint before the block. The other arguments are `diloco.Worker`'s.
     """
 
-    def __init__(self, engine: Any, *arguments: Any, **options: Any) -> None:
+    def __init__(self, engine: Any, *arguments: Any, **options: Unpack[WorkerOptions]) -> None:
         options["shards"] = shards(engine)
         options.setdefault("data_parallel", engine.dp_world_size)
         super().__init__(engine.module, _with_partitions(engine.optimizer), *arguments, **options)

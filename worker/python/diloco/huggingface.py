@@ -9,7 +9,9 @@ from collections.abc import Callable
 from typing import Any
 
 from transformers import TrainerCallback, TrainerControl, TrainerState, TrainingArguments
+from typing_extensions import Unpack
 
+from ._options import WorkerOptions, check_options
 from ._bridge import logger
 from ._callback import enter, leave, leave_data_alone, log_metrics
 from ._data import Reader
@@ -27,7 +29,8 @@ _OWN_LOGS = re.compile(r"^(loss|learning_rate|epoch)$|_(runtime|time|per_second)
 class DilocoCallback(TrainerCallback):
     """Takes Worker's keyword arguments. Training ends with the run or at the Trainer's limit."""
 
-    def __init__(self, **options: Any) -> None:
+    def __init__(self, **options: Unpack[WorkerOptions]) -> None:
+        check_options(options)
         self._options = options
         self.worker: Worker | None = None
 

@@ -7,7 +7,9 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 import torch
+from typing_extensions import Unpack
 
+from ._options import WorkerOptions, check_options
 from ._callback import enter, leave, leave_data_alone, log_metrics
 from ._data import Reader
 from ._errors import DilocoError
@@ -40,10 +42,11 @@ class DilocoCallback(Callback):
         *,
         schedule: Mapping[str, Any] | None = None,
         validation_metric: str = "val_loss",
-        **options: Any,
+        **options: Unpack[WorkerOptions],
     ) -> None:
         self._validation_metric = validation_metric
         self._schedule = schedule
+        check_options(options)
         self._options = options
         self.worker: Worker | None = None
         self._data: _Data | None = None

@@ -16,7 +16,9 @@ from megatron.core import __version__, parallel_state
 from megatron.core.dist_checkpointing.dict_utils import nested_values
 from megatron.core.dist_checkpointing.mapping import ShardedTensor, ShardedTensorFactory
 from megatron.core.utils import unwrap_model
+from typing_extensions import Unpack
 
+from ._options import WorkerOptions
 from ._frameworks import FrameworkWorker, inspected, refuse
 from ._shards import Shard, Shards
 from ._tensors import Model, identity
@@ -147,7 +149,12 @@ class Worker(FrameworkWorker):
     _hidden = ["*.linear_*"]
 
     def __init__(
-        self, model: Model, optimizer: Any, *arguments: Any, scheduler: Any = None, **options: Any
+        self,
+        model: Model,
+        optimizer: Any,
+        *arguments: Any,
+        scheduler: Any = None,
+        **options: Unpack[WorkerOptions],
     ) -> None:
         options["shards"] = shards(model, optimizer)
         options.setdefault("data_parallel", parallel_state.get_data_parallel_world_size())

@@ -8,7 +8,9 @@ import contextlib
 from typing import Any
 
 import torchtitan
+from typing_extensions import Unpack
 
+from ._options import WorkerOptions, check_options
 from ._callback import leave_data_alone
 from ._frameworks import FrameworkWorker, inspected, replaced
 from ._worker import Worker
@@ -16,13 +18,14 @@ from ._worker import Worker
 _TESTED = ("0.4",)
 
 
-def train(trainer: Any, **options: Any) -> Worker:
+def train(trainer: Any, **options: Unpack[WorkerOptions]) -> Worker:
     """Runs `trainer.train()` until the run ends or the worker is stopped, and returns the worker.
 
     The schedule of `training.steps` steps is stretched over the run. A checkpoint supplies the
     optimiser's state and the place in the data, but the weights are always the run's. A worker
     that stops early saves one. `options` are the keyword arguments of `diloco.Worker`.
     """
+    check_options(options)
     engine = inspected("torchtitan", torchtitan.__version__, _TESTED, lambda: trainer.engine)
     engine.load_checkpoint()  # train() would load it over the global model.
     saved_step = engine.num_completed_steps
@@ -57,7 +60,7 @@ def train(trainer: Any, **options: Any) -> Worker:
 
 
 class _Worker(FrameworkWorker):
-    def __init__(self, trainer: Any, options: dict[str, Any]) -> None:
+    def __init__(self, trainer: Any, options: Any) -> None:
         self._trainer, self._engine = trainer, trainer.engine
         # Each rank logs the tokens of the whole step.
         optimizers = self._engine.optim.optimizers

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import harness
 
-COMMIT = "929979ad"
+COMMIT = "41b1de39"
 PROGRAMS = ("diloco-coordinator", "diloco-worker", "diloco-bridge", "dilococtl")
 ROOT = Path(harness.ROOT)
 SOURCE = ROOT / ".deps/releases" / COMMIT
@@ -26,6 +26,9 @@ def run(*command, **options):
 @functools.cache
 def programs():
     """Returns the directory of the release's programs."""
+    built = SOURCE / "build/bin"
+    if all(os.access(built / program, os.X_OK) for program in PROGRAMS):
+        return built
     if not (SOURCE / "build/build.ninja").exists():
         if harness.run(["git", "-C", ROOT, "cat-file", "-e", COMMIT]).returncode:
             raise unittest.SkipTest(f"this checkout lacks commit {COMMIT}: git fetch --unshallow")
@@ -41,4 +44,4 @@ def programs():
         )
     jobs = os.environ.get("CMAKE_BUILD_PARALLEL_LEVEL", str(len(os.sched_getaffinity(0))))
     run("cmake", "--build", SOURCE / "build", "-j", jobs, "--target", *PROGRAMS)
-    return SOURCE / "build/bin"
+    return built

@@ -5,6 +5,7 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
+import first_run
 import harness
 import last_release
 
@@ -44,25 +45,37 @@ class Mixed:
         program = str(self.bins[release] / "diloco-worker")
         return cluster.start_worker(number, program=program, **options)
 
+    def train_through_a_crash(self, cluster):
+        cluster.start_coordinator()
+        for number in range(2):
+            self.start_worker(cluster, number)
+        cluster.wait_version(2)
+        cluster.coordinator.kill()
+        cluster.start_coordinator()
+        reached = int(cluster.status()["rounds"][0]["version"])
+        cluster.wait_version(reached + 2)
+        cluster.stop()
+        tokens = {int(worker["tokens_folded"]) for worker in cluster.status()["workers"]}
+        self.assertGreater(min(tokens), 0)
+        ledger = json.loads(cluster.ctl("ledger", cluster.path("state"), "--json").stdout)
+        for totals in ledger["fragments"]:
+            self.assertEqual((totals["again"], totals["lost"]), (0, 0))
+
     def test_all_work_counts_through_a_crash_of_the_coordinator(self):
         for preset in ("diloco", "streaming"):
             change = {"sync": {"preset": preset}}
             cluster = harness.Cluster(2, harness.ENDLESS, change=change)
             with self.subTest(preset), cluster:
-                cluster.start_coordinator()
-                for number in range(2):
-                    self.start_worker(cluster, number)
-                cluster.wait_version(2)
-                cluster.coordinator.kill()
-                cluster.start_coordinator()
-                reached = int(cluster.status()["rounds"][0]["version"])
-                cluster.wait_version(reached + 2)
-                cluster.stop()
-                tokens = {int(worker["tokens_folded"]) for worker in cluster.status()["workers"]}
-                self.assertGreater(min(tokens), 0)
-                ledger = json.loads(cluster.ctl("ledger", cluster.path("state"), "--json").stdout)
-                for totals in ledger["fragments"]:
-                    self.assertEqual((totals["again"], totals["lost"]), (0, 0))
+                self.train_through_a_crash(cluster)
+
+    def test_fast_transfers_count_every_fragment_of_both_workers(self):
+        with harness.Cluster(2, harness.ENDLESS, change=first_run.settings()) as cluster:
+            first_run.check(cluster)
+            self.train_through_a_crash(cluster)
+            status = cluster.status()
+            [rounds] = {int(fragment["version"]) for fragment in status["rounds"]}
+            tokens = [int(worker["tokens_folded"]) for worker in status["workers"]]
+            self.assertEqual(tokens, 2 * [rounds * harness.INTERVAL * harness.BATCH_TOKENS])
 
     def test_a_worker_understands_that_the_round_waits_for_more_workers(self):
         change = {"sync": {"min_updates": 2}, "join": {"wait_for": 1}}

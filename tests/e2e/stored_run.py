@@ -21,6 +21,8 @@ class StoredRun(harness.Cluster):
     def __init__(self, source):
         super().__init__(workers=2)
         shutil.copytree(source, self.dir, dirs_exist_ok=True)
+        if (source / "directories.zip").exists():
+            shutil.unpack_archive(source / "directories.zip", self.dir)
         shutil.copytree(source.parent / "data", self.path("data"))
         for path in Path(self.dir).glob("*.yaml"):
             path.write_text(re.sub(r"127\.0\.0\.1:\d+", f"127.0.0.1:{self.port}", path.read_text()))
@@ -36,7 +38,11 @@ class StoredRun(harness.Cluster):
         return f"worker-{number}.yaml"
 
     def records(self, kind):
-        return [event["record"][kind] for event in self.events() if kind in event["record"]]
+        records = (event["record"] for event in self.journal_records())
+        return [record[kind] for record in records if kind in record]
+
+    def versions(self):
+        return [fragment["version"] for fragment in self.status()["rounds"]]
 
     def final_loss(self):
         """Exports the global model and returns its validation loss."""
@@ -79,13 +85,19 @@ class TlsRun(StoredRun):
 
 
 class TensorsRun(StoredRun):
+    program = NAMED_WORKER
+
     def start_worker(self, number):
-        command = [*NAMED_WORKER, self.write_worker_file(number)]
+        command = [*self.program, self.write_worker_file(number)]
         self.workers[number] = self.start_program(command, f"worker-{number}")
         return self.workers[number]
 
     def final_loss(self):
         return float(re.search(r"final_loss=(\S+)", self.workers[0].log())[1])
+
+
+class DeepTensorsRun(TensorsRun):
+    program = (*NAMED_WORKER, "--deep")
 
 
 class BucketRun(StoredRun):
@@ -123,9 +135,18 @@ def openssl(*arguments):
     assert done.returncode == 0, done.stderr
 
 
+KINDS = {
+    "islands": IslandsRun,
+    "tls": TlsRun,
+    "tensors": TensorsRun,
+    "store": BucketRun,
+    "fast_tensors": DeepTensorsRun,
+    "fast_store": BucketRun,
+}
+
+
 def open_run(source):
-    kinds = {"islands": IslandsRun, "tls": TlsRun, "tensors": TensorsRun, "store": BucketRun}
-    return kinds.get(source.name, StoredRun)(source)
+    return KINDS.get(source.name, StoredRun)(source)
 
 
 def checkpoint_header(scratch):

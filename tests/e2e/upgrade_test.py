@@ -67,16 +67,33 @@ class Upgrade(unittest.TestCase):
     def test_a_fork_in_a_later_stage_of_its_schedule_and_its_data(self):
         self.resume(RUNS / "6c21ec6/stages")
 
+    def test_a_fast_run_that_was_stopped_in_mid_sync(self):
+        self.resume_in_mid_sync(RUNS / "41b1de3/fast")
+
+    def test_a_fast_store_run_that_was_stopped_in_mid_sync(self):
+        self.resume_in_mid_sync(RUNS / "41b1de3/fast_store")
+
+    def test_a_fast_python_run_that_was_stopped_in_mid_sync(self):
+        self.resume_in_mid_sync(RUNS / "41b1de3/fast_tensors")
+
+    def test_a_fast_run_whose_version_numbers_have_shifted(self):
+        self.resume(RUNS / "41b1de3/fast_shifted")
+
     def test_partial_steps_and_last_calls_replay(self):
         done = harness.run([harness.CTL, "verify", RUNS.parent / "partial_rounds/state"])
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
         self.assertIn("up to 7 again gives the published digests", done.stdout)
 
+    def resume_in_mid_sync(self, source):
+        """Both workers must count in all 16 fragments of all six rounds."""
+        rounds = self.resume(source)
+        self.assertEqual([len(closed["members"]) for closed in rounds], 6 * 16 * [2])
+
     def resume(self, source, same_loss=True):
         """Returns the journal's records of closed rounds."""
         expected = json.loads((source / "expected.json").read_text())
         with open_run(source) as run:
-            stored_journal = self.stored_journal(source, run)
+            pending = self.pending_updates(run)
             if isinstance(run, BucketRun):
                 done = harness.run([harness.CTL, "verify", run.path("run.yaml")])
                 self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
@@ -90,7 +107,7 @@ class Upgrade(unittest.TestCase):
                 self.assertNotIn("encoded again", worker.log())
             status = run.status()
             self.assertEqual(status["folded_tokens"], status["train_tokens"])
-            self.check_pending_updates_count_once(source, run, stored_journal)
+            self.check_pending_updates_count_once(run, pending)
             # Other kernels round differently, so the final digest cannot be compared.
             if same_loss:
                 self.assertAlmostEqual(run.final_loss() / expected["final_loss"], 1, delta=0.005)
@@ -99,18 +116,21 @@ class Upgrade(unittest.TestCase):
                 self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
             return run.records("round_closed")
 
-    def stored_journal(self, source, run):
-        where = source / "state" if (source / "state").exists() else run.path("run.yaml")
+    def stored_journal(self, run):
+        where = run.path("run.yaml" if isinstance(run, BucketRun) else "state")
         command = [harness.CTL, "inspect", where, "--records", "--json"]
         return harness.run(command, check=True).stdout
 
-    def check_pending_updates_count_once(self, source, run, stored_journal):
-        pending = [
+    def pending_updates(self, run):
+        stored_journal = self.stored_journal(run)
+        return [
             fragment["spooled"]["digest"]
-            for scratch in source.glob("scratch-*")
+            for scratch in Path(run.dir).glob("scratch-*")
             for fragment in checkpoint_header(scratch)["fragments"]
             if "spooled" in fragment and fragment["spooled"]["digest"] not in stored_journal
         ]
+
+    def check_pending_updates_count_once(self, run, pending):
         self.assertTrue(pending)
         counted = [
             member["digest"]

@@ -4,16 +4,21 @@
         NAME [RUN...]
 
 Each release gets a new directory NAME. Never rewrite one with newer programs. RUN selects some of
-the runs. `tensors` needs torch, and uses the `diloco` package of this checkout.
+the runs. `tensors` and `fast_tensors` need torch, and use the `diloco` package of this checkout
+unless PYTHONPATH has another. The runs whose names begin with `fast` stop in the middle of a sync.
 """
 
 import json
 import shutil
 import sys
+import zipfile
 from pathlib import Path
 
+import first_run
 import harness
-from stored_run import NAMED_WORKER, RUNS, open_run
+from proxy import Proxy
+from store_proxies import DROP, Front
+from stored_run import KINDS, RUNS, open_run
 
 RUN_FILE = """\
 run: {name: genesis, seed: 1}
@@ -68,6 +73,17 @@ keep: {free_space: 0}
 outer: {momentum: 0.5}
 sync: {interval: 100, deadline: 10m}
 """
+FAST_SYNC = harness.yaml(first_run.FILE["sync"] | {"interval": 25, "deadline": "10m"})
+FAST = (
+    RUN_FILE.replace("tied: true", "tied: false").replace("{lr:", "{name: muon, lr:")
+    + DILOCO.replace("{interval: 100, deadline: 10m}", FAST_SYNC)
+    + "eval: {shard: data/valid.bin, tokens: 256}\n"
+).replace("76800", "19200")
+FAST_TENSORS = TENSORS.replace("{interval: 100, deadline: 10m}", FAST_SYNC).replace(
+    "76800", "19200"
+)
+# The journal records who asked, and on which host.
+ANONYMOUS = ["unshare", "--uts", "sh", "-c", 'hostname example && exec "$@"', "sh"]
 WORKER_FILE = """\
 coordinator: 127.0.0.1:7600
 name: worker-{number}
@@ -148,13 +164,82 @@ def begin_a_later_stage(run, out):
     harness.run(fork, cwd=run.dir, check=True)
     shutil.rmtree(run.path("trunk"))
     run.start_coordinator()
-    # The journal records who asked, and on which host.
-    anonymous = ["unshare", "--uts", "sh", "-c", 'hostname example && exec "$@"', "sh"]
     restart = ["set", "train.tokens", "89600", "--restart-schedule"]
     address = f"--coordinator=127.0.0.1:{run.port}"
-    harness.run([*anonymous, harness.CTL, address, *restart], check=True)
+    harness.run([*ANONYMOUS, harness.CTL, address, *restart], check=True)
     for number in range(run.count):
         run.start_worker(number)
+
+
+def redirect(run, file, port, proxy):
+    path = Path(run.path(file))
+    path.write_text(path.read_text().replace(f"127.0.0.1:{port}", proxy.address))
+
+
+def wait_for_outer_steps(run):
+    """An unfinished outer step would change the digests soon after a restart."""
+    run.wait(
+        lambda: len(run.records("round_closed")) == len(run.records("version_published")),
+        "all closed rounds are published",
+    )
+
+
+def stop_in_mid_sync(run, version=3):
+    """Cuts worker-1 off when some fragments have reached `version`."""
+    file = Path(run.path("worker-1.yaml"))
+    direct = file.read_text()
+    with Proxy(run.port, rate=4000) as link:
+        redirect(run, file.name, run.port, link)
+        run.start_all()
+        run.wait(lambda: run.versions()[2] >= version, "the sync has begun", pause=0.1)
+        link.block()
+        wait_for_outer_steps(run)
+        harness.require(min(run.versions()) < version, "the sync is incomplete")
+        stop_gracefully(run)
+    file.write_text(direct)
+
+
+def stop_in_mid_sync_and_lose_the_disk(run):
+    with Front(run.server.port) as front:
+        redirect(run, "run.yaml", run.server.port, front)
+        hold = front.hold(r"PUT .*/uploads/f1\d/r000003/worker-1")
+        run.start_all()
+        run.wait(lambda: min(run.versions()[:10]) == 3, "ten fragments are published", pause=0.5)
+        stop_and_lose_the_disk(run)
+        hold.release(DROP)
+
+
+def shift_and_stop_in_mid_sync(run):
+    """Restores a backup from mid-sync, after which no round ends at a multiple of 16."""
+    stop_in_mid_sync(run, version=1)
+    for command, source, target in (("backup", "state", "copy"), ("restore", "copy", "state")):
+        arguments = [*ANONYMOUS, harness.CTL, command, source, "--out", target]
+        harness.run(arguments, cwd=run.dir, check=True)
+        shutil.rmtree(run.path(source))
+    stop_in_mid_sync(run)
+
+
+def compress_directories(out):
+    """A run of 16 fragments has hundreds of small files."""
+    with zipfile.ZipFile(out / "directories.zip", "w", zipfile.ZIP_DEFLATED) as archive:
+        for directory in sorted(filter(Path.is_dir, out.iterdir())):
+            for path in sorted(directory.rglob("*")):
+                archive.write(path, path.relative_to(out))
+            shutil.rmtree(directory)
+
+
+def train_three_rounds(run, out):
+    if out.name == "tls":
+        enrol(run)
+    elif out.name == "stages":
+        begin_a_later_stage(run, out)
+    elif out.name == "store":
+        lengthen_journal(run)
+        for number in range(run.count):
+            run.start_worker(number)
+    else:
+        run.start_all()
+    run.wait_version(3)
 
 
 def store(out, run_file, worker_file, interrupt):
@@ -162,20 +247,14 @@ def store(out, run_file, worker_file, interrupt):
     (out / "run.yaml").write_text(run_file)
     for number in range(2):
         (out / f"worker-{number}.yaml").write_text(worker_file.format(number=number))
-    if out.name == "tensors":
-        harness.run([*NAMED_WORKER, out / "initial.safetensors"], check=True)
+    fast = out.name.startswith("fast")
+    if out.name.endswith("tensors"):
+        harness.run([*KINDS[out.name].program, out / "initial.safetensors"], check=True)
     with open_run(out) as run:
-        if out.name == "tls":
-            enrol(run)
-        elif out.name == "stages":
-            begin_a_later_stage(run, out)
-        elif out.name == "store":
-            lengthen_journal(run)
-            for number in range(run.count):
-                run.start_worker(number)
+        if fast:
+            first_run.check(run)
         else:
-            run.start_all()
-        run.wait_version(3)
+            train_three_rounds(run, out)
         interrupt(run)
         for path in Path(run.dir).iterdir():
             if path.name == "objects.zip":
@@ -184,6 +263,8 @@ def store(out, run_file, worker_file, interrupt):
                 # A lock file names a process and a host.
                 locks = shutil.ignore_patterns("LOCK", ".lock")
                 shutil.copytree(path, out / path.name, ignore=locks)
+    if fast:
+        compress_directories(out)
     # Record how the release itself resumes the run.
     with open_run(out) as run:
         run.start_coordinator()
@@ -207,6 +288,10 @@ def main():
         "store": (STORE, OWN_SHARD, stop_and_lose_the_disk),
         "stages": (STAGES, OWN_SHARD, stop_gracefully),
         "tensors": (TENSORS, WORKER_FILE, stop_gracefully),
+        "fast": (FAST, OWN_SHARD, stop_in_mid_sync),
+        "fast_shifted": (FAST, OWN_SHARD, shift_and_stop_in_mid_sync),
+        "fast_store": (FAST, OWN_SHARD, stop_in_mid_sync_and_lose_the_disk),
+        "fast_tensors": (FAST_TENSORS, WORKER_FILE, stop_in_mid_sync),
     }
     if len(sys.argv) < 2 or not runs.keys() >= set(sys.argv[2:]):
         sys.exit(__doc__)

@@ -1,6 +1,6 @@
-"""The Python worker of the stored runs named `tensors`. Changing its training changes their loss.
+"""The Python worker of the stored runs of named tensors. Changing its training changes their loss.
 
-named_worker.py initial.safetensors | worker-N.yaml
+named_worker.py [--deep] initial.safetensors | worker-N.yaml
 """
 
 import logging
@@ -26,13 +26,28 @@ def read_shard(name):
     return torch.frombuffer(bytearray(Path("data", name).read_bytes()), dtype=torch.int16).long()
 
 
-def main(file):
-    logging.basicConfig(level=logging.INFO)
-    torch.set_num_threads(1)
+class Block(nn.Linear):
+    def forward(self, values):
+        return values + super().forward(values).tanh() / 4
+
+
+def deep_model():
+    """Has 16 matrices and no buffers, so fast transfers use 16 fragments and int4."""
+    blocks = (Block(8, 8, bias=False) for _ in range(14))
+    return nn.Sequential(nn.Embedding(128, 8), *blocks, nn.Linear(8, 128))
+
+
+def shallow_model():
     # Has tied and frozen parameters, and float and integer buffers.
     model = nn.Sequential(nn.Embedding(128, 8), nn.BatchNorm1d(8), nn.Linear(8, 128))
     model[2].weight = model[0].weight
     nn.init.zeros_(model[2].bias).requires_grad = False
+    return model
+
+
+def main(model, file):
+    logging.basicConfig(level=logging.INFO)
+    torch.set_num_threads(1)
     if file.endswith(".safetensors"):
         diloco.save_initial(model, file)
         return
@@ -50,4 +65,4 @@ def main(file):
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    main(deep_model() if "--deep" in sys.argv else shallow_model(), sys.argv[-1])

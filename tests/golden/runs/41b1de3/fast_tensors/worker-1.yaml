@@ -1,0 +1,3 @@
+coordinator: 127.0.0.1:7600
+name: worker-1
+scratch: scratch-1

@@ -103,19 +103,6 @@ def program_help(program: str, heading: str) -> list[str]:
     return blocks
 
 
-def dilococtl_page() -> list[str]:
-    """Lists once the flags that nearly all commands end with."""
-    blocks = program_help("dilococtl", "#")
-    shared = re.compile(r"(?m)^  --(?:coordinator|credentials|proxy|json|help) .*\n")
-    flags = "".join(shared.findall(help_block("dilococtl", "status")))
-    return [
-        *blocks[:2],
-        "The commands below also take these flags, where they apply:",
-        f"```text\n{flags}```",
-        *(shared.sub("", block).replace("flags:\n\n", "") for block in blocks[2:]),
-    ]
-
-
 def commands_page() -> list[str]:
     return [
         COMMANDS_INTRO,
@@ -199,7 +186,7 @@ def metrics_page() -> list[str]:
 PAGES: dict[str, Callable[[], list[str]]] = {
     "configuration": configuration_page,
     "commands": commands_page,
-    "dilococtl": dilococtl_page,
+    "dilococtl": lambda: program_help("dilococtl", "#"),
     "metrics": metrics_page,
 }
 

@@ -25,6 +25,8 @@ import unittest
 import urllib.error
 import urllib.request
 
+import long_form
+
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 BIN = os.environ.get("DILOCO_BIN", os.path.join(ROOT, "build", "release", "bin"))
 # A sanitized one may take its place: workers need LibTorch, which has none.
@@ -48,22 +50,32 @@ os.environ.update(AWS_SHARED_CREDENTIALS_FILE="/nonexistent",
                   AWS_ENDPOINT_URL="tests-must-set-store.endpoint",
                   AWS_EC2_METADATA_DISABLED="true")
 
-# The long form of a test runs under tests/run --all and has the machine to
-# itself, so only it may assert a duration.
+# The long form of a test runs under tests/run --all. See long_form.py.
 LONG = bool(os.environ.get("DILOCO_E2E_LONG"))
-long = unittest.skipUnless(LONG, "set DILOCO_E2E_LONG=1")
 
 VOCAB = 256
 SEQ_LEN = 32
 BATCH_TOKENS = 128
 INTERVAL = 8
 # Only detects a hang: a loaded machine must never reach it.
-PATIENCE = 600
+PATIENCE = 1800 if LONG else 600
 # More rounds than any test waits for. Such a run ends with Cluster.stop().
 ENDLESS = 100_000
 
 _data_dir = None
 _digests = {}
+
+
+def long(test):
+    """Marks a test or a class that runs only in the long form."""
+    skip = unittest.skipUnless(LONG, "set DILOCO_E2E_LONG=1")
+    return long_form.mark(skip(test), "long")
+
+
+def alone(test):
+    """Marks a test or a class whose long form has the machine to itself, and
+    so may assert a duration under `if harness.LONG`."""
+    return long_form.mark(test, "alone")
 
 
 class Overtaken(AssertionError):
@@ -496,7 +508,11 @@ def undisturbed_digest(**settings):
 
 def main():
     """Exit code 77 when all tests were skipped, which ctest shows."""
-    result = unittest.main(verbosity=2, exit=False).result
+    group = os.environ.pop("DILOCO_E2E_CASES", None)
+    loader = long_form.Loader(sys.modules["__main__"].__file__, group)
+    result = unittest.main(verbosity=2, exit=False, testLoader=loader).result
     if not result.wasSuccessful():
         sys.exit(1)
+    if group and not result.testsRun and not result.skipped:
+        sys.exit(0)  # The file's long cases are all in the other group.
     sys.exit(77 if len(result.skipped) == result.testsRun else 0)

@@ -238,6 +238,7 @@ class Syncs(Case):
 
 
 class Failures(Case):
+    @harness.alone
     def test_a_killed_rank_ends_the_island_which_then_rejoins(self):
         change = {"sync": {"deadline": "2s"}, "join": {"lease": "5s"}, **harness.leased()}
         if harness.LONG:

@@ -94,6 +94,7 @@ class LocalFaults(bad_input.BadInput):
             self.assert_error(coordinator, 1, "outer.momentum", "0.5", "0.25")
             self.assertNotIn("offset", coordinator.log())
 
+    @harness.alone
     def test_silent_connections_delay_neither_livez_nor_the_stop(self):
         with harness.Cluster() as cluster:
             metrics = harness.free_port()

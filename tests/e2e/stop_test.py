@@ -97,6 +97,7 @@ class Stop(unittest.TestCase):
 
     @harness.margins(*WINDOWS)
     @harness.long
+    @harness.alone
     def test_C5_4_worker_ends_in_drain_timeout_though_nobody_answers(
             self, window):
         change = long_windows(window, rounds=1)
@@ -145,6 +146,7 @@ class Stop(unittest.TestCase):
             cluster.stop()
 
     @harness.margins(*ROUNDS)
+    @harness.alone
     def test_C5_4_coordinator_ends_though_a_worker_is_frozen_or_asked_twice(
             self, rounds):
         undisturbed = harness.undisturbed_digest(rounds=rounds)

@@ -214,19 +214,21 @@ class StoreTest(unittest.TestCase):
     def setUp(self):
         self.server = shared_server(self.kind)
 
-    def assert_accounted(self, run):
+    def assert_accounted(self, run, fragments=1):
         """Every token was aggregated exactly once, according to the journal in the store."""
         [ledger] = run.json("ledger", run.write_run_file())
         self.assertTrue(ledger["closes"])
-        [totals] = ledger["fragments"]
-        self.assertEqual(totals["folded"], run.settings["train"]["tokens"], totals)
-        self.assertEqual((totals["again"], totals["lost"]), (0, 0), totals)
+        self.assertEqual(len(ledger["fragments"]), fragments)
+        for totals in ledger["fragments"]:
+            self.assertEqual(totals["folded"], run.settings["train"]["tokens"], totals)
+            self.assertEqual((totals["again"], totals["lost"]), (0, 0), totals)
 
 
 def main():
     """The long form repeats every test on SeaweedFS."""
     module = sys.modules["__main__"]
-    for case in StoreTest.__subclasses__() if harness.LONG else ():
+    for case in StoreTest.__subclasses__():
         name = f"{case.__name__}OnSeaweedfs"
-        setattr(module, name, type(name, (case,), {"kind": "seaweedfs", "__module__": "__main__"}))
+        variant = type(name, (case,), {"kind": "seaweedfs", "__module__": "__main__"})
+        setattr(module, name, harness.long(variant))
     harness.main()

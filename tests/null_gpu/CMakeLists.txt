@@ -40,8 +40,6 @@ foreach(test IN LISTS tests)
   add_test(NAME ${name} COMMAND ${Python3_EXECUTABLE} -B ${CMAKE_CURRENT_SOURCE_DIR}/${test})
   set_tests_properties(${name} PROPERTIES LABELS e2e TIMEOUT 1800 COST 50
     ENVIRONMENT "DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY};OMP_NUM_THREADS=1")
-  file(STRINGS ${test} long_form REGEX "harness[.](long|LONG)")
-  if(long_form)
-    diloco_long(${name}_long ${test})
-  endif()
+  # One large model is in memory at a time.
+  diloco_long_forms(${name} ${test} RESOURCE_LOCK large_model)
 endforeach()

@@ -6,6 +6,8 @@ Megatron-Core needs a GPU, so `use_cpu` redirects its calls of torch.cuda. Its c
 import contextlib
 import itertools
 import re
+import sys
+import typing
 import unittest
 import warnings
 from collections.abc import Iterator
@@ -46,6 +48,7 @@ def use_cpu() -> None:
     torch.cuda.set_device = torch.cuda.synchronize = lambda *_: None
     torch.cuda.current_stream = torch.cuda.Stream = mock.MagicMock()
     torch.cuda.stream = lambda _: contextlib.nullcontext()
+    torch.cuda.is_current_stream_capturing = lambda: False
     torch.cuda.get_rng_state = lambda *_: torch.get_rng_state()
     torch.Tensor.cuda = torch.nn.Module.cuda = lambda self, *_, **__: self
     kind = torch.Tensor.type
@@ -54,6 +57,9 @@ def use_cpu() -> None:
     )
 
 
+if sys.version_info < (3, 12):  # Megatron-Core 0.21 uses two additions of that release.
+    typing.override = lambda method: method
+    warnings.warn = lambda *_, **__: None
 torch.compile = lambda function=None, **_: function or (lambda inner: inner)
 warnings.simplefilter("ignore")  # Megatron-Core warns of each GPU library that is absent.
 from megatron.core import parallel_state, tensor_parallel  # noqa: E402
@@ -66,7 +72,7 @@ from megatron.core.models.gpt import GPTModel, gpt_layer_specs  # noqa: E402
 from megatron.core.optimizer import OptimizerConfig, get_megatron_optimizer  # noqa: E402
 from megatron.core.optimizer_param_scheduler import OptimizerParamScheduler  # noqa: E402
 from megatron.core.pipeline_parallel import get_forward_backward_func  # noqa: E402
-from megatron.core.transformer import TransformerConfig  # noqa: E402
+from megatron.core.transformer import TransformerConfig, multi_token_prediction  # noqa: E402
 from megatron.core.transformer.module import Float16Module  # noqa: E402
 from megatron.core.transformer.moe import moe_utils  # noqa: E402
 
@@ -74,6 +80,7 @@ import diloco.megatron  # noqa: E402, F811
 
 use_cpu()
 moe_utils.te_general_gemm = None  # Only Transformer Engine defines it.
+multi_token_prediction.is_inference_column_parallel_linear = lambda _: False  # This needs it too.
 tensor_parallel.random._set_cuda_rng_state = lambda *_, **__: None
 tensor_parallel.random._get_cuda_rng_state = lambda *_, **__: torch.get_rng_state()
 CASE = unittest.TestCase()

@@ -103,7 +103,8 @@ class NamedTensors(unittest.TestCase):
             os.mkdir(run.path("export"))
             assert_holds(model, run.export())
             self.assertCountEqual(
-                os.listdir(run.path("export")), ["README.md", "model.safetensors"]
+                os.listdir(run.path("export")),
+                ["README.md", "constants.safetensors", "model.safetensors"],
             )
             run.coordinator.terminate()
             run.must("verify", run.path("state"))

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "common/io/digest.h"
+#include "common/protocol/offer.h"
 
 namespace diloco {
 
@@ -94,6 +95,8 @@ struct ProgressReport {
   // These say why a GPU is unused, and why the last checkpoint was not written.
   std::string gpu_trouble = "";
   std::string checkpoint_trouble = "";
+
+  std::optional<Offer> offer = {};
 };
 
 }  // namespace diloco

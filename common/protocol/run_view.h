@@ -76,6 +76,13 @@ struct NoticeCauses {
   std::string news;  // This is the notice without what every round has.
 };
 
+// Names an accepted part of a pipelined update that does not count after all,
+// because the other parts did not follow in time.
+struct WithdrawnPart {
+  uint32_t fragment = 0;
+  uint64_t round = 0;
+};
+
 struct RunView {
   // These append a clause to the notice.
   void AddNotice(const std::string& clause) {
@@ -102,6 +109,7 @@ struct RunView {
   RunSettings settings;
   // Workers read this through CausesOf, since older coordinators omit it.
   std::optional<NoticeCauses> causes;
+  std::vector<WithdrawnPart> withdrawn = {};
 };
 
 }  // namespace diloco

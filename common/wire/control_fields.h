@@ -62,9 +62,10 @@ inline absl::Status FromWire(v1::NoticeCauses::Standstill from,
   return absl::OkStatus();
 }
 DILOCO_FIELDS(NoticeCauses, standstill, news);
+DILOCO_FIELDS(WithdrawnPart, fragment, round);
 DILOCO_FIELDS(RunView, fencing, revision, phase, fragments, leases, evals,
               probe, data, drain, notice, folded_tokens, settings_revision,
-              settings, causes);
+              settings, causes, withdrawn);
 
 using MetricFields =
     google::protobuf::RepeatedPtrField<v1::ProgressReport::Metric>;
@@ -94,6 +95,7 @@ DILOCO_FIELDS(ProbeReport, version, first_window, windows, loss_sum, tokens);
 DILOCO_FIELDS(WindowReport, round, (leased_steps, AS, window_step),
               (steps, AS, unsent_steps), (tokens, AS, unsent_tokens), version,
               (digest, CALLED, "digest of a fragment"), fragment);
+DILOCO_FIELDS(Offer, round, parts);
 DILOCO_FIELDS(ProgressReport, state, round, window_step, unsent_steps,
               unsent_tokens, version, (digest, CALLED, "digest of the copy"),
               others, loss, grad_norm, lr, step_seconds, mfu,
@@ -102,7 +104,8 @@ DILOCO_FIELDS(ProgressReport, state, round, window_step, unsent_steps,
               tokens, skipped_steps, train_seconds, transfer_seconds,
               wait_seconds, bytes_sent, bytes_received, data_wanted, metrics,
               probe, store_bytes_received, store_errors, store_trouble,
-              (peer, APART), data_repeats, gpu_trouble, checkpoint_trouble);
+              (peer, APART), data_repeats, gpu_trouble, checkpoint_trouble,
+              offer);
 
 inline void ToWire(bool image, v1::FileKind* to) {
   *to = image ? v1::FILE_KIND_IMAGE : v1::FILE_KIND_UPDATE;

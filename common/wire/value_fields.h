@@ -9,6 +9,7 @@
 
 #include "common/data/data_range.h"
 #include "common/data/data_stage.h"
+#include "common/protocol/offer.h"
 #include "common/protocol/update_value.h"
 #include "common/wire/fields.h"
 
@@ -41,6 +42,7 @@ DILOCO_FIELDS(UpdateValue, base_version,
               (base_digest, CALLED, "base digest of the update"), bytes,
               (digest, CALLED, "digest of the update"), codec, tokens, steps,
               loss, lr_sum, data_end, stretches, grad_norm);
+DILOCO_FIELDS(OfferedPart, (digest, CALLED, "digest of a part"), norm);
 DILOCO_FIELDS(DataRange, file, epoch, first, count);
 DILOCO_FIELDS(DataGrant, first, ranges);
 DILOCO_FIELDS(StageSource, name, weight, id, sequences, files);

@@ -267,6 +267,15 @@ absl::StatusOr<double> FoldFrame(const FoldJob& job, size_t begin,
   return sum_squares;
 }
 
+absl::StatusOr<FoldResult> FinishFold(absl::Span<const float> theta,
+                                      PartWriter& blob) {
+  FoldResult result;
+  ASSIGN_OR_RETURN(result.blob_digest, blob.Finish());
+  result.blob_bytes = blob.file_bytes();
+  result.digest = DigestOfValues(theta);
+  return result;
+}
+
 // The one pass: theta, outer state and the blob.
 absl::StatusOr<FoldResult> FoldTiles(const FoldJob& job,
                                      absl::Span<float> theta,
@@ -282,14 +291,26 @@ absl::StatusOr<FoldResult> FoldTiles(const FoldJob& job,
             FoldFrame(job, first, theta.subspan(first, kFrameElements), out));
         return absl::OkStatus();
       }));
-  FoldResult result;
-  ASSIGN_OR_RETURN(result.blob_digest, blob.Finish());
-  result.blob_bytes = blob.file_bytes();
-  result.digest = DigestOfValues(theta);
+  ASSIGN_OR_RETURN(FoldResult result, FinishFold(theta, blob));
   const double sum_squares =
       std::accumulate(squares.begin(), squares.end(), 0.0);
   result.mean_norm = std::sqrt(sum_squares);
   return result;
+}
+
+// Applies a change of zero as workers do, since adding it turns -0 into 0.
+absl::StatusOr<FoldResult> FoldNothing(Codec codec, absl::Span<float> theta,
+                                       PartWriter& blob) {
+  const Downlink downlink(codec, /*decay=*/0, /*residual=*/{});
+  RETURN_IF_ERROR(blob.AppendEncoded(
+      FrameCount(theta.size()), [&](int64_t frame, absl::Span<char> out) {
+        const size_t first = frame * kFrameElements;
+        const absl::Span<float> values = theta.subspan(first, kFrameElements);
+        std::vector<float> zeros(values.size());
+        downlink.Apply(first, absl::MakeSpan(zeros), values, out);
+        return absl::OkStatus();
+      }));
+  return FinishFold(theta, blob);
 }
 
 }  // namespace
@@ -319,7 +340,7 @@ absl::StatusOr<FoldResult> Fold(uint32_t fragment,
                                 absl::Span<float> outer_state,
                                 const FoldOutput& output,
                                 const FoldScope& scope) {
-  DILOCO_CHECK(!members.empty() && !theta.empty());
+  DILOCO_CHECK(!theta.empty());
   const int64_t end = scope.first + std::ssize(theta);
   DILOCO_CHECK(scope.first % kFrameElements == 0 &&
                (scope.after == 0 || end % kFrameElements == 0));
@@ -339,15 +360,20 @@ absl::StatusOr<FoldResult> Fold(uint32_t fragment,
                      " values, but ", step.optimizer, " with a downlink in ",
                      CodecName(codec_down), " needs ", layout.size()));
   }
-  const bool sliced = merge->factors == nullptr &&
-                      members[0].update->header().elements == std::ssize(theta);
-  RETURN_IF_ERROR(CheckMembers(fragment, members, sliced ? scope.first : 0,
-                               sliced ? theta.size() : end + scope.after));
-  ASSIGN_OR_RETURN(const std::vector<TensorFactors> tensors,
-                   ComputeFactors(members, *merge, scope, end));
-  const OuterStep outer(*optimizer, step, layout, outer_state);
   FoldResult result;
-  {
+  if (members.empty()) {
+    PartWriter blob(output.blob,
+                    {codec_down, fragment, scope.first, std::ssize(theta)});
+    ASSIGN_OR_RETURN(result, FoldNothing(codec_down, theta, blob));
+  } else {
+    const bool sliced =
+        merge->factors == nullptr &&
+        members[0].update->header().elements == std::ssize(theta);
+    RETURN_IF_ERROR(CheckMembers(fragment, members, sliced ? scope.first : 0,
+                                 sliced ? theta.size() : end + scope.after));
+    ASSIGN_OR_RETURN(const std::vector<TensorFactors> tensors,
+                     ComputeFactors(members, *merge, scope, end));
+    const OuterStep outer(*optimizer, step, layout, outer_state);
     PartWriter blob(output.blob,
                     {codec_down, fragment, scope.first, std::ssize(theta)});
     const Downlink downlink(codec_down,

@@ -77,8 +77,9 @@ struct FoldOutput {
   WritableFile* momentum_image = nullptr;  // Of the whole outer state.
 };
 
-// Folds `members` (not empty, equal headers) into theta and outer state in
-// place, on all cores. Theta moves by what the blob decodes to.
+// Folds `members` (with equal headers) into theta and outer state in
+// place, on all cores. Theta moves by what the blob decodes to, which is zero
+// without members.
 // INVALID_ARGUMENT before anything is changed, naming the worker, when a header
 // disagrees with `fragment` and theta's size, a value is beyond
 // kMaxFoldMagnitude or not finite, the weights are zero or overflow, or the

@@ -118,6 +118,7 @@ absl::StatusOr<ProgressReport> DecodeProgress(
 void EncodeProgress(const ProgressReport& progress, v1::ProgressReport* out) {
   ToWire(progress, out);
   out->clear_probe();
+  out->clear_offer();
   out->clear_store_bytes_received();
   out->clear_store_errors();
   out->clear_store_trouble();

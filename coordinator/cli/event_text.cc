@@ -128,9 +128,17 @@ std::string Text(const v1::UpdateRefusedFact& fact) {
                       " refused", Because(fact.reason()));
 }
 
+std::string Text(const v1::UpdateWithdrawnFact& fact) {
+  return absl::StrCat("round ", fact.round(), ": upload of ", fact.worker(),
+                      " given up", Because(fact.reason()));
+}
+
 std::string Text(const v1::RoundClosedFact& fact) {
   if (fact.members_size() == 0) {
-    return absl::StrCat(RoundText(fact), " void", Because(fact.reason()));
+    return absl::StrCat(
+        RoundText(fact),
+        fact.incomplete().empty() ? " void" : " closed unchanged",
+        Because(fact.reason()));
   }
   std::vector<std::string> members;
   for (const auto& member : fact.members()) members.push_back(member.worker());
@@ -251,6 +259,8 @@ std::string FactText(const v1::Record& record) {
       return Text(record.update_committed());
     case v1::Record::kUpdateRefused:
       return Text(record.update_refused());
+    case v1::Record::kUpdateWithdrawn:
+      return Text(record.update_withdrawn());
     case v1::Record::kRoundClosed:
       return Text(record.round_closed());
     case v1::Record::kVersionPublished:

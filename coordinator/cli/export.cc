@@ -14,7 +14,9 @@
 #include <utility>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/base/utf8.h"
 #include "common/config/numbers.h"
 #include "common/io/file_system.h"
 #include "common/io/path.h"
@@ -253,6 +255,9 @@ absl::Status RunExport(const Invocation& invocation) {
   RETURN_IF_ERROR(
       WithContext(written.status(), absl::StrCat("export to ", out)));
   const v1::ExportDescription& description = *written;
+  if (!description.warning().empty()) {
+    DILOCO_LOG(WARNING) << Printable(description.warning());
+  }
   if (invocation.json) {
     nlohmann::ordered_json json;
     json["out"] = out;
@@ -266,9 +271,9 @@ absl::Status RunExport(const Invocation& invocation) {
     std::printf("%s\n", JsonLine(json).c_str());
     return absl::OkStatus();
   }
-  std::printf("%s: version %lu of run %s, %s tokens\n", out.c_str(),
-              static_cast<unsigned long>(description.version()),
-              description.run().c_str(),
+  const ModelVersion model = {description.version(), {}, description.round()};
+  std::printf("%s: %s of run %s, %s tokens\n", out.c_str(),
+              model.Name().c_str(), description.run().c_str(),
               FormatCount(description.folded_tokens()).c_str());
   return absl::OkStatus();
 }

@@ -111,8 +111,8 @@ void PrintRound(const RunArchive& archive, const RoundRecord& round,
   const std::string version = round.undone ? "undone"
                               : round.published.has_value()
                                   ? absl::StrCat(round.theta_version)
-                              : closed.members.empty() ? "void"
-                                                       : "pending";
+                              : closed.IsVoid() ? "void"
+                                                : "pending";
   const InnerMeans means = InnerMeansOf(round);
   std::printf(
       "%s %8s %8s %9s %9s %9s %7s %8s  %s; %s%s\n",
@@ -212,6 +212,11 @@ nlohmann::ordered_json HistoryJson(const RunArchive& archive,
                                {"digest", member.digest.ToHex()}});
   }
   json["missing"] = round.closed->missing;
+  for (const IncompleteMember& member : round.closed->incomplete) {
+    json["incomplete"].push_back({{"worker", member.worker},
+                                  {"counted", member.counted},
+                                  {"parts", member.parts}});
+  }
   if (!round.published.has_value()) return json;
   json["version"] = round.published->version;
   json["model_version"] = round.theta_version;
@@ -257,9 +262,9 @@ absl::Status RunHistoryCommand(const Invocation& invocation) {
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                    RunArchive::Read(FileSystem::Posix(), source->dir()));
   if (exports > 0) return ExportHistory(invocation, *archive);
-  const bool whole =
-      archive->created().whole_rounds && !invocation.Has("parts");
-  const bool several = archive->state().fragments.size() > 1 && !whole;
+  const bool whole = !invocation.Has("parts");
+  const State& state = archive->state();
+  const bool several = state.fragments.size() > (whole ? state.parts : 1);
   if (!invocation.json) {
     if (several) std::printf("%4s ", "FRAG");
     std::printf("%6s %8s %8s %9s %9s %9s %7s %8s  %s\n", "ROUND", "VERSION",

@@ -174,8 +174,7 @@ absl::Status ForEachPoint(
   // The rounds of different fragments need not end in the order they opened.
   std::multimap<uint64_t, RoundRecord> waiting;
   uint64_t shown = 0;
-  const uint64_t stride =
-      archive.created().whole_rounds ? archive.created().fragments.size() : 1;
+  const uint64_t stride = archive.state().parts;
   const auto show_first = [&] {
     const RoundRecord round =
         std::move(waiting.extract(waiting.begin()).mapped());

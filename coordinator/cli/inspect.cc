@@ -132,8 +132,15 @@ std::string RoundState(const FragmentState& fragment) {
 }
 
 std::string KeptText(const State& state, const Contents& kept) {
-  std::string text = absl::StrCat("\n  kept      versions ",
-                                  VersionRanges(VersionsOf(kept.whole)));
+  std::string text = "\n  kept      ";
+  if (state.parts > 1) {
+    std::vector<uint64_t> rounds;
+    for (const ModelVersion& model : kept.whole) {
+      if (!model.IsMidRound()) rounds.push_back(model.round);
+    }
+    absl::StrAppend(&text, "rounds ", VersionRanges(rounds), " (as round:N); ");
+  }
+  absl::StrAppend(&text, "versions ", VersionRanges(VersionsOf(kept.whole)));
   for (const KeptModel& model : state.kept.Promised()) {
     const bool whole = IsWhole(model.model, kept.restorable);
     if (whole && model.reasons == kKeptPeriodically) continue;
@@ -153,6 +160,26 @@ std::string RunState(const State& state) {
   return state.started ? "running" : "waiting for workers";
 }
 
+std::string ModelText(const State& state) {
+  if (state.parts > 1) {
+    return absl::StrCat(
+        "\n  model     ", state.newest.Name(), "; ",
+        state.released.has_value()
+            ? absl::StrCat("round ", state.released->round, " aggregating")
+            : RoundState(state.fragments.back()));
+  }
+  std::string text = absl::StrCat("\n  version   ", ThetaVersion(state));
+  for (size_t f = 0; f < state.fragments.size(); ++f) {
+    const FragmentState& fragment = state.fragments[f];
+    absl::StrAppend(
+        &text,
+        state.fragments.size() < 2 ? ", "
+                                   : absl::StrCat("\n  fragment ", f, ": "),
+        "digest ", fragment.digest.Short(), "; ", RoundState(fragment));
+  }
+  return text;
+}
+
 void PrintText(RunArchive& archive, const Contents& kept) {
   const State& state = archive.state();
   std::string text = absl::StrCat(
@@ -167,26 +194,17 @@ void PrintText(RunArchive& archive, const Contents& kept) {
     absl::StrAppend(&text, ", then a torn tail of ",
                     archive.journal().tail_bytes, " bytes");
   }
-  absl::StrAppend(&text, "\n  version   ", ThetaVersion(state));
-  for (size_t f = 0; f < state.fragments.size(); ++f) {
-    const FragmentState& fragment = state.fragments[f];
-    absl::StrAppend(
-        &text,
-        state.fragments.size() < 2 ? ", "
-                                   : absl::StrCat("\n  fragment ", f, ": "),
-        "digest ", fragment.digest.Short(), "; ", RoundState(fragment));
-  }
+  text += ModelText(state);
   absl::StrAppend(&text, "\n  tokens    ", FormatCount(state.folded_tokens),
                   " trained", KeptText(state, kept), "\n  updates   ",
                   kept.updates, " (",
                   FormatBytes(static_cast<double>(kept.update_bytes)), ")\n");
   for (const auto& [name, worker] : state.workers) {
     absl::StrAppend(
-        &text,
-        absl::StrFormat("  worker    %-14s %-8s %d rounds, %s tokens trained\n",
-                        name, MembershipName(worker.membership),
-                        RoundsOf(state, worker, archive.created().whole_rounds),
-                        FormatCount(worker.tokens_folded)));
+        &text, absl::StrFormat(
+                   "  worker    %-14s %-8s %d rounds, %s tokens trained\n",
+                   name, MembershipName(worker.membership),
+                   RoundsOf(state, worker), FormatCount(worker.tokens_folded)));
   }
   std::fputs(text.c_str(), stdout);
 }
@@ -244,8 +262,7 @@ void PrintJson(RunArchive& archive, const Contents& kept) {
     json["workers"].push_back(
         {{"name", name},
          {"membership", MembershipName(worker.membership)},
-         {"rounds_folded",
-          RoundsOf(state, worker, archive.created().whole_rounds)},
+         {"rounds_folded", RoundsOf(state, worker)},
          {"tokens_folded", worker.tokens_folded}});
   }
   std::printf("%s\n", JsonLine(json).c_str());

@@ -131,20 +131,33 @@ nlohmann::ordered_json SourcesJson(const State& state) {
   return json;
 }
 
-void PrintText(const RunArchive& archive,
-               const std::vector<LedgerBalance>& balances, Sums& by_fragment) {
-  std::printf("%4s  %-16s%s %12s\n", "FRAG", "WORKER", FateHeader().c_str(),
-              "again");
-  for (uint32_t f = 0; f < balances.size(); ++f) {
+// Every token trains all parts of a round, so their mean is the round's count.
+void PrintTable(const State& state, Sums& by_fragment) {
+  const auto column = [&state](const absl::AlphaNum& text) {
+    return state.parts > 1 ? "" : absl::StrFormat("%4s  ", text.Piece());
+  };
+  absl::PrintF("%s%-16s%s %12s\n", column("FRAG"), "WORKER", FateHeader(),
+               "again");
+  for (uint32_t f = 0; f < state.fragments.size(); f += state.parts) {
+    const auto print = [&](const std::string& name, Tokens tokens,
+                           uint64_t again) {
+      for (auto& [fate, count] : tokens) count /= state.parts;
+      absl::PrintF("%s%-16s%s %12d\n", column(f), name, FateColumns(tokens),
+                   again / state.parts);
+    };
+    Tokens all;
+    uint64_t again = 0;
     for (const auto& [worker, sums] : by_fragment[f]) {
-      std::printf("%4u  %-16s%s %12llu\n", f, Printable(worker).c_str(),
-                  FateColumns(sums.first).c_str(),
-                  static_cast<unsigned long long>(sums.second));
+      print(Printable(worker), sums.first, sums.second);
+      for (const auto& [fate, count] : sums.first) all[fate] += count;
+      again += sums.second;
     }
-    std::printf("%4u  %-16s%s %12llu\n", f, "all",
-                FateColumns(balances[f].tokens).c_str(),
-                static_cast<unsigned long long>(balances[f].again));
+    print("all", all, again);
   }
+}
+
+void PrintText(const RunArchive& archive, Sums& by_fragment) {
+  PrintTable(archive.state(), by_fragment);
   if (const auto& trunk = archive.continued())
     absl::PrintF("the run continues version %d of %s, at %d tokens\n",
                  trunk->version, Printable(trunk->run), archive.first_tokens());
@@ -205,7 +218,9 @@ absl::Status RunLedger(const Invocation& invocation) {
   Sums sums;
   const auto add = [&](const LedgerWindow& window) {
     if (list) PrintWindow(window);
-    auto& [tokens, again] = sums[window.fragment][window.worker];
+    const uint32_t first =
+        window.fragment - window.fragment % archive->state().parts;
+    auto& [tokens, again] = sums[first][window.worker];
     tokens[window.fate] += window.tokens;
     again += window.again;
   };
@@ -235,7 +250,7 @@ absl::Status RunLedger(const Invocation& invocation) {
     json["mixture"] = archive->state().data.sources;
     RETURN_IF_ERROR(PrintWithWindows(*archive, json));
   } else {
-    PrintText(*archive, balances, sums);
+    PrintText(*archive, sums);
     if (unplaced > 0) {
       std::printf(
           "%llu tokens belong to updates that did not report their position in "

@@ -93,11 +93,10 @@ absl::StatusOr<Refolded> RefoldRound(RunArchive& archive,
                                      std::optional<uint32_t> fragment,
                                      uint64_t number,
                                      const std::set<std::string>& without) {
-  const bool whole = !fragment.has_value() && archive.created().whole_rounds;
+  const uint32_t count = fragment.has_value() ? 1 : archive.state().parts;
   std::vector<const RoundRecord*> parts;
   uint64_t version = 0;
-  for (uint32_t f = 0; f < (whole ? archive.state().fragments.size() : 1);
-       ++f) {
+  for (uint32_t f = 0; f < count; ++f) {
     ASSIGN_OR_RETURN(const RoundRecord* const part,
                      FindRound(archive, fragment.value_or(f), number));
     parts.push_back(part);
@@ -116,7 +115,7 @@ absl::StatusOr<Refolded> RefoldRound(RunArchive& archive,
         ValuesAt(archive, f,
                  reduced.contains(f) ? versions[f] - 1 : versions[f]));
     if (reduced.contains(f)) {
-      const RoundRecord* const round = parts[whole ? f : 0];
+      const RoundRecord* const round = parts[f % count];
       FragmentValues published = values;
       ASSIGN_OR_RETURN(const Replayer replayer,
                        ReplayerTo(archive, f, versions[f]));

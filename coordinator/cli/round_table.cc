@@ -6,7 +6,9 @@
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
+#include "common/base/utf8.h"
 #include "coordinator/cli/format.h"
+#include "coordinator/core/facts.h"
 
 namespace diloco {
 namespace {
@@ -40,7 +42,7 @@ std::vector<RoundRow> RoundTable::Feed(const v1::AdminEvent& event) {
   }
   if (record.has_round_closed()) {
     CloseRound(record.round_closed());
-    if (record.round_closed().members_size() == 0) {
+    if (closed_[record.round_closed().fragment()].updates == 0) {
       complete = Flush();
       complete.push_back(closed_[record.round_closed().fragment()]);
     }
@@ -85,13 +87,17 @@ void RoundTable::CloseRound(const v1::RoundClosedFact& fact) {
   RoundRow& row = closed_[fact.fragment()] = RoundRow();
   row.fragment = fact.fragment();
   row.round = fact.round();
-  row.updates = fact.members_size();
+  row.updates = fact.members_size() + fact.incomplete_size();
+  for (const auto& member : fact.incomplete())
+    row.incomplete.push_back(
+        IncompleteMember{member.worker(), member.counted(), member.parts()}
+            .Text());
   row.missing = fact.missing_size();
   row.train_loss = fact.loss();
   if (!restarted_ || opened_.count(fact.fragment()) != 0) {
     row.seconds = static_cast<double>(fact.duration_ms()) / 1000;
   }
-  row.void_reason = fact.members_size() == 0 ? fact.reason() : "";
+  row.void_reason = row.updates == 0 ? fact.reason() : "";
   for (const auto& member : fact.members()) row.tokens += member.tokens();
 }
 
@@ -206,10 +212,13 @@ std::string RoundLine(const RoundRow& row) {
       row.measured ? FormatBytes(static_cast<double>(row.bytes_up)) : "-";
   const std::string down =
       row.measured ? FormatBytes(static_cast<double>(row.bytes_down)) : "-";
+  std::string notes;
+  for (const std::string& member : row.incomplete)
+    absl::StrAppend(&notes, "; ", Printable(member));
   return absl::StrFormat(
-      "%5s  %-12s  %-7s  %-6s  %-6s  %-6s  %-6s  %-6s  %-7s  %-7s  %s\n",
+      "%5s  %-12s  %-7s  %-6s  %-6s  %-6s  %-6s  %-6s  %-7s  %-7s  %s%s\n",
       number, progress, updates, FormatLoss(row.train_loss), eval, bits,
-      perplexity, rate, up, down, shares);
+      perplexity, rate, up, down, shares, notes);
 }
 
 }  // namespace diloco

@@ -18,6 +18,7 @@
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
+#include "coordinator/core/facts.h"
 #include "coordinator/export/mixture_text.h"
 #include "coordinator/history/notable_event.h"
 #include "coordinator/history/silence.h"
@@ -50,18 +51,21 @@ std::string RoundText(std::string text, const v1::RoundStatus& round,
   return text;
 }
 
-// The last of the fragments that are furthest behind stands for the round.
+// A round closes its parts in order, so the last one is open for the longest.
 std::string WholeRoundText(const v1::StatusResponse& status) {
-  const auto place = [](const v1::RoundStatus& round) {
-    return std::pair(!round.folding() && round.round() == 0, round.version());
-  };
-  uint64_t version = 0;
-  const v1::RoundStatus* lagging = &status.rounds(0);
-  for (const v1::RoundStatus& round : status.rounds()) {
-    version += round.version();
-    if (place(round) <= place(*lagging)) lagging = &round;
+  ModelVersion model = {status.newest().version(), {}, status.newest().round()};
+  int done = 0;
+  for (const v1::RoundStatus& part : status.rounds()) {
+    // Release 0.5.0 names no newest model.
+    if (!status.has_newest()) model.version += part.version();
+    done += !part.folding() && part.round() == 0;
   }
-  return RoundText(absl::StrCat("  version   ", version), *lagging, false);
+  const std::string text = "  model     " + model.Name();
+  const v1::RoundStatus& last = *status.rounds().rbegin();
+  if (last.round() == 0 || status.rounds(0).round() > 0)
+    return RoundText(text, last, false);
+  return absl::StrCat(text, "; aggregating round ", last.round(), ", ", done,
+                      " of ", status.rounds_size(), " parts done\n");
 }
 
 // Of many fragments, only the first few that have a round under way.

@@ -2,6 +2,8 @@
 
 #include <algorithm>
 #include <cmath>
+#include <map>
+#include <string>
 #include <utility>
 
 #include "common/base/median.h"
@@ -16,6 +18,7 @@ constexpr double kDeviations = 4;
 constexpr double kLeastOfMedian = 1.2;
 constexpr double kMostOfMedian = 2;
 constexpr uint32_t kMostDoublings = 10;
+constexpr double kShareForAPart = 0.25;
 
 absl::Duration Bounded(absl::Duration length, absl::Duration least) {
   return absl::Trunc(std::clamp(length, least, kLongestDeadline),
@@ -31,15 +34,43 @@ double Median(const std::vector<double>& values) {
 absl::Duration QueueDelay(const RoundContext& round) {
   // A queued worker asks again well within this time.
   constexpr absl::Duration kStillQueued = absl::Minutes(1);
+  const bool has_parts = round.open().parts > 0;
+  const uint32_t first = has_parts ? 0 : round.fragment;
+  const uint32_t last = has_parts ? round.open().parts - 1 : round.fragment;
+  const std::optional<OpenRound>& end = round.state.fragments[last].open;
+  // The waits for a worker's parts add up, where they do not overlap.
+  struct Waits {
+    absl::Duration sum;
+    Instant until = -absl::InfiniteDuration();
+  };
+  std::map<std::string, Waits> workers;
   absl::Duration longest;
-  for (const auto& [name, wait] : round.times().queued) {
-    if (round.open().committed.contains(name)) continue;
-    const Instant until =
-        wait.admitted ? wait.last_asked
-                      : std::min(round.now, wait.last_asked + kStillQueued);
-    longest = std::max(longest, until - wait.since);
+  for (uint32_t f = first; f <= last; ++f) {
+    const Soft::Round& times = round.soft.rounds[f];
+    for (const auto& [name, wait] : times.queued) {
+      if (end.has_value() && end->committed.contains(name)) continue;
+      const Instant until =
+          wait.admitted || times.arrivals.contains(name)
+              ? wait.last_asked
+              : std::min(round.now, wait.last_asked + kStillQueued);
+      Waits& waits = workers[name];
+      if (until <= waits.until) continue;
+      waits = {waits.sum + until - std::max(wait.since, waits.until), until};
+      longest = std::max(longest, waits.sum);
+    }
   }
   return longest;
+}
+
+// A released round has admitted its members on a prediction. Beyond its
+// deadline, it therefore still waits for as long as their parts keep coming.
+absl::Duration TimeLeftForPart(const RoundContext& round) {
+  const Instant last_close =
+      std::ranges::max_element(round.soft.rounds, {}, &Soft::Round::closed_at)
+          ->closed_at;
+  return last_close - round.now +
+         std::max(round.policy.suspect_after,
+                  kShareForAPart * round.open().deadline);
 }
 
 // Workers that block cannot finish this round before they have the result of
@@ -115,7 +146,9 @@ absl::Duration DeadlineLeft(const RoundContext& round) {
   absl::Duration left =
       round.times().deadline_from + round.open().deadline - round.now;
   if (!round.rules.fixed_deadline) left += QueueDelay(round);
-  if (!round.rules.workers_block) return left;
+  if (round.state.released.has_value())
+    return std::max(left, TimeLeftForPart(round));
+  if (!round.rules.workers_block || round.open().parts > 0) return left;
   for (uint32_t other = 0; other < round.state.fragments.size(); ++other) {
     if (other != round.fragment)
       left = std::max(left, TimeLeftBehind(round, other));

@@ -28,10 +28,29 @@ void SayRefused(Draft& draft, const UpdateRefused& refused);
 // decide_round.cc
 absl::Status OnEvent(Draft& draft, const FoldDoneEvent& event);
 absl::Status OnEvent(Draft& draft, const SnapshotDoneEvent& event);
+void SayClosed(Draft& draft, const RoundContext& round,
+               const RoundClosed& closed);
 void CloseDueRounds(Draft& draft);
 void OpenDueRounds(Draft& draft);
 // Leases in mid-round, for workers that the round was opened without.
 void LeaseLateWorkers(Draft& draft);
+
+// decide_parts.cc
+// Gives later parts the leases that a crash has cut from the journal.
+void RepairParts(Draft& draft);
+void Withdraw(Draft& draft, const std::string& worker, const char* cause);
+// Withdraws the parts of workers that cannot send the rest, which lets those
+// workers begin the round again.
+void WithdrawLostUpdates(Draft& draft, const RoundContext& round);
+void RefuseAllParts(Draft& draft, UpdateRefused refused);
+// Turns the close of a whole round into that of its first part, and takes all
+// parts of other workers out of the round.
+void PrepareRelease(Draft& draft, const RoundContext& round,
+                    RoundClosed& closed);
+void CloseDueParts(Draft& draft);
+// Refuses a member's part that is not the one on which the round was released.
+std::optional<UpdateRefused> CheckAgainstOffer(
+    const State& state, const UpdateVerifiedEvent& event);
 
 // decide_data.cc
 // The training files of the run that a joiner holds. FAILED_PRECONDITION: none.
@@ -47,6 +66,7 @@ void FinishRunWhenDone(Draft& draft);
 
 // decide_guard.cc
 void GuardRun(Draft& draft);
+void PauseIfAllAreRefused(Draft& draft);
 
 // decide_admin.cc
 absl::Status OnEvent(Draft& draft, const PauseEvent& event);

@@ -38,8 +38,7 @@ bool EvalDue(const Draft& draft) {
   if (state.evaluated_until.has_value() && *state.evaluated_until >= version) {
     return false;
   }
-  // Each round publishes a version of every fragment.
-  return version % (policy.eval_every * state.fragments.size()) == 0 ||
+  return CompletesMultipleOf(state, policy.eval_every) ||
          AllRoundsDone(draft.round());
 }
 

@@ -4,19 +4,33 @@
 #include "coordinator/core/absence.h"
 #include "coordinator/core/decide.h"
 #include "coordinator/core/loss_verdict.h"
+#include "coordinator/core/parts.h"
 
 namespace diloco {
 namespace {
 
-std::string NormAlarm(const Policy& policy, const State& state) {
-  for (const FragmentState& fragment : state.fragments) {
+// A model without gradients repeats the update of its weight decay, and sparse
+// rewards can keep that up for many rounds of a healthy run.
+constexpr uint32_t kMostReplayedRounds = 10 * kMostRefusedRounds;
+
+void PauseByGuard(Draft& draft, const std::string& why) {
+  draft.Say(absl::StrCat("paused by the guard: ", why));
+  draft.Add(PauseChanged{true, absl::StrCat("guard: ", why), /*guard=*/true});
+}
+
+std::string NormAlarm(const Draft& draft) {
+  const Policy& policy = draft.policy();
+  const State& state = draft.state();
+  for (uint32_t f = 0; f < state.fragments.size(); f += state.parts) {
+    const FragmentState& fragment = state.fragments[f];
     const std::vector<double>& norms = fragment.norms;
     if (policy.guard_norm_jump <= 0 || norms.size() < kFewestNorms ||
         !fragment.open.has_value()) {
       continue;
     }
     const double median = UpperMedian(norms);
-    for (const auto& [name, update] : fragment.open->committed) {
+    const RoundContext round = WithWholeUpdates(draft.round(f));
+    for (const auto& [name, update] : round.open().committed) {
       if (update.norm <= policy.guard_norm_jump * median ||
           IsArriving(state.workers.at(name)))
         continue;
@@ -25,7 +39,7 @@ std::string NormAlarm(const Policy& policy, const State& state) {
           "before is %.4g, and guard.norm_jump is %g. Check that worker's "
           "data and the learning rate. Version %d is from before this update",
           name, update.round, update.norm, norms.size(), median,
-          policy.guard_norm_jump, ThetaVersion(state));
+          policy.guard_norm_jump, state.newest.version);
     }
   }
   return "";
@@ -38,10 +52,34 @@ void GuardRun(Draft& draft) {
   if (state.paused || state.finished) return;
   const double rise = draft.policy().guard_eval_rise;
   std::string why = rise > 0 ? EvaluationRise(state, rise) : "";
-  if (why.empty()) why = NormAlarm(draft.policy(), state);
-  if (why.empty()) return;
-  draft.Say(absl::StrCat("paused by the guard: ", why));
-  draft.Add(PauseChanged{true, absl::StrCat("guard: ", why), /*guard=*/true});
+  if (why.empty()) why = NormAlarm(draft);
+  if (!why.empty()) PauseByGuard(draft, why);
+}
+
+void PauseIfAllAreRefused(Draft& draft) {
+  const State& state = draft.state();
+  if (state.paused || state.finished || state.stop_after_round.has_value())
+    return;
+  for (uint32_t f = 0; f < state.fragments.size(); f += state.parts) {
+    const FragmentState& of = state.fragments[f];
+    for (const auto& [name, refused] : of.last_refused) {
+      const uint32_t most = refused.screen == Screen::kReplay
+                                ? kMostReplayedRounds
+                                : kMostRefusedRounds;
+      if (refused.round != of.last_round || of.refused_rounds < most) continue;
+      return PauseByGuard(
+          draft,
+          absl::StrCat(
+              "the run is not advancing: ", of.refused_rounds,
+              " rounds in a row were void, because every update was refused (",
+              name, ": ", refused.reason,
+              "). Check the data and the learning rate, and then run dilococtl "
+              "resume",
+              refused.screen == Screen::kNorm
+                  ? ", which accepts updates of this size"
+                  : ""));
+    }
+  }
 }
 
 }  // namespace diloco

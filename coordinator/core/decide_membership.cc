@@ -7,6 +7,7 @@
 #include "common/data/mixed_order.h"
 #include "common/protocol/released_words.h"
 #include "coordinator/core/decide.h"
+#include "coordinator/core/parts.h"
 #include "coordinator/core/soft.h"
 
 namespace diloco {
@@ -230,6 +231,8 @@ absl::Status OnEvent(Draft& draft, const JoinEvent& event) {
                          : joined.previous_session.empty()
                              ? ", replacing its previous process"
                              : " again"));
+  if (joined.fresh && IsPartlyUploaded(draft.state(), event.worker))
+    Withdraw(draft, event.worker, "it has restarted without the other parts");
   draft.Add(std::move(joined));
   return absl::OkStatus();
 }

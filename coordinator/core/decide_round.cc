@@ -4,6 +4,7 @@
 #include "coordinator/core/decide.h"
 #include "coordinator/core/evolve_round.h"
 #include "coordinator/core/mixture.h"
+#include "coordinator/core/parts.h"
 #include "coordinator/core/quorum.h"
 #include "coordinator/core/round_wording.h"
 #include "coordinator/core/screen.h"
@@ -12,14 +13,12 @@
 namespace diloco {
 namespace {
 
-// Weights are exact in tokens, and fine enough where each update weighs 1.
-constexpr double kDiscountUnit = 1024;
-
 // Returns null if the round is to be decided here. That is also so if it begins
 // with another version than the recorded one, as after a void round.
 const RoundScript::Round* Scripted(const RoundContext& round) {
   if (round.policy.script == nullptr) return nullptr;
   const FragmentState& of = round.of();
+  if (of.open && of.open->parts > 0) return nullptr;
   const RoundScript::Round* const found = round.policy.script->Find(
       round.fragment, of.open ? of.open->round : of.last_round + 1);
   const uint64_t base = of.open ? of.open->base_version : of.version;
@@ -27,29 +26,23 @@ const RoundScript::Round* Scripted(const RoundContext& round) {
                                                                 : nullptr;
 }
 
-// With whole rounds the last fragment stands for all, since it is uploaded
-// last.
 void Log(Draft& draft, const RoundContext& round, uint64_t number,
          absl::string_view what, absl::string_view why) {
-  if (round.policy.whole_rounds &&
-      round.fragment + 1 < round.state.fragments.size())
-    return;
   draft.Say(absl::StrCat(RoundName(round, number), what, why));
+}
+
+// Workers and storage know a round's leases under the key of each part.
+template <typename F>
+void AddToParts(Draft& draft, F fact, uint32_t parts) {
+  do {
+    if constexpr (requires { fact.base_version; })
+      fact.base_version = draft.state().fragments[fact.fragment].version;
+    draft.Add(fact);
+  } while (++fact.fragment < parts);
 }
 
 bool HasSubmitted(const OpenRound& open, const std::string& worker) {
   return open.committed.contains(worker) || open.refused.contains(worker);
-}
-
-// weight / (1 + discount x staleness), the rule of fsb_decoupled_diloco; in
-// units that are the same for all members.
-uint64_t WeightOf(const Policy& policy, uint64_t tokens, uint64_t staleness) {
-  const uint64_t weight = policy.weighting == Weighting::kTokens ? tokens : 1;
-  if (policy.late != LatePolicy::kDiscount) return weight;
-  const double discounted =
-      kDiscountUnit * static_cast<double>(weight) /
-      (1 + policy.discount * static_cast<double>(staleness));
-  return std::max<uint64_t>(1, static_cast<uint64_t>(discounted));
 }
 
 // Adds the usable updates to the round's members, and takes their mean loss.
@@ -61,14 +54,8 @@ void AddMembers(const RoundContext& round, RoundClosed& closed) {
   for (const UpdateCommitted* update : UsableUpdates(round)) {
     if (script != nullptr && !script->members.contains(update->worker))
       continue;
-    const Lease& lease = open.leases.at(update->worker);
-    RoundMember& member = closed.members.emplace_back();
-    member.worker = update->worker;
-    member.digest = update->value.digest;
-    member.tokens = std::min(update->value.tokens, lease.tokens);
-    member.weight = WeightOf(round.policy, member.tokens,
-                             open.base_version - update->value.base_version);
-    member.norm = NormOf(round.policy, lease, *update);
+    const RoundMember& member = closed.members.emplace_back(
+        MemberOf(round.policy, open, update->worker));
     if (update->value.loss == 0) continue;  // The worker logs no loss.
     loss_sum += update->value.loss * static_cast<double>(member.tokens);
     loss_tokens += static_cast<double>(member.tokens);
@@ -106,8 +93,12 @@ void Close(Draft& draft, const RoundContext& round,
       closed.missing.push_back(name);
   }
   closed.reason = VerdictText(round, verdict) + AbsenteesText(round, closed);
-  Log(draft, round, closed.round,
-      closed.members.empty() ? " void: " : " closed: ", closed.reason);
+  if (script != nullptr) closed.incomplete = script->incomplete;
+  if (open.parts > 0) {
+    PrepareRelease(draft, round, closed);
+  } else {
+    SayClosed(draft, round, closed);
+  }
   draft.Add(std::move(closed));
 }
 
@@ -119,21 +110,29 @@ void Extend(Draft& draft, const RoundContext& round,
   extended.added = MakeLeases(round, PlanExtension(round, verdict.joiners));
   extended.reason = VerdictText(round, verdict);
   Log(draft, round, extended.round, " extended: ", extended.reason);
-  draft.Add(std::move(extended));
+  AddToParts(draft, std::move(extended), round.open().parts);
 }
 
-void MakeLastCall(Draft& draft, const RoundContext& round) {
+// Returns whether any worker was called.
+bool MakeLastCall(Draft& draft, const RoundContext& round) {
   std::vector<std::string> workers = WhomToCall(round);
-  if (workers.empty()) return;
+  if (workers.empty()) return false;
   draft.Add(
       UpdatesRequested{round.fragment, round.open().round, std::move(workers)});
+  return true;
 }
 
 void RejectOutliers(Draft& draft, const RoundContext& round) {
-  for (UpdateRefused& refused :
-       ScreenRound(round.policy, round.state, round.fragment)) {
+  for (UpdateRefused& refused : ScreenRound(round)) {
     SayRefused(draft, refused);
-    draft.Add(std::move(refused));
+    if (round.open().parts > 0) {
+      // Joining the parts again could admit an update that was not screened.
+      round.whole->open.committed.erase(refused.worker);
+      round.whole->open.refused[refused.worker] = refused;
+      RefuseAllParts(draft, std::move(refused));
+    } else {
+      draft.Add(std::move(refused));
+    }
   }
 }
 
@@ -143,15 +142,19 @@ void CloseAsScripted(Draft& draft, const RoundContext& round,
   for (const std::string& name : script.delivered) {
     if (!HasSubmitted(round.open(), name)) return;
   }
-  RejectOutliers(draft, round);
+  // A script has each part as a round of its own, which no screen can judge.
+  if (round.state.parts == 1) RejectOutliers(draft, round);
   Close(draft, round,
         {script.members.empty() ? Action::kVoid : Action::kAggregate,
          RoundVerdict::Cause::kScripted});
 }
 
-void CloseIfDue(Draft& draft, const RoundContext& round) {
-  const bool past_deadline = DeadlineLeft(round) <= absl::ZeroDuration();
-  if (!past_deadline) MakeLastCall(draft, round);
+void CloseIfDue(Draft& draft, const RoundContext& first_part) {
+  const bool past_deadline = DeadlineLeft(first_part) <= absl::ZeroDuration();
+  if (past_deadline) WithdrawLostUpdates(draft, first_part);
+  RoundContext round = WithWholeUpdates(first_part);
+  if (!past_deadline && MakeLastCall(draft, round))
+    round.whole = WithWholeUpdates(first_part).whole;
   if (!HasWaitedEnough(round, past_deadline)) return;
   RejectOutliers(draft, round);
   const RoundVerdict verdict = JudgeRound(round, past_deadline);
@@ -185,14 +188,14 @@ void Open(Draft& draft, const RoundContext& round) {
   const RoundPlan plan = PlanRound(round, eligibility.workers);
   RoundOpened opened;
   opened.fragment = round.fragment;
-  opened.round = round.of().last_round + 1;
-  opened.base_version = round.of().version;
+  opened.round = round.last_round() + 1;
   opened.leases = MakeLeases(round, plan.assignments);
   opened.skipped = SkippedTexts(round, eligibility, plan);
   opened.deadline = plan.deadline.length;
   opened.reason = OpenedText(round, opened, plan.deadline);
   Log(draft, round, opened.round, " opened: ", opened.reason);
-  draft.Add(std::move(opened));
+  if (round.state.parts > 1) opened.parts = round.state.parts;
+  AddToParts(draft, opened, opened.parts);
 }
 
 void AddLease(Draft& draft, const RoundContext& round,
@@ -203,7 +206,7 @@ void AddLease(Draft& draft, const RoundContext& round,
   added.lease = MidRoundLease(round, plan.assignment);
   added.reason = MidRoundText(plan);
   Log(draft, round, added.round, ": " + added.lease.worker + " ", added.reason);
-  draft.Add(std::move(added));
+  AddToParts(draft, std::move(added), round.open().parts);
 }
 
 }  // namespace
@@ -238,10 +241,16 @@ absl::Status OnEvent(Draft& draft, const SnapshotDoneEvent& event) {
   return absl::OkStatus();
 }
 
+void SayClosed(Draft& draft, const RoundContext& round,
+               const RoundClosed& closed) {
+  Log(draft, round, closed.round,
+      closed.IsVoid() ? " void: " : " closed: ", closed.reason);
+}
+
 void CloseDueRounds(Draft& draft) {
   for (uint32_t i = 0; i < draft.state().fragments.size(); ++i) {
     const RoundContext round = draft.round(i);
-    if (!round.of().open.has_value()) continue;
+    if (!round.of().open.has_value() || IsLaterPart(round.state, i)) continue;
     if (const RoundScript::Round* script = Scripted(round)) {
       CloseAsScripted(draft, round, *script);
     } else {
@@ -256,7 +265,8 @@ void OpenDueRounds(Draft& draft) {
     if (round.of().open.has_value() || round.of().folding.has_value()) continue;
     if (const RoundScript::Round* script = Scripted(round)) {
       OpenAsScripted(draft, *script);
-    } else if (WhatHoldsRound(round) == Hold::kNone) {
+    } else if (i % round.state.parts == 0 &&
+               WhatHoldsRound(round) == Hold::kNone) {
       Open(draft, round);
     }
   }
@@ -266,7 +276,9 @@ void LeaseLateWorkers(Draft& draft) {
   if (draft.state().paused) return;
   for (uint32_t i = 0; i < draft.state().fragments.size(); ++i) {
     const RoundContext round = draft.round(i);
-    if (!round.of().open.has_value() || Scripted(round) != nullptr) continue;
+    if (!round.of().open.has_value() || IsLaterPart(round.state, i) ||
+        Scripted(round) != nullptr)
+      continue;
     for (const std::string& name : Joiners(round)) {
       if (const auto plan = PlanMidRound(round, name))
         AddLease(draft, round, *plan);

@@ -1,6 +1,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "coordinator/core/decide.h"
+#include "coordinator/core/parts.h"
 #include "coordinator/core/screen.h"
 
 namespace diloco {
@@ -27,11 +28,15 @@ absl::Status OnEvent(Draft& draft, const UpdateVerifiedEvent& event) {
       break;
   }
   TakeBack(draft, event.worker);
-  std::optional<UpdateRefused> replay = ScreenReplay(
-      draft.policy(), draft.state().fragments[event.fragment], event);
-  if (replay.has_value()) {
-    SayRefused(draft, *replay);
-    draft.Add(*std::move(replay));
+  const State& state = draft.state();
+  // A part may repeat in a healthy run, so ScreenRound looks for whole replays.
+  std::optional<UpdateRefused> refused =
+      state.parts > 1 ? CheckAgainstOffer(state, event)
+                      : ScreenReplay(draft.policy(),
+                                     state.fragments[event.fragment], event);
+  if (refused.has_value()) {
+    SayRefused(draft, *refused);
+    draft.Add(*std::move(refused));
     return absl::OkStatus();
   }
   UpdateCommitted committed;
@@ -56,7 +61,7 @@ absl::Status OnEvent(Draft& draft, const UpdateUnusableEvent& event) {
   }
   const std::optional<OpenRound>& open = state.fragments[event.fragment].open;
   if (!open.has_value() || open->round != event.round ||
-      open->leases.count(event.worker) == 0) {
+      open->leases.count(event.worker) == 0 || IsShutOut(state, event.worker)) {
     // Closed meanwhile: nothing waits for this update any more.
     return absl::OkStatus();
   }

@@ -151,13 +151,10 @@ Hold WhatHoldsRound(const RoundContext& round) {
   if (state.finished) return Hold::kFinished;
   if (RoundsOver(round)) return Hold::kLastRoundOver;
   if (state.paused) return Hold::kPaused;
-  // Otherwise a pause, a change of settings or a crash in the middle of a sync
-  // would leave some fragments a round ahead for good.
-  const auto lags = [&](const FragmentState& other) {
-    return (other.open || other.folding) &&
-           other.last_round <= round.of().last_round;
+  const auto is_under_way = [](const FragmentState& part) {
+    return part.open || part.folding;
   };
-  if (round.policy.whole_rounds && std::ranges::any_of(state.fragments, lags))
+  if (std::ranges::any_of(round.parts(), is_under_way))
     return Hold::kOtherFragments;
   if (!round.soft.no_room.empty()) return Hold::kNoRoom;
   const bool changing = state.settings.in_force != state.settings.accepted ||

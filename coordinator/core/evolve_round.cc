@@ -9,6 +9,8 @@
 #include "coordinator/core/absence.h"
 #include "coordinator/core/evolve_data.h"
 #include "coordinator/core/loss_watch.h"
+#include "coordinator/core/parts.h"
+#include "coordinator/core/screen.h"
 
 namespace diloco {
 namespace {
@@ -131,15 +133,71 @@ void KeepNewest(std::vector<T>& values, size_t most) {
 
 // What later screens compare with.
 void Remember(FragmentState& fragment, const RoundClosed& fact) {
-  for (const auto& [name, update] : fragment.open->committed) {
-    fragment.seen.push_back({update.value.digest, fact.round, name});
+  const OpenRound& open = *fragment.open;
+  const bool all_refused = open.committed.empty() && !open.refused.empty();
+  if (all_refused) ++fragment.refused_rounds;
+  if (!fact.IsVoid()) fragment.refused_rounds = 0;
+  if (open.parts == 0) {
+    for (const auto& [name, update] : open.committed)
+      fragment.seen.push_back({update.value.digest, fact.round, name});
+  }
+  for (const RoundMember& member : fact.members) {
+    double norm = open.committed.at(member.worker).norm;
+    if (open.parts > 0) {
+      norm = member.ScreenedNorm().whole;
+      fragment.seen.push_back(
+          {JointDigest(member.parts), fact.round, member.worker});
+    }
+    if (std::isfinite(norm) && norm > 0) fragment.norms.push_back(norm);
+    if (member.ScreenedNorm().per_lr <= 0) continue;
+    std::vector<UpdateNorm>& norms = fragment.norm_history[member.worker];
+    norms.push_back(member.ScreenedNorm());
+    KeepNewest(norms, kNormHistory);
+    RaiseToSustained(norms, fragment.highest_norm);
   }
   KeepNewest(fragment.seen, kSeenUpdates);
+  KeepNewest(fragment.norms, kGuardNorms);
+}
+
+// Release 0.5.0 screened each part by itself, and what it has remembered is no
+// measure of whole updates.
+void ForgetScreensOfParts(State& state) {
+  const auto screened = [](const FragmentState& of) {
+    return !of.seen.empty();
+  };
+  if (std::none_of(state.fragments.begin() + 1, state.fragments.end(),
+                   screened))
+    return;
+  ForgetNorms(state);
+  for (FragmentState& part : state.fragments) {
+    part.seen.clear();
+    part.norm_history.clear();
+    part.highest_norm = {};
+    part.refused_rounds = 0;
+  }
+}
+
+// The parts of a round close in order, and the first names what all will hold.
+absl::Status CheckOrderOfParts(const State& state, const RoundClosed& fact) {
+  for (uint32_t f = 0; f < state.fragments.size(); ++f) {
+    const std::optional<OpenRound>& open = state.fragments[f].open;
+    if ((open.has_value() && open->parts > 0) != (f >= fact.fragment))
+      return Impossible(fact, "its parts do not close in order");
+  }
   for (const RoundMember& member : fact.members) {
-    if (member.norm.per_lr <= 0) continue;
-    std::vector<UpdateNorm>& norms = fragment.norm_history[member.worker];
-    norms.push_back(member.norm);
-    KeepNewest(norms, kNormHistory);
+    if (fact.fragment == 0 && member.parts.size() != state.parts)
+      return Impossible(fact, "no offer of member " + member.worker);
+  }
+  return absl::OkStatus();
+}
+
+void StopWaitingForOthers(State& state) {
+  for (const auto& [name, worker] : state.workers) {
+    if (!IsShutOut(state, name)) continue;
+    for (FragmentState& part : state.fragments) {
+      if (part.open.has_value() && part.open->leases.contains(name))
+        part.open->late.insert(name);
+    }
   }
 }
 
@@ -180,6 +238,7 @@ uint64_t TokensAtBoundary(const State& state) {
 }
 
 uint64_t BaseOfRound(const State& state) {
+  if (state.parts > 1) return state.newest.version;
   // Staggered fragments have each published a version during the interval.
   // Pipelined ones began it together, with a whole round's version.
   const uint64_t version = ThetaVersion(state);
@@ -192,6 +251,17 @@ uint64_t BaseOfRound(const State& state) {
 
 void ForgetNorms(State& state) {
   for (FragmentState& fragment : state.fragments) fragment.norms.clear();
+}
+
+void AcceptRefusedNorms(State& state) {
+  const auto is_stuck = [](const FragmentState& fragment) {
+    return fragment.refused_rounds >= kMostRefusedRounds;
+  };
+  if (std::ranges::none_of(state.fragments, is_stuck)) return;
+  for (FragmentState& fragment : state.fragments) {
+    if (std::exchange(fragment.refused_rounds, 0) > 0)
+      fragment.norm_history.clear();
+  }
 }
 
 bool NoRoundOpen(const State& state) {
@@ -231,14 +301,22 @@ absl::Status EvolveRound(State& state, const RoundOpened& fact) {
                       absl::StrCat("base version ", fact.base_version,
                                    ", but the newest is ", fragment->version));
   }
+  if (state.released.has_value() ||
+      (fact.parts > 0 && (fact.parts != state.parts || fact.parts == 1))) {
+    return Impossible(fact, "it does not fit the parts of the run's rounds");
+  }
   RETURN_IF_ERROR(CheckLeases(state, fact, fact.leases, nullptr));
+  if (fact.parts > 0) ForgetScreensOfParts(state);
   OpenRound& open = fragment->open.emplace();
   open.round = fact.round;
   open.base_version = fact.base_version;
   open.deadline = fact.deadline;
   open.reason = fact.reason;
   open.steps = StepsOf(fact.leases);
-  fragment->due_step = NextDueStep(state, *fragment, open.steps);
+  open.parts = fact.parts;
+  fragment->due_step = IsLaterPart(state, fact.fragment)
+                           ? state.fragments[0].due_step
+                           : NextDueStep(state, *fragment, open.steps);
   AddLeases(*fragment, fact.leases);
   fragment->last_round = fact.round;
   state.started = true;
@@ -271,6 +349,7 @@ absl::Status EvolveRound(State& state, const UpdateCommitted& fact) {
   RETURN_IF_ERROR(CheckKeyUnused(*fragment->open, fact));
   // Evolve counts this fact once it is applied.
   fragment->open->committed[fact.worker] = {fact, state.revision + 1};
+  fragment->withdrawn.erase(fact.worker);
   uint64_t& data_end = state.workers[fact.worker].data_end;
   data_end = std::max(data_end, fact.value.data_end);
   WindowState& window = fragment->windows[fact.worker];
@@ -288,17 +367,47 @@ absl::Status EvolveRound(State& state, const UpdateCommitted& fact) {
 
 absl::Status EvolveRound(State& state, const UpdateRefused& fact) {
   ASSIGN_OR_RETURN(FragmentState * fragment, FindOpen(state, fact));
-  // Those that compare a round's updates judge what was committed.
-  RETURN_IF_ERROR(CheckKeyUnused(*fragment->open, fact,
-                                 /*committed=*/ComparesRound(fact.screen)));
+  // Those that compare a round's updates judge what was committed. A part is
+  // refused with its update, whether it has arrived or not.
+  const bool committed = fragment->open->parts > 0
+                             ? fragment->open->committed.contains(fact.worker)
+                             : ComparesRound(fact.screen);
+  RETURN_IF_ERROR(CheckKeyUnused(*fragment->open, fact, committed));
   fragment->open->committed.erase(fact.worker);
+  fragment->withdrawn.erase(fact.worker);
   fragment->open->refused[fact.worker] = fact;
+  return absl::OkStatus();
+}
+
+absl::Status EvolveRound(State& state, const UpdateWithdrawn& fact) {
+  const std::optional<OpenRound>& last = state.fragments.back().open;
+  if (!last.has_value() || last->parts == 0 || last->round != fact.round) {
+    return absl::InvalidArgumentError(absl::StrCat(
+        "round ", fact.round, " has no open part to withdraw an update from"));
+  }
+  uint32_t closed = 0;
+  for (FragmentState& part : state.fragments) {
+    if (!part.open.has_value()) {
+      ++closed;
+    } else if (part.open->committed.erase(fact.worker) > 0) {
+      part.withdrawn[fact.worker] = fact.round;
+    }
+  }
+  const auto is_withdrawn = [&fact](const RoundMember& member) {
+    return member.worker == fact.worker;
+  };
+  if (state.released.has_value() &&
+      std::erase_if(state.released->members, is_withdrawn) > 0) {
+    state.released->incomplete.push_back({fact.worker, closed, state.parts});
+    StopWaitingForOthers(state);
+  }
   return absl::OkStatus();
 }
 
 absl::Status EvolveRound(State& state, const RoundClosed& fact) {
   ASSIGN_OR_RETURN(FragmentState * fragment, FindOpen(state, fact));
   const OpenRound& open = *fragment->open;
+  if (open.parts > 0) RETURN_IF_ERROR(CheckOrderOfParts(state, fact));
   const std::string* previous = nullptr;
   for (const RoundMember& member : fact.members) {
     const auto committed = open.committed.find(member.worker);
@@ -325,13 +434,8 @@ absl::Status EvolveRound(State& state, const RoundClosed& fact) {
         open.committed.count(name) != 0 || open.refused.count(name) != 0;
     fragment->windows[name].carried_tokens = delivered ? 0 : lease.tokens;
   }
-  std::vector<double>& norms = fragment->norms;
-  for (const RoundMember& member : fact.members) {
-    const double norm = open.committed.at(member.worker).norm;
-    if (std::isfinite(norm) && norm > 0) norms.push_back(norm);
-  }
-  KeepNewest(norms, kGuardNorms);
-  Remember(*fragment, fact);
+  const bool later_part = IsLaterPart(state, fact.fragment);
+  if (!later_part) Remember(*fragment, fact);
   for (const auto& [name, committed] : open.committed) {
     fragment->last_committed[name] = committed;
     fragment->last_committed[name].sketch.clear();
@@ -341,17 +445,22 @@ absl::Status EvolveRound(State& state, const RoundClosed& fact) {
     fragment->last_refused[name] = refused;
     fragment->last_committed.erase(name);
   }
-  if (!fact.members.empty()) {
+  if (!fact.IsVoid()) {
     fragment->voids = 0;
   } else if (fact.duration >= open.deadline) {
     ++fragment->voids;
   }
+  if (open.parts > 0 && !later_part) {
+    state.released = fact;
+    StopWaitingForOthers(state);
+  }
+  if (fact.fragment + 1 == open.parts) state.released.reset();
   fragment->open.reset();
-  if (!fact.members.empty()) fragment->folding = fact;
+  if (!fact.IsVoid()) fragment->folding = fact;
   const auto arrives = [&state](const RoundMember& member) {
     return IsArriving(state.workers.at(member.worker));
   };
-  if (ThetaVersion(state) >= state.fragments.size() &&
+  if (!later_part && ThetaVersion(state) >= state.fragments.size() &&
       std::ranges::any_of(fact.members, arrives))
     ForgetNorms(state);
   CountMissedRound(state, fact);

@@ -14,6 +14,7 @@ absl::Status EvolveRound(State& state, const UpdatesRequested& fact);
 absl::Status EvolveRound(State& state, const LeaseAdded& fact);
 absl::Status EvolveRound(State& state, const UpdateCommitted& fact);
 absl::Status EvolveRound(State& state, const UpdateRefused& fact);
+absl::Status EvolveRound(State& state, const UpdateWithdrawn& fact);
 absl::Status EvolveRound(State& state, const RoundClosed& fact);
 absl::Status EvolveRound(State& state, const VersionPublished& fact);
 
@@ -36,6 +37,9 @@ void ApplyWaitingSettings(State& state);
 uint64_t BaseOfRound(const State& state);
 // guard.norm_jump starts a new comparison.
 void ForgetNorms(State& state);
+// An operator who resumes a run whose updates were all refused accepts their
+// size, so the norm screen learns it anew.
+void AcceptRefusedNorms(State& state);
 
 }  // namespace diloco
 

@@ -5,6 +5,7 @@
 #ifndef COORDINATOR_CORE_FACTS_H_
 #define COORDINATOR_CORE_FACTS_H_
 
+#include <algorithm>
 #include <cstdint>
 #include <map>
 #include <optional>
@@ -12,11 +13,13 @@
 #include <variant>
 #include <vector>
 
+#include "absl/strings/str_cat.h"
 #include "absl/time/time.h"
 #include "common/data/data_range.h"
 #include "common/data/data_stage.h"
 #include "common/data/stretch.h"
 #include "common/io/digest.h"
+#include "common/protocol/offer.h"
 #include "common/protocol/update_value.h"
 #include "common/tensor/codec.h"
 #include "coordinator/core/step_spec.h"
@@ -50,6 +53,12 @@ struct ModelVersion {
   // The version completes this round in all fragments. It is 0 in mid-round.
   uint64_t round = 0;
 
+  bool IsMidRound() const { return round == 0 && version > 0; }
+  // Returns "round 3 (version 48)", or "version 50" without a round.
+  std::string Name() const {
+    if (round == 0) return absl::StrCat("version ", version);
+    return absl::StrCat("round ", round, " (version ", version, ")");
+  }
   friend bool operator==(const ModelVersion&, const ModelVersion&) = default;
 };
 
@@ -58,11 +67,15 @@ struct ModelVersion {
 struct Cadence {
   uint64_t count = 0;
   bool in_rounds = false;
+  // The parts of a pipelined sync, or 0. With parts, a multiple among the
+  // versions selects the first model from there on that completes a round.
+  uint32_t parts = 0;
 
   bool Includes(const ModelVersion& model) const {
-    if (count == 0 || (in_rounds && model.round == 0 && model.version > 0))
+    if (count == 0 || ((in_rounds || parts > 0) && model.IsMidRound()))
       return false;
-    return (in_rounds ? model.round : model.version) % count == 0;
+    return in_rounds ? model.round % count == 0
+                     : model.version % count < std::max(1U, parts);
   }
   friend bool operator==(const Cadence&, const Cadence&) = default;
 };
@@ -198,6 +211,9 @@ struct RoundOpened {
   std::vector<Skipped> skipped;
   absl::Duration deadline;  // From opening, or from a restart.
   std::string reason;
+  // The number of fragments that share this round (parts.h), or 0 if the round
+  // is this fragment's alone, as all are up to release 0.5.0.
+  uint32_t parts = 0;
   friend bool operator==(const RoundOpened&, const RoundOpened&) = default;
 };
 
@@ -303,6 +319,17 @@ struct UpdateRefused {
   friend bool operator==(const UpdateRefused&, const UpdateRefused&) = default;
 };
 
+// The parts of the worker's update that are not closed yet do not count,
+// because the rest has not followed. Until the round is released, the worker
+// may submit again.
+struct UpdateWithdrawn {
+  uint64_t round = 0;
+  std::string worker;
+  std::string reason;
+  friend bool operator==(const UpdateWithdrawn&,
+                         const UpdateWithdrawn&) = default;
+};
+
 // What the norm screen compares. 0: a zero update, or not recorded.
 struct UpdateNorm {
   double whole = 0;
@@ -316,11 +343,31 @@ struct RoundMember {
   Digest digest;
   uint64_t tokens = 0;
   UpdateNorm norm = {};
+  // In a round of several parts, the norm of the whole update.
+  std::optional<UpdateNorm> norm_of_all = {};
+  std::vector<OfferedPart> parts = {};  // Only in such a round's first part.
+
+  UpdateNorm ScreenedNorm() const { return norm_of_all.value_or(norm); }
   friend bool operator==(const RoundMember&, const RoundMember&) = default;
 };
 
-// Fold these, in this order (worker name). No member: the round is void, no
-// version follows and theta stays.
+// A member that failed after the round's first part was released.
+struct IncompleteMember {
+  std::string worker;
+  uint32_t counted = 0;
+  uint32_t parts = 0;
+
+  // Every report uses these words.
+  std::string Text() const {
+    return absl::StrCat(worker, " counted in ", counted, " of ", parts,
+                        " parts");
+  }
+  friend bool operator==(const IncompleteMember&,
+                         const IncompleteMember&) = default;
+};
+
+// Fold these, in this order (worker name). No version follows a void round,
+// and theta stays.
 struct RoundClosed {
   uint32_t fragment = 0;
   uint64_t round = 0;
@@ -332,6 +379,11 @@ struct RoundClosed {
   std::string reason;
   // The members trained on these. Only the first fragment's rounds record them.
   SourceTokens sources = {};
+  std::vector<IncompleteMember> incomplete = {};
+
+  // A part that has lost all members is published with a change of zero, so
+  // that its round still ends with a model.
+  bool IsVoid() const { return members.empty() && incomplete.empty(); }
   friend bool operator==(const RoundClosed&, const RoundClosed&) = default;
 };
 
@@ -492,14 +544,13 @@ struct LineageStarted {
                          const LineageStarted&) = default;
 };
 
-using Fact =
-    std::variant<RunCreated, EpochStarted, WorkerJoined, WorkerReturned,
-                 WorkerDeparted, DrainRequested, RoundOpened, RoundExtended,
-                 UpdateCommitted, UpdateRefused, RoundClosed, VersionPublished,
-                 EvalOpened, EvalReassigned, EvalReported, EvalAbandoned,
-                 PauseChanged, StopRequested, RunFinished, LineageStarted,
-                 SettingsChanged, LeaseAdded, DataLeased, DataReclaimed,
-                 SnapshotWritten, UpdatesRequested, RunContinued, KeepChanged>;
+using Fact = std::variant<
+    RunCreated, EpochStarted, WorkerJoined, WorkerReturned, WorkerDeparted,
+    DrainRequested, RoundOpened, RoundExtended, UpdateCommitted, UpdateRefused,
+    RoundClosed, VersionPublished, EvalOpened, EvalReassigned, EvalReported,
+    EvalAbandoned, PauseChanged, StopRequested, RunFinished, LineageStarted,
+    SettingsChanged, LeaseAdded, DataLeased, DataReclaimed, SnapshotWritten,
+    UpdatesRequested, RunContinued, KeepChanged, UpdateWithdrawn>;
 
 }  // namespace diloco
 

@@ -4,6 +4,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "coordinator/core/machine.h"
+#include "coordinator/core/parts.h"
 
 namespace diloco {
 namespace {
@@ -197,7 +198,8 @@ absl::StatusOr<UploadVerdict> JudgeUpload(const Policy& policy,
   if (const UpdateRefused* refused = FindRefused(of, worker, round)) {
     return Refused(*refused);
   }
-  if (!IsOpen(of, round)) return Late(policy, round, of.last_round, value);
+  if (!IsOpen(of, round) || IsShutOut(state, worker))
+    return Late(policy, round, of.last_round, value);
   if (of.open->leases.count(worker) == 0) {
     return absl::FailedPreconditionError(
         absl::StrCat("worker ", worker, " holds no lease in round ", round,

@@ -67,6 +67,17 @@ void NotePublished(State& state, const VersionPublished& published) {
     AddLasting(kept, model, kKeptPeriodically);
 }
 
+void NoteNewest(State& state) {
+  ModelVersion model = NewestModel(state);
+  // A rollback, or a void part of release 0.5.0, ends a sync in its middle.
+  const auto is_busy = [](const FragmentState& of) {
+    return of.open.has_value() || of.folding.has_value();
+  };
+  if (state.parts == 1 || !model.IsMidRound() ||
+      std::ranges::none_of(state.fragments, is_busy))
+    state.newest = std::move(model);
+}
+
 void NoteEvaluation(const EvalResult& result, KeptModels& kept) {
   uint64_t text = 0;
   for (const EvalSlice& slice : result.slices) {
@@ -181,12 +192,13 @@ void EvolveKeptModels(State& state, const Fact& fact) {
     StartAtNewest(state);
   } else if (pause != nullptr && pause->guard) {
     // guard.norm_jump names the newest version.
-    kept.moving[ThetaVersion(state)] = {NewestModel(state), kKeptForVerdict};
+    kept.moving[state.newest.version] = {state.newest, kKeptForVerdict};
   } else if (pause == nullptr && !std::holds_alternative<RoundClosed>(fact) &&
              !std::holds_alternative<EvalOpened>(fact) &&
              !std::holds_alternative<EvalReported>(fact)) {
     return;
   }
+  NoteNewest(state);
   if (state.last_eval.has_value()) NoteEvaluation(*state.last_eval, kept);
   JudgeMoving(state);
 }
@@ -212,7 +224,7 @@ std::optional<KeepChanged> KeepBeforeDecay(const State& state,
        it != state.kept.lasting.end(); ++it) {
     if ((it->second.reasons & kKeptBeforeDecay) != 0) return std::nullopt;
   }
-  return KeepChanged{.model = NewestModel(state),
+  return KeepChanged{.model = state.newest,
                      .added = kKeptBeforeDecay,
                      .reason = "is kept as the last before the decay"};
 }

@@ -8,24 +8,35 @@
 namespace diloco {
 namespace {
 
+WindowState WindowOf(const FragmentState& of, const std::string& worker) {
+  const auto found = of.windows.find(worker);
+  return found == of.windows.end() ? WindowState{} : found->second;
+}
+
+// A lease allows for the part in which its worker carries the most, but the run
+// counts the mean over the parts.
+uint64_t TokensOfLease(const RoundContext& round, const Lease& lease) {
+  if (round.state.parts == 1 || lease.carried_tokens == 0) return lease.tokens;
+  uint64_t carried = 0;
+  for (const FragmentState& part : round.parts())
+    carried += std::min(lease.carried_tokens,
+                        WindowOf(part, lease.worker).carried_tokens);
+  return lease.tokens - lease.carried_tokens + carried / round.state.parts;
+}
+
 // Returns the fragment's tokens once the open round, if there is one, has the
 // updates that it waits for.
 uint64_t TokensExpected(const RoundContext& round) {
-  uint64_t tokens = round.of().folded_tokens;
+  uint64_t tokens = round.tokens();
   if (!round.of().open.has_value()) return tokens;
   for (const auto& [name, lease] : round.open().leases) {
     if (round.open().late.contains(name)) continue;
     // A lease allows more than is expected where little is known of the worker.
     const uint64_t interval = lease.window_steps * round.policy.batch_tokens;
-    tokens += lease.window_steps == 0 ? lease.tokens
-                                      : std::min(lease.tokens, interval);
+    const uint64_t leased = TokensOfLease(round, lease);
+    tokens += lease.window_steps == 0 ? leased : std::min(leased, interval);
   }
   return tokens;
-}
-
-WindowState WindowOf(const FragmentState& of, const std::string& worker) {
-  const auto found = of.windows.find(worker);
-  return found == of.windows.end() ? WindowState{} : found->second;
 }
 
 Lease LeaseOf(const RoundContext& round, const Assignment& assignment) {
@@ -34,8 +45,12 @@ Lease LeaseOf(const RoundContext& round, const Assignment& assignment) {
   lease.worker = assignment.worker;
   lease.steps = assignment.steps;
   lease.window_steps = assignment.window_steps;
-  if (round.rules.keeps_late_work)
-    lease.carried_tokens = WindowOf(round.of(), lease.worker).carried_tokens;
+  // An incomplete member carries work in only some of the parts.
+  for (const FragmentState& part : round.parts()) {
+    if (!round.rules.keeps_late_work) break;
+    lease.carried_tokens = std::max(
+        lease.carried_tokens, WindowOf(part, lease.worker).carried_tokens);
+  }
   if (lease.window_steps > 0) {
     // The leases that a straggler has missed overlap, so their sum is too high.
     lease.carried_tokens =
@@ -61,10 +76,9 @@ double ProgressAt(const RoundContext& round, uint64_t tokens) {
 // never begins before a position that its worker has reached.
 void SetProgress(const RoundContext& round, uint64_t expected, uint32_t steps,
                  Lease& lease) {
-  const double reached =
-      std::max({ProgressAt(round, round.of().folded_tokens),
-                round.state.settings.progress_floor,
-                WindowOf(round.of(), lease.worker).progress_reached});
+  const double reached = std::max(
+      {ProgressAt(round, round.tokens()), round.state.settings.progress_floor,
+       WindowOf(round.of(), lease.worker).progress_reached});
   lease.progress =
       std::min(ProgressAt(round, round.policy.train_tokens), reached);
   lease.progress_step =
@@ -93,7 +107,7 @@ uint32_t StepsOfRound(const RoundContext& round, uint64_t number) {
 
 uint64_t TokensLeft(const RoundContext& round) {
   const uint64_t all = round.policy.train_tokens;
-  return all - std::min(all, round.of().folded_tokens);
+  return all - std::min(all, round.tokens());
 }
 
 uint32_t StepsToEnd(const RoundContext& round, uint64_t number,
@@ -121,7 +135,7 @@ bool IsLastRound(const RoundContext& round) {
 
 bool RoundsOver(const RoundContext& round) {
   return round.state.finished || TokensLeft(round) == 0 ||
-         StopsWith(round, round.of().last_round);
+         StopsWith(round, round.last_round());
 }
 
 bool AllRoundsDone(RoundContext round) {
@@ -139,7 +153,7 @@ std::vector<Lease> MakeLeases(const RoundContext& round,
   uint64_t expected = TokensExpected(round);
   for (const Assignment& assignment : assignments) {
     leases.push_back(LeaseOf(round, assignment));
-    expected += leases.back().tokens;
+    expected += TokensOfLease(round, leases.back());
   }
   for (Lease& lease : leases) SetProgress(round, expected, lease.steps, lease);
   return leases;

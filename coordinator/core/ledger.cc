@@ -91,6 +91,19 @@ struct Ledger::Apply {
     ledger.streams_[key].reason = fact.reason;
   }
 
+  // The worker's next update says what became of the work, as after a late one.
+  void operator()(const UpdateWithdrawn& fact) {
+    std::erase_if(ledger.received_, [&](const auto& entry) {
+      LedgerWindow& window = ledger.At(entry.second);
+      if (window.worker != fact.worker || window.counted > 0) return false;
+      Discard(entry.second, "withdrawn: " + fact.reason);
+      if (window.end > 0)
+        ledger.streams_[entry.first].reached -= window.tokens - window.again;
+      window.first = window.end = window.tokens = window.again = 0;
+      return true;
+    });
+  }
+
   void operator()(const RoundClosed& fact) {
     for (const RoundMember& member : fact.members) {
       const auto received =
@@ -99,8 +112,8 @@ struct Ledger::Apply {
       ledger.At(received->second).counted = member.tokens;
     }
     DropReceived(fact.fragment, /*members=*/false,
-                 fact.members.empty() ? absl::StrCat("void: ", fact.reason)
-                                      : "its worker was evicted");
+                 fact.IsVoid() ? absl::StrCat("void: ", fact.reason)
+                               : "its worker was evicted");
   }
 
   void operator()(const VersionPublished& fact) {

@@ -22,8 +22,9 @@ Decision Decide(const Policy& policy, State& state, Soft& soft,
   }
   draft.Hear(event);
   for (const auto advance :
-       {LoseSilentWorkers, GuardRun, CloseDueRounds, OpenDueRounds,
-        LeaseLateWorkers, LeaseDueData, AdvanceEval, FinishRunWhenDone}) {
+       {RepairParts, LoseSilentWorkers, GuardRun, CloseDueRounds, CloseDueParts,
+        PauseIfAllAreRefused, OpenDueRounds, LeaseLateWorkers, LeaseDueData,
+        AdvanceEval, FinishRunWhenDone}) {
     if (draft.policy_is_old()) break;
     advance(draft);
   }

@@ -55,6 +55,7 @@ struct BeatEvent {
   uint64_t data_wanted = 0;  // How far it may soon be in its data, tokens.
   // That no steps hid, of the last version; absent: not told.
   std::optional<double> download_seconds = std::nullopt;
+  std::optional<Offer> offer = std::nullopt;
 };
 // What a worker that starts cold found of the version that it holds; no tokens:
 // it found nothing to compare with. One that is refused has left, and its

@@ -89,7 +89,7 @@ uint64_t SequencesToEvaluate(const RoundContext& round,
     return sequences;
   }
   if (policy.eval_every == 0 ||
-      version % (policy.eval_every * state.fragments.size()) != 0 ||
+      !CompletesMultipleOf(state, policy.eval_every) ||
       state.evaluated_until >= version) {
     return 0;
   }

@@ -89,7 +89,8 @@ struct Policy : RoundSettings {
   // Every file is of one source; null: all files are drawn from alike.
   std::shared_ptr<const std::vector<DataSource>> mixture;
   uint32_t seq_len = 0;  // Tokens of a window.
-  // The fragments of a sync are reported as one round.
+  // A new run makes the fragments of a sync the parts of one round. Decisions
+  // read State::parts.
   bool whole_rounds = false;
   // Rounds as another run had them; null but in a simulation.
   std::shared_ptr<const RoundScript> script;

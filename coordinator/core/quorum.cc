@@ -142,7 +142,8 @@ std::vector<std::string> WhomToCall(const RoundContext& round) {
 }
 
 bool IsCalled(const RoundContext& round, const std::string& worker) {
-  return std::ranges::binary_search(round.times().called, worker);
+  const uint32_t first = round.open().parts > 0 ? 0 : round.fragment;
+  return std::ranges::binary_search(round.soft.rounds[first].called, worker);
 }
 
 bool QuorumCloses(const RoundContext& round) {

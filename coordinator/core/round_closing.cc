@@ -4,10 +4,25 @@
 
 #include "coordinator/core/eligibility.h"
 #include "coordinator/core/quorum.h"
+#include "coordinator/core/screen.h"
 #include "coordinator/core/stuck_workers.h"
 
 namespace diloco {
 namespace {
+
+// Weights are exact in tokens, and fine enough where each update weighs 1.
+constexpr double kDiscountUnit = 1024;
+
+// weight / (1 + discount x staleness), the rule of fsb_decoupled_diloco; in
+// units that are the same for all members.
+uint64_t WeightOf(const Policy& policy, uint64_t tokens, uint64_t staleness) {
+  const uint64_t weight = policy.weighting == Weighting::kTokens ? tokens : 1;
+  if (policy.late != LatePolicy::kDiscount) return weight;
+  const double discounted =
+      kDiscountUnit * static_cast<double>(weight) /
+      (1 + policy.discount * static_cast<double>(staleness));
+  return std::max<uint64_t>(1, static_cast<uint64_t>(discounted));
+}
 
 bool HasEnoughUpdates(const RoundContext& round) {
   return UsableUpdates(round).size() >= round.rules.min_updates;
@@ -46,7 +61,9 @@ RoundVerdict JudgeShortRound(const RoundContext& round, bool past_deadline) {
     return {kVoid, kTooFewAtDeadline};
   // With several fragments, the expected workers may be waiting for another
   // fragment's round, which in turn waits for the rejected worker.
-  if (rejected_waits && (!expects || (empty && state.fragments.size() > 1)))
+  if (rejected_waits &&
+      (!expects ||
+       (empty && state.fragments.size() > std::max(1U, round.open().parts))))
     return {kVoid, kRejectedWorkerWaits};
   // The round stays as it is until a worker arrives.
   if (!expects) return {kWait};
@@ -64,7 +81,21 @@ std::vector<const UpdateCommitted*> UsableUpdates(const RoundContext& round) {
   return usable;
 }
 
+RoundMember MemberOf(const Policy& policy, const OpenRound& open,
+                     const std::string& worker) {
+  const UpdateCommitted& update = open.committed.at(worker);
+  const Lease& lease = open.leases.at(worker);
+  const uint64_t tokens = std::min(update.value.tokens, lease.tokens);
+  return {.worker = worker,
+          .weight = WeightOf(policy, tokens,
+                             open.base_version - update.value.base_version),
+          .digest = update.value.digest,
+          .tokens = tokens,
+          .norm = NormOf(policy, lease, update)};
+}
+
 bool HasWaitedEnough(const RoundContext& round, bool past_deadline) {
+  if (round.whole != nullptr && round.whole->awaits_parts) return false;
   const std::vector<std::string> waited = WaitedFor(round.state, round.open());
   return waited.empty() || past_deadline ||
          (AllPassedOver(round.soft, waited) && HasEnoughUpdates(round)) ||

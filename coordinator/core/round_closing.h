@@ -12,6 +12,10 @@ namespace diloco {
 // Returns the accepted updates, without those of evicted workers.
 std::vector<const UpdateCommitted*> UsableUpdates(const RoundContext& round);
 
+// Returns how the worker's accepted update counts in the round.
+RoundMember MemberOf(const Policy& policy, const OpenRound& open,
+                     const std::string& worker);
+
 // Returns whether the round may stop waiting. The caller then compares its
 // updates (screen.h), and lets JudgeRound decide on those that remain.
 bool HasWaitedEnough(const RoundContext& round, bool past_deadline);

@@ -111,7 +111,7 @@ Forecast Predict(const RoundContext& round, const std::vector<Participant>& all,
       finishes.push_back(worker.pace.Finish(worker.steps));
     steps += uint64_t{worker.steps} + (worker.missed ? worker.held : 0);
   }
-  const bool last = StopsWith(round, round.of().last_round + 1) ||
+  const bool last = StopsWith(round, round.last_round() + 1) ||
                     steps * round.policy.batch_tokens >= TokensLeft(round);
   const double deadline = absl::ToDoubleSeconds(length);
   std::ranges::sort(finishes);
@@ -289,7 +289,7 @@ absl::Duration TimeToFinish(const RoundContext& round,
 
 RoundPlan PlanRound(const RoundContext& round,
                     const std::vector<std::string>& workers) {
-  const uint64_t number = round.of().last_round + 1;
+  const uint64_t number = round.last_round() + 1;
   if (round.rules.by_speed || round.rules.fits_leases) {
     return PlanOfSteps(round, workers,
                        UnequalStepsToEnd(round, number, workers));

@@ -42,4 +42,17 @@ absl::Duration RoundRules::SimilarUntil(absl::Duration interval) const {
   return interval + GraceAfter(interval) + kSimilar * interval;
 }
 
+uint64_t RoundContext::last_round() const {
+  uint64_t last = 0;
+  for (const FragmentState& part : parts())
+    last = std::max(last, part.last_round);
+  return last;
+}
+
+uint64_t RoundContext::tokens() const {
+  uint64_t sum = 0;
+  for (const FragmentState& part : parts()) sum += part.folded_tokens;
+  return sum / state.parts;
+}
+
 }  // namespace diloco

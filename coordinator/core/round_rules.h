@@ -4,8 +4,13 @@
 #ifndef COORDINATOR_CORE_ROUND_RULES_H_
 #define COORDINATOR_CORE_ROUND_RULES_H_
 
+#include <map>
+#include <memory>
 #include <optional>
+#include <string>
+#include <vector>
 
+#include "absl/types/span.h"
 #include "coordinator/core/soft.h"
 
 namespace diloco {
@@ -59,11 +64,31 @@ struct RoundRules {
   double grace_share_;
 };
 
+// Holds a round of several parts as if each update had come in one piece.
+struct WholeRound {
+  OpenRound open;
+  Soft::Round times;
+  std::map<std::string, std::vector<OfferedPart>> parts = {};  // By worker.
+  // An update without an offer is predicted to be complete in time.
+  bool awaits_parts = false;
+};
+
 // Holds all that scheduling reads, for one fragment at one instant.
 struct RoundContext {
   const FragmentState& of() const { return state.fragments[fragment]; }
-  const OpenRound& open() const { return *of().open; }
-  const Soft::Round& times() const { return soft.rounds[fragment]; }
+  const OpenRound& open() const { return whole ? whole->open : *of().open; }
+  const Soft::Round& times() const {
+    return whole ? whole->times : soft.rounds[fragment];
+  }
+  // Returns the fragments that share their rounds with this one, itself
+  // included.
+  absl::Span<const FragmentState> parts() const {
+    return {&state.fragments[fragment - fragment % state.parts], state.parts};
+  }
+  // Returns the highest round number that those fragments have used.
+  uint64_t last_round() const;
+  // Returns the mean of their aggregated tokens.
+  uint64_t tokens() const;
 
   const Policy& policy;
   const State& state;
@@ -71,6 +96,7 @@ struct RoundContext {
   uint32_t fragment;
   Instant now;
   RoundRules rules = RoundRules(policy);
+  std::shared_ptr<WholeRound> whole = nullptr;  // See WithWholeUpdates.
 };
 
 }  // namespace diloco

@@ -24,6 +24,7 @@ class RoundScript {
     std::set<std::string> delivered;  // It closes once these have.
     std::set<std::string> members;    // Of them, those in its fold.
     double share = 1;                 // As in StepSpec.
+    std::vector<IncompleteMember> incomplete = {};
   };
   // Null: the rounds from there on were not recorded, and are decided as ever.
   virtual const Round* Find(uint32_t fragment, uint64_t round) const = 0;

@@ -141,8 +141,7 @@ std::string NameList(const std::vector<std::string>& names) {
 }
 
 std::string RoundName(const RoundContext& round, uint64_t number) {
-  const bool apart =
-      round.state.fragments.size() > 1 && !round.policy.whole_rounds;
+  const bool apart = round.state.fragments.size() > round.state.parts;
   return absl::StrCat(
       "round ", number,
       apart ? absl::StrCat(" of fragment ", round.fragment) : "");
@@ -160,7 +159,7 @@ std::string HoldText(const RoundContext& round, Hold hold) {
     case Hold::kPaused:
       return pause.empty() ? "paused" : "paused: " + pause;
     case Hold::kOtherFragments:
-      return "the round's other fragments are still under way";
+      return "the round's other parts are still under way";
     case Hold::kNoRoom:
       return round.soft.no_room;
     case Hold::kSettingsChange:

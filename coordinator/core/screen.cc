@@ -11,6 +11,9 @@
 namespace diloco {
 namespace {
 
+constexpr double kAboveHighestNorm = 2;
+constexpr ptrdiff_t kRoundsToSustain = 3;
+
 // What an update is compared with.
 struct Yardstick {
   UpdateNorm median;
@@ -42,6 +45,18 @@ std::optional<Yardstick> YardstickFor(const FragmentState& of,
                    absl::StrCat("its last ", own->second.size())};
 }
 
+// A worker's own median can be that of a stretch without gradients. Its norm
+// then stays above `limit`, at a size that the run has known before.
+bool HasRecovered(const FragmentState& of, const std::string& worker,
+                  const UpdateNorm& norm, double limit) {
+  const auto refused = of.last_refused.find(worker);
+  const bool stays = refused != of.last_refused.end()
+                         ? refused->second.screen == Screen::kNorm
+                         : of.norm_history.at(worker).back().per_lr > limit;
+  return stays && norm.whole <= kAboveHighestNorm * of.highest_norm.whole &&
+         norm.per_lr <= kAboveHighestNorm * of.highest_norm.per_lr;
+}
+
 UpdateRefused Refuse(const UpdateCommitted& update, Screen screen) {
   UpdateRefused refused;
   refused.fragment = update.fragment;
@@ -69,22 +84,25 @@ std::vector<double> DirectionOf(const std::vector<float>& sketch) {
 
 // Members of the open round that count so far: evicted workers' do not.
 template <typename F>
-void ForEachUsable(const State& state, const OpenRound& open, const F& visit) {
+void ForEachUsable(const State& state, const OpenRound& open,
+                   const std::vector<UpdateRefused>& refused, const F& visit) {
   for (const auto& [name, update] : open.committed) {
     if (state.workers.at(name).membership == Membership::kEvicted) continue;
+    if (std::ranges::count(refused, name, &UpdateRefused::worker) > 0) continue;
     visit(name, update);
   }
 }
 
 void ScreenNorms(const Policy& policy, const State& state,
-                 const FragmentState& of, std::vector<UpdateRefused>& refused) {
+                 const FragmentState& of, const OpenRound& open,
+                 std::vector<UpdateRefused>& refused) {
   if (policy.screen_norm <= 0) return;
   std::map<std::string, UpdateNorm> norms;
   std::vector<UpdateNorm> round;  // A zero update is no measure of others.
-  ForEachUsable(state, *of.open,
+  ForEachUsable(state, open, refused,
                 [&](const std::string& name, const UpdateCommitted& update) {
                   const UpdateNorm norm =
-                      NormOf(policy, of.open->leases.at(name), update);
+                      NormOf(policy, open.leases.at(name), update);
                   norms[name] = norm;
                   if (norm.per_lr > 0) round.push_back(norm);
                 });
@@ -97,8 +115,10 @@ void ScreenNorms(const Policy& policy, const State& state,
         norm.whole <= policy.screen_norm * median.whole) {
       continue;
     }
-    UpdateRefused& out = refused.emplace_back(
-        Refuse(of.open->committed.at(name), Screen::kNorm));
+    if (round.size() < kFewestToCompare && HasRecovered(of, name, norm, limit))
+      continue;
+    UpdateRefused& out =
+        refused.emplace_back(Refuse(open.committed.at(name), Screen::kNorm));
     out.figure = norm.per_lr;
     out.limit = limit;
     out.reason = absl::StrFormat(
@@ -114,11 +134,8 @@ void ScreenCosines(const Policy& policy, const State& state,
                    const OpenRound& open, std::vector<UpdateRefused>& refused) {
   if (policy.screen_cosine <= kNoCosine) return;
   std::map<std::string, std::vector<double>> directions;
-  ForEachUsable(state, open,
+  ForEachUsable(state, open, refused,
                 [&](const std::string& name, const UpdateCommitted& update) {
-                  for (const UpdateRefused& other : refused) {
-                    if (other.worker == name) return;
-                  }
                   std::vector<double> direction = DirectionOf(update.sketch);
                   if (!direction.empty())
                     directions[name] = std::move(direction);
@@ -144,6 +161,31 @@ void ScreenCosines(const Policy& policy, const State& state,
   }
 }
 
+// Compares `update` with those that the coordinator has accepted before it.
+std::optional<UpdateRefused> FindReplay(const Policy& policy,
+                                        const FragmentState& of,
+                                        const OpenRound& open,
+                                        const StoredUpdate& update) {
+  if (!policy.screen_replay || update.norm == 0) return std::nullopt;
+  const Digest& digest = update.value.digest;
+  const auto refuse = [&](const std::string& worker, uint64_t round) {
+    UpdateRefused refused = Refuse(update, Screen::kReplay);
+    refused.reason = absl::StrCat(
+        "it is the update ", digest.Short(), " that ",
+        worker == update.worker ? "the same worker" : worker, " sent in round ",
+        round, " (screen.replay)", worker == update.worker ? "" : ": a copy");
+    return refused;
+  };
+  for (const auto& [name, other] : open.committed) {
+    if (other.sequence < update.sequence && other.value.digest == digest)
+      return refuse(name, other.round);
+  }
+  for (const SeenUpdate& seen : of.seen) {
+    if (seen.digest == digest) return refuse(seen.worker, seen.round);
+  }
+  return std::nullopt;
+}
+
 }  // namespace
 
 UpdateNorm NormOf(const Policy& policy, const Lease& lease,
@@ -160,40 +202,30 @@ UpdateNorm NormOf(const Policy& policy, const Lease& lease,
 std::optional<UpdateRefused> ScreenReplay(const Policy& policy,
                                           const FragmentState& of,
                                           const UpdateVerifiedEvent& event) {
-  if (!policy.screen_replay || event.norm == 0) return std::nullopt;
-  const auto refuse = [&](const std::string& worker, uint64_t round) {
-    UpdateRefused refused;
-    refused.fragment = event.fragment;
-    refused.round = event.round;
-    refused.worker = event.worker;
-    refused.digest = event.value.digest;
-    refused.screen = Screen::kReplay;
-    refused.reason = absl::StrCat(
-        "it is the update ", event.value.digest.Short(), " that ",
-        worker == event.worker ? "the same worker" : worker, " sent in round ",
-        round, " (screen.replay)", worker == event.worker ? "" : ": a copy");
-    return refused;
-  };
-  for (const auto& [name, other] : of.open->committed) {
-    if (other.value.digest == event.value.digest) {
-      return refuse(name, other.round);
-    }
-  }
-  for (const SeenUpdate& seen : of.seen) {
-    if (seen.digest == event.value.digest) {
-      return refuse(seen.worker, seen.round);
-    }
-  }
-  return std::nullopt;
+  const UpdateCommitted update = {event.fragment, event.round,   event.worker,
+                                  event.value,    event.max_abs, event.norm};
+  return FindReplay(policy, of, *of.open, {update, /*sequence=*/UINT64_MAX});
 }
 
-std::vector<UpdateRefused> ScreenRound(const Policy& policy, const State& state,
-                                       uint32_t fragment) {
+void RaiseToSustained(const std::vector<UpdateNorm>& norms,
+                      UpdateNorm& highest) {
+  if (std::ssize(norms) < kRoundsToSustain) return;
+  const UpdateNorm level =
+      MedianOf({norms.end() - kRoundsToSustain, norms.end()});
+  highest = {std::max(highest.whole, level.whole),
+             std::max(highest.per_lr, level.per_lr)};
+}
+
+std::vector<UpdateRefused> ScreenRound(const RoundContext& round) {
   std::vector<UpdateRefused> refused;
-  const FragmentState& of = state.fragments[fragment];
-  if (!of.open.has_value()) return refused;
-  ScreenNorms(policy, state, of, refused);
-  ScreenCosines(policy, state, *of.open, refused);
+  const OpenRound& open = round.open();
+  for (const auto& [name, update] : open.committed) {
+    if (open.parts == 0) break;  // Such an update was compared on arrival.
+    if (auto replay = FindReplay(round.policy, round.of(), open, update))
+      refused.push_back(*std::move(replay));
+  }
+  ScreenNorms(round.policy, round.state, round.of(), open, refused);
+  ScreenCosines(round.policy, round.state, open, refused);
   std::sort(refused.begin(), refused.end(),
             [](const UpdateRefused& a, const UpdateRefused& b) {
               return a.worker < b.worker;

@@ -7,20 +7,22 @@
 //   against the median of its worker's own ones, once it has
 //   kRoundsOfHistory of them. One whose norm itself is within the same bound
 //   passes, too: a short window's is not that much smaller than a whole one's,
-//   as AdamW's steps turn with their number. Runs when the round closes.
+//   as AdamW's steps turn with their number. From the second in a row on, an
+//   update beyond its worker's own median passes if it is within twice the
+//   highest norms that any worker has sustained. Runs when the round closes.
 // cosine: that of an update to the sum of the directions of the round's others,
 //   from kFewestToCompare updates on, by their sketches. Runs when the round
 //   closes, on those that passed the norm screen.
 // replay: the digest of an update that was accepted before, its worker's own or
-//   another's. Runs when the update is complete. Updates that are all zero have
-//   nothing to repeat.
+//   another's. Runs when the update is complete, or with parts when the round
+//   closes. Updates that are all zero have nothing to repeat.
 #ifndef COORDINATOR_CORE_SCREEN_H_
 #define COORDINATOR_CORE_SCREEN_H_
 
 #include <optional>
 #include <vector>
 
-#include "coordinator/core/machine.h"
+#include "coordinator/core/round_rules.h"
 
 namespace diloco {
 
@@ -38,8 +40,11 @@ std::optional<UpdateRefused> ScreenReplay(const Policy& policy,
 
 // Those of the open round's updates that do not pass, in worker-name order. An
 // evicted worker's is neither judged nor compared with.
-std::vector<UpdateRefused> ScreenRound(const Policy& policy, const State& state,
-                                       uint32_t fragment);
+std::vector<UpdateRefused> ScreenRound(const RoundContext& round);
+
+// Raises `highest` to the level of a worker's last three `norms`.
+void RaiseToSustained(const std::vector<UpdateNorm>& norms,
+                      UpdateNorm& highest);
 
 }  // namespace diloco
 

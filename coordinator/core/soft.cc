@@ -40,6 +40,7 @@ struct Hear {
       worker.download_seconds = 0;  // Steps hid it.
       Measure(*event.download_seconds, worker.download_seconds);
     }
+    if (event.offer.has_value()) worker.offer = *event.offer;
     if (!event.window.has_value()) return;
     NoteMovement(worker, *event.window, now);
     worker.windows = {{event.window->fragment, *event.window}};
@@ -134,6 +135,7 @@ void NoteFact(Soft& soft, const Fact& fact, Instant now) {
     worker.starts_cold = joined->fresh;
     worker.windows.clear();
     worker.pulled.clear();
+    worker.offer = {};
     worker.data_wanted = 0;
     // Before its first beat, too, a joiner has theta to download.
     if (joined->fresh) worker.windows[0] = WindowReport{};

@@ -39,6 +39,7 @@ struct Soft {
       uint32_t misses = 0;  // In a row.
       uint32_t rounds_to_pass = 0;
     } stall;
+    Offer offer;  // The newest of its session.
   };
   struct Round {
     Instant started_at;     // Opening or restart.

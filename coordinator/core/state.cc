@@ -49,6 +49,7 @@ struct Apply {
     state.layout_digest = fact.layout_digest;
     state.data.trained_files = fact.trained_files;
     state.fragments.resize(fact.fragments.size());
+    if (fact.whole_rounds) state.parts = fact.fragments.size();
     for (size_t i = 0; i < fact.fragments.size(); ++i) {
       state.fragments[i].digest = fact.fragments[i].digest;
     }
@@ -285,6 +286,7 @@ struct Apply {
       WatchResume(state);
       ForgetNorms(state);
     }
+    if (!fact.paused) AcceptRefusedNorms(state);
     state.guard.alarmed = fact.paused && fact.guard;
     return absl::OkStatus();
   }
@@ -325,7 +327,7 @@ struct Apply {
     }
     if (applied) ++settings.applied;
     if (state.started && std::ranges::any_of(fact.changes, RaisesRate))
-      state.guard.rate_raised_at = ThetaVersion(state);
+      state.guard.rate_raised_at = state.newest.version;
     for (const FragmentState& fragment : state.fragments) {
       for (const auto& [name, window] : fragment.windows) {
         settings.progress_floor =
@@ -400,6 +402,7 @@ struct Apply {
       fragment.digest = fact.fragments[f].digest;
     }
     state.folded_tokens = MeanFoldedTokens(state);
+    state.released.reset();
     state.started = false;  // All have left: join.wait_for counts again.
     state.finished = false;
     state.finish_reason.clear();
@@ -491,6 +494,7 @@ struct Apply {
       fragment.last_refused.erase(longest->first);
       fragment.windows.erase(longest->first);
       fragment.norm_history.erase(longest->first);
+      fragment.withdrawn.erase(longest->first);
     }
     state.guard.workers.erase(longest->first);
     state.workers.erase(longest);
@@ -500,6 +504,7 @@ struct Apply {
   // came with an update already.
   void ForgetCarried(const std::string& name) {
     for (FragmentState& fragment : state.fragments) {
+      fragment.withdrawn.erase(name);
       const auto window = fragment.windows.find(name);
       if (window != fragment.windows.end()) window->second.carried_tokens = 0;
       if (!fragment.open.has_value() ||

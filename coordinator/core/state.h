@@ -88,6 +88,7 @@ struct OpenRound {
   std::map<std::string, UpdateRefused> refused;
   absl::Duration deadline;  // Of one period; an extension starts another.
   std::string reason;       // Of its opening, in words.
+  uint32_t parts = 0;       // As in RoundOpened.
 
   friend bool operator==(const OpenRound&, const OpenRound&) = default;
 };
@@ -116,6 +117,8 @@ struct SeenUpdate {
 };
 inline constexpr size_t kSeenUpdates = 1024;
 inline constexpr size_t kNormHistory = 16;
+// A run pauses once this many rounds in a row have refused every update.
+inline constexpr uint32_t kMostRefusedRounds = 5;
 inline constexpr size_t kFormerDigests = 64;
 
 struct FragmentState {
@@ -141,6 +144,11 @@ struct FragmentState {
   // the norms of each worker's updates that were folded last.
   std::vector<SeenUpdate> seen;
   std::map<std::string, std::vector<UpdateNorm>> norm_history;
+  // The highest norms that any worker has sustained in aggregated updates.
+  UpdateNorm highest_norm;
+  uint32_t refused_rounds = 0;  // Rounds in a row that refused every update.
+  // The round of each worker's withdrawn part, until its next part arrives.
+  std::map<std::string, uint64_t> withdrawn;
 
   friend bool operator==(const FragmentState&, const FragmentState&) = default;
 };
@@ -263,6 +271,12 @@ struct State {
   std::optional<EvalResult> last_eval;      // Newest complete one.
   std::optional<uint64_t> evaluated_until;  // Newest version ever opened.
   uint32_t abandoned_evals = 0;  // So many have been since `last_eval`.
+  uint32_t parts = 1;            // The fragments in each round (parts.h).
+  // The close of a round's first part, until its last part closes. A member
+  // that fails meanwhile moves from `members` to `incomplete`.
+  std::optional<RoundClosed> released;
+  // The newest model that is not in the middle of a round's parts.
+  ModelVersion newest;
 
   friend bool operator==(const State&, const State&) = default;
 };
@@ -275,10 +289,17 @@ uint64_t ThetaVersion(const State& state);
 std::vector<uint64_t> ThetaVersions(const State& state);
 
 // Returns the number of rounds that have included an update of the worker.
-inline uint64_t RoundsOf(const State& state, const WorkerState& worker,
-                         bool whole_rounds) {
-  const uint64_t parts = whole_rounds ? state.fragments.size() : 1;
-  return (worker.rounds_folded + parts - 1) / parts;
+inline uint64_t RoundsOf(const State& state, const WorkerState& worker) {
+  return (worker.rounds_folded + state.parts - 1) / state.parts;
+}
+
+// Returns whether the global model has just completed a multiple of `every`
+// outer steps. A run that once continued from the middle of a sync completes
+// them between the multiples of its fragments.
+inline bool CompletesMultipleOf(const State& state, uint64_t every) {
+  const uint64_t version = ThetaVersion(state);
+  return (state.parts == 1 || version == state.newest.version) &&
+         version % (every * state.fragments.size()) < state.parts;
 }
 
 // Applies one fact. Facts come from Decide or from the journal; an impossible

@@ -5,6 +5,7 @@
 #include "common/protocol/released_words.h"
 #include "coordinator/core/machine.h"
 #include "coordinator/core/mixture.h"
+#include "coordinator/core/parts.h"
 #include "coordinator/core/quorum.h"
 #include "coordinator/core/round_wording.h"
 #include "coordinator/core/soft.h"
@@ -20,8 +21,10 @@ RunPhase PhaseOf(const State& state) {
 
 // One that only the close of its round found out is told of afterwards.
 void TellRefused(const UpdateRefused& refused, RunView& view) {
-  view.AddNews(absl::StrCat("the update of ", refused.worker, " in round ",
-                            refused.round, " was refused: ", refused.reason));
+  const std::string news =
+      absl::StrCat("the update of ", refused.worker, " in round ",
+                   refused.round, " was refused: ", refused.reason);
+  if (!absl::StrContains(view.notice, news)) view.AddNews(news);
 }
 
 // Says what the fragment's round is doing, or why it has none.
@@ -46,6 +49,8 @@ void TellRound(const RoundContext& round, RunView& view) {
   }
   if (!waited.empty())
     return view.AddNotice(name + " waits for " + NameList(waited));
+  if (round.state.released.has_value())
+    return view.AddNotice(name + " waits for the last parts of its updates");
   view.causes->standstill = Standstill::kAwaitsWorkers;
   const size_t needed = round.rules.min_updates,
                has = of.open->committed.size();
@@ -69,6 +74,8 @@ uint32_t LaggingFragment(const State& state) {
 void ShowFragment(const RoundContext& round, const std::string& worker,
                   bool tells, RunView& view) {
   const FragmentState& of = round.of();
+  if (const auto part = of.withdrawn.find(worker); part != of.withdrawn.end())
+    view.withdrawn.push_back({round.fragment, part->second});
   const auto before = of.last_refused.find(worker);
   if (before != of.last_refused.end() && ComparesRound(before->second.screen)) {
     TellRefused(before->second, view);
@@ -81,7 +88,7 @@ void ShowFragment(const RoundContext& round, const std::string& worker,
     return;
   }
   const auto lease = of.open->leases.find(worker);
-  if (lease == of.open->leases.end()) return;
+  if (lease == of.open->leases.end() || IsShutOut(round.state, worker)) return;
   LeaseView& shown = view.leases.emplace_back();
   shown.fragment = round.fragment;
   shown.round = of.open->round;
@@ -109,7 +116,7 @@ RunView ViewFor(const Policy& policy, const State& state, const Soft& soft,
   const uint32_t lagging = LaggingFragment(state);
   for (uint32_t i = 0; i < state.fragments.size(); ++i) {
     ShowFragment({policy, state, soft, i, now}, worker,
-                 !policy.whole_rounds || i == lagging, view);
+                 state.parts == 1 || i == lagging, view);
   }
   // Asked for, but not yet seen in what happens.
   const bool open = std::any_of(

@@ -10,9 +10,11 @@ constexpr double kLn2 = 0.693147180559945309417;
 }  // namespace
 
 DILOCO_FIELDS(VersionFacts::Worker, name, updates, tokens);
-DILOCO_FIELDS(VersionFacts::Point, version, folded_tokens, loss, eval_loss);
+DILOCO_FIELDS(VersionFacts::Point, version, folded_tokens, loss, eval_loss,
+              round);
 DILOCO_FIELDS(VersionFacts, version, (versions, APART), folded_tokens, workers,
-              (evaluation, APART), curve, settings, sources, trunk);
+              (evaluation, APART), curve, settings, sources, trunk, round,
+              warning);
 
 void EncodeEval(uint64_t version, const Evaluation& evaluation,
                 double bytes_per_token, v1::EvalStatus* out) {

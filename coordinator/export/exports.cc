@@ -44,14 +44,6 @@ absl::StatusOr<T> Await(const std::function<void(Done<T>)>& ask) {
   return answer->get_future().get();
 }
 
-uint64_t VersionOf(const StatusReport& status) {
-  uint64_t version = 0;
-  for (const StatusReport::Fragment& fragment : status.fragments) {
-    version += fragment.version;
-  }
-  return version;
-}
-
 }  // namespace
 
 bool IsExportDue(uint64_t every, std::optional<uint64_t> last, uint64_t version,
@@ -149,7 +141,7 @@ void Exports::Loop() {
     const uint64_t every =
         config_.exports.every *
         (config_.exports.in_rounds ? status->fragments.size() : 1);
-    if (IsExportDue(every, exported_, VersionOf(*status),
+    if (IsExportDue(every, exported_, status->newest.version,
                     status->phase == RunPhase::kFinished)) {
       const absl::Status exported = Export(status->reserved_bytes);
       if (!exported.ok()) {

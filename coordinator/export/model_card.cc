@@ -62,11 +62,15 @@ void AppendCurve(const v1::ExportDescription& description, std::string* card) {
   if (description.curve_size() == 0) return;
   *card +=
       "\n## Loss\n\nNats per token: of the round's training windows, and on "
-      "the validation data.\n\n"
-      "| version | tokens | training | validation |\n|---|---|---|---|\n";
+      "the validation data.\n\n";
+  const bool by_round = description.round() > 0;
+  absl::StrAppend(card, "| ", by_round ? "round" : "version",
+                  " | tokens | training | validation |\n|---|---|---|---|\n");
   for (const v1::LossPoint& point : description.curve()) {
+    if (by_round && point.round() == 0) continue;
     absl::StrAppendFormat(
-        card, "| %d | %s | %s | %s |\n", point.version(),
+        card, "| %d | %s | %s | %s |\n",
+        by_round ? point.round() : point.version(),
         Grouped(point.folded_tokens()),
         point.loss() != 0 ? absl::StrFormat("%.4f", point.loss()) : "",
         point.has_eval_loss() ? absl::StrFormat("%.4f", point.eval_loss())
@@ -111,7 +115,12 @@ std::string ModelCard(const v1::ExportDescription& description,
     absl::StrAppend(&version, "; of its fragments ",
                     absl::StrJoin(versions, ", "));
   }
-  row("version (outer steps)", version);
+  if (description.round() > 0) {
+    row("round", absl::StrCat(description.round(), " (version ",
+                              description.version(), ")"));
+  } else {
+    row("version (outer steps)", version);
+  }
   row("tokens", Grouped(description.folded_tokens()));
   if (!description.trunk().empty())
     row("forked from", Printable(description.trunk()));

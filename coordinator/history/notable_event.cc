@@ -73,7 +73,16 @@ struct Describe {
                    fact.reason);
   }
   MaybeEvent operator()(const RoundClosed& fact) const {
-    if (fact.members.empty()) {
+    if (!fact.incomplete.empty()) {
+      std::vector<std::string> members;
+      members.reserve(fact.incomplete.size());
+      for (const IncompleteMember& member : fact.incomplete)
+        members.push_back(member.Text());
+      if (fact.fragment + 1 < fact.incomplete[0].parts) return std::nullopt;
+      return Warning(RoundTitle(fact) + " has an incomplete update",
+                     NameList(members));
+    }
+    if (fact.IsVoid()) {
       return Warning(RoundTitle(fact) + " was void", fact.reason);
     }
     if (fact.missing.empty()) return std::nullopt;

@@ -13,6 +13,9 @@ RoundRow JoinRows(std::vector<RoundRow> parts) {
     whole.round = std::max(whole.round, part.round);
     whole.updates = std::min(whole.updates, part.updates);
     whole.missing = std::max(whole.missing, part.missing);
+    whole.tokens += part.tokens;
+    if (part.incomplete.size() > whole.incomplete.size())
+      whole.incomplete = part.incomplete;
     whole.bytes_up += part.bytes_up;
     whole.bytes_down += part.bytes_down;
     whole.train_seconds += part.train_seconds;
@@ -22,6 +25,7 @@ RoundRow JoinRows(std::vector<RoundRow> parts) {
     whole.eval_loss = part.eval_loss;
     whole.bits_per_byte = part.bits_per_byte;
   }
+  whole.tokens /= parts.size();
   return whole;
 }
 
@@ -33,6 +37,7 @@ nlohmann::ordered_json RoundJson(const RoundRow& row) {
   json["void_reason"] = row.void_reason;
   json["updates"] = row.updates;
   json["missing"] = row.missing;
+  if (!row.incomplete.empty()) json["incomplete"] = row.incomplete;
   json["train_loss"] = row.train_loss;
   if (row.updates > 0 && row.train_loss == 0) json["train_loss"] = nullptr;
   json["eval_loss"] = nullptr;

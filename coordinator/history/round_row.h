@@ -42,10 +42,11 @@ struct RoundRow {
   // its start.
   Digest digest;
   double at = 0;
+  std::vector<std::string> incomplete = {};  // See IncompleteMember::Text.
 };
 
 // Returns the row of a whole round. It has the model of the newest part, the
-// traffic and time of all parts, and counts a worker only if all parts have it.
+// traffic and time of all parts, and their mean tokens.
 RoundRow JoinRows(std::vector<RoundRow> parts);
 
 nlohmann::ordered_json RoundJson(const RoundRow& row);

@@ -90,13 +90,13 @@ void RunHistory::Commit(const UpdateCommitted& update) {
 }
 
 void RunHistory::Close(const RoundClosed& closed) {
-  if (closed.members.empty()) return;
+  if (closed.IsVoid()) return;
   FragmentTrack& track = fragments_[closed.fragment];
   track.tokens = 0;
   for (const RoundMember& member : closed.members)
     track.tokens += member.tokens;
   track.loss = closed.loss == 0 ? kNotKnown : closed.loss;
-  track.norm = MeanNorm(closed);
+  track.norm = closed.members.empty() ? 0 : MeanNorm(closed);
 }
 
 void RunHistory::Publish(const VersionPublished& published, double time) {

@@ -149,6 +149,26 @@ absl::Status CountUndoneSources(const RunArchive& archive,
   });
 }
 
+// Lets the lineage begin at `model`, which may be older than the newest.
+absl::Status BeginAt(RunArchive& archive, const ModelVersion& model,
+                     const std::optional<StoreArchive>& stored,
+                     LineageStarted& fact) {
+  const std::vector<uint64_t>& versions = model.fragments;
+  for (uint32_t f = 0; f < versions.size(); ++f) {
+    ASSIGN_OR_RETURN(const SnapshotFiles image,
+                     SnapshotToResume(archive, f, versions[f], stored));
+    LineageStarted::Fragment& begin = fact.fragments.emplace_back();
+    begin.version = versions[f];
+    begin.digest = *archive.DigestOf(f, versions[f]);
+    begin.theta_image = image.theta;
+    begin.momentum_image = image.momentum;
+    begin.folded_tokens = archive.FoldedTokensAt(f, versions[f]);
+    fact.folded_tokens += begin.folded_tokens;
+  }
+  fact.folded_tokens /= versions.size();
+  return CountUndoneSources(archive, fact);
+}
+
 // Of a copy whose journal lacks its end: the newest versions that can be had,
 // with images of their own. Appends to the fact's reason what is lost with it.
 absl::Status BeginBeforeDamage(RunArchive& archive, const std::string& damaged,
@@ -199,20 +219,7 @@ absl::StatusOr<LineageStarted> RollBack(FileSystem* fs,
   ASSIGN_OR_RETURN(const ModelVersion model, FindWhole(*archive, stored, name));
   if (!discard_pins)
     RETURN_IF_ERROR(CheckNoPinAfter(archive->state(), model.version));
-  const std::vector<uint64_t>& versions = model.fragments;
-  for (uint32_t f = 0; f < versions.size(); ++f) {
-    ASSIGN_OR_RETURN(const SnapshotFiles image,
-                     SnapshotToResume(*archive, f, versions[f], stored));
-    LineageStarted::Fragment& begin = fact.fragments.emplace_back();
-    begin.version = versions[f];
-    begin.digest = *archive->DigestOf(f, versions[f]);
-    begin.theta_image = image.theta;
-    begin.momentum_image = image.momentum;
-    begin.folded_tokens = archive->FoldedTokensAt(f, versions[f]);
-    fact.folded_tokens += begin.folded_tokens;
-  }
-  fact.folded_tokens /= versions.size();
-  RETURN_IF_ERROR(CountUndoneSources(*archive, fact));
+  RETURN_IF_ERROR(BeginAt(*archive, model, stored, fact));
   fact.reason =
       absl::StrCat("rolled back from version ", ThetaVersion(archive->state()),
                    Dropped(archive->state()));
@@ -233,9 +240,10 @@ absl::StatusOr<LineageStarted> RollBack(FileSystem* fs,
   return fact;
 }
 
-LineageStarted LineageOfRestore(const RunArchive& archive,
-                                const std::string& backup,
-                                const std::string& lineage) {
+absl::StatusOr<LineageStarted> LineageOfRestore(RunArchive& archive,
+                                                const std::string& backup,
+                                                const std::string& lineage,
+                                                Bucket* objects) {
   const State& state = archive.state();
   LineageStarted fact;
   fact.lineage = GivenOrNew(lineage, state);
@@ -245,6 +253,21 @@ LineageStarted LineageOfRestore(const RunArchive& archive,
     absl::StrAppend(&fact.reason,
                     "; revocations made after the backup are undone");
   }
+  fact.progress_floor = state.settings.progress_floor;
+  if (state.newest.version != ThetaVersion(state)) {
+    ASSIGN_OR_RETURN(const auto stored, ReadIfInStore(archive, objects));
+    LineageStarted whole = fact;
+    absl::StrAppend(&whole.reason, "; round ", state.fragments[0].last_round,
+                    " was under way and is dropped");
+    absl::Status begun =
+        FindWhole(archive, stored, state.newest.version).status();
+    if (begun.ok()) begun = BeginAt(archive, state.newest, stored, whole);
+    if (begun.ok()) return whole;
+    if (!absl::IsNotFound(begun) && !absl::IsDataLoss(begun)) return begun;
+    absl::StrAppend(&fact.reason,
+                    "; it lacks the last whole model, so the run continues "
+                    "from the middle of a sync");
+  }
   for (uint32_t f = 0; f < state.fragments.size(); ++f) {
     const VersionEntry files = archive.FilesOf(f, state.fragments[f].version);
     fact.fragments.push_back({state.fragments[f].version, files.digest,
@@ -252,7 +275,6 @@ LineageStarted LineageOfRestore(const RunArchive& archive,
                               state.fragments[f].folded_tokens});
   }
   fact.folded_tokens = state.folded_tokens;
-  fact.progress_floor = state.settings.progress_floor;
   return fact;
 }
 
@@ -271,10 +293,16 @@ absl::StatusOr<LineageStarted> RestoreBackup(
                           const RunCopy& copy) -> absl::Status {
     ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                      RunArchive::Read(fs, dir));
-    fact = LineageOfRestore(*archive, backup, lineage);
+    ASSIGN_OR_RETURN(fact, LineageOfRestore(*archive, backup, lineage));
     if (!copy.damage.ok()) {
       absl::StrAppend(&fact.reason, "; the journal after record ", copy.records,
                       " is lost");
+    }
+    // A lineage that begins before the journal's end has been rebuilt already.
+    if (!copy.damage.ok() &&
+        std::ranges::equal(fact.fragments, archive->state().fragments, {},
+                           &LineageStarted::Fragment::version,
+                           &FragmentState::version)) {
       fact.fragments.clear();
       fact.folded_tokens = 0;
       RETURN_IF_ERROR(BeginBeforeDamage(*archive, backup, fact));
@@ -294,7 +322,13 @@ absl::StatusOr<ModelVersion> FindWholeModel(FileSystem* fs,
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                    RunArchive::Read(fs, state_dir));
   ASSIGN_OR_RETURN(const auto stored, ReadIfInStore(*archive, source));
-  return FindWhole(*archive, stored, name);
+  ASSIGN_OR_RETURN(ModelVersion model, FindWhole(*archive, stored, name));
+  const std::string warning =
+      MidSyncWarning(model, archive->state(), archive->versions().Models());
+  if (!warning.empty()) {
+    DILOCO_LOG(WARNING) << warning;
+  }
+  return model;
 }
 
 absl::Status CheckForkIsNew(FileSystem* fs, const std::string& dir) {

@@ -50,9 +50,12 @@ absl::StatusOr<LineageStarted> RestoreBackup(
 
 // The record with which a restored run continues from the newest version of
 // `archive`, which is `backup` or a copy of it.
-LineageStarted LineageOfRestore(const RunArchive& archive,
-                                const std::string& backup,
-                                const std::string& lineage);
+// The lineage begins at the newest whole model. `objects` holds the versions of
+// a store's backup.
+absl::StatusOr<LineageStarted> LineageOfRestore(RunArchive& archive,
+                                                const std::string& backup,
+                                                const std::string& lineage,
+                                                Bucket* objects = nullptr);
 
 // Returns the named model if a fork could start from it. If `source` is set,
 // `state_dir` is its mirror.

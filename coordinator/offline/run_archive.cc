@@ -16,7 +16,7 @@ constexpr size_t kRoundsBetweenForgetting = 256;
 
 bool HasEnded(const RoundRecord& round) {
   return round.undone || round.published.has_value() ||
-         (round.closed.has_value() && round.closed->members.empty());
+         (round.closed.has_value() && round.closed->IsVoid());
 }
 
 }  // namespace
@@ -212,6 +212,11 @@ absl::Status RunArchive::Learn(const Fact& fact) {
     kept.sketch = {};  // The larger part of a record, and of use to no reader.
   } else if (const auto* refused = std::get_if<UpdateRefused>(&fact)) {
     Find(refused->fragment, refused->round)->refused.push_back(*refused);
+  } else if (const auto* withdrawn = std::get_if<UpdateWithdrawn>(&fact)) {
+    for (uint32_t f = 0; f < state_.fragments.size(); ++f) {
+      if (const std::optional<OpenRound>& open = state_.fragments[f].open)
+        Find(f, open->round)->updates.erase(withdrawn->worker);
+    }
   } else if (const auto* closed = std::get_if<RoundClosed>(&fact)) {
     Find(closed->fragment, closed->round)->closed = *closed;
   } else if (const auto* published = std::get_if<VersionPublished>(&fact)) {

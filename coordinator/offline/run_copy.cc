@@ -81,7 +81,7 @@ absl::StatusOr<RunCopy> CopyFiles(FileSystem* fs, const std::string& state_dir,
   RETURN_IF_ERROR(copy.Sync());
   RunCopy result;
   result.records = archive->journal().records;
-  result.version = ThetaVersion(archive->state());
+  result.version = archive->state().newest.version;
   result.files = copy.files();
   result.bytes = copy.bytes();
   result.damage = archive->journal().damage;

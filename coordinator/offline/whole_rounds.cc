@@ -2,6 +2,9 @@
 
 #include <algorithm>
 #include <cmath>
+#include <map>
+#include <set>
+#include <string>
 #include <tuple>
 #include <utility>
 #include <vector>
@@ -17,32 +20,46 @@ void Append(std::vector<T>& to, const std::vector<T>& more) {
   to.insert(to.end(), more.begin(), more.end());
 }
 
-void JoinMembers(RoundClosed& whole, const RoundClosed& part) {
-  whole.duration = std::max(whole.duration, part.duration);
-  Append(whole.missing, part.missing);
-  std::ranges::sort(whole.missing);
-  whole.missing.erase(std::unique(whole.missing.begin(), whole.missing.end()),
-                      whole.missing.end());
-  for (RoundMember& member : whole.members) {
-    const auto same =
-        std::ranges::find(part.members, member.worker, &RoundMember::worker);
-    if (same == part.members.end()) continue;
-    member.norm.whole = std::hypot(member.norm.whole, same->norm.whole);
-    member.norm.per_lr = std::hypot(member.norm.per_lr, same->norm.per_lr);
+// A member is credited with its mean tokens over all of the round's parts.
+void JoinMembers(const std::vector<RoundRecord>& parts, uint32_t count,
+                 RoundClosed& whole) {
+  std::map<std::string, RoundMember> members;
+  std::set<std::string> missing;
+  for (const RoundRecord& part : parts) {
+    if (!part.closed.has_value()) continue;
+    whole.duration = std::max(whole.duration, part.closed->duration);
+    missing.insert(part.closed->missing.begin(), part.closed->missing.end());
+    for (const RoundMember& member : part.closed->members) {
+      RoundMember& sum = members[member.worker];
+      sum = {member.worker,
+             sum.weight + member.weight,
+             member.digest,
+             sum.tokens + member.tokens,
+             {std::hypot(sum.norm.whole, member.norm.whole),
+              std::hypot(sum.norm.per_lr, member.norm.per_lr)}};
+    }
   }
+  whole.members.clear();
+  for (auto& [name, member] : members) {
+    member.tokens /= count;
+    member.weight = (member.weight + count - 1) / count;
+    whole.members.push_back(std::move(member));
+    missing.erase(name);
+  }
+  whole.missing.assign(missing.begin(), missing.end());
 }
 
-RoundRecord Join(std::vector<RoundRecord> parts) {
+RoundRecord Join(std::vector<RoundRecord> parts, uint32_t count) {
   // A round is under way while any part is. Otherwise the newest version that
   // is still in the model describes it.
   const auto base =
       std::ranges::max_element(parts, {}, [](const RoundRecord& of) {
-        const bool ended =
-            of.published || (of.closed && of.closed->members.empty());
+        const bool ended = of.published || (of.closed && of.closed->IsVoid());
         return std::tuple(!of.undone, !ended, !of.closed, of.theta_version,
                           of.opened.fragment);
       });
-  RoundRecord whole = std::move(*base);
+  RoundRecord whole = *base;
+  if (whole.closed) JoinMembers(parts, count, *whole.closed);
   parts.erase(base);
   for (const RoundRecord& part : parts) {
     whole.opened.round = std::max(whole.opened.round, part.opened.round);
@@ -53,12 +70,10 @@ RoundRecord Join(std::vector<RoundRecord> parts) {
                              &UpdateRefused::worker) == 0)
         whole.refused.push_back(refused);
     }
-    for (auto& [worker, update] : whole.updates) {
-      if (const auto same = part.updates.find(worker);
-          same != part.updates.end())
-        update.norm = std::hypot(update.norm, same->second.norm);
+    for (const auto& [worker, update] : part.updates) {
+      const auto [sum, first] = whole.updates.emplace(worker, update);
+      if (!first) sum->second.norm = std::hypot(sum->second.norm, update.norm);
     }
-    if (whole.closed && part.closed) JoinMembers(*whole.closed, *part.closed);
   }
   whole.opened.fragment = 0;
   return whole;
@@ -69,11 +84,11 @@ RoundRecord Join(std::vector<RoundRecord> parts) {
 absl::Status ForEachWholeRound(
     const RunArchive& archive,
     const std::function<void(const RoundRecord&)>& visit) {
-  if (!archive.created().whole_rounds) return archive.ForEachRound(visit);
-  RoundGrouper<RoundRecord> rounds(archive.created().fragments.size(),
-                                   [&visit](std::vector<RoundRecord> parts) {
-                                     visit(Join(std::move(parts)));
-                                   });
+  const uint32_t count = archive.state().parts;
+  if (count == 1) return archive.ForEachRound(visit);
+  RoundGrouper<RoundRecord> rounds(count, [&](std::vector<RoundRecord> parts) {
+    visit(Join(std::move(parts), count));
+  });
   RETURN_IF_ERROR(archive.ForEachRound([&rounds](const RoundRecord& part) {
     rounds.Add(part.opened.round, part);
   }));

@@ -55,7 +55,7 @@ absl::Status CheckNoneIsAhead(const Bucket& bucket, const State& state,
         ". Start a coordinator on the last leader's state.dir, copy the "
         "whole run again into an empty prefix, or give up the later "
         "rounds with dilococtl rollback RUN_FILE --to ",
-        ThetaVersion(state)));
+        state.newest.version));
   }
   return absl::OkStatus();
 }

@@ -102,8 +102,6 @@ class SliceStep {
   // Returns the encoded change.
   absl::StatusOr<std::string> Aggregate(const StepSpec& step, Codec down) {
     std::vector<std::optional<PartReader>> updates(task_.members_size());
-    if (updates.empty())
-      return absl::FailedPreconditionError("the round has no members");
     RETURN_IF_ERROR(Concurrently(
         route_.threads, updates.size() + 2, kParallelObjects,
         [&](size_t i) -> absl::Status {

@@ -156,7 +156,7 @@ class CoordinatorImpl final : public Coordinator {
     RETURN_IF_ERROR(sequencer_.Stalled());
     // The newest one whose files the store knows; the journal may be ahead.
     ASSIGN_OR_RETURN(const uint64_t newest, sequencer_.Ask<uint64_t>([this] {
-      return ThetaVersion(sequencer_.state());
+      return sequencer_.state().newest.version;
     }));
     ASSIGN_OR_RETURN(const JournalSummary run,
                      SummariseWholeJournal(options().fs, options().state_dir));
@@ -264,11 +264,7 @@ class CoordinatorImpl final : public Coordinator {
     const absl::Time now = run_->options.clock->WallTime();
     bool published = false;
     for (const AppliedFact& applied : facts) {
-      run_->metrics.Count(applied.fact,
-                          run_->options.policy.whole_rounds
-                              ? std::optional<uint32_t>(
-                                    run_->options.layout.fragments.size() - 1)
-                              : std::nullopt);
+      run_->metrics.Count(applied.fact, sequencer_.state().parts);
       run_->versions.Learn(applied.fact);
       steps_.OnDurable(applied.fact);
       uploads_.OnDurable(applied.fact);

@@ -145,6 +145,7 @@ struct StatusReport {
   std::vector<std::string> idle_guards = {};  // See idle_guards.h.
   std::optional<Schedule> schedule = {};
   SourceTokens sources = {};
+  ModelVersion newest = {};  // As in State.
 };
 
 // Values for keys, or the start of the decay.

@@ -210,21 +210,19 @@ void CoordinatorMetrics::SetState(const State& state) {
   data_windows_.at("returned")->Set(static_cast<double>(data.returned));
 }
 
-void CoordinatorMetrics::Count(const Fact& fact, std::optional<uint32_t> only) {
+void CoordinatorMetrics::Count(const Fact& fact, uint32_t parts) {
   journal_records_->Increment();
-  const auto is_other_part = [only](const auto& record) {
+  const auto is_other_part = [parts](const auto& record) {
     if constexpr (requires { record.fragment; })
-      return only.has_value() && record.fragment != *only;
+      return (record.fragment + 1) % parts != 0;
     return false;
   };
-  if (std::visit(is_other_part, fact) &&
-      !std::holds_alternative<UpdateRefused>(fact))
-    return;
+  if (std::visit(is_other_part, fact)) return;
   if (const auto* closed = std::get_if<RoundClosed>(&fact)) {
-    (closed->members.empty() ? rounds_void_ : rounds_folded_)->Increment();
+    (closed->IsVoid() ? rounds_void_ : rounds_folded_)->Increment();
     updates_missing_->Increment(static_cast<double>(closed->missing.size()));
     for (const RoundMember& member : closed->members) {
-      SetNorm(member.worker, member.norm.per_lr);
+      SetNorm(member.worker, member.ScreenedNorm().per_lr);
     }
     round_seconds_->Observe(absl::ToDoubleSeconds(closed->duration));
   } else if (const auto* extended = std::get_if<RoundExtended>(&fact)) {

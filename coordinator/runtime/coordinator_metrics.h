@@ -21,8 +21,8 @@ class CoordinatorMetrics {
   // Gauges from a recovered or changed state; counters are not restored.
   void Restore(const State& state);
   void SetState(const State& state);
-  // With `only`, that fragment's rounds stand for all. Rejections always count.
-  void Count(const Fact& fact, std::optional<uint32_t> only = std::nullopt);
+  // A round of several `parts` counts once, by its last part.
+  void Count(const Fact& fact, uint32_t parts = 1);
   void CountProbe(ProbeVerdict::Kind kind);
   void SetWorker(const std::string& worker, const ProgressReport& progress);
   // Its series end.

@@ -46,15 +46,15 @@ void Health::Learn(const Fact& fact) {
 
 void Health::Close(const RoundClosed& closed) {
   void_rounds_[closed.fragment].Note(
-      closed.members.empty()
+      closed.IsVoid()
           ? absl::StrCat("round ", closed.round, ": ", closed.reason)
           : "");
   // The intervals of the fragments overlap, so all would see one spike.
   if (closed.members.empty() || closed.fragment != 0) return;
   std::vector<double> norms, norms_per_lr, losses;
   for (const RoundMember& member : closed.members) {
-    norms.push_back(member.norm.whole);
-    norms_per_lr.push_back(member.norm.per_lr);
+    norms.push_back(member.ScreenedNorm().whole);
+    norms_per_lr.push_back(member.ScreenedNorm().per_lr);
     if (const double loss = workers_[member.worker].loss; loss != 0)
       losses.push_back(loss);
   }
@@ -69,10 +69,11 @@ void Health::Close(const RoundClosed& closed) {
 std::string Health::Oddity(const RoundMember& member, double peer_norm,
                            double peer_norm_per_lr, double peer_loss) {
   // Fewer steps, or the ramp of a new worker, change only one of the two norms.
-  if (peer_norm > 0 && member.norm.whole > kOddNormFactor * peer_norm &&
-      member.norm.per_lr > kOddNormFactor * peer_norm_per_lr) {
+  if (peer_norm > 0 &&
+      member.ScreenedNorm().whole > kOddNormFactor * peer_norm &&
+      member.ScreenedNorm().per_lr > kOddNormFactor * peer_norm_per_lr) {
     return absl::StrFormat("its updates are %.0f times as large",
-                           member.norm.whole / peer_norm);
+                           member.ScreenedNorm().whole / peer_norm);
   }
   const double loss = workers_[member.worker].loss;
   if (peer_loss <= 0 || loss <= kOddLossFactor * peer_loss + 2) return "";

@@ -127,8 +127,10 @@ class LocalAggregator final : public Aggregator {
     return model;
   }
   bool IsScheduled(const ModelVersion& model) const {
-    return model.version % (options_.snapshot_every * fragments_.size()) == 0 ||
-           options_.keep_every.Includes(model);
+    const Cadence snapshots = {
+        .count = options_.snapshot_every * fragments_.size(),
+        .parts = options_.keep_every.parts};
+    return snapshots.Includes(model) || options_.keep_every.Includes(model);
   }
   bool UploadsPileUp(uint32_t index, uint64_t round, uint64_t version) const {
     const Fragment& fragment = fragments_[index];

@@ -14,8 +14,9 @@
 namespace diloco {
 
 Cadence KeepEvery(const CoordinatorOptions& options) {
-  if (options.keep_in_rounds) return {options.keep_every, true};
-  return {options.keep_every * options.layout.fragments.size(), false};
+  const auto fragments = static_cast<uint32_t>(options.layout.fragments.size());
+  return {options.keep_every * (options.keep_in_rounds ? 1 : fragments),
+          options.keep_in_rounds, options.policy.whole_rounds ? fragments : 0};
 }
 
 // The journal does not know at once what `prune` has deleted.
@@ -39,8 +40,9 @@ absl::StatusOr<Restorable> ModelKeeper::ListStore(
 absl::StatusOr<std::vector<KeepChanged>> ModelKeeper::Adopt(
     const State& state) const {
   const Cadence every = KeepEvery(options_);
-  if (state.kept.every == every || state.epoch == 0)
-    return std::vector<KeepChanged>();
+  std::optional<Cadence> before = state.kept.every;
+  if (before.has_value()) before->parts = every.parts;  // 0.5.0 has none.
+  if (before == every || state.epoch == 0) return std::vector<KeepChanged>();
   ASSIGN_OR_RETURN(const Restorable restorable,
                    options_.store != nullptr ? ListStore({kVersionObjects})
                                              : versions_.AllRestorable());
@@ -58,10 +60,12 @@ absl::StatusOr<std::vector<KeepChanged>> ModelKeeper::Adopt(
   std::map<uint64_t, ModelVersion> wanted;
   for (const ModelVersion& model : WholeModels(versions_, restorable)) {
     const bool was_kept = state.kept.Has(model.version, kKeptPeriodically);
-    const bool first = period > 0 &&
-                       (was_kept || (model.version % period < reach &&
-                                     IsWhole(model, snapshots))) &&
-                       periods.insert(model.version / period).second;
+    const bool first =
+        period > 0 &&
+        (was_kept || (model.version % period < reach &&
+                      (every.parts == 0 || !model.IsMidRound()) &&
+                      IsWhole(model, snapshots))) &&
+        periods.insert(model.version / period).second;
     if (first || every.Includes(model)) wanted[model.version] = model;
   }
   std::vector<KeepChanged> changes;
@@ -221,7 +225,9 @@ absl::StatusOr<std::string> ModelKeeper::Pin(const KeepRequest& request,
   Propose({model, kKeptByPin, 0,
            absl::StrCat("is pinned", request.reason.empty() ? "" : ": ",
                         request.reason)});
-  return absl::StrCat("version ", model.version, " is pinned");
+  const std::string warning = MidSyncWarning(model, state, versions_.Models());
+  return absl::StrCat("version ", model.version, " is pinned",
+                      warning.empty() ? "" : "; warning: ", warning);
 }
 
 absl::StatusOr<std::string> ModelKeeper::Request(const KeepRequest& request,

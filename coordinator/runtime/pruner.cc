@@ -122,6 +122,7 @@ void Pruner::GiveUpModels(uint32_t most_worth, size_t age,
 }
 
 void Pruner::KeepEvidence(const UpdateRefused& refused) {
+  if (refused.digest == Digest()) return;  // The part had not arrived.
   WarnUnlessOk("keep a rejected update",
                spools_.Quarantine(refused.fragment, refused.round,
                                   refused.worker, refused.digest));

@@ -217,6 +217,10 @@ void Sessions::TakeBeat(const std::string& worker,
   beat.others = progress.others;
   beat.data_wanted = progress.data_wanted;
   beat.download_seconds = progress.download_seconds;
+  beat.offer = progress.offer;
+  // A new offer may be all that a round is waiting for.
+  const bool offers = beat.offer.has_value() &&
+                      beat.offer != sequencer_.soft().workers[worker].offer;
   if (const absl::Status held = CheckHeld(beat); !held.ok()) {
     return done(held);
   }
@@ -235,7 +239,7 @@ void Sessions::TakeBeat(const std::string& worker,
     return TakeProbe(worker, {*progress.probe, worker}, done);
   }
   const LeasedData& data = state.workers.at(worker).data;
-  if (membership == Membership::kLost ||
+  if (membership == Membership::kLost || offers ||
       beat.data_wanted > data.end * state.data.window_tokens) {
     sequencer_.Submit(beat, nullptr);
   }

@@ -54,7 +54,7 @@ WorkerReport WorkerStatusOf(const Policy& policy, const State& state,
   out.draining = worker.draining;
   out.refusal = worker.refusal;
   out.peer = worker.peer;
-  out.rounds_folded = RoundsOf(state, worker, policy.whole_rounds);
+  out.rounds_folded = RoundsOf(state, worker);
   out.tokens_folded = worker.tokens_folded;
   if (const auto it = soft.workers.find(name); it != soft.workers.end()) {
     out.since_heard = now - it->second.last_heard.value_or(started_at);
@@ -112,7 +112,8 @@ StatusReport JournalStatus(const CoordinatorOptions& options,
   report.eval = state.last_eval;
   report.bytes_per_token = options.bytes_per_token;
   report.settings_digest = state.settings_digest;
-  report.whole_rounds = options.policy.whole_rounds;
+  report.whole_rounds = state.parts > 1;
+  report.newest = state.newest;
   return report;
 }
 

@@ -147,6 +147,11 @@ absl::StatusOr<FinishOutcome> Uploads::Accept(
     outcome.reason = std::string(status.message());
     return outcome;
   }
+  // A part can be refused with its update while it is being uploaded.
+  if (absl::IsInvalidArgument(status)) {
+    absl::StatusOr<FinishOutcome> decided = Decided(key, value.digest);
+    if (decided.ok()) return decided;
+  }
   RETURN_IF_ERROR(status);
   return Decided(key, value.digest);
 }

@@ -33,12 +33,14 @@ DILOCO_FIELDS(StatusReport, fencing, run, phase, phase_reason, folded_tokens,
               last_sequence, (not_ready, AS, not_ready_reason),
               (reserved_bytes, APART), settings_digest, settings_revision,
               (health, APART), data, whole_rounds, idle_guards, schedule,
-              sources);
+              sources, (newest, APART));
 DILOCO_FIELDS(SettingsReport, fencing, revision, in_force, accepted);
 
 void EncodeStatus(const StatusReport& report, v1::StatusResponse* out) {
   ToWire(report, out);
   out->set_build(BuildVersion());
+  out->mutable_newest()->set_version(report.newest.version);
+  out->mutable_newest()->set_round(report.newest.round);
   out->set_ready(report.not_ready.empty());
   uint32_t fragment = 0;
   for (v1::RoundStatus& round : *out->mutable_rounds())

@@ -51,7 +51,7 @@ static absl::Status FromWire(
 }
 
 DILOCO_FIELDS(ModelVersion, version, fragments, round);
-DILOCO_FIELDS(Cadence, count, in_rounds);
+DILOCO_FIELDS(Cadence, count, in_rounds, parts);
 DILOCO_FIELDS(MergeTensor, elements, embedding, buffer);
 DILOCO_FIELDS(RunCreated::Fragment, digest, theta_image, momentum_image,
               tensors);
@@ -59,7 +59,9 @@ DILOCO_FIELDS(Lease, worker, steps, tokens, carried_tokens, progress,
               progress_step, window_steps);
 DILOCO_FIELDS(RoundOpened::Skipped, worker, reason);
 DILOCO_FIELDS(UpdateNorm, (whole, AS, norm), (per_lr, AS, norm_per_lr));
-DILOCO_FIELDS(RoundMember, worker, weight, digest, tokens, (norm, FLAT));
+DILOCO_FIELDS(RoundMember, worker, weight, digest, tokens, (norm, FLAT),
+              norm_of_all, parts);
+DILOCO_FIELDS(IncompleteMember, worker, counted, parts);
 DILOCO_FIELDS(DroppedFiles::Versions, first, last);
 DILOCO_FIELDS(DroppedFiles, snapshots, changes);
 DILOCO_FIELDS(EvalOpened::Slice, worker, first_window, windows, set, text);
@@ -99,14 +101,15 @@ DILOCO_RECORD(WorkerReturned, worker_returned, worker);
 DILOCO_RECORD(WorkerDeparted, worker_departed, worker, departure, reason);
 DILOCO_RECORD(DrainRequested, drain_requested, worker);
 DILOCO_RECORD(RoundOpened, round_opened, fragment, round, base_version, leases,
-              skipped, (deadline, AS, deadline_ms), reason);
+              skipped, (deadline, AS, deadline_ms), reason, parts);
 DILOCO_RECORD(RoundExtended, round_extended, fragment, round, added, reason);
 DILOCO_RECORD(UpdateCommitted, update_committed, fragment, round, worker, value,
               max_abs, norm, sketch);
 DILOCO_RECORD(UpdateRefused, update_refused, fragment, round, worker, digest,
               reason, screen, figure, limit);
 DILOCO_RECORD(RoundClosed, round_closed, fragment, round, members, missing,
-              loss, (duration, AS, duration_ms), (step, FLAT), reason, sources);
+              loss, (duration, AS, duration_ms), (step, FLAT), reason, sources,
+              incomplete);
 DILOCO_RECORD(VersionPublished, version_published, fragment, round, version,
               digest, blob, theta_image, momentum_image, folded_tokens, dropped,
               model_version);
@@ -129,6 +132,7 @@ DILOCO_RECORD(SnapshotWritten, snapshot_written, fragment, version, theta_image,
               momentum_image);
 DILOCO_RECORD(UpdatesRequested, updates_requested, fragment, round, workers);
 DILOCO_RECORD(KeepChanged, keep_changed, model, added, removed, reason);
+DILOCO_RECORD(UpdateWithdrawn, update_withdrawn, round, worker, reason);
 #undef DILOCO_RECORD
 
 namespace {

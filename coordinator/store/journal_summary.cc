@@ -22,7 +22,7 @@ constexpr size_t kFactsBetweenDrops = 512;
 
 bool ConcernsVersions(const Fact& fact) {
   const auto* closed = std::get_if<RoundClosed>(&fact);
-  return (closed != nullptr && !closed->members.empty()) ||
+  return (closed != nullptr && !closed->IsVoid()) ||
          std::holds_alternative<VersionPublished>(fact) ||
          std::holds_alternative<SnapshotWritten>(fact) ||
          std::holds_alternative<RunCreated>(fact) ||

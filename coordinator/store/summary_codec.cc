@@ -16,7 +16,7 @@ namespace {
 
 // Raise it when a struct in the summary changes, or what Evolve makes of a
 // record.
-constexpr int kLayout = 5;
+constexpr int kLayout = 6;
 
 // A structured binding must name every member, so a new one fails to compile.
 #define DILOCO_MEMBERS(Type, ...) \
@@ -28,12 +28,13 @@ DILOCO_MEMBERS(JournalSummary, end, state, facts, known_files, history)
 DILOCO_MEMBERS(VersionHistory, evaluations, made, under_way, workers, settings,
                first_tokens, sources, trunk)
 DILOCO_MEMBERS(VersionHistory::Made, fragment, version, folded_tokens, loss,
-               settings, members, source_tokens)
+               settings, members, source_tokens, round, mid_sync)
 DILOCO_MEMBERS(State, run, lineage, past_lineages, settings_digest, settings,
                layout_digest, epoch, boot_nonce, revision, workers, fragments,
                folded_tokens, started, paused, pause_reason, guard, kept, data,
                stop_after_round, stop_reason, finished, finish_reason, eval,
-               last_eval, evaluated_until, abandoned_evals)
+               last_eval, evaluated_until, abandoned_evals, parts, released,
+               newest)
 DILOCO_MEMBERS(SettingsState, revision, accepted, in_force, applied, former,
                progress_floor, schedule_from, schedule_restarts, restart_due,
                before_cooldown)
@@ -55,9 +56,10 @@ DILOCO_MEMBERS(DataState, window_tokens, files, mixed, returned, folded,
                trained_files, sources)
 DILOCO_MEMBERS(FragmentState, version, digest, former, last_round, first_round,
                due_step, folded_tokens, voids, windows, norms, open, folding,
-               last_committed, last_refused, seen, norm_history)
+               last_committed, last_refused, seen, norm_history, highest_norm,
+               refused_rounds, withdrawn)
 DILOCO_MEMBERS(OpenRound, round, base_version, steps, leases, late, committed,
-               refused, deadline, reason)
+               refused, deadline, reason, parts)
 DILOCO_MEMBERS(Lease, worker, steps, tokens, carried_tokens, progress,
                progress_step, window_steps)
 DILOCO_MEMBERS(SeenUpdate, digest, round, worker)

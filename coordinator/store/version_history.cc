@@ -30,6 +30,8 @@ void VersionHistory::Learn(const Fact& fact, const State& state) {
   } else if (const auto* published = std::get_if<VersionPublished>(&fact)) {
     Made& step = made[newest] = std::move(under_way[published->fragment]);
     step.version = published->version;
+    step.mid_sync = newest != state.newest.version;
+    if (state.parts > 1 && !step.mid_sync) step.round = state.newest.round;
     step.folded_tokens = published->folded_tokens;
     for (const auto& [source, tokens] : state.data.sources) {
       const uint32_t number =
@@ -68,7 +70,7 @@ void VersionHistory::Condense(const std::set<uint64_t>& versions) {
       shares[worker].tokens += share.tokens;
     }
     changes = std::max(changes, step.settings);
-    bool stays = drawn.insert(version / stretch).second;
+    bool stays = !step.mid_sync && drawn.insert(version / stretch).second;
     if (evaluations.contains(version))
       stays |= evaluated.insert(version / stretch).second;
     if (!stays && version != newest && !versions.contains(version)) {

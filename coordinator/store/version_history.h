@@ -38,6 +38,8 @@ struct VersionHistory {
     std::vector<std::pair<uint32_t, Share>> members = {};
     // These are the run's totals so far, by the numbers in `sources`.
     std::vector<uint64_t> source_tokens = {};
+    uint64_t round = 0;  // The round of several parts that it completes, or 0.
+    bool mid_sync = false;  // Further parts of its round follow.
   };
 
   // Call it with each journal record in order. `state` already includes the

@@ -69,7 +69,7 @@ void VersionIndex::Learn(const Fact& fact) {
   } else if (const auto* closed = std::get_if<RoundClosed>(&fact)) {
     const Key key = {closed->fragment, closed->round};
     rounds[key].closed = *closed;
-    if (closed->members.empty()) rounds.erase(key);
+    if (closed->IsVoid()) rounds.erase(key);
   } else if (const auto* made = std::get_if<VersionPublished>(&fact)) {
     VersionEntry& entry = versions[{made->fragment, made->version}];
     entry = {made->digest,         made->blob,  made->theta_image,

@@ -77,8 +77,10 @@ VersionFacts FactsOf(const VersionHistory& history, const ModelVersion& model,
       workers[worker].updates += share.updates;
       workers[worker].tokens += share.tokens;
     }
-    facts.curve.push_back(
-        {theta_version, step.folded_tokens, step.loss, std::nullopt});
+    if (step.mid_sync && theta_version < version) continue;
+    facts.round = step.round;
+    facts.curve.push_back({theta_version, step.folded_tokens, step.loss,
+                           std::nullopt, step.round});
     if (const auto eval = history.evaluations.find(theta_version);
         eval != history.evaluations.end())
       facts.curve.back().eval_loss = eval->second.loss;
@@ -119,7 +121,7 @@ absl::StatusOr<VersionSource> SourceOf(FileSystem* fs, const std::string& dir,
                                        VersionStore& files,
                                        const std::optional<ModelName>& name,
                                        Instant pinned_until) {
-  const ModelName wanted = name.value_or(ThetaVersion(run.state));
+  const ModelName wanted = name.value_or(run.state.newest.version);
   // An export needs no outer state, so it also works for some models that are
   // not whole. A refusal offers only those that are.
   const auto refusal = [&] {
@@ -132,6 +134,7 @@ absl::StatusOr<VersionSource> SourceOf(FileSystem* fs, const std::string& dir,
   if (!model.ok()) return refusal();
   VersionSource source;
   source.facts = FactsOf(run.history, *model, SettingsAtCreation(fs, dir));
+  source.facts.warning = MidSyncWarning(*model, run.state, files.Models());
   for (uint32_t f = 0; f < source.facts.versions.size(); ++f) {
     absl::StatusOr<std::vector<VersionStore::Step>> steps =
         files.Resolve(f, std::nullopt, source.facts.versions[f], pinned_until);

@@ -35,12 +35,15 @@ struct VersionFacts {
     uint64_t folded_tokens = 0;
     double loss = 0;  // Mean of its round's windows, nats per token.
     std::optional<double> eval_loss;
+    uint64_t round = 0;  // As in VersionHistory::Made.
   };
   std::vector<Point> curve;  // At most kCurvePoints, evenly, the last included.
   // The run's settings, as in settings.txt.
   std::vector<std::pair<std::string, std::string>> settings;
   SourceTokens sources = {};
-  std::string trunk = "";  // This is as in RunCreated.
+  std::string trunk = "";    // This is as in RunCreated.
+  uint64_t round = 0;        // As in VersionHistory::Made.
+  std::string warning = "";  // See MidSyncWarning.
 };
 inline constexpr size_t kCurvePoints = 20;
 

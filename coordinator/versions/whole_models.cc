@@ -1,6 +1,7 @@
 #include "coordinator/versions/whole_models.h"
 
 #include <algorithm>
+#include <functional>
 #include <iterator>
 
 #include "absl/strings/ascii.h"
@@ -21,10 +22,13 @@ std::string Nearest(const std::vector<ModelVersion>& models,
                     ModelName::Kind kind) {
   const auto after = std::ranges::upper_bound(models, wanted, {}, number);
   std::vector<std::string> names;
-  if (after != models.begin())
-    names.push_back(ModelName((*std::prev(after)).*number, kind).ToString());
-  if (after != models.end())
-    names.push_back(ModelName((*after).*number, kind).ToString());
+  const auto add = [&](const ModelVersion& model) {
+    names.push_back(
+        ModelName(kind == ModelName::kRound ? model.round : model.version, kind)
+            .ToString());
+  };
+  if (after != models.begin()) add(*std::prev(after));
+  if (after != models.end()) add(*after);
   if (names.empty()) return "";
   return absl::StrCat("; the nearest ", names.size() > 1 ? "are " : "is ",
                       absl::StrJoin(names, " and "));
@@ -32,9 +36,7 @@ std::string Nearest(const std::vector<ModelVersion>& models,
 
 absl::StatusOr<ModelVersion> FindRound(uint64_t round,
                                        std::vector<ModelVersion> models) {
-  std::erase_if(models, [](const ModelVersion& model) {
-    return model.round == 0 && model.version > 0;
-  });
+  std::erase_if(models, std::mem_fn(&ModelVersion::IsMidRound));
   const auto found = std::ranges::find(models, round, &ModelVersion::round);
   if (found != models.end()) return *found;
   return absl::NotFoundError(absl::StrCat(
@@ -112,6 +114,17 @@ absl::StatusOr<ModelVersion> FindModel(
       all.size() > kLongestList ? "dilococtl inspect lists those that are"
                                 : "these are: " + all,
       Nearest(models, &ModelVersion::version, version, ModelName::kVersion)));
+}
+
+std::string MidSyncWarning(const ModelVersion& model, const State& state,
+                           std::vector<ModelVersion> models) {
+  if (state.parts == 1 || !model.IsMidRound()) return "";
+  std::erase_if(models, std::mem_fn(&ModelVersion::IsMidRound));
+  return absl::StrCat("version ", model.version,
+                      " is from the middle of a sync, and mixes two rounds. "
+                      "Name a round's model as round:N",
+                      Nearest(models, &ModelVersion::version, model.version,
+                              ModelName::kRound));
 }
 
 std::string VersionRanges(const std::vector<uint64_t>& versions) {

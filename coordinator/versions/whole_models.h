@@ -41,6 +41,11 @@ absl::StatusOr<ModelVersion> FindModel(const ModelName& name,
                                        const State& state,
                                        const std::vector<ModelVersion>& models);
 
+// Returns a warning that names the nearest rounds among `models`, if `model`
+// has only some parts of its last round. Otherwise it returns "".
+std::string MidSyncWarning(const ModelVersion& model, const State& state,
+                           std::vector<ModelVersion> models);
+
 // Returns, for example, "0, 8, 16 to 21" for ascending versions, or "none".
 std::string VersionRanges(const std::vector<uint64_t>& versions);
 std::vector<uint64_t> VersionsOf(const std::vector<ModelVersion>& models);

@@ -7,6 +7,7 @@ import json
 import os
 import re
 import unittest
+from pathlib import Path
 
 import harness
 import numpy as np
@@ -142,7 +143,11 @@ class Fast(unittest.TestCase):
             self.assertEqual(max(members.values()), 1)
             ledger = harness.run([harness.CTL, "ledger", cluster.path("state")])
             self.assertIn("the ledger closes to zero", ledger.stdout)
-            self.assertEqual(cluster.status()["folded_tokens"], cluster.settings["train"]["tokens"])
+            # The share of an incomplete update need not be a whole number of steps.
+            status, train = cluster.status(), cluster.settings["train"]
+            beyond = status["folded_tokens"] - train["tokens"]
+            self.assertIn(beyond, range(1 if with_update else 2 * train["batch_tokens"]))
+            self.assertEqual(len({part["version"] for part in status["rounds"]}), 1)
             return model_of(cluster)
 
     @harness.margins(4096, 16384)
@@ -157,6 +162,48 @@ class Fast(unittest.TestCase):
             calm.finish()
             for name, values in model_of(calm).items():
                 np.testing.assert_array_equal(killed[name], values, name)
+
+    @harness.margins(4096, 16384)
+    def test_tools_take_the_last_whole_model_when_the_only_worker_dies_in_mid_sync(self, width):
+        with harness.Cluster(workers=1, rounds=2, change=wide(width)) as cluster:
+            cluster.start_coordinator()
+            own = {"checkpoint": {"every": "1h", "with_update": False}}
+            cluster.ctl("pause")
+            cluster.start_worker(0, change=own)
+            cluster.wait_log(cluster.workers[0], "has the global model")
+            self.assertEqual(cluster.workers[0].terminate(), 0)
+            cluster.ctl("resume")
+            cluster.start_worker(0, change=own | {"bulk": {"max_rate": "64KiB/s"}})
+            cluster.wait_version(1)
+            cluster.workers[0].kill()
+            harness.require(cluster.status()["rounds"][-3]["version"] == 0, "parts are unsent")
+            self.assertRegex(cluster.ctl("status").stdout, r"round 1, \d of 6 parts done")
+
+            def offline(*arguments):
+                done = harness.run([harness.CTL, *arguments], cwd=cluster.dir)
+                self.assertEqual(done.returncode, 0, done.stderr)
+                return done.stdout
+
+            newest = cluster.ctl("export", "--out", cluster.path("newest"), "--json")
+            self.assertEqual(json.loads(newest.stdout)["version"], 0)
+            mixed = cluster.ctl("export", "--out", cluster.path("mixed"), "--version", "1")
+            self.assertRegex(mixed.stderr, "middle of a sync.*the nearest is round:0")
+            offline("backup", "state", "--out", "backup")
+            offline("restore", "backup", "--out", "restored")
+            self.assertEqual(json.loads(offline("inspect", "restored", "--json"))["version"], 0)
+
+            cluster.start_worker(0, change=own)
+            cluster.finish()
+            words = re.search(r"worker-0 counted in \d of 6 parts", cluster.coordinator.log())[0]
+            self.assertIn(words, history(cluster))
+            self.assertIn(words, cluster.ctl("watch", "--rounds", "--from-start").stdout)
+            rows = map(json.loads, history(cluster, "--json").splitlines())
+            tokens = sum(member["tokens"] for row in rows for member in row["members"])
+            self.assertEqual(tokens, cluster.status()["folded_tokens"])
+            offline("verify", "state")
+            model_of(cluster)
+            card = Path(cluster.path("export", "README.md")).read_text()
+            self.assertIn("| round | 3 (version 18) |", card)
 
 
 if __name__ == "__main__":

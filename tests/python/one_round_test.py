@@ -31,7 +31,6 @@ def train(directory, transfer, tokens):
         sync={"transfer": transfer, "up": "fp32", "down": "fp32", "interval": 1},
         outer={"lr": 1, "momentum": 0.5},
         keep={"every": 4},
-        join={"ramp_steps": 0},
     ) as run:
         with diloco.Worker(model, optimizer, coordinator=run.address, name=f"w{tokens}") as worker:
             for step, gradients in enumerate(worker.batches(torch.randn(40, 4, 8, 8))):

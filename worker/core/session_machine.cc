@@ -152,17 +152,28 @@ bool IsOverdue(const HeldFragment& held, const LeaseView& lease,
 
 // Its round is due no later than one whose result this worker waits for, and it
 // cannot be submitted without another step. Others may be waiting for it.
-bool HoldsUpAwaited(const Part& part, const Standing& standing) {
+bool HoldsUpAwaited(const Part& part, const Standing& standing,
+                    const SyncRules& rules) {
   const std::optional<LeaseView>& lease = part.seen.lease;
   if (!lease.has_value() || lease->due_step == 0) return false;
   // The overlap of its round before is not over yet. At the same due step,
   // equal workers all get here, and a step would make their result depend on
   // timing. Whoever is past that overlap submits the awaited fragment instead.
+  // The parts of one round have no result without each other.
   if (IsTaken(part.held)) {
     return lease->round != part.held.window.round &&
-           lease->due_step < standing.waits_for;
+           lease->due_step < standing.waits_for + (rules.whole_rounds ? 1 : 0);
   }
   return part.held.window.steps == 0 && lease->due_step <= standing.waits_for;
+}
+
+bool HasBegunAllLeases(const LocalState& local, const ViewInput& view) {
+  return std::ranges::equal(
+      local.fragments, view.fragments,
+      [](const HeldFragment& held, const ViewInput::Fragment& seen) {
+        return !seen.lease.has_value() ||
+               seen.lease->round == held.window.round;
+      });
 }
 
 // It takes on nothing new: no version, evaluation or round.
@@ -170,6 +181,8 @@ Action NextOfLeaving(const LocalState& local, const ViewInput& view,
                      const SyncRules& rules) {
   Action action;
   action.kind = Kind::kLeave;
+  // Some parts of an update do not count without the others.
+  if (rules.whole_rounds && !HasBegunAllLeases(local, view)) return action;
   for (uint32_t i = 0; i < local.fragments.size(); ++i) {
     const Part part{local.fragments[i], view.fragments[i]};
     const Window& window = part.held.window;
@@ -399,9 +412,13 @@ Action NextOfAll(const LocalState& local, const ViewInput& view,
     // With no seat in an open round it takes the version in, as under carry.
     if (StaysOnBase(held, rules) && IsWorking({held, view.fragments[i]}, rules))
       continue;
-    // Between two rounds, it waits for its next lease.
-    if (IsOutrun(held, rules) && !lease.has_value() && view.evals.empty() &&
-        view.phase == RunPhase::kRunning) {
+    // Between two rounds, it waits for its next lease. That comes only once the
+    // last part has advanced as far as this one.
+    const bool mid_sync = rules.whole_rounds && StaysOnBase(held, rules) &&
+                          version + *local.fragments.back().version >
+                              view.fragments.back().version + *held.version;
+    if ((IsOutrun(held, rules) || mid_sync) && !lease.has_value() &&
+        view.evals.empty() && view.phase == RunPhase::kRunning) {
       continue;
     }
     const bool unsent = HasUnsent(held);
@@ -446,7 +463,7 @@ Action NextOfAll(const LocalState& local, const ViewInput& view,
     Action next = NextOfWindow(part, view, rules, standing);
     if (next.kind == Kind::kStep) {
       steps = true;
-      must_step |= HoldsUpAwaited(part, standing);
+      must_step |= HoldsUpAwaited(part, standing, rules);
       continue;
     }
     if (next.kind == Kind::kWait && action.kind == Kind::kWait) continue;

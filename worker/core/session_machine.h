@@ -110,6 +110,7 @@ struct SyncRules {
   LatePolicy late = LatePolicy::kCarry;
   uint32_t overlap = 0;  // Steps between take and merge.
   bool slip = false;     // Merged at the first step boundary after arrival.
+  bool whole_rounds = false;  // The fragments are the parts of one round.
 };
 
 struct Action {

@@ -219,7 +219,8 @@ ViewInput Agent::ToInput(const RunView& view, Leaving leaving) const {
 
 SyncRules Agent::Rules() const {
   const RunSettings& settings = s_.joined.settings;
-  return {settings.late, settings.overlap, settings.merge == MergeMode::kSlip};
+  return {settings.late, settings.overlap, settings.merge == MergeMode::kSlip,
+          settings.whole_rounds};
 }
 
 absl::Status Agent::Loop() {
@@ -305,6 +306,7 @@ absl::Status Agent::CollectJobs(const RunView& view, Leaving leaving) {
     RETURN_IF_ERROR(outbox_.CollectHandIn(i));
     RETURN_IF_ERROR(inbox_.CollectJob(i, leaving));
   }
+  for (const WithdrawnPart& part : view.withdrawn) outbox_.TakeBack(part);
   if (leaving == Leaving::kNo) inbox_.StartJobs(view);
   return absl::OkStatus();
 }

@@ -1,6 +1,7 @@
 #include "worker/runtime/delivery.h"
 
 #include <algorithm>
+#include <cmath>
 #include <cstring>
 #include <utility>
 
@@ -8,6 +9,7 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/protocol/pipeline.h"
+#include "common/tensor/scan.h"
 
 namespace diloco {
 namespace {
@@ -21,6 +23,17 @@ bool HasDigest(FileSystem* fs, const std::string& path, const Digest& digest) {
   if (!file.ok()) return false;
   const absl::StatusOr<Digest> found = BlockDigestOfFile(**file);
   return found.ok() && *found == digest;
+}
+
+absl::StatusOr<double> NormOfFile(FileSystem* fs, const std::string& path) {
+  ASSIGN_OR_RETURN(std::unique_ptr<ReadableFile> file, fs->OpenForRead(path));
+  ASSIGN_OR_RETURN(const PartReader part,
+                   PartReader::Open(std::move(file), path));
+  ValueScan scan;
+  for (int64_t i = 0; i < part.frames(); ++i)
+    scan.AddEncoded(part.header().codec, part.FrameBytes(i),
+                    part.FrameElements(i));
+  return std::sqrt(scan.sum_squares());
 }
 
 // The file of an update that is gone: enough to ask what became of it, which
@@ -212,10 +225,19 @@ void Outbox::StartSending(uint32_t fragment) {
   const bool waits = s_.Pipelined();
   const uint64_t turn = uplink_.Ticket();
   std::function<Sent()> send = [this, fragment, base, waits, turn,
+                                offers = s_.joined.settings.whole_rounds,
                                 spooled = copy.spooled,
                                 spooling = copy.spooling] {
     const absl::StatusOr<SpooledUpdate> update =
         spooling != nullptr ? spooling->Await() : *spooled;
+    if (offers && update.ok()) {
+      // Without an offer, the round merely waits for all parts to arrive.
+      const auto norm =
+          NormOfFile(s_.options.fs, JoinPath(s_.options.scratch, update->file));
+      if (norm.ok())
+        s_.link->AddToOffer(update->round, fragment,
+                            {update->value.digest, *norm});
+    }
     if (waits) uplink_.Wait(turn, kUploadsAhead);
     const auto await_turn = [this, waits, turn] {
       if (waits) uplink_.Wait(turn);
@@ -261,6 +283,21 @@ absl::Status Outbox::CollectHandIn(uint32_t fragment) {
     return TakeOverOutcome(fragment, sent);
   }
   return absl::OkStatus();
+}
+
+void Outbox::TakeBack(const WithdrawnPart& part) {
+  if (part.fragment >= copies_.size()) return;
+  HeldFragment& held = s_.local.fragments[part.fragment];
+  const std::optional<SpooledUpdate>& spooled = copies_[part.fragment].spooled;
+  if (held.window.round != part.round || !held.window.delivered ||
+      !spooled.has_value())
+    return;
+  held.window.delivered = false;
+  const std::vector<Stretch>& sent = spooled->value.stretches;
+  if (held.stretches.size() + sent.size() <= kMaxStretches)
+    held.stretches.insert(held.stretches.begin(), sent.begin(), sent.end());
+  // The residual is that of an update which will now be sent again in full.
+  s_.trainer->SettleResidual(part.fragment, Trainer::Fate::kClear);
 }
 
 absl::Status Outbox::SendCheckpointed() {
@@ -340,9 +377,13 @@ absl::Status Outbox::TakeOverOutcome(uint32_t fragment, const Sent& sent) {
       if (s_.Reports(fragment)) s_.metrics.rounds->Increment();
       break;
     case UploadOutcome::Kind::kRefused:
-      DILOCO_LOG(ERROR) << "the update was refused and does not count round="
-                        << spooled.round << " worker=" << s_.options.worker
-                        << " reason=\"" << outcome.reason << "\"";
+      // The parts of an update share one refusal.
+      if (const std::pair refusal(spooled.round, outcome.reason);
+          std::exchange(logged_refusal_, refusal) != refusal) {
+        DILOCO_LOG(ERROR) << "the update was refused and does not count round="
+                          << spooled.round << " worker=" << s_.options.worker
+                          << " reason=\"" << outcome.reason << "\"";
+      }
       window.delivered = true;
       // What was trained on top of it is no better.
       s_.local.fragments[fragment].overwritable.reset();

@@ -9,6 +9,8 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <string>
+#include <utility>
 #include <vector>
 
 #include "worker/runtime/job.h"
@@ -47,6 +49,8 @@ class Outbox {
   // Asks the coordinator whether a closed round included this worker's update,
   // if the answer to the upload was lost.
   absl::Status Settle(uint32_t fragment);
+  // Treats an accepted part as unsent, so that its update is carried whole.
+  void TakeBack(const WithdrawnPart& part);
   // Forgets the fragment's pending update, and adjusts the residual to match.
   void ForgetSpooled(uint32_t fragment);
   // Moves a sparse codec's residual back into the local values. A value may
@@ -113,6 +117,7 @@ class Outbox {
   std::vector<Copy> copies_;  // By fragment.
   double hand_in_seconds_ = 0;
   std::map<uint32_t, double> encode_seconds_;
+  std::pair<uint64_t, std::string> logged_refusal_;  // Its round and reason.
 };
 
 }  // namespace diloco

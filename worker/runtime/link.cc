@@ -165,11 +165,29 @@ void Link::BeatNow() {
   {
     MutexLock lock(&mu_);
     report = progress_;
+    if (view_.has_value() && offered_.size() == view_->fragments.size() &&
+        !offered_.empty() && view_->fragments[0].open_round == offered_round_) {
+      report.offer = Offer{offered_round_};
+      for (const auto& [fragment, part] : offered_)
+        report.offer->parts.push_back(part);
+    }
   }
   const absl::StatusOr<uint64_t> revision = options_.port->Report(report);
   if (!revision.ok()) return OnError(revision.status());
   MutexLock lock(&mu_);
   NoteAnswer();
+}
+
+void Link::AddToOffer(uint64_t round, uint32_t fragment,
+                      const OfferedPart& part) {
+  MutexLock lock(&mu_);
+  if (round < offered_round_) return;
+  if (std::exchange(offered_round_, round) != round) offered_.clear();
+  if (std::exchange(offered_[fragment], part) == part || !view_.has_value() ||
+      offered_.size() < view_->fragments.size())
+    return;
+  beat_now_ = true;
+  changed_.SignalAll();
 }
 
 void Link::AddEval(uint64_t version, uint32_t slice, const LossSum& sum) {

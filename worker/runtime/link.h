@@ -82,6 +82,9 @@ class Link {
   void SetProgress(const ProgressReport& report);
   // Sends the current progress at once; `away` tells what came of it.
   void BeatNow();
+  // Once all parts of an update are added, a heartbeat offers them at once, and
+  // later ones repeat the offer until the round's first part closes.
+  void AddToOffer(uint64_t round, uint32_t fragment, const OfferedPart& part);
 
   // The result of one slice. It is reported at once, and again with each beat
   // while the view still asks for it: an answer may be lost, or the slice come
@@ -115,6 +118,8 @@ class Link {
   WaitPoint changed_{options_.threads};
   std::optional<RunView> view_ ABSL_GUARDED_BY(mu_);
   absl::Status fatal_ ABSL_GUARDED_BY(mu_);
+  uint64_t offered_round_ ABSL_GUARDED_BY(mu_) = 0;
+  std::map<uint32_t, OfferedPart> offered_ ABSL_GUARDED_BY(mu_);
   ProgressReport progress_ ABSL_GUARDED_BY(mu_);
   std::set<Transfer*> transfers_ ABSL_GUARDED_BY(mu_);
   bool woken_ ABSL_GUARDED_BY(mu_) = false;

@@ -161,7 +161,9 @@ absl::Status Inbox::Pull(uint32_t fragment) {
         "the coordinator listed no files for this version");
   }
   if (!s_.Reports(fragment)) return absl::OkStatus();
-  DILOCO_LOG(INFO) << "has the global model version=" << *held
+  DILOCO_LOG(INFO) << "has the global model version="
+                   << (s_.joined.settings.whole_rounds ? ThetaVersion(s_.local)
+                                                       : *held)
                    << " digest=" << s_.digests[fragment]->Short()
                    << " fragment=" << fragment;
   return absl::OkStatus();

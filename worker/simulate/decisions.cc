@@ -36,6 +36,8 @@ void Decisions::AddRound(const RoundRecord& record) {
   if (!record.closed.has_value()) return;
   Round& round = rounds_[{record.opened.fragment, record.opened.round}];
   round.opened = record.opened;
+  round.opened.parts = 0;  // Each part closes with its recorded members.
+  round.incomplete = record.closed->incomplete;
   for (const RoundExtended& extended : record.extended) {
     std::vector<Lease>& leases = round.opened.leases;
     leases.insert(leases.end(), extended.added.begin(), extended.added.end());

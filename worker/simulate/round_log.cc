@@ -37,6 +37,8 @@ std::string SimulatedRoundLine(const RoundRow& row) {
           static_cast<double>(std::max<uint64_t>(1, row.train_tokens)),
       row.updates);
   if (row.missing > 0) absl::StrAppend(&line, ", ", row.missing, " missing");
+  for (const std::string& member : row.incomplete)
+    absl::StrAppend(&line, ", ", member);
   absl::StrAppend(&line, absl::StrFormat(" | train %.4f", row.train_loss));
   if (row.eval_loss.has_value()) {
     absl::StrAppend(&line, absl::StrFormat(" | eval %.4f", *row.eval_loss));
@@ -54,11 +56,13 @@ void RoundLog::Feed(const EventReport& event) {
     row.fragment = fact->fragment;
     row.round = fact->round;
     row.measured = true;
-    row.updates = fact->members.size();
+    row.updates = fact->members.size() + fact->incomplete.size();
+    for (const IncompleteMember& member : fact->incomplete)
+      row.incomplete.push_back(member.Text());
     row.missing = fact->missing.size();
     row.train_loss = fact->loss;
     for (const RoundMember& member : fact->members) row.tokens += member.tokens;
-    if (!fact->members.empty()) {
+    if (!fact->IsVoid()) {
       closed_[fact->fragment] = std::move(row);
       return;
     }

@@ -220,7 +220,7 @@ absl::StatusOr<RunCopy> WriteStoreBackup(
       !AreStillPromised(fs, options.dir, result.missing))
     return absl::AbortedError("a kept version was replaced meanwhile");
   result.records = archive->journal().records;
-  result.version = ThetaVersion(archive->state());
+  result.version = archive->state().newest.version;
   RETURN_IF_ERROR(WriteChecksums(fs, dir, result));
   RETURN_IF_ERROR(CheckStoreBackup(fs, dir));
   return result;
@@ -366,7 +366,9 @@ absl::StatusOr<LineageStarted> RestoreIntoStore(
     RETURN_IF_ERROR(CheckMayRestore(store, id));
     return bucket.CreateOrCompare(kRestoreObject, id);
   }));
-  const LineageStarted fact = LineageOfRestore(*archive, backup, lineage);
+  DirectoryBucket objects(mirror.fs, JoinPath(archive->dir(), kBackupObjects));
+  ASSIGN_OR_RETURN(const LineageStarted fact,
+                   LineageOfRestore(*archive, backup, lineage, &objects));
   RETURN_IF_ERROR(UploadVersions(*archive, leadership, progress));
   RETURN_IF_ERROR(UploadSmallFiles(*archive, store));
   RETURN_IF_ERROR(UploadJournal(*archive, fact, store));

@@ -135,7 +135,7 @@ class StoreVerifier {
   absl::Status CheckUpdates() {
     for (const RoundRecord& round : archive_.rounds()) {
       if (round.published.has_value() || round.undone ||
-          (round.closed.has_value() && round.closed->members.empty()))
+          (round.closed.has_value() && round.closed->IsVoid()))
         continue;
       for (const auto& [worker, update] : round.updates) {
         const std::string name = UploadName(update.fragment, update.round,

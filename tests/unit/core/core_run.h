@@ -18,7 +18,8 @@ namespace diloco {
 class CoreRun {
  public:
   // 100 tokens a step, H 10; two workers are awaited.
-  explicit CoreRun(size_t fragments = 1) {
+  explicit CoreRun(size_t fragments = 1, bool whole_rounds = false) {
+    policy.stagger = !whole_rounds;
     policy.train_tokens = 100'000;
     policy.batch_tokens = 100;
     policy.interval = 10;
@@ -26,6 +27,7 @@ class CoreRun {
     policy.grace_share = 0;
     RunCreated created;
     created.run = "test";
+    created.whole_rounds = whole_rounds;
     created.lineage = std::string(16, 'l');
     created.fragments.resize(fragments);
     for (RunCreated::Fragment& fragment : created.fragments) {

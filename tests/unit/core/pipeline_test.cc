@@ -7,9 +7,7 @@ namespace diloco {
 namespace {
 
 TEST_CASE("a pipelined sync has one upload time and one line in the log") {
-  CoreRun run(3);
-  run.policy.stagger = false;
-  run.policy.whole_rounds = true;
+  CoreRun run(3, /*whole_rounds=*/true);
   run.Join("a");
   run.Join("b");
   CHECK(ViewFor(run.policy, run.state, run.soft, "", run.now).notice ==
@@ -27,20 +25,17 @@ TEST_CASE("a pipelined sync has one upload time and one line in the log") {
 }
 
 TEST_CASE("the fragments of a whole round open together, even around a pause") {
-  CoreRun run(2);
-  run.policy.stagger = false;
-  run.policy.whole_rounds = true;
+  CoreRun run(2, /*whole_rounds=*/true);
   run.Join("a");
   run.Join("b");
-  const auto finish = [&run](uint32_t fragment) {
+  for (const uint32_t fragment : {0, 1}) {
     run.Deliver("a", 0, fragment);
     run.Deliver("b", 0, fragment);
-    run.Fold(fragment);
-  };
-  finish(0);
+  }
+  run.Fold(0);
   CHECK_FALSE(run.state.fragments[0].open.has_value());
   run.Do(PauseEvent{true, "lunch"});
-  finish(1);
+  run.Fold(1);
   run.Do(PauseEvent{false, ""});
   for (const FragmentState& fragment : run.state.fragments) {
     CHECK(fragment.open.has_value());

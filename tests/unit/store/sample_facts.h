@@ -136,7 +136,8 @@ inline std::vector<Fact> SampleFacts() {
                    {{1, 2, 10, 5}},
                    true},
       KeepChanged{{7, {4, 3}, 3}, 2, 1, "is pinned"},
-      EpochStarted{3, "nonce003", 0, 0, Cadence{50, true}}};
+      EpochStarted{3, "nonce003", 0, 0, Cadence{50, true}},
+      UpdateWithdrawn{4, "b", "it was lost"}};
 }
 
 }  // namespace diloco

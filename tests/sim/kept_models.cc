@@ -33,9 +33,14 @@ absl::Status Simulation::CheckCadence(const State& state) const {
       store_ == nullptr &&
       std::ranges::count(plan_.faults, FaultKind::kDiskFull, &Fault::kind) > 0;
   if (every.count == 0 || every.in_rounds || gives_up) return absl::OkStatus();
-  for (uint64_t version = 0; version <= ThetaVersion(state);
+  for (uint64_t version = 0; version <= state.newest.version;
        version += KeepEvery() * state.fragments.size()) {
-    if (!state.kept.lasting.contains(version))
+    // A rollback into a sync shifts the rounds' ends, and may skip one.
+    if (state.parts > 1 && rolled_into_.contains(version / state.parts))
+      continue;
+    const auto kept = state.kept.lasting.lower_bound(version);
+    if (kept == state.kept.lasting.end() ||
+        kept->first >= version + state.parts)
       return absl::NotFoundError(
           absl::StrCat("version ", version, " of keep.every is not kept"));
   }

@@ -65,13 +65,24 @@ void Simulation::TakeBackup() {
   ++done_.backups;
 }
 
+// A pipelined run goes back by whole rounds or into a sync, as often each.
+uint64_t Simulation::VersionToRollBackTo(const Fault& fault) {
+  const State& state = oracle_->state();
+  const auto back = static_cast<uint64_t>(fault.n - 1) / 2;
+  const bool whole = state.parts > 1 && fault.n % 2 == 0;
+  const uint64_t newest = whole ? state.newest.version : ThetaVersion(state);
+  const uint64_t version =
+      newest - std::min(newest, whole ? back / 2 * state.parts : back);
+  if (version % state.parts != 0 || !rolled_into_.empty())
+    rolled_into_.insert(version / state.parts);
+  return version;
+}
+
 void Simulation::RollBackRun(const Fault& fault) {
   EndCoordinator(fault.power_cut, fault.keep, fault.lasts);
   // Until the coordinator has started, the oracle does not know the version.
   if (lineage_pending_) return;
-  const uint64_t newest = ThetaVersion(oracle_->state());
-  const uint64_t version =
-      newest - std::min(newest, static_cast<uint64_t>(fault.n - 1) / 2);
+  const uint64_t version = VersionToRollBackTo(fault);
   lineage_pending_ = true;
   const auto started =
       RollBack(coordinator_fs_.get(), state_dir_, version, NextLineage(),
@@ -115,13 +126,10 @@ bool Simulation::SucceededInStore(const char* operation,
                fault.kind == FaultKind::kLostSlice ||
                fault.kind == FaultKind::kLostManifest;
       });
-  const bool expected =
-      (loses_objects &&
-       (absl::IsDataLoss(status) || absl::IsNotFound(status))) ||
-      absl::IsAborted(status) || absl::IsCancelled(status) ||
-      absl::IsDeadlineExceeded(status) ||
-      // The oracle learns of an earlier rollback only at the next start.
-      absl::StrContains(status.message(), "there is no version");
+  const bool expected = (loses_objects && (absl::IsDataLoss(status) ||
+                                           absl::IsNotFound(status))) ||
+                        absl::IsAborted(status) || absl::IsCancelled(status) ||
+                        absl::IsDeadlineExceeded(status);
   return Succeeded(
       operation, expected ? absl::UnavailableError(status.message()) : status);
 }
@@ -147,9 +155,7 @@ void Simulation::RollBackStoreRun(const Fault& fault) {
   EndCoordinator(fault.power_cut, fault.keep,
                  fault.lasts + StoreLocation().takeover_after);
   store_->RestoreJournalObject();  // The tool has no cache to take it from.
-  const uint64_t newest = ThetaVersion(oracle_->state());
-  const uint64_t version =
-      newest - std::min(newest, static_cast<uint64_t>(fault.n - 1) / 2);
+  const uint64_t version = VersionToRollBackTo(fault);
   const auto roll_back = [this, version](Mirror& mirror, Leadership& store) {
     RETURN_IF_ERROR(store.Acquire({.while_waiting = [](bool active) {
       return active ? absl::AbortedError("a coordinator leads")
@@ -161,9 +167,14 @@ void Simulation::RollBackStoreRun(const Fault& fault) {
         .status();
   };
   const auto random = [this](size_t n) { return random_.Bytes(n); };
+  ++store_rollbacks_;
   store_->RunTool(random, [=, this](Mirror& mirror, Leadership& store) {
-    if (SucceededInStore("rollback", roll_back(mirror, store)))
-      ++done_.rollbacks;
+    const absl::Status status = roll_back(mirror, store);
+    // The oracle learns of another rollback only at the next start.
+    if (store_rollbacks_ > 1 &&
+        absl::StrContains(status.message(), "there is no version"))
+      return;
+    if (SucceededInStore("rollback", status)) ++done_.rollbacks;
   });
 }
 

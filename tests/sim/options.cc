@@ -9,6 +9,7 @@
 #include "absl/strings/str_format.h"
 #include "absl/strings/str_join.h"
 #include "absl/strings/str_split.h"
+#include "tests/sim/first_run.h"
 #include "worker/simulate/stream.h"
 
 namespace diloco::sim {
@@ -51,6 +52,12 @@ void Follow(const PresetRow& row, SimOptions& options) {
   options.preset = &row;
   options.fragments = static_cast<uint32_t>(
       std::min<uint64_t>(FragmentsOf(row, /*layers=*/1), kMaxFragments));
+}
+
+void UseFirstRun(SimOptions& options) {
+  options.first_run = true;
+  options.preset = nullptr;
+  options.fragments = FirstRun().sync.fragments.count;
 }
 
 absl::Status Set(CommandLine& line, const std::string& flag,
@@ -126,6 +133,8 @@ absl::StatusOr<CommandLine> ParseCommandLine(
       {"--trace", [&] { line.trace = true; }},
       {"--vary", [&] { line.vary = true; }},
       {"--store", [&] { line.sim.store = true; }},
+      {"--first-run", [&] { UseFirstRun(line.sim); }},
+      {"--half-first-run", [&] { line.half_first_run = true; }},
       {"--figures", [&] { line.figures = true; }},
       {"--no-shrink", [&] { line.shrink = false; }},
       {"--log", [&] { line.log = true; }},
@@ -153,7 +162,9 @@ std::string CommandOf(const SimOptions& options) {
   std::string command = absl::StrFormat(
       "diloco-sim --seed %d --workers %d --rounds %d --faults-per-hour %g",
       options.seed, options.workers, options.rounds, options.faults_per_hour);
-  if (options.fragments > 1) {
+  if (options.first_run) {
+    command += " --first-run";
+  } else if (options.fragments > 1) {
     absl::StrAppend(&command, " --fragments ", options.fragments);
   }
   if (options.operations > 0) {
@@ -177,17 +188,23 @@ std::string CommandOf(const SimOptions& options) {
 SimOptions OptionsOfSeed(const CommandLine& line, uint64_t seed) {
   SimOptions options = line.sim;
   options.seed = seed;
-  if (line.every_preset) {
-    Follow(AllPresets()[seed % AllPresets().size()], options);
+  // Other draws go by the seed's parity, so the halves alternate in pairs.
+  if (line.half_first_run && seed % 4 < 2) {
+    UseFirstRun(options);
+  } else if (line.every_preset) {
+    const uint64_t turn = line.half_first_run ? seed / 4 * 2 + seed % 2 : seed;
+    Follow(AllPresets()[turn % AllPresets().size()], options);
   }
   if (!line.vary) return options;
   Stream stream(seed, "options");
-  options.workers = static_cast<int>(3 + stream.Below(10));
+  // With 16 parts, a worker costs as much to simulate as eight with one.
+  options.workers = static_cast<int>(options.first_run ? 1 + stream.Below(5)
+                                                       : 3 + stream.Below(10));
   options.faults_per_hour =
       std::floor(options.faults_per_hour * std::sqrt(stream.Uniform()) * 10) /
       10;
   Stream fragments(seed, "fragments");
-  if (line.vary_fragments && options.preset == nullptr &&
+  if (line.vary_fragments && options.preset == nullptr && !options.first_run &&
       fragments.Chance(1.0 / 3)) {
     options.fragments = static_cast<uint32_t>(2 + fragments.Below(2));
   }

@@ -12,8 +12,9 @@ namespace diloco::sim {
 
 struct CommandLine {
   SimOptions sim;
-  uint64_t runs = 1;          // Seeds from sim.seed on.
-  bool every_preset = false;  // One after the other, seed by seed.
+  uint64_t runs = 1;            // Seeds from sim.seed on.
+  bool every_preset = false;    // One after the other, seed by seed.
+  bool half_first_run = false;  // Half of the seeds get SimOptions::first_run.
   // 3 to 12 workers, the faults an hour and, if --fragments is not there, 1 to
   // 3 fragments by the seed.
   bool vary = false;
@@ -30,7 +31,7 @@ inline constexpr char kUsage[] =
     "                  [--figures] [--only I,I,... | --only none]\n"
     "                  [--no-shrink] [--log] [--plant DEFECT]\n"
     "                  [--preset NAME | --preset all] [--operations N]\n"
-    "                  [--store]\n"
+    "                  [--store] [--first-run | --half-first-run]\n"
     "DEFECT: count-twice, skip-fsync, wrong-weight, forget-momentum\n"
     "exit code: 0 everything held, 1 something did not, 2 usage\n";
 

@@ -8,6 +8,7 @@
 #include "coordinator/aggregate/fold.h"
 #include "coordinator/aggregate/merge_rules.h"
 #include "coordinator/core/deadline.h"
+#include "coordinator/core/parts.h"
 #include "tests/sim/plan.h"
 #include "worker/simulate/encoding_loss.h"
 
@@ -130,6 +131,7 @@ void Oracle::Settled(int worker, const UpdateOffer& offer,
                      const UploadOutcome& outcome) {
   const std::string name = WorkerName(worker);
   const Key key{offer.fragment, offer.round, name};
+  if (withdrawn_.contains(key)) return;
   if (outcome.kind != UploadOutcome::Kind::kAccepted) {
     if (accepted_.count(key) != 0 && accepted_[key] == offer.digest) {
       Break(absl::StrCat(
@@ -142,7 +144,7 @@ void Oracle::Settled(int worker, const UpdateOffer& offer,
   const std::map<uint64_t, RoundClosed>& rounds =
       fragments_[offer.fragment].closed;
   const auto closed = rounds.find(offer.round);
-  if (closed == rounds.end() || closed->second.members.empty()) return;
+  if (closed == rounds.end() || closed->second.IsVoid()) return;
   for (const RoundMember& member : closed->second.members) {
     if (member.worker == name && member.digest == offer.digest) return;
   }
@@ -187,8 +189,10 @@ void Oracle::Durable(uint64_t sequence, const Fact& fact, Instant now) {
   }
   facts_.push_back(fact);
   accounts_.Add(fact);
+  Break(parts_.Add(fact, state_));
   if (const std::string twice = data_.Add(fact); !twice.empty()) Break(twice);
   if (std::holds_alternative<RunCreated>(fact)) Restarted(soft_.started_at);
+  NoteReturn(state_, soft_, fact, now);
   NoteFact(soft_, fact, now);
   if (const auto* closed = std::get_if<RoundClosed>(&fact)) {
     OnClosed(*closed);
@@ -201,7 +205,23 @@ void Oracle::Durable(uint64_t sequence, const Fact& fact, Instant now) {
     OnPublished(*published);
   } else if (const auto* started = std::get_if<LineageStarted>(&fact)) {
     OnLineage(*started);
+  } else if (const auto* withdrawn = std::get_if<UpdateWithdrawn>(&fact)) {
+    OnWithdrawn(*withdrawn);
+  } else if (const auto* update = std::get_if<UpdateCommitted>(&fact)) {
+    withdrawn_.erase({update->fragment, update->round, update->worker});
   }
+}
+
+void Oracle::OnWithdrawn(const UpdateWithdrawn& withdrawn) {
+  bool complete = true;
+  for (uint32_t f = 0; f < fragments_.size(); ++f) {
+    if (!state_.fragments[f].open.has_value()) continue;
+    complete &= fragments_[f].committed.contains(withdrawn.worker);
+    accepted_.erase({f, withdrawn.round, withdrawn.worker});
+    withdrawn_.insert({f, withdrawn.round, withdrawn.worker});
+  }
+  if (complete)
+    Break("the complete update of " + withdrawn.worker + " is withdrawn");
 }
 
 uint64_t Oracle::WeightOf(const RoundClosed& closed,
@@ -238,7 +258,7 @@ void Oracle::OnClosed(const RoundClosed& closed) {
                          member.tokens, " tokens stand for ", weight));
     }
   }
-  if (closed.members.empty()) return;
+  if (closed.IsVoid()) return;
   if (closed.step.share < 1 && members.size() == of.leases.size()) {
     Break(absl::StrCat("round ", closed.round, " with ", members.size(), " of ",
                        of.leases.size(), " updates takes ", closed.step.share,
@@ -357,10 +377,13 @@ void Oracle::OnPublished(const VersionPublished& published) {
   const absl::Span<float> residual = absl::MakeSpan(residual_).subspan(
       static_cast<size_t>(of.first), theta.size());
   std::vector<float> change(theta.size());
-  const std::vector<std::vector<double>> factors = FactorsOf(of, inputs);
+  // A part that has lost its members stays as it is.
+  const size_t moved = inputs.empty() ? 0 : theta.size();
+  std::vector<std::vector<double>> factors;
+  if (moved > 0) factors = FactorsOf(of, inputs);
   size_t tensor = 0;
   auto end = static_cast<size_t>(of.tensors[0].elements);
-  for (size_t i = 0; i < theta.size(); ++i) {
+  for (size_t i = 0; i < moved; ++i) {
     if (i == end) end += static_cast<size_t>(of.tensors[++tensor].elements);
     double sum = 0, senders = 0;
     for (size_t k = 0; k < inputs.size(); ++k) {
@@ -386,8 +409,8 @@ void Oracle::OnPublished(const VersionPublished& published) {
   }
   Encode(down_, sent, absl::MakeSpan(encoded));
   Decode(down_, encoded, absl::MakeSpan(decoded));
-  for (size_t i = 0; i < theta.size(); ++i) {
-    residual[i] = change[i] - decoded[i];
+  for (size_t i = 0; i < moved; ++i) {
+    if (down_ != Codec::kInt4) residual[i] = change[i] - decoded[i];
     theta[i] += decoded[i];
     diverged_ |= std::abs(theta[i]) > kDiverged;
   }
@@ -433,9 +456,12 @@ void Oracle::CheckDeadline(Instant now) {
     const OpenRound& open = *state_.fragments[f].open;
     const absl::Duration late =
         -DeadlineLeft({policy_, state_, soft_, f, now}) - kDeadlineSlack;
-    if (open.committed.size() < needed || late <= absl::ZeroDuration()) {
-      continue;
-    }
+    if (late <= absl::ZeroDuration()) continue;
+    size_t complete = 0;
+    for (const auto& [worker, update] : open.committed)
+      complete += !IsPartlyUploaded(state_, worker);
+    const bool deserted = ActiveWorkers(state_) == 0;
+    if (state_.released.has_value() ? deserted : complete < needed) continue;
     Break(absl::StrCat(
         "round ", open.round, " has ", open.committed.size(),
         " updates of the ", needed, " that it needs and is open ",

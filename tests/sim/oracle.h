@@ -8,7 +8,8 @@
 //   what was durable once is still there after every restart
 //   a step is folded into each fragment at most once, by the worker that made
 //     it, with its tokens
-//   an accepted update is in the fold of its round, or that is void
+//   an accepted update is in the fold of its round, or that is void; an
+//     accepted part may be withdrawn only while its update lacks other parts
 //   the ledger closes for each fragment: a step is folded, discarded, lost or
 //     outstanding, and the journal's own ledger agrees
 //   a round with enough updates closes at its deadline
@@ -34,6 +35,7 @@
 #include "coordinator/core/ledger.h"
 #include "coordinator/core/machine.h"
 #include "coordinator/core/soft.h"
+#include "tests/sim/round_parts.h"
 #include "tests/sim/sim_trainer.h"
 #include "tests/support/data_account.h"
 #include "worker/transport/coordinator_port.h"
@@ -136,6 +138,7 @@ class Oracle {
     std::map<std::string, StoredUpdate> committed;
   };
 
+  void OnWithdrawn(const UpdateWithdrawn& withdrawn);
   void OnClosed(const RoundClosed& closed);
   void OnPublished(const VersionPublished& published);
   void KeepVersion(Fragment& of, uint64_t round);
@@ -156,6 +159,8 @@ class Oracle {
   std::vector<float> momentum_;
   std::vector<float> residual_;  // Of the downlink.
   State state_;
+  RoundParts parts_;
+  std::set<Key> withdrawn_;  // Until they are committed again.
   Soft soft_;                // The instants that deadlines run from.
   std::vector<Fact> facts_;  // By sequence number, from 1.
   diloco::Ledger accounts_;  // Of the same facts.

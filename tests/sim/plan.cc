@@ -5,6 +5,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
+#include "tests/sim/first_run.h"
 #include "worker/simulate/stream.h"
 
 namespace diloco::sim {
@@ -306,6 +307,24 @@ void FollowPreset(const PresetRow& row, Plan& plan) {
   policy.merge = plan.merge;
 }
 
+void FollowFirstRun(Plan& plan) {
+  const Policy first = MakePolicy(FirstRun());
+  const RunSettings settings = MakeRunSettings(FirstRun(), Layout());
+  Policy& policy = plan.policy;
+  const uint32_t interval = policy.interval;
+  static_cast<RoundSettings&>(policy) =
+      static_cast<const RoundSettings&>(first);
+  policy.interval = interval;
+  policy.step = first.step;
+  policy.codec_up = first.codec_up;
+  policy.whole_rounds = first.whole_rounds;
+  plan.overlap = first.overlap;
+  plan.merge = first.merge;
+  plan.mix = static_cast<float>(first.mix);
+  plan.down = settings.codec_down;
+  plan.error_feedback = settings.error_feedback;
+}
+
 // In a third of the runs the data is leased: of a few small files, so that
 // there are several epochs, some of which not every worker holds.
 void DrawFiles(const SimOptions& options, Plan& plan) {
@@ -353,9 +372,7 @@ Plan DrawPlan(const SimOptions& options) {
   policy.late = stream.Chance(0.75) ? LatePolicy::kCarry : LatePolicy::kReject;
   policy.weighting =
       stream.Chance(0.75) ? Weighting::kTokens : Weighting::kUniform;
-  constexpr Codec kDrawn[] = {Codec::kFp16, Codec::kFp32, Codec::kFp16,
-                              Codec::kInt8, Codec::kE3m0, Codec::kInt8Buckets};
-  policy.codec_up = kDrawn[stream.Below(std::size(kDrawn))];
+  policy.codec_up = kCodecs[stream.Below(std::size(kCodecs))];
   policy.step.optimizer = stream.Chance(0.75) ? "nesterov" : "heavy_ball";
   policy.step.lr = 0.7;
   policy.step.momentum = stream.Chance(0.75) ? 0.9 : 0;
@@ -383,7 +400,7 @@ Plan DrawPlan(const SimOptions& options) {
   }
   Stream downlink(options.seed, "down");
   if (downlink.Chance(0.5))
-    plan.down = kDrawn[downlink.Below(std::size(kDrawn))];
+    plan.down = kCodecs[downlink.Below(std::size(kCodecs))];
   policy.steps_by_speed = rounds.Chance(0.3);
   policy.join_probe = true;
   if (rounds.Chance(0.3)) {
@@ -415,6 +432,9 @@ Plan DrawPlan(const SimOptions& options) {
   policy.stagger = !Stream(options.seed, "stagger").Chance(0.25);
   policy.whole_rounds = !policy.stagger && options.fragments > 1 &&
                         Stream(options.seed, "whole rounds").Chance(0.75);
+  plan.error_feedback = !IsPlain(policy.codec_up);
+  policy.stochastic_rounding = policy.codec_up == Codec::kE3m0;
+  if (options.first_run) FollowFirstRun(plan);
   DrawFiles(options, plan);
   Stream times(options.seed, "times");
   // Runs with faults take longer than the nominal time.

@@ -43,6 +43,9 @@ struct SimOptions {
   // of what is drawn; its interval would make runs long. Null: everything is
   // drawn.
   const PresetRow* preset = nullptr;
+  // The run has the `sync` settings of first_run.h, apart from the interval and
+  // from flattening, which needs LibTorch.
+  bool first_run = false;
   // Of the plan's faults, by number; absent: all.
   std::optional<std::vector<size_t>> only;
 };
@@ -111,6 +114,7 @@ struct Plan {
   MergeMode merge = MergeMode::kExact;
   float mix = 0;
   Codec down = Codec::kFp32;
+  bool error_feedback = false;
   absl::Duration step;         // Of a worker at factor 1.
   std::vector<double> factor;  // By worker: how much slower its steps are.
   std::vector<Instant> start;  // By worker: when its process first starts.

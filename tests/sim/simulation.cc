@@ -84,9 +84,9 @@ class SimData final : public BatchSource {
   std::vector<DataGrant> grants_;
 };
 
-ModelConfig TinyModel() {
+ModelConfig TinyModel(uint32_t fragments) {
   ModelConfig model;
-  model.layers = 1;
+  model.layers = static_cast<int>(1 + fragments / 9);  // Each has nine tensors.
   model.hidden = 8;
   model.heads = 2;
   model.kv_heads = 1;
@@ -115,7 +115,7 @@ Simulation::Simulation(const SimOptions& options, const Plan& plan, Trace trace)
       random_(options.seed, "coordinator random") {
   settings_.run = kRun;
   settings_.seed = options.seed;
-  settings_.model = TinyModel();
+  settings_.model = TinyModel(options.fragments);
   settings_.train.seq_len = kSeqLen;
   settings_.leased_data = plan.policy.files != nullptr;
   settings_.train.batch_tokens = plan.policy.batch_tokens;
@@ -125,8 +125,8 @@ Simulation::Simulation(const SimOptions& options, const Plan& plan, Trace trace)
   settings_.join_ramp_steps = 3;
   settings_.join_probe = true;
   settings_.codec_up = plan.policy.codec_up;
-  settings_.error_feedback = !IsPlain(plan.policy.codec_up);
-  settings_.stochastic_rounding = plan.policy.codec_up == Codec::kE3m0;
+  settings_.error_feedback = plan.error_feedback;
+  settings_.stochastic_rounding = plan.policy.stochastic_rounding;
   settings_.codec_down = plan.down;
   settings_.late = plan.policy.late;
   settings_.fragments = {options.fragments > 1 ? FragmentPattern::kBalanced
@@ -426,6 +426,8 @@ void Simulation::TakeFacts(const std::shared_ptr<Server>& server,
                           " to ", EndOf(leased->grant));
     } else if (const auto* taken = std::get_if<DataReclaimed>(&event.fact)) {
       more = absl::StrCat(" ", taken->worker);
+    } else if (const auto* out = std::get_if<UpdateWithdrawn>(&event.fact)) {
+      more = absl::StrCat(" ", out->worker, ": ", out->reason);
     } else if (const auto* finished = std::get_if<RunFinished>(&event.fact)) {
       more = absl::StrCat(": ", finished->reason);
     }

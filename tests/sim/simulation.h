@@ -124,6 +124,7 @@ class Simulation {
   void Restore(const Fault& fault);
   void BackUpStoreRun();
   void RollBackStoreRun(const Fault& fault);
+  uint64_t VersionToRollBackTo(const Fault& fault);
   bool SucceededInStore(const char* operation, const absl::Status& status);
   // An operation may fail only for a fault of the plan.
   bool Succeeded(const char* operation, const absl::Status& status);
@@ -191,6 +192,9 @@ class Simulation {
 
   std::unique_ptr<Keys> keys_;  // Null in a run without operations.
   std::vector<std::unique_ptr<Oracle>> backups_;  // The oracle at each backup.
+  // The versions that rollbacks have asked for, divided by a round's parts.
+  std::set<uint64_t> rolled_into_;
+  uint64_t store_rollbacks_ = 0;  // Those begun, whatever became of them.
   bool lineage_pending_ = false;  // The oracle has not seen the new one yet.
   Operations done_;
   Instant published_at_;

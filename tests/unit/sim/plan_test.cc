@@ -3,6 +3,7 @@
 #include <set>
 
 #include "absl/strings/match.h"
+#include "tests/sim/first_run.h"
 #include "tests/sim/options.h"
 #include "tests/support/catch.h"
 
@@ -114,6 +115,24 @@ TEST_CASE("--preset follows a preset's row; all goes through them") {
     seen.insert(options({"--vary", "--preset", "all"}, seed).preset);
   }
   CHECK(seen.size() == AllPresets().size());
+}
+
+TEST_CASE("half of the seeds have the first run file's sync settings") {
+  const auto line = *ParseCommandLine({"--vary", "--half-first-run"});
+  const RunConfig::Sync& sync = FirstRun().sync;
+  int followed = 0;
+  std::set<Codec> codecs;
+  for (uint64_t seed = 1; seed <= 200; ++seed) {
+    const SimOptions options = OptionsOfSeed(line, seed);
+    const Plan plan = DrawPlan(options);
+    if (!options.first_run) codecs.insert(plan.policy.codec_up);
+    followed += options.fragments == sync.fragments.count &&
+                plan.policy.codec_up == sync.up && plan.down == sync.down &&
+                plan.overlap == sync.overlap &&
+                plan.policy.whole_rounds == sync.whole_rounds();
+  }
+  CHECK(followed == 100);
+  CHECK(codecs.size() == std::size(kCodecs));
 }
 
 TEST_CASE("a wrong command line is refused by its flag") {

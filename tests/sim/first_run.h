@@ -1,0 +1,14 @@
+// Reads the settings that every new run has, from the file of `config init`.
+#ifndef TESTS_SIM_FIRST_RUN_H_
+#define TESTS_SIM_FIRST_RUN_H_
+
+#include "coordinator/config/config.h"
+
+namespace diloco::sim {
+
+// Returns deploy/examples/first-run.yaml without the keys that name data.
+const RunConfig& FirstRun();
+
+}  // namespace diloco::sim
+
+#endif  // TESTS_SIM_FIRST_RUN_H_

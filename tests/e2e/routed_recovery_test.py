@@ -11,7 +11,7 @@ import unittest
 
 import harness
 from namespaces import DEAD_IP6, DEAD_IPS, NAME_SERVER
-from routed_run import NAME, RoutedRun
+from routed_run import FIRST_RUN, NAME, RoutedRun
 from store_run import KEYS
 
 ROUND_TRIP_MS = 300
@@ -104,7 +104,7 @@ class Recovery(unittest.TestCase):
         return faults
 
     def test_without_a_store(self):
-        with RoutedRun() as run:
+        with RoutedRun(change=FIRST_RUN) as run:
             self.check_all(run)
 
     def test_with_a_store(self):

@@ -4,6 +4,7 @@ import contextlib
 import time
 from pathlib import Path
 
+import first_run
 import harness
 import namespaces
 import store_server
@@ -16,6 +17,8 @@ SETTINGS = {
     "join": {"lease": "30s", "probe": False},
     "listen": {"control": '"[::]:7600"'},
 }
+# In int4, every fragment of this model still fills a packet, and the rate limit paces the rounds.
+FIRST_RUN = first_run.settings({"model": {"hidden": 64, "ffn": 256}})
 
 
 class RoutedRun(SecureCluster):

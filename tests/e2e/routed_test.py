@@ -5,16 +5,18 @@ import re
 import unittest
 from pathlib import Path
 
+import first_run
 import harness
 from namespaces import DEAD_IP6, DEAD_IPS, NAME_SERVER
-from routed_run import NAME, RoutedRun
+from routed_run import FIRST_RUN, NAME, RoutedRun
 
 ISLAND = ("--nodes", "2", "--island-timeout", "15s")
 
 
 class Connecting(unittest.TestCase):
     def test_a_worker_gets_past_dead_addresses_and_returns_from_a_new_one(self):
-        with RoutedRun() as run:
+        with RoutedRun(change=FIRST_RUN) as run:
+            first_run.check(run)
             far = run.network.add_host("far", round_trip_ms=100)
             run.network.name(NAME, DEAD_IP6, *DEAD_IPS, run.leader.ip)
             run.lead()
@@ -28,7 +30,7 @@ class Connecting(unittest.TestCase):
 
     @harness.long
     def test_every_client_connects_over_a_second_with_a_dead_name_server(self):
-        with RoutedRun(store=True) as run:
+        with RoutedRun(store=True, change=FIRST_RUN) as run:
             far = run.network.add_host("far", round_trip_ms=1000)
             far.use_name_servers(DEAD_IPS[0], NAME_SERVER)
             run.network.name(NAME, DEAD_IP6, *DEAD_IPS, run.leader.ip)
@@ -48,7 +50,7 @@ class Connecting(unittest.TestCase):
 
     @harness.long
     def test_a_black_hole_in_one_family_leaves_the_other(self):
-        with RoutedRun() as run:
+        with RoutedRun(change=FIRST_RUN) as run:
             far = run.network.add_host("far", round_trip_ms=300)
             run.network.name(NAME, run.leader.ip6, run.leader.ip)
             run.lead()
@@ -61,7 +63,7 @@ class Connecting(unittest.TestCase):
 
     @harness.long
     def test_mtu_probing_gets_a_worker_through_a_black_hole(self):
-        with RoutedRun() as run:
+        with RoutedRun(change=FIRST_RUN) as run:
             far = run.network.add_host("far", round_trip_ms=300)
             for host in (far, run.leader):
                 host.sh("echo 1 > /proc/sys/net/ipv4/tcp_mtu_probing")
@@ -98,15 +100,19 @@ class Doctor(unittest.TestCase):
 class DeepQueues(unittest.TestCase):
     def check(self, store, up, queue_seconds):
         """Transfers of 6 MB cross 1 Mbit/s."""
-        sync = {"up": "fp32", "down": "int8"} if up else {"up": "int8", "down": "fp32"}
-        change = {"model": {"vocab": 49152}, "sync": sync | {"deadline": "10m"}}
+        if up:
+            change = first_run.settings({"model": {"vocab": 184320}})
+        else:
+            change = {"model": {"vocab": 49152}, "sync": {"up": "int8", "down": "fp32"}}
+        change = harness.merged(change, {"sync": {"deadline": "10m"}})
         with RoutedRun(store=store, change=change) as run:
             site = run.network.add_host("site")
             run.network.narrow(site, up, 1_000_000, queue_seconds)
             run.lead()
             worker = run.work(0, site, change={"bulk": {"max_rate": "none"}})
             run.wait_training()
-            print(*re.findall(r"\w+loaded bytes.*|dropped the conn", worker.log()), sep="\n")
+            transfers = r"\w+loaded bytes.*|synchronised.*|dropped the conn"
+            print(*re.findall(transfers, worker.log()), sep="\n")
             self.assertNotIn("is lost", run.coordinator.log())
             self.assertLessEqual(worker.log().count("dropped the connection"), 2)
 
@@ -125,8 +131,8 @@ class DeepQueues(unittest.TestCase):
 
 @harness.long
 class Stuck(unittest.TestCase):
-    def check_worker(self, *sides):
-        with RoutedRun(workers=2) as run:
+    def check_worker(self, *sides, change=None):
+        with RoutedRun(workers=2, change=change) as run:
             site, other = run.network.add_host("site"), run.network.add_host("other")
             run.lead()
             run.work(0, site)
@@ -151,7 +157,7 @@ class Stuck(unittest.TestCase):
         self.check_worker("iifname", "oifname")
 
     def test_rounds_stop_waiting_for_a_worker_whose_uploads_hang(self):
-        self.check_worker("iifname")
+        self.check_worker("iifname", change=FIRST_RUN)
 
     def start_island(self, run, hosts):
         """Only the first node has a token, and neither has an address in its file."""
@@ -170,7 +176,7 @@ class Stuck(unittest.TestCase):
 
     def test_an_island_whose_collective_hangs_names_its_ranks_and_exits(self):
         for after_a_round in (True, False):
-            with self.subTest(after_a_round=after_a_round), RoutedRun() as run:
+            with self.subTest(after_a_round=after_a_round), RoutedRun(change=FIRST_RUN) as run:
                 hosts = run.network.add_host("first"), run.network.add_host("second")
                 run.lead()
                 nodes = self.start_island(run, hosts)

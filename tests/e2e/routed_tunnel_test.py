@@ -13,7 +13,7 @@ from pathlib import Path
 import guide
 import harness
 import namespaces
-from routed_run import NAME, RoutedRun
+from routed_run import FIRST_RUN, NAME, RoutedRun
 
 SSH = Path(harness.ROOT, ".deps/ssh/bin")
 SECTION = guide.page("docs/deployment.md").partition("### Compute nodes without internet")[2]
@@ -51,7 +51,7 @@ class Tunnel(unittest.TestCase):
             if any(map(shutil.which, ("micromamba", "mamba", "conda"))):
                 self.skipTest("no sshd: run tests/setup")  # CI refuses this skip.
             self.skipTest("no sshd, and no micromamba, mamba or conda to install it")
-        run = self.run_ = self.enterContext(RoutedRun())
+        run = self.run_ = self.enterContext(RoutedRun(change=FIRST_RUN))
         self.login, self.node = run.network.add_host("login1"), run.network.add_host("node")
         self.enterContext(run.network.rules(f"iifname to-node oifname != {self.login.port} drop"))
         self.home = Path(run.path("home"))

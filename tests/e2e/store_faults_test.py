@@ -8,6 +8,7 @@ import shutil
 import signal
 import threading
 
+import first_run
 import harness
 import journal
 import store_run
@@ -15,20 +16,31 @@ from store_proxies import DROP, LOSE_REPLY, Balancer
 from store_run import StoreRun, local_digests
 
 SECOND_UPLOAD = r"PUT .*/uploads/f00/r000002/worker-1"
+MID_SECOND_SYNC = r"PUT .*/uploads/f08/r000002/worker-1"
 SECOND_OUTER_STEP = r"PUT .*/versions/f00/v000002-.*/theta/00001"
 JOURNAL_WRITE = r"PUT .*/journal/"
 DEPOSED = "another coordinator has taken over"
+# The embedding and the head have two slices each.
+FIRST_RUN = first_run.settings({"model": {"hidden": 32, "ffn": 64, "vocab": 8448}})
 
 
 def takeover_after(seconds):
     return {"store": {"takeover_after": f"{seconds}s"}}
 
 
+class FastRun(StoreRun):
+    """A run with the first run file's settings, whose programs reach the store through `front`."""
+
+    def __init__(self, server, change=None):
+        super().__init__(server, front=True, change=harness.merged(FIRST_RUN, change or {}))
+
+
 class Faults(store_run.StoreTest):
     def assert_unharmed(self, run):
-        self.assertEqual(run.finish(), local_digests())
+        fast = isinstance(run, FastRun)
+        self.assertEqual(run.finish(), local_digests(change=FIRST_RUN if fast else None))
         journal.check(self, run)
-        self.assert_accounted(run)
+        self.assert_accounted(run, first_run.FRAGMENTS if fast else 1)
 
     def start_standby(self, run):
         """Returns the leader and the standby, which the run treats as its coordinator."""
@@ -38,12 +50,12 @@ class Faults(store_run.StoreTest):
         run.wait_log(standby, "standing by")
         return leader, standby
 
-    def start_behind_balancer(self, run):
+    def start_behind_balancer(self, run, moment=SECOND_UPLOAD):
         """Starts the leader and the workers, and holds the run in its second round. The next
         coordinator gets a port of its own."""
         balancer = run.stack.enter_context(Balancer())
         balancer.add(run)
-        hold = run.front.hold(SECOND_UPLOAD)
+        hold = run.front.hold(moment)
         run.start_coordinator()
         run.start_workers(change={"coordinator": balancer.address})
         run.wait_held(hold)
@@ -57,7 +69,7 @@ class Faults(store_run.StoreTest):
         harness.require(undisturbed and "serving" not in standby.log(), "the leader still leads")
 
     def kill_leader_at(self, pattern, seconds, verdict=None):
-        with StoreRun(self.server, front=True, change=takeover_after(seconds)) as run:
+        with FastRun(self.server, change=takeover_after(seconds)) as run:
             hold = run.front.hold(pattern)
             run.start_all()
             run.wait_held(hold)
@@ -79,13 +91,13 @@ class Faults(store_run.StoreTest):
 
     @harness.margins(3, 15, 90)
     def test_a_standby_replaces_a_killed_leader(self, seconds):
-        self.kill_leader_at(SECOND_UPLOAD, seconds)
+        self.kill_leader_at(MID_SECOND_SYNC, seconds)
 
     @harness.long
     @harness.margins(3, 15, 90)
     def test_the_leader_is_killed_in_an_outer_step(self, seconds):
         self.kill_leader_at(SECOND_OUTER_STEP, seconds, DROP)
-        self.kill_leader_at(r"PUT .*/manifests/f00/v000002", seconds)
+        self.kill_leader_at(r"PUT .*/manifests/f08/v000002", seconds)
 
     @harness.long
     def test_the_leader_is_killed_before_the_reply_to_each_journal_write(self):
@@ -132,8 +144,8 @@ class Faults(store_run.StoreTest):
     @harness.long
     @harness.margins(3, 15, 90)
     def test_workers_leave_a_leader_that_is_cut_off_from_the_store(self, seconds):
-        with StoreRun(self.server, front=True, change=takeover_after(seconds)) as run:
-            balancer, hold, _ = self.start_behind_balancer(run)
+        with FastRun(self.server, change=takeover_after(seconds)) as run:
+            balancer, hold, _ = self.start_behind_balancer(run, MID_SECOND_SYNC)
             run.settings["store"]["endpoint"] = self.server.endpoint
             leader, standby = self.start_standby(run)
             balancer.add(run)
@@ -174,8 +186,8 @@ class Faults(store_run.StoreTest):
 
     @harness.long
     def test_a_standby_takes_over_at_once_after_a_clean_stop(self):
-        with StoreRun(self.server, front=True, change=takeover_after(3600)) as run:
-            hold = run.front.hold(SECOND_UPLOAD)
+        with FastRun(self.server, change=takeover_after(3600)) as run:
+            hold = run.front.hold(MID_SECOND_SYNC)
             run.start_all()
             run.wait_held(hold)
             leader, standby = self.start_standby(run)
@@ -186,7 +198,7 @@ class Faults(store_run.StoreTest):
 
     def test_a_new_machine_needs_only_the_run_file(self):
         change = takeover_after(2) | {"security": {"tls": "auto"}}
-        with StoreRun(self.server, front=True, change=change) as run:
+        with FastRun(self.server, change=change) as run:
 
             def invite(*arguments):
                 done = run.ctl("invite", *arguments)
@@ -196,7 +208,7 @@ class Faults(store_run.StoreTest):
             def status_as(name):
                 return run.tool("status", "--credentials", run.path(name))
 
-            hold = run.front.hold(SECOND_UPLOAD)
+            hold = run.front.hold(MID_SECOND_SYNC)
             run.start_coordinator()
             for name in ("kept", "gone"):
                 token = {"DILOCO_JOIN_TOKEN": invite(name, "--role", "operator")}
@@ -223,15 +235,16 @@ class Faults(store_run.StoreTest):
 
     @harness.long
     def test_a_new_machine_lacks_the_starting_weights_and_the_data_manifest(self):
-        with StoreRun(self.server, workers=1, rounds=1) as source:
+        change = {"model": FIRST_RUN["model"]}
+        with StoreRun(self.server, workers=1, rounds=1, change=change) as source:
             source.start_all()
             source.finish()
-            with StoreRun(self.server, front=True, change=takeover_after(2)) as run:
+            with FastRun(self.server, change=takeover_after(2)) as run:
                 self.assertEqual(source.ctl("export", "--out", run.path("start")).returncode, 0)
                 shutil.copytree(harness.data_dir(), run.path("data"))
                 run.settings["model"] = {"from": "start"}
                 run.settings["data"] |= {"assignment": "leased", "manifest": "data/dataset.json"}
-                hold = run.front.hold(SECOND_UPLOAD)
+                hold = run.front.hold(MID_SECOND_SYNC)
                 run.start_all()
                 run.wait_held(hold)
                 run.coordinator.kill()
@@ -241,7 +254,7 @@ class Faults(store_run.StoreTest):
                 run.start_coordinator()
                 hold.release()
                 run.finish()
-                self.assert_accounted(run)
+                self.assert_accounted(run, first_run.FRAGMENTS)
                 done = run.ctl("export", "--out", run.path("model"))
                 self.assertEqual(done.returncode, 0, done.stderr)
                 self.assertIn("config.json", os.listdir(run.path("model")))
@@ -266,7 +279,7 @@ class Faults(store_run.StoreTest):
             self.assertEqual([each["digest"] for each in run.status()["rounds"]], digests)
 
     def kill_aggregator(self, replaced):
-        with StoreRun(self.server, front=True) as run:
+        with FastRun(self.server) as run:
             hold = run.front.hold(SECOND_OUTER_STEP)
             run.start_coordinator()
             [aggregator] = run.start_aggregators(1)

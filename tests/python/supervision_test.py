@@ -65,6 +65,11 @@ class Supervision(unittest.TestCase):
     def test_a_rank_that_hangs_is_named(self) -> None:
         self.assertRegex(self.outcome(1, signal.pause), "Temporary.*rank 1: .* blocked for 10s")
 
+    def test_the_wait_for_a_rank_that_hangs_on_leaving_has_a_limit(self) -> None:
+        hang = mock.patch("diloco._ranks.Ranks.limit_waits", lambda _: signal.pause())
+        with mock.patch.multiple("diloco._ranks", _LEAST_PATIENCE_SECONDS=1, group_timeout=int):
+            self.assertRegex(self.outcome(1, hang.start), "Temporary.*rank 0 has waited 1 s")
+
     def test_a_bug_on_another_rank_is_not_temporary(self) -> None:
         self.assertRegex(self.outcome(1, lambda: 1 / 0), r"\bDilocoError.*rank 1: .* exception")
 

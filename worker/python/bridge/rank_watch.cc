@@ -5,7 +5,6 @@
 
 #include <algorithm>
 #include <array>
-#include <fstream>
 #include <set>
 #include <string>
 #include <thread>
@@ -14,6 +13,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/time/clock.h"
 #include "common/base/shutdown.h"
+#include "common/io/file_system.h"
 
 namespace diloco {
 namespace {
@@ -83,9 +83,12 @@ absl::Status RankWatch::Tick(const Options& options) {
 }
 
 bool RankWatch::HasRun() {
-  std::ifstream file(absl::StrCat("/proc/", parent_, "/stat"));
-  std::string now;
-  if (!std::getline(file, now)) return true;
+  // The file reports a size of 0, so ReadFile would return nothing. Its line
+  // is longer than 128 bytes, and has the CPU times before that.
+  const auto file = FileSystem::Posix()->OpenForRead(
+      absl::StrCat("/proc/", parent_, "/stat"));
+  std::string now(128, ' ');
+  if (!file.ok() || !(*file)->ReadAt(0, absl::MakeSpan(now)).ok()) return true;
   return std::exchange(counters_, now) != now;
 }
 

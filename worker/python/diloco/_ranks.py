@@ -2,6 +2,7 @@
 
 import contextlib
 import ctypes
+import math
 import time
 from collections.abc import Callable, Iterator
 from datetime import timedelta
@@ -13,6 +14,7 @@ import torch.distributed as dist
 
 from ._errors import DilocoError, TemporaryDilocoError
 from ._pulse import Activity
+from ._retry import request_retry
 from ._watchdog import waiting_for
 
 T = TypeVar("T")
@@ -20,6 +22,7 @@ T = TypeVar("T")
 _POLL = timedelta(seconds=0.5)
 _DEVICE_POLL_SECONDS = 1e-4
 _GRACE_SECONDS = 6  # When a site fails, its last bridge ends within this time of its first.
+_LEAST_PATIENCE_SECONDS = 600
 
 
 class Order(IntEnum):
@@ -61,6 +64,7 @@ class Ranks:
         self.failure: Callable[[float], DilocoError | None] | None = None
         self.activity = Activity()
         self.is_broken = False
+        self._patience = math.inf
         self._group = None
         if self.size > 1:
             with waiting_for("the other ranks", f"every rank must {duty}"):
@@ -126,6 +130,10 @@ class Ranks:
                 dist.all_gather_object(values, value, self._group)
         return values
 
+    def limit_waits(self) -> None:
+        """Call this once the bridges, which would find a rank that hangs, have ended."""
+        self._patience = max(group_timeout(), _LEAST_PATIENCE_SECONDS)
+
     def close(self) -> None:
         if self._group is not None and dist.is_initialized():
             dist.destroy_process_group(self._group)
@@ -145,14 +153,14 @@ class Ranks:
 
     def _wait(self, work: Any, is_gloo: bool = True) -> None:
         """Gives up if the site has failed, since a rank that has vanished closes no connection."""
-        deadline = None
+        begin, deadline = time.monotonic(), None
         while self.failure and not work.is_completed():
             if is_gloo:
                 with contextlib.suppress(RuntimeError):  # A failure is raised again below.
                     work.wait(_POLL)
             else:
                 time.sleep(_DEVICE_POLL_SECONDS)
-            if not work.is_completed() and (cause := self.failure(0)):
+            if not work.is_completed() and (cause := self.failure(0) or self._overdue(begin)):
                 # After any other failure, the leader may still send a better message.
                 is_lost = isinstance(cause, TemporaryDilocoError)
                 deadline = deadline or time.monotonic() + (0 if is_lost else _GRACE_SECONDS)
@@ -162,6 +170,15 @@ class Ranks:
                     ctypes.pythonapi.Py_IncRef(ctypes.py_object(self._group))
                     raise cause
         work.wait()
+
+    def _overdue(self, begin: float) -> DilocoError | None:
+        if time.monotonic() - begin < self._patience:
+            return None
+        request_retry()
+        return TemporaryDilocoError(
+            f"rank {self.rank} has waited {self._patience:g} s for the others to save their state; "
+            "check their nodes and the scratch directory, or raise the process group's timeout"
+        )
 
     @contextlib.contextmanager
     def _met(self) -> Iterator[None]:

@@ -321,6 +321,7 @@ class Session:
             return
         if self._watchdog:
             self._watchdog.close()
+        ranks.limit_waits()
         self.left_idle = order == Order.END_IDLE
         if first:
             self.finished, self.progress = True, 1.0

@@ -60,6 +60,8 @@ class Crash(unittest.TestCase):
                                 lambda: cluster.start_worker(1))
             self.assertEqual(first_run.finish(cluster), self.undisturbed)
 
+
+class LostWork(unittest.TestCase):
     @harness.alone
     def test_C7_3_killed_worker_loses_at_most_checkpoint_every_of_work(self):
         # Windows of several seconds, checkpoints in the middle of them.

@@ -12,6 +12,7 @@ import time
 import unittest
 from pathlib import Path
 
+import choices
 import harness
 from device_test import GPU_ENV, GPU_WORKER, train_local
 
@@ -219,11 +220,12 @@ class Syncs(Case):
 
     @harness.long
     def test_every_codec_and_shard_mode(self):
-        codecs = ("fp32", "fp16", "bf16", "int8", "int8_buckets", "int4", "e3m0", "topk2", "topk4")
+        codecs = choices.codecs()
         for i, codec in enumerate(codecs):
             # Four ranks are more than the model has frames.
             with self.subTest(codec):
-                self.check(2 + i // 3, SHARDS[i % 3], {"up": codec, "flatten": i in (1, 3, 5)})
+                flatten = codec in ("fp16", "int8", "int4")
+                self.check(2 + i // 3 % 3, SHARDS[i % 3], {"up": codec, "flatten": flatten})
 
     @harness.long
     def test_fragments_under_way_at_once(self):

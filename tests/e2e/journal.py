@@ -31,6 +31,12 @@ def check(test, cluster):
             key = (update["worker"], fragment_of(update), int(update["round"]))
             test.assertNotIn(key, committed)
             committed[key] = update["value"]
+        elif "update_withdrawn" in record:
+            withdrawn = record["update_withdrawn"]
+            number = int(withdrawn["round"])
+            for fragment in fragments:
+                if (fragment, number) not in by_round:
+                    committed.pop((withdrawn["worker"], fragment, number), None)
         elif "round_closed" in record:
             closed = record["round_closed"]
             fragment = fragment_of(closed)

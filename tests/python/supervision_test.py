@@ -58,6 +58,8 @@ class Supervision(unittest.TestCase):
             start_job(run, 2, main)
             other = run._forks[1 - victim]
             run.wait(lambda: other.exitcode is not None, "the other rank ends")
+            if harm is freeze_bridge:  # Only its own rank can end that bridge.
+                run.wait(lambda: run._forks[victim].exitcode is not None, "its own rank ends")
             seconds = time.time() - os.path.getmtime(run.path("harmed"))
             print(f"ended in {seconds:.1f} s", flush=True)
             return f"{Path(run.path(f'log-{1 - victim}')).read_text()}exit {other.exitcode}"

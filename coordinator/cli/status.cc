@@ -116,7 +116,10 @@ std::string EvalText(const v1::StatusResponse& status) {
     absl::StrAppend(
         &text, absl::StrFormat(", %.3f bits per byte", eval.bits_per_byte()));
   }
-  absl::StrAppend(&text, " at version ", eval.version(), "\n");
+  ModelVersion model = {eval.version()};
+  if (status.whole_rounds() && status.newest().version() == model.version)
+    model.round = status.newest().round();
+  absl::StrAppend(&text, " at ", model.Name(), "\n");
   for (const v1::EvalStatus::Set& set : eval.sets())
     absl::StrAppendFormat(&text, "            loss %.4f on %s\n", set.loss(),
                           Printable(set.name()));

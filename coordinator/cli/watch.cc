@@ -15,6 +15,7 @@
 #include "coordinator/cli/event_text.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
+#include "coordinator/cli/part_events.h"
 #include "coordinator/cli/round_table.h"
 #include "coordinator/core/round_grouper.h"
 
@@ -51,6 +52,7 @@ class Watcher {
       }
     }
     const size_t parts = status.whole_rounds() ? status.rounds_size() : 1;
+    PartEvents events(parts);
     RoundGrouper<RoundRow> rows(parts, [this](std::vector<RoundRow> group) {
       const RoundRow row = JoinRows(std::move(group));
       PrintOut(json_ ? JsonLine(RoundJson(row)) + "\n" : RoundLine(row));
@@ -83,7 +85,7 @@ class Watcher {
         if (rounds_) {
           print(table_.Feed(event));
         } else {
-          PrintEvent(event);
+          PrintEvent(event, events);
         }
         RETURN_IF_ERROR(FlushOutput());
         if (event.record().has_run_finished() && after_ > undone_until) {
@@ -125,14 +127,15 @@ class Watcher {
     }
   }
 
-  void PrintEvent(const v1::AdminEvent& event) {
+  void PrintEvent(const v1::AdminEvent& event, PartEvents& parts) {
     if (json_) {
       PrintOut(JsonLine(MessageToJson(event)) + "\n");
       return;
     }
+    v1::Record record = event.record();
+    if (!parts.Join(record)) return;
     PrintOut(absl::StrCat(FormatWallTime(event.unix_ms()), " #",
-                          event.sequence(), " ", EventText(event.record()),
-                          "\n"));
+                          event.sequence(), " ", EventText(record), "\n"));
   }
 
   static void PrintNote(const std::string& note) {

@@ -133,8 +133,9 @@ std::string Dropped(const State& state) {
     }
   }
   if (updates == 0) return "";
-  return absl::StrCat("; ", updates,
-                      " accepted updates that were not aggregated are dropped");
+  return absl::StrCat("; ", updates, " accepted ",
+                      state.parts > 1 ? "parts" : "updates",
+                      " that were not aggregated are dropped");
 }
 
 absl::Status CountUndoneSources(const RunArchive& archive,

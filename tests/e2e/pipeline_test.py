@@ -97,6 +97,9 @@ class Fast(unittest.TestCase):
             status = cluster.ctl("status").stdout
             self.assertNotIn("fragment", status)
             self.assertRegex(status, r"worker-0 +\S+ +3 ")
+            events = cluster.ctl("watch", "--from-start").stdout
+            self.assertNotIn("fragment", events)
+            self.assertEqual(events.count("update of worker-0 accepted"), 3)
             watched = cluster.ctl("watch", "--rounds", "--from-start", "--json").stdout
             rows = [json.loads(line) for line in watched.splitlines()]
             self.assertEqual([row["version"] for row in rows], [count, 2 * count, 3 * count])

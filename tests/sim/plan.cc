@@ -410,7 +410,12 @@ Plan DrawPlan(const SimOptions& options) {
   }
   if (options.preset != nullptr) FollowPreset(*options.preset, plan);
   if (options.store) policy.step.merge = "mean";
-  plan.step = absl::Seconds(3);
+  // With quick steps and dense faults, many faults strike in the middle of a
+  // sync.
+  const bool quick =
+      options.first_run && Stream(options.seed, "quick").Chance(0.5);
+  plan.step = quick ? absl::Milliseconds(100) : absl::Seconds(3);
+  const double faults_per_hour = options.faults_per_hour * (quick ? 15 : 1);
   if (stream.Chance(0.5)) policy.deadline = 3 * policy.interval * plan.step;
   plan.checkpoint_every = absl::Seconds(30);
   plan.nominal = static_cast<int64_t>(options.rounds) *
@@ -441,8 +446,8 @@ Plan DrawPlan(const SimOptions& options) {
   const Instant end = 4 * plan.nominal;
   Instant at = absl::ZeroDuration();
   while (options.faults_per_hour > 0) {
-    at += absl::Milliseconds(static_cast<int64_t>(
-        1000 * times.Exponential(3600 / options.faults_per_hour)));
+    at += absl::Milliseconds(
+        static_cast<int64_t>(1000 * times.Exponential(3600 / faults_per_hour)));
     if (at > end) break;
     plan.faults.push_back(DrawFault(options, plan.faults.size(), at));
   }

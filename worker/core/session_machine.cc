@@ -72,8 +72,7 @@ struct Part {
 // Versions come faster than it downloads them. It would never train if it kept
 // catching up, so it makes an update on the version that it has.
 bool IsOutrun(const HeldFragment& held, const SyncRules& rules) {
-  constexpr uint32_t kAttempts = 3;
-  return held.outrun >= kAttempts && CountsWhenLate(rules.late) &&
+  return held.outrun >= kCatchUpAttempts && CountsWhenLate(rules.late) &&
          !held.window.delivered;
 }
 

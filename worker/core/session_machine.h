@@ -48,6 +48,10 @@ struct Window {
   friend bool operator==(const Window&, const Window&) = default;
 };
 
+// After so many overtaken downloads, a worker trains on the version that it
+// has.
+inline constexpr uint32_t kCatchUpAttempts = 3;
+
 struct HeldFragment {
   std::optional<uint64_t>
       version;    // Of the anchor; none before the first pull.

@@ -219,6 +219,7 @@ absl::Status Outbox::Submit(const LeaseView& lease, uint64_t data_end) {
 
 void Outbox::StartSending(uint32_t fragment) {
   Copy& copy = copies_[fragment];
+  copy.late_round = 0;
   // Nobody wants it any more once the round's result is there.
   const uint64_t base = s_.local.fragments[fragment].window.base_version;
   // Sharing the link, all would arrive last, and no outer step could start.
@@ -246,6 +247,9 @@ void Outbox::StartSending(uint32_t fragment) {
     Sent sent = update.ok() ? Upload(fragment, *update, base, await_turn, next)
                             : Sent{update.status(), {}};
     next();
+    // Settle would ask about the parts of a closed round one after another.
+    if (offers && update.ok() && absl::IsCancelled(sent.outcome.status()))
+      sent.outcome = Upload(fragment, *update, UINT64_MAX).outcome;
     return sent;
   };
   s_.Report("uploading");
@@ -333,7 +337,7 @@ absl::Status Outbox::Settle(uint32_t fragment) {
   const std::optional<SpooledUpdate>& spooled = copies_[fragment].spooled;
   const Window& window = s_.local.fragments[fragment].window;
   if (!spooled.has_value() || spooled->round != window.round ||
-      window.delivered) {
+      window.delivered || copies_[fragment].late_round == window.round) {
     return absl::OkStatus();
   }
   s_.Report("uploading");
@@ -392,6 +396,7 @@ absl::Status Outbox::TakeOverOutcome(uint32_t fragment, const Sent& sent) {
     case UploadOutcome::Kind::kLate:
       // The work is carried on, and encoded again with what came after it.
       s_.trainer->SettleResidual(fragment, Trainer::Fate::kNotCounted);
+      if (s_.joined.settings.whole_rounds) copy.late_round = spooled.round;
       if (!s_.Reports(fragment)) break;
       DILOCO_LOG(WARNING) << "the update arrived after its round closed round="
                           << spooled.round << " worker=" << s_.options.worker

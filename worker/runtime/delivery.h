@@ -92,6 +92,7 @@ class Outbox {
     std::shared_ptr<Job<absl::StatusOr<SpooledUpdate>>> spooling;
     std::unique_ptr<Job<Sent>> sending;
     bool awaits_checkpoint = false;
+    uint64_t late_round = 0;  // The round that is known to lack this part.
     Instant hand_in_begin;
   };
 

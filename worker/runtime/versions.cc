@@ -215,17 +215,20 @@ absl::Status Inbox::CollectJob(uint32_t fragment, Leaving leaving) {
 void Inbox::StartJobs(const RunView& view) {
   if (s_.JobThreads() == nullptr) return;
   // With a quorum, many rounds close without this worker. Under the other late
-  // policies it would stay on its base, and the download go stale.
+  // policies it would stay on its base, and the download go stale. A distant
+  // worker that fetched a round's parts in turn might never catch up.
   const RunSettings& settings = s_.joined.settings;
-  const bool also_missed = settings.merge == MergeMode::kSlip &&
-                           (settings.late == LatePolicy::kCarry ||
-                            settings.late == LatePolicy::kReject);
+  const bool also_missed =
+      (settings.merge == MergeMode::kSlip || settings.whole_rounds) &&
+      (settings.late == LatePolicy::kCarry ||
+       settings.late == LatePolicy::kReject);
+  const uint32_t attempts = settings.whole_rounds ? kCatchUpAttempts : 1;
   for (const FragmentView& seen : view.fragments) {
     if (seen.fragment >= copies_.size()) continue;
     Copy& copy = copies_[seen.fragment];
     const HeldFragment& held = s_.local.fragments[seen.fragment];
     if (!held.version.has_value() || seen.version <= *held.version ||
-        !(held.window.delivered || (also_missed && held.outrun == 0)) ||
+        !(held.window.delivered || (also_missed && held.outrun < attempts)) ||
         AwaitsResult(held, seen.version) || copy.fetching != nullptr ||
         copy.fetched.has_value()) {
       continue;

@@ -369,7 +369,9 @@ void PrintTable(const sim::SimulationReport& report, absl::Duration real) {
       status.run, report.rounds.size(), status.folded_tokens,
       absl::FormatDuration(absl::Trunc(report.took, absl::Seconds(1))),
       absl::FormatDuration(absl::Trunc(real, absl::Seconds(1))));
+  if (status.whole_rounds) absl::PrintF("model: %s\n", status.newest.Name());
   for (const auto& fragment : status.fragments) {
+    if (status.whole_rounds) break;
     absl::PrintF("model: version %d, digest %s\n", fragment.version,
                  fragment.digest.Short());
   }

@@ -209,6 +209,29 @@ TEST_CASE("with a quorum and exact merges all fragments come to their end") {
   }
 }
 
+TEST_CASE("a distant worker catches up after missing a round of many parts") {
+  FaultFileSystem fs;
+  SimulationOptions options = Options(&fs, 4, 12);
+  RunSettings& settings = options.run.settings;
+  Policy& policy = options.run.policy;
+  settings.model.layers = 2;
+  settings.fragments = {FragmentPattern::kBalanced, 16, {}};
+  settings.stagger = policy.stagger = false;
+  settings.whole_rounds = policy.whole_rounds = true;
+  options.run.layout = *ModelLayout(settings.model, settings.fragments);
+  settings.layout_digest = options.run.layout.ComputeDigest();
+  policy.deadline = std::nullopt;
+  // Fetching the parts in turn would take longer than a round.
+  options.step_time = absl::Seconds(20) / kSteps;
+  options.workers[3].line.latency = absl::Milliseconds(400);
+  const auto report = Simulate(std::move(options));
+  REQUIRE(report.status().message() == "");
+  const auto with_all =
+      std::ranges::count(report->rounds, 4U, &RoundRow::updates);
+  CHECK(with_all < std::ssize(report->rounds));
+  CHECK(with_all >= 6);
+}
+
 TEST_CASE("late: next mixes with the version that has the worker's own work") {
   // Whether a worker that is behind gets an image or one change after the other
   // makes a difference in the last bits only.

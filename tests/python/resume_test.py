@@ -85,10 +85,31 @@ class State(unittest.TestCase):
             start(run, INTERVAL)
             saved = torch.load(path := run.path("site-0", "python", "state-0.pt"))
             saved["optimizers"][0]["parameters"]["embed.weight"]["state"]["exp_avg"] *= torch.nan
+            del saved["is_checked"]
             torch.save(saved, path)
             with self.assertLogs("diloco", "WARNING") as logs:
                 start(run, None)
             self.assertIn("state-0.pt is not finite", logs.output[0])
+
+    def test_intended_infinities_are_saved_and_restored(self):
+        def masked():
+            model = Net()
+            model.blocks[0].bias.data[0] = -torch.inf
+            return model
+
+        def with_bound(model):
+            optimizer, key = adam(model), model.embed.weight
+            bound = torch.tensor(torch.inf)
+            optimizer.register_step_post_hook(lambda *_: optimizer.state[key].update(bound=bound))
+            return optimizer
+
+        for build, make in ((masked, adam), (Net, with_bound)):
+            (initial := Net()).blocks[0].bias.requires_grad = False
+            with self.subTest(make.__name__), Run(initial) as run:
+                first, before, _ = start(run, INTERVAL, build(), make, exclude="blocks.0.bias")
+                last, after, _ = start(run, 0, build(), make, exclude="blocks.0.bias")
+                self.assertTrue(last.blocks[0].bias.equal(first.blocks[0].bias))
+                torch.testing.assert_close(after, before, rtol=0, atol=0)
 
     def test_state_keeps_its_types(self):
         def trained(steps):

@@ -5,14 +5,17 @@ import torch
 from ._tensors import has_values, local_part
 
 
-def is_finite(value: object) -> bool:
+def is_finite(value: object, allow_infinity: bool = False) -> bool:
     """Covers the tensors in nested dictionaries and lists, and copies none of them."""
     if isinstance(value, dict):
-        return all(map(is_finite, value.values()))
+        value = list(value.values())
     if isinstance(value, list | tuple):
-        return all(map(is_finite, value))
+        return all(is_finite(each, allow_infinity) for each in value)
     if not (isinstance(value, torch.Tensor) and has_values(values := local_part(value).detach())):
         return True
     if values.is_complex():
-        return is_finite([values.real, values.imag])
-    return not values.numel() or bool(torch.stack([values.min(), values.max()]).isfinite().all())
+        return is_finite([values.real, values.imag], allow_infinity)
+    if not values.numel():
+        return True
+    extremes = torch.stack([values.min(), values.max()])
+    return not extremes.isnan().any() if allow_infinity else bool(extremes.isfinite().all())

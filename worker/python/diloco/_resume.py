@@ -60,6 +60,7 @@ class Resume:
         self._directory = directory
         self._ranks = ranks
         self._optimizers = optimizers
+        self._masks = {id(each) for each in optimizers.tensors() if not is_finite(each)}
         self._keeps_state, self._keeps_data = parts != "data", parts != "state"
         self._optimizer = OptimizerState(selection, optimizers, ranks)
         self._local = LocalState(selection, entries, self._optimizer.named(), ranks)
@@ -190,7 +191,12 @@ class Resume:
     def _is_sound(self) -> bool:
         """Whether training is finite on all ranks. The bridge checks only a sync's fragments."""
         states = [member.state for member in self._optimizer.members]
-        if not self._ranks.most(not is_finite([*self._optimizers.tensors(), *states])):
+        # An infinity in the state may be a bound. One that does harm reaches the weights.
+        is_sound = is_finite(states, allow_infinity=True) and all(
+            is_finite(each, allow_infinity=id(each) in self._masks)
+            for each in self._optimizers.tensors()
+        )
+        if not self._ranks.most(not is_sound):
             return True
         if "check" not in self._failed:
             self._failed.add("check")
@@ -255,6 +261,7 @@ class Resume:
             "optimizers": self._optimizer.state(),
             "local": self._local.state(),
             "extra": self._extra.state(),
+            "is_checked": True,  # Earlier releases saved states that were not finite.
         }
 
     def _shards(self) -> int:
@@ -286,7 +293,7 @@ class Resume:
         saved = None
         with self._reported("read"):
             saved = self._read_state()
-        if saved and not is_finite(saved["optimizers"]):  # Earlier releases saved such states.
+        if saved and not (saved.get("is_checked") or is_finite(saved["optimizers"])):
             self._warn(f"{self._state_path} is not finite, so it is not used", self._is_sharded)
             saved = None
         found = self._ranks.collect(saved and (saved["shards"], saved["position"]))

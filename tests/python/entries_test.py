@@ -2,6 +2,7 @@
 
 import unittest
 from typing import Any
+from unittest import mock
 
 import torch
 from resume_test import start
@@ -63,6 +64,48 @@ class Entries(unittest.TestCase):
             diloco.load_export(last, run.path("export"))
         assert_holds(last, {"teacher": first.teacher, "head.bias": first.head.bias})
         self.assertEqual(last.calls, INTERVAL)
+
+    def test_a_change_that_the_checksum_misses_survives_a_restart(self) -> None:
+        def make() -> Any:
+            model = Mixed()
+            model.register_buffer("turn", torch.eye(16, dtype=torch.bool)[1])
+            return model
+
+        def change(model: Any, *_: object) -> None:
+            model.table += 1  # fp32 rounds this away.
+            model.turn = model.turn.roll(1)
+
+        with Run(first := make()) as run:
+            first.register_forward_hook(change)
+            start(run, INTERVAL, first)
+            last = start(run, 0, make())[0]
+        self.assertEqual(last.table.tolist(), first.table.tolist())
+        self.assertEqual(last.turn.tolist(), first.turn.tolist())
+
+    def test_load_export_keeps_what_a_start_after_the_run_has_restored(self) -> None:
+        with Run(Mixed(), rounds=1) as run:
+            first = start(run, None, Mixed(changes=True))[0]
+            last = start(run, None, Mixed())[0]
+            assert_holds(last, {"teacher": first.teacher})
+            run.export()
+            diloco.load_export(last, run.path("export"))
+        assert_holds(last, {"teacher": first.teacher})
+
+    def test_integers_are_saved_under_another_default_device(self) -> None:
+        model = Mixed()
+        with Run() as run, torch.device("meta"):
+            diloco.save_initial(model, run.path("other.safetensors"))
+
+    def test_stages_may_differ_in_whether_their_library_could_load_them(self) -> None:
+        def main() -> None:
+            rank = torch.distributed.get_rank()
+            files = {"config.json": "{}"} if rank else {}
+            with mock.patch("diloco._initial.pretrained_files", return_value=(files, [])):
+                stage = nn.ModuleDict({f"stage{rank}": Net()})
+                diloco.save_initial([stage], run.path("stages.safetensors"))
+
+        with Run(Net()) as run:
+            job(run, 2, main)
 
     def test_a_sharded_constant_may_change_on_one_rank(self) -> None:
         def make() -> Any:

@@ -25,9 +25,10 @@ def constants_file(selected: Selected, files: dict[str, str], ranks: Ranks) -> b
     `files` are the export's text files. With a library's configuration among them, the export
     already has the frozen weights that the library would save.
     """
-    if "adapter_config.json" in files:
+    exported = ranks.share(set(files))  # The stages of a pipeline may each have other files.
+    if "adapter_config.json" in exported:
         return b""
-    is_pretrained = "config.json" in files
+    is_pretrained = "config.json" in exported
     tensors = _integers(selected, ranks, with_counters=is_pretrained)
     tables = sorted(name for name in tensors if tensors[name].numel() > 1)
     if is_pretrained and tables and ranks.leads:
@@ -57,7 +58,7 @@ def _integers(selected: Selected, ranks: Ranks, with_counters: bool) -> dict[str
             )
         return {}
     own = {s.name: s.tensor.cpu().numpy().copy() for s in slots if holders[s.name] == ranks.rank}
-    found = {name: torch.tensor(each[name]) for each in ranks.collect(own) for name in each}
+    found = {name: torch.from_numpy(each[name]) for each in ranks.collect(own) for name in each}
     # Ranks that differ hold parts of a tensor, or different tensors under one name.
     different = {slot.name for slot in slots if not slot.tensor.cpu().equal(found[slot.name])}
     return {name: found[name] for name in found.keys() - set().union(*ranks.collect(different))}

@@ -82,12 +82,19 @@ class _Watch:
             return False
         tensor, before = stored_part(self.slot.held), self._stamp
         self._stamp = _stamp(self.slot)
-        # A write through `.data` leaves the stamp as it is.
-        if not in_full and self._stamp == before:
-            now = _sample(tensor)
-            if now.equal(self._sample.to(now)):
-                return False
-        return _checksum(tensor) != self._checksum
+        # A write through `.data` leaves the stamp as it is. The checksum rounds to fp32, and
+        # misses some permutations.
+        if not _are_same(_sample(tensor), self._sample):
+            return True
+        return (in_full or self._stamp != before) and _checksum(tensor) != self._checksum
+
+
+def _are_same(now: torch.Tensor, before: torch.Tensor) -> bool:
+    """A NaN equals a NaN here."""
+    before = before.to(now)
+    if now.equal(before):
+        return True
+    return now.shape == before.shape and bool((now.eq(before) | now.isnan() & before.isnan()).all())
 
 
 def _stamp(slot: Slot) -> tuple[int, int]:

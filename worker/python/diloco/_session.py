@@ -148,6 +148,7 @@ class Session:
                 directory = state_directory(scratch, self._lineage, self.position)
                 self.resume = Resume(directory, parts, selection, self.entries, optimizers, ranks)
                 self.resume.restore(self.position, self._lineage, self.finished)
+                self.entries.check()  # A constant that has been restored is local.
                 if self.finished:
                     self.resume.note_finish(self._lineage)
                     self.resume.report()

@@ -72,6 +72,13 @@ class Supervision(unittest.TestCase):
         with mock.patch.multiple("diloco._ranks", _LEAST_PATIENCE_SECONDS=1, group_timeout=int):
             self.assertRegex(self.outcome(1, hang.start), "Temporary.*rank 0 has waited 1 s")
 
+    @harness.long
+    def test_a_rank_that_ends_its_own_process_asks_for_a_retry(self) -> None:
+        with Run() as run, mock.patch.dict(os.environ, DILOCO_RETRY_FILE=run.path("retry")):
+            outcome = self.outcome(1, lambda: signal.raise_signal(signal.SIGKILL), signal.pause)
+            self.assertRegex(outcome, "exit 75")
+            self.assertTrue(os.path.exists(run.path("retry")))
+
     def test_a_bug_on_another_rank_is_not_temporary(self) -> None:
         self.assertRegex(self.outcome(1, lambda: 1 / 0), r"\bDilocoError.*rank 1: .* exception")
 

@@ -205,6 +205,7 @@ class Bridge:
             code = os.EX_TEMPFAIL if isinstance(error, TemporaryDilocoError) else 1
             threading.Timer(_EXIT_SECONDS, os._exit, [code]).start()  # The log may hang too.
             logger.error("rank %d exits, because its site has failed: %s", self._rank, error)
+            self._handed_over(error)  # torchrun does not pass the exit code on.
             os._exit(code)
 
     def _forward_logs(self) -> None:

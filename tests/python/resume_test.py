@@ -91,6 +91,19 @@ class State(unittest.TestCase):
                 start(run, None)
             self.assertIn("state-0.pt is not finite", logs.output[0])
 
+    def test_an_earlier_releases_infinity_is_restored_unless_it_is_in_a_momentum(self):
+        with Run(Net()) as run:
+            start(run, INTERVAL)
+            saved = torch.load(path := run.path("site-0", "python", "state-0.pt"))
+            del saved["is_checked"]
+            state = saved["optimizers"][0]["parameters"]["embed.weight"]["state"]
+            state["bound"] = torch.tensor(torch.inf)
+            torch.save(saved, path)
+            torch.testing.assert_close(start(run, 0)[1]["embed.weight"], state)
+            state["exp_avg"][0] = torch.inf
+            torch.save(saved, path)
+            self.assertFalse(start(run, 0)[1]["embed.weight"])
+
     def test_intended_infinities_are_saved_and_restored(self):
         def masked():
             model = Net()

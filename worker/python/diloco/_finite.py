@@ -4,6 +4,8 @@ import torch
 
 from ._tensors import has_values, local_part
 
+_MOMENTA = ("exp_avg", "momentum_buffer")
+
 
 def is_finite(value: object, allow_infinity: bool = False) -> bool:
     """Covers the tensors in nested dictionaries and lists, and copies none of them."""
@@ -19,3 +21,13 @@ def is_finite(value: object, allow_infinity: bool = False) -> bool:
         return True
     extremes = torch.stack([values.min(), values.max()])
     return not extremes.isnan().any() if allow_infinity else bool(extremes.isfinite().all())
+
+
+def is_poisoned(state: object) -> bool:
+    """Whether an optimiser's state has a NaN, or an infinity that a step adds to the weights."""
+    if isinstance(state, dict):
+        momenta = [state.get(key) for key in _MOMENTA]
+        return not is_finite(momenta) or any(map(is_poisoned, state.values()))
+    if isinstance(state, list | tuple):
+        return any(map(is_poisoned, state))
+    return not is_finite(state, allow_infinity=True)

@@ -16,7 +16,7 @@ from ._data import Place, Reader
 from ._entries import Entries
 from ._errors import DilocoError
 from ._extra_state import ExtraState
-from ._finite import is_finite
+from ._finite import is_finite, is_poisoned
 from ._local_state import LocalState
 from ._marks import FORMAT, Marks, load_saved
 from ._optimizer_state import OptimizerState
@@ -293,7 +293,7 @@ class Resume:
         saved = None
         with self._reported("read"):
             saved = self._read_state()
-        if saved and not (saved.get("is_checked") or is_finite(saved["optimizers"])):
+        if saved and not saved.get("is_checked") and is_poisoned(saved["optimizers"]):
             self._warn(f"{self._state_path} is not finite, so it is not used", self._is_sharded)
             saved = None
         found = self._ranks.collect(saved and (saved["shards"], saved["position"]))

@@ -6,6 +6,7 @@ import re
 import runpy
 import shutil
 import unittest
+from unittest import mock
 
 import torch
 from support import INTERVAL, ROOT, TOKENS, Net, Run, adam, assert_holds, data, diloco, step
@@ -123,6 +124,19 @@ class State(unittest.TestCase):
                 last, after, _ = start(run, 0, build(), make, exclude="blocks.0.bias")
                 self.assertTrue(last.blocks[0].bias.equal(first.blocks[0].bias))
                 torch.testing.assert_close(after, before, rtol=0, atol=0)
+
+    def test_a_rank_that_waits_for_its_saved_state_is_not_reported_as_blocked(self):
+        def read(resume):
+            resume._ranks.activity.report()  # This one covers the waits before the read.
+            reports.append(resume._ranks.activity.report())
+
+        reports = []
+        with Run(Net()) as run:
+            start(run, 1)
+            with mock.patch("diloco._pulse.Activity._has_worked", return_value=False):
+                with mock.patch("diloco._resume.Resume._read_state", read):
+                    start(run, 0)
+        self.assertEqual(reports, [b"busy"])
 
     def test_state_keeps_its_types(self):
         def trained(steps):

@@ -113,12 +113,13 @@ class Resume:
         """
         if not (self._position and self._seeks):
             return
-        if isinstance(self._pending, Place):
-            self._outcome = seek(reader, self._pending, self._ranks.rank)
-        elif self._pending:
-            self._outcome = seek_old(reader, self._pending, framework)
-        else:
-            self._outcome = Outcome("no place in the data was saved")
+        with self._ranks.activity.excused():
+            if isinstance(self._pending, Place):
+                self._outcome = seek(reader, self._pending, self._ranks.rank)
+            elif self._pending:
+                self._outcome = seek_old(reader, self._pending, framework)
+            else:
+                self._outcome = Outcome("no place in the data was saved")
         self._where = f"epoch {reader.epoch}, batch {reader.used}"
 
     def leave_data_alone(self, reason: str, is_fault: bool = False) -> None:

@@ -147,7 +147,8 @@ class Session:
             if parts and (self.running or self.finished) and isinstance(scratch, Path):
                 directory = state_directory(scratch, self._lineage, self.position)
                 self.resume = Resume(directory, parts, selection, self.entries, optimizers, ranks)
-                self.resume.restore(self.position, self._lineage, self.finished)
+                with ranks.activity.excused():
+                    self.resume.restore(self.position, self._lineage, self.finished)
                 self.entries.check()  # A constant that has been restored is local.
                 if self.finished:
                     self.resume.note_finish(self._lineage)

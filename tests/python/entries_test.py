@@ -1,5 +1,6 @@
 """Every entry of a state_dict() is synchronised, constant or local."""
 
+import io
 import unittest
 from typing import Any
 from unittest import mock
@@ -123,3 +124,30 @@ class Entries(unittest.TestCase):
 
         with Run(Net()) as run:
             job(run, 2, main)
+
+    def test_each_replica_gets_its_own_extra_state_back(self) -> None:
+        def main() -> None:
+            model, own = Mixed(), 4 + 400 * torch.distributed.get_rank()
+            model.register_forward_hook(lambda *_: setattr(model, "calls", own))
+            start(run, INTERVAL, model)
+            self.assertEqual(start(run, 0, Mixed())[0].calls, own)
+
+        with Run(Mixed()) as run:
+            job(run, 2, main)
+            with self.assertLogs("diloco", "WARNING") as logs:
+                self.assertEqual(start(run, 0, Mixed())[0].calls, 0)
+        self.assertRegex(str(logs.output), "must set _extra_state, .* from 2 to 1")
+
+    def test_extra_state_returns_to_its_kind_of_device(self) -> None:
+        def serialised(model: Any) -> bytes:
+            with mock.patch("torch.serialization.location_tag", return_value="cuda:3"):
+                torch.save({"calls": torch.tensor(model.calls)}, file := io.BytesIO())
+            return file.getvalue()
+
+        with Run(Mixed()) as run:
+            with mock.patch("diloco._extra_state._serialised", serialised):
+                start(run, 1, Mixed(changes=True))
+            with mock.patch("torch.serialization.default_restore_location") as move:
+                move.side_effect = lambda storage, _: storage
+                self.assertEqual(start(run, 0, Mixed())[0].calls, 1)
+        self.assertIn("cuda", [call.args[1] for call in move.call_args_list])

@@ -64,8 +64,8 @@ class Resume:
         self._keeps_state, self._keeps_data = parts != "data", parts != "state"
         self._optimizer = OptimizerState(selection, optimizers, ranks)
         self._local = LocalState(selection, entries, self._optimizer.named(), ranks)
-        self._extra = ExtraState(selection)
         self._is_sharded = self._optimizer.is_sharded or self._local.is_sharded
+        self._extra = ExtraState(selection, ranks, self._is_sharded)
         self._state_path = directory / f"state-{ranks.rank if self._is_sharded else 0}.pt"
         self._finished_path = directory / "finished"
         # Replicas have equal states, so one for each machine is enough.
@@ -179,10 +179,12 @@ class Resume:
     def save(self, position: int) -> None:
         """A start without a step leaves the earlier state, which it may have failed to use."""
         begin = time.monotonic()
-        if self._keeps_state and self._has_stepped and self._is_sound() and self._writes:
+        saves = self._keeps_state and self._has_stepped and self._is_sound()
+        extra = self._extra.states() if saves else []
+        if saves and self._writes:
             if self._has_unused_state:
                 self._keep_unused_state()
-            self._write(self._state_path, lambda: self._state(position))
+            self._write(self._state_path, lambda: self._state(position, extra))
             if self._state_path.exists():
                 with self._reported("write"):
                     self._old_state_path().unlink(missing_ok=True)
@@ -254,14 +256,14 @@ class Resume:
         )
         return ""
 
-    def _state(self, position: int) -> dict[str, Any]:
+    def _state(self, position: int, extra: object) -> dict[str, Any]:
         return {
             "format": FORMAT,
             "position": position,
             "shards": self._shards(),
             "optimizers": self._optimizer.state(),
             "local": self._local.state(),
-            "extra": self._extra.state(),
+            "extra_by_rank": extra,
             "is_checked": True,  # Earlier releases saved states that were not finite.
         }
 
@@ -313,7 +315,8 @@ class Resume:
                     is_warm, problems = self._optimizer.restore(saved["optimizers"], misfits)
             (self._restored if is_warm else self._left_out).append(_OPTIMIZER)
         names, lost = self._local.restore(saved["local"])
-        lost += self._extra.restore(saved.get("extra", {}))
+        unset = self._ranks.collect(self._extra.restore(saved.get("extra_by_rank", [{}])))
+        lost += sorted(set().union(*unset))
         self._restored += [f"{_LOCAL} ({listed_names(names)})"] * bool(names)
         self._left_out += [f"some {_LOCAL}"] * bool(lost)
         if saved["position"] is None and not finished:

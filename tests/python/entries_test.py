@@ -50,7 +50,7 @@ class Entries(unittest.TestCase):
             model.teacher.zero_()
             run.export("--dtype", "bf16")
             with self.assertLogs("diloco", "WARNING"):
-                diloco.load_export(model, run.path("export"))
+                diloco.load_export(model, run.path("export"), frozen=True)
             assert_holds(model, {"table": Mixed().table, "teacher": Mixed().teacher})
             diloco.load_export(Net(norm=nn.BatchNorm1d), run.path("export"))
 
@@ -62,7 +62,7 @@ class Entries(unittest.TestCase):
                 last = start(run, 1, Mixed())[0]
             self.assertRegex(str(logs.output), "changed head.bias, .*changed teacher, ")
             run.export()
-            diloco.load_export(last, run.path("export"))
+            diloco.load_export(last, run.path("export"), frozen=True)
         assert_holds(last, {"teacher": first.teacher, "head.bias": first.head.bias})
         self.assertEqual(last.calls, INTERVAL)
 
@@ -89,7 +89,7 @@ class Entries(unittest.TestCase):
             last = start(run, None, Mixed())[0]
             assert_holds(last, {"teacher": first.teacher})
             run.export()
-            diloco.load_export(last, run.path("export"))
+            diloco.load_export(last, run.path("export"), frozen=True)
         assert_holds(last, {"teacher": first.teacher})
 
     def test_integers_are_saved_under_another_default_device(self) -> None:
@@ -151,3 +151,17 @@ class Entries(unittest.TestCase):
                 move.side_effect = lambda storage, _: storage
                 self.assertEqual(start(run, 0, Mixed())[0].calls, 1)
         self.assertIn("cuda", [call.args[1] for call in move.call_args_list])
+
+    def test_load_export_keeps_the_scripts_frozen_weights(self) -> None:
+        model = Mixed()
+        with Run(Mixed().bfloat16()) as run:
+            run.export()
+            with self.assertNoLogs("diloco", "WARNING"):
+                diloco.load_export(model, run.path("export"))
+                diloco.load_export(model, run.path("export"), frozen=True)
+            assert_holds(model, {"teacher": Mixed().teacher})
+            model.load_state_dict(own := {"teacher": torch.rand(5000)}, strict=False)
+            with self.assertLogs("diloco", "WARNING") as logs:
+                diloco.load_export(model, run.path("export"))
+        assert_holds(model, own)
+        self.assertRegex(str(logs.output), "frozen teacher, .*frozen=True")

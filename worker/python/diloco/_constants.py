@@ -12,7 +12,7 @@ from ._entries import has_changed
 from ._ranks import Ranks
 from ._select import Selected
 from ._shards import overwrite
-from ._tensors import Names, has_integers, has_values, listed_names
+from ._tensors import FLOATS, Names, has_integers, has_values, listed_names
 
 CONSTANTS_FILE = "constants.safetensors"
 
@@ -64,11 +64,14 @@ def _integers(selected: Selected, ranks: Ranks, with_counters: bool) -> dict[str
     return {name: found[name] for name in found.keys() - set().union(*ranks.collect(different))}
 
 
-def load_constants(names: Names, directory: Path) -> None:
-    """Sets those that the model has, unless it trains them or a loop has changed them."""
+def load_constants(names: Names, directory: Path, frozen: bool) -> None:
+    """Sets those that the model has, unless it trains them or a loop has changed them.
+
+    Floats need `frozen`, because weights that the script has loaded look like random ones.
+    """
     if not (directory / CONSTANTS_FILE).exists():
         return
-    saved, replaced = load_file(directory / CONSTANTS_FILE), {}
+    saved, replaced, kept = load_file(directory / CONSTANTS_FILE), {}, {}
     for slot in names.slots():
         if has_changed(slot) or slot.held.requires_grad:
             continue
@@ -79,12 +82,30 @@ def load_constants(names: Names, directory: Path) -> None:
             if whole is None or whole.shape != tuple(shard.shape):
                 continue
             values = whole[shard.box.within(Box((0,) * whole.ndim, whole.shape))].to(shard.values)
-            if not values.equal(shard.values.to(whole.dtype).to(values)):  # The file has no fp64.
+            if _agree(values, shard.values):
+                continue
+            if has_integers(slot.held):
                 overwrite(shard.values, values)
                 replaced[shard.name] = True
+            elif frozen:
+                overwrite(shard.values, values)
+            else:
+                kept[shard.name] = True
+    if kept:
+        logger.warning(
+            "the model keeps its own values in the frozen %s, but the run was trained with others; "
+            "to load those, pass frozen=True to load_export",
+            listed_names(list(kept)),
+        )
     if replaced:
         logger.warning(
             "load_export has given the constant %s the values that save_initial saw; if the model "
             "needs others, set them afterwards",
             listed_names(list(replaced)),
         )
+
+
+def _agree(saved: torch.Tensor, own: torch.Tensor) -> bool:
+    """Whether `saved` is `own`, perhaps rounded to a lower precision."""
+    dtypes = FLOATS if own.is_floating_point() else (own.dtype,)
+    return any(saved.equal(own.to(dtype).to(saved)) for dtype in dtypes)

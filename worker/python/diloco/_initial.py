@@ -127,12 +127,20 @@ def _attachments(names: Names, slots: list[Slot], ranks: Ranks) -> Iterator[byte
 
 
 def load_export(
-    model: Model, directory: str | os.PathLike[str], *, shards: Shards | None = None
+    model: Model,
+    directory: str | os.PathLike[str],
+    *,
+    shards: Shards | None = None,
+    frozen: bool = False,
 ) -> None:
     """Copies the tensors of an export into `model`, or raises before it has changed any.
 
     Each rank reads its own parts. If the model has DTensors, is a list of stages or comes with
     `shards`, every rank must call this.
+
+    Args:
+        frozen: Also load the frozen weights in `constants.safetensors`. Otherwise the model keeps
+            its own, with a warning if they differ beyond rounding.
     """
     names = Names(as_module(model), declare=shards)
     slots = [slot for slot in names.slots() if slot.held.layout == torch.strided]
@@ -159,7 +167,7 @@ def load_export(
             listed(missing),
         )
     _load_parts(parts, sources)
-    load_constants(names, Path(directory))
+    load_constants(names, Path(directory), frozen)
 
 
 def _load_parts(parts: list[Shard], sources: dict[str, Any]) -> None:

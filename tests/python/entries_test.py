@@ -7,7 +7,7 @@ from unittest import mock
 
 import torch
 from resume_test import start
-from support import INTERVAL, Net, Run, adam, assert_holds, diloco
+from support import INTERVAL, Net, Run, adam, assert_holds, data, diloco, step
 from torch import nn
 from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.fsdp import fully_shard
@@ -165,3 +165,19 @@ class Entries(unittest.TestCase):
                 diloco.load_export(model, run.path("export"))
         assert_holds(model, own)
         self.assertRegex(str(logs.output), "frozen teacher, .*frozen=True")
+
+    def test_a_merge_after_the_loop_is_not_restored_but_the_loops_change_is(self) -> None:
+        # The last step's sync comes after the merge. The sample misses element 1.
+        for steps, merged in ((INTERVAL, slice(None)), (INTERVAL + 3, slice(1, 2))):
+            with self.subTest(steps=steps), Run(model := Mixed()) as run:
+                with self.assertLogs("diloco", "WARNING") as logs:
+                    with run.worker(model, optimizer := adam(model)) as worker:
+                        for number, batch in enumerate(worker.batches(data(0)), 1):
+                            step(model, optimizer, batch)
+                            model.head.bias.data += number >= steps - 1
+                            if number == steps:
+                                break
+                        model.teacher.data[merged] += 1
+                wanted = {"teacher": Mixed().teacher, "head.bias": model.head.bias}
+                assert_holds(start(run, 0, Mixed())[0], wanted)
+                self.assertIn("the change to teacher showed only after", str(logs.output))

@@ -15,6 +15,7 @@ class LocalState:
     """Covers every tensor of the state_dict() that is not synchronised.
 
     A tensor that is neither trainable nor has changed is the script's to set, so it is not saved.
+    Nor is a frozen weight that changed only after the last step.
     """
 
     def __init__(
@@ -82,6 +83,7 @@ class LocalState:
                 lost += [name] * bool(entry or tensor.requires_grad)
                 continue
             restored.append(name)
+            self._entries.note_restored(name)
         problem = f"no saved values fit {listed_names(lost)}, which stay local"
         return restored, [problem] * bool(lost)
 
@@ -90,8 +92,8 @@ class LocalState:
         return held | self._outside
 
     def _changed(self) -> dict[str, torch.Tensor]:
-        unchanged = self._entries.unchanged
-        return {name: tensor for name, tensor in self._tensors().items() if name not in unchanged}
+        left_out = self._entries.unchanged.keys() | self._entries.late
+        return {name: tensor for name, tensor in self._tensors().items() if name not in left_out}
 
 
 def _is_kept(tensor: torch.Tensor) -> bool:

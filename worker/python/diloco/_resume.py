@@ -59,6 +59,7 @@ class Resume:
         self.has_lost_place = False  # It is final after the first step.
         self._directory = directory
         self._ranks = ranks
+        self._entries = entries
         self._optimizers = optimizers
         self._masks = {id(each) for each in optimizers.tensors() if not is_finite(each)}
         self._keeps_state, self._keeps_data = parts != "data", parts != "state"
@@ -135,6 +136,8 @@ class Resume:
             if self._outcome is None:
                 self.leave_data_alone("the loop does not use batches()", bool(self._pending))
             self.report()
+        if self._keeps_state:
+            self._entries.note_step()
         if reader and self._keeps_data:
             reader.note_step()
             self.reader = reader

@@ -91,7 +91,9 @@ bool IsSending(const RoundContext& round, const std::string& worker) {
 // Returns the time by which an upload must end to count in the round.
 Instant LatestCompletion(const RoundContext& round,
                          const std::vector<WholeUpdate>& updates) {
-  const Instant deadline = round.now + DeadlineLeft(round);
+  // At the deadline itself, only complete uploads count.
+  const Instant deadline =
+      round.now + DeadlineLeft(round) - absl::Nanoseconds(1);
   std::vector<Instant> ends;
   for (const WholeUpdate& whole : updates) {
     if (!round.open().late.contains(whole.update.worker))
@@ -195,7 +197,7 @@ RoundContext WithWholeUpdates(RoundContext round) {
   }
   const Instant latest = LatestCompletion(round, updates);
   for (WholeUpdate& update : updates) {
-    if (update.absent > 0 && update.complete_at >= latest) continue;
+    if (update.absent > 0 && update.complete_at > latest) continue;
     whole->awaits_parts |= !update.known;
     if (!update.known) continue;
     const std::string name = update.update.worker;

@@ -39,8 +39,10 @@ DILOCO_FIELDS(SettingsReport, fencing, revision, in_force, accepted);
 void EncodeStatus(const StatusReport& report, v1::StatusResponse* out) {
   ToWire(report, out);
   out->set_build(BuildVersion());
-  out->mutable_newest()->set_version(report.newest.version);
-  out->mutable_newest()->set_round(report.newest.round);
+  if (report.whole_rounds) {
+    out->mutable_newest()->set_version(report.newest.version);
+    out->mutable_newest()->set_round(report.newest.round);
+  }
   out->set_ready(report.not_ready.empty());
   uint32_t fragment = 0;
   for (v1::RoundStatus& round : *out->mutable_rounds())

@@ -77,7 +77,9 @@ class Upgrade(unittest.TestCase):
         self.resume_in_mid_sync(RUNS / "41b1de3/fast_tensors")
 
     def test_a_fast_run_whose_version_numbers_have_shifted(self):
-        self.resume(RUNS / "41b1de3/fast_shifted")
+        # Its part of a round leaves a budget that is no whole number of steps. Release 0.5.0
+        # has a higher loss, because it ends the schedule with the fragments that are ahead.
+        self.resume(RUNS / "41b1de3/fast_shifted", extra_tokens=32, loss_ratio=0.975)
 
     def test_partial_steps_and_last_calls_replay(self):
         done = harness.run([harness.CTL, "verify", RUNS.parent / "partial_rounds/state"])
@@ -89,7 +91,7 @@ class Upgrade(unittest.TestCase):
         rounds = self.resume(source)
         self.assertEqual([len(closed["members"]) for closed in rounds], 6 * 16 * [2])
 
-    def resume(self, source, same_loss=True):
+    def resume(self, source, same_loss=True, extra_tokens=0, loss_ratio=1):
         """Returns the journal's records of closed rounds."""
         expected = json.loads((source / "expected.json").read_text())
         with open_run(source) as run:
@@ -106,11 +108,12 @@ class Upgrade(unittest.TestCase):
                 self.assertIn("state=checkpoint", worker.log())
                 self.assertNotIn("encoded again", worker.log())
             status = run.status()
-            self.assertEqual(status["folded_tokens"], status["train_tokens"])
+            self.assertEqual(status["folded_tokens"], status["train_tokens"] + extra_tokens)
             self.check_pending_updates_count_once(run, pending)
             # Other kernels round differently, so the final digest cannot be compared.
             if same_loss:
-                self.assertAlmostEqual(run.final_loss() / expected["final_loss"], 1, delta=0.005)
+                ratio = run.final_loss() / expected["final_loss"]
+                self.assertAlmostEqual(ratio, loss_ratio, delta=0.005)
             for command in ("verify", "ledger"):
                 done = run.ctl(command, run.path("state"))
                 self.assertEqual(done.returncode, 0, done.stdout + done.stderr)

@@ -123,10 +123,14 @@ TEST_CASE("a quorum waits for an equally fast upload that has no offer") {
   PartsRun run({"a", "b"});
   run.policy.quorum = 1;
   run.seconds_a_part = 1;
+  run.now += absl::Seconds(10);
   run.Send("b", run.Trained("b"), 0);
   run.Begin("a", 1);
   REQUIRE(run.open());
-  run.SendAll("b", run.Trained("b"));
+  for (uint32_t f = 1; f < PartsRun::kParts; ++f) {
+    run.now += absl::Seconds(1);
+    for (const char* name : {"b", "a"}) run.Send(name, run.Trained(name), f);
+  }
   CHECK(MemberNames(run.closed()) == Names{"a", "b"});
 }
 

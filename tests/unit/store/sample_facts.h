@@ -137,7 +137,25 @@ inline std::vector<Fact> SampleFacts() {
                    true},
       KeepChanged{{7, {4, 3}, 3}, 2, 1, "is pinned"},
       EpochStarted{3, "nonce003", 0, 0, Cadence{50, true}},
-      UpdateWithdrawn{4, "b", "it was lost"}};
+      UpdateWithdrawn{4, "b", "it was lost"},
+      EpochStarted{4, "nonce004", 0, 0, Cadence{100, false, 2}},
+      RoundOpened{1, 4, 3, {}, {}, absl::Seconds(5), "of two parts", 2},
+      RoundClosed{1,
+                  4,
+                  {{"a",
+                    7,
+                    Sha256("a"),
+                    7,
+                    {1, 2},
+                    UpdateNorm{3, 4},
+                    {{Sha256("part"), 5}}}},
+                  {},
+                  2.5,
+                  absl::Seconds(3),
+                  {},
+                  "in part",
+                  {},
+                  {{"b", 1, 2}}}};
 }
 
 }  // namespace diloco

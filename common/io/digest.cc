@@ -19,7 +19,7 @@ namespace {
 
 static_assert(kDigestRunBytes == kSha256Lanes * kDigestBlockBytes);
 // With fewer blocks at hand the lanes are no faster than OpenSSL.
-constexpr size_t kFewestLanes = 9;
+size_t FewestLanes() { return HasShaInstructions() ? 9 : 2; }
 
 struct ContextDeleter {
   void operator()(EVP_MD_CTX* context) const { EVP_MD_CTX_free(context); }
@@ -51,25 +51,27 @@ Digest End(EVP_MD_CTX* context) {
 
 // Whole blocks, on all cores.
 void HashBlocks(const char* bytes, absl::Span<Digest> digests) {
-  // Lanes pay unless they leave most cores idle.
+  // Lanes pay unless they leave most cores idle. Without SHA instructions, they
+  // take about as long as the two blocks that each core would get.
   const bool lanes =
-      HasSha256Lanes() && digests.size() >= 4u * ParallelThreads();
+      HasSha256Lanes() &&
+      (!HasShaInstructions() || digests.size() >= 4u * ParallelThreads());
   const size_t group = lanes ? kSha256Lanes : 2;
   ParallelFor((digests.size() + group - 1) / group, [&](int64_t i) {
     const char* first = bytes + i * group * kDigestBlockBytes;
     const absl::Span<Digest> out = digests.subspan(i * group, group);
-    if (out.size() >= kFewestLanes) {
+    if (out.size() >= FewestLanes() && lanes) {
       std::copy_n(Sha256Lanes(first, kDigestBlockBytes, out.size()).begin(),
                   out.size(), out.begin());
       return;
     }
-    if (const auto pair = out.size() == 2 ? Sha256Pair(first, kDigestBlockBytes)
-                                          : std::nullopt) {
-      std::copy_n(pair->begin(), 2, out.begin());
-      return;
-    }
     for (size_t j = 0; j < out.size(); ++j) {
-      out[j] = Sha256({first + j * kDigestBlockBytes, kDigestBlockBytes});
+      const char* block = first + j * kDigestBlockBytes;
+      const auto pair = j + 1 < out.size()
+                            ? Sha256Pair(block, kDigestBlockBytes)
+                            : std::nullopt;
+      out[j] = pair ? pair->front() : Sha256({block, kDigestBlockBytes});
+      if (pair) out[++j] = pair->back();
     }
   });
 }

@@ -212,13 +212,17 @@ __attribute__((target("sha,ssse3"))) void CompressPair(
 
 }  // namespace
 
-std::optional<std::array<Digest, 2>> Sha256Pair(const char* first,
-                                                size_t bytes) {
+bool HasShaInstructions() {
   static const bool has = [] {
     unsigned a = 0, b = 0, c = 0, d = 0;
     return __get_cpuid_count(7, 0, &a, &b, &c, &d) && (b & bit_SHA) != 0;
   }();
-  if (!has) return std::nullopt;
+  return has;
+}
+
+std::optional<std::array<Digest, 2>> Sha256Pair(const char* first,
+                                                size_t bytes) {
+  if (!HasShaInstructions()) return std::nullopt;
   uint32_t state[2][8];
   for (int i = 0; i < 8; ++i)
     state[0][kPairSlot[i]] = state[1][kPairSlot[i]] = kInitial[i];
@@ -251,6 +255,8 @@ std::array<Digest, kSha256Lanes> Sha256Lanes(const char* first, size_t bytes,
 std::optional<std::array<Digest, 2>> Sha256Pair(const char*, size_t) {
   return std::nullopt;
 }
+
+bool HasShaInstructions() { return false; }
 
 bool HasSha256Lanes() { return false; }
 

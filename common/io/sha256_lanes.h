@@ -24,6 +24,8 @@ bool HasSha256Lanes();
 std::array<Digest, kSha256Lanes> Sha256Lanes(const char* first, size_t bytes,
                                              size_t count);
 
+bool HasShaInstructions();
+
 // The same for two inputs, with the SHA instructions. Absent without them.
 std::optional<std::array<Digest, 2>> Sha256Pair(const char* first,
                                                 size_t bytes);

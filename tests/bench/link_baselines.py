@@ -1,11 +1,12 @@
 """One site of a baseline in link_bench.py. It prints a line before each sync, until it is ended.
 
-Usage: link_baselines.py gloo|torchft RANK SITES PARAMETERS PIECES OWN_IP FIRST_SITE_IP
+Usage: link_baselines.py gloo|torchft RANK SITES PARAMETERS PIECES OWN_IP FIRST_SITE_IP IDLE_SECONDS
 """
 
 import datetime
 import itertools
 import sys
+import time
 
 import torch
 import torch.distributed as dist
@@ -72,10 +73,11 @@ def torchft_syncs(rank, sites, parameters, pieces, own_ip, first_ip):
 
 
 def main():
-    system, *numbers, own_ip, first_ip = sys.argv[1:]
+    system, *numbers, own_ip, first_ip, idle = sys.argv[1:]
     torch.set_num_threads(1)
     syncs = {"gloo": gloo_syncs, "torchft": torchft_syncs}[system]
     for _ in syncs(*map(int, numbers), own_ip, first_ip):
+        time.sleep(float(idle))
         print("a sync begins", flush=True)
 
 

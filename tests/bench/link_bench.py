@@ -34,28 +34,33 @@ SYSTEMS = (*BASELINES, "ours", "ours-fp16")
 EQUAL_BYTES = {"up": "fp16", "down": "fp16", "stagger": False}
 TARGET_CASE = {"site_mbit": 50, "coordinator_mbit": 500, "round_trip_ms": 0, "sites": 4}
 LEAST_SPEED_UP = 2.3
+GOODPUT = 1448 / 1500  # The share of a packet that is left after the headers of IP and TCP.
 LEAST_SHARE = 0.85
 
 
 def cases(args):
     """Yields the key of each row to measure. Gloo comes first, since ours is compared with it."""
     systems = [system for system in SYSTEMS if system in args.systems]
+    conditions = args.loss, args.idle, args.congestion
     for sites, round_trip, system in itertools.product(args.sites, args.round_trip, systems):
         for coordinator in [0] if system in BASELINES else args.coordinator:
             if system != "ours-fp16" or (sites == 4 and coordinator >= sites * args.link):
-                key = system, args.link, coordinator, round_trip, sites
+                key = system, args.link, coordinator, round_trip, *conditions, sites
                 yield dict(zip(link_results.KEY, key, strict=True))
 
 
 def measure(case, args):
     system, sites, coordinator = case["system"], case["sites"], case["coordinator_mbit"]
-    with Links(sites, args.link, case["round_trip_ms"], args.queue) as links:
+    round_trip = case["round_trip_ms"]
+    with Links(sites, args.link, round_trip, args.queue, args.loss, args.congestion) as links:
         if system in BASELINES:
-            return case | link_systems.measure_baseline(links, system, args.rounds)
+            return case | link_systems.measure_baseline(links, system, args.rounds, args.idle)
         sync = link_systems.first_sync_settings() | args.sync if system == "ours" else EQUAL_BYTES
-        row = case | link_systems.measure_ours(links, sync, coordinator, args.rounds)
+        row = case | link_systems.measure_ours(links, sync, coordinator, args.rounds, args.idle)
     megabits = min(args.link, coordinator / sites)
-    return row | {"share": round(8 * row["payload_mb"] / megabits / row["seconds"], 3)}
+    sending = 8 * row["payload_mb"] / megabits
+    limit = sending / GOODPUT + round_trip / 1000
+    return row | {"share": round(sending / row["seconds"], 3), "limit_seconds": round(limit, 3)}
 
 
 def speed_up(row, known):
@@ -66,6 +71,7 @@ def speed_up(row, known):
 
 def describe(row, ratio):
     case = f"{row['system']}, {row['sites']} sites, {row['round_trip_ms']} ms"
+    case += f", {row['loss_percent']:g}% loss, {row['congestion']}, idle {row['idle_seconds']:g} s"
     if row["coordinator_mbit"]:
         case += f", coordinator at {row['coordinator_mbit']} Mbit/s"
     time = f"{row['seconds']:.2f} s ({' '.join(f'{each:.2f}' for each in row['syncs'])})"
@@ -80,14 +86,15 @@ def describe(row, ratio):
     if "share" in row:
         lines.append(
             f"{row['share']:.0%} of the link's limit for {row['payload_mb']:.2f} MB; "
-            f"sync: {json.dumps(row['sync'])}"
+            f"{row['seconds'] / row['limit_seconds']:.2f} times the physical limit of "
+            f"{row['limit_seconds']:.2f} s; sync: {json.dumps(row['sync'])}"
         )
     return "\n  ".join(lines)
 
 
 def missed_target(row, ratio):
     """Says which target a row misses, if any."""
-    if any(row[name] != value for name, value in TARGET_CASE.items()):
+    if any(row[name] != value for name, value in (TARGET_CASE | link_results.CONDITIONS).items()):
         return None
     if row["system"] == "ours-fp16":
         return row["share"] < LEAST_SHARE and f"at least {LEAST_SHARE:.0%} of the link's limit"
@@ -107,6 +114,9 @@ def parse_arguments():
     add("--coordinator", type=int, nargs="+", default=[500, 50], help="Mbit/s each way")
     add("--link", type=int, default=50, help="a site's Mbit/s each way")
     add("--queue", type=int, default=100, help="ms of traffic that a link's queue holds")
+    add("--loss", type=float, default=0, help="percent of packets that are lost, each way")
+    add("--idle", type=float, default=0, help="seconds for which the links idle before each sync")
+    add("--congestion", choices=("cubic", "bbr"), default="cubic", help="of every connection")
     add("--rounds", type=int, default=3, help="how many syncs are measured")
     add("--sync", type=json.loads, default={}, help="run-file keys to change in `ours`, as JSON")
     add("--results", type=Path, default=link_results.FILE, help="the file of saved figures")
@@ -114,6 +124,10 @@ def parse_arguments():
     args = parser.parse_args()
     if min(args.sites) < 2 or min(args.rounds, args.link, args.queue, *args.coordinator) < 1:
         parser.error("a case needs at least two sites, and positive rates, queues and rounds")
+    if not 0 <= args.loss < 100 or args.idle < 0:
+        parser.error("--loss must be at least 0 and under 100, and --idle at least 0")
+    if args.idle and not link_systems.PACED_WORKER.exists():
+        parser.error(f"--idle needs {link_systems.PACED_WORKER}: build that target")
     if not any(cases(args)):
         parser.error("ours-fp16 needs four sites, and a coordinator as fast as all of them")
     if "torchft" in args.systems and not importlib.util.find_spec("torchft"):

@@ -1,6 +1,6 @@
 """The network of link_bench.py: rate-limited sites and a coordinator around one router.
 
-Run as a program on the router, this file delays packets, because not every kernel has netem.
+Run as a program on the router, this file delays and drops packets, as not every kernel has netem.
 Unlike the wirefilter of namespaces.py, it is one process for all hosts, and it passes several
 TCP segments in one system call.
 """
@@ -11,6 +11,7 @@ import ctypes
 import fcntl
 import json
 import os
+import random
 import select
 import socket
 import struct
@@ -36,11 +37,13 @@ TUN_F_CSUM, TUN_F_TSO4 = 0x1, 0x2
 class Links(namespaces.Network):
     """Any two hosts are `round_trip_ms` apart. The coordinator's link starts without a limit."""
 
-    def __init__(self, sites, megabits, round_trip_ms, queue_ms):
+    def __init__(self, sites, megabits, round_trip_ms, queue_ms, loss_percent, congestion):
         self._count = sites
         self._megabits = megabits
         self.round_trip_ms = round_trip_ms
         self._queue_ms = queue_ms
+        self._loss = loss_percent / 100
+        self._congestion = congestion
 
     def __enter__(self):
         super().__enter__()
@@ -52,22 +55,26 @@ class Links(namespaces.Network):
             self.sites = [self._add(f"site{number}") for number in range(self._count)]
             for site in self.sites:
                 self.limit(site, self._megabits)
-            if self.round_trip_ms:
+            if self.round_trip_ms or self._loss:
                 self._start_relay()
             stack.pop_all()
         return self
 
     def _add(self, name):
         host = self.add_host(name)
+        # A loss must hit one segment, and the route's congestion control overrides a socket's.
+        segments = 1 if self._loss else SEGMENTS
         host.sh(
-            f"ethtool -K eth0 tso on gso on; ip link set eth0 gso_max_segs {SEGMENTS};"
-            f"echo {SEGMENTS} > /proc/sys/net/ipv4/tcp_min_tso_segs"
+            f"ip route replace default via {host.gateway} congctl lock {self._congestion};"
+            f"ethtool -K eth0 tso on gso on; ip link set eth0 gso_max_segs {segments};"
+            f"echo {segments} > /proc/sys/net/ipv4/tcp_min_tso_segs"
         )
         return host
 
     def _start_relay(self):
         seconds = self.round_trip_ms / 2000
-        relay = self.start(RELAY, self.router.command(sys.executable, __file__, seconds))
+        command = self.router.command(sys.executable, __file__, seconds, self._loss)
+        relay = self.start(RELAY, command)
         namespaces.until(lambda: relay.log(), "the relay has its device")
         self.router.sh(
             f"ip link set {RELAY} up txqueuelen 20000; ip route add default dev {RELAY} table 100;"
@@ -110,8 +117,8 @@ def local_page(host, port, path):
         return b"".join(iter(lambda: connection.recv(1 << 16), b"")).decode()
 
 
-def relay_packets(seconds):
-    """Returns each packet of a new TUN device to the kernel after `seconds`."""
+def relay_packets(seconds, loss):
+    """Returns each packet of a new TUN device to the kernel after `seconds`, or loses it."""
     tun = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
     flags = IFF_TUN | IFF_NO_PI | IFF_VNET_HDR
     fcntl.ioctl(tun, TUNSETIFF, struct.pack("16sH22x", RELAY.encode(), flags))
@@ -120,6 +127,7 @@ def relay_packets(seconds):
     with contextlib.suppress(PermissionError):
         os.nice(-20)
     print("ready", flush=True)
+    draw = random.Random(1).random
     held = collections.deque()
     while True:
         if held:
@@ -129,10 +137,12 @@ def relay_packets(seconds):
         now = time.monotonic()
         with contextlib.suppress(BlockingIOError):
             while True:
-                held.append((now + seconds, os.read(tun, 1 << 16)))
+                packet = os.read(tun, 1 << 16)
+                if draw() >= loss:
+                    held.append((now + seconds, packet))
         while held and held[0][0] <= now:
             os.write(tun, held.popleft()[1])
 
 
 if __name__ == "__main__":
-    relay_packets(float(sys.argv[1]))
+    relay_packets(*map(float, sys.argv[1:]))

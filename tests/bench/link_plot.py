@@ -35,7 +35,7 @@ STYLE = {
 def draw_panel(axes, rows, round_trip_ms):
     ends = []
     for (system, coordinator), (label, colour, dashes) in LINES.items():
-        series = system, SITE_MBIT, coordinator, round_trip_ms
+        series = system, SITE_MBIT, coordinator, round_trip_ms, *link_results.CONDITIONS.values()
         points = [(key[-1], rows[key]["seconds"]) for key in sorted(rows) if key[:-1] == series]
         if not points:
             raise SystemExit(f"no figures for '{label}' at {round_trip_ms} ms: run link_bench.py")

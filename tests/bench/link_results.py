@@ -4,12 +4,14 @@ import json
 from pathlib import Path
 
 FILE = Path(__file__).with_name("link_results.json")
+# A row that does not state its conditions has these.
+CONDITIONS = {"loss_percent": 0, "idle_seconds": 0, "congestion": "cubic"}
 # A baseline has no coordinator, so its `coordinator_mbit` is 0.
-KEY = ("system", "site_mbit", "coordinator_mbit", "round_trip_ms", "sites")
+KEY = ("system", "site_mbit", "coordinator_mbit", "round_trip_ms", *CONDITIONS, "sites")
 
 
 def key_of(row):
-    return tuple(row[name] for name in KEY)
+    return tuple((CONDITIONS | row)[name] for name in KEY)
 
 
 def load(path):

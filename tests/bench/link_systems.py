@@ -19,6 +19,7 @@ from sync_bench import number_after
 
 MODEL = {"layers": 8, "hidden": 320, "heads": 5, "ffn": 864}
 PARAMETERS = 9_999_680
+PACED_WORKER = Path(harness.BIN, "bench_paced_worker")
 METRICS_PORT = 9600
 # Syncs before the measured ones. The coordinator's limit begins during our first.
 OUR_WARM_UP, BASELINE_WARM_UP = 2, 1
@@ -74,7 +75,7 @@ def time_syncs(links, processes, progress, warm_up, rounds, started=lambda: None
     }
 
 
-def measure_baseline(links, system, rounds):
+def measure_baseline(links, system, rounds, idle):
     script = Path(__file__).with_name("link_baselines.py")
     env = ["env", "GLOO_SOCKET_IFNAME=eth0", "TORCHFT_USE_OTEL=false", "no_proxy=*"]
     # Concurrent all-reduces keep the link busy, but each adds round trips. With a delay, Gloo is
@@ -83,11 +84,12 @@ def measure_baseline(links, system, rounds):
     processes = []
     for rank, site in enumerate(links.sites):
         arguments = system, rank, len(links.sites), PARAMETERS, pieces, site.ip, links.sites[0].ip
-        command = site.command(*env, sys.executable, script, *arguments)
+        command = site.command(*env, sys.executable, script, *arguments, idle)
         processes.append(links.start(f"{system}-{rank}", command))
 
     def progress(site):
-        return processes[site].log().count("a sync begins"), 0
+        begun = processes[site].log().count("a sync begins")
+        return begun, begun * idle
 
     return time_syncs(links, processes, progress, BASELINE_WARM_UP, rounds)
 
@@ -108,6 +110,7 @@ def first_sync_settings():
         sync = yaml.load(path.read_text(), yaml.BaseLoader)["sync"]
         plan = plan_of(path)
     sync.pop("interval", None)
+    sync.pop("overlap", None)  # Overlap would hide what the benchmark measures.
     # `flatten: auto` follows the inner optimiser. The benchmark takes AdamW for its cheap steps,
     # so it needs the value that the first run file gets with its own optimiser.
     for advice in plan["advice"]:
@@ -119,7 +122,8 @@ def first_sync_settings():
 class LinkRun(RoutedRun):
     """A run with TLS and tiny batches, on a network that the caller owns."""
 
-    def __init__(self, links, sync):
+    def __init__(self, links, sync, idle):
+        self._idle = idle
         change = {
             "model": MODEL,
             "data": {"seq_len": 8},
@@ -135,6 +139,11 @@ class LinkRun(RoutedRun):
     def __enter__(self):
         self.stack.callback(harness.Cluster.__exit__, self)
         return self
+
+    def worker_command(self, path: str) -> list[str]:
+        if not self._idle:
+            return super().worker_command(path)
+        return [str(PACED_WORKER), path, f"{self._idle / self.settings['sync']['interval']}s"]
 
     def progress(self, site):
         with contextlib.suppress(ConnectionError):  # The worker is still starting.
@@ -153,8 +162,8 @@ class LinkRun(RoutedRun):
         return max(sum(each[key] for each in fragments) for key in ("bytes_up", "bytes_down"))
 
 
-def measure_ours(links, sync, coordinator_megabits, rounds):
-    with LinkRun(links, sync) as run:
+def measure_ours(links, sync, coordinator_megabits, rounds, idle):
+    with LinkRun(links, sync, idle) as run:
         payload = run.payload_bytes()
         run.lead()
         change = {"bulk": {}, "listen": {"metrics": f"127.0.0.1:{METRICS_PORT}"}}

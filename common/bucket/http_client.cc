@@ -16,6 +16,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/time/time.h"
 #include "common/base/backoff.h"
+#include "common/base/bbr.h"
 #include "common/base/clock.h"
 #include "common/base/environment.h"
 #include "common/base/ids.h"
@@ -247,6 +248,7 @@ class Exchange {
     setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &kUnacknowledgedMs,
                sizeof(int));
     setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &kUnsentBytes, sizeof(int));
+    AskForBbr(fd);
     return CURL_SOCKOPT_OK;
   }
   static size_t OnReceive(char* data, size_t, size_t size, void* self) {

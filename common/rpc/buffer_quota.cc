@@ -3,6 +3,7 @@
 #include <dirent.h>
 
 #include <algorithm>
+#include <utility>
 
 namespace diloco {
 namespace {
@@ -39,8 +40,9 @@ size_t QuotaBytesNow() {
 
 }  // namespace
 
-BufferQuota::BufferQuota()
-    : task_(absl::Milliseconds(100), [this] { Resize(); }) {}
+BufferQuota::BufferQuota(std::function<size_t()> extra)
+    : extra_(std::move(extra)),
+      task_(absl::Milliseconds(100), [this] { Resize(); }) {}
 
 bool BufferQuota::LendTo(const std::string& peer) {
   bool known = false;
@@ -56,11 +58,12 @@ bool BufferQuota::LendTo(const std::string& peer) {
 
 void BufferQuota::Resize() {
   const size_t own = QuotaBytesNow();
+  const size_t extra = extra_ ? extra_() : 0;
   const Instant now = Clock::Real()->Now();
   MutexLock lock(&mu_);
   std::erase_if(lent_until_,
                 [now](const auto& loan) { return loan.second < now; });
-  lent_bytes_ = std::max(lent_until_.size() * kLoanBytes,
+  lent_bytes_ = std::max(lent_until_.size() * kLoanBytes + extra,
                          lent_bytes_ - std::min(lent_bytes_, kRepaidPerResize));
   quota_.Resize(own + lent_bytes_);
 }

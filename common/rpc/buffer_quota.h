@@ -7,6 +7,7 @@
 #include <grpcpp/resource_quota.h>
 
 #include <cstddef>
+#include <functional>
 #include <map>
 #include <string>
 
@@ -19,7 +20,8 @@ namespace diloco {
 // This class is thread-safe.
 class BufferQuota {
  public:
-  BufferQuota();
+  // `extra`, if set, is asked regularly how many more bytes are needed.
+  explicit BufferQuota(std::function<size_t()> extra = nullptr);
 
   const grpc::ResourceQuota& get() const { return quota_; }
 
@@ -32,6 +34,7 @@ class BufferQuota {
  private:
   void Resize();
 
+  const std::function<size_t()> extra_;
   grpc::ResourceQuota quota_{"server"};
   Mutex mu_;
   std::map<std::string, Instant> lent_until_ ABSL_GUARDED_BY(mu_);

@@ -13,10 +13,11 @@ class GrpcChunkStream final : public ChunkStream,
                               public grpc::ClientWriteReactor<v1::WriteChunk> {
  public:
   GrpcChunkStream(const std::shared_ptr<grpc::Channel>& channel,
-                  CallGroup* group)
+                  CallGroup* group, std::function<void()> on_connected)
       : stub_(channel),
         group_(group),
-        member_(group, [this] { context_.TryCancel(); }) {
+        member_(group, [this] { context_.TryCancel(); }),
+        on_connected_(std::move(on_connected)) {
     stub_.async()->Write(&context_, &response_, this);
     // Writes are started outside of reactions until Finish.
     AddHold();
@@ -40,10 +41,15 @@ class GrpcChunkStream final : public ChunkStream,
     return true;
   }
 
-  absl::Status Finish(v1::WriteResponse* response) override {
-    finished_ = true;
+  void Close() override {
+    if (std::exchange(closed_, true)) return;
     if (WaitForLine()) StartWritesDone();
     RemoveHold();
+  }
+
+  absl::Status Finish(v1::WriteResponse* response) override {
+    finished_ = true;
+    Close();
     MutexLock lock(&mu_);
     while (!done_) changed_.Wait(&mu_);
     *response = response_;
@@ -51,6 +57,7 @@ class GrpcChunkStream final : public ChunkStream,
   }
 
   void OnWriteDone(bool ok) override {
+    if (on_connected_) std::exchange(on_connected_, nullptr)();
     MutexLock lock(&mu_);
     writing_ = false;
     if (!ok) broken_ = true;
@@ -79,6 +86,8 @@ class GrpcChunkStream final : public ChunkStream,
   grpc::ClientContext context_;
   const CallGroup::Member member_;
   v1::WriteResponse response_;
+  std::function<void()> on_connected_;
+  bool closed_ = false;
   bool finished_ = false;
   Mutex mu_;
   CondVar changed_;
@@ -91,8 +100,10 @@ class GrpcChunkStream final : public ChunkStream,
 }  // namespace
 
 std::unique_ptr<ChunkStream> StartChunkStream(
-    const std::shared_ptr<grpc::Channel>& channel, CallGroup* group) {
-  return std::make_unique<GrpcChunkStream>(channel, group);
+    const std::shared_ptr<grpc::Channel>& channel, CallGroup* group,
+    std::function<void()> on_connected) {
+  return std::make_unique<GrpcChunkStream>(channel, group,
+                                           std::move(on_connected));
 }
 
 }  // namespace diloco

@@ -13,7 +13,8 @@ namespace diloco {
 
 // Starts the call at once.
 std::unique_ptr<ChunkStream> StartChunkStream(
-    const std::shared_ptr<grpc::Channel>& channel, CallGroup* group);
+    const std::shared_ptr<grpc::Channel>& channel, CallGroup* group,
+    std::function<void()> on_connected = nullptr);
 
 }  // namespace diloco
 

@@ -272,6 +272,11 @@ std::shared_ptr<grpc::Channel> Connection::Another() const {
   return MakeChannelAs(credentials_.get(), target_, kind_, address_);
 }
 
+TcpPeer Connection::peer() const {
+  MutexLock lock(&mu_);
+  return PeerOfUri((address_.starts_with('[') ? "ipv6:" : "ipv4:") + address_);
+}
+
 bool Connection::Drop(const std::shared_ptr<grpc::Channel>& silent) {
   MutexLock lock(&mu_);
   if (channel_ == nullptr || channel_ != silent) return false;

@@ -25,6 +25,7 @@
 #include "common/base/mutex.h"
 #include "common/rpc/channel.h"
 #include "common/security/credentials.h"
+#include "common/security/tcp_peer.h"
 
 namespace diloco {
 
@@ -48,6 +49,8 @@ class Connection {
   // A further channel to the address that answered last. It connects when it is
   // first used. Call it only after Get has succeeded.
   std::shared_ptr<grpc::Channel> Another() const;
+  // Returns where those channels lead, which may be a proxy.
+  TcpPeer peer() const;
 
   // Something on the path may swallow packets without closing the connection,
   // so the next Get makes a new one. Returns false, and does nothing, if

@@ -11,6 +11,8 @@
 #include <string>
 #include <system_error>
 
+#include "common/base/bbr.h"
+
 namespace diloco {
 namespace {
 
@@ -31,15 +33,21 @@ int OwnPort(int fd) {
 }
 
 template <typename Visit>
-void ForEachConnection(int port, Visit visit) {
+void ForEachDescriptor(Visit visit) {
   std::error_code error;
   std::filesystem::directory_iterator entry("/proc/self/fd", error);
   for (; !error && entry != std::filesystem::directory_iterator();
        entry.increment(error)) {
-    const int fd = std::atoi(entry->path().filename().c_str());
-    if (OwnPort(fd) != port) continue;
-    if (const auto peer = PeerOfSocket(fd)) visit(fd, *peer);
+    visit(std::atoi(entry->path().filename().c_str()));
   }
+}
+
+template <typename Visit>
+void ForEachConnection(int port, Visit visit) {
+  ForEachDescriptor([&](int fd) {
+    if (OwnPort(fd) != port) return;
+    if (const auto peer = PeerOfSocket(fd)) visit(fd, *peer);
+  });
 }
 
 }  // namespace
@@ -58,6 +66,18 @@ void CutConnections(int port, const std::set<TcpPeer>& peers) {
     if (held < 0) return;
     if (PeerOfSocket(held) == peer) shutdown(held, SHUT_RDWR);
     close(held);
+  });
+}
+
+void AskForBbrAt(int port) {
+  ForEachDescriptor([port](int fd) {
+    if (OwnPort(fd) == port) AskForBbr(fd);
+  });
+}
+
+void AskForBbrTo(const TcpPeer& peer) {
+  ForEachDescriptor([&peer](int fd) {
+    if (PeerOfSocket(fd) == peer) AskForBbr(fd);
   });
 }
 

@@ -1,4 +1,5 @@
-// Ends this process's connections by force, where gRPC would wait for a peer.
+// Reaches the sockets that gRPC hides: to end connections by force, where gRPC
+// would wait for a peer, and to choose their congestion control.
 #ifndef COMMON_RPC_CUT_CONNECTIONS_H_
 #define COMMON_RPC_CUT_CONNECTIONS_H_
 
@@ -15,6 +16,10 @@ namespace diloco {
 void CutConnections(int port);
 // The same, but only those to `peers`.
 void CutConnections(int port, const std::set<TcpPeer>& peers);
+
+// A connection inherits the choice of the socket that listens at `port`.
+void AskForBbrAt(int port);
+void AskForBbrTo(const TcpPeer& peer);
 
 std::vector<TcpPeer> ConnectedPeers(int port);
 

@@ -1,6 +1,7 @@
 #include "common/rpc/grpc_transport.h"
 
 #include <map>
+#include <set>
 #include <utility>
 #include <vector>
 
@@ -9,6 +10,7 @@
 #include "common/bucket/http_client.h"
 #include "common/rpc/chunk_stream.h"
 #include "common/rpc/connection.h"
+#include "common/rpc/cut_connections.h"
 #include "common/rpc/range_stream.h"
 #include "common/rpc/status_codec.h"
 #include "diloco/v1/blob.grpc.pb.h"
@@ -76,7 +78,10 @@ class GrpcTransport final : public Transport {
     MutexLock lock(&mu_);
     const auto channel = first_.Get(absl::ZeroDuration());
     if (!channel.ok()) return Dropped();
-    if (lanes_.empty() || lanes_[0] != *channel) lanes_ = {*channel};
+    if (lanes_.empty() || lanes_[0] != *channel) {
+      lanes_ = {*channel};
+      written_lanes_.clear();
+    }
     return absl::OkStatus();
   }
 
@@ -107,7 +112,13 @@ class GrpcTransport final : public Transport {
   }
 
   std::unique_ptr<ChunkStream> Write(size_t lane, CallGroup* group) override {
-    return StartChunkStream(Lane(lane), group);
+    const std::shared_ptr<grpc::Channel> channel = Lane(lane);
+    const TcpPeer peer = first_.peer();
+    MutexLock lock(&mu_);
+    if (!written_lanes_.insert(lane).second &&
+        channel->GetState(false) == GRPC_CHANNEL_READY)
+      return StartChunkStream(channel, group);
+    return StartChunkStream(channel, group, [peer] { AskForBbrTo(peer); });
   }
 
   std::unique_ptr<RangeStream> Read(size_t lane, v1::ReadRequest request,
@@ -144,6 +155,7 @@ class GrpcTransport final : public Transport {
   Mutex mu_;
   // The first is the channel that Connect returned last.
   std::vector<std::shared_ptr<grpc::Channel>> lanes_ ABSL_GUARDED_BY(mu_);
+  std::set<size_t> written_lanes_ ABSL_GUARDED_BY(mu_);
   std::map<grpc::ClientContext*, const grpc::Channel*> calls_
       ABSL_GUARDED_BY(mu_);
   std::shared_ptr<HttpClient> store_ ABSL_GUARDED_BY(mu_);

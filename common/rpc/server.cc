@@ -142,6 +142,7 @@ absl::StatusOr<std::unique_ptr<RpcServer>> RpcServer::Start(
         ": it was free a moment ago; try again, or change listen.control"));
   }
   server->port_ = bound;
+  AskForBbrAt(bound);
   return server;
 }
 

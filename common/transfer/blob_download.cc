@@ -19,10 +19,12 @@ namespace {
 
 constexpr int kMaxRestarts = 2;
 
-// Each connection has two ranges of this size under way: one comes while the
-// next is asked for.
+// Each connection has two ranges of up to this size under way: one comes while
+// the next is asked for.
 constexpr uint64_t kRangeBytes = 2 << 20;
 constexpr int kRangesPerConnection = 2;
+// The parts of a pipelined sync download side by side, and share the pool.
+constexpr size_t kRangesOfPart = 4;
 // A single connection brings one range after the other, each as long as all
 // before it: whether it needs company is only asked between them.
 constexpr uint64_t kFirstRangeBytes = 4 << 20;
@@ -127,7 +129,6 @@ class Downloader {
     std::deque<Range> ranges;
     const uint64_t start = have_;
     uint64_t asked = have_;
-    size_t turn = 0;
     if (options_.down != nullptr) options_.down->Start(options_.beside_upload);
     absl::Status status;
     while (status.ok() && have_ < bytes_) {
@@ -137,22 +138,26 @@ class Downloader {
               : static_cast<size_t>(options_.down->connections());
       const std::optional<uint64_t> window =
           options_.beside_upload ? options_.up->OppositeWindow() : std::nullopt;
-      const size_t wanted =
+      size_t wanted =
           connections == 1 && !window ? 1 : connections * kRangesPerConnection;
+      if (options_.beside_upload) wanted = std::min(wanted, kRangesOfPart);
+      if (window)
+        wanted = std::clamp<size_t>(*window / options_.min_chunk_bytes,
+                                    kRangesPerConnection, wanted);
       while (ranges.size() < wanted && asked < bytes_) {
-        uint64_t size = kRangeBytes;
-        if (options_.down == nullptr) {
-          size = bytes_;
-        } else if (connections == 1) {
-          size = std::max(kFirstRangeBytes, have_ - start);
-        }
+        uint64_t size = options_.down == nullptr ? bytes_
+                        : connections == 1
+                            ? std::max(kFirstRangeBytes, have_ - start)
+                            : PooledRange(have_ - start, wanted);
         if (window) size = std::max(options_.min_chunk_bytes, *window / wanted);
         // A link that breaks or damages every full chunk may carry small ones.
         if (little_came_ && asked - start < kMaxChunkBytes) {
           size = std::max(options_.min_chunk_bytes, asked - start);
         }
         size = std::min(size, bytes_ - asked);
-        ranges.push_back(Ask(asked, size, turn++ % connections, &watch));
+        const size_t lane =
+            connections == 1 ? 0 : options_.down->NextConnection();
+        ranges.push_back(Ask(asked, size, lane, &watch));
         asked += size;
       }
       if (options_.down != nullptr) options_.down->SetUsed(connections);
@@ -168,6 +173,17 @@ class Downloader {
           absl::StrCat("no progress at ", have_, " of ", bytes_, " bytes"));
     }
     return status;
+  }
+
+  // A range that was requested cannot be paced, so all `ranges` together hold
+  // only a few seconds of the link. They also spread a small file over the
+  // pool.
+  uint64_t PooledRange(uint64_t received, size_t ranges) const {
+    const auto rate = static_cast<uint64_t>(options_.down->bytes_per_second());
+    const uint64_t share = (rate > 0 ? 2 * rate : received) / kMaxConnections /
+                           kRangesPerConnection;
+    return std::max(options_.min_chunk_bytes,
+                    std::min({kRangeBytes, share, bytes_ / ranges + 1}));
   }
 
   Range Ask(uint64_t offset, uint64_t size, size_t connection,

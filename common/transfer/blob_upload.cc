@@ -129,7 +129,9 @@ class Uploader {
         turn = 0;
         if (streams.size() < WantedStreams()) {
           turn = streams.size();
-          streams.push_back(transfer_.transport().Write(turn, &watch));
+          const size_t lane =
+              options_.up == nullptr ? 0 : options_.up->NextConnection();
+          streams.push_back(transfer_.transport().Write(lane, &watch));
           chunk.set_session(identity_->session());
           EncodeFencing(asked, chunk.mutable_fencing());
           *chunk.mutable_key() = key_;
@@ -155,7 +157,7 @@ class Uploader {
       if (options_.up != nullptr) options_.up->Passed(data->size(), took);
       offset += raw_bytes;
       transfer_.ShowProgress(offset);
-      AdaptChunk(took, offset - start_offset);
+      AdaptChunk(took, (offset - start_offset) / streams.size());
       chunk.clear_session();
       chunk.clear_fencing();
       chunk.clear_key();
@@ -187,6 +189,7 @@ class Uploader {
   static absl::Status FinishAll(
       const std::vector<std::unique_ptr<ChunkStream>>& streams,
       std::vector<v1::WriteResponse>* responses) {
+    for (const auto& stream : streams) stream->Close();
     absl::Status reason;
     for (const auto& stream : streams) {
       const absl::Status status = stream->Finish(&responses->emplace_back());

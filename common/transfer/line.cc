@@ -6,7 +6,11 @@
 namespace diloco {
 namespace {
 
-constexpr double kBytesPerConnection = 2 << 20;
+constexpr absl::Duration kLongLink = absl::Milliseconds(10);
+// The least that a pool has in flight takes a second at this many bytes/s.
+constexpr double kNarrowLink = 0.5e6;
+// Packet loss delays fewer of the last 16 calls than this.
+constexpr int kLateCallsOfQueue = 3;
 
 // Shorter waits are scheduling.
 constexpr absl::Duration kWait = absl::Milliseconds(1);
@@ -31,14 +35,6 @@ constexpr double kRaise = 1.25;
 constexpr double kUnpaced = 2;
 
 }  // namespace
-
-int ConnectionsFor(absl::Duration round_trip, double bytes_per_second) {
-  const double on_the_way =
-      bytes_per_second * absl::ToDoubleSeconds(round_trip);
-  return static_cast<int>(
-      std::clamp(std::ceil(on_the_way / kBytesPerConnection), 1.0,
-                 static_cast<double>(kMaxConnections)));
-}
 
 Line::Line(Clock* clock, RateLimiter* limit)
     : clock_(clock), limit_(limit), bucket_(0, clock) {
@@ -95,10 +91,6 @@ void Line::Measure(Instant now) {
       static_cast<double>(since_full_) / absl::ToDoubleSeconds(now - *full_at_);
   full_at_ = now;
   since_full_ = 0;
-  const absl::Duration round_trip = RoundTrip();
-  // Never measured: nothing is known that asks for more.
-  if (round_trip == absl::InfiniteDuration()) return;
-  connections_ = ConnectionsFor(round_trip, rate_);
 }
 
 uint64_t Line::Charge(uint64_t bytes) const {
@@ -145,7 +137,26 @@ std::optional<uint64_t> Line::OppositeWindow() const {
 
 int Line::connections() const {
   MutexLock lock(&mu_);
-  return connections_;
+  const absl::Duration least = RoundTrip();
+  int calls = 0, late = 0;
+  for (const absl::Duration took : round_trips_) {
+    if (took == absl::InfiniteDuration()) continue;
+    if (took >= least + kVeryLate) return 1;
+    // A narrow link that delays calls at all is full.
+    if (took >= least + kLate && rate_ > 0 && rate_ < kNarrowLink &&
+        ++late == kLateCallsOfQueue)
+      return 1;
+    ++calls;
+  }
+  // The first call may have paid for a handshake.
+  return calls > 1 && least > kLongLink && least < kVeryLate ? kMaxConnections
+                                                             : 1;
+}
+
+size_t Line::NextConnection() {
+  const auto pool = static_cast<size_t>(connections());
+  MutexLock lock(&mu_);
+  return next_connection_++ % pool;
 }
 
 void Line::SetUsed(size_t connections) {

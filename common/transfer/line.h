@@ -24,13 +24,6 @@ namespace diloco {
 
 inline constexpr int kMaxConnections = 8;
 
-// How many connections carry `bytes_per_second` over `round_trip`: one for each
-// 2 MiB that are on their way at a time, at most kMaxConnections. Kernels grant
-// a connection a little more than that unless they are tuned (tcp_wmem). So one
-// that is held back by its window asks for a second, those for a third, and a
-// line that is the limit itself asks for no more than fill it.
-int ConnectionsFor(absl::Duration round_trip, double bytes_per_second);
-
 // Thread-safe.
 class Line {
  public:
@@ -65,8 +58,13 @@ class Line {
   // in which the acknowledgements of this direction would wait.
   std::optional<uint64_t> OppositeWindow() const;
 
-  // How many a transfer should have, and has or had last.
+  // Returns the size of the pool. On a long link, packet loss or its window
+  // limits each connection, so the pool has kMaxConnections. It has one on a
+  // short link, and while a deep queue delays calls.
   int connections() const;
+  // Returns the pool's connections in turn, so that short transfers use all.
+  size_t NextConnection();
+  // How many a transfer has or had last.
   void SetUsed(size_t connections);
   size_t used() const;
   // When last measured; 0: never.
@@ -92,7 +90,7 @@ class Line {
   Instant passed_at_ ABSL_GUARDED_BY(mu_) = Instant();
   double rate_ ABSL_GUARDED_BY(mu_) = 0;
   double pace_ ABSL_GUARDED_BY(mu_) = 0;
-  int connections_ ABSL_GUARDED_BY(mu_) = 1;
+  size_t next_connection_ ABSL_GUARDED_BY(mu_) = 0;
   size_t used_ ABSL_GUARDED_BY(mu_) = 0;
 };
 

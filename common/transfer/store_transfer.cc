@@ -34,6 +34,7 @@ class StoreTransfer : public Transfer {
       : Transfer(transport, options, std::move(what),
                  up ? "uploading" : "downloading", bytes, cancel),
         up_(up),
+        bytes_(bytes),
         line_(up ? options.up : options.down) {}
 
   // Call it whenever slices are about to move.
@@ -71,18 +72,23 @@ class StoreTransfer : public Transfer {
     if (!up_ && options().store_news != nullptr)
       options().store_news->AddReceived(bytes);
     absl::Duration waited;
+    bool is_last = false;
     {
       MutexLock lock(&mu_);
       ShowProgress(passed_ += bytes);
+      is_last = passed_ >= bytes_;
       const Instant now = options().clock->Now();
       waited = now - std::exchange(passed_at_, now);
     }
+    // The next upload need not wait for the store's answer.
+    if (up_ && is_last && options().on_sent) options().on_sent();
     if (line_ == nullptr) return !cancelled();
     line_->Passed(bytes, waited);
     return Pause(line_->Take(bytes)).ok();
   }
 
   const bool up_;
+  const uint64_t bytes_;
   Line* const line_;
   // These are of the last route.
   std::shared_ptr<UrlClient> client_;
@@ -133,6 +139,8 @@ absl::StatusOr<UploadResult> UploadToStore(Transport* transport,
                          value.bytes(), cancel);
   ASSIGN_OR_RETURN(const Digest digest, DecodeDigest("digest", value.digest()));
   SliceSender sender(file, digest);
+  // A lost file is an error only if the coordinator still wants the update.
+  sender.Prepare().IgnoreError();
   v1::SendSlicesRequest request;
   *request.mutable_key() = key;
   *request.mutable_value() = value;
@@ -152,6 +160,7 @@ absl::StatusOr<UploadResult> UploadToStore(Transport* transport,
       std::vector<WantedSlice> wanted;
       for (const auto& slice : reply->wanted())
         wanted.push_back({slice.index(), slice.url()});
+      if (!wanted.empty() && options.before_send) options.before_send();
       const absl::Status sent = sender.Send(transfer.route(), wanted);
       if (absl::IsInternal(sent)) return transfer.Named(sent);
       if (!wanted.empty()) transfer.Note(sent);

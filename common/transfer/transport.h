@@ -44,6 +44,8 @@ class ChunkStream {
   // which the caller may then change. Returns false if the stream has ended;
   // Finish says why.
   virtual bool Send(const v1::WriteChunk& chunk) = 0;
+  // Ends the chunks without waiting for the answer, which Finish then gets.
+  virtual void Close() {}
   // Waits for the answer, and sets `response` if the call succeeded.
   virtual absl::Status Finish(v1::WriteResponse* response) = 0;
 };

@@ -41,7 +41,11 @@ class GrpcServerImpl final : public GrpcServer {
  public:
   GrpcServerImpl(Coordinator* coordinator, AccessControl* access,
                  std::string warning)
-      : tracker_("diloco_coordinator", coordinator->options().metrics),
+      : quota_(std::make_shared<BufferQuota>(
+            [this, slots = coordinator->options().max_parallel_uploads] {
+              return order_.PoolBytes(slots);
+            })),
+        tracker_("diloco_coordinator", coordinator->options().metrics),
         api_(coordinator, &disk_, Clock::Real(),
              [this] { return order_.StreamsForUpload(); }),
         disk_("bulk",
@@ -99,9 +103,9 @@ class GrpcServerImpl final : public GrpcServer {
   }
 
  private:
-  const std::shared_ptr<BufferQuota> quota_ = std::make_shared<BufferQuota>();
-  CallTracker tracker_;
   WriteOrder order_;
+  const std::shared_ptr<BufferQuota> quota_;
+  CallTracker tracker_;
   DownloadBudget downloads_;
   WorkerApi api_;  // It outlives the tasks of disk_.
   ThreadPool disk_;

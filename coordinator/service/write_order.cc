@@ -10,7 +10,7 @@ namespace diloco {
 namespace {
 
 // Each takes up to 5 MiB: its window, two chunks and one that comes in.
-constexpr int kStreams = 16;
+constexpr int kStreams = 64;
 
 }  // namespace
 
@@ -28,6 +28,14 @@ uint32_t WriteOrder::StreamsForUpload() const {
   MutexLock lock(&mu_);
   return static_cast<uint32_t>(
       std::clamp(kStreams - open_, 1, kMaxConnections));
+}
+
+size_t WriteOrder::PoolBytes(int slots) const {
+  // About what an untuned kernel keeps in flight on one connection.
+  constexpr size_t kStreamBytes = 3 << 20;
+  MutexLock lock(&mu_);
+  return kStreamBytes *
+         static_cast<size_t>(std::clamp(open_ - slots, 0, kStreams));
 }
 
 void WriteOrder::Park(const void* upload, uint64_t at, const void* call,

@@ -27,6 +27,9 @@ class WriteOrder {
   // For an upload that begins: what is left of all streams, which bounds the
   // memory they take together; at least one, at most as many as a sender uses.
   uint32_t StreamsForUpload() const;
+  // Returns the room that pools of streams need in gRPC's buffers, beyond one
+  // stream for each of the upload `slots`.
+  size_t PoolBytes(int slots) const;
 
   // Runs `resume` once: from Advance or, when `offset()`, asked again, has come
   // that far, at once; not after Drop. When more of this upload wait than a

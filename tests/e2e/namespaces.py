@@ -74,8 +74,8 @@ class Host:
     def add_routes(self):
         """Uses CUBIC, as most machines do, whatever this kernel's default is."""
         self.sh(
-            f"ip route replace default via {self.gateway} congctl cubic;"
-            f"ip route replace default via {self.gateway6} congctl cubic"
+            f"ip route replace default via {self.gateway} congctl lock cubic;"
+            f"ip route replace default via {self.gateway6} congctl lock cubic"
         )
 
     def change_address(self):

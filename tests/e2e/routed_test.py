@@ -98,7 +98,7 @@ class Doctor(unittest.TestCase):
 
 @harness.long
 class DeepQueues(unittest.TestCase):
-    def check(self, store, up, queue_seconds):
+    def check(self, store, up, queue_seconds, round_trip_ms=0):
         """Transfers of 6 MB cross 1 Mbit/s."""
         if up:
             change = first_run.settings({"model": {"vocab": 184320}})
@@ -106,7 +106,7 @@ class DeepQueues(unittest.TestCase):
             change = {"model": {"vocab": 49152}, "sync": {"up": "int8", "down": "fp32"}}
         change = harness.merged(change, {"sync": {"deadline": "10m"}})
         with RoutedRun(store=store, change=change) as run:
-            site = run.network.add_host("site")
+            site = run.network.add_host("site", round_trip_ms)
             run.network.narrow(site, up, 1_000_000, queue_seconds)
             run.lead()
             worker = run.work(0, site, change={"bulk": {"max_rate": "none"}})
@@ -127,6 +127,12 @@ class DeepQueues(unittest.TestCase):
 
     def test_a_download_from_the_coordinator_leaves_room_for_heartbeats(self):
         self.check(store=False, up=False, queue_seconds=4)
+
+    def test_a_pooled_upload_leaves_room_for_heartbeats(self) -> None:
+        self.check(store=False, up=True, queue_seconds=4, round_trip_ms=40)
+
+    def test_a_pooled_download_leaves_room_for_heartbeats(self) -> None:
+        self.check(store=False, up=False, queue_seconds=4, round_trip_ms=40)
 
 
 @harness.long

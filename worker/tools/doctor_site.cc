@@ -9,6 +9,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
+#include "common/base/bbr.h"
 #include "common/base/environment.h"
 #include "common/base/status_macros.h"
 #include "common/bucket/http_client.h"
@@ -32,6 +33,17 @@ absl::Status PrintScratch(std::string dir) {
   return absl::OkStatus();
 }
 
+void PrintCongestionControl() {
+  const int trial = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+  PrintFinding("congestion",
+               AskForBbr(trial)
+                   ? "uploads use BBR"
+                   : "this host does not allow BBR, which is faster on a link "
+                     "with packet loss. As root, run: sysctl "
+                     "net.ipv4.tcp_congestion_control=bbr");
+  close(trial);
+}
+
 void PrintLink(const std::string& connection, const LinkReport& link) {
   PrintFinding("connection", connection);
   PrintFinding("clock",
@@ -43,6 +55,7 @@ void PrintLink(const std::string& connection, const LinkReport& link) {
           "%.2f MB/s up, %.2f MB/s down on one connection; round trip %.0f ms",
           link.up / 1e6, link.down / 1e6,
           absl::ToDoubleMilliseconds(link.round_trip)));
+  PrintCongestionControl();
 }
 
 // One address that answers is enough, but the others may be needed later.

@@ -203,7 +203,6 @@ absl::StatusOr<UploadOutcome> CoordinatorClient::Upload(
   };
   options.on_sent = offer.on_sent;
   if (pipelined_) options.calls = upload_calls_.get();
-  if (store_) options.before_send();
   absl::StatusOr<UploadResult> result = (store_ ? UploadToStore : UploadBlob)(
       bulk_.get(), options, this, key, value, file, cancel);
   if (!result.ok()) return Named(result.status());

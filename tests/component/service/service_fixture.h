@@ -66,9 +66,7 @@ class ServiceFixture {
 struct LongFastLink {
   LongFastLink() {
     line.NoteRoundTrip(absl::Milliseconds(100));
-    line.Passed(1, absl::Seconds(1));
-    clock.Advance(absl::Seconds(1));
-    line.Passed(70 << 20, absl::Seconds(1));
+    line.NoteRoundTrip(absl::Milliseconds(100));
     options.up = options.down = &line;
   }
 

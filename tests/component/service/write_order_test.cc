@@ -69,14 +69,15 @@ TEST_CASE("chunks that come too early are bounded, for each upload") {
   REQUIRE(o.resumed == std::vector<int>{0, 1, 2, 3, 4, 5, 6, 7});
 }
 
-TEST_CASE("uploads share sixteen streams, and each has one") {
+TEST_CASE("uploads share 64 streams, and each has one") {
   WriteOrder order;
   REQUIRE(order.StreamsForUpload() == 8);
-  for (int i = 0; i < 11; ++i) order.Opened();
+  for (int i = 0; i < 59; ++i) order.Opened();
   REQUIRE(order.StreamsForUpload() == 5);
   for (int i = 0; i < 20; ++i) order.Opened();
   REQUIRE(order.StreamsForUpload() == 1);
-  for (int i = 0; i < 31; ++i) order.Closed();
+  REQUIRE(order.PoolBytes(/*slots=*/8) == 192 << 20);
+  for (int i = 0; i < 79; ++i) order.Closed();
   REQUIRE(order.StreamsForUpload() == 8);
 }
 

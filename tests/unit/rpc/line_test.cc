@@ -16,18 +16,19 @@ void Carry(ManualClock* clock, Line* line, double rate, double seconds) {
   }
 }
 
-TEST_CASE("C5.6 connections are as many as the bytes on their way need") {
-  const absl::Duration far = absl::Milliseconds(100);
-  REQUIRE(ConnectionsFor(far, 0) == 1);
-  REQUIRE(ConnectionsFor(far, 1.25 * kMega) == 1);  // 10 Mbit/s.
-  REQUIRE(ConnectionsFor(far, 20 * kMega) == 1);
-  // One that is held back by its window asks for another.
-  REQUIRE(ConnectionsFor(far, 25 * kMega) == 2);
-  REQUIRE(ConnectionsFor(far, 2 * 25 * kMega) == 3);
-  REQUIRE(ConnectionsFor(far, 125 * kMega) == 6);
-  REQUIRE(ConnectionsFor(2 * far, 1250 * kMega) == kMaxConnections);
-  // The same rate in the same room.
-  REQUIRE(ConnectionsFor(absl::Microseconds(300), 1250 * kMega) == 1);
+TEST_CASE("C5.6 a long link has a pool, however slow its connections are") {
+  ManualClock clock;
+  Line line(&clock, nullptr);
+  for (int i = 0; i < 2; ++i) line.NoteRoundTrip(absl::Milliseconds(100));
+  line.Start();
+  Carry(&clock, &line, 0.1 * kMega, 2);
+  REQUIRE(line.connections() == kMaxConnections);
+  for (size_t i = 0; i < 20; ++i)
+    CHECK(line.NextConnection() == i % kMaxConnections);
+  // More connections would only fill a deep queue faster.
+  line.NoteRoundTrip(absl::Seconds(2));
+  CHECK(line.connections() == 1);
+  CHECK(line.NextConnection() == 0);
 }
 
 TEST_CASE("a line is measured between two waits") {
@@ -76,10 +77,10 @@ TEST_CASE("the smallest of the last 16 round trips counts") {
   line.Start();
   Carry(&clock, &line, 100 * kMega, 2);
   REQUIRE(line.connections() == 1);  // Nothing is known of the way.
-  line.NoteRoundTrip(absl::Milliseconds(100));
+  line.NoteRoundTrip(absl::Milliseconds(1));
   for (int i = 0; i < 15; ++i) line.NoteRoundTrip(absl::Milliseconds(190));
   Carry(&clock, &line, 100 * kMega, 1);
-  REQUIRE(line.connections() == 5);
+  REQUIRE(line.connections() == 1);
   line.NoteRoundTrip(absl::Milliseconds(190));
   Carry(&clock, &line, 100 * kMega, 1);
   REQUIRE(line.connections() == kMaxConnections);

@@ -295,6 +295,8 @@ struct FrozenTensor {
   std::string name;
   std::vector<int64_t> shape;
   std::vector<float> values;
+  std::string dtype = {};  // These two are as in SafetensorsTensor.
+  std::string bytes = {};
 };
 
 // The attachments frozen-0.safetensors, frozen-1.safetensors and so on hold
@@ -326,6 +328,25 @@ absl::StatusOr<std::vector<FrozenTensor>> TakeFrozen(FileSystem* fs,
   }
 }
 
+// A library's model loads its integer tables from among the weights.
+absl::Status AddIntegers(FileSystem* fs, const std::string& dir,
+                         std::vector<FrozenTensor>& tensors) {
+  const std::string path = JoinPath(dir, "constants.safetensors");
+  if (!fs->Exists(path) || !fs->Exists(JoinPath(dir, "config.json")))
+    return absl::OkStatus();
+  ASSIGN_OR_RETURN(const auto file, SafetensorsReader::Open(fs, path));
+  for (const SafetensorsEntry& entry : file.tensors()) {
+    std::string bytes(entry.end - entry.begin, '\0');
+    RETURN_IF_ERROR(file.ReadBytes(entry, absl::MakeSpan(bytes)));
+    tensors.push_back({entry.name,
+                       {entry.shape.begin(), entry.shape.end()},
+                       {},
+                       entry.dtype,
+                       std::move(bytes)});
+  }
+  return absl::OkStatus();
+}
+
 std::vector<SafetensorsTensor> AllTensors(
     const HfExport& contents, const std::vector<FrozenTensor>& frozen) {
   std::vector<SafetensorsTensor> tensors;
@@ -337,7 +358,7 @@ std::vector<SafetensorsTensor> AllTensors(
   }
   for (const FrozenTensor& tensor : frozen) {
     tensors.push_back(
-        {.name = tensor.name, .shape = tensor.shape, .values = tensor.values});
+        {tensor.name, tensor.shape, tensor.values, tensor.dtype, tensor.bytes});
   }
   return tensors;
 }
@@ -352,7 +373,8 @@ std::vector<std::vector<SafetensorsTensor>> ToShards(
   std::vector<std::vector<SafetensorsTensor>> shards;
   uint64_t filled = 0;
   for (SafetensorsTensor& tensor : tensors) {
-    const uint64_t bytes = tensor.values.size() * BytesOf(contents.type);
+    const uint64_t bytes =
+        tensor.values.size() * BytesOf(contents.type) + tensor.bytes.size();
     if (shards.empty() || filled + bytes > contents.shard_bytes) {
       shards.emplace_back();
       filled = 0;
@@ -379,7 +401,8 @@ absl::Status WriteWeights(FileSystem* fs, const std::string& dir,
         absl::StrFormat("model-%05d-of-%05d.safetensors", i + 1, shards.size());
     for (const SafetensorsTensor& tensor : shards[i]) {
       map[tensor.name] = name;
-      total += tensor.values.size() * BytesOf(contents.type);
+      total +=
+          tensor.values.size() * BytesOf(contents.type) + tensor.bytes.size();
     }
     RETURN_IF_ERROR(WriteSafetensors(fs, JoinPath(dir, name),
                                      std::move(shards[i]), contents.type,
@@ -437,7 +460,8 @@ absl::Status WriteContents(FileSystem* fs, const std::string& dir,
   if (!contents.model_card.empty()) {
     RETURN_IF_ERROR(WriteText(fs, dir, "README.md", contents.model_card));
   }
-  ASSIGN_OR_RETURN(const std::vector<FrozenTensor> frozen, TakeFrozen(fs, dir));
+  ASSIGN_OR_RETURN(std::vector<FrozenTensor> frozen, TakeFrozen(fs, dir));
+  RETURN_IF_ERROR(AddIntegers(fs, dir, frozen));
   const std::vector<SafetensorsTensor> all = AllTensors(contents, frozen);
   RETURN_IF_ERROR(WriteWeights(fs, dir, contents, all));
   RETURN_IF_ERROR(WriteAdapter(fs, dir, contents, all));

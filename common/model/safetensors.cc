@@ -188,19 +188,23 @@ absl::Status WriteSafetensors(FileSystem* fs, const std::string& path,
                               std::vector<SafetensorsTensor> tensors,
                               WeightType type,
                               const std::atomic<bool>* cancel) {
-  std::sort(tensors.begin(), tensors.end(),
-            [](const SafetensorsTensor& a, const SafetensorsTensor& b) {
-              return a.name < b.name;
-            });
+  for (SafetensorsTensor& tensor : tensors) {
+    if (tensor.dtype.empty()) tensor.dtype = DtypeOf(type);
+  }
+  // With the widest types first, every tensor is aligned.
+  std::ranges::sort(tensors, {}, [](const SafetensorsTensor& tensor) {
+    return std::pair(-int64_t{SafetensorsDtypeBits(tensor.dtype)},
+                     std::string_view(tensor.name));
+  });
   const Codec codec = CodecOf(type);
   std::string header = R"({"__metadata__":{"format":"pt"})";
   uint64_t end = 0;
   for (const SafetensorsTensor& tensor : tensors) {
     RETURN_IF_ERROR(CheckRange(tensor, type));
     const uint64_t begin = end;
-    end += EncodedBytes(codec, tensor.values.size());
+    end += EncodedBytes(codec, tensor.values.size()) + tensor.bytes.size();
     absl::StrAppend(&header, ",", nlohmann::json(tensor.name).dump(),
-                    R"(:{"dtype":")", DtypeOf(type), R"(","shape":[)",
+                    R"(:{"dtype":")", tensor.dtype, R"(","shape":[)",
                     absl::StrJoin(tensor.shape, ","), R"(],"data_offsets":[)",
                     begin, ",", end, "]}");
   }
@@ -219,6 +223,9 @@ absl::Status WriteSafetensors(FileSystem* fs, const std::string& path,
   uint64_t offset = prefix.size();
   std::vector<char> buffer;
   for (const SafetensorsTensor& tensor : tensors) {
+    if (!tensor.bytes.empty())
+      RETURN_IF_ERROR(file->WriteAt(offset, tensor.bytes));
+    offset += tensor.bytes.size();
     absl::Span<const float> values = tensor.values;
     while (!values.empty()) {
       if (cancel != nullptr && *cancel) {

@@ -80,11 +80,14 @@ class SafetensorsReader {
   std::map<std::string, std::string> metadata_;
 };
 
-// One fp32 tensor to write; `values` is not owned.
+// One tensor to write; `values` and `bytes` are not owned.
 struct SafetensorsTensor {
   std::string name;
   std::vector<int64_t> shape;
   absl::Span<const float> values;
+  // A tensor of integers has these instead, and is written unchanged.
+  std::string dtype = {};
+  absl::string_view bytes = {};
 };
 
 // What weights are written as.
@@ -94,11 +97,11 @@ inline constexpr WeightType kWeightTypes[] = {
 const char* WeightTypeName(WeightType type);  // fp32, bf16, fp16.
 uint64_t BytesOf(WeightType type);            // Of a value.
 
-// Writes tensors sorted by name, rounded to nearest even, header padded with
-// spaces to a multiple of 8, `__metadata__: {"format": "pt"}`; fsyncs the file,
-// not its directory. Deterministic. INVALID_ARGUMENT for a value beyond what
-// the type holds, with its tensor; CANCELLED once `cancel`, which may be null,
-// is set.
+// Writes tensors sorted by width and name, rounded to nearest even, header
+// padded with spaces to a multiple of 8, `__metadata__: {"format": "pt"}`;
+// fsyncs the file, not its directory. Deterministic. INVALID_ARGUMENT for a
+// value beyond what the type holds, with its tensor; CANCELLED once `cancel`,
+// which may be null, is set.
 absl::Status WriteSafetensors(FileSystem* fs, const std::string& path,
                               std::vector<SafetensorsTensor> tensors,
                               WeightType type = WeightType::kFp32,

@@ -91,8 +91,8 @@ class Architectures(unittest.TestCase):
         with self.new_run() as run:
             wanted = self.train(run, model)
             run.export()
-            loaded = model.from_pretrained(run.path("export"))
-            diloco.load_export(loaded, run.path("export"))
+            loaded, report = model.from_pretrained(run.path("export"), output_loading_info=True)
+            self.assertFalse(any(report.values()), report)
             torch.testing.assert_close(output(loaded, 0), wanted)
 
     def test_timm(self) -> None:

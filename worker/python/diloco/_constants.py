@@ -30,12 +30,6 @@ def constants_file(selected: Selected, files: dict[str, str], ranks: Ranks) -> b
         return b""
     is_pretrained = "config.json" in exported
     tensors = _integers(selected, ranks, with_counters=is_pretrained)
-    tables = sorted(name for name in tensors if tensors[name].numel() > 1)
-    if is_pretrained and tables and ranks.leads:
-        logger.warning(
-            "from_pretrained will not load %s from exports; call diloco.load_export after it",
-            listed_names(tables),
-        )
     frozen = {} if is_pretrained else selected.frozen.catalog.tensors
     if sum(4 * math.prod(whole.shape) for whole in frozen.values()) <= _MOST_BYTES:
         for name, whole in frozen.items():

@@ -141,7 +141,7 @@ while kill -0 "$step" 2>/dev/null; do
 done
 wait "$step"
 status=$?
-rank_killed=$((tasks > 1 && status >= 128))
+rank_killed=$((status >= 128))
 idle=0
 [[ ! -e $DILOCO_IDLE_FILE ]] || idle=1
 temporary=$((status == TEMPORARY_FAILURE))

@@ -66,6 +66,7 @@ class Worker(Job):
         for failure in (
             FAULT,
             {"CODE": 137, "JOINS": 1, "SLURM_NTASKS": 2, "SLURMD_NODENAME": "n1"},
+            {"CODE": 137, "JOINS": 1},
             UNREACHABLE,
             UNREACHABLE | {"SECONDS": 7200},  # A long connect_timeout is no sign of health.
             {"OUT_OF_TIME": 1},

@@ -111,6 +111,13 @@ struct GeneralSettings {
 };
 
 struct RunSettings : GeneralSettings, SyncSettings {
+  Codec UpCodec(uint32_t fragment) const {
+    return fragments.CodecOf(fragment, codec_up);
+  }
+  Codec DownCodec(uint32_t fragment) const {
+    return fragments.CodecOf(fragment, codec_down);
+  }
+
   friend bool operator==(const RunSettings&, const RunSettings&) = default;
 };
 

@@ -120,6 +120,29 @@ absl::Status AssignBalanced(const Fragmentation& of,
   return absl::OkStatus();
 }
 
+absl::Status AssignBuffersApart(const Fragmentation& of,
+                                std::vector<TensorDecl>& tensors) {
+  const auto is_buffer = [](const TensorDecl& tensor) {
+    return tensor.tensor_class == TensorClass::kBuffer;
+  };
+  std::vector<TensorDecl> trained = tensors;
+  if (std::erase_if(trained, is_buffer) == 0) {
+    return absl::InvalidArgumentError(
+        "the pattern buffers_apart needs a model with buffers; use balanced");
+  }
+  if (of.count < 2 || of.count > trained.size() + 1) {
+    return OutOfRange(of, 2, std::ssize(trained) + 1,
+                      "its buffers have a fragment of their own");
+  }
+  RETURN_IF_ERROR(AssignBalanced({of.pattern, of.count - 1, {}}, trained));
+  auto next = trained.begin();
+  for (TensorDecl& tensor : tensors) {
+    tensor.fragment =
+        is_buffer(tensor) ? static_cast<int>(of.count) - 1 : next++->fragment;
+  }
+  return absl::OkStatus();
+}
+
 bool Matches(absl::string_view pattern, absl::string_view name) {
   // Where the last "*" stood, and how much of the name it has taken.
   size_t star = absl::string_view::npos;
@@ -191,6 +214,8 @@ const char* FragmentPatternName(FragmentPattern pattern) {
       return "balanced";
     case FragmentPattern::kNames:
       return "names";
+    case FragmentPattern::kBuffersApart:
+      return "buffers_apart";
   }
   return "unknown";
 }
@@ -214,6 +239,9 @@ absl::StatusOr<std::vector<TensorDecl>> AssignFragments(
       break;
     case FragmentPattern::kNames:
       RETURN_IF_ERROR(AssignByName(fragmentation, tensors));
+      break;
+    case FragmentPattern::kBuffersApart:
+      RETURN_IF_ERROR(AssignBuffersApart(fragmentation, tensors));
       break;
   }
   return tensors;

@@ -12,6 +12,7 @@
 #include "absl/status/statusor.h"
 #include "absl/strings/string_view.h"
 #include "common/model/model_config.h"
+#include "common/tensor/codec.h"
 #include "common/tensor/layout.h"
 
 namespace diloco {
@@ -24,9 +25,18 @@ namespace diloco {
 //                embedding, final norm and head in the last one
 //   balanced     1 <= P <= tensors: the largest tensor first, each into the
 //                fragment that has the fewest bytes (the first of equals)
+//   buffers_apart  2 <= P: like balanced, but the last fragment has the buffers
+//                and nothing else, and travels in fp32
 //   names        a list of P patterns: a tensor belongs to the first that
 //                matches its name
-enum class FragmentPattern { kWhole, kSequential, kStrided, kBalanced, kNames };
+enum class FragmentPattern {
+  kWhole,
+  kSequential,
+  kStrided,
+  kBalanced,
+  kNames,
+  kBuffersApart
+};
 const char* FragmentPatternName(FragmentPattern pattern);
 
 struct Fragmentation {
@@ -35,6 +45,14 @@ struct Fragmentation {
   // kNames only, one for each fragment: "*" stands for any characters, "|"
   // separates alternatives, as in "*.layers.0.*|*.layers.1.*".
   std::vector<std::string> names;
+
+  // Returns a fragment's codec in a direction for which the run has `codec`.
+  // Rounding the fall of a running variance could take it below zero.
+  Codec CodecOf(uint32_t fragment, Codec codec) const {
+    const bool buffers =
+        pattern == FragmentPattern::kBuffersApart && fragment + 1 == count;
+    return buffers ? Codec::kFp32 : codec;
+  }
 
   friend bool operator==(const Fragmentation&, const Fragmentation&) = default;
 };

@@ -97,6 +97,12 @@ struct ProgressReport {
   std::string checkpoint_trouble = "";
 
   std::optional<Offer> offer = {};
+
+  // The time from the last step of a round until its whole result had arrived.
+  uint64_t sync_round = 0;
+  double sync_seconds = 0;
+  // The time of this process's steps that were overwritten, dropped or refused.
+  double discarded_seconds = 0;
 };
 
 }  // namespace diloco

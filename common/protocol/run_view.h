@@ -47,6 +47,8 @@ struct LeaseView {
   uint32_t fragment = 0;
   Digest base_digest = {};
   absl::Duration deadline_left = {};
+  // The steps after the update, beneath which the result is then merged.
+  uint32_t overlap = 0;
 };
 
 // A slice of the evaluation shard.
@@ -110,6 +112,8 @@ struct RunView {
   // Workers read this through CausesOf, since older coordinators omit it.
   std::optional<NoticeCauses> causes;
   std::vector<WithdrawnPart> withdrawn = {};
+  // The round of this worker's last update, if that was refused.
+  uint64_t refused_round = 0;
 };
 
 }  // namespace diloco

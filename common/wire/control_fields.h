@@ -48,7 +48,7 @@ DILOCO_FIELDS(FragmentView, fragment, version,
 DILOCO_FIELDS(LeaseView, round, base_version, steps, delivered, window_steps,
               progress, progress_step, last, due_step, round_steps, fragment,
               (base_digest, CALLED, "base digest of a lease"),
-              (deadline_left, AS, deadline_ms));
+              (deadline_left, AS, deadline_ms), overlap);
 DILOCO_FIELDS(EvalView, version, slice, first_window, windows, versions,
               (shard_digest, CALLED, "evaluation shard"), shard_bytes);
 DILOCO_FIELDS(DataView, revoked, grants);
@@ -65,7 +65,7 @@ DILOCO_FIELDS(NoticeCauses, standstill, news);
 DILOCO_FIELDS(WithdrawnPart, fragment, round);
 DILOCO_FIELDS(RunView, fencing, revision, phase, fragments, leases, evals,
               probe, data, drain, notice, folded_tokens, settings_revision,
-              settings, causes, withdrawn);
+              settings, causes, withdrawn, refused_round);
 
 using MetricFields =
     google::protobuf::RepeatedPtrField<v1::ProgressReport::Metric>;
@@ -105,7 +105,7 @@ DILOCO_FIELDS(ProgressReport, state, round, window_step, unsent_steps,
               wait_seconds, bytes_sent, bytes_received, data_wanted, metrics,
               probe, store_bytes_received, store_errors, store_trouble,
               (peer, APART), data_repeats, gpu_trouble, checkpoint_trouble,
-              offer);
+              offer, sync_round, sync_seconds, discarded_seconds);
 
 inline void ToWire(bool image, v1::FileKind* to) {
   *to = image ? v1::FILE_KIND_IMAGE : v1::FILE_KIND_UPDATE;

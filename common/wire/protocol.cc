@@ -17,8 +17,8 @@ ProtocolRange OurProtocol() {
       .min = 2,
       .max = 2,
       .features = {"eval", "copy-digest", CodecName(Codec::kInt4),
-                   kFlattenFeature, kStoreFeature, kStagesFeature,
-                   kExactSharesFeature}};
+                   kFlattenFeature, kBuffersApartFeature, kStoreFeature,
+                   kStagesFeature, kExactSharesFeature}};
   for (const InnerOptimizer& optimizer : kInnerOptimizers) {
     if (&optimizer != &kDefaultOptimizer)
       ours.features.emplace_back(optimizer.name);

@@ -20,6 +20,7 @@ struct ProtocolRange {
 
 // Features that change what a worker trains or sends.
 inline constexpr char kFlattenFeature[] = "flatten";
+inline constexpr char kBuffersApartFeature[] = "buffers-apart";
 inline constexpr char kStoreFeature[] = "store";
 inline constexpr char kStagesFeature[] = "stages";
 inline constexpr char kExactSharesFeature[] = "exact-shares";

@@ -55,10 +55,10 @@ constexpr std::array<std::pair<MergeMode, const char*>, 2> kMerges = {{
     {MergeMode::kExact, "exact"},
     {MergeMode::kSlip, "slip"},
 }};
-constexpr std::array<FragmentPattern, 5> kPatterns = {
-    FragmentPattern::kWhole, FragmentPattern::kSequential,
+constexpr std::array<FragmentPattern, 6> kPatterns = {
+    FragmentPattern::kWhole,   FragmentPattern::kSequential,
     FragmentPattern::kStrided, FragmentPattern::kBalanced,
-    FragmentPattern::kNames};
+    FragmentPattern::kNames,   FragmentPattern::kBuffersApart};
 // More than any model has tensors.
 constexpr uint32_t kMaxFragments = 1 << 20;
 

@@ -32,6 +32,9 @@ absl::Status CheckWorkerFeatures(const RunSettings& settings,
        settings.codec_down == Codec::kInt4) &&
       !HasFeature(join, CodecName(Codec::kInt4)))
     return WorkerTooOld("the codec int4 (sync.transfer: fast)");
+  if (settings.fragments.pattern == FragmentPattern::kBuffersApart &&
+      !HasFeature(join, kBuffersApartFeature))
+    return WorkerTooOld("sync.pattern: buffers_apart");
   const InnerOptimizer* const optimizer = settings.train.optimizer;
   if (optimizer != &kDefaultOptimizer && !HasFeature(join, optimizer->name))
     return WorkerTooOld(

@@ -175,6 +175,7 @@ absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
   target.settings_digest = SettingsDigest(config);
   target.layout_digest = layout.ComputeDigest();
   target.codec_down = config.sync.down;
+  target.fragments = config.sync.fragments;
   target.optimizer = config.outer.rule;
   target.trained_files = plan.trained_files;
   target.whole_rounds = config.sync.whole_rounds();

@@ -229,6 +229,11 @@ std::string StatusText(const v1::StatusResponse& status) {
                  FormatCount(status.train_tokens()), share,
                  FormatCount(status.parameters())));
   text += TimeLeftText(status);
+  if (status.kept_share() > 0) {
+    absl::StrAppendFormat(
+        &text, "  time      %.0f%% in steps whose progress was kept\n",
+        100 * status.kept_share());
+  }
   if (status.has_schedule()) {
     absl::StrAppend(&text, "  schedule  ", Printable(status.schedule().text()),
                     "\n");

@@ -1,6 +1,7 @@
 // Checks the sections `sync`, `outer` and `join` of a run file.
 #include <algorithm>
 
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "coordinator/aggregate/merge_rules.h"
 #include "coordinator/aggregate/outer_rules.h"
@@ -10,6 +11,7 @@
 #include "coordinator/config/rule_keys.h"
 #include "coordinator/config/section_checks.h"
 #include "coordinator/config/sync_advice.h"
+#include "coordinator/core/overlap.h"
 
 namespace diloco {
 namespace {
@@ -61,6 +63,25 @@ void CheckFragments(const RunFile& file) {
                             "taken; expected 0 to ",
                             least - 1));
   }
+}
+
+// The streaming presets hide their syncs in their own way, which `auto` keeps.
+void ResolveOverlap(const RunFile& file) {
+  RunConfig::Sync& sync = file.config.sync;
+  if (!sync.overlap_auto && sync.overlap_share == 0) return;
+  sync.overlap = 0;
+  if (MayLeaseOverlap(sync)) return;
+  constexpr char kNeeds[] =
+      " needs sync.merge exact, sync.mix 0, and one fragment or the pipelined "
+      "ones of sync.transfer fast";
+  if (!sync.overlap_auto) {
+    return file.Error("sync.overlap", absl::StrCat("a percentage", kNeeds,
+                                                   "; give a number of steps"));
+  }
+  sync.overlap = RowOf(sync.preset).overlap;
+  if (sync.overlap == 0)
+    file.Warn("sync.overlap",
+              absl::StrCat("has no effect, since auto", kNeeds));
 }
 
 void CheckShortRun(const RunFile& file) {
@@ -185,34 +206,70 @@ void ResolveDown(const RunFile& file) {
   }
 }
 
+// Gives the buffers a fragment of their own, where the file leaves that open.
+void SetBuffersApart(const RunFile& file) {
+  Fragmentation fragments = file.config.sync.fragments;
+  if (file.table.IsSet("sync.pattern") || !fragments.names.empty()) return;
+  if (!file.table.IsSet("sync.fragments") && !file.config.sync.stagger)
+    fragments.count = std::max(2U, fragments.count);
+  fragments.pattern = FragmentPattern::kBuffersApart;
+  if (ModelLayout(file.config.model, fragments).ok())
+    file.config.sync.fragments = fragments;
+}
+
+void CheckBuffers(const RunFile& file) {
+  const RunConfig::Sync& sync = file.config.sync;
+  if (RoundsBuffers(file.config) &&
+      (sync.up != Codec::kFp32 || sync.down != Codec::kFp32)) {
+    file.Warn("sync.up",
+              "the model has buffers, and rounding can make a running variance "
+              "negative; use fp32 for sync.up and sync.down, or in a new run "
+              "sync.transfer fast without sync.pattern");
+  }
+  if (HasBuffers(file.config.model) && KeepsOldBase(sync.late)) {
+    file.Warn("sync.late",
+              "the model has buffers, and an update from an older version can "
+              "make a running variance negative; use carry");
+  }
+}
+
 }  // namespace
 
-void ResolveTransfer(const RunFile& file) {
+void ResolveTransfer(const RunFile& file, const std::string& state_dir) {
   RunConfig::Sync& sync = file.config.sync;
+  // The streaming presets hide their transfers by staggering them.
+  if (sync.fast_transfer && !file.table.IsSet("sync.stagger"))
+    sync.stagger = RowOf(sync.preset).fragments != 1;
+  ResolveFragments(file);
+  // A run that began with rounded buffers keeps its fragments and codecs.
+  const std::string began = SettingsAtStart(file.fs, state_dir);
+  const auto may_have = [&began](const auto&... line) {
+    return began.empty() || absl::StrContains(began, absl::StrCat(line...));
+  };
+  if (HasBuffers(file.config.model) && may_have("sync.pattern = buffers_apart"))
+    SetBuffersApart(file);
   if (sync.fast_transfer) {
     const auto [up, down] = FastCodecs(file.config);
     if (!file.table.IsSet("sync.up")) sync.up = up;
     if (!file.table.IsSet("sync.down")) sync.down = down;
-    // The streaming presets hide their transfers by staggering them.
-    if (!file.table.IsSet("sync.stagger"))
-      sync.stagger = RowOf(sync.preset).fragments != 1;
   }
-  ResolveFragments(file);
   ResolveDown(file);
+  for (const auto& [key, codec] :
+       {std::pair("sync.up", &sync.up), std::pair("sync.down", &sync.down)}) {
+    if (RoundsBuffers(file.config) && *codec == Codec::kFp16 &&
+        sync.error_feedback != ErrorFeedback::kOn && !file.table.IsSet(key) &&
+        may_have(key, " = fp32"))
+      *codec = Codec::kFp32;
+  }
   // Most versions of such a run are from the middle of a sync.
   RunConfig::Exports& exports = file.config.exports;
   exports.in_rounds |= sync.whole_rounds() && exports.every > 0;
-  if ((!IsPlain(sync.up) || !IsPlain(sync.down)) &&
-      HasBuffers(file.config.model)) {
-    file.Warn(
-        "sync.up",
-        "the model has buffers, and a codec below 16 bits can make a running "
-        "variance negative; prefer fp16 for sync.up and sync.down");
-  }
+  CheckBuffers(file);
 }
 
 void CheckSync(const RunFile& file) {
   RunConfig& config = file.config;
+  ResolveOverlap(file);
   CheckFragments(file);
   if (!config.sync.stagger && config.sync.fragments.count == 1 &&
       !config.sync.fast_transfer) {

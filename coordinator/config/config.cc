@@ -80,7 +80,7 @@ class Checker {
     config.train.precision_is_default = !table_.IsSet("train.precision");
     ResolveModel(fs_, table_, errors_, config);
     ResolveSteps(file_);
-    ResolveTransfer(file_);
+    ResolveTransfer(file_, saved);
     ResolveDerived(file_, config.state.dir);
     CheckTrain(file_);
     CheckSync(file_);

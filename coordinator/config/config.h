@@ -95,7 +95,6 @@ struct RunConfig {
 
   struct Sync : RoundSettings {
     Preset preset = Preset::kDiloco;
-    bool fast_transfer = false;
     std::string merge_rule = "mean";
     Codec up = Codec::kFp16;  // With `up_auto`, the run begins with it.
     ErrorFeedback error_feedback = ErrorFeedback::kAuto;

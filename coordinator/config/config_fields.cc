@@ -157,6 +157,20 @@ void AddOuterSchedule(FieldTable& table, OuterSchedule* schedule) {
              .change = boundary});
 }
 
+Value OverlapValue(RunConfig::Sync* sync) {
+  Value value = OrWord(
+      OrPercent(Count(&sync->overlap, 0u, 1000000u), &sync->overlap_share,
+                [] {}),
+      "auto", [sync] { return sync->overlap_auto; },
+      [sync] { sync->overlap_auto = true; });
+  value.read = [sync, read = std::move(value.read)](const Node& node) {
+    sync->overlap_auto = false;
+    sync->overlap_share = 0;
+    return read(node);
+  };
+  return value;
+}
+
 void AddSync(FieldTable& table, RunConfig* config) {
   RunConfig::Sync* sync = &config->sync;
   const Change boundary = Change::kBoundary;
@@ -200,13 +214,17 @@ void AddSync(FieldTable& table, RunConfig* config) {
             {"sequential", FragmentPattern::kSequential},
             {"strided", FragmentPattern::kStrided},
             {"balanced", FragmentPattern::kBalanced},
+            {"buffers_apart", FragmentPattern::kBuffersApart},
             {"names", FragmentPattern::kNames}}),
        .doc = "How tensors are grouped into fragments. `sequential` groups "
               "adjacent layers. `strided` interleaves layers, with a separate "
               "fragment for the embedding, head and final norm. `balanced` "
-              "equalises sizes. `names` uses `fragment_names`. Default: "
+              "equalises sizes. `buffers_apart` does too, but sends the "
+              "buffers as a last fragment in fp32. `names` uses "
+              "`fragment_names`. Default: "
               "`whole` for one fragment, otherwise `strided`, or `balanced` "
-              "for Python models and with `stagger: false`."});
+              "for Python models and with `stagger: false`, or `buffers_apart` "
+              "if the model has buffers."});
   table.Add(
       {.path = "sync.fragment_names",
        .value =
@@ -226,9 +244,14 @@ void AddSync(FieldTable& table, RunConfig* config) {
              .doc = "Number of initial rounds that use `interval_first`.",
              .change = boundary});
   table.Add({.path = "sync.overlap",
-             .value = Count(&sync->overlap, 0u, 1000000u),
-             .doc = "Inner steps to train while an update is in flight; must "
-                    "be less than `interval`.",
+             .value = OverlapValue(sync),
+             .doc =
+                 "Inner steps to train while an update is in flight. `auto` "
+                 "follows the measured sync, and a percentage is a fixed share "
+                 "of `interval`; both keep the progress of those steps. A "
+                 "number must be "
+                 "less than `interval`, and the merge overwrites those steps, "
+                 "apart from `mix`.",
              .change = boundary});
   table.Add(
       {.path = "sync.merge",

@@ -151,22 +151,6 @@ void WarnOfShortFlattenedRun(const RunFile& file) {
                             steps, enough));
 }
 
-// Returns the settings that the run in `state_dir` began with, or "" if there
-// is no run or they are unreadable.
-std::string SettingsAtStart(FileSystem* fs, const std::string& state_dir) {
-  // The settings are written first, and count only once the journal has begun.
-  if (!fs->Exists(JoinPath(state_dir, kJournalHead)) &&
-      !fs->Exists(JoinPath(state_dir, SegmentName(1))))
-    return "";
-  std::string text =
-      ReadFile(fs, JoinPath(state_dir, kSettingsFile)).value_or("");
-  if (!absl::StrContains(text, "\nouter.lr = ")) return "";
-  // SettingsText leaves this default out.
-  if (!absl::StrContains(text, "\nsync.flatten = "))
-    text += "sync.flatten = false\n";
-  return text;
-}
-
 // A length in steps also follows keys that seem to have nothing to do with it.
 void WarnOfMovedSteps(const RunFile& file, const std::string& began) {
   for (const auto& [key, in_steps] :
@@ -187,6 +171,20 @@ void WarnOfMovedSteps(const RunFile& file, const std::string& began) {
 }
 
 }  // namespace
+
+std::string SettingsAtStart(FileSystem* fs, const std::string& state_dir) {
+  // The settings are written first, and count only once the journal has begun.
+  if (!fs->Exists(JoinPath(state_dir, kJournalHead)) &&
+      !fs->Exists(JoinPath(state_dir, SegmentName(1))))
+    return "";
+  std::string text =
+      ReadFile(fs, JoinPath(state_dir, kSettingsFile)).value_or("");
+  if (!absl::StrContains(text, "\nouter.lr = ")) return "";
+  // SettingsText leaves this default out.
+  if (!absl::StrContains(text, "\nsync.flatten = "))
+    text += "sync.flatten = false\n";
+  return text;
+}
 
 Value OrDerived(Value value, const char* key, RunConfig* config) {
   value.expected += ", or auto";

@@ -25,6 +25,10 @@ inline constexpr const char* kDerivedKeys[] = {
 // This line of a run's settings records RunSettings::flatten_by_role.
 inline constexpr char kFlattenByRoleLine[] = "sync.flatten_rule = by_role\n";
 
+// Returns the settings that the run in `state_dir` began with, or "" if there
+// is no run or they are unreadable.
+std::string SettingsAtStart(FileSystem* fs, const std::string& state_dir);
+
 // Returns a Value that accepts `auto` for `key`, as well as all that `value`
 // accepts. It prints the derived value rather than `auto`.
 Value OrDerived(Value value, const char* key, RunConfig* config);

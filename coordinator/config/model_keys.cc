@@ -151,10 +151,15 @@ bool HasBuffers(const ModelConfig& model) {
                             &TensorDecl::tensor_class) > 0;
 }
 
+bool RoundsBuffers(const RunConfig& config) {
+  return HasBuffers(config.model) &&
+         config.sync.fragments.pattern != FragmentPattern::kBuffersApart;
+}
+
 std::pair<Codec, Codec> FastCodecs(const RunConfig& config) {
   const PresetRow& row = RowOf(config.sync.preset);
   if (row.preset == Preset::kSparse) return {row.up, row.down};
-  const Codec codec = HasBuffers(config.model) ? Codec::kFp16 : Codec::kInt4;
+  const Codec codec = RoundsBuffers(config) ? Codec::kFp16 : Codec::kInt4;
   return {codec, codec};
 }
 

@@ -27,9 +27,11 @@ inline constexpr char kLeftToPython[] =
 
 // Returns whether the run synchronises buffers, such as running variances.
 bool HasBuffers(const ModelConfig& model);
+// Returns whether buffers travel in the codecs of the weights.
+bool RoundsBuffers(const RunConfig& config);
 
 // Returns the codecs of `sync.transfer: fast`, for uploads and downloads. A
-// model with buffers keeps 16 bits, because fewer can make a variance negative.
+// run that rounds buffers keeps 16 bits.
 std::pair<Codec, Codec> FastCodecs(const RunConfig& config);
 
 // Returns the number of fragments into which the preset splits this model.

@@ -147,6 +147,13 @@ uint32_t FragmentsOf(const PresetRow& row, int64_t layers) {
   return static_cast<uint32_t>(std::max<int64_t>(2, (layers + 2) / 3));
 }
 
+std::string OverlapText(const RunConfig::Sync& sync) {
+  if (sync.overlap_share > 0)
+    return absl::StrCat(100 * sync.overlap_share, "%");
+  return sync.overlap_auto && sync.overlap == 0 ? "auto"
+                                                : absl::StrCat(sync.overlap);
+}
+
 std::vector<PresetKey> PresetKeys(const RunConfig& config) {
   const RunConfig::Sync& sync = config.sync;
   const PresetRow& row = RowOf(sync.preset);
@@ -162,7 +169,7 @@ std::vector<PresetKey> PresetKeys(const RunConfig& config) {
        number(sync.fragments.count)},
       {"sync.pattern", FragmentPatternName(row.pattern),
        FragmentPatternName(sync.fragments.pattern)},
-      {"sync.overlap", number(row.overlap), number(sync.overlap)},
+      {"sync.overlap", number(row.overlap), OverlapText(sync)},
       {"sync.merge", Text(row.merge), Text(sync.merge)},
       {"sync.mix", number(row.mix), number(sync.mix)},
       {"sync.quorum", QuorumText(row.quorum, 0),

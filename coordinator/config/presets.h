@@ -63,6 +63,8 @@ std::string UplinkText(const RunConfig& config);
 // As in the run file: "all", "3" or "90%".
 std::string QuorumText(uint32_t count, double share);
 
+std::string OverlapText(const RunConfig::Sync& sync);
+
 }  // namespace diloco
 
 #endif  // COORDINATOR_CONFIG_PRESETS_H_

@@ -36,7 +36,7 @@ void CheckExports(const RunFile& file);
 void CheckNotify(const RunFile& file);
 
 // These are defined in check_sync.cc.
-void ResolveTransfer(const RunFile& file);
+void ResolveTransfer(const RunFile& file, const std::string& state_dir);
 void CheckSync(const RunFile& file);
 
 }  // namespace diloco

@@ -1,6 +1,7 @@
 #include "coordinator/config/sync_advice.h"
 
 #include "absl/strings/str_cat.h"
+#include "coordinator/core/overlap.h"
 
 namespace diloco {
 
@@ -29,11 +30,12 @@ std::vector<SyncAdvice> AdviceOn(const RunConfig::Sync& sync, uint32_t workers,
     advice.push_back({"sync.mix",
                       "with 1, a worker keeps its own values and never adopts "
                       "the global model"});
-  } else if (sync.mix == 0 && 2 * sync.overlap > sync.interval) {
+  } else if (sync.mix == 0 && 5 * sync.overlap > sync.interval) {
     advice.push_back(
         {"sync.overlap",
          absl::StrCat("with sync.mix 0 a merge overwrites these steps, ",
-                      sync.overlap, " of every ", sync.interval)});
+                      sync.overlap, " of every ", sync.interval,
+                      MayLeaseOverlap(sync) ? "; auto keeps them" : "")});
   }
   if (sync.steps_by_speed && sync.weighting == Weighting::kTokens) {
     advice.push_back(

@@ -53,7 +53,10 @@ uint64_t Wanted(const Draft& draft, const std::string& worker) {
   uint64_t wanted = 0;
   const auto window = first.windows.find(worker);
   if (window != first.windows.end() && window->second.data_planned > 0) {
-    wanted = window->second.data_planned + policy.overlap * policy.batch_tokens;
+    uint64_t overlap = policy.overlap;
+    if (first.open.has_value() && first.open->leases.contains(worker))
+      overlap += first.open->leases.at(worker).overlap;
+    wanted = window->second.data_planned + overlap * policy.batch_tokens;
   }
   // It trains on, however many rounds close without it. A whole interval, so
   // that it need not ask again soon, and no more for one beat.

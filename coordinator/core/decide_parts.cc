@@ -31,13 +31,13 @@ bool HasLostItsUpdate(const RoundContext& round, const std::string& worker) {
 }
 
 // Returns why a released round stops waiting for a member's part, or null.
-const char* CauseToDrop(const RoundContext& part, const std::string& worker) {
+const char* CauseToDrop(const RoundContext& part, const std::string& worker,
+                        size_t arrived, bool overdue) {
   const Membership membership = part.state.workers.at(worker).membership;
   if (membership == Membership::kEvicted) return "it was evicted";
   if (part.open().committed.contains(worker)) return nullptr;
   if (part.open().refused.contains(worker)) return "a part was refused";
   // While nobody else has the part or could train, the member may yet return.
-  const size_t arrived = UsableUpdates(part).size();
   if (arrived == 0 && ActiveWorkers(part.state) == 0 &&
       !part.state.stop_after_round.has_value())
     return nullptr;
@@ -48,13 +48,15 @@ const char* CauseToDrop(const RoundContext& part, const std::string& worker) {
                           part.rules.min_updates) &&
       IsSuspect(part.policy, part.soft, worker, part.now))
     return "it is silent, and the quorum is in";
-  return DeadlineLeft(part) <= absl::ZeroDuration() ? "it is overdue" : nullptr;
+  return overdue ? "it is overdue" : nullptr;
 }
 
 void DropFailedMembers(Draft& draft, const RoundContext& part) {
   std::vector<std::pair<std::string, const char*>> failed;
+  const size_t arrived = UsableUpdates(part).size();
+  const bool overdue = DeadlineLeft(part) <= absl::ZeroDuration();
   for (const RoundMember& member : part.state.released.value().members) {
-    if (const char* cause = CauseToDrop(part, member.worker))
+    if (const char* cause = CauseToDrop(part, member.worker, arrived, overdue))
       failed.emplace_back(member.worker, cause);
   }
   for (const auto& [worker, cause] : failed) {

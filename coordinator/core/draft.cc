@@ -4,6 +4,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
+#include "coordinator/core/overlap.h"
 #include "coordinator/core/parts.h"
 #include "coordinator/core/soft.h"
 #include "coordinator/core/stuck_workers.h"
@@ -23,6 +24,7 @@ void Draft::Add(Fact fact) {
       << "internal error: invalid journal record: " << status.ToString();
   NoteMisses(policy(), state_, soft_, fact, now_);
   NoteReturn(state_, soft_, fact, now_);
+  NoteOverlap(state_, soft_, fact, now_);
   NoteFact(soft_, fact, now_);
   decision_.facts.push_back(std::move(fact));
 }

@@ -37,6 +37,7 @@ struct Lease {
   // The window ends with so many steps, those carried into it included, also
   // when `steps` are not done; 0: only `steps` count.
   uint32_t window_steps = 0;
+  uint32_t overlap = 0;  // As in LeaseView.
 
   friend bool operator==(const Lease&, const Lease&) = default;
 };

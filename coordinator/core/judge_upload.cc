@@ -20,7 +20,7 @@ const Digest* DigestOf(const FragmentState& fragment, uint64_t version) {
 }
 
 absl::Status CheckValue(const Policy& policy, const FragmentState& fragment,
-                        uint64_t round, const UpdateValue& value,
+                        uint64_t round, const UpdateValue& value, Codec codec,
                         uint64_t expected_bytes) {
   const bool behind = value.base_version < fragment.open->base_version;
   if (value.base_version != fragment.open->base_version &&
@@ -37,10 +37,10 @@ absl::Status CheckValue(const Policy& policy, const FragmentState& fragment,
         ", but that version's digest is ", published->Short(),
         ": this worker's copy is damaged, download it again"));
   }
-  if (value.codec != policy.codec_up) {
-    return absl::InvalidArgumentError(absl::StrCat(
-        "update has codec ", CodecName(value.codec),
-        ", but the run's sync.up is ", CodecName(policy.codec_up)));
+  if (value.codec != codec) {
+    return absl::InvalidArgumentError(
+        absl::StrCat("update has codec ", CodecName(value.codec),
+                     ", but the run's sync.up is ", CodecName(codec)));
   }
   if (value.bytes != expected_bytes) {
     return absl::InvalidArgumentError(
@@ -205,7 +205,9 @@ absl::StatusOr<UploadVerdict> JudgeUpload(const Policy& policy,
         absl::StrCat("worker ", worker, " holds no lease in round ", round,
                      " of fragment ", fragment, ": watch for the next one"));
   }
-  RETURN_IF_ERROR(CheckValue(policy, of, round, value, expected_bytes));
+  RETURN_IF_ERROR(CheckValue(
+      policy, of, round, value,
+      policy.fragments.CodecOf(fragment, policy.codec_up), expected_bytes));
   if (policy.files != nullptr) {
     const LeasedData& data = known->second.data;
     RETURN_IF_ERROR(CheckLeased(state, data, worker, value));

@@ -4,6 +4,7 @@
 
 #include "common/model/fragments.h"
 #include "common/protocol/progress.h"
+#include "coordinator/core/overlap.h"
 
 namespace diloco {
 namespace {
@@ -61,6 +62,11 @@ Lease LeaseOf(const RoundContext& round, const Assignment& assignment) {
   return lease;
 }
 
+uint64_t TokensAfter(const RoundContext& round, uint64_t tokens) {
+  const uint64_t all = round.policy.train_tokens;
+  return all - std::min(all, tokens);
+}
+
 // Returns the position in the schedule (common/protocol/progress.h).
 double ProgressAt(const RoundContext& round, uint64_t tokens) {
   const SettingsState& settings = round.state.settings;
@@ -106,8 +112,7 @@ uint32_t StepsOfRound(const RoundContext& round, uint64_t number) {
 }
 
 uint64_t TokensLeft(const RoundContext& round) {
-  const uint64_t all = round.policy.train_tokens;
-  return all - std::min(all, round.tokens());
+  return TokensAfter(round, round.tokens());
 }
 
 uint32_t StepsToEnd(const RoundContext& round, uint64_t number,
@@ -156,6 +161,7 @@ std::vector<Lease> MakeLeases(const RoundContext& round,
     expected += TokensOfLease(round, leases.back());
   }
   for (Lease& lease : leases) SetProgress(round, expected, lease.steps, lease);
+  AssignOverlap(round, TokensAfter(round, expected), absl::MakeSpan(leases));
   return leases;
 }
 
@@ -164,6 +170,8 @@ Lease MidRoundLease(const RoundContext& round, const Assignment& assignment) {
   SetProgress(round, TokensExpected(round),
               assignment.in_round > 0 ? assignment.in_round : lease.steps,
               lease);
+  AssignOverlap(round, TokensAfter(round, TokensExpected(round) + lease.tokens),
+                {&lease, 1});
   return lease;
 }
 

@@ -56,6 +56,8 @@ struct BeatEvent {
   // That no steps hid, of the last version; absent: not told.
   std::optional<double> download_seconds = std::nullopt;
   std::optional<Offer> offer = std::nullopt;
+  uint64_t sync_round = 0;  // These two are as in ProgressReport.
+  double sync_seconds = 0;
 };
 // What a worker that starts cold found of the version that it holds; no tokens:
 // it found nothing to compare with. One that is refused has left, and its

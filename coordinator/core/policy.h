@@ -52,6 +52,11 @@ struct RoundSettings : SyncSettings {
   double discount = 0.5;  // See LatePolicy.
   Weighting weighting = Weighting::kTokens;
   bool up_auto = false;  // The codec may change (auto_codec.h).
+  // With either of these, leases name an overlap (overlap.h), and `overlap` is
+  // 0.
+  bool overlap_auto = false;
+  double overlap_share = 0;
+  bool fast_transfer = false;
 };
 
 struct Policy : RoundSettings {

@@ -218,6 +218,9 @@ std::string OpenedText(const RoundContext& round, const RoundOpened& opened,
                       " fragments: the others will wait for it");
     }
   }
+  if (const uint32_t overlap =
+          std::ranges::max(opened.leases, {}, &Lease::overlap).overlap)
+    absl::StrAppend(&text, "; overlap ", overlap);
   absl::StrAppend(&text, "; deadline ", absl::ToDoubleSeconds(deadline.length),
                   " s: ", DeadlineText(deadline));
   for (const RoundOpened::Skipped& skipped : opened.skipped)

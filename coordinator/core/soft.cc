@@ -3,6 +3,7 @@
 #include <cmath>
 #include <utility>
 
+#include "coordinator/core/overlap.h"
 #include "coordinator/core/stuck_workers.h"
 
 namespace diloco {
@@ -40,6 +41,9 @@ struct Hear {
       worker.download_seconds = 0;  // Steps hid it.
       Measure(*event.download_seconds, worker.download_seconds);
     }
+    double sync = 0;
+    Measure(event.sync_seconds, sync);
+    if (sync > 0) MeasureSync(worker, event.sync_round, sync);
     if (event.offer.has_value()) worker.offer = *event.offer;
     if (!event.window.has_value()) return;
     NoteMovement(worker, *event.window, now);
@@ -61,11 +65,12 @@ struct Hear {
   }
   void operator()(const UpdateVerifiedEvent& event) {
     Soft::Worker& worker = From(event.worker);
-    if (worker.upload_codec != event.value.codec) {
+    // The buffers' fragment has a codec of its own.
+    if (event.fragment == 0 && worker.upload_codec != event.value.codec) {
       worker.upload_seconds = 0;
       worker.fragment_uploads.clear();
+      worker.upload_codec = event.value.codec;
     }
-    worker.upload_codec = event.value.codec;
     Measure(event.upload_seconds, worker.upload_seconds);
     worker.starts_cold = false;
     // Who trains holds all of theta; the beat that says so is still to come.
@@ -103,6 +108,7 @@ Soft StartSoft(const State& state, Instant now) {
   soft.started_at = now;
   soft.rounds.assign(state.fragments.size(), Soft::Round{now, now, now});
   soft.eval_opened_at = now;
+  soft.overlap_share = LeasedOverlap(state);
   return soft;
 }
 

@@ -39,7 +39,12 @@ struct Soft {
       uint32_t misses = 0;  // In a row.
       uint32_t rounds_to_pass = 0;
     } stall;
-    Offer offer;  // The newest of its session.
+    Offer offer;           // The newest of its session.
+    struct Syncs {         // See overlap.h.
+      uint64_t round = 0;  // The closed round whose report is awaited.
+      double waited = 0;   // The seconds for which that round awaited others.
+      std::vector<double> seconds = {};  // The last few, without such waits.
+    } syncs;
   };
   struct Round {
     Instant started_at;     // Opening or restart.
@@ -64,7 +69,8 @@ struct Soft {
   std::vector<Round> rounds;  // By fragment.
   Instant missed_at;          // When a round last closed without someone.
   Instant eval_opened_at;
-  std::string no_room;  // As the last tick said.
+  double overlap_share = 0;  // Of the newest round.
+  std::string no_room;       // As the last tick said.
 };
 
 // The soft state right after a start: every lease and the open round's whole

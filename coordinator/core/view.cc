@@ -77,6 +77,9 @@ void ShowFragment(const RoundContext& round, const std::string& worker,
   if (const auto part = of.withdrawn.find(worker); part != of.withdrawn.end())
     view.withdrawn.push_back({round.fragment, part->second});
   const auto before = of.last_refused.find(worker);
+  if (before != of.last_refused.end() &&
+      round.parts().size() == round.state.fragments.size())
+    view.refused_round = std::max(view.refused_round, before->second.round);
   if (before != of.last_refused.end() && ComparesRound(before->second.screen)) {
     TellRefused(before->second, view);
   }
@@ -104,6 +107,7 @@ void ShowFragment(const RoundContext& round, const std::string& worker,
   shown.last = IsLastRound(round);
   shown.due_step = of.due_step;
   shown.round_steps = of.open->steps;
+  shown.overlap = lease->second.overlap;
 }
 
 }  // namespace

@@ -102,7 +102,8 @@ Fragmentation FragmentsOf(const v1::ExportDescription& description) {
                          description.fragment_names().end());
   for (const FragmentPattern pattern :
        {FragmentPattern::kSequential, FragmentPattern::kStrided,
-        FragmentPattern::kBalanced, FragmentPattern::kNames}) {
+        FragmentPattern::kBalanced, FragmentPattern::kNames,
+        FragmentPattern::kBuffersApart}) {
     if (description.pattern() == FragmentPatternName(pattern)) {
       fragments.pattern = pattern;
     }

@@ -111,6 +111,7 @@ nlohmann::json SnapshotJson(const RunSnapshot& run) {
           {"tokens_per_second", run.tokens_per_second},
           {"round_seconds", run.round_seconds},
           {"utilisation", run.utilisation},
+          {"kept_share", IfMeasured(run.status.kept_share)},
           {"mfu", run.mfu},
           {"interval", IfMeasured(LongestLease(run.status))},
           {"traffic", TrafficJson(run)},

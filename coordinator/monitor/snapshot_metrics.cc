@@ -66,6 +66,10 @@ std::vector<CollectedMetric> RunMetrics(const RunSnapshot& run) {
        "Share of the workers' time spent on inner steps over the last few "
        "rounds.",
        One(run.utilisation)},
+      {"diloco_coordinator_kept_time_ratio",
+       "Share of the workers' time spent on inner steps whose progress was "
+       "kept, over the last few rounds.",
+       One(IfMeasured(run.status.kept_share))},
       {"diloco_coordinator_train_loss",
        "Mean training loss of the latest round, in nats per token.",
        One(run.train_loss)},

@@ -374,8 +374,9 @@ absl::StatusOr<RunCreated> Fork(FileSystem* fs, const std::string& state_dir,
       ASSIGN_OR_RETURN(FragmentValues values,
                        stored.has_value() ? stored->Values(f, versions[f])
                                           : ValuesAt(*archive, f, versions[f]));
-      const OuterStateLayout layout(target.optimizer, target.codec_down,
-                                    values.theta.size());
+      const OuterStateLayout layout(
+          target.optimizer, target.fragments.CodecOf(f, target.codec_down),
+          values.theta.size());
       if (!layout.Adopt(values.outer_state) && f == 0) {
         DILOCO_LOG(WARNING) << "outer.rule " << target.optimizer
                             << " cannot use the outer state of " << state_dir

@@ -11,6 +11,7 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "common/io/file_system.h"
+#include "common/model/fragments.h"
 #include "common/tensor/codec.h"
 #include "coordinator/core/facts.h"
 #include "coordinator/versions/whole_models.h"
@@ -71,6 +72,7 @@ struct ForkTarget {
   Digest settings_digest;
   Digest layout_digest;
   Codec codec_down = Codec::kFp32;
+  Fragmentation fragments;
   std::string optimizer = "nesterov";
   // If set, it leads a store without a run, and `state_dir` is its mirror.
   Leadership* store = nullptr;

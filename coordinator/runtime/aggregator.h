@@ -11,6 +11,7 @@
 
 #include "absl/status/statusor.h"
 #include "absl/types/span.h"
+#include "common/model/fragments.h"
 #include "common/tensor/layout.h"
 #include "coordinator/core/machine.h"
 #include "coordinator/store/spool.h"
@@ -68,6 +69,7 @@ struct AggregatorOptions {
   uint64_t snapshot_every = 8;
   uint64_t deferred_snapshot_bytes = UINT64_MAX;  // As in CoordinatorOptions.
   Cadence keep_every = {};  // These models get snapshots too.
+  Fragmentation fragments = {};
 };
 
 // Returns an Aggregator that keeps the model and the outer state in this

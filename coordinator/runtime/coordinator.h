@@ -146,6 +146,7 @@ struct StatusReport {
   std::optional<Schedule> schedule = {};
   SourceTokens sources = {};
   ModelVersion newest = {};  // As in State.
+  double kept_share = 0;     // See WaitingWatch.
 };
 
 // Values for keys, or the start of the decay.

@@ -29,13 +29,14 @@ struct HealthFinding {
     kValidationRising,
     kMixture,
     kUnusedGpu,
-    kCheckpoint
+    kCheckpoint,
+    kLaggingWorker
   };
   static constexpr const char* kNames[] = {
       "diverging",   "not_advancing",  "odd_worker",   "disk",
       "certificate", "store",          "waiting",      "stuck_worker",
       "absent_site", "repeating_data", "lost_version", "validation_rising",
-      "mixture",     "unused_gpu",     "checkpoint"};
+      "mixture",     "unused_gpu",     "checkpoint",   "lagging_worker"};
 
   Kind kind = kDiverging;
   std::string worker;  // It is empty unless the finding is about one worker.
@@ -44,7 +45,8 @@ struct HealthFinding {
   // Advice does not make a run unhealthy.
   bool is_advice() const {
     return kind == kWaiting || kind == kAbsentSite || kind == kRepeatingData ||
-           kind == kValidationRising || kind == kMixture;
+           kind == kValidationRising || kind == kMixture ||
+           kind == kLaggingWorker;
   }
 };
 

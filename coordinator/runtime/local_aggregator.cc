@@ -20,7 +20,7 @@ class LocalAggregator final : public Aggregator {
     for (uint32_t f = 0; f < options_.layout.fragments.size(); ++f) {
       fragments_.push_back(
           {Replayer(versions, spools, f, MergeTensorsOf(options_.layout, f),
-                    options_.down)});
+                    DownCodec(f))});
     }
   }
 
@@ -164,12 +164,17 @@ class LocalAggregator final : public Aggregator {
     return absl::OkStatus();
   }
 
+  Codec DownCodec(uint32_t index) const {
+    return options_.fragments.CodecOf(index, options_.down);
+  }
+
   FragmentValues& Allocate(uint32_t index) {
     FragmentValues& values = fragments_[index].values;
     values.theta.resize(options_.layout.fragments[index].elements);
-    values.outer_state.resize(
-        OuterStateLayout(options_.optimizer, options_.down, values.theta.size())
-            .size());
+    values.outer_state.resize(OuterStateLayout(options_.optimizer,
+                                               DownCodec(index),
+                                               values.theta.size())
+                                  .size());
     return values;
   }
 

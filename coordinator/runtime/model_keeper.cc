@@ -139,7 +139,8 @@ void ModelKeeper::NoteDamaged(VersionIndex::Key snapshot) {
 
 uint64_t ModelKeeper::BytesOf(uint32_t fragment, const KeptFiles& files) const {
   const uint64_t upload = PartFileBytes(
-      options_.policy.codec_up, options_.layout.fragments[fragment].elements);
+      options_.policy.fragments.CodecOf(fragment, options_.policy.codec_up),
+      options_.layout.fragments[fragment].elements);
   return versions_.ReadIndex([&](const VersionIndex& index) {
     uint64_t bytes = 0;
     const auto end = index.versions.upper_bound({fragment, UINT64_MAX});

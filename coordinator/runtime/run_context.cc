@@ -26,7 +26,8 @@ RunContext::RunContext(CoordinatorOptions given)
               : MakeLocalAggregator(
                     {options.layout, options.settings.codec_down,
                      options.policy.step.optimizer, options.image_every,
-                     options.deferred_snapshot_bytes, KeepEvery(options)},
+                     options.deferred_snapshot_bytes, KeepEvery(options),
+                     options.settings.fragments},
                     versions, spools)),
       pruner(options, versions, spools, keeper),
       store(dynamic_cast<StoreAggregator*>(aggregator.get())) {}

@@ -218,6 +218,8 @@ void Sessions::TakeBeat(const std::string& worker,
   beat.data_wanted = progress.data_wanted;
   beat.download_seconds = progress.download_seconds;
   beat.offer = progress.offer;
+  beat.sync_round = progress.sync_round;
+  beat.sync_seconds = progress.sync_seconds;
   // A new offer may be all that a round is waiting for.
   const bool offers = beat.offer.has_value() &&
                       beat.offer != sequencer_.soft().workers[worker].offer;

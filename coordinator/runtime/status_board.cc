@@ -6,6 +6,7 @@
 #include "common/base/logging.h"
 #include "coordinator/core/deadline.h"
 #include "coordinator/core/eligibility.h"
+#include "coordinator/core/parts.h"
 #include "coordinator/core/soft.h"
 #include "coordinator/runtime/idle_guards.h"
 
@@ -66,12 +67,6 @@ WorkerReport WorkerStatusOf(const Policy& policy, const State& state,
     out.delivered |= fragment.open->committed.contains(name);
   }
   return out;
-}
-
-bool LacksWorkers(const Policy& policy, const State& state) {
-  return std::ranges::count_if(state.workers, [](const auto& entry) {
-           return entry.second.membership == Membership::kActive;
-         }) < policy.min_updates;
 }
 
 bool SayDataRepeats(const std::vector<HealthFinding>& findings) {
@@ -146,6 +141,7 @@ StatusReport StatusBoard::MakeStatus() const {
     if (!it->second.peer.empty()) report.workers.back().peer = it->second.peer;
   }
   report.health = Findings();
+  report.kept_share = waiting_.kept_share();
   report.schedule = from_.run.settings.Stage(state).schedule;
   report.sources = state.data.sources;
   report.idle_guards = IdleGuards(policy, state);
@@ -160,7 +156,23 @@ StatusReport StatusBoard::MakeStatus() const {
   return report;
 }
 
+void StatusBoard::AnswerStatus(
+    const std::function<absl::StatusOr<StatusReport>()>& make) {
+  std::vector<Done<StatusReport>> asking;
+  {
+    MutexLock lock(&mu_);
+    asking.swap(asking_);
+  }
+  if (asking.empty()) return;
+  const absl::StatusOr<StatusReport> report = make();
+  for (const Done<StatusReport>& done : asking) done(report);
+}
+
 void StatusBoard::GetStatus(const Done<StatusReport>& done) {
+  {
+    MutexLock lock(&mu_);
+    asking_.push_back(done);
+  }
   if (std::string trouble = from_.sequencer.trouble(); !trouble.empty()) {
     std::shared_ptr<const StatusReport> kept;
     {
@@ -182,10 +194,14 @@ void StatusBoard::GetStatus(const Done<StatusReport>& done) {
         });
         report.health.push_back({HealthFinding::kStore, "", store});
       }
-      return done(std::move(report));
+      return AnswerStatus([&report] { return std::move(report); });
     }
   }
-  from_.sequencer.Serve(done, [this, done] { done(MakeStatus()); });
+  from_.sequencer.Serve(
+      [this](const absl::Status& stopping) {
+        AnswerStatus([&] { return stopping; });
+      },
+      [this] { AnswerStatus([this] { return MakeStatus(); }); });
 }
 
 EventsOutcome StatusBoard::MakeEvents(uint64_t after) const {
@@ -247,6 +263,7 @@ std::vector<HealthFinding> StatusBoard::Findings() const {
        waiting_.finding(), SayDataRepeats(of_data)});
   findings.insert(findings.end(), stuck_.findings().begin(),
                   stuck_.findings().end());
+  std::ranges::copy(lag_.findings(), std::back_inserter(findings));
   if (std::string lost = from_.run.keeper.finding(); !lost.empty())
     findings.push_back({HealthFinding::kLostVersion, "", std::move(lost)});
   findings.insert(findings.end(), of_data.begin(), of_data.end());
@@ -294,8 +311,9 @@ void StatusBoard::PauseIfUnhealthy() {
   Health::Host host;
   host.data_repeats = SayDataRepeats(FindingsOfData());
   for (const HealthFinding& finding : health_.Findings(state, host)) {
-    const bool voids = finding.kind == HealthFinding::kNotAdvancing &&
-                       !LacksWorkers(from_.sequencer.policy(), state);
+    const bool voids =
+        finding.kind == HealthFinding::kNotAdvancing &&
+        ActiveWorkers(state) >= from_.sequencer.policy().min_updates;
     const bool diverges = finding.kind == HealthFinding::kDiverging;
     paused_for_voids_ |= voids;
     if (state.paused ||
@@ -318,6 +336,7 @@ void StatusBoard::KeepStatus() {
   auto status = std::make_shared<const StatusReport>(MakeStatus());
   NoteWork(*status, now);
   waiting_.Observe(from_.sequencer.policy(), *status, now);
+  lag_.Observe(*status);
   stuck_.Observe(status->workers, from_.sequencer.soft(), now);
   // No setting helps against waiting for a stuck worker, so that time must not
   // count afterwards either.

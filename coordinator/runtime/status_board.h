@@ -14,6 +14,7 @@
 #include "common/base/mutex.h"
 #include "coordinator/runtime/data_findings.h"
 #include "coordinator/runtime/event_log.h"
+#include "coordinator/runtime/lag_watch.h"
 #include "coordinator/runtime/sessions.h"
 #include "coordinator/runtime/space_guard.h"
 #include "coordinator/runtime/stuck_findings.h"
@@ -74,6 +75,9 @@ class StatusBoard {
   void PauseIfUnhealthy();
   void NoteWork(const StatusReport& status, Instant now);
   StatusReport MakeStatus() const;
+  // Answers all pending GetStatus calls. One that came just before a stall was
+  // noticed thus gets the answer to the monitor's next call.
+  void AnswerStatus(const std::function<absl::StatusOr<StatusReport>()>& make);
   EventsOutcome MakeEvents(uint64_t after) const;
 
   const Sources from_;
@@ -86,6 +90,7 @@ class StatusBoard {
   std::vector<HealthFinding> data_findings_;
   WaitingWatch waiting_;
   StuckFindings stuck_;
+  LagWatch lag_;
   std::set<std::pair<HealthFinding::Kind, std::string>> logged_findings_;
   bool paused_for_voids_ = false;
   std::optional<Instant> idle_since_;
@@ -96,6 +101,7 @@ class StatusBoard {
 
   Mutex mu_;
   std::shared_ptr<const StatusReport> kept_ ABSL_GUARDED_BY(mu_);
+  std::vector<Done<StatusReport>> asking_ ABSL_GUARDED_BY(mu_);
 };
 
 }  // namespace diloco

@@ -3,7 +3,9 @@
 #include <algorithm>
 #include <utility>
 
+#include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
+#include "coordinator/core/overlap.h"
 #include "coordinator/core/round_rules.h"
 
 namespace diloco {
@@ -12,6 +14,8 @@ namespace {
 // The finding clears at a lower share than raises it, so that it does not flap.
 constexpr double kRaiseAbove = 0.2;
 constexpr double kClearBelow = 0.15;
+// A round that loses less than this belongs to a trial with a tiny model.
+constexpr double kLeastLostSeconds = 1;
 
 const char* Remedy(const RoundRules& rules) {
   if (rules.workers_block && !rules.by_speed) {
@@ -24,6 +28,65 @@ const char* Remedy(const RoundRules& rules) {
   }
   return "Raise sync.interval with dilococtl set, so that a slow step or "
          "transfer is a smaller part of a round";
+}
+
+// Holds the means over a period's rounds and workers.
+struct RoundCost {
+  double lost_seconds = 0;  // Outside kept steps.
+  double discarded_seconds = 0;
+  double aggregating_seconds = 0;
+  double bytes_received = 0;  // From all workers.
+};
+
+std::string LimitText(const Policy& policy, const StatusReport& status,
+                      const RoundCost& cost) {
+  const bool may_overlap = MayLeaseOverlap(policy) && !policy.overlap_auto;
+  const char* const remedy = may_overlap
+                                 ? "run dilococtl set sync.overlap auto"
+                                 : "raise sync.interval with dilococtl set";
+  if (2 * cost.discarded_seconds > cost.lost_seconds) {
+    return policy.overlap > 0
+               ? absl::StrCat(
+                     "The merge overwrites the steps of sync.overlap; ", remedy)
+               : "Updates are refused or dropped; dilococtl watch shows why";
+  }
+  std::multimap<double, std::string> uploads;
+  double sync = 0;
+  for (const WorkerReport& worker : status.workers) {
+    if (worker.membership != "active" || worker.upload_seconds <= 0) continue;
+    uploads.emplace(worker.upload_seconds, worker.name);
+    sync =
+        std::max({sync, worker.upload_seconds, worker.progress.sync_seconds});
+  }
+  if (2 * sync < cost.lost_seconds) {
+    return "Syncs are short, so the sites lose the time to restarts, "
+           "evaluations or checkpoints; read their logs";
+  }
+  if (2 * cost.aggregating_seconds > sync) {
+    return absl::StrFormat(
+        "The limit is the outer step, which takes %.1f s. Give the coordinator "
+        "a faster disk (with a store, more aggregators), or %s",
+        cost.aggregating_seconds, remedy);
+  }
+  constexpr double kSmallUpdateBytes = 100'000;
+  if (const double bytes =
+          cost.bytes_received / static_cast<double>(uploads.size());
+      bytes > 0 && bytes < kSmallUpdateBytes) {
+    return absl::StrCat(
+        "Updates are small, so the limit is probably the round trips; ",
+        remedy);
+  }
+  const auto& [longest, site] = *uploads.rbegin();
+  if (uploads.size() == 1 || longest > 1.5 * uploads.begin()->first) {
+    return absl::StrFormat(
+        "The limit is the link of %s, whose upload takes %.1f s. Check it with "
+        "diloco-worker doctor, or %s",
+        site, longest, remedy);
+  }
+  return absl::StrFormat(
+      "The limit is the coordinator's link, unless all sites are equally slow: "
+      "uploads arrive at %.1f Mbit/s in all. Use a faster link, or %s",
+      8e-6 * cost.bytes_received / longest, remedy);
 }
 
 }  // namespace
@@ -41,33 +104,45 @@ void WaitingWatch::Observe(const Policy& policy, const StatusReport& status,
     if (fragment.delivered == 0) continue;
     for (const auto& [name, steps] : fragment.awaited) ++awaited_[name];
   }
-  Sample sample = {now, status.fragments[0].version, {}};
-  if (!begin_.waited.empty() && (sample.version < begin_.version + kRounds ||
-                                 now - begin_.at < kPeriod)) {
+  aggregating_ += now - aggregating_since_.value_or(now);
+  aggregating_since_.reset();
+  if (std::ranges::any_of(status.fragments, &StatusReport::Fragment::folding))
+    aggregating_since_ = now;
+  Sample sample = {
+      now, status.fragments[0].version, {}, status.bulk_bytes_received};
+  if (!begin_.workers.empty() && (sample.version < begin_.version + kRounds ||
+                                  now - begin_.at < kPeriod)) {
     return;
   }
   for (const WorkerReport& worker : status.workers) {
     // A restarted coordinator has no counters until the worker's heartbeat.
     if (worker.membership != "active" || worker.progress.inner_steps == 0)
       continue;
-    sample.waited[worker.name] = worker.progress.wait_seconds;
+    const ProgressReport& beat = worker.progress;
+    sample.workers[worker.name] = {beat.wait_seconds, beat.train_seconds,
+                                   beat.discarded_seconds};
   }
-  if (!begin_.waited.empty()) Judge(policy, sample);
+  if (!begin_.workers.empty()) Judge(policy, status, sample);
   begin_ = std::move(sample);
   awaited_.clear();
+  aggregating_ = {};
 }
 
-void WaitingWatch::Judge(const Policy& policy, const Sample& end) {
+void WaitingWatch::Judge(const Policy& policy, const StatusReport& status,
+                         const Sample& end) {
   const double seconds = absl::ToDoubleSeconds(end.at - begin_.at);
   std::multimap<double, std::string> shares;
-  double sum = 0;
-  for (const auto& [name, waited] : end.waited) {
-    const auto before = begin_.waited.find(name);
-    if (before == begin_.waited.end() || waited < before->second) continue;
-    sum +=
-        shares
-            .emplace(std::min(1.0, (waited - before->second) / seconds), name)
-            ->first;
+  Seconds sum;
+  for (const auto& [name, own] : end.workers) {
+    const auto found = begin_.workers.find(name);
+    if (found == begin_.workers.end()) continue;
+    const Seconds& before = found->second;
+    if (own.waited < before.waited || own.trained < before.trained) continue;
+    const double waited = std::min(seconds, own.waited - before.waited);
+    shares.emplace(waited / seconds, name);
+    sum.waited += waited;
+    sum.trained += own.trained - before.trained;
+    sum.discarded += std::max(0.0, own.discarded - before.discarded);
   }
   const double limit = finding_.empty() ? kRaiseAbove : kClearBelow;
   finding_.clear();
@@ -79,11 +154,29 @@ void WaitingWatch::Judge(const Policy& policy, const Sample& end) {
       shares.begin(), shares.end(), [this](const auto& a, const auto& b) {
         return awaited_[a.second] < awaited_[b.second];
       });
-  const double share = sum / static_cast<double>(shares.size()) - common;
-  if (share <= limit) return;
-  finding_ = absl::StrFormat(
-      "workers wait for slower ones, such as %s, %.0f%% of the time. %s",
-      slowest, 100 * share, Remedy(RoundRules(policy)));
+  const double all = seconds * static_cast<double>(shares.size());
+  const double kept_before = std::exchange(
+      kept_share_, std::clamp((sum.trained - sum.discarded) / all, 0.0, 1.0));
+  const auto rounds = static_cast<double>(end.version - begin_.version);
+  const RoundCost cost = {
+      (1 - kept_share_) * seconds / rounds,
+      sum.discarded / all * seconds / rounds,
+      absl::ToDoubleSeconds(aggregating_) / rounds,
+      static_cast<double>(end.bytes_received - begin_.bytes_received) / rounds};
+  const bool stays_low = kept_before > 0 &&
+                         cost.lost_seconds >= kLeastLostSeconds &&
+                         1 - std::max(kept_share_, kept_before) > limit;
+  const double share = sum.waited / all - common;
+  if (share > limit || (stays_low && 2 * share > 1 - kept_share_)) {
+    finding_ = absl::StrFormat(
+        "workers wait for slower ones, such as %s, %.0f%% of the time. %s",
+        slowest, 100 * share, Remedy(RoundRules(policy)));
+  } else if (stays_low) {
+    finding_ = absl::StrFormat(
+        "only %.0f%% of the workers' time is in steps whose progress is kept. "
+        "%s",
+        100 * kept_share_, LimitText(policy, status, cost));
+  }
 }
 
 }  // namespace diloco

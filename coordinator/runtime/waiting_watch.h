@@ -1,10 +1,11 @@
-// Notices when workers spend much of their time waiting for each other, and
-// names the setting that helps.
+// Measures how much of the workers' time goes into steps whose progress is
+// kept. If much does not, it names the limit and what helps.
 #ifndef COORDINATOR_RUNTIME_WAITING_WATCH_H_
 #define COORDINATOR_RUNTIME_WAITING_WATCH_H_
 
 #include <cstdint>
 #include <map>
+#include <optional>
 #include <string>
 
 #include "coordinator/runtime/coordinator.h"
@@ -23,17 +24,28 @@ class WaitingWatch {
 
   // Returns the finding on the last period, which is empty if all was well.
   const std::string& finding() const { return finding_; }
+  // Returns that period's share of time in kept steps, or 0 before the first.
+  double kept_share() const { return kept_share_; }
 
  private:
+  struct Seconds {
+    double waited = 0, trained = 0, discarded = 0;
+  };
   struct Sample {
     Instant at;
-    uint64_t version = 0;                  // It is fragment 0's version.
-    std::map<std::string, double> waited;  // These are seconds, by worker.
+    uint64_t version = 0;  // It is fragment 0's version.
+    std::map<std::string, Seconds> workers;
+    uint64_t bytes_received = 0;
   };
 
-  void Judge(const Policy& policy, const Sample& end);
+  void Judge(const Policy& policy, const StatusReport& status,
+             const Sample& end);
 
   Sample begin_;
+  // The time in outer steps since `begin_`, and since when one is under way.
+  absl::Duration aggregating_;
+  std::optional<Instant> aggregating_since_;
+  double kept_share_ = 0;
   // For each worker, this counts how often since `begin_` a round had updates
   // from others but was waiting for this one.
   std::map<std::string, int> awaited_;

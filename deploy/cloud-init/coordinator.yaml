@@ -4,6 +4,10 @@
 package_update: true
 packages: [ca-certificates, curl]
 
+# At every boot, allow BBR, which keeps transfers fast on links that lose packets.
+bootcmd:
+  - modprobe tcp_bbr && sysctl net.ipv4.tcp_allowed_congestion_control='reno cubic bbr' || true
+
 write_files:
   - path: /var/lib/diloco-coordinator/run.yaml
     content: |
@@ -11,7 +15,7 @@ write_files:
       model:    {from: config, layers: 6, hidden: 256, heads: 8, ffn: 688, vocab: 2048, tied: true}
       data:     {seq_len: 128}
       train:    {tokens: 100M, batch_tokens: 1024, precision: bf16}
-      sync:     {transfer: fast}
+      sync:     {transfer: fast, overlap: auto}
       listen:   {control: 0.0.0.0:7600}
       security: {tls: auto, hosts: [vm.example.org]}
 

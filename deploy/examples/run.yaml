@@ -71,7 +71,7 @@ sync:
   interval: 25               # inner steps per round (H); default: 100
   interval_first: 10         # H for the first rounds_first rounds; default: 0 (off)
   rounds_first: 10
-  # overlap: 0               # steps to train while an update is in flight
+  overlap: auto              # trains through a slow sync; the default, 0, waits for it
   # merge: exact             # or slip: apply the result whenever it arrives
   # mix: 0.0                 # weight that local parameters keep in a merge
   # quorum: all              # or a count, or a percentage such as 90%

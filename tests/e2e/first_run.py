@@ -15,6 +15,9 @@ SETTINGS = {
     # A test keeps its own interval, which sets its cost.
     "sync": {key: value for key, value in FILE["sync"].items() if key != "interval"},
 }
+# `auto` follows the machine's speed. A fixed share takes the same path, and repeats bit for bit.
+assert SETTINGS["sync"]["overlap"] == "auto"
+SETTINGS["sync"]["overlap"] = "25%"
 
 
 def settings(change=None):

@@ -219,6 +219,12 @@ class Syncs(Case):
         )
 
     @harness.long
+    def test_overlapped_steps_are_kept_as_in_one_process(self):
+        for flatten in (False, True):
+            sync = {"transfer": "fast", "up": "fp32", "down": "fp32", "overlap": "50%"}
+            self.check(2, "optimizer", sync | {"flatten": flatten})
+
+    @harness.long
     def test_every_codec_and_shard_mode(self):
         codecs = choices.codecs()
         for i, codec in enumerate(codecs):

@@ -85,6 +85,9 @@ class RoutedRun(SecureCluster):
     def lead(self):
         self.follow(self.leader, self.start_on(self.leader))
 
+    def worker_command(self, path: str) -> list[str]:
+        return [harness.WORKER, "run", "--config", path]
+
     def work(self, number, host, *flags, env=None, change=None):
         """Starts worker-NUMBER. Its rate limit keeps the rounds from using a whole core."""
         settings = {
@@ -95,7 +98,7 @@ class RoutedRun(SecureCluster):
         path = self.write_worker_file(number, settings | (change or {}))
         if env is None:
             env = {"DILOCO_JOIN_TOKEN": self.invite(f"worker-{number}")}
-        command = host.command(harness.WORKER, "run", "--config", path, *flags)
+        command = host.command(*self.worker_command(path), *flags)
         self.workers[number] = self.start_program(command, f"worker-{number}", env)
         return self.workers[number]
 

@@ -328,7 +328,7 @@ class Faults(store_run.StoreTest):
     @harness.long
     def test_a_store_that_is_down_for_a_while(self):
         for moment, verdict in ((SECOND_UPLOAD, DROP), (SECOND_OUTER_STEP, 503)):
-            with self.subTest(moment), StoreRun(self.server, front=True) as run:
+            with self.subTest(moment), FastRun(self.server) as run:
                 hold = run.front.hold(moment)
                 run.start_coordinator()
                 run.start_aggregators(1)

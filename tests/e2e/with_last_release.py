@@ -69,8 +69,13 @@ class Mixed:
                 self.train_through_a_crash(cluster)
 
     def test_fast_transfers_count_every_fragment_of_both_workers(self):
-        with harness.Cluster(2, harness.ENDLESS, change=first_run.settings()) as cluster:
+        change = first_run.settings()
+        overlap = change["sync"]["overlap"]
+        change = harness.merged(change, {"sync": {"overlap": 0}})  # Release 0.5.0 reads no share.
+        with harness.Cluster(2, harness.ENDLESS, change=change) as cluster:
             first_run.check(cluster)
+            if self.coordinator == "new":
+                cluster.settings["sync"]["overlap"] = overlap
             self.train_through_a_crash(cluster)
             status = cluster.status()
             [rounds] = {int(fragment["version"]) for fragment in status["rounds"]}

@@ -94,14 +94,6 @@ class GlobalModel(unittest.TestCase):
         self.assertEqual(seen, [6, 12, 15])
         self.assertEqual(rounds, [(number, 3 * number) for number in range(1, 6)])
 
-    def test_a_fast_transfer_keeps_16_bits_for_a_model_with_buffers(self):
-        for norm, codec in ((torch.nn.LayerNorm, "int4"), (torch.nn.BatchNorm1d, "fp16")):
-            with Run(Net(norm=norm), rounds=2, sync={"transfer": "fast"}) as run:
-                options = {"coordinator": run.address, "name": "a", "scratch": run.path("a")}
-                train(Net(norm=norm), None, **options)
-                settings = run.ctl("config", "print", run.path("run.yaml")).stdout
-                self.assertRegex(settings, f"(?s)up: {codec}.*down: {codec}")
-
     def test_a_worker_that_starts_after_the_end_shows_each_hook_the_final_model_once(self):
         def hook(sync):
             seen.append((sync.version, sync.finished, sync.model.training))

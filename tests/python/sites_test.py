@@ -110,6 +110,9 @@ class Results(unittest.TestCase):
     def test_a_blocking_sync_with_a_residual(self) -> None:
         self.check({"up": "int8"}, (3, sharded))
 
+    def test_a_fast_sync_that_keeps_its_overlap(self) -> None:
+        self.check({"transfer": "fast", "overlap": "50%"}, (2, sharded))
+
     def test_a_flattened_sync_with_overlap(self) -> None:
         sync = {"preset": "spectral_streaming", "flatten": True, "fragments": 2, "overlap": 1}
         self.check(sync, (3, None), (4, hybrid))
@@ -468,5 +471,5 @@ class Failures(unittest.TestCase):
                     for _ in steps(worker, model, optimizer, 0):
                         model[5].running_var += 1e6
 
-        with Run(make()) as run:
+        with Run(make(), sync={"up": "fp16"}) as run:
             job(run, 2, rank_main)

@@ -19,6 +19,11 @@ add_test(NAME sim_unwritable_update COMMAND diloco-sim --seed 510 --workers 6 --
   --faults-per-hour 104.2 --fragments 2 --preset spectral_streaming)
 set_tests_properties(sim_unwritable_update PROPERTIES LABELS sim TIMEOUT 3600)
 
+# A step that a merge overwrites must not count in the next update.
+add_test(NAME sim_overwritten_step COMMAND diloco-sim --seed 64 --workers 3 --rounds 5
+  --faults-per-hour 119.4 --first-run)
+set_tests_properties(sim_overwritten_step PROPERTIES LABELS sim TIMEOUT 3600)
+
 # A run in an object store, with takeovers, outages and slow aggregators.
 add_test(NAME sim_store COMMAND diloco-sim --store --runs 40 --vary --half-first-run --rounds 3 --faults-per-hour 125)
 set_tests_properties(sim_store PROPERTIES LABELS sim TIMEOUT 3600)

@@ -359,7 +359,14 @@ void Oracle::OnPublished(const VersionPublished& published) {
     FoldSteps(closed, member);
   }
   const auto lr = static_cast<float>(policy_.step.lr);
-  const auto mu = static_cast<float>(policy_.step.momentum);
+  Lease longest;
+  for (const auto& [name, lease] : of.leases) {
+    if (lease.steps > longest.steps) longest = lease;
+  }
+  const double overlap = static_cast<double>(longest.overlap) / longest.steps;
+  const auto mu = static_cast<float>(
+      std::max(std::min(0.5, policy_.step.momentum),
+               policy_.step.momentum - overlap * (1 - policy_.step.momentum)));
   const double part = closed.step.share;
   const float left = 1 - static_cast<float>(part * policy_.step.down_decay);
   const double share = part / static_cast<double>(divisor);

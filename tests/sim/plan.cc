@@ -307,7 +307,8 @@ void FollowPreset(const PresetRow& row, Plan& plan) {
   policy.merge = plan.merge;
 }
 
-void FollowFirstRun(Plan& plan) {
+// With `slow_sync`, leases overlap as they would on a slow link.
+void FollowFirstRun(Plan& plan, bool slow_sync) {
   const Policy first = MakePolicy(FirstRun());
   const RunSettings settings = MakeRunSettings(FirstRun(), Layout());
   Policy& policy = plan.policy;
@@ -316,6 +317,10 @@ void FollowFirstRun(Plan& plan) {
       static_cast<const RoundSettings&>(first);
   policy.interval = interval;
   policy.step = first.step;
+  if (slow_sync) {
+    policy.overlap_auto = false;
+    policy.overlap_share = 0.5;
+  }
   policy.codec_up = first.codec_up;
   policy.whole_rounds = first.whole_rounds;
   plan.overlap = first.overlap;
@@ -439,7 +444,8 @@ Plan DrawPlan(const SimOptions& options) {
                         Stream(options.seed, "whole rounds").Chance(0.75);
   plan.error_feedback = !IsPlain(policy.codec_up);
   policy.stochastic_rounding = policy.codec_up == Codec::kE3m0;
-  if (options.first_run) FollowFirstRun(plan);
+  if (options.first_run)
+    FollowFirstRun(plan, Stream(options.seed, "slow sync").Chance(0.5));
   DrawFiles(options, plan);
   Stream times(options.seed, "times");
   // Runs with faults take longer than the nominal time.

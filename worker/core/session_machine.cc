@@ -40,6 +40,7 @@ bool HasUnsent(const HeldFragment& held) {
 // How many steps are trained before the result of the window is there.
 uint32_t StepsAhead(const HeldFragment& held, const SyncRules& rules) {
   if (held.window.last) return 0;
+  if (held.window.overlap > 0) return held.window.overlap;
   // Not without end: what is trained on an old base gets staler.
   return rules.slip ? rules.overlap + held.window.steps_done : rules.overlap;
 }
@@ -222,7 +223,9 @@ Action NextOfWindow(const Part& part, const ViewInput& view,
   const bool working = IsWorking(part, rules);
   const bool to_hand_in = working && lease->round == held.window.round &&
                           IsTaken(held) && !held.window.delivered && !held.busy;
-  if (!to_hand_in && view.phase == RunPhase::kRunning &&
+  // A pause lets a round end, and its lease includes the overlap.
+  if (!to_hand_in &&
+      (view.phase == RunPhase::kRunning || held.window.overlap > 0) &&
       MayRunAhead(held, rules)) {
     action.kind = Kind::kStep;
     return action;
@@ -323,7 +326,7 @@ bool IsTaken(const HeldFragment& fragment) {
 
 bool KeepsStepsAhead(const HeldFragment& fragment) {
   return fragment.window.delivered && !fragment.window.last &&
-         fragment.overwritable.has_value() &&
+         !fragment.refused && fragment.overwritable.has_value() &&
          fragment.ahead.steps > *fragment.overwritable;
 }
 
@@ -364,7 +367,7 @@ uint32_t StepsAhead(const LocalState& local, const ViewInput& view,
     const bool begun = held.window.round == lease->round;
     const uint32_t to_go = begun ? StepsToGo(held, *lease) : lease->steps;
     ahead = std::max(ahead, to_go);
-    most = std::min(most, to_go + rules.overlap);
+    most = std::min(most, to_go + rules.overlap + lease->overlap);
   }
   return rules.slip ? std::max(ahead, longest) : std::min(ahead, most);
 }
@@ -508,6 +511,8 @@ void BeginWindow(HeldFragment& fragment, const LeaseView& lease, bool carry) {
   window.base_version = lease.base_version;
   window.delivered = false;
   window.last = lease.last;
+  window.overlap = lease.last ? 0 : lease.overlap;
+  fragment.refused = false;
   window.progress = lease.progress;
   window.progress_step = lease.progress_step;
 }
@@ -515,6 +520,7 @@ void BeginWindow(HeldFragment& fragment, const LeaseView& lease, bool carry) {
 void FinishCatchUp(HeldFragment& fragment, uint64_t version, bool carry) {
   fragment.version = version;
   fragment.overwritable.reset();
+  fragment.refused = false;
   Window& window = fragment.window;
   if (carry) {
     Append(window, fragment.ahead);

@@ -44,6 +44,7 @@ struct Window {
   double progress = 0;
   double progress_step = 0;
   double grad_norm_sum = 0;  // It covers the same steps as `lr_sum`.
+  uint32_t overlap = 0;      // As in the lease.
 
   friend bool operator==(const Window&, const Window&) = default;
 };
@@ -69,10 +70,13 @@ struct HeldFragment {
   bool only_downloading = false;  // It is busy, but not with its update.
   // Downloads in a row that a newer version overtook, in this process.
   uint32_t outrun = 0;
-  // Where merges slip, the merge overwrites at most so many steps of `ahead`.
-  // If there are more, it keeps them all. This is absent unless the trainer of
-  // this process has kept the values of the take.
+  // The merge overwrites at most so many steps of `ahead`. If there are more,
+  // it keeps them all. This is absent unless the trainer has kept the values of
+  // the take.
   std::optional<uint32_t> overwritable = std::nullopt;
+  // The update of `window` was refused, and the steps on top of it are no
+  // better.
+  bool refused = false;
 };
 
 struct LocalState {

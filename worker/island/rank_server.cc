@@ -161,12 +161,11 @@ absl::Status RankServer::RestorePart(const RankMessage& part,
                                      const float* values) {
   const std::string name = part.at(0);
   for (uint32_t i = 0; i < layout_.fragments.size(); ++i) {
-    const bool residual = Residual::BelongsTo(i, name);
+    const bool of_fragment = IsBufferOf(i, name);
     const ElementRange own = anchors().division(i).own();
-    // A residual's buffer covers only its fragment.
     const int64_t first =
-        own.first - (residual ? layout_.fragments[i].first : 0);
-    if ((residual || name == kAnchorBuffer) && part.at(1) == first &&
+        own.first - (of_fragment ? layout_.fragments[i].first : 0);
+    if ((of_fragment || name == kAnchorBuffer) && part.at(1) == first &&
         part.at(2) == own.count) {
       // Rank 0's own override would deal the values out.
       return anchors().Anchors::RestoreRange(

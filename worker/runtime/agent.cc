@@ -242,6 +242,8 @@ absl::Status Agent::Loop() {
     for (uint32_t i = 0; i < s_.local.fragments.size(); ++i) {
       HeldFragment& held = s_.local.fragments[i];
       held.taken_round = outbox_.taken_round(i);
+      held.refused |=
+          held.window.delivered && held.window.round == view->refused_round;
       held.busy = outbox_.busy(i) || inbox_.busy(i);
       held.only_downloading = held.busy && !outbox_.busy(i);
     }
@@ -425,6 +427,7 @@ absl::Status Agent::Begin(const LeaseView& lease, bool carry) {
   HeldFragment& fragment = s_.local.fragments[lease.fragment];
   if (!carry && fragment.window.steps > 0) {
     RETURN_IF_ERROR(s_.trainer->Rewind(lease.fragment));
+    s_.CountDiscarded(fragment.window.steps + fragment.ahead.steps);
   }
   BeginWindow(fragment, lease, carry);
   // This count bounds how far it runs ahead, which must not grow each round.

@@ -129,6 +129,8 @@ void Checkpointer::Resume(const CheckpointHeader& header) {
   for (uint32_t i = 0; i < s_.digests.size(); ++i) {
     outbox_.spooled(i) = header.spooled[i];
     s_.digests[i] = s_.trainer->AnchorDigest(i);
+    if (s_.joined.settings.merge == MergeMode::kExact && s_.trainer->HasKept(i))
+      s_.local.fragments[i].overwritable = 0;
   }
   const HeldFragment& held = s_.local.fragments[s_.FragmentAtWork()];
   DILOCO_LOG(INFO) << "resuming from a checkpoint version="
@@ -183,8 +185,9 @@ std::function<absl::Status()> Checkpointer::PrepareRecord(uint32_t fragment) {
   outdated_ = true;
   CheckpointHeader header = MakeHeader();
   // A process that resumes from here mostly finds the update sent.
-  header.totals.bytes_sent += PartFileBytes(
-      s_.joined.settings.codec_up, s_.layout.fragments[fragment].elements);
+  header.totals.bytes_sent +=
+      PartFileBytes(s_.joined.settings.UpCodec(fragment),
+                    s_.layout.fragments[fragment].elements);
   return store_.PrepareRecord(fragment, std::move(header));
 }
 

@@ -111,7 +111,7 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
   spooled.round = lease.round;
   spooled.value.base_version = *s_.local.fragments[lease.fragment].version;
   spooled.value.base_digest = *s_.digests[lease.fragment];
-  spooled.value.codec = s_.joined.settings.codec_up;
+  spooled.value.codec = s_.joined.settings.UpCodec(lease.fragment);
   spooled.value.tokens = window.tokens;
   spooled.value.steps = window.steps;
   spooled.value.loss =
@@ -123,12 +123,14 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
   spooled.value.stretches = s_.local.fragments[lease.fragment].stretches;
   // Without overlap no step is trained meanwhile, so a copy would gain nothing.
   const RunSettings& settings = s_.joined.settings;
-  const Trainer::TakeOptions take = {.copy = settings.overlap > 0,
-                                     .flatten = settings.flatten,
-                                     .keep = settings.merge == MergeMode::kSlip,
-                                     .feedback = settings.error_feedback
-                                                     ? Trainer::Feedback::kOn
-                                                     : Trainer::Feedback::kOff};
+  const bool leased_overlap = window.overlap > 0;
+  // A flattened update would be a second copy beside the one that is kept.
+  const Trainer::TakeOptions take = {
+      .copy = settings.overlap > 0 || (leased_overlap && !settings.flatten),
+      .flatten = settings.flatten,
+      .keep = leased_overlap || settings.merge == MergeMode::kSlip,
+      .feedback = settings.error_feedback ? Trainer::Feedback::kOn
+                                          : Trainer::Feedback::kOff};
   // It overwrites the update before it, whose pages are still cached. It is
   // opened first, because only encoding releases what has been taken.
   ASSIGN_OR_RETURN(
@@ -200,6 +202,7 @@ absl::Status Outbox::Submit(const LeaseView& lease, uint64_t data_end) {
     StartSending(lease.fragment);
   } else {
     copy.hand_in_begin = s_.options.clock->Now();
+    if (lease.fragment == 0) s_.sync = {lease.round, copy.hand_in_begin};
     RETURN_IF_ERROR(StartSpooling(lease, data_end));
   }
   RETURN_IF_ERROR(CollectHandIn(lease.fragment));
@@ -297,6 +300,7 @@ void Outbox::TakeBack(const WithdrawnPart& part) {
       !spooled.has_value())
     return;
   held.window.delivered = false;
+  held.window.overlap = 0;
   const std::vector<Stretch>& sent = spooled->value.stretches;
   if (held.stretches.size() + sent.size() <= kMaxStretches)
     held.stretches.insert(held.stretches.begin(), sent.begin(), sent.end());
@@ -389,13 +393,14 @@ absl::Status Outbox::TakeOverOutcome(uint32_t fragment, const Sent& sent) {
                           << " reason=\"" << outcome.reason << "\"";
       }
       window.delivered = true;
-      // What was trained on top of it is no better.
-      s_.local.fragments[fragment].overwritable.reset();
+      s_.local.fragments[fragment].refused = true;
       s_.trainer->SettleResidual(fragment, Trainer::Fate::kNotCounted);
       break;
     case UploadOutcome::Kind::kLate:
       // The work is carried on, and encoded again with what came after it.
       s_.trainer->SettleResidual(fragment, Trainer::Fate::kNotCounted);
+      // More steps would make the worker late for the next round too.
+      window.overlap = 0;
       if (s_.joined.settings.whole_rounds) copy.late_round = spooled.round;
       if (!s_.Reports(fragment)) break;
       DILOCO_LOG(WARNING) << "the update arrived after its round closed round="

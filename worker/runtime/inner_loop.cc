@@ -157,8 +157,11 @@ absl::Status InnerSteps::TrainStep(const RunView& view) {
     s_.metrics.skipped->Increment();
     ++s_.progress.skipped_steps;
     ++skipped_in_a_row_;
-    DILOCO_LOG(WARNING) << "step skipped: loss or gradient is not finite step="
-                        << s_.progress.inner_steps << " loss=" << result.loss
+    DILOCO_LOG(WARNING) << (s_.options.tensors.empty()
+                                ? "step skipped: loss or gradient"
+                                : "the logged loss")
+                        << " is not finite step=" << s_.progress.inner_steps
+                        << " loss=" << result.loss
                         << " grad_norm=" << result.grad_norm
                         << " in_a_row=" << skipped_in_a_row_;
     if (skipped_in_a_row_ >= train.max_skipped_steps) {

@@ -45,11 +45,18 @@ struct AgentSession {
   void CountJob(absl::Duration taken) {
     if (!Pipelined()) progress.transfer_seconds += absl::ToDoubleSeconds(taken);
   }
+  // Counts steps whose progress in one fragment is lost.
+  void CountDiscarded(double steps) {
+    progress.discarded_seconds += steps * progress.step_seconds /
+                                  static_cast<double>(local.fragments.size());
+  }
   // Returns the threads for background jobs, or null if jobs run on the
   // training thread.
   Threads* JobThreads() const {
-    return joined.settings.overlap > 0 || Pipelined() ? options.threads
-                                                      : nullptr;
+    return joined.settings.overlap > 0 || Pipelined() ||
+                   local.fragments[0].window.overlap > 0
+               ? options.threads
+               : nullptr;
   }
 
   const AgentOptions options;
@@ -63,6 +70,12 @@ struct AgentSession {
   // model.
   std::vector<std::optional<Digest>> digests;
   ProgressReport progress;
+  struct Sync {  // The newest that this process has begun.
+    uint64_t round = 0;
+    Instant began = {};
+    Instant last_arrival = {};
+    size_t arrivals = 0;
+  } sync;
 };
 
 }  // namespace diloco

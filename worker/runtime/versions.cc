@@ -1,6 +1,7 @@
 #include "worker/runtime/versions.h"
 
 #include <algorithm>
+#include <deque>
 #include <utility>
 
 #include "absl/strings/str_cat.h"
@@ -21,18 +22,26 @@ absl::StatusOr<std::string> Inbox::Fetch(const Digest& digest, uint64_t bytes,
 }
 
 Inbox::Fetching Inbox::FetchFiles(uint32_t fragment,
-                                  std::optional<uint64_t> have) const {
+                                  std::optional<uint64_t> have,
+                                  Threads* threads) const {
   const auto fetch = [&]() -> absl::StatusOr<std::vector<Fetched>> {
     ASSIGN_OR_RETURN(const std::vector<RemoteFile> files,
                      s_.options.port->Resolve(fragment, have));
+    const size_t at_once = threads != nullptr && files.size() > 1 ? 2 : 1;
     std::vector<Fetched> fetched;
-    for (const RemoteFile& file : files) {
-      const std::string name =
-          absl::StrCat(file.image ? "theta-" : "change-", fragment, "-",
-                       fetched.size(), file.image ? ".image" : ".blob");
-      ASSIGN_OR_RETURN(const std::string path,
-                       Fetch(file.digest, file.bytes, name));
-      fetched.push_back({file, path});
+    std::deque<Job<absl::StatusOr<std::string>>> jobs;
+    for (size_t next = 0; fetched.size() < files.size(); jobs.pop_front()) {
+      for (; next < files.size() && jobs.size() < at_once; ++next) {
+        const RemoteFile& file = files[next];
+        const std::string name =
+            absl::StrCat(file.image ? "theta-" : "change-", fragment, "-", next,
+                         file.image ? ".image" : ".blob");
+        jobs.emplace_back(
+            at_once > 1 ? threads : nullptr,
+            [=, this] { return Fetch(file.digest, file.bytes, name); }, [] {});
+      }
+      ASSIGN_OR_RETURN(const std::string path, jobs.front().Take());
+      fetched.push_back({files[fetched.size()], path});
     }
     return fetched;
   };
@@ -44,7 +53,8 @@ Inbox::Fetching Inbox::FetchFiles(uint32_t fragment,
     have.reset();
     files = fetch();
   }
-  return {std::move(files), s_.options.clock->Now() - begin};
+  const Instant now = s_.options.clock->Now();
+  return {std::move(files), now - begin, now};
 }
 
 absl::StatusOr<PartReader> Inbox::Open(uint32_t fragment,
@@ -120,10 +130,17 @@ absl::Status Inbox::ApplyFiles(uint32_t fragment,
                                         ? Trainer::MergeMode::kMixTaken
                                         : Trainer::MergeMode::kMix;
     RETURN_IF_ERROR(ApplyFile(fragment, fetched, mode, mix));
-    // Where merges slip, the steps that are overwritten now are not submitted.
-    if (s_.joined.settings.merge == MergeMode::kSlip && mix == 0 &&
-        mode == Trainer::MergeMode::kMix) {
-      held.ahead = Window{};
+    if (mode == Trainer::MergeMode::kMix) {
+      const bool counted = held.window.delivered && !held.refused;
+      s_.CountDiscarded((1.0 - mix) *
+                        (held.ahead.steps + (counted ? 0 : held.window.steps)));
+      // Only a fixed number of overlapped steps counts although it is
+      // overwritten.
+      const RunSettings& settings = s_.joined.settings;
+      if (mix == 0 && (settings.merge == MergeMode::kSlip ||
+                       held.overwritable.has_value() ||
+                       (settings.whole_rounds && settings.overlap == 0)))
+        held.ahead = Window{};
     }
     FinishCatchUp(held, fetched.file.version, carry);
     s_.local.evaluated.clear();
@@ -136,25 +153,35 @@ absl::Status Inbox::ApplyFiles(uint32_t fragment,
   return absl::OkStatus();
 }
 
-void Inbox::NoteFetch(const Fetching& fetching) {
+void Inbox::NoteFetch(uint32_t fragment, const Fetching& fetching) {
   const double taken = absl::ToDoubleSeconds(fetching.taken);
-  if (!fetching.files.ok() || fetching.files->empty()) return;
+  const HeldFragment& held = s_.local.fragments[fragment];
+  if (!fetching.files.ok() || fetching.files->empty() || !held.version) return;
+  if (AgentSession::Sync& sync = s_.sync;
+      held.window.delivered && held.window.round == sync.round) {
+    sync.last_arrival = std::max(sync.last_arrival, fetching.ended);
+    if (++sync.arrivals == copies_.size()) {
+      s_.progress.sync_round = sync.round;
+      s_.progress.sync_seconds =
+          absl::ToDoubleSeconds(sync.last_arrival - sync.began);
+    }
+  }
   // While it was fetched `overlap` steps were made, which count unless the
   // merge overwrites them.
   const RunSettings& settings = s_.joined.settings;
   const bool wasted = settings.merge == MergeMode::kSlip && settings.mix == 0;
-  const double hidden =
-      wasted ? 0 : settings.overlap * s_.progress.step_seconds;
+  const double hidden = wasted ? 0
+                               : (settings.overlap + held.window.overlap) *
+                                     s_.progress.step_seconds;
   s_.progress.download_seconds = std::max(
       0.0, taken / static_cast<double>(fetching.files->size()) - hidden);
 }
 
 absl::Status Inbox::Pull(uint32_t fragment) {
-  const Fetching fetching = FetchFiles(fragment, std::nullopt);
-  s_.progress.transfer_seconds += absl::ToDoubleSeconds(fetching.taken);
-  RETURN_IF_ERROR(fetching.files.status());
-  RETURN_IF_ERROR(
-      ApplyFiles(fragment, *fetching.files, /*carry=*/false, /*mix=*/0));
+  RETURN_IF_ERROR(FetchChanges(fragment));
+  RETURN_IF_ERROR(ApplyFiles(
+      fragment, *std::exchange(copies_[fragment].fetched, std::nullopt),
+      /*carry=*/false, /*mix=*/0));
   const std::optional<uint64_t>& held = s_.local.fragments[fragment].version;
   if (!held.has_value()) {
     return absl::UnavailableError(
@@ -170,16 +197,14 @@ absl::Status Inbox::Pull(uint32_t fragment) {
 }
 
 absl::Status Inbox::FetchChanges(uint32_t fragment) {
-  const HeldFragment& held = s_.local.fragments[fragment];
-  Copy& copy = copies_[fragment];
-  if (!copy.fetched.has_value()) {
-    Fetching fetching = FetchFiles(fragment, held.version);
-    s_.progress.transfer_seconds += absl::ToDoubleSeconds(fetching.taken);
-    NoteFetch(fetching);
-    RETURN_IF_ERROR(fetching.files.status());
-    copy.fetched = *std::move(fetching.files);
-  }
-  return absl::OkStatus();
+  if (copies_[fragment].fetched.has_value()) return absl::OkStatus();
+  const Instant begin = s_.options.clock->Now();
+  if (!busy(fragment)) StartJob(fragment, /*threads=*/nullptr);
+  absl::Status status = FinishJob(fragment);
+  if (s_.Pipelined())
+    s_.progress.transfer_seconds +=
+        absl::ToDoubleSeconds(s_.options.clock->Now() - begin);
+  return status;
 }
 
 absl::Status Inbox::ApplyChanges(uint32_t fragment, bool carry) {
@@ -201,15 +226,32 @@ absl::Status Inbox::CollectJob(uint32_t fragment, Leaving leaving) {
   if (copy.fetching == nullptr || !copy.fetching->ready()) {
     return absl::OkStatus();
   }
+  const absl::Status status = FinishJob(fragment);
+  // One that leaves takes on no version.
+  return absl::IsCancelled(status) && leaving != Leaving::kNo ? absl::OkStatus()
+                                                              : status;
+}
+
+absl::Status Inbox::FinishJob(uint32_t fragment) {
+  Copy& copy = copies_[fragment];
   Fetching fetching = std::exchange(copy.fetching, nullptr)->Take();
   s_.CountJob(fetching.taken);
-  NoteFetch(fetching);
-  // One that leaves takes on no version.
-  if (absl::IsCancelled(fetching.files.status()) && leaving != Leaving::kNo) {
-    return absl::OkStatus();
-  }
+  NoteFetch(fragment, fetching);
   ASSIGN_OR_RETURN(copy.fetched, std::move(fetching.files));
   return absl::OkStatus();
+}
+
+void Inbox::StartJob(uint32_t fragment, Threads* threads) {
+  copies_[fragment].fetching = std::make_unique<Job<Fetching>>(
+      threads,
+      [=, this, have = s_.local.fragments[fragment].version,
+       for_files = s_.JobThreads()] {
+        Fetching fetching = FetchFiles(fragment, have, for_files);
+        if (fetching.files.ok() && threads != nullptr)
+          HashAhead(fragment, *fetching.files);
+        return fetching;
+      },
+      [this] { s_.link->Wake(); });
 }
 
 void Inbox::StartJobs(const RunView& view) {
@@ -225,22 +267,16 @@ void Inbox::StartJobs(const RunView& view) {
   const uint32_t attempts = settings.whole_rounds ? kCatchUpAttempts : 1;
   for (const FragmentView& seen : view.fragments) {
     if (seen.fragment >= copies_.size()) continue;
-    Copy& copy = copies_[seen.fragment];
-    const HeldFragment& held = s_.local.fragments[seen.fragment];
-    if (!held.version.has_value() || seen.version <= *held.version ||
-        !(held.window.delivered || (also_missed && held.outrun < attempts)) ||
-        AwaitsResult(held, seen.version) || copy.fetching != nullptr ||
-        copy.fetched.has_value()) {
+    if (busy(seen.fragment) || copies_[seen.fragment].fetched.has_value())
       continue;
-    }
-    copy.fetching = std::make_unique<Job<Fetching>>(
-        s_.JobThreads(),
-        [this, fragment = seen.fragment, have = held.version] {
-          Fetching fetching = FetchFiles(fragment, have);
-          if (fetching.files.ok()) HashAhead(fragment, *fetching.files);
-          return fetching;
-        },
-        [this] { s_.link->Wake(); });
+    const HeldFragment& held = s_.local.fragments[seen.fragment];
+    const bool wanted = !held.version.has_value()
+                            ? s_.Pipelined()
+                            : seen.version > *held.version &&
+                                  !AwaitsResult(held, seen.version) &&
+                                  (held.window.delivered ||
+                                   (also_missed && held.outrun < attempts));
+    if (wanted) StartJob(seen.fragment, s_.JobThreads());
   }
 }
 

@@ -54,6 +54,7 @@ class Inbox {
   struct Fetching {
     absl::StatusOr<std::vector<Fetched>> files;
     absl::Duration taken;
+    Instant ended;
   };
   struct Copy {
     std::unique_ptr<Job<Fetching>> fetching;
@@ -61,15 +62,18 @@ class Inbox {
     std::optional<std::vector<Fetched>> fetched;
   };
 
-  // Downloads the files that lead from `have` to the newest version. Any thread
-  // may call it.
-  Fetching FetchFiles(uint32_t fragment, std::optional<uint64_t> have) const;
+  // Downloads the files that lead from `have` to the newest version, a few at
+  // a time unless `threads` is null. Any thread may call it.
+  Fetching FetchFiles(uint32_t fragment, std::optional<uint64_t> have,
+                      Threads* threads) const;
+  void StartJob(uint32_t fragment, Threads* threads);
+  absl::Status FinishJob(uint32_t fragment);
   absl::StatusOr<PartReader> Open(uint32_t fragment,
                                   const std::string& path) const;
   // Computes the next version's digest in advance, to spare the training
   // thread. Any thread may call it.
   void HashAhead(uint32_t fragment, std::vector<Fetched>& files) const;
-  void NoteFetch(const Fetching& fetching);
+  void NoteFetch(uint32_t fragment, const Fetching& fetching);
   // `mix` is the fraction of the local values that applying the first file
   // keeps. It has no effect with `carry`, which carries the local steps over
   // instead.

@@ -215,6 +215,7 @@ void Decisions::Show(const std::string& worker, uint32_t fragment,
       shown.round = round->opened.round;
       shown.base_version = round->opened.base_version;
       shown.steps = lease.steps;
+      shown.overlap = lease.overlap;
       shown.progress = lease.progress;
       shown.progress_step = lease.progress_step;
     }

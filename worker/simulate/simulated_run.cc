@@ -236,6 +236,8 @@ absl::Status SimulatedRun::Check() const {
   const RunSettings& run = options_.run.settings;
   if (options_.drop > 0 &&
       (run.fragments.count > 1 || run.overlap > 0 ||
+       options_.run.policy.overlap_auto ||
+       options_.run.policy.overlap_share > 0 ||
        run.merge != MergeMode::kExact || run.error_feedback)) {
     return absl::InvalidArgumentError(
         "--drop needs DiLoCo's plain rounds: one fragment, no overlap, exact "

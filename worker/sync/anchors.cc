@@ -10,18 +10,21 @@
 #include <optional>
 #include <utility>
 
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
 #include "common/base/parallel.h"
 #include "common/base/status_macros.h"
 #include "common/tensor/flat_math.h"
 #include "worker/sync/buffers.h"
+#include "worker/sync/kept_progress.h"
 
 namespace diloco {
 namespace {
 
 // The ranks of an island must agree on a piece, whatever their cores.
 constexpr int64_t kIslandPieceFrames = 16;
+constexpr char kKeptPrefix[] = "submitted.";
 
 static_assert(kFrameElements * sizeof(float) == kDigestBlockBytes,
               "ranks hash their frames as blocks of the fragment's digest");
@@ -92,22 +95,6 @@ bool KeepsLocal(Anchors::MergeMode mode, float mix) {
   return mode != Anchors::MergeMode::kMix || mix != 0;
 }
 
-// Moves `local` by as much as mixing would move `taken`.
-void MixTaken(float mix, absl::Span<const float> anchor,
-              absl::Span<const float> taken, absl::Span<float> local) {
-  std::array<float, 2048> tile;
-  for (size_t at = 0; at < local.size(); at += tile.size()) {
-    const absl::Span<float> part = local.subspan(at, tile.size());
-    const absl::Span<float> move(tile.data(), part.size());
-    Difference(anchor.subspan(at, part.size()), taken.subspan(at, part.size()),
-               move);
-    if (mix != 0) {
-      for (float& value : move) value *= 1 - mix;
-    }
-    AddInto(move, part);
-  }
-}
-
 absl::string_view BytesOf(absl::Span<const float> values) {
   return {reinterpret_cast<const char*>(values.data()),
           values.size() * sizeof(float)};
@@ -122,6 +109,15 @@ int64_t LargestShare(const Layout& layout, int rank, int ranks) {
 }
 
 }  // namespace
+
+bool IsFragmentBuffer(absl::string_view name) {
+  return Residual::IsResidual(name) || absl::StartsWith(name, kKeptPrefix);
+}
+
+bool IsBufferOf(uint32_t fragment, absl::string_view name) {
+  return Residual::BelongsTo(fragment, name) ||
+         name == absl::StrCat(kKeptPrefix, fragment);
+}
 
 Anchors::Anchors(const Layout& layout, Parameters* local, int rank, int ranks)
     : layout_(layout),
@@ -177,7 +173,9 @@ absl::Status Anchors::Check(uint32_t fragment, const PartReader& change) const {
 
 absl::Status Anchors::Check(uint32_t fragment, MergeMode mode) const {
   RETURN_IF_ERROR(Check(fragment));
-  if (mode != MergeMode::kMixTaken || shares_[fragment].kept != nullptr) {
+  // A checkpoint has nothing of an empty share.
+  if (mode != MergeMode::kMixTaken || HasKept(fragment) ||
+      shares_[fragment].anchor.empty()) {
     return absl::OkStatus();
   }
   return absl::FailedPreconditionError(
@@ -312,6 +310,17 @@ absl::Status Anchors::CopyLocal(const Division& range,
   return absl::OkStatus();
 }
 
+absl::Span<float> Anchors::Keep(Share& share) {
+  if (share.kept == nullptr) {
+    share.kept = std::make_shared<StagingPool::Buffer>();
+    share.kept->values = PageBuffer(share.anchor.size());
+    if (!share.anchor.empty())
+      share.kept->pinned = local_->Pin(share.kept->values.span());
+  }
+  share.is_kept = true;
+  return share.kept->values.span();
+}
+
 absl::StatusOr<Anchors::Ticket> Anchors::Take(uint32_t fragment,
                                               TakeOptions options) {
   RETURN_IF_ERROR(Check(fragment));
@@ -327,13 +336,15 @@ absl::StatusOr<Anchors::Ticket> Anchors::Take(uint32_t fragment,
                      std::ranges::any_of(share.division.parts(), is_empty));
   const FragmentSpec& spec = layout_.fragments[fragment];
   const size_t count = share.anchor.size();
-  share.kept.reset();
+  share.is_kept = false;
   std::shared_ptr<StagingPool::Buffer> buffer;
-  if (options.keep || (options.copy && !options.flatten)) {
+  if (options.keep) {
+    RETURN_IF_ERROR(CopyLocal(share.division, Keep(share)));
+    buffer = share.kept;
+  } else if (options.copy && !options.flatten) {
     buffer = staging_.Acquire();
     RETURN_IF_ERROR(
         CopyLocal(share.division, buffer->values.span().first(count)));
-    if (options.keep) share.kept = buffer;
   }
   if (options.copy && options.flatten) {
     buffer = staging_.Acquire();
@@ -482,6 +493,13 @@ absl::Status Anchors::MovePiece(uint32_t fragment, const Division& piece,
   if (copied) parts = {Piece(count)};
   const int64_t trained = FirstBufferElement(layout_, fragment) - first;
   const int64_t in_share = first - division(fragment).own().first;
+  const bool keeps_buffers = mode == MergeMode::kMixTaken && mix == 0;
+  if (const Division buffers =
+          piece.Within({first + trained, layout_.elements});
+      copied && keeps_buffers && buffers.longest() > 0) {
+    RETURN_IF_ERROR(
+        local_->ReadParts(buffers, parts[0].last(buffers.own().count)));
+  }
   const auto follow = [&](size_t at, absl::Span<const float> change,
                           absl::Span<float> local) {
     // A buffer is a statistic, to which no difference may be added.
@@ -490,14 +508,21 @@ absl::Status Anchors::MovePiece(uint32_t fragment, const Division& piece,
             ? 0
             : std::clamp<int64_t>(trained - static_cast<int64_t>(at), 0,
                                   std::ssize(change));
+    if (copied)
+      std::ranges::fill(keeps_buffers ? local.first(moved) : local, -0.0f);
     if (mode == MergeMode::kCarry) {
       return AddInto(change.first(moved), local.first(moved));
     }
-    if (moved > 0) {
+    if (mode == MergeMode::kMixTaken) {
       const absl::Span<const float> kept =
           shares_[fragment].kept->values.span();
       MixTaken(mix, anchor.subspan(at, moved),
                kept.subspan(in_share + at, moved), local.first(moved));
+      if (keeps_buffers) {
+        return KeepBufferProgress(anchor.subspan(at + moved),
+                                  kept.subspan(in_share + at + moved),
+                                  local.subspan(moved));
+      }
     }
     MixInto(mix, anchor.subspan(at + moved, change.size() - moved),
             local.subspan(moved));
@@ -509,7 +534,6 @@ absl::Status Anchors::MovePiece(uint32_t fragment, const Division& piece,
       for (size_t done = 0; done < change.size();) {
         const size_t at = begin + in_frame + done;
         const absl::Span<float> local = locals.At(at, change.size() - done);
-        if (copied) std::ranges::fill(local, -0.0f);
         follow(at, change.subspan(done, local.size()), local);
         done += local.size();
       }
@@ -563,7 +587,7 @@ absl::Status Anchors::MergeShare(uint32_t fragment, const PartReader* change,
     };
     RETURN_IF_ERROR(MovePiece(fragment, all.Piece(at, stride), mode, mix, add));
   }
-  if (mix < 1) shares_[fragment].kept.reset();
+  if (mix < 1) shares_[fragment].is_kept = false;
   return absl::OkStatus();
 }
 
@@ -595,7 +619,7 @@ absl::Status Anchors::AdoptRange(uint32_t fragment, ElementRange range,
   RETURN_IF_ERROR(MovePiece(fragment, piece, mode, mix, replace));
   const FragmentSpec& spec = layout_.fragments[fragment];
   if (mix < 1 && range.end() == spec.first + spec.elements) {
-    shares_[fragment].kept.reset();
+    shares_[fragment].is_kept = false;
   }
   return absl::OkStatus();
 }
@@ -663,6 +687,10 @@ std::vector<Anchors::Held> Anchors::AllHeld() const {
     for (const auto& [name, values] : shares_[i].residual.Export(i)) {
       held.push_back({name, spec.elements, first - spec.first, values});
     }
+    if (HasKept(i) && !shares_[i].anchor.empty()) {
+      held.push_back({absl::StrCat(kKeptPrefix, i), spec.elements,
+                      first - spec.first, shares_[i].kept->values.span()});
+    }
   }
   return held;
 }
@@ -673,7 +701,7 @@ absl::Status Anchors::Restore(absl::string_view name, const Values& values) {
   if (name == kAnchorBuffer) buffer = {0, layout_.elements};
   for (uint32_t i = 0; i < shares_.size(); ++i) {
     const FragmentSpec& spec = layout_.fragments[i];
-    if (Residual::BelongsTo(i, name)) buffer = {spec.first, spec.elements};
+    if (IsBufferOf(i, name)) buffer = {spec.first, spec.elements};
   }
   if (!buffer.has_value() || buffer->count != values.size()) {
     return absl::InvalidArgumentError(
@@ -705,8 +733,9 @@ absl::Status Anchors::RestoreRange(absl::string_view name, uint32_t fragment,
   DILOCO_CHECK(std::ssize(values) == own.count) << values.size();
   if (name == kAnchorBuffer) ++revision_;
   const absl::Span<float> all =
-      name == kAnchorBuffer
-          ? share.anchor
+      name == kAnchorBuffer ? share.anchor
+      : !Residual::IsResidual(name)
+          ? Keep(share)
           : share.residual.Import(fragment, name, share.anchor.size());
   std::ranges::copy(values,
                     all.begin() + (own.first - share.division.own().first));

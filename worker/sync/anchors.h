@@ -29,6 +29,10 @@ namespace diloco {
 
 // Checkpoints store the anchors of all fragments under this name.
 inline constexpr char kAnchorBuffer[] = "anchor";
+// These recognise the buffers of a checkpoint that cover a single fragment: its
+// residuals, and the values that its last take has kept.
+bool IsFragmentBuffer(absl::string_view name);
+bool IsBufferOf(uint32_t fragment, absl::string_view name);
 
 // It is used from one thread, always the same one, unless a method says
 // otherwise.
@@ -74,6 +78,7 @@ class Anchors {
   // Takes anchor minus local of a fragment, whose anchor and residual must stay
   // as they are until the ticket is released.
   virtual absl::StatusOr<Ticket> Take(uint32_t fragment, TakeOptions options);
+  bool HasKept(uint32_t fragment) const { return shares_[fragment].is_kept; }
 
   struct FileOptions {
     Codec codec = Codec::kFp32;
@@ -151,7 +156,7 @@ class Anchors {
     int64_t first = 0;  // In the buffer.
     absl::Span<const float> values;
   };
-  // Lists what this rank holds of the anchors and the residuals.
+  // Lists what this rank holds of the anchors and the fragments' buffers.
   std::vector<Held> AllHeld() const;
   // Sets a whole buffer of those from a checkpoint, and leaves the local
   // parameters alone. Returns INVALID_ARGUMENT for a wrong name or size.
@@ -174,9 +179,10 @@ class Anchors {
     // This holds the local parameters or a flattened update, and is null
     // without a ticket.
     std::shared_ptr<StagingPool::Buffer> taken = nullptr;
-    // These are the local parameters that TakeOptions::keep asked for. Only the
-    // training thread uses them.
+    // The local parameters that TakeOptions::keep asked for. All fragments keep
+    // theirs at once, so the pool's buffers would be too large.
     std::shared_ptr<StagingPool::Buffer> kept = nullptr;
+    bool is_kept = false;
   };
 
   absl::Status Check(uint32_t fragment) const;
@@ -188,6 +194,7 @@ class Anchors {
   int64_t FirstFrame(uint32_t fragment, const PartReader& change) const;
   // Returns how many values each rank moves to its device at a time.
   int64_t PieceElements() const;
+  absl::Span<float> Keep(Share& share);
   Residual& ResidualWithoutBuffers(uint32_t fragment);
   // `local` and `delta` may be the same memory.
   void Subtract(uint32_t fragment, int64_t first, absl::Span<const float> local,

@@ -28,7 +28,7 @@ absl::Status Trainer::ExportState(const StateSink& sink) {
 
 absl::Status Trainer::ImportState(absl::string_view name,
                                   const Values& values) {
-  if (name == kAnchorBuffer || Residual::IsResidual(name)) {
+  if (name == kAnchorBuffer || IsFragmentBuffer(name)) {
     return Restore(name, values);
   }
   if (values.size() != layout().elements) {

@@ -17,7 +17,7 @@ namespace diloco {
 inline constexpr char kLocalBuffer[] = "local";
 inline bool IsOptimizerBuffer(absl::string_view name) {
   return name != kAnchorBuffer && name != kLocalBuffer &&
-         !Residual::IsResidual(name);
+         !IsFragmentBuffer(name);
 }
 
 // As the first base of a Trainer, these outlive its Anchors.

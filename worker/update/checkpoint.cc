@@ -22,7 +22,7 @@ namespace diloco {
 // These names, and those of an UpdateValue, are keys on disk. Never change one.
 DILOCO_FIELDS(Window, round, base_version, steps_done, tokens, steps, loss_sum,
               losses, lr_sum, delivered, last, progress, progress_step,
-              grad_norm_sum);
+              grad_norm_sum, overlap);
 DILOCO_FIELDS(WorkTotals, tokens, skipped_steps, train_seconds,
               transfer_seconds, wait_seconds, bytes_sent, bytes_received);
 DILOCO_FIELDS(SharePart, name, elements, first, count);
@@ -71,8 +71,9 @@ json MembersToJson(const auto& listed) {
   json out;
   ForEachMember(listed, [&]<typename T>(const char* key, const T& member) {
     if constexpr (std::is_arithmetic_v<T>) {
-      // A checkpoint without gradient norms has the bytes of release 0.4.0.
-      if (member != T{} || !absl::StartsWith(key, "grad_norm"))
+      // A checkpoint without these members has the bytes of release 0.4.0.
+      if (member != T{} || !(absl::StartsWith(key, "grad_norm") ||
+                             absl::string_view(key) == "overlap"))
         out[key] = member;
     } else {
       out[key] = ToJson(member);

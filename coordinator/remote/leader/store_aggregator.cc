@@ -66,14 +66,14 @@ absl::StatusOr<RunCreated> StoreAggregator::CreateRun(
   RunCreated created;
   for (uint32_t f = 0; f < options_.layout.fragments.size(); ++f) {
     const FragmentSpec& spec = options_.layout.fragments[f];
+    const Codec down = options_.settings.DownCodec(f);
     const auto fill =
         [&](int64_t first,
             absl::Span<float> theta) -> absl::StatusOr<std::vector<float>> {
       RETURN_IF_ERROR(initial(spec.first + first, theta));
-      return std::vector<float>(OuterStateLayout(options_.policy.step.optimizer,
-                                                 options_.settings.codec_down,
-                                                 theta.size())
-                                    .size());
+      return std::vector<float>(
+          OuterStateLayout(options_.policy.step.optimizer, down, theta.size())
+              .size());
     };
     ASSIGN_OR_RETURN(created.fragments.emplace_back(),
                      WriteFirstSnapshot(store_, options_.fs, options_.state_dir,
@@ -148,7 +148,7 @@ absl::StatusOr<SliceManifest> StoreAggregator::UpdateOf(
 absl::StatusOr<SlicedRound> StoreAggregator::Gather(const RoundClosed& closed,
                                                     uint64_t version) {
   const uint32_t fragment = closed.fragment;
-  SlicedRound round = {closed, version, options_.settings.codec_down,
+  SlicedRound round = {closed, version, options_.settings.DownCodec(fragment),
                        MergeTensorsOf(options_.layout, fragment)};
   VersionPart base = {
       fragment, version - 1,

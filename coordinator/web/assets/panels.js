@@ -84,7 +84,9 @@ function liveTiles(status, points) {
     tile('Time left', formatDuration(status.seconds_left), 'At the current rate'),
     tile('Tokens per second', formatCount(status.tokens_per_second), 'By all workers together'),
     tile('Compute utilisation', formatPercent(status.utilisation),
-      status.mfu ? `MFU ${formatPercent(status.mfu)} while training` : 'Time spent training',
+      [status.kept_share && `${formatPercent(status.kept_share)} in kept steps`,
+        status.mfu && `MFU ${formatPercent(status.mfu)} while training`].filter(Boolean).join(', ')
+        || 'Time spent training',
       status.utilisation),
     tile('Active workers', String(active), `${silent || 'None'} unreachable`),
     intervalTile(status),

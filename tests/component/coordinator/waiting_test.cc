@@ -1,4 +1,5 @@
 #include "absl/strings/match.h"
+#include "coordinator/runtime/lag_watch.h"
 #include "coordinator/runtime/waiting_watch.h"
 #include "tests/support/catch.h"
 
@@ -24,11 +25,16 @@ struct Watched {
       ++status.fragments[0].version;
       status.workers[0].progress.wait_seconds += fast;
       status.workers[1].progress.wait_seconds += slow;
+      for (WorkerReport& worker : status.workers) {
+        worker.progress.train_seconds += trained;
+        worker.progress.discarded_seconds += discarded;
+      }
       watch.Observe(policy, status, now);
     }
     return watch.finding();
   }
 
+  double trained = 0, discarded = 0;  // The seconds in each round.
   Policy policy;
   StatusReport status;
   Instant now;
@@ -64,6 +70,49 @@ TEST_CASE("a straggler that no round waits for is not blamed for waiting") {
   run.status.fragments[0].awaited = {{"slow", 10}};
   CHECK(absl::StrContains(run.After(5, 9, 0.5), "such as slow,"));
   CHECK(run.After(4, 6, 6).empty());
+}
+
+TEST_CASE("a low share of time in kept steps is a finding with its limit") {
+  Watched run;
+  run.trained = 6;
+  for (WorkerReport& worker : run.status.workers) worker.upload_seconds = 4;
+  CHECK(run.After(5, 0, 0).empty());
+  CHECK(run.watch.kept_share() == 0.6);
+  CHECK(absl::StrContains(run.After(4, 0, 0), "the coordinator's link"));
+  CHECK(absl::StrContains(run.watch.finding(), "set sync.overlap auto"));
+  run.status.workers[0].upload_seconds = 1;
+  CHECK(absl::StrContains(run.After(4, 0, 0), "the link of slow,"));
+  run.status.fragments[0].folding = true;
+  CHECK(absl::StrContains(run.After(4, 0, 0), "a faster disk"));
+  run.trained = 10;
+  run.discarded = run.policy.overlap = 3;
+  CHECK(absl::StrContains(run.After(4, 0, 0), "overwrites"));
+  CHECK(run.watch.kept_share() == 0.7);
+  run.discarded = 0;
+  CHECK(run.After(4, 0, 0).empty());
+}
+
+TEST_CASE("a joiner whose lag does not shrink is a finding") {
+  StatusReport status = Watched().status;
+  ProgressReport& joiner = status.workers[1].progress;
+  status.fragments[0].version = 30;
+  LagWatch watch;
+  const auto findings_after = [&](uint64_t rounds, uint64_t downloads) {
+    for (uint64_t i = 0; i < rounds; ++i) {
+      ++status.fragments[0].version;
+      joiner.version += downloads;
+      watch.Observe(status);
+    }
+    return watch.findings().size();
+  };
+  CHECK(findings_after(20, 0) == 0);
+  joiner.digest = Digest();
+  CHECK(findings_after(20, 2) == 0);
+  CHECK(findings_after(LagWatch::kRounds - 1, 1) == 0);
+  REQUIRE(findings_after(1, 1) == 1);
+  CHECK(watch.findings()[0].worker == "slow");
+  ++joiner.inner_steps;
+  CHECK(findings_after(1, 1) == 0);
 }
 
 }  // namespace

@@ -73,7 +73,7 @@ keep: {free_space: 0}
 outer: {momentum: 0.5}
 sync: {interval: 100, deadline: 10m}
 """
-FAST_SYNC = harness.yaml(first_run.FILE["sync"] | {"interval": 25, "deadline": "10m"})
+FAST_SYNC = harness.yaml(first_run.FILE["sync"] | {"interval": 25, "overlap": 0, "deadline": "10m"})
 FAST = (
     RUN_FILE.replace("tied: true", "tied: false").replace("{lr:", "{name: muon, lr:")
     + DILOCO.replace("{interval: 100, deadline: 10m}", FAST_SYNC)

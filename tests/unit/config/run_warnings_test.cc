@@ -41,7 +41,8 @@ TEST_CASE("a way to synchronise that wastes work gives a warning") {
   CHECK(absl::StrContains(warnings("overlap: 60, mix: 0"), "60 of every 100"));
   CHECK(absl::StrContains(warnings("quorum: 2, min_updates: 3"),
                           "waits for sync.min_updates 3"));
-  CHECK(warnings("overlap: 50, mix: 0, quorum: 3, min_updates: 3").empty());
+  CHECK(absl::StrContains(warnings("overlap: 21"), "auto keeps them"));
+  CHECK(warnings("overlap: 20, mix: 0, quorum: 3, min_updates: 3").empty());
   CHECK(warnings("overlap: 60, mix: 0.5").empty());
   CHECK(absl::StrContains(warnings("down: topk4"), "with outer momentum"));
   CHECK(warnings("preset: sparse").empty());

@@ -1,5 +1,6 @@
 #include "worker/python/bridge/global_model.h"
 
+#include <algorithm>
 #include <cmath>
 #include <functional>
 
@@ -38,13 +39,23 @@ void ForwardFigures(AgentSession& session, const nlohmann::json& reply) {
   }
 }
 
+// Where merges slip, steps come between the parts of a result.
+bool IsInMidSync(const AgentSession& session) {
+  const std::vector<HeldFragment>& parts = session.local.fragments;
+  return session.joined.settings.whole_rounds &&
+         std::ranges::any_of(parts, [&parts](const HeldFragment& part) {
+           return part.window.round != parts[0].window.round;
+         });
+}
+
 }  // namespace
 
 absl::Status GlobalModel::Announce(AgentSession& session, uint64_t position,
                                    bool finished) {
   const uint64_t version = ThetaVersion(session.local);
   const std::string& lineage = session.joined.fencing.lineage;
-  if (!finished && version == version_ && lineage == lineage_) {
+  if (!finished && (version == version_ || IsInMidSync(session)) &&
+      lineage == lineage_) {
     return absl::OkStatus();
   }
   version_ = version;

@@ -43,10 +43,10 @@ absl::StatusOr<Layout> LayoutIn(const RankMessage& request) {
 class LeadingReplica final : public PythonReplica {
  public:
   LeadingReplica(PythonClient& client, const Layout& layout,
-                 const Codec& codec_up, RankLinks& links)
+                 const RunSettings& settings, RankLinks& links)
       : PythonReplica(client, layout),
         client_(client),
-        codec_up_(codec_up),
+        settings_(settings),
         links_(links) {}
 
   absl::Status WriteParameters(int64_t first,
@@ -55,7 +55,8 @@ class LeadingReplica final : public PythonReplica {
     return PythonReplica::WriteParameters(first, values);
   }
   absl::StatusOr<StepResult> Step(const Batch& batch, double lr) override {
-    const bool fp16 = codec_up_ == Codec::kFp16;
+    const bool fp16 =
+        settings_.UpCodec(settings_.fragments.count - 1) == Codec::kFp16;
     if (client_.fp16_up.exchange(fp16) != fp16)
       Announce({{"op", "codec"}, {"fp16", fp16}});
     return PythonReplica::Step(batch, lr);
@@ -67,7 +68,7 @@ class LeadingReplica final : public PythonReplica {
   }
 
   PythonClient& client_;
-  const Codec& codec_up_;
+  const RunSettings& settings_;
   RankLinks& links_;
 };
 
@@ -248,8 +249,8 @@ absl::StatusOr<std::unique_ptr<Trainer>> Site::MakeTrainer(
                                 {"tensors", TensorsOf(layout)},
                                 {"fragments", layout.fragments.size()}})
                       .status());
-  auto replica = std::make_unique<LeadingReplica>(client_, layout,
-                                                  settings.codec_up, *links_);
+  auto replica =
+      std::make_unique<LeadingReplica>(client_, layout, settings, *links_);
   std::unique_ptr<Trainer> trainer;
   if (client_.ranks == 1) {
     trainer = std::make_unique<Trainer>(layout, std::move(replica));

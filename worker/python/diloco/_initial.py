@@ -27,7 +27,18 @@ from ._ranks import Ranks
 from ._safetensors import Entry, write_safetensors
 from ._select import Selected
 from ._shards import Shard, Shards, overwrite
-from ._tensors import Exclude, Model, Names, Slot, Stages, as_module, check_finite, identity, listed
+from ._tensors import (
+    Exclude,
+    Model,
+    Names,
+    Slot,
+    Stages,
+    as_module,
+    check_finite,
+    has_integers,
+    identity,
+    listed,
+)
 
 _ATTACHMENT_BYTES = 64 << 20  # An export reads no attachment above 256 MiB.
 
@@ -165,6 +176,13 @@ def load_export(
             "the export lacks %s, so the model keeps its own values there. That is right only if "
             "they were frozen or excluded in training",
             listed(missing),
+        )
+    scalars = [s for s in names.slots() if has_integers(s.held) and s.held.numel() == 1]
+    if scalars := [slot for slot in scalars if slot.attribute != "num_batches_tracked"]:
+        logger.warning(
+            "%s: a single integer is local to each site, so the model keeps its own value. If the "
+            "forward pass reads it, as a flag or a zero point, set it yourself",
+            listed(scalars),
         )
     _load_parts(parts, sources)
     load_constants(names, Path(directory), frozen)

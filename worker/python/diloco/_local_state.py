@@ -6,6 +6,7 @@ import torch
 from torch.distributed.tensor import DTensor
 
 from ._entries import Entries
+from ._finite import is_finite
 from ._ranks import Ranks
 from ._samples import checksum
 from ._tensors import Selection, Slot, has_integers, has_values, listed_names, stored_part
@@ -38,6 +39,11 @@ class LocalState:
             if isinstance(slot.held, DTensor) or selection.declared(slot) is not None
         }
         self._first_shapes = {name: _shape(tensor) for name, tensor in tensors.items()}
+        self._with_nan = {
+            slot.name
+            for slot in slots
+            if slot.kind == "buffer" and not is_finite(slot.held, allow_infinity=True)
+        }
         # Frozen parameters have no say in the files' layout, which saved states have fixed.
         for slot in slots:
             if slot.kind != "buffer" and id(slot.held) not in selection.excluded_ids:
@@ -48,6 +54,10 @@ class LocalState:
         checksums = (checksum(stored_part(each).detach().real) for each in trained)
         outline = has_dtensors, repr(list(map(self._boxes.get, tensors))), *tensors, *checksums
         self.is_sharded = len(set(ranks.collect(outline))) > 1 or has_dtensors
+
+    def has_new_nan(self) -> bool:
+        changed = [each for name, each in self._changed().items() if name not in self._with_nan]
+        return not is_finite(changed, allow_infinity=True)
 
     def nbytes(self) -> int:
         return sum(stored_part(tensor).nbytes for tensor in self._changed().values())

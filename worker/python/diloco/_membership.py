@@ -22,6 +22,7 @@ class Membership:
         self._parameters = [slot for slot in selection.synced if slot.kind != "buffer"]
         self._unsynced = {slot.name: sample(slot.held) for slot in selection.frozen}
         self._warned = not warns
+        self._names = {slot.name for slot in selection.slots()} if warns else None
 
     def check(self) -> None:
         slots = list(self._selection.slots())
@@ -34,6 +35,7 @@ class Membership:
         stepped = {id(tensor): tensor for tensor in self._optimizers.tensors()}
         excluded = self._selection.excluded_ids | self._selection.find_excluded(slots)
         self._check_unsynced([slot for slot in slots if id(slot.held) not in excluded], stepped)
+        self._check_new_buffers([slot for slot in slots if id(slot.held) not in excluded])
         outside = [
             tensor
             for key, tensor in stepped.items()
@@ -44,6 +46,17 @@ class Membership:
             memory = {_memory(slot.held) for slot in slots}
             memory.update(_memory(shard.values) for shards in declared for shard in shards)
             self._check_outside([each for each in outside if _memory(each) not in memory], stepped)
+
+    def _check_new_buffers(self, slots: list[Slot]) -> None:
+        if self._names is None:
+            return
+        if new := [s for s in slots if s.kind == "buffer" and s.name not in self._names]:
+            self._names.update(slot.name for slot in new)
+            logger.warning(
+                "the model has gained %s, which exports and restarts lack; give such a buffer its "
+                "shape before diloco.save_initial, or register it with persistent=False",
+                listed(new),
+            )
 
     def _check_unsynced(self, slots: list[Slot], stepped: dict[int, torch.Tensor]) -> None:
         synced = {id(slot.held) for slot in self._selection.synced}

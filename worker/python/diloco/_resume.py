@@ -202,7 +202,7 @@ class Resume:
             is_finite(each, allow_infinity=id(each) in self._masks)
             for each in self._optimizers.tensors()
         )
-        if not self._ranks.most(not is_sound):
+        if not self._ranks.most(not is_sound or self._local.has_new_nan()):
             return True
         if "check" not in self._failed:
             self._failed.add("check")

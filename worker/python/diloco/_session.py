@@ -366,7 +366,7 @@ class Session:
         self._reached = self.position + message.get("tokens", 0)
         watchdog.begin(waiting=True)
         bridge.send(message)
-        lent = written = False
+        lent = written = is_settled = False
         while (request := bridge.receive())["op"] not in ("step", "end"):
             if request["op"] == "meet":
                 ranks.order(Order.MEET)
@@ -374,6 +374,7 @@ class Session:
                 bridge.send({})
                 continue
             if request["op"] == "version":
+                is_settled = True  # The reads that follow are for the hooks.
                 bridge.send({"show": self._announce(ranks, bridge, request)})
                 continue
             if request["op"] == "show":
@@ -385,6 +386,12 @@ class Session:
                 continue
             if not lent:
                 self._lend(ranks, drift)
+            # A restart continues from an update or a checkpoint, not from the end of an overlap.
+            if self.resume and not is_settled and request["op"] == "read":
+                is_settled = self._reads_weights(request)
+                saves = is_settled and self.resume.save_is_due()
+                ranks.order(Order.MARK, self._reached, saves)
+                self._mark(self._reached, saves)
             lent, written = True, written or request["op"] == "write"
             self._open(ranks)
             ranks.order(Order.TRANSFER)
@@ -394,6 +401,11 @@ class Session:
             self.streams.synchronize()
         watchdog.begin(waiting=False)
         return request
+
+    def _reads_weights(self, request: Message) -> bool:
+        """A merge may read too, but only buffers."""
+        tensors = self._parameters.catalog.tensors
+        return any(tensors[name].kind != "buffer" for own in request["slices"] for name, *_ in own)
 
     def _meet(self, ranks: Ranks, message: Message) -> None:
         """Starts the other ranks' bridges. The leader's message says where its own listens."""
@@ -462,10 +474,6 @@ class Session:
         self.streams.synchronize()
         self._open(ranks)
         drift.lend()
-        if self.resume:
-            saves = self.resume.save_is_due()
-            ranks.order(Order.MARK, self._reached, saves)
-            self._mark(self._reached, saves)
 
     def _announce(self, ranks: Ranks, bridge: Bridge, request: Message) -> bool:
         """Returns whether a hook wants to see the new version."""

@@ -19,7 +19,7 @@ data: {seq_len: 128}
 train:
   {tokens: 1B, batch_tokens: %d, precision: %s,
    optimizer: {name: muon, lr: 2.0e-3}, schedule: {warmup_tokens: 10k}}
-sync: {preset: spectral, transfer: fast, interval: 25}
+sync: {preset: spectral, transfer: fast, interval: 25, overlap: auto}
 join: {expected: 1}
 listen: {control: "127.0.0.1:0", metrics: none}
 """

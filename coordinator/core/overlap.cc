@@ -1,0 +1,126 @@
+#include "coordinator/core/overlap.h"
+
+#include <algorithm>
+#include <cmath>
+
+#include "common/base/median.h"
+#include "coordinator/core/leases.h"
+
+namespace diloco {
+namespace {
+
+// Overlapped steps start from an older model, so a cheap wait is better. Each
+// decision has two thresholds, so that a noisy link does not flip it.
+constexpr double kBeginAbove = 0.05;
+constexpr double kEndBelow = 0.03;
+constexpr double kHeadroom = 1.15;
+constexpr double kMostHeadroom = 1.5;
+// The rest of an interval corrects what the merge has got wrong.
+constexpr double kLargestShare = 0.9;
+// A short run, which has less than this, loses more than it gains by lowering
+// it.
+constexpr double kHarmlessMomentum = 0.5;
+// The median of so many syncs ignores a single slow one.
+constexpr size_t kSyncsKept = 3;
+
+double ShareOfLeases(const OpenRound& round) {
+  // The longest lease was rounded least.
+  Lease longest;
+  for (const auto& [name, lease] : round.leases) {
+    if (lease.steps > longest.steps) longest = lease;
+  }
+  return static_cast<double>(longest.overlap) / std::max(1U, longest.steps);
+}
+
+double ShareOfNewRound(const RoundContext& round,
+                       absl::Span<const Lease> leases) {
+  double sync = 0, steps = 0;
+  for (const Lease& lease : leases) {
+    const auto found = round.soft.workers.find(lease.worker);
+    if (found == round.soft.workers.end()) continue;
+    const Soft::Worker& worker = found->second;
+    const std::vector<double>& syncs = worker.syncs.seconds;
+    if (!syncs.empty()) sync = std::max(sync, LowerMedian(syncs));
+    steps = std::max(steps, lease.steps * worker.step_seconds);
+  }
+  const double before = round.soft.overlap_share;
+  // After a restart, nothing is measured yet.
+  return OverlapShare(round.policy,
+                      sync > 0 && steps > 0 ? sync / steps : before, before);
+}
+
+}  // namespace
+
+bool MayLeaseOverlap(const RoundSettings& settings) {
+  return settings.merge == MergeMode::kExact && settings.mix == 0 &&
+         ((settings.fast_transfer && !settings.stagger) ||
+          settings.fragments.count == 1);
+}
+
+double OverlapShare(const RoundSettings& settings, double sync, double before) {
+  if (!MayLeaseOverlap(settings)) return 0;
+  if (!settings.overlap_auto) return settings.overlap_share;
+  if (sync < (before > 0 ? kEndBelow : kBeginAbove)) return 0;
+  const bool fits = before >= sync && before <= kMostHeadroom * sync;
+  return std::min(kLargestShare, fits ? before : kHeadroom * sync);
+}
+
+void AssignOverlap(const RoundContext& round, uint64_t tokens_left,
+                   absl::Span<Lease> leases) {
+  const bool is_open = round.of().open.has_value();
+  const double share =
+      is_open ? LeasedOverlap(round.state) : ShareOfNewRound(round, leases);
+  if (share == 0 || leases.empty()) return;
+  const uint64_t workers =
+      leases.size() + (is_open ? round.open().leases.size() : 0);
+  const uint64_t next_steps = std::min<uint64_t>(
+      IntervalOfRound(round.policy, round.last_round() + (is_open ? 1 : 2)),
+      tokens_left / workers / std::max<uint64_t>(1, round.policy.batch_tokens));
+  for (Lease& lease : leases) {
+    // The next lease, which may be the run's short last one, keeps a step.
+    const auto steps = static_cast<double>(
+        std::clamp<uint64_t>(next_steps, 1, std::max(1U, lease.steps)));
+    lease.overlap = static_cast<uint32_t>(
+        std::min(steps - 1, std::ceil(share * lease.steps - 1e-9)));
+  }
+}
+
+double LeasedOverlap(const State& state) {
+  if (state.fragments.empty()) return 0;
+  const std::optional<OpenRound>& open = state.fragments.back().open;
+  return open.has_value() ? ShareOfLeases(*open) : 0;
+}
+
+double MomentumWithOverlap(const StepSpec& step, const OpenRound& round) {
+  if (step.optimizer != "nesterov") return step.momentum;
+  return std::max(std::min(step.momentum, kHarmlessMomentum),
+                  step.momentum - ShareOfLeases(round) * (1 - step.momentum));
+}
+
+void NoteOverlap(const State& state, Soft& soft, const Fact& fact,
+                 Instant now) {
+  if (std::holds_alternative<RoundOpened>(fact))
+    soft.overlap_share = LeasedOverlap(state);
+  const auto* closed = std::get_if<RoundClosed>(&fact);
+  if (closed == nullptr || closed->fragment != 0 || soft.rounds.empty()) return;
+  for (const RoundMember& member : closed->members) {
+    const auto arrival = soft.rounds[0].arrivals.find(member.worker);
+    if (arrival == soft.rounds[0].arrivals.end()) continue;
+    Soft::Worker::Syncs& syncs = soft.workers[member.worker].syncs;
+    syncs.round = closed->round;
+    syncs.waited = absl::ToDoubleSeconds(now - arrival->second);
+  }
+}
+
+void MeasureSync(Soft::Worker& worker, uint64_t round, double seconds) {
+  Soft::Worker::Syncs& syncs = worker.syncs;
+  if (round == 0 || round != syncs.round) return;
+  syncs.round = 0;
+  // The later parts of an upload continue during the wait.
+  syncs.seconds.push_back(std::max(seconds - syncs.waited,
+                                   std::min(seconds, worker.upload_seconds)));
+  if (syncs.seconds.size() > kSyncsKept)
+    syncs.seconds.erase(syncs.seconds.begin());
+}
+
+}  // namespace diloco

@@ -1,0 +1,37 @@
+#include "coordinator/runtime/lag_watch.h"
+
+#include <utility>
+
+#include "absl/strings/str_cat.h"
+
+namespace diloco {
+
+void LagWatch::Observe(const StatusReport& status) {
+  const std::map<std::string, Mark> before = std::exchange(marks_, {});
+  findings_.clear();
+  if (status.phase != RunPhase::kRunning || status.fragments.empty()) return;
+  for (const WorkerReport& worker : status.workers) {
+    const ProgressReport& beat = worker.progress;
+    const Mark now = {status.fragments[0].version, beat.version,
+                      beat.inner_steps};
+    // The first download may take any number of rounds.
+    if (worker.membership != "active" || !beat.digest || now.held >= now.newest)
+      continue;
+    const uint64_t lag = now.newest - now.held;
+    const auto old = before.find(worker.name);
+    const bool gains = old == before.end() || old->second.steps != now.steps ||
+                       lag < old->second.newest - old->second.held;
+    const Mark& mark = marks_[worker.name] = gains ? now : old->second;
+    if (now.held == mark.held || now.newest < mark.newest + kRounds) continue;
+    findings_.push_back(
+        {HealthFinding::kLaggingWorker, worker.name,
+         absl::StrCat(
+             "worker ", worker.name,
+             " is not catching up: its link has not kept pace with the last ",
+             now.newest - mark.newest,
+             " rounds. Run diloco-worker doctor there, or raise "
+             "sync.interval")});
+  }
+}
+
+}  // namespace diloco

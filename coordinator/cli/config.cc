@@ -12,6 +12,7 @@
 #include "common/io/file_system.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/example_run.h"
+#include "coordinator/cli/plan_summary.h"
 #include "coordinator/cli/run_file.h"
 #include "coordinator/config/presets.h"
 #include "coordinator/start/check_start.h"
@@ -115,6 +116,16 @@ absl::Status RunConfigCommand(const Invocation& invocation) {
   }
   for (const std::string& warning : *start) {
     std::fprintf(stderr, "%s\n", warning.c_str());
+  }
+  // Further passes gain less and less (arXiv 2305.16264). Unless the data is
+  // leased, sites may have text that the manifest does not list.
+  constexpr double kMostPasses = 4;
+  if (const double passes = PassesOverCorpus(loaded.config);
+      loaded.config.data.leased && passes > kMostPasses) {
+    std::fprintf(stderr,
+                 "%s: warning: train.tokens: the run reads its corpus %.1f "
+                 "times; add data, or train on fewer tokens\n",
+                 invocation.positional[1].c_str(), passes);
   }
   std::printf("%s: good, run %s, settings digest %s\n%s\n",
               invocation.positional[1].c_str(), loaded.config.run.c_str(),

@@ -161,7 +161,8 @@ double UnhiddenSeconds(const RunConfig::Sync& sync, const Layout& layout,
   const auto overlaps =
       static_cast<double>(sync.stagger ? layout.fragments.size() : 1);
   const double spare =
-      overlaps * sync.overlap * input.step_seconds - input.transfer_seconds;
+      overlaps * (sync.overlap + input.kept_overlap) * input.step_seconds -
+      input.transfer_seconds;
   return std::clamp(work - spare, 0.0, work);
 }
 
@@ -207,8 +208,11 @@ PausePlan PausePlanOf(const RunConfig& config, const Layout& layout,
                       const PausePlanInput& input) {
   PausePlan plan;
   const bool in_python = config.model.named_tensors != nullptr;
+  // Keeping the overlap's steps takes the same copies as a merge that slips.
+  RunConfig::Sync sync = config.sync;
+  if (input.kept_overlap > 0) sync.merge = MergeMode::kSlip;
   plan.sync_seconds = (in_python ? PythonSyncSeconds : LocalSyncSeconds)(
-                          config.sync, layout, input.ranks) +
+                          sync, layout, input.ranks) +
                       UnhiddenSeconds(config.sync, layout, input);
   if (!in_python) plan.optimizer = OptimizerPlanOf(config, layout, input.ranks);
   plan.network_seconds = input.network_seconds;
@@ -225,6 +229,8 @@ PausePlan PausePlanOf(const RunConfig& config, const Layout& layout,
   plan.checkpoint_seconds =
       interval * std::min(copying / kCheckpointPeriod, kLargestCheckpointShare);
   plan.share_in_steps = steps / (interval + plan.checkpoint_seconds);
+  plan.share_kept =
+      plan.share_in_steps * (1 - (1 - sync.mix) * sync.overlap / sync.interval);
   return plan;
 }
 
@@ -234,8 +240,8 @@ std::optional<SitePlan> PlanPythonSite(const RunConfig& config,
   plan.pauses = PausePlanOf(
       config, ModelLayout(config.model, config.sync.fragments).value(),
       {input.workers, input.ranks, absl::ToDoubleSeconds(input.step),
-       plan.wait_seconds / static_cast<double>(plan.rounds),
-       plan.sync_seconds});
+       plan.wait_seconds / static_cast<double>(plan.rounds), plan.sync_seconds,
+       plan.kept_overlap});
   SitePlan site = {input.ranks, plan.host_bytes,
                    plan.checkpoint_bytes / input.ranks};
   if (input.ranks > 1) {

@@ -19,6 +19,7 @@ struct PausePlanInput {
   double step_seconds = 1;
   double network_seconds = 0;   // What no overlap hides, in each interval.
   double transfer_seconds = 0;  // This includes what is hidden.
+  uint32_t kept_overlap = 0;    // As in RunPlan.
 };
 
 // The inner optimiser's matrix products in one step. They are part of the step.
@@ -36,6 +37,7 @@ struct PausePlan {
   double evaluation_seconds = 0;
   double checkpoint_seconds = 0;  // At the default checkpoint.every.
   double share_in_steps = 0;
+  double share_kept = 0;  // Without the steps that a merge overwrites.
 };
 
 // A Python site is taken to shard its model over all ranks, as FSDP2 does.

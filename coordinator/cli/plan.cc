@@ -13,6 +13,7 @@
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/plan_advice.h"
+#include "coordinator/cli/plan_summary.h"
 #include "coordinator/cli/run_file.h"
 #include "coordinator/cli/run_plan.h"
 #include "coordinator/config/presets.h"
@@ -21,6 +22,7 @@ namespace diloco {
 namespace {
 
 constexpr uint64_t kMostPlannedAggregators = 100'000;
+constexpr absl::Duration kAssumedRoundTrip = absl::Milliseconds(50);
 
 absl::Status ReadStoreFlags(const Invocation& invocation, PlanInput& input) {
   if (invocation.Has("link")) {
@@ -106,6 +108,18 @@ absl::StatusOr<PlanInput> InputOf(const Invocation& invocation,
     }
     input.disk_rate = megabytes * 1e6;
   }
+  input.round_trip = kAssumedRoundTrip;
+  if (invocation.Has("round-trip")) {
+    const std::string& text = invocation.Get("round-trip");
+    if (!absl::ParseDuration(text, &input.round_trip) ||
+        input.round_trip < absl::ZeroDuration() ||
+        input.round_trip > absl::Minutes(1)) {
+      return absl::InvalidArgumentError(
+          absl::StrCat("--round-trip ", text,
+                       ": expected the time from a site to the coordinator and "
+                       "back, such as 80ms"));
+    }
+  }
   RETURN_IF_ERROR(ReadStoreFlags(invocation, input));
   return input;
 }
@@ -176,20 +190,22 @@ std::string PlanText(const RunConfig& config, const RunPlan& plan,
                      const std::vector<Advice>& advice) {
   const RunConfig::Sync& sync = config.sync;
   std::string text = absl::StrFormat(
-      "run %s: %s parameters, %s; H %d, overlap %d %s, mix %g, up %s, down "
+      "run %s: %s parameters, %s; H %d, overlap %s %s, mix %g, up %s, down "
       "%s\n",
       config.run, FormatCount(static_cast<uint64_t>(plan.parameters)),
       plan.fragments.size() == 1
           ? std::string("one fragment")
           : absl::StrCat(plan.fragments.size(), " fragments, ",
                          FragmentPatternName(sync.fragments.pattern)),
-      sync.interval, sync.overlap,
+      sync.interval, OverlapText(sync),
       sync.merge == MergeMode::kExact ? "exact" : "slip", sync.mix,
       CodecName(sync.up), CodecName(sync.down));
-  absl::StrAppendFormat(&text, "%8s %8s %10s %7s %7s %10s %10s\n", "FRAGMENT",
-                        "TENSORS", "PARAMETERS", "SHARE", "OFFSET", "UP",
-                        "DOWN");
-  for (size_t f = 0; f < plan.fragments.size(); ++f) {
+  const size_t listed = sync.stagger ? plan.fragments.size() : 0;
+  if (listed > 0)
+    absl::StrAppendFormat(&text, "%8s %8s %10s %7s %7s %10s %10s\n", "FRAGMENT",
+                          "TENSORS", "PARAMETERS", "SHARE", "OFFSET", "UP",
+                          "DOWN");
+  for (size_t f = 0; f < listed; ++f) {
     const FragmentPlan& fragment = plan.fragments[f];
     absl::StrAppendFormat(
         &text, "%8d %8d %10s %6.1f%% %7d %10s %10s\n", f, fragment.tensors,
@@ -221,16 +237,15 @@ std::string PlanText(const RunConfig& config, const RunPlan& plan,
       plan.wait_seconds < 1
           ? ""
           : absl::StrCat(" and ", FormatSeconds(plan.wait_seconds),
-                         " of waiting for the ",
-                         in_store                   ? "store"
-                         : input.limited_by_links() ? "links"
-                                                    : "coordinator's port"),
+                         " of waiting"),
       Rate(plan.mean_up), Rate(plan.peak_up), Rate(plan.mean_down),
       Rate(plan.peak_down), in_store ? "the store" : "coordinator",
       Rate(k * plan.mean_up), Rate(k * plan.mean_down),
       FormatBytes(plan.ingress), FormatBytes(plan.egress),
-      sync.stagger ? 100 * plan.largest_share : 100, std::max(1u, sync.overlap),
-      sync.overlap > 1 ? "s" : "", plan.ratio_up, plan.ratio_total,
+      sync.stagger ? 100 * plan.largest_share : 100,
+      std::max(1u, sync.overlap + plan.kept_overlap),
+      sync.overlap + plan.kept_overlap > 1 ? "s" : "", plan.ratio_up,
+      plan.ratio_total,
       FormatBytes(static_cast<double>(plan.coordinator_bytes)),
       FormatBytes(static_cast<double>(plan.worker_bytes)),
       config.model.named_tensors ? "the Python process" : "activations");
@@ -298,23 +313,6 @@ std::string PlanText(const RunConfig& config, const RunPlan& plan,
                           plan.snapshot_interval,
                           plan.snapshot_interval == 1 ? "" : "s");
   }
-  if (plan.disk_seconds > std::max(1.0, plan.sync_seconds)) {
-    absl::StrAppendFormat(
-        &text,
-        "  limit        the coordinator's disk: a round writes for %s at %s "
-        "(--disk), but transfers for only %s\n",
-        FormatSeconds(plan.disk_seconds), Rate(input.disk_rate),
-        FormatSeconds(plan.sync_seconds));
-  }
-  if (plan.suggest_store) {
-    absl::StrAppendFormat(
-        &text,
-        "  limit        the coordinator's port: a round takes %s (--port); "
-        "with `store` and %d aggregator%s, a computed %s (docs/scale-out.md)\n",
-        FormatSeconds(plan.sync_seconds), plan.store.aggregators,
-        plan.store.aggregators == 1 ? "" : "s",
-        FormatSeconds(plan.store.round_seconds));
-  }
   if (plan.cost_per_billion > 0) {
     absl::StrAppendFormat(
         &text,
@@ -328,7 +326,7 @@ std::string PlanText(const RunConfig& config, const RunPlan& plan,
   for (const Advice& line : advice)
     width = std::max<int>(width, line.key.size());
   absl::StrAppendFormat(&text, "%-*s %-10s %-10s %s\n", width, "KEY", "FILE",
-                        "KNOWN GOOD", "WHY");
+                        "ADVISED", "WHY");
   for (const Advice& line : advice) {
     absl::StrAppendFormat(&text, "%-*s %-10s %-10s %s\n", width, line.key,
                           line.value, line.advised, line.reason);
@@ -393,7 +391,8 @@ nlohmann::ordered_json PlanJson(const RunConfig& config, const RunPlan& plan,
                       {"network_seconds", pauses->network_seconds},
                       {"evaluation_seconds", pauses->evaluation_seconds},
                       {"checkpoint_seconds", pauses->checkpoint_seconds},
-                      {"share_in_steps", pauses->share_in_steps}};
+                      {"share_in_steps", pauses->share_in_steps},
+                      {"share_kept", pauses->share_kept}};
     json["optimizer"] = {{"basis", "computed"},
                          {"flops_per_step", pauses->optimizer.flops},
                          {"seconds_per_step", pauses->optimizer.seconds}};
@@ -425,7 +424,8 @@ absl::Status RunPlanCommand(const Invocation& invocation) {
   const std::string text =
       invocation.json
           ? JsonLine(PlanJson(loaded.config, plan, site, advice)) + "\n"
-          : PlanText(loaded.config, plan, site, input, advice);
+          : PlanSummary(loaded.config, input, plan, advice) + "\n" +
+                PlanText(loaded.config, plan, site, input, advice);
   std::fputs(text.c_str(), stdout);
   return absl::OkStatus();
 }
@@ -443,12 +443,15 @@ CommandSpec PlanCommand() {
       {"step", "TIME", "time per inner step, such as 250ms (default: 1s)"},
       {"port", "MBIT/S", "coordinator's bandwidth (default: 1000)"},
       {"disk", "MB/S", "write speed of the coordinator's disk (default: 250)"},
-      {"link", "MBIT/S", "a worker's bandwidth (default: 1000 to a store)"},
+      {"link", "MBIT/S",
+       "a worker's bandwidth (default: --port, or 1000 to a store)"},
+      {"round-trip", "TIME",
+       "from a worker to the coordinator and back (default: 50ms)"},
       {"aggregators", "N", "aggregators of a store run (default: enough)"}};
   command.details =
-      "Starts nothing. Prints fragment sizes and offsets, mean bandwidth, the\n"
-      "peak bandwidth needed to hide transfers in the overlap, total traffic\n"
-      "and memory. It also recommends settings and gives its reasons.\n"
+      "Starts nothing. Begins with the run's time, what that assumes, the "
+      "limit\n"
+      "and what to change. Traffic, memory and all advice follow.\n"
       "For a run with `store`, it computes the time of a round, aggregators,\n"
       "storage, requests and the cost of egress.\n";
   command.example =

@@ -25,6 +25,8 @@ constexpr uint64_t kLongestInterval = 500;
 // A merge overwrites the overlap's steps, so an interval has this many times as
 // many.
 constexpr double kIntervalPerOverlap = 10;
+// An overlap whose steps are kept costs little up to half of the interval.
+constexpr double kIntervalPerKeptSync = 2;
 
 struct Exchange {
   RunConfig::Sync sync;  // These are the advised settings.
@@ -38,50 +40,56 @@ absl::StatusOr<Exchange> AdvisedExchange(RunConfig config,
                                          const PlanInput& input) {
   RunConfig::Sync& sync = config.sync;
   const PresetRow& preset = RowOf(sync.preset);
-  std::tie(sync.up, sync.down) = FastCodecs(config);
   sync.overlap = 0;
-  sync.stagger = false;
-  if (preset.fragments == 1) {
+  sync.overlap_share = 0;
+  sync.overlap_auto = preset.fragments == 1;
+  sync.stagger = !sync.overlap_auto;
+  if (sync.overlap_auto) {
     const uint32_t count = DefaultFragments(config);
-    sync.fragments = {.pattern = count == 1 ? FragmentPattern::kWhole
-                                            : FragmentPattern::kBalanced,
-                      .count = count,
-                      .names = {}};
+    sync.fragments = {
+        count == 1 ? FragmentPattern::kWhole : FragmentPattern::kBalanced,
+        count,
+        {}};
+    const Fragmentation apart = {
+        FragmentPattern::kBuffersApart, std::max(2U, count), {}};
+    if (ModelLayout(config.model, apart).ok()) sync.fragments = apart;
   }
+  std::tie(sync.up, sync.down) = FastCodecs(config);
   Exchange exchange;
   ASSIGN_OR_RETURN(exchange.plan, PlanOf(config, input));
   const RunPlan& plan = exchange.plan;
   const double step = absl::ToDoubleSeconds(input.step);
   const uint64_t usual = std::clamp(plan.inner_steps / kWantedRounds,
                                     kShortestInterval, kUsualInterval);
-  uint64_t interval = usual;
-  if (preset.overlap > 0 ||
-      plan.sync_seconds > kSyncShare * step * static_cast<double>(usual)) {
-    sync.stagger = true;
-    const auto longest = static_cast<double>(
-        std::clamp(plan.inner_steps / kFewestRounds, usual, kLongestInterval));
-    const double overlap = std::min(std::ceil(plan.longest_exchange / step),
-                                    std::floor(longest / kIntervalPerOverlap));
-    sync.overlap = static_cast<uint32_t>(overlap);
-    // The link must also carry all fragments within an interval.
-    const double busy = std::min(std::ceil(plan.sync_seconds / step), longest);
-    interval = std::max(usual, static_cast<uint64_t>(std::max(
-                                   busy, kIntervalPerOverlap * overlap)));
+  const auto longest = static_cast<double>(
+      std::clamp(plan.inner_steps / kFewestRounds, usual, kLongestInterval));
+  const double overlap = std::ceil(plan.longest_exchange / step);
+  // The link must also carry all fragments within an interval, both ways at
+  // once.
+  const double wanted = std::max(
+      std::ceil(plan.sync_seconds / 2 / step),
+      overlap * (sync.stagger ? kIntervalPerOverlap : kIntervalPerKeptSync));
+  uint64_t interval =
+      std::max(usual, static_cast<uint64_t>(std::min(wanted, longest)));
+  if (sync.stagger) {
+    sync.overlap =
+        static_cast<uint32_t>(std::min(overlap, longest / kIntervalPerOverlap));
     // Each staggered fragment needs a step of its own.
-    if (preset.fragments == 1)
-      sync.fragments.count = std::min<uint64_t>(sync.fragments.count, interval);
     interval = std::max<uint64_t>(interval, sync.fragments.count);
-    exchange.lengthened = interval > usual;
-    exchange.hidden = plan.longest_exchange <= step * sync.overlap &&
-                      plan.sync_seconds <= step * static_cast<double>(interval);
   }
+  exchange.lengthened = interval > usual;
+  exchange.hidden = wanted <= longest;
   sync.interval = static_cast<uint32_t>(interval);
   exchange.sync = sync;
   exchange.rounds = (plan.inner_steps + interval - 1) / interval;
   return exchange;
 }
 
-std::string WhatHelps(const RunConfig& config, const PlanInput& input) {
+std::string WhatHelps(const RunConfig& config, const PlanInput& input,
+                      const RunPlan& plan) {
+  if (plan.limited_by_round_trips)
+    return "a nearer coordinator would help (--round-trip)";
+  if (plan.limited_by_disk) return "a faster disk would help (--disk)";
   if (!config.store.url.empty() || input.limited_by_links())
     return "faster links at the sites would help (--link)";
   return "a store (docs/scale-out.md) or a faster port would help (--port)";
@@ -89,6 +97,12 @@ std::string WhatHelps(const RunConfig& config, const PlanInput& input) {
 
 std::string IntervalReason(const RunConfig& config, const PlanInput& input,
                            const Exchange& exchange) {
+  if (!exchange.lengthened && !exchange.hidden) {
+    return absl::StrCat("the run is so short that it needs these ",
+                        exchange.rounds,
+                        " rounds, although workers then wait; ",
+                        WhatHelps(config, input, exchange.plan));
+  }
   if (!exchange.lengthened) {
     return absl::StrFormat("%d rounds; %s", exchange.rounds,
                            exchange.rounds < kWantedRounds
@@ -96,16 +110,16 @@ std::string IntervalReason(const RunConfig& config, const PlanInput& input,
                                : "the links need no longer interval");
   }
   if (exchange.rounds >= kWantedRounds) {
-    return absl::StrCat(
-        exchange.rounds, " rounds; ",
-        exchange.hidden
-            ? "the shortest that hides the transfers"
-            : "workers still wait, and " + WhatHelps(config, input));
+    return absl::StrCat(exchange.rounds, " rounds; ",
+                        exchange.hidden
+                            ? "long enough to hide the transfers"
+                            : "workers still wait, and " +
+                                  WhatHelps(config, input, exchange.plan));
   }
   return absl::StrFormat(
       "the links allow only %d rounds, not %d. In MuLoCo (arXiv 2505.23725), "
       "H = 240 cost 5%% in loss and H = 30 cost 1%%; %s",
-      exchange.rounds, kWantedRounds, WhatHelps(config, input));
+      exchange.rounds, kWantedRounds, WhatHelps(config, input, exchange.plan));
 }
 
 void AddTransfers(const RunConfig& config, const PlanInput& input,
@@ -126,24 +140,21 @@ void AddTransfers(const RunConfig& config, const PlanInput& input,
   advice.push_back(
       {"sync.down", CodecName(sync.down), CodecName(good.down), why});
   advice.push_back(
-      {"sync.overlap", absl::StrCat(sync.overlap), absl::StrCat(good.overlap),
-       good.overlap == 0
-           ? "waiting costs at most 5% of the time"
+      {"sync.overlap", OverlapText(sync), OverlapText(good),
+       good.overlap_auto
+           ? "workers train through a sync that takes over 5% of the time"
            : absl::StrFormat(
                  "training continues while a fragment travels, for %.3g s",
                  exchange.plan.longest_exchange)});
-  if (RowOf(sync.preset).fragments == 1 && good.fragments.count > 1 &&
-      (good.stagger || sync.fragments.count > 1)) {
-    const char* const purpose = good.stagger
-                                    ? "overlap needs fragments that take "
-                                      "turns, each with its own rounds"
-                                    : "fragments travel one behind the other";
-    advice.push_back({"sync.stagger", sync.stagger ? "true" : "false",
-                      good.stagger ? "true" : "false", purpose});
+  if (!good.stagger && good.fragments.count > 1 && sync.fragments.count > 1) {
+    const char* const purpose = "fragments travel one behind the other";
+    advice.push_back(
+        {"sync.stagger", sync.stagger ? "true" : "false", "false", purpose});
     advice.push_back({"sync.fragments", absl::StrCat(sync.fragments.count),
                       absl::StrCat(good.fragments.count), purpose});
     advice.push_back({"sync.pattern",
-                      FragmentPatternName(sync.fragments.pattern), "balanced",
+                      FragmentPatternName(sync.fragments.pattern),
+                      FragmentPatternName(good.fragments.pattern),
                       "fragments of equal size"});
   }
   if (good.stagger && sync.rounds_first > 0) {

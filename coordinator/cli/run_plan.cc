@@ -2,12 +2,14 @@
 
 #include <algorithm>
 #include <cmath>
+#include <numeric>
 
 #include "common/base/status_macros.h"
 #include "common/model/fragments.h"
 #include "common/model/training_cost.h"
 #include "common/tensor/part_file.h"
 #include "coordinator/aggregate/outer_rules.h"
+#include "coordinator/core/overlap.h"
 
 namespace diloco {
 namespace {
@@ -19,6 +21,9 @@ constexpr uint64_t kBackgroundMemory = 200 << 20;
 constexpr double kNoticeableSeconds = 5;  // Of transfers in a round.
 // A store is suggested if it makes a round at least this many times as fast.
 constexpr double kWorthwhileSpeedup = 2;
+// The calls of a sync that wait for each other.
+constexpr double kLocalRoundTrips = 10;
+constexpr double kStoreRoundTrips = 14;
 
 uint64_t CeilDiv(uint64_t a, uint64_t b) {
   return a / b + (a % b != 0 ? 1 : 0);
@@ -47,6 +52,8 @@ int64_t FragmentsInFlight(const RunConfig::Sync& sync, uint32_t fragments) {
 // A merge that slips needs the values of the take, which a flattened update no
 // longer holds.
 int CopiesOfTake(const RunConfig::Sync& sync) {
+  if (MayLeaseOverlap(sync) && (sync.overlap_auto || sync.overlap_share > 0))
+    return 1;
   if (sync.merge != MergeMode::kSlip) return sync.overlap > 0 ? 1 : 0;
   return sync.overlap > 0 && sync.flatten ? 2 : 1;
 }
@@ -87,20 +94,69 @@ StorePlan StorePlanOfRun(const RunConfig& config, const PlanInput& input,
   return StorePlanOf(store);
 }
 
-// Replaces the times of the coordinator's port and disk with the store's.
-void UseStoreTimes(const RunConfig::Sync& sync, double step, RunPlan& plan) {
-  plan.sync_seconds = plan.store.round_seconds;
-  plan.longest_exchange = std::ranges::max(plan.store.fragment_seconds);
-  plan.disk_seconds = 0;
-  plan.snapshot_interval = 1;
-  plan.wait_seconds = 0;
-  const std::vector<double> exchanges =
-      sync.stagger ? plan.store.fragment_seconds
-                   : std::vector<double>{plan.sync_seconds};
-  for (const double exchange : exchanges) {
-    plan.wait_seconds += static_cast<double>(plan.rounds) *
-                         std::max(0.0, exchange - sync.overlap * step);
+// Returns the seconds for which the bytes of each separate exchange travel.
+std::vector<double> TransferTimes(const RunConfig& config,
+                                  const PlanInput& input, const RunPlan& plan) {
+  if (!config.store.url.empty()) {
+    if (config.sync.stagger) return plan.store.fragment_seconds;
+    return {plan.store.round_seconds};
   }
+  const double k = input.workers;
+  const double rate =
+      std::min(input.port_rate / k, input.link_rate.value_or(input.port_rate));
+  if (!config.sync.stagger) {
+    // Only the slower direction counts, and one fragment of the other.
+    const auto [less, more] = std::minmax(plan.bytes_up, plan.bytes_down);
+    return {(static_cast<double>(more) +
+             plan.largest_share * static_cast<double>(less)) /
+            rate};
+  }
+  std::vector<double> times;
+  times.reserve(plan.fragments.size());
+  for (const FragmentPlan& fragment : plan.fragments)
+    times.push_back(
+        static_cast<double>(fragment.bytes_up + fragment.bytes_down) / rate);
+  return times;
+}
+
+void AddSyncTimes(const RunConfig& config, const PlanInput& input,
+                  RunPlan& plan) {
+  const RunConfig::Sync& sync = config.sync;
+  const bool in_store = !config.store.url.empty();
+  if (!in_store) {
+    plan.disk_seconds =
+        static_cast<double>(input.workers * plan.bytes_up + plan.bytes_down) /
+        input.disk_rate;
+  }
+  const std::vector<double> transfers = TransferTimes(config, input, plan);
+  const double sending = std::reduce(transfers.begin(), transfers.end());
+  const double slowdown = std::max(1.0, plan.disk_seconds / sending);
+  const double round_trip = absl::ToDoubleSeconds(input.round_trip);
+  const double calls =
+      round_trip * (in_store ? kStoreRoundTrips : kLocalRoundTrips);
+  const auto count = static_cast<double>(transfers.size());
+  plan.limited_by_disk = slowdown > 1;
+  plan.limited_by_round_trips = count * calls > sending * slowdown;
+  plan.store_sync_seconds =
+      plan.store.round_seconds + count * kStoreRoundTrips * round_trip;
+  const double step = absl::ToDoubleSeconds(input.step);
+  for (const double transfer : transfers) {
+    const double exchange = transfer * slowdown + calls;
+    plan.longest_exchange = std::max(plan.longest_exchange, exchange);
+    plan.sync_seconds += exchange;
+    const double share = OverlapShare(sync, exchange / (step * sync.interval));
+    plan.kept_overlap =
+        std::min(sync.interval - 1,
+                 static_cast<uint32_t>(std::ceil(share * sync.interval)));
+    plan.wait_seconds +=
+        static_cast<double>(plan.rounds) *
+        std::max(0.0, exchange - (sync.overlap + plan.kept_overlap) * step);
+  }
+  // Staggered fragments share the link, which must carry all in an interval.
+  plan.wait_seconds = std::max(
+      plan.wait_seconds,
+      static_cast<double>(plan.rounds) *
+          (std::max(plan.disk_seconds, sending / 2) - sync.interval * step));
 }
 
 }  // namespace
@@ -130,8 +186,10 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
     fragment.offset = fragment.first_due % interval;
     const int64_t elements = layout.fragments[f].elements;
     fragment.elements = elements;
-    fragment.bytes_up = PartFileBytes(config.sync.up, elements);
-    fragment.bytes_down = PartFileBytes(config.sync.down, elements);
+    fragment.bytes_up = PartFileBytes(
+        config.sync.fragments.CodecOf(f, config.sync.up), elements);
+    fragment.bytes_down = PartFileBytes(
+        config.sync.fragments.CodecOf(f, config.sync.down), elements);
     plan.bytes_up += fragment.bytes_up;
     plan.bytes_down += fragment.bytes_down;
     largest = std::max(largest, elements);
@@ -145,8 +203,11 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
   const double window = step * interval;
   plan.mean_up = static_cast<double>(plan.bytes_up) / window;
   plan.mean_down = static_cast<double>(plan.bytes_down) / window;
+  plan.store = StorePlanOfRun(config, input, plan);
+  AddSyncTimes(config, input, plan);
   // Up and down have half of the overlap each.
-  const double room = step * std::max(1u, config.sync.overlap) / 2;
+  const double room =
+      step * std::max(1u, config.sync.overlap + plan.kept_overlap) / 2;
   const bool together = !config.sync.stagger;
   plan.peak_up =
       static_cast<double>(together ? plan.bytes_up : largest_up) / room;
@@ -157,36 +218,13 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
   plan.egress = exchanges * static_cast<double>(plan.bytes_down);
   plan.ingress = exchanges * static_cast<double>(plan.bytes_up);
   const double k = input.workers;
-  const double rate =
-      std::min(input.port_rate / k, input.link_rate.value_or(input.port_rate));
-  for (const FragmentPlan& fragment : plan.fragments) {
-    const double exchange =
-        static_cast<double>(fragment.bytes_up + fragment.bytes_down) / rate;
-    plan.longest_exchange = std::max(plan.longest_exchange, exchange);
-    plan.sync_seconds += exchange;
-    plan.wait_seconds += static_cast<double>(plan.rounds) *
-                         std::max(0.0, exchange - config.sync.overlap * step);
-  }
-  if (!config.sync.stagger) {
-    // Only the slower direction counts, and one fragment of the other.
-    const auto [less, more] = std::minmax(plan.bytes_up, plan.bytes_down);
-    plan.sync_seconds = (static_cast<double>(more) +
-                         plan.largest_share * static_cast<double>(less)) /
-                        rate;
-    plan.wait_seconds =
-        static_cast<double>(plan.rounds) *
-        std::max(0.0, plan.sync_seconds - config.sync.overlap * step);
-  }
-  plan.disk_seconds =
-      static_cast<double>(input.workers * plan.bytes_up + plan.bytes_down) /
-      input.disk_rate;
-  plan.snapshot_interval = SnapshotIntervalOf(config, layout, input.workers);
   const bool in_store = !config.store.url.empty();
-  plan.store = StorePlanOfRun(config, input, plan);
-  if (in_store) UseStoreTimes(config.sync, step, plan);
+  plan.snapshot_interval =
+      in_store ? 1 : SnapshotIntervalOf(config, layout, input.workers);
   plan.suggest_store =
+      !in_store && !plan.limited_by_disk &&
       plan.sync_seconds > kNoticeableSeconds &&
-      plan.sync_seconds >= kWorthwhileSpeedup * plan.store.round_seconds &&
+      plan.sync_seconds >= kWorthwhileSpeedup * plan.store_sync_seconds &&
       plan.wait_seconds >
           kSyncShare * step * static_cast<double>(plan.inner_steps);
   const double ring = 2 * (k - 1) / k * 4 *
@@ -262,7 +300,7 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
       PausePlanOf(config, layout,
                   {input.workers, input.ranks, step,
                    plan.wait_seconds / static_cast<double>(plan.rounds),
-                   plan.sync_seconds});
+                   plan.sync_seconds, plan.kept_overlap});
   AddCosts(config, input, plan);
   return plan;
 }

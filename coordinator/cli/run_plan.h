@@ -29,6 +29,7 @@ struct PlanInput {
   int ranks = 1;             // Of each worker.
   std::optional<double> link_rate;      // A worker's link, bytes/s, each way.
   std::optional<uint32_t> aggregators;  // As in StorePlanInput.
+  absl::Duration round_trip;
 
   // Returns whether a worker's link is slower than its share of the port.
   bool limited_by_links() const {
@@ -72,13 +73,18 @@ struct RunPlan {
   // as a multiple of what one worker sends here; and of both ways together.
   double ratio_up = 0;
   double ratio_total = 0;
-  // All workers' bytes over the port, in turn; or a round through the store.
+  // All workers' bytes over the links and onto the disk; or a round through the
+  // store.
   double sync_seconds = 0;
   double longest_exchange = 0;  // Seconds for one fragment, up and then down.
   double disk_seconds = 0;      // To store their updates and the change.
   uint64_t snapshot_interval = 0;
   // Of that, over the run, for which no overlap hides that training waits.
   double wait_seconds = 0;
+  uint32_t kept_overlap = 0;  // The steps that leases would overlap.
+  bool limited_by_disk = false;
+  bool limited_by_round_trips = false;
+  double store_sync_seconds = 0;   // Of `store`, with its round trips.
   uint64_t coordinator_bytes = 0;  // Memory.
   uint64_t worker_bytes = 0;       // Likewise, without activations.
   // A GPU worker, with a micro-batch of one sequence.

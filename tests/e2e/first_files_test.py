@@ -77,6 +77,12 @@ class FirstFiles(unittest.TestCase):
         self.config("check", join={"expected": 1}, train={"tokens": "1M"})
         self.assertIn("\n1 workers at", self.cluster.ctl(*plan).stdout)
 
+    def test_many_passes_over_the_corpus_are_reported(self):
+        with harness.Cluster(rounds=harness.ENDLESS, change=harness.leased()) as cluster:
+            file = cluster.write_run_file()
+            self.assertIn("reads its corpus", cluster.ctl("config", "check", file).stderr)
+            self.assertIn("passes over the text", cluster.ctl("plan", file).stdout)
+
     def test_status_and_history_of_a_run(self):
         valid = f"{harness.data_dir()}/valid.bin"
         evaluation = {"every": "1 round", "shard": valid}

@@ -132,7 +132,9 @@ class Page(guide.Case):
 
     def check(self, name):
         done = harness.run([harness.CTL, "config", "check", name], cwd=self.dir)
-        self.assertEqual((done.returncode, done.stderr), (0, ""), name)
+        # The stand-in for C4 is tiny.
+        warnings = [line for line in done.stderr.splitlines() if "reads its corpus" not in line]
+        self.assertEqual((done.returncode, warnings), (0, []), name)
 
     def shrink(self, name, workers, rounds, **more):
         batch = 2 * SEQ_LEN

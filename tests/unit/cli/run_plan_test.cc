@@ -8,7 +8,7 @@
 #include "common/model/fragments.h"
 #include "common/tensor/part_file.h"
 #include "coordinator/cli/commands.h"
-#include "coordinator/cli/plan_advice.h"
+#include "coordinator/cli/plan_summary.h"
 #include "tests/support/catch.h"
 
 namespace diloco {
@@ -44,6 +44,7 @@ TEST_CASE("plan: the pauses of Llama 3 8B on 64 GPUs") {
     PlanInput input;
     input.step = absl::Milliseconds(1900);
     input.ranks = ranks;
+    input.disk_rate = 1e15;
     input.port_rate = port_rate;
     return PlanOf(loaded->config, input).value().pauses.value();
   };
@@ -142,6 +143,32 @@ TEST_CASE("plan: fragments, offsets, means, peaks and totals") {
         static_cast<uint64_t>(8 * layout.elements) + (64 << 20));
 }
 
+TEST_CASE("plan: the disk, round trips and overwritten steps cost time") {
+  PlanInput input;
+  const auto summary = [&input](const std::string& overlap) {
+    const RunConfig config =
+        Load("transfer: fast, interval: 30, overlap: " + overlap);
+    std::string text = PlanSummary(config, input, *PlanOf(config, input),
+                                   *AdviceFor(config, input));
+    CHECK(std::ranges::count(text, '\n') <= 12);
+    return text;
+  };
+  CHECK(absl::StrContains(summary("0"), "give yours with --link"));
+  input.round_trip = absl::Seconds(1);
+  CHECK(absl::StrContains(summary("0"), "with 75% of the time"));
+  CHECK(absl::StrContains(summary("0"), "limit    round trips"));
+  CHECK(absl::StrContains(summary("0"), "sync.overlap to auto"));
+  CHECK_FALSE(absl::StrContains(summary("0"), "store"));
+  CHECK(absl::StrContains(summary("15"), "with 50% of the time"));
+  CHECK(absl::StrContains(summary("auto"), "with 100% of the time"));
+  // Two updates and a change take 30 s to write.
+  input = {};
+  input.disk_rate =
+      static_cast<double>(PlanOf(Load("transfer: fast"), input)->bytes_up) / 10;
+  CHECK(absl::StrContains(summary("0"), "with 50% of the time"));
+  CHECK(absl::StrContains(summary("0"), "limit    the coordinator's disk"));
+}
+
 TEST_CASE("plan: one fragment is due once an interval, all at once") {
   const auto plan = PlanOf(Load("interval: 40"), PlanInput());
   REQUIRE(plan.ok());
@@ -198,22 +225,21 @@ TEST_CASE("plan: it compresses first, overlaps second and lengthens last") {
   const RunConfig config = Load("", "8355840");
   auto fast = Advised(config, 2, 1e6);
   CHECK(fast["sync.transfer"].advised == "fast");
-  CHECK(fast["sync.overlap"].advised == "0");
+  CHECK(fast["sync.overlap"].advised == "auto");
   CHECK(fast["sync.interval"].advised == "30");
   CHECK_FALSE(fast.contains("sync.stagger"));
 
   auto slow = Advised(config, 2, 3e4);
-  CHECK(slow["sync.overlap"].advised == "3");
-  CHECK(slow["sync.stagger"].advised == "true");
-  CHECK(slow["sync.fragments"].advised == "16");
+  CHECK(slow["sync.overlap"].advised == "auto");
   CHECK(slow["sync.interval"].advised == "30");
 
   auto slower = Advised(config, 2, 1.5e4);
-  CHECK(slower["sync.interval"].advised == "50");
+  CHECK(slower["sync.interval"].advised == "40");
   CHECK_FALSE(absl::StrContains(slower["sync.interval"].reason, "MuLoCo"));
 
   const std::string why = Advised(config, 2, 3e3)["sync.interval"].reason;
-  CHECK(absl::StrContains(why, "the links allow only 34 rounds"));
+  CAPTURE(why);
+  CHECK(absl::StrContains(why, "the links allow only 43 rounds"));
   CHECK(absl::StrContains(why, "H = 240 cost 5% in loss"));
   CHECK(absl::StrContains(why, "a store"));
 }

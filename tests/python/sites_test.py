@@ -262,7 +262,8 @@ class Plan(unittest.TestCase):
             Path(run.initial).write_bytes(len(text).to_bytes(8, "little") + text)
             os.truncate(run.initial, 8 + len(text) + end)
             Path(path := run.path("plan.yaml")).write_text(yaml.safe_dump(run.settings))
-            flags = f"--ranks={ranks}", "--step=2s", "--port=1000000", "--json"
+            ideal = "--port=1000000", "--disk=1000000", "--round-trip=0s"
+            flags = f"--ranks={ranks}", "--step=2s", *ideal, "--json"
             return json.loads(run.must("plan", path, *flags))
 
     def test_the_ranks_divide_the_pause_the_memory_and_the_checkpoints(self) -> None:

@@ -45,6 +45,7 @@ class Torchrun(unittest.TestCase):
             run.finish()
             self.assertEqual([worker["name"] for worker in run.status()["workers"]], ["site-a"])
             final = load_file(run.path("final.safetensors"))
+            del final["diloco.file.constants.safetensors"]  # The frozen bias is in there.
             torch.testing.assert_close(final, run.export(), rtol=0, atol=0)
             self.assertFalse(final["embed.weight"].equal(Net().embed.weight))
 

@@ -19,7 +19,7 @@ add_subdirectory(island)
 add_subdirectory(tools)
 add_subdirectory(simulate)
 if(DILOCO_BUILD_WORKER_TORCH)
-  add_library(worker_main OBJECT main.cc run_command.cc)
+  add_library(worker_main OBJECT main.cc run_command.cc site_data.cc)
   target_link_libraries(worker_main PRIVATE diloco_options common_flags
     PUBLIC worker_daemon worker_tools worker_island)
   target_precompile_headers(worker_main REUSE_FROM precompiled_base)

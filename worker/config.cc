@@ -180,6 +180,9 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
       OrNone(WeightMap(&config->mixture, kMaxSources), &config->mixture),
       "Files or patterns with sampling weights, instead of `shard`. After a "
       "change, each source continues where it was.");
+  add_path("text", TextSpecs(&config->text, base),
+           "This site's [private text](../data.md#private-text), instead of "
+           "`shard`. It takes one entry.");
   add("dtype",
       Choice<TokenFormat>(&config->dtype, {{"uint16", TokenFormat::kUint16},
                                            {"uint32", TokenFormat::kUint32}}),
@@ -289,12 +292,20 @@ absl::StatusOr<LoadedWorker> ParseWorkerConfig(
     errors.Add(table.Where("mixture"), "mixture",
                "cannot be combined with `shard`: keep one of them");
   }
+  if (config.text.size() >
+      (shard.empty() && config.mixture.empty() ? 1U : 0U)) {
+    errors.Add(
+        table.Where("text"), "text",
+        "takes one entry, and cannot be combined with `shard` or `mixture`");
+  }
   RETURN_IF_ERROR(errors.ToStatus());
   const auto in_data_dir = [&config](const std::string& name) {
     return name.empty() || name[0] == '/' || config.data_dir == "."
                ? name
                : JoinPath(config.data_dir, name);
   };
+  config.names_data_dir =
+      config.data_dir != base && config.data_dir != JoinPath(base, ".");
   config.shard = in_data_dir(shard);
   absl::AsciiStrToLower(&config.device);
   std::erase_if(config.mixture,

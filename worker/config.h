@@ -15,6 +15,7 @@
 #include "absl/strings/string_view.h"
 #include "absl/time/time.h"
 #include "common/config/field_table.h"
+#include "common/config/text_spec.h"
 #include "common/config/values.h"
 #include "common/data/token_format.h"
 #include "common/io/file_system.h"
@@ -34,11 +35,13 @@ struct WorkerConfig {
   std::string device = "auto";
   uint32_t threads = 0;  // 0 (`auto`): one per core this process may use.
   std::string data_dir = ".";
+  bool names_data_dir = false;  // Its value is not the default.
   // Full path: data_dir joined with the file's `shard`. Empty: the training
   // files of data_dir's dataset.json.
   std::string shard;
   // Several shards or patterns with their shares, likewise; instead of `shard`.
   Weights mixture;
+  std::vector<NamedText> text;               // The site's own; at most one.
   TokenFormat dtype = TokenFormat::kUint16;  // Of a shard without a header.
   std::string scratch = "scratch";  // Session, checkpoints, outgoing updates.
   uint32_t micro_batch = 0;         // Windows at a time; 0: the whole batch.

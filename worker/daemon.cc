@@ -80,7 +80,8 @@ WorkerOverrides OverridesOf(absl::Span<const KeyFlag> flags) {
                             : flag.value;
     if (value.empty()) continue;
     std::error_code ignored;
-    if (flag.is_path && value[0] != '~' && value[0] != '$')
+    if (flag.is_path && value[0] != '~' && value[0] != '$' &&
+        !value.starts_with("hf://"))
       value = std::filesystem::absolute(value, ignored);
     overrides.values[flag.key != nullptr ? flag.key : key] = value;
   }
@@ -112,8 +113,8 @@ void EndWhenDrainIsOver(const WorkerConfig& config,
   }).detach();
 }
 
-absl::StatusOr<DaemonEnd> RunDaemon(WorkerConfig& config,
-                                    AgentOptions options) {
+absl::StatusOr<DaemonEnd> RunDaemon(WorkerConfig& config, AgentOptions options,
+                                    CoordinatorPort** connected) {
   MetricsRegistry metrics;
   AddProcessMetrics(&metrics);
   std::unique_ptr<MetricsServer> http;
@@ -146,6 +147,7 @@ absl::StatusOr<DaemonEnd> RunDaemon(WorkerConfig& config,
   options.checkpoint_with_update = config.checkpoint_with_update;
   options.drain_timeout = config.drain_timeout;
   options.port = port.get();
+  if (connected != nullptr) *connected = port.get();
   options.metrics = &metrics;
   options.checkpoint_requested = [] {
     return checkpoint_requested.exchange(false);

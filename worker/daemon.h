@@ -39,7 +39,9 @@ enum class DaemonEnd { kRunFinished, kLeft, kLeftIdle };
 // Trains until the run finishes or the worker leaves. `options` supplies the
 // trainer and the data, and `config` supplies the rest. The name and the
 // coordinator's address in `config` are filled in first.
-absl::StatusOr<DaemonEnd> RunDaemon(WorkerConfig& config, AgentOptions options);
+// `*connected` is set before the agent opens its data.
+absl::StatusOr<DaemonEnd> RunDaemon(WorkerConfig& config, AgentOptions options,
+                                    CoordinatorPort** connected = nullptr);
 
 }  // namespace diloco
 

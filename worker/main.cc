@@ -24,7 +24,7 @@
 #include "worker/tools/eval.h"
 #include "worker/tools/flags.h"
 #include "worker/tools/sample.h"
-#include "worker/tools/tokenize.h"
+#include "worker/tools/tokenize_command.h"
 #include "worker/tools/train_local.h"
 #include "worker/tools/train_tokenizer.h"
 

@@ -10,18 +10,20 @@
 
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
+#include "common/base/environment.h"
 #include "common/base/ids.h"
 #include "common/base/log_output.h"
 #include "common/base/logging.h"
 #include "common/base/resources.h"
+#include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
-#include "common/data/token_files.h"
+#include "common/base/utf8.h"
+#include "common/rpc/enrolment.h"
 #include "common/security/http_proxy.h"
 #include "worker/config.h"
 #include "worker/daemon.h"
 #include "worker/island/launcher.h"
-#include "worker/runtime/read_ahead.h"
-#include "worker/runtime/shard_source.h"
+#include "worker/site_data.h"
 #include "worker/sync/gpu_fault.h"
 #include "worker/sync/trainer.h"
 #include "worker/tools/flags.h"
@@ -125,35 +127,33 @@ Island* FormIsland(const Placement& place, const WorkerConfig& config) {
 
 absl::StatusOr<DaemonEnd> RunAgent(WorkerConfig& config, bool take_over,
                                    Island* island) {
-  FileSystem* const fs = FileSystem::Posix();
-  Weights sources = config.mixture;
-  if (!config.shard.empty()) sources = {{config.shard, 1}};
-  // Before anybody is asked.
-  for (const auto& [path, weight] : sources) {
-    if (fs->Exists(path)) continue;
-    const absl::Status found = FindTokenFiles(fs, path).status();
-    if (!found.ok()) {
-      return absl::NotFoundError(absl::StrCat(
-          found.message(),
-          ": no such token file; `diloco-worker tokenize` makes one; name it "
-          "with --shard, or as data_dir and shard in worker.yaml"));
-    }
-  }
+  RETURN_IF_ERROR(CheckSiteData(config));  // Before anybody is asked.
   ASSIGN_OR_RETURN(AgentOptions options, island != nullptr
                                              ? TrainOnIsland(*island)
                                              : TrainAlone(config));
   options.take_over = take_over;
-  options.open_data =
-      [fs, &config,
-       &sources]() -> absl::StatusOr<std::unique_ptr<BatchSource>> {
-    ASSIGN_OR_RETURN(
-        std::unique_ptr<BatchSource> data,
-        sources.empty()
-            ? OpenDirectorySource(fs, config.data_dir, config.name)
-            : OpenMixedSource(fs, sources, config.dtype, config.name));
-    return ReadAhead(std::move(data), Threads::Real());
-  };
-  return RunDaemon(config, std::move(options));
+  CoordinatorPort* port = nullptr;
+  options.open_data = [&] { return OpenSiteData(config, port); };
+  absl::StatusOr<DaemonEnd> end = RunDaemon(config, std::move(options), &port);
+  if (absl::IsCancelled(end.status()) && ShutdownRequested())
+    return DaemonEnd::kLeft;
+  return end;
+}
+
+// The default scratch directory may hold the only key to an earlier run.
+void AvoidScratchOfOtherRun(WorkerConfig& config) {
+  const absl::StatusOr<JoinToken> token = ParseToken(Env(kTokenVariable));
+  if (config.scratch != WorkerConfig().scratch || !config.credentials.empty() ||
+      !token.ok())
+    return;
+  const std::string own =
+      absl::StrCat(config.scratch, "-", token->authority.Short());
+  if (!FileSystem::Posix()->Exists(own) &&
+      CheckSameAuthority(*token, CredentialsDirOf(config)).ok())
+    return;
+  DILOCO_LOG(INFO) << config.scratch << " is another run's, so this run uses "
+                   << own << "; to resume, give the token or that --scratch";
+  config.scratch = own;
 }
 
 }  // namespace
@@ -180,6 +180,7 @@ int RunWorker(int argc, char** argv) {
       {"proxy", false, kProxyHelp},
       {"name", false, "this worker's name (or DILOCO_NAME)"},
       {"device", false, "auto, cpu, cuda or cuda:N (or DILOCO_DEVICE)"},
+      {"text", true, "this site's private text (or DILOCO_TEXT)"},
       {"shard", true, "token file or quoted pattern (or DILOCO_SHARD)"},
       {"data-dir", true, "directory of leased data (or DILOCO_DATA_DIR)"},
       {"scratch", true,
@@ -196,6 +197,8 @@ int RunWorker(int argc, char** argv) {
        "how long a rank may be absent or silent (or DILOCO_ISLAND_TIMEOUT)", "",
        "island.timeout"}};
   for (KeyFlag& key : keys) flags.Text(key.name, &key.value, key.help);
+  std::string field;
+  flags.Text("field", &field, "JSON field or table column of --text");
   RankFlags ranks;
   DeclareRankFlags(ranks, flags);
   if (const std::optional<int> code = flags.Parse(argc, argv)) return *code;
@@ -220,6 +223,12 @@ int RunWorker(int argc, char** argv) {
   for (const std::string& warning : loaded->warnings) {
     DILOCO_LOG(WARNING) << warning;
   }
+  if (loaded->config.text.empty()) {
+    flags.WarnIfSet({"field"}, "without --text");
+  } else if (!field.empty()) {
+    loaded->config.text[0].spec.field = Printable(field);
+  }
+  AvoidScratchOfOtherRun(loaded->config);
   if (check) {
     std::fputs(PrintWorkerConfig(loaded->config).c_str(), stdout);
     return kExitOk;

@@ -1,4 +1,5 @@
-// Loads plug-ins from the directory of the running program.
+// Loads plug-ins from the directory of the running program, or from where an
+// installation has them.
 #ifndef COMMON_BASE_PLUGIN_H_
 #define COMMON_BASE_PLUGIN_H_
 
@@ -16,9 +17,13 @@ namespace diloco {
 inline absl::StatusOr<void*> FindInPlugin(const char* file,
                                           const char* symbol) {
   std::error_code ignored;
-  const std::filesystem::path path =
-      std::filesystem::read_symlink("/proc/self/exe", ignored)
-          .replace_filename(file);
+  const std::filesystem::path dir =
+      std::filesystem::read_symlink("/proc/self/exe", ignored).parent_path();
+  std::filesystem::path path = dir / file;
+  for (const char* installed : {"../libexec/dilococtl", "../libexec/diloco"}) {
+    if (!exists(path, ignored) && exists(dir / installed / file, ignored))
+      path = dir / installed / file;
+  }
   void* library = dlopen(path.c_str(), RTLD_NOW | RTLD_LOCAL);
   void* entry = library == nullptr ? nullptr : dlsym(library, symbol);
   if (entry == nullptr) return absl::NotFoundError(dlerror());

@@ -42,7 +42,29 @@ struct DataFile {
   Digest digest;
   uint64_t windows = 0;   // (tokens - 1) / seq_len, rounded down.
   std::string name = {};  // As the run's dataset.json has it.
+  // A piece of text that is cheap to read only after the one before it.
+  bool follows = false;
 };
+
+// The shard that a piece of the run's text becomes (common/corpus/recipe.h).
+struct TextShard {
+  uint32_t piece = 0;
+  uint64_t tokens = 0;
+  uint64_t fingerprint = 0;  // 0 if no worker has made the shard yet.
+
+  friend bool operator==(const TextShard&, const TextShard&) = default;
+};
+
+// A worker's account of the pieces that are assigned to it.
+struct TextReport {
+  std::vector<TextShard> ready = {};
+  std::vector<uint32_t> failed = {};  // Those that waiting will not mend.
+  std::string trouble = "";           // The cause of a failure or an outage.
+
+  friend bool operator==(const TextReport&, const TextReport&) = default;
+};
+// A worker is assigned at most so many, so that its heartbeat can list them.
+inline constexpr size_t kMostAssignedPieces = 320;
 
 // Files that have a share of what is drawn together.
 struct DataSource {

@@ -35,24 +35,26 @@ LastDownload& TheLastDownload() {
 
 class ListedDataset final : public DatasetView {
  public:
-  ListedDataset(const DatasetUrl& pinned,
-                const std::vector<std::string>& files) {
+  ListedDataset(const DatasetUrl& pinned, const HubFileSizes& files) {
     const std::string root =
         absl::StrCat(kDatasetScheme, pinned.name.ToString());
     url_ = JoinPath(root, pinned.path);
     directories_[root];
-    for (const std::string& file : files) {
+    for (const auto& [file, bytes] : files) {
       std::string path = root;
       for (const absl::string_view name : absl::StrSplit(file, '/')) {
         directories_[path].emplace(name);
         path = JoinPath(path, name);
       }
-      files_.insert(path);
+      files_[path] = bytes;
     }
   }
 
   std::string url() const override { return url_; }
   absl::Status status() const override { return status_; }
+  uint64_t SizeOf(const std::string& path) const override {
+    return files_.contains(path) ? files_.at(path) : 0;
+  }
 
   absl::StatusOr<std::unique_ptr<ReadableFile>> OpenForRead(
       const std::string& path) override {
@@ -76,38 +78,10 @@ class ListedDataset final : public DatasetView {
     return std::vector<std::string>(found->second.begin(), found->second.end());
   }
 
-  absl::StatusOr<std::unique_ptr<WritableFile>> OpenForWrite(
-      const std::string& path) override {
-    return ReadOnly(path);
-  }
-  absl::Status Rename(const std::string& from, const std::string&) override {
-    return ReadOnly(from);
-  }
-  absl::Status Remove(const std::string& path) override {
-    return ReadOnly(path);
-  }
-  absl::Status CreateDirs(const std::string& path) override {
-    return ReadOnly(path);
-  }
-  absl::Status SyncDir(const std::string& path) override {
-    return ReadOnly(path);
-  }
-  absl::StatusOr<uint64_t> FreeBytes(const std::string& path) override {
-    return ReadOnly(path);
-  }
-  absl::StatusOr<std::unique_ptr<FileLock>> Lock(
-      const std::string& path) override {
-    return ReadOnly(path);
-  }
-
  private:
-  static absl::Status ReadOnly(const std::string& path) {
-    return absl::InternalError(path + ": a dataset on the hub is read-only");
-  }
-
   std::string url_;
   absl::Status status_;
-  std::set<std::string> files_;
+  HubFileSizes files_;
   std::map<std::string, std::set<std::string>> directories_;
 };
 

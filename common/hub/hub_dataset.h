@@ -13,7 +13,7 @@
 
 #include "absl/status/statusor.h"
 #include "common/hub/hub_name.h"
-#include "common/io/file_system.h"
+#include "common/io/read_only_file_system.h"
 
 namespace diloco {
 
@@ -33,13 +33,15 @@ absl::StatusOr<DatasetUrl> ParseDatasetUrl(const std::string& url);
 // Presents a dataset as a read-only file system whose paths are hf:// URLs.
 // Listing a directory needs no request, and opening a file downloads it. This
 // class is not thread-safe.
-class DatasetView : public FileSystem {
+class DatasetView : public ReadOnlyFileSystem {
  public:
   // Returns the requested URL, with a commit in place of the revision.
   virtual std::string url() const = 0;
   // Returns the error of the first failed download. A caller that treats an
   // unreadable file as missing must check this afterwards.
   virtual absl::Status status() const = 0;
+  // Returns 0 if the listing has no size.
+  virtual uint64_t SizeOf(const std::string& path) const = 0;
 };
 
 // Fetches the list of all files that `url` can match, and returns a view of

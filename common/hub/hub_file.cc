@@ -11,7 +11,6 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_replace.h"
 #include "common/base/logging.h"
-#include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/base/transfer_progress.h"
 #include "common/hub/hub_environment.h"
@@ -32,11 +31,14 @@ struct Blob {
   uint64_t bytes = 0;  // 0 if the server does not say.
 };
 
+std::string UrlPathOf(const HubName& name, const std::string& file) {
+  return absl::StrCat(name.dataset ? "/datasets/" : "/", name.repo, "/resolve/",
+                      name.revision, "/", HubEscape(file));
+}
+
 absl::StatusOr<Blob> Describe(const HubName& name, const std::string& file) {
   Blob blob;
-  blob.url_path =
-      absl::StrCat(name.dataset ? "/datasets/" : "/", name.repo, "/resolve/",
-                   name.revision, "/", HubEscape(file));
+  blob.url_path = UrlPathOf(name, file);
   ASSIGN_OR_RETURN(HubHeaders headers, HubHead(blob.url_path));
   const auto either = [&](const char* first, const char* second) {
     return headers[headers.contains(first) ? first : second];
@@ -94,7 +96,7 @@ absl::StatusOr<std::unique_ptr<FileLock>> WaitForLock(FileSystem* fs,
       DILOCO_LOG(INFO) << "waiting for another download of " << name.repo;
       reported = true;
     }
-    if (WaitForShutdown(kPause)) {
+    if (WaitForHubInterrupt(kPause)) {
       return absl::CancelledError("the download was interrupted");
     }
   }
@@ -204,6 +206,12 @@ absl::StatusOr<std::unique_ptr<BorrowedFile>> BorrowHubFile(
   auto borrowed = BorrowBlob(SharedFileSystem(), name, file);
   RETURN_IF_ERROR(WithCacheAdvice(borrowed.status()));
   return borrowed;
+}
+
+absl::StatusOr<std::string> ReadHubRange(const HubName& name,
+                                         const std::string& file,
+                                         uint64_t offset, uint64_t bytes) {
+  return HubGetRange(UrlPathOf(name, file), offset, bytes);
 }
 
 }  // namespace diloco

@@ -44,6 +44,11 @@ class BorrowedFile {
 absl::StatusOr<std::unique_ptr<BorrowedFile>> BorrowHubFile(
     const HubName& name, const std::string& file);
 
+// Reads a part of `file`, which bypasses the cache and has no checksum.
+absl::StatusOr<std::string> ReadHubRange(const HubName& name,
+                                         const std::string& file,
+                                         uint64_t offset, uint64_t bytes);
+
 }  // namespace diloco
 
 #endif  // COMMON_HUB_HUB_FILE_H_

@@ -34,7 +34,8 @@ absl::StatusOr<std::string> NextQuery(const std::string& links) {
   return links.substr(start, end - start);
 }
 
-// A path that cannot lead out of the repository's directory.
+}  // namespace
+
 bool StaysInside(const std::string& path) {
   const std::vector<absl::string_view> parts = absl::StrSplit(path, '/');
   return std::ranges::none_of(parts, [](absl::string_view part) {
@@ -43,8 +44,6 @@ bool StaysInside(const std::string& path) {
            part.find('\0') != part.npos;
   });
 }
-
-}  // namespace
 
 absl::StatusOr<HubListing> ParseRevisionReply(const std::string& body) {
   HubListing listing;
@@ -67,8 +66,9 @@ absl::StatusOr<HubTreePage> ParseTreeReply(const std::string& body,
   try {
     for (const auto& entry : nlohmann::json::parse(body)) {
       if (entry.at("type") != "file") continue;
-      page.files.push_back(entry.at("path").get<std::string>());
-      if (!StaysInside(page.files.back())) return NotAListing();
+      const auto path = entry.at("path").get<std::string>();
+      if (!StaysInside(path)) return NotAListing();
+      page.files[path] = entry.value("size", uint64_t{0});
     }
   } catch (const nlohmann::json::exception&) {
     return NotAListing();
@@ -84,18 +84,18 @@ absl::StatusOr<HubListing> ListRevision(const HubName& name,
   return ParseRevisionReply(page.body);
 }
 
-absl::StatusOr<std::vector<std::string>> ListTree(
-    const HubName& pinned, const std::string& directory) {
+absl::StatusOr<HubFileSizes> ListTree(const HubName& pinned,
+                                      const std::string& directory) {
   const std::string path =
       JoinPath(ApiPath(pinned, "tree"), HubEscape(directory));
-  std::vector<std::string> files;
+  HubFileSizes files;
   std::set<std::string> asked;
   for (std::string query = "?recursive=true"; !query.empty();) {
     if (!asked.insert(query).second) return NotAListing();
     ASSIGN_OR_RETURN(HubPage reply, HubGetPage(path + query));
     ASSIGN_OR_RETURN(const HubTreePage page,
                      ParseTreeReply(reply.body, reply.headers["link"]));
-    files.insert(files.end(), page.files.begin(), page.files.end());
+    files.insert(page.files.begin(), page.files.end());
     query = page.next_query;
   }
   return files;

@@ -2,9 +2,9 @@
 #ifndef COMMON_HUB_HUB_LISTING_H_
 #define COMMON_HUB_HUB_LISTING_H_
 
+#include <map>
 #include <set>
 #include <string>
-#include <vector>
 
 #include "absl/status/statusor.h"
 #include "common/hub/hub_name.h"
@@ -20,18 +20,24 @@ struct HubListing {
 absl::StatusOr<HubListing> ListRevision(const HubName& name,
                                         HubPatience patience);
 
+// Maps a file's path to its bytes, or to 0 if the hub does not say.
+using HubFileSizes = std::map<std::string, uint64_t>;
+
+// Returns whether a relative path cannot lead out of its directory.
+bool StaysInside(const std::string& path);
+
 // Returns the paths of all files below `directory`, which is empty for the
 // root. Unlike HubListing::files, this is complete for a repository of any
 // size.
-absl::StatusOr<std::vector<std::string>> ListTree(const HubName& pinned,
-                                                  const std::string& directory);
+absl::StatusOr<HubFileSizes> ListTree(const HubName& pinned,
+                                      const std::string& directory);
 
 // The functions above read the hub's replies with these two, which send no
 // request. They return UNAVAILABLE for a reply of any other form.
 absl::StatusOr<HubListing> ParseRevisionReply(const std::string& body);
 
 struct HubTreePage {
-  std::vector<std::string> files;
+  HubFileSizes files;
   std::string next_query;  // It is empty on the last page.
 };
 

@@ -40,6 +40,12 @@ constexpr absl::Duration kLongestBackoff = absl::Seconds(8);
 // The hub counts requests in windows of five minutes.
 constexpr absl::Duration kLongestWait = absl::Minutes(10);
 
+thread_local const std::atomic<bool>* interrupt_flag = nullptr;
+
+bool IsInterrupted() {
+  return ShutdownRequested() || (interrupt_flag != nullptr && *interrupt_flag);
+}
+
 // UNAVAILABLE is worth a retry. `kind` is "model" or "dataset".
 absl::Status StatusOfReply(long code, const std::string& reason,
                            absl::string_view kind) {
@@ -129,12 +135,12 @@ class Request {
     return headers_.contains("x-linked-size") ? absl::OkStatus() : status;
   }
 
-  absl::Status Get(uint64_t offset, HubSink sink, bool bounded = false) {
+  absl::Status Get(uint64_t offset, HubSink sink, uint64_t most = 0) {
     offset_ = offset;
     sink_ = std::move(sink);
     std::string range = absl::StrCat(offset, "-");
-    if (bounded) absl::StrAppend(&range, offset + kLongestRange - 1);
-    if (offset > 0 || bounded) Set(CURLOPT_RANGE, range.c_str());
+    if (most > 0) absl::StrAppend(&range, offset + most - 1);
+    if (offset > 0 || most > 0) Set(CURLOPT_RANGE, range.c_str());
     Set(CURLOPT_WRITEFUNCTION, &OnBody);
     Set(CURLOPT_WRITEDATA, this);
     return Perform();
@@ -186,7 +192,7 @@ class Request {
   }
 
   static int OnTick(void*, curl_off_t, curl_off_t, curl_off_t, curl_off_t) {
-    return ShutdownRequested() ? 1 : 0;
+    return IsInterrupted() ? 1 : 0;
   }
 
   static size_t OnHeader(char* data, size_t, size_t size, void* self) {
@@ -268,7 +274,7 @@ absl::StatusOr<HubHeaders> SendWithRetries(
       DILOCO_LOG(WARNING) << status.message() << "; trying again in "
                           << absl::FormatDuration(pause);
     }
-    if (WaitForShutdown(pause)) {
+    if (WaitForHubInterrupt(pause)) {
       return absl::CancelledError("the download was interrupted");
     }
   }
@@ -320,7 +326,7 @@ absl::Status HubGet(const std::string& path, uint64_t offset, uint64_t size,
       offset = have = std::max(have, at + bytes.size());
       return sink(at, bytes);
     };
-    return request.Get(have, advance, bounded);
+    return request.Get(have, advance, bounded ? kLongestRange : 0);
   };
   for (;;) {
     const uint64_t before = offset;
@@ -329,6 +335,38 @@ absl::Status HubGet(const std::string& path, uint64_t offset, uint64_t size,
     // The caller's checksum finds a file that has ended early.
     if (!bounded || offset >= size || offset == before) return absl::OkStatus();
   }
+}
+
+absl::StatusOr<std::string> HubGetRange(const std::string& path,
+                                        uint64_t offset, uint64_t bytes) {
+  std::string range;
+  // A server that ignores ranges sends what lies before and after, too.
+  const HubSink keep = [&](uint64_t at, absl::string_view more) {
+    if (range.size() == bytes) return absl::OutOfRangeError("enough");
+    more.remove_prefix(
+        std::min<uint64_t>(offset + range.size() - at, more.size()));
+    absl::StrAppend(&range, more.substr(0, bytes - range.size()));
+    return absl::OkStatus();
+  };
+  const auto resume = [&](Request& request, uint64_t& have) {
+    const absl::Status status = request.Get(offset + have, keep, bytes - have);
+    have = range.size();
+    return have == bytes ? absl::OkStatus() : status;
+  };
+  RETURN_IF_ERROR(SendWithRetries(path, HubPatience::kWait, resume).status());
+  if (range.size() == bytes) return range;
+  return absl::DataLossError("the file is shorter than the hub has listed it");
+}
+
+void InterruptHubCallsOn(const std::atomic<bool>* flag) {
+  interrupt_flag = flag;
+}
+
+bool WaitForHubInterrupt(absl::Duration timeout) {
+  constexpr absl::Duration kLook = absl::Milliseconds(100);
+  for (; !IsInterrupted() && timeout > absl::ZeroDuration(); timeout -= kLook)
+    WaitForShutdown(std::min(timeout, kLook));
+  return IsInterrupted();
 }
 
 }  // namespace diloco

@@ -4,6 +4,7 @@
 #ifndef COMMON_HUB_HUB_REQUEST_H_
 #define COMMON_HUB_HUB_REQUEST_H_
 
+#include <atomic>
 #include <cstdint>
 #include <functional>
 #include <map>
@@ -11,6 +12,7 @@
 
 #include "absl/status/statusor.h"
 #include "absl/strings/string_view.h"
+#include "absl/time/time.h"
 
 namespace diloco {
 
@@ -48,6 +50,15 @@ absl::StatusOr<HubPage> HubGetPage(const std::string& path,
 // fetched in several ranges.
 absl::Status HubGet(const std::string& path, uint64_t offset, uint64_t size,
                     const HubSink& sink);
+
+// Returns exactly these bytes of a file.
+absl::StatusOr<std::string> HubGetRange(const std::string& path,
+                                        uint64_t offset, uint64_t bytes);
+
+// From now on, `*flag` interrupts this thread's requests as a stop signal does.
+void InterruptHubCallsOn(const std::atomic<bool>* flag);
+// Waits, and returns true as soon as this thread's requests are interrupted.
+bool WaitForHubInterrupt(absl::Duration timeout);
 
 }  // namespace diloco
 

@@ -10,6 +10,7 @@
 #include <string>
 #include <vector>
 
+#include "common/data/data_range.h"
 #include "common/io/digest.h"
 #include "common/protocol/offer.h"
 
@@ -103,6 +104,8 @@ struct ProgressReport {
   double sync_seconds = 0;
   // The time of this process's steps that were overwritten, dropped or refused.
   double discarded_seconds = 0;
+
+  std::optional<TextReport> text = {};
 };
 
 }  // namespace diloco

@@ -68,6 +68,9 @@ struct EvalView {
 struct DataView {
   uint64_t revoked = 0;  // The sequences before it are no longer its own.
   std::vector<DataGrant> grants = {};
+  // The pieces of the run's text that the worker should have. Those that are
+  // assigned to it come last.
+  std::vector<TextShard> shards = {};
 };
 
 // Says why a worker of a running run waits for no peer that is training.

@@ -53,6 +53,8 @@ grpc::Status CallStub(Method method, StubCall call) {
       return call.To(&v1::Blob::Stub::BeginUpload);
     case Method::kFinishUpload:
       return call.To(&v1::Blob::Stub::FinishUpload);
+    case Method::kReadText:
+      return call.To(&v1::Blob::Stub::ReadText);
     case Method::kSendSlices:
       return call.To(&v1::Store::Stub::SendSlices);
     case Method::kLocateFile:

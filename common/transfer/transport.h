@@ -33,6 +33,7 @@ enum class Method {
   kFinishUpload,
   kSendSlices,
   kLocateFile,
+  kReadText,
 };
 
 // One Write call, for one thread. The destructor cancels it unless it has been

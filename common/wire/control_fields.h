@@ -27,7 +27,7 @@ inline absl::Status NewerThanThisBuild(absl::string_view what, int number) {
 DILOCO_FIELDS(OfferedSource, name, weight, files, tokens);
 DILOCO_FIELDS(JoinCall, run, worker, attempt, previous_session, last_seen,
               settings_digest, fresh, take_over, data_tokens, max_token,
-              data_files, tensors, sources, data_cursor);
+              data_files, tensors, sources, data_cursor, takes_text);
 DILOCO_FIELDS(JoinReply, fencing, session, settings,
               (settings_digest, CALLED, "settings digest"),
               (lease, AS, lease_ms), (beat_every, AS, beat_ms),
@@ -51,7 +51,7 @@ DILOCO_FIELDS(LeaseView, round, base_version, steps, delivered, window_steps,
               (deadline_left, AS, deadline_ms), overlap);
 DILOCO_FIELDS(EvalView, version, slice, first_window, windows, versions,
               (shard_digest, CALLED, "evaluation shard"), shard_bytes);
-DILOCO_FIELDS(DataView, revoked, grants);
+DILOCO_FIELDS(DataView, revoked, grants, shards);
 inline void ToWire(Standstill from, v1::NoticeCauses::Standstill* to) {
   *to = static_cast<v1::NoticeCauses::Standstill>(from);
 }
@@ -96,6 +96,7 @@ DILOCO_FIELDS(WindowReport, round, (leased_steps, AS, window_step),
               (steps, AS, unsent_steps), (tokens, AS, unsent_tokens), version,
               (digest, CALLED, "digest of a fragment"), fragment);
 DILOCO_FIELDS(Offer, round, parts);
+DILOCO_FIELDS(TextReport, ready, failed, trouble);
 DILOCO_FIELDS(ProgressReport, state, round, window_step, unsent_steps,
               unsent_tokens, version, (digest, CALLED, "digest of the copy"),
               others, loss, grad_norm, lr, step_seconds, mfu,
@@ -105,7 +106,7 @@ DILOCO_FIELDS(ProgressReport, state, round, window_step, unsent_steps,
               wait_seconds, bytes_sent, bytes_received, data_wanted, metrics,
               probe, store_bytes_received, store_errors, store_trouble,
               (peer, APART), data_repeats, gpu_trouble, checkpoint_trouble,
-              offer, sync_round, sync_seconds, discarded_seconds);
+              offer, sync_round, sync_seconds, discarded_seconds, text);
 
 inline void ToWire(bool image, v1::FileKind* to) {
   *to = image ? v1::FILE_KIND_IMAGE : v1::FILE_KIND_UPDATE;

@@ -18,7 +18,7 @@ ProtocolRange OurProtocol() {
       .max = 2,
       .features = {"eval", "copy-digest", CodecName(Codec::kInt4),
                    kFlattenFeature, kBuffersApartFeature, kStoreFeature,
-                   kStagesFeature, kExactSharesFeature}};
+                   kStagesFeature, kExactSharesFeature, kTextFeature}};
   for (const InnerOptimizer& optimizer : kInnerOptimizers) {
     if (&optimizer != &kDefaultOptimizer)
       ours.features.emplace_back(optimizer.name);

@@ -24,6 +24,7 @@ inline constexpr char kBuffersApartFeature[] = "buffers-apart";
 inline constexpr char kStoreFeature[] = "store";
 inline constexpr char kStagesFeature[] = "stages";
 inline constexpr char kExactSharesFeature[] = "exact-shares";
+inline constexpr char kTextFeature[] = "text";
 
 // What this build speaks.
 ProtocolRange OurProtocol();

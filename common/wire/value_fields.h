@@ -10,6 +10,7 @@
 #include "common/data/data_range.h"
 #include "common/data/data_stage.h"
 #include "common/protocol/offer.h"
+#include "common/protocol/text_range.h"
 #include "common/protocol/update_value.h"
 #include "common/wire/fields.h"
 
@@ -45,6 +46,8 @@ DILOCO_FIELDS(UpdateValue, base_version,
 DILOCO_FIELDS(OfferedPart, (digest, CALLED, "digest of a part"), norm);
 DILOCO_FIELDS(DataRange, file, epoch, first, count);
 DILOCO_FIELDS(DataGrant, first, ranges);
+DILOCO_FIELDS(TextShard, piece, tokens, fingerprint);
+DILOCO_FIELDS(TextRange, name, source, file, offset, bytes);
 DILOCO_FIELDS(StageSource, name, weight, id, sequences, files);
 DILOCO_FIELDS(DataStage, begin, seq_len, seed, sources, exact);
 template <typename Message>

@@ -43,6 +43,7 @@ inline constexpr AccessRule kAccessRules[] = {
     {"Write", kWorkerRole},
     {"FinishUpload", kWorkerRole},
     {"Read", kWorkerRole | kOperatorRole},
+    {"ReadText", kWorkerRole},
     {"SendSlices", kWorkerRole},
     {"LocateFile", kWorkerRole | kOperatorRole},
     {"TakeTask", kAggregatorRole},

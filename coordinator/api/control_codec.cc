@@ -50,7 +50,8 @@ std::string PeerAddress(absl::string_view peer) {
 DILOCO_FIELDS(JoinEvent, worker, attempt, previous_session,
               (new_session, APART), fresh, take_over, (peer, APART),
               (files, APART), sources, data_cursor, (knows_stages, APART),
-              (from_related_run, APART), (knows_exact_shares, APART));
+              (from_related_run, APART), (knows_exact_shares, APART),
+              takes_text);
 absl::StatusOr<JoinEvent> DecodeJoin(const v1::JoinRequest& request,
                                      const std::string& peer) {
   RETURN_IF_ERROR(ValidateName("worker name", request.worker()));
@@ -107,6 +108,9 @@ absl::StatusOr<ProgressReport> DecodeProgress(
   for (std::string* trouble : {&progress.store_trouble, &progress.gpu_trouble,
                                &progress.checkpoint_trouble})
     *trouble = Printable(trouble->substr(0, 1 << 10));
+  if (progress.text.has_value())
+    progress.text->trouble =
+        Printable(progress.text->trouble.substr(0, 1 << 10));
   if (report.probe().tokens() > kMaxEvalTokens) {
     return absl::InvalidArgumentError(absl::StrCat(
         "probe of version ", report.probe().version(), ": expected at most ",
@@ -119,6 +123,7 @@ void EncodeProgress(const ProgressReport& progress, v1::ProgressReport* out) {
   ToWire(progress, out);
   out->clear_probe();
   out->clear_offer();
+  out->clear_text();
   out->clear_store_bytes_received();
   out->clear_store_errors();
   out->clear_store_trouble();

@@ -26,6 +26,7 @@ absl::Status CheckJoin(const v1::JoinRequest& request,
   }
   RETURN_IF_ERROR(CheckWorkerFeatures(options.settings, request));
   if (options.store != nullptr) RETURN_IF_ERROR(CheckWorkerUsesStore(request));
+  if (options.policy.text) RETURN_IF_ERROR(CheckWorkerReadsText(request));
   RETURN_IF_ERROR(
       CheckWorkerTensors(options.settings.model, request.tensors()));
   if (options.settings.model.named_tensors) {

@@ -7,6 +7,7 @@
 #include "common/base/status_macros.h"
 #include "common/wire/limits.h"
 #include "common/wire/message_codec.h"
+#include "common/wire/value_fields.h"
 #include "coordinator/api/blob_codec.h"
 #include "coordinator/api/control_codec.h"
 #include "coordinator/api/request_checks.h"
@@ -238,6 +239,21 @@ absl::Status WorkerApi::Handle(const Call& call,
   return disk_->Run([this, answer, digest, request] {
     answer(
         coordinator_->LocateFile(request.session(), digest, request.first()));
+  });
+}
+
+absl::Status WorkerApi::Handle(const Call& call,
+                               const v1::ReadTextRequest& request,
+                               v1::ReadTextResponse* response) {
+  TextRange range;
+  RETURN_IF_ERROR(FromWire(request, &range));
+  if (range.bytes > kMaxChunkBytes)
+    return absl::InvalidArgumentError("at most 1 MiB of text is read at once");
+  const auto answer = Answer<std::string>(
+      call.pending,
+      [response](const std::string& data) { response->set_data(data); });
+  return disk_->Run([this, answer, range, session = request.session()] {
+    answer(coordinator_->ReadText(session, range));
   });
 }
 

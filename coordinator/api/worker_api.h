@@ -57,6 +57,8 @@ class WorkerApi {
                       v1::SendSlicesResponse* response);
   absl::Status Handle(const Call& call, const v1::LocateFileRequest& request,
                       v1::LocateFileResponse* response);
+  absl::Status Handle(const Call& call, const v1::ReadTextRequest& request,
+                      v1::ReadTextResponse* response);
 
   // Answers the BeginUpload calls whose wait for a slot is over. The owner
   // calls it regularly.

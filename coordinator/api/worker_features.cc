@@ -56,4 +56,9 @@ absl::Status CheckWorkerUsesStore(const v1::JoinRequest& join) {
                                          : WorkerTooOld("store.url");
 }
 
+absl::Status CheckWorkerReadsText(const v1::JoinRequest& join) {
+  return HasFeature(join, kTextFeature) ? absl::OkStatus()
+                                        : WorkerTooOld("data.text");
+}
+
 }  // namespace diloco

@@ -22,6 +22,8 @@ absl::Status CheckWorkerFeatures(const RunSettings& settings,
 // For a run in a store.
 absl::Status CheckWorkerUsesStore(const v1::JoinRequest& join);
 
+absl::Status CheckWorkerReadsText(const v1::JoinRequest& join);
+
 }  // namespace diloco
 
 #endif  // COORDINATOR_API_WORKER_FEATURES_H_

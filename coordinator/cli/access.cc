@@ -25,9 +25,15 @@ namespace {
 
 std::string CredentialsDir(const Invocation& invocation) {
   const char* variable = std::getenv("DILOCO_CREDENTIALS");
-  return invocation.Has("credentials") || variable == nullptr
-             ? invocation.Get("credentials")
-             : variable;
+  if (invocation.Has("credentials")) return invocation.Get("credentials");
+  if (variable != nullptr) return variable;
+  // The run in this directory is meant, unless another address is given.
+  constexpr char kOwn[] = "state/operator";
+  const absl::StatusOr<Credentials> own = LoadCredentials(kOwn);
+  return own.ok() && (!invocation.Has("coordinator") ||
+                      invocation.coordinator == own->coordinator)
+             ? kOwn
+             : "";
 }
 
 template <typename Request, typename Response>
@@ -102,15 +108,18 @@ absl::Status RunInvite(const Invocation& invocation) {
   absl::PrintF(
       "%s\n", invocation.json ? JsonLine(MessageToJson(reply)) : reply.token());
   if (!invocation.json) {
+    const std::string command =
+        reply.worker_command().empty()
+            ? "diloco-worker run --shard 'data/train-*.bin'"
+            : reply.worker_command();
     // Standard error may go to a log, which must not get the token.
     absl::FPrintF(stderr,
                   "Leads to %s and expires at %s. Pass it privately, and "
                   "run:\n  %s=%s %s\n",
                   reply.address(), reply.expires(), kTokenVariable,
                   isatty(STDERR_FILENO) != 0 ? reply.token() : "TOKEN",
-                  request.role() == "worker"
-                      ? "diloco-worker run --shard 'data/train-*.bin'"
-                      : "dilococtl login credentials");
+                  request.role() == "worker" ? Printable(command)
+                                             : "dilococtl login credentials");
   }
   return absl::OkStatus();
 }
@@ -195,7 +204,7 @@ CommandSpec InviteCommand() {
        "where to connect (default: the first of security.hosts)"}};
   command.details =
       "Enrolling under a name that exists replaces its certificate.\n";
-  command.example = "  dilococtl --credentials state/operator invite site-a\n";
+  command.example = "  dilococtl invite site-a\n";
   command.run = RunInvite;
   return command;
 }

@@ -136,7 +136,7 @@ const std::vector<FlagSpec>& GlobalFlags() {
       {"coordinator", "HOST:PORT",
        "coordinator address (default: 127.0.0.1:7600)"},
       {"credentials", "DIR",
-       "for TLS, such as STATE/operator (or DILOCO_CREDENTIALS)"},
+       "for TLS (default: DILOCO_CREDENTIALS, or state/operator)"},
       {"proxy", "URL", kProxyHelp},
       {"json", "", "print JSON instead of text"},
       {"help", "", "show this help"},

@@ -6,12 +6,10 @@
 #include <string>
 
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_replace.h"
 #include "common/base/status_macros.h"
-#include "common/data/dataset_manifest.h"
 #include "common/io/file_system.h"
 #include "coordinator/cli/commands.h"
-#include "coordinator/cli/example_run.h"
+#include "coordinator/cli/config_init.h"
 #include "coordinator/cli/plan_summary.h"
 #include "coordinator/cli/run_file.h"
 #include "coordinator/config/presets.h"
@@ -21,38 +19,6 @@
 
 namespace diloco {
 namespace {
-
-absl::Status Init(const std::string& path) {
-  FileSystem* const fs = FileSystem::Posix();
-  if (fs->Exists(path)) {
-    return absl::AlreadyExistsError(
-        absl::StrCat(path, " exists; give the name of a new file"));
-  }
-  const std::string listing = JoinPath(DirName(path), "data/dataset.json");
-  DatasetManifest data;
-  std::string text = kExampleRun;
-  const auto leave_out = [&text](const std::string& line) {
-    absl::StrReplaceAll({{line, "# " + line}}, &text);
-  };
-  if (fs->Exists(listing)) {
-    ASSIGN_OR_RETURN(data, ReadManifest(fs, listing));
-    absl::StrReplaceAll({{"vocab: 2048", absl::StrCat("vocab: ", data.vocab)}},
-                        &text);
-  } else {
-    leave_out("manifest: ");
-  }
-  if (data.tokenizer.empty() || data.tokenizer == kBytesTokenizer)
-    leave_out("tokenizer: ");
-  const bool evaluates = fs->Exists(JoinPath(DirName(listing), "valid.bin"));
-  if (!evaluates) leave_out("eval: ");
-  RETURN_IF_ERROR(WriteFileAtomic(fs, path, text));
-  std::printf(
-      "%s: a small model for two workers%s\n", path.c_str(),
-      evaluates ? ", on the text in data/"
-                : ". Lines that need data/ are commented out; enable them "
-                  "after `diloco-worker tokenize --out data --valid-every N`");
-  return absl::OkStatus();
-}
 
 // A run that exists trains with the values in its journal.
 std::string EffectiveConfig(const RunConfig& config) {
@@ -91,7 +57,12 @@ absl::Status RunConfigCommand(const Invocation& invocation) {
         "--json out");
   }
   const std::string& action = invocation.positional[0];
-  if (action == "init") return Init(invocation.positional[1]);
+  if (action == "init") return WriteFirstRunFile(invocation);
+  for (const FlagSpec& flag : InitFlags()) {
+    if (invocation.Has(flag.name))
+      return absl::InvalidArgumentError("--" + flag.name +
+                                        " is only for config init");
+  }
   if (action != "check" && action != "print") {
     const std::string nearest = NearestName(action, {"check", "print", "init"});
     return absl::InvalidArgumentError(absl::StrCat(
@@ -142,13 +113,15 @@ CommandSpec ConfigCommand() {
   command.summary = "check, print or create a run file";
   command.positional = {"check|print|init", "FILE"};
   command.local = true;
+  command.flags = InitFlags();
   command.details =
       "check lists errors as FILE:LINE:COLUMN: KEY: MESSAGE and exits with 2\n"
       "if there are any. It also checks the starting weights, or the run in\n"
       "state.dir. print shows the value that the run uses for every key. init\n"
-      "writes a short run file for the tokenized text in data/.\n";
+      "writes a run file for a model and a text, or without flags, for the\n"
+      "shards in data/.\n";
   command.example =
-      "  dilococtl config init run.yaml\n"
+      "  dilococtl config init run.yaml --model tiny --text corpus.txt\n"
       "  dilococtl config check run.yaml\n"
       "  dilococtl config print run.yaml\n";
   command.run = RunConfigCommand;

@@ -101,6 +101,16 @@ std::string Text(const v1::DataReclaimedFact& fact) {
                       " had leased and not submitted is reassigned");
 }
 
+std::string Text(const v1::TextAssignedFact& fact) {
+  return absl::StrCat(fact.worker(), " is assigned ", fact.pieces_size(),
+                      " of the text's pieces");
+}
+
+std::string Text(const v1::TextPreparedFact& fact) {
+  return absl::StrCat("piece ", fact.piece(), " of the text has ",
+                      fact.tokens(), " tokens");
+}
+
 std::string Text(const v1::RoundExtendedFact& fact) {
   std::string text =
       absl::StrCat(RoundText(fact), " extended", Because(fact.reason()));
@@ -253,6 +263,10 @@ std::string FactText(const v1::Record& record) {
       return Text(record.lease_added());
     case v1::Record::kDataLeased:
       return Text(record.data_leased());
+    case v1::Record::kTextAssigned:
+      return Text(record.text_assigned());
+    case v1::Record::kTextPrepared:
+      return Text(record.text_prepared());
     case v1::Record::kDataReclaimed:
       return Text(record.data_reclaimed());
     case v1::Record::kUpdateCommitted:

@@ -59,6 +59,12 @@ bool IsMainChange(const RunConfig& config, const Advice& advice) {
 }  // namespace
 
 double PassesOverCorpus(const RunConfig& config) {
+  if (config.data.files != nullptr && config.data.text != nullptr) {
+    uint64_t sequences = 0;
+    for (const DataFile& piece : *config.data.files) sequences += piece.windows;
+    return static_cast<double>(config.train.tokens) /
+           static_cast<double>(sequences * config.train.seq_len);
+  }
   if (!config.data.manifest) return 0;
   const DatasetManifest manifest =
       ReadManifest(FileSystem::Posix(), config.data.manifest->path)

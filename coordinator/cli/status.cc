@@ -162,11 +162,12 @@ std::string WorkerText(const v1::StatusResponse& status,
 
 std::string DataText(const v1::DataStatus& data) {
   std::string text = absl::StrCat(
-      "  data      epoch ", data.epoch() + 1, ": ", FormatCount(data.left()),
+      "  data      epoch ", data.epoch() + 1,
+      data.unprepared() > 0 ? ": about " : ": ", FormatCount(data.left()),
       " of ", FormatCount(data.windows()), " sequences of ",
       data.window_tokens(), " tokens left, in ", data.files(),
-      data.files() == 1 ? " file; " : " files; ", FormatCount(data.held()),
-      " leased");
+      data.text() ? " piece" : " file", data.files() == 1 ? "; " : "s; ",
+      FormatCount(data.held()), " leased");
   if (data.away() > 0) {
     absl::StrAppend(&text, ", ", FormatCount(data.away()),
                     " with workers that are away");

@@ -86,7 +86,8 @@ void CheckNotify(const RunFile& file) {
 // The ids of the shard, checked; an error stands in the list otherwise.
 void CheckEval(const RunFile& file) {
   const std::string& path = file.extras.eval_shard;
-  if (path.empty() && file.config.eval.sets.empty()) {
+  if (path.empty() && file.config.eval.sets.empty() &&
+      file.config.data.texts.empty()) {
     for (const char* key :
          {"eval.dtype", "eval.every", "eval.tokens", "guard.eval_rise"}) {
       // A Python loop reports a validation loss of its own.

@@ -11,6 +11,7 @@
 #include "common/base/status_macros.h"
 #include "common/config/document.h"
 #include "common/config/field_table.h"
+#include "common/corpus/run_text.h"
 #include "common/data/dataset_manifest.h"
 #include "common/model/hf_directory.h"
 #include "common/model/named_tensors.h"
@@ -86,6 +87,9 @@ class Checker {
     CheckSync(file_);
     CheckStore(file_);
     CheckData();
+    RETURN_IF_ERROR(CheckText(file_, saved));
+    CheckMixture();
+    CheckPacking();
     CheckEval(file_);
     CheckExports(file_);
     CheckNotify(file_);
@@ -316,13 +320,12 @@ class Checker {
         Error("data.manifest", content.status().message());
       }
     }
-    if (config.data.leased && extras_.manifest.empty()) {
+    if (config.data.leased && extras_.manifest.empty() &&
+        config.data.texts.empty()) {
       Error("data.assignment",
             "leased assigns the training files of data.manifest: name the "
             "dataset.json that lists them");
     }
-    CheckMixture();
-    CheckPacking();
     std::vector<std::string> named = extras_.tokenizer;
     const char* key = "data.tokenizer";
     if (named.empty() && !config.model_dir.empty()) {
@@ -474,7 +477,7 @@ std::string SettingsText(const RunConfig& config) {
   for (const Field& field : print.table.fields()) {
     if (field.change == Change::kLocal || field.path == "model.from" ||
         field.path == "data.manifest" || field.path == "data.tokenizer" ||
-        field.path == "eval.shard") {
+        field.path == "eval.shard" || field.path == "data.text") {
       continue;
     }
     if (!print.Applies(field)) continue;
@@ -497,6 +500,10 @@ std::string SettingsText(const RunConfig& config) {
     absl::StrAppend(&text,
                     "model.tensors = ", Sha256(ModelJson(config.model)).ToHex(),
                     "\n");
+  }
+  if (config.data.text != nullptr) {
+    absl::StrAppend(
+        &text, "data.text = ", Sha256(config.data.text->json).ToHex(), "\n");
   }
   if (config.data.manifest) {
     absl::StrAppend(

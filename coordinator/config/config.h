@@ -21,6 +21,7 @@
 #include "absl/time/time.h"
 #include "common/bucket/store_location.h"
 #include "common/config/run_settings.h"
+#include "common/config/text_spec.h"
 #include "common/config/values.h"
 #include "common/data/data_range.h"
 #include "common/io/digest.h"
@@ -58,7 +59,11 @@ enum class ErrorFeedback { kAuto, kOn, kOff };
 struct ContentFile {
   std::string path;
   Digest digest;
+  // Set if the run uses these bytes instead of the file, which may be absent.
+  std::shared_ptr<const std::string> content = nullptr;
 };
+
+struct RunText;
 
 // Paths are absolute or relative to the process's directory (those in the file
 // are relative to the file). All values are within their documented bounds.
@@ -73,6 +78,8 @@ struct RunConfig {
   ModelConfig model;  // max_positions and head_dim are resolved.
 
   struct Data {
+    std::vector<NamedText> texts;
+    std::shared_ptr<const RunText> text;  // The recipe of `texts`.
     std::optional<ContentFile> manifest;
     bool leased = false;  // Its windows go to workers as they need them.
     // Those of `manifest` to train on, when they are leased.

@@ -6,6 +6,12 @@ namespace diloco {
 void AddDataFields(FieldTable& table, RunConfig* config, RunFileExtras* extras,
                    const std::string& base) {
   table.Add(
+      {.path = "data.text",
+       .value = TextSpecs(&config->data.texts, base),
+       .doc = "Text that workers fetch and tokenize: `hf://datasets/...`, or a "
+              "file, directory or pattern on the coordinator. See [its "
+              "options](../data.md#the-runs-text)."});
+  table.Add(
       {.path = "data.manifest",
        .value = OrNone(Path(&extras->manifest, base), &extras->manifest),
        .doc = "The training data's `dataset.json`, needed for data leasing and "
@@ -27,7 +33,8 @@ void AddDataFields(FieldTable& table, RunConfig* config, RunFileExtras* extras,
        .value = OrNone(WeightMap(&config->data.mixture, kMaxSources),
                        &config->data.mixture),
        .doc =
-           "Sampling weights for leased data, by file pattern; the first match "
+           "Sampling weights for leased data, by file pattern or by name in "
+           "`data.text`; the first match "
            "wins, and 0 drops a source. With `none`, all files are consumed at "
            "the same rate.",
        .change = Change::kBoundary});

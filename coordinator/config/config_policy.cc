@@ -31,6 +31,7 @@ Policy MakePolicy(const RunConfig& config) {
   policy.guard_eval_rise = config.guard.eval_rise;
   policy.guard_norm_jump = config.guard.norm_jump;
   policy.files = config.data.files;
+  policy.text = config.data.text != nullptr;
   policy.mixture = config.data.sources;
   policy.seq_len = config.train.seq_len;
   policy.whole_rounds = config.sync.whole_rounds();

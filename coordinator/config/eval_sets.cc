@@ -58,6 +58,11 @@ void CheckEvalSets(const RunFile& file) {
                  absl::StrCat(name, ": ", read.status().message()));
       continue;
     }
+    if (read->file.bytes == 0) {
+      file.Error("eval.sets", set.path +
+                                  " is larger than 64 MiB; make a smaller one "
+                                  "with tokenize --max-tokens");
+    }
     if (!read->warning.empty()) file.Warn("eval.sets", read->warning);
     set.file = read->file;
     set.ids = read->eval.shard_ids;

@@ -3,6 +3,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/data/dataset_manifest.h"
+#include "common/data/npy_shard.h"
 #include "common/data/token_file.h"
 #include "common/io/digest.h"
 
@@ -30,9 +31,19 @@ absl::StatusOr<EvalShard> ReadEvalShard(FileSystem* fs, const std::string& path,
                                           config.data.tokenizers));
   }
   ASSIGN_OR_RETURN(const TokenFile file, TokenFile::Open(fs, path, format));
-  if (file.file_bytes() > kMaxEvalShardBytes) {
-    return Wrong(path, " has ", file.file_bytes(), " bytes; at most ",
-                 kMaxEvalShardBytes, " (64 MiB) can be sent to workers");
+  // Of a large shard, workers get only the tokens that they evaluate.
+  const bool large = file.file_bytes() > kMaxEvalShardBytes;
+  const uint64_t tokens =
+      large && config.eval.tokens > 0
+          ? std::min(file.tokens() - 1, config.eval.tokens) + 1
+          : file.tokens();
+  if (large &&
+      (tokens == file.tokens() ||
+       kNpyShardHeader + tokens * sizeof(int32_t) > kMaxEvalShardBytes)) {
+    return Wrong(
+        path, " has ", file.file_bytes(), " bytes; at most ",
+        kMaxEvalShardBytes,
+        " (64 MiB) can be sent to workers, so set eval.tokens to at most 16M");
   }
   if (file.layout().format == TokenFormat::kMegatron) {
     return Wrong(path,
@@ -44,7 +55,7 @@ absl::StatusOr<EvalShard> ReadEvalShard(FileSystem* fs, const std::string& path,
     return Wrong(path, " has ", file.tokens(), " ids; a sequence needs ",
                  needed);
   }
-  ASSIGN_OR_RETURN(const TokenFile::Scan scan, file.ScanIds());
+  ASSIGN_OR_RETURN(const TokenFile::Scan scan, file.ScanIds(tokens));
   const std::string advice = file.WidthAdvice(
       scan, manifest.has_value() ? "dtype in its dataset.json" : "eval.dtype");
   if (config.model.vocab > 0 && scan.max_id >= config.model.vocab) {
@@ -56,9 +67,16 @@ absl::StatusOr<EvalShard> ReadEvalShard(FileSystem* fs, const std::string& path,
                  advice.empty() ? "" : " Here ", advice);
   }
   if (!advice.empty()) shard.warning = absl::StrCat(path, ": ", advice);
+  shard.eval.shard_ids = tokens;
+  if (large) {
+    std::vector<int32_t> ids(tokens);
+    RETURN_IF_ERROR(file.Read(0, absl::MakeSpan(ids)));
+    const auto content = std::make_shared<const std::string>(NpyShard(ids));
+    shard.eval.shard = ContentFile{path, Sha256(*content), content};
+    return shard;
+  }
   ASSIGN_OR_RETURN(const std::string content, ReadFile(fs, path));
   shard.eval.shard = ContentFile{path, Sha256(content)};
-  shard.eval.shard_ids = file.tokens();
   shard.file = {BlockDigest(content), content.size()};
   shard.has_header = file.file_bytes() > file.tokens() * file.layout().width;
   return shard;

@@ -5,6 +5,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
+#include "common/corpus/run_text.h"
 #include "common/data/dataset_manifest.h"
 #include "common/io/remove_tree.h"
 #include "common/model/hf_directory.h"
@@ -104,6 +105,10 @@ std::string RunInputsDir(const std::string& state_dir) {
   return JoinPath(state_dir, "inputs");
 }
 
+std::string SavedTextDir(const std::string& state_dir) {
+  return SavedDir(state_dir, "text");
+}
+
 std::vector<std::string> ExportFilesOf(FileSystem* fs,
                                        const RunConfig& config) {
   std::vector<std::string> files =
@@ -170,9 +175,15 @@ absl::Status SaveRunInputs(FileSystem* fs, const RunConfig& config) {
     RETURN_IF_ERROR(save(kSavedManifest, {config.data.manifest->path}));
   }
   RETURN_IF_ERROR(SaveEvalSets(fs, config));
-  if (!config.eval.shard.has_value()) return absl::OkStatus();
-  return MirrorShard(fs, config.eval.shard->path,
-                     SavedDir(config.state.dir, kSavedEval));
+  if (config.data.text != nullptr)
+    RETURN_IF_ERROR(
+        SaveRunText(fs, *config.data.text, SavedTextDir(config.state.dir)));
+  const std::optional<ContentFile>& shard = config.eval.shard;
+  if (!shard.has_value() || shard->path.empty()) return absl::OkStatus();
+  const std::string dir = SavedDir(config.state.dir, kSavedEval);
+  if (shard->content == nullptr) return MirrorShard(fs, shard->path, dir);
+  RETURN_IF_ERROR(fs->CreateDirs(dir));
+  return WriteFileAtomic(fs, SameNameIn(dir, shard->path), *shard->content);
 }
 
 std::string SavedEvalSet(const std::string& state_dir, const std::string& name,

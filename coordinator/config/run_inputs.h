@@ -18,6 +18,7 @@ namespace diloco {
 struct RunFileExtras;
 
 std::string RunInputsDir(const std::string& state_dir);
+std::string SavedTextDir(const std::string& state_dir);
 
 // Returns the tokenizer and generation files that every export includes.
 std::vector<std::string> ExportFilesOf(FileSystem* fs, const RunConfig& config);

@@ -35,6 +35,10 @@ void CheckEvalTokens(const RunFile& file);
 void CheckExports(const RunFile& file);
 void CheckNotify(const RunFile& file);
 
+// Makes the recipe of data.text, once the tokenizer is known. Returns an error
+// only if the hub is unavailable or a stop signal has come.
+absl::Status CheckText(const RunFile& file, const std::string& state_dir);
+
 // These are defined in check_sync.cc.
 void ResolveTransfer(const RunFile& file, const std::string& state_dir);
 void CheckSync(const RunFile& file);

@@ -4,6 +4,7 @@
 #include <unordered_set>
 
 #include "absl/strings/str_cat.h"
+#include "coordinator/core/data_balance.h"
 
 namespace diloco {
 namespace {
@@ -14,7 +15,8 @@ constexpr uint64_t kRoundsOfAnAbsence = 3;
 constexpr uint64_t kRoundsToAdapt = 5;
 
 // Returns the numbers of its leased files, or the ids of its own sources.
-std::vector<uint64_t> TextsOf(const WorkerState& worker) {
+std::vector<uint64_t> TextsOf(const State& state, const WorkerState& worker) {
+  if (DrawsRunText(state, worker)) return {0};
   std::vector<uint64_t> texts(worker.data.files.begin(),
                               worker.data.files.end());
   if (worker.stages.empty()) return texts;
@@ -52,10 +54,10 @@ std::vector<std::string> AbsentSites(const State& state) {
   std::unordered_set<uint64_t> present;
   for (const auto& [name, worker] : state.workers) {
     if (!TakesPart(worker)) continue;
-    for (const uint64_t text : TextsOf(worker)) present.insert(text);
+    for (const uint64_t text : TextsOf(state, worker)) present.insert(text);
   }
   std::erase_if(absent, [&](const std::string& name) {
-    const std::vector<uint64_t> texts = TextsOf(state.workers.at(name));
+    const std::vector<uint64_t> texts = TextsOf(state, state.workers.at(name));
     return !texts.empty() && std::ranges::all_of(texts, [&](uint64_t text) {
       return present.contains(text);
     });

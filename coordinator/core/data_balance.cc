@@ -2,20 +2,27 @@
 
 #include <algorithm>
 #include <set>
+#include <utility>
 
 namespace diloco {
-namespace {
 
-DataState::File PlaceOf(const State& state, const DataFile& file,
-                        uint32_t index) {
-  const auto found = state.data.files.find(index);
-  if (found == state.data.files.end()) return {};
-  DataState::File place = found->second;
-  if (place.next == file.windows) place = {place.epoch + 1, 0};
-  return place;
+uint64_t SequencesOf(const Policy& policy, const DataState& data,
+                     uint32_t file) {
+  const auto shard = data.shards.find(file);
+  return shard == data.shards.end()
+             ? (*policy.files)[file].windows
+             : WindowsOf(shard->second.tokens, policy.seq_len);
 }
 
-}  // namespace
+DataState::File PlaceOf(const Policy& policy, const DataState& data,
+                        uint32_t file) {
+  const auto found = data.files.find(file);
+  if (found == data.files.end()) return {};
+  DataState::File place = found->second;
+  if (place.next == SequencesOf(policy, data, file))
+    place = {place.epoch + 1, 0};
+  return place;
+}
 
 DataBalance BalanceOfData(const State& state) {
   DataBalance balance;
@@ -30,7 +37,8 @@ DataBalance BalanceOfData(const State& state) {
   return balance;
 }
 
-DataReach ReachOfData(const State& state, const std::vector<DataFile>& files) {
+DataReach ReachOfData(const Policy& policy, const State& state) {
+  const std::vector<DataFile>& files = *policy.files;
   std::set<uint32_t> held;
   for (const auto& [name, worker] : state.workers) {
     if (worker.membership != Membership::kActive) continue;
@@ -38,25 +46,30 @@ DataReach ReachOfData(const State& state, const std::vector<DataFile>& files) {
   }
   DataReach reach;
   reach.epoch = ~uint64_t{0};
-  for (uint32_t i = 0; i < files.size(); ++i) {
-    if (files[i].windows == 0) continue;
-    reach.windows += files[i].windows;
-    reach.epoch = std::min(reach.epoch, PlaceOf(state, files[i], i).epoch);
-  }
-  for (const DataRange& range : state.data.returned) {
-    reach.epoch = std::min(reach.epoch, range.epoch);
-  }
-  const auto add = [&](uint32_t file, uint64_t windows) {
+  reach.text = policy.text;
+  if (policy.text) reach.unprepared = files.size() - state.data.shards.size();
+  const auto add = [&](uint32_t file, uint64_t epoch, uint64_t windows) {
+    if (epoch > reach.epoch) return;
+    if (std::exchange(reach.epoch, epoch) > epoch)
+      reach.left = reach.unreachable = 0;
     reach.left += windows;
-    if (held.count(file) == 0) reach.unreachable += windows;
+    if (!policy.text && !held.contains(file)) reach.unreachable += windows;
   };
+  // Most pieces of a large corpus come after the last one that has a shard.
+  const auto& shards = state.data.shards;
+  const size_t known =
+      shards.empty() ? files.size() : shards.rbegin()->first + 1;
   for (uint32_t i = 0; i < files.size(); ++i) {
-    const DataState::File place = PlaceOf(state, files[i], i);
-    if (place.epoch == reach.epoch) add(i, files[i].windows - place.next);
+    const uint64_t windows =
+        i < known ? SequencesOf(policy, state.data, i) : files[i].windows;
+    if (windows == 0) continue;
+    reach.windows += windows;
+    const DataState::File place =
+        i < known ? PlaceOf(policy, state.data, i) : DataState::File();
+    add(i, place.epoch, windows - place.next);
   }
-  for (const DataRange& range : state.data.returned) {
-    if (range.epoch == reach.epoch) add(range.file, range.count);
-  }
+  for (const DataRange& range : state.data.returned)
+    add(range.file, range.epoch, range.count);
   return reach;
 }
 

@@ -9,9 +9,28 @@
 
 #include "common/data/data_range.h"
 #include "common/data/draw_plan.h"
+#include "coordinator/core/policy.h"
 #include "coordinator/core/state.h"
 
 namespace diloco {
+
+// Returns whether the coordinator leases this worker its sequences. A run that
+// names its text also admits workers with data of their own.
+inline bool IsLeased(const Policy& policy, const WorkerState& worker) {
+  return policy.files != nullptr && worker.stages.empty();
+}
+// Returns whether the run has begun on its text, and the worker draws from
+// that.
+inline bool DrawsRunText(const State& state, const WorkerState& worker) {
+  return !state.data.shards.empty() && worker.stages.empty();
+}
+
+// Returns the file's length, which for a piece without a shard is an estimate.
+uint64_t SequencesOf(const Policy& policy, const DataState& data,
+                     uint32_t file);
+// Returns where the file's next new sequence lies.
+DataState::File PlaceOf(const Policy& policy, const DataState& data,
+                        uint32_t file);
 
 struct DataBalance {
   uint64_t folded = 0;    // In the first fragment's versions, of all epochs.
@@ -29,8 +48,10 @@ struct DataReach {
   // Of those, in files that nobody who is here holds: they wait, and are not
   // lost.
   uint64_t unreachable = 0;
+  bool text = false;
+  uint32_t unprepared = 0;  // Pieces of text whose length is an estimate.
 };
-DataReach ReachOfData(const State& state, const std::vector<DataFile>& files);
+DataReach ReachOfData(const Policy& policy, const State& state);
 
 // Returns how much of each of its own sources the worker's updates have
 // covered.

@@ -15,8 +15,10 @@
 #include <unordered_set>
 
 #include "absl/strings/str_cat.h"
+#include "coordinator/core/data_balance.h"
 #include "coordinator/core/decide.h"
 #include "coordinator/core/mixture.h"
+#include "coordinator/core/text_pieces.h"
 
 namespace diloco {
 namespace {
@@ -83,16 +85,26 @@ bool AwaitsFold(const State& state, const std::string& worker) {
                      });
 }
 
+// A worker with pieces of a source of text can prepare any other of them.
+bool CanTake(const Policy& policy, const Files& files, uint32_t file) {
+  if (!policy.text) return Holds(files, file);
+  return policy.mixture == nullptr ||
+         std::ranges::any_of(*policy.mixture, [&](const DataSource& source) {
+           return Holds(source.files, files[0]) && Holds(source.files, file);
+         });
+}
+
 // A worker that is away and has windows of these files before `epoch`.
-std::string WhoseToReclaim(const State& state, const Files& files,
-                           uint64_t epoch) {
+std::string WhoseToReclaim(const Policy& policy, const State& state,
+                           const Files& files, uint64_t epoch) {
   for (const auto& [name, worker] : state.workers) {
     if (worker.membership == Membership::kActive || AwaitsFold(state, name)) {
       continue;
     }
     for (const DataGrant& grant : worker.data.grants) {
       for (const DataRange& range : grant.ranges) {
-        if (range.epoch < epoch && Holds(files, range.file)) return name;
+        if (range.epoch < epoch && CanTake(policy, files, range.file))
+          return name;
       }
     }
   }
@@ -120,20 +132,10 @@ std::vector<Candidate> FurthestBehind(const Policy& policy, const State& state,
                                       const Files& files, size_t most) {
   std::vector<Candidate> candidates;
   for (const uint32_t index : files) {
-    Candidate one;
-    one.file = index;
-    one.windows = (*policy.files)[index].windows;
-    if (one.windows == 0) continue;
-    const auto file = state.data.files.find(index);
-    if (file != state.data.files.end()) {
-      one.epoch = file->second.epoch;
-      one.next = file->second.next;
-    }
-    if (one.next == one.windows) {
-      ++one.epoch;
-      one.next = 0;
-    }
-    candidates.push_back(one);
+    const uint64_t windows = SequencesOf(policy, state.data, index);
+    const DataState::File place = PlaceOf(policy, state.data, index);
+    if (windows > 0)
+      candidates.push_back({index, place.epoch, place.next, windows});
   }
   const size_t best = std::min(most, candidates.size());
   std::partial_sort(candidates.begin(),
@@ -144,13 +146,11 @@ std::vector<Candidate> FurthestBehind(const Policy& policy, const State& state,
 }
 
 // At most `windows` of what came back.
-void TakeReturned(const Policy& policy, const State& state,
-                  const LeasedData& data, uint64_t windows,
-                  std::vector<DataRange>& ranges) {
+void TakeReturned(const Policy& policy, const State& state, const Files& files,
+                  uint64_t windows, std::vector<DataRange>& ranges) {
   for (DataRange range : state.data.returned) {
     if (windows == 0 || ranges.size() == kMaxGrantRanges) return;
-    if (!Holds(data.files, range.file) || IsDropped(policy, range.file))
-      continue;
+    if (!Holds(files, range.file) || IsDropped(policy, range.file)) continue;
     range.count = std::min(range.count, windows);
     windows -= range.count;
     ranges.push_back(range);
@@ -229,12 +229,14 @@ void Split(uint64_t windows, std::vector<HeldSource>& sources) {
 // The sources that give the worker its next `windows`. Shares are kept of what
 // all workers draw: who has a source that others lack gets more of it.
 std::vector<HeldSource> NextSources(const Policy& policy, const State& state,
-                                    const LeasedData& data, uint64_t windows) {
+                                    const Files& files, uint64_t windows) {
   std::vector<HeldSource> sources;
+  // A piece of text that was passed over would stay on its worker's disk.
+  const size_t at_once = policy.text ? kMaxGrantRanges : kFilesAtOnce;
   if (policy.mixture == nullptr) {
     HeldSource& all = sources.emplace_back();
-    all.files = data.files;
-    all.behind = FurthestBehind(policy, state, all.files, kFilesAtOnce);
+    all.files = files;
+    all.behind = FurthestBehind(policy, state, all.files, at_once);
     all.windows = windows;
     if (all.behind.empty()) sources.clear();
     return sources;
@@ -245,12 +247,12 @@ std::vector<HeldSource> NextSources(const Policy& policy, const State& state,
   for (size_t i = 0; i < mixture.size(); ++i) {
     if (mixture[i].weight == 0) continue;
     HeldSource held;
-    std::set_intersection(data.files.begin(), data.files.end(),
-                          mixture[i].files.begin(), mixture[i].files.end(),
+    std::set_intersection(files.begin(), files.end(), mixture[i].files.begin(),
+                          mixture[i].files.end(),
                           std::back_inserter(held.files));
-    held.behind = FurthestBehind(
-        policy, state, held.files,
-        std::min(kFilesAtOnce, kMaxGrantRanges / mixture.size()));
+    held.behind =
+        FurthestBehind(policy, state, held.files,
+                       std::min(at_once, kMaxGrantRanges / mixture.size()));
     if (held.behind.empty()) continue;
     held.weight = mixture[i].weight;
     held.drawn = static_cast<double>(drawn[i]);
@@ -274,7 +276,7 @@ std::vector<HeldSource> NextSources(const Policy& policy, const State& state,
   if (fits == 1 || windows <= kLeastMixed) return sources;
   const auto shorter =
       static_cast<uint64_t>(fits * static_cast<double>(windows));
-  return NextSources(policy, state, data,
+  return NextSources(policy, state, files,
                      std::clamp(shorter, kLeastMixed, windows - 1));
 }
 
@@ -283,7 +285,7 @@ std::vector<HeldSource> NextSources(const Policy& policy, const State& state,
 absl::StatusOr<std::vector<uint32_t>> FilesHeld(const Policy& policy,
                                                 const JoinEvent& event) {
   std::vector<uint32_t> held;
-  if (policy.files == nullptr) return held;
+  if (policy.files == nullptr || policy.text) return held;
   const std::unordered_set<Digest, DigestHash> offered(event.files.begin(),
                                                        event.files.end());
   for (uint32_t i = 0; i < policy.files->size(); ++i) {
@@ -302,7 +304,7 @@ absl::StatusOr<std::vector<uint32_t>> FilesHeld(const Policy& policy,
 std::vector<uint32_t> FileNumbers(const Policy& policy,
                                   const std::vector<Digest>& offered) {
   std::vector<uint32_t> numbers(offered.size(), 0);
-  if (policy.files == nullptr) return numbers;
+  if (policy.files == nullptr || offered.empty()) return numbers;
   std::unordered_map<Digest, uint32_t, DigestHash> known(policy.files->size());
   for (uint32_t i = 0; i < policy.files->size(); ++i) {
     known[(*policy.files)[i].digest] = i + 1;
@@ -319,28 +321,33 @@ void LeaseDueData(Draft& draft) {
   if (policy.files == nullptr || draft.state().finished) return;
   std::vector<std::string> active;
   for (const auto& [name, worker] : draft.state().workers) {
-    if (worker.membership == Membership::kActive) active.push_back(name);
+    if (worker.membership == Membership::kActive && IsLeased(policy, worker))
+      active.push_back(name);
   }
   for (const std::string& name : active) {
     const uint64_t wanted =
         (Wanted(draft, name) + policy.seq_len - 1) / policy.seq_len;
+    const LeasedData& data = draft.state().workers.at(name).data;
+    if (data.end >= wanted && !PoolNeedsCare(draft, name)) continue;
     while (true) {
-      const LeasedData& data = draft.state().workers.at(name).data;
+      const ReadyFiles ready = policy.text ? RefillPool(draft, name)
+                                           : ReadyFiles{data.files, data.files};
       if (data.end >= wanted) break;
       const uint64_t windows = std::min(wanted - data.end, kMaxGrantWindows);
       DataLeased leased;
       leased.worker = name;
       leased.window_tokens = policy.seq_len;
       leased.grant.first = data.end;
-      TakeReturned(policy, draft.state(), data, windows, leased.grant.ranges);
+      TakeReturned(policy, draft.state(), ready.for_returned, windows,
+                   leased.grant.ranges);
       if (leased.grant.ranges.empty()) {
         const std::vector<HeldSource> sources =
-            NextSources(policy, draft.state(), data, windows);
+            NextSources(policy, draft.state(), ready.for_new, windows);
         if (sources.empty()) break;
         std::string away;
         for (const HeldSource& source : sources) {
           if (!away.empty()) break;
-          away = WhoseToReclaim(draft.state(), source.files,
+          away = WhoseToReclaim(policy, draft.state(), source.files,
                                 source.behind[0].epoch);
         }
         if (!away.empty()) {

@@ -9,6 +9,7 @@
 #include "coordinator/core/decide.h"
 #include "coordinator/core/parts.h"
 #include "coordinator/core/soft.h"
+#include "coordinator/core/text_pieces.h"
 
 namespace diloco {
 namespace {
@@ -158,7 +159,8 @@ absl::Status CheckKnowsExactShares(const Draft& draft, const JoinEvent& event) {
 absl::StatusOr<std::optional<DataStage>> NewStage(const Draft& draft,
                                                   const JoinEvent& event) {
   const Policy& policy = draft.policy();
-  if (policy.files != nullptr || event.sources.empty()) return std::nullopt;
+  if ((policy.files != nullptr && !policy.text) || event.sources.empty())
+    return std::nullopt;
   DataStage stage;
   if (event.sources.size() <= kMaxSources)
     stage = MakeStage(event.sources, policy.seq_len,
@@ -208,6 +210,7 @@ absl::Status OnEvent(Draft& draft, const JoinEvent& event) {
     RETURN_IF_ERROR(CheckKnownName(draft, *worker, event));
   }
   RETURN_IF_ERROR(CheckRoom(draft, event.worker));
+  RETURN_IF_ERROR(CheckTextJoin(draft.policy(), worker, event));
   ASSIGN_OR_RETURN(std::vector<uint32_t> files,
                    FilesHeld(draft.policy(), event));
 

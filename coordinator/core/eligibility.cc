@@ -7,6 +7,7 @@
 #include "coordinator/core/evolve_round.h"
 #include "coordinator/core/leases.h"
 #include "coordinator/core/mixture.h"
+#include "coordinator/core/text_pieces.h"
 
 namespace diloco {
 namespace {
@@ -84,6 +85,8 @@ std::optional<Eligibility::Cause> CauseToSkip(const RoundContext& round,
   if (IsSuspect(round.policy, round.soft, name, round.now))
     return Cause::kSuspect;
   if (HasOnlyDroppedFiles(round.policy, worker)) return Cause::kNoShare;
+  if (LacksText(round.policy, round.state, round.soft, name))
+    return Cause::kWithoutText;
   if (round.rules.needs_probe && IsUnprobed(round.soft, name))
     return Cause::kUnprobed;
   if (round.state.started && IsDownloading(round.state, round.soft, name) &&

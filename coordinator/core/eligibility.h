@@ -22,6 +22,7 @@ struct Eligibility {
     kDraining,
     kSuspect,
     kNoShare,
+    kWithoutText,
     kUnprobed,
     kDownloading
   };

@@ -123,6 +123,24 @@ absl::Status EvolveData(State& state, const DataReclaimed& fact) {
   return absl::OkStatus();
 }
 
+absl::Status EvolveData(State& state, const TextAssigned& fact) {
+  if (!state.workers.contains(fact.worker) ||
+      !std::ranges::is_sorted(fact.pieces)) {
+    return absl::InvalidArgumentError(
+        absl::StrCat("text for worker ", fact.worker,
+                     ", which never joined, or out of order"));
+  }
+  state.workers.at(fact.worker).data.pieces = fact.pieces;
+  return absl::OkStatus();
+}
+
+absl::Status EvolveData(State& state, const TextPrepared& fact) {
+  if (state.data.shards.emplace(fact.shard.piece, fact.shard).second)
+    return absl::OkStatus();
+  return absl::InvalidArgumentError(
+      absl::StrCat("piece ", fact.shard.piece, " has a shard already"));
+}
+
 void ContinueData(State& state, const RunContinued& fact) {
   for (const DataRange& range : fact.leased)
     state.data.files[range.file] = {range.epoch, range.first + range.count};

@@ -13,6 +13,8 @@ namespace diloco {
 
 absl::Status EvolveData(State& state, const DataLeased& fact);
 absl::Status EvolveData(State& state, const DataReclaimed& fact);
+absl::Status EvolveData(State& state, const TextAssigned& fact);
+absl::Status EvolveData(State& state, const TextPrepared& fact);
 
 // A fork leases each file on from where its trunk was.
 void ContinueData(State& state, const RunContinued& fact);

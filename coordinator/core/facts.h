@@ -263,6 +263,21 @@ struct DataReclaimed {
   friend bool operator==(const DataReclaimed&, const DataReclaimed&) = default;
 };
 
+// From now on, the worker is to hold shards of these pieces of the run's text.
+struct TextAssigned {
+  std::string worker;
+  std::vector<uint32_t> pieces;  // In ascending order.
+  friend bool operator==(const TextAssigned&, const TextAssigned&) = default;
+};
+
+// A piece has become a shard for the first time, so its sequences can be
+// leased.
+struct TextPrepared {
+  std::string worker;  // Empty if a fork has the shard from its trunk.
+  TextShard shard;
+  friend bool operator==(const TextPrepared&, const TextPrepared&) = default;
+};
+
 // The update is verified and fsynced in its spool; its receipt may go out.
 struct UpdateCommitted {
   uint32_t fragment = 0;
@@ -545,13 +560,15 @@ struct LineageStarted {
                          const LineageStarted&) = default;
 };
 
-using Fact = std::variant<
-    RunCreated, EpochStarted, WorkerJoined, WorkerReturned, WorkerDeparted,
-    DrainRequested, RoundOpened, RoundExtended, UpdateCommitted, UpdateRefused,
-    RoundClosed, VersionPublished, EvalOpened, EvalReassigned, EvalReported,
-    EvalAbandoned, PauseChanged, StopRequested, RunFinished, LineageStarted,
-    SettingsChanged, LeaseAdded, DataLeased, DataReclaimed, SnapshotWritten,
-    UpdatesRequested, RunContinued, KeepChanged, UpdateWithdrawn>;
+using Fact =
+    std::variant<RunCreated, EpochStarted, WorkerJoined, WorkerReturned,
+                 WorkerDeparted, DrainRequested, RoundOpened, RoundExtended,
+                 UpdateCommitted, UpdateRefused, RoundClosed, VersionPublished,
+                 EvalOpened, EvalReassigned, EvalReported, EvalAbandoned,
+                 PauseChanged, StopRequested, RunFinished, LineageStarted,
+                 SettingsChanged, LeaseAdded, DataLeased, DataReclaimed,
+                 SnapshotWritten, UpdatesRequested, RunContinued, KeepChanged,
+                 UpdateWithdrawn, TextAssigned, TextPrepared>;
 
 }  // namespace diloco
 

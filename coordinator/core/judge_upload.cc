@@ -3,6 +3,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
+#include "coordinator/core/data_balance.h"
 #include "coordinator/core/machine.h"
 #include "coordinator/core/parts.h"
 
@@ -208,7 +209,7 @@ absl::StatusOr<UploadVerdict> JudgeUpload(const Policy& policy,
   RETURN_IF_ERROR(CheckValue(
       policy, of, round, value,
       policy.fragments.CodecOf(fragment, policy.codec_up), expected_bytes));
-  if (policy.files != nullptr) {
+  if (IsLeased(policy, known->second)) {
     const LeasedData& data = known->second.data;
     RETURN_IF_ERROR(CheckLeased(state, data, worker, value));
     if (const auto late = Revoked(state, data, value)) return *late;

@@ -6,6 +6,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "coordinator/core/absence.h"
+#include "coordinator/core/data_balance.h"
 #include "coordinator/core/eval_result.h"
 #include "coordinator/core/evolve_round.h"
 
@@ -166,7 +167,8 @@ void WatchJoin(State& state, const std::string& worker, bool new_data) {
   if (ThetaVersion(state) == 0 && !new_data) return;
   const WorkerState& joined = state.workers.at(worker);
   // A Python loop may have any data after a restart.
-  if (new_data || (joined.stages.empty() && joined.data.files.empty()))
+  if (new_data || (joined.stages.empty() && joined.data.files.empty() &&
+                   !DrawsRunText(state, joined)))
     watched.losses = {.recent = watched.losses.recent};
   watched.rounds_to_skip = kSkippedRounds;
   RestartLevels(state,

@@ -3,6 +3,7 @@
 #include "common/base/logging.h"
 #include "coordinator/core/decide.h"
 #include "coordinator/core/draft.h"
+#include "coordinator/core/text_pieces.h"
 
 namespace diloco {
 
@@ -22,9 +23,9 @@ Decision Decide(const Policy& policy, State& state, Soft& soft,
   }
   draft.Hear(event);
   for (const auto advance :
-       {RepairParts, LoseSilentWorkers, GuardRun, CloseDueRounds, CloseDueParts,
-        PauseIfAllAreRefused, OpenDueRounds, LeaseLateWorkers, LeaseDueData,
-        AdvanceEval, FinishRunWhenDone}) {
+       {RepairParts, LoseSilentWorkers, RecordShards, GuardRun, CloseDueRounds,
+        CloseDueParts, PauseIfAllAreRefused, OpenDueRounds, LeaseLateWorkers,
+        LeaseDueData, AdvanceEval, FinishRunWhenDone}) {
     if (draft.policy_is_old()) break;
     advance(draft);
   }

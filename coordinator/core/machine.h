@@ -45,6 +45,7 @@ struct JoinEvent {
   bool knows_stages = false;
   bool from_related_run = false;  // It last joined this run's trunk or a fork.
   bool knows_exact_shares = false;  // See DataStage::exact.
+  bool takes_text = false;
 };
 // The worker was heard of; `step_seconds` 0 when it has none to report.
 struct BeatEvent {
@@ -58,6 +59,7 @@ struct BeatEvent {
   std::optional<Offer> offer = std::nullopt;
   uint64_t sync_round = 0;  // These two are as in ProgressReport.
   double sync_seconds = 0;
+  std::optional<TextReport> text = std::nullopt;
 };
 // What a worker that starts cold found of the version that it holds; no tokens:
 // it found nothing to compare with. One that is refused has left, and its

@@ -5,6 +5,7 @@
 
 #include "common/base/utf8.h"
 #include "common/data/draw_plan.h"
+#include "coordinator/core/data_balance.h"
 
 namespace diloco {
 namespace {
@@ -34,7 +35,7 @@ std::string SourceOfFile(const Policy& policy, uint32_t file) {
       if (std::ranges::binary_search(source.files, file)) return source.name;
     }
   }
-  return "all files";
+  return policy.text ? (*policy.files)[file].name : "all files";
 }
 
 }  // namespace
@@ -66,7 +67,7 @@ std::vector<uint64_t> LeasedOfSources(const Policy& policy,
                          uint32_t index) {
     const auto file = all.find(index);
     if (file == all.end()) return uint64_t{0};
-    return file->second.epoch * (*policy.files)[index].windows +
+    return file->second.epoch * SequencesOf(policy, data, index) +
            file->second.next;
   };
   std::vector<uint64_t> leased;
@@ -87,7 +88,7 @@ bool IsDropped(const Policy& policy, uint32_t file) {
 }
 
 bool HasOnlyDroppedFiles(const Policy& policy, const WorkerState& worker) {
-  return policy.mixture != nullptr &&
+  return policy.mixture != nullptr && !policy.text &&
          std::ranges::all_of(worker.data.files, [&](uint32_t file) {
            return IsDropped(policy, file);
          });

@@ -91,6 +91,8 @@ struct Policy : RoundSettings {
   // The run's training files, whose windows are leased; null: every worker
   // draws from data of its own.
   std::shared_ptr<const std::vector<DataFile>> files;
+  // The files are pieces of text, with estimated lengths (text_pieces.h).
+  bool text = false;
   // Every file is of one source; null: all files are drawn from alike.
   std::shared_ptr<const std::vector<DataSource>> mixture;
   uint32_t seq_len = 0;  // Tokens of a window.

@@ -39,6 +39,8 @@ std::string SkipText(const RoundContext& round, const Eligibility::Skip& skip) {
       return "suspect: " + SilenceText(round, skip.worker);
     case Eligibility::Cause::kNoShare:
       return "without a share in data.mixture";
+    case Eligibility::Cause::kWithoutText:
+      return "still preparing its text";
     case Eligibility::Cause::kUnprobed:
       return "before its probe";
     case Eligibility::Cause::kDownloading:

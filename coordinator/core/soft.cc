@@ -45,6 +45,7 @@ struct Hear {
     Measure(event.sync_seconds, sync);
     if (sync > 0) MeasureSync(worker, event.sync_round, sync);
     if (event.offer.has_value()) worker.offer = *event.offer;
+    if (event.text.has_value()) worker.text = event.text;
     if (!event.window.has_value()) return;
     NoteMovement(worker, *event.window, now);
     worker.windows = {{event.window->fragment, *event.window}};
@@ -142,6 +143,7 @@ void NoteFact(Soft& soft, const Fact& fact, Instant now) {
     worker.windows.clear();
     worker.pulled.clear();
     worker.offer = {};
+    worker.text.emplace();
     worker.data_wanted = 0;
     // Before its first beat, too, a joiner has theta to download.
     if (joined->fresh) worker.windows[0] = WindowReport{};

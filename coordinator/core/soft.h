@@ -45,6 +45,7 @@ struct Soft {
       double waited = 0;   // The seconds for which that round awaited others.
       std::vector<double> seconds = {};  // The last few, without such waits.
     } syncs;
+    std::optional<TextReport> text;  // Absent after a restart, until it beats.
   };
   struct Round {
     Instant started_at;     // Opening or restart.

@@ -134,6 +134,7 @@ struct Apply {
     if (fact.fresh) {
       ForgetCarried(fact.worker);
       StartDataAgain(state, fact.worker);
+      worker.data.pieces.clear();
     }
     return absl::OkStatus();
   }

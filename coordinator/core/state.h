@@ -41,6 +41,7 @@ struct LeasedData {
   uint64_t end = 0;               // Behind its newest grant.
   uint64_t settled = 0;  // What is before it is folded, or was given back.
   uint64_t revoked = 0;  // What is before it may be trained by others.
+  std::vector<uint32_t> pieces;  // As in TextAssigned.
 
   friend bool operator==(const LeasedData&, const LeasedData&) = default;
 };
@@ -237,6 +238,7 @@ struct DataState {
   std::vector<uint64_t> trained_files;  // RunCreated gives them.
   // The model has trained on these, whether the data is leased or not.
   SourceTokens sources;
+  std::map<uint32_t, TextShard> shards;  // Of the run's text, by piece.
 
   friend bool operator==(const DataState&, const DataState&) = default;
 };

@@ -9,6 +9,7 @@
 #include "coordinator/core/quorum.h"
 #include "coordinator/core/round_wording.h"
 #include "coordinator/core/soft.h"
+#include "coordinator/core/text_pieces.h"
 
 namespace diloco {
 namespace {
@@ -149,6 +150,8 @@ RunView ViewFor(const Policy& policy, const State& state, const Soft& soft,
   view.drain = known->second.draining;
   view.data.revoked = known->second.data.revoked;
   view.data.grants = known->second.data.grants;
+  if (policy.text)
+    view.data.shards = ShardsToHold(state.data, known->second.data);
   view.probe = ProbeSlice(policy, state);
   if (state.eval.has_value()) {
     for (uint32_t i = 0; i < state.eval->slices.size(); ++i) {

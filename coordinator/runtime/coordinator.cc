@@ -13,6 +13,7 @@
 #include "coordinator/remote/leader/store_trials.h"
 #include "coordinator/runtime/recovery.h"
 #include "coordinator/runtime/served_files.h"
+#include "coordinator/runtime/served_text.h"
 #include "coordinator/runtime/settings_changes.h"
 #include "coordinator/runtime/status_board.h"
 #include "coordinator/runtime/uploads.h"
@@ -150,6 +151,12 @@ class CoordinatorImpl final : public Coordinator {
   }
   absl::StatusOr<ServedFile> FindFile(const Digest& digest) override {
     return files_.Find(digest);
+  }
+  absl::StatusOr<std::string> ReadText(const std::string& session,
+                                       const TextRange& range) override {
+    if (range.name.empty())
+      RETURN_IF_ERROR(sessions_.AskCaller(session, fencing()).status());
+    return text_.Read(range);
   }
   absl::StatusOr<VersionSource> DescribeVersion(
       std::optional<ModelName> name) override {
@@ -289,6 +296,7 @@ class CoordinatorImpl final : public Coordinator {
   std::atomic<bool> stopped_ = false;
   const std::unique_ptr<RunContext> run_;
   const ServedFiles files_;
+  ServedText text_{run_->options};
   Fence fence_;
   Sequencer sequencer_;
   StepQueue steps_;

@@ -35,6 +35,7 @@
 #include "common/protocol/join.h"
 #include "common/protocol/progress_report.h"
 #include "common/protocol/run_view.h"
+#include "common/protocol/text_range.h"
 #include "common/tensor/layout.h"
 #include "coordinator/core/data_balance.h"
 #include "coordinator/core/machine.h"
@@ -47,6 +48,7 @@
 namespace diloco {
 
 class Leadership;
+struct RunText;
 class TaskQueue;
 
 template <typename T>
@@ -147,6 +149,7 @@ struct StatusReport {
   SourceTokens sources = {};
   ModelVersion newest = {};  // As in State.
   double kept_share = 0;     // See WaitingWatch.
+  double seconds_left = 0;   // 0 if that is not known.
 };
 
 // Values for keys, or the start of the decay.
@@ -228,6 +231,8 @@ struct CoordinatorOptions {
   std::function<absl::Status(int64_t first, absl::Span<float>)> initial_theta;
   // Evaluation shard (uint16 ids), empty: no evaluation.
   std::string eval_shard;
+  std::shared_ptr<const std::string> eval_content;  // Instead of that file.
+  std::shared_ptr<const RunText> text;              // Null without data.text.
   // Each of policy.eval_sets has the path of the run's copy, which may be made
   // after the start, and that of the original.
   std::map<std::string, std::pair<std::string, std::string>> eval_set_paths;
@@ -259,6 +264,7 @@ struct CoordinatorOptions {
   std::function<void()> on_superseded;
   // Answers Admin.GetReport, on any thread. Null: the call is unimplemented.
   std::function<absl::StatusOr<std::string>()> report_json;
+  std::function<double()> seconds_left = [] { return 0.0; };  // For the status.
 };
 
 class Coordinator {
@@ -329,6 +335,8 @@ class Coordinator {
   virtual TaskQueue* tasks() = 0;
   // A file by digest: images, blobs, evaluation shard, tokenizer.
   virtual absl::StatusOr<ServedFile> FindFile(const Digest& digest) = 0;
+  virtual absl::StatusOr<std::string> ReadText(const std::string& session,
+                                               const TextRange& range) = 0;
   // What leads from nothing to a version, the newest by default, and what is to
   // be told of it, for exports. NOT_FOUND names the versions that are kept.
   virtual absl::StatusOr<VersionSource> DescribeVersion(

@@ -147,10 +147,11 @@ std::vector<HealthFinding> DataFindings(const Policy& policy,
   FindingList findings = FirstFew(Absences(policy, state));
   for (HealthFinding& finding : FirstFew(MixtureFindings(policy, state)))
     findings.push_back(std::move(finding));
-  for (HealthFinding& finding :
-       FirstFew(policy.files != nullptr ? LeasedRepeats(policy, state)
-                                        : LocalRepeats(state)))
-    findings.push_back(std::move(finding));
+  if (policy.files != nullptr)
+    std::ranges::move(LeasedRepeats(policy, state),
+                      std::back_inserter(findings));
+  std::ranges::move(FirstFew(LocalRepeats(state)),
+                    std::back_inserter(findings));
   return findings;
 }
 

@@ -30,13 +30,17 @@ struct HealthFinding {
     kMixture,
     kUnusedGpu,
     kCheckpoint,
-    kLaggingWorker
+    kLaggingWorker,
+    kText,
+    kStall,
+    kFailingJob
   };
   static constexpr const char* kNames[] = {
       "diverging",   "not_advancing",  "odd_worker",   "disk",
       "certificate", "store",          "waiting",      "stuck_worker",
       "absent_site", "repeating_data", "lost_version", "validation_rising",
-      "mixture",     "unused_gpu",     "checkpoint",   "lagging_worker"};
+      "mixture",     "unused_gpu",     "checkpoint",   "lagging_worker",
+      "text",        "stall",          "failing_job"};
 
   Kind kind = kDiverging;
   std::string worker;  // It is empty unless the finding is about one worker.

@@ -61,9 +61,13 @@ std::vector<HealthFinding> OfLeasedData(const Policy& policy,
         100 * (asked - short_by) / total, 100 * sources[i].weight));
   }
   if (misses.empty()) return {};
-  return {{HealthFinding::kMixture, "",
-           absl::StrCat("the mixture is not met: ", absl::StrJoin(misses, ", "),
-                        ", because ", WhyShort(state, sources[shortest]))}};
+  return {
+      {HealthFinding::kMixture, "",
+       absl::StrCat("the mixture is not met: ", absl::StrJoin(misses, ", "),
+                    ", because ",
+                    policy.text ? "the workers have not prepared enough of " +
+                                      Printable(sources[shortest].name)
+                                : WhyShort(state, sources[shortest]))}};
 }
 
 }  // namespace

@@ -8,7 +8,16 @@ namespace diloco {
 
 absl::StatusOr<ServedFiles> ServedFiles::Load(RunContext& run) {
   ServedFiles files(run);
-  if (!run.options.eval_shard.empty()) {
+  if (const auto& content = run.options.eval_content) {
+    FileSystem* const fs = run.options.fs;
+    const std::string path =
+        JoinPath(run.options.state_dir, "inputs/served/valid.npy");
+    if (ReadFile(fs, path).value_or("") != *content) {
+      RETURN_IF_ERROR(fs->CreateDirs(DirName(path)));
+      RETURN_IF_ERROR(WriteFileAtomic(fs, path, *content));
+    }
+    ASSIGN_OR_RETURN(files.eval_shard_, files.Add(path));
+  } else if (!run.options.eval_shard.empty()) {
     ASSIGN_OR_RETURN(files.eval_shard_, files.Add(run.options.eval_shard));
   }
   for (const auto& [name, path] : run.options.tokenizer_files) {

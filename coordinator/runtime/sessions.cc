@@ -16,6 +16,13 @@ namespace diloco {
 
 namespace {
 
+RunSettings SettingsFor(const SettingsView& settings,
+                        const WorkerState& worker) {
+  RunSettings run = settings.run;
+  if (settings.policy.text) run.leased_data = IsLeased(settings.policy, worker);
+  return run;
+}
+
 // Earlier releases did not record a worker's sources.
 void WarnOfUnknownMixture(const State& state, const WorkerJoined& joined) {
   const auto worker = state.workers.find(joined.worker);
@@ -138,6 +145,7 @@ void Sessions::Admit(const JoinEvent& event, const Done<JoinReply>& done) {
     progress_[worker].state.clear();  // It was of the session before.
     progress_[worker].peer.clear();
     progress_[worker].store_trouble.clear();
+    progress_[worker].text.reset();
     const uint64_t revoked =
         it->second.data.revoked * joined.data.window_tokens;
     const std::vector<DataStage>& stages = it->second.stages;
@@ -147,7 +155,7 @@ void Sessions::Admit(const JoinEvent& event, const Done<JoinReply>& done) {
     done(JoinReply{
         .fencing = fence_.fencing(),
         .session = it->second.session,
-        .settings = settings.run,
+        .settings = SettingsFor(settings, it->second),
         .settings_digest = joined.settings_digest,
         .lease = settings.policy.lease,
         .beat_every = BeatInterval(settings.policy),
@@ -186,7 +194,8 @@ RunView Sessions::MakeView(const std::string& worker) {
   }
   view.folded_tokens = state.folded_tokens;
   view.settings_revision = run_.settings.in_force()->revision;
-  view.settings = run_.settings.in_force()->run;
+  view.settings =
+      SettingsFor(*run_.settings.in_force(), state.workers.at(worker));
   // The core knows of no disk.
   const std::string trouble = write_trouble_();
   if (!trouble.empty()) {
@@ -220,9 +229,11 @@ void Sessions::TakeBeat(const std::string& worker,
   beat.offer = progress.offer;
   beat.sync_round = progress.sync_round;
   beat.sync_seconds = progress.sync_seconds;
-  // A new offer may be all that a round is waiting for.
-  const bool offers = beat.offer.has_value() &&
-                      beat.offer != sequencer_.soft().workers[worker].offer;
+  beat.text = progress.text;
+  // A new offer or shard may be all that a round is waiting for.
+  const Soft::Worker& before = sequencer_.soft().workers[worker];
+  const bool offers = (beat.offer.has_value() && beat.offer != before.offer) ||
+                      (beat.text.has_value() && beat.text != before.text);
   if (const absl::Status held = CheckHeld(beat); !held.ok()) {
     return done(held);
   }

@@ -125,7 +125,7 @@ StatusReport StatusBoard::MakeStatus() const {
   report.phase_reason = state.finished ? state.finish_reason : view.notice;
   report.batch_tokens = policy.batch_tokens;
   if (policy.files != nullptr) {
-    report.data = {BalanceOfData(state), ReachOfData(state, *policy.files),
+    report.data = {BalanceOfData(state), ReachOfData(policy, state),
                    static_cast<uint32_t>(policy.files->size()), policy.seq_len};
   }
   for (uint32_t f = 0; f < state.fragments.size(); ++f) {

@@ -67,6 +67,13 @@ void StuckFindings::Observe(const std::vector<WorkerReport>& workers,
                         "). Check the space and the permissions of its scratch "
                         "directory")});
     }
+    if (progress.text.has_value() && !progress.text->trouble.empty()) {
+      findings_.push_back(
+          {HealthFinding::kText, worker.name,
+           absl::StrCat("worker ", worker.name,
+                        " cannot prepare some of the text, and keeps trying: ",
+                        progress.text->trouble)});
+    }
     if (!progress.store_trouble.empty()) {
       findings_.push_back(
           {HealthFinding::kStore, worker.name,

@@ -105,6 +105,20 @@ absl::StatusOr<v1::IdentityList> Serve(AccessControl& access, const Gate&,
   return list;
 }
 
+void AddAdvice(const CoordinatorOptions&, google::protobuf::Message*) {}
+
+void AddAdvice(const CoordinatorOptions& run, v1::InviteReply* reply) {
+  std::string data = " --shard 'data/train-*.bin'";
+  if (run.policy.files != nullptr) {
+    data = run.policy.text ? "" : " --data-dir data";
+  } else if (run.policy.eval_every == 0 && !run.tokenizer_files.empty()) {
+    data = " --text corpus";
+  }
+  reply->set_worker_command(run.settings.model.named_tensors
+                                ? "python train.py"
+                                : "diloco-worker run" + data + " --ranks auto");
+}
+
 }  // namespace
 
 template <typename Request, typename Response>
@@ -121,8 +135,11 @@ grpc::ServerUnaryReactor* AccessService::Handle(
         if constexpr (std::is_same_v<Request, v1::EnrolRequest>) {
           RETURN_IF_ERROR(gate.Audited(access->CheckSecret(request.secret())));
         }
-        const Done<Response> done = Answer<Response>(
-            call, [response](const Response& reply) { *response = reply; });
+        const Done<Response> done =
+            Answer<Response>(call, [this, response](const Response& reply) {
+              *response = reply;
+              AddAdvice(context_.coordinator->options(), response);
+            });
         return signer_.Run([access, gate, request, done] {
           // The caller may have been revoked while it waited.
           const absl::Status admitted = gate.Admit();

@@ -22,7 +22,7 @@ DILOCO_FIELDS(StatusReport::Fragment, (open_round, AS, round), version, digest,
               leased, delivered, folding, opened_because, late,
               (awaited, APART), (due_step, APART));
 DILOCO_FIELDS(DataBalance, folded, held, away, returned);
-DILOCO_FIELDS(DataReach, epoch, windows, left, unreachable);
+DILOCO_FIELDS(DataReach, epoch, windows, left, unreachable, text, unprepared);
 DILOCO_FIELDS(StatusReport::Data, (balance, FLAT), (reach, FLAT), files,
               window_tokens);
 DILOCO_FIELDS(StatusReport, fencing, run, phase, phase_reason, folded_tokens,
@@ -33,7 +33,7 @@ DILOCO_FIELDS(StatusReport, fencing, run, phase, phase_reason, folded_tokens,
               last_sequence, (not_ready, AS, not_ready_reason),
               (reserved_bytes, APART), settings_digest, settings_revision,
               (health, APART), data, whole_rounds, idle_guards, schedule,
-              sources, (newest, APART), kept_share);
+              sources, (newest, APART), kept_share, seconds_left);
 DILOCO_FIELDS(SettingsReport, fencing, revision, in_force, accepted);
 
 void EncodeStatus(const StatusReport& report, v1::StatusResponse* out) {

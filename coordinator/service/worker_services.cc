@@ -100,6 +100,11 @@ class BlobService final : public v1::Blob::CallbackService {
       v1::FinishUploadResponse* response) override {
     return HandleWorker(context_, *context, "FinishUpload", *request, response);
   }
+  grpc::ServerUnaryReactor* ReadText(grpc::CallbackServerContext* context,
+                                     const v1::ReadTextRequest* request,
+                                     v1::ReadTextResponse* response) override {
+    return HandleWorker(context_, *context, "ReadText", *request, response);
+  }
   grpc::ServerWriteReactor<v1::ReadChunk>* Read(
       grpc::CallbackServerContext* context,
       const v1::ReadRequest* request) override {

@@ -8,6 +8,7 @@
 #include "absl/strings/str_format.h"
 #include "common/base/ids.h"
 #include "common/base/status_macros.h"
+#include "common/corpus/run_text.h"
 #include "common/data/fingerprint.h"
 #include "coordinator/config/derived.h"
 #include "coordinator/config/leased_files.h"
@@ -37,6 +38,15 @@ absl::Status ReadLeasedFiles(FileSystem* fs, const std::string& dir,
         JoinPath(dir, kSettingsFile) +
         " is missing or empty; put it back from a backup");
   if (settings["data.assignment"] != "leased") return absl::OkStatus();
+  if (settings.contains("data.text")) {
+    ASSIGN_OR_RETURN(const RunText text, LoadRunText(fs, SavedTextDir(dir)));
+    if (Sha256(text.json).ToHex() != settings["data.text"])
+      return absl::DataLossError(
+          SavedTextDir(dir) +
+          " is not the recipe that the run began with; put that back");
+    trunk.files = PiecesAsFiles(text.recipe, /*seq_len=*/1);
+    return absl::OkStatus();
+  }
   ASSIGN_OR_RETURN(const std::string path, SavedManifest(fs, dir));
   ASSIGN_OR_RETURN(const DatasetManifest manifest, ReadManifest(fs, path));
   if (Sha256(ReadFile(fs, path).value_or("")).ToHex() !=
@@ -132,7 +142,8 @@ RunContinued Continuation(const Trunk& trunk, bool keeps_data,
       if (files.contains(file)) kept.files.push_back(files.at(file));
     }
     std::ranges::sort(kept.files);
-    if (!keeps_data || !trunk.files.empty()) continue;
+    if (!keeps_data || (!trunk.files.empty() && worker.stages.empty()))
+      continue;
     kept.data_end = worker.data_end;
     kept.stages = worker.stages;
   }
@@ -292,10 +303,16 @@ absl::Status PlanContinuation(FileSystem* fs, const ForkRequest& request,
     fact.progress = trunk.stage.schedule.progress;
   }
   fact.same_text =
-      reorders.empty() && FirstDifference(trunk.stage.values, own,
-                                          {"data.manifest", "data.mixture"})
-                              .empty();
+      reorders.empty() &&
+      FirstDifference(trunk.stage.values, own,
+                      {"data.manifest", "data.text", "data.mixture"})
+          .empty();
   plan.records.emplace_back(std::move(fact));
+  for (const auto& [piece, shard] : trunk.state.data.shards) {
+    if (files.contains(piece))
+      plan.records.emplace_back(
+          TextPrepared{"", {files.at(piece), shard.tokens, shard.fingerprint}});
+  }
   RETURN_IF_ERROR(RecordChanges(fs, changes.inherited, request.by,
                                 "as in the trunk", trunk, plan));
   return RecordChanges(fs, changes.cooldown, request.by, kCooldownReason, trunk,

@@ -65,7 +65,9 @@ absl::StatusOr<CoordinatorOptions> OptionsOfRun(FileSystem* fs,
     };
   }
   if (config.eval.shard.has_value()) {
-    options.eval_shard = config.eval.shard->path;
+    options.eval_content = config.eval.shard->content;
+    if (options.eval_content == nullptr)
+      options.eval_shard = config.eval.shard->path;
     options.bytes_per_token = config.data.bytes_per_token;
   }
   for (const auto& [name, set] : config.eval.sets) {
@@ -75,6 +77,7 @@ absl::StatusOr<CoordinatorOptions> OptionsOfRun(FileSystem* fs,
   for (const std::string& path : ExportFilesOf(fs, config)) {
     options.tokenizer_files.push_back({FlatFileName(path), path});
   }
+  options.text = config.data.text;
   options.model_json = ModelJson(config.model);
   return options;
 }

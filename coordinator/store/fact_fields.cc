@@ -128,6 +128,8 @@ DILOCO_RECORD(SettingsChanged, settings_changed, revision, changes, from_round,
 DILOCO_RECORD(LeaseAdded, lease_added, fragment, round, lease, reason);
 DILOCO_RECORD(DataLeased, data_leased, worker, (grant, FLAT), window_tokens);
 DILOCO_RECORD(DataReclaimed, data_reclaimed, worker);
+DILOCO_RECORD(TextAssigned, text_assigned, worker, pieces);
+DILOCO_RECORD(TextPrepared, text_prepared, worker, (shard, FLAT));
 DILOCO_RECORD(SnapshotWritten, snapshot_written, fragment, version, theta_image,
               momentum_image);
 DILOCO_RECORD(UpdatesRequested, updates_requested, fragment, round, workers);

@@ -16,7 +16,7 @@ namespace {
 
 // Raise it when a struct in the summary changes, or what Evolve makes of a
 // record.
-constexpr int kLayout = 7;
+constexpr int kLayout = 8;
 
 // A structured binding must name every member, so a new one fails to compile.
 #define DILOCO_MEMBERS(Type, ...) \
@@ -50,10 +50,10 @@ DILOCO_MEMBERS(KeptModel, model, reasons)
 DILOCO_MEMBERS(ModelVersion, version, fragments, round)
 DILOCO_MEMBERS(DataStage, begin, seq_len, seed, sources, exact)
 DILOCO_MEMBERS(StageSource, name, weight, id, sequences, files)
-DILOCO_MEMBERS(LeasedData, files, grants, end, settled, revoked)
+DILOCO_MEMBERS(LeasedData, files, grants, end, settled, revoked, pieces)
 DILOCO_MEMBERS(DataGrant, first, ranges)
 DILOCO_MEMBERS(DataState, window_tokens, files, mixed, returned, folded,
-               trained_files, sources)
+               trained_files, sources, shards)
 DILOCO_MEMBERS(FragmentState, version, digest, former, last_round, first_round,
                due_step, folded_tokens, voids, windows, norms, open, folding,
                last_committed, last_refused, seen, norm_history, highest_norm,

@@ -10,6 +10,7 @@ if(NOT patchelf OR NOT dpkg_query)
 endif()
 
 set(prefix ${CPACK_TEMPORARY_DIRECTORY})
+file(REMOVE_RECURSE ${prefix}/libexec/dilococtl)
 file(GLOB binaries ${prefix}/bin/diloco-coordinator ${prefix}/bin/dilococtl ${prefix}/libexec/diloco/*)
 # The C runtime must be the host's, which its GPU driver uses too. LibTorch brings libgomp. Arrow is
 # already installed.

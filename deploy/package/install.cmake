@@ -5,7 +5,24 @@ set(DILOCO_COMPONENTS dilococtl diloco-coordinator)
 set(DILOCO_BUNDLE_CONDA "" CACHE PATH
   "The conda environment whose libraries the wheel and the tarball carry (preset portable sets it)")
 
+function(install_text_plugins component plugin_dir library_dir)
+  install(TARGETS diloco_sentencepiece DESTINATION ${plugin_dir} COMPONENT ${component})
+  if(TARGET diloco_arrow)
+    get_target_property(libraries diloco_arrow ARROW_LIBRARIES)
+    install(TARGETS diloco_arrow DESTINATION ${plugin_dir} COMPONENT ${component})
+    install(FILES ${libraries} DESTINATION ${library_dir} COMPONENT ${component})
+    install(DIRECTORY ${DILOCO_ARROW}/licenses/
+      DESTINATION share/doc/${component}/arrow COMPONENT ${component})
+  endif()
+endfunction()
+
 install(TARGETS dilococtl DESTINATION bin COMPONENT dilococtl)
+if(DILOCO_BUILD_WORKER_TORCH)
+  # A coordinator's machine needs no worker package. The tarball and the wheel drop this copy.
+  install_text_plugins(dilococtl libexec/dilococtl libexec/dilococtl)
+else()
+  install_text_plugins(dilococtl libexec/diloco lib/diloco)
+endif()
 
 install(TARGETS diloco-coordinator DESTINATION bin COMPONENT diloco-coordinator)
 install(FILES ${deploy}/systemd/diloco-coordinator.service
@@ -22,7 +39,7 @@ install(DIRECTORY ${deploy}/prometheus ${deploy}/grafana
 if(DILOCO_BUILD_WORKER_TORCH)
   list(APPEND DILOCO_COMPONENTS diloco-worker)
   # The worker looks for diloco-simulate and its plug-ins in its own directory.
-  install(TARGETS diloco_sentencepiece DESTINATION libexec/diloco COMPONENT diloco-worker)
+  install_text_plugins(diloco-worker libexec/diloco lib/diloco)
   # install(TARGETS) would pad their RUNPATH in the build tree with an empty entry,
   # which loads libraries from the working directory.
   foreach(program diloco-worker diloco-simulate)

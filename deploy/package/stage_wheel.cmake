@@ -6,7 +6,7 @@ foreach(component IN LISTS components)
   execute_process(COMMAND_ERROR_IS_FATAL ANY
     COMMAND ${CMAKE_COMMAND} --install ${build} --component ${component} --prefix ${prefix} --strip)
 endforeach()
-file(REMOVE_RECURSE ${prefix}/lib/systemd)
+file(REMOVE_RECURSE ${prefix}/lib/systemd ${prefix}/libexec/dilococtl)
 if(NOT "diloco-worker" IN_LIST components)
   foreach(name diloco-worker diloco-libtorch)
     file(COPY_FILE ${build}/package/no-worker ${prefix}/bin/${name})

@@ -9,9 +9,9 @@
 #include "common/model/hf_directory.h"
 #include "common/model/named_tensors.h"
 #include "common/model/tensor_file.h"
+#include "common/text/dataset_card.h"
+#include "common/text/dataset_directory.h"
 #include "tests/fuzz/pieces.h"
-#include "worker/tools/dataset_card.h"
-#include "worker/tools/dataset_directory.h"
 
 namespace diloco::fuzz {
 namespace {
@@ -46,7 +46,7 @@ void FuzzHub(const Pieces& input) {
       CheckStaysInside(file);
   }
   if (const auto page = ParseTreeReply(input[0], input[1]); page.ok()) {
-    for (const std::string& file : page->files) CheckStaysInside(file);
+    for (const auto& [file, bytes] : page->files) CheckStaysInside(file);
     DILOCO_CHECK(page->next_query.empty() || page->next_query[0] == '?');
   }
   FaultFileSystem fs;

@@ -8,11 +8,11 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/io/crc32c.h"
+#include "common/text/unfinished.h"
 #include "coordinator/access/registry_file.h"
 #include "coordinator/cli/tensorboard.h"
 #include "coordinator/history/history_file.h"
 #include "tests/fuzz/pieces.h"
-#include "worker/tools/unfinished.h"
 #include "worker/update/identity.h"
 
 namespace diloco::fuzz {

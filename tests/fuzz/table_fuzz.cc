@@ -2,8 +2,8 @@
 // encodings. The first byte chooses the file's name and encoding. The pieces
 // are the field and the file.
 #include "common/base/utf8.h"
+#include "common/text/documents.h"
 #include "tests/fuzz/pieces.h"
-#include "worker/tools/documents.h"
 
 namespace diloco::fuzz {
 namespace {

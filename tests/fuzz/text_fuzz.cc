@@ -1,8 +1,8 @@
 // Packed text and JSON lines: an error, or documents. The first byte chooses
 // the form.
 #include "common/base/utf8.h"
+#include "common/text/documents.h"
 #include "tests/fuzz/fuzz_input.h"
-#include "worker/tools/documents.h"
 
 using namespace diloco;  // NOLINT
 

@@ -1,8 +1,8 @@
 // A tokenizer.json, and behind a NUL the text to encode with it: refused, or
 // ids within its size that decode to text.
 #include "common/base/utf8.h"
+#include "common/tokenizer/hugging_face_tokenizer.h"
 #include "tests/fuzz/fuzz_input.h"
-#include "worker/data/hugging_face_tokenizer.h"
 
 using namespace diloco;  // NOLINT
 

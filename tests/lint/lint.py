@@ -21,7 +21,9 @@ CODE_SUFFIXES = (".h", ".cc", ".cu", ".py", ".proto", ".cmake", ".sh")
 COMMON_NO_RPC = ["common/base", "common/io", "common/config", "common/tensor",
                  "common/model", "common/metrics", "common/data",
                  "common/protocol", "common/security", "common/flags", "common/hub",
-                 "common/bucket"]
+                 "common/bucket", "common/tokenizer", "common/text", "common/corpus"]
+BELOW_TEXT = ["common/base", "common/io", "common/config", "common/data", "common/model",
+              "common/hub"]
 # These see protobuf messages, but not gRPC.
 MESSAGES = COMMON_NO_RPC + ["common/wire", "common/transfer"]
 COMMON = MESSAGES + ["common/rpc"]
@@ -39,6 +41,11 @@ MAY_INCLUDE = {
     "common/bucket": ["common/base", "common/io", "common/tensor", "common/hub",
                       "common/security"],
     "common/hub": ["common/base", "common/io", "common/config", "common/model"],
+    "common/tokenizer": BELOW_TEXT + ["common/tokenizer/sentencepiece"],
+    "common/tokenizer/sentencepiece": [],
+    "common/text": BELOW_TEXT + ["common/tokenizer", "common/text/arrow"],
+    "common/text/arrow": [],
+    "common/corpus": BELOW_TEXT + ["common/tokenizer", "common/text"],
     "common/protocol": ["common/base", "common/io", "common/data", "common/tensor",
                         "common/config"],
     "common/wire": ["common/base", "common/io", "common/data", "common/tensor",
@@ -91,8 +98,7 @@ MAY_INCLUDE = {
         "coordinator/core", "coordinator/history", "coordinator/runtime", "coordinator/web"],
     "worker/core": ["common/base", "common/io", "common/data",
                     "common/tensor", "common/config", "common/protocol"],
-    "worker/data": COMMON_NO_RPC + ["worker/data/sentencepiece"],
-    "worker/data/sentencepiece": [],
+    "worker/data": COMMON_NO_RPC,
     "worker/update": COMMON_NO_RPC + ["common/wire", "worker/core"],
     "worker/sync": COMMON_NO_RPC + ["worker/core", "worker/update"],
     "worker/train": COMMON_NO_RPC + [
@@ -112,10 +118,8 @@ MAY_INCLUDE = {
     "worker/runtime": COMMON_NO_RPC + [
         "worker/core", "worker/data", "worker/update", "worker/train",
         "worker/transport", "worker/sync"],
-    "worker/tools/arrow": [],
     "worker/tools": COMMON + [
         "worker/island", "worker/train/island",
-        "worker/tools/arrow",
         "worker", "worker/core", "worker/data", "worker/update",
         "worker/train", "worker/train/cpu", "worker/runtime", "worker/sync"],
     # A whole run in one process: both sides, without gRPC between them.

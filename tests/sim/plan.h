@@ -120,6 +120,7 @@ struct Plan {
   std::vector<Instant> start;  // By worker: when its process first starts.
   // By worker: of the policy's training files those that it holds.
   std::vector<std::vector<Digest>> files;
+  std::vector<TextShard> shards;  // What the pieces become, in a run with text.
   absl::Duration checkpoint_every;
   absl::Duration nominal;     // What the run takes when nothing goes wrong.
   std::vector<Fault> faults;  // In the order of time.

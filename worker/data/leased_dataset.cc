@@ -100,6 +100,18 @@ void LeasedDataset::Use(const std::vector<uint32_t>& numbers,
   }
 }
 
+void LeasedDataset::Add(uint32_t index, TokenFile file, const Digest& digest) {
+  const uint64_t windows = WindowsOf(file.tokens(), options_.seq_len);
+  by_number_[index] = files_.size();
+  files_.push_back({std::move(file), digest, 0, windows});
+}
+
+void LeasedDataset::Remove(uint32_t index) {
+  const size_t at = by_number_.extract(index).mapped();
+  files_.erase(files_.begin() + static_cast<ptrdiff_t>(at));
+  for (auto& [other, place] : by_number_) place -= place > at ? 1 : 0;
+}
+
 const LeasedDataset::File* LeasedDataset::FindFile(uint32_t index) const {
   const auto found = by_number_.find(index);
   return found == by_number_.end() ? nullptr : &files_[found->second];

@@ -47,6 +47,11 @@ class LeasedDataset {
 
   // `numbers`: that of each file in the run, from 1 on; 0: not in it.
   void Use(const std::vector<uint32_t>& numbers, const DatasetOptions& options);
+  // A dataset that was not opened gets the run's files one by one. No grant may
+  // need a file while that is added or removed.
+  LeasedDataset() = default;
+  void Add(uint32_t index, TokenFile file, const Digest& digest);
+  void Remove(uint32_t index);
   // What may be drawn from now on; grants follow each other.
   void SetGrants(const std::vector<DataGrant>& grants);
   // Whether windows [cursor, cursor + count) of the stream are leased.
@@ -79,7 +84,6 @@ class LeasedDataset {
     std::vector<Permutation> orders;  // By range; empty without the file.
   };
 
-  LeasedDataset() = default;
   absl::Status ReadWindow(const File& file, uint64_t index,
                           absl::Span<int32_t> out,
                           std::vector<uint8_t>* ends) const;

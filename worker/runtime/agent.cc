@@ -14,6 +14,7 @@ namespace diloco {
 namespace {
 
 constexpr absl::Duration kIdleWait = absl::Seconds(5);
+constexpr absl::Duration kShardWait = absl::Milliseconds(20);
 constexpr absl::Duration kRetryWait = absl::Milliseconds(500);
 // A call that fails may be a line that broke; a second one tells.
 constexpr absl::Duration kSecondCall = absl::Milliseconds(300);
@@ -112,6 +113,7 @@ absl::Status Agent::JoinRun(bool fresh) {
       membership_.Join(steps_.data(), fresh,
                        std::max(steps_.cursor(), checkpoints_.found_cursor())));
   if (membership_.lineage() != lineage) DropHeld();
+  s_.progress.text.reset();  // A fork may number the pieces differently.
   s_.Report("starting");
   s_.link->Start();
   return absl::OkStatus();
@@ -236,6 +238,7 @@ absl::Status Agent::Loop() {
       continue;
     }
     RETURN_IF_ERROR(membership_.Follow(*view));
+    RETURN_IF_ERROR(steps_.FollowText(*view));
     if (steps_.FollowData(*view)) HoldNothing();
     const Instant begin = s_.options.clock->Now();
     absl::Status status = CollectJobs(*view, *leaving);
@@ -399,10 +402,17 @@ absl::Status Agent::Perform(const Action& action, const RunView& view) {
       break;
     case Kind::kWait: {
       s_.Report("waiting");
-      if (action.wants_data) s_.link->BeatNow();
-      s_.link->WaitForChange(view.revision,
-                             std::min(kIdleWait, idle_.TimeLeft(begin)));
+      const bool polls = steps_.prepares_text();
+      if (action.wants_data &&
+          (std::exchange(asked_in_view_, view.revision) != view.revision ||
+           !polls))
+        s_.link->BeatNow();
+      s_.link->WaitForChange(
+          view.revision,
+          std::min(polls ? kShardWait : kIdleWait, idle_.TimeLeft(begin)));
       const absl::Duration waited = s_.options.clock->Now() - begin;
+      if (action.wants_data)
+        s_.metrics.data_wait_seconds->Increment(absl::ToDoubleSeconds(waited));
       if (s_.Pipelined() &&
           std::ranges::any_of(s_.local.fragments, &HeldFragment::busy)) {
         s_.progress.transfer_seconds += absl::ToDoubleSeconds(waited);

@@ -98,6 +98,7 @@ class Agent {
   // How long training stood still since the last merge.
   absl::Duration stalled_;
   std::string last_reason_;
+  uint64_t asked_in_view_ = 0;  // The revision at the last request for data.
 };
 
 }  // namespace diloco

@@ -10,6 +10,7 @@
 #include "common/config/run_settings.h"
 #include "common/data/data_range.h"
 #include "common/data/data_stage.h"
+#include "common/protocol/run_view.h"
 #include "worker/sync/batch.h"
 
 namespace diloco {
@@ -41,6 +42,12 @@ class BatchSource {
   // Sets the ranges that may be read from now on, in a run that leases its
   // data.
   virtual void SetGrants(const std::vector<DataGrant>&) {}
+  // A source that takes the run's text gets these calls instead. They start to
+  // make the shards of `view`, and say how far that is.
+  virtual bool takes_text() const { return false; }
+  virtual absl::StatusOr<TextReport> FollowText(const DataView&) {
+    return TextReport();
+  }
   virtual bool Has(uint64_t, int64_t) const { return true; }
   // Reads `windows` sequences from position `cursor`, the number of sequences
   // drawn so far. Has must be true for them.

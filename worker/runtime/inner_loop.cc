@@ -78,6 +78,21 @@ int64_t InnerSteps::BatchWindows() const {
          static_cast<int64_t>(train.seq_len);
 }
 
+absl::Status InnerSteps::FollowText(const RunView& view) {
+  if (!data_->takes_text()) return absl::OkStatus();
+  ASSIGN_OR_RETURN(TextReport report, data_->FollowText(view.data));
+  prepares_text_ =
+      report.ready.size() + report.failed.size() < view.data.shards.size();
+  if (report.ready.size() > kMostAssignedPieces)
+    report.ready.erase(report.ready.begin(),
+                       report.ready.end() - kMostAssignedPieces);
+  if (s_.progress.text == report) return absl::OkStatus();
+  s_.progress.text = std::move(report);
+  s_.link->SetProgress(s_.progress);
+  s_.link->BeatSoon();
+  return absl::OkStatus();
+}
+
 bool InnerSteps::FollowData(const RunView& view) {
   if (!s_.joined.settings.leased_data) return false;
   data_->SetGrants(view.data.grants);

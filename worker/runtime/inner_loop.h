@@ -35,6 +35,9 @@ class InnerSteps {
   // Applies the data leases of `view`. Returns true if steps were made on data
   // that has been reassigned to other workers; the caller must drop them.
   bool FollowData(const RunView& view);
+  // Has the shards of `view` made, and reports each new one at once.
+  absl::Status FollowText(const RunView& view);
+  bool prepares_text() const { return prepares_text_; }
   // Makes the next heartbeats request enough data for `steps` steps.
   void WantData(uint32_t steps);
 
@@ -57,6 +60,7 @@ class InnerSteps {
   std::optional<DrawPlan> plan_;
   std::set<std::string> repeats_;  // These have been logged.
   uint64_t cursor_ = 0;
+  bool prepares_text_ = false;
   uint32_t ramp_left_ = 0;
   uint32_t skipped_in_a_row_ = 0;
   Instant last_log_;

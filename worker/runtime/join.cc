@@ -77,6 +77,7 @@ absl::Status RunMembership::Join(const BatchSource& data, bool fresh,
   call.data_files = data.files();
   call.sources = data.sources();
   call.data_cursor = cursor;
+  call.takes_text = data.takes_text();
   call.tensors = s_.options.tensors;
   Backoff backoff;
   Instant give_up = s_.options.clock->Now() + s_.options.connect_timeout;

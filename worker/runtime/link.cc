@@ -160,6 +160,12 @@ void Link::SetProgress(const ProgressReport& report) {
   progress_ = report;
 }
 
+void Link::BeatSoon() {
+  MutexLock lock(&mu_);
+  beat_now_ = true;
+  changed_.SignalAll();
+}
+
 void Link::BeatNow() {
   ProgressReport report;
   {

@@ -82,6 +82,8 @@ class Link {
   void SetProgress(const ProgressReport& report);
   // Sends the current progress at once; `away` tells what came of it.
   void BeatNow();
+  // Does the same on the heartbeat's thread.
+  void BeatSoon();
   // Once all parts of an update are added, a heartbeat offers them at once, and
   // later ones repeat the offer until the round's first part closes.
   void AddToOffer(uint64_t round, uint32_t fragment, const OfferedPart& part);

@@ -219,7 +219,7 @@ absl::StatusOr<std::unique_ptr<BatchSource>> OpenShardSource(
 
 absl::StatusOr<std::unique_ptr<BatchSource>> OpenMixedSource(
     FileSystem* fs, const Weights& mixture, TokenFormat format,
-    const std::string& worker) {
+    const std::string& worker, const std::string& name) {
   std::vector<ShardSource::Part> parts;
   std::string made_with;
   for (const auto& [path, weight] : mixture) {
@@ -240,7 +240,7 @@ absl::StatusOr<std::unique_ptr<BatchSource>> OpenMixedSource(
       DILOCO_LOG(WARNING) << warning;
     }
     RETURN_IF_ERROR(CheckSameTokenizer(shards, &made_with));
-    OfferedSource offer = {path, weight};
+    OfferedSource offer = {name.empty() ? path : name, weight};
     for (const TokenShard& shard : shards)
       RETURN_IF_ERROR(AddToOffer(shard.file, offer));
     parts.push_back({std::move(offer), std::move(shards)});

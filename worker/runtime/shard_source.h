@@ -22,10 +22,11 @@ absl::StatusOr<std::unique_ptr<BatchSource>> OpenShardSource(
     FileSystem* fs, const std::string& path, TokenFormat format,
     const std::string& worker);
 // The same of several, each of which gives the share of all windows that its
-// weight says (MixedOrder), and begins again when it is used up.
+// weight says (MixedOrder), and begins again when it is used up. Reports
+// show `name`, if given, instead of a path.
 absl::StatusOr<std::unique_ptr<BatchSource>> OpenMixedSource(
     FileSystem* fs, const Weights& mixture, TokenFormat format,
-    const std::string& worker);
+    const std::string& worker, const std::string& name = "");
 // The training files of the dataset.json in `dir`; a run that leases nothing
 // takes one only, so there must not be more.
 absl::StatusOr<std::unique_ptr<BatchSource>> OpenDirectorySource(

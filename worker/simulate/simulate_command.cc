@@ -430,6 +430,11 @@ absl::Status RunAll(const Arguments& a, const Simulator& simulate) {
         "model.from is a safetensors file, which only Python workers can "
         "train; simulate a built-in model instead");
   }
+  if (!loaded.config.data.texts.empty()) {
+    return absl::InvalidArgumentError(
+        "simulate needs shards. Make some with diloco-worker tokenize "
+        "--max-tokens N, and replace data.text with their data.manifest");
+  }
   for (const std::string& warning : loaded.warnings) {
     absl::FPrintF(stderr, "%s\n", warning);
   }

@@ -224,6 +224,8 @@ class SimulatedTransport final : public Transport {
       case Method::kSendSlices:
         return {Message::kFinish,
                 To<SendSlicesRequest, SendSlicesResponse>(request)};
+      case Method::kReadText:
+        return {Message::kRead, To<ReadTextRequest, ReadTextResponse>(request)};
       case Method::kLocateFile:
         break;
     }

@@ -12,10 +12,7 @@ else()
     EXCLUDE ${needs_torch}
     PRECOMPILED hot)
 endif()
-find_package(Iconv REQUIRED)  # In a conda environment, it is a library of its own.
-target_link_libraries(worker_tools PRIVATE
-  common_flags common_hub yaml-cpp Iconv::Iconv PkgConfig::ZSTD ZLIB::ZLIB ${CMAKE_DL_LIBS})
-add_subdirectory(arrow)
+target_link_libraries(worker_tools PRIVATE common_flags)
 if(DILOCO_BUILD_WORKER_TORCH)
   target_link_libraries(worker_tools INTERFACE $<LINK_ONLY:common_rpc>)  # For doctor.
 endif()

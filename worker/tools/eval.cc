@@ -20,13 +20,13 @@
 #include "common/model/tokenizer_files.h"
 #include "common/model/tokenizer_ids.h"
 #include "common/tensor/layout.h"
+#include "common/text/documents.h"
+#include "common/text/text_inputs.h"
+#include "common/tokenizer/tokenizer.h"
 #include "worker/data/token_dataset.h"
-#include "worker/data/tokenizer.h"
 #include "worker/tools/bytes_per_token.h"
-#include "worker/tools/documents.h"
 #include "worker/tools/flags.h"
-#include "worker/tools/marker_finder.h"
-#include "worker/tools/text_inputs.h"
+#include "worker/tools/text_flags.h"
 #include "worker/train/evaluator.h"
 
 namespace diloco {
@@ -77,93 +77,16 @@ absl::StatusOr<Windows> OfShard(FileSystem* fs, const EvalOptions& options,
   return windows;
 }
 
-class TextEncoder {
- public:
-  explicit TextEncoder(const Tokenizer& tokenizer)
-      : tokenizer_(tokenizer), markers_(tokenizer) {}
-
-  // `ends`: as tokenize ends a document.
-  absl::Status Add(const std::string& where,
-                   const absl::StatusOr<DocumentText>& read, bool ends) {
-    if (!read.ok()) return WithContext(read.status(), where);
-    if (read->text.empty()) return absl::OkStatus();
-    if (!read->repaired.empty() && ++repaired_ == 1) {
-      DILOCO_LOG(WARNING) << where << ": " << read->repaired
-                          << "; replacing all such bytes with U+FFFD";
-    }
-    const std::string warning =
-        marker_reported_ ? "" : markers_.Warning(read->text);
-    if (!warning.empty()) {
-      marker_reported_ = true;
-      DILOCO_LOG(WARNING) << where << ": " << warning
-                          << "; for chat data, run tokenize --special-tokens "
-                             "and pass its shard as --data";
-    }
-    const std::optional<int32_t> eos = tokenizer_.eos_id();
-    const std::string text =
-        absl::StrCat(read->text, ends && !eos.has_value() ? "\n" : "");
-    ASSIGN_OR_RETURN(const std::vector<int32_t> more, tokenizer_.Encode(text));
-    ids.insert(ids.end(), more.begin(), more.end());
-    if (ends && eos.has_value()) ids.push_back(*eos);
-    bytes += text.size();
-    return absl::OkStatus();
-  }
-
-  // Whether there are more ids than `limit` predictions need; 0 is no limit.
-  bool Exceeds(uint64_t limit) const {
-    return limit > 0 && !ids.empty() && ids.size() - 1 > limit;
-  }
-
-  std::vector<int32_t> ids;
-  uint64_t bytes = 0;
-
- private:
-  const Tokenizer& tokenizer_;
-  const MarkerFinder markers_;
-  bool marker_reported_ = false;
-  uint64_t repaired_ = 0;
-};
-
-// A text is one document. Records are read only until there are enough tokens.
-absl::Status EncodeFile(FileSystem* fs, const std::string& path,
-                        const EvalOptions& options, bool last,
-                        TextEncoder& encoder) {
-  const std::string& field = options.field;
-  ASSIGN_OR_RETURN(DocumentReader reader,
-                   DocumentReader::Open(fs, path, options));
-  if (!reader.note().empty()) {
-    DILOCO_LOG(WARNING) << path << ": " << reader.note();
-  }
-  const DocumentForm form = reader.form();
-  if (form == DocumentForm::kParagraphs) {
-    DocumentRecord whole;
-    ASSIGN_OR_RETURN(whole.content, reader.ReadWhole());
-    return encoder.Add(path, TextOf(std::move(whole), form, ""),
-                       /*ends=*/!last);
-  }
-  BlankRecords blank;
-  while (!encoder.Exceeds(options.tokens)) {
-    DocumentRecord record;
-    ASSIGN_OR_RETURN(const bool more, reader.Next(&record));
-    if (!more) break;
-    const std::string where = absl::StrCat(path, ":", record.line);
-    const bool null = record.null;
-    const auto text = TextOf(std::move(record), form, field);
-    RETURN_IF_ERROR(encoder.Add(where, text, /*ends=*/true));
-    if (text->text.empty()) blank.Add(null);
-  }
-  if (const std::string note = blank.Note(path); !note.empty()) {
-    DILOCO_LOG(WARNING) << note;
-  }
-  return absl::OkStatus();
-}
-
-absl::StatusOr<Windows> OfText(FileSystem* fs, const EvalOptions& options,
+absl::StatusOr<Windows> OfText(FileSystem* fs, EvalOptions options,
                                uint32_t seq_len, int64_t vocab) {
-  ASSIGN_OR_RETURN(
-      const std::unique_ptr<Tokenizer> tokenizer,
-      OpenTokenizer(
-          fs, options.tokenizer.empty() ? options.model : options.tokenizer));
+  options.tokenizer_file =
+      options.tokenizer.empty() ? options.model : options.tokenizer;
+  options.on_note = [](const std::string& note) {
+    DILOCO_LOG(WARNING) << note;
+  };
+  ASSIGN_OR_RETURN(const std::unique_ptr<Tokenizer> tokenizer,
+                   OpenTokenizer(fs, options.tokenizer_file,
+                                 {.special_tokens = options.special_tokens}));
   if (!options.tokenizer.empty() && !TokenizersOf(fs, options.model).empty()) {
     ASSIGN_OR_RETURN(const std::string file,
                      FindTokenizerFile(fs, options.tokenizer));
@@ -172,20 +95,31 @@ absl::StatusOr<Windows> OfText(FileSystem* fs, const EvalOptions& options,
                           << " is not the tokenizer of " << options.model;
     }
   }
-  TextEncoder encoder(*tokenizer);
-  const auto warn = [](const std::string& note) {
-    DILOCO_LOG(WARNING) << note;
-  };
   ASSIGN_OR_RETURN(const auto paths,
-                   FindTextInputs(fs, options.text, options, warn));
+                   FindTextInputs(fs, options.text, options, options.on_note));
+  RETURN_IF_ERROR(ResolveFraming(*tokenizer, options.framing, options));
+  DocumentEncoder encoder(*tokenizer, options);
+  std::vector<int32_t> encoded;
+  uint64_t bytes = 0;
+  const auto wants_more = [&] {
+    return options.tokens == 0 || encoded.empty() ||
+           encoded.size() - 1 <= options.tokens;
+  };
+  const auto take =
+      [&](const EncodedDocument& document) -> absl::StatusOr<bool> {
+    encoded.insert(encoded.end(), document.ids.begin(), document.ids.end());
+    bytes += document.text_bytes;
+    return wants_more();
+  };
   for (const std::string& path : paths) {
-    if (encoder.Exceeds(options.tokens)) break;
-    const uint64_t before = encoder.bytes;
-    RETURN_IF_ERROR(
-        EncodeFile(fs, path, options, &path == &paths.back(), encoder));
-    if (encoder.bytes == before && paths.size() > 1) warn(path + kNoTextNote);
+    if (!wants_more()) break;
+    const uint64_t before = bytes;
+    ASSIGN_OR_RETURN(DocumentReader reader,
+                     DocumentReader::Open(fs, path, options));
+    RETURN_IF_ERROR(encoder.EncodeAll(reader, take));
+    if (bytes == before && paths.size() > 1)
+      options.on_note(path + kNoTextNote);
   }
-  std::vector<int32_t> encoded = std::move(encoder.ids);
   if (encoded.size() < 2) {
     return absl::InvalidArgumentError(
         absl::StrCat(options.text, ": ", encoded.size(),
@@ -201,7 +135,7 @@ absl::StatusOr<Windows> OfText(FileSystem* fs, const EvalOptions& options,
   }
   Windows windows;
   windows.bytes_per_token =
-      static_cast<double>(encoder.bytes) / static_cast<double>(encoded.size());
+      static_cast<double>(bytes) / static_cast<double>(encoded.size());
   const uint64_t predicted = encoded.size() - 1;
   windows.whole = predicted / seq_len;
   windows.rest = predicted % seq_len;
@@ -304,7 +238,7 @@ int RunEval(int argc, char** argv) {
   flags.Text("model", &options.model, "Hugging Face directory or hub name");
   flags.List("data", &options.data, "shards of token ids, instead of --text");
   flags.List("text", &options.text, kTextInputsHelp);
-  TextFlags text_flags(&flags, &options);
+  EncodeFlags text_flags(&flags, &options);
   flags.Text(
       "tokenizer", &options.tokenizer,
       "for --text: tokenizer.json, a SentencePiece model, a hub name, or bytes "
@@ -321,16 +255,17 @@ int RunEval(int argc, char** argv) {
   flags.Switch("json", &json, "print one line of JSON");
   flags.Require("model");
   if (const auto code = flags.Parse(argc, argv)) return *code;
-  text_flags.Finish();
   if (options.text.empty()) {
-    flags.WarnIfSet(
-        {"tokenizer", "field", "split", "subset", "encoding", "json-lines"},
-        "without --text");
+    flags.WarnIfSet({"tokenizer", "field", "split", "subset", "encoding",
+                     "json-lines", "document-per-line", "document-per-file",
+                     "separator", "bos", "special-tokens", "skip-bad"},
+                    "without --text");
   } else {
     flags.WarnIfSet({"dtype"}, "with --text");
   }
   const bool show = ::isatty(STDERR_FILENO) != 0;
   absl::StatusOr<EvalReport> report = [&]() -> absl::StatusOr<EvalReport> {
+    ASSIGN_OR_RETURN(options.framing, text_flags.Finish());
     ASSIGN_OR_RETURN(options.format, ParseTokenFormat(dtype));
     options.threads = static_cast<int>(threads);
     FileSystem* const fs = FileSystem::Posix();

@@ -11,16 +11,17 @@
 #include "absl/status/statusor.h"
 #include "common/data/token_file.h"
 #include "common/io/file_system.h"
-#include "worker/tools/text_options.h"
+#include "common/text/document_encoder.h"
 
 namespace diloco {
 
-struct EvalOptions : TextOptions {
+struct EvalOptions : EncodeOptions {
   std::string model;  // Hugging Face directory.
   // One of the two: a shard of token ids, or a UTF-8 text or JSON lines.
   std::string data;
   std::string text;
   std::string tokenizer;  // Of the text; empty: the model's own.
+  Framing framing;
   TokenFormat format = TokenFormat::kUint16;  // Of the shard.
   uint64_t seq_len = 0;  // 0: the model's positions, at most 1024.
   uint64_t tokens = 0;   // At most, from the beginning; 0: all.

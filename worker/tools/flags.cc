@@ -58,6 +58,10 @@ void Flags::Switch(const char* name, bool* value, const char* help) {
   flags_.push_back({Kind::kSwitch, name, value, help});
 }
 
+void Flags::AllowAuto(const char* name, uint64_t (*find)()) {
+  Find(name)->find = find;
+}
+
 void Flags::Require(const char* name) {
   Flag* flag = Find(name);
   DILOCO_CHECK(flag != nullptr) << name;
@@ -153,6 +157,10 @@ std::string Flags::Store(Flag& flag, absl::string_view text) {
       [[fallthrough]];
     case Kind::kCount: {
       uint64_t& value = *static_cast<uint64_t*>(flag.value);
+      if (flag.find != nullptr && text == "auto") {
+        value = flag.find();
+        break;
+      }
       expected = "a whole number from 0";
       good = absl::SimpleAtoi(text, &value) || ParseCount(text, &value).empty();
       if (good && (value < flag.min || value > flag.max)) {

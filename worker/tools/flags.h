@@ -42,6 +42,8 @@ class Flags {
   void Threads(uint64_t* value, const char* help);
   void Count(const char* name, uint64_t* value, const char* help,
              uint64_t min = 0, uint64_t max = UINT64_MAX);
+  // The count `name` also takes "auto", which stands for the result of `find`.
+  void AllowAuto(const char* name, uint64_t (*find)());
   void Real(const char* name, double* value, const char* help);
   // Alone it means true; or --name=false.
   void Switch(const char* name, bool* value, const char* help);
@@ -67,6 +69,7 @@ class Flags {
     uint64_t max = UINT64_MAX;
     bool required = false;
     bool set = false;
+    uint64_t (*find)() = nullptr;
   };
 
   Flag* Find(absl::string_view name);

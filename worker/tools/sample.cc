@@ -15,9 +15,9 @@
 #include "common/io/file_system.h"
 #include "common/model/hf_directory.h"
 #include "common/tensor/layout.h"
-#include "worker/data/tokenizer.h"
+#include "common/text/marker_finder.h"
+#include "common/tokenizer/tokenizer.h"
 #include "worker/tools/flags.h"
-#include "worker/tools/marker_finder.h"
 #include "worker/train/generator.h"
 
 namespace diloco {

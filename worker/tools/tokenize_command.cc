@@ -1,5 +1,7 @@
 // The command line of tokenize: flags, a line that shows how far it is, a
 // table.
+#include "worker/tools/tokenize_command.h"
+
 #include <unistd.h>
 
 #include <algorithm>
@@ -7,15 +9,15 @@
 #include <memory>
 #include <thread>
 
-#include "absl/strings/numbers.h"
 #include "absl/strings/str_format.h"
 #include "common/base/clock.h"
 #include "common/base/resources.h"
 #include "common/base/status_macros.h"
 #include "common/hub/hub.h"
+#include "common/text/text_inputs.h"
+#include "common/text/tokenize.h"
 #include "worker/tools/flags.h"
-#include "worker/tools/text_inputs.h"
-#include "worker/tools/tokenize.h"
+#include "worker/tools/text_flags.h"
 
 namespace diloco {
 namespace {
@@ -71,39 +73,6 @@ class ProgressLine {
   bool open_ = false;
 };
 
-absl::StatusOr<int32_t> SeparatorOf(const Tokenizer& tokenizer,
-                                    const std::string& token) {
-  const std::optional<int32_t> id = tokenizer.IdOf(token);
-  if (id.has_value()) return *id;
-  return absl::InvalidArgumentError(
-      absl::StrCat("--separator ", token, ": the tokenizer has no such token"));
-}
-
-// Without a tokenizer, the separator is given as an id.
-absl::Status PrepareTokenIds(const std::string& separator,
-                             TokenizeOptions* options) {
-  options->on_note(absl::StrCat(
-      options->field, " holds token ids; padding that ", kAttentionMask,
-      " marks is dropped, and other fields, such as labels, are not used"));
-  if (options->tokenizer_file != kBytesTokenizer) return absl::OkStatus();
-  if (separator.empty()) {
-    options->on_note(
-        "nothing is put between documents; --tokenizer or --separator ID adds "
-        "an end token where one is missing");
-    return absl::OkStatus();
-  }
-  const int32_t last =
-      options->dtype == TokenFormat::kUint16 ? UINT16_MAX : INT32_MAX;
-  int32_t id = 0;
-  if (!absl::SimpleAtoi(separator, &id) || id < 0 || id > last) {
-    return absl::InvalidArgumentError(
-        absl::StrCat("--separator ", separator,
-                     ": without --tokenizer, expected an id from 0 to ", last));
-  }
-  options->separator = id;
-  return absl::OkStatus();
-}
-
 void PrintResult(const DatasetManifest& manifest,
                  const TokenizeOptions::Progress& progress) {
   absl::PrintF("%-14s %-6s %12s %10s %12s %7s\n", "shard", "split", "tokens",
@@ -128,9 +97,6 @@ int RunTokenize(int argc, char** argv) {
   TokenizeOptions options;
   std::string dtype = "auto";
   std::string in;
-  std::string separator;
-  bool document_per_line = false;
-  bool bos = false;
   options.threads = UsableCpus();
   Flags flags("tokenize", "Convert text, or lists of token ids, into shards.");
   flags.List("in", &in, kTextInputsHelp);
@@ -139,30 +105,20 @@ int RunTokenize(int argc, char** argv) {
              "tokenizer.json, a SentencePiece model, their directory, a hub "
              "name, or bytes");
   flags.Text("dtype", &dtype, "token id width: uint16, uint32 or auto");
-  flags.Switch("document-per-line", &document_per_line,
-               "split documents at every line, not at blank lines");
-  TextFlags text_flags(&flags, &options);
-  flags.Text(
-      "separator", &separator,
-      "token to append to each document (default: the tokenizer's end token)");
-  flags.Switch("bos", &bos,
-               "put the tokenizer's BOS token before each document");
-  flags.Switch("special-tokens", &options.special_tokens,
-               "encode text such as </s> as a special token");
-  flags.Switch("skip-bad", &options.skip_bad,
-               "skip malformed records instead of stopping");
+  EncodeFlags text_flags(&flags, &options);
   flags.Threads(&options.threads, "encoding threads");
   flags.Count("valid-every", &options.valid_every,
               "send every n-th document to valid.bin; 0 disables it");
   flags.Count(
       "valid-tokens", &options.valid_tokens,
       "stop adding to valid.bin at so many tokens, such as 10M; 0 is no limit");
+  flags.Count(
+      "max-tokens", &options.max_tokens,
+      "stop after the document that reaches so many tokens; 0 is no limit");
   flags.Count("parts", &options.parts, "number of training shards");
   flags.Require("in");
   flags.Require("out");
   if (const auto code = flags.Parse(argc, argv)) return *code;
-  if (document_per_line) options.form = DocumentForm::kLines;
-  text_flags.Finish();
   if (options.valid_every == 0)
     flags.WarnIfSet({"valid-tokens"}, "without --valid-every");
   if (options.tokenizer_file == kBytesTokenizer) {
@@ -180,6 +136,7 @@ int RunTokenize(int argc, char** argv) {
     absl::FPrintF(stderr, "tokenize: %s\n", note);
   };
   const auto manifest = [&]() -> absl::StatusOr<DatasetManifest> {
+    ASSIGN_OR_RETURN(const Framing framing, text_flags.Finish());
     if (dtype != "auto") {
       const absl::StatusOr<TokenFormat> format = ParseTokenFormat(dtype);
       if (!format.ok()) return WithContext(format.status(), "--dtype");
@@ -195,30 +152,7 @@ int RunTokenize(int argc, char** argv) {
                      OpenTokenizer(fs, options.tokenizer_file,
                                    {.special_tokens = options.special_tokens}));
     options.token_ids = HoldsTokenIds(fs, options.in[0], options);
-    if (options.token_ids) {
-      RETURN_IF_ERROR(PrepareTokenIds(separator, &options));
-    }
-    if (!separator.empty() && !options.separator.has_value()) {
-      ASSIGN_OR_RETURN(options.separator, SeparatorOf(*tokenizer, separator));
-    } else if (!tokenizer->eos_id().has_value() &&
-               options.tokenizer_file != kBytesTokenizer) {
-      options.on_note(
-          "the tokenizer does not say which token ends a text: a newline "
-          "separates documents; --separator names a token");
-    }
-    if (bos) {
-      options.bos = tokenizer->bos_id();
-      if (!options.bos.has_value()) {
-        return absl::InvalidArgumentError(absl::StrCat("--bos: the tokenizer ",
-                                                       options.tokenizer_file,
-                                                       " has no BOS token"));
-      }
-    } else if (!flags.WasSet("bos") && !options.token_ids &&
-               !tokenizer->prefix().empty()) {
-      options.on_note(
-          "this tokenizer starts every prompt with a BOS token; pass --bos to "
-          "start every document with it too");
-    }
+    RETURN_IF_ERROR(ResolveFraming(*tokenizer, framing, options));
     return Tokenize(fs, *tokenizer, options);
   }();
   line.End();

@@ -17,6 +17,7 @@
 #include "common/io/file_system.h"
 #include "common/io/pattern.h"
 #include "common/model/hf_directory.h"
+#include "common/model/shapes.h"
 #include "common/model/tokenizer_files.h"
 #include "worker/limits.h"
 #include "worker/tools/flags.h"
@@ -146,10 +147,9 @@ absl::StatusOr<bool> IsSecond(const char* flag, const std::string& value,
 
 absl::Status Resolve(Arguments& a) {
   ModelConfig& model = a.run.model;
-  if (a.model == "tiny") {
-    model.layers = 4, model.hidden = 128, model.heads = 4, model.ffn = 344;
-  } else if (a.model == "small") {
-    model.layers = 6, model.hidden = 256, model.heads = 8, model.ffn = 688;
+  if (const ModelShape* shape = FindShape(a.model)) {
+    model.layers = shape->layers, model.hidden = shape->hidden;
+    model.heads = shape->heads, model.ffn = shape->ffn;
   } else {
     return absl::InvalidArgumentError(
         absl::StrCat("--model: \"", a.model, "\" is not one of tiny, small"));

@@ -13,11 +13,12 @@
 #include "common/base/clock.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
-#include "worker/data/sentencepiece_engine.h"
-#include "worker/data/tokenizer.h"
-#include "worker/tools/documents.h"
+#include "common/text/documents.h"
+#include "common/text/text_inputs.h"
+#include "common/tokenizer/sentencepiece_engine.h"
+#include "common/tokenizer/tokenizer.h"
 #include "worker/tools/flags.h"
-#include "worker/tools/text_inputs.h"
+#include "worker/tools/text_flags.h"
 
 namespace diloco {
 namespace {

@@ -8,7 +8,7 @@
 
 #include "absl/status/status.h"
 #include "common/io/file_system.h"
-#include "worker/tools/text_options.h"
+#include "common/text/text_options.h"
 
 namespace diloco {
 

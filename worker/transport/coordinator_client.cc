@@ -5,11 +5,13 @@
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
+#include "absl/time/clock.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/transfer/blob_download.h"
 #include "common/transfer/blob_upload.h"
 #include "common/transfer/store_transfer.h"
+#include "common/wire/value_fields.h"
 #include "worker/transport/port_codec.h"
 
 namespace diloco {
@@ -229,6 +231,34 @@ absl::Status CoordinatorClient::Download(const Digest& digest, uint64_t bytes,
       path, cancel)));
   Account("down", bytes, start, down_);
   return absl::OkStatus();
+}
+
+absl::StatusOr<std::string> CoordinatorClient::ReadText(
+    const TextRange& range, const CancelFlag& cancel) {
+  // On a slow link, a heartbeat waits behind no more than this.
+  constexpr uint64_t kChunk = 256 << 10;
+  v1::ReadTextRequest request;
+  ToWire(range, &request);
+  request.set_session(session());
+  std::string text;
+  while (text.size() < range.bytes) {
+    if (cancel) return absl::CancelledError("the text is no longer wanted");
+    request.set_offset(range.offset + text.size());
+    request.set_bytes(std::min(kChunk, range.bytes - text.size()));
+    v1::ReadTextResponse response;
+    RETURN_IF_ERROR(Named(
+        duplex_->Connect(options_.control_deadline, {&shutdown_, &cancel})));
+    RETURN_IF_ERROR(Named(duplex_->Call(Method::kReadText, request, &response,
+                                        absl::Minutes(1), &control_calls_)));
+    traffic_.AddReceived(WireBytes(response));
+    absl::SleepFor(limiter_.Take(response.data().size()));
+    text += response.data();
+    if (response.data().size() != request.bytes()) break;
+  }
+  if (range.name.empty() && text.size() != range.bytes)
+    return Named(absl::DataLossError(
+        "the text has another length than the recipe says"));
+  return text;
 }
 
 void CoordinatorClient::Shutdown() {

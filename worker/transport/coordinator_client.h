@@ -51,6 +51,8 @@ class CoordinatorClient : public CoordinatorPort, public CallerIdentity {
   absl::Status Download(const Digest& digest, uint64_t bytes,
                         const std::string& path,
                         const CancelFlag& cancel) override;
+  absl::StatusOr<std::string> ReadText(const TextRange& range,
+                                       const CancelFlag& cancel) override;
   void Shutdown() override;
   Traffic traffic() const override {
     return {.sent = traffic_.sent(), .received = traffic_.received()};

@@ -27,6 +27,7 @@
 #include "common/protocol/progress_report.h"
 #include "common/protocol/remote_file.h"
 #include "common/protocol/run_view.h"
+#include "common/protocol/text_range.h"
 #include "common/protocol/update_value.h"
 
 namespace diloco {
@@ -78,6 +79,11 @@ class CoordinatorPort {
   virtual absl::Status Download(const Digest& digest, uint64_t bytes,
                                 const std::string& path,
                                 const CancelFlag& cancel) = 0;
+
+  // Reads a range of any length, without retries. A named file needs no
+  // session.
+  virtual absl::StatusOr<std::string> ReadText(const TextRange& range,
+                                               const CancelFlag& cancel) = 0;
 
   // Ends calls in flight and all later ones with CANCELLED.
   virtual void Shutdown() = 0;

@@ -172,11 +172,12 @@ TEST_CASE_METHOD(SecureServer,
 
 TEST_CASE_METHOD(SecureServer, "each role reaches only its own calls") {
   using Names = std::set<std::string>;
-  const Names of_workers = {
-      "Enrol",          "Renew",           "Join",         "Watch",
-      "ReportProgress", "ResolveFragment", "ReportEval",   "Leave",
-      "BeginUpload",    "Write",           "FinishUpload", "Read",
-      "Probe",          "ProbeWithToken",  "SendSlices",   "LocateFile"};
+  const Names of_workers = {"Enrol",      "Renew",          "Join",
+                            "Watch",      "ReportProgress", "ResolveFragment",
+                            "ReportEval", "Leave",          "BeginUpload",
+                            "Write",      "FinishUpload",   "Read",
+                            "Probe",      "ProbeWithToken", "SendSlices",
+                            "LocateFile", "ReadText"};
   const CertifiedKey worker = Issue(&ca, "a", "worker");
   CHECK(Reached(worker, "may not call") == of_workers);
   CHECK(Reached(worker, "another worker").size() == EveryMethod().size());

@@ -1,6 +1,6 @@
 // Regular expressions of tokenizer.json: refused by name, or as Oniguruma has
 // them; those without an end give up.
-#include "worker/data/regex.h"
+#include "common/tokenizer/regex.h"
 
 #include <string>
 #include <vector>

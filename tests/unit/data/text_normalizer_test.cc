@@ -2,10 +2,10 @@
 #include <nlohmann/json.hpp>
 #include <string>
 
+#include "common/tokenizer/charsmap.h"
+#include "common/tokenizer/tokenizer.h"
 #include "tests/support/catch.h"
 #include "tests/support/temp_dir.h"
-#include "worker/data/charsmap.h"
-#include "worker/data/tokenizer.h"
 
 namespace diloco {
 namespace {

@@ -5,9 +5,9 @@
 #include <vector>
 
 #include "common/io/digest.h"
+#include "common/tokenizer/tokenizer.h"
 #include "tests/support/catch.h"
 #include "tests/support/temp_dir.h"
-#include "worker/data/tokenizer.h"
 
 namespace diloco {
 namespace {

@@ -1,16 +1,16 @@
 // Tokenizers: bytes, and SentencePiece models trained here and given.
-#include "worker/data/tokenizer.h"
+#include "common/tokenizer/tokenizer.h"
 
 #include <cstdlib>
 #include <nlohmann/json.hpp>
 #include <string>
 #include <vector>
 
+#include "common/tokenizer/sentencepiece_engine.h"
 #include "tests/support/catch.h"
 #include "tests/support/fixtures_dir.h"
 #include "tests/support/temp_dir.h"
 #include "tests/unit/data/data_files.h"
-#include "worker/data/sentencepiece_engine.h"
 
 namespace diloco {
 namespace {

@@ -10,6 +10,10 @@ namespace {
 // Shows one view, then answers nothing new.
 class QuietPort final : public CoordinatorPort {
  public:
+  absl::StatusOr<std::string> ReadText(const TextRange&,
+                                       const CancelFlag&) override {
+    return absl::UnimplementedError("no text");
+  }
   explicit QuietPort(FiberWorld* world) : world_(world) {}
 
   absl::StatusOr<RunView> Watch(uint64_t known, absl::Duration wait) override {

@@ -3,8 +3,8 @@
 
 #include "absl/strings/str_replace.h"
 #include "common/hub/hub_listing.h"
+#include "common/text/unfinished.h"
 #include "tests/support/catch.h"
-#include "worker/tools/unfinished.h"
 
 namespace diloco {
 namespace {

@@ -1,6 +1,6 @@
 // Packed text, several files and several threads give the documents of the
 // plain file.
-#include "worker/tools/text_source.h"
+#include "common/text/text_source.h"
 
 #include <sys/socket.h>
 #include <unistd.h>
@@ -12,9 +12,9 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
+#include "common/text/tokenize.h"
 #include "tests/support/catch.h"
 #include "tests/support/temp_dir.h"
-#include "worker/tools/tokenize.h"
 
 namespace diloco {
 namespace {

@@ -1,5 +1,5 @@
 // tokenize and train-tokenizer: documents, splits, widths, bad records.
-#include "worker/tools/tokenize.h"
+#include "common/text/tokenize.h"
 
 #include <algorithm>
 #include <fstream>

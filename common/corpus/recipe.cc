@@ -1,0 +1,138 @@
+#include "common/corpus/recipe.h"
+
+#include <algorithm>
+#include <nlohmann/json.hpp>
+
+#include "absl/strings/str_cat.h"
+#include "common/base/status_macros.h"
+#include "common/base/utf8.h"
+#include "common/data/permutation.h"
+#include "common/hub/hub_listing.h"
+#include "common/text/file_kinds.h"
+#include "common/text/text_source.h"
+
+namespace diloco {
+
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(TextSpec, name, path, field, subset, split,
+                                   encoding, documents, separator, bos,
+                                   special_tokens, skip_bad)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(RecipeFile, name, bytes, sample, parts,
+                                   streams)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(RecipeSource, spec, hub, directory,
+                                   token_ids, least_bytes, tokens_per_byte,
+                                   files)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(TextRecipe, format_version, seed, tokenizer,
+                                   sources, held_out, bytes_per_token, eos_id)
+
+namespace {
+
+absl::Status BadRecipe(const std::string& what) {
+  return absl::InvalidArgumentError(absl::StrCat(
+      kRecipeName, " is damaged or from a newer release: ", Printable(what)));
+}
+
+absl::Status CheckRecipe(const TextRecipe& recipe) {
+  constexpr uint64_t kLargestFile = uint64_t{1} << 43;
+  if (recipe.format_version != 1) return BadRecipe("format_version");
+  if (recipe.sources.empty() || recipe.sources.size() > kMaxSources)
+    return BadRecipe("sources");
+  uint64_t pieces = 0;
+  for (const RecipeSource& source : recipe.sources) {
+    const std::optional<HubName> hub = ParseHubName(source.hub);
+    if (!source.hub.empty() && !(hub && IsCommitHash(hub->revision)))
+      return BadRecipe(source.hub);
+    if (source.files.empty() || source.tokens_per_byte < 0 ||
+        source.tokens_per_byte > 8)
+      return BadRecipe(source.spec.name);
+    for (const RecipeFile& file : source.files) {
+      pieces += file.parts;
+      if (!StaysInside(file.name) || file.name == kStandardInput ||
+          file.parts == 0 || file.bytes > kLargestFile || pieces > kMostPieces)
+        return BadRecipe(file.name);
+    }
+  }
+  return absl::OkStatus();
+}
+
+// Appends each piece that a reader can begin with.
+void AddFirstPieces(const RecipeSource& source, uint32_t index,
+                    std::vector<TextPiece>& pieces) {
+  uint64_t grouped = source.least_bytes;
+  for (uint32_t i = 0; i < source.files.size(); ++i) {
+    const RecipeFile& file = source.files[i];
+    const uint64_t bytes = TextBytesOf(source, file);
+    if (file.parts == 1 && grouped < source.least_bytes) {
+      ++pieces.back().files;
+      grouped += bytes;
+      continue;
+    }
+    grouped = file.parts == 1 ? bytes : source.least_bytes;
+    for (uint32_t part = 0; part < (file.streams ? 1 : file.parts); ++part)
+      pieces.push_back({index, i, 1, part});
+  }
+}
+
+}  // namespace
+
+std::string RecipeToJson(const TextRecipe& recipe) {
+  return nlohmann::json(recipe).dump() + "\n";
+}
+
+absl::StatusOr<TextRecipe> ParseRecipe(const std::string& json) {
+  TextRecipe recipe;
+  try {
+    nlohmann::json::parse(json).get_to(recipe);
+  } catch (const nlohmann::json::exception& error) {
+    return BadRecipe(error.what());
+  }
+  RETURN_IF_ERROR(CheckRecipe(recipe));
+  return recipe;
+}
+
+uint64_t TextBytesOf(const RecipeSource& source, const RecipeFile& file) {
+  if (file.bytes == 0 && !source.hub.empty()) return 16 * source.least_bytes;
+  if (IsCompressedName(file.name)) return 3 * file.bytes;
+  return KindOfFile(file.name) == FileKind::kParquet ? file.bytes * 3 / 2
+                                                     : file.bytes;
+}
+
+std::vector<TextPiece> PiecesOf(const TextRecipe& recipe) {
+  std::vector<TextPiece> first;
+  std::vector<std::string> identities;
+  for (uint32_t i = 0; i < recipe.sources.size(); ++i) {
+    AddFirstPieces(recipe.sources[i], i, first);
+    identities.push_back(
+        Sha256(nlohmann::json(recipe.sources[i]).dump()).ToBytes());
+  }
+  const Permutation order(first.size(), recipe.seed, 0);
+  std::vector<TextPiece> pieces;
+  for (size_t i = 0; i < first.size(); ++i) {
+    TextPiece piece = first[order.At(i)];
+    const RecipeFile& file = recipe.sources[piece.source].files[piece.file];
+    do {
+      piece.digest = Sha256(
+          absl::StrCat(identities[piece.source], piece.file, " ", piece.part));
+      pieces.push_back(piece);
+    } while (file.streams && ++piece.part < file.parts);
+  }
+  return pieces;
+}
+
+std::vector<DataFile> PiecesAsFiles(const TextRecipe& recipe,
+                                    uint32_t seq_len) {
+  std::vector<DataFile> files;
+  for (const TextPiece& piece : PiecesOf(recipe)) {
+    const RecipeSource& source = recipe.sources[piece.source];
+    const RecipeFile& first = source.files[piece.file];
+    uint64_t bytes = 0;
+    for (uint32_t i = 0; i < piece.files; ++i)
+      bytes += TextBytesOf(source, source.files[piece.file + i]) / first.parts;
+    const auto tokens = static_cast<uint64_t>(static_cast<double>(bytes) *
+                                              source.tokens_per_byte);
+    files.push_back({piece.digest, std::max<uint64_t>(1, tokens / seq_len),
+                     source.spec.name, first.streams && piece.part > 0});
+  }
+  return files;
+}
+
+}  // namespace diloco

@@ -1,0 +1,74 @@
+// A recipe pins the text of a run: its files, how they are read, and how they
+// are cut into pieces. A worker turns a piece into a shard, and every worker
+// gets the same bytes from it.
+#ifndef COMMON_CORPUS_RECIPE_H_
+#define COMMON_CORPUS_RECIPE_H_
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "absl/status/statusor.h"
+#include "common/config/text_spec.h"
+#include "common/data/data_range.h"
+
+namespace diloco {
+
+inline constexpr char kRecipeName[] = "recipe.json";
+inline constexpr size_t kMostTextFiles = 200'000;
+inline constexpr size_t kMostPieces = 1'000'000;
+
+struct RecipeFile {
+  std::string name;     // Relative to the source's root.
+  uint64_t bytes = 0;   // 0 if the hub does not say.
+  uint64_t sample = 0;  // The fingerprint of a local file.
+  uint32_t parts = 1;
+  bool streams = false;  // A part is reached only through those before it.
+};
+
+struct RecipeSource {
+  TextSpec spec;
+  std::string hub;  // OWNER/NAME@COMMIT, or empty for local files.
+  bool directory = false;
+  bool token_ids = false;
+  uint64_t least_bytes = 0;    // Smaller files are grouped up to this size.
+  double tokens_per_byte = 0;  // An estimate, for uncompressed text.
+  std::vector<RecipeFile> files;
+};
+
+struct TextRecipe {
+  uint32_t format_version = 1;
+  uint64_t seed = 0;
+  uint64_t tokenizer = 0;  // The fingerprint of the tokenizer's files.
+  std::vector<RecipeSource> sources;
+  std::vector<uint64_t> held_out;  // As in EncodeOptions.
+  double bytes_per_token = 0;      // Of the validation text.
+  int64_t eos_id = -1;             // The separator, if all sources agree.
+};
+
+std::string RecipeToJson(const TextRecipe& recipe);
+// Returns INVALID_ARGUMENT for a recipe that is malformed, or that could lead a
+// reader out of its dataset.
+absl::StatusOr<TextRecipe> ParseRecipe(const std::string& json);
+
+// A piece is one part of a file, or several whole files in a row.
+struct TextPiece {
+  uint32_t source = 0;
+  uint32_t file = 0;
+  uint32_t files = 1;
+  uint32_t part = 0;
+  // The piece's identity in every run with this source, such as a fork.
+  Digest digest = {};
+};
+// Returns the pieces in the order in which the run takes them. That order is
+// shuffled, except that the parts of a file that streams stay together.
+std::vector<TextPiece> PiecesOf(const TextRecipe& recipe);
+
+// Estimates the bytes of text in a file that may be compressed.
+uint64_t TextBytesOf(const RecipeSource& source, const RecipeFile& file);
+// Returns the pieces as the files of a run, with estimated lengths.
+std::vector<DataFile> PiecesAsFiles(const TextRecipe& recipe, uint32_t seq_len);
+
+}  // namespace diloco
+
+#endif  // COMMON_CORPUS_RECIPE_H_

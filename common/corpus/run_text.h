@@ -1,0 +1,47 @@
+// Makes the recipe of a run from the texts that its file names. Reading a few
+// pieces checks the options, and yields the validation text.
+#ifndef COMMON_CORPUS_RUN_TEXT_H_
+#define COMMON_CORPUS_RUN_TEXT_H_
+
+#include <string>
+#include <vector>
+
+#include "common/corpus/run_tokenizer.h"
+#include "common/corpus/source_files.h"
+
+namespace diloco {
+
+struct RunText {
+  TextRecipe recipe;
+  std::string json;                // The recipe as it is stored and sent.
+  std::vector<std::string> roots;  // By source, for ReadLocalSource.
+  std::string validation;          // A shard, or empty.
+  // These describe the pieces that were read, if any were.
+  bool has_records = false;
+  bool has_chat_markers = false;
+  bool has_separators_inside = false;
+};
+
+struct RunTextRequest {
+  std::vector<NamedText> texts;
+  TokenizerFiles tokenizer;
+  int64_t vocab = 0;  // The model's.
+  RunScale scale;
+  uint64_t seed = 0;
+  uint64_t validation_tokens = 0;
+  // The directory of SaveRunText. Its sources are used again if they are still
+  // named, so a restart needs no hub, and a fork keeps its trunk's pieces.
+  std::string saved;
+  TextNote note;
+};
+absl::StatusOr<RunText> MakeRunText(FileSystem* fs,
+                                    const RunTextRequest& request);
+
+absl::Status SaveRunText(FileSystem* fs, const RunText& text,
+                         const std::string& dir);
+// The result has no roots.
+absl::StatusOr<RunText> LoadRunText(FileSystem* fs, const std::string& dir);
+
+}  // namespace diloco
+
+#endif  // COMMON_CORPUS_RUN_TEXT_H_

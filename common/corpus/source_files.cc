@@ -1,0 +1,172 @@
+#include "common/corpus/source_files.h"
+
+#include <algorithm>
+#include <filesystem>
+#include <utility>
+
+#include "absl/cleanup/cleanup.h"
+#include "common/base/status_macros.h"
+#include "common/base/utf8.h"
+#include "common/corpus/block_cache.h"
+#include "common/corpus/run_tokenizer.h"
+#include "common/data/fingerprint.h"
+#include "common/hub/hub_listing.h"
+#include "common/text/file_kinds.h"
+#include "common/text/text_inputs.h"
+
+namespace diloco {
+namespace {
+
+constexpr uint64_t kBytesOfAToken = 4;
+constexpr uint64_t kMiB = 1 << 20;
+constexpr uint64_t kLargePiece = 16 * kMiB;
+
+// A large corpus has too many files to sample each as thoroughly as `tokenize`.
+absl::StatusOr<uint64_t> SampleOf(const ReadableFile& file) {
+  constexpr uint64_t kSamples = 8;
+  ASSIGN_OR_RETURN(const Digest digest, SampleDigest(file, kSamples));
+  return Fingerprint(digest);
+}
+
+// Small pieces mix a sorted corpus, and large ones save requests.
+void CutIntoParts(const RunScale& scale, RecipeSource& source) {
+  uint64_t total = 0;
+  for (const RecipeFile& file : source.files) total += file.bytes;
+  // A piece loses its last partial sequence, and a round should need few.
+  source.least_bytes = std::min(
+      kLargePiece, kBytesOfAToken * std::max(uint64_t{16} * scale.seq_len,
+                                             scale.interval_tokens / 64));
+  // The run takes at least 256 pieces. Unless the source fits into the cache,
+  // a piece is no smaller than a block, and its share of the pieces is bounded.
+  const uint64_t usual =
+      std::max({std::min({total / 256, kBytesOfAToken * scale.tokens / 256,
+                          kLargePiece}),
+                4 * source.least_bytes, total > kCachedTextBytes ? kMiB : 0,
+                total / (kMostPieces / 8)});
+  for (RecipeFile& file : source.files) {
+    const FileKind kind = KindOfFile(file.name);
+    file.streams = IsCompressedName(file.name) || kind == FileKind::kCsv ||
+                   kind == FileKind::kArrow || !source.spec.encoding.empty();
+    // Each part of a Parquet file reads the footer again.
+    const uint64_t least =
+        file.streams || kind == FileKind::kParquet ? 4 * kMiB : 0;
+    const bool whole =
+        source.spec.documents == "files" && kind < FileKind::kArrow;
+    file.parts =
+        whole ? 1 : std::max<uint64_t>(1, file.bytes / std::max(usual, least));
+  }
+}
+
+// Returns the source with the files of this split. `hub` is null for local
+// files.
+absl::StatusOr<RecipeSource> ListSplit(FileSystem* fs, DatasetView* hub,
+                                       const NamedText& text,
+                                       const std::string& split,
+                                       const TextNote& note) {
+  RecipeSource source;
+  source.spec = text.spec;
+  source.spec.split = split;
+  const std::string path = hub != nullptr ? hub->url() : text.path;
+  source.directory = (hub != nullptr ? hub : fs)->List(path).ok();
+  std::filesystem::path root = RootOfSource(path, source.directory);
+  if (hub != nullptr) {
+    ASSIGN_OR_RETURN(const DatasetUrl url, ParseDatasetUrl(path));
+    source.hub = url.name.ToString();
+    root = "hf://datasets/" + source.hub;
+  }
+  ASSIGN_OR_RETURN(
+      const std::vector<std::string> paths,
+      FindTextInputs(fs, path, TextOptionsOf(source.spec), note, hub));
+  if (paths.size() > kMostTextFiles) {
+    return absl::InvalidArgumentError(absl::StrCat(
+        path, " has ", paths.size(), " files, and the limit is ",
+        kMostTextFiles, "; join them into JSON Lines, or name a part"));
+  }
+  for (const std::string& one : paths) {
+    RecipeFile& file = source.files.emplace_back();
+    file.name =
+        std::filesystem::path(one).lexically_normal().lexically_relative(
+            root.lexically_normal());
+    if (!StaysInside(file.name) || file.name == kStandardInput ||
+        FindInvalidUtf8(file.name).has_value()) {
+      return absl::InvalidArgumentError(absl::StrCat(
+          Printable(one), ": expected a file below ", root.string(),
+          " with a name in UTF-8; give each directory an entry of its own"));
+    }
+    if (hub != nullptr) {
+      file.bytes = hub->SizeOf(one);
+      continue;
+    }
+    ASSIGN_OR_RETURN(const auto opened, fs->OpenForRead(one));
+    ASSIGN_OR_RETURN(file.bytes, opened->Size());
+    ASSIGN_OR_RETURN(file.sample, SampleOf(*opened));
+  }
+  return source;
+}
+
+absl::Status AppendUnchanged(FileSystem* fs, const std::string& path,
+                             const RecipeFile& listed, uint64_t offset,
+                             uint64_t bytes, std::string& out) {
+  ASSIGN_OR_RETURN(const auto file, fs->OpenForRead(path));
+  ASSIGN_OR_RETURN(const uint64_t size, file->Size());
+  ASSIGN_OR_RETURN(const uint64_t sample, SampleOf(*file));
+  if (size != listed.bytes || sample != listed.sample)
+    return absl::DataLossError(path + " has changed since the run began");
+  out.resize(out.size() + bytes);
+  return file->ReadAt(offset, absl::MakeSpan(out).last(bytes));
+}
+
+}  // namespace
+
+std::string RootOfSource(const std::string& path, bool directory) {
+  return directory ? path : DirName(path.substr(0, path.find_first_of("*?[,")));
+}
+
+absl::StatusOr<ListedSource> ListSource(FileSystem* fs, const NamedText& text,
+                                        const RunScale& scale,
+                                        const TextNote& note) {
+  const absl::Cleanup dataset_card = DeleteLastDatasetFile;
+  std::unique_ptr<DatasetView> hub;
+  if (IsHubUrl(text.path)) {
+    ASSIGN_OR_RETURN(hub, ViewDataset(text.path));
+  }
+  ListedSource listed;
+  ASSIGN_OR_RETURN(listed.training,
+                   ListSplit(fs, hub.get(), text, text.spec.split, note));
+  CutIntoParts(scale, listed.training);
+  auto own =
+      ListSplit(fs, hub.get(), text, "validation", [](const std::string&) {});
+  if (hub != nullptr) RETURN_IF_ERROR(hub->status());
+  if (own.ok() && std::ranges::count(listed.training.files, own->files[0].name,
+                                     &RecipeFile::name) == 0)
+    CutIntoParts(scale, listed.validation.emplace(*std::move(own)));
+  return listed;
+}
+
+absl::StatusOr<std::string> ReadLocalSource(FileSystem* fs,
+                                            const RecipeSource& source,
+                                            const std::string& root,
+                                            uint32_t file, uint64_t offset,
+                                            uint64_t bytes) {
+  std::string out;
+  for (; out.size() < bytes; ++file) {
+    if (!source.hub.empty() || file >= source.files.size())
+      return absl::OutOfRangeError("the run's text has no such bytes");
+    const RecipeFile& listed = source.files[file];
+    if (offset >= listed.bytes) {
+      offset -= listed.bytes;
+      continue;
+    }
+    const absl::Status read = AppendUnchanged(
+        fs, JoinPath(root, listed.name), listed, offset,
+        std::min(bytes - out.size(), listed.bytes - offset), out);
+    if (!read.ok()) {
+      return absl::DataLossError(absl::StrCat(
+          read.message(), "; put the original back on the coordinator"));
+    }
+    offset = 0;
+  }
+  return out;
+}
+
+}  // namespace diloco

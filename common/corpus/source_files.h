@@ -1,0 +1,45 @@
+// Lists the files of a source and cuts them into parts, and reads those on the
+// coordinator's disk.
+#ifndef COMMON_CORPUS_SOURCE_FILES_H_
+#define COMMON_CORPUS_SOURCE_FILES_H_
+
+#include <functional>
+#include <optional>
+#include <string>
+
+#include "common/corpus/recipe.h"
+#include "common/io/file_system.h"
+
+namespace diloco {
+
+using TextNote = std::function<void(const std::string&)>;
+
+// The size of the pieces follows these figures of the run.
+struct RunScale {
+  uint64_t tokens = 0;
+  uint64_t interval_tokens = 0;  // One worker's, in one round.
+  uint32_t seq_len = 0;
+};
+
+struct ListedSource {
+  RecipeSource training;
+  std::optional<RecipeSource> validation = {};  // The dataset's own split.
+};
+absl::StatusOr<ListedSource> ListSource(FileSystem* fs, const NamedText& text,
+                                        const RunScale& scale,
+                                        const TextNote& note);
+
+// Returns the directory that the names of a local source are relative to.
+std::string RootOfSource(const std::string& path, bool directory);
+
+// Implements ReadSource. Returns DATA_LOSS for a file that is missing or has
+// changed, and OUT_OF_RANGE for bytes that are not the source's.
+absl::StatusOr<std::string> ReadLocalSource(FileSystem* fs,
+                                            const RecipeSource& source,
+                                            const std::string& root,
+                                            uint32_t file, uint64_t offset,
+                                            uint64_t bytes);
+
+}  // namespace diloco
+
+#endif  // COMMON_CORPUS_SOURCE_FILES_H_

@@ -1,0 +1,64 @@
+// Reads and encodes the pieces of one source. Its bytes come from the hub that
+// this machine is set to use, or from a function, and never from a local path
+// that a recipe names.
+#ifndef COMMON_CORPUS_SOURCE_READER_H_
+#define COMMON_CORPUS_SOURCE_READER_H_
+
+#include <functional>
+#include <list>
+#include <memory>
+#include <optional>
+#include <string>
+
+#include "common/corpus/block_cache.h"
+#include "common/corpus/named_files.h"
+#include "common/corpus/recipe.h"
+#include "common/corpus/run_tokenizer.h"
+
+namespace diloco {
+
+// Reads a source on the coordinator's disk. A range that passes the end of its
+// file continues with the next files.
+using ReadSource = std::function<absl::StatusOr<std::string>(
+    uint32_t file, uint64_t offset, uint64_t bytes)>;
+
+// This class is thread-safe.
+class SourceReader {
+ public:
+  // `source` and `cache` must outlive this object.
+  SourceReader(const RecipeSource& source, BlockCache* cache, ReadSource read);
+
+  // Passes the piece's documents to `take`, until that returns false. Errors
+  // name the file.
+  absl::Status Encode(const TextPiece& piece, DocumentEncoder& encoder,
+                      DocumentEncoder::Take take);
+  // Returns whether the source's field holds token ids in this file.
+  bool HoldsIds(uint32_t file);
+
+ private:
+  // A reader that has finished a part, and can continue with a later one.
+  struct Stream {
+    uint32_t file;
+    uint32_t part;
+    DocumentReader reader;
+  };
+
+  // A small file on the hub is downloaded whole, which verifies its checksum.
+  absl::StatusOr<NamedFiles::Opener> Fetch(uint32_t index);
+  absl::StatusOr<DocumentReader> OpenPart(uint32_t file, uint32_t part);
+  absl::Status EncodePart(uint32_t index, uint32_t part,
+                          DocumentEncoder& encoder, DocumentEncoder::Take take);
+  absl::Status EncodeGroup(const TextPiece& piece, DocumentEncoder& encoder,
+                           DocumentEncoder::Take take);
+
+  const RecipeSource& source_;
+  const TextOptions options_;
+  BlockCache* const cache_;
+  const ReadSource read_;
+  Mutex mu_;
+  std::list<Stream> streams_ ABSL_GUARDED_BY(mu_);  // The oldest comes first.
+};
+
+}  // namespace diloco
+
+#endif  // COMMON_CORPUS_SOURCE_READER_H_

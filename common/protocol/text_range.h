@@ -1,0 +1,20 @@
+// A worker asks its coordinator for these bytes of the run's text.
+#ifndef COMMON_PROTOCOL_TEXT_RANGE_H_
+#define COMMON_PROTOCOL_TEXT_RANGE_H_
+
+#include <cstdint>
+#include <string>
+
+namespace diloco {
+
+struct TextRange {
+  std::string name = "";  // The recipe or a tokenizer's file, or else empty.
+  uint32_t source = 0;
+  uint32_t file = 0;
+  uint64_t offset = 0;
+  uint64_t bytes = UINT64_MAX;  // A named file may end sooner.
+};
+
+}  // namespace diloco
+
+#endif  // COMMON_PROTOCOL_TEXT_RANGE_H_

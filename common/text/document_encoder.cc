@@ -1,0 +1,220 @@
+#include "common/text/document_encoder.h"
+
+#include <algorithm>
+#include <limits>
+#include <utility>
+
+#include "absl/strings/numbers.h"
+#include "absl/strings/str_cat.h"
+#include "common/base/status_macros.h"
+#include "common/data/fingerprint.h"
+
+namespace diloco {
+namespace {
+
+constexpr uint64_t kNotes = 10;
+
+// Whether `separator` would cut a document in two. At its start, or before a
+// final newline, it cuts off nothing of worth.
+bool HasInside(absl::Span<const int32_t> ids, int32_t separator) {
+  const auto is_text = [&](int32_t id) { return id != separator; };
+  const auto start = std::find_if(ids.begin(), ids.end(), is_text);
+  return std::count_if(std::find(start, ids.end(), separator), ids.end(),
+                       is_text) > 1;
+}
+
+absl::StatusOr<int32_t> SeparatorOf(const Tokenizer& tokenizer,
+                                    const std::string& token) {
+  const std::optional<int32_t> id = tokenizer.IdOf(token);
+  if (id.has_value()) return *id;
+  return absl::InvalidArgumentError(
+      absl::StrCat("--separator ", token, ": the tokenizer has no such token"));
+}
+
+// Without a tokenizer, the separator is given as an id.
+absl::Status PrepareTokenIds(const std::string& separator,
+                             EncodeOptions* options) {
+  options->on_note(absl::StrCat(
+      options->field, " holds token ids; padding that ", kAttentionMask,
+      " marks is dropped, and other fields, such as labels, are not used"));
+  if (options->tokenizer_file != kBytesTokenizer) return absl::OkStatus();
+  if (separator.empty()) {
+    options->on_note(
+        "nothing is put between documents; --tokenizer or --separator ID adds "
+        "an end token where one is missing");
+    return absl::OkStatus();
+  }
+  const int32_t last =
+      options->dtype == TokenFormat::kUint16 ? UINT16_MAX : INT32_MAX;
+  int32_t id = 0;
+  if (!absl::SimpleAtoi(separator, &id) || id < 0 || id > last) {
+    return absl::InvalidArgumentError(
+        absl::StrCat("--separator ", separator,
+                     ": without --tokenizer, expected an id from 0 to ", last));
+  }
+  options->separator = id;
+  return absl::OkStatus();
+}
+
+}  // namespace
+
+absl::Status ResolveFraming(const Tokenizer& tokenizer, const Framing& framing,
+                            EncodeOptions& options) {
+  if (options.token_ids)
+    RETURN_IF_ERROR(PrepareTokenIds(framing.separator, &options));
+  if (!framing.separator.empty() && !options.separator.has_value()) {
+    ASSIGN_OR_RETURN(options.separator,
+                     SeparatorOf(tokenizer, framing.separator));
+  } else if (!tokenizer.eos_id().has_value() &&
+             options.tokenizer_file != kBytesTokenizer) {
+    options.on_note(
+        "the tokenizer does not say which token ends a text: a newline "
+        "separates documents; --separator names a token");
+  }
+  if (framing.bos == true) {
+    options.bos = tokenizer.bos_id();
+    if (!options.bos.has_value()) {
+      return absl::InvalidArgumentError(absl::StrCat("--bos: the tokenizer ",
+                                                     options.tokenizer_file,
+                                                     " has no BOS token"));
+    }
+  } else if (!framing.bos.has_value() && !options.token_ids &&
+             !tokenizer.prefix().empty()) {
+    options.on_note(
+        "this tokenizer starts every prompt with a BOS token; pass --bos to "
+        "start every document with it too");
+  }
+  return absl::OkStatus();
+}
+
+uint64_t EncodedDocument::fingerprint() const {
+  return Fingerprint(Sha256(absl::string_view(
+      reinterpret_cast<const char*>(ids.data()), ids.size() * sizeof(ids[0]))));
+}
+
+DocumentEncoder::DocumentEncoder(const Tokenizer& tokenizer,
+                                 const EncodeOptions& options)
+    : tokenizer_(tokenizer),
+      options_(options),
+      separator_(options.separator.has_value() ? options.separator
+                                               : tokenizer.eos_id()),
+      vocab_(options.token_ids && options.tokenizer_file == kBytesTokenizer
+                 ? 0
+                 : tokenizer.size()),
+      markers_(tokenizer),
+      find_markers_(!options.special_tokens) {}
+
+EncodedDocument DocumentEncoder::Encode(DocumentRecord record,
+                                        DocumentForm form) const {
+  EncodedDocument document;
+  document.form = form;
+  document.line = record.line;
+  document.null = record.null;
+  document.status = options_.token_ids
+                        ? CopyIds(std::move(record), form, &document)
+                        : EncodeRecord(std::move(record), form, &document);
+  return document;
+}
+
+absl::Status DocumentEncoder::EncodeRecord(DocumentRecord record,
+                                           DocumentForm form,
+                                           EncodedDocument* document) const {
+  ASSIGN_OR_RETURN(DocumentText text,
+                   TextOf(std::move(record), form, options_.field));
+  if (text.text.empty()) return absl::OkStatus();
+  if (!separator_.has_value()) text.text.push_back('\n');
+  ASSIGN_OR_RETURN(document->ids, tokenizer_.Encode(text.text));
+  if (find_markers_) document->marker_warning = markers_.Warning(text.text);
+  Frame(document);
+  document->text_bytes = text.text.size();
+  document->repaired = std::move(text.repaired);
+  return absl::OkStatus();
+}
+
+absl::Status DocumentEncoder::CopyIds(DocumentRecord record, DocumentForm form,
+                                      EncodedDocument* document) const {
+  ASSIGN_OR_RETURN(const std::vector<int64_t> ids,
+                   IdsOf(std::move(record), form, options_.field));
+  const bool narrow = options_.dtype == TokenFormat::kUint16;
+  const int64_t end = vocab_ > 0 ? vocab_
+                      : narrow   ? kUint16Ids
+                                 : std::numeric_limits<int32_t>::max();
+  for (const int64_t id : ids) {
+    if (id >= 0 && id < end) continue;
+    return absl::InvalidArgumentError(
+        absl::StrCat("token id ", id, ", expected 0 to ", end - 1,
+                     id < 0       ? "; take input_ids, not labels"
+                     : vocab_ > 0 ? "; pass the tokenizer that made these ids"
+                     : narrow     ? "; pass --dtype uint32"
+                                  : ""));
+  }
+  if (ids.empty()) return absl::OkStatus();
+  document->ids.assign(ids.begin(), ids.end());
+  if (ids.back() == separator_) document->ids.pop_back();  // Frame adds it.
+  Frame(document);
+  return absl::OkStatus();
+}
+
+// Puts BOS before the document and the separator after it.
+void DocumentEncoder::Frame(EncodedDocument* document) const {
+  std::vector<int32_t>& ids = document->ids;
+  // A chat template may have put it there already.
+  if (options_.bos.has_value() && (ids.empty() || ids[0] != *options_.bos)) {
+    ids.insert(ids.begin(), *options_.bos);
+  }
+  if (!separator_.has_value()) return;
+  document->has_separator_inside = HasInside(ids, *separator_);
+  ids.push_back(*separator_);
+}
+
+absl::StatusOr<bool> DocumentEncoder::Admit(const std::string& path,
+                                            const EncodedDocument& document) {
+  const auto where = [&] { return absl::StrCat(path, ":", document.line); };
+  const auto note = [&](absl::string_view what, absl::string_view done) {
+    options_.on_note(absl::StrCat(where(), ": ", what, "; ", done));
+  };
+  if (!document.status.ok()) {
+    if (!options_.skip_bad) return WithContext(document.status, where());
+    if (++counts_.skipped <= kNotes)
+      note(document.status.message(), "left out");
+    return false;
+  }
+  if (document.ids.empty()) {
+    blank_.Add(document.null);
+    return false;
+  }
+  if (!document.marker_warning.empty() && find_markers_.exchange(false))
+    note(document.marker_warning, "pass --special-tokens for chat data");
+  if (!document.repaired.empty() && ++counts_.repaired <= kNotes)
+    note(document.repaired, "U+FFFD instead");
+  return options_.held_out.empty() ||
+         !std::ranges::binary_search(options_.held_out, document.fingerprint());
+}
+
+void DocumentEncoder::NoteOfReader(const std::string& path,
+                                   const std::string& note) {
+  if (!note.empty() && reader_notes_.insert(note).second)
+    options_.on_note(absl::StrCat(path, ": ", note));
+}
+
+void DocumentEncoder::EndInput(const std::string& path) {
+  const std::string note = std::exchange(blank_, {}).Note(path);
+  if (!note.empty()) options_.on_note(note);
+}
+
+absl::Status DocumentEncoder::EncodeAll(DocumentReader& reader, Take take) {
+  NoteOfReader(reader.path(), reader.note());
+  for (bool more = true; more;) {
+    DocumentRecord record;
+    ASSIGN_OR_RETURN(more, reader.Next(&record));
+    if (!more) break;
+    const EncodedDocument document = Encode(std::move(record), reader.form());
+    ASSIGN_OR_RETURN(const bool used, Admit(reader.path(), document));
+    if (!used) continue;
+    ASSIGN_OR_RETURN(more, take(document));
+  }
+  EndInput(reader.path());
+  return absl::OkStatus();
+}
+
+}  // namespace diloco

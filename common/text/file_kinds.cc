@@ -1,0 +1,76 @@
+#include "common/text/file_kinds.h"
+
+#include <algorithm>
+#include <initializer_list>
+
+#include "absl/strings/ascii.h"
+#include "absl/strings/strip.h"
+#include "common/io/pattern.h"
+
+namespace diloco {
+namespace {
+
+bool NameMatchesAny(const std::string& path,
+                    std::initializer_list<const char*> patterns) {
+  const std::string name = path.substr(path.rfind('/') + 1);
+  return std::ranges::any_of(patterns, [&](const char* pattern) {
+    return MatchesPattern(pattern, name);
+  });
+}
+
+}  // namespace
+
+FileKind KindOfFile(const std::string& path) {
+  const std::string lower = absl::AsciiStrToLower(path);
+  absl::string_view rest = lower;
+  for (const char* compressed : {".gz", ".zst", ".zstd", ".xz", ".bz2"}) {
+    if (absl::ConsumeSuffix(&rest, compressed)) break;
+  }
+  const std::string name(rest);
+  if (NameMatchesAny(name, {"*.parquet"})) return FileKind::kParquet;
+  if (NameMatchesAny(name, {"*.arrow", "*.feather"})) return FileKind::kArrow;
+  if (NameMatchesAny(name, {"*.json", "*.jsonl", "*.ndjson"})) {
+    return FileKind::kJson;
+  }
+  if (NameMatchesAny(name, {"*.csv", "*.tsv"})) return FileKind::kCsv;
+  if (NameMatchesAny(name, {"*.txt"})) return FileKind::kText;
+  if (NameMatchesAny(name, {"*.tar", "*.tgz", "*.zip", "*.h5", "*.hdf5"})) {
+    return FileKind::kArchive;
+  }
+  return FileKind::kUnknown;
+}
+
+bool IsCompressedName(const std::string& path) {
+  return NameMatchesAny(absl::AsciiStrToLower(path),
+                        {"*.gz", "*.zst", "*.zstd"});
+}
+
+bool IsCorpusMetadata(const std::string& path) {
+  return NameMatchesAny(path, {".*", "README", "README.*", "LICENSE",
+                               "LICENSE.*", "__pycache__", "__MACOSX"}) ||
+         NameMatchesAny(
+             path, {"dataset_info*.json", "dataset_dict.json", "state.json",
+                    "config.json", "cache-*.arrow", "dummy_data.zip", "*.lock",
+                    "*.incomplete", "models--*"}) ||
+         NameMatchesAny(path, {"_SUCCESS", "_metadata", "_common_metadata",
+                               "_temporary"}) ||
+         NameMatchesAny(path, {"dataset.json", "unfinished.json*",
+                               "train-*.bin*", "valid.bin*"}) ||
+         NameMatchesAny(path,
+                        {"tokenizer*.json", "*.model", "added_tokens.json",
+                         "special_tokens_map.json", "chat_template.jinja",
+                         "additional_chat_templates*"});
+}
+
+bool IsSupportFile(const std::string& path) {
+  return NameMatchesAny(absl::AsciiStrToLower(path),
+                        {"*.py", "*.sh", "*.ipynb", "*.md", "*.rst", "*.yaml",
+                         "*.yml", "*.toml", "*.log", "*.png", "*.jpg"}) ||
+         NameMatchesAny(
+             absl::AsciiStrToLower(path),
+             {"*.md5", "*.sha1", "*.sha256", "md5sum*", "sha*sum", "sha*sums*",
+              "checksum*", "changelog*", "citation*", "licen[cs]e*", "notice*",
+              "readme*", "makefile", "requirements.txt"});
+}
+
+}  // namespace diloco

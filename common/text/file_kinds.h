@@ -1,0 +1,41 @@
+// Classifies the files of a corpus by their names.
+#ifndef COMMON_TEXT_FILE_KINDS_H_
+#define COMMON_TEXT_FILE_KINDS_H_
+
+#include <string>
+
+namespace diloco {
+
+// If a dataset has equally many files of two kinds, the `datasets` library
+// prefers the kind that comes later here.
+enum class FileKind {
+  kUnknown,
+  kArchive,
+  kText,
+  kCsv,
+  kJson,
+  kArrow,
+  kParquet
+};
+
+// Returns the kind that the file's extension indicates, ignoring a compression
+// suffix such as .gz.
+FileKind KindOfFile(const std::string& path);
+
+// Returns whether the name has the suffix of gzip or Zstandard.
+bool IsCompressedName(const std::string& path);
+
+// Returns whether files of this kind hold records with fields.
+inline bool HasRecords(FileKind kind) { return kind >= FileKind::kCsv; }
+
+// Returns whether a file or directory is never part of a corpus: hidden files,
+// licences, the metadata of libraries, and what tokenize writes.
+bool IsCorpusMetadata(const std::string& path);
+
+// Returns whether a file is a script, a document or a checksum. Such files
+// accompany datasets, but a corpus may also consist of them.
+bool IsSupportFile(const std::string& path);
+
+}  // namespace diloco
+
+#endif  // COMMON_TEXT_FILE_KINDS_H_

@@ -1,0 +1,36 @@
+// Defines how the files of a text are found and read.
+#ifndef COMMON_TEXT_TEXT_OPTIONS_H_
+#define COMMON_TEXT_TEXT_OPTIONS_H_
+
+#include <string>
+
+namespace diloco {
+
+enum class DocumentForm {
+  kParagraphs,  // Blank lines separate the documents.
+  kLines,       // Each line is a document.
+  kJsonLines,   // Each line is {"text": "..."}; also called NDJSON.
+  // Each row of a Parquet, Arrow or CSV file is a document. Rows count as
+  // lines.
+  kTable,
+  kFiles,  // Each text file is a document.
+};
+
+struct TextOptions {
+  // This form applies to a file whose name and content do not indicate another.
+  DocumentForm form = DocumentForm::kParagraphs;
+  // If this is false, `form` applies to every text file.
+  bool detect_json = true;
+  // Dots select fields of nested objects. The default is "text".
+  std::string field = {};
+  // The default is UTF-8, or what a byte order mark indicates.
+  std::string encoding = {};
+  // This selects a directory's split. The default is the training split.
+  std::string split = {};
+  // This selects a dataset card's subset. The card names the default.
+  std::string subset = {};
+};
+
+}  // namespace diloco
+
+#endif  // COMMON_TEXT_TEXT_OPTIONS_H_

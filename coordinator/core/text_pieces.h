@@ -1,0 +1,52 @@
+// Decides which pieces of the run's text each worker prepares.
+//
+// 1. A worker is assigned a pool of pieces: several, so that its batches mix
+// them,
+//    and enough for its next two rounds.
+// 2. Its heartbeats list the shards that it has made. The journal records the
+//    first one of each piece, and all later ones must equal it.
+// 3. The worker is leased sequences of those shards, as in any leased run.
+// 4. A piece that is used up leaves the pool, and the next free one enters.
+//
+// The pieces of an absent worker are free again. When none is free, workers
+// share the rest of the epoch, and prepare the beginning of the next.
+#ifndef COORDINATOR_CORE_TEXT_PIECES_H_
+#define COORDINATOR_CORE_TEXT_PIECES_H_
+
+#include <string>
+#include <vector>
+
+#include "coordinator/core/draft.h"
+
+namespace diloco {
+
+// Refuses a worker whose kind of data does not suit the run, or its own past.
+absl::Status CheckTextJoin(const Policy& policy, const WorkerState* worker,
+                           const JoinEvent& event);
+
+// Journals the new shards that heartbeats have reported.
+void RecordShards(Draft& draft);
+
+// Returns whether the worker's pool needs a look although it wants no lease.
+bool PoolNeedsCare(const Draft& draft, const std::string& worker);
+
+// These are the files that a worker can be leased now, in ascending order.
+struct ReadyFiles {
+  std::vector<uint32_t> for_returned;
+  std::vector<uint32_t> for_new;
+};
+// Brings the worker's pool up to date.
+ReadyFiles RefillPool(Draft& draft, const std::string& worker);
+
+// Returns whether a round should not count on the worker: it is making its
+// first shards, or has none left and cannot make more.
+bool LacksText(const Policy& policy, const State& state, const Soft& soft,
+               const std::string& worker);
+
+// Returns DataView::shards.
+std::vector<TextShard> ShardsToHold(const DataState& data,
+                                    const LeasedData& worker);
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_CORE_TEXT_PIECES_H_

@@ -1,0 +1,49 @@
+#include "coordinator/runtime/served_text.h"
+
+#include "common/base/status_macros.h"
+#include "common/corpus/run_text.h"
+
+namespace diloco {
+
+absl::StatusOr<absl::string_view> ServedText::NamedFile(
+    const std::string& name) {
+  if (name == kRecipeName && options_.text != nullptr)
+    return options_.text->json;
+  MutexLock lock(&mu_);
+  if (!tokenizer_.has_value()) {
+    std::vector<std::string> paths;
+    paths.reserve(options_.tokenizer_files.size());
+    for (const auto& file : options_.tokenizer_files)
+      paths.push_back(file.second);
+    const auto files = ReadTokenizerFiles(options_.fs, paths);
+    // NOT_FOUND would mean that the run has no tokenizer.
+    if (!files.ok()) return absl::DataLossError(files.status().message());
+    tokenizer_ = *files;
+  }
+  constexpr int64_t kByteVocab = 256;
+  if (tokenizer_->empty() && options_.text == nullptr &&
+      options_.settings.model.vocab != kByteVocab) {
+    return absl::InvalidArgumentError(
+        "this run has no data.tokenizer, so its workers need shards: see "
+        "diloco-worker tokenize");
+  }
+  const auto file = tokenizer_->find(name);
+  if (file == tokenizer_->end())
+    return absl::NotFoundError("the run has no such file");
+  return file->second;
+}
+
+absl::StatusOr<std::string> ServedText::Read(const TextRange& range) {
+  if (!range.name.empty()) {
+    ASSIGN_OR_RETURN(const absl::string_view content, NamedFile(range.name));
+    return std::string(absl::ClippedSubstr(content, range.offset, range.bytes));
+  }
+  const RunText* const text = options_.text.get();
+  if (text == nullptr || range.source >= text->roots.size())
+    return absl::OutOfRangeError("the run has no such text");
+  return ReadLocalSource(options_.fs, text->recipe.sources[range.source],
+                         text->roots[range.source], range.file, range.offset,
+                         range.bytes);
+}
+
+}  // namespace diloco

@@ -1,0 +1,137 @@
+// Which pieces of the run's text workers prepare, and what they are leased.
+#include <random>
+#include <set>
+
+#include "tests/support/catch.h"
+#include "tests/support/data_account.h"
+#include "tests/unit/core/core_run.h"
+
+namespace diloco {
+namespace {
+
+// A round takes 100 sequences of each worker. Every piece is estimated at 30.
+struct TextRun : CoreRun {
+  explicit TextRun(std::vector<uint64_t> sequences, uint32_t parts = 1) : lengths(std::move(sequences)) {
+    auto pieces = std::make_shared<std::vector<DataFile>>();
+    for (size_t i = 0; i < lengths.size(); ++i) pieces->push_back({{}, 30, "text", i % parts != 0});
+    policy.files = std::move(pieces);
+    policy.text = true;
+    policy.seq_len = 10;
+  }
+  Decision Enter(const std::string& name, const std::vector<OfferedSource>& own = {}) {
+    JoinEvent event;
+    event.worker = name;
+    event.new_session = event.attempt = absl::StrCat(name, state.revision);
+    event.take_over = event.knows_stages = true;
+    event.sources = own;
+    event.takes_text = own.empty();
+    return Do(event);
+  }
+  // Reports every shard that the worker is asked for, until nothing changes.
+  void Prepare(const std::string& name, uint64_t fingerprint = 1) {
+    for (uint64_t seen = 0; std::exchange(seen, state.revision) != state.revision;) {
+      BeatEvent beat{name, 1};
+      TextReport& report = beat.text.emplace();
+      for (const TextShard& shard : View(name).data.shards) {
+        makers[shard.piece].insert(name);
+        if (damaged.contains(shard.piece)) {
+          report.failed.push_back(shard.piece);
+          report.trouble = "damaged";
+        } else {
+          report.ready.push_back({shard.piece, lengths[shard.piece] * 10 + 1, fingerprint});
+        }
+      }
+      Do(beat);
+    }
+  }
+  void Train(const Names& names, int rounds) {
+    policy.train_tokens = 1'000'000;
+    for (int round = 0; round < rounds; ++round) {
+      for (int pass = 0; pass < 2; ++pass) {
+        for (const std::string& name : names) Prepare(name);
+      }
+      for (const std::string& name : names) {
+        UpdateValue value = Value(name, 0);
+        value.data_end = state.workers.at(name).data_end + value.tokens;
+        REQUIRE(Do(Verified(name, value)).status.ok());
+      }
+      Fold();
+    }
+  }
+  std::set<DataAccount::Window> Trained() const {
+    DataAccount account;
+    for (const Fact& fact : facts) REQUIRE(account.Add(fact).empty());
+    return account.folded();
+  }
+
+  std::vector<uint64_t> lengths;
+  std::set<uint32_t> damaged;
+  std::map<uint32_t, std::set<std::string>> makers;
+};
+
+TEST_CASE("workers start on three pieces, and their pools stay small and apart") {
+  TextRun run(std::vector<uint64_t>(1000, 45));
+  run.Enter("a");
+  run.Enter("b");
+  CHECK(run.View("a").data.shards.size() == 3);
+  CHECK(run.Count<RoundOpened>() == 0);
+  run.Train({"a", "b"}, 30);
+  CHECK(run.Trained().size() == 6000);
+  CHECK(run.View("a").data.shards.size() <= 24);
+  CHECK(run.makers.size() <= 6000 / 45 + 2 * 16);
+  for (const auto& [piece, makers] : run.makers) CHECK(makers.size() == 1);
+}
+
+TEST_CASE("an epoch of text has every sequence once, except for damaged pieces") {
+  for (unsigned seed = 0; seed < 20; ++seed) {
+    CAPTURE(seed);
+    std::mt19937 random(seed);
+    std::vector<uint64_t> lengths = {50};
+    for (uint64_t i = random() % 40; i > 0; --i) lengths.push_back(random() % 5 == 0 ? 0 : random() % 80);
+    TextRun run(lengths, 1 + seed % 4);
+    if (seed % 2 == 1) run.damaged = {2};
+    run.Enter("a");
+    run.Enter("b");
+    run.Train({"a", "b"}, 2);
+    run.Do(LeaveEvent{"b", "pre-empted"});
+    run.Train({"a"}, 36);
+    const auto trained = run.Trained();
+    for (uint32_t piece = 0; piece < lengths.size(); ++piece) {
+      CAPTURE(piece);
+      const uint64_t count = std::distance(trained.lower_bound({piece, 0, 0}), trained.lower_bound({piece, 1, 0}));
+      CHECK(count == (run.damaged.contains(piece) ? 0 : lengths[piece]));
+    }
+  }
+}
+
+TEST_CASE("the parts of a compressed file stay with one worker") {
+  TextRun run(std::vector<uint64_t>(1000, 45), 10);
+  run.Enter("a");
+  run.Enter("b");
+  run.Train({"a", "b"}, 50);
+  for (const auto& [piece, makers] : run.makers) CHECK(makers == run.makers.at(piece - piece % 10));
+}
+
+TEST_CASE("a shard that differs from the first of its piece is not leased") {
+  TextRun run({5000});
+  run.policy.wait_for = 1;
+  run.Enter("a");
+  run.Prepare("a");
+  run.Enter("b");
+  run.Prepare("b", /*fingerprint=*/2);
+  CHECK(run.state.workers.at("b").data.end == 0);
+  CHECK(run.Count<TextPrepared>() == 1);
+}
+
+TEST_CASE("a worker with its own data joins a run with text, and stays with its data") {
+  TextRun run({5000});
+  run.Enter("a");
+  REQUIRE(run.Enter("own", {{"private", 1, {7}, {100'000}}}).status.ok());
+  run.Train({"a", "own"}, 2);
+  CHECK(run.state.data.sources == SourceTokens{{"private", 2000}, {"text", 2000}});
+  CHECK(run.View("own").data.shards.empty());
+  CHECK(absl::IsInvalidArgument(run.Enter("own").status));
+}
+
+}  // namespace
+}  // namespace diloco

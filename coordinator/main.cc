@@ -9,14 +9,18 @@
 
 #include "absl/time/clock.h"
 #include "common/base/environment.h"
+#include "common/base/exit_codes.h"
+#include "common/base/failing_jobs.h"
 #include "common/base/log_output.h"
 #include "common/base/logging.h"
 #include "common/base/notify_ready.h"
+#include "common/base/periodic_task.h"
 #include "common/base/process.h"
 #include "common/base/shutdown.h"
 #include "common/base/version.h"
 #include "common/flags/command_line.h"
 #include "common/flags/help.h"
+#include "common/io/disk_watch.h"
 #include "common/io/openssl_check.h"
 #include "common/security/http_proxy.h"
 #include "coordinator/remote/process/aggregator_process.h"
@@ -53,27 +57,24 @@ std::string Usage() {
                              {{"0", "stopped on request"},
                               {"1", "failed; the message says why"},
                               {"2", "wrong usage, or a bad run file"},
+                              {"3", "an aggregator was refused"},
                               {"75",
                                "temporary: full disk, or hub or store "
                                "unavailable; try again"}});
 }
 
-constexpr int kUsageExit = 2;
-constexpr int kTemporaryExit = 75;
-
 int Fail(const std::string& text) {
   diloco::PrintStartupError(text);
-  return kUsageExit;
+  return diloco::kExitUsage;
 }
 
 // A full disk or an unavailable hub is worth another start. A stop signal ends
 // the wait for either.
 int ExitCodeOfStart(const absl::Status& failure, int otherwise) {
-  if (!absl::IsResourceExhausted(failure) &&
-      !absl::IsDeadlineExceeded(failure) && !absl::IsCancelled(failure)) {
-    return otherwise;
-  }
-  return diloco::ShutdownRequested() ? 0 : kTemporaryExit;
+  using namespace diloco;
+  const int code = ExitCodeFor(ExitingProgram::kCoordinator, failure);
+  if (code == kExitFailed) return otherwise;
+  return code == kExitTemporary && ShutdownRequested() ? kExitOk : code;
 }
 
 int CannotStart(const absl::Status& failure) {
@@ -96,7 +97,7 @@ int Aggregate(diloco::AggregatorFlags flags, const std::string& config_path) {
     return Fail("diloco-coordinator: " + std::string(status.message()));
   if (!status.ok()) {
     DILOCO_LOG(ERROR) << "cannot continue: " << status.message();
-    return 1;
+    return ExitCodeFor(ExitingProgram::kAggregator, status);
   }
   DILOCO_LOG(INFO) << "stopped";
   return 0;
@@ -107,6 +108,10 @@ int Coordinate(const std::string& config_path, bool accept, bool standby) {
   SetLogComponent("coordinator");
   InstallShutdownHandler();
   FileSystem* const fs = FileSystem::Posix();
+  WatchJobs();
+  const PeriodicTask watchdog(absl::Seconds(1), [] {
+    if (DiskStall().empty()) NotifyAlive();
+  });
   std::unique_ptr<StoreRun> store;
   // Loading the run file reports the same errors, and more.
   if (const auto section = ReadStoreSection(fs, config_path);
@@ -118,6 +123,8 @@ int Coordinate(const std::string& config_path, bool accept, bool standby) {
     store = *std::move(fetched);
   }
   absl::StatusOr<LoadedRun> loaded = LoadRunConfig(fs, config_path);
+  if (loaded.ok())
+    WatchDisk(loaded->config.state.dir, loaded->config.store.takeover_after);
   if (loaded.ok() && store != nullptr) {
     const absl::Status leads =
         WaitToLead(*store, loaded->config, {config_path, accept, standby});
@@ -128,7 +135,7 @@ int Coordinate(const std::string& config_path, bool accept, bool standby) {
   }
   if (!loaded.ok()) {
     PrintStartupError(loaded.status().message());
-    return ExitCodeOfStart(loaded.status(), kUsageExit);
+    return ExitCodeOfStart(loaded.status(), kExitUsage);
   }
   if (store == nullptr && (standby || !loaded->config.store.url.empty()))
     return Fail(
@@ -145,7 +152,7 @@ int Coordinate(const std::string& config_path, bool accept, bool standby) {
   if ((*server)->superseded()) absl::SleepFor(absl::Seconds(3));
   (*server)->Shutdown(absl::Seconds(10));
   DILOCO_LOG(INFO) << "stopped";
-  return (*server)->superseded() ? 1 : 0;
+  return (*server)->superseded() ? ExitCodeOfDamage() : 0;
 }
 
 }  // namespace

@@ -1,5 +1,6 @@
 #include "coordinator/server.h"
 
+#include <cmath>
 #include <utility>
 
 #include "absl/strings/str_cat.h"
@@ -8,6 +9,7 @@
 #include "common/base/notify_ready.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
+#include "common/io/disk_watch.h"
 #include "common/io/remove_tree.h"
 #include "common/metrics/process_metrics.h"
 #include "common/model/tokenizer_files.h"
@@ -158,6 +160,12 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
   };
   RunMonitor* const monitor = &server->monitor_;
   options.report_json = [monitor] { return monitor->ReportJson(); };
+  options.seconds_left = [monitor] {
+    const auto run = monitor->snapshot();
+    return run != nullptr && std::isfinite(run->seconds_left)
+               ? run->seconds_left
+               : 0;
+  };
   AddProcessMetrics(&server->metrics_);
   // Before the run is created: a run file that must be corrected would then no
   // longer be that of the state directory.
@@ -260,7 +268,7 @@ void CoordinatorServer::Notify() {
 
 std::string CoordinatorServer::NotLeading() const {
   if (serving_ == nullptr) return "starting";
-  return port_->is_open() ? "" : "the control port is closed";
+  return port_->is_open() ? DiskStall() : "the control port is closed";
 }
 
 std::string CoordinatorServer::NotReady() const {

@@ -34,32 +34,9 @@
 namespace diloco {
 namespace {
 
-// Exit codes (README): what a supervisor should do about it.
-constexpr int kExitRefused = 3;
-constexpr int kExitIncompatible = 4;
-
 int ExitCodeOf(const absl::Status& status) {
-  if (IsGpuFault(status)) return kExitTemporary;
-  switch (status.code()) {
-    case absl::StatusCode::kOk:
-      return kExitOk;
-    case absl::StatusCode::kInvalidArgument:
-    case absl::StatusCode::kNotFound:
-    case absl::StatusCode::kOutOfRange:
-      return kExitUsage;
-    case absl::StatusCode::kPermissionDenied:
-    case absl::StatusCode::kUnauthenticated:
-    case absl::StatusCode::kAlreadyExists:
-      return kExitRefused;
-    case absl::StatusCode::kFailedPrecondition:
-      return kExitIncompatible;
-    case absl::StatusCode::kUnavailable:
-    case absl::StatusCode::kDeadlineExceeded:
-    case absl::StatusCode::kResourceExhausted:
-      return kExitTemporary;
-    default:
-      return kExitFailed;
-  }
+  return IsGpuFault(status) ? kExitTemporary
+                            : ExitCodeFor(ExitingProgram::kWorker, status);
 }
 
 TorchOptions TorchOptionsOf(const WorkerConfig& config) {

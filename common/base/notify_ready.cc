@@ -11,8 +11,9 @@
 #include "common/base/environment.h"
 
 namespace diloco {
+namespace {
 
-void NotifyReady() {
+void NotifySystemd(std::string_view state) {
   std::string path = Env("NOTIFY_SOCKET");
   sockaddr_un address = {};
   if (path.empty() || path.size() >= sizeof(address.sun_path)) return;
@@ -21,11 +22,18 @@ void NotifyReady() {
   path.copy(address.sun_path, path.size());
   const int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
   if (fd < 0) return;
-  constexpr std::string_view kReady = "READY=1";
-  sendto(fd, kReady.data(), kReady.size(), MSG_NOSIGNAL,
+  sendto(fd, state.data(), state.size(), MSG_NOSIGNAL,
          reinterpret_cast<const sockaddr*>(&address),
          offsetof(sockaddr_un, sun_path) + path.size());
   close(fd);
+}
+
+}  // namespace
+
+void NotifyReady() { NotifySystemd("READY=1"); }
+
+void NotifyAlive() {
+  if (!Env("WATCHDOG_USEC").empty()) NotifySystemd("WATCHDOG=1");
 }
 
 }  // namespace diloco

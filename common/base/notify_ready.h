@@ -6,6 +6,8 @@ namespace diloco {
 
 // Does nothing unless NOTIFY_SOCKET is set. It may be called more than once.
 void NotifyReady();
+// Resets the watchdog of a service that has one.
+void NotifyAlive();
 
 }  // namespace diloco
 

@@ -19,6 +19,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/mutex.h"
 #include "common/base/status_macros.h"
+#include "common/io/disk_watch.h"
 #include "common/io/file_system.h"
 #include "common/io/shared_file_system.h"
 
@@ -89,6 +90,7 @@ class Descriptor {
 };
 
 absl::StatusOr<uint64_t> SizeOf(int fd, const std::string& path) {
+  const DiskCall call(path);
   struct stat info;
   if (fstat(fd, &info) != 0) return Failure("examine", path, errno);
   return static_cast<uint64_t>(info.st_size);
@@ -103,6 +105,7 @@ class PosixReadableFile : public ReadableFile {
   }
 
   absl::Status ReadAt(uint64_t offset, absl::Span<char> out) const override {
+    const DiskCall call(path_, out.size());
     while (!out.empty()) {
       const ssize_t got = Retry(
           [&] { return pread(fd_.get(), out.data(), out.size(), offset); });
@@ -127,6 +130,7 @@ class PosixReadableFile : public ReadableFile {
   }
 
   absl::StatusOr<absl::Span<const char>> Map() override {
+    const DiskCall call(path_);
     MutexLock lock(&mu_);
     if (map_.empty()) {
       ASSIGN_OR_RETURN(const uint64_t size, Size());
@@ -169,6 +173,8 @@ class PosixWritableFile : public WritableFile {
       : fd_(fd), path_(std::move(path)) {}
 
   absl::Status WriteAt(uint64_t offset, absl::string_view bytes) override {
+    const DiskCall call(path_, bytes.size());
+    unsynced_ += bytes.size();
     while (!bytes.empty()) {
       const ssize_t put = Retry([&] {
         return pwrite(fd_.get(), bytes.data(), bytes.size(), offset);
@@ -185,6 +191,7 @@ class PosixWritableFile : public WritableFile {
   }
 
   absl::Status Sync() override {
+    const DiskCall call(path_, std::exchange(unsynced_, 0));
     if (Retry([&] { return fdatasync(fd_.get()); }) != 0) {
       // What the kernel dropped is gone, and a second fsync would report
       // success.
@@ -199,11 +206,13 @@ class PosixWritableFile : public WritableFile {
   }
 
   void StartWriteBack() override {
+    const DiskCall call(path_, unsynced_);
     // Only a hint; a failure shows at Sync.
     sync_file_range(fd_.get(), 0, 0, SYNC_FILE_RANGE_WRITE);
   }
 
   absl::Status Truncate(uint64_t size) override {
+    const DiskCall call(path_);
     if (Retry([&] { return ftruncate(fd_.get(), size); }) != 0) {
       return Failure(absl::StrCat("cut to ", size, " bytes"), path_, errno);
     }
@@ -211,6 +220,7 @@ class PosixWritableFile : public WritableFile {
   }
 
   absl::Status Reserve(uint64_t size) override {
+    const DiskCall call(path_);
     if (size == 0) return absl::OkStatus();
     if (Retry([&] {
           return fallocate(fd_.get(), FALLOC_FL_KEEP_SIZE, 0, size);
@@ -249,6 +259,7 @@ class PosixWritableFile : public WritableFile {
 
   const Descriptor fd_;
   const std::string path_;
+  uint64_t unsynced_ = 0;
 };
 
 class PosixFileLock : public FileLock {
@@ -270,6 +281,7 @@ class PosixFileSystem : public FileSystem {
 
   absl::StatusOr<std::unique_ptr<ReadableFile>> OpenForRead(
       const std::string& path) override {
+    const DiskCall call(path);
     // Without O_NONBLOCK a pipe without a writer would hang here.
     const int fd = Retry(
         [&] { return open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK); });
@@ -287,6 +299,7 @@ class PosixFileSystem : public FileSystem {
 
   absl::StatusOr<std::unique_ptr<WritableFile>> OpenForWrite(
       const std::string& path) override {
+    const DiskCall call(path);
     const int fd = Retry([&] {
       return open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, file_mode_);
     });
@@ -295,10 +308,12 @@ class PosixFileSystem : public FileSystem {
   }
 
   bool Exists(const std::string& path) override {
+    const DiskCall call(path);
     return access(path.c_str(), F_OK) == 0;
   }
 
   absl::Status Rename(const std::string& from, const std::string& to) override {
+    const DiskCall call(to);
     struct stat old;
     if (lstat(to.c_str(), &old) == 0 && !S_ISREG(old.st_mode) &&
         !S_ISDIR(old.st_mode) && !S_ISLNK(old.st_mode)) {
@@ -312,11 +327,13 @@ class PosixFileSystem : public FileSystem {
   }
 
   absl::Status Remove(const std::string& path) override {
+    const DiskCall call(path);
     if (std::remove(path.c_str()) != 0) return Failure("remove", path, errno);
     return absl::OkStatus();
   }
 
   absl::Status CreateDirs(const std::string& path) override {
+    const DiskCall call(path);
     if (mkdir(path.c_str(), directory_mode_) == 0)
       return SyncDir(DirName(path));
     if (errno == ENOENT && DirName(path) != path) {
@@ -334,6 +351,7 @@ class PosixFileSystem : public FileSystem {
   }
 
   absl::StatusOr<std::string> FollowLinks(const std::string& path) override {
+    const DiskCall call(path);
     std::string at = path;
     // As many as the kernel follows.
     for (int links = 0; links < 40; ++links) {
@@ -349,6 +367,7 @@ class PosixFileSystem : public FileSystem {
 
   absl::Status Link(const std::string& target,
                     const std::string& path) override {
+    const DiskCall call(path);
     const std::string fresh = NewNameBeside(this, path);
     if (symlink(target.c_str(), fresh.c_str()) != 0) {
       return Failure("create", fresh, errno);
@@ -368,6 +387,7 @@ class PosixFileSystem : public FileSystem {
 
   absl::StatusOr<std::vector<std::string>> List(
       const std::string& path) override {
+    const DiskCall call(path);
     DIR* dir = opendir(path.c_str());
     if (dir == nullptr) return Failure("list", path, errno);
     std::vector<std::string> names;
@@ -384,6 +404,7 @@ class PosixFileSystem : public FileSystem {
   }
 
   absl::Status SyncDir(const std::string& path) override {
+    const DiskCall call(path);
     const Descriptor fd(Retry([&] {
       return open(path.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     }));
@@ -396,6 +417,7 @@ class PosixFileSystem : public FileSystem {
   }
 
   absl::StatusOr<uint64_t> FreeBytes(const std::string& path) override {
+    const DiskCall call(path);
     struct statvfs space;
     if (statvfs(path.c_str(), &space) != 0) {
       return Failure("check the free space at", path, errno);
@@ -405,6 +427,7 @@ class PosixFileSystem : public FileSystem {
 
   absl::StatusOr<std::unique_ptr<FileLock>> Lock(
       const std::string& path) override {
+    const DiskCall call(path);
     const int fd = Retry([&] {
       return open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, file_mode_);
     });

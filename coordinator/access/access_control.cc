@@ -5,6 +5,7 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
+#include "common/base/failing_jobs.h"
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
@@ -156,6 +157,7 @@ bool AccessControl::ReloadServer() {
                         << ", so the previous certificate stays in use: "
                         << usable.message();
   }
+  NoteJob("load its renewed certificate", usable);
   if (!usable.ok()) return false;
   loaded_files_ = files;
   if (renewed->server.chain == server().chain) return false;

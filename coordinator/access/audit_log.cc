@@ -2,6 +2,7 @@
 
 #include <nlohmann/json.hpp>
 
+#include "common/base/failing_jobs.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/io/file_system.h"
@@ -56,6 +57,7 @@ void AuditLog::Append(const char* name, const AuditEntry& entry) {
   const std::string line =
       json.dump(-1, ' ', true, nlohmann::json::error_handler_t::replace);
   const absl::Status written = AppendLine(JoinPath(dir_, name), line);
+  NoteJob("write the audit log", written);
   if (!written.ok()) {
     DILOCO_LOG(WARNING) << "audit entry not stored: " << written.message()
                         << ": " << line;

@@ -18,6 +18,7 @@
 #include "common/rpc/tls.h"
 #include "common/security/http_proxy.h"
 #include "coordinator/cli/message_json.h"
+#include "coordinator/cli/new_owner.h"
 #include "diloco/v1/access.grpc.pb.h"
 
 namespace diloco {
@@ -180,6 +181,7 @@ absl::Status ApplyCredentials(Invocation& invocation) {
                    InspectCertificate(credentials->identity.chain));
   if (Clock::Real()->WallTime() >
       info.not_before + (info.not_after - info.not_before) / 3) {
+    const KeepOwner owner(dir);
     // The command itself reports a coordinator that refuses or is away.
     const absl::StatusOr<Enrolled> renewed =
         RenewCredentials(dir, invocation.coordinator);

@@ -222,22 +222,7 @@ std::string ProgramHelp(const std::vector<CommandSpec>& commands) {
 }
 
 int ExitCodeOf(const absl::Status& status) {
-  switch (status.code()) {
-    case absl::StatusCode::kOk:
-      return kExitOk;
-    case absl::StatusCode::kInvalidArgument:
-      return kExitUsage;
-    case absl::StatusCode::kPermissionDenied:
-    case absl::StatusCode::kUnauthenticated:
-      return kExitRefused;
-    case absl::StatusCode::kUnimplemented:
-      return kExitIncompatible;
-    case absl::StatusCode::kUnavailable:
-    case absl::StatusCode::kDeadlineExceeded:
-      return kExitTemporary;
-    default:
-      return kExitOther;
-  }
+  return ExitCodeFor(ExitingProgram::kControl, status);
 }
 
 absl::StatusOr<uint64_t> ParseCount(absl::string_view flag,

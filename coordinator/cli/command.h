@@ -11,6 +11,7 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "absl/strings/string_view.h"
+#include "common/base/exit_codes.h"
 
 namespace diloco {
 
@@ -63,13 +64,6 @@ const std::vector<FlagSpec>& GlobalFlags();
 std::string CommandHelp(const CommandSpec& command);
 std::string ProgramHelp(const std::vector<CommandSpec>& commands);
 
-// Exit codes of dilococtl, as --help lists them.
-inline constexpr int kExitOk = 0;
-inline constexpr int kExitOther = 1;
-inline constexpr int kExitUsage = 2;
-inline constexpr int kExitRefused = 3;
-inline constexpr int kExitIncompatible = 4;
-inline constexpr int kExitTemporary = 75;
 int ExitCodeOf(const absl::Status& status);
 
 // Parses a whole decimal number for a flag.

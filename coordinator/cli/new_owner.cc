@@ -9,6 +9,7 @@
 #include <string_view>
 #include <utility>
 
+#include "common/base/logging.h"
 #include "common/io/file_system.h"
 
 namespace diloco {
@@ -29,8 +30,12 @@ bool GiveTree(int parent, const char* name, const struct stat& owner) {
         return false;
     }
   }
-  return fchownat(parent, name, owner.st_uid, owner.st_gid,
-                  AT_SYMLINK_NOFOLLOW) == 0;
+  // A running coordinator may have deleted the file meanwhile.
+  struct stat file = {};
+  if (fstatat(parent, name, &file, AT_SYMLINK_NOFOLLOW) != 0)
+    return errno == ENOENT;
+  return file.st_uid != 0 || fchownat(parent, name, owner.st_uid, owner.st_gid,
+                                      AT_SYMLINK_NOFOLLOW) == 0;
 }
 
 }  // namespace
@@ -62,6 +67,12 @@ absl::Status NewOwner::Apply() const {
       errno, dir_ +
                  " is complete, but still belongs to root; give it to the "
                  "coordinator's user with chown -R");
+}
+
+KeepOwner::~KeepOwner() {
+  if (const absl::Status given = owner_.Apply(); !given.ok()) {
+    DILOCO_LOG(WARNING) << given.message();
+  }
 }
 
 }  // namespace diloco

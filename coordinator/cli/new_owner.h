@@ -34,6 +34,16 @@ class NewOwner {
   struct stat owner_ = {};
 };
 
+// Applies a NewOwner when it goes out of scope, however the command ends.
+class KeepOwner {
+ public:
+  explicit KeepOwner(const std::string& dir) : owner_(dir + "/.") {}
+  ~KeepOwner();
+
+ private:
+  const NewOwner owner_;
+};
+
 }  // namespace diloco
 
 #endif  // COORDINATOR_CLI_NEW_OWNER_H_

@@ -7,6 +7,8 @@
 #include "common/base/status_macros.h"
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/message_json.h"
+#include "coordinator/cli/new_owner.h"
+#include "coordinator/store/state_dir.h"
 
 namespace diloco {
 namespace {
@@ -17,6 +19,10 @@ absl::Status RunRepair(const Invocation& invocation) {
         "repair needs --truncate-tail, which removes the bytes after the "
         "journal's last complete record");
   }
+  std::optional<KeepOwner> owner;
+  if (FileSystem::Posix()->Exists(
+          JoinPath(invocation.positional[0], kSettingsFile)))
+    owner.emplace(invocation.positional[0]);
   ASSIGN_OR_RETURN(const TruncatedTail tail,
                    TruncateTail(FileSystem::Posix(), invocation.positional[0]));
   if (invocation.json) {

@@ -36,6 +36,8 @@ absl::StatusOr<std::unique_ptr<RunSource>> RunSource::Open(
     section.store = location.value_or(StoreLocation());
   }
   if (section.store.url.empty()) {
+    if (fs->Exists(JoinPath(source->dir_, kSettingsFile)))
+      source->owner_.emplace(source->dir_);
     if (need != kJournal)
       RETURN_IF_ERROR(CheckIsLocal(fs, source->dir_, kNameTheStore));
     if (IsStoreBackup(fs, source->dir_)) {

@@ -5,9 +5,11 @@
 #define COORDINATOR_CLI_RUN_SOURCE_H_
 
 #include <memory>
+#include <optional>
 #include <string>
 
 #include "absl/status/statusor.h"
+#include "coordinator/cli/new_owner.h"
 #include "coordinator/remote/store_run.h"
 
 namespace diloco {
@@ -42,6 +44,7 @@ class RunSource {
   bool temporary_ = false;
   std::unique_ptr<StoreRun> store_;
   std::unique_ptr<Bucket> backup_;
+  std::optional<KeepOwner> owner_;
 };
 
 // The commands that use RunSource add this to their help.

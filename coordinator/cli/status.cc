@@ -182,26 +182,10 @@ std::string DataText(const v1::DataStatus& data) {
   return text + "\n";
 }
 
-// A round lasts as long as the steps of its slowest worker. The workers' rates
-// leave out their waits and transfers.
 std::string TimeLeftText(const v1::StatusResponse& status) {
-  double tokens = 0, seconds = 0;
-  for (const v1::WorkerStatus& worker : status.workers()) {
-    if (worker.membership() != "active" || worker.rounds_folded() == 0 ||
-        worker.tokens_per_second() <= 0)
-      continue;
-    const double per_round = static_cast<double>(worker.tokens_folded()) /
-                             static_cast<double>(worker.rounds_folded());
-    tokens += per_round;
-    seconds = std::max(seconds, per_round / worker.tokens_per_second());
-  }
-  if (status.phase() != v1::PHASE_RUNNING || tokens <= 0 ||
-      status.folded_tokens() >= status.train_tokens())
-    return "";
-  const auto left =
-      static_cast<double>(status.train_tokens() - status.folded_tokens());
-  return absl::StrCat("  left      ", FormatSeconds(left / tokens * seconds),
-                      " of steps at the workers' present speed\n");
+  if (status.seconds_left() <= 0) return "";
+  return absl::StrCat("  left      ", FormatSeconds(status.seconds_left()),
+                      " at the recent rate\n");
 }
 
 std::string StatusText(const v1::StatusResponse& status) {

@@ -14,6 +14,7 @@
 #include "absl/strings/str_format.h"
 #include "absl/strings/strip.h"
 #include "common/base/command.h"
+#include "common/base/failing_jobs.h"
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/periodic_task.h"
@@ -144,6 +145,7 @@ void Exports::Loop() {
     if (IsExportDue(every, exported_, status->newest.version,
                     status->phase == RunPhase::kFinished)) {
       const absl::Status exported = Export(status->reserved_bytes);
+      if (!stopping_) NoteJob("export the model", exported, /*patience=*/1);
       if (!exported.ok()) {
         if (stopping_) return;
         failed_->Increment();
@@ -283,6 +285,14 @@ void Exports::RunCommandOn(const std::string& dir, uint64_t version) {
   const absl::StatusOr<int> code = RunCommand(command, clock_, stopping_);
   const bool good = code.ok() && *code == 0;
   (good ? commands_done_ : commands_failed_)->Increment();
+  if (!stopping_) {
+    NoteJob("run export.on_export",
+            good || !code.ok()
+                ? code.status()
+                : absl::UnknownError(absl::StrCat("it exits with ", *code,
+                                                  "; the log has its output")),
+            /*patience=*/1);
+  }
   exit_code_->Set(code.value_or(-1));
   const std::string end = absl::StrCat(
       "on_export ended version=", version, " exit_code=", code.value_or(-1),

@@ -5,9 +5,11 @@
 #include <utility>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/failing_jobs.h"
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/io/disk_watch.h"
 #include "coordinator/web/page.h"
 
 namespace diloco {
@@ -173,6 +175,7 @@ void RunMonitor::ReadJournal() {
   RunHistory history = CopyHistory();
   const absl::Status read =
       CatchUpWithJournal(options.fs, options.state_dir, history, keep_going);
+  NoteJob("read the journal for the status page", read);
   if (!read.ok() && !absl::IsCancelled(read)) {
     next_journal_read_ = options.clock->Now() + kJournalRetry;
     DILOCO_LOG(WARNING)
@@ -213,6 +216,9 @@ size_t RunMonitor::Save() {
                            "is not affected error=\""
                         << saved.status().message() << "\"";
   }
+  // A full disk has a finding of its own.
+  if (!absl::IsResourceExhausted(saved.status()))
+    NoteJob("save the status page's history", saved.status());
   save_failed_ = !saved.ok();
   return saved.value_or(0);
 }
@@ -224,7 +230,10 @@ RunHistory RunMonitor::CopyHistory() const {
 
 std::shared_ptr<const RunSnapshot> RunMonitor::snapshot() const {
   MutexLock lock(&mu_);
-  return snapshot_;
+  if (snapshot_ == nullptr || DiskStall(Disks::kAll).empty()) return snapshot_;
+  auto stalled = std::make_shared<RunSnapshot>(*snapshot_);
+  NoteStall(stalled->status.health);
+  return stalled;
 }
 
 std::optional<HttpResponse> RunMonitor::Serve(const std::string& path) const {

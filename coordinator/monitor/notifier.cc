@@ -5,6 +5,7 @@
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_replace.h"
+#include "common/base/failing_jobs.h"
 #include "common/base/logging.h"
 #include "coordinator/history/notable_event.h"
 #include "coordinator/monitor/webhook.h"
@@ -65,7 +66,13 @@ std::string BodyOf(const StatusReport& status) {
 
 }  // namespace
 
-void Notifier::Observe(const StatusReport& status, Instant now) {
+void Notifier::Observe(StatusReport status, Instant now) {
+  // A post that arrives has ended this failure.
+  static constexpr char kNotifyJob[] = "post to notify.url";
+  std::erase_if(status.health, [](const HealthFinding& finding) {
+    return finding.kind == HealthFinding::kFailingJob &&
+           absl::StrContains(finding.text, kNotifyJob);
+  });
   const std::string news = NewsOf(status);
   const bool finished = status.phase == RunPhase::kFinished;
   // Serving a finished run again is no news.
@@ -73,6 +80,7 @@ void Notifier::Observe(const StatusReport& status, Instant now) {
   const bool failing = retry_in_ > absl::ZeroDuration();
   if (news == told_ || (now < next_post_ && (failing || !finished))) return;
   const absl::Status posted = post_(BodyOf(status));
+  NoteJob(kNotifyJob, posted, absl::IsUnavailable(posted) ? 3 : 1);
   if (!absl::IsUnavailable(posted)) {
     if (!posted.ok()) {
       DILOCO_LOG(WARNING) << "notify.url refused a message, which is dropped; "

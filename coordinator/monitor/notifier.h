@@ -22,7 +22,7 @@ class Notifier {
 
   // Posts `status` if the run's state or its findings have changed, and the
   // rate limit allows a post. Call it often.
-  void Observe(const StatusReport& status, Instant now);
+  void Observe(StatusReport status, Instant now);
 
  private:
   const Post post_;

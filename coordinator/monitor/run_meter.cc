@@ -4,6 +4,8 @@
 #include <cmath>
 #include <utility>
 
+#include "common/base/median.h"
+
 namespace diloco {
 namespace {
 
@@ -12,12 +14,28 @@ namespace {
 constexpr int kRateRounds = 3;
 constexpr double kRateSeconds = 60;
 
+// Returns the length beyond which a round was an outage, and says nothing of
+// the pace. Once most recent rounds are that slow, they are the pace.
+double LongestUsualRound(const std::vector<CurvePoint>& points) {
+  constexpr size_t kRecentRounds = 5;
+  constexpr double kOutageFactor = 5;
+  std::vector<double> seconds;
+  for (auto point = points.rbegin();
+       point != points.rend() && seconds.size() < kRecentRounds; ++point) {
+    if (point->fragment == points.back().fragment &&
+        !std::isnan(point->seconds))
+      seconds.push_back(point->seconds);
+  }
+  return std::fmax(kRateSeconds, kOutageFactor * LowerMedian(seconds));
+}
+
 void MeasurePace(const std::vector<CurvePoint>& points, RunSnapshot& run) {
   if (points.size() < 2) return;
   const CurvePoint& last = points.back();
   run.train_loss = last.train_loss;
   run.norm = last.norm;
   run.last_outer_step = last.time;
+  const double longest = LongestUsualRound(points);
   int rounds = 0;
   double seconds = 0;
   double tokens = 0;
@@ -25,14 +43,19 @@ void MeasurePace(const std::vector<CurvePoint>& points, RunSnapshot& run) {
        point != points.rend() &&
        (rounds < kRateRounds || seconds < kRateSeconds);
        ++point) {
-    if (point->fragment != last.fragment || std::isnan(point->seconds))
+    if (point->fragment != last.fragment || std::isnan(point->seconds) ||
+        point->seconds > longest)
       continue;
     ++rounds;
     seconds += point->seconds;
     tokens += point->tokens_per_second * point->seconds;
   }
   run.round_seconds = IfMeasured(seconds) / rounds;
-  if (run.status.phase != RunPhase::kRunning) {
+  const auto is_present = [](const WorkerSnapshot& worker) {
+    return IsPresent(worker.report);
+  };
+  if (run.status.phase != RunPhase::kRunning ||
+      (!run.workers.empty() && std::ranges::none_of(run.workers, is_present))) {
     run.tokens_per_second = 0;
     return;
   }

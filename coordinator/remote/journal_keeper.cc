@@ -4,6 +4,7 @@
 #include <string>
 #include <utility>
 
+#include "common/base/failing_jobs.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "coordinator/remote/journal_packing.h"
@@ -148,6 +149,8 @@ void JournalKeeper::Loop() {
                              "tried again error=\""
                           << status.message() << "\"";
     }
+    if (!IsStoreOutage(status) && !absl::IsDataLoss(status))
+      NoteJob("tend the journal in the store", status);
     failed = !status.ok();
   }
 }

@@ -13,6 +13,7 @@
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/io/digest.h"
+#include "common/io/disk_watch.h"
 #include "common/io/file_system.h"
 #include "coordinator/remote/object_names.h"
 #include "coordinator/remote/store_log.h"
@@ -170,7 +171,7 @@ void Leadership::NoteOwnTrouble(const std::string& trouble) {
 }
 
 bool Leadership::CanWork() const {
-  if (IsCutOff()) return false;
+  if (IsCutOff() || !DiskStall().empty()) return false;
   MutexLock lock(&mu_);
   return !committing_since_.has_value() ||
          Now() - *committing_since_ < mirror_.options().location.takeover_after;

@@ -7,6 +7,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "common/base/median.h"
+#include "common/io/disk_watch.h"
 #include "coordinator/core/loss_verdict.h"
 
 namespace diloco {
@@ -21,6 +22,17 @@ constexpr double kOddNormFactor = 5;
 constexpr absl::Duration kCertificateNotice = absl::Hours(14 * 24);
 
 }  // namespace
+
+void NoteStall(std::vector<HealthFinding>& findings) {
+  std::erase_if(findings, [](const HealthFinding& old) {
+    return old.kind == HealthFinding::kStall;
+  });
+  if (const std::string stall = DiskStall(Disks::kAll); !stall.empty())
+    findings.insert(
+        findings.begin(),
+        {HealthFinding::kStall, "",
+         stall + ". Check that disk, or move the run to another machine"});
+}
 
 void Health::Streak::Note(std::string now) {
   length = now.empty() ? 0 : length + 1;

@@ -54,6 +54,10 @@ struct HealthFinding {
   }
 };
 
+// Brings the finding of a stall up to date. The others may be old, because the
+// thread that makes them may be the one that hangs.
+void NoteStall(std::vector<HealthFinding>& findings);
+
 class Health {
  public:
   // A run that is idle for this long is not advancing.

@@ -4,6 +4,7 @@
 #include <optional>
 #include <utility>
 
+#include "common/base/failing_jobs.h"
 #include "common/base/logging.h"
 
 namespace diloco {
@@ -16,6 +17,7 @@ constexpr int kSnapshotsForStart = 2;
 constexpr size_t kKeptEvidence = 4;
 
 void WarnUnlessOk(const char* what, const absl::Status& status) {
+  NoteJob(what, status);
   if (status.ok()) return;
   DILOCO_LOG(WARNING) << "failed to " << what << " error=\"" << status.message()
                       << "\"";

@@ -3,6 +3,7 @@
 #include <cstdlib>
 #include <utility>
 
+#include "common/base/exit_codes.h"
 #include "common/base/logging.h"
 #include "coordinator/aggregate/outer_rules.h"
 #include "coordinator/remote/leader/store_aggregator.h"
@@ -40,7 +41,7 @@ void RunContext::Fatal(const absl::Status& status) const {
       << status.message() << "\"";
   if (options.on_fatal) return options.on_fatal(status);
   // Not exit(): destructors would touch state that is no longer trusted.
-  std::_Exit(1);
+  std::_Exit(absl::IsAborted(status) ? kExitFailed : ExitCodeOfDamage());
 }
 
 uint64_t RunContext::StepBytes() const {

@@ -5,6 +5,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
+#include "common/io/disk_watch.h"
 #include "coordinator/core/soft.h"
 #include "coordinator/store/fact_codec.h"
 
@@ -89,9 +90,9 @@ absl::Status Sequencer::SubmitAndWait(Event event) {
 std::string Sequencer::trouble() const {
   MutexLock lock(&mu_);
   if (!trouble_.empty()) return trouble_;
-  if (!commit_began_.has_value()) return "";
+  if (!commit_began_.has_value()) return DiskStall();
   const absl::Duration since = options_.clock->Now() - *commit_began_;
-  if (since < kStall) return "";
+  if (since < kStall) return DiskStall();
   return absl::StrCat("the journal has not been written for ",
                       absl::ToInt64Seconds(since), " s: the ", options_.medium,
                       " does not answer");

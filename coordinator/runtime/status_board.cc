@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "common/base/failing_jobs.h"
 #include "common/base/logging.h"
 #include "coordinator/core/deadline.h"
 #include "coordinator/core/eligibility.h"
@@ -141,6 +142,8 @@ StatusReport StatusBoard::MakeStatus() const {
     if (!it->second.peer.empty()) report.workers.back().peer = it->second.peer;
   }
   report.health = Findings();
+  if (report.phase == RunPhase::kRunning)
+    report.seconds_left = options.seconds_left();
   report.kept_share = waiting_.kept_share();
   report.schedule = from_.run.settings.Stage(state).schedule;
   report.sources = state.data.sources;
@@ -194,6 +197,7 @@ void StatusBoard::GetStatus(const Done<StatusReport>& done) {
         });
         report.health.push_back({HealthFinding::kStore, "", store});
       }
+      NoteStall(report.health);
       return AnswerStatus([&report] { return std::move(report); });
     }
   }
@@ -266,6 +270,9 @@ std::vector<HealthFinding> StatusBoard::Findings() const {
   std::ranges::copy(lag_.findings(), std::back_inserter(findings));
   if (std::string lost = from_.run.keeper.finding(); !lost.empty())
     findings.push_back({HealthFinding::kLostVersion, "", std::move(lost)});
+  for (std::string& job : FailingJobs())
+    findings.push_back({HealthFinding::kFailingJob, "", std::move(job)});
+  NoteStall(findings);
   findings.insert(findings.end(), of_data.begin(), of_data.end());
   // The first finding is the headline.
   std::stable_partition(

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/failing_jobs.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "coordinator/store/fact_codec.h"
@@ -167,6 +168,7 @@ absl::StatusOr<JournalSummary> SummariseJournal(FileSystem* fs,
   if (summary.end.segment == first) return summary;
   DropOldRounds(versions, summary);
   const absl::Status stored = SaveSummary(fs, dir, summary);
+  NoteJob("store the journal's summary", stored);
   if (!stored.ok()) {
     DILOCO_LOG(WARNING) << "failed to store the journal's summary; a restart "
                            "will take longer error=\""

@@ -18,21 +18,8 @@
 namespace diloco {
 
 int ExitCodeOfTool(const absl::Status& status) {
-  if (IsGpuFault(status) || absl::IsUnavailable(status)) return kExitTemporary;
-  switch (status.code()) {
-    case absl::StatusCode::kOk:
-      return kExitOk;
-    case absl::StatusCode::kInvalidArgument:
-    case absl::StatusCode::kNotFound:
-    case absl::StatusCode::kOutOfRange:
-    case absl::StatusCode::kAlreadyExists:
-      return kExitUsage;
-    case absl::StatusCode::kResourceExhausted:
-    case absl::StatusCode::kDeadlineExceeded:
-      return kExitTemporary;
-    default:
-      return kExitFailed;
-  }
+  return IsGpuFault(status) ? kExitTemporary
+                            : ExitCodeFor(ExitingProgram::kTool, status);
 }
 
 Flags::Flags(std::string command, std::string summary)

@@ -16,13 +16,9 @@
 
 #include "absl/status/status.h"
 #include "absl/strings/string_view.h"
+#include "common/base/exit_codes.h"
 
 namespace diloco {
-
-inline constexpr int kExitOk = 0;
-inline constexpr int kExitFailed = 1;
-inline constexpr int kExitUsage = 2;
-inline constexpr int kExitTemporary = 75;
 
 // Of a tool that works on this machine alone: 2 for what the caller gave
 // (flags, files, data), 75 for a full disk or a GPU that may recover, 1 for the

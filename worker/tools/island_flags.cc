@@ -65,12 +65,8 @@ absl::StatusOr<Island*> IslandFlags::Launch(
   ASSIGN_OR_RETURN(const Placement place,
                    LaunchRanks(settings.launcher, ranks_));
   if (place.ranks == 1) return nullptr;
-  const auto exit_code = [](const absl::Status& status) {
-    return absl::IsUnavailable(status) ? kExitTemporary
-                                       : ExitCodeOfTool(status);
-  };
   return &Island::Form(
-      {place, settings, torch, "", std::move(must_match), exit_code});
+      {place, settings, torch, "", std::move(must_match), ExitCodeOfTool});
 }
 
 }  // namespace diloco

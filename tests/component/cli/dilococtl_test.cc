@@ -175,7 +175,7 @@ TEST_CASE("output that cannot be written is a failure") {
     dup2(saved, STDOUT_FILENO);
     close(saved);
     close(full);
-    CHECK(code == kExitOther);
+    CHECK(code == kExitFailed);
   }
 }
 
@@ -197,7 +197,7 @@ TEST_CASE("a refusal by the coordinator has its exit code") {
   coordinator.refusal = {grpc::StatusCode::PERMISSION_DENIED, "no"};
   CHECK(Run(coordinator, {"evict", "a"}).code == kExitRefused);
   coordinator.refusal = {grpc::StatusCode::NOT_FOUND, "no worker a"};
-  CHECK(Run(coordinator, {"evict", "a"}).code == kExitOther);
+  CHECK(Run(coordinator, {"evict", "a"}).code == kExitFailed);
 }
 
 constexpr char kConfig[] = R"({
@@ -259,7 +259,7 @@ TEST_CASE("export writes a directory that reads back, and nothing else") {
   }
   CHECK(fs->List(dir.File(""))->size() == 4);  // And the image served.
   CHECK(Run(coordinator, {"export", "--out", dir.File("model")}).code ==
-        kExitOther);
+        kExitFailed);
 }
 
 TEST_CASE("an export that fails leaves nothing behind") {

@@ -40,7 +40,7 @@ TEST_CASE("C4.5 config check exits 2 for bad files and 0 for a good one") {
 TEST_CASE("config init does not write over a file") {
   const TempDir dir;
   const std::string path = dir.Write("run.yaml", "mine");
-  CHECK(RunDilococtl({"config", "init", path}) == kExitOther);
+  CHECK(RunDilococtl({"config", "init", path}) == kExitFailed);
   CHECK(*ReadFile(FileSystem::Posix(), path) == "mine");
 }
 

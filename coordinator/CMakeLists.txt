@@ -17,7 +17,7 @@ add_subdirectory(monitor)
 add_subdirectory(cli)
 
 # The daemon: main.cc only parses flags.
-file(GLOB store_processes CONFIGURE_DEPENDS remote/process/*.cc)
+file(GLOB store_processes CONFIGURE_DEPENDS process/*.cc)
 add_library(coordinator_server STATIC reach.cc server.cc serving_plan.cc ${store_processes})
 target_link_libraries(coordinator_server
   PUBLIC coordinator_export coordinator_monitor coordinator_run_options coordinator_service common_metrics

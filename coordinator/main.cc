@@ -23,8 +23,8 @@
 #include "common/io/disk_watch.h"
 #include "common/io/openssl_check.h"
 #include "common/security/http_proxy.h"
-#include "coordinator/remote/process/aggregator_process.h"
-#include "coordinator/remote/process/store_session.h"
+#include "coordinator/process/aggregator_process.h"
+#include "coordinator/process/store_session.h"
 #include "coordinator/server.h"
 
 namespace {

@@ -17,7 +17,7 @@
 #include "coordinator/export/exports.h"
 #include "coordinator/monitor/monitor.h"
 #include "coordinator/monitor/notifier.h"
-#include "coordinator/remote/process/control_port.h"
+#include "coordinator/process/control_port.h"
 #include "coordinator/runtime/coordinator.h"
 
 namespace diloco {

@@ -12,8 +12,8 @@
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/progress.h"
 #include "coordinator/cli/run_source.h"
+#include "coordinator/offline/in_store/store_backup.h"
 #include "coordinator/offline/run_copy.h"
-#include "coordinator/remote/tools/store_backup.h"
 
 namespace diloco {
 namespace {

@@ -11,8 +11,8 @@
 #include "coordinator/cli/progress.h"
 #include "coordinator/cli/run_file.h"
 #include "coordinator/config/store_config.h"
+#include "coordinator/offline/in_store/store_backup.h"
 #include "coordinator/offline/lineage.h"
-#include "coordinator/remote/tools/store_backup.h"
 #include "coordinator/store/journal_summary.h"
 #include "coordinator/store/state_dir.h"
 

@@ -8,9 +8,9 @@
 #include "common/io/file_system.h"
 #include "common/io/remove_tree.h"
 #include "coordinator/config/store_config.h"
+#include "coordinator/offline/in_store/directory_bucket.h"
 #include "coordinator/remote/inventory.h"
 #include "coordinator/remote/store_log.h"
-#include "coordinator/remote/tools/directory_bucket.h"
 #include "coordinator/store/partial_journal.h"
 #include "coordinator/store/state_dir.h"
 

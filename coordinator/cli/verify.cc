@@ -12,8 +12,8 @@
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_source.h"
-#include "coordinator/remote/tools/store_backup.h"
-#include "coordinator/remote/tools/store_verify.h"
+#include "coordinator/offline/in_store/store_backup.h"
+#include "coordinator/offline/in_store/store_verify.h"
 
 namespace diloco {
 namespace {

@@ -6,7 +6,7 @@
 #include "common/base/exit_codes.h"
 #include "common/base/logging.h"
 #include "coordinator/aggregate/outer_rules.h"
-#include "coordinator/remote/leader/store_aggregator.h"
+#include "coordinator/runtime/leader/store_aggregator.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {

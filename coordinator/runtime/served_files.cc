@@ -2,7 +2,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
-#include "coordinator/remote/leader/store_aggregator.h"
+#include "coordinator/runtime/leader/store_aggregator.h"
 
 namespace diloco {
 

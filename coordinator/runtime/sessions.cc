@@ -10,7 +10,7 @@
 #include "common/protocol/released_words.h"
 #include "common/security/session_tag.h"
 #include "coordinator/core/soft.h"
-#include "coordinator/remote/leader/store_aggregator.h"
+#include "coordinator/runtime/leader/store_aggregator.h"
 
 namespace diloco {
 

@@ -1,11 +1,11 @@
 // Fuzzes what a store or the backup of one holds: keys, manifests, journal
 // groups, claims, packs, the summary and SHA256SUMS. A piece is a key, a line
 // break and an object without its seal, which this target adds.
+#include "coordinator/offline/in_store/store_backup.h"
 #include "coordinator/remote/journal_objects.h"
 #include "coordinator/remote/manifest.h"
 #include "coordinator/remote/mirror.h"
 #include "coordinator/remote/object_names.h"
-#include "coordinator/remote/tools/store_backup.h"
 #include "coordinator/store/state_dir.h"
 #include "diloco/v1/store.pb.h"
 #include "tests/fuzz/pieces.h"

@@ -62,7 +62,7 @@ MAY_INCLUDE = {
     "coordinator/aggregate": COMMON_NO_RPC + ["coordinator/core"],
     "coordinator/runtime": COMMON_NO_RPC + [
         "coordinator/core", "coordinator/store", "coordinator/aggregate",
-        "coordinator/versions", "coordinator/remote", "coordinator/remote/leader"],
+        "coordinator/versions", "coordinator/remote", "coordinator/runtime/leader"],
     "coordinator/versions": COMMON_NO_RPC + [
         "coordinator/core", "coordinator/store", "coordinator/aggregate"],
     "coordinator/start": COMMON_NO_RPC + [
@@ -72,7 +72,7 @@ MAY_INCLUDE = {
         "common/wire", "coordinator/core", "coordinator/store", "coordinator/aggregate"],
     "coordinator/offline": COMMON_NO_RPC + [
         "coordinator/core", "coordinator/store", "coordinator/aggregate", "coordinator/remote",
-        "coordinator/remote/tools", "coordinator/versions"],
+        "coordinator/offline/in_store", "coordinator/versions"],
     "coordinator/service": COMMON + [
         "coordinator/api",
         "coordinator/remote", "coordinator/core", "coordinator/store", "coordinator/runtime",
@@ -83,7 +83,7 @@ MAY_INCLUDE = {
         "coordinator/versions", "coordinator/remote"],
     "coordinator/cli": COMMON + [
         "coordinator/start", "coordinator/aggregate", "coordinator/config", "coordinator/core",
-        "coordinator/store", "coordinator/remote", "coordinator/remote/tools", "coordinator/versions",
+        "coordinator/store", "coordinator/remote", "coordinator/offline/in_store", "coordinator/versions",
         "coordinator/offline", "coordinator/export", "coordinator/history", "coordinator/web"],
     "coordinator/config": COMMON_NO_RPC + ["coordinator/core", "coordinator/aggregate", "coordinator/store"],
     "coordinator": COMMON + [
@@ -91,7 +91,7 @@ MAY_INCLUDE = {
         "coordinator/core", "coordinator/store", "coordinator/aggregate",
         "coordinator/offline", "coordinator/export", "coordinator/runtime",
         "coordinator/service", "coordinator/monitor", "coordinator/start",
-        "coordinator/remote/process"],
+        "coordinator/process"],
     "coordinator/history": COMMON_NO_RPC + ["coordinator/core", "coordinator/store"],
     "coordinator/web": ["common/base", "common/io"],
     "coordinator/monitor": COMMON_NO_RPC + [
@@ -134,10 +134,9 @@ MAY_INCLUDE = {
         "worker/transport", "worker/runtime", "worker/tools",
         "worker/sync"],
 }
-# These parts of a store run are built with another directory, and share its rules.
-for part, owner in (("leader", "coordinator/runtime"), ("tools", "coordinator/offline"),
-                    ("process", "coordinator")):
-    MAY_INCLUDE["coordinator/remote/" + part] = MAY_INCLUDE[owner] + [owner]
+# A subdirectory that is built with its parent has the parent's rules.
+for part in ("coordinator/runtime/leader", "coordinator/offline/in_store", "coordinator/process"):
+    MAY_INCLUDE[part] = MAY_INCLUDE[os.path.dirname(part)] + [os.path.dirname(part)]
 TORCH_DIRS = {"worker/train", "worker/train/kernels", "worker/train/cuda", "worker/train/island"}
 GRPC_DIRS = {"common/rpc", "coordinator/service", "coordinator/cli"}
 PROTO_DIRS = GRPC_DIRS | {"common/wire", "common/transfer", "coordinator/api", "worker/transport",

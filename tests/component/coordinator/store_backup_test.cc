@@ -2,7 +2,7 @@
 // journal objects. Version 2 is published in the 11th, and version 3 in the
 // 14th. The 12th accepts an update of round 3, and the 13th closes that round.
 
-#include "coordinator/remote/tools/store_backup.h"
+#include "coordinator/offline/in_store/store_backup.h"
 
 #include <atomic>
 #include <cstdint>
@@ -13,10 +13,10 @@
 #include <utility>
 
 #include "common/base/status_macros.h"
+#include "coordinator/offline/in_store/store_verify.h"
 #include "coordinator/offline/lineage.h"
 #include "coordinator/remote/inventory.h"
 #include "coordinator/remote/object_names.h"
-#include "coordinator/remote/tools/store_verify.h"
 #include "tests/support/catch.h"
 #include "tests/support/fault_file_system.h"
 #include "tests/support/memory_bucket.h"

@@ -1,4 +1,4 @@
-#include "coordinator/remote/process/aggregator_process.h"
+#include "coordinator/process/aggregator_process.h"
 
 #include "common/base/environment.h"
 #include "common/base/host_name.h"

@@ -1,4 +1,4 @@
-#include "coordinator/remote/tools/directory_bucket.h"
+#include "coordinator/offline/in_store/directory_bucket.h"
 
 #include <algorithm>
 #include <vector>

@@ -1,4 +1,4 @@
-#include "coordinator/remote/process/standby_check.h"
+#include "coordinator/process/standby_check.h"
 
 #include <algorithm>
 #include <vector>

@@ -1,8 +1,8 @@
 // Manages the coordinator's gRPC port while it runs. The port switches to a
 // renewed certificate. It also closes while the leader of a run in a store
 // cannot tell whether it still leads, so that workers find the successor.
-#ifndef COORDINATOR_REMOTE_PROCESS_CONTROL_PORT_H_
-#define COORDINATOR_REMOTE_PROCESS_CONTROL_PORT_H_
+#ifndef COORDINATOR_PROCESS_CONTROL_PORT_H_
+#define COORDINATOR_PROCESS_CONTROL_PORT_H_
 
 #include <atomic>
 #include <memory>
@@ -45,4 +45,4 @@ class ControlPort {
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_REMOTE_PROCESS_CONTROL_PORT_H_
+#endif  // COORDINATOR_PROCESS_CONTROL_PORT_H_

@@ -1,4 +1,4 @@
-#include "coordinator/remote/leader/slice_uploads.h"
+#include "coordinator/runtime/leader/slice_uploads.h"
 
 #include <algorithm>
 #include <cmath>
@@ -13,7 +13,7 @@
 #include "common/base/clock.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
-#include "coordinator/remote/leader/store_aggregator.h"
+#include "coordinator/runtime/leader/store_aggregator.h"
 
 namespace diloco {
 namespace {

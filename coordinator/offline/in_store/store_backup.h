@@ -2,8 +2,8 @@
 // prefix. The backup has the run's journal in its local form, its small files
 // and keys, and the objects of its retained versions. docs/formats.md gives the
 // layout. Only a few slices are in memory at a time.
-#ifndef COORDINATOR_REMOTE_TOOLS_STORE_BACKUP_H_
-#define COORDINATOR_REMOTE_TOOLS_STORE_BACKUP_H_
+#ifndef COORDINATOR_OFFLINE_IN_STORE_STORE_BACKUP_H_
+#define COORDINATOR_OFFLINE_IN_STORE_STORE_BACKUP_H_
 
 #include <cstdint>
 #include <functional>
@@ -44,4 +44,4 @@ absl::StatusOr<LineageStarted> RestoreIntoStore(
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_REMOTE_TOOLS_STORE_BACKUP_H_
+#endif  // COORDINATOR_OFFLINE_IN_STORE_STORE_BACKUP_H_

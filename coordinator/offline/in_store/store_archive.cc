@@ -1,4 +1,4 @@
-#include "coordinator/remote/tools/store_archive.h"
+#include "coordinator/offline/in_store/store_archive.h"
 
 #include <algorithm>
 #include <optional>

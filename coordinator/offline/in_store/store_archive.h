@@ -1,7 +1,7 @@
 // Reads the versions of a run from the objects of its store, or of its backup.
 // `archive` is the journal that belongs to the bucket.
-#ifndef COORDINATOR_REMOTE_TOOLS_STORE_ARCHIVE_H_
-#define COORDINATOR_REMOTE_TOOLS_STORE_ARCHIVE_H_
+#ifndef COORDINATOR_OFFLINE_IN_STORE_STORE_ARCHIVE_H_
+#define COORDINATOR_OFFLINE_IN_STORE_STORE_ARCHIVE_H_
 
 #include <cstdint>
 #include <map>
@@ -74,4 +74,4 @@ absl::Status CheckSlices(Bucket& bucket, const SliceManifest& manifest);
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_REMOTE_TOOLS_STORE_ARCHIVE_H_
+#endif  // COORDINATOR_OFFLINE_IN_STORE_STORE_ARCHIVE_H_

@@ -1,4 +1,4 @@
-#include "coordinator/remote/tools/store_verify.h"
+#include "coordinator/offline/in_store/store_verify.h"
 
 #include <algorithm>
 #include <memory>
@@ -9,11 +9,11 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
+#include "coordinator/offline/in_store/store_archive.h"
 #include "coordinator/remote/inventory.h"
 #include "coordinator/remote/leadership.h"
 #include "coordinator/remote/retention.h"
 #include "coordinator/remote/store_log.h"
-#include "coordinator/remote/tools/store_archive.h"
 #include "coordinator/versions/whole_models.h"
 
 namespace diloco {

@@ -1,7 +1,7 @@
 // Checks ahead of time that a standby could take over, so that problems show
 // while they can still be corrected and not when the leader fails.
-#ifndef COORDINATOR_REMOTE_PROCESS_STANDBY_CHECK_H_
-#define COORDINATOR_REMOTE_PROCESS_STANDBY_CHECK_H_
+#ifndef COORDINATOR_PROCESS_STANDBY_CHECK_H_
+#define COORDINATOR_PROCESS_STANDBY_CHECK_H_
 
 #include <atomic>
 #include <cstdint>
@@ -61,4 +61,4 @@ class StandbyCheck {
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_REMOTE_PROCESS_STANDBY_CHECK_H_
+#endif  // COORDINATOR_PROCESS_STANDBY_CHECK_H_

@@ -1,4 +1,4 @@
-#include "coordinator/remote/tools/store_backup.h"
+#include "coordinator/offline/in_store/store_backup.h"
 
 #include <algorithm>
 #include <memory>
@@ -15,11 +15,11 @@
 #include "common/io/path.h"
 #include "common/io/remove_tree.h"
 #include "coordinator/offline/copy.h"
+#include "coordinator/offline/in_store/directory_bucket.h"
+#include "coordinator/offline/in_store/store_archive.h"
+#include "coordinator/offline/in_store/store_verify.h"
 #include "coordinator/offline/lineage.h"
 #include "coordinator/remote/store_log.h"
-#include "coordinator/remote/tools/directory_bucket.h"
-#include "coordinator/remote/tools/store_archive.h"
-#include "coordinator/remote/tools/store_verify.h"
 #include "coordinator/store/fact_codec.h"
 #include "coordinator/store/state_dir.h"
 

@@ -1,8 +1,8 @@
 // Handles the uploads of a run in a store. It signs the URLs of the slices that
 // are still missing, has each slice validated, and accepts the update once all
 // are good.
-#ifndef COORDINATOR_REMOTE_LEADER_SLICE_UPLOADS_H_
-#define COORDINATOR_REMOTE_LEADER_SLICE_UPLOADS_H_
+#ifndef COORDINATOR_RUNTIME_LEADER_SLICE_UPLOADS_H_
+#define COORDINATOR_RUNTIME_LEADER_SLICE_UPLOADS_H_
 
 #include <map>
 #include <memory>
@@ -58,4 +58,4 @@ class SliceUploads {
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_REMOTE_LEADER_SLICE_UPLOADS_H_
+#endif  // COORDINATOR_RUNTIME_LEADER_SLICE_UPLOADS_H_

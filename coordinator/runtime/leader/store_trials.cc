@@ -1,10 +1,10 @@
-#include "coordinator/remote/leader/store_trials.h"
+#include "coordinator/runtime/leader/store_trials.h"
 
 #include "common/base/status_macros.h"
-#include "coordinator/remote/leader/store_aggregator.h"
 #include "coordinator/remote/leadership.h"
 #include "coordinator/remote/manifest.h"
 #include "coordinator/remote/retention.h"
+#include "coordinator/runtime/leader/store_aggregator.h"
 
 namespace diloco {
 

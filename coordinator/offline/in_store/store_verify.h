@@ -1,7 +1,7 @@
 // Checks the objects of a run in a store against its journal. It changes
 // nothing, and what it passes can be started.
-#ifndef COORDINATOR_REMOTE_TOOLS_STORE_VERIFY_H_
-#define COORDINATOR_REMOTE_TOOLS_STORE_VERIFY_H_
+#ifndef COORDINATOR_OFFLINE_IN_STORE_STORE_VERIFY_H_
+#define COORDINATOR_OFFLINE_IN_STORE_STORE_VERIFY_H_
 
 #include <cstdint>
 #include <functional>
@@ -47,4 +47,4 @@ absl::StatusOr<std::vector<KeptModel>> LostModels(const State& state,
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_REMOTE_TOOLS_STORE_VERIFY_H_
+#endif  // COORDINATOR_OFFLINE_IN_STORE_STORE_VERIFY_H_

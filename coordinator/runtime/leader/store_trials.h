@@ -1,6 +1,6 @@
 // Signs the URLs with which `diloco-worker doctor` tests the store.
-#ifndef COORDINATOR_REMOTE_LEADER_STORE_TRIALS_H_
-#define COORDINATOR_REMOTE_LEADER_STORE_TRIALS_H_
+#ifndef COORDINATOR_RUNTIME_LEADER_STORE_TRIALS_H_
+#define COORDINATOR_RUNTIME_LEADER_STORE_TRIALS_H_
 
 #include "absl/status/statusor.h"
 #include "common/bucket/store_trial.h"
@@ -16,4 +16,4 @@ absl::StatusOr<StoreTrial> SignStoreTrial(const RunContext& run);
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_REMOTE_LEADER_STORE_TRIALS_H_
+#endif  // COORDINATOR_RUNTIME_LEADER_STORE_TRIALS_H_

@@ -1,7 +1,7 @@
 // A directory that is read and written like a bucket, with a file for each key.
 // The backup of a run in a store keeps its objects in one.
-#ifndef COORDINATOR_REMOTE_TOOLS_DIRECTORY_BUCKET_H_
-#define COORDINATOR_REMOTE_TOOLS_DIRECTORY_BUCKET_H_
+#ifndef COORDINATOR_OFFLINE_IN_STORE_DIRECTORY_BUCKET_H_
+#define COORDINATOR_OFFLINE_IN_STORE_DIRECTORY_BUCKET_H_
 
 #include <cstdint>
 #include <string>
@@ -49,4 +49,4 @@ class DirectoryBucket final : public Bucket, private UrlClient {
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_REMOTE_TOOLS_DIRECTORY_BUCKET_H_
+#endif  // COORDINATOR_OFFLINE_IN_STORE_DIRECTORY_BUCKET_H_

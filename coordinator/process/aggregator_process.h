@@ -1,7 +1,7 @@
 // Implements `diloco-coordinator --aggregator`, a stateless process that
 // validates and aggregates slices for the coordinator of a run in a store.
-#ifndef COORDINATOR_REMOTE_PROCESS_AGGREGATOR_PROCESS_H_
-#define COORDINATOR_REMOTE_PROCESS_AGGREGATOR_PROCESS_H_
+#ifndef COORDINATOR_PROCESS_AGGREGATOR_PROCESS_H_
+#define COORDINATOR_PROCESS_AGGREGATOR_PROCESS_H_
 
 #include <string>
 
@@ -21,4 +21,4 @@ absl::Status RunAggregator(const AggregatorFlags& flags);
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_REMOTE_PROCESS_AGGREGATOR_PROCESS_H_
+#endif  // COORDINATOR_PROCESS_AGGREGATOR_PROCESS_H_

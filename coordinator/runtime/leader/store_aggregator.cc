@@ -1,4 +1,4 @@
-#include "coordinator/remote/leader/store_aggregator.h"
+#include "coordinator/runtime/leader/store_aggregator.h"
 
 #include <algorithm>
 #include <set>

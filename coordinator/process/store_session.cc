@@ -1,4 +1,4 @@
-#include "coordinator/remote/process/store_session.h"
+#include "coordinator/process/store_session.h"
 
 #include <cstdlib>
 #include <optional>
@@ -14,8 +14,8 @@
 #include "common/metrics/process_metrics.h"
 #include "coordinator/access/authority.h"
 #include "coordinator/monitor/run_snapshot.h"
+#include "coordinator/process/standby_check.h"
 #include "coordinator/remote/inventory.h"
-#include "coordinator/remote/process/standby_check.h"
 #include "coordinator/remote/store_log.h"
 #include "coordinator/store/journal_summary.h"
 

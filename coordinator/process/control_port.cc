@@ -1,4 +1,4 @@
-#include "coordinator/remote/process/control_port.h"
+#include "coordinator/process/control_port.h"
 
 #include <utility>
 

@@ -1,8 +1,8 @@
 // Implements the Aggregator of a run in a store. It holds no model: every
 // version is a snapshot in the store, and tasks make the next one slice by
 // slice.
-#ifndef COORDINATOR_REMOTE_LEADER_STORE_AGGREGATOR_H_
-#define COORDINATOR_REMOTE_LEADER_STORE_AGGREGATOR_H_
+#ifndef COORDINATOR_RUNTIME_LEADER_STORE_AGGREGATOR_H_
+#define COORDINATOR_RUNTIME_LEADER_STORE_AGGREGATOR_H_
 
 #include <cstdint>
 #include <map>
@@ -94,4 +94,4 @@ class StoreAggregator final : public Aggregator {
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_REMOTE_LEADER_STORE_AGGREGATOR_H_
+#endif  // COORDINATOR_RUNTIME_LEADER_STORE_AGGREGATOR_H_

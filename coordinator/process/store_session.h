@@ -1,7 +1,7 @@
 // Starts a coordinator whose run is in a store. It stands by until it becomes
 // the leader.
-#ifndef COORDINATOR_REMOTE_PROCESS_STORE_SESSION_H_
-#define COORDINATOR_REMOTE_PROCESS_STORE_SESSION_H_
+#ifndef COORDINATOR_PROCESS_STORE_SESSION_H_
+#define COORDINATOR_PROCESS_STORE_SESSION_H_
 
 #include <memory>
 #include <optional>
@@ -42,4 +42,4 @@ void AddLeadershipMetrics(const Leadership& leadership,
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_REMOTE_PROCESS_STORE_SESSION_H_
+#endif  // COORDINATOR_PROCESS_STORE_SESSION_H_

@@ -160,6 +160,7 @@ absl::StatusOr<LinkReport> Measure(LinkProber& prober) {
   RETURN_IF_ERROR(prober.CheckLargePackets(LinkProber::Direction::kUp));
   RETURN_IF_ERROR(prober.CheckLargePackets(LinkProber::Direction::kDown));
   ASSIGN_OR_RETURN(report.up, prober.Rate(LinkProber::Direction::kUp));
+  report.tcp = ReportBusiestConnection();
   ASSIGN_OR_RETURN(report.down, prober.Rate(LinkProber::Direction::kDown));
   report.store = prober.AskForStoreTrial();
   return report;

@@ -8,6 +8,7 @@
 #include "absl/status/statusor.h"
 #include "absl/time/time.h"
 #include "common/bucket/store_trial.h"
+#include "common/rpc/tcp_report.h"
 #include "common/security/credentials.h"
 
 namespace diloco {
@@ -22,6 +23,7 @@ struct LinkReport {
   absl::Duration round_trip;
   absl::Duration clock_ahead;  // Of this machine.
   double up = 0, down = 0;     // Bytes a second, on one connection.
+  TcpReport tcp;               // Of the upload.
   std::string invited_name, invited_role, token_expires;  // With a secret.
   // It has no URLs without a store, or from a coordinator of an earlier
   // release.

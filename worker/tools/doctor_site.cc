@@ -55,6 +55,12 @@ void PrintLink(const std::string& connection, const LinkReport& link) {
           "%.2f MB/s up, %.2f MB/s down on one connection; round trip %.0f ms",
           link.up / 1e6, link.down / 1e6,
           absl::ToDoubleMilliseconds(link.round_trip)));
+  if (!link.tcp.congestion_control.empty()) {
+    PrintFinding(
+        "loss", absl::StrFormat(
+                    "%.2f%% of that upload was sent again, under %s",
+                    100 * link.tcp.retransmitted, link.tcp.congestion_control));
+  }
   PrintCongestionControl();
 }
 

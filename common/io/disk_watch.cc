@@ -13,6 +13,7 @@ constexpr double kSlowDiskBytesPerSecond = 20e6;
 
 struct DiskCalls {
   std::atomic<bool> watched = false;
+  const std::string mapped = "a mapped file of the state";
   Mutex mu;
   std::string state_dir ABSL_GUARDED_BY(mu);
   absl::Duration limit ABSL_GUARDED_BY(mu);
@@ -41,7 +42,7 @@ std::string DiskStall(Disks disks) {
   for (const DiskCall::Entry& call : calls.open) {
     const absl::Duration age = Clock::Real()->Now() - call.began;
     if (age >= calls.limit + call.allowance &&
-        (disks == Disks::kAll ||
+        (disks == Disks::kAll || call.path == &calls.mapped ||
          (*call.path + "/").starts_with(calls.state_dir))) {
       return absl::StrCat("the disk does not answer: a call on ", *call.path,
                           " has hung for ", absl::ToInt64Seconds(age), " s");
@@ -60,6 +61,9 @@ DiskCall::DiskCall(const std::string& path, uint64_t bytes)
       {&path, Clock::Real()->Now(),
        absl::Seconds(static_cast<double>(bytes) / kSlowDiskBytesPerSecond)});
 }
+
+DiskCall::DiskCall(uint64_t mapped_bytes)
+    : DiskCall(TheDiskCalls().mapped, mapped_bytes) {}
 
 DiskCall::~DiskCall() {
   if (!watched_) return;

@@ -25,6 +25,8 @@ std::string DiskStall(Disks disks = Disks::kOfState);
 class DiskCall {
  public:
   explicit DiskCall(const std::string& path, uint64_t bytes = 0);
+  // Marks work on mapped files of the state, whose page faults can hang.
+  explicit DiskCall(uint64_t mapped_bytes);
   ~DiskCall();
   DiskCall(const DiskCall&) = delete;
   DiskCall& operator=(const DiskCall&) = delete;

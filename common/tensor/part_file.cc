@@ -10,6 +10,7 @@
 #include "common/base/parallel.h"
 #include "common/base/status_macros.h"
 #include "common/io/crc32c.h"
+#include "common/io/disk_watch.h"
 #include "common/tensor/error_feedback.h"
 
 namespace diloco {
@@ -154,6 +155,8 @@ absl::StatusOr<PartReader> PartReader::Open(std::unique_ptr<ReadableFile> file,
   reader.file_ = std::move(file);
   reader.name_ = std::move(name);
   ASSIGN_OR_RETURN(reader.bytes_, reader.file_->Map());
+  const std::string path = reader.name_;
+  const DiskCall call(path);
   auto prefix = ParsePartPrefix(
       absl::string_view(reader.bytes_.data(), reader.bytes_.size()));
   if (!prefix.ok()) return WithContext(prefix.status(), reader.name_);
@@ -189,6 +192,7 @@ absl::Status PartReader::CheckFrame(int64_t index, uint32_t crc) const {
 }
 
 absl::Status PartReader::ReadFrame(int64_t index, absl::Span<float> out) const {
+  const DiskCall call(name_);
   const absl::Span<const char> encoded = FrameBytes(index);
   RETURN_IF_ERROR(CheckFrame(
       index, Crc32c(absl::string_view(encoded.data(), encoded.size()))));
@@ -199,6 +203,7 @@ absl::Status PartReader::ReadFrame(int64_t index, absl::Span<float> out) const {
 absl::Status PartReader::Verify() const {
   if (*verified_) return absl::OkStatus();
   RETURN_IF_ERROR(TryParallelFor(frames(), [&](int64_t i) {
+    const DiskCall call(name_);
     return CheckFrame(i, Crc32c({FrameBytes(i).data(), FrameBytes(i).size()}));
   }));
   *verified_ = true;

@@ -12,6 +12,7 @@
 #include "common/base/parallel.h"
 #include "common/base/status_macros.h"
 #include "common/io/crc32c.h"
+#include "common/io/disk_watch.h"
 #include "common/tensor/scan.h"
 #include "coordinator/aggregate/downlink.h"
 #include "coordinator/aggregate/gram_stage.h"
@@ -47,6 +48,7 @@ absl::Status CheckMagnitude(const FoldMember& member) {
   if (max_abs == 0) {
     ValueScan scan;
     for (int64_t i = 0; i < member.update->frames(); ++i) {
+      const DiskCall call(member.update->FrameBytes(i).size());
       scan.AddEncoded(member.update->header().codec,
                       member.update->FrameBytes(i),
                       member.update->FrameElements(i));
@@ -102,7 +104,8 @@ class FrameInputs {
         codec_(members[0].update->header().codec),
         plain_(IsPlain(codec_)),
         inputs_(members.size()),
-        crcs_(members.size(), 0) {
+        crcs_(members.size(), 0),
+        reading_(members.size() * kFrameElements * sizeof(float)) {
     if (!plain_) decoded_.resize(members.size() * kDecodedStep);
     if (rule.merge != nullptr) merged_values_.resize(this->step());
   }
@@ -171,6 +174,7 @@ class FrameInputs {
   std::vector<float> decoded_;
   std::vector<float> merged_values_;
   FoldInput merged_;
+  const DiskCall reading_;
 };
 
 // The outer optimiser's part of one fold. Its calls on different tiles may run

@@ -5,6 +5,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/io/crc32c.h"
+#include "common/io/disk_watch.h"
 #include "common/tensor/layout.h"
 
 namespace diloco {
@@ -63,6 +64,7 @@ class RunReader {
   absl::Status Verify(int64_t frame) {
     for (const FoldMember& member : members_) {
       const absl::Span<const char> bytes = member.update->FrameBytes(frame);
+      const DiskCall call(bytes.size());
       RETURN_IF_ERROR(WithContext(
           member.update->CheckFrame(
               frame, Crc32c(absl::string_view(bytes.data(), bytes.size()))),

@@ -78,6 +78,7 @@ void Notifier::Observe(StatusReport status, Instant now) {
   // Serving a finished run again is no news.
   if (!told_.has_value()) told_ = finished ? news : kHealthy;
   const bool failing = retry_in_ > absl::ZeroDuration();
+  if (news == told_ && failing) NoteJob(kNotifyJob, absl::OkStatus());
   if (news == told_ || (now < next_post_ && (failing || !finished))) return;
   const absl::Status posted = post_(BodyOf(status));
   NoteJob(kNotifyJob, posted, absl::IsUnavailable(posted) ? 3 : 1);

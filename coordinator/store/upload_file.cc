@@ -7,6 +7,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/io/disk_watch.h"
 
 namespace diloco {
 namespace {
@@ -120,6 +121,7 @@ absl::Status UploadFile::DigestTo(uint64_t end) {
           "has only ", bytes.size(), " of the ", end, " bytes written to it"));
     }
     const uint64_t begin = digester_.bytes();
+    const DiskCall call(end - begin);
     digester_.Update(absl::string_view(bytes.data() + begin, end - begin));
     return absl::OkStatus();
   };

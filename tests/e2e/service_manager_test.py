@@ -1,11 +1,13 @@
 """What the coordinator's systemd unit relies on, without systemd."""
 
 import os
+import re
 import socket
 import unittest
 from pathlib import Path
 
 import harness
+from hanging_disk import CALLS, HangingDisk
 from security_test import SecureCluster
 
 NOBODY = 65534
@@ -23,8 +25,50 @@ class ServiceManager(unittest.TestCase):
             self.assertEqual(inbox.recv(100), b"READY=1")
             self.assertEqual(cluster.ctl("invite", "a").returncode, 0)
 
+    def test_a_hang_at_any_disk_call_is_a_finding_and_fails_the_probes(self):
+        metrics = f"127.0.0.1:{harness.free_port()}"
+        change = {"listen": {"metrics": metrics}, "store": {"takeover_after": "3s"}}
+        with harness.Cluster(workers=1, rounds=harness.ENDLESS, change=change) as cluster:
+            command = [harness.COORDINATOR, "--config", cluster.write_run_file()]
+            disk = HangingDisk(cluster.dir)
+            cluster.coordinator = cluster.start_program(command, "coordinator", disk.env)
+            cluster.start_worker(0)
+            cluster.wait_version(1)
+
+            def code(probe):
+                return harness.get(f"http://{metrics}/{probe}")[0]
+
+            for call in CALLS:
+                with self.subTest(call), disk.hanging(call):
+                    cluster.wait(lambda: code("leaderz") == code("readyz") == 503, "a stall")
+                    self.assertIn("has hung for", cluster.ctl("status").stdout)
+                    self.assertIn('{kind="stall"} 1', harness.get(f"http://{metrics}/metrics")[1])
+                cluster.wait(lambda: code("leaderz") == 200, "the stall's end")
+            cluster.stop()
+
+    def test_a_failing_export_command_is_a_finding_until_it_succeeds(self):
+        change = {"export": {"every": 1, "on_export": '"test -e mended #"'}}
+        with harness.Cluster(workers=1, rounds=harness.ENDLESS, change=change) as cluster:
+            cluster.start_all()
+            cluster.wait_status(lambda now: "on_export" in str(now["health"]), "a finding")
+            Path(cluster.path("mended")).touch()
+            cluster.wait_status(lambda now: "on_export" not in str(now["health"]), "its end")
+
+    def test_the_unit_stays_down_after_damage_but_not_after_a_busy_port(self):
+        unit = Path(harness.ROOT, "deploy/systemd/diloco-coordinator.service").read_text()
+        env = os.environ | dict(re.findall(r"(?m)^Environment=(\w+)=(\w+)", unit))
+        final = ["0", *re.search(r"RestartPreventExitStatus=(.*)", unit)[1].split()]
+        with harness.Cluster() as cluster:
+            command = [harness.COORDINATOR, "--config", cluster.write_run_file()]
+            with socket.create_server(("127.0.0.1", cluster.port)):
+                self.assertNotIn(str(harness.run(command, env=env).returncode), final)
+            cluster.start_coordinator().terminate()
+            for path in Path(cluster.path("state")).rglob("*.theta"):
+                path.write_bytes(bytes(path.stat().st_size))
+            self.assertIn(str(harness.run(command, env=env).returncode), final)
+
     @unittest.skipUnless(os.geteuid() == 0, "only root can give files away")
-    def test_a_restore_or_fork_as_root_belongs_to_the_owner_of_its_directory(self):
+    def test_what_root_writes_belongs_to_the_owner_of_its_directory(self):
         with SecureCluster() as cluster:
             cluster.start_coordinator().terminate()
             home = Path(cluster.path("home"))
@@ -39,6 +83,7 @@ class ServiceManager(unittest.TestCase):
                 ["backup", cluster.path("state"), "--out", cluster.path("copy")],
                 ["restore", cluster.path("copy"), "--out", f"{home}/state/"],
                 ["fork", cluster.path("state"), "--at=0", f"--config={fork}"],
+                ["rollback", f"{home}/state", "--to=0"],
             ):
                 done = harness.run([harness.CTL, *command])
                 self.assertEqual(done.returncode, 0, done.stderr)

@@ -186,7 +186,8 @@ groups:
       - alert: DilocoRunUnhealthy
         expr: |
           diloco_coordinator_health_findings{
-            kind!~"disk|certificate|waiting|absent_site|repeating_data|validation_rising|mixture"
+            kind!~"disk|certificate",
+            kind!~"waiting|lagging_worker|absent_site|repeating_data|validation_rising|mixture"
           } > 0
           unless on (job, instance) diloco_coordinator_phase{phase="finished"} == 1
         for: 2m

@@ -1,5 +1,7 @@
 #include "worker/config.h"
 
+#include <filesystem>
+
 #include "absl/strings/ascii.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/ids.h"
@@ -8,6 +10,7 @@
 #include "common/config/expand.h"
 #include "common/config/field_table.h"
 #include "common/data/data_range.h"
+#include "common/io/path.h"
 #include "common/protocol/worker_name.h"
 #include "common/security/credentials.h"
 #include "common/security/http_proxy.h"
@@ -304,8 +307,10 @@ absl::StatusOr<LoadedWorker> ParseWorkerConfig(
                ? name
                : JoinPath(config.data_dir, name);
   };
+  std::error_code missing;
   config.names_data_dir =
-      config.data_dir != base && config.data_dir != JoinPath(base, ".");
+      config.data_dir != base && config.data_dir != JoinPath(base, ".") &&
+      !std::filesystem::equivalent(config.data_dir, ".", missing);
   config.shard = in_data_dir(shard);
   absl::AsciiStrToLower(&config.device);
   std::erase_if(config.mixture,

@@ -6,6 +6,7 @@
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/data/token_files.h"
+#include "common/hub/hub_environment.h"
 #include "common/text/text_inputs.h"
 #include "worker/data/private_text.h"
 #include "worker/runtime/read_ahead.h"
@@ -93,8 +94,10 @@ absl::StatusOr<std::unique_ptr<BatchSource>> OpenSiteData(
                         !config.names_data_dir &&
                         !fs->Exists(JoinPath(config.data_dir, kManifestName));
   if (port == nullptr && (has_none || !config.text.empty())) return nullptr;
-  if (has_none)
+  if (has_none) {
+    ConfineHubTo(JoinPath(config.scratch, "text-downloads"));
     return OpenRunText(fs, JoinPath(config.scratch, "text-shards"), port);
+  }
   ASSIGN_OR_RETURN(std::unique_ptr<BatchSource> data,
                    OpenOwnData(config, port));
   return ReadAhead(std::move(data), Threads::Real());

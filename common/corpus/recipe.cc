@@ -74,6 +74,12 @@ void AddFirstPieces(const RecipeSource& source, uint32_t index,
 
 }  // namespace
 
+TextSpec DecisiveOptions(TextSpec spec) {
+  spec.name.clear();
+  spec.skip_bad = false;
+  return spec;
+}
+
 std::string RecipeToJson(const TextRecipe& recipe) {
   return nlohmann::json(recipe).dump() + "\n";
 }
@@ -101,8 +107,9 @@ std::vector<TextPiece> PiecesOf(const TextRecipe& recipe) {
   std::vector<std::string> identities;
   for (uint32_t i = 0; i < recipe.sources.size(); ++i) {
     AddFirstPieces(recipe.sources[i], i, first);
-    identities.push_back(
-        Sha256(nlohmann::json(recipe.sources[i]).dump()).ToBytes());
+    nlohmann::json source = recipe.sources[i];
+    source["spec"] = DecisiveOptions(recipe.sources[i].spec);
+    identities.push_back(Sha256(source.dump()).ToBytes());
   }
   const Permutation order(first.size(), recipe.seed, 0);
   std::vector<TextPiece> pieces;

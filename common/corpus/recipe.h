@@ -46,6 +46,9 @@ struct TextRecipe {
   int64_t eos_id = -1;             // The separator, if all sources agree.
 };
 
+// Returns `spec` without the options that cannot change a finished shard.
+TextSpec DecisiveOptions(TextSpec spec);
+
 std::string RecipeToJson(const TextRecipe& recipe);
 // Returns INVALID_ARGUMENT for a recipe that is malformed, or that could lead a
 // reader out of its dataset.

@@ -8,6 +8,7 @@
 #include "common/base/status_macros.h"
 #include "common/corpus/validation.h"
 #include "common/data/npy_shard.h"
+#include "common/text/text_inputs.h"
 
 namespace diloco {
 namespace {
@@ -23,8 +24,8 @@ bool HasMoved(const RecipeSource& before, RecipeSource now) {
     return std::tie(file.name, file.bytes, file.sample);
   };
   now.spec.path = before.spec.path;
-  return now.spec == before.spec && now.hub == before.hub &&
-         now.directory == before.directory &&
+  return DecisiveOptions(now.spec) == DecisiveOptions(before.spec) &&
+         now.hub == before.hub && now.directory == before.directory &&
          std::ranges::equal(now.files, before.files, {}, identity, identity);
 }
 
@@ -61,17 +62,33 @@ class RecipeMaker {
       text_.validation = NpyShard(held_.ids);
     }
     recipe.eos_id = separators_.size() == 1 ? *separators_.begin() : -1;
-    text_.json = RecipeToJson(recipe);
+    text_.sent_json = RecipeToJson(recipe);
+    TextRecipe stored = recipe;
+    for (RecipeSource& source : stored.sources) source.spec.skip_bad = false;
+    text_.json = RecipeToJson(stored);
     if (text_.json == RecipeToJson(saved_.recipe)) text_.json = saved_.json;
     RETURN_IF_ERROR(ParseRecipe(text_.json).status());
     return std::move(text_);
   }
 
  private:
+  void NoteNewFiles(const NamedText& named, const RecipeSource& pinned) {
+    const auto now = FindTextInputs(fs_, named.path, TextOptionsOf(named.spec),
+                                    [](const std::string&) {});
+    if (!now.ok() || now->size() <= pinned.files.size()) return;
+    request_.note(absl::StrCat(
+        named.path, " has ", now->size(),
+        " files, but the run and its forks keep to the ", pinned.files.size(),
+        " of its first start; give new files an entry of their own in a fork"));
+  }
+
   absl::Status AddSource(const NamedText& named) {
     std::vector<RecipeSource>& sources = text_.recipe.sources;
     const std::vector<RecipeSource>& known = saved_.recipe.sources;
-    auto kept = std::ranges::find(known, named.spec, &RecipeSource::spec);
+    const auto options = [](const RecipeSource& source) {
+      return DecisiveOptions(source.spec);
+    };
+    auto kept = std::ranges::find(known, DecisiveOptions(named.spec), options);
     ListedSource listed;
     if (kept == known.end()) {
       ASSIGN_OR_RETURN(listed,
@@ -79,10 +96,18 @@ class RecipeMaker {
       kept = std::ranges::find_if(known, [&](const RecipeSource& before) {
         return HasMoved(before, listed.training);
       });
+    } else if (kept->hub.empty()) {
+      NoteNewFiles(named, *kept);
     }
     if (kept == known.end())
       fresh_[sources.size()] = std::move(listed.validation);
     sources.push_back(kept == known.end() ? listed.training : *kept);
+    sources.back().spec.name = named.spec.name;
+    sources.back().spec.skip_bad = named.spec.skip_bad;
+    if (std::ranges::count(sources, options(sources.back()), options) > 1) {
+      return absl::InvalidArgumentError(
+          named.spec.path + " is named twice; weight it with data.mixture");
+    }
     text_.roots.push_back(RootOfSource(named.path, sources.back().directory));
     return absl::OkStatus();
   }
@@ -183,6 +208,19 @@ class RecipeMaker {
 absl::StatusOr<RunText> MakeRunText(FileSystem* fs,
                                     const RunTextRequest& request) {
   return RecipeMaker(fs, request).Make();
+}
+
+absl::Status CheckLocalText(FileSystem* fs, const RunText& text) {
+  for (size_t i = 0; i < text.roots.size(); ++i) {
+    const RecipeSource& source = text.recipe.sources[i];
+    if (!source.hub.empty()) continue;
+    uint64_t bytes = 0;
+    for (const RecipeFile& file : source.files) bytes += file.bytes;
+    for (const uint64_t offset : {uint64_t{0}, bytes - 1})
+      RETURN_IF_ERROR(
+          ReadLocalSource(fs, source, text.roots[i], 0, offset, 1).status());
+  }
+  return absl::OkStatus();
 }
 
 absl::Status SaveRunText(FileSystem* fs, const RunText& text,

@@ -13,7 +13,9 @@ namespace diloco {
 
 struct RunText {
   TextRecipe recipe;
-  std::string json;                // The recipe as it is stored and sent.
+  // The recipe as it is stored: without `skip_bad`, which a restart may change.
+  std::string json;
+  std::string sent_json;           // The recipe for workers.
   std::vector<std::string> roots;  // By source, for ReadLocalSource.
   std::string validation;          // A shard, or empty.
   // These describe the pieces that were read, if any were.
@@ -36,6 +38,9 @@ struct RunTextRequest {
 };
 absl::StatusOr<RunText> MakeRunText(FileSystem* fs,
                                     const RunTextRequest& request);
+
+// Reads the first and the last byte of each local source.
+absl::Status CheckLocalText(FileSystem* fs, const RunText& text);
 
 absl::Status SaveRunText(FileSystem* fs, const RunText& text,
                          const std::string& dir);

@@ -16,7 +16,8 @@ constexpr uint64_t kTokensToLookAt = 16 << 10;
 
 class Sampler {
  public:
-  Sampler(const RecipeSource& source, uint64_t stride) : stride_(stride) {
+  Sampler(const RecipeSource& source, uint64_t seq_len, uint64_t stride)
+      : seq_len_(seq_len), stride_(stride) {
     for (const RecipeFile& file : source.files)
       source_bytes_ += TextBytesOf(source, file);
   }
@@ -40,11 +41,10 @@ class Sampler {
         stride_ == 1 || 5 * document.text_bytes <= source_bytes_;
     if (!due_ || !is_new || !dispensable || tokens_ >= until) return;
     due_ = false;
-    const auto ids =
-        absl::MakeConstSpan(document.ids).subspan(0, until - tokens_);
+    const std::vector<int32_t> ids =
+        Excerpt(document.ids, until - tokens_, fingerprint);
     tokens_ += ids.size();
-    chosen_.push_back({fingerprint,
-                       {ids.begin(), ids.end()},
+    chosen_.push_back({fingerprint, ids,
                        static_cast<double>(document.text_bytes * ids.size()) /
                            static_cast<double>(document.ids.size())});
   }
@@ -68,6 +68,20 @@ class Sampler {
     double text_bytes;
   };
 
+  // The beginning of a long document is not typical of it, so that only
+  // completes the open sequence. The rest begins at a random place and wraps
+  // around.
+  std::vector<int32_t> Excerpt(std::vector<int32_t> ids, uint64_t most,
+                               uint64_t random) const {
+    if (ids.size() <= most) return ids;
+    const auto rest = absl::MakeSpan(ids).subspan(
+        std::min(most, (seq_len_ - tokens_ % seq_len_) % seq_len_));
+    std::rotate(rest.begin(), rest.begin() + random % rest.size(), rest.end());
+    ids.resize(most);
+    return ids;
+  }
+
+  const uint64_t seq_len_;
   const uint64_t stride_;
   uint64_t source_bytes_ = 0;
   uint64_t documents_ = 0;
@@ -87,12 +101,12 @@ absl::StatusOr<SourceSample> SampleSource(const RecipeSource& source,
                                           DocumentEncoder& encoder,
                                           const SampleRequest& request) {
   const size_t planned = std::min(request.pieces, pieces.size());
-  Sampler sampler(
-      source, request.own_split
-                  ? 1
-                  : std::max<uint64_t>(
-                        2, (kDocumentsForOne * planned + pieces.size() - 1) /
-                               pieces.size()));
+  Sampler sampler(source, request.seq_len,
+                  request.own_split
+                      ? 1
+                      : std::max<uint64_t>(2, (kDocumentsForOne * planned +
+                                               pieces.size() - 1) /
+                                                  pieces.size()));
   SourceSample& sample = sampler.sample();
   const uint64_t least =
       std::min(request.tokens, kFewestSequences * request.seq_len);
@@ -102,7 +116,9 @@ absl::StatusOr<SourceSample> SampleSource(const RecipeSource& source,
       sample.read_all = false;
       break;
     }
-    const uint64_t until = request.tokens * std::min(i + 1, planned) / planned;
+    const uint64_t share = request.tokens * std::min(i + 1, planned) / planned;
+    const uint64_t until =
+        share == request.tokens ? share : share - share % request.seq_len;
     RETURN_IF_ERROR(reader.Encode(
         pieces[i], encoder,
         [&](const EncodedDocument& document) -> absl::StatusOr<bool> {

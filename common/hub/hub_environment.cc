@@ -3,6 +3,7 @@
 #include <pwd.h>
 #include <unistd.h>
 
+#include <atomic>
 #include <cstdlib>
 #include <initializer_list>
 
@@ -36,7 +37,10 @@ std::string UserHome() {
   return user == nullptr ? "." : user->pw_dir;
 }
 
+std::atomic<const std::string*> confined_home = nullptr;
+
 std::string HubHome() {
+  if (const std::string* const home = confined_home) return *home;
   const std::string cache =
       FirstPath({"XDG_CACHE_HOME"}, JoinPath(UserHome(), ".cache"));
   return FirstPath({"HF_HOME"}, JoinPath(cache, "huggingface"));
@@ -44,7 +48,13 @@ std::string HubHome() {
 
 }  // namespace
 
+void ConfineHubTo(const std::string& dir) {
+  static const auto* const home = new std::string(dir);
+  confined_home = home;
+}
+
 std::string HubCacheDir() {
+  if (const std::string* const home = confined_home) return *home;
   return FirstPath({"HF_HUB_CACHE", "HUGGINGFACE_HUB_CACHE"},
                    JoinPath(HubHome(), "hub"));
 }

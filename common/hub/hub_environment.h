@@ -19,6 +19,10 @@ std::string HubCaBundle();
 // Returns a directory of further CA certificates, or "" if there is none.
 std::string HubCaDirectory();
 
+// Makes this process download into `dir`, and ignore the user's cache and saved
+// login, because someone else chooses what it reads. The first call holds.
+void ConfineHubTo(const std::string& dir);
+
 }  // namespace diloco
 
 #endif  // COMMON_HUB_HUB_ENVIRONMENT_H_

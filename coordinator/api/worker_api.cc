@@ -51,10 +51,11 @@ std::function<void(absl::Status)> AnswerStatus(
 
 }  // namespace
 
-WorkerApi::WorkerApi(Coordinator* coordinator, Executor* disk, Clock* clock,
-                     std::function<uint32_t()> streams)
+WorkerApi::WorkerApi(Coordinator* coordinator, Executor* disk, Executor* text,
+                     Clock* clock, std::function<uint32_t()> streams)
     : coordinator_(coordinator),
       disk_(disk),
+      text_(text),
       clock_(clock),
       streams_(std::move(streams)),
       slots_(std::make_shared<SlotQueue>(disk, clock)) {}
@@ -252,7 +253,7 @@ absl::Status WorkerApi::Handle(const Call& call,
   const auto answer = Answer<std::string>(
       call.pending,
       [response](const std::string& data) { response->set_data(data); });
-  return disk_->Run([this, answer, range, session = request.session()] {
+  return text_->Run([this, answer, range, session = request.session()] {
     answer(coordinator_->ReadText(session, range));
   });
 }

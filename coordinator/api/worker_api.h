@@ -25,10 +25,11 @@ inline constexpr absl::Duration kLongestSlotWait = absl::Seconds(5);
 // Thread-safe.
 class WorkerApi {
  public:
-  // `disk` runs what blocks. `streams` says over how many streams an upload
-  // that begins now may be spread. The pointers outlive this object.
-  WorkerApi(Coordinator* coordinator, Executor* disk, Clock* clock,
-            std::function<uint32_t()> streams);
+  // `text` reads the run's text, whose disk may hang by itself, and `disk` runs
+  // whatever else blocks. `streams` says over how many streams an upload that
+  // begins now may be spread. The pointers outlive this object.
+  WorkerApi(Coordinator* coordinator, Executor* disk, Executor* text,
+            Clock* clock, std::function<uint32_t()> streams);
 
   // Each handler returns at once. If it returns an error, its caller must
   // finish the call with that error; otherwise the call finishes by itself.
@@ -67,6 +68,7 @@ class WorkerApi {
  private:
   Coordinator* const coordinator_;
   Executor* const disk_;
+  Executor* const text_;
   Clock* const clock_;
   const std::function<uint32_t()> streams_;
   const std::shared_ptr<SlotQueue> slots_;

@@ -167,6 +167,7 @@ class FirstRunFile {
         AddSetting(file,
                    absl::StrCat("    ", key, ": ", QuoteText(flags_.Get(key))));
     }
+    if (flags_.Has("skip-bad")) AddSetting(file, "    skip_bad: true");
     if (whole_files_)
       AddSetting(file, "    documents: files",
                  "Many small files are articles. `paragraphs` splits them at "
@@ -293,6 +294,7 @@ std::vector<FlagSpec> InitFlags() {
       {"subset", "NAME", "the dataset's subset (default: its default)"},
       {"documents", "KIND", "in plain text: paragraphs, lines or files"},
       {"encoding", "NAME", "the encoding of text files (default: UTF-8)"},
+      {"skip-bad", "", "skip malformed records"},
       {"tokens", "N", "the run's length (default: 4M)"},
       {"host", "NAME",
        "the name or address by which workers reach this machine"}};
@@ -305,7 +307,8 @@ absl::Status WriteFirstRunFile(const Invocation& invocation) {
     return absl::AlreadyExistsError(
         absl::StrCat(path, " exists; give the name of a new file"));
   }
-  for (const char* flag : {"field", "subset", "documents", "encoding"}) {
+  for (const char* flag :
+       {"field", "subset", "documents", "encoding", "skip-bad"}) {
     if (invocation.Has(flag) && !invocation.Has("text"))
       return absl::InvalidArgumentError(
           absl::StrCat("--", flag, " needs --text"));

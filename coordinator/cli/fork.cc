@@ -3,6 +3,7 @@
 #include <set>
 #include <string>
 
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/ids.h"
 #include "common/base/status_macros.h"
@@ -151,6 +152,10 @@ absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
   request.trunk_dir = source->dir();
   ASSIGN_OR_RETURN(const LoadedRun loaded,
                    LoadRunFile(invocation.Get("config"), source->dir()));
+  for (const std::string& warning : loaded.warnings) {
+    if (absl::StrContains(warning, "data.text: "))
+      std::fprintf(stderr, "%s\n", warning.c_str());
+  }
   ASSIGN_OR_RETURN(const ModelVersion model,
                    FindWholeModel(FileSystem::Posix(), source->dir(), name,
                                   source->bucket()));

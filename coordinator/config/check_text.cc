@@ -47,15 +47,18 @@ absl::StatusOr<TokenizerFiles> TokenizerOfRun(const RunFile& file) {
   return files;
 }
 
-// A standby or a restored run needs its own copy of local text.
-void WarnOfMissingText(const RunFile& file, const RunText& text) {
+// A pattern can match the keys in a state directory.
+absl::Status CheckIsOutside(const RunText& text, const std::string& state_dir) {
+  const std::string state = ResolvedPath(state_dir) + "/";
   for (size_t i = 0; i < text.roots.size(); ++i) {
-    const RecipeSource& source = text.recipe.sources[i];
-    if (!source.hub.empty()) continue;
-    const absl::Status read =
-        ReadLocalSource(file.fs, source, text.roots[i], 0, 0, 1).status();
-    if (!read.ok()) file.Warn(kTextKey, read.message());
+    const std::string root = ResolvedPath(text.roots[i]);
+    for (const RecipeFile& listed : text.recipe.sources[i].files) {
+      if (JoinPath(root, listed.name).starts_with(state))
+        return absl::InvalidArgumentError(
+            listed.name + " is in state.dir, which workers must not read");
+    }
   }
+  return absl::OkStatus();
 }
 
 absl::Status ResolveText(const RunFile& file, const std::string& state_dir) {
@@ -82,7 +85,10 @@ absl::Status ResolveText(const RunFile& file, const std::string& state_dir) {
   };
   ASSIGN_OR_RETURN(RunText made, MakeRunText(file.fs, request));
   const auto text = std::make_shared<const RunText>(std::move(made));
-  WarnOfMissingText(file, *text);
+  for (const std::string& dir : {state_dir, config.state.dir})
+    RETURN_IF_ERROR(CheckIsOutside(*text, dir));
+  if (const absl::Status read = CheckLocalText(file.fs, *text); !read.ok())
+    file.Warn(kTextKey, read.message());
   if (config.data.masked && text->has_separators_inside)
     return absl::InvalidArgumentError(
         "most documents have their separator inside, where masked packing "

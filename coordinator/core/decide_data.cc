@@ -325,6 +325,12 @@ void LeaseDueData(Draft& draft) {
       active.push_back(name);
   }
   for (const std::string& name : active) {
+    if (HasUnreadableGrant(draft, name) && !AwaitsFold(draft.state(), name)) {
+      draft.Say(absl::StrCat(
+          "worker ", name,
+          " cannot read the text that it had leased, which is reassigned"));
+      draft.Add(DataReclaimed{name});
+    }
     const uint64_t wanted =
         (Wanted(draft, name) + policy.seq_len - 1) / policy.seq_len;
     const LeasedData& data = draft.state().workers.at(name).data;

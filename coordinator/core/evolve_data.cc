@@ -114,8 +114,10 @@ absl::Status EvolveData(State& state, const DataLeased& fact) {
 
 absl::Status EvolveData(State& state, const DataReclaimed& fact) {
   const auto worker = state.workers.find(fact.worker);
+  // In a run with text, an active worker may be unable to read its data.
   if (worker == state.workers.end() ||
-      worker->second.membership == Membership::kActive) {
+      (worker->second.membership == Membership::kActive &&
+       state.data.shards.empty())) {
     return absl::InvalidArgumentError(
         absl::StrCat("data of worker ", fact.worker, ", which is not away"));
   }

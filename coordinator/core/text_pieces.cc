@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cmath>
+#include <functional>
 #include <map>
 #include <numeric>
 #include <set>
@@ -18,8 +19,12 @@ constexpr double kMixedPieces = 8;
 constexpr double kFirstPieces = 3;  // The first step waits for these.
 constexpr double kRoundsInReserve = 2;
 constexpr double kLargestPool = 160;
-// With so many failures, the cause is the site's or the recipe's.
-constexpr size_t kMostFailedPieces = 64;
+// With so many failures, the cause is the site's or the recipe's. The sources
+// share this number by their weights.
+constexpr double kMostFailedPieces = 64;
+// An epoch can end without this share of its pieces. If more of them fail, the
+// worker waits instead of repeating the rest.
+constexpr double kDispensableShare = 0.05;
 constexpr uint64_t kMostShardTokens = uint64_t{1} << 40;
 constexpr uint64_t kNoEpoch = UINT64_MAX;
 
@@ -42,6 +47,13 @@ bool IsReady(const DataState& data, const TextReport& report, uint32_t piece) {
 
 // Returns whether the worker has been leased nothing since it began.
 bool IsCold(const LeasedData& data) { return data.end == data.revoked; }
+
+template <typename Predicate>
+bool AnyGranted(const LeasedData& data, Predicate holds) {
+  return std::ranges::any_of(data.grants, [&](const DataGrant& grant) {
+    return std::ranges::any_of(grant.ranges, holds, &DataRange::file);
+  });
+}
 
 // Chooses one worker's pool, source by source.
 class PoolPlanner {
@@ -67,19 +79,25 @@ class PoolPlanner {
   void Plan(const std::vector<uint32_t>& pieces, double weight) {
     weight_ = weight;
     count_ = reserve_ = 0;
-    uint64_t epoch = kNoEpoch;
-    for (size_t i = pieces.size(); i > 0 && epoch > 0; --i) {
-      if (!HasFailed(report_, pieces[i - 1]))
-        epoch = std::min(epoch, EpochOf(pieces[i - 1]));
-    }
     const auto is_ours = [&](uint32_t piece) {
       return std::ranges::binary_search(pieces, piece);
     };
+    const auto failed =
+        static_cast<double>(std::ranges::count_if(report_.failed, is_ours));
+    const bool dispensable =
+        failed <=
+        std::max(1.0, kDispensableShare * static_cast<double>(pieces.size()));
+    uint64_t epoch = kNoEpoch;
+    for (size_t i = pieces.size(); i > 0 && epoch > 0; --i) {
+      if (!dispensable || !HasFailed(report_, pieces[i - 1]))
+        epoch = std::min(epoch, EpochOf(pieces[i - 1]));
+    }
     tails_.clear();
     for (const uint32_t piece : held_) {
       if (is_ours(piece)) Review(piece, epoch);
     }
-    if (epoch != kNoEpoch && report_.failed.size() < kMostFailedPieces) {
+    if (epoch != kNoEpoch &&
+        failed < std::max(2.0, kMostFailedPieces * weight)) {
       double extra = starts_ ? 0 : kMixedPieces;
       for (const uint32_t piece : returned_) {
         if (is_ours(piece) && IsFree(piece) && HasRoom() &&
@@ -87,7 +105,8 @@ class PoolPlanner {
           Add(piece, epoch);
       }
       Fill(pieces, epoch);
-      if (!starts_) Fill(pieces, epoch + 1);
+      // Shards for later would hide that the worker has nothing to train on.
+      if (!starts_ && report_.trouble.empty()) Fill(pieces, epoch + 1);
     }
     for (const uint32_t piece : pool_) {
       if (!is_ours(piece) || !IsReady(data_, report_, piece)) continue;
@@ -244,6 +263,13 @@ bool PoolNeedsCare(const Draft& draft, const std::string& worker) {
          (report != nullptr && !report->trouble.empty());
 }
 
+bool HasUnreadableGrant(const Draft& draft, const std::string& worker) {
+  const TextReport* const report = TextReportOf(draft.soft(), worker);
+  return report != nullptr && !report->failed.empty() &&
+         AnyGranted(draft.state().workers.at(worker).data,
+                    [&](uint32_t piece) { return HasFailed(*report, piece); });
+}
+
 ReadyFiles RefillPool(Draft& draft, const std::string& worker) {
   const Policy& policy = draft.policy();
   const TextReport* const report = TextReportOf(draft.soft(), worker);
@@ -273,7 +299,11 @@ bool LacksText(const Policy& policy, const State& state, const Soft& soft,
     return IsReady(state.data, *report, piece) &&
            SequencesOf(policy, state.data, piece) > 0;
   };
-  if (!report->trouble.empty()) return std::ranges::none_of(data.pieces, ready);
+  if (!report->trouble.empty()) {
+    const bool lists_all = report->ready.size() < kMostAssignedPieces;
+    return std::ranges::none_of(data.pieces, ready) ||
+           (lists_all && AnyGranted(data, std::not_fn(ready)));
+  }
   return IsCold(data) &&
          (data.pieces.empty() || !std::ranges::all_of(data.pieces, ready));
 }

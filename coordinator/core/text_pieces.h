@@ -47,6 +47,10 @@ bool LacksText(const Policy& policy, const State& state, const Soft& soft,
 std::vector<TextShard> ShardsToHold(const DataState& data,
                                     const LeasedData& worker);
 
+// Returns whether the worker has lost the shard of sequences that it was
+// leased, and cannot make that shard again.
+bool HasUnreadableGrant(const Draft& draft, const std::string& worker);
+
 }  // namespace diloco
 
 #endif  // COORDINATOR_CORE_TEXT_PIECES_H_

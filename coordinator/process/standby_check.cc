@@ -7,6 +7,7 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
+#include "common/corpus/run_text.h"
 #include "common/io/file_system.h"
 #include "coordinator/access/authority.h"
 #include "coordinator/reach.h"
@@ -58,6 +59,10 @@ absl::Status StandbyCheck::CheckMachine() {
     RETURN_IF_ERROR(CheckIsValidYet(*tls, mirror_.options().clock->WallTime()));
   }
   RETURN_IF_ERROR(CheckCacheDisk(config_));
+  if (config_.data.text != nullptr)
+    RETURN_IF_ERROR(
+        WithContext(CheckLocalText(FileSystem::Posix(), *config_.data.text),
+                    "it needs a copy of data.text"));
   if (!leader.has_value()) return absl::OkStatus();
   absl::Status reach = CheckSameReach(*leader, config_, plan.authority);
   only_reach_differs_ = !reach.ok();

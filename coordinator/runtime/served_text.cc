@@ -8,7 +8,7 @@ namespace diloco {
 absl::StatusOr<absl::string_view> ServedText::NamedFile(
     const std::string& name) {
   if (name == kRecipeName && options_.text != nullptr)
-    return options_.text->json;
+    return options_.text->sent_json;
   MutexLock lock(&mu_);
   if (!tokenizer_.has_value()) {
     std::vector<std::string> paths;

@@ -22,9 +22,12 @@ HealthFinding Finding(const WorkerReport& worker, const std::string& what) {
           absl::StrCat("worker ", worker.name,
                        " is stuck: its heartbeats arrive, but ", what,
                        ". Check its log and its devices, and run diloco-worker "
-                       "doctor there, since its path may drop large packets. "
-                       "Its state is ",
-                       Printable(state))};
+                       "doctor there, since its path may drop large packets. ",
+                       worker.progress.text.has_value()
+                           ? "It may also be waiting for data.text from the "
+                             "hub or the coordinator's disk. "
+                           : "",
+                       "Its state is ", Printable(state))};
 }
 
 }  // namespace

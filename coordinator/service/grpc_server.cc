@@ -46,11 +46,12 @@ class GrpcServerImpl final : public GrpcServer {
               return order_.PoolBytes(slots);
             })),
         tracker_("diloco_coordinator", coordinator->options().metrics),
-        api_(coordinator, &disk_, Clock::Real(),
+        api_(coordinator, &disk_, &text_, Clock::Real(),
              [this] { return order_.StreamsForUpload(); }),
         disk_("bulk",
               coordinator->tasks() == nullptr ? kDiskThreads : kStoreThreads,
               kMaxQueued),
+        text_("text", kDiskThreads, kMaxQueued),
         context_{.coordinator = coordinator,
                  .api = &api_,
                  .tracker = &tracker_,
@@ -107,8 +108,9 @@ class GrpcServerImpl final : public GrpcServer {
   const std::shared_ptr<BufferQuota> quota_;
   CallTracker tracker_;
   DownloadBudget downloads_;
-  WorkerApi api_;  // It outlives the tasks of disk_.
+  WorkerApi api_;  // It outlives the tasks of both pools.
   ThreadPool disk_;
+  ThreadPool text_;
   const ServiceContext context_;
   const std::array<std::unique_ptr<grpc::Service>, 3> workers_;
   AdminService admin_;

@@ -295,6 +295,13 @@ absl::Status PlanContinuation(FileSystem* fs, const ForkRequest& request,
   }
   const FileMap files = MapFiles(trunk, config);
   plan.trained_files = TrainedFiles(trunk, reorders.empty(), files);
+  if (reorders.empty() && config.data.text != nullptr &&
+      files.size() < std::min(trunk.files.size(), config.data.files->size())) {
+    plan.warning =
+        "data.text replaces data of the trunk. An entry with other files or "
+        "options starts from its beginning, so documents that the trunk "
+        "trained on can repeat, or be held out for validation";
+  }
   RunContinued fact = Continuation(trunk, reorders.empty(), files);
   if (request.restart_schedule || request.cooldown_tokens > 0) {
     fact.schedule_from = plan.first_tokens;

@@ -25,9 +25,13 @@ bool IsWorthReporting(const absl::Status& status) {
 
 std::string TroubleText(const absl::Status& status) {
   return Printable(
-      absl::StrReplaceAll(WithTextKeys(status.message()),
-                          {{"; run the command again", "; retrying"}})
-          .substr(0, 900));
+             absl::StrReplaceAll(WithTextKeys(status.message()),
+                                 {{"; run the command again", "; retrying"}})
+                 .substr(0, 800)) +
+         (absl::IsInvalidArgument(status)
+              ? ". If only some records are bad, set `skip_bad` in data.text, "
+                "and restart the coordinator and the workers"
+              : "");
 }
 
 }  // namespace

@@ -11,7 +11,7 @@ Server::Server(FiberWorld* world)
 
 void Server::Serve(std::shared_ptr<Coordinator> started) {
   coordinator = std::move(started);
-  api = std::make_shared<WorkerApi>(coordinator.get(), this,
+  api = std::make_shared<WorkerApi>(coordinator.get(), this, this,
                                     world == nullptr ? Clock::Real() : world,
                                     /*streams=*/[] { return 1; });
 }

@@ -26,6 +26,7 @@
 #include "worker/data/token_dataset.h"
 #include "worker/tools/bytes_per_token.h"
 #include "worker/tools/flags.h"
+#include "worker/tools/own_tokenizer.h"
 #include "worker/tools/text_flags.h"
 #include "worker/train/evaluator.h"
 
@@ -79,8 +80,9 @@ absl::StatusOr<Windows> OfShard(FileSystem* fs, const EvalOptions& options,
 
 absl::StatusOr<Windows> OfText(FileSystem* fs, EvalOptions options,
                                uint32_t seq_len, int64_t vocab) {
-  options.tokenizer_file =
-      options.tokenizer.empty() ? options.model : options.tokenizer;
+  options.tokenizer_file = options.tokenizer.empty()
+                               ? OwnTokenizer(fs, options.model, vocab)
+                               : options.tokenizer;
   options.on_note = [](const std::string& note) {
     DILOCO_LOG(WARNING) << note;
   };

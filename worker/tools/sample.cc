@@ -18,6 +18,7 @@
 #include "common/text/marker_finder.h"
 #include "common/tokenizer/tokenizer.h"
 #include "worker/tools/flags.h"
+#include "worker/tools/own_tokenizer.h"
 #include "worker/train/generator.h"
 
 namespace diloco {
@@ -46,9 +47,11 @@ absl::StatusOr<std::string> Sample(FileSystem* fs, SampleSettings settings) {
       ReadHfWeights(fs, settings.model, config, layout, absl::MakeSpan(theta)));
   ASSIGN_OR_RETURN(
       const std::unique_ptr<Tokenizer> tokenizer,
-      OpenTokenizer(
-          fs, settings.tokenizer.empty() ? settings.model : settings.tokenizer,
-          {.special_tokens = settings.special_tokens}));
+      OpenTokenizer(fs,
+                    settings.tokenizer.empty()
+                        ? OwnTokenizer(fs, settings.model, config.vocab)
+                        : settings.tokenizer,
+                    {.special_tokens = settings.special_tokens}));
   const std::string warning = MarkerFinder(*tokenizer).Warning(settings.prompt);
   if (!settings.special_tokens && !warning.empty()) {
     absl::FPrintF(stderr,

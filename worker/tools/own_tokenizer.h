@@ -1,0 +1,23 @@
+// Chooses the tokenizer of a model when the user names none.
+#ifndef WORKER_TOOLS_OWN_TOKENIZER_H_
+#define WORKER_TOOLS_OWN_TOKENIZER_H_
+
+#include <string>
+
+#include "common/model/tokenizer_files.h"
+#include "common/tokenizer/tokenizer.h"
+
+namespace diloco {
+
+// A run without a tokenizer reads bytes, and so does its export.
+inline std::string OwnTokenizer(FileSystem* fs, const std::string& model,
+                                int64_t vocab) {
+  constexpr int64_t kByteIds = 256;
+  return vocab == kByteIds && !FindTokenizerFile(fs, model).ok()
+             ? std::string(kBytesTokenizer)
+             : model;
+}
+
+}  // namespace diloco
+
+#endif  // WORKER_TOOLS_OWN_TOKENIZER_H_

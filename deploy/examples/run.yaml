@@ -30,6 +30,7 @@ model:
   # z_loss: 0.0
 
 data:
+  # text: none               # hf://datasets/... or a path, which workers fetch and tokenize
   # manifest: none           # dataset.json; needed for leasing and bits per byte
   # tokenizer: none          # files or a directory, copied into exports
   # assignment: local        # or leased: the coordinator assigns sequences to workers

@@ -6,7 +6,7 @@
 
 coordinator: 127.0.0.1:7600
 name: worker-1               # unique in the run
-shard: train.bin             # a file or pattern in data_dir; omit it for leased data
+shard: train.bin             # a file or pattern in data_dir; omit it if the run assigns the data
 
 # credentials: none          # for TLS; by default kept in scratch
 # proxy: none                # or http://[USER:PASSWORD@]HOST:PORT, or ${https_proxy}
@@ -17,6 +17,7 @@ shard: train.bin             # a file or pattern in data_dir; omit it for leased
 # threads: auto              # one per core; set a number if workers share a machine
 # data_dir: "."
 # mixture: none              # instead of shard: {"web-*.bin": 0.7, "code.bin": 0.3}
+# text: none                 # instead of shard: this site's private text
 # dtype: uint16              # or uint32; for shards without a header
 # scratch: scratch           # session, checkpoints, outgoing updates; one per worker
 # micro_batch: 0             # sequences per forward pass; 0 is the whole batch

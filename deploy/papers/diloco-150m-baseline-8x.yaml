@@ -3,7 +3,10 @@
 # This project has not trained it. docs/papers.md has the commands.
 run: {name: diloco-150m-baseline-8x, seed: 2}    # seed 1 has the pretraining's order of data
 model: {from: ./diloco-150m-pretrained}
-data: {manifest: c4/dataset.json, tokenizer: c4, assignment: leased, seq_len: 1024}
+data:
+  text: {path: "hf://datasets/allenai/c4/en", bos: false}
+  tokenizer: mistralai/Mistral-7B-v0.1
+  seq_len: 1024
 train:
   tokens: 64000 steps
   batch_tokens: 4194304        # 4,096 sequences
@@ -16,5 +19,5 @@ train:
 # One worker under fedavg with fp32 transfers is plain AdamW.
 sync: {preset: fedavg, interval: 500, up: fp32, down: fp32}
 join: {wait_for: 1}
-eval: {shard: c4-valid/valid.bin}
+eval: {tokens: 2M}
 state: {dir: state-diloco-150m-baseline-8x}

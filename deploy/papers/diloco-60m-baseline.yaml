@@ -3,7 +3,10 @@
 # This project has not trained it. docs/papers.md has the commands.
 run: {name: diloco-60m-baseline}
 model: {layers: 3, hidden: 896, heads: 16, head_dim: 64, ffn: 2400, vocab: 32000, tied: true}
-data: {manifest: c4/dataset.json, tokenizer: c4, assignment: leased, seq_len: 1024}
+data:
+  text: {path: "hf://datasets/allenai/c4/en", bos: false}
+  tokenizer: mistralai/Mistral-7B-v0.1
+  seq_len: 1024
 train:
   tokens: 88000 steps
   batch_tokens: 524288         # 512 sequences
@@ -16,7 +19,7 @@ train:
 # One worker under fedavg with fp32 transfers is plain AdamW.
 sync: {preset: fedavg, interval: 500, up: fp32, down: fp32}
 join: {wait_for: 1}
-eval: {shard: c4-valid/valid.bin}
+eval: {tokens: 2M}
 # Round 48 ends at step 24,000, and is the pretrained model of the other runs of this size.
 keep: {every: 48 rounds}
 state: {dir: state-diloco-60m-baseline}

@@ -2,7 +2,10 @@
 # This project has not trained it. docs/papers.md has the commands.
 run: {name: opendiloco-1b}
 model: {layers: 22, hidden: 2048, heads: 32, kv_heads: 4, ffn: 5632, vocab: 32000}
-data: {manifest: c4/dataset.json, tokenizer: c4, assignment: leased, seq_len: 1024}
+data:
+  text: {path: "hf://datasets/allenai/c4/en", bos: false}
+  tokenizer: mistralai/Mistral-7B-v0.1
+  seq_len: 1024
 train:
   tokens: 44000 steps
   batch_tokens: 2097152        # 2,048 sequences
@@ -15,5 +18,5 @@ train:
 sync: {preset: diloco, interval: 125, up: fp16, down: fp16}
 outer: {rule: nesterov, lr: 0.7, momentum: 0.9}
 join: {wait_for: 4}
-eval: {shard: c4-valid/valid.bin}
+eval: {tokens: 2M}
 state: {dir: state-opendiloco-1b}

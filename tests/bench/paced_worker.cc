@@ -3,7 +3,8 @@
 //
 //   bench_paced_worker WORKER_FILE STEP_TIME
 //
-// Prints "step_at SECONDS" as each step begins.
+// Prints "step_at SECONDS" as each step begins. Of a batch too large for a CPU,
+// the worker reads everything and trains on the first sequence.
 #include <cstdio>
 #include <memory>
 #include <utility>
@@ -12,11 +13,21 @@
 #include "common/base/clock.h"
 #include "common/base/status_macros.h"
 #include "worker/daemon.h"
-#include "worker/runtime/shard_source.h"
+#include "worker/site_data.h"
 #include "worker/train/torch_trainer.h"
 
 namespace diloco {
 namespace {
+
+constexpr size_t kMostTrainedIds = 100'000;
+
+Batch FirstSequence(const Batch& batch) {
+  Batch first;
+  first.windows = 1;
+  first.ids_per_window = batch.ids_per_window;
+  first.ids.assign(batch.ids.begin(), batch.ids.begin() + batch.ids_per_window);
+  return first;
+}
 
 class PacedTrainer final : public Trainer {
  public:
@@ -27,7 +38,8 @@ class PacedTrainer final : public Trainer {
   absl::StatusOr<StepResult> Step(const Batch& batch, double lr) override {
     const Instant begin = Clock::Real()->Now();
     std::fprintf(stderr, "step_at %.6f\n", absl::ToDoubleSeconds(begin));
-    absl::StatusOr<StepResult> result = Trainer::Step(batch, lr);
+    absl::StatusOr<StepResult> result = Trainer::Step(
+        batch.ids.size() > kMostTrainedIds ? FirstSequence(batch) : batch, lr);
     absl::SleepFor(begin + step_time_ - Clock::Real()->Now());
     return result;
   }
@@ -50,10 +62,9 @@ absl::Status Run(const char* worker_file, absl::Duration step_time) {
                                       {.threads = 1}));
     return std::make_unique<PacedTrainer>(layout, std::move(model), step_time);
   };
-  options.open_data = [&] {
-    return OpenShardSource(fs, config.shard, config.dtype, config.name);
-  };
-  return RunDaemon(config, std::move(options)).status();
+  CoordinatorPort* port = nullptr;
+  options.open_data = [&] { return OpenSiteData(config, port); };
+  return RunDaemon(config, std::move(options), &port).status();
 }
 
 }  // namespace

@@ -50,20 +50,6 @@ def on_loopback(cluster: harness.Cluster) -> dict[str, Any]:
     }
 
 
-def two_rounds(batch_tokens: int) -> dict[str, Any]:
-    """Returns the change that leaves two rounds of one step, which wait for both workers."""
-    return {
-        "train": {
-            "tokens": 4 * batch_tokens,
-            "batch_tokens": batch_tokens,
-            "schedule": {"warmup_tokens": batch_tokens},
-        },
-        "sync": {"interval": 1},
-        "eval": {"tokens": 2 * batch_tokens},
-        "join": {"wait_for": 2},
-    }
-
-
 def start(cluster, machine, script):
     command = ["env", "-C", cluster.path(machine), "bash", "-ec", script]
     return cluster.start_program(command, machine, ENV)
@@ -94,3 +80,23 @@ class Case(unittest.TestCase):
             cluster.workers[site] = start(cluster, site, self.replaced(script, changes))
         for worker in cluster.workers.values():
             self.assertEqual(worker.wait(), 0, worker.log())
+
+    def follow_several_machines(self, cluster, changes, second_site="--ranks auto"):
+        """Runs docs/multi-machine.md with sites that start empty. Returns the run's directory."""
+        text = self.replaced(page("docs/multi-machine.md"), changes)
+        init, serve, invite, train, watch, plan, use = blocks("sh", text)
+        for machine in ("coordinator", "site-a", "site-b"):
+            os.mkdir(cluster.path(machine))
+        home = Path(cluster.path("coordinator"))
+        self.shell(init, home)
+        # A site that came late to so short a run would miss it.
+        patient = "{join: {wait_for: 2}, sync: {deadline: 10m}}"
+        edit(home / "run.yaml", patient, on_loopback(cluster))
+        self.serve(cluster, serve)
+        self.assertIn(train.partition("...")[2], self.shell("exec 2>&1; " + invite, home))
+        second = self.replaced(train, {"--ranks auto": second_site})
+        self.train(cluster, invite, {"site-a": train, "site-b": second})
+        self.assertRegex(self.shell(watch, home), SECOND_ROUND)
+        self.assertIn("sync.interval", self.shell(plan, home))
+        self.assertRegex(self.shell(use, home), r"In the beginning\s*\S")
+        return home

@@ -1,18 +1,16 @@
 """Runs the commands of the guides on tiny models. readme_test.py has the README's own."""
 
 import json
-import os
 import re
-import shutil
 from pathlib import Path
-from unittest import mock
 
 from pyarrow import parquet, table
 
 import guide
 import harness
+import mock_hub
 from guide import blocks
-from mock_hub import NAME, Hub
+from mock_hub import NAME
 
 MODEL = "HuggingFaceTB/SmolLM2-135M"
 
@@ -32,13 +30,11 @@ class Guides(guide.Case):
             " --ffn 32 --vocab 400 --steps 1 --tokenizer t.model --out base",
             self.dir,
         )
-        hub = Hub()
-        self.addCleanup(hub.close)
-        hub.publish({file.name: file.read_bytes() for file in (self.dir / "base").iterdir()})
-        foreign = ("HF_", "HUGGING", "TRANSFORMERS_")
-        env = {key: value for key, value in os.environ.items() if not key.startswith(foreign)}
-        env.update(HF_ENDPOINT=hub.url, HF_HOME=str(self.dir / "hub"), no_proxy="*")
-        self.enterContext(mock.patch.dict(os.environ, env, clear=True))
+        hub = mock_hub.serve(self, self.dir / "hub")
+        files = {file.name: file.read_bytes() for file in (self.dir / "base").iterdir()}
+        documents = (self.dir / "corpus.txt").read_text().split("\n\n")
+        parquet.write_table(table({"text": documents}), self.dir / "corpus.parquet")
+        hub.publish(files | {"sample/10BT/000.parquet": (self.dir / "corpus.parquet").read_bytes()})
         return {name: NAME}
 
     def test_operations_and_monitoring(self):
@@ -76,45 +72,20 @@ class Guides(guide.Case):
         report = json.loads((self.dir / "sim-1/report.json").read_text())
         self.assertEqual(len(report["workers"]), 8)
 
-    @harness.long
-    def test_hub_model(self):
-        changes = {
-            **self.publish(MODEL),
-            "--device cuda": "--device cpu",
-            "--ranks 8": "--ranks 2",
-            "--valid-every 1000": "--valid-every 20",
-            "--batch 128 --seq-len 2048 --steps 10": "--batch 2 --seq-len 32 --steps 1",
-            "seq_len: 2048": "seq_len: 32",
-        }
-        text = self.replaced(guide.page("docs/hub-model.md"), changes)
-        commands = blocks("sh", text)
-        doctor, tokenize, measure, check, serve, invite, train, use, compare = commands
-        home, site = self.dir / "coordinator", self.dir / "site-a"
-        for machine in (site, self.dir / "site-b"):
-            (machine / "corpus").mkdir(parents=True)
-            shutil.copy(self.dir / "corpus.txt", machine / "corpus")
-            self.shell(tokenize, machine)
-        self.shell(doctor + measure, site)
-
-        shutil.copytree(site / "data", home / "data", ignore=shutil.ignore_patterns("train-0.bin"))
-        (run_file,) = blocks("yaml", text)
-        (home / "run.yaml").write_text(run_file)
-        guide.edit(home / "run.yaml", "{}", guide.on_loopback(self.cluster), guide.two_rounds(64))
-        self.assertIn("in bf16", self.shell(check, home))
-        self.serve(self.cluster, serve)
-        self.train(self.cluster, invite, {"site-a": train, "site-b": train})
-
-        self.assertRegex(self.shell(use, home), guide.SECOND_ROUND)
-        shutil.copytree(home / "model", site / "model")
-        before, after = map(float, re.findall(r"loss ([\d.]+)", self.shell(compare, site)))
+    def test_several_machines_with_a_model_and_text_on_the_hub(self):
+        changes = {**self.publish(MODEL), "HuggingFaceFW/fineweb": NAME, "4B": "20480"}
+        home = self.follow_several_machines(self.cluster, changes, "--ranks 2")
+        losses = [
+            self.shell(f"diloco-worker eval --model {model} --data state/*/text/valid.npy", home)
+            for model in (NAME, "model")
+        ]
+        before, after = (float(re.match(r"loss ([\d.]+)", line)[1]) for line in losses)
         self.assertLess(after, before)
 
     @harness.long
     def test_quickstart(self):
         starts, extend = blocks("sh", guide.page("docs/quickstart.md"))
         hub = self.publish(MODEL + "-Instruct")
-        documents = (self.dir / "corpus.txt").read_text().split("\n\n")
-        parquet.write_table(table({"text": documents}), self.dir / "corpus.parquet")
         # The page's other starts are those of readme_test.py and quickstart_test.py.
         (start,) = (line for line in starts.splitlines() if "--hf" in line)
         place = f"--dir .quickstart --port {self.cluster.port}"

@@ -2,10 +2,12 @@
 
 import hashlib
 import json
+import os
 import threading
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import NamedTuple
+from unittest import mock
 from urllib.parse import parse_qs, unquote
 
 NAME = "acme/tiny"
@@ -27,6 +29,7 @@ class Hub:
         self.cut_at = None  # The CDN sends nothing beyond this offset.
         self.on_download = lambda: None  # Called before the CDN sends a file.
         self.corrupt = False
+        self.page = 2  # The entries on one page of a listing.
         self.ranges = True
         self.huge = False  # Weights claim 60 GB, and come only in bounded ranges, by thirds.
         self.down = False  # For an hour.
@@ -50,6 +53,17 @@ class Hub:
 
     def weight_requests(self):
         return [r for r in self.requests if r.method == "GET" and r.path.startswith("/cdn/")]
+
+
+def serve(test, home):
+    """Starts a hub, to which all programs of the test turn."""
+    hub = Hub()
+    test.addCleanup(hub.close)
+    foreign = ("HF_", "HUGGING", "TRANSFORMERS_")
+    env = {key: value for key, value in os.environ.items() if not key.startswith(foreign)}
+    env.update(HF_ENDPOINT=hub.url, HF_HOME=str(home), HF_HUB_DISABLE_TELEMETRY="1", no_proxy="*")
+    test.enterContext(mock.patch.dict(os.environ, env, clear=True))
+    return hub
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -100,7 +114,7 @@ class Handler(BaseHTTPRequestHandler):
         self.reply(200, json.dumps({"sha": commit, "siblings": siblings}).encode())
 
     def tree(self, hub):
-        """Lists recursively, two entries to a page."""
+        """Lists recursively."""
         path, _, query = self.path.partition("?")
         commit, _, directory = unquote(path.partition("/tree/")[2]).partition("/")
         names = [n for n in hub.commits[commit] if not directory or n.startswith(directory + "/")]
@@ -108,11 +122,11 @@ class Handler(BaseHTTPRequestHandler):
             self.reply(404, X_Error_Code="EntryNotFound")
             return
         entries = [{"type": "directory", "path": n.split("/")[0]} for n in names[:1] if "/" in n]
-        entries += [{"type": "file", "path": name} for name in names]
+        entries += [{"type": "file", "path": n, "size": len(hub.commits[commit][n])} for n in names]
         start = int(parse_qs(query).get("cursor", [0])[0])
-        following = f'<{hub.url}{path}?recursive=true&cursor={start + 2}>; rel="next"'
-        link = {"Link": following} if start + 2 < len(entries) else {}
-        self.reply(200, json.dumps(entries[start : start + 2]).encode(), **link)
+        following = f'<{hub.url}{path}?recursive=true&cursor={start + hub.page}>; rel="next"'
+        link = {"Link": following} if start + hub.page < len(entries) else {}
+        self.reply(200, json.dumps(entries[start : start + hub.page]).encode(), **link)
 
     def resolve(self, hub, commit, name):
         commit = hub.refs[commit]
@@ -143,5 +157,7 @@ class Handler(BaseHTTPRequestHandler):
             self.reply(206 if bounded else 400, data[start : start + len(data) // 3])
             return
         sent = None if hub.cut_at is None else hub.cut_at - start
-        part = {"Content_Range": f"bytes {start}-{len(data) - 1}/{len(data)}"} if start else {}
-        self.reply(206 if start else 200, data[start:], sent, ETag='"of-the-cdn"', **part)
+        end = min(int(last) + 1, len(data)) if last and hub.ranges else len(data)
+        partial = end - start < len(data)
+        part = {"Content_Range": f"bytes {start}-{end - 1}/{len(data)}"} if partial else {}
+        self.reply(206 if partial else 200, data[start:end], sent, ETag='"of-the-cdn"', **part)

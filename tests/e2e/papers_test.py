@@ -106,9 +106,12 @@ class Page(guide.Case):
         env.update(HF_ENDPOINT=hub.url, HF_HOME=str(self.dir / "hub"), no_proxy="*")
         env.update(HF_HUB_DISABLE_TELEMETRY="1", CUDA_VISIBLE_DEVICES="")
         self.enterContext(mock.patch.dict(os.environ, env, clear=True))
+        for name in RUNS:
+            path = self.dir / f"{name}.yaml"
+            mirrors = {"allenai/c4": NAME, "mistralai/Mistral-7B-v0.1": NAME}
+            path.write_text(self.replaced(path.read_text(), mirrors))
         text = self.replaced(PAGE, {
             "allenai/c4": NAME,
-            "mistralai/Mistral-7B-v0.1": NAME,
             "--ranks 8": "--ranks 2",
             "round:48": "round:2",
             "seq 0 7": "seq 0 1",
@@ -119,11 +122,12 @@ class Page(guide.Case):
             "diloco-coordinator": "setpriv --pdeathsig KILL diloco-coordinator",
             "diloco-worker run": "setpriv --pdeathsig KILL diloco-worker run",
         })
-        tokenize, self.baseline, self.diloco, self.evaluate, self.kmeans = guide.blocks("sh", text)
-        self.shell(tokenize, self.dir)
+        check, self.baseline, self.diloco, self.evaluate, self.kmeans = guide.blocks("sh", text)
+        self.shell(check, self.dir)
 
     def pretrain(self, directory):
         self.shell(
+            "diloco-worker tokenize --in corpus.txt --tokenizer t --out c4\n"
             "diloco-worker train-local --data c4/train-0.bin --layers 1 --hidden 16 --heads 1"
             " --ffn 32 --vocab 400 --batch 1 --seq-len 1024 --steps 1 --tokenizer c4"
             f" --out {directory}",
@@ -162,7 +166,7 @@ class Page(guide.Case):
         for name in RUNS:
             self.check(name + ".yaml")
         ablations = re.findall(r"`(\w+: \{.*?\})`(?:, `(\w+: \{.*?\})`)?", PAGE)
-        self.assertEqual(len(ablations), 7)
+        self.assertEqual(len(ablations), 6)
         for lines in ablations:
             with self.subTest(lines):
                 copy = shutil.copy(self.dir / "diloco-150m.yaml", self.dir / "copy.yaml")
@@ -195,7 +199,6 @@ class Page(guide.Case):
         ]
         self.assertCountEqual(clusters, kinds)
 
-        guide.edit(self.dir / "diloco-150m.yaml", "data: {assignment: local}")
         self.shrink("diloco-150m.yaml", 2, 1)
         flags = re.search(r"Add `(.*?)` to each worker's command", PAGE)[1]
         self.run_to_end(self.replaced(self.diloco, {"--name": f"{flags} --name"}))

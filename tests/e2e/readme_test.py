@@ -1,8 +1,6 @@
 """Runs the commands of the README and of docs/multi-machine.md as written, with a
 directory for each machine. Only addresses and the length of training change."""
 import os
-import re
-import shutil
 from pathlib import Path
 
 import guide
@@ -11,14 +9,6 @@ from guide import blocks
 
 README = guide.page("README.md")
 GUIDE = guide.page("docs/multi-machine.md")
-
-
-def copy_data(cluster, machine):
-    """Gives a machine the files that the guide's table lists for it."""
-    os.makedirs(cluster.path(machine, "data"))
-    row = re.search(rf"(?m)^\| {machine} \|.*", GUIDE)[0]
-    for name in re.findall(r"`(.*?)`", row):
-        shutil.copy(cluster.path("data", name), cluster.path(machine, "data"))
 
 
 class Readme(guide.Case):
@@ -40,32 +30,18 @@ class Readme(guide.Case):
         _, commands = blocks("sh", README)
         self.assertEqual(
             [line.partition("#")[0].strip() for line in commands.splitlines()],
-            [block.strip() for block in blocks("sh", GUIDE)[4:7]])
+            [line.strip() for line in "".join(blocks("sh", GUIDE)[:4]).splitlines()])
 
     def test_several_machines_as_written(self):
-        prepare, init, measure, check, serve, invite, train, watch, use = blocks("sh", GUIDE)
-        (edits,) = blocks("yaml", GUIDE)
         with harness.Cluster() as cluster:
-            home = cluster.path("coordinator")
             guide.write_corpus(cluster.path("corpus.txt"))
-            self.shell(prepare, cluster.dir)
-            for machine in ("coordinator", "site-a", "site-b"):
-                copy_data(cluster, machine)
-
-            self.shell(init, home)
-            guide.edit(
-                Path(home, "run.yaml"), edits, guide.on_loopback(cluster), guide.two_rounds(128))
-            brief = self.replaced(measure, {"--batch 8": "--batch 1", "--steps 10": "--steps 1"})
-            self.assertRegex(self.shell("exec 2>&1; " + brief, cluster.path("site-a")), r"\d ms")
-            self.assertIn("sync.interval", self.shell(check, home))
-
-            self.serve(cluster, serve)
-            self.train(cluster, invite, {
-                "site-a": train, "site-b": self.replaced(train, {"train-0": "train-1"})})
+            self.shell("diloco-worker train-tokenizer --in corpus.txt --vocab 400 --out t.model",
+                       cluster.dir)
+            self.follow_several_machines(cluster, {
+                "HuggingFaceTB/SmolLM2-135M": "tiny --tokenizer ../t.model",
+                "hf://datasets/HuggingFaceFW/fineweb/sample/10BT": "../corpus.txt",
+                "4B": "20480"})
             self.assertTrue(os.path.isdir(cluster.path("site-a", "scratch", "credentials")))
-
-            self.assertRegex(self.shell(watch, home), guide.SECOND_ROUND)
-            self.assertRegex(self.shell(use, home), r"In the beginning\s*\S")
             self.assertEqual(
                 sorted(os.listdir(cluster.path("coordinator", "model"))),
                 ["README.md", "config.json", "generation_config.json",

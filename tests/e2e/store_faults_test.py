@@ -12,8 +12,11 @@ import first_run
 import harness
 import journal
 import store_run
+from hanging_disk import HangingDisk
+from leased_test import folded_windows
 from store_proxies import DROP, LOSE_REPLY, Balancer
 from store_run import StoreRun, local_digests
+from text_run import TextRun, check_first_epoch
 
 SECOND_UPLOAD = r"PUT .*/uploads/f00/r000002/worker-1"
 MID_SECOND_SYNC = r"PUT .*/uploads/f08/r000002/worker-1"
@@ -33,6 +36,14 @@ class FastRun(StoreRun):
 
     def __init__(self, server, change=None):
         super().__init__(server, front=True, change=harness.merged(FIRST_RUN, change or {}))
+
+
+class StoredTextRun(TextRun, StoreRun):
+    def __init__(self, server):
+        text = {"data": {"text": "corpus"}, "train": {"batch_tokens": 512}}
+        small = {"model": {"hidden": 32, "ffn": 64}}
+        change = text | small | takeover_after(2)
+        StoreRun.__init__(self, server, rounds=harness.ENDLESS, change=change)
 
 
 class Faults(store_run.StoreTest):
@@ -169,6 +180,37 @@ class Faults(store_run.StoreTest):
             run.wait(lambda: run.page("/leaderz")[0] == 200, "it serves again", pause=0.5)
             self.assertEqual(run.ctl("invite", "site").returncode, 0)
             self.assertEqual(run.status()["fencing"]["epoch"], 1)
+
+    def test_a_standby_continues_the_epoch_of_a_text(self):
+        with StoredTextRun(self.server) as run:
+            run.write_corpus()
+            run.start_all()
+            run.train(3)
+            run.coordinator.kill()
+            os.rename(run.path("corpus"), run.path("elsewhere"))
+            _, standby = self.start_standby(run)
+            run.wait_for(standby, "needs a copy of data.text")
+            os.rename(run.path("elsewhere"), run.path("corpus"))
+            run.wait_for(standby, "serving run=")
+            run.wait_epoch(1)
+            run.train(3)
+            run.stop()
+            check_first_epoch(self, run, folded_windows(run.journal_records()))
+
+    @harness.long
+    @harness.margins(3, 15, 90)
+    def test_a_standby_replaces_a_leader_whose_disk_hangs(self, seconds):
+        with StoreRun(self.server, rounds=harness.ENDLESS, change=takeover_after(seconds)) as run:
+            disk = HangingDisk(run.dir)
+            run.start_coordinator(env=store_run.KEYS | disk.env)
+            run.start_workers()
+            run.wait_version(1)
+            run.move_to_second_machine()
+            leader, standby = self.start_standby(run)
+            self.require_leading(leader, standby)
+            with disk.hanging("pwrite"):
+                run.wait_for(standby, "serving run=")
+            self.assertEqual(run.status()["fencing"]["epoch"], 2)
 
     def test_a_standby_checks_its_machine_in_advance(self):
         with StoreRun(self.server, change=takeover_after(3600)) as run:

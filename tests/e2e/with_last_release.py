@@ -8,6 +8,7 @@ from unittest import mock
 import first_run
 import harness
 import last_release
+from text_run import TextRun
 
 LOOP = """
 import sys, torch, diloco
@@ -142,6 +143,14 @@ class OldCoordinator(Mixed, unittest.TestCase):
 
 class NewCoordinator(Mixed, unittest.TestCase):
     coordinator = "new"
+
+    def test_a_run_with_text_tells_an_old_worker_to_upgrade(self):
+        with TextRun() as run:
+            run.write_corpus()
+            run.start_coordinator()
+            worker = self.start_worker(run, 0, change={"data_dir": harness.data_dir()})
+            self.assertEqual(worker.wait(), 4)
+            self.assertRegex(worker.log(), "(?i)upgrade")
 
     def test_the_package_passes_on_the_errors_of_an_old_bridge(self):
         cluster, address = self.python_run("first")

@@ -352,7 +352,8 @@ void DrawFiles(const SimOptions& options, Plan& plan) {
   }
   // The lengths above are then wrong estimates, and some pieces are empty.
   for (uint32_t i = 0; plan.policy.text && i < count; ++i) {
-    const uint64_t sequences = i > 1 && text.Chance(0.1) ? 0 : 5 + text.Below(40);
+    const uint64_t sequences =
+        i > 1 && text.Chance(0.1) ? 0 : 5 + text.Below(40);
     plan.shards.push_back({i, sequences * kSeqLen + 1, i + 1});
     (*files)[i].follows = i > 1 && text.Chance(0.4);
     for (std::vector<Digest>& held : plan.files) held.clear();

@@ -2,6 +2,8 @@
 #ifndef TESTS_SIM_SIM_DATA_H_
 #define TESTS_SIM_SIM_DATA_H_
 
+#include <algorithm>
+#include <optional>
 #include <set>
 #include <string>
 #include <utility>
@@ -11,14 +13,16 @@
 #include "tests/sim/plan.h"
 #include "worker/runtime/batch_source.h"
 
-namespace diloco {
+namespace diloco::sim {
 
 // Batches of a worker: the same at the same place.
 class SimData final : public BatchSource {
  public:
   // Without `shards`, the run has no text.
   SimData(int worker, std::vector<Digest> files, std::vector<TextShard> shards)
-      : worker_(static_cast<uint64_t>(worker)), files_(std::move(files)), shards_(std::move(shards)) {}
+      : worker_(static_cast<uint64_t>(worker)),
+        files_(std::move(files)),
+        shards_(std::move(shards)) {}
   uint64_t tokens() const override { return 100'000; }
   uint32_t max_token() const override { return 49; }
   std::string Describe() const override { return "simulated data"; }
@@ -32,12 +36,24 @@ class SimData final : public BatchSource {
     if (!takes_text()) grants_ = grants;
   }
   bool takes_text() const override { return !shards_.empty(); }
-  // Each call makes one shard. A new process has none.
+  // Each call makes one shard. A new process has none, and may fail to make
+  // one again until its grant is taken back.
   absl::StatusOr<TextReport> FollowText(const DataView& view) override {
     TextReport report;
     const std::set<uint32_t> before = std::exchange(made_, {});
     bool busy = false;
+    const DataGrant* const last =
+        view.grants.empty() ? nullptr : &view.grants.back();
+    if (!std::exchange(begun_, true) && last != nullptr &&
+        last->ranges[0].file % 2 == 1)
+      unreadable_ = *last;
+    if (unreadable_.has_value() &&
+        std::ranges::count(view.grants, *unreadable_) > 0) {
+      report.failed = {unreadable_->ranges[0].file};
+      report.trouble = "a file has changed";
+    }
     for (const TextShard& shard : view.shards) {
+      if (std::ranges::count(report.failed, shard.piece) > 0) continue;
       if (!before.contains(shard.piece) && std::exchange(busy, true)) continue;
       made_.insert(shard.piece);
       report.ready.push_back(shards_.at(shard.piece));
@@ -45,8 +61,10 @@ class SimData final : public BatchSource {
     grants_.clear();
     for (const DataGrant& grant : view.grants) {
       for (const DataRange& range : grant.ranges) {
-        if (range.first + range.count > WindowsOf(shards_.at(range.file).tokens, kSeqLen))
-          return absl::InvalidArgumentError("a lease passes the end of its shard");
+        if (range.first + range.count >
+            WindowsOf(shards_.at(range.file).tokens, kSeqLen))
+          return absl::InvalidArgumentError(
+              "a lease passes the end of its shard");
         if (!made_.contains(range.file)) return report;
       }
       grants_.push_back(grant);
@@ -85,10 +103,12 @@ class SimData final : public BatchSource {
   const std::vector<Digest> files_;
   const std::vector<TextShard> shards_;
   std::set<uint32_t> made_;
+  bool begun_ = false;
+  std::optional<DataGrant> unreadable_;
   bool leased_ = false;
   std::vector<DataGrant> grants_;
 };
 
-}  // namespace diloco
+}  // namespace diloco::sim
 
 #endif  // TESTS_SIM_SIM_DATA_H_

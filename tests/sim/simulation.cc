@@ -488,8 +488,8 @@ void Simulation::RunAgent(int worker) {
   };
   options.open_data =
       [this, worker]() -> absl::StatusOr<std::unique_ptr<BatchSource>> {
-    return std::make_unique<SimData>(worker,
-                                     plan_.files[static_cast<size_t>(worker)], plan_.shards);
+    return std::make_unique<SimData>(
+        worker, plan_.files[static_cast<size_t>(worker)], plan_.shards);
   };
   options.stop_requested = [&machine] { return machine.stop; };
   options.after_apply = [this, worker](uint64_t version, Trainer& trainer) {

@@ -90,6 +90,10 @@ class FakeCoordinator : public Coordinator {
                                          uint32_t) override {
     return LocatedFile();
   }
+  absl::StatusOr<std::string> ReadText(const std::string&,
+                                       const TextRange&) override {
+    return std::string();
+  }
   absl::StatusOr<StoreTrial> OfferStoreTrial() override { return StoreTrial(); }
   TaskQueue* tasks() override { return nullptr; }
   absl::StatusOr<ServedFile> FindFile(const Digest& digest) override;

@@ -11,14 +11,17 @@ namespace {
 
 // A round takes 100 sequences of each worker. Every piece is estimated at 30.
 struct TextRun : CoreRun {
-  explicit TextRun(std::vector<uint64_t> sequences, uint32_t parts = 1) : lengths(std::move(sequences)) {
+  explicit TextRun(std::vector<uint64_t> sequences, uint32_t parts = 1)
+      : lengths(std::move(sequences)) {
     auto pieces = std::make_shared<std::vector<DataFile>>();
-    for (size_t i = 0; i < lengths.size(); ++i) pieces->push_back({{}, 30, "text", i % parts != 0});
+    for (size_t i = 0; i < lengths.size(); ++i)
+      pieces->push_back({{}, 30, "text", i % parts != 0});
     policy.files = std::move(pieces);
     policy.text = true;
     policy.seq_len = 10;
   }
-  Decision Enter(const std::string& name, const std::vector<OfferedSource>& own = {}) {
+  Decision Enter(const std::string& name,
+                 const std::vector<OfferedSource>& own = {}) {
     JoinEvent event;
     event.worker = name;
     event.new_session = event.attempt = absl::StrCat(name, state.revision);
@@ -29,7 +32,8 @@ struct TextRun : CoreRun {
   }
   // Reports every shard that the worker is asked for, until nothing changes.
   void Prepare(const std::string& name, uint64_t fingerprint = 1) {
-    for (uint64_t seen = 0; std::exchange(seen, state.revision) != state.revision;) {
+    for (uint64_t seen = 0;
+         std::exchange(seen, state.revision) != state.revision;) {
       BeatEvent beat{name, 1};
       TextReport& report = beat.text.emplace();
       for (const TextShard& shard : View(name).data.shards) {
@@ -38,7 +42,8 @@ struct TextRun : CoreRun {
           report.failed.push_back(shard.piece);
           report.trouble = "damaged";
         } else {
-          report.ready.push_back({shard.piece, lengths[shard.piece] * 10 + 1, fingerprint});
+          report.ready.push_back(
+              {shard.piece, lengths[shard.piece] * 10 + 1, fingerprint});
         }
       }
       Do(beat);
@@ -69,7 +74,8 @@ struct TextRun : CoreRun {
   std::map<uint32_t, std::set<std::string>> makers;
 };
 
-TEST_CASE("workers start on three pieces, and their pools stay small and apart") {
+TEST_CASE(
+    "workers start on three pieces, and their pools stay small and apart") {
   TextRun run(std::vector<uint64_t>(1000, 45));
   run.Enter("a");
   run.Enter("b");
@@ -82,12 +88,14 @@ TEST_CASE("workers start on three pieces, and their pools stay small and apart")
   for (const auto& [piece, makers] : run.makers) CHECK(makers.size() == 1);
 }
 
-TEST_CASE("an epoch of text has every sequence once, except for damaged pieces") {
+TEST_CASE(
+    "an epoch of text has every sequence once, except for damaged pieces") {
   for (unsigned seed = 0; seed < 20; ++seed) {
     CAPTURE(seed);
     std::mt19937 random(seed);
     std::vector<uint64_t> lengths = {50};
-    for (uint64_t i = random() % 40; i > 0; --i) lengths.push_back(random() % 5 == 0 ? 0 : random() % 80);
+    for (uint64_t i = random() % 40; i > 0; --i)
+      lengths.push_back(random() % 5 == 0 ? 0 : random() % 80);
     TextRun run(lengths, 1 + seed % 4);
     if (seed % 2 == 1) run.damaged = {2};
     run.Enter("a");
@@ -98,10 +106,24 @@ TEST_CASE("an epoch of text has every sequence once, except for damaged pieces")
     const auto trained = run.Trained();
     for (uint32_t piece = 0; piece < lengths.size(); ++piece) {
       CAPTURE(piece);
-      const uint64_t count = std::distance(trained.lower_bound({piece, 0, 0}), trained.lower_bound({piece, 1, 0}));
+      const uint64_t count = std::distance(trained.lower_bound({piece, 0, 0}),
+                                           trained.lower_bound({piece, 1, 0}));
       CHECK(count == (run.damaged.contains(piece) ? 0 : lengths[piece]));
     }
   }
+}
+
+TEST_CASE("a worker waits for missing text instead of repeating what it has") {
+  TextRun run(std::vector<uint64_t>(40, 50));
+  run.policy.wait_for = 1;
+  for (uint32_t piece = 8; piece < 40; ++piece) run.damaged.insert(piece);
+  run.Enter("a");
+  run.Train({"a"}, 4);
+  run.Prepare("a");
+  CHECK(run.state.workers.at("a").data.end == 400);
+  run.damaged.clear();
+  run.Train({"a"}, 16);
+  for (const auto& [piece, epoch, place] : run.Trained()) REQUIRE(epoch == 0);
 }
 
 TEST_CASE("the parts of a compressed file stay with one worker") {
@@ -109,7 +131,8 @@ TEST_CASE("the parts of a compressed file stay with one worker") {
   run.Enter("a");
   run.Enter("b");
   run.Train({"a", "b"}, 50);
-  for (const auto& [piece, makers] : run.makers) CHECK(makers == run.makers.at(piece - piece % 10));
+  for (const auto& [piece, makers] : run.makers)
+    CHECK(makers == run.makers.at(piece - piece % 10));
 }
 
 TEST_CASE("a shard that differs from the first of its piece is not leased") {
@@ -123,12 +146,15 @@ TEST_CASE("a shard that differs from the first of its piece is not leased") {
   CHECK(run.Count<TextPrepared>() == 1);
 }
 
-TEST_CASE("a worker with its own data joins a run with text, and stays with its data") {
+TEST_CASE(
+    "a worker with its own data joins a run with text, and stays with its "
+    "data") {
   TextRun run({5000});
   run.Enter("a");
   REQUIRE(run.Enter("own", {{"private", 1, {7}, {100'000}}}).status.ok());
   run.Train({"a", "own"}, 2);
-  CHECK(run.state.data.sources == SourceTokens{{"private", 2000}, {"text", 2000}});
+  CHECK(run.state.data.sources ==
+        SourceTokens{{"private", 2000}, {"text", 2000}});
   CHECK(run.View("own").data.shards.empty());
   CHECK(absl::IsInvalidArgument(run.Enter("own").status));
 }

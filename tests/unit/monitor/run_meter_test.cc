@@ -154,7 +154,7 @@ TEST_CASE_METHOD(MeteredRun, "metrics leave out unknown values and free text") {
   registry.AddCollector([&] { return SnapshotMetrics(Observe(0)); });
   const std::string text = registry.Text();
   CHECK_THAT(text, Catch::Contains("worker_up{worker=\"b\"} 0\n"));
-  for (const char* absent : {"\"text", "mfu_ratio{", "grad_norm{",
+  for (const char* absent : {"free \\\"", "free \"", "mfu_ratio{", "grad_norm{",
                              "age_seconds{worker=\"b\"", "Nan"}) {
     CHECK_THAT(text, !Catch::Contains(absent));
   }

@@ -138,8 +138,6 @@ inline std::vector<Fact> SampleFacts() {
       KeepChanged{{7, {4, 3}, 3}, 2, 1, "is pinned"},
       EpochStarted{3, "nonce003", 0, 0, Cadence{50, true}},
       UpdateWithdrawn{4, "b", "it was lost"},
-      TextAssigned{"a", {3, 5}},
-      TextPrepared{"a", {3, 1025, 77}},
       EpochStarted{4, "nonce004", 0, 0, Cadence{100, false, 2}},
       RoundOpened{1, 4, 3, {}, {}, absl::Seconds(5), "of two parts", 2},
       RoundClosed{1,
@@ -157,7 +155,9 @@ inline std::vector<Fact> SampleFacts() {
                   {},
                   "in part",
                   {},
-                  {{"b", 1, 2}}}};
+                  {{"b", 1, 2}}},
+      TextAssigned{"a", {3, 5}},
+      TextPrepared{"a", {3, 1025, 77}}};
 }
 
 }  // namespace diloco

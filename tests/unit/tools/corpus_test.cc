@@ -11,15 +11,22 @@
 namespace diloco {
 namespace {
 
-std::vector<std::string> DocumentsInParts(const std::string& text, const TextOptions& options, uint64_t parts) {
+std::vector<std::string> DocumentsInParts(const std::string& text,
+                                          const TextOptions& options,
+                                          uint64_t parts) {
   NamedFiles fs;
   fs.AddContent("a.txt", text);
   std::vector<std::string> documents;
   for (uint64_t part = 0; part < parts; ++part) {
     auto reader = DocumentReader::Open(&fs, "a.txt", options);
     REQUIRE(reader.ok());
-    if (parts > 1) REQUIRE(reader->Select(text.size() * part / parts, text.size() * (part + 1) / parts, text.size()).ok());
-    for (DocumentRecord record; reader->Next(&record).value();) documents.push_back(record.content);
+    if (parts > 1)
+      REQUIRE(reader
+                  ->Select(text.size() * part / parts,
+                           text.size() * (part + 1) / parts, text.size())
+                  .ok());
+    for (DocumentRecord record; reader->Next(&record).value();)
+      documents.push_back(record.content);
   }
   return documents;
 }
@@ -33,11 +40,15 @@ TEST_CASE("the parts of a text have each of its documents once") {
     std::string text = random() % 4 == 0 ? "\xEF\xBB\xBF" : "";
     for (int line = 0; line < 30; ++line) {
       if (random() % 3 != 0) absl::StrAppend(&text, "line ", line);
-      absl::StrAppend(&text, random() % 5 == 0 ? " " : "", random() % 9 == 0 ? "" : end);
+      absl::StrAppend(&text, random() % 5 == 0 ? " " : "",
+                      random() % 9 == 0 ? "" : end);
     }
-    const DocumentForm forms[] = {DocumentForm::kParagraphs, DocumentForm::kLines, DocumentForm::kFiles};
-    const TextOptions options = {.form = forms[random() % 3], .encoding = random() % 8 == 0 ? "cp1252" : ""};
-    REQUIRE(DocumentsInParts(text, options, 2 + random() % 60) == DocumentsInParts(text, options, 1));
+    const DocumentForm forms[] = {DocumentForm::kParagraphs,
+                                  DocumentForm::kLines, DocumentForm::kFiles};
+    const TextOptions options = {.form = forms[random() % 3],
+                                 .encoding = random() % 8 == 0 ? "cp1252" : ""};
+    REQUIRE(DocumentsInParts(text, options, 2 + random() % 60) ==
+            DocumentsInParts(text, options, 1));
   }
 }
 
@@ -46,7 +57,8 @@ struct Corpus {
     REQUIRE(fs->CreateDirs(dir.File("corpus")).ok());
     for (int file = 0; file < 30; ++file) {
       std::string text;
-      for (int i = 0; i < (file == 7 ? 900 : 10); ++i) absl::StrAppend(&text, "document ", i, " of file ", file, "\n\n");
+      for (int i = 0; i < (file == 7 ? 900 : 10); ++i)
+        absl::StrAppend(&text, "document ", i, " of file ", file, "\n\n");
       Put(absl::StrCat("corpus/", 100 + file, ".txt"), text);
     }
     request.texts.emplace_back().path = dir.File("corpus");
@@ -57,7 +69,9 @@ struct Corpus {
     request.saved = dir.File("saved");
     request.note = [](const std::string&) {};
   }
-  void Put(const std::string& name, const std::string& text) const { REQUIRE(WriteFileAtomic(fs, dir.File(name), text).ok()); }
+  void Put(const std::string& name, const std::string& text) const {
+    REQUIRE(WriteFileAtomic(fs, dir.File(name), text).ok());
+  }
   RunText Make() const { return MakeRunText(fs, request).value(); }
 
   FileSystem* fs = FileSystem::Posix();
@@ -65,7 +79,8 @@ struct Corpus {
   RunTextRequest request;
 };
 
-TEST_CASE_METHOD(Corpus, "a saved recipe outlasts new files, other settings and a move") {
+TEST_CASE_METHOD(
+    Corpus, "a saved recipe outlasts new files, other settings and a move") {
   const RunText first = Make();
   CHECK(!first.recipe.held_out.empty());
   REQUIRE(SaveRunText(fs, first, request.saved).ok());
@@ -83,35 +98,49 @@ TEST_CASE_METHOD(Corpus, "a saved recipe outlasts new files, other settings and 
 TEST_CASE_METHOD(Corpus, "only the unchanged files of a recipe are served") {
   const RunText text = Make();
   const RecipeSource& source = text.recipe.sources[0];
-  const auto read = [&](uint32_t file, uint64_t offset) { return ReadLocalSource(fs, source, text.roots[0], file, offset, 11); };
+  const auto read = [&](uint32_t file, uint64_t offset) {
+    return ReadLocalSource(fs, source, text.roots[0], file, offset, 11);
+  };
   CHECK(read(0, source.files[0].bytes - 3).value() == "0\n\ndocument");
   CHECK(absl::IsOutOfRange(read(30, 0).status()));
   CHECK(absl::IsOutOfRange(read(0, UINT64_MAX).status()));
   Put("corpus/103.txt", std::string(source.files[3].bytes, 'x'));
-  CHECK(absl::StrContains(read(3, 0).status().message(), "103.txt has changed"));
+  CHECK(
+      absl::StrContains(read(3, 0).status().message(), "103.txt has changed"));
 }
 
-TEST_CASE_METHOD(Corpus, "a recipe cannot name a path outside its dataset, or another host") {
+TEST_CASE_METHOD(
+    Corpus,
+    "a recipe cannot name a path outside its dataset, or another host") {
   const std::string json = Make().json;
-  for (const char* name : {"/etc/passwd", "../key.pem", "a/../../b", "-", "", "hf://datasets/a/b/c"})
+  for (const char* name : {"/etc/passwd", "../key.pem", "a/../../b", "-", "",
+                           "hf://datasets/a/b/c"})
     CHECK(!ParseRecipe(absl::StrReplaceAll(json, {{"100.txt", name}})).ok());
   for (const char* hub : {"a/b", "a/b@main", "../..@x", "@example.org/b"})
-    CHECK(!ParseRecipe(absl::StrReplaceAll(json, {{R"("hub":")", absl::StrCat(R"("hub":")", hub)}})).ok());
+    CHECK(!ParseRecipe(
+               absl::StrReplaceAll(
+                   json, {{R"("hub":")", absl::StrCat(R"("hub":")", hub)}}))
+               .ok());
   for (unsigned seed = 0; seed < 300; ++seed) {
     std::mt19937 random(seed);
     std::string damaged = json;
     damaged[random() % damaged.size()] = static_cast<char>('+' + random() % 16);
-    if (const auto recipe = ParseRecipe(damaged); recipe.ok()) CHECK(!PiecesAsFiles(*recipe, 16).empty());
+    if (const auto recipe = ParseRecipe(damaged); recipe.ok())
+      CHECK(!PiecesAsFiles(*recipe, 16).empty());
   }
 }
 
-TEST_CASE_METHOD(Corpus, "tokenize keeps files whole, and stops at a limit with any threads") {
+TEST_CASE_METHOD(
+    Corpus,
+    "tokenize keeps files whole, and stops at a limit with any threads") {
   const auto tokenizer = OpenTokenizer(fs, kBytesTokenizer).value();
   TokenizeOptions options;
-  for (int file = 100; file < 107; ++file) options.in.push_back(dir.File(absl::StrCat("corpus/", file, ".txt")));
+  for (int file = 100; file < 107; ++file)
+    options.in.push_back(dir.File(absl::StrCat("corpus/", file, ".txt")));
   options.out = dir.File("out");
   options.form = DocumentForm::kFiles;
-  const DatasetManifest::Shard all = Tokenize(fs, *tokenizer, options).value().shards[0];
+  const DatasetManifest::Shard all =
+      Tokenize(fs, *tokenizer, options).value().shards[0];
   CHECK(all.documents == 7);
   options.max_tokens = all.tokens / 2;
   for (const uint64_t threads : {1, 4}) {

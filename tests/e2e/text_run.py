@@ -1,0 +1,67 @@
+"""A run that names its text. A token is a byte here."""
+
+import collections
+import json
+import random
+from pathlib import Path
+
+import harness
+
+
+def documents(topic, count, noise=8):
+    draw = random.Random(topic)
+    return [f"{topic} {number} {draw.randbytes(noise).hex()}" for number in range(count)]
+
+
+def json_lines(texts, field="text"):
+    return "".join(json.dumps({field: text}) + "\n" for text in texts).encode()
+
+
+def check_first_epoch(case, run, folded):
+    case.assertEqual(max(folded.values()), 1)
+    lengths = {
+        int(shard.get("piece", 0)): (int(shard["tokens"]) - 1) // harness.SEQ_LEN
+        for shard in run.records("text_prepared")
+    }
+    case.assertEqual(len(lengths), run.status()["data"]["files"])
+    trained = collections.Counter(piece for piece, epoch, _ in folded if epoch == 0)
+    case.assertEqual(trained, lengths)
+
+
+class TextRun(harness.Cluster):
+    def __init__(self, text="corpus", workers=2, rounds=harness.ENDLESS, change=None):
+        own = {"data": {"text": text}, "eval": {"every": "4 rounds", "tokens": 400}}
+        own["join"] = {"wait_for": 1}
+        super().__init__(workers, rounds, change=harness.merged(own, change or {}))
+
+    def write(self, name, content):
+        path = Path(self.path(name))
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content)
+
+    def write_corpus(self, directory="corpus", files=12, count=80):
+        for file in range(files):
+            texts = documents(f"{directory}{file}", count)
+            self.write(f"{directory}/{file}.jsonl", json_lines(texts))
+
+    def write_worker_file(self, number, change=None):
+        without_data = {"data_dir": ".", "shard": "none", "checkpoint": {"with_update": False}}
+        return super().write_worker_file(number, without_data | (change or {}))
+
+    def records(self, kind):
+        return [e["record"][kind] for e in self.journal_records() if kind in e["record"]]
+
+    def train(self, rounds):
+        self.wait_version(int(self.status()["rounds"][0].get("version", 0)) + rounds)
+
+    def wait_epoch(self, epoch):
+        self.wait_status(lambda now: int(now["data"].get("epoch", 0)) >= epoch, f"epoch {epoch}")
+
+    def finding(self):
+        def texts(status):
+            return [found["text"] for found in status.get("health", []) if found["kind"] == "text"]
+
+        return self.wait_status(texts, "a finding on the text")[0]
+
+    def shards(self, number):
+        return list(Path(self.dir).glob(f"scratch-{number}/text-shards/*"))

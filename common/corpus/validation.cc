@@ -101,6 +101,7 @@ absl::StatusOr<SourceSample> SampleSource(const RecipeSource& source,
                                           DocumentEncoder& encoder,
                                           const SampleRequest& request) {
   const size_t planned = std::min(request.pieces, pieces.size());
+  if (planned == 0) return SourceSample();
   Sampler sampler(source, request.seq_len,
                   request.own_split
                       ? 1

@@ -91,7 +91,7 @@ class FirstFiles(unittest.TestCase):
         cluster.start_coordinator()
         cluster.start_worker(0, change={"name": "a-worker-with-a-rather-long-name"})
         cluster.start_worker(1)
-        cluster.wait(lambda: "present speed" in cluster.ctl("status").stdout, "the time left")
+        cluster.wait(lambda: "recent rate" in cluster.ctl("status").stdout, "the time left")
         header, *rows = cluster.ctl("status").stdout.splitlines()[-3:]
         self.assertEqual({row.index("127.0.0.1") for row in rows}, {header.index("FROM")})
         cluster.stop()

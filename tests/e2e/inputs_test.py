@@ -279,7 +279,7 @@ class Models(Case):
         self.assertIn("--special-tokens", said)
         self.write("more", "abc")
         said = self.worker("eval --model out --text - --text more --threads auto", stdin=RECORDS)
-        self.assertIn("over 10 tokens", said)
+        self.assertIn("over 11 tokens", said)
 
     def test_weights_under_other_names(self):
         self.start_from_base()

@@ -136,8 +136,9 @@ class Page(guide.Case):
 
     def check(self, name):
         done = harness.run([harness.CTL, "config", "check", name], cwd=self.dir)
-        # The stand-in for C4 is tiny.
-        warnings = [line for line in done.stderr.splitlines() if "reads its corpus" not in line]
+        # The stand-in for C4 is tiny, and C4's validation files are not trained on.
+        usual = "reads its corpus|only 2 of 1024 shards|c4-validation.*not in the split train"
+        warnings = [line for line in done.stderr.splitlines() if not re.search(usual, line)]
         self.assertEqual((done.returncode, warnings), (0, []), name)
 
     def shrink(self, name, workers, rounds, **more):

@@ -78,7 +78,7 @@ class Text(unittest.TestCase):
 
             tool("tokenize", "--in", "some.txt", "--out", "data")
             text, shard = (
-                json.loads(tool("eval", "--model", "model", "--json", *data))["loss"]
+                json.loads(tool("eval", "--model=model", "--tokens=640", "--json", *data))["loss"]
                 for data in (["--text", "some.txt"], ["--data", "data/train-0.bin"])
             )
             self.assertEqual(text, shard)

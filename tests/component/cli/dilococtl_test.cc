@@ -141,19 +141,14 @@ TEST_CASE("status shows no loss and no rate before the first step") {
   CHECK(words[4] == "-");
 }
 
-TEST_CASE("the time left in status follows the slowest worker") {
+TEST_CASE("the time left in status is the coordinator's estimate") {
   ScriptedAdmin coordinator;
   Script(&coordinator);
   coordinator.status.set_phase(v1::PHASE_RUNNING);
   coordinator.status.set_folded_tokens(200);
   coordinator.status.set_train_tokens(600);
-  for (const double rate : {1000.0, 10.0}) {
-    v1::WorkerStatus* worker = coordinator.status.add_workers();
-    worker->set_membership("active");
-    worker->set_rounds_folded(1);
-    worker->set_tokens_folded(100);
-    worker->set_tokens_per_second(rate);
-  }
+  CHECK_THAT(Run(coordinator, {"status"}).out, !Catch::Contains("left  "));
+  coordinator.status.set_seconds_left(20);
   CHECK_THAT(Run(coordinator, {"status"}).out, Catch::Contains("left      20"));
 }
 

@@ -73,6 +73,7 @@ TEST_CASE("eval: a shard and its text have the loss that training told") {
   REQUIRE(model.told == 24 * 16);
   model.options.data.clear();
   model.options.text = model.dir.File("text");
+  model.options.tokens = shard.tokens;  // The shard lacks the text's end token.
   const EvalReport text = Must(model.Run());
   REQUIRE(text.tokens == shard.tokens);
   REQUIRE(text.loss == Approx(shard.loss));
@@ -85,7 +86,7 @@ TEST_CASE("eval: what is behind the last whole window counts, or so many") {
   model.options.text = model.dir.File("text");
   Must(WriteFileAtomic(kDisk, model.options.text, Pattern(40)));
   const EvalReport whole = Must(model.Run());
-  REQUIRE(whole.tokens == 39);
+  REQUIRE(whole.tokens == 40);  // The end token counts.
   model.options.tokens = 32;
   const EvalReport first = Must(model.Run());
   REQUIRE(first.tokens == 32);
@@ -106,7 +107,7 @@ TEST_CASE("eval: what is behind the last whole window counts, or so many") {
   // From windows of one token nothing can be known but the token before.
   model.options.tokens = 0;
   model.options.seq_len = 1;
-  REQUIRE(Must(model.Run()).tokens == 39);
+  REQUIRE(Must(model.Run()).tokens == 40);
 }
 
 TEST_CASE("eval: of JSON lines it is the text that counts") {
@@ -145,14 +146,14 @@ TEST_CASE("eval: what cannot be is refused, with the reason") {
   model.options.seq_len = 1 << 20;
   REQUIRE(absl::StrContains(model.Refused(), "positions"));
   model.options.seq_len = 16;
-  Must(WriteFileAtomic(kDisk, model.options.text, "z"));
-  REQUIRE(absl::StrContains(model.Refused(), "1 tokens of text"));
+  Must(WriteFileAtomic(kDisk, model.options.text, "\n"));
+  REQUIRE(absl::StrContains(model.Refused(), "0 tokens of text"));
   Must(WriteFileAtomic(kDisk, model.options.text, "\x01z"));
   REQUIRE(absl::StrContains(model.Refused(), "token 1 is 122, the model has"));
   Must(WriteFileAtomic(kDisk, model.options.text, "PAR1\x15"));
   REQUIRE(absl::StrContains(model.Refused(), "a Parquet table"));
   Must(WriteFileAtomic(kDisk, model.options.text, std::string("\1\0", 2)));
-  REQUIRE(absl::StrContains(model.Refused(), "text: a NUL character"));
+  REQUIRE(absl::StrContains(model.Refused(), "text:1: a NUL character"));
   model.options.text = model.dir.File("gone");
   REQUIRE(absl::StrContains(model.Refused(), "gone"));
 }

@@ -279,8 +279,13 @@ class Quickstart(unittest.TestCase):
                 self.assertGreater(row["eval_loss"] or 0, 0, log)
         # The sentence under the first round continues the text's first words.
         self.assertRegex(log, r'(?m)^ +1  .*\n +"In the beginning God')
-        self.assertNotRegex(self.run_file("coordinator.log"),
-                            r" warning (?!.*(worker-1 is lost|has run out|has been missing))")
+        # Advice depends on the pace of the rounds, and on how many of them pass
+        # while the worker restarts.
+        expected = re.compile(
+            r"worker-1 is lost|journal's torn tail|health=(waiting|absent_site|"
+            r"lagging_worker|repeating_data|validation_rising)$")
+        self.assertEqual([line for line in self.run_file("coordinator.log").splitlines()
+                          if " warning " in line and not expected.search(line)], [])
 
 
 class Short(Quickstart):

@@ -4,8 +4,8 @@
 
 namespace diloco {
 
-// A worker begins this many uploads ahead of the one that it is sending, so
-// that its link stays busy while BeginUpload makes its round trip.
+// A worker begins at least this many uploads ahead of the one that it is
+// sending, so that its link stays busy while BeginUpload makes its round trip.
 inline constexpr int kUploadsAhead = 3;
 
 }  // namespace diloco

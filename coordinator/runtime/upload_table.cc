@@ -1,6 +1,7 @@
 #include "coordinator/runtime/upload_table.h"
 
 #include <algorithm>
+#include <climits>
 #include <utility>
 #include <vector>
 
@@ -89,12 +90,21 @@ bool UploadTable::IsClosed(const UploadKey& key) const {
   return closed != closed_.end() && key.round <= closed->second;
 }
 
-int UploadTable::CountOthers(const UploadKey& key) const {
-  int count = static_cast<int>(opening_.size());
+bool UploadTable::HasSlotFor(const UploadKey& key) const {
+  std::map<absl::string_view, int> of_worker;
+  for (const UploadKey& other : opening_) ++of_worker[other.worker];
   for (const auto& [other, upload] : uploads_) {
-    if (other != key && upload->idle() < kIdle) ++count;
+    // A later fragment's slot is of no use until this one has been sent.
+    if (pipelined_ && other.worker == key.worker &&
+        other.fragment > key.fragment)
+      return true;
+    if (other != key && upload->idle() < kIdle) ++of_worker[other.worker];
   }
-  return count;
+  // A pipelined worker sends one upload at a time, however many it has begun.
+  const int most = pipelined_ ? 1 + kUploadsAhead : INT_MAX;
+  int taken = 0;
+  for (const auto& [worker, count] : of_worker) taken += std::min(count, most);
+  return taken < max_parallel_ || of_worker[key.worker] >= most;
 }
 
 absl::StatusOr<std::unique_ptr<UploadSpool>> UploadTable::OpenSpool(
@@ -122,15 +132,7 @@ absl::StatusOr<std::shared_ptr<ActiveUpload>> UploadTable::Open(
       old = found->second;
       if (old->value() == value && !old->broken()) return old;
     }
-    // A later fragment's slot is of no use until this one has been sent.
-    const bool waited_for =
-        pipelined_ && std::ranges::any_of(uploads_, [&key](const auto& other) {
-          return other.first.worker == key.worker &&
-                 other.first.fragment > key.fragment;
-        });
-    if (!waited_for && CountOthers(key) >= max_parallel_) {
-      return std::shared_ptr<ActiveUpload>();
-    }
+    if (!HasSlotFor(key)) return std::shared_ptr<ActiveUpload>();
     opening_.insert(key);
   }
   const uint64_t failures_seen = alarm_->failures();

@@ -134,8 +134,8 @@ class UploadTable {
 
  private:
   bool IsClosed(const UploadKey& key) const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
-  // Uploads of other keys that make progress or are being opened.
-  int CountOthers(const UploadKey& key) const
+  // Slots are held by uploads that make progress or are being opened.
+  bool HasSlotFor(const UploadKey& key) const
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   absl::StatusOr<std::unique_ptr<UploadSpool>> OpenSpool(
       const UploadKey& key, const UpdateValue& value, PartScreen::Expect expect,

@@ -36,6 +36,14 @@ absl::StatusOr<double> NormOfFile(FileSystem* fs, const std::string& path) {
   return std::sqrt(scan.sum_squares());
 }
 
+// Small parts leave faster than BeginUpload makes its round trip.
+int UploadsAhead(uint64_t part_bytes) {
+  constexpr uint64_t kBytesAhead = 8 << 20;
+  constexpr uint64_t kMostAhead = 15;
+  return static_cast<int>(std::clamp<uint64_t>(kBytesAhead / (part_bytes + 1),
+                                               kUploadsAhead, kMostAhead));
+}
+
 // The file of an update that is gone: enough to ask what became of it, which
 // takes none of its bytes.
 class LostFile final : public ReadableFile {
@@ -242,7 +250,8 @@ void Outbox::StartSending(uint32_t fragment) {
         s_.link->AddToOffer(update->round, fragment,
                             {update->value.digest, *norm});
     }
-    if (waits) uplink_.Wait(turn, kUploadsAhead);
+    if (waits && update.ok())
+      uplink_.Wait(turn, UploadsAhead(update->value.bytes));
     const auto await_turn = [this, waits, turn] {
       if (waits) uplink_.Wait(turn);
     };

@@ -250,6 +250,9 @@ TEST_CASE("uploads that were begun ahead do not keep out the one before them") {
   CHECK_FALSE(admits("c", 0));
   CHECK_FALSE(admits("b", 2));
   CHECK(admits("a", 0));
+  // A worker's further uploads take no slot.
+  for (const uint32_t fragment : {4, 5}) CHECK(admits("a", fragment));
+  CHECK_FALSE(admits("c", 0));
 }
 
 TEST_CASE("a slow disk under one upload holds up nobody else") {

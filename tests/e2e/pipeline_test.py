@@ -180,6 +180,7 @@ class Fast(unittest.TestCase):
             cluster.wait_version(1)
             cluster.workers[0].kill()
             harness.require(cluster.status()["rounds"][-3]["version"] == 0, "parts are unsent")
+            self.assertEqual(len(list(Path(cluster.path("scratch-0")).glob("*.record"))), 1)
             self.assertRegex(cluster.ctl("status").stdout, r"round 1, \d of 6 parts done")
 
             def offline(*arguments):

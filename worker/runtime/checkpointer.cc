@@ -182,13 +182,25 @@ CheckpointHeader Checkpointer::MakeHeader() const {
 }
 
 std::function<absl::Status()> Checkpointer::PrepareRecord(uint32_t fragment) {
-  outdated_ = true;
   CheckpointHeader header = MakeHeader();
+  // The parts of a sync are taken at one step, so one record serves them all.
+  if (!s_.Pipelined() || fragment == 0 || !outdated_ ||
+      sync_record_->inner_steps != header.inner_steps)
+    sync_record_ = std::make_shared<SyncRecord>(header.inner_steps);
+  outdated_ = true;
   // A process that resumes from here mostly finds the update sent.
-  header.totals.bytes_sent +=
-      PartFileBytes(s_.joined.settings.UpCodec(fragment),
-                    s_.layout.fragments[fragment].elements);
-  return store_.PrepareRecord(fragment, std::move(header));
+  const size_t end = s_.Pipelined() ? s_.layout.fragments.size() : fragment + 1;
+  for (uint32_t f = fragment; f < end; ++f) {
+    header.totals.bytes_sent += PartFileBytes(s_.joined.settings.UpCodec(f),
+                                              s_.layout.fragments[f].elements);
+  }
+  return [record = sync_record_,
+          write = store_.PrepareRecord(fragment,
+                                       std::move(header))]() -> absl::Status {
+    if (!record->durable) RETURN_IF_ERROR(write());
+    record->durable = true;
+    return absl::OkStatus();
+  };
 }
 
 // A start that has not passed its probe is to be as cold the next time.

@@ -8,7 +8,9 @@
 #ifndef WORKER_RUNTIME_CHECKPOINTER_H_
 #define WORKER_RUNTIME_CHECKPOINTER_H_
 
+#include <atomic>
 #include <functional>
+#include <memory>
 #include <optional>
 #include <string>
 
@@ -53,6 +55,12 @@ class Checkpointer {
   bool IsSaved();
 
  private:
+  struct SyncRecord {
+    explicit SyncRecord(uint64_t steps) : inner_steps(steps) {}
+    const uint64_t inner_steps;
+    std::atomic<bool> durable = false;
+  };
+
   bool HasAllSteps() const;
   CheckpointHeader MakeHeader() const;
   absl::Status Start(uint64_t bytes_to_send, bool from_copy);
@@ -70,6 +78,7 @@ class Checkpointer {
   std::optional<Checkpoint> checkpoint_;
   std::optional<CheckpointHeader> record_;
   bool outdated_ = false;  // An update was taken since the last checkpoint.
+  std::shared_ptr<SyncRecord> sync_record_;  // Not null while `outdated_`.
   bool asked_ = false;
   Instant last_checkpoint_;
   // The last checkpoint paused training for this long. Periodic checkpoints are

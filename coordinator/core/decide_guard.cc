@@ -58,10 +58,11 @@ void GuardRun(Draft& draft) {
 
 void PauseIfAllAreRefused(Draft& draft) {
   const State& state = draft.state();
-  if (state.paused || state.finished || state.stop_after_round.has_value())
-    return;
+  if (state.paused || state.finished) return;
   for (uint32_t f = 0; f < state.fragments.size(); f += state.parts) {
     const FragmentState& of = state.fragments[f];
+    // A pause would keep the run from ending.
+    if (of.last_round >= state.stop_after_round.value_or(UINT64_MAX)) return;
     for (const auto& [name, refused] : of.last_refused) {
       const uint32_t most = refused.screen == Screen::kReplay
                                 ? kMostReplayedRounds

@@ -221,6 +221,7 @@ TEST_CASE("the norm screen recovers after a stretch of zero gradients") {
 
 TEST_CASE("a run whose updates are all refused pauses until it is resumed") {
   PartsRun run({"a"}, GENERATE(1, 4));
+  if (GENERATE(false, true)) run.Do(StopEvent{1000, ""});
   for (int i = 0; i < 10; ++i) run.Train({"a"});
   for (int i = 0; i < 5; ++i) {
     REQUIRE_FALSE(run.state.paused);

@@ -61,7 +61,8 @@ absl::StatusOr<AwsProfile> ReadSection(const std::string& file,
   bool needs_section = !UsesExportedKeys(file);
   AwsProfile merged;
   for (const std::string& path : paths) {
-    if (file.empty() && !fs->Exists(path)) continue;
+    // /dev/null is the usual way to switch one of these files off.
+    if (file.empty() && (path == "/dev/null" || !fs->Exists(path))) continue;
     const absl::StatusOr<std::string> text = ReadFile(fs, path, kMostFileBytes);
     if (!text.ok() && UsesExportedKeys(file)) continue;
     RETURN_IF_ERROR(WithContext(text.status(), "the store's credentials"));

@@ -152,6 +152,8 @@ TEST_CASE_METHOD(KeySourceCase, "the credentials file precedes the config") {
             "[default]\naws_access_key_id=file\naws_secret_access_key=S");
   CHECK(IdAfter(source, absl::Seconds(10)) == "file");
   CHECK(ResolveLocation({}).value().location.region == "eu-north-1");
+  setenv("AWS_CONFIG_FILE", "/dev/null", 1);
+  CHECK(ResolveLocation({}).ok());
 }
 
 }  // namespace

@@ -11,14 +11,20 @@
 #   sbatch --nodelist=NODE -c 4 store.sbatch standby --config run.yaml
 #
 # Further flags go to diloco-coordinator. The job returns to the queue after pre-emption, before
-# its time limit and after a temporary failure. It outlives the run, so end it with scancel.
+# its time limit and after a failure that may pass. It outlives the run, so end it with scancel.
 #SBATCH --job-name=diloco-store
 #SBATCH --requeue
 #SBATCH --open-mode=append
 #SBATCH --signal=B:USR1@120
 set -u
 
-readonly TEMPORARY_FAILURE=75
+readonly MAX_RETRIES=${DILOCO_MAX_RETRIES:-5}
+if [[ ! $MAX_RETRIES =~ ^(0|[1-9][0-9]*)$ ]]; then
+  echo "store.sbatch: DILOCO_MAX_RETRIES must be a whole number, such as 5" >&2
+  exit 2
+fi
+# Code 1 is then left for causes that may pass, such as a busy port or a takeover.
+export DILOCO_DAMAGE_EXIT_CODE=74
 
 # One task of an array has the array's own number as its SLURM_JOB_ID, which would address them all.
 job=$SLURM_JOB_ID
@@ -48,15 +54,32 @@ done
 wait "$step"
 status=$?
 
-# A deposed leader exits with 1 and should stand by again. So does a start with a wrong key, which
-# should not be repeated, but that fails at once.
-failed_later=$((status != 0 && SECONDS >= 600))
+# This file has a line for each failure in a row. An hour of work or a clean stop ends the row.
+failures=diloco-store.failures-$job
+((SECONDS < 3600 && status != 0)) || rm -f "$failures"
+
+# The first retry is immediate. Later ones wait in the queue for 8, 16, 32 and then 64 minutes.
+retry() {
+  local count
+  echo "$status" >>"$failures" || return
+  count=$(wc -l <"$failures")
+  if ((count > MAX_RETRIES)); then
+    echo "store.sbatch: giving up after $MAX_RETRIES retries (DILOCO_MAX_RETRIES)" >&2
+    rm -f "$failures"
+  elif scontrol requeue "$job" && ((count > 1)); then
+    scontrol update JobId="$job" StartTime="now+$((2 << (count < 5 ? count : 5)))minutes"
+  fi
+}
 
 # A job that is no longer running has been cancelled, or requeued by Slurm.
 record=$(SLURM_TIME_FORMAT=standard scontrol show job "$job")
 [[ $record == *JobState=RUNNING* ]] || exit "$status"
-if [[ $record == *PreemptTime=[0-9]* ]] ||
-  ((out_of_time || failed_later || status == TEMPORARY_FAILURE)); then
+trap '' TERM # Requeueing signals every process of the job.
+if [[ $record == *PreemptTime=[0-9]* ]] || ((out_of_time && status == 0)); then
   scontrol requeue "$job"
+elif ((status == 1 || status == 75 || status >= 128)); then
+  retry
+else
+  rm -f "$failures"
 fi
 exit "$status"

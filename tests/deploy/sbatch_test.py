@@ -15,6 +15,7 @@ COMMANDS = {
         [ -z "$JOINS" ] || { touch new; mv new "$DILOCO_SCRATCH/identity.json"; }
         [ -z "$OUT_OF_TIME" ] || { kill -USR1 $PPID; read line < cancelled; }
         [ -z "$IDLE" ] || touch "$DILOCO_IDLE_FILE"
+        [ -z "$DAMAGED" ] || exit "${DILOCO_DAMAGE_EXIT_CODE:-1}"
         exit "$CODE"
     """,
     "scontrol": """
@@ -67,6 +68,7 @@ class Worker(Job):
             FAULT,
             {"CODE": 137, "JOINS": 1, "SLURM_NTASKS": 2, "SLURMD_NODENAME": "n1"},
             {"CODE": 137, "JOINS": 1},
+            {"CODE": 129, "JOINS": 1},
             UNREACHABLE,
             UNREACHABLE | {"SECONDS": 7200},  # A long connect_timeout is no sign of health.
             {"OUT_OF_TIME": 1},
@@ -158,9 +160,25 @@ class Store(Job):
         for start in ({"OUT_OF_TIME": 1}, {"PREEMPTED": "2026"}, UNREACHABLE, deposed):
             self.assertEqual(self.start_job("standby", **start), ["requeue 7"], start)
 
-    def test_a_stop_and_a_failed_start_are_final(self):
-        for start in ({"CODE": 0, "SECONDS": 3600}, {"CODE": 1}, {"CODE": 2}):
-            self.assertEqual(self.start_job("standby", **start), [], start)
+    def test_a_stop_and_lasting_errors_are_final(self) -> None:
+        for start in ({"CODE": 0}, {"CODE": 2}, {"CODE": 3}, {"CODE": 74, "DAMAGED": 1}):
+            for seconds in (0, 3600):
+                self.assertEqual(self.start_job("standby", **start, SECONDS=seconds), [], start)
+
+    def test_failures_in_a_row_back_off_and_end_the_job(self) -> None:
+        later = ["requeue 7", "update JobId=7 StartTime=now+8minutes"]
+        for start in (UNREACHABLE, {"CODE": 1}, {"CODE": 137}, {"CODE": 1, "SECONDS": 700}):
+            calls = [self.start_job("standby", **start) for _ in range(3)]
+            self.assertEqual(calls, [["requeue 7"], later, []], start)
+
+    def test_a_healthy_start_restores_the_allowance(self) -> None:
+        for healthy in ({"OUT_OF_TIME": 1}, {"CODE": 1, "SECONDS": 3600}):
+            for start in [healthy, UNREACHABLE] * 3:
+                self.assertIn("requeue 7", self.start_job("standby", **start), start)
+
+    def test_a_bad_limit_is_refused_before_the_start(self) -> None:
+        self.start_job("standby", DILOCO_MAX_RETRIES="many", CODE=2)
+        self.assertFalse((self.dir / "arguments").exists())
 
 
 if __name__ == "__main__":

@@ -17,6 +17,10 @@ services:
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
     stop_grace_period: 2m
+    # Misconfigured or refused: a restart would not help.
+    entrypoint: [bash, /etc/diloco-hold.sh, "2,3", diloco-coordinator]
+    healthcheck:
+      test: [CMD-SHELL, 'test ! -e "$${TMPDIR:-/tmp}/diloco-held"']
     command:
       - --aggregator
       - --coordinator=${DILOCO_COORDINATOR:-127.0.0.1:7600}
@@ -28,6 +32,7 @@ services:
       AWS_CA_BUNDLE: ${DILOCO_STORE_CA:+/etc/diloco-store-ca.crt}
     volumes:
       - ${DILOCO_STORE_CA:-/dev/null}:/etc/diloco-store-ca.crt:ro
+      - ../docker/hold.sh:/etc/diloco-hold.sh:ro
       - aggregator-credentials:/var/lib/diloco-coordinator
 
 volumes:

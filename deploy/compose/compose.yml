@@ -3,6 +3,7 @@
 name: diloco
 
 x-daemon: &daemon
+  restart: unless-stopped
   read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]
@@ -15,7 +16,11 @@ x-build: &build
 
 x-worker: &worker
   <<: *daemon
-  restart: on-failure  # A worker exits with 0 when the run is finished.
+  # Finished or drained, misconfigured, refused, incompatible: a restart would not help.
+  entrypoint: [bash, /etc/diloco-hold.sh, "0,2,3,4", diloco-worker]
+  command: [run]
+  healthcheck:
+    test: [CMD-SHELL, 'test ! -e "$${TMPDIR:-/tmp}/diloco-held"']
   network_mode: host
   depends_on: [coordinator]
   environment:
@@ -26,6 +31,7 @@ x-worker: &worker
     AWS_CA_BUNDLE: ${DILOCO_STORE_CA:+/etc/diloco-store-ca.crt}
     DILOCO_SHARD:
   volumes:
+    - &hold ../docker/hold.sh:/etc/diloco-hold.sh:ro
     - &store-ca ${DILOCO_STORE_CA:-/dev/null}:/etc/diloco-store-ca.crt:ro
     - ${DILOCO_DATA:?the absolute path of the data directory}:/data:ro
     - worker-scratch:/var/lib/diloco-worker
@@ -35,7 +41,8 @@ x-coordinator: &coordinator
   image: diloco-coordinator
   pull_policy: never
   build: {<<: *build, target: coordinator}
-  restart: unless-stopped
+  # Damaged state and a failed disk need an operator.
+  entrypoint: [bash, /etc/diloco-hold.sh, "74", diloco-coordinator]
   network_mode: host
 
 services:
@@ -43,6 +50,7 @@ services:
   # HTTP port stays on loopback, where Prometheus expects it.
   coordinator:
     <<: *coordinator
+    command: [--config, /etc/diloco/run.yaml]
     # Passed on from your shell or from .env, for the store and for downloads from the model hub.
     environment: &coordinator-environment
       AWS_ACCESS_KEY_ID:
@@ -63,15 +71,17 @@ services:
       https_proxy:
       NO_PROXY:
       no_proxy:
+      DILOCO_DAMAGE_EXIT_CODE: 74
     volumes:
       - ./run.yaml:/etc/diloco/run.yaml:ro
       - ${DILOCO_DATA:?the absolute path of the data directory}:/data:ro
       # A directory, because the mount of a single file would miss its replacement.
       - &store-keys ${DILOCO_STORE_KEYS:-./store-keys}:/etc/diloco-store-keys:ro
       - *store-ca
+      - *hold
       - coordinator-state:/var/lib/diloco-coordinator
     healthcheck:
-      test: [CMD, dilococtl, status]
+      test: [CMD-SHELL, 'status=$$(dilococtl status) && ! echo "$$status" | grep "has hung for"']
       start_period: 5m
 
   # For a run with `store`. Start it on a second machine, because it uses the coordinator's ports.
@@ -85,6 +95,7 @@ services:
       - ${DILOCO_DATA:?the absolute path of the data directory}:/data:ro
       - *store-keys
       - *store-ca
+      - *hold
       - standby-state:/var/lib/diloco-coordinator
 
   # A machine with only an aggregator uses that file alone.

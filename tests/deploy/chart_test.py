@@ -6,7 +6,8 @@ import re
 from unittest import mock
 
 import yaml
-from support import DEPLOY, SMALL, Case, harness, need_conda, need_debian, read_yaml, sh, write_yaml
+from containers import ContainerCase
+from support import DEPLOY, SMALL, harness, need_conda, need_debian, read_yaml, sh, write_yaml
 
 # isort: split
 import store_server  # Importing support puts it on the path.
@@ -51,7 +52,7 @@ STORE_FILES = (
 )
 
 
-class Chart(Case):
+class Chart(ContainerCase):
     def setUp(self):
         super().setUp()
         self.go_offline()
@@ -104,7 +105,7 @@ class Chart(Case):
         public = sh("kubectl", "get", "svc/a-coordinator", "-ojsonpath={.spec.ports[*].port}")
         self.assertEqual(public, "7600")
 
-    def start_rendered_coordinator(self, objects):
+    def write_rendered_files(self, objects):
         run, worker = self.dir / "run.yaml", self.dir / "worker.yaml"
         text = objects["ConfigMap/a-coordinator"]["data"]["run.yaml"]
         run.write_text(text.replace("/var/lib/diloco-coordinator/", ""))
@@ -112,7 +113,10 @@ class Chart(Case):
         worker.write_text(text.replace("/data", harness.data_dir()))
         hosts = read_yaml(run)["security"]["hosts"]
         self.assertEqual(hosts, ["vm.example.org", "a-coordinator.default.svc"])
+        return run
 
+    def start_rendered_coordinator(self, objects):
+        run = self.write_rendered_files(objects)
         ctl = [harness.CTL, "--credentials", self.dir / "state/operator"]
         return ctl, self.start_coordinator([harness.COORDINATOR, "--config", run], ctl)
 
@@ -129,7 +133,39 @@ class Chart(Case):
         args = [re.sub(r"\$\((\w+)\)", lambda m: env[m[1]], arg) for arg in container["args"]]
         args = [arg.replace("/etc/diloco", str(self.dir)) for arg in args]
         variables = [f"{name}={value}" for name, value in env.items()]
-        return self.start(f"pod-{index}", "env", *variables, harness.WORKER, *args)
+        command = container.get("command", ["diloco-worker"])
+        self.assertNotRegex(" ".join(command), r"\$[$(]")  # The kubelet would rewrite these.
+        return self.start(f"pod-{index}", *self.inside(f"pod-{index}"), *variables, *command, *args)
+
+    def test_a_drained_worker_stays_out_until_its_pod_is_replaced(self) -> None:
+        objects = self.render("workers.config.device=cpu", "coordinator.run.join.wait_for=2")
+        ctl, token = self.start_rendered_coordinator(objects)
+        drained = self.start_pod(objects["StatefulSet/a-worker"], 1, token)
+        self.wait(lambda: "joined run=" in drained.log(), "the join")
+        (worker,) = json.loads(sh(*ctl, "status", "--json"))["workers"]
+        sh(*ctl, "drain", worker["name"])
+        self.assert_held(drained, 0)
+        replaced = self.start_pod(objects["StatefulSet/a-worker"], 1, token)
+        self.wait(lambda: "joined run=" in replaced.log(), "the second join")
+        self.assertEqual(self.stop(replaced), 0, replaced.log())
+
+    def test_a_stall_restarts_the_coordinator_and_damage_does_not(self) -> None:
+        objects = self.render()
+        (container,) = objects["StatefulSet/a-coordinator"]["spec"]["template"]["spec"][
+            "containers"
+        ]
+        command = [f"{variable['name']}={variable['value']}" for variable in container["env"]]
+        command += [*container["command"], "--config", self.write_rendered_files(objects)]
+        probe = container["livenessProbe"]["exec"]["command"]
+        self.assertEqual(container["startupProbe"]["exec"]["command"], probe)
+        self.check_probe_notices_a_stall(command, probe)
+
+        journal = self.dir / "state/journal-000001.log"
+        journal.rename(journal.with_stem("journal-000002"))  # The first segment is now missing.
+        damaged = self.start("damaged", *self.inside("coordinator"), *command)
+        self.assertTrue(self.is_held(damaged), damaged.log())
+        self.assertTrue(self.passes("coordinator", probe))
+        self.assertEqual(self.stop(damaged), 74)
 
     def test_the_pods_of_an_island_train_as_one_worker(self):
         objects = self.render("workers.config.device=cpu", *ISLANDS)
@@ -156,11 +192,9 @@ class Chart(Case):
         objects = self.render("workers.config.device=cpu")
         ctl, token = self.start_rendered_coordinator(objects)
         pod = objects["StatefulSet/a-coordinator"]["spec"]["template"]["spec"]
-        for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
-            path = pod["containers"][0][probe]["httpGet"]["path"]
-            self.assertEqual(harness.get(f"http://127.0.0.2:7601{path}")[0], 200)
-        worker = self.start_pod(objects["StatefulSet/a-worker"], 1, token)
-        self.assertEqual(worker.wait(), 0, worker.log())
+        path = pod["containers"][0]["readinessProbe"]["httpGet"]["path"]
+        self.assertEqual(harness.get(f"http://127.0.0.2:7601{path}")[0], 200)
+        self.assert_held(self.start_pod(objects["StatefulSet/a-worker"], 1, token), 0)
         self.assert_trained(ctl)
 
     def test_workers_alone_take_the_address_from_their_token(self):
@@ -284,6 +318,9 @@ class Chart(Case):
         self.wait(lambda: "standing by" in standby.log(), "the standby")
         codes = [harness.get(f"http://127.0.0.2:7602/{path}")[0] for path in ("livez", "leaderz")]
         self.assertEqual(codes, [200, 503])
+        (container,) = objects["StatefulSet/a-standby"]["spec"]["template"]["spec"]["containers"]
+        probe = container["livenessProbe"]["exec"]["command"]
+        self.assertTrue(self.passes("standby", [word.replace("7601", "7602") for word in probe]))
         exported = harness.get("http://127.0.0.2:7602/metrics")[1]
         aggregator = start(
             "Deployment/a-aggregator",
@@ -295,8 +332,7 @@ class Chart(Case):
         self.coordinator.terminate()
         self.wait(lambda: "serving" in standby.log(), "the takeover")
         self.assertEqual(harness.get("http://127.0.0.2:7602/leaderz")[0], 200)
-        worker = self.start_pod(objects["StatefulSet/a-worker"], 1, token)
-        self.assertEqual(worker.wait(), 0, worker.log())
+        self.assert_held(self.start_pod(objects["StatefulSet/a-worker"], 1, token), 0)
         self.assert_trained([harness.CTL, "--credentials", second / "state/operator"])
         exported += harness.get("http://127.0.0.2:7602/metrics")[1]
         dashboard = objects["ConfigMap/a-dashboards"]["data"]["diloco-store.json"]

@@ -3,10 +3,11 @@
 import json
 from pathlib import Path
 
-from support import DEPLOY, Case, harness, need_conda, sh
+from containers import ContainerCase
+from support import DEPLOY, SMALL, harness, need_conda, read_yaml, sh, write_yaml
 
 
-class Compose(Case):
+class Compose(ContainerCase):
     def services(self, *variables):
         text = sh(
             *("env", f"DILOCO_DATA={self.dir}", "GRAFANA_PASSWORD=test", *variables),
@@ -14,6 +15,46 @@ class Compose(Case):
             *("config", "--format=json"),
         )
         return json.loads(text)["services"]
+
+    def commands(self, service: dict) -> tuple[list[str], list[str]]:
+        """A service's command and its health check, with this machine's paths."""
+        paths = {volume["target"]: volume["source"] for volume in service["volumes"]}
+        paths["/etc/diloco/run.yaml"] = str(self.dir / "run.yaml")
+        command = [paths.get(word, word) for word in service["entrypoint"] + service["command"]]
+        _, check = service.get("healthcheck", {}).get("test", ["CMD-SHELL", "false"])
+        return command, ["sh", "-c", check.replace("$$", "$")]
+
+    def test_services_return_after_a_reboot_but_not_after_a_final_exit(self) -> None:
+        services = self.services()
+        damage = int(services["standby"]["environment"]["DILOCO_DAMAGE_EXIT_CODE"])
+        for program in ("diloco-worker", "diloco-coordinator"):
+            self.stand_in(program, 'exit "$CODE"')
+        self.stand_in("dilococtl", "exit 75")
+        for name, final in (
+            ("worker-cpu", {0, 2, 3, 4}),
+            ("worker-cuda", {0, 2, 3, 4}),
+            ("aggregator", {2, 3}),
+            ("coordinator", {damage}),
+            ("standby", {damage}),
+        ):
+            self.assertEqual(services[name]["restart"], "unless-stopped")
+            command, check = self.commands(services[name])
+            self.assertEqual(self.passes(name, check), damage not in final)
+            for code in (0, 1, 2, 3, 4, damage, 75, 137):
+                container = self.start(name, *self.inside(name), f"CODE={code}", *command)
+                self.assertEqual(self.is_held(container), code in final, (name, code))
+                if code in final:
+                    self.assertFalse(self.passes(name, check))
+                    self.assertEqual(self.stop(container), code)
+
+    def test_the_health_check_notices_a_stall(self) -> None:
+        self.go_offline()
+        run = harness.merged(read_yaml(DEPLOY / "compose/run.yaml"), SMALL)
+        run |= {"data": SMALL["data"], "state": {"dir": "state"}, "export": {"dir": "export"}}
+        write_yaml(self.dir / "run.yaml", run)
+        command, check = self.commands(self.services()["coordinator"])
+        credentials = f"DILOCO_CREDENTIALS={self.dir}/state/operator"
+        self.check_probe_notices_a_stall(command, [credentials, *check])
 
     def test_variables_reach_the_service_that_needs_them(self):
         services = self.services("HF_TOKEN=secret", "DILOCO_PROXY=http://proxy.example.org:3128")

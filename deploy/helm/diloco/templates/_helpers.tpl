@@ -136,6 +136,11 @@ volumeMounts:
   {{- end }}
 {{- end }}
 
+{{/* A command that runs a script of files/. Takes (list $ SCRIPT ARGUMENT...). */}}
+{{- define "diloco.script" -}}
+{{ concat (list "bash" "-c" ((first .).Files.Get (print "files/" (index . 1)))) (rest .) | toJson }}
+{{- end }}
+
 {{/* Takes a component's storage values. */}}
 {{- define "diloco.claim" -}}
 - metadata: {name: state}

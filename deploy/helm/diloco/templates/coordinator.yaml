@@ -47,8 +47,12 @@ spec:
       containers:
         - name: coordinator
           image: {{ required "coordinator.image must name your image" $values.image | quote }}
+          # Damaged state and a failed disk need an operator.
+          command: {{ include "diloco.script" (list $ "hold.sh" "74" "diloco-coordinator") }}
           args: {{ concat (list "--config" "/etc/diloco/run.yaml") $role $values.extraArgs | toJson }}
-          env: {{- include "diloco.env" (list $ $values) | trim | default "[]" | nindent 12 }}
+          env:
+            - {name: DILOCO_DAMAGE_EXIT_CODE, value: "74"}
+            {{- include "diloco.env" (list $ $values) | trim | nindent 12 }}
           {{- with $values.storeSecret }}
           envFrom: [{secretRef: {name: {{ quote . }}}}]
           {{- end }}
@@ -57,10 +61,11 @@ spec:
             - {name: metrics, containerPort: 7601}
           # Loading a large model can take minutes.
           startupProbe:
-            httpGet: {path: /livez, port: metrics}
+            exec: {command: {{ include "diloco.script" (list $ "alive.sh") }}}
+            timeoutSeconds: 5
             failureThreshold: 180
           livenessProbe:
-            httpGet: {path: /livez, port: metrics}
+            exec: {command: {{ include "diloco.script" (list $ "alive.sh") }}}
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:

@@ -77,6 +77,11 @@ spec:
       containers:
         - name: worker
           image: {{ required "workers.image must name your image" $values.image | quote }}
+          {{- /* All pods of an island exit with 0 when one is evicted, and must then return. */}}
+          {{- if not $wide }}
+          # A restart would undo `dilococtl drain`.
+          command: {{ include "diloco.script" (list $ "hold.sh" "0" "diloco-worker") }}
+          {{- end }}
           args:
             - run
             - --config=/etc/diloco/worker.yaml

@@ -1,0 +1,29 @@
+# A worker on a spot VM, as a managed job, for a run that names its text. See docs/deployment.md.
+# Launch it from a directory with the release's tarball as diloco.tar.gz.
+name: diloco-worker
+
+resources:
+  accelerators: L4:1  # Several GPUs train as one island.
+  use_spot: true
+  job_recovery:
+    max_restarts_on_errors: 5  # Pre-emptions do not count.
+
+file_mounts:
+  ~/diloco.tar.gz: diloco.tar.gz
+
+secrets:
+  # From `dilococtl invite NAME --reusable TIME`. Every replacement of the VM enrols with it.
+  DILOCO_JOIN_TOKEN: null
+
+setup: |
+  set -e
+  mkdir -p ~/diloco
+  tar -xf ~/diloco.tar.gz -C ~/diloco --strip-components=1
+  ~/diloco/bin/diloco-libtorch fetch
+
+# The task's id outlives a pre-emption, so a new VM takes over the name of the lost one.
+# Without give_up_after, a worker would keep its VM after the coordinator is gone.
+run: |
+  name=$(echo "$SKYPILOT_TASK_ID" | sha256sum | cut -c 1-12)
+  echo 'give_up_after: 1h' > worker.yaml
+  ~/diloco/bin/diloco-worker run --config worker.yaml --name "$name" --take-over --ranks auto

@@ -63,7 +63,8 @@ def detect(processes: Processes, worker: Path) -> Devices:
         listed, failure = "", str(error)
     gpus = tuple(re.findall(r"^cuda:\d+$", listed, re.MULTILINE))
     reasons = [printable(reason) for reason in re.findall(r"^# (.*)$", listed, re.MULTILINE)]
-    hidden = os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1")
+    # Slurm sets NoDevFiles in a job that has asked for no GPU.
+    hidden = os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1", "NoDevFiles")
     if not gpus and not hidden and (reasons or _has_nvidia_card()):
         raise QuickstartError(
             f"the GPU cannot be used: {reasons[0] if reasons else failure}\n"

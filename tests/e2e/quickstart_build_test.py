@@ -131,7 +131,9 @@ class UnusableGpu(unittest.TestCase):
             with self.subTest(doctor):
                 with self.assertRaisesRegex(QuickstartError, f"{remedy}.*\n.*VISIBLE_DEVICES="):
                     self.detect(doctor, self.NVIDIA_GPU)
-                self.assertEqual(self.detect(doctor, self.NVIDIA_GPU, CUDA_VISIBLE_DEVICES=""), ())
+                for hidden in ("", "-1", "NoDevFiles"):
+                    gpus = self.detect(doctor, self.NVIDIA_GPU, CUDA_VISIBLE_DEVICES=hidden)
+                    self.assertEqual(gpus, ())
 
     def test_the_workers_reason_counts_without_a_card_on_the_bus(self):
         with self.assertRaisesRegex(QuickstartError, "too old"):

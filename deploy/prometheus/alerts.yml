@@ -4,12 +4,14 @@ groups:
   - name: diloco-alerts
     rules:
       # A coordinator that was stopped after its run finished stays quiet for a week.
+      # While another coordinator leads the run, DilocoStandbyLost reports the loss instead.
       - alert: DilocoCoordinatorDown
         expr: |
           up{job="diloco-coordinator"} == 0
           unless on (job, instance)
             last_over_time(diloco_coordinator_phase{phase="finished"}[7d]) == 1
           unless on (job, instance) instance:diloco_store_run_finished:info
+          unless on (job, instance) (instance:diloco_store_run:info and on (job, run) run:diloco_epoch:max)
         for: 5m
         labels:
           severity: critical

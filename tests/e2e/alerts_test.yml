@@ -654,6 +654,47 @@ tests:
               summary: The coordinator at spare does not answer.
               runbook_url: docs/runbook.md#dilococoordinatordown
 
+  - name: a dead former leader is only a lost standby while its run has a leader
+    interval: 1m
+    external_labels: {diloco_docs: docs}
+    input_series:
+      - series: diloco_coordinator_run_info{instance="old",job="diloco-coordinator",run="r"}
+        values: "1x4 stale"
+      - series: diloco_coordinator_leader{instance="old",job="diloco-coordinator"}
+        values: "1x4 stale"
+      - series: up{instance="old",job="diloco-coordinator"}
+        values: "1x4 0+0x30"
+      - series: diloco_coordinator_run_info{instance="new",job="diloco-coordinator",run="r"}
+        values: "1x19 stale"
+      - series: diloco_coordinator_leader{instance="new",job="diloco-coordinator"}
+        values: "0+0x4 1x14 stale"
+      - series: diloco_coordinator_epoch{instance="new",job="diloco-coordinator"}
+        values: "_x5 2x14 stale"
+      - series: diloco_coordinator_standby_present{instance="new",job="diloco-coordinator"}
+        values: "_x5 0+0x14 stale"
+      - series: up{instance="new",job="diloco-coordinator"}
+        values: "1x19 0+0x15"
+    alert_rule_test:
+      - {alertname: DilocoCoordinatorDown, eval_time: 18m, exp_alerts: []}
+      - alertname: DilocoStandbyLost
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {instance: new, job: diloco-coordinator, severity: warning}
+            exp_annotations:
+              summary: The coordinator at new no longer has a standby.
+              runbook_url: docs/runbook.md#dilocostandbylost
+      - alertname: DilocoCoordinatorDown
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {instance: new, job: diloco-coordinator, severity: critical}
+            exp_annotations:
+              summary: The coordinator at new does not answer.
+              runbook_url: docs/runbook.md#dilococoordinatordown
+          - exp_labels: {instance: old, job: diloco-coordinator, severity: critical}
+            exp_annotations:
+              summary: The coordinator at old does not answer.
+              runbook_url: docs/runbook.md#dilococoordinatordown
+
   - name: removed coordinators are missing only while their run has no leader
     interval: 1m
     external_labels: {diloco_docs: docs}

@@ -331,6 +331,11 @@ class Cluster:
         return self.settings["data"].get("assignment") == "leased"
 
     def _write(self, name, settings):
+        # AWS_ENDPOINT_URL does not apply to gs://, which would reach Google.
+        store = settings.get("store", {})
+        if ("gs://" in str(store.get("url"))
+                and "://" not in str(store.get("endpoint"))):
+            raise AssertionError(f"{name}: tests must set store.endpoint")
         with open(self.path(name), "w", encoding="utf-8") as out:
             for key, value in settings.items():
                 out.write(f"{key}: {yaml(value)}\n")

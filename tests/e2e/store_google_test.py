@@ -43,6 +43,14 @@ def signed_put(headers):
 
 
 class StandIn(unittest.TestCase):
+    def test_the_harness_writes_no_run_file_that_would_reach_google(self) -> None:
+        for endpoint in ({}, {"endpoint": "none"}):
+            with (
+                harness.Cluster(change={"store": {"url": "gs://bucket/run"} | endpoint}) as run,
+                self.assertRaisesRegex(AssertionError, "must set store.endpoint"),
+            ):
+                run.write_run_file()
+
     def test_the_canonical_request_is_that_of_googles_conformance_test(self):
         # This is "Simple GET" in storage/v1/v4_signatures.json of googleapis/conformance-tests.
         account = "test-iam-credentials@dummy-project-id.iam.gserviceaccount.com"

@@ -135,6 +135,9 @@ class Tunnel(unittest.TestCase):
         self.assertEqual((shell.returncode, shell.stdout), (1, ""), shell.stderr)
         elsewhere = self.node.run(*ssh, "-W", f"{NAME}:7601", env=self.env)
         self.assertIn("administratively prohibited", elsewhere.stderr)
+        reverse = ("-oExitOnForwardFailure=yes", "-R", "7700:127.0.0.1:7700")
+        listening = self.node.run(*ssh, *reverse, env=self.env)
+        self.assertIn("remote port forwarding failed", listening.stderr)
 
 
 if __name__ == "__main__":

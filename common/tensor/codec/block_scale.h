@@ -6,8 +6,10 @@
 #include <bit>
 #include <cstddef>
 #include <cstdint>
+#include <cstring>
 
 #include "common/tensor/cpu_path.h"
+#include "common/tensor/half_math.h"
 
 namespace diloco::block_scale {
 
@@ -18,6 +20,15 @@ inline constexpr float kSmallest = 0x1p-100f;
 // A block with this magnitude or more, infinity or NaN decodes to NaN: who
 // checks for finite values refuses it.
 inline constexpr float kLimit = 0x1p120f;
+
+inline constexpr uint16_t kBf16Nan = 0x7fc0;
+
+// Reads the scale with which a block of int4 or int8 begins.
+DILOCO_INLINE_BODY float Bf16Of(const char* block) {
+  uint16_t scale = 0;
+  std::memcpy(&scale, block, sizeof(scale));
+  return half_math::FloatFromBf16(scale);
+}
 
 DILOCO_INLINE_BODY uint32_t AbsBits(float value) {
   return std::bit_cast<uint32_t>(value) & kAbsMask;

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <cstring>
 
+#include "common/tensor/codec/block_loops.h"
 #include "common/tensor/codec/block_scale.h"
 #include "common/tensor/codec/counter_random.h"
 
@@ -77,28 +78,15 @@ DILOCO_INLINE_BODY void EncodeBlock(const float* __restrict in, size_t n,
   if (pairs < half) codes[pairs] = static_cast<uint8_t>(code(pairs));
 }
 
-template <bool kStochastic>
-DILOCO_INLINE_BODY void EncodeAll(const float* in, size_t n, const Key& key,
-                                  uint8_t* out) {
-  size_t i = 0;
-  for (; i + kCodecBlock <= n; i += kCodecBlock, out += kBlockBytes) {
-    EncodeBlock<kStochastic>(in + i, kCodecBlock, static_cast<uint32_t>(i), key,
-                             out);
-  }
-  if (i < n) {
-    EncodeBlock<kStochastic>(in + i, n - i, static_cast<uint32_t>(i), key, out);
-  }
-}
-
 DILOCO_INLINE_BODY void EncodeBody(const float* in, size_t n, uint8_t* out) {
-  EncodeAll<false>(in, n, Key(), out);
+  EncodeBlocks<EncodeBlock<false>, kBlockBytes>(in, n, Key(), out);
 }
 DILOCO_DEFINE_PATHS(Encode, (const float* in, size_t n, uint8_t* out),
                     (in, n, out))
 
 DILOCO_INLINE_BODY void EncodeStochasticBody(const float* in, size_t n,
                                              const Key& key, uint8_t* out) {
-  EncodeAll<true>(in, n, key, out);
+  EncodeBlocks<EncodeBlock<true>, kBlockBytes>(in, n, key, out);
 }
 DILOCO_DEFINE_PATHS(EncodeStochastic,
                     (const float* in, size_t n, const Key& key, uint8_t* out),
@@ -129,11 +117,7 @@ DILOCO_INLINE_BODY void DecodeBlock(const char* __restrict in, size_t n,
 }
 
 DILOCO_INLINE_BODY void DecodeBody(const char* in, size_t n, float* out) {
-  size_t i = 0;
-  for (; i + kCodecBlock <= n; i += kCodecBlock, in += kBlockBytes) {
-    DecodeBlock(in, kCodecBlock, out + i);
-  }
-  if (i < n) DecodeBlock(in, n - i, out + i);
+  DecodeBlocks<DecodeBlock, kBlockBytes>(in, n, out);
 }
 DILOCO_DEFINE_PATHS(Decode, (const char* in, size_t n, float* out),
                     (in, n, out))

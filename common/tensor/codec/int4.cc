@@ -13,7 +13,6 @@ namespace {
 constexpr size_t kBlock = 64;
 constexpr size_t kScaleBytes = 2;
 constexpr size_t kBlockBytes = kScaleBytes + kBlock / 2;
-constexpr uint16_t kNanScale = 0x7fc0;
 constexpr int32_t kZeroNibble = 8;
 static_assert(kCodecBlock % kBlock == 0);
 
@@ -25,7 +24,8 @@ DILOCO_INLINE_BODY uint16_t ScaleFor(const float* in, size_t n) {
     key = std::max(key, bits << 1 | bits >> 31);
   }
   const uint32_t peak = key >> 1;
-  if (peak >= std::bit_cast<uint32_t>(block_scale::kLimit)) return kNanScale;
+  if (peak >= std::bit_cast<uint32_t>(block_scale::kLimit))
+    return block_scale::kBf16Nan;
   if (peak < std::bit_cast<uint32_t>(block_scale::kSmallest)) return 0;
   const auto step = std::bit_cast<uint32_t>(std::bit_cast<float>(peak) / 8);
   return static_cast<uint16_t>((step + 0xffff) >> 16 | (~key & 1) << 15);
@@ -37,7 +37,7 @@ DILOCO_INLINE_BODY void EncodeBlock(const float* __restrict in, size_t n,
   std::memcpy(out, &scale, kScaleBytes);
   uint8_t* __restrict codes = out + kScaleBytes;
   const size_t half = (n + 1) / 2;
-  if (scale == 0 || scale == kNanScale) {
+  if (scale == 0 || scale == block_scale::kBf16Nan) {
     std::memset(codes, kZeroNibble << 4 | kZeroNibble, half);
     return;
   }
@@ -65,15 +65,9 @@ DILOCO_INLINE_BODY void EncodeBody(const float* in, size_t n, uint8_t* out) {
 DILOCO_DEFINE_PATHS(Encode, (const float* in, size_t n, uint8_t* out),
                     (in, n, out))
 
-DILOCO_INLINE_BODY float ScaleOf(const char* block) {
-  uint16_t scale = 0;
-  std::memcpy(&scale, block, kScaleBytes);
-  return half_math::FloatFromBf16(scale);
-}
-
 DILOCO_INLINE_BODY void DecodeBlock(const char* __restrict in, size_t n,
                                     float* __restrict out) {
-  const float scale = ScaleOf(in);
+  const float scale = block_scale::Bf16Of(in);
   // Adding zero turns the -0 of a negative scale into the +0 of padding.
   const auto value = [scale](int32_t nibble) __attribute__((always_inline)) {
     return static_cast<float>(nibble - kZeroNibble) * scale + 0.0F;
@@ -112,7 +106,8 @@ void Decode(CpuPath path, absl::Span<const char> in, absl::Span<float> out) {
 std::optional<BadScale> FindBadScale(absl::Span<const char> in,
                                      size_t elements) {
   for (size_t i = 0; i < elements; i += kBlock) {
-    const float scale = ScaleOf(in.data() + i / kBlock * kBlockBytes);
+    const float scale =
+        block_scale::Bf16Of(in.data() + i / kBlock * kBlockBytes);
     const float peak = 8 * std::abs(scale);
     // The comparisons are false for NaN, and the encoder rounds up.
     if (std::bit_cast<uint32_t>(scale) == 0 ||

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <cstring>
 
+#include "common/tensor/codec/block_loops.h"
 #include "common/tensor/codec/block_scale.h"
 #include "common/tensor/codec/counter_random.h"
 #include "common/tensor/half_math.h"
@@ -15,11 +16,10 @@ using counter_random::Key;
 
 constexpr size_t kScaleBytes = 2;
 constexpr size_t kBlockBytes = kScaleBytes + kCodecBlock;
-constexpr uint16_t kNanScale = 0x7fc0;
 
 DILOCO_INLINE_BODY uint16_t ScaleFor(uint32_t max_bits) {
   if (max_bits >= std::bit_cast<uint32_t>(block_scale::kLimit)) {
-    return kNanScale;
+    return block_scale::kBf16Nan;
   }
   if (max_bits < std::bit_cast<uint32_t>(block_scale::kSmallest)) return 0;
   const float scale = std::bit_cast<float>(max_bits) / 127.0f;
@@ -33,7 +33,7 @@ DILOCO_INLINE_BODY void EncodeBlock(const float* __restrict in, size_t n,
   const uint16_t scale = ScaleFor(block_scale::MaxAbsBits(in, n));
   std::memcpy(out, &scale, kScaleBytes);
   uint8_t* __restrict codes = out + kScaleBytes;
-  if (scale == 0 || scale == kNanScale) {
+  if (scale == 0 || scale == block_scale::kBf16Nan) {
     std::memset(codes, 0, n);
     return;
   }
@@ -59,42 +59,23 @@ DILOCO_INLINE_BODY void EncodeBlock(const float* __restrict in, size_t n,
   }
 }
 
-template <bool kStochastic>
-DILOCO_INLINE_BODY void EncodeAll(const float* in, size_t n, const Key& key,
-                                  uint8_t* out) {
-  size_t i = 0;
-  for (; i + kCodecBlock <= n; i += kCodecBlock, out += kBlockBytes) {
-    EncodeBlock<kStochastic>(in + i, kCodecBlock, static_cast<uint32_t>(i), key,
-                             out);
-  }
-  if (i < n) {
-    EncodeBlock<kStochastic>(in + i, n - i, static_cast<uint32_t>(i), key, out);
-  }
-}
-
 DILOCO_INLINE_BODY void EncodeBody(const float* in, size_t n, uint8_t* out) {
-  EncodeAll<false>(in, n, Key(), out);
+  EncodeBlocks<EncodeBlock<false>, kBlockBytes>(in, n, Key(), out);
 }
 DILOCO_DEFINE_PATHS(Encode, (const float* in, size_t n, uint8_t* out),
                     (in, n, out))
 
 DILOCO_INLINE_BODY void EncodeStochasticBody(const float* in, size_t n,
                                              const Key& key, uint8_t* out) {
-  EncodeAll<true>(in, n, key, out);
+  EncodeBlocks<EncodeBlock<true>, kBlockBytes>(in, n, key, out);
 }
 DILOCO_DEFINE_PATHS(EncodeStochastic,
                     (const float* in, size_t n, const Key& key, uint8_t* out),
                     (in, n, key, out))
 
-DILOCO_INLINE_BODY float ScaleOf(const char* block) {
-  uint16_t scale;
-  std::memcpy(&scale, block, kScaleBytes);
-  return half_math::FloatFromBf16(scale);
-}
-
 DILOCO_INLINE_BODY void DecodeBlock(const char* __restrict in, size_t n,
                                     float* __restrict out) {
-  const float scale = ScaleOf(in);
+  const float scale = block_scale::Bf16Of(in);
   const signed char* codes =
       reinterpret_cast<const signed char*>(in + kScaleBytes);
   for (size_t i = 0; i < n; ++i) {
@@ -103,11 +84,7 @@ DILOCO_INLINE_BODY void DecodeBlock(const char* __restrict in, size_t n,
 }
 
 DILOCO_INLINE_BODY void DecodeBody(const char* in, size_t n, float* out) {
-  size_t i = 0;
-  for (; i + kCodecBlock <= n; i += kCodecBlock, in += kBlockBytes) {
-    DecodeBlock(in, kCodecBlock, out + i);
-  }
-  if (i < n) DecodeBlock(in, n - i, out + i);
+  DecodeBlocks<DecodeBlock, kBlockBytes>(in, n, out);
 }
 DILOCO_DEFINE_PATHS(Decode, (const char* in, size_t n, float* out),
                     (in, n, out))
@@ -138,7 +115,8 @@ std::optional<BadScale> FindBadScale(absl::Span<const char> in,
   constexpr float kLeast = block_scale::kSmallest * 0x1p-7f;
   constexpr float kMost = block_scale::kLimit * 0x1p-6f;
   for (size_t i = 0; i < elements; i += kCodecBlock) {
-    const float scale = ScaleOf(in.data() + i / kCodecBlock * kBlockBytes);
+    const float scale =
+        block_scale::Bf16Of(in.data() + i / kCodecBlock * kBlockBytes);
     const bool zero = std::bit_cast<uint32_t>(scale) == 0;
     // Also false for NaN.
     if (zero || (scale >= kLeast && scale <= kMost)) continue;

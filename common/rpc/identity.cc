@@ -1,6 +1,7 @@
 #include "common/rpc/identity.h"
 
 #include <algorithm>
+#include <functional>
 #include <optional>
 #include <utility>
 
@@ -72,8 +73,9 @@ absl::StatusOr<Enrolled> RenewOrEnrol(const IdentityOptions& options,
   return RenewCredentials(options.dir, token->address);
 }
 
-absl::StatusOr<Enrolled> KeepTrying(const IdentityOptions& options,
-                                    const absl::Status& lock) {
+absl::StatusOr<Enrolled> KeepTrying(
+    const IdentityOptions& options,
+    const std::function<absl::Status()>& take_lock) {
   std::optional<JoinToken> token;
   if (!options.token.empty()) {
     const absl::StatusOr<JoinToken> parsed = ParseToken(options.token);
@@ -83,7 +85,8 @@ absl::StatusOr<Enrolled> KeepTrying(const IdentityOptions& options,
   }
   Instant since = Clock::Real()->Now();
   for (absl::Status last;;) {
-    absl::StatusOr<Enrolled> enrolled = RenewOrEnrol(options, token, lock);
+    absl::StatusOr<Enrolled> enrolled =
+        RenewOrEnrol(options, token, take_lock());
     if (!MayPass(enrolled.status())) return enrolled;
     if (CauseOf(enrolled.status()) == Cause::kRecovering)
       since = Clock::Real()->Now();
@@ -120,9 +123,12 @@ absl::StatusOr<std::unique_ptr<TlsIdentity>> TlsIdentity::Establish(
   // Finished credentials may be read-only, or shared among processes, so only
   // spending a token requires the lock.
   absl::StatusOr<std::unique_ptr<FileLock>> lock;
-  if (!options.token.empty() || HasCredentials(options.dir))
-    lock = LockCredentials(options.dir);
-  ASSIGN_OR_RETURN(const Enrolled enrolled, KeepTrying(options, lock.status()));
+  const auto take_lock = [&] {
+    if (!lock.ok() && (!options.token.empty() || HasCredentials(options.dir)))
+      lock = LockCredentials(options.dir);
+    return lock.status();
+  };
+  ASSIGN_OR_RETURN(const Enrolled enrolled, KeepTrying(options, take_lock));
   UseCredentials(enrolled.credentials);
   RememberAddress(options.dir, enrolled.credentials);
   std::unique_ptr<TlsIdentity> identity(new TlsIdentity);
@@ -153,7 +159,7 @@ absl::Status TlsIdentity::AfterFailure(absl::Status failure) const {
     return failure;
   const absl::StatusOr<Credentials> stored = LoadCredentials(options_.dir);
   if (!stored.ok() || !HasExpired(*stored) ||
-      !KeepTrying(options_, absl::OkStatus()).ok())
+      !KeepTrying(options_, [] { return absl::OkStatus(); }).ok())
     return failure;
   return absl::UnavailableError(
       "the certificate had expired, and the token has given a new one; start "

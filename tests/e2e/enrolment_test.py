@@ -58,6 +58,18 @@ class Enrolment(unittest.TestCase):
             self.assert_joins(cluster, again, "a")
             self.assert_joins(cluster, second, "b")
 
+    def test_enrolment_continues_once_a_full_disk_has_room(self):
+        with (
+            SecureCluster() as cluster,
+            harness.SmallDisk(cluster.path("keys"), "1m,nr_inodes=1") as disk,
+        ):
+            cluster.start_coordinator()
+            token = {"DILOCO_JOIN_TOKEN": cluster.invite("a")}
+            worker = cluster.start_worker(0, env=token, change={"credentials": disk.path})
+            cluster.wait_log(worker, "trying again")
+            harness.run(["mount", "-o", "remount,nr_inodes=64", disk.path], check=True)
+            self.assert_joins(cluster, worker, "a")
+
     def test_unusable_data_spends_no_token(self):
         with SecureCluster() as cluster:
             cluster.start_coordinator()

@@ -79,6 +79,9 @@ class Coordinator(unittest.TestCase):
         run.load(torch.nn.DataParallel(loaded))
         assert_holds(loaded, trained.state_dict())
         self.assertFalse(torch.equal(loaded.embed.weight, Net().embed.weight))
+        run.export("initial", version=0)
+        diloco.load_export(loaded, "initial")
+        assert_holds(loaded, Net().state_dict())
 
         other = Net(width=5)
         with self.assertRaisesRegex(diloco.DilocoError, r"blocks.0.weight.*33, 13"):

@@ -184,11 +184,16 @@ class Coordinator:
         self._require_state()
         return parse_history(_ctl("history", self._run_file, "--csv"))
 
-    def export(self, out: str | os.PathLike[str]) -> None:
-        """Writes the newest global model to a new directory. Also works after the block."""
-        if not self._finished():
+    def export(self, out: str | os.PathLike[str], version: int | str | None = None) -> None:
+        """Writes a global model to a new directory. Also works after the block.
+
+        Args:
+            version: A kept version, or a name such as "round:50" or "best". Defaults to the newest.
+        """
+        if version is None and not self._finished():
             logger.warning("the run has not finished, so this is not its final model; see wait()")
-        _ctl("export", "--config", self._run_file, "--out", out)
+        chosen = [] if version is None else [f"--version={version}"]
+        _ctl("export", "--config", self._run_file, "--out", out, *chosen)
 
     def load(self, model: torch.nn.Module) -> None:
         """Copies the newest global model into `model`. Also works after the block."""

@@ -3,7 +3,6 @@
 #include <map>
 #include <set>
 #include <utility>
-#include <vector>
 
 #include "common/base/mutex.h"
 #include "common/base/status_macros.h"
@@ -12,6 +11,7 @@
 #include "common/rpc/connection.h"
 #include "common/rpc/cut_connections.h"
 #include "common/rpc/range_stream.h"
+#include "common/rpc/spare_channels.h"
 #include "common/rpc/status_codec.h"
 #include "diloco/v1/blob.grpc.pb.h"
 #include "diloco/v1/control.grpc.pb.h"
@@ -70,18 +70,24 @@ absl::Status Dropped() {
 class GrpcTransport final : public Transport {
  public:
   GrpcTransport(std::string target, ChannelKind kind)
-      : kind_(kind), first_(std::move(target), kind) {}
+      : kind_(kind),
+        spares_(SpareChannels::To(target)),
+        first_(std::move(target), kind) {}
+  ~GrpcTransport() override { spares_->Release(this); }
 
   absl::Status Connect(absl::Duration wait,
                        const Cancellation& cancel) override {
-    RETURN_IF_ERROR(
-        first_.Get(wait, [&cancel] { return cancel.requested(); }).status());
+    const absl::Status connected =
+        first_.Get(wait, [&cancel] { return cancel.requested(); }).status();
+    if (!connected.ok() && !absl::IsCancelled(connected)) spares_->MakeRoom();
+    RETURN_IF_ERROR(connected);
     // Another thread may have replaced that channel by now.
     MutexLock lock(&mu_);
     const auto channel = first_.Get(absl::ZeroDuration());
     if (!channel.ok()) return Dropped();
-    if (lanes_.empty() || lanes_[0] != *channel) {
-      lanes_ = {*channel};
+    if (channel_ != *channel) {
+      channel_ = *channel;
+      spares_->Release(this);
       written_lanes_.clear();
     }
     return absl::OkStatus();
@@ -136,7 +142,7 @@ class GrpcTransport final : public Transport {
 
   void Renew() override {
     MutexLock lock(&mu_);
-    if (!lanes_.empty()) first_.Drop(lanes_[0]);
+    first_.Drop(channel_);
   }
 
  private:
@@ -148,15 +154,17 @@ class GrpcTransport final : public Transport {
 
   std::shared_ptr<grpc::Channel> Lane(size_t lane) {
     MutexLock lock(&mu_);
-    while (lanes_.size() <= lane) lanes_.push_back(first_.Another());
-    return lanes_[lane];
+    const auto another = [this] { return first_.Another(); };
+    if (channel_ == nullptr) channel_ = another();
+    return lane == 0 ? channel_ : spares_->Get(this, lane, channel_, another);
   }
 
   const ChannelKind kind_;
+  const std::shared_ptr<SpareChannels> spares_;
   Connection first_;
   Mutex mu_;
-  // The first is the channel that Connect returned last.
-  std::vector<std::shared_ptr<grpc::Channel>> lanes_ ABSL_GUARDED_BY(mu_);
+  // The channel that Connect returned last.
+  std::shared_ptr<grpc::Channel> channel_ ABSL_GUARDED_BY(mu_);
   std::set<size_t> written_lanes_ ABSL_GUARDED_BY(mu_);
   std::map<grpc::ClientContext*, const grpc::Channel*> calls_
       ABSL_GUARDED_BY(mu_);

@@ -72,6 +72,22 @@ class Connecting(unittest.TestCase):
                 run.work(0, far)
                 run.wait_training()
 
+    @harness.long
+    def test_a_firewall_that_limits_connections_only_shrinks_the_pool(self):
+        # With 10, the pool of the downloads fits, and leaves no room for the uploads.
+        for limit in (4, 10):
+            with self.subTest(limit), RoutedRun(change=FIRST_RUN) as run:
+                far = run.network.add_host("far", round_trip_ms=40)
+                run.lead()
+                rule = f"iifname {far.port} tcp dport 7600 ct state new ct count over {limit} drop"
+                with run.network.rules(rule):
+                    worker = run.work(0, far)
+                    run.wait_log(worker, "as if a firewall limited them")
+                    run.wait_training()
+                    seen = len(worker.log())
+                    run.wait_training()
+                    self.assertNotIn("interrupted", worker.log()[seen:])
+
 
 @harness.long
 class Doctor(unittest.TestCase):
@@ -133,6 +149,16 @@ class DeepQueues(unittest.TestCase):
 
     def test_a_pooled_download_leaves_room_for_heartbeats(self) -> None:
         self.check(store=False, up=False, queue_seconds=4, round_trip_ms=40)
+
+    def test_the_parts_of_a_model_do_not_stall_each_other_on_a_narrow_link(self):
+        model = {"layers": 4, "hidden": 128, "ffn": 384}
+        with RoutedRun(change=first_run.settings({"model": model})) as run:
+            site = run.network.add_host("site", round_trip_ms=200)
+            run.network.narrow(site, False, 250_000, 2)
+            run.lead()
+            worker = run.work(0, site, change={"bulk": {"max_rate": "none"}})
+            run.wait_log(worker, "has the global model")
+            self.assertNotIn("no progress", worker.log())
 
 
 @harness.long

@@ -33,6 +33,7 @@ CoordinatorClient::CoordinatorClient(
       limiter_(options.bulk_rate, options_.clock),
       up_(options_.clock, &limiter_),
       down_(options_.clock, &limiter_),
+      downloads_(options_.clock, options_.threads),
       control_(connect(false)),
       bulk_(connect(true)),
       duplex_(connect(true)),
@@ -226,9 +227,14 @@ absl::Status CoordinatorClient::Download(const Digest& digest, uint64_t bytes,
   TransferOptions options = options_;
   options.zstd = zstd_;
   options.beside_upload = pipelined_;
-  RETURN_IF_ERROR(Named((store_ ? DownloadFromStore : DownloadBlob)(
-      (pipelined_ ? duplex_ : bulk_).get(), options, session(), digest, bytes,
-      path, cancel)));
+  const auto download = [&] {
+    return (store_ ? DownloadFromStore : DownloadBlob)(
+        (pipelined_ ? duplex_ : bulk_).get(), options, session(), digest, bytes,
+        path, cancel);
+  };
+  RETURN_IF_ERROR(
+      Named(pipelined_ ? downloads_.Run(bytes, {&cancel, &shutdown_}, download)
+                       : download()));
   Account("down", bytes, start, down_);
   return absl::OkStatus();
 }

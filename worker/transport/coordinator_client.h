@@ -15,6 +15,7 @@
 
 #include "common/base/mutex.h"
 #include "common/metrics/metrics.h"
+#include "common/transfer/download_window.h"
 #include "common/transfer/transfer.h"
 #include "worker/transport/coordinator_port.h"
 #include "worker/transport/fencing_guard.h"
@@ -87,6 +88,7 @@ class CoordinatorClient : public CoordinatorPort, public CallerIdentity {
   RateLimiter limiter_;
   Line up_;
   Line down_;
+  DownloadWindow downloads_;
   std::atomic<bool> shutdown_ = false;
   CallGroup control_calls_;
   const std::unique_ptr<Transport> control_;

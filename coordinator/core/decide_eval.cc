@@ -42,6 +42,17 @@ bool EvalDue(const Draft& draft) {
          AllRoundsDone(draft.round());
 }
 
+// Returns whether the worker lacks even the version before the newest.
+bool IsFarBehind(const Draft& draft, const std::string& worker) {
+  const FragmentState& first = draft.state().fragments[0];
+  const WindowReport* const report = NewestReport(draft.soft(), 0, worker);
+  if (report == nullptr || report->version + 1 >= first.version) return false;
+  // An update may be newer than the last heartbeat.
+  const auto update = first.last_committed.find(worker);
+  return update == first.last_committed.end() ||
+         update->second.value.base_version + 1 < first.version;
+}
+
 // Who holds the newest versions while they are the newest: those with a lease
 // on one; when no round is going to open now, whoever is there.
 std::vector<std::string> Evaluators(const Draft& draft) {
@@ -73,6 +84,10 @@ std::vector<std::string> Evaluators(const Draft& draft) {
     return IsStuck(draft.soft(), name);
   };
   if (!std::ranges::all_of(names, stuck)) std::erase_if(names, stuck);
+  const auto behind = [&draft](const std::string& name) {
+    return IsFarBehind(draft, name);
+  };
+  if (!std::ranges::all_of(names, behind)) std::erase_if(names, behind);
   return names;
 }
 

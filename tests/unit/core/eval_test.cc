@@ -45,6 +45,25 @@ TEST_CASE("an evaluation is split over the workers of the next round") {
   REQUIRE(run.state.eval->version == 1);
 }
 
+TEST_CASE("a worker that is rounds behind gets no slice") {
+  CoreRun run = EvaluatedRun();
+  run.policy.quorum = 1;
+  for (int i = 0; i < 2; ++i) {
+    run.Deliver("a");
+    while (!run.folding()) {
+      run.Do(
+          BeatEvent{"b", 0, WindowReport{.digest = CoreRun::VersionDigest(0)}});
+      run.Pass(absl::Seconds(1), {"a"});
+    }
+    run.Do(BeatEvent{
+        "b", 0, WindowReport{.steps = 1, .digest = CoreRun::VersionDigest(0)}});
+    run.Fold();
+  }
+  REQUIRE(run.open_round().leases.contains("b"));
+  CHECK(run.LastFact<EvalOpened>()->slices ==
+        std::vector<EvalOpened::Slice>{{"a", 0, 7}});
+}
+
 TEST_CASE("an evaluation is published when all slices are in") {
   CoreRun run = EvaluatedRun();
   const EvalReportEvent a = Report(run, 0, 40.0, 10);

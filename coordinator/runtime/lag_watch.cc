@@ -1,5 +1,6 @@
 #include "coordinator/runtime/lag_watch.h"
 
+#include <algorithm>
 #include <utility>
 
 #include "absl/strings/str_cat.h"
@@ -8,17 +9,26 @@ namespace diloco {
 
 void LagWatch::Observe(const StatusReport& status) {
   const std::map<std::string, Mark> before = std::exchange(marks_, {});
-  findings_.clear();
+  const std::vector<HealthFinding> raised = std::exchange(findings_, {});
   if (status.phase != RunPhase::kRunning || status.fragments.empty()) return;
   for (const WorkerReport& worker : status.workers) {
     const ProgressReport& beat = worker.progress;
     const Mark now = {status.fragments[0].version, beat.version,
                       beat.inner_steps};
-    // The first download may take any number of rounds.
-    if (worker.membership != "active" || !beat.digest || now.held >= now.newest)
-      continue;
-    const uint64_t lag = now.newest - now.held;
+    if (worker.membership != "active" || now.held >= now.newest) continue;
     const auto old = before.find(worker.name);
+    // A snapshot brings a worker closer for a moment, so only a step counts as
+    // a recovery.
+    const auto found =
+        std::ranges::find(raised, worker.name, &HealthFinding::worker);
+    if (found != raised.end() && old->second.steps == now.steps) {
+      marks_.insert(*old);
+      findings_.push_back(*found);
+      continue;
+    }
+    // The first download may take any number of rounds.
+    if (!beat.digest) continue;
+    const uint64_t lag = now.newest - now.held;
     const bool gains = old == before.end() || old->second.steps != now.steps ||
                        lag < old->second.newest - old->second.held;
     const Mark& mark = marks_[worker.name] = gains ? now : old->second;

@@ -111,6 +111,10 @@ TEST_CASE("a joiner whose lag does not shrink is a finding") {
   CHECK(findings_after(LagWatch::kRounds - 1, 1) == 0);
   REQUIRE(findings_after(1, 1) == 1);
   CHECK(watch.findings()[0].worker == "slow");
+  joiner.digest.reset();
+  CHECK(findings_after(3, 0) == 1);
+  joiner.digest = Digest();
+  CHECK(findings_after(1, 5) == 1);
   ++joiner.inner_steps;
   CHECK(findings_after(1, 1) == 0);
 }

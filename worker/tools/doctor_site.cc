@@ -37,7 +37,8 @@ void PrintCongestionControl() {
   const int trial = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
   PrintFinding("congestion",
                AskForBbr(trial)
-                   ? "uploads use BBR"
+                   ? "this host allows BBR; for downloads, the coordinator's "
+                     "host must too"
                    : "this host does not allow BBR, which is faster on a link "
                      "with packet loss. As root, run: sysctl "
                      "net.ipv4.tcp_congestion_control=bbr");
@@ -58,7 +59,8 @@ void PrintLink(const std::string& connection, const LinkReport& link) {
   if (!link.tcp.congestion_control.empty()) {
     PrintFinding(
         "loss", absl::StrFormat(
-                    "%.2f%% of that upload was sent again, under %s",
+                    "%.2f%% of that upload was sent again, under %s; that "
+                    "includes drops in a queue that the upload filled",
                     100 * link.tcp.retransmitted, link.tcp.congestion_control));
   }
   PrintCongestionControl();

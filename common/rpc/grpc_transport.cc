@@ -106,6 +106,7 @@ class GrpcTransport final : public Transport {
     }
     absl::Status status = FromGrpcStatus(
         CallStub(method, {channel, &context, request, response}));
+    if (status.ok()) spares_->NoteAnswer();
     MutexLock lock(&mu_);
     calls_.erase(&context);
     if (absl::IsDeadlineExceeded(status)) {

@@ -7,7 +7,8 @@
 namespace diloco {
 namespace {
 
-// An outage looks like a limit, so only a repeated failure gets a long pause.
+// This spans two heartbeats.
+constexpr absl::Duration kRecentAnswer = absl::Seconds(5);
 constexpr absl::Duration kFirstPause = absl::Minutes(5);
 constexpr absl::Duration kLongestPause = absl::Hours(6);
 constexpr absl::Duration kRepeatedWithin = absl::Hours(1);
@@ -56,13 +57,19 @@ void SpareChannels::MakeRoom() {
   }
 }
 
+void SpareChannels::NoteAnswer() {
+  MutexLock lock(&mu_);
+  answered_at_ = Clock::Real()->Now();
+}
+
 void SpareChannels::Close() {
+  pools_.clear();
   const Instant now = Clock::Real()->Now();
+  if (now > answered_at_ + kRecentAnswer) return;
   pause_ = now < closed_until_ + kRepeatedWithin
                ? std::min(4 * pause_, kLongestPause)
                : kFirstPause;
   closed_until_ = now + pause_;
-  pools_.clear();
   DILOCO_LOG(WARNING)
       << "a new connection failed while others were open, as if a firewall "
          "limited them; transfers use one connection each way for "

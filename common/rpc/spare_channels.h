@@ -33,12 +33,15 @@ class SpareChannels {
   void Release(const void* owner);
   // Closes the pools if they may be why a necessary connection has failed.
   void MakeRoom();
+  // Answered calls tell a limit from an outage.
+  void NoteAnswer();
 
  private:
   void Close() ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
 
   Mutex mu_;
   std::map<const void*, std::map<size_t, Channel>> pools_ ABSL_GUARDED_BY(mu_);
+  Instant answered_at_ ABSL_GUARDED_BY(mu_) = -absl::InfiniteDuration();
   Instant closed_until_ ABSL_GUARDED_BY(mu_) = -absl::InfiniteDuration();
   absl::Duration pause_ ABSL_GUARDED_BY(mu_);
 };

@@ -19,7 +19,7 @@ x-worker: &worker
   # Finished or drained, misconfigured, refused, incompatible: a restart would not help.
   entrypoint: [bash, /etc/diloco-hold.sh, "0,2,3,4", diloco-worker]
   command: [run]
-  healthcheck:
+  healthcheck: &not-held
     test: [CMD-SHELL, 'test ! -e "$${TMPDIR:-/tmp}/diloco-held"']
   network_mode: host
   depends_on: [coordinator]
@@ -89,6 +89,7 @@ services:
     <<: *coordinator
     profiles: [standby]
     command: [--config, /etc/diloco/run.yaml, --standby]
+    healthcheck: *not-held
     environment: *coordinator-environment
     volumes:
       - ./run.yaml:/etc/diloco/run.yaml:ro

@@ -21,6 +21,8 @@ import sys
 import time
 from pathlib import Path
 
+import psutil
+
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "e2e"))
 import harness
 import proxy
@@ -89,7 +91,8 @@ def start(cluster, ports, tls, links=()):
 
 
 def time_syncs(cluster, ports, interval, rounds):
-    """Each interval's seconds without steps; and worker 0's bytes written and own work in one."""
+    """Each interval's seconds without steps. For a mean interval, worker 0's bytes written and own
+    work, and the daemons' CPU time less the time in steps, which needs an idle machine."""
     marks = [[], []]  # Taken just after the first step of each interval.
     for worker in cluster.workers.values():
         cluster.wait_log(worker, "has the global model")
@@ -102,12 +105,15 @@ def time_syncs(cluster, ports, interval, rounds):
                 busy = number_after("diloco_worker_step_duration_seconds_sum", page)
                 written = proc(cluster.workers[number], "io", "write_bytes")
                 own = number_after("diloco_worker_sync_work_seconds_total", page)
-                seen.append((time.monotonic() - busy, written, own))
+                daemons = [cluster.workers[number], *[cluster.coordinator] * number]
+                cpu = sum(sum(psutil.Process(each.pid).cpu_times()[:2]) for each in daemons)
+                seen.append((time.monotonic() - busy, written, own, cpu - busy))
         return min(map(len, marks)) > rounds
 
     cluster.wait(measured, "the measured rounds", timeout=900, pause=0.05)
     syncs = [min(seen[i + 1][0] - seen[i][0] for seen in marks) for i in range(rounds)]
-    return syncs, *((marks[0][rounds][i] - marks[0][0][i]) / rounds for i in (1, 2))
+    cpu = sum(seen[rounds][3] - seen[0][3] for seen in marks) / rounds
+    return syncs, *((marks[0][rounds][i] - marks[0][0][i]) / rounds for i in (1, 2)), cpu
 
 
 def print_footprint(cluster, written):
@@ -182,7 +188,7 @@ def main():
         return compare_on_link(change, ports, args.link, args.rounds)
     with harness.Cluster(rounds=100, change=change) as cluster:
         start(cluster, ports, args.tls)
-        syncs, written, own = time_syncs(cluster, ports, sync["interval"], args.rounds)
+        syncs, written, own, cpu = time_syncs(cluster, ports, sync["interval"], args.rounds)
         parameters = print_footprint(cluster, written)
         print_phases(cluster, page)
         for process in (cluster.coordinator, *cluster.workers.values()):
@@ -190,7 +196,7 @@ def main():
         gloo = gloo_seconds(parameters, cluster.path("gloo"))
     mean = statistics.mean(syncs)
     print("syncs:", *(f"{seconds:.2f}" for seconds in syncs))
-    print(f"mean {mean:.2f} s, gloo {gloo:.2f} s: {mean / gloo:.2f}x")
+    print(f"mean {mean:.2f} s, gloo {gloo:.2f} s: {mean / gloo:.2f}x; {cpu:.2f} CPU s a sync")
     if not sync.get("overlap", sync.get("preset") in ("streaming", "decoupled")):
         return int(mean > 3 * gloo)
     print(f"the training thread's own work {own:.2f} s: {own / gloo:.2f}x")

@@ -31,6 +31,8 @@ absl::Status Checkpointer::Open(const std::string& lineage) {
       record_,
       store_.LoadRecordAfter(
           checkpoint_.has_value() ? checkpoint_->header.sequence : 0, lineage));
+  // A damaged record is reported as an empty one.
+  rewrites_records_ = record_.has_value() && record_->lineage.empty();
   if (!found_any()) return absl::OkStatus();
   // Before the first beat: what it says does not go back.
   const CheckpointHeader& newest =
@@ -184,7 +186,7 @@ CheckpointHeader Checkpointer::MakeHeader() const {
 std::function<absl::Status()> Checkpointer::PrepareRecord(uint32_t fragment) {
   CheckpointHeader header = MakeHeader();
   // The parts of a sync are taken at one step, so one record serves them all.
-  if (!s_.Pipelined() || fragment == 0 || !outdated_ ||
+  if (!s_.Pipelined() || fragment == 0 || !outdated_ || rewrites_records_ ||
       sync_record_->inner_steps != header.inner_steps)
     sync_record_ = std::make_shared<SyncRecord>(header.inner_steps);
   outdated_ = true;

@@ -79,6 +79,7 @@ class Checkpointer {
   std::optional<CheckpointHeader> record_;
   bool outdated_ = false;  // An update was taken since the last checkpoint.
   std::shared_ptr<SyncRecord> sync_record_;  // Not null while `outdated_`.
+  bool rewrites_records_ = false;            // Each part then writes its own.
   bool asked_ = false;
   Instant last_checkpoint_;
   // The last checkpoint paused training for this long. Periodic checkpoints are

@@ -27,12 +27,12 @@ absl::Status DownloadWindow::Run(
   absl::Status status = download();
   const auto chunks = static_cast<int64_t>(1 + bytes / kMaxChunkBytes);
   MutexLock lock(&mu_);
-  used_ -= chunk;
   if (clock_->Now() - begin > chunks * kSlowChunk) {
     size_ = std::max(size_ / 2, kLeastBytes);
-  } else if (status.ok()) {
+  } else if (status.ok() && 2 * used_ >= size_) {
     size_ = std::min(size_ + 2 * chunk, kMostBytes);
   }
+  used_ -= chunk;
   freed_.SignalAll();
   return status;
 }

@@ -14,7 +14,7 @@
 
 namespace diloco {
 
-// The window grows with each quick download, and halves after a slow one.
+// A window in use grows with each quick download, and halves after a slow one.
 // Thread-safe.
 class DownloadWindow {
  public:

@@ -564,7 +564,7 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
        .value = Count(&config->listen.upload_slots, 1u, 128u),
        .doc = "Uploads received at once; the others wait their turn. Raise it "
               "until the workers' links together fill the coordinator's. "
-              "Four times as many pipelined fragments are admitted. "
+              "At least four times as many pipelined fragments are admitted. "
               "Unused with a store.",
        .change = local});
   table.Add({.path = "state.dir",

@@ -15,7 +15,7 @@ void LagWatch::Observe(const StatusReport& status) {
     const ProgressReport& beat = worker.progress;
     const Mark now = {status.fragments[0].version, beat.version,
                       beat.inner_steps};
-    if (worker.membership != "active" || now.held >= now.newest) continue;
+    if (worker.membership != "active") continue;
     const auto old = before.find(worker.name);
     // A snapshot brings a worker closer for a moment, so only a step counts as
     // a recovery.
@@ -27,7 +27,7 @@ void LagWatch::Observe(const StatusReport& status) {
       continue;
     }
     // The first download may take any number of rounds.
-    if (!beat.digest) continue;
+    if (!beat.digest || now.held >= now.newest) continue;
     const uint64_t lag = now.newest - now.held;
     const bool gains = old == before.end() || old->second.steps != now.steps ||
                        lag < old->second.newest - old->second.held;

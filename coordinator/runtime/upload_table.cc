@@ -1,7 +1,6 @@
 #include "coordinator/runtime/upload_table.h"
 
 #include <algorithm>
-#include <climits>
 #include <utility>
 #include <vector>
 
@@ -90,21 +89,16 @@ bool UploadTable::IsClosed(const UploadKey& key) const {
   return closed != closed_.end() && key.round <= closed->second;
 }
 
-bool UploadTable::HasSlotFor(const UploadKey& key) const {
-  std::map<absl::string_view, int> of_worker;
-  for (const UploadKey& other : opening_) ++of_worker[other.worker];
+double UploadTable::SlotsOfOthers(const UploadKey& key, uint64_t bytes) const {
+  const auto share = [this](uint64_t size) {
+    return pipelined_ ? 1.0 / (1 + MostUploadsAhead(size)) : 1.0;
+  };
+  double slots = static_cast<double>(opening_.size()) * share(bytes);
   for (const auto& [other, upload] : uploads_) {
-    // A later fragment's slot is of no use until this one has been sent.
-    if (pipelined_ && other.worker == key.worker &&
-        other.fragment > key.fragment)
-      return true;
-    if (other != key && upload->idle() < kIdle) ++of_worker[other.worker];
+    if (other != key && upload->idle() < kIdle)
+      slots += share(upload->value().bytes);
   }
-  // A pipelined worker sends one upload at a time, however many it has begun.
-  const int most = pipelined_ ? 1 + kUploadsAhead : INT_MAX;
-  int taken = 0;
-  for (const auto& [worker, count] : of_worker) taken += std::min(count, most);
-  return taken < max_parallel_ || of_worker[key.worker] >= most;
+  return slots;
 }
 
 absl::StatusOr<std::unique_ptr<UploadSpool>> UploadTable::OpenSpool(
@@ -132,7 +126,15 @@ absl::StatusOr<std::shared_ptr<ActiveUpload>> UploadTable::Open(
       old = found->second;
       if (old->value() == value && !old->broken()) return old;
     }
-    if (!HasSlotFor(key)) return std::shared_ptr<ActiveUpload>();
+    // A later fragment's slot is of no use until this one has been sent.
+    const bool waited_for =
+        pipelined_ && std::ranges::any_of(uploads_, [&key](const auto& other) {
+          return other.first.worker == key.worker &&
+                 other.first.fragment > key.fragment;
+        });
+    if (!waited_for && SlotsOfOthers(key, value.bytes) >= max_parallel_) {
+      return std::shared_ptr<ActiveUpload>();
+    }
     opening_.insert(key);
   }
   const uint64_t failures_seen = alarm_->failures();

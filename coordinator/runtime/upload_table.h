@@ -88,12 +88,12 @@ class ActiveUpload final : public Coordinator::Upload {
 // Thread-safe.
 class UploadTable {
  public:
-  // A `pipelined` worker takes several slots, so there are more of them.
+  // The uploads that a `pipelined` worker may begin together share a slot.
   UploadTable(SpoolStore* spools, Clock* clock, int max_parallel,
               bool pipelined)
       : spools_(spools),
         clock_(clock),
-        max_parallel_(max_parallel * (pipelined ? 1 + kUploadsAhead : 1)),
+        max_parallel_(max_parallel),
         pipelined_(pipelined) {}
 
   // The right to judge, open, finish and remove the upload of one key: what was
@@ -134,8 +134,9 @@ class UploadTable {
 
  private:
   bool IsClosed(const UploadKey& key) const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
-  // Slots are held by uploads that make progress or are being opened.
-  bool HasSlotFor(const UploadKey& key) const
+  // Counts the uploads of other keys that make progress or are being opened.
+  // The latter are taken to have `bytes`.
+  double SlotsOfOthers(const UploadKey& key, uint64_t bytes) const
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   absl::StatusOr<std::unique_ptr<UploadSpool>> OpenSpool(
       const UploadKey& key, const UpdateValue& value, PartScreen::Expect expect,

@@ -36,13 +36,8 @@ absl::StatusOr<double> NormOfFile(FileSystem* fs, const std::string& path) {
   return std::sqrt(scan.sum_squares());
 }
 
-// Small parts leave faster than BeginUpload makes its round trip.
-int UploadsAhead(uint64_t part_bytes) {
-  constexpr uint64_t kBytesAhead = 8 << 20;
-  constexpr uint64_t kMostAhead = 15;
-  return static_cast<int>(std::clamp<uint64_t>(kBytesAhead / (part_bytes + 1),
-                                               kUploadsAhead, kMostAhead));
-}
+// An upload that takes longer to begin has waited for a slot.
+constexpr absl::Duration kPromptAdmission = absl::Seconds(2);
 
 // The file of an update that is gone: enough to ask what became of it, which
 // takes none of its bytes.
@@ -250,9 +245,14 @@ void Outbox::StartSending(uint32_t fragment) {
         s_.link->AddToOffer(update->round, fragment,
                             {update->value.digest, *norm});
     }
-    if (waits && update.ok())
-      uplink_.Wait(turn, UploadsAhead(update->value.bytes));
-    const auto await_turn = [this, waits, turn] {
+    // More calls would only lengthen the queue of a crowded coordinator.
+    if (waits)
+      uplink_.Wait(turn, admitted_promptly_ && update.ok()
+                             ? MostUploadsAhead(update->value.bytes)
+                             : kUploadsAhead);
+    const auto await_turn = [this, waits, turn,
+                             asked = s_.options.clock->Now()] {
+      admitted_promptly_ = s_.options.clock->Now() - asked < kPromptAdmission;
       if (waits) uplink_.Wait(turn);
     };
     const auto next = [this, turn] { uplink_.Return(turn); };

@@ -5,6 +5,7 @@
 #ifndef WORKER_RUNTIME_DELIVERY_H_
 #define WORKER_RUNTIME_DELIVERY_H_
 
+#include <atomic>
 #include <functional>
 #include <map>
 #include <memory>
@@ -114,6 +115,7 @@ class Outbox {
 
   AgentSession& s_;
   const Durability durability_;
+  std::atomic<bool> admitted_promptly_ = false;  // Of the newest upload.
   Turnstile uplink_;          // It orders the uploads of pipelined fragments.
   std::vector<Copy> copies_;  // By fragment.
   double hand_in_seconds_ = 0;

@@ -223,20 +223,21 @@ absl::StatusOr<UploadOutcome> CoordinatorClient::Upload(
 absl::Status CoordinatorClient::Download(const Digest& digest, uint64_t bytes,
                                          const std::string& path,
                                          const CancelFlag& cancel) {
-  const Instant start = options_.clock->Now();
   TransferOptions options = options_;
   options.zstd = zstd_;
   options.beside_upload = pipelined_;
   const auto download = [&] {
-    return (store_ ? DownloadFromStore : DownloadBlob)(
+    const Instant start = options_.clock->Now();
+    const absl::Status status = (store_ ? DownloadFromStore : DownloadBlob)(
         (pipelined_ ? duplex_ : bulk_).get(), options, session(), digest, bytes,
         path, cancel);
+    if (status.ok()) Account("down", bytes, start, down_);
+    return Named(status);
   };
-  RETURN_IF_ERROR(
-      Named(pipelined_ ? downloads_.Run(bytes, {&cancel, &shutdown_}, download)
-                       : download()));
-  Account("down", bytes, start, down_);
-  return absl::OkStatus();
+  // From a store, every byte counts as progress.
+  return pipelined_ && !store_
+             ? downloads_.Run(bytes, {&cancel, &shutdown_}, download)
+             : download();
 }
 
 absl::StatusOr<std::string> CoordinatorClient::ReadText(

@@ -236,23 +236,23 @@ TEST_CASE("uploads that were begun ahead do not keep out the one before them") {
   TestRun run(1);
   SpoolStore spools(&run.fs, "spools");
   UploadTable table(&spools, &run.clock, 1, /*pipelined=*/true);
+  const bool small = GENERATE(false, true);
+  const int64_t elements = small ? 256 : 1 << 19;
   const auto admits = [&](const std::string& worker, uint32_t fragment) {
     UpdateValue value;
     value.codec = Codec::kFp32;
-    value.bytes = PartFileBytes(value.codec, 256);
+    value.bytes = PartFileBytes(value.codec, elements);
     const auto upload = table.Open(*table.TryTurn({fragment, 1, worker}), value,
-                                   {value.codec, fragment, 256});
+                                   {value.codec, fragment, elements});
     REQUIRE(upload.ok());
     return *upload != nullptr;
   };
-  for (const uint32_t fragment : {1, 2, 3}) CHECK(admits("a", fragment));
+  for (uint32_t fragment = 1; fragment <= (small ? 15U : 3U); ++fragment)
+    CHECK(admits("a", fragment));
   CHECK(admits("b", 1));
   CHECK_FALSE(admits("c", 0));
   CHECK_FALSE(admits("b", 2));
   CHECK(admits("a", 0));
-  // A worker's further uploads take no slot.
-  for (const uint32_t fragment : {4, 5}) CHECK(admits("a", fragment));
-  CHECK_FALSE(admits("c", 0));
 }
 
 TEST_CASE("a slow disk under one upload holds up nobody else") {

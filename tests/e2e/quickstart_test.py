@@ -612,8 +612,9 @@ class Long(Quickstart):
                   encoding="utf-8") as picture:
             svg = picture.read()
         self.assertEqual(svg.count("<polyline"), 3)
-        for value in loss.groups():
-            self.assertIn(value[:-1], svg)
+        # The labels are rounded to three decimals, and the report to four.
+        for value in (diloco, alone, synchronous):
+            self.assertRegex(svg, f"{value - 5e-5:.3f}|{value + 5e-5:.3f}")
 
 
 if __name__ == "__main__":

@@ -150,6 +150,9 @@ class Downloader {
                             ? std::max(kFirstRangeBytes, have_ - start)
                             : PooledRange(have_ - start, wanted);
         if (window) size = std::max(options_.min_chunk_bytes, *window / wanted);
+        // A small remainder is not worth another round trip.
+        if (wanted > 1 && bytes_ <= 2 * wanted * size)
+          size = std::max(size, bytes_ / wanted + 1);
         // A link that breaks or damages every full chunk may carry small ones.
         if (little_came_ && asked - start < kMaxChunkBytes) {
           size = std::max(options_.min_chunk_bytes, asked - start);

@@ -22,6 +22,7 @@ constexpr absl::Duration kChunkTime = absl::Milliseconds(250);
 // A chunk is at most this share of what its stream has carried, so that a line
 // that breaks early each time still makes progress and repeats little.
 constexpr uint64_t kChunkShare = 8;
+constexpr absl::Duration kAdmissionPoll = absl::Milliseconds(10);
 // Refusals in a row at the same offset before the upload is given up.
 constexpr int kMaxRefusals = 5;
 constexpr int kMaxDigestMismatches = 2;
@@ -77,7 +78,7 @@ class Uploader {
     if (begun.offset() < value_.bytes()) {
       if (options_.before_send) options_.before_send();
       if (options_.calls != nullptr) RETURN_IF_ERROR(transfer_.Connect());
-      const absl::Status sent = Send(begun.offset());
+      const absl::Status sent = SendWhenAdmitted(begun.offset());
       // Content that can never be used has a verdict, which Finish asks for.
       if (!absl::IsInvalidArgument(sent)) RETURN_IF_ERROR(sent);
     }
@@ -110,6 +111,19 @@ class Uploader {
     if (!status.ok()) return IsTransient(status) ? status : Permanent(status);
     RETURN_IF_ERROR(Observe(asked, response.fencing()));
     return response;
+  }
+
+  absl::Status SendWhenAdmitted(uint64_t offset) {
+    if (options_.calls == nullptr || options_.up == nullptr)
+      return Send(offset);
+    const Instant start = options_.clock->Now();
+    bool waited = false;
+    for (; !options_.up->AdmitPart(value_.bytes()); waited = true)
+      RETURN_IF_ERROR(transfer_.Pause(kAdmissionPoll));
+    if (waited) options_.up->Passed(0, options_.clock->Now() - start);
+    absl::Status sent = Send(offset);
+    options_.up->EndPart(value_.bytes());
+    return sent;
   }
 
   // Streams from `offset` to the end of the file.

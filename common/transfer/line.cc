@@ -159,6 +159,23 @@ size_t Line::NextConnection() {
   return next_connection_++ % pool;
 }
 
+bool Line::AdmitPart(uint64_t bytes) {
+  constexpr uint64_t kLeastInFlight = 768 << 10;
+  const bool pooled = connections() > 1;
+  MutexLock lock(&mu_);
+  if (pooled && in_flight_ >= std::max(kLeastInFlight, 2 * bytes) &&
+      static_cast<double>(in_flight_) >=
+          2 * rate_ * absl::ToDoubleSeconds(RoundTrip()))
+    return false;
+  in_flight_ += bytes;
+  return true;
+}
+
+void Line::EndPart(uint64_t bytes) {
+  MutexLock lock(&mu_);
+  in_flight_ -= bytes;
+}
+
 void Line::SetUsed(size_t connections) {
   MutexLock lock(&mu_);
   used_ = connections;

@@ -64,6 +64,11 @@ class Line {
   int connections() const;
   // Returns the pool's connections in turn, so that short transfers use all.
   size_t NextConnection();
+  // Returns whether a pipelined part of `bytes` may be sent now. The buffers of
+  // a pool would take all parts at once, and the first would arrive as late as
+  // the last. EndPart follows once an admitted part has arrived or failed.
+  bool AdmitPart(uint64_t bytes);
+  void EndPart(uint64_t bytes);
   // How many a transfer has or had last.
   void SetUsed(size_t connections);
   size_t used() const;
@@ -90,6 +95,7 @@ class Line {
   Instant passed_at_ ABSL_GUARDED_BY(mu_) = Instant();
   double rate_ ABSL_GUARDED_BY(mu_) = 0;
   double pace_ ABSL_GUARDED_BY(mu_) = 0;
+  uint64_t in_flight_ ABSL_GUARDED_BY(mu_) = 0;  // Bytes of admitted parts.
   size_t next_connection_ ABSL_GUARDED_BY(mu_) = 0;
   size_t used_ ABSL_GUARDED_BY(mu_) = 0;
 };

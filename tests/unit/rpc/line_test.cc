@@ -71,6 +71,16 @@ TEST_CASE("short pipelined streams are measured, and limit the other way") {
   CHECK_FALSE(line.OppositeWindow().has_value());
 }
 
+TEST_CASE("a pool takes a further part only when an earlier one has arrived") {
+  ManualClock clock;
+  Line line(&clock, nullptr);
+  for (int i = 0; i < 2; ++i) line.NoteRoundTrip(absl::Milliseconds(100));
+  for (int i = 0; i < 2; ++i) CHECK(line.AdmitPart(1 << 20));
+  CHECK_FALSE(line.AdmitPart(1 << 20));
+  line.EndPart(1 << 20);
+  CHECK(line.AdmitPart(1 << 20));
+}
+
 TEST_CASE("the smallest of the last 16 round trips counts") {
   ManualClock clock;
   Line line(&clock, nullptr);

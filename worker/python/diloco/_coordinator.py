@@ -192,7 +192,7 @@ class Coordinator:
         """
         if version is None and not self._finished():
             logger.warning("the run has not finished, so this is not its final model; see wait()")
-        chosen = [] if version is None else [f"--version={version}"]
+        chosen = [] if version is None else ["--version", str(version)]
         _ctl("export", "--config", self._run_file, "--out", out, *chosen)
 
     def load(self, model: torch.nn.Module) -> None:

@@ -21,7 +21,7 @@ class Compose(ContainerCase):
         paths = {volume["target"]: volume["source"] for volume in service["volumes"]}
         paths["/etc/diloco/run.yaml"] = str(self.dir / "run.yaml")
         command = [paths.get(word, word) for word in service["entrypoint"] + service["command"]]
-        _, check = service.get("healthcheck", {}).get("test", ["CMD-SHELL", "false"])
+        _, check = service["healthcheck"]["test"]
         return command, ["sh", "-c", check.replace("$$", "$")]
 
     def test_services_return_after_a_reboot_but_not_after_a_final_exit(self) -> None:
@@ -39,7 +39,7 @@ class Compose(ContainerCase):
         ):
             self.assertEqual(services[name]["restart"], "unless-stopped")
             command, check = self.commands(services[name])
-            self.assertEqual(self.passes(name, check), damage not in final)
+            self.assertEqual(self.passes(name, check), name != "coordinator")
             for code in (0, 1, 2, 3, 4, damage, 75, 137):
                 container = self.start(name, *self.inside(name), f"CODE={code}", *command)
                 self.assertEqual(self.is_held(container), code in final, (name, code))

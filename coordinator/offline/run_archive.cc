@@ -6,6 +6,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
+#include "coordinator/store/deletion_marks.h"
 #include "coordinator/store/fact_codec.h"
 #include "coordinator/store/state_dir.h"
 
@@ -59,6 +60,9 @@ absl::StatusOr<std::unique_ptr<RunArchive>> RunArchive::ReadWith(
                      "journal is lost"));
   }
   archive->ForgetDeleted();
+  KeptModels& kept = archive->state_.kept;
+  for (const KeptModel& deleted : DeletionMarks(fs, archive->dir_).Among(kept))
+    kept.Apply({deleted.model, 0, kKeptForAnyReason, kDeletedForSpace});
   return archive;
 }
 

@@ -16,6 +16,7 @@
 #include "coordinator/offline/replay.h"
 #include "coordinator/offline/run_archive.h"
 #include "coordinator/offline/verify.h"
+#include "coordinator/store/deletion_marks.h"
 #include "coordinator/store/journal_format.h"
 #include "coordinator/store/state_dir.h"
 
@@ -139,6 +140,9 @@ absl::Status CopyJournal(const RunArchive& archive, TreeCopy& copy) {
   for (const Journal::Segment& segment : archive.journal().segments) {
     RETURN_IF_ERROR(copy.File(segment.name, segment.good_bytes));
   }
+  const DeletionMarks marks(archive.fs(), archive.dir());
+  for (const std::string& name : marks.Names())
+    RETURN_IF_ERROR(copy.Write(name, ""));
   // Its own: the run may have begun another segment meanwhile.
   return copy.Write(kJournalHead, EncodeJournalHead(static_cast<uint32_t>(
                                       archive.journal().segments.size())));

@@ -10,6 +10,7 @@
 #include "common/base/status_macros.h"
 #include "coordinator/remote/leadership.h"
 #include "coordinator/remote/retention.h"
+#include "coordinator/store/deletion_marks.h"
 
 namespace diloco {
 
@@ -114,6 +115,11 @@ std::vector<KeepChanged> ModelKeeper::TakeProposals() {
 
 void ModelKeeper::Settle(size_t count) {
   MutexLock lock(&mu_);
+  const DeletionMarks marks(options_.fs, options_.state_dir);
+  for (size_t i = 0; i < count; ++i) {
+    if (proposed_[i].removed == kKeptForAnyReason)
+      marks.Remove(proposed_[i].model);
+  }
   proposed_.erase(proposed_.begin(),
                   proposed_.begin() + static_cast<ptrdiff_t>(count));
   taken_ -= count;

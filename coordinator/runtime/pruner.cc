@@ -6,6 +6,7 @@
 
 #include "common/base/failing_jobs.h"
 #include "common/base/logging.h"
+#include "coordinator/store/deletion_marks.h"
 
 namespace diloco {
 namespace {
@@ -121,8 +122,12 @@ void Pruner::GiveUpModels(uint32_t most_worth, size_t age,
   for (const KeptModel& kept : models) {
     if (kept.Worth() > most_worth || HasFree(free_bytes)) return;
     if ((kept.reasons & kKeptByPin) != 0 || !ReachesBack(kept, age)) continue;
-    keeper_.GiveUp(kept, "was deleted for disk space");
+    const DeletionMarks marks(options_.fs, options_.state_dir);
+    const bool marked = marks.Add(kept.model).ok();
+    keeper_.GiveUp(kept, kDeletedForSpace);
     Shrink(kSnapshotsForStart, options_.clock->Now());
+    // Some file systems have room for an empty file only now.
+    if (!marked) marks.Add(kept.model).IgnoreError();
   }
 }
 

@@ -13,6 +13,7 @@
 #include "coordinator/remote/inventory.h"
 #include "coordinator/remote/leadership.h"
 #include "coordinator/runtime/status_board.h"
+#include "coordinator/store/deletion_marks.h"
 #include "coordinator/store/fact_codec.h"
 #include "coordinator/store/journal_summary.h"
 #include "coordinator/store/state_dir.h"
@@ -299,6 +300,11 @@ absl::Status Recovery::StartEpoch() {
                                             : options_.store->Patiently(adopt));
   Append(started);
   run_.keeper.Follow(out_.state.kept);
+  const DeletionMarks marks(options_.fs, options_.state_dir);
+  const std::vector<KeptModel> deleted = marks.Among(out_.state.kept);
+  marks.RemoveAllBut(deleted);
+  for (const KeptModel& kept : deleted)
+    run_.keeper.GiveUp(kept, kDeletedForSpace);
   return AsSpaceAllows([&] {
     absl::Status status = out_.journal->Commit();
     if (absl::IsResourceExhausted(status))

@@ -4,6 +4,8 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
+#include "coordinator/offline/run_copy.h"
+#include "coordinator/offline/verify.h"
 #include "tests/component/coordinator/test_run.h"
 #include "tests/support/catch.h"
 #include "tests/support/sample_update.h"
@@ -203,6 +205,7 @@ struct Grown {
   Grown() : run(2) {
     run.options.keep_every = 0;
     run.options.keep_free_bytes = 100'000;
+    run.options.settings_digest = Sha256(run.options.settings_text);
     REQUIRE(run.Start().ok());
     run.JoinAll();
     Advance(run, 7);
@@ -286,6 +289,41 @@ TEST_CASE("for space the images of keep.every go after all others") {
       Eventually([&] { return run.Status().fragments[0].open_round == 9; }));
   CHECK(grown.Images() ==
         std::vector<std::string>{"000000", "000004", "000006", "000008"});
+}
+
+TEST_CASE("a model deleted for space just before a crash is no loss") {
+  Grown grown;
+  TestRun& run = grown.run;
+  run.End();
+  run.options.keep_every = 4;
+  REQUIRE(run.Start().ok());
+  run.End();
+  const auto losses = [&run](const std::string& dir) {
+    const auto archive = RunArchive::Read(&run.fs, dir);
+    REQUIRE(archive.ok());
+    std::string text;
+    VerifyRun(**archive, [&text](const Finding& finding) {
+      if (finding.kind != Finding::Kind::kGood) text += finding.text + "\n";
+    });
+    return text;
+  };
+  // This start makes room, and ends before the journal has heard of that.
+  run.fs.set_full("journal-");
+  grown.SetFree(run.options.keep_free_bytes - 8 * grown.image);
+  REQUIRE(run.Start().code() == Code::kResourceExhausted);
+  run.fs.KillProcess();
+  run.fs.set_full("");
+  run.fs.set_space(UINT64_MAX);
+  REQUIRE(grown.Images().front() != "000000");
+  CHECK_THAT(losses("state"), Catch::Matchers::Equals(""));
+  REQUIRE(BackUp(&run.fs, "state", "backup", [](uint64_t) {}).ok());
+  CHECK_THAT(losses("backup"), Catch::Matchers::Equals(""));
+
+  REQUIRE(WriteFileAtomic(&run.fs, "state/DELETED-v000012-r000012", "").ok());
+  REQUIRE(run.Start().ok());
+  REQUIRE(Eventually([&] { return run.FilesWith("state/DELETED-").empty(); }));
+  run.End();
+  CHECK_THAT(losses("state"), Catch::Matchers::Equals(""));
 }
 
 TEST_CASE("a start on a full disk waits, says so and goes on by itself") {

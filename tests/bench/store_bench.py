@@ -25,6 +25,7 @@ import mmap
 import os
 import random
 import re
+import secrets
 import shutil
 import socket
 import statistics
@@ -92,10 +93,14 @@ class IdleWorker:
             "coordinator": run.address,
             "name": f"worker-{number}",
             "scratch": run.path(f"scratch-{number}"),
+            "rank": 0,
             "ranks": 1,
+            "local_ranks": 1,
+            "host": "127.0.0.1",
+            "secret": secrets.token_hex(16),
             "tensors": [(name, TENSOR, "parameter") for name in names],
             "dtypes": dict.fromkeys(names, "torch.float32"),
-            "hidden": [],
+            "hidden": {},
         }
 
     def close(self):
@@ -111,11 +116,11 @@ class IdleWorker:
             if request["op"] == "step":
                 self._answer = {"loss": 1.0, "tokens": request["tokens"], "lr": 0.001}
                 return
-            if request["op"] not in ("read", "write"):
+            if request["op"] not in ("read", "write", "version"):
                 raise AssertionError(f"{request}\n{harness.tail(self._log)}")
-            for _, _, at, count in request["slices"] if request["op"] == "read" else ():
+            for _, _, at, count in request["slices"][0] if request["op"] == "read" else ():
                 self._window[4 * at : 4 * (at + count)] = self._noise[: 4 * count]
-            self._answer = {}
+            self._answer = {"show": False} if request["op"] == "version" else {}
 
 
 def configure(run, args, millions):

@@ -69,8 +69,7 @@ class FromGit(Case):
     def test_debian_13(self):
         self.open_root("trixie")
         git = "apt-get update; apt-get install -y --no-install-recommends git"
-        targets = "diloco-coordinator diloco-worker dilococtl unit_base"
-        self.build("root", f"{git} {CLONE} deploy/setup", "release", targets)
+        self.build("root", f"{git} {CLONE} deploy/setup", "release", "programs unit_base")
         sh(*self.inside("root"), "/src/build/release/bin/unit_base")
         self.train_without_the_checkout()
 

@@ -112,7 +112,17 @@ TEST_CASE("C5.5 60 MiB through 200 kB/s, cut every 10 s", "[.long]") {
   fixture.proxy->SetRate(200'000);
   fixture.proxy->CutEvery(10 * 200'000);
   const uint64_t before = fixture.proxy->bytes_up();
-  const auto outcome = fixture.port->Upload(update.offer, *update.file, cancel);
+  // The proxy cuts each connection by its own bytes. These options have no
+  // Line, which would open a pool if a busy machine made the link seem long.
+  const TransferOptions options = ServiceFixture::PortOptions().transfer;
+  const auto transport =
+      MakeGrpcTransport(fixture.ProxyAddress(), ChannelKind::kBulk);
+  v1::UpdateKey key;
+  v1::UpdateValue value;
+  EncodeOffer(update.offer, fixture.fake.options().run, &key, &value);
+  const auto outcome = UploadBlob(transport.get(), options,
+                                  &dynamic_cast<CallerIdentity&>(*fixture.port),
+                                  key, value, *update.file, cancel);
   REQUIRE(outcome.ok());
   REQUIRE((fixture.fake.uploaded() == bytes));
   REQUIRE(fixture.proxy->cuts() >= 30);

@@ -7,7 +7,6 @@ namespace diloco {
 namespace {
 
 constexpr absl::Duration kLongLink = absl::Milliseconds(10);
-constexpr uint64_t kLeastInFlight = 768 << 10;  // In a pool.
 // The least that a pool has in flight takes a second at this many bytes/s.
 constexpr double kNarrowLink = 0.5e6;
 // Packet loss delays fewer of the last 16 calls than this.
@@ -16,7 +15,6 @@ constexpr int kLateCallsOfQueue = 3;
 // Shorter waits are scheduling.
 constexpr absl::Duration kWait = absl::Milliseconds(1);
 constexpr absl::Duration kInterval = absl::Milliseconds(500);
-constexpr uint64_t kLeastSample = 64 << 10;
 
 // Of a call, beyond the way's own time.
 constexpr absl::Duration kLate = absl::Milliseconds(100);
@@ -75,19 +73,15 @@ void Line::Start(bool pipelined) {
 }
 
 void Line::Passed(uint64_t bytes, absl::Duration waited) {
-  const bool pooled = connections() > 1;
   MutexLock lock(&mu_);
   const Instant now = clock_->Now();
   passed_at_ = now;
   since_full_ += bytes;
   if (waited < kWait) return;
-  // A few bytes around one retransmission would give a tiny rate, and the next
-  // late call would pace the line at that rate. A pool's bytes pass in bursts.
-  const uint64_t least = pooled && rate_ > 0 ? kLeastInFlight : kLeastSample;
   if (!full_at_.has_value()) {
     full_at_ = now;
     since_full_ = 0;
-  } else if (now - *full_at_ >= kInterval && since_full_ >= least) {
+  } else if (now - *full_at_ >= kInterval) {
     Measure(now);
   }
 }
@@ -166,6 +160,7 @@ size_t Line::NextConnection() {
 }
 
 bool Line::AdmitPart(uint64_t bytes) {
+  constexpr uint64_t kLeastInFlight = 768 << 10;
   const bool pooled = connections() > 1;
   MutexLock lock(&mu_);
   if (pooled && in_flight_ >= std::max(kLeastInFlight, 2 * bytes) &&

@@ -77,8 +77,8 @@ TEST_CASE("the last chunk counts against bulk.max_rate but is not paced") {
   Line line(&clock, &limit);
   line.NoteRoundTrip(absl::Milliseconds(1));
   line.Passed(100, absl::Seconds(1));
-  clock.Advance(absl::Seconds(1000));
-  line.Passed(100'000, absl::Seconds(1));
+  clock.Advance(absl::Seconds(1));
+  line.Passed(100, absl::Seconds(1));
   line.NoteRoundTrip(absl::Seconds(1));
   REQUIRE(line.pace() == Approx(90));
   const auto transport =

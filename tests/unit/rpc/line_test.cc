@@ -51,24 +51,6 @@ TEST_CASE("a line is measured between two waits") {
   REQUIRE(line.bytes_per_second() == Approx(1 * kMega));
 }
 
-TEST_CASE("a retransmission at the end of a part does not throttle the line") {
-  const bool pooled = GENERATE(false, true);
-  ManualClock clock;
-  Line line(&clock, nullptr);
-  for (int i = 0; i < 2; ++i)
-    line.NoteRoundTrip(absl::Milliseconds(pooled ? 100 : 1));
-  line.Start(/*pipelined=*/true);
-  Carry(&clock, &line, 4 * kMega, 0.6);
-  line.Passed(pooled ? 70'000 : 5'000, absl::ZeroDuration());
-  clock.Advance(absl::Seconds(1));
-  line.Passed(0, absl::Seconds(1));
-  line.NoteRoundTrip(absl::Milliseconds(400));
-  CHECK(line.pace() > 3 * kMega);
-  // A line that stays slow is still measured.
-  Carry(&clock, &line, 0.2 * kMega, 10);
-  CHECK(line.bytes_per_second() == Approx(0.2 * kMega));
-}
-
 TEST_CASE("short pipelined streams are measured, and limit the other way") {
   ManualClock clock;
   Line line(&clock, nullptr);
@@ -139,7 +121,7 @@ TEST_CASE("a late answer paces bulk at nine tenths of what was measured") {
   REQUIRE(line.pace() == Approx(0.9 * kMega));
   // A line that has become slower than the pace does.
   clock.Advance(absl::Seconds(10));
-  Carry(&clock, &line, 0.5 * kMega, 2);
+  Carry(&clock, &line, 0.5 * kMega, 1);
   REQUIRE(line.bytes_per_second() == Approx(0.5 * kMega));
   line.NoteRoundTrip(absl::Milliseconds(500));
   REQUIRE(line.pace() == Approx(0.45 * kMega));

@@ -291,9 +291,8 @@ class Downloader {
     const bool requested =
         have_ == bytes_ ||
         IsSmallPooledPart(static_cast<size_t>(options_.down->connections()));
-    const absl::Duration pause =
-        requested ? options_.down->TakeLast(came) : options_.down->Take(came);
-    return transfer_.Pause(pause, &watch);
+    return requested ? transfer_.Pause(options_.down->TakeLast(came), &watch)
+                     : transfer_.Pace(*options_.down, came, &watch);
   }
 
   absl::Status PauseOrGiveUp(const absl::Status& status) {

@@ -297,7 +297,7 @@ class Uploader {
   // False when the caller wants no more.
   bool Pace(uint64_t bytes, TransferWatch& watch) {
     if (options_.up == nullptr) return true;
-    return transfer_.Pause(options_.up->Take(bytes), &watch).ok();
+    return transfer_.Pace(*options_.up, bytes, &watch).ok();
   }
 
   void AdaptChunk(absl::Duration took, uint64_t carried) {

@@ -2,6 +2,9 @@
 
 #include <algorithm>
 #include <cmath>
+#include <utility>
+
+#include "common/base/status_macros.h"
 
 namespace diloco {
 namespace {
@@ -33,6 +36,8 @@ constexpr double kShare = 0.9;
 constexpr double kRaise = 1.25;
 // Of what was measured: the line has become faster, or something else was late.
 constexpr double kUnpaced = 2;
+// How often a pause checks whether the pace still holds.
+constexpr absl::Duration kPauseSlice = absl::Seconds(1);
 
 }  // namespace
 
@@ -42,21 +47,27 @@ Line::Line(Clock* clock, RateLimiter* limit)
 }
 
 void Line::NoteRoundTrip(absl::Duration took) {
+  const bool pooled = connections() > 1;
   MutexLock lock(&mu_);
   round_trips_[next_round_trip_] = took;
   next_round_trip_ = (next_round_trip_ + 1) % round_trips_.size();
-  if (took >= RoundTrip() + kVeryLate && rate_ < kFastLine) {
-    const double usual = kShare * rate_;
+  const bool late = took >= RoundTrip() + kLate;
+  const bool was_late = std::exchange(last_call_late_, late);
+  const double capacity = Capacity();
+  const double usual = kShare * capacity;
+  if (took >= RoundTrip() + kVeryLate && capacity < kFastLine) {
     const double halved = (pace_ > 0 ? std::min(pace_, usual) : usual) / 2;
-    SetPace(std::max(halved, kLeastShare * rate_));
-  } else if (took >= RoundTrip() + kLate) {
-    SetPace(rate_ < kFastLine ? kShare * rate_ : 0);
-  } else if (pace_ > kUnpaced * rate_) {
+    SetPace(std::max(halved, kLeastShare * capacity));
+  } else if (late) {
+    if (was_late || !pooled) SetPace(capacity < kFastLine ? usual : 0);
+  } else if (pace_ > kUnpaced * capacity) {
     SetPace(0);
   } else {
-    SetPace(pace_ == 0 ? 0 : std::max(kRaise * pace_, kShare * rate_));
+    SetPace(pace_ == 0 ? 0 : std::max(kRaise * pace_, usual));
   }
 }
+
+double Line::Capacity() const { return std::max(rate_, previous_rate_ / 2); }
 
 absl::Duration Line::RoundTrip() const {
   return *std::min_element(round_trips_.begin(), round_trips_.end());
@@ -87,6 +98,7 @@ void Line::Passed(uint64_t bytes, absl::Duration waited) {
 }
 
 void Line::Measure(Instant now) {
+  previous_rate_ = rate_;
   rate_ =
       static_cast<double>(since_full_) / absl::ToDoubleSeconds(now - *full_at_);
   full_at_ = now;
@@ -95,7 +107,7 @@ void Line::Measure(Instant now) {
 
 uint64_t Line::Charge(uint64_t bytes) const {
   MutexLock lock(&mu_);
-  const double usual = kShare * rate_;
+  const double usual = kShare * Capacity();
   if (pace_ == 0 || pace_ >= usual) return bytes;
   const double at_usual_pace = static_cast<double>(bytes) * pace_ / usual;
   return std::min(
@@ -103,14 +115,19 @@ uint64_t Line::Charge(uint64_t bytes) const {
                  at_usual_pace, pace_ * absl::ToDoubleSeconds(kLongestDrain))));
 }
 
-absl::Duration Line::Take(uint64_t bytes) {
-  absl::Duration pause = bucket_.Take(Charge(bytes));
-  if (limit_ != nullptr) pause = std::max(pause, limit_->Take(bytes));
-  if (pause > absl::ZeroDuration()) {
+absl::Status Line::Pace(uint64_t bytes,
+                        absl::FunctionRef<absl::Status(absl::Duration)> pause) {
+  const absl::Duration paced = bucket_.Take(Charge(bytes));
+  const absl::Duration limited = TakeLast(bytes);
+  if (std::max(paced, limited) > absl::ZeroDuration()) {
     MutexLock lock(&mu_);
     full_at_.reset();
   }
-  return pause;
+  RETURN_IF_ERROR(pause(limited));
+  for (absl::Duration left = paced - limited;
+       left > absl::ZeroDuration() && pace() > 0; left -= kPauseSlice)
+    RETURN_IF_ERROR(pause(std::min(left, kPauseSlice)));
+  return absl::OkStatus();
 }
 
 absl::Duration Line::TakeLast(uint64_t bytes) {

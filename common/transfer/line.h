@@ -6,7 +6,7 @@
 //   Line up(clock, &limiter);
 //   up.NoteRoundTrip(took);                  // A small call was answered.
 //   up.Start();                              // A stream begins.
-//   Pause(up.Take(bytes)); ...; up.Passed(bytes, waited);
+//   up.Pace(bytes, pause); ...; up.Passed(bytes, waited);
 //   while (streams < up.connections()) ...
 #ifndef COMMON_TRANSFER_LINE_H_
 #define COMMON_TRANSFER_LINE_H_
@@ -15,6 +15,8 @@
 #include <cstdint>
 #include <optional>
 
+#include "absl/functional/function_ref.h"
+#include "absl/status/status.h"
 #include "absl/time/time.h"
 #include "common/base/clock.h"
 #include "common/base/mutex.h"
@@ -34,7 +36,8 @@ class Line {
   // much longer stood in a queue that bulk had filled: from then on bulk has 90
   // % of what was measured, and more after each call that is on time. Each call
   // that is a second late halves the pace, to drain the queue. Lines of 100
-  // Mbit/s and more are not paced.
+  // Mbit/s and more are not paced. In a pool, one slightly late call counts as
+  // a lost packet, and two in a row as a queue.
   void NoteRoundTrip(absl::Duration took);
 
   // A stream begins: nothing is on its way. A `pipelined` one may be too short
@@ -44,8 +47,10 @@ class Line {
   // sending, for data when receiving. What passes between two waits is what the
   // line carries, unless the sender was told to pause in between.
   void Passed(uint64_t bytes, absl::Duration waited);
-  // How long to pause before `bytes` more.
-  absl::Duration Take(uint64_t bytes);
+  // Calls `pause` until `bytes` more may pass, and returns its first error. The
+  // wait ends early if the pace is lifted, but never before the limit allows.
+  absl::Status Pace(uint64_t bytes,
+                    absl::FunctionRef<absl::Status(absl::Duration)> pause);
   // The pause after a download's last `bytes`. No call can queue behind them
   // any more, so only the configured limit applies.
   absl::Duration TakeLast(uint64_t bytes);
@@ -80,6 +85,9 @@ class Line {
  private:
   // What `bytes` cost at the current pace.
   uint64_t Charge(uint64_t bytes) const;
+  // The rate that the pace follows. A sample may consist of a few bytes and a
+  // retransmission, so a steep fall counts only if the next sample confirms it.
+  double Capacity() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   void Measure(Instant now) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   void SetPace(double pace) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   absl::Duration RoundTrip() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
@@ -94,6 +102,8 @@ class Line {
   uint64_t since_full_ ABSL_GUARDED_BY(mu_) = 0;         // Bytes after it.
   Instant passed_at_ ABSL_GUARDED_BY(mu_) = Instant();
   double rate_ ABSL_GUARDED_BY(mu_) = 0;
+  double previous_rate_ ABSL_GUARDED_BY(mu_) = 0;
+  bool last_call_late_ ABSL_GUARDED_BY(mu_) = false;
   double pace_ ABSL_GUARDED_BY(mu_) = 0;
   uint64_t in_flight_ ABSL_GUARDED_BY(mu_) = 0;  // Bytes of admitted parts.
   size_t next_connection_ ABSL_GUARDED_BY(mu_) = 0;

@@ -17,6 +17,7 @@ RateLimiter::RateLimiter(uint64_t bytes_per_second, Clock* clock)
 void RateLimiter::SetRate(uint64_t bytes_per_second) {
   MutexLock lock(&mu_);
   rate_ = static_cast<double>(bytes_per_second);
+  if (rate_ == 0) full_at_ = clock_->Now();
 }
 
 absl::Duration RateLimiter::Take(uint64_t bytes) {

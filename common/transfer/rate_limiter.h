@@ -17,7 +17,7 @@ class RateLimiter {
   // `bytes_per_second` 0: no limit. The bucket holds a quarter of a second.
   RateLimiter(uint64_t bytes_per_second, Clock* clock);
 
-  // From now on.
+  // From now on. Lifting the limit cancels the debt.
   void SetRate(uint64_t bytes_per_second);
 
   // Takes `bytes` from the bucket, which may go into debt, and returns how long

@@ -84,7 +84,7 @@ class StoreTransfer : public Transfer {
     if (up_ && is_last && options().on_sent) options().on_sent();
     if (line_ == nullptr) return !cancelled();
     line_->Passed(bytes, waited);
-    return Pause(line_->Take(bytes)).ok();
+    return Pace(*line_, bytes).ok();
   }
 
   const bool up_;

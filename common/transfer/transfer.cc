@@ -79,6 +79,12 @@ absl::Status Transfer::Pause(absl::Duration time, TransferWatch* watch) const {
              : Cancelled();
 }
 
+absl::Status Transfer::Pace(Line& line, uint64_t bytes,
+                            TransferWatch* watch) const {
+  return line.Pace(bytes,
+                   [&](absl::Duration time) { return Pause(time, watch); });
+}
+
 absl::Status Transfer::PauseAfter(const absl::Status& failure) {
   if (cancelled()) return Cancelled();
   const absl::Duration pause = backoff_.Next(Draw());

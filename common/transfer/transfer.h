@@ -115,6 +115,9 @@ class Transfer {
 
   // Both pauses return CANCELLED as soon as the transfer is cancelled.
   absl::Status Pause(absl::Duration time, TransferWatch* watch = nullptr) const;
+  // Pauses until `line` has room for `bytes` more.
+  absl::Status Pace(Line& line, uint64_t bytes,
+                    TransferWatch* watch = nullptr) const;
   // Logs `failure` and backs off, for longer each time until ResetBackoff.
   absl::Status PauseAfter(const absl::Status& failure);
   void ResetBackoff() { backoff_.Reset(); }

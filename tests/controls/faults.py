@@ -199,7 +199,7 @@ FAULTS = [
           '        return UploadResult{v1::VERDICT_ACCEPTED, ""};',
           "diloco-sim"),
     fault("a late beat does not slow bulk down", "common/transfer/line.cc",
-          "    SetPace(rate_ < kFastLine ? kShare * rate_ : 0);", "    SetPace(0);",
+          "SetPace(capacity < kFastLine ? usual : 0);", "SetPace(0);",
           "unit_rpc"),
     # Who may speak, and what is said twice.
     fault("a coordinator serves callers from its future",

@@ -5,6 +5,7 @@
 #include "common/transfer/blob_download.h"
 #include "tests/component/service/service_fixture.h"
 #include "tests/support/catch.h"
+#include "tests/support/pacing.h"
 #include "tests/support/temp_dir.h"
 
 namespace diloco {
@@ -90,7 +91,7 @@ TEST_CASE("the last chunk counts against bulk.max_rate but is not paced") {
                        served.bytes.size(), served.target, cancel)
               .ok());
   // One second at the limit, less its burst. The pace would ask for eleven.
-  CHECK(line.Take(0) == absl::Milliseconds(750));
+  CHECK(PauseFor(line, 0) == absl::Milliseconds(750));
 }
 
 TEST_CASE("an empty file is a file") {

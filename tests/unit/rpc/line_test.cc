@@ -1,6 +1,7 @@
 #include "common/transfer/line.h"
 
 #include "tests/support/catch.h"
+#include "tests/support/pacing.h"
 
 namespace diloco {
 namespace {
@@ -99,22 +100,22 @@ TEST_CASE("the smallest of the last 16 round trips counts") {
 TEST_CASE("a late answer paces bulk at nine tenths of what was measured") {
   ManualClock clock;
   Line line(&clock, nullptr);
-  line.NoteRoundTrip(absl::Milliseconds(20));
+  line.NoteRoundTrip(absl::Milliseconds(10));
   line.Start();
   Carry(&clock, &line, 1 * kMega, 1);
   REQUIRE(line.pace() == 0);
-  REQUIRE(line.Take(10'000'000) == absl::ZeroDuration());
-  line.NoteRoundTrip(absl::Milliseconds(119));  // Not yet late.
+  REQUIRE(PauseFor(line, 10'000'000) == absl::ZeroDuration());
+  line.NoteRoundTrip(absl::Milliseconds(109));  // Not yet late.
   REQUIRE(line.pace() == 0);
-  line.NoteRoundTrip(absl::Milliseconds(120));
+  line.NoteRoundTrip(absl::Milliseconds(110));
   REQUIRE(line.pace() == Approx(0.9 * kMega));
   REQUIRE(line.MaxPiece() == 45'000);
-  line.Take(900'000);
-  REQUIRE(absl::ToDoubleSeconds(line.Take(900'000)) == Approx(0.75));
+  PauseFor(line, 900'000);
+  REQUIRE(absl::ToDoubleSeconds(PauseFor(line, 900'000)) == Approx(0.75));
   // What passes at the pace says nothing about the line.
   for (int i = 0; i < 20; ++i) {
     Carry(&clock, &line, 0.5 * kMega, 0.1);
-    REQUIRE(line.Take(100'000) > absl::ZeroDuration());
+    REQUIRE(PauseFor(line, 100'000) > absl::ZeroDuration());
   }
   REQUIRE(line.bytes_per_second() == Approx(1 * kMega));
   line.NoteRoundTrip(absl::Milliseconds(500));
@@ -144,11 +145,64 @@ TEST_CASE("each answer that is a second late halves the pace, to an eighth") {
     REQUIRE(line.pace() == Approx(share * kMega));
   }
   // The pause for a large chunk is no longer than at the usual pace.
-  line.Take(9'000'000);
-  REQUIRE(absl::ToDoubleSeconds(line.Take(1)) == Approx(9.75));
+  PauseFor(line, 9'000'000);
+  REQUIRE(absl::ToDoubleSeconds(PauseFor(line, 1)) == Approx(9.75));
   // The queue has drained.
   line.NoteRoundTrip(absl::Milliseconds(20));
   REQUIRE(line.pace() == Approx(0.9 * kMega));
+}
+
+TEST_CASE("a retransmission at the end of a part does not throttle the line") {
+  ManualClock clock;
+  Line line(&clock, nullptr);
+  line.NoteRoundTrip(absl::Milliseconds(100));
+  line.Start(/*pipelined=*/true);
+  Carry(&clock, &line, 4 * kMega, 0.6);
+  clock.Advance(absl::Seconds(1));
+  line.Passed(5'000, absl::Seconds(1));
+  for (int i = 0; i < 2; ++i) line.NoteRoundTrip(absl::Milliseconds(400));
+  CHECK(line.pace() == Approx(1.8 * kMega));
+  // The next sample confirms the fall.
+  Carry(&clock, &line, 0.1 * kMega, 0.5);
+  line.NoteRoundTrip(absl::Milliseconds(400));
+  CHECK(line.pace() == Approx(0.09 * kMega));
+}
+
+TEST_CASE("a pool is paced after two late calls in a row") {
+  ManualClock clock;
+  Line line(&clock, nullptr);
+  Carry(&clock, &line, 4 * kMega, 1);
+  for (const int took : {100, 100, 400, 100, 400}) {
+    line.NoteRoundTrip(absl::Milliseconds(took));
+    CHECK(line.pace() == 0);
+  }
+  line.NoteRoundTrip(absl::Milliseconds(400));
+  CHECK(line.pace() == Approx(3.6 * kMega));
+}
+
+TEST_CASE("a pause ends with the pace, but not before bulk.max_rate allows") {
+  const uint64_t max_rate = GENERATE(0, 10'000);
+  ManualClock clock;
+  RateLimiter limit(max_rate, &clock);
+  Line line(&clock, &limit);
+  line.NoteRoundTrip(absl::Milliseconds(1));
+  Carry(&clock, &line, 100, 2);  // Almost an outage.
+  line.NoteRoundTrip(absl::Milliseconds(500));
+  PauseFor(line, 1'000'000);
+  REQUIRE(PauseFor(line, 0) > absl::Hours(3));
+  const Instant start = clock.Now();
+  const auto pause_while_calls_are_on_time = [&](absl::Duration time) {
+    clock.Advance(time);
+    line.NoteRoundTrip(absl::Milliseconds(1));
+    return absl::OkStatus();
+  };
+  REQUIRE(line.Pace(0, pause_while_calls_are_on_time).ok());
+  CHECK(absl::ToDoubleSeconds(clock.Now() - start) ==
+        Approx(max_rate == 0 ? 4 : 103.75));
+  // The next pace starts without the old debt.
+  line.NoteRoundTrip(absl::Milliseconds(500));
+  REQUIRE(line.pace() > 0);
+  CHECK(PauseFor(line, 0) == absl::ZeroDuration());
 }
 
 TEST_CASE("a fast line is not paced, and bulk.max_rate holds besides") {
@@ -160,8 +214,8 @@ TEST_CASE("a fast line is not paced, and bulk.max_rate holds besides") {
   Carry(&clock, &line, 50 * kMega, 1);
   line.NoteRoundTrip(absl::Seconds(1));
   REQUIRE(line.pace() == 0);
-  line.Take(1'000'000);
-  REQUIRE(absl::ToDoubleSeconds(line.Take(1)) == Approx(0.75));
+  PauseFor(line, 1'000'000);
+  REQUIRE(absl::ToDoubleSeconds(PauseFor(line, 1)) == Approx(0.75));
 }
 
 }  // namespace

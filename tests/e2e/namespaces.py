@@ -236,3 +236,13 @@ class Network:
                 f" action mirred egress redirect dev {device}"
             )
         self.router.sh(f"tc qdisc add dev {device} {queue}")
+
+    def narrow_downloads(self, host, bits_per_second, queue_seconds):
+        """Limits what a host receives. IPv4 packets under 1,024 bytes skip the queue."""
+        port, limit = host.port, int(bits_per_second / 8 * queue_seconds)
+        self.router.sh(
+            f"tc qdisc add dev {port} root handle 1: htb default 1;"
+            f"tc class add dev {port} parent 1: classid 1:1 htb rate 1gbit quantum 1514;"
+            f"tc qdisc add dev {port} parent 1:1 tbf rate {bits_per_second} burst 4k limit {limit};"
+            f"tc filter add dev {port} parent 1: protocol ip u32 match u16 0 0xfc00 at 2 flowid 1:"
+        )

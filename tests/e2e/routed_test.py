@@ -154,7 +154,8 @@ class DeepQueues(unittest.TestCase):
         model = {"layers": 4, "hidden": 128, "ffn": 384}
         with RoutedRun(change=first_run.settings({"model": model})) as run:
             site = run.network.add_host("site", round_trip_ms=200)
-            run.network.narrow(site, False, 250_000, 2)
+            # A heartbeat that the full queue dropped would interrupt the downloads too.
+            run.network.narrow_downloads(site, 250_000, 2)
             run.lead()
             worker = run.work(0, site, change={"bulk": {"max_rate": "none"}})
             run.wait_log(worker, "has the global model")

@@ -119,6 +119,7 @@ class Downloader {
   struct Range {
     uint64_t end = 0;
     std::unique_ptr<RangeStream> stream;
+    bool paced = false;
   };
 
   // Appends what comes until the file is whole or a stream fails.
@@ -151,6 +152,10 @@ class Downloader {
         asked += size;
       }
       if (options_.down != nullptr) options_.down->SetUsed(connections);
+      // A pause holds back the next request, or the rest of a lone range. Any
+      // other would leave the link idle for bytes that have already arrived.
+      ranges.front().paced = ranges.size() <= plan.at_once &&
+                             (asked < bytes_ || plan.at_once == 1);
       status = ReceiveRange(ranges.front(), watch);
       ranges.pop_front();
     }
@@ -165,11 +170,6 @@ class Downloader {
     return status;
   }
 
-  bool IsSmallPooledPart(size_t connections) const {
-    return options_.beside_upload && connections > 1 &&
-           bytes_ <= connections * options_.min_chunk_bytes;
-  }
-
   struct RangePlan {
     size_t at_once = 0;
     uint64_t bytes = 0;
@@ -178,7 +178,8 @@ class Downloader {
   RangePlan PlanRanges(size_t connections, uint64_t received) const {
     if (options_.down == nullptr) return {1, bytes_};
     // Each connection starts slowly after a pause, so all of them take a share.
-    if (IsSmallPooledPart(connections))
+    if (options_.beside_upload && connections > 1 &&
+        bytes_ <= connections * options_.min_chunk_bytes)
       return {connections,
               std::max(kFirstFlightBytes, bytes_ / connections + 1)};
     const std::optional<uint64_t> window =
@@ -248,7 +249,7 @@ class Downloader {
         options_.down->Passed(chunk->data().size(),
                               options_.clock->Now() - start);
       }
-      RETURN_IF_ERROR(Append(*chunk, range.end, watch));
+      RETURN_IF_ERROR(Append(*chunk, range, watch));
     }
     RETURN_IF_ERROR(range.stream->Finish());
     if (have_ == range.end) return absl::OkStatus();
@@ -256,7 +257,7 @@ class Downloader {
         absl::StrCat("the stream ended at ", have_, " of ", bytes_, " bytes"));
   }
 
-  absl::Status Append(v1::ReadChunk& chunk, uint64_t end,
+  absl::Status Append(v1::ReadChunk& chunk, const Range& range,
                       TransferWatch& watch) {
     const uint64_t came = chunk.data().size();
     if (Crc32c(chunk.data()) != chunk.crc32c()) {
@@ -273,7 +274,7 @@ class Downloader {
                                                 chunk.total_bytes(),
                                                 " bytes, expected ", bytes_));
     }
-    if (chunk.offset() != have_ || chunk.data().size() > end - have_) {
+    if (chunk.offset() != have_ || chunk.data().size() > range.end - have_) {
       return absl::OutOfRangeError(absl::StrCat(
           "a chunk of ", chunk.data().size(), " bytes at offset ",
           chunk.offset(), " came, expected offset ", have_, " of ", bytes_));
@@ -287,12 +288,9 @@ class Downloader {
     have_ += chunk.data().size();
     transfer_.ShowProgress(have_);
     if (options_.down == nullptr) return absl::OkStatus();
-    // A pause cannot hold back what has all been requested.
-    const bool requested =
-        have_ == bytes_ ||
-        IsSmallPooledPart(static_cast<size_t>(options_.down->connections()));
-    return requested ? transfer_.Pause(options_.down->TakeLast(came), &watch)
-                     : transfer_.Pace(*options_.down, came, &watch);
+    if (range.paced && have_ < bytes_)
+      return transfer_.Pace(*options_.down, came, &watch);
+    return transfer_.Pause(options_.down->TakeLast(came), &watch);
   }
 
   absl::Status PauseOrGiveUp(const absl::Status& status) {

@@ -94,6 +94,32 @@ TEST_CASE("the last chunk counts against bulk.max_rate but is not paced") {
   CHECK(PauseFor(line, 0) == absl::Milliseconds(750));
 }
 
+TEST_CASE("a pooled download does not pause once all of it is requested") {
+  ServiceFixture fixture;
+  const auto joined = fixture.Join();
+  REQUIRE(joined.ok());
+  TempDir dir;
+  const Served served(&fixture.fake, dir, SampleBytes(kMebi));
+  ManualClock clock;
+  Line line(&clock, nullptr);
+  line.Passed(0, absl::Seconds(1));
+  clock.Advance(absl::Seconds(1));
+  line.Passed(2 * kMebi, absl::Seconds(1));
+  for (const int took : {100, 400, 400})
+    line.NoteRoundTrip(absl::Milliseconds(took));
+  REQUIRE(line.connections() == kMaxConnections);
+  REQUIRE(line.pace() > 0);
+  const auto transport =
+      MakeGrpcTransport(fixture.ProxyAddress(), ChannelKind::kBulk);
+  TransferOptions options;
+  options.down = &line;
+  const CancelFlag cancel{false};
+  REQUIRE(DownloadBlob(transport.get(), options, joined->session, served.digest,
+                       served.bytes.size(), served.target, cancel)
+              .ok());
+  CHECK(PauseFor(line, 0) == absl::ZeroDuration());
+}
+
 TEST_CASE("an empty file is a file") {
   ServiceFixture fixture;
   REQUIRE(fixture.Join().ok());

@@ -113,7 +113,7 @@ class Transfer {
   void Count(uint64_t sent, uint64_t received) const;
   void ShowProgress(uint64_t bytes);
 
-  // Both pauses return CANCELLED as soon as the transfer is cancelled.
+  // All pauses return CANCELLED as soon as the transfer is cancelled.
   absl::Status Pause(absl::Duration time, TransferWatch* watch = nullptr) const;
   // Pauses until `line` has room for `bytes` more.
   absl::Status Pace(Line& line, uint64_t bytes,

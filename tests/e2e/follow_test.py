@@ -27,7 +27,9 @@ WANDB_HEADER = struct.Struct("<4xHB")
 
 def evaluated_run(rounds):
     evaluation = {"shard": f"{harness.data_dir()}/valid.bin", "every": "1 round"}
-    return harness.Cluster(1, rounds, change={"eval": evaluation, "keep": {"last": 1000}})
+    # Until its next snapshots, a run can roll back to any version, however far it has come.
+    change = {"eval": evaluation, "state": {"image_every": 1_000_000}}
+    return harness.Cluster(1, rounds, change=change)
 
 
 def follow(cluster, run="state", env=None):
@@ -104,7 +106,7 @@ class Follow(unittest.TestCase):
             cluster.wait_log(follower, "appending to")
             self.assertEqual(follow(cluster).wait(), 1)
             cluster.start_worker(0)
-            cluster.wait_version(5)
+            cluster.wait_version(20)
             cluster.workers[0].terminate()
             cluster.coordinator.terminate()
             board.wait_until_current()

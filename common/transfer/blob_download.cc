@@ -182,8 +182,9 @@ class Downloader {
         bytes_ <= connections * options_.min_chunk_bytes)
       return {connections,
               std::max(kFirstFlightBytes, bytes_ / connections + 1)};
-    const std::optional<uint64_t> window =
+    std::optional<uint64_t> window =
         options_.beside_upload ? options_.up->OppositeWindow() : std::nullopt;
+    if (!window && connections == 1) window = options_.down->NarrowWindow();
     size_t wanted =
         connections == 1 && !window ? 1 : connections * kRangesPerConnection;
     if (options_.beside_upload) wanted = std::min(wanted, kRangesOfPart);

@@ -152,6 +152,16 @@ std::optional<uint64_t> Line::OppositeWindow() const {
                                absl::ToDoubleSeconds(RoundTrip() + kQueue));
 }
 
+std::optional<uint64_t> Line::NarrowWindow() const {
+  MutexLock lock(&mu_);
+  if (rate_ == 0 || Capacity() >= kNarrowLink ||
+      RoundTrip() == absl::InfiniteDuration())
+    return std::nullopt;
+  // One of two ranges arrives while the next is requested.
+  return static_cast<uint64_t>(
+      Capacity() * absl::ToDoubleSeconds(2 * RoundTrip() + kVeryLate / 2));
+}
+
 int Line::connections() const {
   MutexLock lock(&mu_);
   const absl::Duration least = RoundTrip();

@@ -62,6 +62,9 @@ class Line {
   // way, or nothing if this direction is idle or fast. More would form a queue,
   // in which the acknowledgements of this direction would wait.
   std::optional<uint64_t> OppositeWindow() const;
+  // Returns how many bytes a download may request ahead on a narrow line, where
+  // one full chunk would fill the queue for seconds. Nothing on other lines.
+  std::optional<uint64_t> NarrowWindow() const;
 
   // Returns the size of the pool. On a long link, packet loss or its window
   // limits each connection, so the pool has kMaxConnections. It has one on a

@@ -205,6 +205,17 @@ TEST_CASE("a pause ends with the pace, but not before bulk.max_rate allows") {
   CHECK(PauseFor(line, 0) == absl::ZeroDuration());
 }
 
+TEST_CASE("a download requests little ahead only on a narrow line") {
+  ManualClock clock;
+  Line line(&clock, nullptr);
+  line.NoteRoundTrip(absl::Milliseconds(250));
+  CHECK_FALSE(line.NarrowWindow().has_value());
+  Carry(&clock, &line, 0.1 * kMega, 1);
+  CHECK(line.NarrowWindow() == 100'000);
+  Carry(&clock, &line, 1 * kMega, 1);
+  CHECK_FALSE(line.NarrowWindow().has_value());
+}
+
 TEST_CASE("a fast line is not paced, and bulk.max_rate holds besides") {
   ManualClock clock;
   RateLimiter limit(1'000'000, &clock);

@@ -224,6 +224,7 @@ class RandomRestarts(unittest.TestCase):
             for _ in range(3):
                 before, setup = setup, changed(setup, dice)
                 steps, state, said = start(run, setup, "broken")
+                self.assertEqual(len(steps), setup.steps, (setup, said))
                 if setup.is_sharded and setup.ranks != before.ranks:
                     self.take_warning(said, "starts without its state.*number of ranks")
                     warm_since = setup.first_step
@@ -241,7 +242,7 @@ class RandomRestarts(unittest.TestCase):
                 if again := done % ROWS % (setup.batch_size * setup.ranks):
                     self.take_warning(said, f"so {again} of them are repeated")
                     done -= again
-                self.assertEqual((said, len(steps)), ([], setup.steps), setup)
+                self.assertEqual(said, [], setup)
                 for samples in steps:
                     self.assertCountEqual(samples, order[done : done + len(samples)], setup)
                     done += len(samples)

@@ -1,7 +1,10 @@
 """The callback for Hugging Face's Trainer."""
 
+import sys
+import threading
 import unittest
 from typing import Any
+from unittest import mock
 
 import torch
 from support import INTERVAL, TOKENS, Run, children
@@ -79,6 +82,33 @@ class Callback(unittest.TestCase):
         self.addCleanup(first.joins.worker.__exit__, KeyboardInterrupt)
         self.cluster.wait(lambda: children() <= others, "the bridge ends")
         self.assertEqual(self.cluster.folded(), 0)
+
+    def test_a_loader_that_yields_while_the_watchdog_looks_does_not_end_training(self):
+        run, others, looks = self.cluster, children(), []
+        threads = set(threading.enumerate())
+
+        def loader():
+            yield sys._current_frames()
+
+        class Race(TrainerCallback):
+            def on_train_begin(self, args, state, control, **_):
+                batches = loader()
+                frames = next(batches)
+
+                def look():
+                    thread = threading.current_thread()
+                    if thread.name == "diloco-watchdog" and thread not in threads:
+                        looks.append(thread)
+                    return frames
+
+                with mock.patch("sys._current_frames", look):
+                    run.wait(lambda: len(looks) > 1 or children() <= others, "the watchdog decides")
+
+        raced = trainer(run)
+        raced.add_callback(Race())
+        raced.train()
+        self.assertEqual(raced.model.rows, self.plain.model.rows)
+        self.assertTrue(raced.joins.worker.finished)
 
     def test_the_decay_ends_with_the_run_and_the_warm_up_keeps_its_steps(self):
         endless = trainer(self.cluster, max_steps=1_000_000)

@@ -33,7 +33,7 @@ from ._shards import Shards, overwrite
 from ._streams import Streams
 from ._tensors import Exclude, listed_names, reshard
 from ._tokens import Tokens
-from ._watchdog import Watchdog
+from ._watchdog import Watchdog, notify
 
 _TINY_LOSS = 1e-30  # Stands for a loss of 0, which the run takes for none at all.
 
@@ -509,6 +509,7 @@ class Session:
                 self.running = False
                 watchdog.close()
                 bridge.hang_up()
+                notify("training was interrupted, so this worker leaves the run")
 
         watchdog = self._watchdog = Watchdog(lambda: bridge.status, leave_if_abandoned)
         return bridge

@@ -6,6 +6,7 @@ import sys
 import threading
 import traceback
 from collections.abc import Callable
+from types import CodeType
 from typing import Any
 
 from transformers import TrainerCallback, TrainerControl, TrainerState, TrainingArguments
@@ -24,6 +25,9 @@ from ._worker import Worker
 
 # The run has these figures already, or they describe only the Trainer's speed.
 _OWN_LOGS = re.compile(r"^(loss|learning_rate|epoch)$|_(runtime|time|per_second)$")
+
+# A thread's outermost function at a prompt's next statement, and while Python waits to exit.
+_LATER_ROOTS = ("<module>", "_shutdown")
 
 
 class DilocoCallback(TrainerCallback):
@@ -248,10 +252,17 @@ def _has_returned(function: str) -> Callable[[], bool]:
     """
     thread = threading.get_ident()
 
-    def is_inside(top: Any) -> bool:
-        frames = traceback.walk_stack(top) if top else ()
-        return any(frame.f_code.co_name == function for frame, _ in frames)
+    def stack() -> list[CodeType]:
+        top = sys._current_frames().get(thread)
+        return [frame.f_code for frame, _ in traceback.walk_stack(top)] if top else []
 
-    if not is_inside(inspect.currentframe()):
+    def is_inside(codes: list[CodeType]) -> bool:
+        return any(code.co_name == function for code in codes)
+
+    def is_whole(codes: list[CodeType]) -> bool:
+        """A generator that yields during the walk loses its callers, and a greenlet has none."""
+        return not codes or codes[-1] is first[-1] or codes[-1].co_name in _LATER_ROOTS
+
+    if not is_inside(first := stack()):
         return lambda: False
-    return lambda: not is_inside(sys._current_frames().get(thread))
+    return lambda: is_whole(codes := stack()) and not is_inside(codes)

@@ -99,7 +99,7 @@ class Callback(unittest.TestCase):
                     thread = threading.current_thread()
                     if thread.name == "diloco-watchdog" and thread not in threads:
                         looks.append(thread)
-                    return frames
+                    return dict(frames)
 
                 with mock.patch("sys._current_frames", look):
                     run.wait(lambda: len(looks) > 1 or children() <= others, "the watchdog decides")

@@ -2,11 +2,11 @@
 
 import contextlib
 import socket
-import sys
 import threading
 import time
-import traceback
 from collections.abc import Iterator
+
+from ._stack import frames_of
 
 _TICK_SECONDS = 0.2
 
@@ -59,8 +59,8 @@ class Activity:
             return True
         if self._used[0] - thread > _THREAD_SECONDS or self._used[1] - process > _PROCESS_SECONDS:
             return True
-        frames = traceback.walk_stack(sys._current_frames().get(self._thread))
-        return any(frame.f_globals.get("__name__") == "subprocess" for frame, _ in frames)
+        frames = frames_of(self._thread)
+        return any(frame.f_globals.get("__name__") == "subprocess" for frame in frames)
 
 
 def answer_pulses(link: socket.socket, activity: Activity) -> tuple[float, bool]:

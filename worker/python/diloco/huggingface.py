@@ -2,7 +2,6 @@
 
 import inspect
 import re
-import sys
 import threading
 import traceback
 from collections.abc import Callable
@@ -21,6 +20,7 @@ from ._frameworks import replaced
 from ._loader import Loader
 from ._repeats import FURTHER_PASS
 from ._scheduler import RunScheduler
+from ._stack import frames_of
 from ._worker import Worker
 
 # The run has these figures already, or they describe only the Trainer's speed.
@@ -253,8 +253,7 @@ def _has_returned(function: str) -> Callable[[], bool]:
     thread = threading.get_ident()
 
     def stack() -> list[CodeType]:
-        top = sys._current_frames().get(thread)
-        return [frame.f_code for frame, _ in traceback.walk_stack(top)] if top else []
+        return [frame.f_code for frame in frames_of(thread)]
 
     def is_inside(codes: list[CodeType]) -> bool:
         return any(code.co_name == function for code in codes)

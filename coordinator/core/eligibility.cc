@@ -81,7 +81,9 @@ std::optional<Eligibility::Cause> CauseToSkip(const RoundContext& round,
                                               const WorkerState& worker) {
   using Cause = Eligibility::Cause;
   if (worker.membership == Membership::kLost) return Cause::kLost;
-  if (worker.draining) return Cause::kDraining;
+  // A draining worker needs one more lease to submit its overlapped steps.
+  if (worker.draining && round.of().WindowOf(name).overlapped_steps == 0)
+    return Cause::kDraining;
   if (IsSuspect(round.policy, round.soft, name, round.now))
     return Cause::kSuspect;
   if (HasOnlyDroppedFiles(round.policy, worker)) return Cause::kNoShare;

@@ -432,7 +432,11 @@ absl::Status EvolveRound(State& state, const RoundClosed& fact) {
   for (const auto& [name, lease] : open.leases) {
     const bool delivered =
         open.committed.count(name) != 0 || open.refused.count(name) != 0;
-    fragment->windows[name].carried_tokens = delivered ? 0 : lease.tokens;
+    WindowState& window = fragment->windows[name];
+    window.carried_tokens = delivered ? 0 : lease.tokens;
+    window.overlapped_steps = lease.overlap;
+    window.overlapped_tokens =
+        (lease.tokens - lease.carried_tokens) / lease.steps * lease.overlap;
   }
   const bool later_part = IsLaterPart(state, fact.fragment);
   if (!later_part) Remember(*fragment, fact);

@@ -31,7 +31,7 @@ struct Lease {
   std::string worker;
   uint32_t steps = 0;
   uint64_t tokens = 0;          // Those of its steps and the carried ones.
-  uint64_t carried_tokens = 0;  // Part of `tokens`, from rounds it missed.
+  uint64_t carried_tokens = 0;  // Part of `tokens`, from earlier rounds.
   double progress = 0;          // Of the run when the window starts, 0 to 1.
   double progress_step = 0;     // Added per inner step.
   // The window ends with so many steps, those carried into it included, also

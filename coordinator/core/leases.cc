@@ -5,9 +5,19 @@
 #include "common/model/fragments.h"
 #include "common/protocol/progress.h"
 #include "coordinator/core/overlap.h"
+#include "coordinator/core/parts.h"
 
 namespace diloco {
 namespace {
+
+// Returns the tokens of the worker's last overlap that the lease's steps do not
+// cover, because they are fewer or smaller.
+uint64_t OverlapBeyond(const RoundContext& round, const Lease& lease) {
+  const WindowState window = round.of().WindowOf(lease.worker);
+  const uint64_t covered = std::min(lease.steps, window.overlapped_steps) *
+                           round.policy.batch_tokens;
+  return window.overlapped_tokens - std::min(window.overlapped_tokens, covered);
+}
 
 // A lease allows for the part in which its worker carries the most, but the run
 // counts the mean over the parts.
@@ -16,7 +26,8 @@ uint64_t TokensOfLease(const RoundContext& round, const Lease& lease) {
   uint64_t carried = 0;
   for (const FragmentState& part : round.parts())
     carried += std::min(lease.carried_tokens,
-                        part.WindowOf(lease.worker).carried_tokens);
+                        part.WindowOf(lease.worker).carried_tokens +
+                            OverlapBeyond(round, lease));
   return lease.tokens - lease.carried_tokens + carried / round.state.parts;
 }
 
@@ -53,6 +64,7 @@ Lease LeaseOf(const RoundContext& round, const Assignment& assignment) {
         std::min(lease.carried_tokens,
                  per_step * (uint64_t{lease.window_steps} + assignment.held));
   }
+  lease.carried_tokens += OverlapBeyond(round, lease);
   lease.tokens = lease.steps * per_step + lease.carried_tokens;
   return lease;
 }
@@ -82,6 +94,7 @@ void SetProgress(const RoundContext& round, uint64_t expected, uint32_t steps,
        round.of().WindowOf(lease.worker).progress_reached});
   lease.progress =
       std::min(ProgressAt(round, round.policy.train_tokens), reached);
+  steps = std::max(steps, round.of().WindowOf(lease.worker).overlapped_steps);
   lease.progress_step =
       std::max(0.0, ProgressAt(round, expected) - lease.progress) / steps;
 }
@@ -128,6 +141,12 @@ bool StopsWith(const RoundContext& round, uint64_t number) {
   return stop && number >= *stop + ahead;
 }
 
+bool IsStopping(const State& state) {
+  return std::ranges::any_of(state.fragments, [&](const FragmentState& of) {
+    return of.last_round >= state.stop_after_round.value_or(UINT64_MAX);
+  });
+}
+
 bool IsLastRound(const RoundContext& round) {
   return StopsWith(round, round.open().round) ||
          TokensExpected(round) >= round.policy.train_tokens;
@@ -135,7 +154,8 @@ bool IsLastRound(const RoundContext& round) {
 
 bool RoundsOver(const RoundContext& round) {
   return round.state.finished || TokensLeft(round) == 0 ||
-         StopsWith(round, round.last_round());
+         StopsWith(round, round.last_round()) ||
+         (IsStopping(round.state) && ActiveWorkers(round.state) == 0);
 }
 
 bool AllRoundsDone(RoundContext round) {

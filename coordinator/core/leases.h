@@ -33,6 +33,9 @@ uint64_t TokensLeft(const RoundContext& round);
 
 // Returns whether `dilococtl stop` ends the fragment with round `number`.
 bool StopsWith(const RoundContext& round, uint64_t number);
+// Returns whether the round after which the run stops has opened. From then on,
+// the run waits for no new worker.
+bool IsStopping(const State& state);
 // Returns whether the open round is expected to be the fragment's last.
 bool IsLastRound(const RoundContext& round);
 // Returns whether the fragment opens no more rounds.

@@ -77,6 +77,7 @@ void AssignOverlap(const RoundContext& round, uint64_t tokens_left,
       IntervalOfRound(round.policy, round.last_round() + (is_open ? 1 : 2)),
       tokens_left / workers / std::max<uint64_t>(1, round.policy.batch_tokens));
   for (Lease& lease : leases) {
+    if (round.state.workers.at(lease.worker).draining) continue;
     // The next lease, which may be the run's short last one, keeps a step.
     const auto steps = static_cast<double>(
         std::clamp<uint64_t>(next_steps, 1, std::max(1U, lease.steps)));

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "coordinator/core/eligibility.h"
+#include "coordinator/core/leases.h"
 #include "coordinator/core/quorum.h"
 #include "coordinator/core/screen.h"
 #include "coordinator/core/stuck_workers.h"
@@ -54,9 +55,11 @@ RoundVerdict JudgeShortRound(const RoundContext& round, bool past_deadline) {
 
   if (!awaits && !joiners.empty()) return {kExtend, kOnlyJoinersLeft, joiners};
   if (!expects && rejected_waits && empty) return {kVoid, kAllRejected};
+  const bool folds = round.rules.short_round == ShortRound::kFold;
+  if (!expects && IsStopping(state))
+    return {folds ? kAggregate : kVoid, kStopped};
   if (!past_deadline) return {kWait};
-  if (round.rules.short_round == ShortRound::kFold)
-    return {kAggregate, kTooFewAtDeadline};
+  if (folds) return {kAggregate, kTooFewAtDeadline};
   if (round.rules.short_round == ShortRound::kVoid)
     return {kVoid, kTooFewAtDeadline};
   // With several fragments, the expected workers may be waiting for another

@@ -32,6 +32,7 @@ struct RoundVerdict {
     kAllRejected,
     kRejectedWorkerWaits,  // A rejected worker can train only in a new round.
     kTooFewAtDeadline,
+    kStopped,  // The run is stopping, and nobody can still submit.
     kScripted,
   };
   Action action = Action::kWait;

@@ -272,6 +272,8 @@ std::string VerdictText(const RoundContext& round,
              (verdict.action == RoundVerdict::Action::kExtend
                   ? ExtensionText(round, verdict.joiners)
                   : "");
+    case Cause::kStopped:
+      return too_few + ", and the run is stopping";
     case Cause::kScripted:
       return "as recorded";
   }

@@ -507,7 +507,10 @@ struct Apply {
     for (FragmentState& fragment : state.fragments) {
       fragment.withdrawn.erase(name);
       const auto window = fragment.windows.find(name);
-      if (window != fragment.windows.end()) window->second.carried_tokens = 0;
+      if (window != fragment.windows.end()) {
+        window->second.carried_tokens = 0;
+        window->second.overlapped_tokens = window->second.overlapped_steps = 0;
+      }
       if (!fragment.open.has_value() ||
           fragment.open->committed.count(name) != 0) {
         continue;

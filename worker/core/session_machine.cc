@@ -37,6 +37,12 @@ bool HasUnsent(const HeldFragment& held) {
   return held.window.steps > 0 && !held.window.delivered;
 }
 
+// With a fixed number of overlapped steps, the merge overwrites them instead.
+bool KeepsOverlap(const LocalState& local, const SyncRules& rules) {
+  return rules.overlap == 0 && !rules.slip &&
+         (rules.whole_rounds || local.fragments.size() == 1);
+}
+
 // How many steps are trained before the result of the window is there.
 uint32_t StepsAhead(const HeldFragment& held, const SyncRules& rules) {
   if (held.window.last) return 0;
@@ -314,6 +320,24 @@ bool EvalIsDue(const LocalState& local, const ViewInput::Eval& eval) {
 
 }  // namespace
 
+bool HoldsOverlappedSteps(const LocalState& local, const SyncRules& rules) {
+  return KeepsOverlap(local, rules) &&
+         std::ranges::any_of(local.fragments, [](const HeldFragment& held) {
+           return (held.ahead.steps > 0 && !held.refused) ||
+                  (held.window.round == 0 && held.window.steps_done > 0);
+         });
+}
+
+uint32_t UnsubmittedSteps(const LocalState& local, const SyncRules& rules) {
+  uint32_t most = 0;
+  for (const HeldFragment& held : local.fragments) {
+    const bool kept = KeepsOverlap(local, rules) && !held.refused;
+    most = std::max(most, (held.window.delivered ? 0 : held.window.steps) +
+                              (kept ? held.ahead.steps : 0));
+  }
+  return most;
+}
+
 bool AwaitsResult(const HeldFragment& fragment, uint64_t version) {
   return fragment.window.delivered && version <= fragment.window.base_version;
 }
@@ -485,10 +509,32 @@ Action NextOfAll(const LocalState& local, const ViewInput& view,
   return action;
 }
 
+// A worker that leaves ends its overlap early, merges the result as usual, and
+// begins the next lease, under which NextOfLeaving submits the steps.
+Action NextOfLeavingInOverlap(LocalState local, ViewInput view,
+                              const SyncRules& rules) {
+  for (HeldFragment& held : local.fragments) held.window.overlap = 0;
+  view.leaving = Leaving::kNo;
+  view.evals.clear();
+  Action action = NextOfAll(local, view, rules);
+  if (action.kind == Kind::kStep) action.kind = Kind::kWait;
+  const bool may_submit =
+      view.phase == RunPhase::kRunning ||
+      std::ranges::any_of(view.fragments, [](const ViewInput::Fragment& seen) {
+        return seen.lease.has_value() && !seen.lease->delivered;
+      });
+  if (action.kind == Kind::kPull || !may_submit)
+    return {.kind = Kind::kLeave, .reason = ""};
+  return action;
+}
+
 }  // namespace
 
 Action NextAction(const LocalState& local, const ViewInput& view,
                   const SyncRules& rules) {
+  if (view.leaving != Leaving::kNo && view.phase != RunPhase::kFinished &&
+      HoldsOverlappedSteps(local, rules))
+    return NextOfLeavingInOverlap(local, view, rules);
   Action action = NextOfAll(local, view, rules);
   if (action.kind != Kind::kStep || view.has_data) return action;
   action = Action{};

@@ -148,6 +148,12 @@ struct Action {
 Action NextAction(const LocalState& local, const ViewInput& view,
                   const SyncRules& rules);
 
+// Returns whether the worker has overlapped steps that no lease covers yet. To
+// submit them, a worker that leaves still needs its round's result.
+bool HoldsOverlappedSteps(const LocalState& local, const SyncRules& rules);
+// Returns the most steps that any fragment has yet to submit.
+uint32_t UnsubmittedSteps(const LocalState& local, const SyncRules& rules);
+
 // Its update, of an older base, is in a round that has no result yet: `version`
 // is what that round began with. It may still look undelivered in a view, and a
 // window begun anew would be another one under the same key.

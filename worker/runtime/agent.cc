@@ -321,7 +321,9 @@ absl::Status Agent::CollectJobs(const RunView& view, Leaving leaving) {
     RETURN_IF_ERROR(inbox_.CollectJob(i, leaving));
   }
   for (const WithdrawnPart& part : view.withdrawn) outbox_.TakeBack(part);
-  if (leaving == Leaving::kNo) inbox_.StartJobs(view);
+  const bool overlaps = HoldsOverlappedSteps(s_.local, Rules());
+  s_.link->SetHeld(UnsubmittedSteps(s_.local, Rules()), overlaps);
+  if (leaving == Leaving::kNo || overlaps) inbox_.StartJobs(view);
   return absl::OkStatus();
 }
 
@@ -542,6 +544,8 @@ std::optional<Leaving> Agent::LookWhetherToLeave(
                      << " window_step=" << s_.progress.window_step
                      << " drain_timeout="
                      << absl::FormatDuration(s_.options.drain_timeout);
+    // The wait for the round's result may leave no time for a checkpoint.
+    if (HoldsOverlappedSteps(s_.local, Rules())) checkpoints_.Request();
     // Whether there is anybody to hand it in to: a part of a window that is
     // taken can only be handed in, a window that is left alone goes on.
     s_.Report("draining");
@@ -604,6 +608,19 @@ void Agent::TellWhatIsKept() {
                       " steps of round ", window.round,
                       ": the next start resumes from the newest one");
     }
+  }
+  if (const uint32_t steps = UnsubmittedSteps(s_.local, Rules())) {
+    const bool late =
+        s_.options.clock->Now() >= s_.link->hand_in_by().value_or(Instant());
+    DILOCO_LOG(WARNING)
+        << steps << " steps were not submitted, because "
+        << (s_.link->away() ? "the coordinator does not answer"
+            : late          ? "drain_timeout was too short"
+                            : "no open round could take them")
+        << "; they count only if this worker resumes from its scratch "
+           "directory worker="
+        << s_.options.worker;
+    if (kept.empty()) return;
   }
   if (kept.empty()) kept = "nothing is left to submit";
   DILOCO_LOG(INFO) << kept << " worker=" << s_.options.worker

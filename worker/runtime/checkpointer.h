@@ -50,6 +50,7 @@ class Checkpointer {
   bool MaySave() const;
   // Starts a checkpoint if one is due or was asked for.
   absl::Status SaveIfDue();
+  void Request() { asked_ = true; }
   // Waits for a checkpoint that is being written, and returns whether the
   // newest one includes all steps.
   bool IsSaved();

@@ -225,14 +225,20 @@ absl::Status InnerSteps::TrainStep(const RunView& view) {
     if (one.fragment == at_work && one.round == window.round) lease = &one;
   }
   const uint32_t steps = lease == nullptr ? 0 : lease->steps;
-  if (now - last_log_ >= s_.options.log_every || window.steps_done == steps) {
+  const uint32_t ahead =
+      window.overlap > 0 ? s_.local.fragments[at_work].ahead.steps : 0;
+  if (now - last_log_ >= s_.options.log_every ||
+      (ahead == 0 && window.steps_done == steps)) {
+    const std::string place =
+        ahead > 0 ? absl::StrCat("overlap ", ahead, "/", window.overlap)
+                  : absl::StrCat(window.steps_done, "/", steps);
     last_log_ = now;
     DILOCO_LOG(INFO) << absl::StrFormat(
-        "inner step %d | round %d (%d/%d) | loss %.4f | gnorm %.3f | lr %.2e | "
+        "inner step %d | round %d (%s) | loss %.4f | gnorm %.3f | lr %.2e | "
         "%.1f ms | %.0f tok/s | data %.1f%% | schedule at %.1f%% | mfu %.1f%% "
         "| mem %.2f GB",
-        s_.progress.inner_steps, window.round, window.steps_done, steps,
-        result.loss, result.grad_norm, lr, seconds * 1e3,
+        s_.progress.inner_steps, window.round, place, result.loss,
+        result.grad_norm, lr, seconds * 1e3,
         static_cast<double>(tokens) / std::max(seconds, 1e-9),
         100 * data_seconds / std::max(seconds, 1e-9), 100 * progress,
         100 * s_.progress.mfu, result.memory_bytes / 1e9);

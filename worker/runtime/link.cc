@@ -67,8 +67,11 @@ absl::Status Link::fatal() const {
 }
 
 void Link::WaitForChange(uint64_t seen, absl::Duration timeout) {
-  const Instant end = options_.clock->Now() + timeout;
+  const Instant begin = options_.clock->Now();
+  Instant end = begin + timeout;
   MutexLock lock(&mu_);
+  if (hand_in_by_.has_value() && *hand_in_by_ > begin)
+    end = std::min(end, *hand_in_by_);
   if (ended_) {
     // Nothing comes any more; a caller that goes on must not spin.
     changed_.WaitFor(&mu_, timeout);
@@ -135,8 +138,8 @@ bool Link::IsWanted(const Transfer& transfer) const {
   const Instant now = options_.clock->Now();
   const bool away =
       away_since_.has_value() && now - *away_since_ >= kShortAbsence;
-  return transfer.kind_ == Transfer::Kind::kUpload && now < *hand_in_by_ &&
-         !away;
+  return (transfer.kind_ == Transfer::Kind::kUpload || needs_download_) &&
+         now < *hand_in_by_ && !away;
 }
 
 void Link::LookAtTransfers() {
@@ -152,7 +155,20 @@ void Link::LookForLeaving() {
     hand_in_by_ = now + options_.hand_in_time;
     changed_.SignalAll();
   }
+  if (hand_in_by_.has_value() && now >= *hand_in_by_ && !leaving_told_ &&
+      held_steps_ > 0) {
+    DILOCO_LOG(WARNING) << held_steps_
+                        << " steps were not submitted, because one step takes "
+                           "longer than a drain may; raise drain_timeout";
+    held_steps_ = 0;
+  }
   LookAtTransfers();
+}
+
+void Link::SetHeld(uint32_t steps, bool needs_download) {
+  MutexLock lock(&mu_);
+  held_steps_ = steps;
+  needs_download_ = needs_download;
 }
 
 void Link::SetProgress(const ProgressReport& report) {

@@ -60,8 +60,9 @@ class Link {
   void Wake();
   // A transfer under way. cancel() ends it once nobody wants it: the fragment's
   // version grows past `base_version`, the link is fatal or stopped; when this
-  // worker is to leave, a download at once, and an upload when its time is over
-  // or nobody answers. Does not outlive the link.
+  // worker is to leave, an upload when its time is over or nobody answers, and
+  // a download at once unless SetHeld says otherwise. Does not outlive the
+  // link.
   class Transfer {
    public:
     enum class Kind { kDownload, kUpload };
@@ -78,6 +79,9 @@ class Link {
     CancelFlag cancel_{false};
   };
 
+  // Says how many steps the worker has yet to submit, and whether it needs a
+  // download for that. The link warns of them if a step outlasts the drain.
+  void SetHeld(uint32_t steps, bool needs_download);
   // What the next beats tell.
   void SetProgress(const ProgressReport& report);
   // Sends the current progress at once; `away` tells what came of it.
@@ -136,6 +140,8 @@ class Link {
   bool stop_ ABSL_GUARDED_BY(mu_) = false;
   std::optional<Instant> hand_in_by_ ABSL_GUARDED_BY(mu_);
   bool leaving_told_ ABSL_GUARDED_BY(mu_) = false;
+  uint32_t held_steps_ ABSL_GUARDED_BY(mu_) = 0;
+  bool needs_download_ ABSL_GUARDED_BY(mu_) = false;
 };
 
 }  // namespace diloco

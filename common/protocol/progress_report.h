@@ -100,6 +100,7 @@ struct ProgressReport {
   std::optional<Offer> offer = {};
 
   // The time from the last step of a round until its whole result had arrived.
+  // With round 0, it is an estimate from the model's first download.
   uint64_t sync_round = 0;
   double sync_seconds = 0;
   // The time of this process's steps that were overwritten, dropped or refused.

@@ -242,11 +242,15 @@ class FirstRunFile {
     }
     if (flags_.Has("text")) AddText(file);
     AddTraining(file);
-    AddSetting(
-        file,
-        absl::StrCat("sync: {preset: spectral, transfer: fast, interval: ",
-                     interval_, ", overlap: auto}"),
-        "On slow links, `dilococtl plan` may advise a longer interval.");
+    AddSetting(file,
+               absl::StrCat("sync: {preset: spectral, transfer: fast, "
+                            "interval: auto, overlap: auto",
+                            flags_.Has("text") ? ", steps: by_speed}" : "}"),
+               flags_.Has("text")
+                   ? "Rounds grow until training hides the sync, and slower "
+                     "sites take fewer steps."
+                   : "Rounds grow until training hides the sync. Equal steps "
+                     "let each site's text count.");
     if (flags_.Has("text"))
       AddSetting(
           file,

@@ -414,9 +414,9 @@ nlohmann::ordered_json PlanJson(const RunConfig& config, const RunPlan& plan,
 }
 
 absl::Status RunPlanCommand(const Invocation& invocation) {
-  ASSIGN_OR_RETURN(const LoadedRun loaded,
-                   LoadRunFile(invocation.positional[0]));
+  ASSIGN_OR_RETURN(LoadedRun loaded, LoadRunFile(invocation.positional[0]));
   ASSIGN_OR_RETURN(const PlanInput input, InputOf(invocation, loaded.config));
+  ASSIGN_OR_RETURN(loaded.config, WithPlannedInterval(loaded.config, input));
   ASSIGN_OR_RETURN(RunPlan plan, PlanOf(loaded.config, input));
   const auto site = PlanPythonSite(loaded.config, input, plan);
   ASSIGN_OR_RETURN(const std::vector<Advice> advice,

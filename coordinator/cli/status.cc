@@ -219,6 +219,11 @@ std::string StatusText(const v1::StatusResponse& status) {
         &text, "  time      %.0f%% in steps whose progress was kept\n",
         100 * status.kept_share());
   }
+  if (!status.interval_reason().empty()) {
+    absl::StrAppend(&text, "  interval  ", status.interval(),
+                    " steps (auto): ", Printable(status.interval_reason()),
+                    "\n");
+  }
   if (status.has_schedule()) {
     absl::StrAppend(&text, "  schedule  ", Printable(status.schedule().text()),
                     "\n");

@@ -270,6 +270,12 @@ void ResolveTransfer(const RunFile& file, const std::string& state_dir) {
 void CheckSync(const RunFile& file) {
   RunConfig& config = file.config;
   ResolveOverlap(file);
+  if (config.sync.interval_auto && LargestOverlap(config.sync) == 0) {
+    file.Warn("sync.interval",
+              absl::StrCat("auto stays at ", config.sync.interval,
+                           ", since it grows only where sync.overlap auto "
+                           "hides a whole sync; give a number"));
+  }
   CheckFragments(file);
   if (!config.sync.stagger && config.sync.fragments.count == 1 &&
       !config.sync.fast_transfer) {

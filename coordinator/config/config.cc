@@ -81,6 +81,7 @@ class Checker {
     config.train.precision_is_default = !table_.IsSet("train.precision");
     ResolveModel(fs_, table_, errors_, config);
     ResolveSteps(file_);
+    ResolveInterval(config);
     ResolveTransfer(file_, saved);
     ResolveDerived(file_, config.state.dir);
     CheckTrain(file_);
@@ -124,6 +125,8 @@ class Checker {
     }
     ResolveSteps(file_);
     RunConfig& changed = loaded_.config;
+    if (changed.sync.interval_is_start)
+      changed.sync.interval = changed.sync.interval_start;
     for (const char* key : kDerivedKeys) {
       if (values.contains(key) && changed.derived.contains(key))
         Derive(key, changed.join.workers(), changed);

@@ -106,6 +106,7 @@ struct RunConfig {
     Codec up = Codec::kFp16;  // With `up_auto`, the run begins with it.
     ErrorFeedback error_feedback = ErrorFeedback::kAuto;
     Codec down = Codec::kFp32;
+    bool interval_is_start = false;  // `auto` has yet to choose an interval.
 
     // Returns whether the fragments of a sync are reported as one round.
     bool whole_rounds() const {

@@ -5,12 +5,14 @@
 #include <utility>
 #include <vector>
 
+#include "absl/strings/strip.h"
 #include "common/config/learning_rate.h"
 #include "coordinator/config/derived.h"
 #include "coordinator/config/eval_sets.h"
 #include "coordinator/config/presets.h"
 #include "coordinator/config/rule_keys.h"
 #include "coordinator/config/store_config.h"
+#include "coordinator/core/auto_interval.h"
 
 namespace diloco {
 namespace {
@@ -157,6 +159,26 @@ void AddOuterSchedule(FieldTable& table, OuterSchedule* schedule) {
              .change = boundary});
 }
 
+Value IntervalValue(RunConfig::Sync* sync) {
+  Value value = Count(&sync->interval, 1u, 1000000u);
+  value.expected += ", or auto";
+  value.read = [sync, read = std::move(value.read)](Node node) -> std::string {
+    absl::string_view text = node.text;
+    sync->interval_auto = absl::ConsumePrefix(&text, "auto");
+    sync->interval_is_start = node.text == "auto";
+    if (sync->interval_is_start) return "";
+    if (sync->interval_auto && absl::ConsumePrefix(&text, "(") &&
+        absl::ConsumeSuffix(&text, ")"))
+      node.text = std::string(text);
+    return read(node);
+  };
+  value.print = [sync, print = std::move(value.print)]() -> std::string {
+    if (!sync->interval_auto) return print();
+    return sync->interval_is_start ? "auto" : AutoIntervalText(sync->interval);
+  };
+  return value;
+}
+
 Value OverlapValue(RunConfig::Sync* sync) {
   Value value = OrWord(
       OrPercent(Count(&sync->overlap, 0u, 1000000u), &sync->overlap_share,
@@ -231,10 +253,12 @@ void AddSync(FieldTable& table, RunConfig* config) {
            OrNone(TextList(&sync->fragments.names), &sync->fragments.names),
        .doc = "One tensor-name pattern per fragment; the first match wins. `*` "
               "matches anything and `|` separates alternatives."});
-  table.Add({.path = "sync.interval",
-             .value = Count(&sync->interval, 1u, 1000000u),
-             .doc = "Inner steps per round (H).",
-             .change = boundary});
+  table.Add(
+      {.path = "sync.interval",
+       .value = IntervalValue(sync),
+       .doc = "Inner steps per round (H). `auto` grows until the overlap hides "
+              "the sync, and appears as `auto(N)` once it has chosen N.",
+       .change = boundary});
   table.Add({.path = "sync.interval_first",
              .value = Count(&sync->interval_first, 0u, 1000000u),
              .doc = "Inner steps in each of the first `rounds_first` rounds.",

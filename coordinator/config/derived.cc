@@ -11,6 +11,7 @@
 #include "common/model/model_config.h"
 #include "coordinator/aggregate/outer_rules.h"
 #include "coordinator/config/model_keys.h"
+#include "coordinator/core/auto_interval.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
@@ -125,17 +126,28 @@ uint64_t StepsForFlattening(const RunConfig& config) {
       multiple * std::sqrt(static_cast<double>(WidthOf(config.model)))));
 }
 
+uint32_t LongestIntervalOf(const RunConfig& config, uint32_t workers) {
+  return LongestAutoInterval(static_cast<double>(config.train.tokens) /
+                             static_cast<double>(std::max<uint64_t>(
+                                 1, config.train.batch_tokens * workers)));
+}
+
 std::string DeriveFlatten(uint32_t workers, RunConfig& config) {
   if (config.train.optimizer->orthogonalizes) {
     config.sync.flatten = false;
     return absl::StrCat("the steps of ", config.train.optimizer->name,
                         " are flat already");
   }
-  const uint64_t steps = OuterStepsOf(config, workers);
+  // Flattening is fixed for the run, so it must suit any interval of `auto`.
+  RunConfig longest = config;
+  if (config.sync.interval_auto)
+    longest.sync.interval = LongestIntervalOf(config, workers);
+  const uint64_t steps = OuterStepsOf(longest, workers);
   const uint64_t enough = StepsForFlattening(config);
   config.sync.flatten = steps >= enough;
-  return absl::StrFormat("for %d whole rounds; this model needs %d", steps,
-                         enough);
+  return absl::StrFormat(
+      "for %d whole rounds%s; this model needs %d", steps,
+      config.sync.interval_auto ? " at the longest interval" : "", enough);
 }
 
 void WarnOfShortFlattenedRun(const RunFile& file) {
@@ -198,6 +210,14 @@ Value OrDerived(Value value, const char* key, RunConfig* config) {
     return read(node);
   };
   return value;
+}
+
+void ResolveInterval(RunConfig& config) {
+  RunConfig::Sync& sync = config.sync;
+  sync.interval_start =
+      std::min(LongestIntervalOf(config, config.join.workers()),
+               config.model_dir.empty() ? 25U : 30U);
+  if (sync.interval_is_start) sync.interval = sync.interval_start;
 }
 
 uint64_t OuterStepsOf(const RunConfig& config, uint32_t workers) {

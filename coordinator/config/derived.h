@@ -33,6 +33,9 @@ std::string SettingsAtStart(FileSystem* fs, const std::string& state_dir);
 // accepts. It prints the derived value rather than `auto`.
 Value OrDerived(Value value, const char* key, RunConfig* config);
 
+// Sets the interval with which `sync.interval: auto` starts.
+void ResolveInterval(RunConfig& config);
+
 // Returns the number of outer steps in the run with `workers` workers.
 uint64_t OuterStepsOf(const RunConfig& config, uint32_t workers);
 

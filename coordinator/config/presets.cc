@@ -163,7 +163,8 @@ std::vector<PresetKey> PresetKeys(const RunConfig& config) {
                      config.derived.contains(key) ? "auto" : number(file)};
   };
   std::vector<PresetKey> keys = {
-      {"sync.interval", number(row.interval), number(sync.interval)},
+      {"sync.interval", number(row.interval),
+       sync.interval_auto ? "auto" : number(sync.interval)},
       {"sync.fragments",
        number(FragmentsOf(row, CountLayers(ModelTensors(config.model)))),
        number(sync.fragments.count)},

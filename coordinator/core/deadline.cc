@@ -12,7 +12,6 @@ namespace diloco {
 namespace {
 
 constexpr absl::Duration kLongestDeadline = absl::Hours(30 * 24);
-constexpr size_t kFewWorkers = 3;
 constexpr double kSlowestFactor = 1.5;
 constexpr double kDeviations = 4;
 constexpr double kLeastOfMedian = 1.2;
@@ -103,7 +102,7 @@ Deadline AutoDeadline(const std::vector<double>& finishes) {
   Deadline deadline = {
       {}, Deadline::Basis::kSlowest, std::ranges::max(finishes)};
   double seconds = kSlowestFactor * deadline.finish;
-  if (finishes.size() > kFewWorkers) {
+  if (finishes.size() > Deadline::kFewWorkers) {
     const double median = Median(finishes);
     std::vector<double> distances = finishes;
     for (double& finish : distances) finish = std::abs(finish - median);

@@ -21,6 +21,8 @@ struct Deadline {
   };
   static constexpr absl::Duration kShortest = absl::Seconds(10);  // For `auto`.
   static constexpr absl::Duration kUnmeasured = absl::Minutes(10);
+  // With up to so many workers, `auto` waits for the slowest.
+  static constexpr size_t kFewWorkers = 3;
 
   absl::Duration length;  // It has whole milliseconds, as the journal does.
   Basis basis = Basis::kFixed;

@@ -1,6 +1,7 @@
 #include <algorithm>
 #include <bit>
 #include <cmath>
+#include <numeric>
 
 #include "absl/strings/str_cat.h"
 #include "common/data/fingerprint.h"
@@ -91,13 +92,44 @@ std::vector<std::string> Evaluators(const Draft& draft) {
   return names;
 }
 
+// Returns each evaluator's speed, or nothing if all are to get equal slices. A
+// round that keeps pace gives none to a worker that it does not wait for.
+std::vector<double> SpeedsOf(const RoundContext& round,
+                             const std::vector<std::string>& evaluators) {
+  if (!round.rules.keeps_pace) return {};
+  std::vector<double> speeds;
+  for (const std::string& name : evaluators) {
+    const Pace pace = PaceOf(round.soft, name);
+    const bool late = round.of().open
+                          ? round.open().late.contains(name)
+                          : round.state.workers.at(name).rounds_missed > 0;
+    speeds.push_back(pace.measured() && !late ? 1 / pace.step : 0);
+  }
+  if (std::ranges::max(speeds) == 0) return {};
+  return speeds;
+}
+
 void OpenEval(Draft& draft, const std::vector<std::string>& evaluators) {
   const Policy& policy = draft.policy();
   EvalOpened opened;
   opened.version = ThetaVersion(draft.state());
   opened.versions = ThetaVersions(draft.state());
+  std::vector<double> ends = SpeedsOf(draft.round(), evaluators);
+  std::partial_sum(ends.begin(), ends.end(), ends.begin());
+  const auto split_by_speed = [&](const std::string& set, uint64_t text,
+                                  uint64_t windows) {
+    uint64_t first = 0;
+    for (size_t i = 0; i < ends.size(); ++i) {
+      const auto end = static_cast<uint64_t>(
+          std::round(ends[i] / ends.back() * static_cast<double>(windows)));
+      if (end > first)
+        opened.slices.push_back({evaluators[i], first, end - first, set, text});
+      first = end;
+    }
+  };
   const auto split = [&](const std::string& set, uint64_t text,
                          uint64_t windows, uint64_t workers) {
+    if (!ends.empty()) return split_by_speed(set, text, windows);
     const uint64_t count = std::min(workers, windows);
     uint64_t first = 0;
     for (uint64_t i = 0; i < count; ++i) {

@@ -7,6 +7,8 @@
 #include "coordinator/core/evolve_round.h"
 #include "coordinator/core/leases.h"
 #include "coordinator/core/mixture.h"
+#include "coordinator/core/overlap.h"
+#include "coordinator/core/pace.h"
 #include "coordinator/core/text_pieces.h"
 
 namespace diloco {
@@ -61,6 +63,12 @@ bool IsUnprobed(const Soft& soft, const std::string& worker) {
          found->second.step_seconds <= 0;
 }
 
+bool IsTimingSteps(const Soft& soft, const std::string& worker) {
+  const WindowReport* const report = NewestReport(soft, 0, worker);
+  return IsUnprobed(soft, worker) && report != nullptr &&
+         report->leased_steps > 0;
+}
+
 // Returns whether the fragments are still opening their first rounds, and one
 // of those waits for the worker. All of them do in that case.
 bool StartsWithTheRun(const State& state, const std::string& worker) {
@@ -87,13 +95,16 @@ std::optional<Eligibility::Cause> CauseToSkip(const RoundContext& round,
   if (IsSuspect(round.policy, round.soft, name, round.now))
     return Cause::kSuspect;
   if (HasOnlyDroppedFiles(round.policy, worker)) return Cause::kNoShare;
+  // A worker that times its steps has its text, but has yet to say so.
   if (LacksText(round.policy, round.state, round.soft, name))
-    return Cause::kWithoutText;
+    return IsTimingSteps(round.soft, name) ? Cause::kUnprobed
+                                           : Cause::kWithoutText;
   if (round.rules.needs_probe && IsUnprobed(round.soft, name))
     return Cause::kUnprobed;
   if (round.state.started && IsDownloading(round.state, round.soft, name) &&
       !StartsWithTheRun(round.state, name))
     return Cause::kDownloading;
+  if (IsCatchingUp(round, name)) return Cause::kDownloading;
   return std::nullopt;
 }
 
@@ -108,6 +119,18 @@ bool IsSuspect(const Policy& policy, const Soft& soft,
                const std::string& worker, Instant now) {
   return now - LastHeard(soft, worker) >=
          (WasHeard(soft, worker) ? policy.suspect_after : policy.lease);
+}
+
+bool IsCatchingUp(const RoundContext& round, const std::string& worker) {
+  const auto found = round.soft.workers.find(worker);
+  // Without an overlap, the link is idle for long enough to catch up at once.
+  if (found == round.soft.workers.end() || !found->second.entering ||
+      !found->second.downloading || LargestOverlap(round.policy) == 0)
+    return false;
+  return std::ranges::any_of(found->second.windows, [&](const auto& entry) {
+    return entry.second.version + 1 <
+           round.state.fragments[entry.first].version;
+  });
 }
 
 const char* StandingOf(const Policy& policy, const State& state,

@@ -16,6 +16,10 @@ bool WasHeard(const Soft& soft, const std::string& worker);
 bool IsSuspect(const Policy& policy, const Soft& soft,
                const std::string& worker, Instant now);
 
+// Returns whether the worker is downloading the results of several rounds that
+// have passed without it.
+bool IsCatchingUp(const RoundContext& round, const std::string& worker);
+
 struct Eligibility {
   enum class Cause {
     kLost,

@@ -158,6 +158,9 @@ void PutInForce(State& state, const std::string& key,
     WatchNewMixture(state);
     ForgetNorms(state);
   }
+  // Nobody has asked for the larger updates of a longer automatic interval.
+  if (key == "sync.interval" && in_force != value && value.starts_with("auto"))
+    ForgetNorms(state);
   in_force = value;
 }
 

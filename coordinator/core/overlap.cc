@@ -1,10 +1,9 @@
 #include "coordinator/core/overlap.h"
 
 #include <algorithm>
-#include <cmath>
 
-#include "common/base/median.h"
 #include "coordinator/core/leases.h"
+#include "coordinator/core/pace.h"
 
 namespace diloco {
 namespace {
@@ -38,10 +37,11 @@ double ShareOfNewRound(const RoundContext& round,
   for (const Lease& lease : leases) {
     const auto found = round.soft.workers.find(lease.worker);
     if (found == round.soft.workers.end()) continue;
-    const Soft::Worker& worker = found->second;
-    const std::vector<double>& syncs = worker.syncs.seconds;
-    if (!syncs.empty()) sync = std::max(sync, LowerMedian(syncs));
-    steps = std::max(steps, lease.steps * worker.step_seconds);
+    const Pace pace = OverlappedPaceOf(round, lease.worker);
+    // With a fixed interval, only a measured sync starts the overlap.
+    if (round.policy.interval_auto || !found->second.syncs.seconds.empty())
+      sync = std::max(sync, pace.Sync());
+    steps = std::max(steps, lease.steps * pace.step);
   }
   const double before = round.soft.overlap_share;
   // After a restart, nothing is measured yet.
@@ -55,6 +55,10 @@ bool MayLeaseOverlap(const RoundSettings& settings) {
   return settings.merge == MergeMode::kExact && settings.mix == 0 &&
          ((settings.fast_transfer && !settings.stagger) ||
           settings.fragments.count == 1);
+}
+
+double LargestOverlap(const RoundSettings& settings) {
+  return OverlapShare(settings, /*sync=*/1);
 }
 
 double OverlapShare(const RoundSettings& settings, double sync, double before) {
@@ -71,18 +75,24 @@ void AssignOverlap(const RoundContext& round, uint64_t tokens_left,
   const double share =
       is_open ? LeasedOverlap(round.state) : ShareOfNewRound(round, leases);
   if (share == 0 || leases.empty()) return;
-  const uint64_t workers =
-      leases.size() + (is_open ? round.open().leases.size() : 0);
-  const uint64_t next_steps = std::min<uint64_t>(
-      IntervalOfRound(round.policy, round.last_round() + (is_open ? 1 : 2)),
-      tokens_left / workers / std::max<uint64_t>(1, round.policy.batch_tokens));
+  uint64_t all = 0;
+  for (const Lease& lease : leases) all += lease.steps;
+  if (is_open) {
+    for (const auto& [name, lease] : round.open().leases) all += lease.steps;
+  }
+  const uint64_t steps_left =
+      tokens_left / std::max<uint64_t>(1, round.policy.batch_tokens);
+  const uint32_t interval =
+      IntervalOfRound(round.policy, round.last_round() + (is_open ? 1 : 2));
   for (Lease& lease : leases) {
     if (round.state.workers.at(lease.worker).draining) continue;
+    Pace pace = OverlappedPaceOf(round, lease.worker);
+    pace.overlap = share;
     // The next lease, which may be the run's short last one, keeps a step.
-    const auto steps = static_cast<double>(
-        std::clamp<uint64_t>(next_steps, 1, std::max(1U, lease.steps)));
-    lease.overlap = static_cast<uint32_t>(
-        std::min(steps - 1, std::ceil(share * lease.steps - 1e-9)));
+    const uint64_t next = std::clamp<uint64_t>(
+        std::min(steps_left, 2 * all) * lease.steps / all, 1, interval);
+    lease.overlap =
+        std::min(pace.Overlapped(lease.steps), static_cast<uint32_t>(next - 1));
   }
 }
 
@@ -103,18 +113,27 @@ void NoteOverlap(const State& state, Soft& soft, const Fact& fact,
   if (std::holds_alternative<RoundOpened>(fact))
     soft.overlap_share = LeasedOverlap(state);
   const auto* closed = std::get_if<RoundClosed>(&fact);
-  if (closed == nullptr || closed->fragment != 0 || soft.rounds.empty()) return;
+  if (closed == nullptr || closed->fragment >= state.parts ||
+      soft.rounds.empty())
+    return;
+  const auto& arrivals = soft.rounds[closed->fragment].arrivals;
   for (const RoundMember& member : closed->members) {
-    const auto arrival = soft.rounds[0].arrivals.find(member.worker);
-    if (arrival == soft.rounds[0].arrivals.end()) continue;
+    const auto arrival = arrivals.find(member.worker);
+    if (arrival == arrivals.end()) continue;
     Soft::Worker::Syncs& syncs = soft.workers[member.worker].syncs;
-    syncs.round = closed->round;
-    syncs.waited = absl::ToDoubleSeconds(now - arrival->second);
+    if (closed->fragment == 0) {
+      syncs.round = closed->round;
+      syncs.waited = 0;
+    }
+    // On a fast link, the last part waits longest, for the thinner links.
+    syncs.waited =
+        std::max(syncs.waited, absl::ToDoubleSeconds(now - arrival->second));
   }
 }
 
 void MeasureSync(Soft::Worker& worker, uint64_t round, double seconds) {
   Soft::Worker::Syncs& syncs = worker.syncs;
+  if (round == 0) syncs.expected = seconds;
   if (round == 0 || round != syncs.round) return;
   syncs.round = 0;
   // The later parts of an upload continue during the wait.

@@ -20,6 +20,9 @@ namespace diloco {
 // Returns whether the other settings allow leases to name an overlap.
 bool MayLeaseOverlap(const RoundSettings& settings);
 
+// Returns the most that leases may overlap, as a share of their steps.
+double LargestOverlap(const RoundSettings& settings);
+
 // Returns the share of the steps to overlap, if a sync takes `sync` times as
 // long as the steps and the last round overlapped `before`.
 double OverlapShare(const RoundSettings& settings, double sync,

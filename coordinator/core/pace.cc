@@ -2,7 +2,10 @@
 
 #include <algorithm>
 #include <cmath>
-#include <limits>
+
+#include "common/base/median.h"
+#include "coordinator/core/overlap.h"
+#include "coordinator/core/parts.h"
 
 namespace diloco {
 namespace {
@@ -10,40 +13,6 @@ namespace {
 // Evaluating a token takes at most this share of the time to train on it,
 // because there is no backward pass.
 constexpr double kEvaluationShare = 0.5;
-
-using Paces = std::map<std::string, Pace>;
-
-// Returns the share of its time that one of them waits for the last, when all
-// aim at `finish`.
-double LongestWait(double finish, const Paces& paces, uint32_t steps) {
-  double first = std::numeric_limits<double>::infinity();
-  double last = 0;
-  for (const auto& [name, pace] : paces) {
-    const double own = pace.Finish(StepsUntil(finish, pace, steps));
-    first = std::min(first, own);
-    last = std::max(last, own);
-  }
-  return 1 - first / last;
-}
-
-// Returns when the fastest has taken all steps, or a somewhat earlier time at
-// which whole steps fit better. Of 10 steps, a worker at a third of the speed
-// takes 3 while the others take 9.
-double EvenFinish(double soonest, const Paces& paces, uint32_t steps) {
-  constexpr double kEvenEnough = 0.02;
-  constexpr double kMostCutAway = 0.2;
-  constexpr int kTries = 64;
-  double best = soonest;
-  double least = LongestWait(soonest, paces, steps);
-  for (int i = 1; i <= kTries && least > kEvenEnough; ++i) {
-    const double finish = soonest * (1 - kMostCutAway * i / kTries);
-    const double longest = LongestWait(finish, paces, steps);
-    if (longest >= least) continue;
-    least = longest;
-    best = finish;
-  }
-  return best;
-}
 
 // Returns the newest round in which the worker's update was judged.
 uint64_t SettledRound(const FragmentState& of, const std::string& worker) {
@@ -63,6 +32,16 @@ uint64_t SettledRound(const FragmentState& of, const std::string& worker) {
 
 }  // namespace
 
+uint32_t Pace::Overlapped(uint32_t steps) const {
+  const auto wanted =
+      static_cast<uint32_t>(std::max(0.0, std::ceil(overlap * steps - 1e-9)));
+  return std::min(wanted, std::max({1U, steps, round_steps}) - 1);
+}
+
+double Pace::Wait(uint32_t steps) const {
+  return std::max(0.0, Sync() - Overlapped(steps) * step);
+}
+
 Pace PaceOf(const Soft& soft, const std::string& worker) {
   const auto found = soft.workers.find(worker);
   if (found == soft.workers.end()) return {};
@@ -70,8 +49,43 @@ Pace PaceOf(const Soft& soft, const std::string& worker) {
           found->second.download_seconds};
 }
 
+Pace OverlappedPaceOf(const RoundContext& round, const std::string& worker) {
+  Pace pace = PaceOf(round.soft, worker);
+  pace.overlap = LargestOverlap(round.policy);
+  const auto found = round.soft.workers.find(worker);
+  if (pace.overlap == 0 || found == round.soft.workers.end()) return pace;
+  if (round.rules.keeps_pace) pace.round_steps = round.policy.interval;
+  const Soft::Worker::Syncs& syncs = found->second.syncs;
+  double sync =
+      syncs.seconds.empty() ? syncs.expected : LowerMedian(syncs.seconds);
+  // Only the members of a round measure a whole sync. The first parts of an
+  // upload bear all its latency, and overstate the rest.
+  if ((syncs.seconds.empty() ||
+       round.state.workers.at(worker).rounds_missed > 0) &&
+      !IsPartlyUploaded(round.state, worker))
+    sync = std::max(sync, pace.upload);
+  pace.upload = std::min(pace.upload, sync);
+  pace.download = sync - pace.upload;
+  return pace;
+}
+
+Pace EnteringPaceOf(const RoundContext& round, const std::string& worker) {
+  // A snapshot has the size of about so many compressed changes.
+  constexpr uint64_t kMostDownloads = 8;
+  const Pace pace = OverlappedPaceOf(round, worker);
+  if (pace.overlap == 0) return pace;
+  uint64_t downloads = 1;
+  const auto last = round.of().last_committed.find(worker);
+  if (last != round.of().last_committed.end() &&
+      round.state.workers.at(worker).rounds_missed == 0)
+    downloads = round.of().version - last->second.value.base_version;
+  return {
+      pace.step, pace.Sync(),
+      pace.Sync() * static_cast<double>(std::min(downloads, kMostDownloads))};
+}
+
 Pace TrainingPaceOf(const RoundContext& round, const std::string& worker) {
-  const Pace pace = PaceOf(round.soft, worker);
+  const Pace pace = OverlappedPaceOf(round, worker);
   return round.rules.workers_block ? pace : Pace{pace.step};
 }
 
@@ -139,56 +153,20 @@ uint32_t StepsHeld(const State& state, const Soft& soft, uint32_t fragment,
 }
 
 uint32_t StepsThatFit(double seconds, const Pace& pace, uint32_t most) {
-  const double steps = std::floor((seconds - pace.BesideSteps()) / pace.step);
-  return static_cast<uint32_t>(
-      std::clamp(steps, 0.0, static_cast<double>(most)));
+  uint32_t fit = 0;
+  while (fit < most) {
+    const uint32_t steps = most - (most - fit) / 2;
+    if (pace.Finish(steps) <= seconds) {
+      fit = steps;
+    } else {
+      most = steps - 1;
+    }
+  }
+  return fit;
 }
 
 uint32_t StepsUntil(double finish, const Pace& pace, uint32_t most) {
   return std::max(1U, StepsThatFit(finish + pace.step / 2, pace, most));
-}
-
-Shares::Shares(const RoundContext& round,
-               const std::vector<std::string>& workers, uint32_t steps)
-    : steps_(steps) {
-  const RoundRules& rules = round.rules;
-  if (!rules.by_speed && !rules.fits_leases) return;
-  Paces paces;
-  std::vector<double> finishes;
-  for (const std::string& name : workers) {
-    const Pace pace = TrainingPaceOf(round, name);
-    if (!pace.measured()) continue;
-    paces[name] = pace;
-    finishes.push_back(pace.Finish(steps));
-  }
-  std::ranges::sort(finishes);
-  const size_t setters = rules.by_speed ? 1 : rules.PaceSetters(workers.size());
-  if (finishes.size() <= setters) return;
-  double finish = finishes[setters - 1];
-  if (rules.aligns_finishes) finish = EvenFinish(finish, paces, steps);
-  const double in_time =
-      absl::ToDoubleSeconds(rules.SimilarUntil(absl::Seconds(finish)));
-  for (const auto& [name, pace] : paces) {
-    const bool similar = pace.Finish(steps) <= in_time;
-    // Such a worker trains more if it submits a whole interval to every other
-    // round.
-    const bool slow_link = pace.BesideSteps() > finish / 2;
-    if (!rules.aligns_finishes && (similar || slow_link)) continue;
-    // Unless workers block, one that finished early in every round would run
-    // ever further ahead. It gets a step too many, which the last call ends.
-    fitted_[name] = rules.workers_block
-                        ? StepsUntil(finish, pace, steps)
-                        : StepsThatFit(finish, pace, steps - 1) + 1;
-    // Workers of release 0.3.0 time no first step, and would never recover from
-    // one slow measurement.
-    if (!rules.by_speed)
-      fitted_[name] = std::max(fitted_[name], std::min(2U, steps));
-  }
-}
-
-uint32_t Shares::Of(const std::string& worker) const {
-  const auto found = fitted_.find(worker);
-  return found == fitted_.end() ? steps_ : found->second;
 }
 
 }  // namespace diloco

@@ -1,12 +1,14 @@
-// Predicts how long a worker needs for its steps, and divides a round's steps
-// among workers of unequal speed. All functions are pure.
+// Models a site's time. Pace::Finish says how long after one update the next
+// arrives. Deadlines, shares of steps, the overlap, the interval, the advice
+// and `dilococtl plan` all follow from it.
+//
+// A site that takes 50 steps of 1 s and has a sync of 30 s submits every 80 s.
+// If it overlaps 40% of its steps, it waits 10 s and submits every 60 s.
 #ifndef COORDINATOR_CORE_PACE_H_
 #define COORDINATOR_CORE_PACE_H_
 
 #include <cstdint>
-#include <map>
 #include <string>
-#include <vector>
 
 #include "coordinator/core/round_rules.h"
 
@@ -18,13 +20,28 @@ struct Pace {
   double upload = 0;
   double download = 0;    // The download of the round's base version.
   double evaluation = 0;  // The evaluation that precedes the steps.
+  double overlap = 0;     // The share of its steps that it takes during a sync.
+  // A lease with fewer steps than this may overlap them all. Any other keeps a
+  // step for after the merge.
+  uint32_t round_steps = 0;
 
   bool measured() const { return step > 0; }
-  double BesideSteps() const { return download + evaluation + upload; }
-  double Finish(uint32_t steps) const { return steps * step + BesideSteps(); }
+  double Sync() const { return upload + download; }
+  uint32_t Overlapped(uint32_t steps) const;
+  // Returns the part of the sync that the overlap does not hide.
+  double Wait(uint32_t steps) const;
+  double Finish(uint32_t steps) const {
+    return steps * step + evaluation + Wait(steps);
+  }
 };
 
+// Returns the worker's latest times, without any overlap.
 Pace PaceOf(const Soft& soft, const std::string& worker);
+// Returns the pace that the worker can sustain with the run's largest overlap.
+Pace OverlappedPaceOf(const RoundContext& round, const std::string& worker);
+// Returns the worker's pace if it enters a round without overlapped steps, and
+// first has to download every version since its last update's.
+Pace EnteringPaceOf(const RoundContext& round, const std::string& worker);
 // Returns the part of the pace that delays the worker's next update. Unless
 // workers block, they train during their transfers, so only steps count.
 Pace TrainingPaceOf(const RoundContext& round, const std::string& worker);
@@ -50,19 +67,6 @@ uint32_t StepsHeld(const State& state, const Soft& soft, uint32_t fragment,
 // rounds to the nearest step and returns at least 1.
 uint32_t StepsThatFit(double seconds, const Pace& pace, uint32_t most);
 uint32_t StepsUntil(double finish, const Pace& pace, uint32_t most);
-
-// Decides how many of a round's `steps` each worker takes.
-class Shares {
- public:
-  Shares(const RoundContext& round, const std::vector<std::string>& workers,
-         uint32_t steps);
-
-  uint32_t Of(const std::string& worker) const;
-
- private:
-  const uint32_t steps_;
-  std::map<std::string, uint32_t> fitted_;  // All others take `steps_`.
-};
 
 }  // namespace diloco
 

@@ -37,6 +37,8 @@ struct RoundSettings : SyncSettings {
   uint32_t interval = 100;      // H, inner steps.
   uint32_t interval_first = 0;  // H of the first `rounds_first` rounds.
   uint32_t rounds_first = 0;
+  bool interval_auto = false;   // The interval may change (auto_interval.h).
+  uint32_t interval_start = 1;  // The value with which `auto` begins.
   // A quorum is this many updates, or this share of the workers that the round
   // waits for. If both are 0, the round waits for all.
   uint32_t quorum = 0;

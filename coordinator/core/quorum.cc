@@ -113,6 +113,31 @@ std::vector<std::string> WorthWaitingFor(const RoundContext& round) {
   return workers;
 }
 
+// Returns whether the fastest worker has submitted its whole lease, has taken
+// its overlapped steps, and has been idle for a while since.
+bool FastestIsIdle(const RoundContext& round) {
+  double step = 0;
+  for (const auto& [name, lease] : round.open().leases) {
+    const Pace pace = PaceOf(round.soft, name);
+    if (pace.measured() && (step == 0 || pace.step < step)) step = pace.step;
+  }
+  // The measured speed of a worker that has slowed down may be out of date, so
+  // any worker that was about as fast counts.
+  return std::ranges::any_of(round.open().committed, [&](const auto& entry) {
+    const auto& [name, update] = entry;
+    const Lease& lease = round.open().leases.at(name);
+    const Pace pace = PaceOf(round.soft, name);
+    if (pace.step > 2 * step || update.value.steps < lease.steps) return false;
+    const absl::Duration interval = absl::Seconds(round.open().steps * step);
+    // A worker that catches up submits early, and says nothing about the pace.
+    const Instant idle = std::max(round.times().started_at + interval,
+                                  NthArrival(round.times(), {name}, 1) +
+                                      absl::Seconds(lease.overlap * pace.step));
+    return round.now >= idle + std::max(RoundRules::kSimilar * interval,
+                                        RoundRules::kNegligibleWait);
+  });
+}
+
 }  // namespace
 
 std::optional<size_t> QuorumMissing(const RoundContext& round) {
@@ -129,6 +154,10 @@ std::optional<Instant> GraceEnds(const RoundContext& round) {
 std::vector<std::string> WhomToCall(const RoundContext& round) {
   if (round.open().committed.empty() || !round.times().called.empty())
     return {};
+  if (round.rules.keeps_pace) {
+    if (IsLastRound(round) || !FastestIsIdle(round)) return {};
+    return WaitedFor(round.state, round.open());
+  }
   std::optional<Instant> due;
   if (round.rules.workers_block) {
     due = GraceEnds(round);

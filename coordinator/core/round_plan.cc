@@ -6,6 +6,7 @@
 
 #include "coordinator/core/eligibility.h"
 #include "coordinator/core/quorum.h"
+#include "coordinator/core/shares.h"
 
 namespace diloco {
 namespace {
@@ -14,6 +15,8 @@ namespace {
 constexpr double kMargin = 0.1;
 // A worker joins in mid-round only while this share of the round is left.
 constexpr double kShareForJoiners = 0.25;
+// A worker that cannot keep pace submits the steps of about so many rounds.
+constexpr double kRoundsOfStraggler = 4;
 
 struct Participant {
   std::string name;
@@ -178,11 +181,12 @@ Assignment AssignSlow(const RoundRules& rules, const Participant& worker,
 }
 
 // Stragglers get a lease, the fastest first, only until the round has half of
-// the workers and sync.min_updates.
+// the workers and sync.min_updates. A round that keeps pace needs no half.
 void AddStragglers(const RoundRules& rules, size_t workers,
                    std::vector<Straggler> stragglers, RoundPlan& plan) {
   std::ranges::stable_sort(stragglers, {}, &Straggler::finish);
-  const size_t needed = std::max(rules.min_updates, (workers + 1) / 2);
+  const size_t needed =
+      std::max(rules.min_updates, rules.keeps_pace ? 1 : (workers + 1) / 2);
   for (Straggler& straggler : stragglers) {
     if (plan.assignments.size() >= needed) {
       plan.skipped.push_back(std::move(straggler));
@@ -193,9 +197,39 @@ void AddStragglers(const RoundRules& rules, size_t workers,
   }
 }
 
+// Returns whether the worker can submit every `limit` seconds. A thin link is
+// no obstacle if the overlap can hide it.
+bool IsPunctual(const RoundContext& round, const Participant& worker,
+                double limit) {
+  Pace pace = OverlappedPaceOf(round, worker.name);
+  pace.evaluation = worker.pace.evaluation;
+  return !pace.measured() || pace.Finish(worker.steps) <= limit ||
+         (round.rules.keeps_pace && !round.rules.fixed_deadline);
+}
+
+// The overlap may not hide a punctual worker's sync yet, as in its first round.
+void MakeRoomToEnter(const RoundContext& round, const Participant& worker,
+                     Deadline& deadline) {
+  Pace pace = EnteringPaceOf(round, worker.name);
+  pace.evaluation = worker.pace.evaluation;
+  const double finish = pace.Finish(worker.steps);
+  if (pace.measured() && finish > absl::ToDoubleSeconds(deadline.length))
+    MakeRoomFor(worker.name, finish, deadline);
+}
+
 RoundPlan PlanOfSteps(const RoundContext& round,
                       const std::vector<std::string>& workers, uint32_t steps) {
-  const std::vector<Participant> all = Participants(round, workers, steps);
+  std::vector<Participant> all;
+  std::vector<Straggler> stragglers;
+  for (Participant& worker : Participants(round, workers, steps)) {
+    if (worker.steps > 0) {
+      all.push_back(std::move(worker));
+    } else {
+      stragglers.push_back({{worker.name, 1},
+                            OverlappedPaceOf(round, worker.name),
+                            std::nullopt});
+    }
+  }
   RoundPlan plan;
   plan.deadline = ChooseDeadline(round, all);
   const Forecast forecast = Predict(round, all, plan.deadline.length);
@@ -203,16 +237,16 @@ RoundPlan PlanOfSteps(const RoundContext& round,
   const double limit = round.rules.keeps_late_work || forecast.last
                            ? forecast.deadline
                            : forecast.close;
-  std::vector<Straggler> stragglers;
+  const absl::Duration usual = plan.deadline.length;
   for (const Participant& worker : all) {
-    if (!worker.pace.measured() || worker.pace.Finish(worker.steps) <= limit) {
+    if (IsPunctual(round, worker, limit)) {
+      MakeRoomToEnter(round, worker, plan.deadline);
       plan.assignments.push_back(AssignPunctual(round.rules, worker, forecast));
     } else if (Assignment less = AssignSlow(round.rules, worker, forecast);
                worker.pace.Finish(less.steps) <= forecast.deadline) {
       plan.assignments.push_back(std::move(less));
     } else {
-      stragglers.push_back(
-          {std::move(less), worker.pace, plan.deadline.length});
+      stragglers.push_back({std::move(less), worker.pace, usual});
     }
   }
   AddStragglers(round.rules, workers.size(), std::move(stragglers), plan);
@@ -225,15 +259,21 @@ RoundPlan PlanOfSteps(const RoundContext& round,
 uint32_t UnequalStepsToEnd(const RoundContext& round, uint64_t number,
                            const std::vector<std::string>& workers) {
   const uint32_t whole = StepsOfRound(round, number);
-  const Shares shares(round, workers, whole);
-  double all = 0;
-  for (const std::string& name : workers) all += shares.Of(name);
-  const auto per_step =
-      static_cast<double>(std::max<uint64_t>(1, round.policy.batch_tokens));
-  const double needed = std::ceil(static_cast<double>(TokensLeft(round)) *
-                                  whole / (all * per_step));
-  return static_cast<uint32_t>(
-      std::clamp(needed, 1.0, static_cast<double>(whole)));
+  const auto tokens_of = [&](uint32_t steps) {
+    const Shares shares(round, workers, steps);
+    uint64_t all = 0;
+    for (const std::string& name : workers) all += shares.Of(name);
+    return static_cast<double>(
+        all * std::max<uint64_t>(1, round.policy.batch_tokens));
+  };
+  const auto left = static_cast<double>(TokensLeft(round));
+  auto steps = static_cast<uint32_t>(
+      std::clamp(std::ceil(left * whole / tokens_of(whole)), 1.0,
+                 static_cast<double>(whole)));
+  // Shares that were rounded down would leave a few steps for one more sync.
+  while (round.rules.keeps_pace && steps < whole && tokens_of(steps) < left)
+    ++steps;
+  return steps;
 }
 
 // Returns the worker's latest report unless it is too old to trust.
@@ -248,13 +288,14 @@ const WindowReport* FreshReport(const RoundContext& round,
 
 // Returns whether a whole interval takes the worker longer than a deadline that
 // is not lengthened for anybody.
-bool IsStraggler(const RoundContext& round, const Pace& pace, uint32_t steps) {
-  std::vector<double> finishes = {pace.Finish(steps)};
+bool IsStraggler(const RoundContext& round, const std::string& worker,
+                 uint32_t steps) {
+  std::vector<double> finishes = {PaceOf(round.soft, worker).Finish(steps)};
   for (const auto& [name, lease] : round.open().leases) {
     const Pace other = PaceOf(round.soft, name);
     if (other.measured()) finishes.push_back(other.Finish(steps));
   }
-  return absl::Seconds(pace.Finish(steps)) >
+  return absl::Seconds(OverlappedPaceOf(round, worker).Finish(steps)) >
          round.rules.fixed_deadline.value_or(AutoDeadline(finishes).length);
 }
 
@@ -279,6 +320,10 @@ absl::Duration TimeToFinish(const RoundContext& round,
     pace.download = 0;
     steps -= std::min(steps, report->leased_steps);
     since = round.soft.workers.at(worker).windows_at;
+  } else {
+    pace.overlap =
+        static_cast<double>(round.of().WindowOf(worker).overlapped_steps) /
+        steps;
   }
   return std::max(absl::ZeroDuration(),
                   absl::Seconds(pace.Finish(steps)) - (round.now - since));
@@ -315,19 +360,25 @@ std::optional<MidRoundPlan> PlanMidRound(const RoundContext& round,
                                          const std::string& worker) {
   using Cause = MidRoundPlan::Cause;
   Pace pace = PaceOf(round.soft, worker);
-  if (!pace.measured()) return std::nullopt;
+  if (!pace.measured() &&
+      !(round.rules.keeps_pace && HoldsUsableBase(round, worker)))
+    return std::nullopt;
   std::vector<std::string> workers = {worker};
   for (const auto& [name, lease] : round.open().leases) workers.push_back(name);
-  const uint32_t interval =
-      Shares(round, workers,
-             StepsToEnd(round, round.open().round, workers.size()))
-          .Of(worker);
+  const uint32_t most = StepsToEnd(round, round.open().round, workers.size());
+  uint32_t interval = Shares(round, workers, most).Of(worker);
   const bool continues =
-      round.rules.keeps_late_work && IsStraggler(round, pace, interval);
+      interval == 0 || !pace.measured() ||
+      (round.rules.keeps_late_work && IsStraggler(round, worker, interval));
   if (!continues && !HoldsUsableBase(round, worker)) return std::nullopt;
   pace.download = 0;  // The worker trains on what it holds.
   const absl::Duration left = TimeLeft(round);
   const double seconds = absl::ToDoubleSeconds(left);
+  const absl::Duration whole = left + (round.now - round.times().started_at);
+  if (interval == 0) {
+    interval = StepsUntil(kRoundsOfStraggler * absl::ToDoubleSeconds(whole),
+                          Pace{pace.step}, most);
+  }
   if (continues) {
     Assignment rest = RestOfInterval(
         worker, interval,
@@ -338,12 +389,15 @@ std::optional<MidRoundPlan> PlanMidRound(const RoundContext& round,
     return MidRoundPlan{Cause::kContinuesInterval, rest, interval, pace, left};
   }
   if (pace.upload <= 0) {
+    pace.upload = EnteringPaceOf(round, worker).upload;
     for (const std::string& name : workers)
       pace.upload = std::max(pace.upload, PaceOf(round.soft, name).upload);
   }
-  const absl::Duration whole = left + (round.now - round.times().started_at);
   const uint32_t steps = StepsWithin(seconds, pace, interval);
-  if (left < kShareForJoiners * whole || steps == 0) return std::nullopt;
+  // A joiner that has time for a whole interval sets the pace from now on.
+  const bool sets_pace = round.rules.keeps_pace && steps == most;
+  if ((left < kShareForJoiners * whole && !sets_pace) || steps == 0)
+    return std::nullopt;
   return MidRoundPlan{Cause::kJoins, {worker, steps}, interval, pace, left};
 }
 

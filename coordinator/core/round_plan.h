@@ -13,11 +13,12 @@
 
 namespace diloco {
 
-// Describes a worker that cannot submit before `deadline`.
+// Describes a worker that cannot submit before `deadline`, or without one, that
+// cannot keep pace with the others.
 struct Straggler {
   Assignment assignment;
   Pace pace;
-  absl::Duration deadline;
+  std::optional<absl::Duration> deadline;
 
   double finish() const { return pace.Finish(assignment.steps); }
 };

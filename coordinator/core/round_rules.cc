@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <cmath>
 
+#include "coordinator/core/overlap.h"
+
 namespace diloco {
 
 RoundRules::RoundRules(const Policy& policy)
@@ -18,6 +20,8 @@ RoundRules::RoundRules(const Policy& policy)
       fits_leases(policy.late == LatePolicy::kCarry &&
                   (has_quorum || !workers_block)),
       needs_probe(by_speed && policy.join_probe),
+      keeps_pace(by_speed && policy.interval_auto && !has_quorum &&
+                 keeps_late_work && LargestOverlap(policy) > 0),
       quorum_(policy.quorum),
       quorum_share_(policy.quorum_share),
       grace_(policy.grace),

@@ -33,6 +33,9 @@ struct RoundRules {
 
   // A similar worker needs at most this share of an interval beyond the grace.
   static constexpr double kSimilar = 0.125;
+  // Keeping pace hurries no worker, and leaves none out, to save less than
+  // this.
+  static constexpr absl::Duration kNegligibleWait = absl::Seconds(1);
 
   size_t min_updates;  // It is at least 1.
   // This applies if the deadline passes with fewer. If nobody can still submit,
@@ -56,6 +59,10 @@ struct RoundRules {
   bool fits_leases;
   // A new worker gets no lease until its probe has measured its speed.
   bool needs_probe;
+  // No worker may slow the others down (`by_speed` with `interval: auto`). A
+  // round does not wait for one that cannot keep pace, and makes a last call
+  // when the fastest runs out of work.
+  bool keeps_pace;
 
  private:
   uint32_t quorum_;

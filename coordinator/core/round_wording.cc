@@ -51,13 +51,18 @@ std::string SkipText(const RoundContext& round, const Eligibility::Skip& skip) {
 
 std::string StragglerText(const Straggler& straggler) {
   const Pace& pace = straggler.pace;
+  if (!straggler.deadline.has_value()) {
+    return absl::StrCat("at ", Figure(pace.step), " a step and ",
+                        Figure(pace.Sync()),
+                        " a sync it would hold the others up");
+  }
   return absl::StrCat(
       "at ", Figure(pace.step), " a step it would finish its window in ",
       Figure(straggler.finish()),
       pace.evaluation > 0
           ? absl::StrCat(", ", Figure(pace.evaluation), " of it evaluating")
           : "",
-      ", after the deadline of ", Figure(straggler.deadline));
+      ", after the deadline of ", Figure(*straggler.deadline));
 }
 
 std::string TooFewWorkersText(const RoundContext& round) {
@@ -214,8 +219,8 @@ std::string OpenedText(const RoundContext& round, const RoundOpened& opened,
     absl::StrAppend(
         &text, ", ", lease.worker, " ", lease.steps,
         lease.window_steps > 0 ? ", the rest of its window" : ", which fit");
-    if (round.rules.aligns_finishes && lease.steps < fragments &&
-        steps >= fragments) {
+    if (round.rules.aligns_finishes && round.policy.stagger &&
+        lease.steps < fragments && steps >= fragments) {
       absl::StrAppend(&text, " but are fewer than the ", fragments,
                       " fragments: the others will wait for it");
     }

@@ -37,6 +37,7 @@ struct Hear {
     Soft::Worker& worker = From(event.worker);
     Measure(event.step_seconds, worker.step_seconds);
     worker.data_wanted = event.data_wanted;
+    worker.downloading = event.downloading;
     if (event.download_seconds.has_value()) {
       worker.download_seconds = 0;  // Steps hid it.
       Measure(*event.download_seconds, worker.download_seconds);
@@ -74,6 +75,7 @@ struct Hear {
     }
     Measure(event.upload_seconds, worker.upload_seconds);
     worker.starts_cold = false;
+    worker.entering = false;
     // Who trains holds all of theta; the beat that says so is still to come.
     std::erase_if(worker.windows, [](const auto& window) {
       return !window.second.digest.has_value();
@@ -140,6 +142,7 @@ void NoteFact(Soft& soft, const Fact& fact, Instant now) {
     worker.session_used = false;
     worker.probed = false;
     worker.starts_cold = joined->fresh;
+    worker.entering = true;
     worker.windows.clear();
     worker.pulled.clear();
     worker.offer = {};
@@ -156,6 +159,8 @@ void NoteFact(Soft& soft, const Fact& fact, Instant now) {
     round.arrivals.clear();
     round.queued.clear();
     round.called.clear();
+    for (const RoundOpened::Skipped& skipped : opened->skipped)
+      soft.workers[skipped.worker].entering = true;
   } else if (const auto* requested = std::get_if<UpdatesRequested>(&fact)) {
     Soft::Round& round = MutableRound(soft, requested->fragment);
     round.called = requested->workers;

@@ -44,7 +44,12 @@ struct Soft {
       uint64_t round = 0;  // The closed round whose report is awaited.
       double waited = 0;   // The seconds for which that round awaited others.
       std::vector<double> seconds = {};  // The last few, without such waits.
+      double expected = 0;  // The worker's estimate from its first download.
     } syncs;
+    // The worker has joined, or a round has opened without it, since its last
+    // update.
+    bool entering = false;
+    bool downloading = false;        // As in its newest heartbeat.
     std::optional<TextReport> text;  // Absent after a restart, until it beats.
     std::optional<bool> knows_int4;  // Absent after a restart, until it joins.
   };
@@ -71,6 +76,11 @@ struct Soft {
   std::vector<Round> rounds;  // By fragment.
   Instant missed_at;          // When a round last closed without someone.
   Instant eval_opened_at;
+  struct Interval {  // See auto_interval.h.
+    // The last round that needed most of the interval's length.
+    std::optional<uint64_t> needed_in = std::nullopt;
+    uint32_t shortenings = 0;
+  } interval;
   double overlap_share = 0;   // Of the newest round.
   std::string no_room;        // As the last tick said.
   bool data_repeats = false;  // As a finding says.

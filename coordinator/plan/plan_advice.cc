@@ -12,6 +12,8 @@
 #include "coordinator/config/model_keys.h"
 #include "coordinator/config/presets.h"
 #include "coordinator/config/sync_advice.h"
+#include "coordinator/core/auto_interval.h"
+#include "coordinator/core/overlap.h"
 
 namespace diloco {
 namespace {
@@ -25,8 +27,6 @@ constexpr uint64_t kLongestInterval = 500;
 // A merge overwrites the overlap's steps, so an interval has this many times as
 // many.
 constexpr double kIntervalPerOverlap = 10;
-// An overlap whose steps are kept costs little up to half of the interval.
-constexpr double kIntervalPerKeptSync = 2;
 
 struct Exchange {
   RunConfig::Sync sync;  // These are the advised settings.
@@ -40,6 +40,7 @@ absl::StatusOr<Exchange> AdvisedExchange(RunConfig config,
                                          const PlanInput& input) {
   RunConfig::Sync& sync = config.sync;
   const PresetRow& preset = RowOf(sync.preset);
+  const bool is_automatic = sync.interval_auto && LargestOverlap(sync) > 0;
   sync.overlap = 0;
   sync.overlap_share = 0;
   sync.overlap_auto = preset.fragments == 1;
@@ -66,9 +67,10 @@ absl::StatusOr<Exchange> AdvisedExchange(RunConfig config,
   const double overlap = std::ceil(plan.longest_exchange / step);
   // The link must also carry all fragments within an interval, both ways at
   // once.
-  const double wanted = std::max(
-      std::ceil(plan.sync_seconds / 2 / step),
-      overlap * (sync.stagger ? kIntervalPerOverlap : kIntervalPerKeptSync));
+  const double wanted =
+      std::max(std::ceil(plan.sync_seconds / 2 / step),
+               sync.stagger ? overlap * kIntervalPerOverlap
+                            : IntervalToHide({step, plan.longest_exchange}));
   uint64_t interval =
       std::max(usual, static_cast<uint64_t>(std::min(wanted, longest)));
   if (sync.stagger) {
@@ -77,8 +79,9 @@ absl::StatusOr<Exchange> AdvisedExchange(RunConfig config,
     // Each staggered fragment needs a step of its own.
     interval = std::max<uint64_t>(interval, sync.fragments.count);
   }
+  if (is_automatic) interval = sync.interval;
   exchange.lengthened = interval > usual;
-  exchange.hidden = wanted <= longest;
+  exchange.hidden = wanted <= (is_automatic ? sync.interval : longest);
   sync.interval = static_cast<uint32_t>(interval);
   exchange.sync = sync;
   exchange.rounds = (plan.inner_steps + interval - 1) / interval;
@@ -167,7 +170,8 @@ void AddTransfers(const RunConfig& config, const PlanInput& input,
   }
   advice.push_back({"sync.interval", absl::StrCat(sync.interval),
                     absl::StrCat(good.interval),
-                    IntervalReason(config, input, exchange)});
+                    (sync.interval_auto ? "auto: " : "") +
+                        IntervalReason(config, input, exchange)});
 }
 
 // Shows each `auto` key beside the value for the planned workers and interval.

@@ -9,6 +9,8 @@
 #include "common/model/training_cost.h"
 #include "common/tensor/part_file.h"
 #include "coordinator/aggregate/outer_rules.h"
+#include "coordinator/config/derived.h"
+#include "coordinator/core/auto_interval.h"
 #include "coordinator/core/overlap.h"
 
 namespace diloco {
@@ -144,13 +146,14 @@ void AddSyncTimes(const RunConfig& config, const PlanInput& input,
     const double exchange = transfer * slowdown + calls;
     plan.longest_exchange = std::max(plan.longest_exchange, exchange);
     plan.sync_seconds += exchange;
-    const double share = OverlapShare(sync, exchange / (step * sync.interval));
-    plan.kept_overlap =
-        std::min(sync.interval - 1,
-                 static_cast<uint32_t>(std::ceil(share * sync.interval)));
+    const Pace pace = {
+        .step = step,
+        .upload = exchange,
+        .overlap = OverlapShare(sync, exchange / (step * sync.interval)) +
+                   static_cast<double>(sync.overlap) / sync.interval};
+    plan.kept_overlap = sync.overlap > 0 ? 0 : pace.Overlapped(sync.interval);
     plan.wait_seconds +=
-        static_cast<double>(plan.rounds) *
-        std::max(0.0, exchange - (sync.overlap + plan.kept_overlap) * step);
+        static_cast<double>(plan.rounds) * pace.Wait(sync.interval);
   }
   // Staggered fragments share the link, which must carry all in an interval.
   plan.wait_seconds = std::max(
@@ -303,6 +306,22 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
                    plan.sync_seconds, plan.kept_overlap});
   AddCosts(config, input, plan);
   return plan;
+}
+
+absl::StatusOr<RunConfig> WithPlannedInterval(RunConfig config,
+                                              const PlanInput& input) {
+  RunConfig::Sync& sync = config.sync;
+  if (!sync.interval_auto || LargestOverlap(sync) == 0) return config;
+  ASSIGN_OR_RETURN(const RunPlan plan, PlanOf(config, input));
+  const Pace pace = {absl::ToDoubleSeconds(input.step), plan.sync_seconds};
+  sync.interval =
+      std::min(std::max(sync.interval_start, IntervalToHide(pace)),
+               LongestAutoInterval(static_cast<double>(plan.inner_steps)));
+  for (const char* key : {kOuterMomentumKey, kOuterLrKey}) {
+    if (config.derived.contains(key))
+      Derive(key, config.join.workers(), config);
+  }
+  return config;
 }
 
 }  // namespace diloco

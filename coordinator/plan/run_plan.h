@@ -108,6 +108,9 @@ struct RunPlan {
   bool suggest_store = false;  // The coordinator's port limits a local run.
 };
 absl::StatusOr<RunPlan> PlanOf(const RunConfig& config, const PlanInput& input);
+// Returns the settings at which `sync.interval: auto` would settle.
+absl::StatusOr<RunConfig> WithPlannedInterval(RunConfig config,
+                                              const PlanInput& input);
 
 }  // namespace diloco
 

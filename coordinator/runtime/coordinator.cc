@@ -269,7 +269,7 @@ class CoordinatorImpl final : public Coordinator {
 
   void OnDurable(const std::vector<AppliedFact>& facts) {
     const absl::Time now = run_->options.clock->WallTime();
-    bool published = false;
+    bool published = false, closed = false;
     for (const AppliedFact& applied : facts) {
       run_->metrics.Count(applied.fact, sequencer_.state().parts);
       run_->versions.Learn(applied.fact);
@@ -280,11 +280,14 @@ class CoordinatorImpl final : public Coordinator {
       sessions_.OnDurable(applied.fact);
       board_.OnDurable(applied, now);
       published |= std::holds_alternative<VersionPublished>(applied.fact);
+      closed |= std::holds_alternative<RoundClosed>(applied.fact);
     }
     run_->keeper.Follow(sequencer_.state().kept);
     run_->metrics.SetState(sequencer_.state());
     if (keeper_.has_value()) keeper_->OnCommit();
     if (published) PickUplink(run_->settings, sequencer_);
+    // The next round opens only after the outer step, so the choice is in time.
+    if (closed) PickInterval(run_->settings, sequencer_);
   }
 
   // Why updates or versions wait for disk space; empty if they do not.

@@ -150,6 +150,8 @@ struct StatusReport {
   ModelVersion newest = {};  // As in State.
   double kept_share = 0;     // See WaitingWatch.
   double seconds_left = 0;   // 0 if that is not known.
+  uint32_t interval = 0;
+  std::string interval_reason = {};  // Empty unless the interval is `auto`.
 };
 
 // Values for keys, or the start of the decay.

@@ -259,6 +259,15 @@ absl::StatusOr<SettingsEvent> Settings::Plan(const State& state,
   return absl::AlreadyExistsError(same);
 }
 
+SettingValues Settings::Derived(const State& state) const {
+  SettingValues values;
+  for (const std::string& key : source_.derived) {
+    if (absl::IsAlreadyExists(Plan(state, {{key, "auto"}}, "", "").status()))
+      values[key] = "auto";
+  }
+  return values;
+}
+
 absl::StatusOr<SettingValues> Settings::PlanDecay(const State& state,
                                                   uint64_t tokens) const {
   ASSIGN_OR_RETURN(const SettingsView accepted, Accepted(state));

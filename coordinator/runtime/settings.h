@@ -39,6 +39,8 @@ struct SettingsSource {
   // What keys are where no run file names them. A run that was created by an
   // earlier program does not know the newer ones, and was as these say.
   SettingValues defaults;
+  // The changeable keys that are `auto` in the run file (derived.h).
+  std::vector<std::string> derived = {};
 };
 
 // A line "key = value" each.
@@ -96,6 +98,8 @@ class Settings {
                                      const std::string& by,
                                      const std::string& reason,
                                      bool restart_schedule = false) const;
+  // Returns `auto` for each derived key whose value nobody has overridden.
+  SettingValues Derived(const State& state) const;
   // The values that let the decay begin now and the run end `tokens` later.
   absl::StatusOr<SettingValues> PlanDecay(const State& state,
                                           uint64_t tokens) const;

@@ -7,8 +7,28 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "coordinator/core/auto_codec.h"
+#include "coordinator/core/auto_interval.h"
+#include "coordinator/core/leases.h"
 
 namespace diloco {
+namespace {
+
+void SubmitChoice(const Settings& settings, Sequencer& sequencer,
+                  const std::string& key, const SettingValues& values,
+                  const std::string& reason) {
+  const State& state = sequencer.state();
+  const absl::StatusOr<SettingsEvent> event =
+      settings.Plan(state, values, key + ": auto", reason);
+  if (event.ok()) {
+    sequencer.Submit(*event, nullptr);
+  } else if (!absl::IsAlreadyExists(event.status())) {
+    // Else it was accepted before and waits for its round.
+    DILOCO_LOG(ERROR) << "failed to change " << key << " run=" << state.run
+                      << " error=\"" << event.status().message() << "\"";
+  }
+}
+
+}  // namespace
 
 void SubmitSettingsChange(const Settings& settings, Sequencer& sequencer,
                           const SettingsChange& change,
@@ -58,16 +78,22 @@ void PickUplink(const Settings& settings, Sequencer& sequencer) {
   const std::optional<UplinkChoice> choice =
       ChooseUplink(sequencer.policy(), state, sequencer.soft());
   if (!choice.has_value()) return;
-  const absl::StatusOr<SettingsEvent> event =
-      settings.Plan(state, {{"sync.up", CodecName(choice->codec)}},
-                    "sync.up: auto", choice->reason);
-  if (event.ok()) {
-    sequencer.Submit(*event, nullptr);
-  } else if (!absl::IsAlreadyExists(event.status())) {
-    // Else it was accepted before and waits for its round.
-    DILOCO_LOG(ERROR) << "failed to change sync.up run=" << state.run
-                      << " error=\"" << event.status().message() << "\"";
-  }
+  SubmitChoice(settings, sequencer, "sync.up",
+               {{"sync.up", CodecName(choice->codec)}}, choice->reason);
+}
+
+void PickInterval(const Settings& settings, Sequencer& sequencer) {
+  const State& state = sequencer.state();
+  const RoundContext round = {sequencer.policy(), state, sequencer.soft(), 0,
+                              sequencer.Now()};
+  // A change that waits for its round may be the operator's fixed interval.
+  if (state.settings.in_force != state.settings.accepted || RoundsOver(round))
+    return;
+  const auto choice = ChooseInterval(round, sequencer.soft().interval);
+  if (!choice.has_value()) return;
+  SettingValues values = settings.Derived(state);
+  values["sync.interval"] = AutoIntervalText(choice->steps);
+  SubmitChoice(settings, sequencer, "sync.interval", values, choice->reason);
 }
 
 }  // namespace diloco

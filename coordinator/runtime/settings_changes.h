@@ -21,6 +21,9 @@ absl::StatusOr<SettingsReport> ReportSettings(const Settings& settings,
 
 // Under `sync.up: auto`, chooses the codec once the uploads have been measured.
 void PickUplink(const Settings& settings, Sequencer& sequencer);
+// Under `sync.interval: auto`, fits the interval to the sites. The derived
+// outer settings follow it.
+void PickInterval(const Settings& settings, Sequencer& sequencer);
 
 }  // namespace diloco
 

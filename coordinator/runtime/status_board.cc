@@ -5,6 +5,7 @@
 
 #include "common/base/failing_jobs.h"
 #include "common/base/logging.h"
+#include "coordinator/core/auto_interval.h"
 #include "coordinator/core/deadline.h"
 #include "coordinator/core/eligibility.h"
 #include "coordinator/core/parts.h"
@@ -145,6 +146,8 @@ StatusReport StatusBoard::MakeStatus() const {
   if (report.phase == RunPhase::kRunning)
     report.seconds_left = options.seconds_left();
   report.kept_share = waiting_.kept_share();
+  report.interval = policy.interval;
+  report.interval_reason = ExplainInterval({policy, state, soft, 0, now});
   report.schedule = from_.run.settings.Stage(state).schedule;
   report.sources = state.data.sources;
   report.idle_guards = IdleGuards(policy, state);

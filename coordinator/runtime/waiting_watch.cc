@@ -6,7 +6,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "coordinator/core/overlap.h"
-#include "coordinator/core/round_rules.h"
+#include "coordinator/core/pace.h"
 
 namespace diloco {
 namespace {
@@ -28,6 +28,60 @@ const char* Remedy(const RoundRules& rules) {
   }
   return "Raise sync.interval with dilococtl set, so that a slow step or "
          "transfer is a smaller part of a round";
+}
+
+std::string WaitingText(const std::string& slowest, double share,
+                        const char* remedy) {
+  return absl::StrFormat(
+      "workers wait for slower ones, such as %s, %.0f%% of the time. %s",
+      slowest, 100 * share, remedy);
+}
+
+// Holds what equal steps cost the workers of the open round.
+struct StepSpread {
+  std::string slowest;
+  double waiting = 0;       // The mean share of their time.
+  double lost_seconds = 0;  // The mean in a round.
+};
+
+// Returns nothing unless two of the awaited workers have timed their steps.
+std::optional<StepSpread> SpreadOfSteps(const Policy& policy,
+                                        const StatusReport& status) {
+  // A worker's first steps may include compiling.
+  constexpr uint64_t kFewestSteps = 3;
+  StepSpread spread;
+  double longest = 0, sum = 0, count = 0;
+  for (const WorkerReport& worker : status.workers) {
+    const Pace pace = {worker.progress.step_seconds};
+    if (worker.membership != "active" || !pace.measured() ||
+        worker.progress.inner_steps < kFewestSteps ||
+        (!worker.delivered &&
+         std::ranges::count(status.fragments[0].late, worker.name) > 0))
+      continue;
+    const double finish = pace.Finish(policy.interval);
+    sum += finish;
+    ++count;
+    if (finish <= longest) continue;
+    longest = finish;
+    spread.slowest = worker.name;
+  }
+  if (count < 2) return std::nullopt;
+  spread.lost_seconds = longest - sum / count;
+  spread.waiting = spread.lost_seconds / longest;
+  return spread;
+}
+
+// Slow rounds would take hours to measure, so their step times decide.
+std::string ForecastText(const Policy& policy, const StatusReport& status,
+                         double limit) {
+  const RoundRules rules(policy);
+  if (rules.by_speed || rules.has_quorum || !rules.workers_block) return "";
+  const std::optional<StepSpread> spread = SpreadOfSteps(policy, status);
+  if (!spread || spread->waiting <= limit ||
+      absl::Seconds(spread->lost_seconds) <
+          WaitingWatch::kPeriod / WaitingWatch::kRounds)
+    return "";
+  return WaitingText(spread->slowest, spread->waiting, Remedy(rules));
 }
 
 // Holds the means over a period's rounds and workers.
@@ -93,6 +147,13 @@ std::string LimitText(const Policy& policy, const StatusReport& status,
 
 void WaitingWatch::Observe(const Policy& policy, const StatusReport& status,
                            Instant now) {
+  // Between two rounds, it is not known whom the next will wait for.
+  if (status.phase != RunPhase::kRunning || status.fragments.empty()) {
+    forecast_.clear();
+  } else if (!status.fragments[0].awaited.empty()) {
+    forecast_ = ForecastText(policy, status,
+                             forecast_.empty() ? kRaiseAbove : kClearBelow);
+  }
   // The first round includes the wait for the workers to join.
   if (status.phase != RunPhase::kRunning || status.fragments.empty() ||
       status.fragments[0].version == 0) {
@@ -167,10 +228,15 @@ void WaitingWatch::Judge(const Policy& policy, const StatusReport& status,
                          cost.lost_seconds >= kLeastLostSeconds &&
                          1 - std::max(kept_share_, kept_before) > limit;
   const double share = sum.waited / all - common;
-  if (share > limit || (stays_low && 2 * share > 1 - kept_share_)) {
-    finding_ = absl::StrFormat(
-        "workers wait for slower ones, such as %s, %.0f%% of the time. %s",
-        slowest, 100 * share, Remedy(RoundRules(policy)));
+  // Fewer steps do not help a worker that is late because of its link.
+  const RoundRules rules(policy);
+  const std::optional<StepSpread> spread = SpreadOfSteps(policy, status);
+  const bool links_differ =
+      rules.keeps_pace || (rules.workers_block && !rules.by_speed && spread &&
+                           2 * spread->waiting < share);
+  if (!links_differ &&
+      (share > limit || (stays_low && 2 * share > 1 - kept_share_))) {
+    finding_ = WaitingText(slowest, share, Remedy(rules));
   } else if (stays_low) {
     finding_ = absl::StrFormat(
         "only %.0f%% of the workers' time is in steps whose progress is kept. "

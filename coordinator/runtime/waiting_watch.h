@@ -22,8 +22,11 @@ class WaitingWatch {
   // Call it with the run's status about once a second.
   void Observe(const Policy& policy, const StatusReport& status, Instant now);
 
-  // Returns the finding on the last period, which is empty if all was well.
-  const std::string& finding() const { return finding_; }
+  // Returns the finding on the last period or else on the open round. It is
+  // empty if all is well.
+  const std::string& finding() const {
+    return finding_.empty() ? forecast_ : finding_;
+  }
   // Returns that period's share of time in kept steps, or 0 before the first.
   double kept_share() const { return kept_share_; }
 
@@ -50,6 +53,7 @@ class WaitingWatch {
   // from others but was waiting for this one.
   std::map<std::string, int> awaited_;
   std::string finding_;
+  std::string forecast_;
 };
 
 }  // namespace diloco

@@ -33,7 +33,8 @@ DILOCO_FIELDS(StatusReport, fencing, run, phase, phase_reason, folded_tokens,
               last_sequence, (not_ready, AS, not_ready_reason),
               (reserved_bytes, APART), settings_digest, settings_revision,
               (health, APART), data, whole_rounds, idle_guards, schedule,
-              sources, (newest, APART), kept_share, seconds_left);
+              sources, (newest, APART), kept_share, seconds_left, interval,
+              interval_reason);
 DILOCO_FIELDS(SettingsReport, fencing, revision, in_force, accepted);
 
 void EncodeStatus(const StatusReport& report, v1::StatusResponse* out) {

@@ -26,6 +26,8 @@ absl::StatusOr<CoordinatorOptions> OptionsOfRun(FileSystem* fs,
   options.settings_digest = SettingsDigest(config);
   for (const ChangeableSetting& setting : ChangeableSettings()) {
     options.changes.changeable[setting.key] = setting.at_once;
+    if (config.derived.contains(setting.key))
+      options.changes.derived.push_back(setting.key);
   }
   options.changes.defaults = ParseSettings(SettingsText(RunConfig()));
   options.changes.with =

@@ -12,7 +12,7 @@ train:
   precision: fp32       # bf16 on GPUs
   optimizer: {name: muon, lr: 2.0e-3}
   schedule: {warmup_tokens: 200k}
-sync:     {preset: spectral, transfer: fast, interval: 25, overlap: auto}
+sync:     {preset: spectral, transfer: fast, interval: auto, overlap: auto}
 # For a loss on each site's text, add sets: {site-a: FILE, site-b: FILE}
 eval:     {shard: data/valid.bin, tokens: 32k}
 # The run starts with the first worker, and its settings suit this many.

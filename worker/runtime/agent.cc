@@ -402,17 +402,18 @@ absl::Status Agent::Perform(const Action& action, const RunView& view) {
       break;
     }
     case Kind::kStep:
-      status = steps_.TrainStep(view);
+      status = steps_.TrainStep(view, inbox_.Prefetcher());
       break;
     case Kind::kSubmit:
       if (action.fragment == 0) steps_.WarnOfRepeats();
+      steps_.EnsureTimed();
       status =
           outbox_.Submit(LeaseOf(view, action.fragment), steps_.position());
       if (status.ok()) s_.Report("waiting");
       CountSyncWork(begin);
       break;
     case Kind::kWait: {
-      s_.Report("waiting");
+      s_.Report(inbox_.IsCatchingUp(view) ? "downloading" : "waiting");
       const bool polls = steps_.prepares_text();
       if (action.wants_data &&
           (std::exchange(asked_in_view_, view.revision) != view.revision ||
@@ -463,6 +464,7 @@ absl::Status Agent::Begin(const LeaseView& lease, bool carry) {
 
 absl::Status Agent::CatchUp(uint32_t fragment, uint64_t version, bool carry) {
   HeldFragment& held = s_.local.fragments[fragment];
+  const uint64_t before = *held.version;
   RETURN_IF_ERROR(inbox_.FetchChanges(fragment));
   const absl::Status applied = inbox_.ApplyChanges(fragment, carry);
   outbox_.ForgetSpooled(fragment);
@@ -473,9 +475,13 @@ absl::Status Agent::CatchUp(uint32_t fragment, uint64_t version, bool carry) {
     return absl::OkStatus();
   }
   RETURN_IF_ERROR(applied);
-  const bool behind =
-      s_.link->view()->fragments[fragment].version > *held.version;
-  held.outrun = behind ? held.outrun + 1 : 0;
+  const uint64_t newest = s_.link->view()->fragments[fragment].version;
+  if (newest <= *held.version) {
+    held.outrun = 0;
+  } else if (4 * (newest - *held.version) > 3 * (*held.version - before)) {
+    // A download that has cut the lag by a quarter does not count as overtaken.
+    ++held.outrun;
+  }
   MarkPlace(held, steps_.position());
   if (s_.options.after_apply)
     s_.options.after_apply(*held.version, *s_.trainer);

@@ -19,6 +19,8 @@ namespace {
 constexpr size_t kFewestTimed = 3;
 constexpr size_t kMostTimed = 10;
 constexpr absl::Duration kLongEnough = absl::Seconds(2);
+// Long steps vary little, and the run may be waiting for this worker.
+constexpr absl::Duration kLongestTiming = absl::Seconds(10);
 
 absl::Status ResetOptimizer(Trainer& trainer) {
   trainer.set_optimizer_steps(0);
@@ -118,7 +120,8 @@ bool InnerSteps::FollowData(const RunView& view) {
   return true;
 }
 
-absl::Status InnerSteps::TrainStep(const RunView& view) {
+absl::Status InnerSteps::TrainStep(
+    const RunView& view, std::function<void(const RunView&)> meanwhile) {
   const TrainSettings& train = s_.joined.settings.train;
   uint32_t leased = 0;
   double pace = 0;
@@ -152,7 +155,11 @@ absl::Status InnerSteps::TrainStep(const RunView& view) {
   }
   batch.progress = progress;
   batch.position = position();
-  ASSIGN_OR_RETURN(const StepResult result, s_.trainer->Step(batch, lr));
+  s_.link->SetListener(std::move(meanwhile));
+  const absl::StatusOr<StepResult> stepped = s_.trainer->Step(batch, lr);
+  s_.link->SetListener(nullptr);
+  RETURN_IF_ERROR(stepped.status());
+  const StepResult& result = *stepped;
   lr = result.own_lr.value_or(lr);
   windows = result.own_windows.value_or(windows);
   cursor_ += static_cast<uint64_t>(windows);
@@ -246,6 +253,13 @@ absl::Status InnerSteps::TrainStep(const RunView& view) {
   return absl::OkStatus();
 }
 
+void InnerSteps::EnsureTimed() {
+  if (s_.progress.step_seconds > 0 || s_.progress.inner_steps != 1) return;
+  s_.progress.step_seconds = s_.progress.train_seconds;
+  s_.link->SetProgress(s_.progress);
+  s_.link->BeatSoon();
+}
+
 absl::Status InnerSteps::TimeSteps() {
   // Only a new optimiser can be put back without a copy of it.
   if (s_.progress.step_seconds > 0 || s_.trainer->optimizer_steps() > 0) {
@@ -253,8 +267,9 @@ absl::Status InnerSteps::TimeSteps() {
   }
   std::vector<absl::Duration> taken;
   absl::Duration total;
-  for (bool first = true; taken.size() < kFewestTimed ||
-                          (taken.size() < kMostTimed && total < kLongEnough);
+  for (bool first = true;
+       (taken.size() < kFewestTimed && total < kLongestTiming) ||
+       (taken.size() < kMostTimed && total < kLongEnough);
        first = false) {
     const Instant begin = s_.options.clock->Now();
     ASSIGN_OR_RETURN(Batch batch, data_->Sample(BatchWindows()));

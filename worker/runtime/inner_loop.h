@@ -48,9 +48,14 @@ class InnerSteps {
     timed_before_ = window_timed_;
     window_seconds_ = window_timed_ = 0;
   }
-  absl::Status TrainStep(const RunView& view);
+  // If `meanwhile` is set, it gets the views that arrive while the trainer
+  // computes (Link::SetListener), and may read the session's local state.
+  absl::Status TrainStep(const RunView& view,
+                         std::function<void(const RunView&)> meanwhile);
   // Measures the step time of a new worker with steps at learning rate 0.
   absl::Status TimeSteps();
+  // Reports the time of the first step, if a last call has allowed no other.
+  void EnsureTimed();
 
  private:
   int64_t BatchWindows() const;

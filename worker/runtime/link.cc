@@ -165,6 +165,11 @@ void Link::LookForLeaving() {
   LookAtTransfers();
 }
 
+void Link::SetListener(std::function<void(const RunView&)> listener) {
+  MutexLock lock(&mu_);
+  listener_ = std::move(listener);
+}
+
 void Link::SetHeld(uint32_t steps, bool needs_download) {
   MutexLock lock(&mu_);
   held_steps_ = steps;
@@ -279,6 +284,7 @@ void Link::OnView(RunView view) {
     LogNotice(view.notice);
   }
   view_ = std::move(view);
+  if (listener_) listener_(*view_);
   LookForLeaving();
   changed_.SignalAll();
 }

@@ -79,6 +79,9 @@ class Link {
     CancelFlag cancel_{false};
   };
 
+  // Until it is replaced, `listener` gets each new view on the link's thread.
+  // It runs under the link's lock, so it must not call the link.
+  void SetListener(std::function<void(const RunView&)> listener);
   // Says how many steps the worker has yet to submit, and whether it needs a
   // download for that. The link warns of them if a step outlasts the drain.
   void SetHeld(uint32_t steps, bool needs_download);
@@ -140,6 +143,7 @@ class Link {
   bool stop_ ABSL_GUARDED_BY(mu_) = false;
   std::optional<Instant> hand_in_by_ ABSL_GUARDED_BY(mu_);
   bool leaving_told_ ABSL_GUARDED_BY(mu_) = false;
+  std::function<void(const RunView&)> listener_ ABSL_GUARDED_BY(mu_);
   uint32_t held_steps_ ABSL_GUARDED_BY(mu_) = 0;
   bool needs_download_ ABSL_GUARDED_BY(mu_) = false;
 };

@@ -171,10 +171,26 @@ absl::Status Inbox::ApplyFiles(uint32_t fragment,
   return absl::OkStatus();
 }
 
+void Inbox::EstimateSync(uint32_t fragment, const Fetching& fetching) {
+  if (s_.progress.sync_round > 0) return;
+  uint64_t fetched = 1;
+  for (const Fetched& one : *fetching.files) fetched += one.file.bytes;
+  const int64_t elements = s_.layout.fragments[fragment].elements;
+  const uint64_t up = PartFileBytes(s_.joined.settings.codec_up, elements);
+  const uint64_t down = PartFileBytes(s_.joined.settings.codec_down, elements);
+  const auto bytes =
+      static_cast<double>(s_.Pipelined() ? std::max(up, down) : up + down);
+  // Pipelined downloads begin together, so the longest spans them all.
+  s_.progress.sync_seconds = std::max(
+      s_.progress.sync_seconds, absl::ToDoubleSeconds(fetching.taken) * bytes /
+                                    static_cast<double>(fetched));
+}
+
 void Inbox::NoteFetch(uint32_t fragment, const Fetching& fetching) {
   const double taken = absl::ToDoubleSeconds(fetching.taken);
   const HeldFragment& held = s_.local.fragments[fragment];
-  if (!fetching.files.ok() || fetching.files->empty() || !held.version) return;
+  if (!fetching.files.ok() || fetching.files->empty()) return;
+  if (!held.version) return EstimateSync(fragment, fetching);
   if (AgentSession::Sync& sync = s_.sync;
       held.window.delivered && held.window.round == sync.round) {
     sync.last_arrival = std::max(sync.last_arrival, fetching.ended);
@@ -271,6 +287,19 @@ void Inbox::StartJob(uint32_t fragment, Threads* threads,
         return fetching;
       },
       [this] { s_.link->Wake(); });
+}
+
+std::function<void(const RunView&)> Inbox::Prefetcher() {
+  const HeldFragment& first = s_.local.fragments[0];
+  if (!IsTaken(first) || first.window.overlap == 0) return nullptr;
+  return [this](const RunView& view) { StartJobs(view); };
+}
+
+bool Inbox::IsCatchingUp(const RunView& view) const {
+  return std::ranges::any_of(view.fragments, [this](const FragmentView& seen) {
+    return seen.fragment < copies_.size() && busy(seen.fragment) &&
+           !s_.local.fragments[seen.fragment].window.delivered;
+  });
 }
 
 void Inbox::StartJobs(const RunView& view) {

@@ -32,6 +32,12 @@ class Inbox {
   // Starts background downloads of new versions, if the run overlaps or
   // pipelines its transfers.
   void StartJobs(const RunView& view);
+  // Returns a function that does so during the next step, or null unless that
+  // step overlaps a sync. A long step would otherwise delay the download.
+  std::function<void(const RunView&)> Prefetcher();
+  // Returns whether the worker is downloading the results of rounds that it has
+  // missed.
+  bool IsCatchingUp(const RunView& view) const;
   absl::Status CollectJob(uint32_t fragment, Leaving leaving);
   void EndJob(uint32_t fragment) { copies_[fragment] = {}; }
   bool busy(uint32_t fragment) const {
@@ -75,6 +81,8 @@ class Inbox {
   // Computes the next version's digest in advance, to spare the training
   // thread. Any thread may call it.
   void HashAhead(uint32_t fragment, std::vector<Fetched>& files) const;
+  // Scales the time of the model's first download to that of a sync.
+  void EstimateSync(uint32_t fragment, const Fetching& fetching);
   void NoteFetch(uint32_t fragment, const Fetching& fetching);
   // `mix` is the fraction of the local values that applying the first file
   // keeps. It has no effect with `carry`, which carries the local steps over

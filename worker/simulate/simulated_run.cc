@@ -319,7 +319,8 @@ void SimulatedRun::StartCoordinator() {
 void SimulatedRun::TakeDecisions(CoordinatorOptions& options) const {
   const auto follow = [script = options_.decisions](Policy& policy) {
     policy.script = script;
-    policy.up_auto = false;  // What it chose is recorded.
+    policy.up_auto = policy.interval_auto =
+        false;  // What they chose is recorded.
   };
   follow(options.policy);
   if (options.changes.with == nullptr) return;

@@ -30,9 +30,10 @@ CoordinatorClient::CoordinatorClient(
     const std::function<std::unique_ptr<Transport>(bool bulk)>& connect)
     : options_(std::move(options.transfer)),
       metrics_(options.metrics),
-      limiter_(options.bulk_rate, options_.clock),
-      up_(options_.clock, &limiter_),
-      down_(options_.clock, &limiter_),
+      up_limiter_(options.bulk_rate, options_.clock),
+      down_limiter_(options.bulk_rate, options_.clock),
+      up_(options_.clock, &up_limiter_),
+      down_(options_.clock, &down_limiter_),
       downloads_(options_.clock, options_.threads),
       control_(connect(false)),
       bulk_(connect(true)),
@@ -258,7 +259,7 @@ absl::StatusOr<std::string> CoordinatorClient::ReadText(
     RETURN_IF_ERROR(Named(duplex_->Call(Method::kReadText, request, &response,
                                         absl::Minutes(1), &control_calls_)));
     traffic_.AddReceived(WireBytes(response));
-    absl::SleepFor(limiter_.Take(response.data().size()));
+    absl::SleepFor(down_limiter_.Take(response.data().size()));
     text += response.data();
     if (response.data().size() != request.bytes()) break;
   }

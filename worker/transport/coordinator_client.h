@@ -85,7 +85,8 @@ class CoordinatorClient : public CoordinatorPort, public CallerIdentity {
   FencingGuard guard_;
   TrafficCounter traffic_;
   StoreNews store_news_;
-  RateLimiter limiter_;
+  RateLimiter up_limiter_;
+  RateLimiter down_limiter_;
   Line up_;
   Line down_;
   DownloadWindow downloads_;

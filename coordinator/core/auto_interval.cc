@@ -1,0 +1,223 @@
+#include "coordinator/core/auto_interval.h"
+
+#include <algorithm>
+#include <cmath>
+#include <utility>
+#include <vector>
+
+#include "absl/strings/str_format.h"
+#include "common/base/median.h"
+#include "coordinator/core/deadline.h"
+#include "coordinator/core/eligibility.h"
+#include "coordinator/core/overlap.h"
+
+namespace diloco {
+namespace {
+
+constexpr double kShortestAuto = 5;
+constexpr double kLongestAuto = 500;
+constexpr double kFewestAutoRounds = 20;
+// tests/experiments/interval.py compares this with other intervals.
+constexpr double kSyncsPerInterval = 1.5;
+constexpr double kMostOfCompute = 0.6;
+// Any site may ask for this interval, or for its share of the longest one.
+constexpr double kCheapInterval = 128;
+// A site with less of the fastest one's speed adds too little to ask for any.
+constexpr double kLeastSpeed = 0.03;
+// A site that catches up needs spare time on its link.
+constexpr double kCatchUpFactor = 1.6;
+constexpr uint64_t kRoundsUntilShorter = 10;
+
+// A new interval must clear a higher bar than the present one, so that noise
+// changes nothing. All figures are shares of a round's time.
+struct Bar {
+  double sync;    // The longest sync.
+  double finish;  // The time into which a site's whole steps must fit.
+  double busy;    // The least time in those steps.
+};
+constexpr Bar kToChoose = {.sync = 0.8, .finish = 0.96, .busy = 0.78};
+constexpr Bar kToStay = {.sync = 0.9, .finish = 1.02, .busy = 0.72};
+
+struct FleetSite {
+  std::string name;
+  Pace pace;
+  bool catches_up = false;
+  double speed = 1;  // The site's steps for each step of the interval.
+};
+
+struct Fleet {
+  std::vector<FleetSite> sites;  // The shortest sync first.
+  double step = 0;   // The time of one step of the interval, or 0 if unknown.
+  double speed = 0;  // The sum over the sites.
+  bool measured = true;     // All sites have timed a step and a sync.
+  bool awaits_all = false;  // Rounds wait for every site, however late.
+};
+
+Fleet FleetOf(const RoundContext& round) {
+  Fleet fleet;
+  std::vector<double> steps;
+  for (const auto& [name, worker] : round.state.workers) {
+    if (worker.membership != Membership::kActive || worker.draining) continue;
+    const Pace pace = OverlappedPaceOf(round, name);
+    fleet.sites.push_back({name, pace, IsCatchingUp(round, name)});
+    fleet.measured &= pace.measured() && pace.Sync() > 0;
+    if (pace.measured()) steps.push_back(pace.step);
+  }
+  if (steps.empty()) return {};
+  const bool fitted = round.rules.by_speed || round.rules.has_quorum;
+  fleet.awaits_all = !fitted && steps.size() <= Deadline::kFewWorkers;
+  fleet.step = fitted             ? std::ranges::min(steps)
+               : fleet.awaits_all ? std::ranges::max(steps)
+                                  : UpperMedian(steps);
+  for (FleetSite& site : fleet.sites) {
+    if (!fitted || !site.pace.measured()) site.pace.step = fleet.step;
+    site.speed = fleet.step / site.pace.step;
+    fleet.speed += site.speed;
+  }
+  std::ranges::stable_sort(
+      fleet.sites, {}, [](const FleetSite& site) { return site.pace.Sync(); });
+  return fleet;
+}
+
+// Returns the site with the longest sync among those that hold most compute.
+const FleetSite& LastOfMajority(const Fleet& fleet) {
+  double speed = 0;
+  for (const FleetSite& site : fleet.sites) {
+    speed += site.speed;
+    if (speed > kMostOfCompute * fleet.speed) return site;
+  }
+  return fleet.sites.back();
+}
+
+// Returns whether a site is busy in rounds of so many seconds.
+bool KeepsPace(const Pace& pace, double seconds, const Bar& bar,
+               bool catches_up = false) {
+  const double steps = std::floor(bar.finish * seconds / pace.step);
+  return pace.Sync() * (catches_up ? kCatchUpFactor : 1) <=
+             bar.sync * seconds &&
+         steps * pace.step >= bar.busy * seconds;
+}
+
+IntervalChoice LimitOf(const RoundContext& round, const Fleet& fleet) {
+  const Policy& policy = round.policy;
+  const uint32_t steps = LongestAutoInterval(
+      static_cast<double>(policy.train_tokens) /
+      static_cast<double>(policy.batch_tokens) / fleet.speed);
+  if (policy.deadline.has_value()) {
+    const uint32_t fit = StepsUntil(absl::ToDoubleSeconds(*policy.deadline) / 2,
+                                    Pace{fleet.step}, steps);
+    if (fit < steps) return {fit, "a round must fit into sync.deadline"};
+  }
+  return {steps, steps < kLongestAuto ? "the run needs about 20 rounds"
+                                      : "auto goes no further"};
+}
+
+struct IntervalFit {
+  IntervalChoice best;
+  bool suffices = true;   // The present interval is long enough.
+  bool too_long = false;  // The present interval is well beyond the limit.
+};
+
+IntervalFit FitOf(const RoundContext& round, const Fleet& fleet) {
+  const Policy& policy = round.policy;
+  const IntervalChoice limit = LimitOf(round, fleet);
+  const FleetSite* cause = &LastOfMajority(fleet);
+  const uint32_t ideal = IntervalToHide({fleet.step, cause->pace.Sync()});
+  const uint32_t least =
+      std::min(std::max(ideal, policy.interval_start), limit.steps);
+  IntervalFit fit = {.best = {least, ""},
+                     .suffices = 1.2 * policy.interval >= least,
+                     .too_long = policy.interval > 1.25 * limit.steps};
+  uint32_t& steps = fit.best.steps;
+  const FleetSite* left_out = nullptr;
+  // A longer round can suit the whole steps of a slow site less well, so the
+  // sites are asked until none wants more.
+  for (uint32_t before = 0; std::exchange(before, steps) != steps;) {
+    for (const FleetSite& site : fleet.sites) {
+      const double earned =
+          round.rules.by_speed
+              ? std::max(kCheapInterval,
+                         kLongestAuto * site.speed / fleet.speed)
+              : kLongestAuto;
+      const uint32_t most =
+          std::clamp(static_cast<uint32_t>(earned), least, limit.steps);
+      if (!fleet.awaits_all &&
+          (site.speed < kLeastSpeed ||
+           !KeepsPace(site.pace, most * fleet.step, kToStay))) {
+        if (round.state.workers.at(site.name).rounds_missed > 0)
+          left_out = &site;
+        continue;
+      }
+      fit.suffices &= KeepsPace(site.pace, policy.interval * fleet.step,
+                                kToStay, site.catches_up);
+      for (; steps < most && !KeepsPace(site.pace, steps * fleet.step,
+                                        kToChoose, site.catches_up);
+           ++steps)
+        cause = &site;
+    }
+  }
+  const auto times = [&round](const FleetSite& site) {
+    return absl::StrFormat("%s takes %.2f s a step and %.1f s a sync",
+                           site.name, PaceOf(round.soft, site.name).step,
+                           site.pace.Sync());
+  };
+  fit.best.reason = times(*cause);
+  if (steps == limit.steps) {
+    fit.best.reason += ", and " + limit.reason;
+  } else if (steps == policy.interval_start) {
+    fit.best.reason += ", which the shortest interval hides";
+  }
+  if (left_out != nullptr) {
+    fit.best.reason +=
+        "; " + times(*left_out) +
+        ", and misses rounds unless you set a longer sync.interval";
+  }
+  return fit;
+}
+
+}  // namespace
+
+uint32_t LongestAutoInterval(double steps) {
+  return static_cast<uint32_t>(
+      std::clamp(steps / kFewestAutoRounds, kShortestAuto, kLongestAuto));
+}
+
+uint32_t IntervalToHide(const Pace& pace) {
+  return static_cast<uint32_t>(std::min<double>(
+      std::ceil(kSyncsPerInterval * pace.Sync() / pace.step), UINT32_MAX));
+}
+
+std::string AutoIntervalText(uint32_t steps) {
+  return absl::StrFormat("auto(%d)", steps);
+}
+
+std::optional<IntervalChoice> ChooseInterval(const RoundContext& round,
+                                             Soft::Interval& memory) {
+  if (!round.policy.interval_auto || LargestOverlap(round.policy) == 0)
+    return std::nullopt;
+  const Fleet fleet = FleetOf(round);
+  if (fleet.step == 0) return std::nullopt;
+  const IntervalFit fit = FitOf(round, fleet);
+  const double ratio =
+      static_cast<double>(fit.best.steps) / round.policy.interval;
+  const uint64_t now = round.last_round();
+  if (ratio > 0.6 || !fleet.measured || !memory.needed_in)
+    memory.needed_in = now;
+  if ((!fit.suffices && ratio > 1.05) || (fit.too_long && fleet.measured))
+    return fit.best;
+  if (now - *memory.needed_in < kRoundsUntilShorter << memory.shortenings)
+    return std::nullopt;
+  memory = {now, memory.shortenings + 1};
+  return fit.best;
+}
+
+std::string ExplainInterval(const RoundContext& round) {
+  if (!round.policy.interval_auto) return "";
+  if (LargestOverlap(round.policy) == 0)
+    return "it grows only with sync.overlap auto";
+  const Fleet fleet = FleetOf(round);
+  return fleet.step == 0 ? "no active worker has been measured"
+                         : FitOf(round, fleet).best.reason;
+}
+
+}  // namespace diloco

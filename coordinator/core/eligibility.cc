@@ -84,14 +84,21 @@ bool StartsWithTheRun(const State& state, const std::string& worker) {
   return opening && waited_for;
 }
 
+// A draining worker needs one more lease for the steps that have overlapped a
+// sync or missed a pipelined round.
+bool MayHoldSteps(const RoundContext& round, const std::string& worker) {
+  const WindowState window = round.parts().back().WindowOf(worker);
+  return window.overlapped_steps > 0 ||
+         (round.state.parts > 1 && round.rules.keeps_late_work &&
+          window.carried_tokens > 0);
+}
+
 std::optional<Eligibility::Cause> CauseToSkip(const RoundContext& round,
                                               const std::string& name,
                                               const WorkerState& worker) {
   using Cause = Eligibility::Cause;
   if (worker.membership == Membership::kLost) return Cause::kLost;
-  // A draining worker needs one more lease to submit its overlapped steps.
-  if (worker.draining && round.of().WindowOf(name).overlapped_steps == 0)
-    return Cause::kDraining;
+  if (worker.draining && !MayHoldSteps(round, name)) return Cause::kDraining;
   if (IsSuspect(round.policy, round.soft, name, round.now))
     return Cause::kSuspect;
   if (HasOnlyDroppedFiles(round.policy, worker)) return Cause::kNoShare;

@@ -69,7 +69,7 @@ sync:
   # stagger: false           # true: fragments are due at different steps
   # pattern: balanced        # or whole, sequential, names, strided
   # fragment_names: none     # one pattern per fragment: ["*embed*|*norm*", "*"]
-  interval: 25               # inner steps per round (H); default: 100
+  interval: 25               # inner steps per round (H), or auto; default: 100
   interval_first: 10         # H for the first rounds_first rounds; default: 0 (off)
   rounds_first: 10
   overlap: auto              # trains through a slow sync; the default, 0, waits for it

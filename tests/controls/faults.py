@@ -291,7 +291,7 @@ FAULTS = [
           "return round.times().started_at + round.rules.GraceAfter(", "unit_core",
           case="a round closes with its quorum, once the grace is over"),
     fault("pace: transfers take no time", "coordinator/core/pace.cc",
-          "(seconds - pace.BesideSteps()) / pace.step", "seconds / pace.step",
+          "pace.Finish(steps) <= seconds", "steps * pace.step <= seconds",
           "unit_core",
           case="steps by speed: the upload counts, the unmeasured make all"),
     fault("pace: the slowest worker sets it", "coordinator/core/pace.cc",

@@ -3,11 +3,15 @@
 #define TESTS_SIM_FIRST_RUN_H_
 
 #include "coordinator/config/config.h"
+#include "coordinator/runtime/coordinator.h"
 
 namespace diloco::sim {
 
 // Returns deploy/examples/first-run.yaml without the keys that name data.
 const RunConfig& FirstRun();
+
+// Lets the coordinator change sync.interval, as a run file would.
+void LetIntervalChange(CoordinatorOptions& options);
 
 }  // namespace diloco::sim
 

@@ -79,6 +79,9 @@ Network::Trip Network::DrawTrip(int worker, Message message) {
   Trip trip;
   trip.out = draw();
   trip.back = draw();
+  const double link = links_.empty() ? 1 : links_[static_cast<size_t>(worker)];
+  if (link != 1 && message == Message::kWrite) trip.out *= link;
+  if (link != 1 && message == Message::kRead) trip.back *= link;
   Armed& armed = armed_[static_cast<size_t>(worker * kMessages) +
                         static_cast<size_t>(message)];
   static_cast<Armed&>(trip) = std::exchange(armed, Armed());

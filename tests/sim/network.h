@@ -34,6 +34,8 @@ class Network final : public Wire {
   // Its process has ended: those who wait for answers find out soon.
   void ServerEnded(Server& server);
 
+  // Makes each worker's chunks travel so many times as long.
+  void set_links(std::vector<double> links) { links_ = std::move(links); }
   void Cut(int worker, absl::Duration lasts);
   bool IsCut(int worker) const;
   // For the next call of the fault's kind on its link.
@@ -67,6 +69,7 @@ class Network final : public Wire {
   std::vector<Stream> streams_;  // By link and kind.
   std::vector<Armed> armed_;     // Likewise.
   std::vector<Instant> cut_until_;
+  std::vector<double> links_;
   uint64_t calls_ = 0;
   // What callers wait for is told when the server's process ends.
   std::vector<std::weak_ptr<AwaitedAnswer>> waiting_;

@@ -8,6 +8,7 @@
 #include "coordinator/aggregate/fold.h"
 #include "coordinator/aggregate/merge_rules.h"
 #include "coordinator/core/deadline.h"
+#include "coordinator/core/overlap.h"
 #include "coordinator/core/parts.h"
 #include "tests/sim/plan.h"
 #include "worker/simulate/encoding_loss.h"
@@ -286,6 +287,11 @@ void Oracle::OnClosed(const RoundClosed& closed) {
 void Oracle::FoldSteps(const RoundClosed& closed, const RoundMember& member) {
   const Offer& offer = offers_.at(
       {Key{closed.fragment, closed.round, member.worker}, member.digest});
+  if (LargestOverlap(policy_) > 0 && member.tokens != offer.offer.tokens) {
+    Break(absl::StrCat("round ", closed.round, " counts ", member.tokens,
+                       " of the ", offer.offer.tokens, " tokens of ",
+                       member.worker));
+  }
   ++ledger_.updates;
   ledger_.update_bytes = offer.offer.bytes;
   for (const uint64_t id : offer.steps) {
@@ -478,6 +484,25 @@ void Oracle::CheckDeadline(Instant now) {
 
 void Oracle::Lost(const StepIds& steps) {
   for (const uint64_t id : steps) steps_.at(id).lost = true;
+}
+
+void Oracle::LeftInGoodOrder(int worker) {
+  if (state_.folded_tokens >= policy_.train_tokens) return;
+  std::set<std::pair<uint32_t, uint64_t>> pending;  // Fragment and step.
+  for (const auto& [key, digest] : accepted_) {
+    const auto offer = offers_.find({key, digest});
+    if (offer == offers_.end()) continue;
+    for (const uint64_t id : offer->second.steps)
+      pending.emplace(std::get<0>(key), id);
+  }
+  for (const auto& [id, step] : steps_) {
+    for (uint32_t f = 0; step.worker == worker && f < fragments_.size(); ++f) {
+      if (step.folded_in.contains(f) || pending.contains({f, id})) continue;
+      return Break(absl::StrCat(WorkerName(worker),
+                                " has left without submitting step ", id,
+                                " of fragment ", f));
+    }
+  }
 }
 
 void Oracle::Found(const StepIds& steps) {

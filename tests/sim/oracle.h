@@ -8,6 +8,8 @@
 //   what was durable once is still there after every restart
 //   a step is folded into each fragment at most once, by the worker that made
 //     it, with its tokens
+//   a worker that leaves in good order has submitted each of its steps
+//   where leases overlap, a round counts all tokens of its updates
 //   an accepted update is in the fold of its round, or that is void; an
 //     accepted part may be withdrawn only while its update lacks other parts
 //   the ledger closes for each fragment: a step is folded, discarded, lost or
@@ -71,6 +73,7 @@ class Oracle {
   // A crash or the loss of a disk took these from a worker, unless they were
   // sent before.
   void Lost(const StepIds& steps);
+  void LeftInGoodOrder(int worker);
   // A checkpoint had these.
   void Found(const StepIds& steps);
   // A restore continues with a copy of the oracle from the time of the backup.

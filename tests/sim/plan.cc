@@ -315,7 +315,8 @@ void FollowFirstRun(Plan& plan, bool slow_sync) {
   const uint32_t interval = policy.interval;
   static_cast<RoundSettings&>(policy) =
       static_cast<const RoundSettings&>(first);
-  policy.interval = interval;
+  policy.interval = policy.interval_start = interval;
+  policy.interval_auto = false;
   policy.step = first.step;
   if (slow_sync) {
     policy.overlap_auto = false;
@@ -328,6 +329,18 @@ void FollowFirstRun(Plan& plan, bool slow_sync) {
   plan.mix = static_cast<float>(first.mix);
   plan.down = settings.codec_down;
   plan.error_feedback = settings.error_feedback;
+}
+
+// Gives the sites other speeds and links, to which `auto` fits the interval.
+void DrawUnequalSites(const SimOptions& options, Plan& plan) {
+  Stream stream(options.seed, "unequal sites");
+  plan.policy.interval_auto = FirstRun().sync.interval_auto;
+  plan.policy.steps_by_speed = stream.Chance(0.7);
+  plan.orderly = stream.Chance(0.4) && options.operations == 0;
+  for (size_t i = 1; i < plan.factor.size(); ++i) {
+    if (stream.Chance(0.4)) plan.factor[i] = 1 + 9 * stream.Uniform();
+    if (stream.Chance(0.4)) plan.link[i] = 1 + 19 * stream.Uniform();
+  }
 }
 
 // In a third of the runs the data is leased: of a few small files, so that
@@ -457,6 +470,9 @@ Plan DrawPlan(const SimOptions& options) {
   policy.stochastic_rounding = policy.codec_up == Codec::kE3m0;
   if (options.first_run)
     FollowFirstRun(plan, Stream(options.seed, "slow sync").Chance(0.5));
+  plan.link.assign(plan.factor.size(), 1);
+  if (options.first_run && options.seed % 3 != 1)
+    DrawUnequalSites(options, plan);
   DrawFiles(options, plan);
   Stream times(options.seed, "times");
   // Runs with faults take longer than the nominal time.
@@ -467,6 +483,11 @@ Plan DrawPlan(const SimOptions& options) {
         static_cast<int64_t>(1000 * times.Exponential(3600 / faults_per_hour)));
     if (at > end) break;
     plan.faults.push_back(DrawFault(options, plan.faults.size(), at));
+    if (!plan.orderly) continue;
+    Fault& fault = plan.faults.back();
+    fault.kind = plan.faults.size() % 2 == 0 ? FaultKind::kDrain
+                                             : FaultKind::kWorkerLeaves;
+    fault.worker = std::max(0, fault.worker);
   }
   DrawOperations(options, plan);
   return plan;

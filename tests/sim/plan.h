@@ -118,6 +118,10 @@ struct Plan {
   absl::Duration step;         // Of a worker at factor 1.
   std::vector<double> factor;  // By worker: how much slower its steps are.
   std::vector<Instant> start;  // By worker: when its process first starts.
+  std::vector<double> link;    // By worker: how much longer its chunks travel.
+  // The only faults are stops and drains, which get all the time that they
+  // need.
+  bool orderly = false;
   // By worker: of the policy's training files those that it holds.
   std::vector<std::vector<Digest>> files;
   std::vector<TextShard> shards;  // What the pieces become, in a run with text.

@@ -12,6 +12,7 @@
 #include "coordinator/store/journal.h"
 #include "coordinator/store/partial_journal.h"
 #include "coordinator/store/state_dir.h"
+#include "tests/sim/first_run.h"
 #include "tests/sim/sim_data.h"
 
 namespace diloco::sim {
@@ -63,6 +64,7 @@ Simulation::Simulation(const SimOptions& options, const Plan& plan, Trace trace)
       trace_(std::move(trace)),
       network_(&world_, options.seed, options.workers),
       random_(options.seed, "coordinator random") {
+  network_.set_links(plan.link);
   settings_.run = kRun;
   settings_.seed = options.seed;
   settings_.model = TinyModel(options.fragments);
@@ -141,6 +143,7 @@ CoordinatorOptions Simulation::MakeCoordinatorOptions(
     options.policy.step.momentum = 0;
   }
   options.settings = settings_;
+  if (plan_.policy.interval_auto) LetIntervalChange(options);
   options.settings_digest = Sha256(options.settings_text);
   options.layout = layout_;
   options.state_dir = state_dir_;
@@ -453,6 +456,7 @@ void Simulation::RunAgent(int worker) {
   AgentOptions options;
   options.worker = WorkerName(worker);
   options.scratch = kScratch;
+  if (plan_.orderly) options.drain_timeout = absl::Hours(1);
   options.checkpoint_every = plan_.checkpoint_every;
   // Both recovery rules meet in most runs.
   options.checkpoint_with_update = (options_.seed + worker) % 3 == 0;
@@ -501,6 +505,8 @@ void Simulation::RunAgent(int worker) {
   {
     Agent agent(std::move(options));
     status = agent.Run();
+    if (plan_.orderly && agent.left_early() && !world_.ended(machine.group))
+      oracle_->LeftInGoodOrder(worker);
   }
   machine.trainer = nullptr;
   if (world_.ended(machine.group)) return;  // It was killed.

@@ -320,12 +320,21 @@ bool EvalIsDue(const LocalState& local, const ViewInput::Eval& eval) {
 
 }  // namespace
 
-bool HoldsOverlappedSteps(const LocalState& local, const SyncRules& rules) {
-  return KeepsOverlap(local, rules) &&
-         std::ranges::any_of(local.fragments, [](const HeldFragment& held) {
-           return (held.ahead.steps > 0 && !held.refused) ||
-                  (held.window.round == 0 && held.window.steps_done > 0);
-         });
+bool NeedsAnotherLease(const LocalState& local, const ViewInput& view,
+                       const SyncRules& rules) {
+  if (!KeepsOverlap(local, rules)) return false;
+  for (size_t i = 0; i < local.fragments.size(); ++i) {
+    const HeldFragment& held = local.fragments[i];
+    const std::optional<LeaseView>& lease = view.fragments[i].lease;
+    const bool overlapped =
+        (held.ahead.steps > 0 && !held.refused) ||
+        (held.window.round == 0 && held.window.steps_done > 0);
+    const bool missed =
+        rules.whole_rounds && CountsWhenLate(rules.late) && HasUnsent(held) &&
+        (!lease.has_value() || lease->round != held.window.round);
+    if (overlapped || missed) return true;
+  }
+  return false;
 }
 
 uint32_t UnsubmittedSteps(const LocalState& local, const SyncRules& rules) {
@@ -533,7 +542,7 @@ Action NextOfLeavingInOverlap(LocalState local, ViewInput view,
 Action NextAction(const LocalState& local, const ViewInput& view,
                   const SyncRules& rules) {
   if (view.leaving != Leaving::kNo && view.phase != RunPhase::kFinished &&
-      HoldsOverlappedSteps(local, rules))
+      NeedsAnotherLease(local, view, rules))
     return NextOfLeavingInOverlap(local, view, rules);
   Action action = NextOfAll(local, view, rules);
   if (action.kind != Kind::kStep || view.has_data) return action;

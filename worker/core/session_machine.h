@@ -148,9 +148,11 @@ struct Action {
 Action NextAction(const LocalState& local, const ViewInput& view,
                   const SyncRules& rules);
 
-// Returns whether the worker has overlapped steps that no lease covers yet. To
-// submit them, a worker that leaves still needs its round's result.
-bool HoldsOverlappedSteps(const LocalState& local, const SyncRules& rules);
+// Returns whether the worker has steps that no lease covers yet, because they
+// overlapped a sync or missed a pipelined round. To submit them, a worker that
+// leaves still needs the round's result.
+bool NeedsAnotherLease(const LocalState& local, const ViewInput& view,
+                       const SyncRules& rules);
 // Returns the most steps that any fragment has yet to submit.
 uint32_t UnsubmittedSteps(const LocalState& local, const SyncRules& rules);
 

@@ -321,9 +321,10 @@ absl::Status Agent::CollectJobs(const RunView& view, Leaving leaving) {
     RETURN_IF_ERROR(inbox_.CollectJob(i, leaving));
   }
   for (const WithdrawnPart& part : view.withdrawn) outbox_.TakeBack(part);
-  const bool overlaps = HoldsOverlappedSteps(s_.local, Rules());
-  s_.link->SetHeld(UnsubmittedSteps(s_.local, Rules()), overlaps);
-  if (leaving == Leaving::kNo || overlaps) inbox_.StartJobs(view);
+  const bool needs_result =
+      NeedsAnotherLease(s_.local, ToInput(view, leaving), Rules());
+  s_.link->SetHeld(UnsubmittedSteps(s_.local, Rules()), needs_result);
+  if (leaving == Leaving::kNo || needs_result) inbox_.StartJobs(view);
   return absl::OkStatus();
 }
 
@@ -551,7 +552,9 @@ std::optional<Leaving> Agent::LookWhetherToLeave(
                      << " drain_timeout="
                      << absl::FormatDuration(s_.options.drain_timeout);
     // The wait for the round's result may leave no time for a checkpoint.
-    if (HoldsOverlappedSteps(s_.local, Rules())) checkpoints_.Request();
+    if (view.has_value() &&
+        NeedsAnotherLease(s_.local, ToInput(*view, Leaving::kNo), Rules()))
+      checkpoints_.Request();
     // Whether there is anybody to hand it in to: a part of a window that is
     // taken can only be handed in, a window that is left alone goes on.
     s_.Report("draining");

@@ -70,8 +70,9 @@ Fleet FleetOf(const RoundContext& round) {
                : fleet.awaits_all ? std::ranges::max(steps)
                                   : UpperMedian(steps);
   for (FleetSite& site : fleet.sites) {
-    if (!fitted || !site.pace.measured()) site.pace.step = fleet.step;
-    site.speed = fleet.step / site.pace.step;
+    const bool unknown = fitted && !site.pace.measured();
+    if (!fitted || unknown) site.pace.step = fleet.step;
+    site.speed = unknown ? kLeastSpeed : fleet.step / site.pace.step;
     fleet.speed += site.speed;
   }
   std::ranges::stable_sort(

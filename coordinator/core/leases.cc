@@ -60,9 +60,14 @@ Lease LeaseOf(const RoundContext& round, const Assignment& assignment) {
   }
   if (lease.window_steps > 0) {
     // The leases that a straggler has missed overlap, so their sum is too high.
-    lease.carried_tokens =
-        std::min(lease.carried_tokens,
-                 per_step * (uint64_t{lease.window_steps} + assignment.held));
+    uint64_t most = per_step * (uint64_t{lease.window_steps} + assignment.held);
+    // Heartbeats leave out the steps of an overlap and of a half-sent update.
+    if (LargestOverlap(round.policy) > 0) {
+      const uint64_t held = lease.carried_tokens +
+                            round.of().WindowOf(lease.worker).overlapped_tokens;
+      most = std::max(most, held - std::min(held, lease.steps * per_step));
+    }
+    lease.carried_tokens = std::min(lease.carried_tokens, most);
   }
   lease.carried_tokens += OverlapBeyond(round, lease);
   lease.tokens = lease.steps * per_step + lease.carried_tokens;
@@ -185,6 +190,8 @@ Lease MidRoundLease(const RoundContext& round, const Assignment& assignment) {
   SetProgress(round, TokensExpected(round),
               assignment.in_round > 0 ? assignment.in_round : lease.steps,
               lease);
+  // A straggler is behind the rounds already.
+  if (lease.window_steps > 0) return lease;
   AssignOverlap(round, TokensAfter(round, TokensExpected(round) + lease.tokens),
                 {&lease, 1});
   return lease;

@@ -212,7 +212,8 @@ void MakeRoomToEnter(const RoundContext& round, const Participant& worker,
                      Deadline& deadline) {
   Pace pace = EnteringPaceOf(round, worker.name);
   pace.evaluation = worker.pace.evaluation;
-  const double finish = pace.Finish(worker.steps);
+  const double finish = pace.Finish(std::max(
+      worker.steps, round.of().WindowOf(worker.name).overlapped_steps));
   if (pace.measured() && finish > absl::ToDoubleSeconds(deadline.length))
     MakeRoomFor(worker.name, finish, deadline);
 }

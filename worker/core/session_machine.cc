@@ -337,6 +337,19 @@ bool NeedsAnotherLease(const LocalState& local, const ViewInput& view,
   return false;
 }
 
+LocalState WithOverlapEnded(LocalState local) {
+  for (HeldFragment& held : local.fragments) held.window.overlap = 0;
+  return local;
+}
+
+void EndWindow(HeldFragment& fragment, const LeaseView& lease) {
+  Window& window = fragment.window;
+  if (lease.window_steps != 1 || window.steps_done >= lease.steps) return;
+  window.overlap = std::min<uint64_t>(
+      window.overlap,
+      uint64_t{lease.overlap} * window.steps_done / lease.steps + 1);
+}
+
 uint32_t UnsubmittedSteps(const LocalState& local, const SyncRules& rules) {
   uint32_t most = 0;
   for (const HeldFragment& held : local.fragments) {
@@ -520,12 +533,11 @@ Action NextOfAll(const LocalState& local, const ViewInput& view,
 
 // A worker that leaves ends its overlap early, merges the result as usual, and
 // begins the next lease, under which NextOfLeaving submits the steps.
-Action NextOfLeavingInOverlap(LocalState local, ViewInput view,
+Action NextOfLeavingInOverlap(const LocalState& local, ViewInput view,
                               const SyncRules& rules) {
-  for (HeldFragment& held : local.fragments) held.window.overlap = 0;
   view.leaving = Leaving::kNo;
   view.evals.clear();
-  Action action = NextOfAll(local, view, rules);
+  Action action = NextOfAll(WithOverlapEnded(local), view, rules);
   if (action.kind == Kind::kStep) action.kind = Kind::kWait;
   const bool may_submit =
       view.phase == RunPhase::kRunning ||

@@ -153,6 +153,10 @@ Action NextAction(const LocalState& local, const ViewInput& view,
 // leaves still needs the round's result.
 bool NeedsAnotherLease(const LocalState& local, const ViewInput& view,
                        const SyncRules& rules);
+// Returns the state of a worker that takes no further overlapped step.
+LocalState WithOverlapEnded(LocalState local);
+// Applies kSubmit. A last call cuts the overlap as much as it cuts the lease.
+void EndWindow(HeldFragment& fragment, const LeaseView& lease);
 // Returns the most steps that any fragment has yet to submit.
 uint32_t UnsubmittedSteps(const LocalState& local, const SyncRules& rules);
 

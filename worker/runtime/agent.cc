@@ -268,7 +268,10 @@ absl::Status Agent::Loop() {
     ViewInput input = ToInput(*view, *leaving);
     input.has_data &= direction != Direction::kNoStep;
     if (status.ok()) {
-      action = NextAction(s_.local, input, Rules());
+      // The recorded worker of a replay may have ended its overlap early.
+      action = direction == Direction::kNoStep
+                   ? NextAction(WithOverlapEnded(s_.local), input, Rules())
+                   : NextAction(s_.local, input, Rules());
       if (action.kind == Action::Kind::kWait && input.has_data &&
           direction == Direction::kStep) {
         action = Action{};
@@ -408,6 +411,8 @@ absl::Status Agent::Perform(const Action& action, const RunView& view) {
     case Kind::kSubmit:
       if (action.fragment == 0) steps_.WarnOfRepeats();
       steps_.EnsureTimed();
+      EndWindow(s_.local.fragments[action.fragment],
+                LeaseOf(view, action.fragment));
       status =
           outbox_.Submit(LeaseOf(view, action.fragment), steps_.position());
       if (status.ok()) s_.Report("waiting");
@@ -536,6 +541,11 @@ void Agent::LeaveIfIdle(const Action& next, const RunView& view) {
   left_idle_ = true;
 }
 
+const char* Agent::WhyLeaving() const {
+  if (left_idle_) return kIdleReason;
+  return s_.options.stop_requested() ? "asked to stop" : "drained";
+}
+
 std::optional<Leaving> Agent::LookWhetherToLeave(
     const std::optional<RunView>& view) {
   if (left_idle_) s_.link->Drain();
@@ -543,10 +553,8 @@ std::optional<Leaving> Agent::LookWhetherToLeave(
   if (!until.has_value()) return Leaving::kNo;
   if (!leaving_) {
     leaving_ = true;
-    last_reason_ = s_.options.stop_requested() ? "asked to stop" : "drained";
-    if (left_idle_) last_reason_ = kIdleReason;
     DILOCO_LOG(INFO) << "leaving the run worker=" << s_.options.worker
-                     << " reason=\"" << last_reason_
+                     << " reason=\"" << WhyLeaving()
                      << "\" round=" << s_.progress.round
                      << " window_step=" << s_.progress.window_step
                      << " drain_timeout="
@@ -673,7 +681,7 @@ absl::Status Agent::Finish(const absl::Status& status) {
       s_.Report("leaving");
       s_.link->BeatNow();
     }
-    if (left_idle_) last_reason_ = kIdleReason;
+    if (leaving_) last_reason_ = WhyLeaving();
     if (!s_.link->away()) {
       (void)s_.options.port->Leave(status.ok() ? last_reason_
                                                : std::string(status.message()));

@@ -77,6 +77,7 @@ class Agent {
   // Whether this worker is to leave, and with what; absent: it ends now, as
   // there is no time left or nobody to hand anything in to.
   std::optional<Leaving> LookWhetherToLeave(const std::optional<RunView>& view);
+  const char* WhyLeaving() const;
   // What is handed in, what stays on disk, and what becomes of that.
   void TellWhatIsKept();
   // The end of every run that had joined. Returns the worker's outcome.

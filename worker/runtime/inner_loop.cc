@@ -4,6 +4,7 @@
 #include <cmath>
 #include <utility>
 
+#include "absl/cleanup/cleanup.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "common/base/logging.h"
@@ -139,6 +140,8 @@ absl::Status InnerSteps::TrainStep(
   for (HeldFragment& fragment : s_.local.fragments) {
     MarkPlace(fragment, cursor_ * train.seq_len);
   }
+  s_.link->SetListener(std::move(meanwhile));
+  absl::Cleanup stop_listening = [this] { s_.link->SetListener(nullptr); };
   ASSIGN_OR_RETURN(Batch batch, data_->Read(cursor_, windows));
   batch.document_end = s_.joined.settings.document_end;
   const double data_seconds =
@@ -155,11 +158,8 @@ absl::Status InnerSteps::TrainStep(
   }
   batch.progress = progress;
   batch.position = position();
-  s_.link->SetListener(std::move(meanwhile));
-  const absl::StatusOr<StepResult> stepped = s_.trainer->Step(batch, lr);
-  s_.link->SetListener(nullptr);
-  RETURN_IF_ERROR(stepped.status());
-  const StepResult& result = *stepped;
+  ASSIGN_OR_RETURN(const StepResult result, s_.trainer->Step(batch, lr));
+  std::move(stop_listening).Invoke();
   lr = result.own_lr.value_or(lr);
   windows = result.own_windows.value_or(windows);
   cursor_ += static_cast<uint64_t>(windows);

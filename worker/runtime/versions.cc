@@ -172,7 +172,6 @@ absl::Status Inbox::ApplyFiles(uint32_t fragment,
 }
 
 void Inbox::EstimateSync(uint32_t fragment, const Fetching& fetching) {
-  if (s_.progress.sync_round > 0) return;
   uint64_t fetched = 1;
   for (const Fetched& one : *fetching.files) fetched += one.file.bytes;
   const int64_t elements = s_.layout.fragments[fragment].elements;
@@ -181,9 +180,9 @@ void Inbox::EstimateSync(uint32_t fragment, const Fetching& fetching) {
   const auto bytes =
       static_cast<double>(s_.Pipelined() ? std::max(up, down) : up + down);
   // Pipelined downloads begin together, so the longest spans them all.
-  s_.progress.sync_seconds = std::max(
-      s_.progress.sync_seconds, absl::ToDoubleSeconds(fetching.taken) * bytes /
-                                    static_cast<double>(fetched));
+  expected_sync_ =
+      std::max(expected_sync_, absl::ToDoubleSeconds(fetching.taken) * bytes /
+                                   static_cast<double>(fetched));
 }
 
 void Inbox::NoteFetch(uint32_t fragment, const Fetching& fetching) {
@@ -221,6 +220,8 @@ absl::Status Inbox::Pull(uint32_t fragment) {
     return absl::UnavailableError(
         "the coordinator listed no files for this version");
   }
+  if (s_.HoldsAll() && s_.progress.sync_round == 0)
+    s_.progress.sync_seconds = std::exchange(expected_sync_, 0);
   if (!s_.Reports(fragment)) return absl::OkStatus();
   DILOCO_LOG(INFO) << "has the global model version="
                    << (s_.joined.settings.whole_rounds ? ThetaVersion(s_.local)

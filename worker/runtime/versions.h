@@ -95,6 +95,7 @@ class Inbox {
   AgentSession& s_;
   std::vector<Copy> copies_;  // By fragment.
   std::map<uint32_t, double> apply_seconds_;
+  double expected_sync_ = 0;  // In seconds, while the model is downloaded.
 };
 
 }  // namespace diloco

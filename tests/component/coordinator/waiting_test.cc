@@ -92,6 +92,17 @@ TEST_CASE("a low share of time in kept steps is a finding with its limit") {
   CHECK(run.After(4, 0, 0).empty());
 }
 
+TEST_CASE("waiting for a thin link does not get the advice by_speed") {
+  Watched run;
+  run.trained = 3;
+  for (WorkerReport& worker : run.status.workers) {
+    worker.progress.inner_steps = 100;
+    worker.progress.step_seconds = 0.03;
+    worker.upload_seconds = worker.name == "slow" ? 7 : 1;
+  }
+  CHECK(absl::StrContains(run.After(9, 7, 0), "the link of slow,"));
+}
+
 TEST_CASE("a joiner whose lag does not shrink is a finding") {
   StatusReport status = Watched().status;
   ProgressReport& joiner = status.workers[1].progress;

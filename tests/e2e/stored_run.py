@@ -44,6 +44,13 @@ class StoredRun(harness.Cluster):
     def versions(self):
         return [fragment["version"] for fragment in self.status()["rounds"]]
 
+    def overlapped_steps(self):
+        """Returns how many steps each worker's checkpoint holds beyond its last update."""
+        return [
+            max(fragment["ahead"]["steps"] for fragment in checkpoint_header(scratch)["fragments"])
+            for scratch in sorted(Path(self.dir).glob("scratch-*"))
+        ]
+
     def final_loss(self):
         """Exports the global model and returns its validation loss."""
         done = self.ctl("export", "--out", self.path("model"))

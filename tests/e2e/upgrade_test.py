@@ -76,6 +76,12 @@ class Upgrade(unittest.TestCase):
     def test_a_fast_python_run_that_was_stopped_in_mid_sync(self):
         self.resume_in_mid_sync(RUNS / "41b1de3/fast_tensors")
 
+    def test_a_run_on_text_that_was_stopped_in_an_overlap(self):
+        source = RUNS / "54112c7/fast_overlap"
+        with open_run(source) as run:
+            self.assertEqual(run.overlapped_steps(), [20, 20])
+        self.resume_in_mid_sync(source)
+
     def test_a_fast_run_whose_version_numbers_have_shifted(self):
         # Its part of a round leaves a budget that is no whole number of steps. Release 0.5.0
         # has a higher loss, because it ends the schedule with the fragments that are ahead.
@@ -119,18 +125,21 @@ class Upgrade(unittest.TestCase):
                 self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
             return run.records("round_closed")
 
-    def stored_journal(self, run):
+    def committed_digests(self, run):
+        """Other records also name the parts that a worker has only announced."""
         where = run.path("run.yaml" if isinstance(run, BucketRun) else "state")
         command = [harness.CTL, "inspect", where, "--records", "--json"]
-        return harness.run(command, check=True).stdout
+        lines = harness.run(command, check=True).stdout.splitlines()
+        updates = (json.loads(line)["record"].get("update_committed") for line in lines)
+        return {update["value"]["digest"] for update in updates if update}
 
     def pending_updates(self, run):
-        stored_journal = self.stored_journal(run)
+        committed = self.committed_digests(run)
         return [
             fragment["spooled"]["digest"]
             for scratch in Path(run.dir).glob("scratch-*")
             for fragment in checkpoint_header(scratch)["fragments"]
-            if "spooled" in fragment and fragment["spooled"]["digest"] not in stored_journal
+            if "spooled" in fragment and fragment["spooled"]["digest"] not in committed
         ]
 
     def check_pending_updates_count_once(self, run, pending):

@@ -82,6 +82,11 @@ FAST = (
 FAST_TENSORS = TENSORS.replace("{interval: 100, deadline: 10m}", FAST_SYNC).replace(
     "76800", "19200"
 )
+FAST_OVERLAP = (
+    FAST.replace("overlap: 0", "overlap: 80%")
+    .replace("{seq_len: 32}", "{seq_len: 32, text: {path: data/genesis.txt, documents: lines}}")
+    .replace("shard: data/valid.bin, ", "")
+)
 # The journal records who asked, and on which host.
 ANONYMOUS = ["unshare", "--uts", "sh", "-c", 'hostname example && exec "$@"', "sh"]
 WORKER_FILE = """\
@@ -92,6 +97,7 @@ scratch: scratch-{number}
 NATIVE = "device: cpu\nthreads: 1\ndata_dir: data\n"
 OWN_SHARD = WORKER_FILE + NATIVE + "shard: train-{number}.bin\n"
 LEASED = WORKER_FILE + NATIVE + "shard: none\n"
+WITHOUT_DATA = WORKER_FILE + "device: cpu\nthreads: 1\n"
 
 
 def write_dataset(release):
@@ -100,7 +106,7 @@ def write_dataset(release):
     flags = ["--tokenizer", "bytes", "--document-per-line", "--valid-every", "10", "--parts", "2"]
     command = [harness.WORKER, "tokenize", "--in", text.name, "--out", "data", *flags]
     harness.run(command, cwd=release, check=True)
-    text.unlink()
+    text.rename(release / "data" / text.name)
 
 
 def stop_gracefully(run):
@@ -199,6 +205,11 @@ def stop_in_mid_sync(run, version=3):
     file.write_text(direct)
 
 
+def stop_in_an_overlap(run):
+    stop_in_mid_sync(run)
+    harness.require(min(run.overlapped_steps()) > 0, "both checkpoints hold overlapped steps")
+
+
 def stop_in_mid_sync_and_lose_the_disk(run):
     with Front(run.server.port) as front:
         redirect(run, "run.yaml", run.server.port, front)
@@ -289,6 +300,7 @@ def main():
         "stages": (STAGES, OWN_SHARD, stop_gracefully),
         "tensors": (TENSORS, WORKER_FILE, stop_gracefully),
         "fast": (FAST, OWN_SHARD, stop_in_mid_sync),
+        "fast_overlap": (FAST_OVERLAP, WITHOUT_DATA, stop_in_an_overlap),
         "fast_shifted": (FAST, OWN_SHARD, shift_and_stop_in_mid_sync),
         "fast_store": (FAST, OWN_SHARD, stop_in_mid_sync_and_lose_the_disk),
         "fast_tensors": (FAST_TENSORS, WORKER_FILE, stop_in_mid_sync),

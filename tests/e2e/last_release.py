@@ -1,4 +1,4 @@
-"""Builds the programs of the last release from the repository's history.
+"""Builds the programs of a release from the repository's history.
 
 The build is unoptimised, has no GPU plug-ins, and stays in .deps/releases for later runs.
 """
@@ -11,10 +11,15 @@ from pathlib import Path
 
 import harness
 
-COMMIT = "41b1de39"
+COMMIT = "54112c7c"
+# Release 0.5.0 has neither data.text nor a leased overlap.
+BEFORE_TEXT = "41b1de39"
 PROGRAMS = ("diloco-coordinator", "diloco-worker", "diloco-bridge", "dilococtl")
 ROOT = Path(harness.ROOT)
-SOURCE = ROOT / ".deps/releases" / COMMIT
+
+
+def source(commit):
+    return ROOT / ".deps/releases" / commit
 
 
 def run(*command, **options):
@@ -24,24 +29,25 @@ def run(*command, **options):
 
 
 @functools.cache
-def programs():
+def programs(commit):
     """Returns the directory of the release's programs."""
-    built = SOURCE / "build/bin"
+    tree = source(commit)
+    built = tree / "build/bin"
     if all(os.access(built / program, os.X_OK) for program in PROGRAMS):
         return built
-    if not (SOURCE / "build/build.ninja").exists():
-        if harness.run(["git", "-C", ROOT, "cat-file", "-e", COMMIT]).returncode:
-            raise unittest.SkipTest(f"this checkout lacks commit {COMMIT}: git fetch --unshallow")
-        SOURCE.mkdir(parents=True, exist_ok=True)
-        archive = subprocess.check_output(["git", "-C", ROOT, "archive", COMMIT])
-        subprocess.run(["tar", "-xC", SOURCE], input=archive, check=True)
+    if not (tree / "build/build.ninja").exists():
+        if harness.run(["git", "-C", ROOT, "cat-file", "-e", commit]).returncode:
+            raise unittest.SkipTest(f"this checkout lacks commit {commit}: git fetch --unshallow")
+        tree.mkdir(parents=True, exist_ok=True)
+        archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit])
+        subprocess.run(["tar", "-xC", tree], input=archive, check=True)
         libtorch = os.environ.get("DILOCO_LIBTORCH") or ROOT / ".deps/libtorch/torch"
         run(
-            *("cmake", "-S", SOURCE, "-B", SOURCE / "build", "-GNinja", "-DCMAKE_BUILD_TYPE=None"),
+            *("cmake", "-S", tree, "-B", tree / "build", "-GNinja", "-DCMAKE_BUILD_TYPE=None"),
             *("-DDILOCO_BUILD_TESTS=OFF", "-DDILOCO_WERROR=OFF", f"-DDILOCO_LIBTORCH={libtorch}"),
             "-DCMAKE_DISABLE_FIND_PACKAGE_CUDAToolkit=ON",
             env={**os.environ, "CUDACXX": "/bin/false"},
         )
     jobs = os.environ.get("CMAKE_BUILD_PARALLEL_LEVEL", str(len(os.sched_getaffinity(0))))
-    run("cmake", "--build", SOURCE / "build", "-j", jobs, "--target", *PROGRAMS)
+    run("cmake", "--build", tree / "build", "-j", jobs, "--target", *PROGRAMS)
     return built

@@ -32,9 +32,11 @@ PYTHON = str(Path(harness.ROOT, ".deps/python/bin/python"))
 class Mixed:
     """Each test has a coordinator of one release, and workers of both."""
 
+    commit = last_release.COMMIT
+
     def setUp(self):
-        self.bins = {"old": last_release.programs(), "new": Path(harness.BIN)}
-        self.sources = {"old": last_release.SOURCE, "new": Path(harness.ROOT)}
+        self.bins = {"old": last_release.programs(self.commit), "new": Path(harness.BIN)}
+        self.sources = {"old": last_release.source(self.commit), "new": Path(harness.ROOT)}
         self.other = "new" if self.coordinator == "old" else "old"
         program = str(self.bins[self.coordinator] / "diloco-coordinator")
         self.enterContext(mock.patch.object(harness, "COORDINATOR", program))
@@ -71,12 +73,10 @@ class Mixed:
 
     def test_fast_transfers_count_every_fragment_of_both_workers(self):
         change = first_run.settings()
-        overlap = change["sync"]["overlap"]
-        change = harness.merged(change, {"sync": {"overlap": 0}})  # Release 0.5.0 reads no share.
         with harness.Cluster(2, harness.ENDLESS, change=change) as cluster:
-            first_run.check(cluster)
-            if self.coordinator == "new":
-                cluster.settings["sync"]["overlap"] = overlap
+            # The coordinator's release has to read the file, and 0.5.0 reads no share.
+            with mock.patch.object(harness, "CTL", str(self.bins[self.coordinator] / "dilococtl")):
+                first_run.check(cluster)
             self.train_through_a_crash(cluster)
             status = cluster.status()
             [rounds] = {int(fragment["version"]) for fragment in status["rounds"]}
@@ -137,11 +137,25 @@ class Mixed:
                 worker.terminate()
 
 
-class OldCoordinator(Mixed, unittest.TestCase):
+class MixedWithText(Mixed):
+    def test_workers_of_both_releases_share_a_text(self):
+        with TextRun(change=first_run.settings({"join": {"wait_for": 2}})) as run:
+            run.write_corpus()
+            self.train_through_a_crash(run)
+
+
+class OldCoordinator(MixedWithText, unittest.TestCase):
     coordinator = "old"
 
 
-class NewCoordinator(Mixed, unittest.TestCase):
+class NewCoordinator(MixedWithText, unittest.TestCase):
+    coordinator = "new"
+
+
+class WorkersBeforeText(Mixed, unittest.TestCase):
+    """The coordinator and the package still have code for the workers of release 0.5.0."""
+
+    commit = last_release.BEFORE_TEXT
     coordinator = "new"
 
     def test_a_run_with_text_tells_an_old_worker_to_upgrade(self):

@@ -41,11 +41,11 @@ endforeach()
 set(features
   columns export kept hub hub_datasets hugging_face inputs tables token_checks token_formats tokenizer
   experiments island muon outer_rules papers queues recipes simulate spectral stages schedule
-  mixture overlap text fleets
+  mixture overlap overlapped_steps stop_without_workers text
   store store_access store_age store_bench store_faults store_google store_profiles store_standby
   store_tools enrolment
   http_proxy routed routed_recovery slow_line
-  follow monitoring monitoring_files)
+  fleets follow monitoring monitoring_files)
 list(TRANSFORM features PREPEND e2e_)
 set_property(TEST ${features} APPEND PROPERTY LABELS features)
 # ctest starts the highest COST first, so that no slow test ends the run alone.

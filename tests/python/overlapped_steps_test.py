@@ -58,9 +58,12 @@ class OverlappedSteps(unittest.TestCase):
 
     def test_a_drain_in_an_overlap(self):
         run = self.start()
-        steps = self.train(run, after_step={IN_OVERLAP: lambda: run.must("drain", "site-0")})
+        with self.assertLogs("diloco", "INFO") as logs:
+            steps = self.train(run, after_step={IN_OVERLAP: lambda: run.must("drain", "site-0")})
         self.assertGreaterEqual(steps, IN_OVERLAP)
         self.check_model_holds(run, steps)
+        log = "\n".join(logs.output)
+        self.assertNotIn("not submitted", log)
 
     @harness.margins(3, 20, 120)
     def test_steps_that_cannot_be_submitted_in_time_are_reported(self, timeout):

@@ -332,6 +332,9 @@ void CheckSync(const RunFile& file) {
   }
   for (const SyncAdvice& advice :
        AdviceOn(config.sync, config.join.workers(), WorkersKey(config.join))) {
+    // On a shared text, no worker has data of its own.
+    if (advice.key == std::string("sync.steps") && !config.data.texts.empty())
+      continue;
     file.Warn(advice.key, advice.text);
   }
   if (config.sync.late != LatePolicy::kDiscount &&

@@ -84,6 +84,26 @@ bool StartsWithTheRun(const State& state, const std::string& worker) {
   return opening && waited_for;
 }
 
+// A worker whose downloads take most of a round would need very long to catch
+// up, so one round waits for it. A slow worker is not worth that to a run that
+// keeps pace.
+bool NeedsRoundToWait(const RoundContext& round, const std::string& worker) {
+  constexpr double kMostOfRound = 0.65;
+  const Pace own = OverlappedPaceOf(round, worker);
+  std::vector<Pace> members;
+  for (const auto& [name, other] : round.state.workers) {
+    const Pace pace = OverlappedPaceOf(round, name);
+    if (other.rounds_missed == 0 && pace.measured()) members.push_back(pace);
+  }
+  if (members.empty()) return false;
+  const auto [fastest, slowest] = std::ranges::minmax(members, {}, &Pace::step);
+  if (round.rules.keeps_pace &&
+      (!own.measured() || own.step > 2 * fastest.step))
+    return false;
+  const Pace& setter = round.rules.by_speed ? fastest : slowest;
+  return own.Sync() > kMostOfRound * setter.Finish(round.policy.interval);
+}
+
 // A draining worker needs one more lease for the steps that have overlapped a
 // sync or missed a pipelined round.
 bool MayHoldSteps(const RoundContext& round, const std::string& worker) {
@@ -111,7 +131,8 @@ std::optional<Eligibility::Cause> CauseToSkip(const RoundContext& round,
   if (round.state.started && IsDownloading(round.state, round.soft, name) &&
       !StartsWithTheRun(round.state, name))
     return Cause::kDownloading;
-  if (IsCatchingUp(round, name)) return Cause::kDownloading;
+  if (IsCatchingUp(round, name) && !NeedsRoundToWait(round, name))
+    return Cause::kDownloading;
   return std::nullopt;
 }
 
@@ -134,10 +155,9 @@ bool IsCatchingUp(const RoundContext& round, const std::string& worker) {
   if (found == round.soft.workers.end() || !found->second.entering ||
       !found->second.downloading || LargestOverlap(round.policy) == 0)
     return false;
-  return std::ranges::any_of(found->second.windows, [&](const auto& entry) {
-    return entry.second.version + 1 <
-           round.state.fragments[entry.first].version;
-  });
+  // The version that has just been published does not count, nor the one that
+  // is on its way.
+  return VersionsBehind(round, worker) > 2;
 }
 
 const char* StandingOf(const Policy& policy, const State& state,

@@ -61,7 +61,7 @@ struct BeatEvent {
   uint64_t sync_round = 0;  // These two are as in ProgressReport.
   double sync_seconds = 0;
   std::optional<TextReport> text = std::nullopt;
-  bool downloading = false;  // Training waits for a download.
+  bool downloading = false;  // It is fetching or probing a version.
 };
 // What a worker that starts cold found of the version that it holds; no tokens:
 // it found nothing to compare with. One that is refused has left, and its

@@ -74,14 +74,28 @@ Pace EnteringPaceOf(const RoundContext& round, const std::string& worker) {
   constexpr uint64_t kMostDownloads = 8;
   const Pace pace = OverlappedPaceOf(round, worker);
   if (pace.overlap == 0) return pace;
-  uint64_t downloads = 1;
+  const uint64_t downloads =
+      std::min(VersionsBehind(round, worker), kMostDownloads);
+  return {pace.step, pace.Sync(), pace.Sync() * static_cast<double>(downloads)};
+}
+
+uint64_t VersionsBehind(const RoundContext& round, const std::string& worker) {
+  uint64_t behind = 1;
+  const auto holds = [&](uint32_t fragment, uint64_t version) {
+    const uint64_t newest = round.state.fragments[fragment].version;
+    behind = std::max(behind, newest - std::min(newest, version));
+  };
+  // The heartbeats of a member may be older than its update.
+  const auto heard = round.soft.workers.find(worker);
   const auto last = round.of().last_committed.find(worker);
-  if (last != round.of().last_committed.end() &&
-      round.state.workers.at(worker).rounds_missed == 0)
-    downloads = round.of().version - last->second.value.base_version;
-  return {
-      pace.step, pace.Sync(),
-      pace.Sync() * static_cast<double>(std::min(downloads, kMostDownloads))};
+  if (heard != round.soft.workers.end() && heard->second.entering) {
+    for (const auto& [fragment, report] : heard->second.windows)
+      holds(fragment, report.version);
+  } else if (last != round.of().last_committed.end() &&
+             round.state.workers.at(worker).rounds_missed == 0) {
+    holds(round.fragment, last->second.value.base_version);
+  }
+  return behind;
 }
 
 Pace TrainingPaceOf(const RoundContext& round, const std::string& worker) {

@@ -40,7 +40,7 @@ Pace PaceOf(const Soft& soft, const std::string& worker);
 // Returns the pace that the worker can sustain with the run's largest overlap.
 Pace OverlappedPaceOf(const RoundContext& round, const std::string& worker);
 // Returns the worker's pace if it enters a round without overlapped steps, and
-// first has to download every version since its last update's.
+// first has to download every version that it lacks.
 Pace EnteringPaceOf(const RoundContext& round, const std::string& worker);
 // Returns the part of the pace that delays the worker's next update. Unless
 // workers block, they train during their transfers, so only steps count.
@@ -54,6 +54,10 @@ uint64_t SequencesToEvaluate(const RoundContext& round,
 // that time, or evaluations would cost workers their leases.
 Pace PaceWithEvaluation(const RoundContext& round, const std::string& worker,
                         size_t workers);
+
+// Returns how many versions the worker must download before it trains on the
+// newest, which is at least 1.
+uint64_t VersionsBehind(const RoundContext& round, const std::string& worker);
 
 // Returns the worker's latest report on the fragment, or null.
 const WindowReport* NewestReport(const Soft& soft, uint32_t fragment,

@@ -214,7 +214,7 @@ void MakeRoomToEnter(const RoundContext& round, const Participant& worker,
   pace.evaluation = worker.pace.evaluation;
   const double finish = pace.Finish(std::max(
       worker.steps, round.of().WindowOf(worker.name).overlapped_steps));
-  if (pace.measured() && finish > absl::ToDoubleSeconds(deadline.length))
+  if (finish > absl::ToDoubleSeconds(deadline.length))
     MakeRoomFor(worker.name, finish, deadline);
 }
 

@@ -89,8 +89,13 @@ std::map<std::string, uint32_t> StepsAtPace(const RoundContext& round,
   for (const auto& [name, pace] : paces) {
     const WorkerState& worker = round.state.workers.at(name);
     const double least = pace.Finish(1);
+    // One that cannot keep pace must also catch up within that patience.
+    const double needed =
+        least > finish + absl::ToDoubleSeconds(RoundRules::kNegligibleWait)
+            ? EnteringPaceOf(round, name).Finish(1)
+            : least;
     const uint64_t fit =
-        least > finish + PatienceFor(worker, finish)
+        needed > finish + PatienceFor(worker, finish)
             ? 0
             : StepsThatFit(std::max(finish, least) * (1 + 1e-9), pace, whole);
     fitted[name] = static_cast<uint32_t>((fit * steps + whole / 2) / whole);

@@ -247,7 +247,8 @@ void Sessions::TakeBeat(const std::string& worker,
   beat.sync_round = progress.sync_round;
   beat.sync_seconds = progress.sync_seconds;
   beat.text = progress.text;
-  beat.downloading = progress.state == "downloading";
+  beat.downloading = progress.state == "downloading" ||
+                     progress.state == "applied" || progress.state == "probing";
   // A new offer or shard may be all that a round is waiting for.
   const Soft::Worker& before = sequencer_.soft().workers[worker];
   const bool offers = (beat.offer.has_value() && beat.offer != before.offer) ||

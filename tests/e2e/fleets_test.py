@@ -41,7 +41,7 @@ class Fleets(unittest.TestCase):
             with self.subTest(steps):
                 run = self.simulate([(1, 0.1)] * 3 + [(1, 7)], 560, {"interval": 10, "steps": steps})
                 self.assertGreater(run.sites[3], 0.9 * run.sites[0])
-                self.assertNotIn("by_speed", run.log)
+                self.assertNotIn("set sync.steps", run.log)
 
     def test_a_joiner_that_catches_up_is_not_stuck(self):
         sync = {"interval": 10, "steps": "equal"}

@@ -196,11 +196,12 @@ Action NextOfLeaving(const LocalState& local, const ViewInput& view,
                          IsWorking(part, rules) &&
                          part.seen.lease->round == window.round &&
                          !window.delivered;
-    if (!at_work) continue;
-    if (part.held.busy) {
+    // The view may show an update as delivered before its receipt is here.
+    if (part.held.busy && (at_work || !part.held.only_downloading)) {
       if (action.kind == Kind::kLeave) action.kind = Kind::kWait;
       continue;
     }
+    if (!at_work) continue;
     action.fragment = i;
     if (WindowIsOver(part.held, *part.seen.lease)) {
       action.kind = Kind::kSubmit;

@@ -88,7 +88,9 @@ RoundMember MemberOf(const Policy& policy, const OpenRound& open,
                      const std::string& worker) {
   const UpdateCommitted& update = open.committed.at(worker);
   const Lease& lease = open.leases.at(worker);
-  const uint64_t tokens = std::min(update.value.tokens, lease.tokens);
+  // An update that had to be encoded again includes its overlapped steps.
+  const uint64_t tokens = std::min(
+      update.value.tokens, lease.tokens + lease.overlap * policy.batch_tokens);
   return {.worker = worker,
           .weight = WeightOf(policy, tokens,
                              open.base_version - update.value.base_version),

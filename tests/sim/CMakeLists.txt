@@ -24,6 +24,13 @@ add_test(NAME sim_overwritten_step COMMAND diloco-sim --seed 64 --workers 3 --ro
   --faults-per-hour 119.4 --first-run)
 set_tests_properties(sim_overwritten_step PROPERTIES LABELS sim TIMEOUT 3600)
 
+# Leavers, stragglers and updates that are encoded again must lose no overlapped step.
+foreach(seed 33 45 54 107 185 205)
+  add_test(NAME sim_overlapped_steps_${seed} COMMAND diloco-sim --seed ${seed} --vary --first-run
+    --rounds 4 --faults-per-hour 125)
+  set_tests_properties(sim_overlapped_steps_${seed} PROPERTIES LABELS sim TIMEOUT 3600)
+endforeach()
+
 # A run in an object store, with takeovers, outages and slow aggregators.
 add_test(NAME sim_store COMMAND diloco-sim --store --runs 40 --vary --half-first-run --rounds 3 --faults-per-hour 125)
 set_tests_properties(sim_store PROPERTIES LABELS sim TIMEOUT 3600)

@@ -603,6 +603,8 @@ void FinishCatchUp(HeldFragment& fragment, uint64_t version, bool carry) {
 }
 
 void ForgetTake(HeldFragment& fragment) {
+  fragment.window.overlap -=
+      std::min(fragment.window.overlap, fragment.ahead.steps);
   Append(fragment.window, fragment.ahead);
   fragment.ahead = Window{};
   fragment.taken_round = 0;

@@ -5,14 +5,13 @@
 #include <utility>
 #include <vector>
 
-#include "absl/strings/strip.h"
 #include "common/config/learning_rate.h"
 #include "coordinator/config/derived.h"
 #include "coordinator/config/eval_sets.h"
 #include "coordinator/config/presets.h"
 #include "coordinator/config/rule_keys.h"
 #include "coordinator/config/store_config.h"
-#include "coordinator/core/auto_interval.h"
+#include "coordinator/config/sync_values.h"
 
 namespace diloco {
 namespace {
@@ -157,40 +156,6 @@ void AddOuterSchedule(FieldTable& table, OuterSchedule* schedule) {
              .value = Real(&schedule->min_lr, kShare),
              .doc = "Final outer learning rate, as a fraction of `outer.lr`.",
              .change = boundary});
-}
-
-Value IntervalValue(RunConfig::Sync* sync) {
-  Value value = Count(&sync->interval, 1u, 1000000u);
-  value.expected += ", or auto";
-  value.read = [sync, read = std::move(value.read)](Node node) -> std::string {
-    absl::string_view text = node.text;
-    sync->interval_auto = absl::ConsumePrefix(&text, "auto");
-    sync->interval_is_start = node.text == "auto";
-    if (sync->interval_is_start) return "";
-    if (sync->interval_auto && absl::ConsumePrefix(&text, "(") &&
-        absl::ConsumeSuffix(&text, ")"))
-      node.text = std::string(text);
-    return read(node);
-  };
-  value.print = [sync, print = std::move(value.print)]() -> std::string {
-    if (!sync->interval_auto) return print();
-    return sync->interval_is_start ? "auto" : AutoIntervalText(sync->interval);
-  };
-  return value;
-}
-
-Value OverlapValue(RunConfig::Sync* sync) {
-  Value value = OrWord(
-      OrPercent(Count(&sync->overlap, 0u, 1000000u), &sync->overlap_share,
-                [] {}),
-      "auto", [sync] { return sync->overlap_auto; },
-      [sync] { sync->overlap_auto = true; });
-  value.read = [sync, read = std::move(value.read)](const Node& node) {
-    sync->overlap_auto = false;
-    sync->overlap_share = 0;
-    return read(node);
-  };
-  return value;
 }
 
 void AddSync(FieldTable& table, RunConfig* config) {

@@ -29,14 +29,14 @@ constexpr double kCatchUpFactor = 1.6;
 constexpr uint64_t kRoundsUntilShorter = 10;
 
 // A new interval must clear a higher bar than the present one, so that noise
-// changes nothing. All figures are shares of a round's time.
+// changes nothing. The last two figures are shares of a round's time.
 struct Bar {
-  double sync;    // The longest sync.
+  double sync;    // The longest sync, as a share of the largest overlap.
   double finish;  // The time into which a site's whole steps must fit.
   double busy;    // The least time in those steps.
 };
-constexpr Bar kToChoose = {.sync = 0.8, .finish = 0.96, .busy = 0.78};
-constexpr Bar kToStay = {.sync = 0.9, .finish = 1.02, .busy = 0.72};
+constexpr Bar kToChoose = {.sync = 0.89, .finish = 0.96, .busy = 0.78};
+constexpr Bar kToStay = {.sync = 1, .finish = 1.02, .busy = 0.72};
 
 struct FleetSite {
   std::string name;
@@ -95,15 +95,17 @@ bool KeepsPace(const Pace& pace, double seconds, const Bar& bar,
                bool catches_up = false) {
   const double steps = std::floor(bar.finish * seconds / pace.step);
   return pace.Sync() * (catches_up ? kCatchUpFactor : 1) <=
-             bar.sync * seconds &&
+             bar.sync * pace.overlap * seconds &&
          steps * pace.step >= bar.busy * seconds;
 }
 
 IntervalChoice LimitOf(const RoundContext& round, const Fleet& fleet) {
   const Policy& policy = round.policy;
-  const uint32_t steps = LongestAutoInterval(
-      static_cast<double>(policy.train_tokens) /
-      static_cast<double>(policy.batch_tokens) / fleet.speed);
+  // A site that comes and goes must not move the limit each time.
+  const double speed = std::max(fleet.speed, round.soft.interval.most_speed);
+  const uint32_t steps =
+      LongestAutoInterval(static_cast<double>(policy.train_tokens) /
+                          static_cast<double>(policy.batch_tokens) / speed);
   if (policy.deadline.has_value()) {
     const uint32_t fit = StepsUntil(absl::ToDoubleSeconds(*policy.deadline) / 2,
                                     Pace{fleet.step}, steps);
@@ -123,7 +125,9 @@ IntervalFit FitOf(const RoundContext& round, const Fleet& fleet) {
   const Policy& policy = round.policy;
   const IntervalChoice limit = LimitOf(round, fleet);
   const FleetSite* cause = &LastOfMajority(fleet);
-  const uint32_t ideal = IntervalToHide({fleet.step, cause->pace.Sync()});
+  const uint32_t ideal = IntervalToHide({.step = fleet.step,
+                                         .upload = cause->pace.Sync(),
+                                         .overlap = cause->pace.overlap});
   const uint32_t least =
       std::min(std::max(ideal, policy.interval_start), limit.steps);
   IntervalFit fit = {.best = {least, ""},
@@ -184,8 +188,10 @@ uint32_t LongestAutoInterval(double steps) {
 }
 
 uint32_t IntervalToHide(const Pace& pace) {
-  return static_cast<uint32_t>(std::min<double>(
-      std::ceil(kSyncsPerInterval * pace.Sync() / pace.step), UINT32_MAX));
+  const double syncs =
+      std::max(kSyncsPerInterval, pace.overlap > 0 ? 1 / pace.overlap : 0);
+  return static_cast<uint32_t>(
+      std::min<double>(std::ceil(syncs * pace.Sync() / pace.step), UINT32_MAX));
 }
 
 std::string AutoIntervalText(uint32_t steps) {
@@ -198,24 +204,26 @@ std::optional<IntervalChoice> ChooseInterval(const RoundContext& round,
     return std::nullopt;
   const Fleet fleet = FleetOf(round);
   if (fleet.step == 0) return std::nullopt;
+  memory.most_speed = std::max(memory.most_speed, fleet.speed);
   const IntervalFit fit = FitOf(round, fleet);
   const double ratio =
       static_cast<double>(fit.best.steps) / round.policy.interval;
   const uint64_t now = round.last_round();
-  if (ratio > 0.6 || !fleet.measured || !memory.needed_in)
+  if (ratio > 0.75 || !fleet.measured || !memory.needed_in)
     memory.needed_in = now;
   if ((!fit.suffices && ratio > 1.05) || (fit.too_long && fleet.measured))
     return fit.best;
   if (now - *memory.needed_in < kRoundsUntilShorter << memory.shortenings)
     return std::nullopt;
-  memory = {now, memory.shortenings + 1};
+  memory.needed_in = now;
+  ++memory.shortenings;
   return fit.best;
 }
 
 std::string ExplainInterval(const RoundContext& round) {
   if (!round.policy.interval_auto) return "";
   if (LargestOverlap(round.policy) == 0)
-    return "it grows only with sync.overlap auto";
+    return "it grows only with an overlap that hides a whole sync";
   const Fleet fleet = FleetOf(round);
   return fleet.step == 0 ? "no active worker has been measured"
                          : FitOf(round, fleet).best.reason;

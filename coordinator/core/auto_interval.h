@@ -4,7 +4,8 @@
 // The sites that hold most of the compute get an interval of 1.5 syncs. Any
 // other site gets only what it needs to keep pace, and only if that is cheap.
 // With steps of 1 s, three sites whose syncs take 30 s get 45 steps. A fourth
-// whose sync takes 60 s raises that to 75, but one with 300 s does not.
+// whose sync takes 60 s raises that to 75, but one with 300 s does not. With
+// equal steps, each site's data must count, so that one would too.
 #ifndef COORDINATOR_CORE_AUTO_INTERVAL_H_
 #define COORDINATOR_CORE_AUTO_INTERVAL_H_
 

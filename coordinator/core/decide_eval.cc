@@ -24,6 +24,9 @@ constexpr absl::Duration kFinalEvalPatience = absl::Minutes(10);
 // validating, and the others' mean counts without it.
 constexpr uint32_t kMostDroppedMeans = 2;
 
+// With more evaluators than this, the named sets are not divided by speed.
+constexpr size_t kMostSlicesOfSet = 32;
+
 bool HasEvalText(const Policy& policy) {
   return policy.eval_windows > 0 || !policy.eval_sets.empty();
 }
@@ -81,6 +84,9 @@ std::vector<std::string> Evaluators(const Draft& draft) {
   } else if (!draft.state().paused && !AllRoundsDone(draft.round())) {
     names.clear();
   }
+  std::erase_if(names, [&draft](const std::string& name) {
+    return draft.state().workers.at(name).draining;
+  });
   const auto stuck = [&draft](const std::string& name) {
     return IsStuck(draft.soft(), name);
   };
@@ -129,7 +135,8 @@ void OpenEval(Draft& draft, const std::vector<std::string>& evaluators) {
   };
   const auto split = [&](const std::string& set, uint64_t text,
                          uint64_t windows, uint64_t workers) {
-    if (!ends.empty()) return split_by_speed(set, text, windows);
+    if (!ends.empty() && (set.empty() || ends.size() <= kMostSlicesOfSet))
+      return split_by_speed(set, text, windows);
     const uint64_t count = std::min(workers, windows);
     uint64_t first = 0;
     for (uint64_t i = 0; i < count; ++i) {
@@ -162,20 +169,23 @@ void Reassign(Draft& draft) {
     const bool stuck = IsStuck(draft.soft(), slice.worker) &&
                        !IsStuck(draft.soft(), evaluators.front());
     if (slice.loss_sum.has_value() || (active && !stuck)) continue;
-    const auto load = [&](const std::string& name) {
+    const std::vector<double> speeds = SpeedsOf(draft.round(), evaluators);
+    const auto load = [&](size_t evaluator) {
+      const std::string& name = evaluators[evaluator];
       const std::vector<EvalSlice>& slices = draft.state().eval->slices;
-      return std::count_if(
+      const auto open = std::count_if(
           slices.begin(), slices.end(), [&](const EvalSlice& other) {
             return other.worker == name && !other.loss_sum.has_value();
           });
+      return static_cast<double>(open + 1) /
+             (speeds.empty() ? 1 : std::max(speeds[evaluator], 1e-9));
     };
-    const auto least =
-        std::min_element(evaluators.begin(), evaluators.end(),
-                         [&](const std::string& a, const std::string& b) {
-                           return load(a) < load(b);
-                         });
+    size_t least = 0;
+    for (size_t other = 1; other < evaluators.size(); ++other) {
+      if (load(other) < load(least)) least = other;
+    }
     draft.Add(EvalReassigned{
-        draft.state().eval->version, i, *least,
+        draft.state().eval->version, i, evaluators[least],
         absl::StrCat(slice.worker, " is ",
                      active ? "stuck" : MembershipName(membership))});
   }

@@ -89,6 +89,7 @@ bool StartsWithTheRun(const State& state, const std::string& worker) {
 // keeps pace.
 bool NeedsRoundToWait(const RoundContext& round, const std::string& worker) {
   constexpr double kMostOfRound = 0.65;
+  if (round.of().open.has_value()) return false;
   const Pace own = OverlappedPaceOf(round, worker);
   std::vector<Pace> members;
   for (const auto& [name, other] : round.state.workers) {

@@ -14,8 +14,9 @@ namespace {
 // cover, because they are fewer or smaller.
 uint64_t OverlapBeyond(const RoundContext& round, const Lease& lease) {
   const WindowState window = round.of().WindowOf(lease.worker);
-  const uint64_t covered = std::min(lease.steps, window.overlapped_steps) *
-                           round.policy.batch_tokens;
+  const uint64_t covered =
+      std::min<uint64_t>(lease.steps, window.overlapped_steps) *
+      round.policy.batch_tokens;
   return window.overlapped_tokens - std::min(window.overlapped_tokens, covered);
 }
 
@@ -99,7 +100,8 @@ void SetProgress(const RoundContext& round, uint64_t expected, uint32_t steps,
        round.of().WindowOf(lease.worker).progress_reached});
   lease.progress =
       std::min(ProgressAt(round, round.policy.train_tokens), reached);
-  steps = std::max(steps, round.of().WindowOf(lease.worker).overlapped_steps);
+  steps = std::max<uint64_t>(
+      steps, round.of().WindowOf(lease.worker).overlapped_steps);
   lease.progress_step =
       std::max(0.0, ProgressAt(round, expected) - lease.progress) / steps;
 }

@@ -119,7 +119,12 @@ bool FastestIsIdle(const RoundContext& round) {
   double step = 0;
   for (const auto& [name, lease] : round.open().leases) {
     const Pace pace = PaceOf(round.soft, name);
-    if (pace.measured() && (step == 0 || pace.step < step)) step = pace.step;
+    const bool takes_part =
+        round.open().committed.contains(name) ||
+        (!round.open().late.contains(name) &&
+         round.state.workers.at(name).membership == Membership::kActive);
+    if (takes_part && pace.measured() && (step == 0 || pace.step < step))
+      step = pace.step;
   }
   // The measured speed of a worker that has slowed down may be out of date, so
   // any worker that was about as fast counts.

@@ -212,7 +212,7 @@ void MakeRoomToEnter(const RoundContext& round, const Participant& worker,
                      Deadline& deadline) {
   Pace pace = EnteringPaceOf(round, worker.name);
   pace.evaluation = worker.pace.evaluation;
-  const double finish = pace.Finish(std::max(
+  const double finish = pace.Finish(std::max<uint64_t>(
       worker.steps, round.of().WindowOf(worker.name).overlapped_steps));
   if (finish > absl::ToDoubleSeconds(deadline.length))
     MakeRoomFor(worker.name, finish, deadline);

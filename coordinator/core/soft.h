@@ -80,6 +80,7 @@ struct Soft {
     // The last round that needed most of the interval's length.
     std::optional<uint64_t> needed_in = std::nullopt;
     uint32_t shortenings = 0;
+    double most_speed = 0;  // Of all sites together, relative to the fastest.
   } interval;
   double overlap_share = 0;   // Of the newest round.
   std::string no_room;        // As the last tick said.

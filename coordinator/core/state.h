@@ -105,7 +105,7 @@ struct WindowState {
   uint64_t data_start = 0;
   uint64_t data_planned = 0;
   // The overlap of the worker's last lease, with which its next one begins.
-  uint32_t overlapped_steps = 0;
+  uint64_t overlapped_steps = 0;
   uint64_t overlapped_tokens = 0;
 
   friend bool operator==(const WindowState&, const WindowState&) = default;

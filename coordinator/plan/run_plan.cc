@@ -313,7 +313,9 @@ absl::StatusOr<RunConfig> WithPlannedInterval(RunConfig config,
   RunConfig::Sync& sync = config.sync;
   if (!sync.interval_auto || LargestOverlap(sync) == 0) return config;
   ASSIGN_OR_RETURN(const RunPlan plan, PlanOf(config, input));
-  const Pace pace = {absl::ToDoubleSeconds(input.step), plan.sync_seconds};
+  const Pace pace = {.step = absl::ToDoubleSeconds(input.step),
+                     .upload = plan.sync_seconds,
+                     .overlap = LargestOverlap(sync)};
   sync.interval =
       std::min(std::max(sync.interval_start, IntervalToHide(pace)),
                LongestAutoInterval(static_cast<double>(plan.inner_steps)));

@@ -41,6 +41,10 @@ void SubmitSettingsChange(const Settings& settings, Sequencer& sequencer,
     if (!decay.ok()) return done(decay.status());
     values = *std::move(decay);
   }
+  if (values.contains("sync.interval") &&
+      (sequencer.policy().interval_auto ||
+       values.at("sync.interval").starts_with("auto")))
+    values.merge(settings.Derived(state));
   const absl::StatusOr<SettingsEvent> event = settings.Plan(
       state, values, change.by, change.reason, change.restart_schedule);
   if (!event.ok()) return done(event.status());

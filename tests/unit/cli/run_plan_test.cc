@@ -234,12 +234,12 @@ TEST_CASE("plan: it compresses first, overlaps second and lengthens last") {
   CHECK(slow["sync.interval"].advised == "30");
 
   auto slower = Advised(config, 2, 1.5e4);
-  CHECK(slower["sync.interval"].advised == "40");
+  CHECK(slower["sync.interval"].advised == "30");
   CHECK_FALSE(absl::StrContains(slower["sync.interval"].reason, "MuLoCo"));
 
   const std::string why = Advised(config, 2, 3e3)["sync.interval"].reason;
   CAPTURE(why);
-  CHECK(absl::StrContains(why, "the links allow only 43 rounds"));
+  CHECK(absl::StrContains(why, "the links allow only 58 rounds"));
   CHECK(absl::StrContains(why, "H = 240 cost 5% in loss"));
   CHECK(absl::StrContains(why, "a store"));
 }

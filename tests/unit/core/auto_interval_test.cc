@@ -71,8 +71,17 @@ TEST_CASE("the automatic interval fits the run's length and its deadline") {
   run.policy.train_tokens = 2000 * run.policy.batch_tokens;
   CHECK(run.After(1) == 50);
   CHECK(absl::StrContains(ExplainInterval(run.context()), "about 20 rounds"));
+  run.Do(LeaveEvent{"w1", "pre-empted"});
+  CHECK(run.After(1) == 50);
   run.policy.deadline = absl::Seconds(60);
   CHECK(run.After(1) == 30);
+}
+
+TEST_CASE("a small fixed overlap needs a longer automatic interval") {
+  FleetRun run({{1, 10}});
+  run.policy.overlap_auto = false;
+  run.policy.overlap_share = 0.125;
+  CHECK(run.After(1) >= 80);
 }
 
 TEST_CASE("with equal steps, the slowest site's steps hide the sync") {
@@ -127,6 +136,8 @@ TEST_CASE("a round that keeps pace divides its evaluation by speed") {
   REQUIRE(slices.size() == 2);
   CHECK(slices[0].windows == 80);
   CHECK(slices[1].windows == 20);
+  run.Do(LeaveEvent{"w0", "drained"});
+  CHECK(slices[0].worker == "w1");
 }
 
 }  // namespace

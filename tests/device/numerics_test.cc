@@ -84,6 +84,23 @@ TEST_CASE_METHOD(DeviceCase, "the global model is evaluated between steps",
   CHECK(Must(trainer->EvaluateAnchor(batch)).loss_sum == Approx(trained));
 }
 
+TEST_CASE_METHOD(DeviceCase,
+                 "every device evaluates a bf16 run's rounded model") {
+  TestDevice().gpu.capability = GENERATE(75, 80);
+  const TorchOptions options = {.device =
+                                    GENERATE(as<std::string>(), "cpu", "cuda")};
+  const auto loss = [&](const std::vector<float>& theta) {
+    return Must(MakeTrainer(model, theta, train, options)
+                    ->EvaluateAnchor(Packed(2, 7)))
+        .loss_sum;
+  };
+  std::vector<float> rounded = Theta();
+  for (float& value : rounded) value = at::BFloat16(value);
+  CHECK(loss(Theta()) != loss(rounded));
+  train.precision = Precision::kBf16;
+  CHECK(loss(Theta()) == loss(rounded));
+}
+
 TEST_CASE_METHOD(DeviceCase, "eval and sample give the CPU's results",
                  "[gpu]") {
   model.vocab = GENERATE(64, 131);

@@ -148,9 +148,11 @@ const ModelWeights& ModelState::Weights() {
   return weights_;
 }
 
-ModelWeights ModelState::WeightsAt(const float* theta, uint64_t revision) {
+ModelWeights ModelState::WeightsAt(const float* theta, uint64_t revision,
+                                   Precision precision) {
+  const bool rounded = precision == Precision::kBf16;
   const int64_t count = partition_.run_elements();
-  if (partition_.is_run_layout() && working_.is_cpu()) {
+  if (!rounded && partition_.is_run_layout() && working_.is_cpu()) {
     return BindWeights(model_, partition_.values(), HostView(theta, count));
   }
   // Sharded gradients leave no room, but the working copy can be rebuilt.
@@ -162,8 +164,7 @@ ModelWeights ModelState::WeightsAt(const float* theta, uint64_t revision) {
       const Division range = Division::Of(fragment, rank_.rank, rank_.ranks);
       Distribute(range, theta, [&](int64_t first, const at::Tensor& piece) {
         // ATen would convert on the host, into memory that is not pinned.
-        Place(first, room.dtype() == at::kFloat ? piece : piece.to(fp32_),
-              room);
+        Place(first, rounded ? piece.to(fp32_).to(at::kBFloat16) : piece, room);
       });
       theta += range.own().count;
     }

@@ -65,8 +65,11 @@ class ModelState {
 
   // The weights under training. Ends the use of WeightsAt's result.
   const ModelWeights& Weights();
-  // Other weights, in a buffer that is free between steps.
-  ModelWeights WeightsAt(const float* theta, uint64_t revision);
+  // Other weights, in a buffer that is free between steps. They are rounded to
+  // the run's `precision` on every device, so that unlike workers measure the
+  // same loss. Early in a fine-tune, rounding erases much of the progress.
+  ModelWeights WeightsAt(const float* theta, uint64_t revision,
+                         Precision precision);
   // Rebuilds the working copy from the master weights of all ranks.
   void Publish();
 

@@ -1,5 +1,3 @@
-#include "worker/train/torch_replica.h"
-
 #include <algorithm>
 #include <cmath>
 #include <optional>
@@ -13,6 +11,7 @@
 #include "worker/train/model_state.h"
 #include "worker/train/optimizer.h"
 #include "worker/train/torch_guard.h"
+#include "worker/train/torch_replica.h"
 #include "worker/train/transformer.h"
 
 namespace diloco {
@@ -172,9 +171,10 @@ class TorchReplica final : public RankReplica {
                                    std::optional<uint64_t> revision,
                                    const float* theta) override {
     const auto attempt = [&](const Passes& passes) {
-      const ModelWeights weights = revision.has_value()
-                                       ? state_.WeightsAt(theta, *revision)
-                                       : state_.Weights();
+      const ModelWeights weights =
+          revision.has_value()
+              ? state_.WeightsAt(theta, *revision, train_.precision)
+              : state_.Weights();
       at::Tensor sums = RunPasses(
           part, passes,
           [&](const auto& inputs) {

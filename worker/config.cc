@@ -207,12 +207,13 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
       "What joins processes into one worker, besides `--ranks`. `auto` follows "
       "torchrun's variables, `slurm` joins the tasks of `srun`, and `none` "
       "ignores both.");
-  std::vector<std::pair<std::string, Sharding>> shardings;
+  std::vector<std::pair<std::string, std::optional<Sharding>>> shardings = {
+      {"auto", std::nullopt}};
   for (const Sharding sharding : kShardings)
     shardings.emplace_back(ShardingName(sharding), sharding);
-  add("island.shard", Choice<Sharding>(&config->island.shard, shardings),
+  add("island.shard", Choice(&config->island.shard, shardings),
       "What the ranks divide among themselves: `optimizer` is ZeRO 1, and "
-      "`gradients` is ZeRO 2.");
+      "`gradients` is ZeRO 2. `auto` takes the first mode that fits.");
   add("island.timeout",
       Duration(&config->island.timeout, absl::Seconds(1), absl::Hours(24)),
       "How long a rank may take to arrive, or be silent, before the island "

@@ -106,11 +106,12 @@ Island* FormIsland(const Placement& place, const WorkerConfig& config) {
 }
 
 absl::StatusOr<DaemonEnd> RunAgent(WorkerConfig& config, bool take_over,
-                                   Island* island) {
+                                   const Placement& place, Island* island) {
   RETURN_IF_ERROR(CheckSiteData(config));  // Before anybody is asked.
   ASSIGN_OR_RETURN(AgentOptions options, island != nullptr
                                              ? TrainOnIsland(*island)
                                              : TrainAlone(config));
+  if (options.gpu_trouble.empty()) WarnOfIdleGpus(config.device, place);
   options.take_over = take_over;
   CoordinatorPort* port = nullptr;
   options.open_data = [&] { return OpenSiteData(config, port); };
@@ -185,7 +186,7 @@ int RunWorker(int argc, char** argv) {
       {"launcher", false, "auto, slurm or none (or DILOCO_LAUNCHER)", "",
        "island.launcher"},
       {"island-shard", false,
-       "none, optimizer or gradients (or DILOCO_ISLAND_SHARD)", "",
+       "auto, none, optimizer or gradients (or DILOCO_ISLAND_SHARD)", "",
        "island.shard"},
       {"island-timeout", false,
        "how long a rank may be absent or silent (or DILOCO_ISLAND_TIMEOUT)", "",
@@ -232,7 +233,7 @@ int RunWorker(int argc, char** argv) {
     return kExitOk;
   }
   const absl::StatusOr<Placement> place =
-      LaunchRanks(loaded->config.island.launcher, ranks);
+      LaunchRanks(loaded->config.island.launcher, ranks, loaded->config.device);
   if (!place.ok()) {
     PrintStartupError(place.status().message());
     return ExitCodeOf(place.status());
@@ -244,7 +245,7 @@ int RunWorker(int argc, char** argv) {
     std::_Exit(code);
   });
   const absl::StatusOr<DaemonEnd> end =
-      RunAgent(loaded->config, take_over, island);
+      RunAgent(loaded->config, take_over, *place, island);
   int code = ExitCodeOf(end.status());
   if (end.ok() && *end == DaemonEnd::kLeftIdle) {
     code = kExitTemporary;

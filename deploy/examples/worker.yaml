@@ -21,7 +21,7 @@ shard: train.bin             # a file or pattern in data_dir; omit it if the run
 # dtype: uint16              # or uint32; for shards without a header
 # scratch: scratch           # session, checkpoints, outgoing updates; one per worker
 # micro_batch: 0             # sequences per forward pass; 0 is the whole batch
-# island: {launcher: auto, shard: none, timeout: 2m}
+# island: {launcher: auto, shard: auto, timeout: 2m}
 # connect_timeout: 2m        # how long to keep trying to join at startup
 # give_up_after: never       # or a duration: free the GPUs if the coordinator stays away
 # idle_timeout: never        # or a duration: free them if the run is paused or lacks workers

@@ -54,6 +54,8 @@ class Doctor(Case):
         waiting = r"has not ended after (\d+) s \(ranks 0, 1 are waiting in a collective\)"
         self.assertRegex(output, waiting)
         self.assertGreaterEqual(int(re.search(waiting, output)[1]), 30)
+        self.assertIn("NCCL_P2P_DISABLE=1", output)
+        self.assertNotIn("MTU", output)
 
     def test_a_hung_collective_ends_an_island_within_its_limit_and_names_the_ranks(self):
         self.check_hang(TRIAL_ALL_REDUCE)

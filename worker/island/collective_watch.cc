@@ -33,8 +33,9 @@ std::string WhatRanksDo(const RanksByActivity& ranks) {
 
 }  // namespace
 
-CollectiveWatch::CollectiveWatch(RankLinks& links, absl::Duration timeout)
-    : links_(links), timeout_(timeout) {
+CollectiveWatch::CollectiveWatch(RankLinks& links, absl::Duration timeout,
+                                 std::string advice)
+    : links_(links), timeout_(timeout), advice_(std::move(advice)) {
   std::thread([this] {
     absl::Status status;
     while (status.ok()) {
@@ -66,8 +67,8 @@ absl::Status CollectiveWatch::Tick() {
       "its ", kind_, " has not ended after ", absl::ToInt64Seconds(taken_),
       " s (", WhatRanksDo(ranks), "); check ",
       at_work ? "the devices of the ranks at work, and " : "the devices, and ",
-      "that large packets pass between the nodes, whose MTU must be equal, and "
-      "start the island again. If it was only slow, raise island.timeout"));
+      "start the island again. ", advice_,
+      "If it was only slow, raise island.timeout"));
 }
 
 CollectiveWatch::Operation::Operation(CollectiveWatch& watch, std::string kind)

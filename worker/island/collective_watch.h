@@ -23,7 +23,9 @@ namespace diloco {
 // Thread-safe, and never destroyed.
 class CollectiveWatch {
  public:
-  CollectiveWatch(RankLinks& links, absl::Duration timeout);
+  // The error includes `advice`, whose sentences each end with a space.
+  CollectiveWatch(RankLinks& links, absl::Duration timeout,
+                  std::string advice = "");
 
   // Something that all ranks do together, one at a time. `kind` is a noun.
   class Operation {
@@ -43,6 +45,7 @@ class CollectiveWatch {
 
   RankLinks& links_;
   const absl::Duration timeout_;
+  const std::string advice_;
   Mutex mu_;
   std::string kind_ ABSL_GUARDED_BY(mu_);  // Empty between operations.
   // These count ticks, so that a pause of the whole machine does not count.

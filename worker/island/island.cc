@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <optional>
 
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
 #include "common/base/resources.h"
@@ -23,7 +24,7 @@ namespace diloco {
 namespace {
 
 // Raise it whenever the requests or the order of collectives change.
-constexpr int kIslandProtocol = 6;
+constexpr int kIslandProtocol = 7;
 // Rank 0 relays, hashes and encrypts while it launches kernels.
 constexpr int kFewestCoresOfRankZero = 4;
 
@@ -160,11 +161,12 @@ class IslandShares final : public RankServers {
 class RankZero final : public Island {
  public:
   RankZero(RankLinks& links, CollectiveWatch& watch, int ranks, Device device,
-           RankServer& server)
+           std::optional<Sharding> shard, RankServer& server)
       : links_(links),
         watch_(watch),
         ranks_(ranks),
         device_(std::move(device)),
+        shard_(shard),
         server_(server),
         all_(links, watch, ranks, server) {}
 
@@ -181,13 +183,8 @@ class RankZero final : public Island {
           " sequences; start fewer ranks, or raise train.batch_tokens (--batch "
           "in train-local)"));
     }
-    const CollectiveWatch::Operation watched(watch_, "setup of the model");
-    const std::string bytes = SerializeRunSettings(settings);
-    RETURN_IF_ERROR(
-        all_.AskAll({{"op", "make"},
-                     {"settings",
-                      RankMessage::binary({bytes.begin(), bytes.end()})}})
-            .status());
+    RETURN_IF_ERROR(shard_.has_value() ? MakeOnAllRanks(settings, *shard_)
+                                       : MakeInFirstModeThatFits(settings));
     return AsReplica(std::make_unique<LeadingReplica>(links_, watch_, ranks_,
                                                       server_.replica()));
   }
@@ -216,10 +213,37 @@ class RankZero final : public Island {
   void Exit(int code) override { links_.Exit(code); }
 
  private:
+  absl::Status MakeOnAllRanks(const RunSettings& settings, Sharding shard) {
+    const CollectiveWatch::Operation watched(watch_, "setup of the model");
+    const std::string bytes = SerializeRunSettings(settings);
+    const RankMessage request = {
+        {"op", "make"},
+        {"shard", shard},
+        {"settings", RankMessage::binary({bytes.begin(), bytes.end()})}};
+    return all_.AskAll(request).status();
+  }
+
+  absl::Status MakeInFirstModeThatFits(const RunSettings& settings) {
+    absl::Status made;
+    for (const Sharding shard : kShardings) {
+      made = MakeOnAllRanks(settings, shard);
+      if (made.ok() && shard != Sharding::kNone) {
+        DILOCO_LOG(INFO) << "the model does not fit without sharding, so the "
+                            "island uses shard="
+                         << ShardingName(shard);
+      }
+      const bool too_large = absl::IsInvalidArgument(made) &&
+                             absl::StrContains(made.message(), "out of memory");
+      if (!too_large) break;
+    }
+    return made;
+  }
+
   RankLinks& links_;
   CollectiveWatch& watch_;
   const int ranks_;
   const Device device_;
+  const std::optional<Sharding> shard_;
   RankServer& server_;
   IslandShares all_;
 };
@@ -233,10 +257,22 @@ std::map<std::string, std::string> SettingsToMatch(const IslandOptions& options,
   all["device"] = !device.gpu        ? "cpu"
                   : device.HasBf16() ? "cuda"
                                      : "cuda without bf16";
-  all["island.shard"] = ShardingName(options.settings.shard);
+  // Rank 0 chooses the mode, and `auto` begins with `none`.
+  all["island.shard"] =
+      ShardingName(options.settings.shard.value_or(Sharding::kNone));
   all["micro_batch"] = absl::StrCat(options.torch.micro_batch);
   all["recompute"] = options.torch.recompute ? "full" : "none";
   return all;
+}
+
+const char* AdviceOnHang(const Placement& place, const Device& device) {
+  if (!place.one_node) {
+    return "Large packets must pass between the nodes, whose MTU must be "
+           "equal. ";
+  }
+  return device.gpu ? "Direct transfers between GPUs hang on some machines, so "
+                      "try NCCL_P2P_DISABLE=1. "
+                    : "";
 }
 
 }  // namespace
@@ -259,8 +295,8 @@ Island& Island::Form(IslandOptions options) {
                  *links, ExchangePort);
   if (absl::IsCancelled(address.status())) links->Exit(0);
   if (!address.ok()) links->Fail(address.status());
-  static auto* const watch =
-      new CollectiveWatch(*links, options.settings.timeout);
+  static auto* const watch = new CollectiveWatch(
+      *links, options.settings.timeout, AdviceOnHang(place, *device));
   auto group = [&] {
     std::optional<CollectiveWatch::Operation> watched;
     if (place.rank == 0) watched.emplace(*watch, "first connection");
@@ -273,10 +309,11 @@ Island& Island::Form(IslandOptions options) {
   if (options.torch.threads == 0)
     options.torch.threads =
         std::clamp(UsableCpus() / place.local_ranks, 1, AutoThreads());
+  const std::optional<Sharding> shard = options.settings.shard;
   DILOCO_LOG(INFO) << "training on device=" << device->name
                    << " threads=" << options.torch.threads
                    << " rank=" << place.rank
-                   << " shard=" << ShardingName(options.settings.shard);
+                   << " shard=" << (shard ? ShardingName(*shard) : "auto");
   if (place.rank == 0 && device->gpu && UsableCpus() < kFewestCoresOfRankZero) {
     DILOCO_LOG(WARNING) << "rank 0 has few cores, which slows every sync; give "
                            "it at least "
@@ -284,11 +321,12 @@ Island& Island::Form(IslandOptions options) {
                         << ", as with Slurm's --cpus-per-task cores="
                         << UsableCpus();
   }
-  static auto* const server =
-      new RankServer(options.torch,
-                     {place.rank, place.ranks, place.local_ranks,
-                      options.settings.shard, group->release()},
-                     options.scratch);
+  static auto* const server = new RankServer(options.torch,
+                                             {.rank = place.rank,
+                                              .ranks = place.ranks,
+                                              .local_ranks = place.local_ranks,
+                                              .group = group->release()},
+                                             options.scratch);
   if (place.rank != 0) {
     PinFailureHandler() = [](const std::string& details) {
       links->Send(0, {{"op", "unpinned"}, {"details", details}});
@@ -296,7 +334,7 @@ Island& Island::Form(IslandOptions options) {
     server->Serve(*links);
   }
   static auto* const island =
-      new RankZero(*links, *watch, place.ranks, *device, *server);
+      new RankZero(*links, *watch, place.ranks, *device, shard, *server);
   return *island;
 }
 

@@ -5,6 +5,7 @@
 #include <sysexits.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <csignal>
 #include <cstring>
 #include <map>
@@ -13,6 +14,7 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "worker/island/socket.h"
+#include "worker/sync/device_name.h"
 
 namespace diloco {
 namespace {
@@ -46,14 +48,41 @@ constexpr unsigned kStragglerSeconds = 5;
   std::_Exit(code.value_or(EX_TEMPFAIL));
 }
 
+// A GPU that is taken or faulty counts too, so that its rank reports it.
+int CountGpusFrom(const std::string& device) {
+  const absl::StatusOr<GpuDriver> driver = CurrentGpuPlatform()->Driver();
+  if (!driver.ok()) return 0;
+  const int gpus =
+      static_cast<int>(driver->gpus.size()) - GpuIndex(device).value_or(0);
+  const bool falls_back_to_cpu =
+      device == "auto" && gpus > 1 &&
+      absl::IsFailedPrecondition(OpenDevice("cuda").status());
+  return falls_back_to_cpu ? 0 : gpus;
+}
+
+// A child counts the GPUs, because a process that has used CUDA cannot fork its
+// ranks.
+int AutoRanks(const std::string& device) {
+  if (device != "auto" && !GpuIndex(device).has_value()) return 1;
+  const pid_t child = fork();
+  if (child == 0) std::_Exit(std::clamp(CountGpusFrom(device), 1, UINT8_MAX));
+  int status = 0;
+  const bool counted =
+      child > 0 && waitpid(child, &status, 0) == child && WIFEXITED(status);
+  return counted ? WEXITSTATUS(status) : 1;
+}
+
 }  // namespace
 
-absl::StatusOr<Placement> LaunchRanks(Launcher launcher,
-                                      const RankFlags& flags) {
-  ASSIGN_OR_RETURN(Placement place, FindPlacement(launcher, flags));
-  if (flags.ranks == 1) return place;
+absl::StatusOr<Placement> LaunchRanks(Launcher launcher, const RankFlags& flags,
+                                      const std::string& device) {
+  (void)std::signal(SIGCHLD, SIG_DFL);  // It may be inherited as ignored.
+  const int auto_ranks =
+      flags.ranks == RankFlags::kAuto ? AutoRanks(device) : 1;
+  ASSIGN_OR_RETURN(Placement place, FindPlacement(launcher, flags, auto_ranks));
+  if (!place.forks) return place;
   Socket listener;
-  if (flags.nodes == 1) {
+  if (place.ranks == place.local_ranks) {
     ASSIGN_OR_RETURN(listener, Socket::Listen(/*loopback=*/true, 0));
     place.port = listener.LocalAddress().port;
   }
@@ -62,7 +91,6 @@ absl::StatusOr<Placement> LaunchRanks(Launcher launcher,
   for (const int number : {SIGTERM, SIGINT, SIGUSR1, SIGCHLD, SIGALRM})
     sigaddset(&signals, number);
   sigprocmask(SIG_BLOCK, &signals, &before);
-  (void)std::signal(SIGCHLD, SIG_DFL);  // It may be inherited as ignored.
   const pid_t parent = getpid();
   pid_t first = 0;
   std::map<pid_t, int> ranks;

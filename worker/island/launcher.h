@@ -9,9 +9,9 @@ namespace diloco {
 // Returns this process's placement. With --ranks above 1 it returns once in
 // each of that many children, while the parent forwards signals, ends
 // stragglers and exits with the island's code. Call it before any thread
-// starts.
-absl::StatusOr<Placement> LaunchRanks(Launcher launcher,
-                                      const RankFlags& flags);
+// starts. --ranks auto counts the GPUs from `device` on.
+absl::StatusOr<Placement> LaunchRanks(Launcher launcher, const RankFlags& flags,
+                                      const std::string& device);
 
 }  // namespace diloco
 

@@ -5,6 +5,7 @@
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/environment.h"
+#include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "worker/sync/device_name.h"
 
@@ -37,21 +38,30 @@ absl::StatusOr<Placement> WithMaster(Placement place, const std::string& host,
 
 constexpr int kTorchPort = 29500;
 
+// Turns the placement of a node among nodes into that of its first rank.
+absl::StatusOr<Placement> WithRanksPerNode(Placement place, uint64_t ranks) {
+  if (ranks * place.ranks > kMaxRanks) {
+    return absl::InvalidArgumentError(
+        absl::StrCat("--ranks times --nodes is ", ranks * place.ranks,
+                     "; an island has at most ", kMaxRanks, " ranks"));
+  }
+  place.local_ranks = static_cast<int>(ranks);
+  place.rank *= place.local_ranks;
+  place.ranks *= place.local_ranks;
+  place.forks = ranks > 1;
+  return place;
+}
+
 absl::StatusOr<Placement> FromFlags(const RankFlags& flags) {
   if (flags.node_rank >= flags.nodes) {
     return absl::InvalidArgumentError(
         absl::StrCat("--node-rank ", flags.node_rank, " must be below --nodes ",
                      flags.nodes));
   }
-  if (flags.ranks * flags.nodes > kMaxRanks) {
-    return absl::InvalidArgumentError(
-        absl::StrCat("--ranks times --nodes is ", flags.ranks * flags.nodes,
-                     "; an island has at most ", kMaxRanks, " ranks"));
-  }
   Placement place;
-  place.rank = static_cast<int>(flags.node_rank * flags.ranks);
-  place.ranks = static_cast<int>(flags.nodes * flags.ranks);
-  place.local_ranks = static_cast<int>(flags.ranks);
+  place.rank = static_cast<int>(flags.node_rank);
+  place.ranks = static_cast<int>(flags.nodes);
+  ASSIGN_OR_RETURN(place, WithRanksPerNode(place, flags.ranks));
   place.one_node = flags.nodes == 1;
   return place.one_node ? place : WithMaster(place, "", kTorchPort);
 }
@@ -67,6 +77,16 @@ absl::StatusOr<Placement> FromTorchrun() {
   place.one_node = place.local_ranks == place.ranks;
   place.agent_store = Env("TORCHELASTIC_USE_AGENT_STORE") == "True";
   return WithMaster(place, "", kTorchPort);
+}
+
+// Kubeflow and Volcano give each pod a RANK. Kubeflow multiplies WORLD_SIZE by
+// a job's nprocPerNode, and has the number of pods in PET_NNODES.
+absl::StatusOr<Placement> FromPod(RankFlags flags) {
+  ASSIGN_OR_RETURN(const int world, EnvNumber("WORLD_SIZE", 1, kMaxRanks));
+  const int pods = EnvNumber("PET_NNODES", 1, world).value_or(world);
+  flags.nodes = pods;
+  ASSIGN_OR_RETURN(flags.node_rank, EnvNumber("RANK", 0, pods - 1));
+  return FromFlags(flags);
 }
 
 absl::StatusOr<Placement> FromSlurm() {
@@ -89,15 +109,38 @@ absl::StatusOr<Placement> FromSlurm() {
                     static_cast<int>(20000 + (job * 97 + step) % 9000));
 }
 
+int VisibleGpus() {
+  const absl::StatusOr<GpuDriver> driver = CurrentGpuPlatform()->Driver();
+  return driver.ok() ? static_cast<int>(driver->gpus.size()) : 0;
+}
+
+// Returns the mean number of ranks on a node, rounded up.
+int RanksPerNode(const Placement& place) {
+  if (place.one_node) return place.ranks;
+  if (!place.slurm) return place.local_ranks;
+  const int nodes = EnvNumber("SLURM_STEP_NUM_NODES", 1, kMaxRanks).value_or(1);
+  return (place.ranks + nodes - 1) / nodes;
+}
+
 }  // namespace
 
-absl::StatusOr<Placement> FindPlacement(Launcher launcher,
-                                        const RankFlags& flags) {
+absl::StatusOr<Placement> FindPlacement(Launcher launcher, RankFlags flags,
+                                        int auto_ranks) {
+  const uint64_t asked = flags.ranks;
+  if (asked == RankFlags::kAuto) flags.ranks = auto_ranks;
   const bool torchrun = launcher == Launcher::kAuto && !Env("RANK").empty() &&
                         !Env("MASTER_ADDR").empty() &&
                         !Env("WORLD_SIZE").empty() && Env("WORLD_SIZE") != "1";
   if (!torchrun && launcher != Launcher::kSlurm) return FromFlags(flags);
-  if (flags.ranks * flags.nodes > 1) {
+  const bool alone_on_node =
+      torchrun ? Env("LOCAL_RANK").empty()
+               : Env("SLURM_NTASKS") == Env("SLURM_STEP_NUM_NODES");
+  if (alone_on_node && asked != 1 && flags.nodes == 1) {
+    if (torchrun) return FromPod(flags);
+    ASSIGN_OR_RETURN(const Placement node, FromSlurm());
+    return WithRanksPerNode(node, flags.ranks);
+  }
+  if (asked > 1 || flags.nodes > 1) {
     return absl::InvalidArgumentError(absl::StrCat(
         torchrun ? "torchrun (RANK and WORLD_SIZE are set)" : "srun",
         " already starts the ranks; remove --ranks and --nodes, or pass "
@@ -127,11 +170,11 @@ std::string FirstSlurmHost(absl::string_view list) {
 absl::StatusOr<Device> OpenDeviceOfRank(const std::string& name,
                                         const Placement& place) {
   if (name == "cpu" || !IsDeviceName(name)) return OpenDevice(name);
-  const absl::StatusOr<GpuDriver> driver = CurrentGpuPlatform()->Driver();
-  const int gpus = driver.ok() ? static_cast<int>(driver->gpus.size()) : 0;
+  const int gpus = VisibleGpus();
   if (gpus == 0) return OpenDevice(name);
   // With --gpus-per-task, Slurm shows each task only its own GPU.
-  if (place.slurm && gpus == 1 && Env("SLURM_GPUS_ON_NODE") != "1")
+  if (place.slurm && !place.forks && gpus == 1 &&
+      Env("SLURM_GPUS_ON_NODE") != "1")
     return OpenDevice("cuda");
   const int index = GpuIndex(name).value_or(0) + place.local_rank;
   if (index < gpus) return OpenDevice(absl::StrCat("cuda:", index));
@@ -139,6 +182,18 @@ absl::StatusOr<Device> OpenDeviceOfRank(const std::string& name,
       absl::StrCat("there are more ranks than devices: it needs cuda:", index,
                    ", but its node shows ", gpus,
                    " GPU(s); start one rank per GPU, or use device cpu"));
+}
+
+void WarnOfIdleGpus(const std::string& name, const Placement& place) {
+  if (name != "auto" && name != "cuda") return;
+  const int gpus = VisibleGpus(), used = RanksPerNode(place);
+  if (used >= gpus) return;
+  DILOCO_LOG(WARNING) << "this worker uses " << used << " of its node's "
+                      << gpus << " GPUs; "
+                      << (used == 1 || place.forks ? "pass --ranks auto"
+                                                   : "start a process for each")
+                      << " to use them all, or choose some with --device "
+                         "cuda:N or CUDA_VISIBLE_DEVICES";
 }
 
 }  // namespace diloco

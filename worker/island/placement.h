@@ -12,6 +12,8 @@
 namespace diloco {
 
 struct RankFlags {
+  static constexpr uint64_t kAuto = 0;  // A value of `ranks`: one for each GPU.
+
   uint64_t ranks = 1;  // On this node.
   uint64_t nodes = 1;
   uint64_t node_rank = 0;
@@ -24,7 +26,8 @@ struct Placement {
   int local_ranks = 1;   // Those that share this process's CPUs and memory.
   bool one_node = true;  // Nothing then listens beyond loopback.
   bool slurm = false;
-  std::string host;  // MASTER_ADDR and MASTER_PORT.
+  bool forks = false;  // This process is to start its node's ranks.
+  std::string host;    // MASTER_ADDR and MASTER_PORT.
   int port = 0;
   bool agent_store = false;  // torchrun's agent listens there.
   int listener = -1;         // Or this socket does.
@@ -32,9 +35,10 @@ struct Placement {
   std::string secret = {};  // If there is one, rank 0 admits nobody without it.
 };
 
-// With --ranks, this is the placement of the node's first rank.
-absl::StatusOr<Placement> FindPlacement(Launcher launcher,
-                                        const RankFlags& flags);
+// With --ranks, this is the placement of the node's first rank. `auto_ranks` is
+// the number that --ranks auto stands for.
+absl::StatusOr<Placement> FindPlacement(Launcher launcher, RankFlags flags,
+                                        int auto_ranks = 1);
 
 // "gpu03" of Slurm's "gpu[03-05,09],login".
 std::string FirstSlurmHost(absl::string_view list);
@@ -42,6 +46,10 @@ std::string FirstSlurmHost(absl::string_view list);
 // A node's ranks take consecutive GPUs, from the one that `name` gives.
 absl::StatusOr<Device> OpenDeviceOfRank(const std::string& name,
                                         const Placement& place);
+
+// Warns if the ranks on this node leave some of its GPUs idle. A `name` with an
+// index is a choice, as with one worker for each GPU, and gets no warning.
+void WarnOfIdleGpus(const std::string& name, const Placement& place);
 
 }  // namespace diloco
 

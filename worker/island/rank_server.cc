@@ -116,8 +116,10 @@ absl::StatusOr<RankMessage> RankServer::Make(const RankMessage& request) {
   ASSIGN_OR_RETURN(const RunSettings settings,
                    ParseRunSettings({bytes.begin(), bytes.end()}));
   ASSIGN_OR_RETURN(layout_, ModelLayout(settings.model, settings.fragments));
+  RankOptions rank = rank_;
+  rank.sharding = request.at("shard");
   ASSIGN_OR_RETURN(auto made, MakeRankReplica(settings.model, layout_,
-                                              settings.train, torch_, rank_));
+                                              settings.train, torch_, rank));
   replica_ = made.get();
   whole_ = AsReplica(std::move(made));
   return RankMessage({{"op", "reply"}});

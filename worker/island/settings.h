@@ -2,6 +2,8 @@
 #ifndef WORKER_ISLAND_SETTINGS_H_
 #define WORKER_ISLAND_SETTINGS_H_
 
+#include <optional>
+
 #include "absl/time/time.h"
 #include "common/model/sharding.h"
 
@@ -12,7 +14,7 @@ enum class Launcher { kAuto, kSlurm, kNone };
 
 struct IslandSettings {
   Launcher launcher = Launcher::kAuto;
-  Sharding shard = Sharding::kNone;
+  std::optional<Sharding> shard;  // If absent, the first mode that fits.
   absl::Duration timeout = absl::Minutes(2);
 };
 

@@ -26,7 +26,7 @@ class IslandFlags {
 
  private:
   RankFlags ranks_;
-  std::string launcher_ = "auto", shard_ = "none", timeout_ = "2m";
+  std::string launcher_ = "auto", shard_ = "auto", timeout_ = "2m";
 };
 
 }  // namespace diloco

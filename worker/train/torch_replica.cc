@@ -1,3 +1,5 @@
+#include "worker/train/torch_replica.h"
+
 #include <algorithm>
 #include <cmath>
 #include <optional>
@@ -11,7 +13,6 @@
 #include "worker/train/model_state.h"
 #include "worker/train/optimizer.h"
 #include "worker/train/torch_guard.h"
-#include "worker/train/torch_replica.h"
 #include "worker/train/transformer.h"
 
 namespace diloco {
@@ -40,6 +41,10 @@ class CacheEmptier {
   const Backend& backend_;
 };
 
+bool CanShardFurther(const RankOptions& rank) {
+  return rank.ranks > 1 && rank.sharding != Sharding::kGradients;
+}
+
 // What training needs of a device's memory, against what the device has.
 class MemoryBudget {
  public:
@@ -63,30 +68,44 @@ class MemoryBudget {
     return absl::ResourceExhaustedError("out of memory");
   }
 
+  // Returns whether training takes so much of a GPU that it may not fit.
+  bool IsTight(int64_t seq_len) const {
+    return gpu_ && Need(seq_len, true) >= total_ / 2;
+  }
+
   // Running out with nothing left to try is final, unless another process holds
   // the memory.
   absl::Status Explain(const absl::Status& status, int64_t seq_len) const {
     if (!absl::IsResourceExhausted(status)) return status;
-    if (gpu_ && Need(seq_len, true) < total_ / 2) {
+    if (gpu_ && !IsTight(seq_len)) {
       return absl::UnavailableError(absl::StrFormat(
           "out of memory: the model does not fit on %s, although it needs only "
           "about %.3g of %.3g GB; see nvidia-smi for other processes",
           device_, Need(seq_len, true) / 1e9, total_ / 1e9));
     }
     return absl::InvalidArgumentError(absl::StrFormat(
-        "out of memory: the model does not fit on %s. One sequence of %d "
+        "out of memory: the model does not fit on %s%s. One sequence of %d "
         "tokens with recomputation needs about %.3g GB, and the device has "
-        "%.3g GB for all its processes. "
-        "Use a larger or idle device, more ranks with island.shard, a smaller "
-        "model or a shorter seq_len "
-        "(see dilococtl plan)%s",
-        device_, seq_len, Need(seq_len, true) / 1e9, total_ / 1e9,
-        gpu_ ? ". Up to 2 GB are left to CUDA, unless PYTORCH_ALLOC_CONF sets "
-               "per_process_memory_fraction"
-             : ""));
+        "%.3g GB for all its processes. Use %s, a larger or idle device, a "
+        "smaller model or a shorter seq_len (see dilococtl plan --ranks)%s",
+        device_,
+        rank_.ranks == 1
+            ? ""
+            : absl::StrCat(" with ", rank_.ranks, " ranks and island.shard ",
+                           ShardingName(rank_.sharding)),
+        seq_len, Need(seq_len, true) / 1e9, total_ / 1e9, HowToDivideFurther(),
+        gpu_
+            ? ". Up to 2 GB are left to CUDA, and in an island as much to "
+              "NCCL, unless PYTORCH_ALLOC_CONF sets per_process_memory_fraction"
+            : ""));
   }
 
  private:
+  const char* HowToDivideFurther() const {
+    if (CanShardFurther(rank_)) return "--island-shard auto";
+    return gpu_ ? "more GPUs (--ranks, --nodes)" : "more machines (--nodes)";
+  }
+
   uint64_t Need(int64_t tokens, bool recompute) const {
     const TrainingMode mode = {gpu_, bf16_, recompute, optimizer_};
     const uint64_t own =
@@ -121,6 +140,19 @@ class TorchReplica final : public RankReplica {
         state_(backend, model, layout, *train.optimizer, rank),
         transformer_(model, backend.ops, backend.activations.device()),
         optimizer_(MakeOptimizer({train, backend_, layout, rank, state_})) {}
+
+  // Runs the smallest pass that a step can fall back to, and throws if memory
+  // runs out. It is local, and the next step discards its gradients.
+  void RehearseSmallestPass() {
+    Batch batch;
+    batch.windows = 1;
+    batch.ids_per_window = train_.seq_len + 1;
+    batch.ids.resize(batch.ids_per_window);
+    transformer_.LossAndGradient(
+        state_.Weights(),
+        MakeInputs(batch, 0, 1, backend_.activations.device()), 1,
+        /*recompute=*/true, [] {});
+  }
 
   absl::StatusOr<BatchTotals> Measure(const Batch& batch) const override {
     RETURN_IF_ERROR(CheckBatch(model_, batch));
@@ -346,11 +378,14 @@ absl::StatusOr<std::unique_ptr<RankReplica>> MakeReplicaOn(
     const TrainSettings& train, MemoryFit fit, const RankOptions& rank) {
   const MemoryBudget budget(backend, model, layout.elements, train.optimizer,
                             rank);
-  std::unique_ptr<RankReplica> replica;
+  std::unique_ptr<TorchReplica> replica;
   const absl::Status made = Guarded("trainer", [&] {
     RETURN_IF_ERROR(budget.Check(train.seq_len, /*recompute=*/true));
     replica = std::make_unique<TorchReplica>(backend, model, layout, train, fit,
                                              budget, rank);
+    // An island cannot change its shard mode once it trains.
+    if (CanShardFurther(rank) && budget.IsTight(train.seq_len))
+      replica->RehearseSmallestPass();
     return absl::OkStatus();
   });
   RETURN_IF_ERROR(budget.Explain(made, train.seq_len));

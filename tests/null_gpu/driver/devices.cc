@@ -4,6 +4,7 @@
 
 #include <cstdint>
 #include <cstdio>
+#include <cstdlib>
 #include <utility>
 
 #include "tests/null_gpu/driver/null_gpu.h"
@@ -12,6 +13,25 @@ namespace null_gpu {
 namespace {
 
 constexpr int kMaxDevices = 16;
+
+struct Model {
+  int capability;
+  const char* name;
+  int multiprocessors, cache_mb;
+  int threads, blocks, shared_kb;  // The limits of one multiprocessor.
+};
+constexpr Model kModels[] = {{90, "H100", 132, 50, 2048, 32, 227},
+                             {89, "RTX 4090", 128, 72, 1536, 24, 99},
+                             {80, "A100-SXM4", 108, 40, 2048, 32, 163},
+                             {75, "T4", 40, 4, 1024, 16, 64}};
+
+const Model& ChosenModel() {
+  for (const Model& model : kModels) {
+    if (model.capability == Setting("NULL_GPU_SM", 90)) return model;
+  }
+  Log("invalid NULL_GPU_SM: it must be 75, 80, 89 or 90");
+  std::abort();
+}
 
 bool has_context[kMaxDevices] = {};
 thread_local int current_device = 0;
@@ -26,7 +46,8 @@ cudaError_t ErrorIn(const char* variable) {
 cudaError_t CreateContext(int device) {
   const auto lock = Lock();
   const cudaError_t error = ErrorIn("NULL_GPU_CONTEXT_ERROR");
-  if (error != cudaSuccess) return Fail(error);
+  if (error != cudaSuccess && Setting("NULL_GPU_BAD_DEVICE", device) == device)
+    return Fail(error);
   if (!std::exchange(has_context[device], true))
     Log("context device=%d", device);
   return cudaSuccess;
@@ -71,26 +92,26 @@ int CurrentDevice() { return current_device; }
 // The limits are those of the table of compute capabilities in NVIDIA's CUDA
 // programming guide.
 cudaDeviceProp Properties() {
-  const bool hopper = Setting("NULL_GPU_SM", 90) == 90;
+  const Model& model = ChosenModel();
   cudaDeviceProp device = {};
-  std::snprintf(device.name, sizeof(device.name), "Null %s",
-                hopper ? "H100" : "A100-SXM4");
-  device.major = hopper ? 9 : 8;
-  device.multiProcessorCount = hopper ? 132 : 108;
+  std::snprintf(device.name, sizeof(device.name), "Null %s", model.name);
+  device.major = model.capability / 10;
+  device.minor = model.capability % 10;
+  device.multiProcessorCount = model.multiprocessors;
   device.totalGlobalMem = static_cast<size_t>(Setting("NULL_GPU_GB", 80) * 1e9);
-  device.l2CacheSize = (hopper ? 50 : 40) << 20;
+  device.l2CacheSize = model.cache_mb << 20;
   device.unifiedAddressing = 1;
   device.warpSize = 32;
   device.maxThreadsPerBlock = 1024;
-  device.maxThreadsPerMultiProcessor = 2048;
-  device.maxBlocksPerMultiProcessor = 32;
+  device.maxThreadsPerMultiProcessor = model.threads;
+  device.maxBlocksPerMultiProcessor = model.blocks;
   device.maxThreadsDim[0] = device.maxThreadsDim[1] = 1024;
   device.maxThreadsDim[2] = 64;
   device.maxGridSize[0] = INT32_MAX;
   device.maxGridSize[1] = device.maxGridSize[2] = 65535;
   device.regsPerBlock = device.regsPerMultiprocessor = 65536;
   device.sharedMemPerBlock = 48 << 10;
-  device.sharedMemPerBlockOptin = (hopper ? 227 : 163) << 10;
+  device.sharedMemPerBlockOptin = model.shared_kb << 10;
   device.sharedMemPerMultiprocessor = device.sharedMemPerBlockOptin + 1024;
   return device;
 }

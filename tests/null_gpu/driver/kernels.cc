@@ -1,6 +1,7 @@
 // Kernel launches, which are checked against the device's limits and not run.
 #include <cxxabi.h>
 
+#include <algorithm>
 #include <cmath>
 #include <cstdint>
 #include <cstdlib>
@@ -102,7 +103,9 @@ cudaError_t cudaFuncGetAttributes(cudaFuncAttributes* attributes, const void*) {
   *attributes = {};
   attributes->maxThreadsPerBlock = Properties().maxThreadsPerBlock;
   attributes->numRegs = 32;
-  attributes->ptxVersion = attributes->binaryVersion = 10 * Properties().major;
+  // LibTorch runs its code for 8.6 on a GPU of 8.9.
+  attributes->ptxVersion = attributes->binaryVersion =
+      10 * Properties().major + std::min(Properties().minor, 6);
   return cudaSuccess;
 }
 cudaError_t cudaOccupancyMaxActiveBlocksPerMultiprocessorWithFlags(int* blocks,

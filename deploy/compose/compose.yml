@@ -120,10 +120,12 @@ services:
       <<: *build
       target: worker-cuda
       args: {CUDA: "${DILOCO_CUDA:-13}"}  # Drivers before 580 need 12.
+    command: [run, --ranks, auto]
+    shm_size: 8gb  # NCCL needs more than the default 64 MB.
     deploy:
       resources:
         reservations:
-          devices: [{driver: nvidia, count: 1, capabilities: [gpu]}]
+          devices: [{driver: nvidia, count: all, capabilities: [gpu]}]
 
 include:
   - ../grafana/compose.yml

@@ -4,7 +4,8 @@
 #   DILOCO_JOIN_TOKEN=... sbatch --array=0-7 --gpus=1 --cpus-per-task=8 worker.sbatch \
 #     [flags of diloco-worker run]
 #
-# A job with several tasks is one island, with a rank for each task:
+# A job is one island. A task that is alone on its node uses all of the job's GPUs there. Otherwise
+# each task is a rank:
 #
 #   DILOCO_JOIN_TOKEN=... sbatch --nodes=2 --ntasks-per-node=8 --gpus-per-node=8 \
 #     --cpus-per-task=8 worker.sbatch
@@ -83,6 +84,7 @@ if ((tasks > 1)); then
 fi
 
 program=(diloco-worker run)
+((tasks > SLURM_JOB_NUM_NODES)) || program+=(--ranks auto) # A later --ranks overrides it.
 if [[ ${1:-} == *.py ]]; then
   export MASTER_ADDR=${MASTER_ADDR:-$SLURMD_NODENAME} WORLD_SIZE=$tasks
   export MASTER_PORT=${MASTER_PORT:-$((20000 + SLURM_JOB_ID % 10000))}

@@ -206,6 +206,18 @@ class Chart(ContainerCase):
         (worker,) = json.loads(sh(*ctl, "status", "--json"))["workers"]
         self.assertEqual(worker["name"], "site-a-a-island-1")
 
+    def test_a_pod_has_a_rank_for_each_of_its_gpus(self):
+        for setting, flags in (
+            ("config.device=cuda", ["--ranks=4"]),
+            ("config.device=cuda:1", ["--ranks=3"]),
+            ("config.device=cpu", []),
+            ("island.ranksPerNode=2", ["--ranks=2"]),
+        ):
+            gpus = r"workers.resources.limits.nvidia\.com/gpu=4"
+            workers = self.render(gpus, f"workers.{setting}")["StatefulSet/a-worker"]
+            (container,) = workers["spec"]["template"]["spec"]["containers"]
+            self.assertEqual(container["args"][2:], flags)
+
     def test_an_impossible_island_is_refused(self):
         for setting, words in (
             ("nodes=0", "at least one node"),

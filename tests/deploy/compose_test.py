@@ -63,6 +63,12 @@ class Compose(ContainerCase):
         self.assertNotIn("HF_TOKEN", worker)
         self.assertEqual(worker["DILOCO_PROXY"], "http://proxy.example.org:3128")
 
+    def test_the_cuda_worker_takes_all_gpus(self):
+        worker = self.services()["worker-cuda"]
+        (gpus,) = worker["deploy"]["resources"]["reservations"]["devices"]
+        self.assertEqual(gpus["count"], -1)  # Compose prints `all` so.
+        self.assertEqual(worker["command"], ["run", "--ranks", "auto"])
+
     def test_a_variable_chooses_the_cuda_version(self):
         for variable, version in (("DILOCO_CUDA=", "13"), ("DILOCO_CUDA=12", "12")):
             build = self.services(variable)["worker-cuda"]["build"]

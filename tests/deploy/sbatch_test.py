@@ -116,6 +116,13 @@ class Worker(Job):
         self.start_job(DILOCO_SSH_TUNNEL="login1", DILOCO_COORDINATOR="vm.test", CODE=2)
         self.assertFalse((self.dir / "name").exists())
 
+    def test_a_task_that_is_alone_on_its_node_takes_all_gpus(self):
+        for nodes, tasks, flags in ((1, 1, "--ranks auto "), (2, 2, "--ranks auto "), (2, 4, "")):
+            job = {"SLURM_JOB_NUM_NODES": nodes, "SLURM_NTASKS": tasks, "SLURMD_NODENAME": "n1"}
+            self.start_job("--take-over", **job)
+            command = " ".join((self.dir / "arguments").read_text().split())
+            self.assertIn(f"diloco-worker run {flags}--take-over", command)
+
     def name_of(self, job):
         self.start_job(SLURM_JOB_NAME=job, SLURM_ARRAY_JOB_ID=6, SLURM_ARRAY_TASK_ID=12)
         return (self.dir / "name").read_text()

@@ -67,9 +67,9 @@ aggregators:
 workers:
   # The number of workers that the coordinator sees.
   replicas: 0
-  # Each worker has this many pods, and this many ranks in each. Give `resources` a GPU for each
-  # rank of a pod. Several nodes need Kubernetes 1.28 or later.
-  island: {nodes: 1, ranksPerNode: 1}
+  # Each worker has this many pods, and this many ranks in each. `auto` is one rank for each GPU in
+  # `resources`. Several nodes need Kubernetes 1.28 or later.
+  island: {nodes: 1, ranksPerNode: auto}
   # Lets NCCL pin memory for InfiniBand or RoCE. The worker then runs as root with IPC_LOCK, which
   # only the `privileged` Pod Security level admits. Also add the RDMA device to `resources`.
   rdma: false

@@ -11,10 +11,14 @@
 {{- end }}
 {{- $values := .Values.workers }}
 {{- $nodes := int $values.island.nodes }}
+{{- $gpus := int (dig "limits" "nvidia.com/gpu" 0 ($values.resources | default dict)) }}
 {{- $ranks := int $values.island.ranksPerNode }}
+{{- if eq (toString $values.island.ranksPerNode) "auto" }}
+{{- $device := toString $values.config.device }}
+{{- $ranks = ternary 1 (max 1 (sub $gpus (atoi (trimPrefix "cuda:" $device)))) (eq $device "cpu") | int }}
+{{- end }}
 {{- $wide := gt $nodes 1 }}
 {{- if lt (min $nodes $ranks) 1 }}{{ fail "workers.island must have at least one node and one rank" }}{{ end }}
-{{- $gpus := int (dig "limits" "nvidia.com/gpu" 0 ($values.resources | default dict)) }}
 {{- if and $gpus (lt $gpus $ranks) }}{{ fail "workers.resources must have an nvidia.com/gpu for each of island.ranksPerNode" }}{{ end }}
 {{- $labels := include "diloco.labels" (list . "worker") }}
 apiVersion: v1

@@ -6,9 +6,6 @@ add_library(test_device OBJECT cuda_doubles.cc test_device.cc test_platform.cc)
 target_link_libraries(test_device PUBLIC worker_train PRIVATE diloco_options diloco_test_options diloco_torch)
 target_precompile_headers(test_device REUSE_FROM worker_train)
 
-add_executable(diloco-test-worker)
-target_link_libraries(diloco-test-worker PRIVATE worker_main test_device)
-
 add_library(fake_driver SHARED fake_driver.cc)
 set_target_properties(fake_driver PROPERTIES OUTPUT_NAME cuda SOVERSION 1
   LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/fake-driver)

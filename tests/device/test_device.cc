@@ -6,8 +6,8 @@
 #include <torch/library.h>
 
 #include <cstring>
-#include <map>
 
+#include "tests/device/on_host.h"
 #include "worker/train/torch_headers.h"
 
 namespace diloco::testing {
@@ -80,58 +80,6 @@ struct Guard final : c10::impl::NoOpDeviceGuardImpl<kType> {
 };
 C10_REGISTER_GUARD_IMPL(PrivateUse1, Guard);
 
-// Host tensors over the bytes of one operation's device tensors. Those that
-// share a storage still do, so ATen's checks for overlap keep working.
-class Aliases {
- public:
-  at::Tensor ToHost(const at::Tensor& tensor) {
-    if (tensor.is_cpu()) return tensor;
-    for (const auto& [host, device] : pairs_) {
-      if (device.is_same(tensor)) return host;
-    }
-    void* bytes = HostAddress(tensor.storage().data());
-    c10::Storage& storage = storages_[bytes];
-    if (!storage) {
-      storage = c10::Storage({}, tensor.storage().nbytes(),
-                             c10::DataPtr(bytes, at::kCPU));
-    }
-    at::Tensor host = at::empty({0}, tensor.scalar_type())
-                          .set_(storage, tensor.storage_offset(),
-                                tensor.sizes(), tensor.strides());
-    pairs_.emplace_back(host, tensor);
-    return host;
-  }
-
-  at::Tensor ToDevice(const at::Tensor& result) {
-    for (const auto& [host, device] : pairs_) {
-      if (!host.is_same(result)) continue;
-      TORCH_CHECK(host.sizes() == device.sizes(), "an output was resized");
-      return device;
-    }
-    at::Tensor device = at::empty_strided(result.sizes(), result.strides(),
-                                          result.options().device(kType, 0));
-    ToHost(device).copy_(result);
-    return device;
-  }
-
- private:
-  std::map<void*, c10::Storage> storages_;
-  std::vector<std::pair<at::Tensor, at::Tensor>> pairs_;
-};
-
-void MapTensors(torch::jit::Stack& stack, size_t last,
-                const std::function<at::Tensor(const at::Tensor&)>& map) {
-  for (auto value = stack.end() - last; value != stack.end(); ++value) {
-    if (value->isTensor() && value->toTensor().defined()) {
-      *value = map(value->toTensor());
-    } else if (value->isTensorList()) {
-      std::vector<at::Tensor> list = value->toTensorVector();
-      std::transform(list.begin(), list.end(), list.begin(), map);
-      *value = list;
-    }
-  }
-}
-
 // Most CPUs are very slow at bf16 products. Widening the inputs and rounding
 // the result is what tensor cores do as well.
 void MultiplyWidened(const c10::OperatorHandle& op, torch::jit::Stack* stack) {
@@ -167,8 +115,9 @@ void RunOnHost(const c10::OperatorHandle& op, torch::jit::Stack* stack) {
   }
   const size_t results = op.schema().returns().size();
   if (name == state.wrong_op) (stack->end() - results)->toTensor().mul_(1.1);
-  MapTensors(*stack, results,
-             [&](const at::Tensor& x) { return aliases.ToDevice(x); });
+  MapTensors(*stack, results, [&](const at::Tensor& x) {
+    return aliases.ToDevice(x, {kType, 0});
+  });
 }
 
 void MakeView(const c10::OperatorHandle& op, torch::jit::Stack* stack) {

@@ -33,8 +33,6 @@ TestDeviceState& TestDevice();
 
 // Registers the back end with ATen, and returns ATen's name for the device.
 std::string RegisterTestDevice();
-// Where the bytes behind a device address lie. Throws for a host address.
-void* HostAddress(const void* device_address);
 // Counts the Meta device's allocations in `peak_bytes` as well.
 void CountMetaMemory();
 

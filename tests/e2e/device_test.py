@@ -1,6 +1,6 @@
 """Whole runs on the code path of CUDA, and the messages about missing GPUs.
 
-The GPU is the test device, unless tests/gpu/run asks for the real one.
+The GPU is the null driver with values, unless tests/gpu/run asks for the real one.
 """
 
 import json
@@ -10,8 +10,10 @@ import unittest
 import harness
 
 REAL = bool(os.environ.get("DILOCO_REAL_GPU"))
-GPU_WORKER = harness.WORKER if REAL else os.path.join(harness.BIN, "diloco-test-worker")
-GPU_ENV = {**os.environ, "DILOCO_TEST_DEVICE": "1"}
+EMULATED = os.path.join(harness.BIN, os.pardir, "null-gpu", "values", "worker")
+GPU_WORKER = harness.WORKER if REAL else EMULATED
+GPU_ENV = {**os.environ, "NULL_GPU_GB": "4"}
+needs_gpu = unittest.skipUnless(os.path.exists(GPU_WORKER), "the null driver needs CUDA 13")
 
 
 def train_local(program, *flags, env=None):
@@ -21,6 +23,7 @@ def train_local(program, *flags, env=None):
     return harness.run([program, "train-local", *shape.split(), *files, "--json", *flags], env=env)
 
 
+@needs_gpu
 class OnTheGpu(unittest.TestCase):
     def test_a_gpu_worker_and_a_cpu_worker_finish_one_run(self):
         for precision in ("fp32", "bf16"):
@@ -148,7 +151,7 @@ class WithoutAUsableGpu(unittest.TestCase):
 
     def test_the_shipped_worker_has_no_test_device_and_leaves_its_scratch_alone(self):
         with harness.Cluster() as cluster:
-            env = {**GPU_ENV, "CUDA_VISIBLE_DEVICES": ""}
+            env = {"DILOCO_TEST_DEVICE": "1", "CUDA_VISIBLE_DEVICES": ""}
             worker = cluster.start_worker(0, env=env, change={"device": "cuda"})
             self.assertEqual(worker.wait(), 2)
             self.assertRegex(worker.log(), "no NVIDIA driver|shows 0 GPU")

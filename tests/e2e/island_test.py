@@ -14,7 +14,7 @@ from pathlib import Path
 
 import choices
 import harness
-from device_test import GPU_ENV, GPU_WORKER, train_local
+from device_test import GPU_ENV, GPU_WORKER, needs_gpu, train_local
 
 SHARDS = ("none", "optimizer", "gradients")
 FOREVER = 1_000_000
@@ -94,11 +94,12 @@ class Case(unittest.TestCase):
             self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
 
 
+@needs_gpu
 class OnTheGpu(Case):
     @harness.long
     def test_bf16_ranks_follow_one_gpu(self):
         flags = ["--device=cuda", "--precision=bf16", "--micro-batch=2"]
-        env = {**GPU_ENV, "DILOCO_TEST_GPUS": "2"}
+        env = {**GPU_ENV, "NULL_GPU_COUNT": "2"}
         alone = self.loss(GPU_WORKER, *flags, env=env)
         for shard in SHARDS:
             loss = self.loss(GPU_WORKER, *flags, *island(2, shard), env=env)
@@ -109,7 +110,7 @@ class OnTheGpu(Case):
         change = {"train": {"precision": "bf16"}, "eval": {"every": "1 rounds", "shard": valid}}
         with harness.Cluster(workers=1, rounds=2, change=change) as cluster:
             cluster.start_coordinator()
-            env = {**GPU_ENV, "DILOCO_TEST_GPUS": "2"}
+            env = {**GPU_ENV, "NULL_GPU_COUNT": "2"}
             worker = cluster.start_worker(0, env, island(2), program=GPU_WORKER)
             cluster.finish()
             self.assertIn("device=cuda:1", worker.log())
@@ -314,6 +315,7 @@ class Failures(Case):
             for rank, worker in cluster.workers.items():
                 self.check_one_error(worker, 75, f"rank {1 - rank} did not arrive")
 
+    @needs_gpu
     def test_more_ranks_than_devices_or_sequences(self):
         with harness.Cluster() as cluster:
             cluster.start_coordinator()

@@ -34,6 +34,15 @@ add_custom_command(OUTPUT ${directory}/libdiloco_cuda.so
 add_custom_target(null_driver_plugin DEPENDS ${directory}/libdiloco_cuda.so)
 add_dependencies(null_driver null_driver_plugin)
 
+# With this library, the driver computes values. It is also the worker's CUDA plug-in then.
+add_library(null_driver_host MODULE ../device/cuda_doubles.cc host/operators.cc)
+target_include_directories(null_driver_host SYSTEM PRIVATE ${headers})
+target_link_libraries(null_driver_host PRIVATE diloco_options diloco_test_options diloco_torch)
+set_target_properties(null_driver_host PROPERTIES OUTPUT_NAME diloco_cuda
+  LIBRARY_OUTPUT_DIRECTORY ${directory}/values)
+add_dependencies(null_driver null_driver_host)
+configure_file(host/worker ${directory}/values/worker COPYONLY)
+
 file(GLOB tests RELATIVE ${CMAKE_CURRENT_SOURCE_DIR} CONFIGURE_DEPENDS *_test.py)
 foreach(test IN LISTS tests)
   string(REPLACE "_test.py" "" name null_gpu_${test})

@@ -3,7 +3,7 @@
 import signal
 import sys
 
-from support import Case, harness
+from support import VALUES, Case, harness
 
 # Each case runs in a forked process, so that torch is imported once.
 COPIES = """
@@ -55,6 +55,23 @@ work.wait()
 assert before.query() and not stream.query() and not stream.record_event().query()
 os._exit(0)
 """
+STRICT_VALUES = """
+import ctypes, os, resource, signal, torch, torch.distributed as dist
+
+assert torch.empty(8, device="cuda").isnan().all()
+dist.init_process_group("nccl", store=dist.HashStore(), rank=0, world_size=1)
+values = torch.ones(8, device="cuda")
+work = dist.all_reduce(values, async_op=True)
+assert values.isnan().all()
+work.wait()
+assert values.sum() == 8
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+if os.fork():
+    assert os.WTERMSIG(os.wait()[1]) == signal.SIGSEGV
+else:
+    ctypes.string_at(values.data_ptr(), 4)
+os._exit(0)
+"""
 
 
 class Driver(Case):
@@ -70,6 +87,9 @@ class Driver(Case):
 
     def test_what_follows_a_hung_collective_is_not_ready(self):
         self.python(HANG, hung_collective=2)
+
+    def test_values_are_hidden_from_the_host_and_until_a_collective_is_awaited(self):
+        self.python(STRICT_VALUES, values=VALUES)
 
 
 if __name__ == "__main__":

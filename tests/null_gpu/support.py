@@ -14,6 +14,7 @@ import harness  # noqa: E402
 
 BIN = Path(harness.BIN).absolute()
 DRIVER = BIN.parent / "null-gpu"
+VALUES = DRIVER / "values/libdiloco_cuda.so"
 PLUGINS = {"libdiloco_cuda.so": DRIVER, "libdiloco_nccl.so": BIN}
 SHAPE = {"layers": 2, "hidden": 128, "heads": 2, "kv_heads": 1, "ffn": 256, "vocab": 256}
 

@@ -56,6 +56,22 @@ cublasStatus_t Multiply(const cublasContext& handle, int64_t k, const Matrix& a,
   return valid ? CUBLAS_STATUS_SUCCESS : CUBLAS_STATUS_INVALID_VALUE;
 }
 
+Operand OperandOf(const Matrix& matrix, bool transposed) {
+  const Layout& x = matrix.layout;
+  if (x.type != CUDA_R_32F && x.type != CUDA_R_16BF)
+    Log("invalid product: only fp32 and bf16 have values");
+  const bool bf16 = x.type == CUDA_R_16BF;
+  if (transposed)
+    return {matrix.data,
+            bf16,
+            {x.batch, x.columns, x.rows},
+            {x.batch_stride, x.leading, 1}};
+  return {matrix.data,
+          bf16,
+          {x.batch, x.rows, x.columns},
+          {x.batch_stride, 1, x.leading}};
+}
+
 Layout& LayoutOf(cublasLtMatrixLayout_t layout) {
   return *reinterpret_cast<Layout*>(layout);
 }
@@ -91,15 +107,23 @@ cublasStatus_t cublasGetMathMode(cublasHandle_t handle, cublasMath_t* math) {
 
 cublasStatus_t cublasGemmStridedBatchedEx(
     cublasHandle_t handle, cublasOperation_t op_a, cublasOperation_t op_b,
-    int m, int n, int k, const void*, const void* a, cudaDataType type_a,
+    int m, int n, int k, const void* alpha, const void* a, cudaDataType type_a,
     int lda, long long stride_a, const void* b, cudaDataType type_b, int ldb,
-    long long stride_b, const void*, void* c, cudaDataType type_c, int ldc,
+    long long stride_b, const void* beta, void* c, cudaDataType type_c, int ldc,
     long long stride_c, int batch, cublasComputeType_t, cublasGemmAlgo_t) {
   const bool ta = op_a != CUBLAS_OP_N, tb = op_b != CUBLAS_OP_N;
-  return Multiply(*handle, k,
-                  {a, {type_a, ta ? k : m, ta ? m : k, lda, batch, stride_a}},
-                  {b, {type_b, tb ? n : k, tb ? k : n, ldb, batch, stride_b}},
-                  {c, {type_c, m, n, ldc, batch, stride_c}});
+  const Matrix left = {a,
+                       {type_a, ta ? k : m, ta ? m : k, lda, batch, stride_a}};
+  const Matrix right = {b,
+                        {type_b, tb ? n : k, tb ? k : n, ldb, batch, stride_b}};
+  const Matrix out = {c, {type_c, m, n, ldc, batch, stride_c}};
+  const cublasStatus_t status = Multiply(*handle, k, left, right, out);
+  if (status == CUBLAS_STATUS_SUCCESS && Computes()) {
+    Compute({OperandOf(left, ta), OperandOf(right, tb), OperandOf(out, false),
+             *static_cast<const float*>(alpha),
+             *static_cast<const float*>(beta)});
+  }
+  return status;
 }
 cublasStatus_t cublasGemmEx(cublasHandle_t handle, cublasOperation_t op_a,
                             cublasOperation_t op_b, int m, int n, int k,
@@ -189,6 +213,10 @@ cublasStatus_t cublasLtMatmul(cublasLtHandle_t, cublasLtMatmulDesc_t operation,
                               cublasLtMatrixLayout_t layout_d,
                               const cublasLtMatmulAlgo_t*, void*, size_t,
                               cudaStream_t stream) {
+  if (Computes()) {
+    Log("invalid product: cuBLASLt has no values");
+    return CUBLAS_STATUS_NOT_SUPPORTED;
+  }
   const Layout& left = LayoutOf(layout_a);
   const bool ta = reinterpret_cast<LtOperation*>(operation)->a_transposed;
   return Multiply({CurrentDevice(), stream}, ta ? left.rows : left.columns,

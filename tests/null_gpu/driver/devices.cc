@@ -20,10 +20,12 @@ struct Model {
   int multiprocessors, cache_mb;
   int threads, blocks, shared_kb;  // The limits of one multiprocessor.
 };
+// Each name has a GPU whose peak the worker knows. Otherwise the worker would
+// time large products, which take the host minutes.
 constexpr Model kModels[] = {{90, "H100", 132, 50, 2048, 32, 227},
-                             {89, "RTX 4090", 128, 72, 1536, 24, 99},
+                             {89, "RTX 4090 (as L40S)", 128, 72, 1536, 24, 99},
                              {80, "A100-SXM4", 108, 40, 2048, 32, 163},
-                             {75, "T4", 40, 4, 1024, 16, 64}};
+                             {75, "T4 (as L40S)", 40, 4, 1024, 16, 64}};
 
 const Model& ChosenModel() {
   for (const Model& model : kModels) {
@@ -48,8 +50,10 @@ cudaError_t CreateContext(int device) {
   const cudaError_t error = ErrorIn("NULL_GPU_CONTEXT_ERROR");
   if (error != cudaSuccess && Setting("NULL_GPU_BAD_DEVICE", device) == device)
     return Fail(error);
-  if (!std::exchange(has_context[device], true))
+  if (!std::exchange(has_context[device], true)) {
     Log("context device=%d", device);
+    if (Computes()) LoadHostLibrary();
+  }
   return cudaSuccess;
 }
 

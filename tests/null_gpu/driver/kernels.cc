@@ -61,6 +61,10 @@ cudaError_t cudaLaunchKernelExC(const cudaLaunchConfig_t* launch,
   const auto lock = Lock();
   Kernel& kernel = KernelOf(function);
   Demangle(kernel.name);
+  if (Computes()) {
+    Log("invalid launch: the host cannot compute %s", kernel.name.c_str());
+    return Fail(cudaErrorNotSupported);
+  }
   if (!kernel.loaded) {
     const auto code =
         static_cast<size_t>(Setting("NULL_GPU_KERNEL_MB", 0) * 1e6);

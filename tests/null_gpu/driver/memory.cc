@@ -1,5 +1,6 @@
 // Allocations and copies. Device memory has addresses but no pages, so a model
-// of any size fits and the host faults if it touches one.
+// of any size fits and the host faults if it touches one. A device that
+// computes keeps the contents at other addresses.
 #include <cuda.h>
 #include <sys/mman.h>
 
@@ -24,6 +25,7 @@ using StepSums = std::array<double, 5>;
 struct Allocation {
   const char* end;
   int device;  // Or kPinned.
+  ptrdiff_t to_contents = 0;
 };
 
 struct Memory {
@@ -60,27 +62,40 @@ const char* PlaceOf(const void* pointer) {
   return IsPinned(pointer) ? "pinned" : "pageable";
 }
 
+void* Map(size_t bytes, bool accessible) {
+  return mmap(nullptr, bytes, accessible ? PROT_READ | PROT_WRITE : PROT_NONE,
+              MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+}
+
 cudaError_t Allocate(void** pointer, size_t bytes, int device) {
   if (const cudaError_t error = UseContext()) return error;
   const auto lock = Lock();
   if (const cudaError_t error = Charge(bytes, device)) return error;
-  *pointer = mmap(nullptr, bytes,
-                  device == kPinned ? PROT_READ | PROT_WRITE : PROT_NONE,
-                  MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+  *pointer = Map(bytes, device == kPinned);
   if (*pointer == MAP_FAILED) return Fail(cudaErrorMemoryAllocation);
   const char* begin = static_cast<char*>(*pointer);
   TheMemory().allocations[begin] = {begin + bytes, device};
+  if (Computes() && device != kPinned) {
+    void* contents = Map(bytes, true);
+    if (contents == MAP_FAILED) return Fail(cudaErrorMemoryAllocation);
+    std::memset(contents, 0xff, bytes);  // New memory reads as NaN.
+    TheMemory().allocations[begin].to_contents =
+        static_cast<char*>(contents) - begin;
+  }
   Log("malloc device=%d bytes=%zu used=%zu", device, bytes,
       TheMemory().used[device]);
   return cudaSuccess;
 }
 
-// Values are about 1 in both bf16 and fp32, so every fast operation equals its
-// reference. The loss falls from step to step.
+// Unless the device computes, values are about 1 in both bf16 and fp32, so
+// every fast operation equals its reference. The loss falls from step to step.
 void ReadFromDevice(char* to, const void* from, size_t bytes) {
   const auto lock = Lock();
   const auto known = TheMemory().contents.extract(from);
-  if (known && known.mapped().size() == bytes) {
+  if (Computes()) {
+    std::memcpy(to, BytesAt(from), bytes);
+    if (bytes == sizeof(StepSums)) EndStepAtNextSync();
+  } else if (known && known.mapped().size() == bytes) {
     known.mapped().copy(to, bytes);
   } else if (bytes == sizeof(StepSums)) {
     StepSums sums;
@@ -119,6 +134,12 @@ bool IsOnDevice(const char* user, const void* pointer, size_t bytes,
   return false;
 }
 
+char* BytesAt(const void* pointer) {
+  const std::optional<Allocation> found = AllocationOf(pointer);
+  return static_cast<char*>(const_cast<void*>(pointer)) +
+         (found ? found->to_contents : 0);
+}
+
 void SetContents(const void* pointer, std::string bytes) {
   const auto lock = Lock();
   TheMemory().contents[pointer] = std::move(bytes);
@@ -147,6 +168,8 @@ cudaError_t cudaFree(void* pointer) {
   TheMemory().used[found.mapped().device] -= bytes;
   FinishCopies();  // A real driver waits for the device here.
   munmap(pointer, bytes);
+  if (const ptrdiff_t offset = found.mapped().to_contents)
+    munmap(static_cast<char*>(pointer) + offset, bytes);
   return cudaSuccess;
 }
 cudaError_t cudaFreeHost(void* pointer) { return cudaFree(pointer); }
@@ -213,6 +236,7 @@ cudaError_t cudaMemcpyAsync(void* to, const void* from, size_t bytes,
   const auto lock = Lock();
   if (IsPinned(to)) LiftGuard(to, bytes);
   if (DeviceOf(to) != kPinned) {
+    if (Computes()) std::memmove(BytesAt(to), BytesAt(from), bytes);
     if (IsPinned(from)) GuardSource(from, bytes);
   } else if (DeviceOf(from) != kPinned) {
     ReadFromDevice(static_cast<char*>(to), from, bytes);
@@ -228,12 +252,14 @@ cudaError_t cudaMemcpy(void* to, const void* from, size_t bytes,
   const cudaError_t error = cudaMemcpyAsync(to, from, bytes, kind, nullptr);
   return error != cudaSuccess ? error : cudaStreamSynchronize(nullptr);
 }
-cudaError_t cudaMemsetAsync(void* pointer, int, size_t bytes, cudaStream_t) {
+cudaError_t cudaMemsetAsync(void* pointer, int value, size_t bytes,
+                            cudaStream_t) {
   if (const cudaError_t error = UseContext()) return error;
   Log("memset bytes=%zu", bytes);
-  return IsOnDevice("memset", pointer, bytes, CurrentDevice())
-             ? cudaSuccess
-             : Fail(cudaErrorInvalidValue);
+  if (!IsOnDevice("memset", pointer, bytes, CurrentDevice()))
+    return Fail(cudaErrorInvalidValue);
+  if (Computes()) std::memset(BytesAt(pointer), value, bytes);
+  return cudaSuccess;
 }
 cudaError_t cudaMemset(void* pointer, int value, size_t bytes) {
   return cudaMemsetAsync(pointer, value, bytes, nullptr);

@@ -1,5 +1,6 @@
-// What the parts of the null driver share. The driver is a GPU that computes
-// nothing: it checks each call and logs one line for it. See ../README.md.
+// What the parts of the null driver share. The driver is a GPU that checks each
+// call and logs one line for it, and computes only on request. See
+// ../README.md.
 #ifndef TESTS_NULL_GPU_DRIVER_NULL_GPU_H_
 #define TESTS_NULL_GPU_DRIVER_NULL_GPU_H_
 
@@ -9,6 +10,8 @@
 #include <mutex>
 #include <string>
 #include <string_view>
+
+#include "tests/null_gpu/driver/product.h"
 
 namespace null_gpu {
 
@@ -54,6 +57,9 @@ cudaError_t Charge(size_t bytes, int device);
 // Whether the bytes lie in one allocation on `device`. Logs it if not.
 bool IsOnDevice(const char* user, const void* pointer, size_t bytes,
                 int device);
+// Returns where a computing device keeps the bytes of an address. A host
+// address is returned unchanged.
+char* BytesAt(const void* pointer);
 // Makes the next read of `pointer` return `bytes`. An empty string undoes it.
 void SetContents(const void* pointer, std::string bytes);
 
@@ -70,6 +76,21 @@ bool IsStreamOf(const char* user, cudaStream_t stream, int device);
 void EndStepAtNextSync();
 // Gives `stream` work that never ends.
 void Hang(cudaStream_t stream);
+
+// values.cc
+
+// Whether device memory has contents, because NULL_GPU_VALUES is set.
+bool Computes();
+// Loads the library that computes, which replaces LibTorch's CUDA kernels.
+void LoadHostLibrary();
+void Compute(Product product);
+// Makes device memory read as NaN until a stream waits for a later event of
+// `stream`. Nothing is withheld on the default stream.
+void Withhold(cudaStream_t stream, const void* pointer, size_t bytes);
+// Returns the number of calls of Withhold so far.
+int64_t WithheldSoFar();
+// Undoes those of the first `count` calls of Withhold that were for `stream`.
+void Deliver(cudaStream_t stream, int64_t count);
 
 }  // namespace null_gpu
 

@@ -16,6 +16,8 @@ struct CUstream_st {
 struct CUevent_st {
   std::chrono::steady_clock::time_point recorded;
   bool hangs = false;
+  cudaStream_t stream = nullptr;
+  int64_t withheld = 0;  // WithheldSoFar() when it was recorded.
 };
 
 namespace null_gpu {
@@ -104,6 +106,7 @@ cudaError_t cudaStreamQuery(cudaStream_t stream) {
 }
 cudaError_t cudaStreamWaitEvent(cudaStream_t stream, cudaEvent_t event,
                                 unsigned) {
+  Deliver(event->stream, event->withheld);
   if (event->hangs) Hang(stream);
   return UseContext();
 }
@@ -133,6 +136,8 @@ cudaError_t cudaEventDestroy(cudaEvent_t event) {
   return UseContext();
 }
 cudaError_t cudaEventRecord(cudaEvent_t event, cudaStream_t stream) {
+  event->stream = stream;
+  event->withheld = WithheldSoFar();
   event->hangs = Hangs(stream);
   event->recorded = std::chrono::steady_clock::now();
   return UseContext();

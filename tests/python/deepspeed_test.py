@@ -2,6 +2,7 @@
 
 import dataclasses
 import itertools
+import math
 import os
 import sys
 import unittest
@@ -16,6 +17,7 @@ import torch.distributed as dist
 from accelerate import DistributedType, PartialState
 from examples_test import tiny_llama
 from support import INTERVAL, Run, diloco
+from trainer_test import Watch
 from transformers import AutoModelForCausalLM, Trainer, TrainerCallback, TrainingArguments
 from two_layouts import (
     ADAM,
@@ -35,7 +37,7 @@ from two_layouts import (
 )
 
 import diloco.deepspeed  # noqa: F811
-from diloco.huggingface import DilocoCallback
+from diloco.huggingface import DilocoCallback, train as train_trainer
 
 CASE = unittest.TestCase()
 # DeepSpeed would compile an extension for collectives in shared memory.
@@ -318,6 +320,38 @@ class DeepSpeed(unittest.TestCase):
                 assert_equal(found := run.export(), wanted := wanted or found)
                 exported = AutoModelForCausalLM.from_pretrained(run.path("export"))
                 torch.testing.assert_close(exported(probe).logits, torch.load(run.path("logits-1")))
+
+    def test_a_trainers_schedule_from_deepspeed_has_the_runs_length(self) -> None:
+        def rates(how: str, max_steps: int) -> list[float]:
+            keys = "warmup_min_lr", "warmup_max_lr", "warmup_num_steps", "total_num_steps"
+            config = {
+                "zero_optimization": {"stage": 2, "reduce_bucket_size": 1000},
+                "train_micro_batch_size_per_gpu": "auto",
+                "scheduler": {"type": "WarmupDecayLR", "params": dict.fromkeys(keys, "auto")},
+            }
+            given = {"deepspeed": config, "ddp_backend": "gloo", "disable_tqdm": True}
+            arguments = TrainingArguments("out", max_steps=max_steps, warmup_steps=0.5, **given)
+            rows = [{"input_ids": ids, "labels": ids} for ids in torch.arange(128).view(-1, 4)]
+            model = AutoModelForCausalLM.from_pretrained(base)
+            trainer = Trainer(model, arguments, None, rows, rows)
+            trainer.add_callback(watch := Watch(None))
+            if how == "train":
+                train_trainer(trainer, **options(run))
+            else:
+                trainer.add_callback(DilocoCallback(**options(run)))
+                trainer.train()
+            return [rate / arguments.learning_rate for rate in watch.rates]
+
+        def main(how: str) -> None:
+            os.environ["MASTER_PORT"] = "1"
+            wanted = [math.log(step, 4) for step in (1, 2, 3, 4)] + [1, 0.75, 0.5, 0.25]
+            torch.testing.assert_close(rates(how, 1_000_000), wanted)
+
+        base = tiny_llama(self.enterContext(Run()).path("base"))
+        for how in ("train", "callback"):
+            with Run(AutoModelForCausalLM.from_pretrained(base), rounds=2) as run:
+                job(run, 1, main, how)
+                self.assertEqual([bool(row.train_loss) for row in run.history()], [True, True])
 
     def test_refusals(self) -> None:
         def main() -> None:

@@ -1,4 +1,4 @@
-"""Lightning, TRL and torchtitan, from `tests/setup --frameworks`."""
+"""Lightning and torchtitan, from `tests/setup --frameworks`."""
 
 import contextlib
 import itertools
@@ -15,11 +15,9 @@ import torch
 import torchtitan.models.llama3  # noqa: F401  Imported once, before the forks.
 from accelerate import Accelerator, DataLoaderConfiguration
 from equivalence_test import EXACT, ROUNDS, reference
-from examples_test import run_example, short_run, tiny_llama
+from examples_test import short_run
 from support import INTERVAL, ROOT, Net, Run, adam, assert_holds, data, step
 from torch.utils.data import DataLoader, DistributedSampler
-from transformers import AutoModelForCausalLM, AutoTokenizer
-from trl import SFTTrainer  # noqa: F401
 from two_layouts import job
 
 from diloco.lightning import DilocoCallback
@@ -155,24 +153,6 @@ class Accelerate(unittest.TestCase):
 
 
 class Examples(unittest.TestCase):
-    def test_chat_sft(self):
-        with short_run(8) as run:
-            base = tiny_llama(run.path("base"))
-            tokenizer = AutoTokenizer.from_pretrained(base, eos_token="\x03", pad_token="\x00")
-            tokenizer.chat_template = "{% for turn in messages %}{{ turn.content }}\x03{% endfor %}"
-            tokenizer.save_pretrained(base)
-            run_example(run, "chat_sft.py", "--model", base)
-            run.export()
-            chat = [{"role": "user", "content": "1 + 2?"}, {"role": "bot", "content": "It is 3."}]
-            exported = AutoTokenizer.from_pretrained(run.path("export"))
-            ids = exported.apply_chat_template(chat, return_tensors="pt")["input_ids"]
-            labels = ids.where(torch.arange(ids.numel()) > 6, -100)
-            before, after = (
-                AutoModelForCausalLM.from_pretrained(path)(ids, labels=labels).loss
-                for path in (base, run.path("export"))
-            )
-            self.assertLess(after, before)
-
     def test_torchtitan_with_two_ranks_for_each_worker(self):
         main = runpy.run_path(f"{ROOT}/worker/python/examples/titan_fsdp.py")["main"]
 

@@ -5,6 +5,7 @@ import copy
 import itertools
 import os
 import signal
+import subprocess
 import unittest
 from pathlib import Path
 
@@ -51,6 +52,23 @@ class Loops(unittest.TestCase):
         self.cluster.join_forks()
         self.cluster.wait_version(1)
         self.assertEqual(int(self.cluster.status()["folded_tokens"]), TOKENS)
+
+    def test_a_program_that_a_loader_starts_obeys_sigterm(self) -> None:
+        def decode(_: object) -> int:
+            with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as decoder:
+                decoder.terminate()
+            return decoder.returncode
+
+        with self.worker:
+            codes = list(DataLoader([0], num_workers=1, collate_fn=decode))
+        self.assertEqual(codes, [-signal.SIGTERM])
+
+    def test_a_step_without_a_loss_does_not_repeat_the_last(self) -> None:
+        with self.worker:
+            self.worker.log(loss=1.5)
+            for batch in self.worker.batches(data(0)):
+                step(self.model, self.optimizer, batch)
+        self.assertEqual([row.train_loss for row in self.cluster.history()], [1.5, None])
 
     def test_a_sampler_inside_a_batch_sampler_reshuffles(self):
         ids = torch.arange(17)

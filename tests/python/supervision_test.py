@@ -65,7 +65,14 @@ class Supervision(unittest.TestCase):
             return f"{Path(run.path(f'log-{1 - victim}')).read_text()}exit {other.exitcode}"
 
     def test_a_rank_that_hangs_is_named(self) -> None:
-        self.assertRegex(self.outcome(1, signal.pause), "Temporary.*rank 1: .* blocked for 10s")
+        with mock.patch("diloco._session.group_timeout", lambda: TIMEOUT):
+            self.assertRegex(self.outcome(1, signal.pause), "Temporary.*rank 1: .* waiting for 10s")
+
+    @harness.long
+    def test_a_rank_that_hangs_while_saving_has_a_longer_limit(self) -> None:
+        hang = mock.patch("diloco._resume.Resume.save", lambda *_: signal.pause())
+        with mock.patch("diloco._session.group_timeout", lambda: 1.2):
+            self.assertRegex(self.outcome(1, hang.start), "Temporary.*rank 1: .* waiting for 12s")
 
     def test_the_wait_for_a_rank_that_hangs_on_leaving_has_a_limit(self) -> None:
         hang = mock.patch("diloco._ranks.Ranks.limit_waits", lambda _: signal.pause())
@@ -101,7 +108,7 @@ class Supervision(unittest.TestCase):
 
         def work_alone() -> None:
             compute(1.5 * TIMEOUT)
-            subprocess.run(["sleep", str(1.5 * TIMEOUT)], check=True)
+            sleep()
 
         self.assertEqual(self.outcome(0, sleep, sleep), "exit 0")
         self.assertEqual(self.outcome(0, work_alone), "exit 0")

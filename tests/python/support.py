@@ -18,6 +18,7 @@ sys.path += [str(ROOT / "tests/e2e"), str(ROOT / "worker/python")]
 import harness  # noqa: E402
 
 import diloco  # noqa: E402
+from diloco._status import parse_history  # noqa: E402
 
 torch.set_num_threads(1)
 gc.set_threshold(100_000)  # A full collection walks all of torch and transformers.
@@ -110,6 +111,10 @@ class Run(harness.Cluster):
     def initial_tensors(self):
         found = load_file(self.initial)
         return {name: found[name] for name in found if not name.startswith("diloco.file.")}
+
+    def history(self) -> list[diloco.Round]:
+        done = harness.run([harness.CTL, "history", self.path("state"), "--csv"])
+        return parse_history(done.stdout)
 
     def folded(self):
         return int(self.status().get("folded_tokens", 0))

@@ -1,17 +1,18 @@
-"""The callback for Hugging Face's Trainer."""
+"""`train` and the callback for Hugging Face's Trainer."""
 
-import sys
-import threading
+import pickle
+import signal
 import unittest
 from typing import Any
-from unittest import mock
 
 import torch
-from support import INTERVAL, TOKENS, Run, children
+from support import INTERVAL, TOKENS, Run, assert_holds, children, diloco, harness
 from torch import nn
 from transformers import PrinterCallback, Trainer, TrainerCallback, TrainingArguments
+from transformers.optimization import get_linear_schedule_with_warmup
+from two_layouts import options
 
-from diloco.huggingface import DilocoCallback
+from diloco.huggingface import DilocoCallback, train
 
 
 class Regression(nn.Linear):
@@ -83,38 +84,35 @@ class Callback(unittest.TestCase):
         self.cluster.wait(lambda: children() <= others, "the bridge ends")
         self.assertEqual(self.cluster.folded(), 0)
 
-    def test_a_loader_that_yields_while_the_watchdog_looks_does_not_end_training(self):
-        run, others, looks = self.cluster, children(), []
-        threads = set(threading.enumerate())
+    def test_the_loader_is_left_as_it_was(self) -> None:
+        (joined := trainer(self.cluster)).train()
+        loader = joined.callback_handler.train_dataloader.base_dataloader
+        self.assertEqual(len(list(pickle.loads(pickle.dumps(loader)))), 5)
 
-        def loader():
-            yield sys._current_frames()
+    def test_a_schedule_that_the_script_has_built_follows_the_run(self) -> None:
+        joined = trainer(self.cluster, max_steps=1000)
+        joined.lr_scheduler = get_linear_schedule_with_warmup(joined.create_optimizer(), 2, 1000)
+        joined.train()
+        self.assertEqual(joined.watch.rates, self.plain.watch.rates)
 
-        class Race(TrainerCallback):
-            def on_train_begin(self, args, state, control, **_):
-                batches = loader()
-                frames = next(batches)
+    def test_a_schedule_that_cannot_follow_the_run_is_reported(self) -> None:
+        joined = trainer(self.cluster)
+        joined.lr_scheduler = torch.optim.lr_scheduler.StepLR(joined.create_optimizer(), 5)
+        with self.assertLogs("diloco", "WARNING") as logs:
+            joined.train()
+        self.assertIn("StepLR", logs.output[0])
 
-                def look():
-                    thread = threading.current_thread()
-                    if thread.name == "diloco-watchdog" and thread not in threads:
-                        looks.append(thread)
-                    return dict(frames)
-
-                with mock.patch("sys._current_frames", look):
-                    run.wait(lambda: len(looks) > 1 or children() <= others, "the watchdog decides")
-
-        raced = trainer(run)
-        raced.add_callback(Race())
-        raced.train()
-        self.assertEqual(raced.model.rows, self.plain.model.rows)
-        self.assertTrue(raced.joins.worker.finished)
+    def test_sigterm_is_reported(self) -> None:
+        joined = trainer(self.cluster)
+        joined.model.register_forward_hook(lambda *_: signal.raise_signal(signal.SIGTERM))
+        with self.assertLogs("diloco", "WARNING") as logs:
+            joined.train()
+        self.assertRegex("".join(logs.output), "ended before the run.*start it again")
 
     def test_the_decay_ends_with_the_run_and_the_warm_up_keeps_its_steps(self):
         endless = trainer(self.cluster, max_steps=1_000_000)
         endless.train()
-        wanted = [0.01 * min(1, step / 2) * (11 - step) / 12 for step in range(3 * INTERVAL)]
-        torch.testing.assert_close(endless.watch.rates, wanted, rtol=0, atol=1e-6)
+        torch.testing.assert_close(endless.watch.rates, self.plain.watch.rates, rtol=0, atol=1e-6)
 
     def test_a_restarted_schedule_warms_up_a_running_trainer_and_a_new_one(self) -> None:
         def extend(rounds: int) -> None:
@@ -131,9 +129,8 @@ class Callback(unittest.TestCase):
         running.train()
         extend(8)
         new.train()
-        wanted = [0.01 * min(1, step / 2) * (11 - step) / 12 for step in range(3 * INTERVAL)]
         for rates in (running.watch.rates[2 * INTERVAL :], new.watch.rates):
-            torch.testing.assert_close(rates, wanted, rtol=0, atol=1e-6)
+            torch.testing.assert_close(rates, self.plain.watch.rates, rtol=0, atol=1e-6)
 
     def test_a_second_epoch_is_reported(self) -> None:
         for site, (steps, reports) in enumerate(((5, 0), (7, 1))):
@@ -141,21 +138,104 @@ class Callback(unittest.TestCase):
                 trainer(self.cluster, site, max_steps=steps).train()
             self.assertEqual("".join(logs.output).count("a further pass"), reports)
 
-    def test_the_validation_loss_and_metrics_reach_the_run(self):
+    def test_the_evaluation_of_a_local_model_is_only_a_metric(self):
         first = trainer(
             self.cluster, eval_strategy="steps", eval_steps=INTERVAL, max_steps=INTERVAL
         )
         first.train()
         (logs,) = (each for each in first.state.log_history if "eval_loss" in each)
         status = self.cluster.status()
-        self.assertEqual(
-            (status["eval"]["version"], status["eval"]["loss"]), (1, logs["eval_loss"])
-        )
-        names = [metric["name"] for metric in status["workers"][0]["progress"]["metrics"]]
-        self.assertEqual(names, ["eval_loss", "grad_norm"])
+        self.assertFalse(status.get("eval"))
+        metrics = status["workers"][0]["progress"]["metrics"]
+        self.assertEqual(metrics, [{"name": "eval_loss", "value": logs["eval_loss"]}])
 
     def test_a_limit_that_ends_before_the_run_is_reported(self):
         with self.assertLogs("diloco", "WARNING") as logs:
             trainer(self.cluster, max_steps=2).train()
         self.assertEqual(len(logs.output), 1)
         self.assertRegex(logs.output[0], "ended before the run.*local.*max_steps")
+
+
+class Losses(unittest.TestCase):
+    def test_each_round_has_the_mean_of_its_steps(self) -> None:
+        with Run(Regression(), rounds=3) as run:
+            (joined := trainer(run, gradient_accumulation_steps=2, logging_steps=INTERVAL)).train()
+            wanted = [logs["loss"] for logs in joined.state.log_history if "loss" in logs]
+            found = [row.train_loss for row in run.history()]
+        torch.testing.assert_close(torch.tensor(found), torch.tensor(wanted))
+
+    def test_a_diverging_run_pauses_with_the_default_logging(self) -> None:
+        def site(run: Run, is_owned: bool) -> None:
+            def rising(model: Any, _: object, output: Any) -> Any:
+                return {"loss": output["loss"] / 1000 + 1 + 5 * (len(model.rows) > 15 * INTERVAL)}
+
+            joined = trainer(run, None if is_owned else 0, max_steps=400, learning_rate=1e-4)
+            joined.model.register_forward_hook(rising)
+            train(joined, **options(run)) if is_owned else joined.train()
+
+        for is_owned in (False, True):
+            with Run(Regression(), rounds=harness.ENDLESS, guard={"health": "pause"}) as run:
+                run.fork(site, run, is_owned)
+                run.wait(lambda: run.status()["phase"] == "paused", "the run pauses")
+                self.assertIn("loss has risen", run.must("status"))
+
+
+class Train(unittest.TestCase):
+    def test_two_sites_have_the_true_length_and_their_own_orders(self) -> None:
+        shape = {"lr_scheduler_type": "warmup_stable_decay", "warmup_steps": 0.25}
+        shape |= {"lr_scheduler_kwargs": {"num_decay_steps": 4}, "logging_steps": 0.5}
+
+        def site(number: int) -> None:
+            train(joined := trainer(run, None, max_steps=1, **shape), **options(run, number))
+            self.assertEqual(joined.watch.rates, plain.watch.rates)
+            self.assertEqual({logs["step"] for logs in joined.state.log_history}, {6, 12})
+            self.assertEqual((joined.state.max_steps, joined.args.max_steps), (12, 1))
+            torch.save(joined.model.rows, run.path(f"rows-{number}"))
+
+        with Run(Regression(), workers=2, rounds=3) as run:
+            (plain := trainer(run, None, **shape)).train()
+            run.fork(site, 1)
+            site(0)
+            run.join_forks()
+            self.assertNotEqual(*(torch.load(run.path(f"rows-{number}")) for number in range(2)))
+
+    def test_evaluations_are_of_the_global_model_under_overlap(self) -> None:
+        def measure(sync: diloco.Sync) -> None:
+            rows = torch.stack([row["labels"] for row in joined.eval_dataset])
+            true[sync.version] = sync.model(rows)["loss"].item()
+
+        true: dict[int, float] = {}
+        with Run(Regression(), rounds=5, sync={"overlap": 2}) as run:
+            joined = trainer(run, None, eval_strategy="steps", eval_steps=2 * INTERVAL)
+            train(joined, on_sync=measure, **options(run))
+            found = {r.version: r.validation_loss for r in run.history() if r.validation_loss}
+        torch.testing.assert_close(found, {v: true[v] for v in (2, 4, 5)}, rtol=1e-5, atol=0)
+
+    def test_a_stopped_site_raises_and_then_continues_its_data(self) -> None:
+        with Run(Regression(), rounds=3) as run:
+            first, second, late = (trainer(run, None) for _ in range(3))
+            first.model.register_forward_hook(lambda *_: signal.raise_signal(signal.SIGTERM))
+            with self.assertRaisesRegex(diloco.TemporaryDilocoError, "has not finished"):
+                train(first, **options(run))
+            for joined in (second, late):
+                train(joined, **options(run))
+            assert_holds(second.model, final := run.export())
+            assert_holds(late.model, final)
+        self.assertCountEqual((first.model.rows + second.model.rows)[:5], range(5))
+
+    def test_a_stream_is_repeated(self) -> None:
+        class Stream(torch.utils.data.IterableDataset):
+            def __iter__(self) -> Any:
+                return iter(rows)
+
+        with Run(Regression(), rounds=3) as run:
+            joined = trainer(run, None)
+            rows, joined.train_dataset, joined.eval_dataset = joined.train_dataset, Stream(), None
+            train(joined, **options(run))
+        self.assertEqual(joined.model.rows, [step % 5 for step in range(3 * INTERVAL)])
+
+    def test_a_second_owner_and_a_best_checkpoint_are_refused(self) -> None:
+        with Run() as run:
+            self.assertRaisesRegex(diloco.DilocoError, "remove DilocoCallback", train, trainer(run))
+            best = trainer(run, None, load_best_model_at_end=True)
+            self.assertRaisesRegex(diloco.DilocoError, "remove load_best", train, best)

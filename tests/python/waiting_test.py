@@ -1,9 +1,7 @@
 """Nothing waits or spins in silence."""
 
 import contextlib
-import gc
 import itertools
-import threading
 import unittest
 from pathlib import Path
 from unittest import mock
@@ -12,8 +10,6 @@ import torch
 from support import Net, Run, adam, data, diloco, step
 from torch.utils.data import ConcatDataset, DataLoader, StackDataset
 from tqdm import tqdm
-
-from diloco._stack import frames_of
 
 
 class Reshuffled(torch.utils.data.Dataset):
@@ -143,27 +139,6 @@ class Waiting(unittest.TestCase):
                 step(self.model, self.optimizer, batch)
                 self.assertEqual(self.worker.position, position)  # Reported after the batch.
                 break
-
-    def test_reading_a_stack_survives_a_collection_and_leaves_the_collector_as_it_was(self):
-        def rank_main(*_):
-            gc.freeze()
-            for threshold in range(1, 30):
-                gc.collect()
-                gc.set_threshold(threshold)
-                cycle = [threading.local()]  # Freeing one takes the lock of the thread list.
-                cycle.append(cycle)
-                del cycle
-                self.assertEqual(frames_of(0), [])
-            self.assertTrue(gc.isenabled())
-            gc.disable()
-            self.assertIs(frames_of(threading.get_ident())[0].f_code, rank_main.__code__)
-            self.assertEqual((frames_of(0), gc.isenabled()), ([], False))
-            with mock.patch("gc.isenabled", side_effect=[True, False]):
-                frames_of(0)
-            self.assertFalse(gc.isenabled())
-
-        self.cluster.fork_ranks(rank_main, 0, 1)
-        self.cluster.join_forks()
 
     def test_a_proxy_reaches_the_bridge_outside_its_command_line(self):
         proxy = "http://user:secret@127.0.0.1:1"

@@ -118,7 +118,9 @@ absl::Status RankLinks::Listen(int peer, Link& link) {
     if (op == "failed") return StatusOfMessage(message["cause"]);
     if (op == "exit") {
       const std::string error = message["error"];
-      if (!error.empty())
+      if (!error.empty() && hooks_.failed)
+        hooks_.failed(error);
+      else if (!error.empty())
         DILOCO_LOG(INFO) << "exiting with the island rank=" << rank_ << ": "
                          << error;
       std::_Exit(message["code"]);
@@ -198,7 +200,10 @@ void RankLinks::Exit(int code) { End(code, ""); }
 
 void RankLinks::End(int code, absl::string_view error) {
   if (ending_.exchange(true)) AwaitExit();
-  if (!error.empty()) DILOCO_LOG(ERROR) << "the island ends: " << error;
+  if (!error.empty() && hooks_.failed)
+    hooks_.failed(error);
+  else if (!error.empty())
+    DILOCO_LOG(ERROR) << "the island ends: " << error;
   if (std::fflush(stdout) != 0 && code == 0) code = 1;
   const RankMessage message = {
       {"op", "exit"}, {"code", code}, {"error", std::string(error)}};

@@ -43,6 +43,8 @@ class RankLinks {
     std::function<void(const std::string&)> unpinned = nullptr;
     // On rank 0, this runs last, when the other ranks have been ended.
     std::function<void()> before_exit = [] {};
+    // If set, this receives the island's failure in place of the log.
+    std::function<void(absl::string_view)> failed = nullptr;
   };
 
   RankLinks(int rank, absl::Duration timeout, Hooks hooks)

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cmath>
+#include <filesystem>
 #include <functional>
 
 #include "common/base/ids.h"
@@ -61,17 +62,34 @@ absl::Status GlobalModel::Announce(AgentSession& session, uint64_t position,
   version_ = version;
   lineage_ = lineage;
   client_.forward_figures = std::bind_front(ForwardFigures, std::ref(session));
-  const size_t stride = session.joined.settings.whole_rounds
-                            ? session.layout.fragments.size()
-                            : 1;
   RETURN_IF_ERROR(client_.link.Send({{"op", "version"},
                                      {"version", version},
-                                     {"stride", stride},
+                                     {"site", DescribeSite(session)},
                                      {"lineage", ToHex(lineage)},
                                      {"position", position},
                                      {"finished", finished}}));
   ASSIGN_OR_RETURN(const nlohmann::json reply, client_.link.Receive());
   return reply.value("show", false) ? Show(session) : absl::OkStatus();
+}
+
+nlohmann::json GlobalModel::DescribeSite(const AgentSession& session) {
+  const RunSettings& settings = session.joined.settings;
+  const RunView view = session.link->view().value_or(RunView());
+  double pace = 0;
+  for (const LeaseView& lease : view.leases) {
+    pace = std::max(pace, lease.progress_step);
+    interval_ = std::max({interval_, lease.steps, lease.round_steps});
+  }
+  // A lease has no pace if its worker is ahead of the schedule.
+  if (pace > 0) length_ = std::llround(1 / pace);
+  const uint64_t alone = settings.train.tokens / settings.train.batch_tokens;
+  const size_t fragments = session.layout.fragments.size();
+  return {{"name", session.options.worker},
+          {"scratch", std::filesystem::absolute(session.options.scratch)},
+          {"length", std::max<uint64_t>(1, length_.value_or(alone))},
+          {"interval", interval_},
+          {"fragments", fragments},
+          {"stride", settings.whole_rounds ? fragments : 1}};
 }
 
 absl::Status GlobalModel::Show(AgentSession& session) {

@@ -25,6 +25,8 @@ class GlobalModel {
                         bool finished);
 
  private:
+  // Returns the fields of the Python package's class Site.
+  nlohmann::json DescribeSite(const AgentSession& session);
   // Loads the global model into the loop's model, waits for the hooks to run,
   // and then restores the local weights.
   absl::Status Show(AgentSession& session);
@@ -33,6 +35,8 @@ class GlobalModel {
   Site& site_;
   std::optional<uint64_t> version_;  // The last one that was announced.
   std::string lineage_;
+  std::optional<uint64_t> length_;  // The schedule's, in this worker's steps.
+  uint32_t interval_ = 1;           // The steps of the longest round so far.
 };
 
 }  // namespace diloco

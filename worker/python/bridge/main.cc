@@ -8,7 +8,7 @@
 #include <utility>
 
 #include "absl/strings/numbers.h"
-#include "absl/strings/str_cat.h"
+#include "common/base/environment.h"
 #include "common/base/log_output.h"
 #include "common/base/logging.h"
 #include "common/base/process.h"
@@ -19,6 +19,7 @@
 #include "worker/daemon.h"
 #include "worker/python/bridge/farewell.h"
 #include "worker/python/bridge/global_model.h"
+#include "worker/python/bridge/scratch.h"
 #include "worker/python/bridge/site.h"
 #include "worker/update/identity.h"
 
@@ -48,7 +49,14 @@ class PythonData final : public BatchSource {
   const std::string tensors_;
 };
 
-absl::StatusOr<WorkerConfig> ConfigOf(const nlohmann::json& hello) {
+bool HasDefaultScratch(const nlohmann::json& hello) {
+  return !hello.contains("scratch") && !hello.contains("config") &&
+         Env("DILOCO_SCRATCH").empty();
+}
+
+absl::StatusOr<WorkerConfig> ConfigOf(nlohmann::json hello) {
+  if (HasDefaultScratch(hello))
+    hello["scratch"] = DefaultScratch(hello.value("name", Env("DILOCO_NAME")));
   KeyFlag keys[] = {{"coordinator", false, ""},
                     {"proxy", false, ""},
                     {"name", false, ""},
@@ -116,16 +124,11 @@ absl::StatusOr<DaemonEnd> Serve(PythonClient& client, Site& site,
     return global_model.Announce(session, position, finished);
   };
   absl::StatusOr<DaemonEnd> end = RunDaemon(config, std::move(options));
-  // Most scripts never name the directory, and use it for one run after
-  // another.
-  if (CauseOf(end.status()) == Cause::kOtherRun) {
-    return WithCause(Cause::kOtherRun,
-                     {end.status().code(),
-                      absl::StrCat(end.status().message(),
-                                   ". In Python, pass scratch= or remove ",
-                                   config.scratch)});
+  if (!end.ok()) {
+    return HandleScratchFailure(end.status(), config.scratch,
+                                HasDefaultScratch(hello));
   }
-  if (end.ok() && *end == DaemonEnd::kRunFinished) {
+  if (*end == DaemonEnd::kRunFinished) {
     RemoveIdentity(FileSystem::Posix(), config.scratch).IgnoreError();
   }
   return end;

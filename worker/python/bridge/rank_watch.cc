@@ -22,6 +22,8 @@ constexpr int kPulseMs = 200;
 constexpr absl::Duration kPulse = absl::Milliseconds(kPulseMs);
 // The answers of a busy machine come unevenly.
 constexpr absl::Duration kAnswerLifetime = absl::Seconds(2);
+// One rank may evaluate, save or skip data for far longer than a step takes.
+constexpr int kExcusedFactor = 10;
 
 std::set<std::string> TakeAnswers(int socket) {
   std::set<std::string> answers;
@@ -60,14 +62,13 @@ absl::Status RankWatch::Tick(const Options& options) {
   if (!answers.empty() || silent_ > kAnswerLifetime) {
     rank_waits_ = answers.contains("waiting");
   }
-  const bool is_awaited =
-      !rank_waits_ && !answers.contains("excused") && options.any_rank_waits();
+  if (!answers.empty() && is_excused_ != answers.contains("excused")) {
+    is_excused_ = !is_excused_;
+    awaited_ = absl::ZeroDuration();
+  }
   // A process that does not answer may be computing with the GIL held.
   CountWhile(!HasRun() && answers.empty(), frozen_);
-  CountWhile(is_awaited, awaited_);
-  if (!answers.empty()) {
-    CountWhile(is_awaited && !answers.contains("busy"), blocked_);
-  }
+  CountWhile(!rank_waits_ && options.any_rank_waits(), awaited_);
   const auto verdict = [](const char* what, absl::Duration time) {
     return absl::UnavailableError(absl::StrCat(
         "its Python process has ", what, " for ", absl::FormatDuration(time),
@@ -75,8 +76,9 @@ absl::Status RankWatch::Tick(const Options& options) {
         "it was only slow, raise island.timeout (DILOCO_ISLAND_TIMEOUT)"));
   };
   if (frozen_ >= options.timeout) return verdict("been frozen", frozen_);
-  if (blocked_ >= options.timeout) return verdict("been blocked", blocked_);
-  if (awaited_ >= std::max(options.timeout, options.group_timeout)) {
+  const absl::Duration patience =
+      options.group_timeout * (is_excused_ ? kExcusedFactor : 1);
+  if (awaited_ >= std::max(options.timeout, patience)) {
     return verdict("kept the other ranks waiting", awaited_);
   }
   return absl::OkStatus();

@@ -20,9 +20,9 @@ namespace diloco {
 class RankWatch {
  public:
   struct Options {
-    // A rank may be frozen for so long, or blocked while another waits for it.
+    // A rank may be frozen for so long.
     absl::Duration timeout;
-    // A rank may compute for so long while another waits for it.
+    // A rank may keep another waiting for so long.
     absl::Duration group_timeout;
     std::function<bool()> any_rank_waits;
     std::function<void(const absl::Status&)> fail;
@@ -46,12 +46,12 @@ class RankWatch {
   const int socket_;
   const pid_t parent_ = getppid();
   std::atomic<bool> rank_waits_ = false;
-  // Only the thread uses the rest. The last four count ticks, so that a pause
+  // Only the thread uses the rest. The last three count ticks, so that a pause
   // of the whole machine does not count.
   std::string counters_;  // The process's, with its CPU time.
+  bool is_excused_ = false;
   absl::Duration silent_;
   absl::Duration frozen_;
-  absl::Duration blocked_;
   absl::Duration awaited_;
 };
 

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/log_output.h"
 #include "common/base/page_buffer.h"
 #include "common/base/status_macros.h"
 #include "common/base/version.h"
@@ -71,6 +72,14 @@ class LeadingReplica final : public PythonReplica {
   const RunSettings& settings_;
   RankLinks& links_;
 };
+
+// The rank may not be reading its socket, but a thread always reads the log.
+void ReportSiteFailure(absl::string_view cause) {
+  WriteLogEntry({.time = "",
+                 .level = "info",
+                 .component = "site_failure",
+                 .message = cause});
+}
 
 int ExitCodeOfSite(const absl::Status& failure) {
   return MayPass(failure) ? EX_TEMPFAIL : EXIT_FAILURE;
@@ -184,7 +193,8 @@ void Site::Meet(const nlohmann::json& hello, const std::string& scratch,
       client_.rank, timeout,
       {.exit_code = ExitCodeOfSite,
        .waits_in_collective = [this] { return rank_watch_.rank_waits(); },
-       .before_exit = before_exit_});
+       .before_exit = before_exit_,
+       .failed = ReportSiteFailure});
   if (client_.ranks == 1) return;
   is_linked_ = true;
   const Placement place = {.rank = client_.rank,

@@ -10,7 +10,6 @@ import re
 import socket
 import subprocess
 import threading
-from pathlib import Path
 from typing import Any
 
 import torch
@@ -27,11 +26,18 @@ _EXIT_SECONDS = 4
 _CONNECTING = "connecting"
 _MFD_CLOEXEC = 1
 _LEVELS = {"D": logging.DEBUG, "I": logging.INFO, "W": logging.WARNING, "E": logging.ERROR}
-_NOTICE = re.compile(r'the coordinator says notice="(.*)"')
 _NO_FILE = re.compile(r"no --config file:\d+:\d+: ")  # Worker's arguments have no line number.
-_SITE_END = re.compile(r"(?:the island ends|exiting with the island rank=\d+): (.*)", re.DOTALL)
 _still_pinned: list[torch.Tensor] = []
 logger = logging.getLogger("diloco")
+
+
+def log_entry(line: bytes) -> tuple[int, str, Message]:
+    """Returns the level, the text and all members of a line in a native program's JSON log."""
+    try:
+        entry = json.loads(line)
+        return _LEVELS[entry["level"][0].upper()], entry["message"], entry
+    except (ValueError, LookupError, TypeError):  # From the loader or a library.
+        return logging.ERROR, line.decode(errors="replace").strip(), {"fields": {}}
 
 
 def _create_memfd() -> int:
@@ -115,15 +121,6 @@ class Bridge:
                 with contextlib.suppress(RuntimeError):  # The next launch reports the error again.
                     torch.ones(1, device=device)
 
-    def scratch(self) -> Path | None:
-        """The directory that the bridge has locked, which a worker file may have named."""
-        with contextlib.suppress(OSError):
-            for link in Path(f"/proc/{self._process.pid}/fd").iterdir():
-                with contextlib.suppress(FileNotFoundError):
-                    if (target := link.readlink()).name == "LOCK":
-                        return target.parent
-        return None
-
     def send(self, message: Message) -> None:
         with self._activity.waiting(), contextlib.suppress(ConnectionError):  # receive reports it.
             self._socket.sendall(json.dumps(message).encode() + b"\n", socket.MSG_NOSIGNAL)
@@ -150,15 +147,11 @@ class Bridge:
         with contextlib.suppress(BrokenPipeError, ValueError):
             os.write(self._process.stdin.fileno(), b"\n")
 
-    def hang_up(self) -> None:
-        """Makes the bridge leave without submitting. Safe in any thread."""
-        self._is_released.set()
-        with contextlib.suppress(OSError):
-            self._socket.shutdown(socket.SHUT_RDWR)
-
     def close(self, gpu_may_hang: bool = False) -> None:
         with self._process, self._socket, self._lines, self._pulses:
-            self.hang_up()
+            self._is_released.set()
+            with contextlib.suppress(OSError):  # The bridge then leaves without submitting.
+                self._socket.shutdown(socket.SHUT_RDWR)
             self._logs.join(_EXIT_SECONDS)
             self._process.kill()
             self._logs.join()
@@ -211,17 +204,12 @@ class Bridge:
     def _forward_logs(self) -> None:
         assert self._process.stderr
         for line in self._process.stderr:
-            try:
-                entry = json.loads(line)
-                level, text = _LEVELS[entry["level"][0].upper()], entry["message"]
-            except (ValueError, LookupError, TypeError):  # From the loader or a library.
-                level, text = logging.ERROR, line.decode(errors="replace").strip()
+            level, text, entry = log_entry(line)
             self._last_words = f": {text}" if level == logging.ERROR else ""
-            if end := _SITE_END.fullmatch(text):
-                # The ranks raise this, unless they have raised what has caused it.
-                self._site_end, level = end[1], logging.INFO
-            elif notice := _NOTICE.fullmatch(text):
-                self.status = notice[1]
+            if entry.get("component") == "site_failure":
+                self._site_end = text
+            elif "notice" in entry["fields"]:
+                self.status = entry["fields"]["notice"]
             elif level >= logging.WARNING:
                 self.status = text
             logger.log(level, "%s", text)

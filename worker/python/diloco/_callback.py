@@ -45,12 +45,13 @@ def leave(worker: Worker, failure: type[BaseException] | None, limits: str) -> N
     """`limits` names the framework's settings that can end training early."""
     for key in [key for key, entered in _entered.items() if entered is worker]:
         del _entered[key]
-    early, progress = worker._session.running and failure is None, worker.progress
+    early = worker._cleanup is not None and failure is None
+    advice = f"raise the limit ({limits})" if worker._session.running else "start it again"
     worker.__exit__(failure)
-    if early and not worker.finished and not worker._session.stopping:
+    if early and not worker.finished:
         logger.warning(
             "training has ended before the run, which is at %.0f%%. The model is this worker's "
-            "local one: get the global model from dilococtl export, or raise the limit (%s)",
-            100 * progress,
-            limits,
+            "local one: get the global model from dilococtl export, or %s",
+            100 * worker.progress,
+            advice,
         )

@@ -83,7 +83,7 @@ class Coordinator:
             workers=("join", "wait_for", workers),
             directory=("state", "dir", self._state.name),
         )
-        self._text = run_file_text(self._sections)
+        self._text = HEADER + run_file_text(self._sections)
         self._daemon: Daemon | None = None
         self._owner = 0
         self._address = ""
@@ -100,7 +100,7 @@ class Coordinator:
         command = [str(find_program("diloco-coordinator")), "--config", str(self._run_file)]
         with contextlib.ExitStack() as undo:
             self._prepare_directory(undo)
-            daemon = Daemon([*command, "--accept"], self._log)
+            daemon = Daemon([*command, "--accept", "--log-format", "json"], self._log)
             undo.callback(daemon.stop)
             self._address = daemon.wait_until_serving()
             self._daemon, self._owner = daemon, os.getpid()

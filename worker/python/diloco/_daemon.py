@@ -2,7 +2,6 @@
 
 import logging
 import os
-import re
 import subprocess
 import sys
 import threading
@@ -10,14 +9,12 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from ._bridge import logger
+from ._bridge import log_entry, logger
 from ._errors import DilocoError
 from ._watchdog import waiting_for
 
 _POLL_SECONDS = 0.1
 _EXIT_SECONDS = 15
-_ENTRY = re.compile(r"\S+ (debug|info|warning|error) coordinator (.*)")
-_SERVING = re.compile(r"serving run=\S+ control=(\S+):\d+ port=(\d+)")
 # PR_SET_PDEATHSIG with SIGKILL, which loses nothing that the daemon has acknowledged. A second
 # interpreter sets it, because a preexec_fn can deadlock in a process that has threads.
 _TETHER = """
@@ -87,7 +84,7 @@ class Daemon:
         if self._address and not self._stopping:
             logger.error("the coordinator has stopped: %s; see %s", self._cause(), self._log)
 
-    def _lines(self) -> Iterator[str]:
+    def _lines(self) -> Iterator[bytes]:
         """Starts the daemon, and follows its log until it exits."""
         with self._log.open("ab") as output, self._log.open("rb") as log:
             log.seek(0, os.SEEK_END)
@@ -104,15 +101,15 @@ class Daemon:
                 time.sleep(_POLL_SECONDS)
                 running = self._process.poll() is None
                 *lines, rest = (rest + log.read()).split(b"\n")
-                yield from (line.decode(errors="replace") for line in lines if line)
+                yield from filter(None, lines)
 
-    def _report(self, line: str) -> None:
-        entry = _ENTRY.match(line)  # The loader and the run file's parser print bare lines.
-        level, text = entry.groups() if entry else ("error", line)
-        self._errors = [*self._errors, text] if level == "error" else []
-        if serving := _SERVING.match(text):
-            host = {"0.0.0.0": "127.0.0.1", "[::]": "[::1]"}.get(serving[1], serving[1])
-            self._address = f"{host}:{serving[2]}"
+    def _report(self, line: bytes) -> None:
+        level, text, entry = log_entry(line)
+        self._errors = [*self._errors, text] if level == logging.ERROR else []
+        if not self._address and {"control", "port"} <= entry["fields"].keys():
+            host = entry["fields"]["control"].rpartition(":")[0]
+            host = {"0.0.0.0": "127.0.0.1", "[::]": "[::1]"}.get(host, host)
+            self._address = f"{host}:{entry['fields']['port']}"
             self._settled.set()
-        if self._address or level != "error":  # A failed start raises its errors instead.
-            logger.log(getattr(logging, level.upper()), "coordinator: %s", text)
+        if self._address or level != logging.ERROR:  # A failed start raises its errors instead.
+            logger.log(level, "coordinator: %s", text)

@@ -2,6 +2,7 @@
 
 import re
 import zlib
+from collections.abc import Container
 
 import torch
 
@@ -56,7 +57,7 @@ def table_checksums(selection: Selection, ranks: Ranks) -> Checksums:
     return {name: {"integers": found[name].pop()} for name in names[:_MOST_TENSORS]}
 
 
-def refused_tables(refusal: Exception, tables: Checksums) -> list[str]:
+def refused_among(refusal: Exception, sent: Container[str]) -> list[str]:
     """Reads the list in the coordinator's refusal of constants, which has no typed cause."""
     names = re.search(r"\n  different \(\d+\): (.*)", str(refusal))
-    return [name for name in names[1].split("; ") if name in tables] if names else []
+    return [name for name in names[1].split("; ") if name in sent] if names else []

@@ -39,39 +39,55 @@ def pretrained_files(selection: Selection, tokenizer: Any) -> tuple[dict[str, st
     Any other kind of model has only the tokenizer's files.
     """
     files = {} if tokenizer is None else _tokenizer_files(tokenizer)
+    if (model := pretrained_model(selection)) is None:
+        return files, []
+    source = getattr(model, "name_or_path", "")
+    if tokenizer is None:
+        files = _source_files(source, _TOKENIZER_FILES)
+        files = files if _VOCABULARIES & files.keys() else {}
+    if files.keys().isdisjoint(_PROCESSOR_FILES):
+        files |= _source_files(source, _PROCESSOR_FILES)
+    try:
+        if has_adapter(model):
+            described, frozen = adapter_files(model, selection)
+        else:
+            described, frozen = _model_files(model, selection, tokenizer)
+        _check_size(frozen, selection)
+    except NotExportableError as reason:
+        # With a configuration, from_pretrained would fill the gaps with random values.
+        logger.warning(
+            "from_pretrained will not load this run's exports, because %s; build the "
+            "model as for training and call diloco.load_export",
+            reason,
+        )
+        return files, []
+    return files | described, frozen
+
+
+def pretrained_model(selection: Selection) -> Any:
+    """The PEFT or transformers model inside any wrappers, or None."""
+    classes = {"peft": "PeftModel", "transformers.modeling_utils": "PreTrainedModel"}
+    # A library that nobody has imported has made no model.
+    kinds = [getattr(sys.modules.get(library), name, ()) for library, name in classes.items()]
     outermost = [module for prefix, module in selection.modules() if not prefix]
-    for library, name in (
-        ("peft", "PeftModel"),
-        ("transformers.modeling_utils", "PreTrainedModel"),
-    ):
-        # A library that nobody has imported has made no model.
-        kind = getattr(sys.modules.get(library), name, ())
-        for model in (module for module in outermost if isinstance(module, kind)):
-            source = getattr(model, "name_or_path", "")
-            if tokenizer is None:
-                files = _source_files(source, _TOKENIZER_FILES)
-                files = files if _VOCABULARIES & files.keys() else {}
-            if files.keys().isdisjoint(_PROCESSOR_FILES):
-                files |= _source_files(source, _PROCESSOR_FILES)
-            has_adapter = library == "peft" or getattr(model, "_hf_peft_config_loaded", False)
-            try:
-                described, frozen = (adapter_files if has_adapter else _model_files)(
-                    model, selection
-                )
-                _check_size(frozen, selection)
-            except NotExportableError as reason:
-                # With a configuration, from_pretrained would fill the gaps with random values.
-                logger.warning(
-                    "from_pretrained will not load this run's exports, because %s; build the "
-                    "model as for training and call diloco.load_export",
-                    reason,
-                )
-                return files, []
-            return files | described, frozen
-    return files, []
+    return next((each for kind in kinds for each in outermost if isinstance(each, kind)), None)
 
 
-def _model_files(model: Any, selection: Selection) -> tuple[dict[str, str], list[Slot]]:
+def has_adapter(model: Any) -> bool:
+    return hasattr(type(model), "get_base_model") or getattr(model, "_hf_peft_config_loaded", False)
+
+
+def end_tokens(model: Any, tokenizer: Any = None) -> list[int]:
+    """The tokens that end generation. A Trainer adds its tokenizer's when training begins."""
+    own = getattr(getattr(model, "generation_config", None), "eos_token_id", None)
+    added = getattr(getattr(tokenizer, "tokenizer", tokenizer), "eos_token_id", None)
+    tokens = [added, *own] if isinstance(own, list | tuple) else [added, own]
+    return [token for token in dict.fromkeys(tokens) if token is not None]
+
+
+def _model_files(
+    model: Any, selection: Selection, tokenizer: Any
+) -> tuple[dict[str, str], list[Slot]]:
     if getattr(model, "is_quantized", False):
         raise NotExportableError("the model is quantised")
     # Each site has its own values of these, even if they are not trainable.
@@ -82,7 +98,9 @@ def _model_files(model: Any, selection: Selection) -> tuple[dict[str, str], list
     # Its attribute was torch_dtype until transformers 4.56.
     setattr(config, "dtype" if hasattr(config, "dtype") else "torch_dtype", model.dtype)
     files = {"config.json": config.to_json_string()}
-    if generation := getattr(model, "generation_config", None):
+    if generation := copy.deepcopy(getattr(model, "generation_config", None)):
+        if len(tokens := end_tokens(model, tokenizer)) > len(end_tokens(model)):
+            generation.eos_token_id = tokens
         files["generation_config.json"] = generation.to_json_string()
     unsaved = model._keys_to_ignore_on_save or ()
     frozen: dict[Hashable, Slot] = {}

@@ -2,28 +2,17 @@
 
 import contextlib
 import socket
-import threading
-import time
 from collections.abc import Iterator
-
-from ._stack import frames_of
 
 _TICK_SECONDS = 0.2
 
-# With less CPU time than this in a tick, the training thread and the process are idle.
-_THREAD_SECONDS = 0.001
-_PROCESS_SECONDS = 0.05
-
 
 class Activity:
-    """What the thread that creates this is doing. One other thread may call `report`."""
+    """What the training thread is doing. One other thread may call `report`."""
 
     def __init__(self) -> None:
         self.is_waiting = self.is_stopping = False
         self._has_waited = self._is_excused = False
-        self._thread = threading.get_ident()
-        self._clock = time.pthread_getcpuclockid(self._thread)
-        self._used = 0.0, 0.0
 
     @contextlib.contextmanager
     def waiting(self) -> Iterator[None]:
@@ -36,7 +25,7 @@ class Activity:
 
     @contextlib.contextmanager
     def excused(self) -> Iterator[None]:
-        """Surrounds long work that one rank may do alone, which gets the next longer limit."""
+        """Surrounds long work that one rank may do alone, which gets a longer limit."""
         self._is_excused = True
         try:
             yield
@@ -46,21 +35,9 @@ class Activity:
     def report(self) -> bytes:
         """Describes the time since the last call."""
         has_waited, self._has_waited = self._has_waited, False
-        has_worked = self._has_worked()
         if has_waited or self.is_waiting:
             return b"waiting"
-        return (b"blocked", b"busy", b"excused")[has_worked + self._is_excused]
-
-    def _has_worked(self) -> bool:
-        thread, process = self._used
-        try:
-            self._used = time.clock_gettime(self._clock), time.process_time()
-        except OSError:  # The loop has moved to another thread.
-            return True
-        if self._used[0] - thread > _THREAD_SECONDS or self._used[1] - process > _PROCESS_SECONDS:
-            return True
-        frames = frames_of(self._thread)
-        return any(frame.f_globals.get("__name__") == "subprocess" for frame in frames)
+        return b"excused" if self._is_excused else b"busy"
 
 
 def answer_pulses(link: socket.socket, activity: Activity) -> tuple[float, bool]:

@@ -16,7 +16,7 @@ _INPUTS = {"from", "manifest", "tokenizer", "shard", "ca", "ca_key", "certificat
 
 
 def run_file_text(sections: Mapping[str, Mapping[str, Any]]) -> str:
-    return HEADER + "".join(f"{name}: {_yaml(name, keys)}\n" for name, keys in sections.items())
+    return "".join(f"{name}: {_yaml(name, keys)}\n" for name, keys in sections.items())
 
 
 def _yaml(key: str, value: object) -> str:

@@ -27,20 +27,12 @@ class RunScheduler(LRScheduler):
     a checkpoint of the optimiser carries both. A rate that differs was set by someone else.
     """
 
-    def __init__(
-        self,
-        optimizers: Optimizers,
-        worker: Worker,
-        factor: Callable[[], float],
-        is_shared: bool = False,
-    ) -> None:
-        """With `is_shared`, a framework's scheduler writes the same rates, and sets the peaks."""
+    def __init__(self, optimizers: Optimizers, worker: Worker, factor: Callable[[], float]) -> None:
         self.optimizer = optimizers.last
         self.last_epoch = 0
         self._optimizers = optimizers
         self._worker = worker
         self._factor = factor
-        self._is_shared = is_shared
         self._is_active = self._has_warned = False
         self._retire_earlier_schedulers()
         self._set_rates()
@@ -90,7 +82,7 @@ class RunScheduler(LRScheduler):
     def _peak(self, group: dict[str, Any]) -> float:
         rate = float(group["lr"])
         peak = float(group.setdefault("initial_lr", rate))
-        if self._is_shared or rate == group.get("diloco_lr", peak):
+        if rate == group.get("diloco_lr", peak):
             return peak
         if "diloco_lr" not in group:
             self._warn(

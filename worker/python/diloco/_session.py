@@ -2,7 +2,6 @@
 
 import contextlib
 import math
-import os
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,7 +14,7 @@ from ._entries import Entries
 from ._errors import Cause, DilocoError
 from ._figures import Figures
 from ._flatten import Flattener
-from ._frozen import Checksums, frozen_checksums, refused_tables, table_checksums
+from ._frozen import Checksums, frozen_checksums, refused_among, table_checksums
 from ._hosts import placement
 from ._mapping import check_mapping
 from ._membership import Membership
@@ -27,13 +26,13 @@ from ._repeats import Repeats
 from ._replicas import TIE_ADVICE
 from ._resume import Parts, Resume
 from ._retry import withdraw_retry
-from ._scratch import default_scratch, set_aside
 from ._select import Selected
+from ._settings import model_settings, setting_checksums, settings_error
 from ._shards import Shards, overwrite
 from ._streams import Streams
 from ._tensors import Exclude, listed_names, reshard
 from ._tokens import Tokens
-from ._watchdog import Watchdog, notify
+from ._watchdog import Watchdog
 
 _TINY_LOSS = 1e-30  # Stands for a loss of 0, which the run takes for none at all.
 
@@ -85,6 +84,18 @@ class Options:
                     )
 
 
+@dataclass(frozen=True)
+class Site:
+    """What the bridge says of this worker with each version."""
+
+    name: str = ""
+    scratch: str = ""
+    length: int = 1  # The steps that the whole schedule takes at this round's pace.
+    interval: int = 1  # The steps of a round.
+    fragments: int = 1
+    stride: int = 1  # The versions of one round, where a hook's `every` counts rounds.
+
+
 class Session:
     """One membership of a run. Every rank calls join, step and leave at the same points."""
 
@@ -96,25 +107,21 @@ class Session:
         self.left_idle = False
         self.flattened: tuple[str, ...] = ()
         self.version = 0
+        self.site = Site()
         self.figures = Figures()
         self.repeats = Repeats()
         self.streams = Streams(options.model)
         # Given the version before, it returns what is to run on the new global model, if anything.
-        self.stride = 1  # The versions of one round, where a hook's `every` counts rounds.
         self.hooks_for: Callable[[int, bool], Callable[[], None] | None] = lambda *_: None
         self.drift: Drift | None = None  # The leader's.
         self.resume: Resume | None = None
         self.entries: Entries | None = None
-        # Asked from another thread. If it says yes, the worker leaves without submitting.
-        self.is_abandoned: Callable[[], bool] = lambda: False
         self._options = options
         self._ranks: Ranks | None = None
         self._bridge: Bridge | None = None
         self._watchdog: Watchdog | None = None
         self._joined = False
-        self._scratch: Path | None = None
         self.stopping = False
-        self._loss = 0.0
         self._lineage = ""
         self._reached = 0  # The position after the last step.
         self._was_saved = False  # In this exchange.
@@ -141,11 +148,10 @@ class Session:
             self.flattened = tuple(self._flattener.names[ranks.collect(self._flattener.rule)[0]])
             if ranks.leads:
                 self._flattener.report()
-            scratch = ranks.collect(self._scratch)[0]
             self._lineage, self.position = ranks.collect((self._lineage, self.position))[0]
             parts, optimizers = self._options.resume, self._options.optimizers
-            if parts and (self.running or self.finished) and isinstance(scratch, Path):
-                directory = state_directory(scratch, self._lineage, self.position)
+            if parts and (self.running or self.finished) and self.site.scratch:
+                directory = state_directory(Path(self.site.scratch), self._lineage, self.position)
                 self.resume = Resume(directory, parts, selection, self.entries, optimizers, ranks)
                 with ranks.activity.excused():
                     self.resume.restore(self.position, self._lineage, self.finished)
@@ -166,9 +172,7 @@ class Session:
         )
         if stopping and not self.stopping:
             self.stop()
-        loss = (loss_sum / loss_count or _TINY_LOSS) if loss_count else self._loss
-        if math.isfinite(loss):
-            self._loss = loss
+        loss = (loss_sum / loss_count or _TINY_LOSS) if loss_count else 0.0
         # The coordinator refuses an update without tokens.
         counted = self._batch_tokens
         if loggers and self._ranks.leads:
@@ -253,18 +257,16 @@ class Session:
 
     def _introduce(self, ranks: Ranks) -> None:
         """Joins, and tries again after the refusals that need no help from the user."""
-        settings, scratch = dict(self._options.settings), None
-        if not ("scratch" in settings or "config" in settings or os.environ.get("DILOCO_SCRATCH")):
-            scratch = default_scratch(settings.get("name"))
-            settings["scratch"] = str(scratch)
+        settings = dict(self._options.settings)
         frozen: Checksums | None = frozen_checksums(self._selected.frozen)
         tables = table_checksums(self._selected.selection, ranks)
         mismatch, place = None, placement(ranks) | {"group_timeout": group_timeout()}
+        configured = ranks.share(model_settings(self._selected.selection))
         while True:
             settings["hidden"] = self._flattener.names
             if ranks.leads:
                 self.drift = Drift(self._selected, self._options.optimizers)
-            checksums = None if frozen is None else frozen | tables
+            checksums = None if frozen is None else frozen | tables | setting_checksums(configured)
             tensors = _describe(self._parameters, checksums)
             try:
                 return self._exchange({**settings, **place, **tensors})
@@ -282,15 +284,9 @@ class Session:
                     self._select(ranks, legacy=True)
                     if _describe(self._parameters, checksums) == tensors:
                         raise mismatch from None
-                elif scratch and cause == Cause.SCRATCH_LOCKED:
-                    raise DilocoError(
-                        f"{refusal}. Each worker on a machine needs its own name="
-                    ) from None
-                elif cause == Cause.OTHER_RUN:
-                    moved = ranks.leads and scratch and set_aside(scratch)
-                    if not any(ranks.collect(moved)):
-                        raise
-                elif different := refused_tables(refusal, tables):
+                elif different := refused_among(refusal, configured):
+                    raise settings_error(different, configured) from None
+                elif different := refused_among(refusal, tables):
                     tables = {}  # They may be counts from the site's own checkpoint.
                     if ranks.leads:
                         logger.warning(
@@ -298,8 +294,8 @@ class Session:
                             "have. Seed them if they are random, or name them in exclude=",
                             listed_names(different),
                         )
-                else:  # A rank may be gone, so the others must not meet again.
-                    raise
+                elif cause != Cause.OTHER_RUN:  # Else the bridge has set that run's scratch aside.
+                    raise  # A rank may be gone, so the others must not meet again.
 
     def _close_bridge(self) -> None:
         if self._watchdog:
@@ -375,7 +371,7 @@ class Session:
                 continue
             if request["op"] == "version":
                 is_settled = True  # The reads that follow are for the hooks.
-                bridge.send({"show": self._announce(ranks, bridge, request)})
+                bridge.send({"show": self._announce(ranks, request)})
                 continue
             if request["op"] == "show":
                 self._is_open = False
@@ -475,13 +471,13 @@ class Session:
         self._open(ranks)
         drift.lend()
 
-    def _announce(self, ranks: Ranks, bridge: Bridge, request: Message) -> bool:
+    def _announce(self, ranks: Ranks, request: Message) -> bool:
         """Returns whether a hook wants to see the new version."""
         self._lineage = request["lineage"]
         if not self._joined:
-            self._scratch, self.position = bridge.scratch(), request["position"]
+            self.position = request["position"]
         ranks.order(Order.VERSION, request["version"], request["finished"])
-        self.stride = ranks.share(request["stride"])
+        self.site = ranks.share(Site(**request["site"]))
         self._note_version(request["version"], request["finished"])
         return self._hooks is not None
 
@@ -503,15 +499,7 @@ class Session:
         bridge = self._bridge = Bridge(self._options.environment, self.ranks.activity, rank)
         if self.stopping:
             bridge.drain()
-
-        def leave_if_abandoned() -> None:
-            if self.is_abandoned():
-                self.running = False
-                watchdog.close()
-                bridge.hang_up()
-                notify("training was interrupted, so this worker leaves the run")
-
-        watchdog = self._watchdog = Watchdog(lambda: bridge.status, leave_if_abandoned)
+        self._watchdog = Watchdog(lambda: bridge.status)
         return bridge
 
     def _mark(self, position: int, saves: bool) -> None:
@@ -539,7 +527,7 @@ class Session:
             if order == Order.MARK:
                 self._mark(int(first), bool(second))
             elif order == Order.VERSION:
-                self.stride = ranks.share(self.stride)
+                self.site = ranks.share(self.site)
                 self._note_version(int(first), bool(second))
             elif order == Order.SHOW:
                 self._show(ranks)

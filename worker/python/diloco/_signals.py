@@ -1,17 +1,16 @@
 """SIGTERM handling that coexists with the user's own, and with DataLoader's."""
 
+import atexit
 import contextlib
-import inspect
+import mmap
 import os
 import signal
 import threading
-import traceback
 from collections.abc import Callable, Iterator
 from types import FrameType
+from typing import Any
 
-from torch.utils.data import DataLoader
-
-_owners: list[int] = []  # The process id, once for each handler that is installed.
+from torch.utils.data._utils import signal_handling
 
 
 @contextlib.contextmanager
@@ -33,35 +32,34 @@ def on_sigterm(action: Callable[[], None]) -> Iterator[None]:
             previous(number, frame)
 
     signal.signal(signal.SIGTERM, handle)
-    _owners.append(owner)
     try:
-        yield
+        with _sparing_loaders(signal_handling):
+            yield
     finally:
-        _owners.pop()
         if signal.getsignal(signal.SIGTERM) is handle:
             signal.signal(signal.SIGTERM, previous)
 
 
-def _shield_loader_process() -> None:
-    """Makes a process that a DataLoader has just forked obey only its parent's SIGTERM.
+@contextlib.contextmanager
+def _sparing_loaders(handlers: Any) -> Iterator[None]:
+    """The processes that a DataLoader forks in this block survive SIGTERM until the block ends.
 
-    Slurm and torchrun signal every process of a job. If this one died, PyTorch would raise at an
-    arbitrary point in the parent, which has yet to drain. Unlike a worker_init_fn, a fork hook
-    also reaches the loaders that we never see: wrapped ones, and those for validation.
+    Slurm and torchrun signal every process of a job, and a loader that died would end the drain.
     """
-    parent = os.getppid()
-    stack = traceback.walk_stack(inspect.currentframe())
-    callers = (frame.f_globals.get("__name__") for frame, _ in stack)
-    if parent not in _owners or DataLoader.__module__ not in callers:
-        return
+    has_ended, install = mmap.mmap(-1, 1), handlers._set_worker_signal_handlers
 
-    def exit_when_told() -> None:
-        while signal.sigwaitinfo({signal.SIGTERM}).si_pid != parent and os.getppid() == parent:
-            pass
-        os._exit(0)
+    def install_ours_too() -> None:
+        install()
+        signal.signal(signal.SIGTERM, lambda *_: has_ended[0] and os._exit(0))
 
-    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
-    threading.Thread(target=exit_when_told, name="diloco-sigterm", daemon=True).start()
+    def end(owner: int = os.getpid()) -> None:
+        has_ended[0] |= os.getpid() == owner
 
-
-os.register_at_fork(after_in_child=_shield_loader_process)
+    handlers._set_worker_signal_handlers = install_ours_too
+    atexit.register(end)  # An exiting Python terminates the loaders, and waits for them.
+    try:
+        yield
+    finally:
+        end()
+        atexit.unregister(end)
+        handlers._set_worker_signal_handlers = install

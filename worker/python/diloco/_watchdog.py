@@ -24,19 +24,16 @@ def notify(text: str) -> None:
 @contextlib.contextmanager
 def waiting_for(whom: str, advice: str) -> Iterator[None]:
     """Reports a block that takes long."""
-    with contextlib.closing(Watchdog(lambda: advice, lambda: None, whom)):
+    with contextlib.closing(Watchdog(lambda: advice, whom)):
         yield
 
 
 class Watchdog:
-    """`status` explains a wait. `tick` is called about once a second, in another thread."""
+    """`status` explains a wait."""
 
-    def __init__(
-        self, status: Callable[[], str], tick: Callable[[], None], whom: str = "the run"
-    ) -> None:
+    def __init__(self, status: Callable[[], str], whom: str = "the run") -> None:
         self._whom = whom
         self._status = status
-        self._tick = tick
         self._phase = (True, time.monotonic())
         self._longest_step = 0.0
         self._closed = threading.Event()
@@ -55,7 +52,6 @@ class Watchdog:
     def _watch(self) -> None:
         seen, due = None, 0.0
         while not self._closed.wait(_PATIENCE_SECONDS / 20):
-            self._tick()
             waiting, since = phase = self._phase
             if phase != seen:
                 seen, due = phase, max(_PATIENCE_SECONDS, 0 if waiting else 5 * self._longest_step)

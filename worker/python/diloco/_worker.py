@@ -64,7 +64,7 @@ class Worker:
         name: Unique in the run. Defaults to DILOCO_NAME, the invited name or the host name.
         token: An invitation. Defaults to DILOCO_JOIN_TOKEN.
         scratch: Directory for credentials and checkpoints. Defaults to DILOCO_SCRATCH, the
-            worker file's, or diloco-scratch/NAME.
+            worker file's, or one in diloco-scratch that the name or the token identifies.
         config: A worker file, for its other keys.
         connect_timeout: Seconds to keep trying to join.
         drain_timeout: Seconds that a stopping worker has to submit its steps.
@@ -442,7 +442,7 @@ class Worker:
             listener()
 
     def _hooks_for(self, before: int, finished: bool) -> Callable[[], None] | None:
-        now, before = self.version // self._session.stride, before // self._session.stride
+        now, before = (version // self._session.site.stride for version in (self.version, before))
         due = [
             hook
             for hook, every in self._sync_hooks

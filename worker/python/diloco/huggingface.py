@@ -1,135 +1,218 @@
 """Joins a run from Hugging Face's Trainer, or from one that derives from it, such as TRL's."""
 
+import contextlib
+import functools
 import inspect
 import re
-import threading
 import traceback
-from collections.abc import Callable
-from types import CodeType
+import zlib
 from typing import Any
 
-from transformers import TrainerCallback, TrainerControl, TrainerState, TrainingArguments
+from transformers import IntervalStrategy, Trainer, TrainerCallback, set_seed
 from typing_extensions import Unpack
 
 from ._options import WorkerOptions, check_options
 from ._bridge import logger
 from ._callback import enter, leave, leave_data_alone, log_metrics
 from ._data import Reader
-from ._errors import DilocoError
+from ._errors import DilocoError, TemporaryDilocoError
 from ._frameworks import replaced
 from ._loader import Loader
 from ._repeats import FURTHER_PASS
-from ._scheduler import RunScheduler
-from ._stack import frames_of
-from ._worker import Worker
+from ._trainer_schedule import TrainerSchedule
+from ._worker import Sync, Worker
 
 # The run has these figures already, or they describe only the Trainer's speed.
 _OWN_LOGS = re.compile(r"^(loss|learning_rate|epoch)$|_(runtime|time|per_second)$")
+_ENDLESS = 10**9  # The Trainer bounds its loops by max_steps before the worker can join.
 
-# A thread's outermost function at a prompt's next statement, and while Python waits to exit.
-_LATER_ROOTS = ("<module>", "_shutdown")
+
+def train(trainer: Any, **options: Unpack[WorkerOptions]) -> Worker:
+    """Runs `trainer.train()`, and returns the worker once the model is the run's final one.
+
+    The run's length replaces the Trainer's, the worker's name goes into the data seed, and
+    evaluations measure the global model. `options` are the keyword arguments of `diloco.Worker`.
+
+    Raises:
+        TemporaryDilocoError: Training has ended before the run, as after SIGTERM.
+    """
+    args, callbacks = trainer.args, trainer.callback_handler.callbacks
+    for name, is_used in {
+        "DilocoCallback": any(isinstance(each, DilocoCallback) for each in callbacks),
+        "load_best_model_at_end": args.load_best_model_at_end,
+        "metric_for_best_model, or the setting that implies it": args.metric_for_best_model,
+    }.items():
+        if is_used:
+            raise DilocoError(f"the run decides when training ends and with what; remove {name}")
+    callbacks.insert(0, owner := _Owner(**options))  # The others then see the true length.
+    try:
+        with replaced(args, "max_steps", _ENDLESS), contextlib.closing(owner):
+            trainer.train(resume_from_checkpoint=args.resume_from_checkpoint)
+    finally:
+        callbacks.remove(owner)
+    if not owner._worker.finished:
+        raise TemporaryDilocoError("the run has not finished; start this site again to resume")
+    return owner._worker
 
 
 class DilocoCallback(TrainerCallback):
     """Takes Worker's keyword arguments. Training ends with the run or at the Trainer's limit."""
+
+    _limits = "max_steps or num_train_epochs"
 
     def __init__(self, **options: Unpack[WorkerOptions]) -> None:
         check_options(options)
         self._options = options
         self.worker: Worker | None = None
 
-    def on_train_begin(
-        self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kwargs: Any
-    ) -> None:
-        engine = _deepspeed_engine(kwargs["optimizer"])
-        if engine is None:
-            worker = Worker(kwargs["model"], kwargs["optimizer"], **self._options)
-        else:
+    def on_train_begin(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
+        trainer = self._trainer = _trainer_of(state)
+        if trainer.is_deepspeed_enabled:
             from .deepspeed import Worker as EngineWorker
 
-            worker = EngineWorker(engine, **self._options)
-        self.worker = worker
+            worker: Worker = EngineWorker(trainer.deepspeed, **self._options)
+        else:
+            worker = Worker(kwargs["model"], kwargs["optimizer"], **self._options)
+        self.worker = self._worker = worker
         enter(worker)
-        worker._session.is_abandoned = _has_returned("_inner_training_loop")
-        _follow_run(worker, kwargs.get("lr_scheduler"), args, state)
-        self._data = _Data(worker, kwargs.get("train_dataloader"), args, state)
-        self._steps_early = engine is not None
-        if self._steps_early:
-            self._precede_steps(worker, engine)
+        worker._reporter = self  # DeepSpeed steps before training_step returns the loss.
+        self._guarded(self._prepare, kwargs["train_dataloader"])
 
-    def _precede_steps(self, worker: Worker, engine: Any) -> None:
-        """DeepSpeed steps in the backward pass, when on_pre_optimizer_step is yet to come."""
-        own = engine.step
-
-        def step() -> None:
-            self._data.count_batch()
-            if worker._session.running:
-                own()
-
-        assert worker._cleanup
-        worker._cleanup.enter_context(replaced(engine, "step", step))
-
-    def on_substep_end(
-        self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kwargs: Any
-    ) -> None:
-        self._data.count_batch()
-
-    def on_pre_optimizer_step(
-        self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kwargs: Any
-    ) -> None:
-        if not self._steps_early:
-            self._data.count_batch()
+    def on_pre_optimizer_step(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
         # Trainer makes one step even if the run was already over. It must change nothing.
-        if self.worker and not self.worker._session.running:
+        if not self._worker._session.running:
             kwargs["model"].zero_grad(set_to_none=True)
 
-    def on_step_end(
-        self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kwargs: Any
-    ) -> None:
-        if state.global_step == 1:
-            control.should_log = True  # Otherwise the run has no loss until logging_steps.
-        if self.worker and not self.worker.running:
-            control.should_training_stop = True
-        elif self.worker and not self.worker._reader and (state.epoch or 0) > 1:
-            self.worker._session.repeats.note(FURTHER_PASS)
+    def on_optimizer_step(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
+        self._worker._report_step()
 
-    def on_log(
-        self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kwargs: Any
-    ) -> None:
-        if "train_runtime" in kwargs["logs"]:
+    def on_step_end(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
+        self._follow_run()
+        if not self._worker.running:
+            control.should_training_stop = True
+        elif not self._worker._reader and (state.epoch or 0) > 1:
+            self._worker._session.repeats.note(FURTHER_PASS)
+
+    def on_log(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
+        if "train_runtime" in (logs := kwargs["logs"]):
             # The last event before load_best_model_at_end, whose weights must not be submitted.
             self.on_train_end(args, state, control)
         elif self.worker:
-            _pass_on(self.worker, kwargs["logs"])
+            log_metrics(self.worker, {key: logs[key] for key in logs if not _OWN_LOGS.search(key)})
 
-    def on_train_end(
-        self, args: TrainingArguments, state: TrainerState, control: TrainerControl, **kwargs: Any
-    ) -> None:
+    def on_train_end(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
         if self.worker:
-            leave(self.worker, None, "max_steps or num_train_epochs")
+            leave(self.worker, None, self._limits)
+
+    def close(self) -> None:
+        if self.worker:
+            leave(self.worker, DilocoError, self._limits)
+
+    def _prepare(self, loader: Any) -> None:
+        trainer, session = self._trainer, self._worker._session
+        self._schedule = TrainerSchedule(trainer, session)
+        self._follow_run()
+        self._data = _Data(self._worker, loader, trainer.args, trainer.state)
+        self._wrap(trainer, "training_step", self._training_step)
+        loop = "_run_epoch" if hasattr(trainer, "_run_epoch") else "training_step"
+        self._wrap(trainer, loop, self._guarded)
+        if trainer.is_deepspeed_enabled:
+            self._wrap(trainer.deepspeed, "step", lambda step: session.running and step())
+
+    def _follow_run(self) -> None:
+        self._schedule.follow()
+
+    def _wrap(self, owner: object, name: str, wrapper: Any) -> None:
+        _override(self._worker, owner, name, functools.partial(wrapper, getattr(owner, name)))
+
+    def _guarded(self, method: Any, *arguments: Any, **options: Any) -> Any:
+        """Trainer does not tell its callbacks of an exception, and a notebook lives on."""
+        try:
+            return method(*arguments, **options)
+        except BaseException:
+            self.close()
+            raise
+
+    def _training_step(self, method: Any, *arguments: Any, **options: Any) -> Any:
+        self._data.count_batch()
+        share = method(*arguments, **options)  # The batches' shares add up to the step's loss.
+        usual = self._trainer.args.gradient_accumulation_steps
+        batches = getattr(self._trainer, "current_gradient_accumulation_steps", usual)
+        self._worker.log(loss=share * batches)
+        return share
 
 
-def _deepspeed_engine(optimizer: Any) -> Any:
-    """The Trainer does not give its callbacks the engine, so this finds it among the callers."""
-    if "DeepSpeed" not in type(optimizer).__name__:
-        return None
+class _Owner(DilocoCallback):
+    """The callback of `train`, which also sets the length and the seed, and evaluates."""
+
+    _limits = "of the data or of a callback"
+    on_optimizer_step = TrainerCallback.on_optimizer_step  # The sync waits for global_step.
+
+    def on_log(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
+        for logs in (kwargs["logs"], state.log_history[-1]):
+            if "train_samples_per_second" in logs:  # The Trainer derives it from both lengths.
+                logs["train_samples_per_second"] *= state.max_steps / _ENDLESS
+        super().on_log(args, state, control, **kwargs)
+
+    def _prepare(self, loader: Any) -> None:
+        worker, args, site = self._worker, self._trainer.args, self._worker._session.site
+        set_seed(seed := zlib.crc32(f"{site.name} {args.seed} {args.data_seed}".encode()))
+        for sampler in Loader(loader, 1).shufflers:
+            if hasattr(sampler, "initial_seed"):
+                sampler.initial_seed = seed
+        self._strategy, self._version = args.eval_strategy, worker.version
+        _override(worker, args, "eval_strategy", IntervalStrategy.NO)
+        _override(worker, args, "max_steps", site.length)
+        self._wrap(self._trainer, "get_batch_samples", self._next_batches)
+        if self._trainer.eval_dataset is not None:
+            worker.on_sync(self._evaluate)
+        super()._prepare(loader)
+
+    def _follow_run(self) -> None:
+        self._worker._report_step()
+        super()._follow_run()
+        state, length = self._trainer.state, self._worker._session.site.length
+        left = 0 if self._worker.finished else length - self._schedule.step
+        state.max_steps = max(1, state.global_step + left)
+        state.compute_steps(self._trainer.args, length)
+
+    def _next_batches(self, method: Any, *arguments: Any) -> Any:
+        """At the end of a stream, the Trainer would ask for batches max_steps times."""
+        batches, count = method(*arguments)
+        self._trainer.control.should_epoch_stop |= not batches
+        return batches, count
+
+    def _evaluate(self, sync: Sync) -> None:
+        """All sites must choose the same versions, so their own steps and epochs do not count."""
+        trainer, site = self._trainer, self._worker._session.site
+        steps = trainer.state.eval_steps if self._strategy == "steps" else site.length / 10
+        every = site.fragments * max(1, round(steps / site.interval))
+        before, self._version = self._version, sync.version
+        if sync.finished or (self._strategy != "no" and before // every != sync.version // every):
+            metrics, sets = trainer.evaluate(), trainer.eval_dataset
+            for prefix in [f"eval_{name}" for name in sets] if isinstance(sets, dict) else ["eval"]:
+                if self._worker._session.ranks.leads and f"{prefix}_loss" in metrics:
+                    sync.worker.log(validation_loss=metrics[f"{prefix}_loss"])
+
+
+def _trainer_of(state: Any) -> Any:
+    """A callback is not given its Trainer, which is the caller that owns this state."""
     for frame, _ in traceback.walk_stack(inspect.currentframe()):
-        if (engine := getattr(frame.f_locals.get("self"), "deepspeed", None)) is not None:
-            return engine
-    raise DilocoError("cannot find the Trainer's DeepSpeed engine; use diloco.deepspeed.Worker")
+        if isinstance(caller := frame.f_locals.get("self"), Trainer) and caller.state is state:
+            return caller
+    raise DilocoError("DilocoCallback needs a transformers.Trainer; use diloco.Worker")
 
 
-def _pass_on(worker: Worker, logs: dict[str, Any]) -> None:
-    worker.log(loss=logs.get("loss"), validation_loss=logs.get("eval_loss"))
-    log_metrics(worker, {key: value for key, value in logs.items() if not _OWN_LOGS.search(key)})
+def _override(worker: Worker, owner: object, name: str, value: object) -> None:
+    """Replaces an attribute until the worker leaves."""
+    assert worker._cleanup
+    worker._cleanup.enter_context(replaced(owner, name, value))
 
 
 class _Data:
     """Puts a Reader under the Trainer's loader, and counts the batches that are trained on."""
 
-    def __init__(
-        self, worker: Worker, loader: Any, args: TrainingArguments, state: TrainerState
-    ) -> None:
+    def __init__(self, worker: Worker, loader: Any, args: Any, state: Any) -> None:
         self._reader: Reader[Any] | None = None
         base = getattr(loader, "base_dataloader", None)
         # Rank 0 then reads one batch for each rank, and sends it there.
@@ -145,7 +228,8 @@ class _Data:
         elif is_dispatched and not ranks.leads:
             leave_data_alone(worker, "rank 0 reads it")
         elif worker._session.resume:
-            reader = self._reader = _interpose(loader, 1 if is_dispatched else ranks.size)
+            reader = self._reader = _reader_of(loader, 1 if is_dispatched else ranks.size)
+            _override(worker, base, "__iter__", reader.__iter__)  # Accelerate calls it by name.
             length = reader.loader.layout.length
             name = f"Trainer {length} {args.train_batch_size} {args.seed} {args.data_seed}"
             worker._read_with(reader, name)
@@ -167,101 +251,11 @@ class _Data:
             )
 
 
-def _interpose(loader: Any, ranks: int) -> Reader[Any]:
-    """Makes Accelerate's loader draw its batches from a Reader, which draws them from its base."""
-    base = loader.base_dataloader
-    kind = getattr(type(base), "diloco_base", type(base))  # An earlier train() has been here.
-
+def _reader_of(loader: Any, ranks: int) -> Reader[Any]:
     def set_epoch(epoch: int) -> None:
         loader.set_epoch(epoch)
         inner = getattr(loader.batch_sampler, "batch_sampler", None)
         if inner is not None and hasattr(inner, "set_epoch"):
             inner.set_epoch(epoch)
 
-    reader: Reader[Any] = Reader(Loader(base, ranks), lambda: kind.__iter__(base), set_epoch)
-    members = {"__iter__": lambda _: iter(reader), "diloco_base": kind}
-    base.__class__ = type(kind.__name__, (kind,), members)
-    return reader
-
-
-def _follow_run(worker: Worker, own: Any, args: TrainingArguments, state: TrainerState) -> None:
-    """Stretches the Trainer's schedule over the run. A script's own schedule is left alone."""
-    own = getattr(own, "scheduler", own)
-    shape = next(iter(getattr(own, "lr_lambdas", [])), None)
-    shape = getattr(shape, "shape", shape)  # An earlier train() has been here.
-    if getattr(getattr(shape, "func", None), "__module__", "") != "transformers.optimization":
-        return
-    is_ratio = 0 < args.warmup_steps < 1 or bool(getattr(args, "warmup_ratio", None))
-    factor = _Factor(worker, shape, state.max_steps, is_ratio)
-    own.lr_lambdas = [factor.at_step()] * len(own.lr_lambdas)
-    follower = RunScheduler(
-        worker._options.optimizers, worker, lambda: factor(worker.progress), is_shared=True
-    )
-    own._last_lr = follower.get_last_lr()
-
-
-class _Factor:
-    """A schedule of transformers, as a function of the run's progress.
-
-    The decay ends with the run. A warm-up that is given in steps keeps its length, because
-    max_steps is often just a large number.
-    """
-
-    def __init__(self, worker: Worker, shape: Any, max_steps: int, warmup_is_ratio: bool) -> None:
-        self._worker = worker
-        self._shape = shape
-        self._warmup = shape.keywords.get("num_warmup_steps", 0)
-        ends = {"num_training_steps", "num_decay_steps"} & shape.keywords.keys()
-        self._length = shape.keywords.get("num_training_steps", max_steps) if ends else None
-        self._max_steps = max_steps
-        self._warmup_is_ratio = warmup_is_ratio
-        self._first = self._last = worker.progress
-        self._steps = 0
-
-    def __call__(self, progress: float) -> float:
-        if progress < self._last:  # The schedule has restarted, or the run was rolled back.
-            self._first, self._last, self._steps = progress, progress, 0
-        elif progress > self._last:
-            self._last, self._steps = progress, self._steps + 1
-        stretched = max(0.0, progress * (self._length or self._max_steps) - 1)
-        if self._warmup_is_ratio:
-            return float(self._shape(stretched))
-        if progress > self._first:  # The steps that a worker would have made since the start.
-            steps = round(progress * self._steps / (progress - self._first)) - 1
-        else:  # The pace is not known yet, but one step is less than a tenth of a run.
-            steps = round(stretched) if progress > 0.1 else 0
-        if self._length is None:
-            return float(self._shape(steps))
-        rise = self._shape(min(steps, self._warmup))
-        return float(rise * self._shape(max(stretched, self._warmup)))
-
-    def at_step(self) -> Callable[[int], float]:
-        """For the Trainer's scheduler, which saves any callable but a plain function."""
-
-        def factor(_: int) -> float:
-            return self(self._worker.progress)
-
-        factor.shape = self._shape  # type: ignore[attr-defined]
-        return factor
-
-
-def _has_returned(function: str) -> Callable[[], bool]:
-    """Returns a test of whether this thread has left that function, which is calling us.
-
-    Trainer does not tell its callbacks when train() raises, and a notebook's process lives on.
-    """
-    thread = threading.get_ident()
-
-    def stack() -> list[CodeType]:
-        return [frame.f_code for frame in frames_of(thread)]
-
-    def is_inside(codes: list[CodeType]) -> bool:
-        return any(code.co_name == function for code in codes)
-
-    def is_whole(codes: list[CodeType]) -> bool:
-        """A generator that yields during the walk loses its callers, and a greenlet has none."""
-        return not codes or codes[-1] is first[-1] or codes[-1].co_name in _LATER_ROOTS
-
-    if not is_inside(first := stack()):
-        return lambda: False
-    return lambda: is_whole(codes := stack()) and not is_inside(codes)
+    return Reader(Loader(loader.base_dataloader, ranks), set_epoch=set_epoch)

@@ -1,7 +1,6 @@
 """Fine-tunes SmolLM2 with LoRA and Hugging Face's Trainer. Only the adapters are sent."""
 
 import argparse
-import secrets
 from pathlib import Path
 
 import torch
@@ -9,7 +8,7 @@ from peft import LoraConfig, get_peft_model
 from transformers import AutoModelForCausalLM, AutoTokenizer, Trainer, TrainingArguments
 
 import diloco
-from diloco.huggingface import DilocoCallback
+from diloco.huggingface import train
 
 
 def main() -> None:
@@ -32,16 +31,13 @@ def main() -> None:
     rows = [{"input_ids": ids, "labels": ids} for ids in torch.tensor(text).unfold(0, 128, 128)]
     settings = TrainingArguments(
         args.out,
-        max_steps=1_000_000,  # The run ends first.
         per_device_train_batch_size=4,
         learning_rate=1e-3,
         lr_scheduler_type="constant",
-        logging_steps=1,
-        seed=secrets.randbits(31),  # Workers must not draw the same batches.
         disable_tqdm=True,
     )
-    callback = DilocoCallback(coordinator=args.coordinator, name=args.name)
-    Trainer(model, settings, train_dataset=rows, callbacks=[callback]).train()
+    trainer = Trainer(model, settings, train_dataset=rows)
+    train(trainer, coordinator=args.coordinator, name=args.name)
     model.save_pretrained(args.out)
 
 

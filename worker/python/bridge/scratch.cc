@@ -1,0 +1,113 @@
+#include "worker/python/bridge/scratch.h"
+
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <cstdio>
+#include <cstdlib>
+#include <filesystem>
+#include <functional>
+#include <vector>
+
+#include "absl/strings/str_cat.h"
+#include "common/base/cause.h"
+#include "common/base/environment.h"
+#include "common/base/logging.h"
+#include "common/io/file_system.h"
+#include "common/rpc/enrolment.h"
+#include "common/security/credentials.h"
+#include "common/security/token.h"
+#include "worker/runtime/join.h"
+
+namespace diloco {
+namespace {
+
+constexpr char kScratchRoot[] = "diloco-scratch";
+
+// Existing directories are named after the host with its domain.
+std::string FullHostName() {
+  std::array<char, 256> name = {};
+  gethostname(name.data(), name.size() - 1);
+  return name.data();
+}
+
+std::string CredentialsIn(const std::string& scratch) {
+  return JoinPath(scratch, "credentials");
+}
+
+// Returns the directories that have credentials, the last used one first.
+std::vector<std::string> EnrolledDirectories() {
+  std::vector<std::string> found;
+  std::error_code ignored;
+  for (const auto& entry :
+       std::filesystem::directory_iterator(kScratchRoot, ignored)) {
+    if (HasCredentials(CredentialsIn(entry.path())))
+      found.push_back(entry.path());
+  }
+  std::ranges::stable_sort(found, std::greater(), [&](const std::string& path) {
+    return std::filesystem::last_write_time(path, ignored);
+  });
+  return found;
+}
+
+bool SetAside(const std::string& scratch) {
+  std::string kept = scratch + ".old-XXXXXX";
+  if (FileSystem::Posix()->Exists(CredentialsIn(scratch)) ||
+      mkdtemp(kept.data()) == nullptr ||
+      std::rename(scratch.c_str(), kept.c_str()) != 0)
+    return false;
+  DILOCO_LOG(WARNING) << scratch
+                      << " belonged to another run, and has been moved to "
+                      << kept;
+  return true;
+}
+
+}  // namespace
+
+std::string DefaultScratch(const std::string& name) {
+  const std::string plain =
+      JoinPath(kScratchRoot, name.empty() ? FullHostName() : name);
+  const auto is_own = [&plain](const std::string& path) {
+    return path == plain || path.starts_with(plain + "@");
+  };
+  std::vector<std::string> enrolled = EnrolledDirectories();
+  const absl::StatusOr<JoinToken> token = ParseToken(Env(kTokenVariable));
+  if (!token.ok()) {
+    const auto own = std::ranges::find_if(enrolled, is_own);
+    return own == enrolled.end() ? plain : *own;
+  }
+  const std::string suffix = "@" + Sha256(EncodeToken(*token)).Short();
+  if (HasCredentials(CredentialsIn(plain + suffix))) return plain + suffix;
+  std::erase_if(enrolled, [&token](const std::string& path) {
+    return !CheckSameAuthority(*token, CredentialsIn(path)).ok();
+  });
+  // The members of a pool share a token, and may share a file system.
+  auto found = std::ranges::find_if(enrolled, [&](const std::string& path) {
+    return name.empty() && path.ends_with(suffix) &&
+           LockScratch(FileSystem::Posix(), path).ok();
+  });
+  // A worker that is invited again has a new token.
+  if (found == enrolled.end()) found = std::ranges::find_if(enrolled, is_own);
+  if (found != enrolled.end()) return *found;
+  const bool is_taken = HasCredentials(CredentialsIn(plain));
+  return name.empty() || is_taken ? plain + suffix : plain;
+}
+
+absl::Status HandleScratchFailure(const absl::Status& failure,
+                                  const std::string& scratch, bool is_default) {
+  const Cause cause = CauseOf(failure);
+  if (cause == Cause::kScratchLocked && is_default) {
+    return {failure.code(),
+            absl::StrCat(failure.message(),
+                         ". Each worker on a machine needs its own name= "
+                         "(DILOCO_NAME)")};
+  }
+  if (cause != Cause::kOtherRun || (is_default && SetAside(scratch)))
+    return failure;
+  return {failure.code(),
+          absl::StrCat(failure.message(),
+                       ". In Python, pass scratch= or remove ", scratch)};
+}
+
+}  // namespace diloco

@@ -4,7 +4,7 @@ set(short_tests equivalence_test run_test failure_test loops_test examples_test
   behind_proxy_test checks_test tensors_test restart_test waiting_test trainer_test coordinator_test
   export_test flatten_test roles_test seek_test resume_test global_model_test left_idle_test
   long_runs_test one_round_test boxes_test layouts_test sites_test doctor_test mapping_test entries_test
-  supervision_test package_test buffers_test overlap_test)
+  supervision_test package_test buffers_test overlap_test settings_test scratch_test)
 add_test(NAME python COMMAND ${unittest} ${short_tests})
 add_test(NAME python_adapters COMMAND ${unittest} export_test -k adapters)
 add_test(NAME python_inductor COMMAND ${unittest} equivalence_test doctor_test -k compiled)
@@ -17,6 +17,7 @@ set_tests_properties(python python_adapters python_inductor python_install pytho
   ENVIRONMENT DILOCO_BIN=${CMAKE_RUNTIME_OUTPUT_DIRECTORY})
 add_test(NAME python_frameworks_setup COMMAND ${PROJECT_SOURCE_DIR}/tests/setup --frameworks)
 add_test(NAME python_frameworks COMMAND ${unittest} frameworks_test)
+add_test(NAME python_sft COMMAND ${unittest} sft_test)
 add_test(NAME python_restarts COMMAND ${unittest} random_restarts_test)
 add_test(NAME python_deepspeed COMMAND ${unittest} deepspeed_test)
 add_test(NAME python_megatron COMMAND ${unittest} megatron_test)
@@ -24,7 +25,7 @@ add_test(NAME python_megatron_newest COMMAND ${unittest} megatron_test)
 add_test(NAME python_architectures COMMAND ${unittest} architectures_test)
 set_tests_properties(python_frameworks_setup PROPERTIES LABELS long FIXTURES_SETUP frameworks)
 set_tests_properties(python_frameworks python_restarts python_deepspeed python_megatron
-  python_megatron_newest python_architectures PROPERTIES
+  python_megatron_newest python_architectures python_sft PROPERTIES
   LABELS long TIMEOUT 3600 FIXTURES_REQUIRED frameworks
   WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}
   ENVIRONMENT

@@ -1,6 +1,6 @@
 """`python -m diloco.sft` and the commands of docs/fine-tuning.md, on tiny models.
 
-With DILOCO_SFT_REAL=1, the guide's own model is downloaded, and must learn both sites' facts.
+DILOCO_SFT_MODEL names a downloaded copy of the guide's model, which must learn both sites' facts.
 """
 
 import contextlib
@@ -48,6 +48,7 @@ FAMILIES: dict[str, dict[str, Any]] = {
 
 def tiny(path: str, family: str = "llama", template: str | None = TEMPLATE) -> str:
     config = AutoConfig.for_model(family, **SIZES, **FAMILIES.get(family, {}))
+    torch.manual_seed(0)
     AutoModelForCausalLM.from_config(config).save_pretrained(path)
     transformers.PreTrainedTokenizerFast(
         tokenizer_object=Tokenizer(models.BPE({chr(code): code for code in range(128)}, [])),
@@ -115,8 +116,8 @@ class Sft(guide.Case):
         return final, tokenizer
 
     def test_the_guide_with_a_killed_site_and_torchrun(self) -> None:
-        run, is_real = self.home, bool(os.environ.get("DILOCO_SFT_REAL"))
-        base = MODEL if is_real else tiny(run.path("base"))
+        run, is_real = self.home, "DILOCO_SFT_MODEL" in os.environ
+        base = os.environ.get("DILOCO_SFT_MODEL") or tiny(run.path("base"))
         self.assertLessEqual(len(PAGE.split()), 700)
         self.prepare(run, self.replaced(PAGE, {MODEL: base}))
         coordinator, site = guide.blocks("sh", PAGE)
@@ -129,9 +130,9 @@ class Sft(guide.Case):
             command = site if is_real else self.replaced(site, {" python": f" {launchers[name]}"})
             run.workers[name] = guide.start(run, name, f"exec env DILOCO_NAME={name} {command}")
 
-        # The run cannot end before the kill, because it gets its true length only afterwards.
         tokens = run.status()["train_tokens"]
-        run.must("set", "train.tokens", str(tokens if is_real else 10**9))
+        if not is_real:  # A tiny model could otherwise finish before the kill.
+            run.must("set", "train.tokens", "1B")
         for name in FACTS:
             start(name)
         run.wait(lambda: run.folded() >= tokens / 4, "a quarter of the run", 1800, pause=1)
@@ -160,7 +161,7 @@ class Sft(guide.Case):
             with self.subTest(family, lora=lora), Run() as run:
                 base = tiny(run.path("base"), family)
                 changes = {MODEL: base, "max_steps: 60": "num_train_epochs: 3"}
-                changes["use_peft: true"] = f"use_peft: {lora}\nlora_dropout: 0.0"
+                changes["use_peft: true"] = f"use_peft: {lora}"
                 self.prepare(run, self.replaced(PAGE, changes))
                 texts = [{"text": f"{q}>{a}\x04"} for q, a in FACTS["b"].items()]
                 write_rows(run.path("b", "chats.jsonl"), texts * 8)

@@ -148,7 +148,6 @@ class Session:
             self.flattened = tuple(self._flattener.names[ranks.collect(self._flattener.rule)[0]])
             if ranks.leads:
                 self._flattener.report()
-            self._lineage, self.position = ranks.collect((self._lineage, self.position))[0]
             parts, optimizers = self._options.resume, self._options.optimizers
             if parts and (self.running or self.finished) and self.site.scratch:
                 directory = state_directory(Path(self.site.scratch), self._lineage, self.position)
@@ -371,7 +370,9 @@ class Session:
                 continue
             if request["op"] == "version":
                 is_settled = True  # The reads that follow are for the hooks.
-                bridge.send({"show": self._announce(ranks, request)})
+                ranks.order(Order.VERSION)
+                self._note_version(ranks.share(request))
+                bridge.send({"show": self._hooks is not None})
                 continue
             if request["op"] == "show":
                 self._is_open = False
@@ -381,7 +382,9 @@ class Session:
                 watchdog.begin(waiting=True)
                 continue
             if not lent:
-                self._lend(ranks, drift)
+                self.streams.synchronize()
+                self._open(ranks)
+                drift.lend()
             # A restart continues from an update or a checkpoint, not from the end of an overlap.
             if self.resume and not is_settled and request["op"] == "read":
                 is_settled = self._reads_weights(request)
@@ -465,25 +468,13 @@ class Session:
             self.entries.check()
         self._is_open = True
 
-    def _lend(self, ranks: Ranks, drift: Drift) -> None:
-        """Prepares the model for the bridge."""
-        self.streams.synchronize()
-        self._open(ranks)
-        drift.lend()
-
-    def _announce(self, ranks: Ranks, request: Message) -> bool:
-        """Returns whether a hook wants to see the new version."""
-        self._lineage = request["lineage"]
-        if not self._joined:
+    def _note_version(self, request: Message) -> None:
+        before, self.version = self.version, request["version"]
+        self._lineage, self.site = request["lineage"], Site(**request["site"])
+        if self._joined:
+            self._hooks = self.hooks_for(before, request["finished"])
+        else:
             self.position = request["position"]
-        ranks.order(Order.VERSION, request["version"], request["finished"])
-        self.site = ranks.share(Site(**request["site"]))
-        self._note_version(request["version"], request["finished"])
-        return self._hooks is not None
-
-    def _note_version(self, version: int, finished: bool) -> None:
-        before, self.version = self.version, version
-        self._hooks = self.hooks_for(before, finished) if self._joined else None
 
     def _show(self, ranks: Ranks) -> Message:
         if self._hooks:
@@ -527,8 +518,7 @@ class Session:
             if order == Order.MARK:
                 self._mark(int(first), bool(second))
             elif order == Order.VERSION:
-                self.site = ranks.share(self.site)
-                self._note_version(int(first), bool(second))
+                self._note_version(ranks.share({}))
             elif order == Order.SHOW:
                 self._show(ranks)
             else:

@@ -20,6 +20,7 @@ from ._frameworks import replaced
 from ._loader import Loader
 from ._repeats import FURTHER_PASS
 from ._trainer_schedule import TrainerSchedule
+from ._watchdog import notify
 from ._worker import Sync, Worker
 
 # The run has these figures already, or they describe only the Trainer's speed.
@@ -37,13 +38,11 @@ def train(trainer: Any, **options: Unpack[WorkerOptions]) -> Worker:
         TemporaryDilocoError: Training has ended before the run, as after SIGTERM.
     """
     args, callbacks = trainer.args, trainer.callback_handler.callbacks
-    for name, is_used in {
-        "DilocoCallback": any(isinstance(each, DilocoCallback) for each in callbacks),
-        "load_best_model_at_end": args.load_best_model_at_end,
-        "metric_for_best_model, or the setting that implies it": args.metric_for_best_model,
-    }.items():
-        if is_used:
-            raise DilocoError(f"the run decides when training ends and with what; remove {name}")
+    if any(isinstance(each, DilocoCallback) for each in callbacks):
+        raise DilocoError("train() joins the run by itself; remove DilocoCallback")
+    if args.metric_for_best_model:  # The other settings in the message imply this one.
+        settings = "load_best_model_at_end, metric_for_best_model and any schedule that uses it"
+        raise DilocoError(f"a site cannot act on its own validation loss; remove {settings}")
     callbacks.insert(0, owner := _Owner(**options))  # The others then see the true length.
     try:
         with replaced(args, "max_steps", _ENDLESS), contextlib.closing(owner):
@@ -160,6 +159,8 @@ class _Owner(DilocoCallback):
         for sampler in Loader(loader, 1).shufflers:
             if hasattr(sampler, "initial_seed"):
                 sampler.initial_seed = seed
+        if worker._session.running and worker._session.ranks.leads:
+            notify(f"joined as {site.name}; the run sets max_steps to {site.length}")
         self._strategy, self._version = args.eval_strategy, worker.version
         _override(worker, args, "eval_strategy", IntervalStrategy.NO)
         _override(worker, args, "max_steps", site.length)

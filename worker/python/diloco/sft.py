@@ -20,7 +20,6 @@ os.environ.setdefault("HF_HUB_DISABLE_TELEMETRY", "1")
 os.environ.setdefault("HF_UPDATE_DOWNLOAD_COUNTS", "0")
 try:
     import datasets
-    import jinja2
     import trl
     import yaml
     from transformers import set_seed
@@ -49,13 +48,16 @@ def main(arguments: list[str]) -> int:
     add("--ranks", type=int, default=1, help="the data-parallel processes of each site")
     add("--examples", type=int, help="the rows of all sites together, for a length in epochs")
     add("--host", help="the name or address by which the sites reach this machine")
+    is_init = arguments[:1] == ["init"]
+    flags = arguments[1:] + _ON_COORDINATOR.split() if is_init else arguments
     try:
-        if arguments[:1] == ["init"]:
-            flags = arguments[1:] + _ON_COORDINATOR.split()
-            _, args, model, _, run = parser.parse_args_and_config(flags)
+        script, args, model, mixture, run = parser.parse_args_and_config(flags)
+        if not model.model_name_or_path:
+            raise DilocoError("give --model_name_or_path, or the run's settings as --config FILE")
+        if is_init:
             _initialise(args, model, run)
         else:
-            _run_site(*parser.parse_args_and_config(arguments)[:4])
+            _run_site(script, args, model, mixture)
     except (DilocoError, ValueError, OSError, yaml.YAMLError) as error:
         print(f"diloco.sft: {error}", file=sys.stderr)
         return os.EX_TEMPFAIL if isinstance(error, TemporaryDilocoError) else 1
@@ -76,7 +78,8 @@ def _initialise(args: Any, model: Any, run: Any) -> None:
             "the run needs a length: give --max_steps or, without packing, --num_train_epochs "
             "and the rows of all sites together as --examples"
         )
-    args.eval_strategy, args.assistant_only_loss, model.attn_implementation = "no", False, None
+    args.eval_strategy, args.assistant_only_loss, args.output_dir = "no", False, "."
+    model.attn_implementation = None
     trainer = _trainer(args, model, datasets.Dataset.from_dict({"input_ids": [[0, 0]]}))
     save_initial(trainer.model, _INITIAL_FILE, tokenizer=trainer.processing_class)
     interval = min(100, max(2, steps // 20))
@@ -103,8 +106,8 @@ def _run_site(script: Any, args: Any, model: Any, mixture: Any) -> None:
     Path(args.output_dir).mkdir(parents=True, exist_ok=True)
     try:
         trainer = _trainer(args, model, *splits)
-    except (RuntimeError, TypeError, ValueError, jinja2.TemplateError) as error:
-        advice = _CHAT_ADVICE if args.assistant_only_loss else ""
+    except Exception as error:  # A template without marks has no exception of its own.
+        advice = _CHAT_ADVICE if args.assistant_only_loss and not isinstance(error, OSError) else ""
         raise DilocoError(f"TRL cannot use this model and data: {error}{advice}") from error
     if next(iter(trainer.train_dataset), None) is None:
         raise DilocoError(f"no row has an answer within --max_length {args.max_length}; raise it")
@@ -157,8 +160,6 @@ def _keys(value: object) -> set[str]:
 
 
 def _trainer(args: Any, model: Any, rows: Any, held_out: Any = None) -> Any:
-    if not model.model_name_or_path:
-        raise ValueError("give --model_name_or_path, or the run's settings as --config FILE")
     given = {"revision": model.model_revision, "attn_implementation": model.attn_implementation}
     args.model_init_kwargs = {"dtype": model.dtype, **given, **(args.model_init_kwargs or {})}
     trainer = trl.SFTTrainer(

@@ -125,7 +125,7 @@ class State(unittest.TestCase):
                 self.assertTrue(last.blocks[0].bias.equal(first.blocks[0].bias))
                 torch.testing.assert_close(after, before, rtol=0, atol=0)
 
-    def test_a_rank_that_waits_for_its_saved_state_is_not_reported_as_blocked(self):
+    def test_a_rank_that_waits_for_its_saved_state_gets_the_longer_limit(self):
         def read(resume):
             resume._ranks.activity.report()  # This one covers the waits before the read.
             reports.append(resume._ranks.activity.report())
@@ -133,10 +133,9 @@ class State(unittest.TestCase):
         reports = []
         with Run(Net()) as run:
             start(run, 1)
-            with mock.patch("diloco._pulse.Activity._has_worked", return_value=False):
-                with mock.patch("diloco._resume.Resume._read_state", read):
-                    start(run, 0)
-        self.assertEqual(reports, [b"busy"])
+            with mock.patch("diloco._resume.Resume._read_state", read):
+                start(run, 0)
+        self.assertEqual(reports, [b"excused"])
 
     def test_state_keeps_its_types(self):
         def trained(steps):

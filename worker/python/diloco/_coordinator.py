@@ -100,7 +100,7 @@ class Coordinator:
         command = [str(find_program("diloco-coordinator")), "--config", str(self._run_file)]
         with contextlib.ExitStack() as undo:
             self._prepare_directory(undo)
-            daemon = Daemon([*command, "--accept", "--log-format", "json"], self._log)
+            daemon = Daemon([*command, "--accept"], self._log)
             undo.callback(daemon.stop)
             self._address = daemon.wait_until_serving()
             self._daemon, self._owner = daemon, os.getpid()

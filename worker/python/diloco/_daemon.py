@@ -89,7 +89,7 @@ class Daemon:
         with self._log.open("ab") as output, self._log.open("rb") as log:
             log.seek(0, os.SEEK_END)
             self._process = subprocess.Popen(
-                self._command,
+                [*self._command, "--log-format", "json"],
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,

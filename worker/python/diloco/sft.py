@@ -70,7 +70,7 @@ def _initialise(args: Any, model: Any, run: Any) -> None:
     batch = args.per_device_train_batch_size * args.gradient_accumulation_steps * run.ranks
     if min(batch, run.sites) < 1:
         raise DilocoError("--sites, --ranks and the batch size must be at least 1")
-    steps = args.max_steps
+    steps = args.max_steps or 0
     if steps < 0 and run.examples and not args.packing:
         steps = math.ceil(args.num_train_epochs * math.ceil(run.examples / run.sites / batch))
     if steps < 1:

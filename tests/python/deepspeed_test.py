@@ -344,7 +344,7 @@ class DeepSpeed(unittest.TestCase):
 
         def main(how: str) -> None:
             os.environ["MASTER_PORT"] = "1"
-            wanted = [math.log(step, 4) for step in (1, 2, 3, 4)] + [1, 0.75, 0.5, 0.25]
+            wanted = [math.log(step, 4) for step in (1, 2, 3, 4)] + [1.0, 0.75, 0.5, 0.25]
             torch.testing.assert_close(rates(how, 1_000_000), wanted)
 
         base = tiny_llama(self.enterContext(Run()).path("base"))

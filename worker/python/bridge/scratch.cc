@@ -15,7 +15,6 @@
 #include "common/base/environment.h"
 #include "common/base/logging.h"
 #include "common/io/file_system.h"
-#include "common/rpc/enrolment.h"
 #include "common/security/credentials.h"
 #include "common/security/token.h"
 #include "worker/runtime/join.h"
@@ -51,6 +50,14 @@ std::vector<std::string> EnrolledDirectories() {
   return found;
 }
 
+// Credentials that cannot be read are left for the daemon to report.
+bool HasOtherAuthority(const std::string& scratch, const JoinToken& token) {
+  const auto credentials = LoadCredentials(CredentialsIn(scratch));
+  if (!credentials.ok()) return false;
+  const auto authority = InspectCertificate(credentials->authority);
+  return authority.ok() && authority->fingerprint != token.authority;
+}
+
 bool SetAside(const std::string& scratch) {
   std::string kept = scratch + ".old-XXXXXX";
   if (FileSystem::Posix()->Exists(CredentialsIn(scratch)) ||
@@ -66,7 +73,7 @@ bool SetAside(const std::string& scratch) {
 }  // namespace
 
 std::string DefaultScratch(const std::string& name) {
-  const std::string plain =
+  std::string plain =
       JoinPath(kScratchRoot, name.empty() ? FullHostName() : name);
   const auto is_own = [&plain](const std::string& path) {
     return path == plain || path.starts_with(plain + "@");
@@ -80,7 +87,7 @@ std::string DefaultScratch(const std::string& name) {
   const std::string suffix = "@" + Sha256(EncodeToken(*token)).Short();
   if (HasCredentials(CredentialsIn(plain + suffix))) return plain + suffix;
   std::erase_if(enrolled, [&token](const std::string& path) {
-    return !CheckSameAuthority(*token, CredentialsIn(path)).ok();
+    return HasOtherAuthority(path, *token);
   });
   // The members of a pool share a token, and may share a file system.
   auto found = std::ranges::find_if(enrolled, [&](const std::string& path) {

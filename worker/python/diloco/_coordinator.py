@@ -83,7 +83,7 @@ class Coordinator:
             workers=("join", "wait_for", workers),
             directory=("state", "dir", self._state.name),
         )
-        self._text = run_file_text(self._sections)
+        self._text = HEADER + run_file_text(self._sections)
         self._daemon: Daemon | None = None
         self._owner = 0
         self._address = ""

@@ -233,8 +233,8 @@ TEST_CASE("plan: it compresses first, overlaps second and lengthens last") {
   CHECK(slow["sync.overlap"].advised == "auto");
   CHECK(slow["sync.interval"].advised == "30");
 
-  auto slower = Advised(config, 2, 1.5e4);
-  CHECK(slower["sync.interval"].advised == "30");
+  auto slower = Advised(config, 2, 1.1e4);
+  CHECK(slower["sync.interval"].advised == "40");
   CHECK_FALSE(absl::StrContains(slower["sync.interval"].reason, "MuLoCo"));
 
   const std::string why = Advised(config, 2, 3e3)["sync.interval"].reason;
@@ -242,6 +242,20 @@ TEST_CASE("plan: it compresses first, overlaps second and lengthens last") {
   CHECK(absl::StrContains(why, "the links allow only 58 rounds"));
   CHECK(absl::StrContains(why, "H = 240 cost 5% in loss"));
   CHECK(absl::StrContains(why, "a store"));
+}
+
+TEST_CASE("plan: an automatic interval hides a slow sync") {
+  const RunConfig file = Load("transfer: fast, interval: auto, overlap: auto");
+  REQUIRE(file.sync.interval == 25);
+  PlanInput input;
+  input.workers = 2;
+  input.step = absl::Seconds(1);
+  input.link_rate = 2e3;
+  REQUIRE(PlanOf(file, input)->wait_seconds > 0);
+  const RunConfig settled = WithPlannedInterval(file, input).value();
+  const RunPlan plan = PlanOf(settled, input).value();
+  CHECK(plan.wait_seconds == 0);
+  CHECK(settled.sync.interval == Approx(1.5 * plan.sync_seconds).margin(1));
 }
 
 TEST_CASE("plan: a short run gets a shorter interval, for 100 rounds") {

@@ -664,6 +664,23 @@ TEST_CASE("merge rule, outer schedule and screens: what is refused") {
   CHECK(idle->warnings.size() == 1);
 }
 
+TEST_CASE("sync.interval auto keeps its choice in the settings") {
+  const RunConfig file =
+      Good(absl::StrCat(kRunBase, "sync: {interval: auto, overlap: auto}\n"));
+  CHECK(SettingsText(file).find("sync.interval = auto\n") != std::string::npos);
+  const auto with = [](const RunConfig& config, const char* value) {
+    return ChangeSettings(config, {{"sync.interval", value}});
+  };
+  const RunConfig chosen = with(file, "auto(75)").value();
+  CHECK(chosen.sync.interval == 75);
+  CHECK(SettingsText(Good(PrintRunConfig(chosen))) == SettingsText(chosen));
+  CHECK(chosen.sync.interval_auto);
+  CHECK_FALSE(with(chosen, "75")->sync.interval_auto);
+  CHECK(with(chosen, "auto")->sync.interval == file.sync.interval);
+  for (const char* bad : {"auto()", "auto(0)", "auto(5", "auto5", "automatic"})
+    CHECK_FALSE(with(file, bad).ok());
+}
+
 TEST_CASE("C4.5 files that cannot be read are errors that name them") {
   FileSystem* fs = FileSystem::Posix();
   for (const char* path : {"/nonexistent/run.yaml", "/tmp"}) {

@@ -15,17 +15,17 @@ namespace {
 constexpr int kMaxDevices = 16;
 
 struct Model {
-  int capability;
   const char* name;
+  int capability;
   int multiprocessors, cache_mb;
   int threads, blocks, shared_kb;  // The limits of one multiprocessor.
 };
 // Each name has a GPU whose peak the worker knows. Otherwise the worker would
 // time large products, which take the host minutes.
-constexpr Model kModels[] = {{90, "H100", 132, 50, 2048, 32, 227},
-                             {89, "RTX 4090 (as L40S)", 128, 72, 1536, 24, 99},
-                             {80, "A100-SXM4", 108, 40, 2048, 32, 163},
-                             {75, "T4 (as L40S)", 40, 4, 1024, 16, 64}};
+constexpr Model kModels[] = {{"H100", 90, 132, 50, 2048, 32, 227},
+                             {"RTX 4090 (as L40S)", 89, 128, 72, 1536, 24, 99},
+                             {"A100-SXM4", 80, 108, 40, 2048, 32, 163},
+                             {"T4 (as L40S)", 75, 40, 4, 1024, 16, 64}};
 
 const Model& ChosenModel() {
   for (const Model& model : kModels) {

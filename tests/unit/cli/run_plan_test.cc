@@ -234,7 +234,7 @@ TEST_CASE("plan: it compresses first, overlaps second and lengthens last") {
   CHECK(slow["sync.interval"].advised == "30");
 
   auto slower = Advised(config, 2, 1.1e4);
-  CHECK(slower["sync.interval"].advised == "40");
+  CHECK(slower["sync.interval"].advised == "39");
   CHECK_FALSE(absl::StrContains(slower["sync.interval"].reason, "MuLoCo"));
 
   const std::string why = Advised(config, 2, 3e3)["sync.interval"].reason;

@@ -458,7 +458,8 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
       {.path = "join.probe",
        .value = Bool(&config->join.probe),
        .doc = "Have each new worker time a few steps and evaluate a validation "
-              "slice. It is rejected if its loss is off by more than 1%.",
+              "slice. It is rejected if its loss is off by more than 1%, or "
+              "10% in a bf16 run.",
        .change = at_once});
   table.Add(
       {.path = "eval.shard",

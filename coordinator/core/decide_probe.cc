@@ -5,11 +5,13 @@
 #include "absl/strings/str_format.h"
 #include "common/base/status_macros.h"
 #include "coordinator/core/decide.h"
+#include "coordinator/core/probe_rounding.h"
 
 namespace diloco {
 namespace {
 
 constexpr double kTolerance = 0.01;
+constexpr double kRoundingTolerance = 0.1;
 
 // The slices of `version` of which the loss is known, or nullptr.
 const std::vector<EvalSlice>* SlicesOf(const State& state, uint64_t version) {
@@ -26,6 +28,41 @@ const std::vector<EvalSlice>* SlicesOf(const State& state, uint64_t version) {
 bool SuitsProbe(const std::vector<EvalSlice>& slices, const EvalSlice& slice) {
   return slice.set == slices.front().set && slice.loss_sum.has_value() &&
          std::isfinite(*slice.loss_sum);
+}
+
+struct Comparison {
+  double found, expected;
+  std::string figures;
+
+  // A loss that is no number is not within anything.
+  bool IsWithin(double tolerance) const {
+    return std::abs(found - expected) <= tolerance * std::abs(expected);
+  }
+};
+
+std::string NameOf(const ProbeEvent& probe) {
+  return absl::StrCat("the probe of ", probe.worker, " on version ",
+                      probe.version);
+}
+
+std::optional<Comparison> Compare(const State& state, const ProbeEvent& probe) {
+  const std::vector<EvalSlice>* slices = SlicesOf(state, probe.version);
+  if (slices == nullptr || probe.tokens == 0) return std::nullopt;
+  for (const EvalSlice& slice : *slices) {
+    if (!SuitsProbe(*slices, slice) ||
+        slice.first_window != probe.first_window ||
+        slice.windows != probe.windows)
+      continue;
+    const double found = probe.loss_sum / static_cast<double>(probe.tokens);
+    const double expected = *slice.loss_sum / static_cast<double>(slice.tokens);
+    return Comparison{
+        found, expected,
+        absl::StrFormat(
+            "%s gives a loss of %.6g, the run has %.6g (windows %d to %d)",
+            NameOf(probe), found, expected, probe.first_window,
+            probe.first_window + probe.windows - 1)};
+  }
+  return std::nullopt;
 }
 
 }  // namespace
@@ -45,39 +82,31 @@ std::optional<EvalView> ProbeSlice(const Policy& policy, const State& state) {
 
 ProbeVerdict JudgeProbe(const State& state, const ProbeEvent& probe) {
   using Kind = ProbeVerdict::Kind;
-  const std::string begin = absl::StrCat("the probe of ", probe.worker,
-                                         " on version ", probe.version);
-  const EvalSlice* known = nullptr;
-  if (const auto* slices = SlicesOf(state, probe.version)) {
-    for (const EvalSlice& slice : *slices) {
-      if (SuitsProbe(*slices, slice) &&
-          slice.first_window == probe.first_window &&
-          slice.windows == probe.windows) {
-        known = &slice;
-      }
-    }
-  }
-  if (known == nullptr || probe.tokens == 0) {
+  const std::optional<Comparison> losses = Compare(state, probe);
+  if (!losses.has_value()) {
     return {Kind::kNotCompared,
-            absl::StrCat(begin,
-                         " passes: no evaluation of that version to "
-                         "compare it with")};
+            absl::StrCat(
+                NameOf(probe),
+                " passes: no evaluation of that version to compare it with")};
   }
-  const double found = probe.loss_sum / static_cast<double>(probe.tokens);
-  const double expected = *known->loss_sum / static_cast<double>(known->tokens);
-  const std::string figures = absl::StrFormat(
-      "%s gives a loss of %.6g, the run has %.6g (windows %d to %d)", begin,
-      found, expected, probe.first_window,
-      probe.first_window + probe.windows - 1);
-  // A loss that is no number is not within anything.
-  if (std::abs(found - expected) <= kTolerance * std::abs(expected)) {
-    return {Kind::kAgrees, figures};
-  }
+  if (losses->IsWithin(kTolerance)) return {Kind::kAgrees, losses->figures};
   return {Kind::kDiffers,
-          absl::StrCat(figures,
+          absl::StrCat(losses->figures,
                        ": more than 1 % apart; its build or its device "
                        "computes a different model, so it cannot join. Check "
                        "the device and the build, or set join.probe to false")};
+}
+
+std::optional<std::string> ExplainByRounding(const State& state,
+                                             const ProbeEvent& probe) {
+  const std::optional<Comparison> losses = Compare(state, probe);
+  if (!losses.has_value() || losses->IsWithin(kTolerance) ||
+      !losses->IsWithin(kRoundingTolerance))
+    return std::nullopt;
+  return absl::StrCat(losses->figures,
+                      ": it may join, since releases up to 0.6.0 round a bf16 "
+                      "model differently. If this run has had no such worker, "
+                      "check the device with diloco-worker doctor");
 }
 
 absl::Status OnEvent(Draft& draft, const ProbeEvent& event) {

@@ -9,6 +9,7 @@
 #include "common/protocol/lineage.h"
 #include "common/protocol/released_words.h"
 #include "common/security/session_tag.h"
+#include "coordinator/core/probe_rounding.h"
 #include "coordinator/core/soft.h"
 #include "coordinator/runtime/leader/store_aggregator.h"
 
@@ -321,6 +322,12 @@ absl::Status Sessions::CheckHeld(const BeatEvent& beat) {
 
 void Sessions::TakeProbe(const std::string& worker, ProbeEvent probe,
                          const Done<uint64_t>& done) {
+  if (run_.settings.in_force()->run.train.precision == Precision::kBf16) {
+    if (const auto warning = ExplainByRounding(sequencer_.state(), probe)) {
+      DILOCO_LOG(WARNING) << *warning;
+      probe.tokens = 0;  // It passes as not compared.
+    }
+  }
   if (!sequencer_.soft().workers[worker].probed) {
     run_.metrics.CountProbe(JudgeProbe(sequencer_.state(), probe).kind);
   }

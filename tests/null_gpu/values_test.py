@@ -201,6 +201,7 @@ class Probe(Values):
 
     def check_passes(self, cluster, gpu):
         self.assertRegex(self.probe(cluster, 1, gpu).log(), r"probe passed .* version=1 .* loss=\d")
+        self.assertNotIn("round a bf16 model differently", cluster.coordinator.log())
 
     def test_fp32_joins_bf16_unless_it_is_broken(self):
         cluster = self.fine_tune(A100)

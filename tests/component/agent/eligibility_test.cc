@@ -80,7 +80,8 @@ TEST_CASE("C6.3 one slow worker among four holds nobody and is not lost") {
 // Two workers whose rounds take more than a second, and evaluations of every
 // version.
 struct SlowPair {
-  SlowPair() : fixture(2) {
+  explicit SlowPair(Precision precision = Precision::kFp32) : fixture(2) {
+    fixture.settings.train.precision = precision;
     fixture.MakeLong();
     fixture.settings.join_probe = true;
     fixture.EvaluateEveryVersion(4);
@@ -175,6 +176,23 @@ TEST_CASE("the probe times ten steps, or fewer that are slow") {
   });
   CAPTURE(step);
   REQUIRE(steps == timed + 1);  // The first one warms up.
+}
+
+TEST_CASE("a bf16 run admits a joiner whose release may round differently") {
+  const double factor = GENERATE(1.05, 1.15);
+  SlowPair pair(Precision::kBf16);
+  const auto disturb = [&](FakeTrainer& trainer) {
+    trainer.DisturbEvaluations(factor);
+  };
+  const Worker& joiner =
+      pair.run->AddWorker(2, absl::Milliseconds(10), disturb).base;
+  pair.run->Until([&] {
+    for (const RoundClosed& closed : pair.run->FactsOf<RoundClosed>()) {
+      if (MemberOf(closed, "worker-2") != nullptr) return true;
+    }
+    return joiner.ended.load();
+  });
+  CHECK(joiner.ended.load() == (factor > 1.1));
 }
 
 TEST_CASE("a joiner that computes another model is refused with both losses") {

@@ -122,6 +122,14 @@ class Training(Case):
         alone = self.loss(harness.WORKER)
         self.assertAlmostEqual(self.loss(harness.WORKER, *island(3)), alone, delta=1e-5)
 
+    def test_a_rank_without_sequences_changes_nothing(self):
+        alone = self.loss(harness.WORKER, "--batch=1")
+        for shard in SHARDS if harness.LONG else SHARDS[:1]:
+            done = train_local(harness.WORKER, "--steps=20", "--batch=1", *island(2, shard))
+            self.assertEqual(done.returncode, 0, done.stderr)
+            self.assertIn("some ranks get none", done.stderr)
+            self.assertAlmostEqual(json.loads(done.stdout)["eval_loss"], alone, delta=1e-5)
+
     @harness.long
     def test_an_island_and_a_single_worker_finish_a_run_in_every_preset(self):
         presets = {"diloco": 1, "fedavg": 1, "streaming": 2, "decoupled": 2, "sparse": 1}
@@ -316,12 +324,11 @@ class Failures(Case):
                 self.check_one_error(worker, 75, f"rank {1 - rank} did not arrive")
 
     @needs_gpu
-    def test_more_ranks_than_devices_or_sequences(self):
+    def test_more_ranks_than_devices(self):
         with harness.Cluster() as cluster:
             cluster.start_coordinator()
             worker = cluster.start_worker(0, GPU_ENV, island(2), program=GPU_WORKER)
             self.check_one_error(worker, 2, "more ranks than devices")
-            self.check_one_error(cluster.start_worker(0, flags=island(5)), 2, "only 4 sequences")
 
 
 class Checkpoints(Case):

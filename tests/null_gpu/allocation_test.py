@@ -103,9 +103,10 @@ class ShardMode(Case):
 
     @harness.long
     def test_a_named_mode_is_kept(self):
-        done = self.train(0.6, island_shard="none")
-        self.assertEqual(done.returncode, USAGE, done.stderr)
-        self.assertRegex(done.stderr, "island.shard none.*--island-shard auto")
+        for gb, mode, advice in ((0.6, "none", "optimizer"), (0.3, "optimizer", "gradients")):
+            done = self.train(gb, island_shard=mode)
+            self.assertEqual(done.returncode, USAGE, done.stderr)
+            self.assertRegex(done.stderr, f"island.shard {mode}.*--island-shard {advice}")
 
 
 if __name__ == "__main__":

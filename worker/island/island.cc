@@ -178,10 +178,11 @@ class RankZero final : public Island {
     const uint64_t sequences =
         settings.train.batch_tokens / settings.train.seq_len;
     if (std::cmp_less(sequences, ranks_)) {
-      return absl::InvalidArgumentError(absl::StrCat(
-          "the island has ", ranks_, " ranks, but a batch has only ", sequences,
-          " sequences; start fewer ranks, or raise train.batch_tokens (--batch "
-          "in train-local)"));
+      DILOCO_LOG(WARNING)
+          << "the island has " << ranks_ << " ranks, but a batch has only "
+          << sequences
+          << " sequences, so some ranks get none; lower --ranks, or raise "
+             "train.batch_tokens (--batch in train-local)";
     }
     RETURN_IF_ERROR(shard_.has_value() ? MakeOnAllRanks(settings, *shard_)
                                        : MakeInFirstModeThatFits(settings));

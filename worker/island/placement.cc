@@ -188,10 +188,13 @@ void WarnOfIdleGpus(const std::string& name, const Placement& place) {
   if (name != "auto" && name != "cuda") return;
   const int gpus = VisibleGpus(), used = RanksPerNode(place);
   if (used >= gpus) return;
+  const bool torchrun =
+      place.ranks > 1 && !place.slurm && !Env("LOCAL_RANK").empty();
+  const bool can_fork = place.forks || (used == 1 && !torchrun);
   DILOCO_LOG(WARNING) << "this worker uses " << used << " of its node's "
                       << gpus << " GPUs; "
-                      << (used == 1 || place.forks ? "pass --ranks auto"
-                                                   : "start a process for each")
+                      << (can_fork ? "pass --ranks auto"
+                                   : "start a process for each")
                       << " to use them all, or choose some with --device "
                          "cuda:N or CUDA_VISIBLE_DEVICES";
 }

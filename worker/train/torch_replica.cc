@@ -102,7 +102,10 @@ class MemoryBudget {
 
  private:
   const char* HowToDivideFurther() const {
-    if (CanShardFurther(rank_)) return "--island-shard auto";
+    if (CanShardFurther(rank_)) {
+      return rank_.sharding == Sharding::kNone ? "--island-shard optimizer"
+                                               : "--island-shard gradients";
+    }
     return gpu_ ? "more GPUs (--ranks, --nodes)" : "more machines (--nodes)";
   }
 

@@ -125,7 +125,7 @@ services:
     deploy:
       resources:
         reservations:
-          devices: [{driver: nvidia, count: all, capabilities: [gpu]}]
+          devices: [{driver: nvidia, count: "${DILOCO_GPUS:-all}", capabilities: [gpu]}]
 
 include:
   - ../grafana/compose.yml

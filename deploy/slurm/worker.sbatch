@@ -4,8 +4,9 @@
 #   DILOCO_JOIN_TOKEN=... sbatch --array=0-7 --gpus=1 --cpus-per-task=8 worker.sbatch \
 #     [flags of diloco-worker run]
 #
-# A job is one island. A task that is alone on its node uses all of the job's GPUs there. Otherwise
-# each task is a rank:
+# A job is one island. A task that is alone on its node uses all of the job's GPUs there, unless the
+# device has an index. On several nodes, that needs --gpus-per-node or --gpus-per-task. Otherwise,
+# and always for a Python script, each task is one rank:
 #
 #   DILOCO_JOIN_TOKEN=... sbatch --nodes=2 --ntasks-per-node=8 --gpus-per-node=8 \
 #     --cpus-per-task=8 worker.sbatch
@@ -72,19 +73,32 @@ export DILOCO_IDLE_FILE=$DILOCO_SCRATCH.idle-$job
 export DILOCO_RETRY_FILE=$DILOCO_SCRATCH.retry-$job
 rm -f "$DILOCO_IDLE_FILE" "$DILOCO_RETRY_FILE"
 
+# Slurm lists the nodes' CPUs in the form 72(x2),36.
+fewest_cpus() { tr , '\n' <<<"${SLURM_JOB_CPUS_PER_NODE:-1}" | cut -d'(' -f1 | sort -n | head -1; }
+
 cpus=$SLURM_CPUS_ON_NODE
-tasks=${SLURM_NTASKS:-$((SLURM_JOB_NUM_NODES * ${SLURM_NTASKS_PER_NODE:-1}))}
+nodes=${SLURM_JOB_NUM_NODES:-1}
+tasks=${SLURM_NTASKS:-$((nodes * ${SLURM_NTASKS_PER_NODE:-1}))}
 if ((tasks > 1)); then
   export DILOCO_LAUNCHER=slurm
   # A node's name in Slurm need not be known to DNS. Rank 0 runs beside this script.
   if [[ $(scontrol show node "$SLURMD_NODENAME") =~ NodeAddr=([^[:space:]]+) ]]; then
     export MASTER_ADDR=${BASH_REMATCH[1]}
   fi
-  cpus=${SLURM_CPUS_PER_TASK:-1}
+  cpus=${SLURM_CPUS_PER_TASK:-$((tasks > nodes ? 1 : $(fewest_cpus)))}
 fi
 
+# Succeeds if a task with these arguments should start a rank for each GPU of its node.
+takes_all_gpus() {
+  local device=$DILOCO_DEVICE flag='.* --device[= ]([^ ]+)'
+  [[ ! " $*" =~ $flag ]] || device=${BASH_REMATCH[1]}
+  ((tasks <= nodes)) && [[ $device != *:* ]] || return
+  # The nodes must start equally many ranks, but --gpus may be spread unevenly.
+  ((nodes == 1)) || [[ -n ${SLURM_GPUS_PER_NODE:-}${SLURM_GPUS_PER_TASK:-} ]]
+}
+
 program=(diloco-worker run)
-((tasks > SLURM_JOB_NUM_NODES)) || program+=(--ranks auto) # A later --ranks overrides it.
+takes_all_gpus "$@" && program+=(--ranks auto) # A later --ranks overrides it.
 if [[ ${1:-} == *.py ]]; then
   export MASTER_ADDR=${MASTER_ADDR:-$SLURMD_NODENAME} WORLD_SIZE=$tasks
   export MASTER_PORT=${MASTER_PORT:-$((20000 + SLURM_JOB_ID % 10000))}

@@ -218,6 +218,16 @@ class Chart(ContainerCase):
             (container,) = workers["spec"]["template"]["spec"]["containers"]
             self.assertEqual(container["args"][2:], flags)
 
+    def test_an_islands_policy_leaves_the_metrics_port_open(self):
+        gpus, key = r"workers.resources.limits.nvidia\.com/gpu=2", "workers.config.listen.metrics"
+        for settings, rules in (
+            ([], []),
+            ([f"{key}=none"], []),
+            ([f"{key}=0.0.0.0:7602"], [{"ports": [{"port": 7602}]}]),
+        ):
+            policy = self.render(gpus, *settings)["NetworkPolicy/a-worker"]
+            self.assertEqual(policy["spec"]["ingress"][1:], rules)
+
     def test_an_impossible_island_is_refused(self):
         for setting, words in (
             ("nodes=0", "at least one node"),

@@ -69,6 +69,11 @@ class Compose(ContainerCase):
         self.assertEqual(gpus["count"], -1)  # Compose prints `all` so.
         self.assertEqual(worker["command"], ["run", "--ranks", "auto"])
 
+    def test_a_variable_limits_the_gpus(self):
+        worker = self.services("DILOCO_GPUS=1")["worker-cuda"]
+        (gpus,) = worker["deploy"]["resources"]["reservations"]["devices"]
+        self.assertEqual(gpus["count"], 1)
+
     def test_a_variable_chooses_the_cuda_version(self):
         for variable, version in (("DILOCO_CUDA=", "13"), ("DILOCO_CUDA=12", "12")):
             build = self.services(variable)["worker-cuda"]["build"]

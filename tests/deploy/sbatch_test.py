@@ -116,12 +116,32 @@ class Worker(Job):
         self.start_job(DILOCO_SSH_TUNNEL="login1", DILOCO_COORDINATOR="vm.test", CODE=2)
         self.assertFalse((self.dir / "name").exists())
 
+    def step(self, *arguments, nodes=1, tasks=1, **variables):
+        """Returns the arguments of srun."""
+        job = {"SLURM_JOB_NUM_NODES": nodes, "SLURM_NTASKS": tasks, "SLURMD_NODENAME": "n1"}
+        self.start_job(*arguments, **job, **variables)
+        return " ".join((self.dir / "arguments").read_text().split())
+
     def test_a_task_that_is_alone_on_its_node_takes_all_gpus(self):
-        for nodes, tasks, flags in ((1, 1, "--ranks auto "), (2, 2, "--ranks auto "), (2, 4, "")):
-            job = {"SLURM_JOB_NUM_NODES": nodes, "SLURM_NTASKS": tasks, "SLURMD_NODENAME": "n1"}
-            self.start_job("--take-over", **job)
-            command = " ".join((self.dir / "arguments").read_text().split())
-            self.assertIn(f"diloco-worker run {flags}--take-over", command)
+        self.assertIn("run --ranks auto --take-over", self.step("--take-over"))
+        for even in ({"SLURM_GPUS_PER_NODE": 8}, {"SLURM_GPUS_PER_TASK": "a100:4"}):
+            self.assertIn("--ranks auto", self.step(nodes=2, tasks=2, **even))
+            self.assertNotIn("--ranks", self.step(nodes=2, tasks=4, **even))
+
+    def test_nodes_whose_gpus_may_be_uneven_get_one_rank_each(self):
+        self.assertNotIn("--ranks", self.step(nodes=2, tasks=2, SLURM_GPUS=3))
+
+    def test_a_device_with_an_index_gets_one_rank(self):
+        self.assertNotIn("--ranks", self.step("--device", "cuda:1", "--take-over"))
+        self.assertNotIn("--ranks", self.step("--device=cuda", "--device=cuda:0"))
+        self.assertNotIn("--ranks", self.step(DILOCO_DEVICE="cuda:1"))
+        self.assertIn("--ranks auto", self.step("--device=cuda", DILOCO_DEVICE="cuda:1"))
+
+    def test_a_task_that_is_alone_on_its_node_gets_the_smallest_nodes_cpus(self):
+        job = {"nodes": 4, "SLURM_JOB_CPUS_PER_NODE": "128,36(x2),72"}
+        self.assertIn("--cpus-per-task=36 ", self.step(tasks=4, **job))
+        self.assertIn("--cpus-per-task=8 ", self.step(tasks=4, SLURM_CPUS_PER_TASK=8, **job))
+        self.assertIn("--cpus-per-task=1 ", self.step(tasks=8, **job))
 
     def name_of(self, job):
         self.start_job(SLURM_JOB_NAME=job, SLURM_ARRAY_JOB_ID=6, SLURM_ARRAY_TASK_ID=12)

@@ -65,6 +65,9 @@ spec:
     - from:
         - podSelector:
             matchLabels: {{- $labels | nindent 14 }}
+    {{- with ($values.config.listen | default dict).metrics | toString | splitList ":" | last | atoi }}
+    - ports: [{port: {{ . }}}]  # The worker's metrics.
+    {{- end }}
 {{- end }}
 ---
 # A StatefulSet, because a worker's name and key must outlive its pod.

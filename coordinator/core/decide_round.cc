@@ -266,7 +266,11 @@ void OpenDueRounds(Draft& draft) {
     const RoundContext round = draft.round(i);
     if (round.of().open.has_value() || round.of().folding.has_value()) continue;
     if (const RoundScript::Round* script = Scripted(round)) {
-      OpenAsScripted(draft, *script);
+      // A script opens each part by itself, but new settings need a moment
+      // without any.
+      const SettingsState& settings = round.state.settings;
+      if (round.state.parts == 1 || settings.in_force == settings.accepted)
+        OpenAsScripted(draft, *script);
     } else if (i % round.state.parts == 0 &&
                WhatHoldsRound(round) == Hold::kNone) {
       Open(draft, round);

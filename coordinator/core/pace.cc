@@ -58,6 +58,10 @@ Pace OverlappedPaceOf(const RoundContext& round, const std::string& worker) {
   const Soft::Worker::Syncs& syncs = found->second.syncs;
   double sync =
       syncs.seconds.empty() ? syncs.expected : LowerMedian(syncs.seconds);
+  // A single sync may have spanned an outage, as after the coordinator's
+  // restart.
+  if (round.policy.interval_auto && syncs.seconds.size() == 1)
+    sync = std::min(sync, 2 * std::max(syncs.expected, pace.upload));
   // Only the members of a round measure a whole sync. The first parts of an
   // upload bear all its latency, and overstate the rest.
   if ((syncs.seconds.empty() ||

@@ -128,7 +128,15 @@ Shares::Shares(const RoundContext& round,
     return;
   }
   double finish = finishes[setters - 1];
-  if (rules.aligns_finishes) finish = EvenFinish(finish, paces, steps);
+  // Where a sync outlasts the overlap, fewer steps hardly shorten a round.
+  const bool waits_for_links =
+      std::ranges::any_of(paces, [steps](const auto& entry) {
+        return entry.second.overlap > 0 && entry.second.Wait(steps) > 0;
+      });
+  if (rules.aligns_finishes) {
+    finish = waits_for_links ? MostProductiveFinish(paces, steps)
+                             : EvenFinish(finish, paces, steps);
+  }
   const double in_time =
       absl::ToDoubleSeconds(rules.SimilarUntil(absl::Seconds(finish)));
   for (const auto& [name, pace] : paces) {

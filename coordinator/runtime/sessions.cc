@@ -36,6 +36,16 @@ void WarnOfUnknownMixture(const State& state, const WorkerJoined& joined) {
                       << joined.worker;
 }
 
+void WarnOfPrivateText(const Policy& policy, const WorkerJoined& joined) {
+  if (!joined.stage.has_value() || !policy.text || !policy.steps_by_speed ||
+      policy.weighting != Weighting::kTokens)
+    return;
+  DILOCO_LOG(WARNING)
+      << "this worker has its own text, which counts for less if the worker is "
+         "slow; to prevent that, run dilococtl set sync.steps equal worker="
+      << joined.worker;
+}
+
 void NameChanges(const VersionStore& versions, RunView& view) {
   versions.ReadIndex([&view](const VersionIndex& index) {
     for (FragmentView& shown : view.fragments) {
@@ -379,6 +389,7 @@ void Sessions::OnDurable(const Fact& fact) {
   // A join can make the state forget workers that left long ago.
   if (!std::holds_alternative<WorkerJoined>(fact)) return;
   WarnOfUnknownMixture(state, std::get<WorkerJoined>(fact));
+  WarnOfPrivateText(sequencer_.policy(), std::get<WorkerJoined>(fact));
   const auto forgotten = [&state](const auto& entry) {
     return !state.workers.contains(entry.first);
   };

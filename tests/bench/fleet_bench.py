@@ -62,6 +62,7 @@ def sync_of_config_init():
 
 
 def simulate(sites, sync, steps, join, /, **more):
+    """`more` has further flags of `diloco-worker simulate`."""
     settings = {
         "run": {"name": "fleet", "seed": 1},
         "model": MODEL,
@@ -71,6 +72,7 @@ def simulate(sites, sync, steps, join, /, **more):
         "join": join,
     }
     flags = {
+        "out": "out",
         "workers": len(sites),
         "speeds": ",".join(str(speed) for speed, _ in sites),
         "links": ",".join(str(round(BITS_OF_SYNC / length)) for _, length in sites),
@@ -82,10 +84,11 @@ def simulate(sites, sync, steps, join, /, **more):
         ids = array.array("H", random.Random(1).choices(range(MODEL["vocab"]), k=200000))
         Path(scratch, "ids.bin").write_bytes(ids.tobytes())
         Path(scratch, "run.yaml").write_text(yaml.safe_dump(settings))
-        command = [harness.WORKER, "simulate", "--config=run.yaml", "--out=out", "--data=ids.bin"]
+        command = [harness.WORKER, "simulate", "--config=run.yaml", "--data=ids.bin"]
         command += [f"--{name}={value}" for name, value in flags.items()]
-        log = harness.run(command, cwd=scratch, check=True, timeout=3600).stderr
-        report = json.loads(Path(scratch, "out/report.json").read_text())
+        done = harness.run(command, cwd=scratch, check=True, timeout=3600)
+        log = done.stderr + done.stdout
+        report = json.loads(Path(scratch, flags["out"], "report.json").read_text())
     seconds = report["virtual_seconds"]
     rates = [worker["tokens_folded"] / BATCH_TOKENS / seconds for worker in report["workers"]]
     return Outcome(

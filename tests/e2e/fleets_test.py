@@ -2,6 +2,7 @@
 
 import re
 import sys
+import tempfile
 import unittest
 from pathlib import Path
 
@@ -25,6 +26,15 @@ class Fleets(unittest.TestCase):
         self.assertEqual(len(run.intervals), 1, run.intervals)
         self.assertRegex(run.log, r"by sync.interval: auto: outer.momentum .* -> auto\((5|6)\d\)")
         self.assertGreater(min(run.sites), 0.75)
+
+    def test_a_replay_follows_the_interval_and_a_leaver(self):
+        sites = [(1, 2), (0.7, 14), (1, 2)]
+        sync = {"interval": "auto(5)"}
+        with tempfile.TemporaryDirectory() as out:
+            run = self.simulate(sites, 900, sync, out=out, leave="w3@8")
+            replay = self.simulate(sites, 900, sync, decisions=Path(out, "state"))
+        self.assertTrue(run.intervals)
+        self.assertRegex(replay.log[-2000:], r"the recorded one in (\d+) of \1 versions")
 
     def test_a_very_slow_site_holds_up_no_round(self):
         run = self.simulate([(1, 2), (0.01, 2)], 800, first=1)

@@ -116,6 +116,20 @@ TEST_CASE("a restart and noise leave the automatic interval alone") {
   }
 }
 
+TEST_CASE("one sync that spans an outage leaves the interval alone") {
+  FleetRun run({{1, 5}});
+  run.soft.workers.at("w0").syncs.seconds = {200};
+  CHECK(run.After(1) == 25);
+  run.soft.workers.at("w0").syncs.seconds = {200, 200};
+  CHECK(run.After(1) == 300);
+}
+
+TEST_CASE("a sync longer than a fixed interval starves no site") {
+  FleetRun run({{1, 60}, {1, 66}});
+  run.policy.interval_auto = false;
+  CHECK(run.ShareOf("w1") == 25);
+}
+
 TEST_CASE("a site that cannot keep pace is awaited only now and then") {
   FleetRun run({{1, 3}, {1, 20}, {5, 3}, {100, 3}});
   CHECK(run.ShareOf("w0") == 25);

@@ -2,6 +2,7 @@
 
 import contextlib
 import copy
+import ctypes
 import itertools
 import os
 import signal
@@ -52,6 +53,21 @@ class Loops(unittest.TestCase):
         self.cluster.join_forks()
         self.cluster.wait_version(1)
         self.assertEqual(int(self.cluster.status()["folded_tokens"]), TOKENS)
+
+    def test_a_loader_that_is_stuck_in_native_code_can_be_terminated(self) -> None:
+        def stick(_: object) -> None:
+            # system() resumes its wait after a signal, and the command ends with the loader.
+            command = f"touch {stuck}; while kill -0 $PPID 2>&-; do sleep 0.1; done"
+            ctypes.CDLL(None).system(command.encode())
+
+        stuck = Path(self.cluster.path("stuck"))
+        with self.worker:
+            loader = iter(DataLoader([0], num_workers=1, collate_fn=stick))
+            (process,) = loader._workers
+            self.addCleanup(process.kill)
+            self.cluster.wait(stuck.exists, "the loader is stuck")
+        process.terminate()
+        self.cluster.wait(lambda: process.exitcode == 0, "the loader ends")
 
     def test_a_program_that_a_loader_starts_obeys_sigterm(self) -> None:
         def decode(_: object) -> int:

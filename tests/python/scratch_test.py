@@ -27,7 +27,15 @@ class Scratch(unittest.TestCase):
     def test_the_token_finds_the_directory_of_another_host_name(self) -> None:
         first = joined_in(token=self.token)
         moved = first.rename(first.with_name("old-host@" + first.name.partition("@")[2]))
-        self.assertEqual(joined_in(token=self.token), moved)
+        (moved / "state").touch()
+        self.assertTrue((joined_in(token=self.token) / "state").exists())
+
+    def test_a_new_member_of_a_pool_leaves_a_stopped_ones_directory_alone(self) -> None:
+        pool = self.cluster.must("invite", "pool", "--uses", "2")
+        own = joined_in(token=pool)
+        stopped = own.rename(own.with_name("other-host@" + own.name.partition("@")[2]))
+        self.assertEqual(joined_in(token=pool), own)
+        self.assertTrue((stopped / "credentials").exists())
 
     def test_a_restart_needs_no_token_and_may_have_a_new_one(self) -> None:
         first = joined_in(token=self.token)

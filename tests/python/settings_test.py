@@ -26,7 +26,7 @@ class Settings(unittest.TestCase):
 
     def test_a_difference_in_the_outputs_is_refused_by_name(self) -> None:
         rope = {"rope_type": "default", "rope_theta": 500}
-        (stops_later := self.adapted({})).generation_config.eos_token_id = [2, 7]
+        (other_end := self.adapted({})).generation_config.eos_token_id = [7, 8]
         with Run(self.adapted({})) as run:
             for words, model in {
                 "lora_alpha is 32": self.adapted({"lora_alpha": 32}),
@@ -34,7 +34,7 @@ class Settings(unittest.TestCase):
                 "alpha_pattern": self.adapted({"alpha_pattern": {"q_proj": 1}}),
                 "rope_theta is 500": self.adapted({}, rope_parameters=rope),
                 "hidden_act": self.adapted({}, hidden_act="relu"),
-                "eos_token_id": stops_later,
+                "eos_token_id": other_end,
             }.items():
                 with self.subTest(words), self.assertRaisesRegex(diloco.DilocoError, words):
                     self.join(run, model)
@@ -61,6 +61,16 @@ class Settings(unittest.TestCase):
             run.export()
             exported = GenerationConfig.from_pretrained(run.path("export"))
         self.assertEqual(exported.eos_token_id, [7, 2])
+
+    def test_end_tokens_that_a_trainer_adds_after_save_initial_get_a_warning(self) -> None:
+        with Run(model := LlamaForCausalLM.from_pretrained(self.base)) as run:
+            for ends in ([2], [2, 9]):  # TRL appends the token that ends a turn.
+                model.generation_config.eos_token_id = ends
+                tokenizer = AutoTokenizer.from_pretrained(self.base, eos_token="\x07")
+                align_special_tokens(model, tokenizer)
+                with self.assertLogs("diloco", "WARNING") as logs:
+                    self.join(run, model)
+                self.assertIn(f"eos_token_id={sorted([7, *ends])}", "".join(logs.output))
 
     def test_an_initial_file_without_settings_admits_sites(self) -> None:
         with mock.patch("diloco._initial.model_settings", return_value={}):

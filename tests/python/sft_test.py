@@ -19,6 +19,7 @@ from diloco import sft  # isort: split
 
 import guide
 import transformers
+from accelerate import FullyShardedDataParallelPlugin
 from tokenizers import Tokenizer, models
 from transformers import AutoConfig, AutoModelForCausalLM, AutoTokenizer
 
@@ -111,8 +112,10 @@ class Sft(guide.Case):
             labels = ids.where(torch.arange(ids.numel()) >= ids.numel() - 7, -100)
             torch.testing.assert_close(final(ids).logits, model(ids).logits, rtol=0, atol=0)
             self.assertLess(final(ids, labels=labels).loss, initial(ids, labels=labels).loss)
-            ends = (each.generation_config.eos_token_id for each in (final, model))
-            self.assertEqual(*ends)
+        end = sft.templates.get_chat_template_end_of_turn_token_id(tokenizer)
+        for path in paths[1:]:
+            ends = transformers.GenerationConfig.from_pretrained(path).eos_token_id
+            self.assertIn(end, ends if isinstance(ends, list) else [ends])
         return final, tokenizer
 
     def test_the_guide_with_a_killed_site_and_torchrun(self) -> None:
@@ -187,6 +190,30 @@ class Sft(guide.Case):
         *_, train = self.without_a_run([chat("q", "one", "r", "two")], *flags)
         labels = train.call_args.args[0].train_dataset[0]["labels"]
         self.assertEqual(bytes(label for label in labels if label >= 0), b"one\x04two\x04")
+
+    def test_an_adapter_keeps_its_end_tokens(self) -> None:
+        flags = "--model_name_or_path", tiny("base"), "--use_peft", "--output_dir", "model"
+        with contextlib.redirect_stdout(io.StringIO()) as out:
+            self.without_a_run([], "init", *flags, "--max_steps", "2")
+        self.assertIn("generate with eos_token_id=[3, 2, 4]", out.getvalue())
+        self.without_a_run([chat("q", "a")], *flags)
+        self.home.start_coordinator()
+        self.home.export()
+        for path in ("export", "model"):
+            self.assertIn(4, transformers.GenerationConfig.from_pretrained(path).eos_token_id)
+
+    def test_a_sharded_state_is_saved_in_full(self) -> None:
+        def shard(trainer: Any) -> None:
+            trainer.is_fsdp_enabled = True
+            plugin = FullyShardedDataParallelPlugin(2, state_dict_type="SHARDED_STATE_DICT")
+            state = vars(trainer.accelerator.state)
+            self.enterContext(mock.patch.dict(state, fsdp_plugin=plugin))
+
+        write_rows("rows.jsonl", [chat("q", "a")])
+        flags = f"--model_name_or_path {tiny('base')} --dataset_name rows.jsonl --output_dir model"
+        with mock.patch.object(sft, "train", shard):
+            self.assertEqual(sft.main(flags.split()), 0)
+        self.assertTrue(Path("model/model.safetensors").exists())
 
     def test_bad_input_is_refused_before_joining(self) -> None:
         good, model = chat("question", "answer"), "--model_name_or_path"

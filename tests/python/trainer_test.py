@@ -4,6 +4,7 @@ import pickle
 import signal
 import unittest
 from typing import Any
+from unittest import mock
 
 import torch
 from support import INTERVAL, TOKENS, Run, assert_holds, children, diloco, harness
@@ -12,6 +13,7 @@ from transformers import PrinterCallback, Trainer, TrainerCallback, TrainingArgu
 from transformers.optimization import get_linear_schedule_with_warmup
 from two_layouts import options
 
+from diloco._session import Site
 from diloco.huggingface import DilocoCallback, train
 
 
@@ -83,6 +85,15 @@ class Callback(unittest.TestCase):
         self.addCleanup(first.joins.worker.__exit__, KeyboardInterrupt)
         self.cluster.wait(lambda: children() <= others, "the bridge ends")
         self.assertEqual(self.cluster.folded(), 0)
+
+    def test_an_exception_outside_an_epoch_leaves_the_run(self) -> None:
+        for event in ("on_train_begin", "evaluate", "on_epoch_begin"):
+            joined = trainer(self.cluster, eval_on_start=True)
+            joined.add_callback(later := TrainerCallback())
+            owner = joined if event == "evaluate" else later
+            with self.subTest(event), mock.patch.object(owner, event, side_effect=KeyError):
+                self.assertRaises(KeyError, joined.train)
+                self.assertFalse(joined.joins.worker.running)
 
     def test_the_loader_is_left_as_it_was(self) -> None:
         (joined := trainer(self.cluster)).train()
@@ -199,6 +210,21 @@ class Train(unittest.TestCase):
             run.join_forks()
             self.assertNotEqual(*(torch.load(run.path(f"rows-{number}")) for number in range(2)))
 
+    def test_ranks_keep_their_own_seeds_and_share_the_samplers(self) -> None:
+        def seeds(site: int, rank: int) -> tuple[int, int]:
+            with Run(Regression(), rounds=1) as run:
+                joined, generator = trainer(run, None), torch.Generator().manual_seed(0)
+                sampler = torch.utils.data.SubsetRandomSampler(range(5), generator)
+                joined._get_train_sampler = lambda *_: sampler
+                torch.manual_seed(rank)  # As GRPOTrainer does.
+                train(joined, **options(run, site))
+            return torch.initial_seed(), generator.initial_seed()
+
+        own, samplers = zip(seeds(0, 0), seeds(0, 1), seeds(1, 0), strict=True)
+        self.assertEqual(len(set(own)), 3)
+        self.assertEqual(samplers[0], samplers[1])
+        self.assertNotEqual(samplers[0], samplers[2])
+
     def test_evaluations_are_of_the_global_model_under_overlap(self) -> None:
         def measure(sync: diloco.Sync) -> None:
             rows = torch.stack([row["labels"] for row in joined.eval_dataset])
@@ -210,6 +236,14 @@ class Train(unittest.TestCase):
             train(joined, on_sync=measure, **options(run))
             found = {r.version: r.validation_loss for r in run.history() if r.validation_loss}
         torch.testing.assert_close(found, {v: true[v] for v in (2, 4, 5)}, rtol=1e-5, atol=0)
+
+    def test_a_sites_speed_does_not_change_the_versions_that_it_evaluates(self) -> None:
+        def slow(length: int = 2, **fields: Any) -> Site:
+            return Site(length=length // 2, **fields)
+
+        with Run(Regression(), rounds=5) as run, mock.patch("diloco._session.Site", slow):
+            train(trainer(run, None, eval_strategy="steps", eval_steps=0.4), **options(run))
+            self.assertEqual([r.version for r in run.history() if r.validation_loss], [2, 4, 5])
 
     def test_a_stopped_site_raises_and_then_continues_its_data(self) -> None:
         with Run(Regression(), rounds=3) as run:

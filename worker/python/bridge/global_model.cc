@@ -76,10 +76,16 @@ nlohmann::json GlobalModel::DescribeSite(const AgentSession& session) {
   const RunSettings& settings = session.joined.settings;
   const RunView view = session.link->view().value_or(RunView());
   double pace = 0;
+  std::optional<uint64_t> step;
   for (const LeaseView& lease : view.leases) {
     pace = std::max(pace, lease.progress_step);
-    interval_ = std::max({interval_, lease.steps, lease.round_steps});
+    if (lease.due_step >= lease.round_steps)
+      step = std::max(step.value_or(0), lease.due_step - lease.round_steps);
   }
+  run_step_ = step.value_or(run_step_);
+  const double share =
+      static_cast<double>(view.folded_tokens) /
+      static_cast<double>(std::max<uint64_t>(1, view.settings.train.tokens));
   // A lease has no pace if its worker is ahead of the schedule.
   if (pace > 0) length_ = std::llround(1 / pace);
   const uint64_t alone = settings.train.tokens / settings.train.batch_tokens;
@@ -87,7 +93,8 @@ nlohmann::json GlobalModel::DescribeSite(const AgentSession& session) {
   return {{"name", session.options.worker},
           {"scratch", std::filesystem::absolute(session.options.scratch)},
           {"length", std::max<uint64_t>(1, length_.value_or(alone))},
-          {"interval", interval_},
+          {"run_step", run_step_},
+          {"run_share", share},
           {"fragments", fragments},
           {"stride", settings.whole_rounds ? fragments : 1}};
 }

@@ -36,7 +36,7 @@ class GlobalModel {
   std::optional<uint64_t> version_;  // The last one that was announced.
   std::string lineage_;
   std::optional<uint64_t> length_;  // The schedule's, in this worker's steps.
-  uint32_t interval_ = 1;           // The steps of the longest round so far.
+  uint64_t run_step_ = 0;           // The step at which the last round began.
 };
 
 }  // namespace diloco

@@ -18,6 +18,7 @@
 #include "common/security/credentials.h"
 #include "common/security/token.h"
 #include "worker/runtime/join.h"
+#include "worker/update/identity.h"
 
 namespace diloco {
 namespace {
@@ -33,6 +34,10 @@ std::string FullHostName() {
 
 std::string CredentialsIn(const std::string& scratch) {
   return JoinPath(scratch, "credentials");
+}
+
+std::string SuffixOf(const JoinToken& token) {
+  return "@" + Sha256(EncodeToken(token)).Short();
 }
 
 // Returns the directories that have credentials, the last used one first.
@@ -70,6 +75,31 @@ bool SetAside(const std::string& scratch) {
   return true;
 }
 
+// Replaces this host's unused directory with an idle one of the same token. The
+// members of a pool share a token and may share a file system, so this is only
+// for a host that the token can no longer enrol.
+bool AdoptIdleDirectory(const std::string& scratch) {
+  FileSystem* const fs = FileSystem::Posix();
+  const absl::StatusOr<JoinToken> token = ParseToken(Env(kTokenVariable));
+  if (!token.ok() || HasCredentials(CredentialsIn(scratch))) return false;
+  const std::string suffix = SuffixOf(*token);
+  if (!scratch.ends_with("/" + FullHostName() + suffix)) return false;
+  const auto owner = LoadIdentity(fs, scratch);
+  if (!owner.ok() || owner->has_value()) return false;
+  for (const std::string& path : EnrolledDirectories()) {
+    if (!path.ends_with(suffix)) continue;
+    const auto lock = LockScratch(fs, path);
+    if (!lock.ok()) continue;
+    std::error_code ignored;
+    std::filesystem::remove_all(scratch, ignored);
+    if (std::rename(path.c_str(), scratch.c_str()) != 0) return false;
+    DILOCO_LOG(WARNING) << "the token enrols no new host, so this one resumes "
+                        << path << " as " << scratch;
+    return true;
+  }
+  return false;
+}
+
 }  // namespace
 
 std::string DefaultScratch(const std::string& name) {
@@ -84,18 +114,13 @@ std::string DefaultScratch(const std::string& name) {
     const auto own = std::ranges::find_if(enrolled, is_own);
     return own == enrolled.end() ? plain : *own;
   }
-  const std::string suffix = "@" + Sha256(EncodeToken(*token)).Short();
+  const std::string suffix = SuffixOf(*token);
   if (HasCredentials(CredentialsIn(plain + suffix))) return plain + suffix;
   std::erase_if(enrolled, [&token](const std::string& path) {
     return HasOtherAuthority(path, *token);
   });
-  // The members of a pool share a token, and may share a file system.
-  auto found = std::ranges::find_if(enrolled, [&](const std::string& path) {
-    return name.empty() && path.ends_with(suffix) &&
-           LockScratch(FileSystem::Posix(), path).ok();
-  });
   // A worker that is invited again has a new token.
-  if (found == enrolled.end()) found = std::ranges::find_if(enrolled, is_own);
+  const auto found = std::ranges::find_if(enrolled, is_own);
   if (found != enrolled.end()) return *found;
   const bool is_taken = HasCredentials(CredentialsIn(plain));
   return name.empty() || is_taken ? plain + suffix : plain;
@@ -103,6 +128,9 @@ std::string DefaultScratch(const std::string& name) {
 
 absl::Status HandleScratchFailure(const absl::Status& failure,
                                   const std::string& scratch, bool is_default) {
+  if (is_default && absl::IsPermissionDenied(failure) &&
+      AdoptIdleDirectory(scratch))
+    return WithCause(Cause::kOtherRun, failure);
   const Cause cause = CauseOf(failure);
   if (cause == Cause::kScratchLocked && is_default) {
     return {failure.code(),

@@ -51,7 +51,7 @@ def pretrained_files(selection: Selection, tokenizer: Any) -> tuple[dict[str, st
         if has_adapter(model):
             described, frozen = adapter_files(model, selection)
         else:
-            described, frozen = _model_files(model, selection, tokenizer)
+            described, frozen = _model_files(model, selection)
         _check_size(frozen, selection)
     except NotExportableError as reason:
         # With a configuration, from_pretrained would fill the gaps with random values.
@@ -61,6 +61,10 @@ def pretrained_files(selection: Selection, tokenizer: Any) -> tuple[dict[str, st
             reason,
         )
         return files, []
+    if generation := copy.deepcopy(getattr(model, "generation_config", None)):
+        if len(tokens := end_tokens(model, tokenizer)) > len(end_tokens(model)):
+            generation.eos_token_id = tokens
+        files["generation_config.json"] = generation.to_json_string()
     return files | described, frozen
 
 
@@ -85,9 +89,7 @@ def end_tokens(model: Any, tokenizer: Any = None) -> list[int]:
     return [token for token in dict.fromkeys(tokens) if token is not None]
 
 
-def _model_files(
-    model: Any, selection: Selection, tokenizer: Any
-) -> tuple[dict[str, str], list[Slot]]:
+def _model_files(model: Any, selection: Selection) -> tuple[dict[str, str], list[Slot]]:
     if getattr(model, "is_quantized", False):
         raise NotExportableError("the model is quantised")
     # Each site has its own values of these, even if they are not trainable.
@@ -97,11 +99,6 @@ def _model_files(
     config.architectures = [type(model).__name__.removeprefix("FSDP")]
     # Its attribute was torch_dtype until transformers 4.56.
     setattr(config, "dtype" if hasattr(config, "dtype") else "torch_dtype", model.dtype)
-    files = {"config.json": config.to_json_string()}
-    if generation := copy.deepcopy(getattr(model, "generation_config", None)):
-        if len(tokens := end_tokens(model, tokenizer)) > len(end_tokens(model)):
-            generation.eos_token_id = tokens
-        files["generation_config.json"] = generation.to_json_string()
     unsaved = model._keys_to_ignore_on_save or ()
     frozen: dict[Hashable, Slot] = {}
     for slot in selection.frozen:
@@ -111,7 +108,7 @@ def _model_files(
             and 0 not in selection.whole_shape(slot)
         ):
             frozen.setdefault(identity(slot.held), slot)
-    return files, list(frozen.values())
+    return {"config.json": config.to_json_string()}, list(frozen.values())
 
 
 def _check_size(frozen: list[Slot], selection: Selection) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import torch
 
+from . import _settings
 from ._bridge import Bridge, Message, logger
 from ._drift import Drift
 from ._entries import Entries
@@ -27,7 +28,6 @@ from ._replicas import TIE_ADVICE
 from ._resume import Parts, Resume
 from ._retry import withdraw_retry
 from ._select import Selected
-from ._settings import model_settings, setting_checksums, settings_error
 from ._shards import Shards, overwrite
 from ._streams import Streams
 from ._tensors import Exclude, listed_names, reshard
@@ -91,7 +91,8 @@ class Site:
     name: str = ""
     scratch: str = ""
     length: int = 1  # The steps that the whole schedule takes at this round's pace.
-    interval: int = 1  # The steps of a round.
+    run_step: int = 0  # The steps of the rounds so far, which all sites count alike.
+    run_share: float = 0.0  # The share of the run's tokens that the global model has seen.
     fragments: int = 1
     stride: int = 1  # The versions of one round, where a hook's `every` counts rounds.
 
@@ -260,15 +261,18 @@ class Session:
         frozen: Checksums | None = frozen_checksums(self._selected.frozen)
         tables = table_checksums(self._selected.selection, ranks)
         mismatch, place = None, placement(ranks) | {"group_timeout": group_timeout()}
-        configured = ranks.share(model_settings(self._selected.selection))
+        configured = ranks.share(_settings.model_settings(self._selected.selection))
+        adds_end_tokens = False
         while True:
             settings["hidden"] = self._flattener.names
             if ranks.leads:
                 self.drift = Drift(self._selected, self._options.optimizers)
-            checksums = None if frozen is None else frozen | tables | setting_checksums(configured)
+            constants = tables | _settings.setting_checksums(configured)
+            checksums = None if frozen is None else frozen | constants
             tensors = _describe(self._parameters, checksums)
             try:
-                return self._exchange({**settings, **place, **tensors})
+                self._exchange({**settings, **place, **tensors})
+                break
             except DilocoError as refusal:
                 self._close_bridge()
                 cause = refusal._cause
@@ -284,7 +288,10 @@ class Session:
                     if _describe(self._parameters, checksums) == tensors:
                         raise mismatch from None
                 elif different := refused_among(refusal, configured):
-                    raise settings_error(different, configured) from None
+                    if adds_end_tokens or _settings.END_TOKENS not in different:
+                        raise _settings.settings_error(different, configured) from None
+                    adds_end_tokens = True
+                    _settings.admit_added_end_tokens(configured)
                 elif different := refused_among(refusal, tables):
                     tables = {}  # They may be counts from the site's own checkpoint.
                     if ranks.leads:
@@ -293,8 +300,11 @@ class Session:
                             "have. Seed them if they are random, or name them in exclude=",
                             listed_names(different),
                         )
-                elif cause != Cause.OTHER_RUN:  # Else the bridge has set that run's scratch aside.
+                elif cause != Cause.OTHER_RUN:  # Else the bridge has replaced the scratch.
                     raise  # A rank may be gone, so the others must not meet again.
+        if adds_end_tokens and ranks.leads:
+            ends = configured[_settings.END_TOKENS]["value"]
+            logger.warning("exports lack an end token; generate with eos_token_id=%s", ends)
 
     def _close_bridge(self) -> None:
         if self._watchdog:

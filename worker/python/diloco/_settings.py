@@ -1,5 +1,6 @@
 """The settings of a transformers model and its adapters on which the sites must agree."""
 
+import itertools
 import json
 import re
 import zlib
@@ -12,6 +13,7 @@ from ._tensors import Selection
 
 Settings = dict[str, dict[str, Any]]  # A setting agrees with the run's if any of its forms does.
 
+END_TOKENS = "Model setting eos_token_id"
 _IGNORED = re.compile(
     # Where the model comes from, and how it is computed.
     r"^_|_(version|path|dtype|implementation|plan)$|^(dtype|revision|architectures|auto_map.*)$"
@@ -34,8 +36,15 @@ def model_settings(selection: Selection, tokenizer: Any = None) -> Settings:
         found |= _values(f"Adapter setting {name}.".removesuffix("default."), config)
     if getattr(model, "generation_config", None):
         own, trained = sorted(end_tokens(model)), sorted(end_tokens(model, tokenizer))
-        found["Model setting eos_token_id"] = {"value": own, "with_tokenizer": trained}
+        found[END_TOKENS] = {"value": own, "with_tokenizer": trained, str(own): True}
     return found
+
+
+def admit_added_end_tokens(settings: Settings) -> None:
+    """Also matches a run that lacks up to two: a trainer adds the tokenizer's and the turn's."""
+    own = settings[END_TOKENS]["value"]
+    for added in itertools.product(own, repeat=2):
+        settings[END_TOKENS][str([token for token in own if token not in added])] = True
 
 
 def setting_checksums(settings: Settings) -> Checksums:
@@ -49,7 +58,8 @@ def setting_checksums(settings: Settings) -> Checksums:
 def settings_error(names: list[str], settings: Settings) -> DilocoError:
     return DilocoError(
         "this site's settings are not those of the run's initial file, so exports would differ "
-        "from what it trains. Use the run's settings, or start a run from this model and tokenizer"
+        "from what it trains. Use the run's settings, or start a new run and call save_initial "
+        "with tokenizer=, after building any trainer"
         + "".join(f"\n  {name} is {_text(settings[name]['value'])} here" for name in names)
     )
 

@@ -48,8 +48,18 @@ def _sparing_loaders(handlers: Any) -> Iterator[None]:
     """
     has_ended, install = mmap.mmap(-1, 1), handlers._set_worker_signal_handlers
 
+    def watch(signals: int) -> None:
+        """A process that is stuck in native code never runs its Python handler."""
+        while numbers := os.read(signals, 64):
+            if signal.SIGTERM in numbers and has_ended[0]:
+                os._exit(0)
+
     def install_ours_too() -> None:
         install()
+        signals, wakeup = os.pipe()
+        os.set_blocking(wakeup, False)
+        signal.set_wakeup_fd(wakeup)
+        threading.Thread(target=watch, args=[signals], name="diloco-sigterm", daemon=True).start()
         signal.signal(signal.SIGTERM, lambda *_: has_ended[0] and os._exit(0))
 
     def end(owner: int = os.getpid()) -> None:

@@ -8,6 +8,7 @@ import traceback
 import zlib
 from typing import Any
 
+import torch
 from transformers import IntervalStrategy, Trainer, TrainerCallback, set_seed
 from typing_extensions import Unpack
 
@@ -25,6 +26,7 @@ from ._worker import Sync, Worker
 
 # The run has these figures already, or they describe only the Trainer's speed.
 _OWN_LOGS = re.compile(r"^(loss|learning_rate|epoch)$|_(runtime|time|per_second)$")
+_EPOCH_PARTS = ("get_batch_samples", "training_step", "_maybe_log_save_evaluate")
 _ENDLESS = 10**9  # The Trainer bounds its loops by max_steps before the worker can join.
 
 
@@ -62,6 +64,7 @@ class DilocoCallback(TrainerCallback):
     def __init__(self, **options: Unpack[WorkerOptions]) -> None:
         check_options(options)
         self._options = options
+        self._depth = 0  # The guarded calls that are in progress.
         self.worker: Worker | None = None
 
     def on_train_begin(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
@@ -113,8 +116,11 @@ class DilocoCallback(TrainerCallback):
         self._follow_run()
         self._data = _Data(self._worker, loader, trainer.args, trainer.state)
         self._wrap(trainer, "training_step", self._training_step)
-        loop = "_run_epoch" if hasattr(trainer, "_run_epoch") else "training_step"
-        self._wrap(trainer, loop, self._guarded)
+        calls = [(trainer, name) for name in (*_EPOCH_PARTS, "_run_epoch", "_evaluate")]
+        calls += [(each, "on_train_begin") for each in trainer.callback_handler.callbacks]
+        for owner, name in [*calls, (trainer.callback_handler, "call_event")]:
+            with contextlib.suppress(AttributeError):  # The method is missing or read-only.
+                self._wrap(owner, name, self._guarded)
         if trainer.is_deepspeed_enabled:
             self._wrap(trainer.deepspeed, "step", lambda step: session.running and step())
 
@@ -126,11 +132,15 @@ class DilocoCallback(TrainerCallback):
 
     def _guarded(self, method: Any, *arguments: Any, **options: Any) -> Any:
         """Trainer does not tell its callbacks of an exception, and a notebook lives on."""
+        self._depth += 1
         try:
             return method(*arguments, **options)
         except BaseException:
-            self.close()
+            if self._depth == 1:  # Otherwise the script may still handle it.
+                self.close()
             raise
+        finally:
+            self._depth -= 1
 
     def _training_step(self, method: Any, *arguments: Any, **options: Any) -> Any:
         self._data.count_batch()
@@ -155,13 +165,17 @@ class _Owner(DilocoCallback):
 
     def _prepare(self, loader: Any) -> None:
         worker, args, site = self._worker, self._trainer.args, self._worker._session.site
-        set_seed(seed := zlib.crc32(f"{site.name} {args.seed} {args.data_seed}".encode()))
-        for sampler in Loader(loader, 1).shufflers:
+        seed = zlib.crc32(f"{site.name} {args.seed} {args.data_seed}".encode())
+        set_seed((seed + torch.initial_seed()) % 2**32)  # GRPO's ranks must sample differently.
+        for generator in (parts := Loader(loader, 1)).generators:
+            generator.manual_seed(seed)
+        for sampler in parts.shufflers:
             if hasattr(sampler, "initial_seed"):
                 sampler.initial_seed = seed
         if worker._session.running and worker._session.ranks.leads:
             notify(f"joined as {site.name}; the run sets max_steps to {site.length}")
         self._strategy, self._version = args.eval_strategy, worker.version
+        self._period = self._evaluation_period()
         _override(worker, args, "eval_strategy", IntervalStrategy.NO)
         _override(worker, args, "max_steps", site.length)
         self._wrap(self._trainer, "get_batch_samples", self._next_batches)
@@ -183,13 +197,18 @@ class _Owner(DilocoCallback):
         self._trainer.control.should_epoch_stop |= not batches
         return batches, count
 
-    def _evaluate(self, sync: Sync) -> None:
+    def _evaluation_period(self) -> int:
         """All sites must choose the same versions, so their own steps and epochs do not count."""
-        trainer, site = self._trainer, self._worker._session.site
-        steps = trainer.state.eval_steps if self._strategy == "steps" else site.length / 10
-        every = site.fragments * max(1, round(steps / site.interval))
-        before, self._version = self._version, sync.version
-        if sync.finished or (self._strategy != "no" and before // every != sync.version // every):
+        site = self._worker._session.site
+        every = self._trainer.args.eval_steps if self._strategy == "steps" else 0.1
+        return int(round((site.run_share if every < 1 else site.run_step) / every, 9))
+
+    def _evaluate(self, sync: Sync) -> None:
+        trainer, fragments = self._trainer, self._worker._session.site.fragments
+        before = self._period
+        if sync.version // fragments != self._version // fragments:
+            self._version, self._period = sync.version, self._evaluation_period()
+        if sync.finished or (self._strategy != "no" and self._period != before):
             metrics, sets = trainer.evaluate(), trainer.eval_dataset
             for prefix in [f"eval_{name}" for name in sets] if isinstance(sets, dict) else ["eval"]:
                 if self._worker._session.ranks.leads and f"{prefix}_loss" in metrics:

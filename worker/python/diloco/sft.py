@@ -82,6 +82,9 @@ def _initialise(args: Any, model: Any, run: Any) -> None:
     model.attn_implementation = None
     trainer = _trainer(args, model, datasets.Dataset.from_dict({"input_ids": [[0, 0]]}))
     save_initial(trainer.model, _INITIAL_FILE, tokenizer=trainer.processing_class)
+    if model.use_peft:
+        ends = end_tokens(trainer.model, trainer.processing_class)
+        print(f"from_pretrained ignores an adapter's end tokens: generate with eos_token_id={ends}")
     interval = min(100, max(2, steps // 20))
     sync = {"preset": "spectral", "transfer": "fast", "interval": interval, "overlap": "auto"}
     sections: dict[str, dict[str, Any]] = {
@@ -112,6 +115,10 @@ def _run_site(script: Any, args: Any, model: Any, mixture: Any) -> None:
     if next(iter(trainer.train_dataset), None) is None:
         raise DilocoError(f"no row has an answer within --max_length {args.max_length}; raise it")
     train(trainer)
+    if trainer.is_fsdp_enabled:  # With a sharded state, save_model writes nothing.
+        trainer.accelerator.state.fsdp_plugin.set_state_dict_type("FULL_STATE_DICT")
+    if args.should_save:  # PEFT does not save the end tokens.
+        trainer.model.generation_config.to_json_file(f"{args.output_dir}/generation_config.json")
     trainer.save_model()
     trainer.accelerator.print(f"The run has finished, and its model is in {args.output_dir}.")
     trainer.accelerator.end_training()

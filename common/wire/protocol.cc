@@ -16,9 +16,10 @@ ProtocolRange OurProtocol() {
   ProtocolRange ours = {
       .min = 2,
       .max = 2,
-      .features = {"eval", "copy-digest", CodecName(Codec::kInt4),
-                   kFlattenFeature, kBuffersApartFeature, kStoreFeature,
-                   kStagesFeature, kExactSharesFeature, kTextFeature}};
+      .features = {"eval", "copy-digest", kRoundedEvalFeature,
+                   CodecName(Codec::kInt4), kFlattenFeature,
+                   kBuffersApartFeature, kStoreFeature, kStagesFeature,
+                   kExactSharesFeature, kTextFeature}};
   for (const InnerOptimizer& optimizer : kInnerOptimizers) {
     if (&optimizer != &kDefaultOptimizer)
       ours.features.emplace_back(optimizer.name);

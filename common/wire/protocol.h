@@ -18,6 +18,9 @@ struct ProtocolRange {
   std::vector<std::string> features;
 };
 
+// The worker evaluates a bf16 run's rounded model on any device.
+inline constexpr char kRoundedEvalFeature[] = "rounded-eval";
+
 // Features that change what a worker trains or sends.
 inline constexpr char kFlattenFeature[] = "flatten";
 inline constexpr char kBuffersApartFeature[] = "buffers-apart";

@@ -459,7 +459,7 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
        .value = Bool(&config->join.probe),
        .doc = "Have each new worker time a few steps and evaluate a validation "
               "slice. It is rejected if its loss is off by more than 1%, or "
-              "10% in a bf16 run.",
+              "10% in a bf16 run that may have older workers.",
        .change = at_once});
   table.Add(
       {.path = "eval.shard",

@@ -32,7 +32,7 @@ bool SuitsProbe(const std::vector<EvalSlice>& slices, const EvalSlice& slice) {
 
 struct Comparison {
   double found, expected;
-  std::string figures;
+  std::string evaluator, figures;
 
   // A loss that is no number is not within anything.
   bool IsWithin(double tolerance) const {
@@ -56,7 +56,7 @@ std::optional<Comparison> Compare(const State& state, const ProbeEvent& probe) {
     const double found = probe.loss_sum / static_cast<double>(probe.tokens);
     const double expected = *slice.loss_sum / static_cast<double>(slice.tokens);
     return Comparison{
-        found, expected,
+        found, expected, slice.worker,
         absl::StrFormat(
             "%s gives a loss of %.6g, the run has %.6g (windows %d to %d)",
             NameOf(probe), found, expected, probe.first_window,
@@ -98,11 +98,16 @@ ProbeVerdict JudgeProbe(const State& state, const ProbeEvent& probe) {
 }
 
 std::optional<std::string> ExplainByRounding(const State& state,
+                                             const Soft& soft,
                                              const ProbeEvent& probe) {
   const std::optional<Comparison> losses = Compare(state, probe);
   if (!losses.has_value() || losses->IsWithin(kTolerance) ||
       !losses->IsWithin(kRoundingTolerance))
     return std::nullopt;
+  const auto rounds = [&soft](const std::string& name) {
+    return soft.workers.contains(name) && soft.workers.at(name).rounds_model;
+  };
+  if (rounds(probe.worker) && rounds(losses->evaluator)) return std::nullopt;
   return absl::StrCat(losses->figures,
                       ": it may join, since releases up to 0.6.0 round a bf16 "
                       "model differently. If this run has had no such worker, "

@@ -47,6 +47,7 @@ struct JoinEvent {
   bool knows_exact_shares = false;  // See DataStage::exact.
   bool takes_text = false;
   bool knows_int4 = true;
+  bool rounds_model = true;  // See probe_rounding.h.
 };
 // The worker was heard of; `step_seconds` 0 when it has none to report.
 struct BeatEvent {

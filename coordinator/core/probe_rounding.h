@@ -12,8 +12,10 @@
 namespace diloco {
 
 // Returns a warning with both losses if JudgeProbe would refuse the probe for a
-// difference that this rounding can explain.
+// difference that this rounding can explain. It explains none between two
+// workers that are known to round.
 std::optional<std::string> ExplainByRounding(const State& state,
+                                             const Soft& soft,
                                              const ProbeEvent& probe);
 
 }  // namespace diloco

@@ -52,6 +52,8 @@ struct Soft {
     bool downloading = false;        // As in its newest heartbeat.
     std::optional<TextReport> text;  // Absent after a restart, until it beats.
     std::optional<bool> knows_int4;  // Absent after a restart, until it joins.
+    bool rounds_model =
+        false;  // As in its join, if this process has seen that.
   };
   struct Round {
     Instant started_at;     // Opening or restart.

@@ -333,7 +333,8 @@ absl::Status Sessions::CheckHeld(const BeatEvent& beat) {
 void Sessions::TakeProbe(const std::string& worker, ProbeEvent probe,
                          const Done<uint64_t>& done) {
   if (run_.settings.in_force()->run.train.precision == Precision::kBf16) {
-    if (const auto warning = ExplainByRounding(sequencer_.state(), probe)) {
+    if (const auto warning =
+            ExplainByRounding(sequencer_.state(), sequencer_.soft(), probe)) {
       DILOCO_LOG(WARNING) << *warning;
       probe.tokens = 0;  // It passes as not compared.
     }

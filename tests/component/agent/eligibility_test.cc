@@ -178,8 +178,8 @@ TEST_CASE("the probe times ten steps, or fewer that are slow") {
   REQUIRE(steps == timed + 1);  // The first one warms up.
 }
 
-TEST_CASE("a bf16 run admits a joiner whose release may round differently") {
-  const double factor = GENERATE(1.05, 1.15);
+TEST_CASE("a bf16 run holds workers of this release to 1%") {
+  const double factor = GENERATE(1.005, 1.05);
   SlowPair pair(Precision::kBf16);
   const auto disturb = [&](FakeTrainer& trainer) {
     trainer.DisturbEvaluations(factor);
@@ -192,7 +192,7 @@ TEST_CASE("a bf16 run admits a joiner whose release may round differently") {
     }
     return joiner.ended.load();
   });
-  CHECK(joiner.ended.load() == (factor > 1.1));
+  CHECK(joiner.ended.load() == (factor > 1.01));
 }
 
 TEST_CASE("a joiner that computes another model is refused with both losses") {

@@ -82,11 +82,14 @@ TEST_CASE("a probe with another loss is refused, with both figures") {
 }
 
 TEST_CASE("rounding explains a difference of 1 to 10 %") {
-  const CoreRun run = Evaluated(3.0, 4.0);
+  CoreRun run = Evaluated(3.0, 4.0);
+  run.soft.workers["a"].rounds_model = false;
   for (const double loss : {2.71, 2.96, 3.04, 3.29})
-    CHECK(ExplainByRounding(run.state, ProbeOf(run, loss)).has_value());
+    CHECK(
+        ExplainByRounding(run.state, run.soft, ProbeOf(run, loss)).has_value());
   for (const double loss : {2.69, 3.02, 3.31, std::nan("")})
-    CHECK_FALSE(ExplainByRounding(run.state, ProbeOf(run, loss)).has_value());
+    CHECK_FALSE(
+        ExplainByRounding(run.state, run.soft, ProbeOf(run, loss)).has_value());
 }
 
 TEST_CASE("what cannot be compared passes") {

@@ -89,8 +89,8 @@ class Case(unittest.TestCase):
             os.mkdir(cluster.path(machine))
         home = Path(cluster.path("coordinator"))
         self.shell(init, home)
-        # A site that came late to so short a run would miss it.
-        patient = "{join: {wait_for: 2}, sync: {deadline: 10m}}"
+        # A site that came late to so short a run, or was slow, would miss it.
+        patient = "{join: {wait_for: 2}, sync: {deadline: 10m, steps: equal}}"
         edit(home / "run.yaml", patient, on_loopback(cluster))
         self.serve(cluster, serve)
         self.assertIn(train.partition("...")[2], self.shell("exec 2>&1; " + invite, home))

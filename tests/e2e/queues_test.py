@@ -30,6 +30,8 @@ def recommended(tokens):
     text = Path(run.path("first.yaml")).read_text()
     sections = dict(re.findall(r"^ *(\w+): +({.*})$", text, re.M))
     run.settings |= {name: sections[name] for name in ("sync", "join", "guard")}
+    # The tests count rounds, whose automatic length would follow the machine's speed.
+    run.settings["sync"] = sections["sync"].replace("interval: auto", "interval: 25")
     run.settings["train"]["optimizer"] = sections["optimizer"]
     run.settings["train"]["schedule"] = {"warmup_tokens": 4 * ROUND_TOKENS}
     run.settings["eval"] = {"shard": "valid-0.bin"}

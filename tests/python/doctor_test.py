@@ -65,7 +65,8 @@ class Doctor(unittest.TestCase):
         first = yaml.safe_load((self.dir / "run.yaml").read_text())
         ours = yaml.safe_load(short_run.RUN_FILE % (*short_run.SIZES["cuda"], "bf16"))
         self.assertEqual(ours["train"]["optimizer"], first["train"]["optimizer"])
-        self.assertEqual(ours["sync"], first["sync"])
+        # The check needs a known number of rounds, so it keeps the interval that `auto` starts at.
+        self.assertEqual(ours["sync"], first["sync"] | {"interval": 25})
         self.assertLessEqual(ours["model"].items(), first["model"].items())
 
 

@@ -18,7 +18,7 @@ def weights(model):
 
 
 def reference():
-    """Returns the global model after each round."""
+    """Returns the global model after each round. The third has only the step of the leavers."""
     sites = [(model, adam(model), data(site)) for site, model in enumerate((Net(), Net()))]
 
     def train(steps):
@@ -29,14 +29,15 @@ def reference():
     outer = torch.optim.SGD([theta], lr=0.7, momentum=0.8, nesterov=True)
     models = []
     train(OVERLAP)
-    for number in range(1, ROUNDS + 1):
-        outer.param_groups[0]["momentum"] = 0.8 if number == ROUNDS else 0.7
-        train(INTERVAL - OVERLAP)
+    for number in range(1, ROUNDS + 2):
+        last = number > ROUNDS
+        outer.param_groups[0]["momentum"] = 0.8 if last else 0.7
+        train(0 if number == 3 else INTERVAL - OVERLAP - last)
         submitted = [weights(model) for model, _, _ in sites]
         theta.grad = theta - sum(submitted) / 2
         outer.step()
         models.append(theta.clone())
-        train(OVERLAP)
+        train(1 if number == 2 else OVERLAP)
         for (model, _, _), before in zip(sites, submitted, strict=True):
             vector_to_parameters(theta + weights(model) - before, model.parameters())
     return models
@@ -58,6 +59,7 @@ class Overlap(unittest.TestCase):
             assert_holds(model, run.export(out=f"export-{site}"))
 
         wanted = reference()
+        del wanted[1]  # The sites merge that model while they leave, and call no hook.
         change = {"sync": SYNC | {"min_updates": 2}, "outer": {"momentum": 0.8}}
         with Run(Net(), workers=2, rounds=ROUNDS, **change) as run:
             for site in range(2):

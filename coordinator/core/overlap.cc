@@ -74,9 +74,9 @@ void AssignOverlap(const RoundContext& round, uint64_t tokens_left,
   const bool is_open = round.of().open.has_value();
   const double share =
       is_open ? LeasedOverlap(round.state) : ShareOfNewRound(round, leases);
-  if (share == 0 || leases.empty()) return;
   uint64_t all = 0;
   for (const Lease& lease : leases) all += lease.steps;
+  if (share == 0 || all == 0) return;
   if (is_open) {
     for (const auto& [name, lease] : round.open().leases) all += lease.steps;
   }

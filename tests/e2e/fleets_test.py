@@ -49,7 +49,8 @@ class Fleets(unittest.TestCase):
     def test_a_thin_link_is_no_straggler_with_a_fixed_interval(self):
         for steps in ("equal", "by_speed"):
             with self.subTest(steps):
-                run = self.simulate([(1, 0.1)] * 3 + [(1, 7)], 560, {"interval": 10, "steps": steps})
+                sync = {"interval": 10, "steps": steps}
+                run = self.simulate([(1, 0.1)] * 3 + [(1, 7)], 560, sync)
                 self.assertGreater(run.sites[3], 0.9 * run.sites[0])
                 self.assertNotIn("set sync.steps", run.log)
 

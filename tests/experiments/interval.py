@@ -82,7 +82,9 @@ def main():
             for keys in [*by_speed, {"interval": 25, "steps": "equal"}]:
                 steps = steps_that_fit(case, keys, data)
                 for optimizer in ("muon", "adamw"):
-                    reports = [train(case, keys, steps, data, optimizer, s) for s in arguments.seeds]
+                    reports = [
+                        train(case, keys, steps, data, optimizer, seed) for seed in arguments.seeds
+                    ]
                     losses = [report["eval_loss"] for report in reports]
                     print(
                         f"{case} {keys} {optimizer}: {statistics.mean(losses):.3f} "

@@ -1,8 +1,10 @@
 #include "worker/site_data.h"
 
+#include <algorithm>
 #include <utility>
 
 #include "common/base/logging.h"
+#include "common/base/resources.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/data/token_files.h"
@@ -96,7 +98,11 @@ absl::StatusOr<std::unique_ptr<BatchSource>> OpenSiteData(
   if (port == nullptr && (has_none || !config.text.empty())) return nullptr;
   if (has_none) {
     ConfineHubTo(JoinPath(config.scratch, "text-downloads"));
-    return OpenRunText(fs, JoinPath(config.scratch, "text-shards"), port);
+    return OpenRunText(
+        {.fs = fs,
+         .dir = JoinPath(config.scratch, "text-shards"),
+         .read = std::bind_front(&CoordinatorPort::ReadText, port),
+         .thread_count = std::clamp(static_cast<int>(UsableCpus()) / 4, 2, 8)});
   }
   ASSIGN_OR_RETURN(std::unique_ptr<BatchSource> data,
                    OpenOwnData(config, port));

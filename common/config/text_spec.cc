@@ -46,6 +46,7 @@ std::string ReadNamedText(const Node& node, const std::string& base,
     return table.Find("path")->value.read(node);
   ConfigErrors errors("");
   table.Read(node, &errors);
+  text.sets_special_tokens = table.IsSet("special_tokens");
   return errors.Words();
 }
 

@@ -28,7 +28,8 @@ struct TextSpec {
 
 struct NamedText {
   TextSpec spec;
-  std::string path;  // The hub URL, or the resolved local path.
+  std::string path;                  // The hub URL, or the resolved local path.
+  bool sets_special_tokens = false;  // The key is written, with either value.
 };
 
 // Reads a path, a map with `path` and options, or a list of such maps.

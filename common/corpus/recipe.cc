@@ -23,12 +23,18 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(RecipeSource, spec, hub, directory,
                                    files)
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(TextRecipe, format_version, seed, tokenizer,
                                    sources, held_out, bytes_per_token, eos_id)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(TextLocation, text, hub, from, to, example)
 
 namespace {
 
 absl::Status BadRecipe(const std::string& what) {
   return absl::InvalidArgumentError(absl::StrCat(
       kRecipeName, " is damaged or from a newer release: ", Printable(what)));
+}
+
+bool IsLocalOrPinned(const std::string& hub) {
+  const std::optional<HubName> name = ParseHubName(hub);
+  return hub.empty() || (name.has_value() && IsCommitHash(name->revision));
 }
 
 absl::Status CheckRecipe(const TextRecipe& recipe) {
@@ -38,11 +44,9 @@ absl::Status CheckRecipe(const TextRecipe& recipe) {
     return BadRecipe("sources");
   uint64_t pieces = 0;
   for (const RecipeSource& source : recipe.sources) {
-    const std::optional<HubName> hub = ParseHubName(source.hub);
-    if (!source.hub.empty() && !(hub && IsCommitHash(hub->revision)))
-      return BadRecipe(source.hub);
+    if (!IsLocalOrPinned(source.hub)) return BadRecipe(source.hub);
     if (source.files.empty() || source.tokens_per_byte < 0 ||
-        source.tokens_per_byte > 8)
+        source.tokens_per_byte > kMostTokensPerByte)
       return BadRecipe(source.spec.name);
     for (const RecipeFile& file : source.files) {
       pieces += file.parts;
@@ -95,11 +99,32 @@ absl::StatusOr<TextRecipe> ParseRecipe(const std::string& json) {
   return recipe;
 }
 
+std::string LocationsToJson(const std::vector<TextLocation>& locations) {
+  return nlohmann::json(locations).dump();
+}
+
+absl::StatusOr<std::vector<TextLocation>> ParseLocations(
+    const std::string& json) {
+  std::vector<TextLocation> locations;
+  try {
+    nlohmann::json::parse(json).get_to(locations);
+  } catch (const nlohmann::json::exception& error) {
+    return BadRecipe(error.what());
+  }
+  for (const TextLocation& location : locations) {
+    if (!IsLocalOrPinned(location.hub) || !StaysInside(location.example))
+      return BadRecipe(location.text);
+  }
+  return locations;
+}
+
 uint64_t TextBytesOf(const RecipeSource& source, const RecipeFile& file) {
   if (file.bytes == 0 && !source.hub.empty()) return 16 * source.least_bytes;
   if (IsCompressedName(file.name)) return 3 * file.bytes;
-  return KindOfFile(file.name) == FileKind::kParquet ? file.bytes * 3 / 2
-                                                     : file.bytes;
+  return KindOfFile(file.name) == FileKind::kParquet
+             ? static_cast<uint64_t>(kTextInParquet *
+                                     static_cast<double>(file.bytes))
+             : file.bytes;
 }
 
 std::vector<TextPiece> PiecesOf(const TextRecipe& recipe) {

@@ -15,13 +15,19 @@
 namespace diloco {
 
 inline constexpr char kRecipeName[] = "recipe.json";
+// Workers can also read these two, which are not stored: each TextLocation, and
+// the id at which masked packing ends a document, or -1.
+inline constexpr char kLocationsName[] = "locations.json";
+inline constexpr char kDocumentEndName[] = "document-end";
 inline constexpr size_t kMostTextFiles = 200'000;
 inline constexpr size_t kMostPieces = 1'000'000;
+inline constexpr double kMostTokensPerByte = 8;
+inline constexpr double kTextInParquet = 1.5;  // Bytes for each of the file.
 
 struct RecipeFile {
   std::string name;     // Relative to the source's root.
   uint64_t bytes = 0;   // 0 if the hub does not say.
-  uint64_t sample = 0;  // The fingerprint of a local file.
+  uint64_t sample = 0;  // A local file's fingerprint, or ShortHubHash.
   uint32_t parts = 1;
   bool streams = false;  // A part is reached only through those before it.
 };
@@ -53,6 +59,19 @@ std::string RecipeToJson(const TextRecipe& recipe);
 // Returns INVALID_ARGUMENT for a recipe that is malformed, or that could lead a
 // reader out of its dataset.
 absl::StatusOr<TextRecipe> ParseRecipe(const std::string& json);
+
+// Says where the files of a source lie now. The recipe keeps their first place.
+struct TextLocation {
+  std::string text;  // The source's name.
+  std::string hub;   // As in RecipeSource.
+  // In the names of the files, `to` replaces the prefix `from`.
+  std::string from = {};
+  std::string to = {};
+  std::string example = {};  // The present name of one file.
+};
+std::string LocationsToJson(const std::vector<TextLocation>& locations);
+absl::StatusOr<std::vector<TextLocation>> ParseLocations(
+    const std::string& json);
 
 // A piece is one part of a file, or several whole files in a row.
 struct TextPiece {

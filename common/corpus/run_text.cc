@@ -2,10 +2,10 @@
 
 #include <algorithm>
 #include <set>
-#include <tuple>
 #include <utility>
 
 #include "common/base/status_macros.h"
+#include "common/corpus/moved_source.h"
 #include "common/corpus/validation.h"
 #include "common/data/npy_shard.h"
 #include "common/text/text_inputs.h"
@@ -14,19 +14,12 @@ namespace diloco {
 namespace {
 
 constexpr char kValidationName[] = "valid.npy";
-// The first worker needs the same few pieces from the hub.
-constexpr size_t kSampledOnHub = 3;
-constexpr size_t kSampledOnDisk = 32;
+// This cache spares a restart the listing and the hashing of a moved text. It
+// holds the recipe's digest, and then RunText::present in a recipe's form.
+constexpr char kMovedName[] = "moved";
 
-// Returns whether the sources differ only in where their files lie.
-bool HasMoved(const RecipeSource& before, RecipeSource now) {
-  const auto identity = [](const RecipeFile& file) {
-    return std::tie(file.name, file.bytes, file.sample);
-  };
-  now.spec.path = before.spec.path;
-  return DecisiveOptions(now.spec) == DecisiveOptions(before.spec) &&
-         now.hub == before.hub && now.directory == before.directory &&
-         std::ranges::equal(now.files, before.files, {}, identity, identity);
+TextSpec OptionsOf(const RecipeSource& source) {
+  return DecisiveOptions(source.spec);
 }
 
 class RecipeMaker {
@@ -63,6 +56,10 @@ class RecipeMaker {
     }
     recipe.eos_id = separators_.size() == 1 ? *separators_.begin() : -1;
     text_.sent_json = RecipeToJson(recipe);
+    std::vector<TextLocation> locations;
+    std::ranges::transform(recipe.sources, text_.present,
+                           std::back_inserter(locations), LocationOf);
+    text_.locations = LocationsToJson(locations);
     TextRecipe stored = recipe;
     for (RecipeSource& source : stored.sources) source.spec.skip_bad = false;
     text_.json = RecipeToJson(stored);
@@ -82,33 +79,53 @@ class RecipeMaker {
         " of its first start; give new files an entry of their own in a fork"));
   }
 
+  // Sets `now` to the files that `named` means. Returns the saved source that
+  // has those files, or null if they are new.
+  absl::StatusOr<const RecipeSource*> Recognise(const NamedText& named,
+                                                RecipeSource& now) {
+    const std::vector<RecipeSource>& known = saved_.recipe.sources;
+    for (const auto* places : {&known, &std::as_const(saved_.present)}) {
+      const auto same =
+          std::ranges::find(*places, DecisiveOptions(named.spec), OptionsOf);
+      if (same == places->end()) continue;
+      now = *same;
+      if (now.hub.empty()) NoteNewFiles(named, now);
+      return &known[same - places->begin()];
+    }
+    ASSIGN_OR_RETURN(ListedSource listed,
+                     ListSource(fs_, named, request_.scale, request_.note));
+    now = std::move(listed.training);
+    for (const RecipeSource& pinned : known) {
+      auto moved =
+          MatchSource(fs_, pinned, now, RootOfSource(named.path, now.directory),
+                      request_.note);
+      if (moved.ok()) {
+        now = *std::move(moved);
+        return &pinned;
+      }
+      if (pinned.spec.name != named.spec.name) continue;
+      request_.note(absl::StrCat(named.spec.path,
+                                 " is not the text that the run began with: ",
+                                 moved.status().message()));
+    }
+    fresh_[text_.present.size()] = std::move(listed.validation);
+    return nullptr;
+  }
+
   absl::Status AddSource(const NamedText& named) {
     std::vector<RecipeSource>& sources = text_.recipe.sources;
-    const std::vector<RecipeSource>& known = saved_.recipe.sources;
-    const auto options = [](const RecipeSource& source) {
-      return DecisiveOptions(source.spec);
-    };
-    auto kept = std::ranges::find(known, DecisiveOptions(named.spec), options);
-    ListedSource listed;
-    if (kept == known.end()) {
-      ASSIGN_OR_RETURN(listed,
-                       ListSource(fs_, named, request_.scale, request_.note));
-      kept = std::ranges::find_if(known, [&](const RecipeSource& before) {
-        return HasMoved(before, listed.training);
-      });
-    } else if (kept->hub.empty()) {
-      NoteNewFiles(named, *kept);
-    }
-    if (kept == known.end())
-      fresh_[sources.size()] = std::move(listed.validation);
-    sources.push_back(kept == known.end() ? listed.training : *kept);
-    sources.back().spec.name = named.spec.name;
-    sources.back().spec.skip_bad = named.spec.skip_bad;
-    if (std::ranges::count(sources, options(sources.back()), options) > 1) {
+    RecipeSource now;
+    ASSIGN_OR_RETURN(const RecipeSource* const kept, Recognise(named, now));
+    RecipeSource& source = sources.emplace_back(kept != nullptr ? *kept : now);
+    source.spec.name = named.spec.name;
+    source.spec.skip_bad = named.spec.skip_bad;
+    if (std::ranges::count(sources, OptionsOf(source), OptionsOf) > 1) {
       return absl::InvalidArgumentError(
           named.spec.path + " is named twice; weight it with data.mixture");
     }
-    text_.roots.push_back(RootOfSource(named.path, sources.back().directory));
+    if (kept != nullptr) NotePoorPieces(source, 0, request_.note);
+    text_.roots.push_back(RootOfSource(named.path, now.directory));
+    text_.present.push_back(std::move(now));
     return absl::OkStatus();
   }
 
@@ -120,10 +137,6 @@ class RecipeMaker {
     std::vector<TextPiece> pieces = PiecesOf(recipe);
     std::erase_if(
         pieces, [&](const TextPiece& piece) { return piece.source != index; });
-    std::stable_partition(
-        pieces.begin(), pieces.end(), [&](const TextPiece& piece) {
-          return piece.part == 0 || !source.files[piece.file].streams;
-        });
     BlockCache cache;
     SourceReader reader(
         source, &cache, [&](uint32_t file, uint64_t offset, uint64_t bytes) {
@@ -140,11 +153,12 @@ class RecipeMaker {
     EncodeOptions options;
     options.token_ids = source.token_ids = reader.HoldsIds(pieces[0].file);
     options.on_note = request_.note;
+    options.find_all_markers = true;
     RETURN_IF_ERROR(
         ApplyTextSpec(source.spec, request_.tokenizer, *tokenizer, options));
     DocumentEncoder encoder(*tokenizer, options);
     separators_.insert(encoder.separator().value_or(-1));
-    return SampleSource(source, pieces, reader, encoder, request);
+    return SampleSource(source, std::move(pieces), reader, encoder, request);
   }
 
   // Checks a new source, and takes its share of `tokens` for validation.
@@ -155,14 +169,11 @@ class RecipeMaker {
     const std::string& root = text_.roots[index];
     const uint32_t seq_len = request_.scale.seq_len;
     SampleRequest request = {.seq_len = seq_len};
-    if (tokens > 0)
-      request = {tokens / fresh_.size() + 1, seq_len,
-                 source.hub.empty() ? kSampledOnDisk : kSampledOnHub};
+    if (tokens > 0) request.tokens = tokens / fresh_.size() + 1;
     if (tokens > 0 && own_split.has_value()) {
       TextRecipe apart;
       apart.sources = {*own_split};
       request.own_split = true;
-      if (!source.hub.empty()) request.pieces = 1;
       ASSIGN_OR_RETURN(const SourceSample own, Sample(apart, 0, root, request));
       HoldOut(own);
       request = {.seq_len = seq_len};
@@ -175,14 +186,15 @@ class RecipeMaker {
           absl::StrCat(source.spec.path, " has only ", sample.read_tokens,
                        " tokens, too few for data.seq_len"));
     }
-    constexpr double kIdsInAByte = 0.25;
-    source.tokens_per_byte = sample.read_bytes == 0
-                                 ? kIdsInAByte
-                                 : static_cast<double>(sample.read_tokens) /
-                                       static_cast<double>(sample.read_bytes);
-    text_.has_records |= sample.has_records;
-    text_.has_chat_markers |= sample.begins_with_marker;
-    text_.has_separators_inside |= sample.has_separators_inside;
+    source.tokens_per_byte = sample.tokens_per_byte;
+    text_.traits.push_back(sample.traits);
+    NotePoorPieces(source, static_cast<uint64_t>(sample.block_bytes),
+                   request_.note);
+    if (source.spec.documents == "auto" && sample.traits.HasArticles()) {
+      request_.note(source.spec.path +
+                    " has many small files, which are split at blank lines; "
+                    "`documents: files` keeps each whole");
+    }
     return absl::OkStatus();
   }
 
@@ -212,7 +224,7 @@ absl::StatusOr<RunText> MakeRunText(FileSystem* fs,
 
 absl::Status CheckLocalText(FileSystem* fs, const RunText& text) {
   for (size_t i = 0; i < text.roots.size(); ++i) {
-    const RecipeSource& source = text.recipe.sources[i];
+    const RecipeSource& source = text.present[i];
     if (!source.hub.empty()) continue;
     uint64_t bytes = 0;
     for (const RecipeFile& file : source.files) bytes += file.bytes;
@@ -226,8 +238,16 @@ absl::Status CheckLocalText(FileSystem* fs, const RunText& text) {
 absl::Status SaveRunText(FileSystem* fs, const RunText& text,
                          const std::string& dir) {
   const std::string recipe = JoinPath(dir, kRecipeName);
-  if (ReadFile(fs, recipe).value_or("") == text.json) return absl::OkStatus();
   RETURN_IF_ERROR(fs->CreateDirs(dir));
+  if (!std::ranges::equal(text.present, text.recipe.sources, {}, OptionsOf,
+                          OptionsOf)) {
+    TextRecipe moved;
+    moved.sources = text.present;
+    RETURN_IF_ERROR(
+        WriteFileAtomic(fs, JoinPath(dir, kMovedName),
+                        Sha256(text.json).ToHex() + RecipeToJson(moved)));
+  }
+  if (ReadFile(fs, recipe).value_or("") == text.json) return absl::OkStatus();
   if (!text.validation.empty())
     RETURN_IF_ERROR(
         WriteFileAtomic(fs, JoinPath(dir, kValidationName), text.validation));
@@ -240,6 +260,14 @@ absl::StatusOr<RunText> LoadRunText(FileSystem* fs, const std::string& dir) {
   absl::StatusOr<TextRecipe> recipe = ParseRecipe(text.json);
   RETURN_IF_ERROR(WithContext(recipe.status(), dir));
   text.recipe = *std::move(recipe);
+  text.present = text.recipe.sources;
+  const std::string digest = Sha256(text.json).ToHex();
+  const std::string cache =
+      ReadFile(fs, JoinPath(dir, kMovedName)).value_or("");
+  const auto moved =
+      ParseRecipe(cache.starts_with(digest) ? cache.substr(digest.size()) : "");
+  if (moved.ok() && moved->sources.size() == text.present.size())
+    text.present = moved->sources;
   if (!text.recipe.held_out.empty()) {
     ASSIGN_OR_RETURN(text.validation,
                      ReadFile(fs, JoinPath(dir, kValidationName)));

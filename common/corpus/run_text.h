@@ -8,6 +8,7 @@
 
 #include "common/corpus/run_tokenizer.h"
 #include "common/corpus/source_files.h"
+#include "common/corpus/text_defaults.h"
 
 namespace diloco {
 
@@ -15,13 +16,13 @@ struct RunText {
   TextRecipe recipe;
   // The recipe as it is stored: without `skip_bad`, which a restart may change.
   std::string json;
-  std::string sent_json;           // The recipe for workers.
-  std::vector<std::string> roots;  // By source, for ReadLocalSource.
+  std::string sent_json;  // The recipe for workers.
+  // The sources as they lie now, and their directories, for ReadLocalSource.
+  std::vector<RecipeSource> present;
+  std::vector<std::string> roots;
+  std::string locations;           // The content of kLocationsName.
   std::string validation;          // A shard, or empty.
-  // These describe the pieces that were read, if any were.
-  bool has_records = false;
-  bool has_chat_markers = false;
-  bool has_separators_inside = false;
+  std::vector<TextTraits> traits;  // Of the sources that are new.
 };
 
 struct RunTextRequest {
@@ -44,7 +45,7 @@ absl::Status CheckLocalText(FileSystem* fs, const RunText& text);
 
 absl::Status SaveRunText(FileSystem* fs, const RunText& text,
                          const std::string& dir);
-// The result has no roots.
+// The result has no roots or locations.
 absl::StatusOr<RunText> LoadRunText(FileSystem* fs, const std::string& dir);
 
 }  // namespace diloco

@@ -46,10 +46,10 @@ void CutIntoParts(const RunScale& scale, RecipeSource& source) {
   for (RecipeFile& file : source.files) {
     const FileKind kind = KindOfFile(file.name);
     file.streams = IsCompressedName(file.name) || kind == FileKind::kCsv ||
-                   kind == FileKind::kArrow || !source.spec.encoding.empty();
-    // Each part of a Parquet file reads the footer again.
+                   !source.spec.encoding.empty();
+    // Each part of a table reads its header or footer again.
     const uint64_t least =
-        file.streams || kind == FileKind::kParquet ? 4 * kMiB : 0;
+        file.streams || kind >= FileKind::kArrow ? 4 * kMiB : 0;
     const bool whole =
         source.spec.documents == "files" && kind < FileKind::kArrow;
     file.parts =
@@ -94,7 +94,8 @@ absl::StatusOr<RecipeSource> ListSplit(FileSystem* fs, DatasetView* hub,
           " with a name in UTF-8; give each directory an entry of its own"));
     }
     if (hub != nullptr) {
-      file.bytes = hub->SizeOf(one);
+      file.bytes = hub->InfoOf(one).bytes;
+      file.sample = hub->InfoOf(one).hash;
       continue;
     }
     ASSIGN_OR_RETURN(const auto opened, fs->OpenForRead(one));
@@ -138,9 +139,40 @@ absl::StatusOr<ListedSource> ListSource(FileSystem* fs, const NamedText& text,
       ListSplit(fs, hub.get(), text, "validation", [](const std::string&) {});
   if (hub != nullptr) RETURN_IF_ERROR(hub->status());
   if (own.ok() && std::ranges::count(listed.training.files, own->files[0].name,
-                                     &RecipeFile::name) == 0)
-    CutIntoParts(scale, listed.validation.emplace(*std::move(own)));
+                                     &RecipeFile::name) == 0) {
+    CutIntoParts(scale, *own);
+    own->least_bytes = 0;  // Each file is sampled by itself.
+    listed.validation = *std::move(own);
+  }
   return listed;
+}
+
+void NotePoorPieces(const RecipeSource& source, uint64_t block_bytes,
+                    const TextNote& note) {
+  constexpr uint64_t kStreamsToMix = 20;
+  constexpr uint64_t kHugePiece = 4 * kLargePiece;
+  uint64_t total = 0, longest_stream = 0, largest_piece = 0;
+  for (const RecipeFile& file : source.files) {
+    total += file.bytes;
+    largest_piece = std::max(largest_piece, file.bytes / file.parts);
+    if (file.streams && file.parts > 2)
+      longest_stream = std::max(longest_stream, file.bytes);
+  }
+  if (longest_stream * kStreamsToMix > total) {
+    note(source.spec.path +
+         " has large files that can only be read in order, from their start. "
+         "If they are sorted, training sees one topic after another: use "
+         "Parquet or uncompressed "
+         "JSON Lines, or at least ten files for each site");
+  }
+  if (std::max(largest_piece, block_bytes) > kHugePiece) {
+    note(absl::StrCat(source.spec.path, " is read in pieces of up to ",
+                      std::max(largest_piece, block_bytes) / 1'000'000,
+                      " MB, which delay the first step and mix poorly; ",
+                      block_bytes > largest_piece
+                          ? "write it with smaller row groups or batches"
+                          : "name a part of it, such as a sample"));
+  }
 }
 
 absl::StatusOr<std::string> ReadLocalSource(FileSystem* fs,

@@ -32,6 +32,11 @@ absl::StatusOr<ListedSource> ListSource(FileSystem* fs, const NamedText& text,
 // Returns the directory that the names of a local source are relative to.
 std::string RootOfSource(const std::string& path, bool directory);
 
+// Warns of pieces that come in order, or are huge. `block_bytes` is the largest
+// row group or batch that is known.
+void NotePoorPieces(const RecipeSource& source, uint64_t block_bytes,
+                    const TextNote& note);
+
 // Implements ReadSource. Returns DATA_LOSS for a file that is missing or has
 // changed, and OUT_OF_RANGE for bytes that are not the source's.
 absl::StatusOr<std::string> ReadLocalSource(FileSystem* fs,

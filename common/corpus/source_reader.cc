@@ -5,45 +5,87 @@
 
 #include "common/base/status_macros.h"
 #include "common/hub/hub_file.h"
+#include "common/hub/hub_listing.h"
 
 namespace diloco {
 namespace {
 
 constexpr size_t kOpenStreams = 16;
-// Each request to the hub pays for a redirect and two handshakes.
+// A CDN answers late, but sends fast.
 constexpr uint64_t kBlocksFromHub = 4;
 
 }  // namespace
 
 SourceReader::SourceReader(const RecipeSource& source, BlockCache* cache,
-                           ReadSource read)
+                           ReadSource read, RetryRead retry)
     : source_(source),
       options_(TextOptionsOf(source.spec)),
       cache_(cache),
-      read_(std::move(read)) {}
+      read_(std::move(read)),
+      retry_(std::move(retry)),
+      location_{source.spec.name, source.hub} {}
+
+void SourceReader::MoveTo(TextLocation location) {
+  MutexLock lock(&mu_);
+  if (location.text == location_.text) location_ = std::move(location);
+}
+
+absl::StatusOr<std::optional<SourceReader::HubFile>> SourceReader::FindOnHub(
+    uint32_t file) {
+  MutexLock lock(&mu_);
+  std::optional<HubName> hub = ParseHubName(location_.hub);
+  if (!hub.has_value()) return std::nullopt;
+  hub->dataset = true;
+  std::string name = source_.files[file].name;
+  if (!StaysInside(name.replace(0, location_.from.size(), location_.to)))
+    return absl::InvalidArgumentError("its location is outside the dataset");
+  return HubFile{*hub, name};
+}
+
+absl::StatusOr<std::string> SourceReader::ReadRange(uint32_t file,
+                                                    uint64_t offset,
+                                                    uint64_t bytes,
+                                                    HubRedirect& redirect) {
+  constexpr uint64_t kSlice = 256 << 10;  // A failure loses no more than this.
+  std::string range;
+  const auto resume = [&]() -> absl::Status {
+    ASSIGN_OR_RETURN(const std::optional<HubFile> hub, FindOnHub(file));
+    if (hub.has_value())
+      return HubGetRange(UrlPathOf(hub->dataset, hub->name), offset, bytes,
+                         redirect, range);
+    while (range.size() < bytes) {
+      ASSIGN_OR_RETURN(const std::string more,
+                       read_(file, offset + range.size(),
+                             std::min(kSlice, bytes - range.size())));
+      range += more;
+    }
+    return absl::OkStatus();
+  };
+  RETURN_IF_ERROR(retry_(source_.spec.name, source_.files[file].name, resume));
+  return range;
+}
 
 absl::StatusOr<NamedFiles::Opener> SourceReader::Fetch(uint32_t index) {
   const RecipeFile& file = source_.files[index];
-  std::optional<HubName> hub = ParseHubName(source_.hub);
-  if (hub.has_value()) hub->dataset = true;
-  if (hub.has_value() && file.parts == 1) {
-    auto borrowed = BorrowHubFile(*hub, file.name);
-    RETURN_IF_ERROR(WithContext(borrowed.status(), file.name));
-    return [copy = std::shared_ptr(*std::move(borrowed))] {
-      return FileSystem::Posix()->OpenForRead(copy->path());
-    };
-  }
-  const auto fetch = [this, hub, index, &file](
-                         uint64_t offset,
-                         uint64_t bytes) -> absl::StatusOr<std::string> {
-    auto range = hub.has_value() ? ReadHubRange(*hub, file.name, offset, bytes)
-                                 : read_(index, offset, bytes);
-    RETURN_IF_ERROR(WithContext(range.status(), file.name));
-    return range;
+  std::shared_ptr<BorrowedFile> copy;
+  const auto borrow = [&]() -> absl::Status {
+    ASSIGN_OR_RETURN(const std::optional<HubFile> hub, FindOnHub(index));
+    if (!hub.has_value()) return absl::OkStatus();
+    ASSIGN_OR_RETURN(copy, BorrowHubFile(hub->dataset, hub->name));
+    return absl::OkStatus();
   };
-  return [this, fetch, &file] {
+  ASSIGN_OR_RETURN(const std::optional<HubFile> hub, FindOnHub(index));
+  if (hub.has_value() && file.parts == 1)
+    RETURN_IF_ERROR(retry_(source_.spec.name, file.name, borrow));
+  if (copy != nullptr)
+    return [copy] { return FileSystem::Posix()->OpenForRead(copy->path()); };
+  const auto fetch = [this, index, redirect = std::make_shared<HubRedirect>()](
+                         uint64_t offset, uint64_t bytes) {
+    return ReadRange(index, offset, bytes, *redirect);
+  };
+  return [this, fetch, &file, ahead = hub.has_value() ? kBlocksFromHub : 1] {
     return cache_->Open(JoinPath(source_.spec.name, file.name), file.bytes,
-                        source_.hub.empty() ? 1 : kBlocksFromHub, fetch);
+                        ahead, fetch);
   };
 }
 
@@ -98,11 +140,13 @@ absl::Status SourceReader::EncodeGroup(const TextPiece& piece,
                                        DocumentEncoder::Take take) {
   const auto files =
       absl::MakeConstSpan(source_.files).subspan(piece.file, piece.files);
+  ASSIGN_OR_RETURN(const std::optional<HubFile> hub, FindOnHub(piece.file));
   std::string all;
-  if (source_.hub.empty()) {
+  if (!hub.has_value()) {
     uint64_t bytes = 0;
     for (const RecipeFile& file : files) bytes += file.bytes;
-    ASSIGN_OR_RETURN(all, read_(piece.file, 0, bytes));
+    HubRedirect none;
+    ASSIGN_OR_RETURN(all, ReadRange(piece.file, 0, bytes, none));
   }
   absl::string_view rest = all;
   absl::StatusOr<bool> more = true;
@@ -110,7 +154,7 @@ absl::Status SourceReader::EncodeGroup(const TextPiece& piece,
     return more = take(document);
   };
   for (uint32_t i = 0; i < files.size() && more.value_or(false); ++i) {
-    if (!source_.hub.empty()) {
+    if (hub.has_value()) {
       RETURN_IF_ERROR(EncodePart(piece.file + i, 0, encoder, pass));
       continue;
     }

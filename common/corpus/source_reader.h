@@ -10,10 +10,13 @@
 #include <optional>
 #include <string>
 
+#include "common/base/status_macros.h"
 #include "common/corpus/block_cache.h"
 #include "common/corpus/named_files.h"
 #include "common/corpus/recipe.h"
 #include "common/corpus/run_tokenizer.h"
+#include "common/hub/hub_name.h"
+#include "common/hub/hub_request.h"
 
 namespace diloco {
 
@@ -22,11 +25,25 @@ namespace diloco {
 using ReadSource = std::function<absl::StatusOr<std::string>(
     uint32_t file, uint64_t offset, uint64_t bytes)>;
 
+// Calls `attempt` on a file of the named text until it succeeds or is given up.
+// Each call continues at the byte where the last one failed. The result names
+// the file.
+using RetryRead =
+    std::function<absl::Status(const std::string& text, const std::string& file,
+                               absl::FunctionRef<absl::Status()> attempt)>;
+
 // This class is thread-safe.
 class SourceReader {
  public:
   // `source` and `cache` must outlive this object.
-  SourceReader(const RecipeSource& source, BlockCache* cache, ReadSource read);
+  SourceReader(
+      const RecipeSource& source, BlockCache* cache, ReadSource read,
+      RetryRead retry = [](const auto&, const auto& file, auto attempt) {
+        return WithContext(attempt(), file);
+      });
+
+  // Open files continue at the new location too.
+  void MoveTo(TextLocation location);
 
   // Passes the piece's documents to `take`, until that returns false. Errors
   // name the file.
@@ -43,6 +60,15 @@ class SourceReader {
     DocumentReader reader;
   };
 
+  struct HubFile {
+    HubName dataset;
+    std::string name;
+  };
+
+  // Returns nullopt if the file comes from `read_`.
+  absl::StatusOr<std::optional<HubFile>> FindOnHub(uint32_t file);
+  absl::StatusOr<std::string> ReadRange(uint32_t file, uint64_t offset,
+                                        uint64_t bytes, HubRedirect& redirect);
   // A small file on the hub is downloaded whole, which verifies its checksum.
   absl::StatusOr<NamedFiles::Opener> Fetch(uint32_t index);
   absl::StatusOr<DocumentReader> OpenPart(uint32_t file, uint32_t part);
@@ -55,7 +81,9 @@ class SourceReader {
   const TextOptions options_;
   BlockCache* const cache_;
   const ReadSource read_;
+  const RetryRead retry_;
   Mutex mu_;
+  TextLocation location_ ABSL_GUARDED_BY(mu_);
   std::list<Stream> streams_ ABSL_GUARDED_BY(mu_);  // The oldest comes first.
 };
 

@@ -1,9 +1,11 @@
 #include "common/corpus/validation.h"
 
 #include <algorithm>
+#include <map>
 #include <utility>
 
 #include "common/base/status_macros.h"
+#include "common/text/file_kinds.h"
 
 namespace diloco {
 namespace {
@@ -13,60 +15,113 @@ constexpr uint64_t kFewestSequences = 8;
 constexpr uint64_t kDocumentsForOne =
     20;  // At most one of so many is held out.
 constexpr uint64_t kTokensToLookAt = 16 << 10;
+// With fewer pieces, their beginnings do not represent the text, so the sample
+// reads on, up to kTextToSpreadOver in all.
+constexpr size_t kPiecesToSpreadOver = 16;
+constexpr uint64_t kTextToSpreadOver = 16 << 20;
 
+// Moves the pieces to sample to the front, and returns their number.
+size_t ChoosePieces(const RecipeSource& source, const SampleRequest& request,
+                    std::vector<TextPiece>& pieces) {
+  const auto later = std::stable_partition(
+      pieces.begin(), pieces.end(), [&](const TextPiece& piece) {
+        return piece.part == 0 || !source.files[piece.file].streams;
+      });
+  if (request.tokens == 0) return 1;
+  const bool local = source.hub.empty();
+  // The hub's small files come whole. Of very many, the sample takes only the
+  // three that the first worker needs too.
+  if (!local && !request.own_split &&
+      source.files.size() > kMostSampledPieces &&
+      source.files[pieces[0].file].parts == 1)
+    return std::min<size_t>(3, pieces.size());
+  const size_t wanted = (local ? 2 : 1) * kPiecesToSpreadOver;
+  const size_t starts = later - pieces.begin();
+  if (starts >= wanted) return wanted;
+  // A later part of a stream costs all the bytes before it.
+  const uint64_t reach = (local ? 512 << 20 : 32 << 20) / starts;
+  const size_t each = (wanted + starts - 1) / starts;
+  return std::stable_partition(
+             later, pieces.end(),
+             [&](const TextPiece& piece) {
+               const RecipeFile& file = source.files[piece.file];
+               const uint64_t parts = std::min<uint64_t>(
+                   file.parts, reach * file.parts / file.bytes);
+               return piece.part < parts &&
+                      piece.part % ((parts + each - 1) / each) == 0;
+             }) -
+         pieces.begin();
+}
+
+// Collects documents that could be held out, and then takes a random choice of
+// them, with the same number of tokens from each piece.
 class Sampler {
  public:
   Sampler(const RecipeSource& source, uint64_t seq_len, uint64_t stride)
       : seq_len_(seq_len), stride_(stride) {
-    for (const RecipeFile& file : source.files)
+    for (const RecipeFile& file : source.files) {
       source_bytes_ += TextBytesOf(source, file);
+      if (source.hub.empty()) sample_.traits.AddFile(file.name, file.bytes);
+    }
   }
 
-  uint64_t tokens() const { return tokens_; }
+  uint64_t offered() const { return offered_; }
   SourceSample& sample() { return sample_; }
 
-  // Holds out documents until they have `until` tokens.
-  void Take(const EncodedDocument& document, uint64_t until) {
-    if (documents_ == 0)
-      sample_.begins_with_marker = !document.marker_warning.empty();
-    with_separator_ += document.has_separator_inside ? 1 : 0;
-    sample_.has_records |= document.form == DocumentForm::kJsonLines ||
-                           document.form == DocumentForm::kTable;
+  // `scale` converts the bytes of the document's file to those of TextBytesOf.
+  void Take(size_t piece, const EncodedDocument& document, double scale) {
+    sample_.traits.AddDocument(document);
     sample_.read_tokens += document.ids.size();
-    sample_.read_bytes += document.text_bytes;
+    sample_.block_bytes =
+        std::max(sample_.block_bytes, document.stored.block_bytes);
+    read_bytes_ += scale * document.stored.bytes;
     const uint64_t fingerprint = document.fingerprint();
     const bool is_new = ++copies_[fingerprint] == 1;
     due_ |= documents_++ % stride_ == 1 % stride_;
     const bool dispensable =
         stride_ == 1 || 5 * document.text_bytes <= source_bytes_;
-    if (!due_ || !is_new || !dispensable || tokens_ >= until) return;
+    if (!due_ || !is_new || !dispensable) return;
     due_ = false;
-    const std::vector<int32_t> ids =
-        Excerpt(document.ids, until - tokens_, fingerprint);
-    tokens_ += ids.size();
-    chosen_.push_back({fingerprint, ids,
-                       static_cast<double>(document.text_bytes * ids.size()) /
-                           static_cast<double>(document.ids.size())});
+    offered_ += document.ids.size();
+    candidates_[piece][fingerprint] = {document.ids, document.text_bytes};
   }
 
-  SourceSample Finish() {
-    for (const Chosen& one : chosen_) {
-      // Holding out a document removes all its copies from the training text.
-      if (stride_ > 1 && copies_[one.fingerprint] > 1) continue;
-      sample_.ids.insert(sample_.ids.end(), one.ids.begin(), one.ids.end());
-      sample_.fingerprints.push_back(one.fingerprint);
-      sample_.text_bytes += one.text_bytes;
+  SourceSample Finish(uint64_t tokens) {
+    size_t done = 0;
+    for (auto& [piece, candidates] : candidates_) {
+      const uint64_t share = tokens * ++done / candidates_.size();
+      HoldOut(candidates, share == tokens ? share : share - share % seq_len_);
     }
-    sample_.has_separators_inside = 2 * with_separator_ > documents_;
+    // Small pieces may have left some of their share.
+    for (auto& [piece, candidates] : candidates_) HoldOut(candidates, tokens);
+    if (sample_.read_all) read_bytes_ = static_cast<double>(source_bytes_);
+    sample_.tokens_per_byte =
+        std::min(kMostTokensPerByte, static_cast<double>(sample_.read_tokens) /
+                                         std::max(1.0, read_bytes_));
     return std::move(sample_);
   }
 
  private:
-  struct Chosen {
-    uint64_t fingerprint;
+  struct Candidate {
     std::vector<int32_t> ids;
-    double text_bytes;
+    uint64_t text_bytes = 0;
   };
+  using Candidates = std::map<uint64_t, Candidate>;  // By fingerprint.
+
+  void HoldOut(Candidates& candidates, uint64_t until) {
+    for (; !candidates.empty() && sample_.ids.size() < until;
+         candidates.erase(candidates.begin())) {
+      const auto& [fingerprint, whole] = *candidates.begin();
+      // Holding out a document removes all its copies from the training text.
+      if (stride_ > 1 && copies_[fingerprint] > 1) continue;
+      const std::vector<int32_t> ids =
+          Excerpt(whole.ids, until - sample_.ids.size(), fingerprint);
+      sample_.ids.insert(sample_.ids.end(), ids.begin(), ids.end());
+      sample_.fingerprints.push_back(fingerprint);
+      sample_.text_bytes += static_cast<double>(whole.text_bytes * ids.size()) /
+                            static_cast<double>(whole.ids.size());
+    }
+  }
 
   // The beginning of a long document is not typical of it, so that only
   // completes the open sequence. The rest begins at a random place and wraps
@@ -75,7 +130,7 @@ class Sampler {
                                uint64_t random) const {
     if (ids.size() <= most) return ids;
     const auto rest = absl::MakeSpan(ids).subspan(
-        std::min(most, (seq_len_ - tokens_ % seq_len_) % seq_len_));
+        std::min(most, (seq_len_ - sample_.ids.size() % seq_len_) % seq_len_));
     std::rotate(rest.begin(), rest.begin() + random % rest.size(), rest.end());
     ids.resize(most);
     return ids;
@@ -85,23 +140,22 @@ class Sampler {
   const uint64_t stride_;
   uint64_t source_bytes_ = 0;
   uint64_t documents_ = 0;
-  uint64_t with_separator_ = 0;
-  uint64_t tokens_ = 0;
+  double read_bytes_ = 0;
+  uint64_t offered_ = 0;  // The tokens of all candidates.
   bool due_ = false;
   std::map<uint64_t, uint64_t> copies_;
-  std::vector<Chosen> chosen_;
+  std::map<size_t, Candidates> candidates_;  // By piece.
   SourceSample sample_;
 };
 
 }  // namespace
 
 absl::StatusOr<SourceSample> SampleSource(const RecipeSource& source,
-                                          const std::vector<TextPiece>& pieces,
+                                          std::vector<TextPiece> pieces,
                                           SourceReader& reader,
                                           DocumentEncoder& encoder,
                                           const SampleRequest& request) {
-  const size_t planned = std::min(request.pieces, pieces.size());
-  if (planned == 0) return SourceSample();
+  const size_t planned = ChoosePieces(source, request, pieces);
   Sampler sampler(source, request.seq_len,
                   request.own_split
                       ? 1
@@ -111,26 +165,35 @@ absl::StatusOr<SourceSample> SampleSource(const RecipeSource& source,
   SourceSample& sample = sampler.sample();
   const uint64_t least =
       std::min(request.tokens, kFewestSequences * request.seq_len);
+  const uint64_t spread =
+      request.tokens > 0 && pieces.size() < kPiecesToSpreadOver
+          ? kTextToSpreadOver / planned
+          : 0;
   for (size_t i = 0; i < pieces.size(); ++i) {
-    const bool enough = sampler.tokens() >= least && sample.read_tokens > 0;
+    const bool enough = sampler.offered() >= least && sample.read_tokens > 0;
     if (i == kMostSampledPieces || (i >= planned && enough)) {
       sample.read_all = false;
       break;
     }
-    const uint64_t share = request.tokens * std::min(i + 1, planned) / planned;
-    const uint64_t until =
-        share == request.tokens ? share : share - share % request.seq_len;
+    const uint64_t offered =
+        std::max(sampler.offered() + request.tokens / planned,
+                 request.tokens * std::min(i + 1, planned) / planned);
+    const uint64_t looked_at = sample.read_tokens + kTokensToLookAt;
+    const bool parquet =
+        KindOfFile(source.files[pieces[i].file].name) == FileKind::kParquet;
+    uint64_t bytes = 0;
     RETURN_IF_ERROR(reader.Encode(
         pieces[i], encoder,
         [&](const EncodedDocument& document) -> absl::StatusOr<bool> {
-          sampler.Take(document, until);
-          const bool more =
-              sampler.tokens() < until || sample.read_tokens < kTokensToLookAt;
+          sampler.Take(i, document, parquet ? kTextInParquet : 1);
+          bytes += std::max(document.text_bytes, document.ids.size());
+          const bool more = sampler.offered() < offered ||
+                            sample.read_tokens < looked_at || bytes < spread;
           sample.read_all &= more;
           return more;
         }));
   }
-  return sampler.Finish();
+  return sampler.Finish(request.tokens);
 }
 
 }  // namespace diloco

@@ -2,10 +2,10 @@
 #ifndef COMMON_CORPUS_VALIDATION_H_
 #define COMMON_CORPUS_VALIDATION_H_
 
-#include <map>
 #include <vector>
 
 #include "common/corpus/source_reader.h"
+#include "common/corpus/text_defaults.h"
 
 namespace diloco {
 
@@ -13,7 +13,6 @@ struct SampleRequest {
   uint64_t tokens =
       0;  // For validation. With 0, a few documents are only read.
   uint32_t seq_len = 0;
-  size_t pieces = 1;       // More are read only if these hold next to nothing.
   bool own_split = false;  // No document is needed for training.
 };
 
@@ -24,16 +23,15 @@ struct SourceSample {
   double text_bytes = 0;
   // These cover every document that was read.
   uint64_t read_tokens = 0;
-  uint64_t read_bytes = 0;
+  double tokens_per_byte = 0;  // As in RecipeSource.
+  double block_bytes = 0;      // The largest row group or batch.
   bool read_all = true;
-  bool has_records = false;
-  bool begins_with_marker = false;
-  bool has_separators_inside = false;
+  TextTraits traits;
 };
 
 // `pieces` are those of `source`, in the run's order.
 absl::StatusOr<SourceSample> SampleSource(const RecipeSource& source,
-                                          const std::vector<TextPiece>& pieces,
+                                          std::vector<TextPiece> pieces,
                                           SourceReader& reader,
                                           DocumentEncoder& encoder,
                                           const SampleRequest& request);

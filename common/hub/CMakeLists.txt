@@ -2,4 +2,4 @@
 find_package(CURL 7.83 REQUIRED)
 diloco_library(common_hub
   PUBLIC common_base common_io
-  PRIVATE common_config common_model CURL::libcurl OpenSSL::Crypto nlohmann_json::nlohmann_json)
+  PRIVATE common_config common_model common_security CURL::libcurl OpenSSL::Crypto nlohmann_json::nlohmann_json)

@@ -35,25 +35,25 @@ LastDownload& TheLastDownload() {
 
 class ListedDataset final : public DatasetView {
  public:
-  ListedDataset(const DatasetUrl& pinned, const HubFileSizes& files) {
+  ListedDataset(const DatasetUrl& pinned, const HubFileInfos& files) {
     const std::string root =
         absl::StrCat(kDatasetScheme, pinned.name.ToString());
     url_ = JoinPath(root, pinned.path);
     directories_[root];
-    for (const auto& [file, bytes] : files) {
+    for (const auto& [file, info] : files) {
       std::string path = root;
       for (const absl::string_view name : absl::StrSplit(file, '/')) {
         directories_[path].emplace(name);
         path = JoinPath(path, name);
       }
-      files_[path] = bytes;
+      files_[path] = info;
     }
   }
 
   std::string url() const override { return url_; }
   absl::Status status() const override { return status_; }
-  uint64_t SizeOf(const std::string& path) const override {
-    return files_.contains(path) ? files_.at(path) : 0;
+  HubFileInfo InfoOf(const std::string& path) const override {
+    return files_.contains(path) ? files_.at(path) : HubFileInfo();
   }
 
   absl::StatusOr<std::unique_ptr<ReadableFile>> OpenForRead(
@@ -81,7 +81,7 @@ class ListedDataset final : public DatasetView {
  private:
   std::string url_;
   absl::Status status_;
-  HubFileSizes files_;
+  HubFileInfos files_;
   std::map<std::string, std::set<std::string>> directories_;
 };
 

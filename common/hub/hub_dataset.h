@@ -12,7 +12,7 @@
 #include <string>
 
 #include "absl/status/statusor.h"
-#include "common/hub/hub_name.h"
+#include "common/hub/hub_listing.h"
 #include "common/io/read_only_file_system.h"
 
 namespace diloco {
@@ -40,8 +40,7 @@ class DatasetView : public ReadOnlyFileSystem {
   // Returns the error of the first failed download. A caller that treats an
   // unreadable file as missing must check this afterwards.
   virtual absl::Status status() const = 0;
-  // Returns 0 if the listing has no size.
-  virtual uint64_t SizeOf(const std::string& path) const = 0;
+  virtual HubFileInfo InfoOf(const std::string& path) const = 0;
 };
 
 // Fetches the list of all files that `url` can match, and returns a view of

@@ -80,6 +80,13 @@ bool HubIsOffline() {
   return value == "1" || value == "true" || value == "yes" || value == "on";
 }
 
+bool HubHasOwnProxy() {
+  const std::string of_scheme = HubEndpoint().starts_with("http://")
+                                    ? FirstSet({"http_proxy"})
+                                    : FirstSet({"https_proxy", "HTTPS_PROXY"});
+  return !FirstSet({"all_proxy", "ALL_PROXY"}, of_scheme).empty();
+}
+
 long HubTimeoutSeconds() {
   constexpr int kDefault = 30;
   int seconds = 0;

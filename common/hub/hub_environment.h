@@ -12,6 +12,8 @@ std::string HubEndpoint();
 // Returns HF_TOKEN, or else the token that `hf auth login` stored, or else "".
 std::string HubToken();
 bool HubIsOffline();
+// Returns whether a variable such as https_proxy names a proxy for the hub.
+bool HubHasOwnProxy();
 // Returns how long a transfer may stall before it fails.
 long HubTimeoutSeconds();
 // Returns the file of trusted CA certificates, or "" for libcurl's default.

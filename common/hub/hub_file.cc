@@ -31,11 +31,6 @@ struct Blob {
   uint64_t bytes = 0;  // 0 if the server does not say.
 };
 
-std::string UrlPathOf(const HubName& name, const std::string& file) {
-  return absl::StrCat(name.dataset ? "/datasets/" : "/", name.repo, "/resolve/",
-                      name.revision, "/", HubEscape(file));
-}
-
 absl::StatusOr<Blob> Describe(const HubName& name, const std::string& file) {
   Blob blob;
   blob.url_path = UrlPathOf(name, file);
@@ -56,8 +51,7 @@ absl::StatusOr<Blob> Describe(const HubName& name, const std::string& file) {
   return blob;
 }
 
-// The hub names a large file by its SHA-256 and a small one by its Git object
-// id. A mirror's ETag may be neither, which leaves only the size to check.
+// A mirror's ETag may be no hash, which leaves only the size to check.
 absl::StatusOr<bool> IsIntact(FileSystem* fs, const std::string& path,
                               const Blob& blob) {
   ASSIGN_OR_RETURN(const auto file, fs->OpenForRead(path));
@@ -66,20 +60,8 @@ absl::StatusOr<bool> IsIntact(FileSystem* fs, const std::string& path,
   if (!git && blob.hash.size() != 64) {
     return blob.bytes == 0 || blob.bytes == size;
   }
-  const std::unique_ptr<EVP_MD_CTX, void (*)(EVP_MD_CTX*)> context(
-      EVP_MD_CTX_new(), EVP_MD_CTX_free);
-  EVP_DigestInit(context.get(), git ? EVP_sha1() : EVP_sha256());
-  std::string bytes = git ? absl::StrCat("blob ", size) + '\0' : "";
-  EVP_DigestUpdate(context.get(), bytes.data(), bytes.size());
-  for (uint64_t at = 0; at < size; at += bytes.size()) {
-    bytes.resize(std::min(kHashBytes, size - at));
-    RETURN_IF_ERROR(file->ReadAt(at, absl::MakeSpan(bytes)));
-    EVP_DigestUpdate(context.get(), bytes.data(), bytes.size());
-  }
-  std::string digest(blob.hash.size() / 2, '\0');
-  EVP_DigestFinal(context.get(),
-                  reinterpret_cast<unsigned char*>(digest.data()), nullptr);
-  return absl::BytesToHexString(digest) == blob.hash;
+  ASSIGN_OR_RETURN(const std::string hash, HubHashOf(*file, git));
+  return hash == blob.hash;
 }
 
 // The same lock file as huggingface_hub's.
@@ -208,10 +190,27 @@ absl::StatusOr<std::unique_ptr<BorrowedFile>> BorrowHubFile(
   return borrowed;
 }
 
-absl::StatusOr<std::string> ReadHubRange(const HubName& name,
-                                         const std::string& file,
-                                         uint64_t offset, uint64_t bytes) {
-  return HubGetRange(UrlPathOf(name, file), offset, bytes);
+std::string UrlPathOf(const HubName& name, const std::string& file) {
+  return absl::StrCat(name.dataset ? "/datasets/" : "/", name.repo, "/resolve/",
+                      name.revision, "/", HubEscape(file));
+}
+
+absl::StatusOr<std::string> HubHashOf(const ReadableFile& file, bool git) {
+  ASSIGN_OR_RETURN(const uint64_t size, file.Size());
+  const std::unique_ptr<EVP_MD_CTX, void (*)(EVP_MD_CTX*)> context(
+      EVP_MD_CTX_new(), EVP_MD_CTX_free);
+  EVP_DigestInit(context.get(), git ? EVP_sha1() : EVP_sha256());
+  std::string bytes = git ? absl::StrCat("blob ", size) + '\0' : "";
+  EVP_DigestUpdate(context.get(), bytes.data(), bytes.size());
+  for (uint64_t at = 0; at < size; at += bytes.size()) {
+    bytes.resize(std::min(kHashBytes, size - at));
+    RETURN_IF_ERROR(file.ReadAt(at, absl::MakeSpan(bytes)));
+    EVP_DigestUpdate(context.get(), bytes.data(), bytes.size());
+  }
+  std::string digest(EVP_MD_CTX_size(context.get()), '\0');
+  EVP_DigestFinal(context.get(),
+                  reinterpret_cast<unsigned char*>(digest.data()), nullptr);
+  return absl::BytesToHexString(digest);
 }
 
 }  // namespace diloco

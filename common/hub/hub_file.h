@@ -44,10 +44,12 @@ class BorrowedFile {
 absl::StatusOr<std::unique_ptr<BorrowedFile>> BorrowHubFile(
     const HubName& name, const std::string& file);
 
-// Reads a part of `file`, which bypasses the cache and has no checksum.
-absl::StatusOr<std::string> ReadHubRange(const HubName& name,
-                                         const std::string& file,
-                                         uint64_t offset, uint64_t bytes);
+// Returns the path of `file` for hub_request.h.
+std::string UrlPathOf(const HubName& name, const std::string& file);
+
+// The hub names a large file by its SHA-256, and a small one by its Git object
+// id. Returns either in hexadecimal digits.
+absl::StatusOr<std::string> HubHashOf(const ReadableFile& file, bool git);
 
 }  // namespace diloco
 

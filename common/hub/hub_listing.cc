@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
+#include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_replace.h"
 #include "absl/strings/str_split.h"
@@ -36,6 +37,13 @@ absl::StatusOr<std::string> NextQuery(const std::string& links) {
 
 }  // namespace
 
+uint64_t ShortHubHash(const std::string& hex) {
+  uint64_t bits = 0;
+  if (!absl::SimpleHexAtoi(hex.substr(0, 16), &bits)) return 0;
+  if (IsCommitHash(hex)) return bits | 1;
+  return hex.size() == 64 ? bits & ~uint64_t{1} : 0;
+}
+
 bool StaysInside(const std::string& path) {
   const std::vector<absl::string_view> parts = absl::StrSplit(path, '/');
   return std::ranges::none_of(parts, [](absl::string_view part) {
@@ -68,7 +76,12 @@ absl::StatusOr<HubTreePage> ParseTreeReply(const std::string& body,
       if (entry.at("type") != "file") continue;
       const auto path = entry.at("path").get<std::string>();
       if (!StaysInside(path)) return NotAListing();
-      page.files[path] = entry.value("size", uint64_t{0});
+      const auto& hashed = entry.contains("lfs") && entry["lfs"].is_object()
+                               ? entry["lfs"]
+                               : entry;
+      const bool has_hash = hashed.contains("oid") && hashed["oid"].is_string();
+      page.files[path] = {entry.value("size", uint64_t{0}),
+                          has_hash ? ShortHubHash(hashed["oid"]) : 0};
     }
   } catch (const nlohmann::json::exception&) {
     return NotAListing();
@@ -84,11 +97,11 @@ absl::StatusOr<HubListing> ListRevision(const HubName& name,
   return ParseRevisionReply(page.body);
 }
 
-absl::StatusOr<HubFileSizes> ListTree(const HubName& pinned,
+absl::StatusOr<HubFileInfos> ListTree(const HubName& pinned,
                                       const std::string& directory) {
   const std::string path =
       JoinPath(ApiPath(pinned, "tree"), HubEscape(directory));
-  HubFileSizes files;
+  HubFileInfos files;
   std::set<std::string> asked;
   for (std::string query = "?recursive=true"; !query.empty();) {
     if (!asked.insert(query).second) return NotAListing();

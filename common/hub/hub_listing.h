@@ -20,8 +20,16 @@ struct HubListing {
 absl::StatusOr<HubListing> ListRevision(const HubName& name,
                                         HubPatience patience);
 
-// Maps a file's path to its bytes, or to 0 if the hub does not say.
-using HubFileSizes = std::map<std::string, uint64_t>;
+// Each field is 0 if the hub does not say.
+struct HubFileInfo {
+  uint64_t bytes = 0;
+  uint64_t hash = 0;  // By ShortHubHash.
+};
+using HubFileInfos = std::map<std::string, HubFileInfo>;
+
+// Returns the first 63 bits of a file's hash, and then a bit that is set for a
+// Git object id. Returns 0 for anything but such an id or a SHA-256.
+uint64_t ShortHubHash(const std::string& hex);
 
 // Returns whether a relative path cannot lead out of its directory.
 bool StaysInside(const std::string& path);
@@ -29,7 +37,7 @@ bool StaysInside(const std::string& path);
 // Returns the paths of all files below `directory`, which is empty for the
 // root. Unlike HubListing::files, this is complete for a repository of any
 // size.
-absl::StatusOr<HubFileSizes> ListTree(const HubName& pinned,
+absl::StatusOr<HubFileInfos> ListTree(const HubName& pinned,
                                       const std::string& directory);
 
 // The functions above read the hub's replies with these two, which send no
@@ -37,7 +45,7 @@ absl::StatusOr<HubFileSizes> ListTree(const HubName& pinned,
 absl::StatusOr<HubListing> ParseRevisionReply(const std::string& body);
 
 struct HubTreePage {
-  HubFileSizes files;
+  HubFileInfos files;
   std::string next_query;  // It is empty on the last page.
 };
 

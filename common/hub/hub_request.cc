@@ -18,10 +18,11 @@
 #include "common/base/logging.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
-#include "common/base/utf8.h"
 #include "common/base/version.h"
 #include "common/hub/curl_trust.h"
 #include "common/hub/hub_environment.h"
+#include "common/hub/hub_failure.h"
+#include "common/security/http_proxy.h"
 
 namespace diloco {
 namespace {
@@ -46,68 +47,21 @@ bool IsInterrupted() {
   return ShutdownRequested() || (interrupt_flag != nullptr && *interrupt_flag);
 }
 
-// UNAVAILABLE is worth a retry. `kind` is "model" or "dataset".
-absl::Status StatusOfReply(long code, const std::string& reason,
-                           absl::string_view kind) {
-  if (code == kHttpOk || code == kHttpPartial) return absl::OkStatus();
-  const std::string access =
-      HubToken().empty() ? "set HF_TOKEN"
-                         : "check that your token (HF_TOKEN) has access";
-  if (reason == "GatedRepo") {
-    return absl::InvalidArgumentError(absl::StrCat(
-        "the ", kind, " is gated; accept its terms on its hub page and ",
-        access));
-  }
-  if (reason == "RevisionNotFound") {
-    return absl::InvalidArgumentError(
-        absl::StrCat("the ", kind, " has no such revision"));
-  }
-  if (reason == "EntryNotFound") {
-    return absl::NotFoundError(absl::StrCat("the ", kind, " has no such file"));
-  }
-  if (code == 401 || code == 403 || code == 404) {
-    return absl::InvalidArgumentError(absl::StrCat(
-        "not found on disk or on the hub (HTTP ", code,
-        "); check the name, or for a private ", kind, " ", access));
-  }
-  std::string answer = absl::StrCat("the hub answered with HTTP ", code);
-  if (code == kHttpTooManyRequests) {
-    answer += HubToken().empty()
-                  ? " (too many requests; set HF_TOKEN for a higher limit)"
-                  : " (too many requests)";
-  }
-  return code == 408 || code == kHttpTooManyRequests || code >= 500
-             ? absl::UnavailableError(answer)
-             : absl::FailedPreconditionError(answer);
+// The handle keeps its connections open for the thread's next request.
+CURL* HandleOfThread() {
+  thread_local const std::unique_ptr<CURL, void (*)(CURL*)> curl(
+      curl_easy_init(), curl_easy_cleanup);
+  DILOCO_CHECK(curl != nullptr);
+  return curl.get();
 }
 
-absl::Status StatusOfFailure(CURLcode result, absl::string_view detail) {
-  const std::string failed =
-      absl::StrCat("the connection to the hub failed: ", Printable(detail));
-  switch (result) {
-    case CURLE_ABORTED_BY_CALLBACK:
-      return absl::CancelledError("the download was interrupted");
-    case CURLE_PEER_FAILED_VERIFICATION:
-    case CURLE_SSL_CACERT_BADFILE:
-      return absl::FailedPreconditionError(
-          failed + "; name the certificates to trust in SSL_CERT_FILE");
-    case CURLE_URL_MALFORMAT:
-    case CURLE_UNSUPPORTED_PROTOCOL:
-      return absl::FailedPreconditionError(failed + "; check HF_ENDPOINT");
-    default:
-      return absl::UnavailableError(failed);
-  }
-}
-
+// A thread has one request at a time.
 class Request {
  public:
-  explicit Request(const std::string& path)
-      : kind_(path.starts_with("/datasets/") ||
-                      path.starts_with("/api/datasets/")
-                  ? "dataset"
-                  : "model") {
-    DILOCO_CHECK(curl_ != nullptr);
-    Set(CURLOPT_URL, (HubEndpoint() + path).c_str());
+  explicit Request(const std::string& url) {
+    Set(CURLOPT_URL, url.c_str());
+    reply_.dataset = url.starts_with(HubEndpoint() + "/datasets/") ||
+                     url.starts_with(HubEndpoint() + "/api/datasets/");
     Set(CURLOPT_DEFAULT_PROTOCOL, "https");
     Set(CURLOPT_USERAGENT, absl::StrCat("diloco/", BuildVersion()).c_str());
     Set(CURLOPT_FOLLOWLOCATION, 1L);
@@ -122,7 +76,8 @@ class Request {
     Set(CURLOPT_XFERINFOFUNCTION, &OnTick);
     Set(CURLOPT_NOPROGRESS, 0L);
     TrustAuthorities(curl_.get(), HubCaBundle());
-    if (const std::string token = HubToken(); !token.empty()) {
+    if (const std::string token = HubToken();
+        !token.empty() && url.starts_with(HubEndpoint() + "/")) {
       Set(CURLOPT_HTTPAUTH, CURLAUTH_BEARER);
       Set(CURLOPT_XOAUTH2_BEARER, token.c_str());
     }
@@ -147,9 +102,16 @@ class Request {
   }
 
   const HubHeaders& headers() const { return headers_; }
+  // The URL after any redirects.
+  std::string LastUrl() const {
+    const char* url = nullptr;
+    curl_easy_getinfo(curl_.get(), CURLINFO_EFFECTIVE_URL, &url);
+    return url == nullptr ? "" : url;
+  }
   // Whether a whole response arrived, with any status.
-  bool answered() const { return answered_; }
+  bool answered() const { return reply_.code != 0; }
 
+ private:
   // By Retry-After, or by the t of `RateLimit: "api";r=0;t=55`.
   absl::Duration WaitAskedFor() {
     curl_off_t seconds = 0;
@@ -167,28 +129,51 @@ class Request {
     return absl::Seconds(seconds);
   }
 
- private:
   template <typename Value>
   void Set(CURLoption option, Value value) {
     curl_easy_setopt(curl_.get(), option, value);
   }
 
-  long Code() const {
+  long Code(CURLINFO which = CURLINFO_RESPONSE_CODE) const {
     long code = 0;
-    curl_easy_getinfo(curl_.get(), CURLINFO_RESPONSE_CODE, &code);
+    curl_easy_getinfo(curl_.get(), which, &code);
     return code;
   }
 
+  // libcurl itself follows https_proxy and no_proxy.
+  absl::Status ChooseProxy() {
+    if (HubHasOwnProxy()) return absl::OkStatus();
+    const auto chosen = ProxyInUseOrDefault();
+    RETURN_IF_ERROR(WithContext(chosen.status(), kProxyVariable));
+    const std::optional<HttpProxy>& proxy = *chosen;
+    if (!proxy.has_value()) return absl::OkStatus();
+    Set(CURLOPT_PROXY, proxy->address.c_str());
+    Set(CURLOPT_HTTPPROXYTUNNEL, 1L);
+    if (proxy->authorization.empty()) return absl::OkStatus();
+    proxy_login_.reset(curl_slist_append(
+        nullptr,
+        absl::StrCat(kProxyAuthorization, ": ", proxy->authorization).c_str()));
+    Set(CURLOPT_PROXYHEADER, proxy_login_.get());
+    return absl::OkStatus();
+  }
+
   absl::Status Perform() {
+    RETURN_IF_ERROR(ChooseProxy());
     const CURLcode result = curl_easy_perform(curl_.get());
     if (!written_.ok()) return written_;
     if (result != CURLE_OK) {
-      return StatusOfFailure(result, error_[0] != '\0'
-                                         ? error_.data()
-                                         : curl_easy_strerror(result));
+      return StatusOfHubConnection(
+          result, Code(CURLINFO_HTTP_CONNECTCODE),
+          /*connected=*/Code() >= kHttpOk && !headers_.contains("location"),
+          error_[0] != '\0' ? error_.data() : curl_easy_strerror(result));
     }
-    answered_ = true;
-    return StatusOfReply(Code(), headers_["x-error-code"], kind_);
+    const std::string url = LastUrl();
+    reply_.code = Code();
+    reply_.reason = headers_["x-error-code"];
+    reply_.from_cdn = !absl::StrContains(url, "/resolve/") &&
+                      !absl::StrContains(url, "/api/");
+    reply_.asked_wait = WaitAskedFor();
+    return StatusOfHubReply(reply_);
   }
 
   static int OnTick(void*, curl_off_t, curl_off_t, curl_off_t, curl_off_t) {
@@ -220,16 +205,17 @@ class Request {
     return request.written_.ok() ? size : 0;
   }
 
-  const char* const kind_;
-  bool answered_ = false;
+  HubReply reply_;
   std::array<char, CURL_ERROR_SIZE> error_{};
   HubHeaders headers_;
   HubSink sink_;
   absl::Status written_;
   uint64_t offset_ = 0;
   uint64_t received_ = 0;
-  const std::unique_ptr<CURL, void (*)(CURL*)> curl_{curl_easy_init(),
-                                                     curl_easy_cleanup};
+  std::unique_ptr<curl_slist, void (*)(curl_slist*)> proxy_login_{
+      nullptr, curl_slist_free_all};
+  const std::unique_ptr<CURL, void (*)(CURL*)> curl_{HandleOfThread(),
+                                                     curl_easy_reset};
 };
 
 // Sends a request until it succeeds. `send` advances `have` as data arrives,
@@ -239,17 +225,20 @@ absl::StatusOr<HubHeaders> SendWithRetries(
     absl::FunctionRef<absl::Status(Request&, uint64_t& have)> send,
     uint64_t have = 0) {
   if (HubIsOffline()) {
-    return absl::InvalidArgumentError(absl::StrCat(
-        "not found on disk or in the cache ", HubCacheDir(),
-        ", and offline mode is on; unset HF_HUB_OFFLINE to download it"));
+    return WithHubFailure(
+        absl::InvalidArgumentError(absl::StrCat(
+            "not found on disk or in the cache ", HubCacheDir(),
+            ", and offline mode is on; unset HF_HUB_OFFLINE to download it")),
+        {HubFailure::kRefused});
   }
   absl::Duration waited;
   for (int retries = 0;; ++retries) {
-    Request request(path);
+    Request request(HubEndpoint() + path);
     const uint64_t before = have;
     absl::Status status = send(request, have);
     if (status.ok()) return request.headers();
     if (!absl::IsUnavailable(status)) return status;
+    if (interrupt_flag != nullptr && have == before) return status;
     if (patience == HubPatience::kAskOnce) {
       return absl::DeadlineExceededError(status.message());
     }
@@ -260,7 +249,7 @@ absl::StatusOr<HubHeaders> SendWithRetries(
     const bool answered = request.answered();
     const absl::Duration first = absl::Milliseconds(answered ? 1000 : 500);
     const absl::Duration pause =
-        std::max(request.WaitAskedFor(),
+        std::max(HubFailureOf(status).value_or(HubFailure()).asked_wait,
                  std::min(first * (1 << retries), kLongestBackoff));
     waited += pause;
     if (retries >= (answered ? kRetriesOfReply : kRetriesOfConnection) ||
@@ -337,9 +326,9 @@ absl::Status HubGet(const std::string& path, uint64_t offset, uint64_t size,
   }
 }
 
-absl::StatusOr<std::string> HubGetRange(const std::string& path,
-                                        uint64_t offset, uint64_t bytes) {
-  std::string range;
+absl::Status HubGetRange(const std::string& path, uint64_t offset,
+                         uint64_t bytes, HubRedirect& redirect,
+                         std::string& range) {
   // A server that ignores ranges sends what lies before and after, too.
   const HubSink keep = [&](uint64_t at, absl::string_view more) {
     if (range.size() == bytes) return absl::OutOfRangeError("enough");
@@ -353,13 +342,36 @@ absl::StatusOr<std::string> HubGetRange(const std::string& path,
     have = range.size();
     return have == bytes ? absl::OkStatus() : status;
   };
-  RETURN_IF_ERROR(SendWithRetries(path, HubPatience::kWait, resume).status());
-  if (range.size() == bytes) return range;
+  // As huggingface_hub does, this asks for the address without naming a range.
+  const auto locate = [&](Request& request, uint64_t&) {
+    RETURN_IF_ERROR(request.Head());
+    redirect = {path, request.LastUrl().ends_with(HubEndpoint() + path)
+                          ? ""
+                          : request.LastUrl()};
+    return absl::OkStatus();
+  };
+  if (redirect.path != path || !redirect.url.has_value())
+    RETURN_IF_ERROR(SendWithRetries(path, HubPatience::kWait, locate).status());
+  uint64_t have = range.size();
+  if (const std::string url = redirect.url.value_or(""); !url.empty()) {
+    Request direct(url);
+    if (resume(direct, have).ok() && have == bytes) {
+      redirect.has_worked = true;
+      return absl::OkStatus();
+    }
+    // An address that has worked has expired. Another is of no use.
+    if (direct.answered())
+      redirect = redirect.has_worked ? HubRedirect() : HubRedirect{path, ""};
+  }
+  absl::Status sent =
+      SendWithRetries(path, HubPatience::kWait, resume, have).status();
+  if (!sent.ok()) redirect = {};
+  if (!sent.ok() || range.size() == bytes) return sent;
   return absl::DataLossError("the file is shorter than the hub has listed it");
 }
 
-void InterruptHubCallsOn(const std::atomic<bool>* flag) {
-  interrupt_flag = flag;
+void LeaveHubRetriesToCaller(const std::atomic<bool>* interrupt) {
+  interrupt_flag = interrupt;
 }
 
 bool WaitForHubInterrupt(absl::Duration timeout) {

@@ -1,6 +1,6 @@
 // Sends HTTP requests to the hub. Redirects are followed, and the token is sent
 // only to the endpoint's own scheme, host and port. Rate limits, server errors
-// and broken connections are retried here, and nowhere else.
+// and broken connections are retried here, unless a thread does that itself.
 #ifndef COMMON_HUB_HUB_REQUEST_H_
 #define COMMON_HUB_HUB_REQUEST_H_
 
@@ -8,6 +8,7 @@
 #include <cstdint>
 #include <functional>
 #include <map>
+#include <optional>
 #include <string>
 
 #include "absl/status/statusor.h"
@@ -51,12 +52,22 @@ absl::StatusOr<HubPage> HubGetPage(const std::string& path,
 absl::Status HubGet(const std::string& path, uint64_t offset, uint64_t size,
                     const HubSink& sink);
 
-// Returns exactly these bytes of a file.
-absl::StatusOr<std::string> HubGetRange(const std::string& path,
-                                        uint64_t offset, uint64_t bytes);
+// Remembers where the hub redirects a file. Requests to that address do not
+// count towards the hub's rate limit.
+struct HubRedirect {
+  std::string path;
+  std::optional<std::string> url = {};  // Unknown, or empty if none is usable.
+  bool has_worked = false;
+};
+// Extends `range`, which begins at `offset` of a file, to `bytes` bytes. After
+// a failure, another call continues it.
+absl::Status HubGetRange(const std::string& path, uint64_t offset,
+                         uint64_t bytes, HubRedirect& redirect,
+                         std::string& range);
 
-// From now on, `*flag` interrupts this thread's requests as a stop signal does.
-void InterruptHubCallsOn(const std::atomic<bool>* flag);
+// From now on, this thread's requests return each failure with its HubFailure
+// instead of waiting, and `*interrupt` ends them as a stop signal does.
+void LeaveHubRetriesToCaller(const std::atomic<bool>* interrupt);
 // Waits, and returns true as soon as this thread's requests are interrupted.
 bool WaitForHubInterrupt(absl::Duration timeout);
 

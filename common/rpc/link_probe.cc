@@ -66,11 +66,12 @@ class LinkProber {
     return Send(std::move(request), deadline);
   }
 
-  absl::StatusOr<StoreTrial> AskForStoreTrial() {
+  absl::StatusOr<StoreTrial> AskForStoreTrial(std::string& text_locations) {
     v1::ProbeRequest request;
     request.set_store(true);
     ASSIGN_OR_RETURN(const v1::ProbeReply reply,
                      Send(std::move(request), kControlDeadline));
+    text_locations = reply.text_locations();
     if (!reply.has_store()) return StoreTrial();
     const v1::ProbeReply::StoreTrial& trial = reply.store();
     ASSIGN_OR_RETURN(
@@ -162,7 +163,7 @@ absl::StatusOr<LinkReport> Measure(LinkProber& prober) {
   ASSIGN_OR_RETURN(report.up, prober.Rate(LinkProber::Direction::kUp));
   report.tcp = ReportBusiestConnection();
   ASSIGN_OR_RETURN(report.down, prober.Rate(LinkProber::Direction::kDown));
-  report.store = prober.AskForStoreTrial();
+  report.store = prober.AskForStoreTrial(report.text_locations);
   return report;
 }
 

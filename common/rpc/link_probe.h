@@ -28,6 +28,7 @@ struct LinkReport {
   // It has no URLs without a store, or from a coordinator of an earlier
   // release.
   absl::StatusOr<StoreTrial> store = StoreTrial();
+  std::string text_locations;  // For ParseLocations, or empty.
 };
 
 // Sends for about two seconds or 64 MiB in each direction. If the coordinator

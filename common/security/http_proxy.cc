@@ -26,6 +26,7 @@ constexpr size_t kMaxProxyReplyBytes = 16 << 10;
 struct ProcessProxy {
   Mutex mu;
   std::optional<HttpProxy> proxy ABSL_GUARDED_BY(mu);
+  bool chosen ABSL_GUARDED_BY(mu) = false;
 };
 
 ProcessProxy& TheProxy() {
@@ -133,6 +134,7 @@ absl::Status UseProxy(absl::string_view url) {
   ProcessProxy& process = TheProxy();
   MutexLock lock(&process.mu);
   process.proxy = std::move(parsed);
+  process.chosen = true;
   return absl::OkStatus();
 }
 
@@ -140,6 +142,13 @@ std::optional<HttpProxy> ProxyInUse() {
   ProcessProxy& process = TheProxy();
   MutexLock lock(&process.mu);
   return process.proxy;
+}
+
+absl::StatusOr<std::optional<HttpProxy>> ProxyInUseOrDefault() {
+  ProcessProxy& process = TheProxy();
+  MutexLock lock(&process.mu);
+  if (process.chosen) return process.proxy;
+  return ParseProxy(Env(kProxyVariable));
 }
 
 absl::Status OpenTunnel(int socket, const HttpProxy& proxy,

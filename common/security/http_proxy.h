@@ -37,6 +37,8 @@ std::string WithoutPassword(absl::string_view url);
 // thread-safe.
 absl::Status UseProxy(absl::string_view url);
 std::optional<HttpProxy> ProxyInUse();
+// Returns the same, or the proxy of kProxyVariable if UseProxy was not called.
+absl::StatusOr<std::optional<HttpProxy>> ProxyInUseOrDefault();
 
 // Asks the proxy at the other end of `socket` for a tunnel to HOST:PORT. The
 // proxy resolves the name. Waits as long as the socket's timeouts allow.

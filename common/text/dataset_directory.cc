@@ -115,6 +115,8 @@ Splits SplitsByName(const std::string& dir, const Paths& files,
   return splits;
 }
 
+constexpr ptrdiff_t kMostSupportFiles = 10;  // More are the corpus itself.
+
 class DatasetFinder {
  public:
   DatasetFinder(FileSystem* fs, std::string root, const TextOptions& options,
@@ -200,10 +202,35 @@ class DatasetFinder {
       case Layout::kPrepared:
         return TakeSplit(dir, PreparedSplits(dir));
       case Layout::kRepository:
-        return ReadRepository(dir);
+        return UnlessScripted(dir, true, ReadRepository(dir));
       default:
-        return ReadFolder(dir, /*repository=*/false);
+        return UnlessScripted(dir, dir.starts_with("hf://"),
+                              ReadFolder(dir, /*repository=*/false));
     }
+  }
+
+  // Text files beside a loading script are usually the lists that it reads. In
+  // a plain folder, the script has the folder's name.
+  absl::StatusOr<Paths> UnlessScripted(const std::string& dir, bool repository,
+                                       absl::StatusOr<Paths> files) const {
+    if (!files.ok() || std::ranges::any_of(*files, HasRecords, KindOfFile))
+      return files;
+    Paths scripts = EntriesOf(dir);
+    std::erase_if(scripts, [&](const std::string& path) {
+      return !path.ends_with(repository ? ".py" : "/" + LastPart(dir) + ".py");
+    });
+    if (std::ssize(scripts) > kMostSupportFiles) return files;
+    for (const std::string& path : scripts) {
+      if (!absl::StrContains(ReadFile(fs_, path).value_or(""), "BasedBuilder"))
+        continue;
+      return absl::InvalidArgumentError(absl::StrCat(
+          Printable(path),
+          " is a loading script, which is not run, and the dataset has no "
+          "tables. Use a copy in Parquet or JSON Lines; if its text files are "
+          "the text itself, "
+          "name them with a pattern"));
+    }
+    return files;
   }
 
   void Skip(const Paths& paths, const std::string& reason) {
@@ -525,7 +552,6 @@ class DatasetFinder {
     };
     const bool records = has(FileKind::kCsv);
     const bool one_format = repository || has(FileKind::kArrow);
-    constexpr ptrdiff_t kMostSupportFiles = 10;  // More are the corpus itself.
     if ((records || one_format) &&
         std::ranges::count_if(files, IsSupportFile) <= kMostSupportFiles) {
       SkipIf(files, kNameIt, [](const std::string& path) {

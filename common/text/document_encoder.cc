@@ -110,6 +110,9 @@ EncodedDocument DocumentEncoder::Encode(DocumentRecord record,
   document.form = form;
   document.line = record.line;
   document.null = record.null;
+  document.stored = record.stored;
+  if (record.stored.bytes == 0)
+    document.stored.bytes = static_cast<double>(record.content.size() + 1);
   document.status = options_.token_ids
                         ? CopyIds(std::move(record), form, &document)
                         : EncodeRecord(std::move(record), form, &document);
@@ -121,13 +124,14 @@ absl::Status DocumentEncoder::EncodeRecord(DocumentRecord record,
                                            EncodedDocument* document) const {
   ASSIGN_OR_RETURN(DocumentText text,
                    TextOf(std::move(record), form, options_.field));
+  document->repaired = std::move(text.repaired);
   if (text.text.empty()) return absl::OkStatus();
   if (!separator_.has_value()) text.text.push_back('\n');
   ASSIGN_OR_RETURN(document->ids, tokenizer_.Encode(text.text));
-  if (find_markers_) document->marker_warning = markers_.Warning(text.text);
+  if (find_markers_ || options_.find_all_markers)
+    document->marker_warning = markers_.Warning(text.text);
   Frame(document);
   document->text_bytes = text.text.size();
-  document->repaired = std::move(text.repaired);
   return absl::OkStatus();
 }
 
@@ -180,7 +184,11 @@ absl::StatusOr<bool> DocumentEncoder::Admit(const std::string& path,
     return false;
   }
   if (document.ids.empty()) {
-    blank_.Add(document.null);
+    if (document.repaired.empty()) {
+      blank_.Add(document.null);
+    } else if (++counts_.skipped <= kNotes) {
+      note(document.repaired, "left out");
+    }
     return false;
   }
   if (!document.marker_warning.empty() && find_markers_.exchange(false))

@@ -28,7 +28,8 @@ struct EncodeOptions : TextOptions {
   std::optional<int32_t> separator;
   std::optional<int32_t> bos;        // The id in front of each document.
   std::optional<TokenFormat> dtype;  // Unset: what the tokenizer's size needs.
-  bool skip_bad = false;             // Malformed records are left out.
+  bool find_all_markers = false;  // Otherwise, the search ends with the first.
+  bool skip_bad = false;          // Malformed records are left out.
   // The sorted fingerprints of validation documents, which are left out.
   std::vector<uint64_t> held_out;
   // Receives what the user should know, one call at a time.
@@ -52,6 +53,7 @@ struct EncodedDocument {
   std::string repaired;
   std::string marker_warning;
   uint64_t text_bytes = 0;
+  StoredRow stored;          // For a compressed file, after decompression.
   std::vector<int32_t> ids;  // Empty: the record is blank.
   bool has_separator_inside = false;
 

@@ -193,13 +193,12 @@ absl::StatusOr<std::string> TextOfObject(const DocumentRecord& record,
   ASSIGN_OR_RETURN(const nlohmann::json json, ParseRecord(record, field));
   const nlohmann::json& text = *FindField(json, field);
   if (text.is_string()) return text.get<std::string>();
+  if (text.is_null()) return "";
   if (IsIdList(text)) {
     return absl::InvalidArgumentError(absl::StrCat(field, ": ", kIdsAreNoText));
   }
   std::string advice;
-  if (text.is_null()) {
-    advice = " but null; tokenize --skip-bad skips such records";
-  } else if (text.is_object()) {
+  if (text.is_object()) {
     advice = "; " + FieldAdvice(json);
   } else if (text.is_array() && !text.empty() && text[0].is_object()) {
     advice = absl::StrCat("; ", kConversationAdvice);
@@ -219,7 +218,8 @@ absl::StatusOr<std::vector<int64_t>> IntegersOf(const nlohmann::json& list,
       values.push_back(value.get<int64_t>());
     }
   }
-  if (list.is_array() && values.size() == list.size()) return values;
+  if (list.is_null() || (list.is_array() && values.size() == list.size()))
+    return values;
   return absl::InvalidArgumentError(field + ": not a list of whole numbers");
 }
 
@@ -248,7 +248,9 @@ absl::StatusOr<std::vector<int64_t>> IdsOf(DocumentRecord record,
         ": holds text, not a list of token ids; store ids as lists in Parquet, "
         "Arrow or JSON Lines");
   }
-  if (record.mask.empty()) return std::move(record.ids);
+  if (record.mask.empty() ||
+      (form == DocumentForm::kJsonLines && record.ids.empty()))
+    return std::move(record.ids);
   if (record.mask.size() != record.ids.size()) {
     return absl::InvalidArgumentError(
         absl::StrCat(record.ids.size(), " token ids, but ", kAttentionMask,
@@ -304,6 +306,8 @@ absl::StatusOr<DocumentText> TextOf(DocumentRecord record, DocumentForm form,
                      TextOfObject(record, field.empty() ? "text" : field));
   }
   if (out.text.find('\0') != std::string::npos) {
+    if (form == DocumentForm::kJsonLines || form == DocumentForm::kTable)
+      return DocumentText{"", "a NUL character"};
     return absl::InvalidArgumentError(
         "a NUL character, which no text has: is it the right file?");
   }
@@ -516,6 +520,7 @@ absl::StatusOr<bool> DocumentReader::NextRow(DocumentRecord* record) {
         absl::StrCat("document longer than ", kMaxDocumentBytes, " bytes"));
   }
   record->null = cell.null;
+  record->stored = cell.stored;
   record->content = cell.text;
   record->ids = std::move(cell.ids);
   record->mask = std::move(mask.ids);
@@ -546,6 +551,10 @@ absl::Status DocumentReader::Select(uint64_t begin, uint64_t end,
     const std::optional<uint64_t> row = table_->Select(begin, end);
     streams_ = !row.has_value();
     lines_ = row.value_or(lines_);
+    if (streams_ && !csv_ && begin > 0) {
+      path_ = absl::StrCat(table_->path(), ", from byte ", begin);
+      lines_ = 0;
+    }
     return absl::OkStatus();
   }
   streams_ = form_ == DocumentForm::kFiles ||

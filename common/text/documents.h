@@ -28,6 +28,7 @@ struct DocumentRecord {
   std::vector<int64_t> mask;  // The attention mask of `ids`, if there is one.
   std::string problem;        // Why this row of a table cannot be used.
   bool guessed_json = false;  // Only the content suggests JSON Lines.
+  StoredRow stored = {};
 };
 
 // What lies before a place in a file: of what is packed, as it was unpacked.
@@ -54,7 +55,7 @@ class DocumentReader {
   // file of `size` bytes. Adjacent ranges have each document exactly once. Call
   // it before Next, and again only for a later range of a reader that streams.
   absl::Status Select(uint64_t begin, uint64_t end, uint64_t size);
-  // Returns whether Select has to read everything before its range.
+  // Returns whether the reader can continue with a later range.
   bool streams() const { return streams_; }
   // Behind the last document.
   TextPlace place() const { return {taken_, lines_}; }
@@ -124,7 +125,8 @@ class BlankRecords {
 
 struct DocumentText {
   std::string text;  // UTF-8; may be empty.
-  // What was no text there and is U+FFFD now; empty: nothing.
+  // What was no text there and is U+FFFD now, or has made `text` empty; empty:
+  // nothing.
   std::string repaired;
 };
 

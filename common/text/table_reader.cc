@@ -110,12 +110,14 @@ absl::StatusOr<bool> TableReader::Next(TableCell* cell, TableCell* mask) {
 }
 
 std::optional<uint64_t> TableReader::Select(uint64_t begin, uint64_t end) {
-  if (format_ != TableFormat::kParquet) return std::nullopt;
+  if (format_ == TableFormat::kCsv) return std::nullopt;
   const auto share = [this](uint64_t bytes) {
     return static_cast<double>(bytes) / static_cast<double>(size_);
   };
   if (mask_ != nullptr) mask_->Select(share(begin), share(end));
-  return column_->Select(share(begin), share(end));
+  const int64_t row = column_->Select(share(begin), share(end));
+  if (format_ != TableFormat::kParquet) return std::nullopt;
+  return row;
 }
 
 uint64_t TableReader::position() const {

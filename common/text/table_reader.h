@@ -34,12 +34,14 @@ class TableReader {
       const std::string& path, std::string head,
       std::unique_ptr<TextSource> source, const std::string& column);
 
+  const std::string& path() const { return path_; }
   bool HoldsIds() const { return column_->HoldsIds(); }
   // Returns false at the end. `mask` stays empty unless the column holds ids
   // and the table has an attention mask.
   absl::StatusOr<bool> Next(TableCell* cell, TableCell* mask);
   // Limits a Parquet file to the row groups at about these bytes, and returns
-  // the number of rows before them. Other formats return nullopt.
+  // the number of rows before them. Other formats return nullopt, and may yield
+  // rows outside the range.
   std::optional<uint64_t> Select(uint64_t begin, uint64_t end);
   // Returns an estimate of the bytes read, for progress reports.
   uint64_t position() const;

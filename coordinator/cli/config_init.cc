@@ -13,7 +13,6 @@
 #include "common/hub/hub.h"
 #include "common/model/hf_directory.h"
 #include "common/model/shapes.h"
-#include "common/text/file_kinds.h"
 #include "coordinator/cli/change_settings.h"
 #include "coordinator/cli/example_run.h"
 #include "coordinator/config/config.h"
@@ -146,16 +145,10 @@ class FirstRunFile {
 
   // Returns whether the text needs other options than those that were tried.
   bool AdaptToText(const RunText& text) {
-    const RecipeSource& source = text.recipe.sources[0];
-    const auto is_article = [](const RecipeFile& file) {
-      return file.bytes < 256 << 10 && !HasRecords(KindOfFile(file.name));
-    };
-    whole_files_ = !flags_.Has("documents") && source.hub.empty() &&
-                   !text.has_records && source.files.size() >= 20 &&
-                   10 * std::ranges::count_if(source.files, is_article) >=
-                       9 * std::ssize(source.files);
-    chats_ = text.has_chat_markers;
-    return whole_files_ || chats_;
+    if (text.traits.empty()) return false;
+    const TextSpec& tried = text.recipe.sources[0].spec;
+    reading_ = ChooseReading({tried, ""}, text.traits[0], *tokenizer_);
+    return reading_ != tried;
   }
 
   absl::StatusOr<LoadedRun> Check() const {
@@ -172,22 +165,21 @@ class FirstRunFile {
                    absl::StrCat("    ", key, ": ", QuoteText(flags_.Get(key))));
     }
     if (flags_.Has("skip-bad")) AddSetting(file, "    skip_bad: true");
-    if (whole_files_)
+    if (reading_.documents == "files" && !flags_.Has("documents"))
       AddSetting(file, "    documents: files",
                  "Many small files are articles. `paragraphs` splits them at "
                  "blank lines.");
     if (!tokenizer_->prefix().empty() && tokenizer_->bos_id().has_value())
       AddSetting(file, "    bos: true",
                  "The tokenizer starts every prompt with this token.");
-    if (chats_)
+    if (reading_.special_tokens)
       AddSetting(file, "    special_tokens: true",
-                 "The text begins with a document that has chat markers.");
-    for (const char* end : {"<|endoftext|>", "<|end_of_text|>"}) {
-      const std::optional<int32_t> id = tokenizer_->IdOf(end);
-      if (!id.has_value() || id == tokenizer_->eos_id()) continue;
-      return AddSetting(file, "    separator: " + QuoteText(end),
-                        "This token ends a document, where the tokenizer's own "
-                        "may end a turn.");
+                 "The text has chat markers.");
+    if (const std::string end = ChooseReading({}, {}, *tokenizer_).separator;
+        !end.empty()) {
+      AddSetting(file, "    separator: " + QuoteText(end),
+                 "This token ends a document, where the tokenizer's own "
+                 "may end a turn.");
     }
   }
 
@@ -286,8 +278,7 @@ class FirstRunFile {
   uint64_t batch_ = 0;
   uint64_t seq_len_ = 0;
   uint64_t interval_ = 0;
-  bool whole_files_ = false;
-  bool chats_ = false;
+  TextSpec reading_;
 };
 
 }  // namespace

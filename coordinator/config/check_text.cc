@@ -52,7 +52,7 @@ absl::Status CheckIsOutside(const RunText& text, const std::string& state_dir) {
   const std::string state = ResolvedPath(state_dir) + "/";
   for (size_t i = 0; i < text.roots.size(); ++i) {
     const std::string root = ResolvedPath(text.roots[i]);
-    for (const RecipeFile& listed : text.recipe.sources[i].files) {
+    for (const RecipeFile& listed : text.present[i].files) {
       if (JoinPath(root, listed.name).starts_with(state))
         return absl::InvalidArgumentError(
             listed.name + " is in state.dir, which workers must not read");
@@ -89,7 +89,8 @@ absl::Status ResolveText(const RunFile& file, const std::string& state_dir) {
     RETURN_IF_ERROR(CheckIsOutside(*text, dir));
   if (const absl::Status read = CheckLocalText(file.fs, *text); !read.ok())
     file.Warn(kTextKey, read.message());
-  if (config.data.masked && text->has_separators_inside)
+  if (config.data.masked &&
+      std::ranges::any_of(text->traits, &TextTraits::HasSeparatorsInside))
     return absl::InvalidArgumentError(
         "most documents have their separator inside, where masked packing "
         "would cut them; set another `separator`");

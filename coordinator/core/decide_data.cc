@@ -242,7 +242,15 @@ std::vector<HeldSource> NextSources(const Policy& policy, const State& state,
     return sources;
   }
   const std::vector<DataSource>& mixture = *policy.mixture;
-  const std::vector<uint64_t> drawn = LeasedOfSources(policy, state.data);
+  if (!CoversMixture(policy, state.data, files)) return sources;
+  std::vector<uint64_t> drawn = LeasedOfSources(policy, state.data);
+  // Sequences that came back may wait long for their piece.
+  for (size_t i = 0; policy.text && i < mixture.size(); ++i) {
+    for (const DataRange& range : state.data.returned) {
+      if (Holds(mixture[i].files, range.file))
+        drawn[i] -= std::min(drawn[i], range.count);
+    }
+  }
   const uint64_t total = std::accumulate(drawn.begin(), drawn.end(), windows);
   for (size_t i = 0; i < mixture.size(); ++i) {
     if (mixture[i].weight == 0) continue;
@@ -273,11 +281,12 @@ std::vector<HeldSource> NextSources(const Policy& policy, const State& state,
     fits = std::min(
         fits, static_cast<double>(left) / static_cast<double>(source.windows));
   }
-  if (fits == 1 || windows <= kLeastMixed) return sources;
+  const uint64_t least = policy.text ? 1 : kLeastMixed;
+  if (fits == 1 || windows <= least) return sources;
   const auto shorter =
       static_cast<uint64_t>(fits * static_cast<double>(windows));
   return NextSources(policy, state, files,
-                     std::clamp(shorter, kLeastMixed, windows - 1));
+                     std::clamp(shorter, least, windows - 1));
 }
 
 }  // namespace
@@ -338,7 +347,9 @@ void LeaseDueData(Draft& draft) {
     while (true) {
       const ReadyFiles ready = policy.text ? RefillPool(draft, name)
                                            : ReadyFiles{data.files, data.files};
-      if (data.end >= wanted) break;
+      if (data.end >= wanted ||
+          !CoversMixture(policy, draft.state().data, ready.for_returned))
+        break;
       const uint64_t windows = std::min(wanted - data.end, kMaxGrantWindows);
       DataLeased leased;
       leased.worker = name;

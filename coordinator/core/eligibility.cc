@@ -124,7 +124,8 @@ std::optional<Eligibility::Cause> CauseToSkip(const RoundContext& round,
     return Cause::kSuspect;
   if (HasOnlyDroppedFiles(round.policy, worker)) return Cause::kNoShare;
   // A worker that times its steps has its text, but has yet to say so.
-  if (LacksText(round.policy, round.state, round.soft, name))
+  if (!worker.draining &&
+      LacksText(round.policy, round.state, round.soft, name))
     return IsTimingSteps(round.soft, name) ? Cause::kUnprobed
                                            : Cause::kWithoutText;
   if (round.rules.needs_probe && IsUnprobed(round.soft, name))

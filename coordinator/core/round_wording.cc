@@ -6,6 +6,7 @@
 #include "absl/strings/str_format.h"
 #include "absl/types/span.h"
 #include "coordinator/core/stuck_workers.h"
+#include "coordinator/core/text_pieces.h"
 
 namespace diloco {
 namespace {
@@ -125,6 +126,8 @@ std::string MissingText(const RoundContext& round, const std::string& name) {
   if (IsSuspect(round.policy, round.soft, name, round.now))
     return SilenceText(round, name);
   if (!WasHeard(round.soft, name)) return "not heard from since the restart";
+  if (!AwaitedPieces(round.policy, round.state, round.soft, name).empty())
+    return "waiting for its text";
   return IsStuck(round.soft, name) ? "stuck" : "still at work";
 }
 

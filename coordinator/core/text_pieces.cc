@@ -2,10 +2,10 @@
 
 #include <algorithm>
 #include <cmath>
-#include <functional>
 #include <map>
 #include <numeric>
 #include <set>
+#include <tuple>
 
 #include "absl/strings/str_cat.h"
 #include "coordinator/core/data_balance.h"
@@ -48,11 +48,15 @@ bool IsReady(const DataState& data, const TextReport& report, uint32_t piece) {
 // Returns whether the worker has been leased nothing since it began.
 bool IsCold(const LeasedData& data) { return data.end == data.revoked; }
 
-template <typename Predicate>
-bool AnyGranted(const LeasedData& data, Predicate holds) {
-  return std::ranges::any_of(data.grants, [&](const DataGrant& grant) {
-    return std::ranges::any_of(grant.ranges, holds, &DataRange::file);
-  });
+// Returns the index of the piece's source in the mixture, or 0 without one.
+size_t SourceOfPiece(const Policy& policy, uint32_t piece) {
+  if (policy.mixture == nullptr) return 0;
+  return std::ranges::find_if(*policy.mixture,
+                              [&](const DataSource& source) {
+                                return std::ranges::binary_search(source.files,
+                                                                  piece);
+                              }) -
+         policy.mixture->begin();
 }
 
 // Chooses one worker's pool, source by source.
@@ -266,8 +270,13 @@ bool PoolNeedsCare(const Draft& draft, const std::string& worker) {
 bool HasUnreadableGrant(const Draft& draft, const std::string& worker) {
   const TextReport* const report = TextReportOf(draft.soft(), worker);
   return report != nullptr && !report->failed.empty() &&
-         AnyGranted(draft.state().workers.at(worker).data,
-                    [&](uint32_t piece) { return HasFailed(*report, piece); });
+         std::ranges::any_of(draft.state().workers.at(worker).data.grants,
+                             [&](const DataGrant& grant) {
+                               return std::ranges::any_of(
+                                   grant.ranges, [&](const DataRange& range) {
+                                     return HasFailed(*report, range.file);
+                                   });
+                             });
 }
 
 ReadyFiles RefillPool(Draft& draft, const std::string& worker) {
@@ -289,6 +298,55 @@ ReadyFiles RefillPool(Draft& draft, const std::string& worker) {
   return planner.TakeReady();
 }
 
+bool CoversMixture(const Policy& policy, const DataState& data,
+                   const std::vector<uint32_t>& files) {
+  if (!policy.text || policy.mixture == nullptr) return true;
+  const auto has_sequences = [&](uint32_t piece) {
+    return SequencesOf(policy, data, piece) > 0;
+  };
+  return std::ranges::all_of(*policy.mixture, [&](const DataSource& source) {
+    const auto is_ours = [&](uint32_t piece) {
+      return std::ranges::binary_search(source.files, piece);
+    };
+    return source.weight == 0 || std::ranges::any_of(files, is_ours) ||
+           std::ranges::none_of(source.files, has_sequences);
+  });
+}
+
+std::vector<uint32_t> AwaitedPieces(const Policy& policy, const State& state,
+                                    const Soft& soft,
+                                    const std::string& worker) {
+  const TextReport* const report = TextReportOf(soft, worker);
+  if (!policy.text || report == nullptr) return {};
+  const LeasedData& data = state.workers.at(worker).data;
+  // A source continues with its earliest epoch, as far as pieces have not
+  // failed.
+  const auto rank = [&](uint32_t piece) {
+    return std::tuple(HasFailed(*report, piece),
+                      PlaceOf(policy, state.data, piece).epoch,
+                      !IsReady(state.data, *report, piece));
+  };
+  std::map<size_t, uint32_t> next;  // By source.
+  for (const uint32_t piece : data.pieces) {
+    if (SequencesOf(policy, state.data, piece) == 0) continue;
+    uint32_t& best =
+        next.emplace(SourceOfPiece(policy, piece), piece).first->second;
+    if (rank(piece) < rank(best)) best = piece;
+  }
+  const bool lists_all = report->ready.size() < kMostAssignedPieces;
+  for (const DataGrant& grant : data.grants) {
+    for (const DataRange& range : grant.ranges) {
+      if (lists_all && !IsReady(state.data, *report, range.file))
+        next[SourceOfPiece(policy, range.file)] = range.file;
+    }
+  }
+  std::vector<uint32_t> awaited;
+  for (const auto& [source, piece] : next) {
+    if (!IsReady(state.data, *report, piece)) awaited.push_back(piece);
+  }
+  return awaited;
+}
+
 bool LacksText(const Policy& policy, const State& state, const Soft& soft,
                const std::string& worker) {
   if (!policy.text || !IsLeased(policy, state.workers.at(worker))) return false;
@@ -299,11 +357,9 @@ bool LacksText(const Policy& policy, const State& state, const Soft& soft,
     return IsReady(state.data, *report, piece) &&
            SequencesOf(policy, state.data, piece) > 0;
   };
-  if (!report->trouble.empty()) {
-    const bool lists_all = report->ready.size() < kMostAssignedPieces;
-    return std::ranges::none_of(data.pieces, ready) ||
-           (lists_all && AnyGranted(data, std::not_fn(ready)));
-  }
+  if (!report->trouble.empty())
+    return data.pieces.empty() ||
+           !AwaitedPieces(policy, state, soft, worker).empty();
   return IsCold(data) &&
          (data.pieces.empty() || !std::ranges::all_of(data.pieces, ready));
 }

@@ -6,6 +6,7 @@
 // 2. Its heartbeats list the shards that it has made. The journal records the
 //    first one of each piece, and all later ones must equal it.
 // 3. The worker is leased sequences of those shards, as in any leased run.
+//    In a mixture, a lease ends where one text has no shard left.
 // 4. A piece that is used up leaves the pool, and the next free one enters.
 //
 // The pieces of an absent worker are free again. When none is free, workers
@@ -38,8 +39,18 @@ struct ReadyFiles {
 // Brings the worker's pool up to date.
 ReadyFiles RefillPool(Draft& draft, const std::string& worker);
 
+// Returns whether `files` have something of each text that the mixture needs.
+bool CoversMixture(const Policy& policy, const DataState& data,
+                   const std::vector<uint32_t>& files);
+
+// Returns a piece that the worker must prepare before it can train on, for each
+// source that has one.
+std::vector<uint32_t> AwaitedPieces(const Policy& policy, const State& state,
+                                    const Soft& soft,
+                                    const std::string& worker);
+
 // Returns whether a round should not count on the worker: it is making its
-// first shards, or has none left and cannot make more.
+// first shards, or has none left of some text and cannot make more.
 bool LacksText(const Policy& policy, const State& state, const Soft& soft,
                const std::string& worker);
 

@@ -29,6 +29,16 @@ Samples HealthSamples(const std::vector<HealthFinding>& findings) {
   return samples;
 }
 
+Samples TextWaitSamples(const std::vector<HealthFinding>& findings) {
+  std::map<Labels, double> workers;
+  for (const HealthFinding& finding : findings) ++workers[finding.wait_labels];
+  Samples samples;
+  for (const auto& [labels, count] : workers) {
+    if (!labels.empty()) samples.push_back({count, labels});
+  }
+  return samples;
+}
+
 Samples SetLossSamples(const std::optional<EvalResult>& eval) {
   Samples samples;
   if (!eval.has_value()) return samples;
@@ -52,6 +62,10 @@ std::vector<CollectedMetric> RunMetrics(const RunSnapshot& run) {
        "Findings on the run's health, by kind; 0 in a healthy run. dilococtl "
        "status gives their causes.",
        HealthSamples(status.health)},
+      {"diloco_coordinator_workers_awaiting_text",
+       "Workers that wait for an entry of data.text, which is slow, "
+       "unavailable or damaged.",
+       TextWaitSamples(status.health)},
       {"diloco_coordinator_target_tokens", "Tokens after which the run ends.",
        One(status.train_tokens)},
       {"diloco_coordinator_progress_ratio",

@@ -45,6 +45,8 @@ struct HealthFinding {
   Kind kind = kDiverging;
   std::string worker;  // It is empty unless the finding is about one worker.
   std::string text;    // It gives the cause and what to do.
+  // The text and the cause, if a worker waits for one.
+  std::map<std::string, std::string> wait_labels = {};
 
   // Advice does not make a run unhealthy.
   bool is_advice() const {

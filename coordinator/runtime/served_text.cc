@@ -9,6 +9,8 @@ absl::StatusOr<absl::string_view> ServedText::NamedFile(
     const std::string& name) {
   if (name == kRecipeName && options_.text != nullptr)
     return options_.text->sent_json;
+  if (name == kLocationsName && options_.text != nullptr)
+    return options_.text->locations;
   MutexLock lock(&mu_);
   if (!tokenizer_.has_value()) {
     std::vector<std::string> paths;
@@ -34,6 +36,8 @@ absl::StatusOr<absl::string_view> ServedText::NamedFile(
 }
 
 absl::StatusOr<std::string> ServedText::Read(const TextRange& range) {
+  if (range.name == kDocumentEndName)
+    return range.offset > 0 ? "" : absl::StrCat(options_.settings.document_end);
   if (!range.name.empty()) {
     ASSIGN_OR_RETURN(const absl::string_view content, NamedFile(range.name));
     return std::string(absl::ClippedSubstr(content, range.offset, range.bytes));
@@ -41,7 +45,7 @@ absl::StatusOr<std::string> ServedText::Read(const TextRange& range) {
   const RunText* const text = options_.text.get();
   if (text == nullptr || range.source >= text->roots.size())
     return absl::OutOfRangeError("the run has no such text");
-  return ReadLocalSource(options_.fs, text->recipe.sources[range.source],
+  return ReadLocalSource(options_.fs, text->present[range.source],
                          text->roots[range.source], range.file, range.offset,
                          range.bytes);
 }

@@ -269,8 +269,12 @@ std::vector<HealthFinding> StatusBoard::Findings() const {
        options.certificate_expires() - options.clock->WallTime(),
        now - idle_since_.value_or(now), from_.run.aggregator->trouble(),
        waiting_.finding(), SayDataRepeats(of_data)});
-  findings.insert(findings.end(), stuck_.findings().begin(),
-                  stuck_.findings().end());
+  std::ranges::copy(text_.findings(), std::back_inserter(findings));
+  std::ranges::copy_if(stuck_.findings(), std::back_inserter(findings),
+                       [&](const HealthFinding& finding) {
+                         return finding.kind != HealthFinding::kStuckWorker ||
+                                !text_.Excuses(finding.worker);
+                       });
   std::ranges::copy(lag_.findings(), std::back_inserter(findings));
   if (std::string lost = from_.run.keeper.finding(); !lost.empty())
     findings.push_back({HealthFinding::kLostVersion, "", std::move(lost)});
@@ -292,9 +296,10 @@ void StatusBoard::NoteWork(const StatusReport& status, Instant now) {
       status.phase == RunPhase::kRunning && from_.space.alarm().empty() &&
       std::ranges::none_of(status.fragments,
                            &StatusReport::Fragment::folding) &&
-      std::ranges::none_of(status.workers, [](const WorkerReport& worker) {
+      std::ranges::none_of(status.workers, [this](const WorkerReport& worker) {
         return worker.membership == "active" &&
-               worker.progress.state != "waiting";
+               (worker.progress.state != "waiting" ||
+                text_.Excuses(worker.name));
       });
   idle_since_ = idle ? std::optional(idle_since_.value_or(now)) : std::nullopt;
 }
@@ -343,9 +348,12 @@ void StatusBoard::KeepStatus() {
   waiting_.Observe(from_.sequencer.policy(), *status, now);
   lag_.Observe(*status);
   stuck_.Observe(status->workers, from_.sequencer.soft(), now);
+  text_.Observe(from_.sequencer.policy(), from_.sequencer.state(),
+                from_.sequencer.soft(), status->workers, now);
   // No setting helps against waiting for a stuck worker, so that time must not
   // count afterwards either.
-  if (!stuck_.findings().empty()) waiting_ = WaitingWatch();
+  if (!stuck_.findings().empty() || !text_.findings().empty())
+    waiting_ = WaitingWatch();
   LogNewFindings();
   MutexLock lock(&mu_);
   kept_ = std::move(status);

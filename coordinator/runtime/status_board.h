@@ -18,6 +18,7 @@
 #include "coordinator/runtime/sessions.h"
 #include "coordinator/runtime/space_guard.h"
 #include "coordinator/runtime/stuck_findings.h"
+#include "coordinator/runtime/text_findings.h"
 #include "coordinator/runtime/waiting_watch.h"
 
 namespace diloco {
@@ -90,6 +91,7 @@ class StatusBoard {
   std::vector<HealthFinding> data_findings_;
   WaitingWatch waiting_;
   StuckFindings stuck_;
+  TextFindings text_;
   LagWatch lag_;
   std::set<std::pair<HealthFinding::Kind, std::string>> logged_findings_;
   bool paused_for_voids_ = false;

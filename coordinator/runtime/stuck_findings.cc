@@ -23,10 +23,6 @@ HealthFinding Finding(const WorkerReport& worker, const std::string& what) {
                        " is stuck: its heartbeats arrive, but ", what,
                        ". Check its log and its devices, and run diloco-worker "
                        "doctor there, since its path may drop large packets. ",
-                       worker.progress.text.has_value()
-                           ? "It may also be waiting for data.text from the "
-                             "hub or the coordinator's disk. "
-                           : "",
                        "Its state is ", Printable(state))};
 }
 
@@ -69,13 +65,6 @@ void StuckFindings::Observe(const std::vector<WorkerReport>& workers,
                         progress.checkpoint_trouble,
                         "). Check the space and the permissions of its scratch "
                         "directory")});
-    }
-    if (progress.text.has_value() && !progress.text->trouble.empty()) {
-      findings_.push_back(
-          {HealthFinding::kText, worker.name,
-           absl::StrCat("worker ", worker.name,
-                        " cannot prepare some of the text, and keeps trying: ",
-                        progress.text->trouble)});
     }
     if (!progress.store_trouble.empty()) {
       findings_.push_back(

@@ -2,6 +2,7 @@
 
 #include <type_traits>
 
+#include "common/corpus/recipe.h"
 #include "common/rpc/channel.h"
 
 namespace diloco {
@@ -228,8 +229,10 @@ absl::Status AccessService::AnswerProbe(const std::shared_ptr<UnaryCall>& call,
     probes_.push_back(call);
   }
   if (request.store()) {
-    const auto answer =
-        Answer<StoreTrial>(call, [response](const StoreTrial& trial) {
+    const auto locations = std::make_shared<std::string>();
+    const auto answer = Answer<StoreTrial>(
+        call, [response, locations](const StoreTrial& trial) {
+          response->set_text_locations(*locations);
           if (trial.download.url.empty()) return;
           v1::ProbeReply::StoreTrial* const out = response->mutable_store();
           out->set_download_url(trial.download.url);
@@ -238,9 +241,11 @@ absl::Status AccessService::AnswerProbe(const std::shared_ptr<UnaryCall>& call,
           out->set_upload_url(trial.upload_url);
           out->set_upload_bytes(trial.upload_bytes);
         });
-    return context_.disk->Run([answer, coordinator = context_.coordinator] {
-      answer(coordinator->OfferStoreTrial());
-    });
+    return context_.disk->Run(
+        [answer, locations, coordinator = context_.coordinator] {
+          *locations = coordinator->ReadText("", {kLocationsName}).value_or("");
+          answer(coordinator->OfferStoreTrial());
+        });
   }
   call->Finish([&] {
     response->set_unix_ms(absl::ToUnixMillis(Clock::Real()->WallTime()));

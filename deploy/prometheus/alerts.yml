@@ -199,6 +199,17 @@ groups:
           summary: The health check at {{ $labels.instance }} reports {{ $labels.kind }}.
           runbook_url: "{{ $externalLabels.diloco_docs }}/runbook.md#dilocorununhealthy"
 
+      - alert: DilocoTextAwaited
+        expr: diloco_coordinator_workers_awaiting_text > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The run at {{ $labels.instance }} waits for the text {{ $labels.text }}, which is
+            {{ $labels.cause }}.
+          runbook_url: "{{ $externalLabels.diloco_docs }}/runbook.md#dilocotextawaited"
+
       - alert: DilocoUpdatesRejected
         expr: increase(diloco_coordinator_updates_screened_total[30m]) > 0
         labels:

@@ -435,6 +435,22 @@ tests:
               summary: The health check at bad reports diverging.
               runbook_url: docs/runbook.md#dilocorununhealthy
 
+  - name: a wait for a text names it and the cause
+    interval: 1m
+    external_labels: {diloco_docs: docs}
+    input_series:
+      - series: diloco_coordinator_workers_awaiting_text{instance="a",text="web",cause="slow"}
+        values: "2x5"
+    alert_rule_test:
+      - {alertname: DilocoTextAwaited, eval_time: 1m, exp_alerts: []}
+      - alertname: DilocoTextAwaited
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {instance: a, text: web, cause: slow, severity: warning}
+            exp_annotations:
+              summary: The run at a waits for the text web, which is slow.
+              runbook_url: docs/runbook.md#dilocotextawaited
+
   - name: a healthy standby fires nothing, also if it has led before
     interval: 1m
     external_labels: {diloco_docs: docs}

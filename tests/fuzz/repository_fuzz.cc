@@ -46,7 +46,7 @@ void FuzzHub(const Pieces& input) {
       CheckStaysInside(file);
   }
   if (const auto page = ParseTreeReply(input[0], input[1]); page.ok()) {
-    for (const auto& [file, bytes] : page->files) CheckStaysInside(file);
+    for (const auto& [file, info] : page->files) CheckStaysInside(file);
     DILOCO_CHECK(page->next_query.empty() || page->next_query[0] == '?');
   }
   FaultFileSystem fs;

@@ -31,6 +31,11 @@ foreach(seed 33 45 54 107 185 205)
   set_tests_properties(sim_overlapped_steps_${seed} PROPERTIES LABELS sim TIMEOUT 3600)
 endforeach()
 
+# Texts keep their shares while their sources are slow or fail.
+set(mixture --mixture --workers 3 --rounds 20 --faults-per-hour 20)
+add_test(NAME sim_mixture COMMAND diloco-sim ${mixture} --runs 12 --half-first-run)
+set_tests_properties(sim_mixture PROPERTIES LABELS sim TIMEOUT 3600)
+
 # A run in an object store, with takeovers, outages and slow aggregators.
 add_test(NAME sim_store COMMAND diloco-sim --store --runs 40 --vary --half-first-run --rounds 3 --faults-per-hour 125)
 set_tests_properties(sim_store PROPERTIES LABELS sim TIMEOUT 3600)
@@ -62,6 +67,7 @@ function(diloco_sim_long name offset)
 endfunction()
 diloco_sim_long(presets 0 --runs 800 --vary --preset all --rounds 3 --faults-per-hour 125)
 diloco_sim_long(store_presets 0 --store --runs 400 --vary --preset all --rounds 3 --faults-per-hour 125)
+diloco_sim_long(mixtures 0 ${mixture} --runs 500)
 diloco_sim_long(operations_whole 1000 ${operations} --runs 60)
 diloco_sim_long(operations_fragments 2000 ${operations} --runs 40 --fragments 3)
 diloco_sim_long(operations_presets 3000 ${operations} --runs 40 --preset all)

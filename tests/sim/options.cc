@@ -133,6 +133,7 @@ absl::StatusOr<CommandLine> ParseCommandLine(
       {"--trace", [&] { line.trace = true; }},
       {"--vary", [&] { line.vary = true; }},
       {"--store", [&] { line.sim.store = true; }},
+      {"--mixture", [&] { line.sim.mixture = true; }},
       {"--first-run", [&] { UseFirstRun(line.sim); }},
       {"--half-first-run", [&] { line.half_first_run = true; }},
       {"--figures", [&] { line.figures = true; }},
@@ -167,6 +168,7 @@ std::string CommandOf(const SimOptions& options) {
   } else if (options.fragments > 1) {
     absl::StrAppend(&command, " --fragments ", options.fragments);
   }
+  if (options.mixture) command += " --mixture";
   if (options.operations > 0) {
     absl::StrAppend(&command, " --operations ", options.operations);
   }

@@ -31,7 +31,7 @@ inline constexpr char kUsage[] =
     "                  [--figures] [--only I,I,... | --only none]\n"
     "                  [--no-shrink] [--log] [--plant DEFECT]\n"
     "                  [--preset NAME | --preset all] [--operations N]\n"
-    "                  [--store] [--first-run | --half-first-run]\n"
+    "                  [--store] [--mixture] [--first-run | --half-first-run]\n"
     "DEFECT: count-twice, skip-fsync, wrong-weight, forget-momentum\n"
     "exit code: 0 everything held, 1 something did not, 2 usage\n";
 

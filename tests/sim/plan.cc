@@ -349,11 +349,16 @@ void DrawUnequalSites(const SimOptions& options, Plan& plan) {
 void DrawFiles(const SimOptions& options, Plan& plan) {
   Stream stream(options.seed, "files");
   plan.files.resize(static_cast<size_t>(options.workers));
-  if (!stream.Chance(0.35)) return;
+  if (!stream.Chance(0.35) && !options.mixture) return;
+  if (Stream text(options.seed, "text"); text.Chance(0.5) || options.mixture) {
+    plan.text = std::make_shared<SimText>(
+        options.seed, text.Chance(0.5) || options.mixture,
+        options.faults_per_hour > 0 ? plan.nominal : absl::ZeroDuration(),
+        plan.policy);
+    return;
+  }
   auto files = std::make_shared<std::vector<DataFile>>();
-  Stream text(options.seed, "text");
-  plan.policy.text = text.Chance(0.5);
-  const uint64_t count = 1 + stream.Below(plan.policy.text ? 40 : 5);
+  const uint64_t count = 1 + stream.Below(5);
   for (uint64_t i = 0; i < count; ++i) {
     files->push_back({Sha256(absl::StrCat("file ", i)), 5 + stream.Below(100)});
   }
@@ -362,14 +367,6 @@ void DrawFiles(const SimOptions& options, Plan& plan) {
       if (stream.Chance(0.8)) held.push_back(file.digest);
     }
     if (held.empty()) held.push_back(files->front().digest);
-  }
-  // The lengths above are then wrong estimates, and some pieces are empty.
-  for (uint32_t i = 0; plan.policy.text && i < count; ++i) {
-    const uint64_t sequences =
-        i > 1 && text.Chance(0.1) ? 0 : 5 + text.Below(40);
-    plan.shards.push_back({i, sequences * kSeqLen + 1, i + 1});
-    (*files)[i].follows = i > 1 && text.Chance(0.4);
-    for (std::vector<Digest>& held : plan.files) held.clear();
   }
   if (count > 1 && stream.Chance(0.5)) {
     DataSource first{0.1 + 0.8 * stream.Chance(0.5), {0}};

@@ -11,6 +11,7 @@
 #include "common/base/clock.h"
 #include "coordinator/config/presets.h"
 #include "coordinator/core/machine.h"
+#include "tests/sim/sim_text.h"
 #include "worker/simulate/wire.h"
 
 namespace diloco::sim {
@@ -46,6 +47,8 @@ struct SimOptions {
   // The run has the `sync` settings of first_run.h, apart from the interval and
   // from flattening, which needs LibTorch.
   bool first_run = false;
+  // The run mixes texts, and must end within 2 points of each weight.
+  bool mixture = false;
   // Of the plan's faults, by number; absent: all.
   std::optional<std::vector<size_t>> only;
 };
@@ -124,7 +127,7 @@ struct Plan {
   bool orderly = false;
   // By worker: of the policy's training files those that it holds.
   std::vector<std::vector<Digest>> files;
-  std::vector<TextShard> shards;  // What the pieces become, in a run with text.
+  std::shared_ptr<const SimText> text;  // Null without data.text.
   absl::Duration checkpoint_every;
   absl::Duration nominal;     // What the run takes when nothing goes wrong.
   std::vector<Fault> faults;  // In the order of time.

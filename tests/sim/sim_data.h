@@ -2,9 +2,6 @@
 #ifndef TESTS_SIM_SIM_DATA_H_
 #define TESTS_SIM_SIM_DATA_H_
 
-#include <algorithm>
-#include <optional>
-#include <set>
 #include <string>
 #include <utility>
 #include <vector>
@@ -18,11 +15,8 @@ namespace diloco::sim {
 // Batches of a worker: the same at the same place.
 class SimData final : public BatchSource {
  public:
-  // Without `shards`, the run has no text.
-  SimData(int worker, std::vector<Digest> files, std::vector<TextShard> shards)
-      : worker_(static_cast<uint64_t>(worker)),
-        files_(std::move(files)),
-        shards_(std::move(shards)) {}
+  SimData(int worker, std::vector<Digest> files)
+      : worker_(static_cast<uint64_t>(worker)), files_(std::move(files)) {}
   uint64_t tokens() const override { return 100'000; }
   uint32_t max_token() const override { return 49; }
   std::string Describe() const override { return "simulated data"; }
@@ -33,43 +27,7 @@ class SimData final : public BatchSource {
     return absl::OkStatus();
   }
   void SetGrants(const std::vector<DataGrant>& grants) override {
-    if (!takes_text()) grants_ = grants;
-  }
-  bool takes_text() const override { return !shards_.empty(); }
-  // Each call makes one shard. A new process has none, and may fail to make
-  // one again until its grant is taken back.
-  absl::StatusOr<TextReport> FollowText(const DataView& view) override {
-    TextReport report;
-    const std::set<uint32_t> before = std::exchange(made_, {});
-    bool busy = false;
-    const DataGrant* const last =
-        view.grants.empty() ? nullptr : &view.grants.back();
-    if (!std::exchange(begun_, true) && last != nullptr &&
-        last->ranges[0].file % 2 == 1)
-      unreadable_ = *last;
-    if (unreadable_.has_value() &&
-        std::ranges::count(view.grants, *unreadable_) > 0) {
-      report.failed = {unreadable_->ranges[0].file};
-      report.trouble = "a file has changed";
-    }
-    for (const TextShard& shard : view.shards) {
-      if (std::ranges::count(report.failed, shard.piece) > 0) continue;
-      if (!before.contains(shard.piece) && std::exchange(busy, true)) continue;
-      made_.insert(shard.piece);
-      report.ready.push_back(shards_.at(shard.piece));
-    }
-    grants_.clear();
-    for (const DataGrant& grant : view.grants) {
-      for (const DataRange& range : grant.ranges) {
-        if (range.first + range.count >
-            WindowsOf(shards_.at(range.file).tokens, kSeqLen))
-          return absl::InvalidArgumentError(
-              "a lease passes the end of its shard");
-        if (!made_.contains(range.file)) return report;
-      }
-      grants_.push_back(grant);
-    }
-    return report;
+    grants_ = grants;
   }
   bool Has(uint64_t cursor, int64_t windows) const override {
     return !leased_ ||
@@ -101,10 +59,6 @@ class SimData final : public BatchSource {
 
   const uint64_t worker_;
   const std::vector<Digest> files_;
-  const std::vector<TextShard> shards_;
-  std::set<uint32_t> made_;
-  bool begun_ = false;
-  std::optional<DataGrant> unreadable_;
   bool leased_ = false;
   std::vector<DataGrant> grants_;
 };

@@ -14,6 +14,7 @@
 #include "coordinator/store/state_dir.h"
 #include "tests/sim/first_run.h"
 #include "tests/sim/sim_data.h"
+#include "worker/runtime/text_batches.h"
 
 namespace diloco::sim {
 namespace {
@@ -491,9 +492,17 @@ void Simulation::RunAgent(int worker) {
     return made;
   };
   options.open_data =
-      [this, worker]() -> absl::StatusOr<std::unique_ptr<BatchSource>> {
-    return std::make_unique<SimData>(
-        worker, plan_.files[static_cast<size_t>(worker)], plan_.shards);
+      [this, worker,
+       &machine]() -> absl::StatusOr<std::unique_ptr<BatchSource>> {
+    const auto read = [this, worker](const TextRange& range,
+                                     const CancelFlag&) {
+      return plan_.text->Read(world_, worker, range);
+    };
+    if (plan_.text != nullptr)
+      return OpenRunText({machine.fs.get(), JoinPath(kScratch, "text-shards"),
+                          read, &world_, &world_});
+    return std::make_unique<SimData>(worker,
+                                     plan_.files[static_cast<size_t>(worker)]);
   };
   options.stop_requested = [&machine] { return machine.stop; };
   options.after_apply = [this, worker](uint64_t version, Trainer& trainer) {
@@ -661,6 +670,10 @@ SimResult Simulation::Run() {
     outstanding.insert(outstanding.end(), window.begin(), window.end());
   }
   if (oracle_->broken().empty()) oracle_->Close(outstanding);
+  if (options_.mixture && oracle_->state().finished) {
+    const std::string missed = MissedShare(plan_.policy, oracle_->state());
+    if (!missed.empty()) oracle_->Break(missed);
+  }
   result.ledger = oracle_->ledger();
   const absl::Duration transfers = static_cast<int64_t>(result.ledger.updates) *
                                    MeanTransfer(result.ledger.update_bytes);

@@ -8,6 +8,7 @@
 #include "common/base/resources.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
+#include "common/corpus/text_defaults.h"
 #include "common/io/remove_tree.h"
 #include "common/text/dataset_directory.h"
 #include "common/text/text_inputs.h"
@@ -41,6 +42,81 @@ absl::StatusOr<std::string> NameOfResult(FileSystem* fs, const TextSpec& spec,
   return Sha256(identity).ToHex().substr(0, 16);
 }
 
+// Reads the first documents of a few files. Tokenize reports any errors.
+TextTraits TraitsOf(FileSystem* fs, const std::vector<std::string>& paths,
+                    const TextSpec& spec, const Tokenizer& tokenizer) {
+  constexpr size_t kFiles = 16;
+  constexpr uint64_t kBytesOfAFile = 256 << 10;
+  EncodeOptions options;
+  static_cast<TextOptions&>(options) = TextOptionsOf(spec);
+  options.find_all_markers = true;
+  options.skip_bad = spec.skip_bad;
+  DocumentEncoder encoder(tokenizer, options);
+  TextTraits traits;
+  for (size_t i = 0; i < paths.size() && paths[i] != kStandardInput; ++i) {
+    if (const auto file = fs->OpenForRead(paths[i]); file.ok())
+      traits.AddFile(paths[i], (*file)->Size().value_or(0));
+    if (IsHubUrl(paths[i]) ? i > 0 : i % (paths.size() / kFiles + 1) != 0)
+      continue;
+    auto reader = DocumentReader::Open(fs, paths[i], options);
+    uint64_t bytes = 0;
+    const auto look =
+        [&](const EncodedDocument& document) -> absl::StatusOr<bool> {
+      traits.AddDocument(document);
+      return (bytes += document.text_bytes) < kBytesOfAFile;
+    };
+    if (reader.ok()) encoder.EncodeAll(*reader, look).IgnoreError();
+  }
+  return traits;
+}
+
+absl::StatusOr<TextSpec> ChooseOptions(FileSystem* fs, const NamedText& text,
+                                       const TextInputs& inputs,
+                                       const std::vector<std::string>& paths) {
+  ASSIGN_OR_RETURN(const auto tokenizer,
+                   OpenTokenizerFiles(inputs.tokenizer, false));
+  TextSpec chosen = ChooseReading(
+      text, TraitsOf(fs, paths, text.spec, *tokenizer), *tokenizer);
+  // The run's text or its masked packing may have fixed the separator.
+  const std::string id =
+      absl::StrCat(tokenizer->IdOf(chosen.separator).value_or(-1));
+  if (inputs.recipe.has_value() ||
+      (inputs.document_end != "-1" && inputs.document_end != id))
+    chosen.separator = text.spec.separator;
+  return chosen;
+}
+
+// Replaces the earlier results in `dir` by one called `name`.
+absl::Status WriteResult(FileSystem* fs, const TextSpec& spec,
+                         const TextInputs& inputs, TokenizeOptions options,
+                         const std::string& dir, const std::string& name) {
+  options.out = JoinPath(dir, name);
+  ASSIGN_OR_RETURN(const std::vector<std::string> earlier, fs->List(dir));
+  for (const std::string& other : earlier) {
+    if (other != name && other.size() == name.size())
+      RemoveTree(fs, JoinPath(dir, other));
+  }
+  RETURN_IF_ERROR(fs->CreateDirs(JoinPath(options.out, "tokenizer")));
+  for (const auto& [file, content] : inputs.tokenizer)
+    RETURN_IF_ERROR(WriteFileAtomic(
+        fs, JoinPath(options.out, "tokenizer/" + file), content));
+  ASSIGN_OR_RETURN(const auto tokenizer,
+                   OpenTokenizerFiles(inputs.tokenizer, spec.special_tokens));
+  options.token_ids = HoldsTokenIds(fs, options.in[0], TextOptionsOf(spec));
+  RETURN_IF_ERROR(ApplyTextSpec(spec, inputs.tokenizer, *tokenizer, options));
+  if (!inputs.tokenizer.empty())
+    options.tokenizer_file = JoinPath(options.out, "tokenizer");
+  options.threads = UsableCpus();
+  options.on_progress =
+      [next = Instant()](const TokenizeOptions::Progress& done) mutable {
+        if (Clock::Real()->Now() < next) return;
+        next = Clock::Real()->Now() + absl::Seconds(10);
+        DILOCO_LOG(INFO) << "tokenizing bytes=" << done.read
+                         << " of=" << done.all << " tokens=" << done.tokens;
+      };
+  return Tokenize(fs, *tokenizer, options).status();
+}
+
 }  // namespace
 
 absl::StatusOr<std::string> TokenizePrivateText(FileSystem* fs, NamedText text,
@@ -67,37 +143,26 @@ absl::StatusOr<std::string> TokenizePrivateText(FileSystem* fs, NamedText text,
   ASSIGN_OR_RETURN(
       options.in,
       FindTextInputs(fs, text.path, TextOptionsOf(spec), options.on_note));
-  ASSIGN_OR_RETURN(const std::string name,
+  const auto is_finished = [&](const std::string& name) {
+    return fs->Exists(JoinPath(JoinPath(dir, name), kManifestName));
+  };
+  ASSIGN_OR_RETURN(const TextSpec chosen,
+                   ChooseOptions(fs, text, inputs, options.in));
+  ASSIGN_OR_RETURN(std::string name,
                    NameOfResult(fs, spec, options, inputs.tokenizer));
-  options.out = JoinPath(dir, name);
-  std::string shard = JoinPath(options.out, "train-0.bin");
-  if (fs->Exists(JoinPath(options.out, kManifestName))) return shard;
-
-  ASSIGN_OR_RETURN(const std::vector<std::string> earlier, fs->List(dir));
-  for (const std::string& other : earlier) {
-    if (other != name && other.size() == name.size())
-      RemoveTree(fs, JoinPath(dir, other));
+  if (chosen != spec && is_finished(name)) {
+    // Release 0.6.0 chose no options, and its runs continue on their tokens.
+    DILOCO_LOG(WARNING) << "the private text keeps its earlier tokens; delete "
+                        << dir << " to start it again with "
+                        << DescribeReading(chosen);
+  } else if (chosen != spec) {
+    spec = chosen;
+    ASSIGN_OR_RETURN(name, NameOfResult(fs, spec, options, inputs.tokenizer));
   }
-  RETURN_IF_ERROR(fs->CreateDirs(JoinPath(options.out, "tokenizer")));
-  for (const auto& [file, content] : inputs.tokenizer)
-    RETURN_IF_ERROR(WriteFileAtomic(
-        fs, JoinPath(options.out, "tokenizer/" + file), content));
-  ASSIGN_OR_RETURN(const auto tokenizer,
-                   OpenTokenizerFiles(inputs.tokenizer, spec.special_tokens));
-  options.token_ids = HoldsTokenIds(fs, options.in[0], TextOptionsOf(spec));
-  RETURN_IF_ERROR(ApplyTextSpec(spec, inputs.tokenizer, *tokenizer, options));
-  if (!inputs.tokenizer.empty())
-    options.tokenizer_file = JoinPath(options.out, "tokenizer");
-  options.threads = UsableCpus();
-  options.on_progress =
-      [next = Instant()](const TokenizeOptions::Progress& done) mutable {
-        if (Clock::Real()->Now() < next) return;
-        next = Clock::Real()->Now() + absl::Seconds(10);
-        DILOCO_LOG(INFO) << "tokenizing bytes=" << done.read
-                         << " of=" << done.all << " tokens=" << done.tokens;
-      };
-  RETURN_IF_ERROR(Tokenize(fs, *tokenizer, options).status());
-  return shard;
+  DILOCO_LOG(INFO) << "reading the private text with " << DescribeReading(spec);
+  if (!is_finished(name))
+    RETURN_IF_ERROR(WriteResult(fs, spec, inputs, options, dir, name));
+  return JoinPath(dir, name + "/train-0.bin");
 }
 
 }  // namespace diloco

@@ -7,6 +7,7 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
+#include "common/corpus/text_defaults.h"
 #include "common/data/fingerprint.h"
 
 namespace diloco {
@@ -15,7 +16,7 @@ absl::StatusOr<TextInputs> FetchTextInputs(const ReadRunText& read) {
   constexpr uint64_t kLargestInput = 256 << 20;
   TextInputs inputs;
   std::vector<std::string> names = TokenizerFileNames();
-  names.emplace_back(kRecipeName);
+  names.insert(names.end(), {kRecipeName, kDocumentEndName});
   for (const std::string& name : names) {
     absl::StatusOr<std::string> content =
         read({.name = name, .bytes = kLargestInput});
@@ -28,6 +29,8 @@ absl::StatusOr<TextInputs> FetchTextInputs(const ReadRunText& read) {
     RETURN_IF_ERROR(content.status());
     if (name == kRecipeName) {
       ASSIGN_OR_RETURN(inputs.recipe, ParseRecipe(*content));
+    } else if (name == kDocumentEndName) {
+      inputs.document_end = *content;
     } else {
       inputs.tokenizer[name] = *std::move(content);
     }
@@ -46,7 +49,8 @@ ShardMaker::ShardMaker(FileSystem* fs, std::string dir, TextRecipe recipe)
       pieces_(PiecesOf(recipe_)) {}
 
 absl::StatusOr<std::unique_ptr<ShardMaker>> ShardMaker::Create(
-    FileSystem* fs, std::string dir, const ReadRunText& read) {
+    FileSystem* fs, std::string dir, const ReadRunText& read,
+    const RetryRead& retry) {
   ASSIGN_OR_RETURN(TextInputs inputs, FetchTextInputs(read));
   if (!inputs.recipe.has_value() ||
       inputs.recipe->tokenizer != FingerprintOf(inputs.tokenizer))
@@ -75,9 +79,30 @@ absl::StatusOr<std::unique_ptr<ShardMaker>> ShardMaker::Create(
         listed, &maker->cache_,
         [read, i](uint32_t file, uint64_t offset, uint64_t bytes) {
           return read({"", i, file, offset, bytes});
-        });
+        },
+        retry);
+    DILOCO_LOG(INFO) << "reading text=" << QuoteText(listed.spec.name) << " "
+                     << DescribeReading(listed.spec);
   }
+  RETURN_IF_ERROR(maker->FollowLocations(read));
   return maker;
+}
+
+absl::Status ShardMaker::FollowLocations(const ReadRunText& read) {
+  const auto json = read({.name = kLocationsName, .bytes = 1 << 20});
+  if (absl::IsNotFound(json.status())) return absl::OkStatus();  // From 0.6.0.
+  RETURN_IF_ERROR(json.status());
+  ASSIGN_OR_RETURN(const std::vector<TextLocation> locations,
+                   ParseLocations(*json));
+  for (size_t i = 0; i < std::min(locations.size(), sources_.size()); ++i)
+    sources_[i].reader->MoveTo(locations[i]);
+  return absl::OkStatus();
+}
+
+std::string ShardMaker::NameOfText(uint32_t piece) const {
+  return piece < pieces_.size()
+             ? recipe_.sources[pieces_[piece].source].spec.name
+             : "";
 }
 
 bool ShardMaker::ShareStream(uint32_t a, uint32_t b) const {

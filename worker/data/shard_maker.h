@@ -20,6 +20,8 @@ using ReadRunText =
 struct TextInputs {
   TokenizerFiles tokenizer;
   std::optional<TextRecipe> recipe;  // Absent in a run without data.text.
+  // The content of kDocumentEndName, which 0.6.0 lacks.
+  std::string document_end;
 };
 absl::StatusOr<TextInputs> FetchTextInputs(const ReadRunText& read);
 
@@ -31,7 +33,11 @@ std::string TextShardName(uint32_t piece);
 class ShardMaker {
  public:
   static absl::StatusOr<std::unique_ptr<ShardMaker>> Create(
-      FileSystem* fs, std::string dir, const ReadRunText& read);
+      FileSystem* fs, std::string dir, const ReadRunText& read,
+      const RetryRead& retry);
+
+  // Asks the coordinator where the texts lie now.
+  absl::Status FollowLocations(const ReadRunText& read);
 
   // Writes the shard of `wanted.piece`, unless an earlier process has. Returns
   // DATA_LOSS if the result differs from what the run knows of the piece.
@@ -39,6 +45,7 @@ class ShardMaker {
                                  const std::atomic<bool>& cancel);
   // Returns whether both pieces come through one reader.
   bool ShareStream(uint32_t a, uint32_t b) const;
+  std::string NameOfText(uint32_t piece) const;
   const Digest& DigestOf(uint32_t piece) const { return pieces_[piece].digest; }
 
  private:

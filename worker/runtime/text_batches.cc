@@ -5,26 +5,16 @@
 #include <set>
 #include <utility>
 
-#include "common/base/resources.h"
 #include "common/base/status_macros.h"
 #include "worker/data/leased_dataset.h"
-#include "worker/data/shard_feeder.h"
 
 namespace diloco {
 namespace {
 
 class TextBatches final : public BatchSource {
  public:
-  TextBatches(FileSystem* fs, std::string dir, CoordinatorPort* port)
-      : fs_(fs),
-        dir_(std::move(dir)),
-        // With two threads, one downloads while the other tokenizes.
-        feeder_(
-            fs, dir_,
-            [port](const TextRange& range, const CancelFlag& cancel) {
-              return port->ReadText(range, cancel);
-            },
-            std::clamp(static_cast<int>(UsableCpus()) / 4, 2, 8)) {}
+  explicit TextBatches(const FeederOptions& options)
+      : fs_(options.fs), dir_(options.dir), feeder_(options) {}
 
   uint64_t tokens() const override { return 0; }
   uint32_t max_token() const override { return 0; }
@@ -45,7 +35,7 @@ class TextBatches final : public BatchSource {
   }
 
   absl::StatusOr<TextReport> FollowText(const DataView& view) override {
-    TextReport report = feeder_.Want(view.shards);
+    ASSIGN_OR_RETURN(TextReport report, feeder_.Want(view.shards));
     std::set<uint32_t> ready, needed;
     for (const TextShard& shard : report.ready) ready.insert(shard.piece);
     // After a lost disk, the later grants may still wait for their shards.
@@ -112,9 +102,8 @@ class TextBatches final : public BatchSource {
 
 }  // namespace
 
-std::unique_ptr<BatchSource> OpenRunText(FileSystem* fs, const std::string& dir,
-                                         CoordinatorPort* port) {
-  return std::make_unique<TextBatches>(fs, dir, port);
+std::unique_ptr<BatchSource> OpenRunText(const FeederOptions& options) {
+  return std::make_unique<TextBatches>(options);
 }
 
 }  // namespace diloco

@@ -4,16 +4,13 @@
 #define WORKER_RUNTIME_TEXT_BATCHES_H_
 
 #include <memory>
-#include <string>
 
+#include "worker/data/shard_feeder.h"
 #include "worker/runtime/batch_source.h"
-#include "worker/transport/coordinator_port.h"
 
 namespace diloco {
 
-// The shards lie in `dir`. `port` must outlive the result.
-std::unique_ptr<BatchSource> OpenRunText(FileSystem* fs, const std::string& dir,
-                                         CoordinatorPort* port);
+std::unique_ptr<BatchSource> OpenRunText(const FeederOptions& options);
 
 }  // namespace diloco
 

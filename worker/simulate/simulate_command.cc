@@ -64,12 +64,14 @@ void DeclareFlags(Arguments& a, Flags& flags) {
   flags.Text("config", &a.config, "the run file");
   flags.List("data", &a.data,
              "comma-separated shards, or a directory with dataset.json; "
-             "assigned to workers in turn");
+             "assigned to workers in turn; not with data.text");
   flags.Text("dtype", &a.dtype,
              "id width of headerless shards: uint16 or uint32");
   flags.Text("out", &a.out, "output directory; must not exist");
-  flags.Count("workers", &a.workers,
-              "number of workers; 0 is one per name or shard", 0, kMaxWorkers);
+  flags.Count(
+      "workers", &a.workers,
+      "number of workers; 0 is one per name or shard, or else join.expected", 0,
+      kMaxWorkers);
   flags.List("names", &a.names,
              "comma-separated worker names (default: w1,w2,...)");
   flags.List("speeds", &a.speeds,
@@ -100,7 +102,7 @@ void DeclareFlags(Arguments& a, Flags& flags) {
               "sequences per forward pass; 0 is the whole batch");
   flags.Text("device", &a.device, "auto, cpu, cuda or cuda:N");
   flags.Text("log-level", &a.log_level, "debug, info, warning or error");
-  for (const char* name : {"config", "data", "out"}) flags.Require(name);
+  for (const char* name : {"config", "out"}) flags.Require(name);
 }
 
 absl::Status FlagError(absl::string_view flag, absl::string_view what) {
@@ -184,6 +186,7 @@ absl::StatusOr<Shards> FindShards(FileSystem* fs, const Arguments& a) {
   std::vector<std::string>& shards = found.paths;
   if (!fs->Exists(manifest_path)) {
     shards = SplitPaths(fs, a.data);
+    if (shards.empty()) return FlagError("data", "names no shard");
     ASSIGN_OR_RETURN(found.format, ParseTokenFormat(a.dtype));
   } else {
     ASSIGN_OR_RETURN(const DatasetManifest manifest,
@@ -212,14 +215,23 @@ const std::string& At(const std::vector<std::string>& values, size_t i) {
 
 // `recorded`: names that --names need not repeat.
 absl::StatusOr<std::vector<sim::SimulatedWorker>> MakeWorkers(
-    FileSystem* fs, const Arguments& a, bool leased,
+    FileSystem* fs, const Arguments& a, const RunConfig& config,
     std::vector<std::string> recorded) {
-  ASSIGN_OR_RETURN(const Shards found, FindShards(fs, a));
+  const bool leased = config.data.leased;
+  if (a.data.empty() == config.data.texts.empty()) {
+    return FlagError("data",
+                     a.data.empty()
+                         ? "is required, unless the run file has data.text"
+                         : "cannot be combined with data.text; omit it");
+  }
+  ASSIGN_OR_RETURN(const Shards found,
+                   a.data.empty() ? Shards() : FindShards(fs, a));
   const std::vector<std::string>& shards = found.paths;
   std::vector<std::string> names = std::move(recorded);
   if (!a.names.empty()) names = absl::StrSplit(a.names, ',');
   size_t count = a.workers;
   if (count == 0) count = names.empty() ? shards.size() : names.size();
+  if (count == 0) count = config.join.workers();
   if (!names.empty() && names.size() != count) {
     return FlagError("names", absl::StrCat("has ", names.size(), " names for ",
                                            count, " workers"));
@@ -234,7 +246,7 @@ absl::StatusOr<std::vector<sim::SimulatedWorker>> MakeWorkers(
   }
   std::vector<sim::SimulatedWorker> workers;
   for (size_t i = 0; i < count; ++i) {
-    sim::SimulatedWorker worker;
+    sim::SimulatedWorker& worker = workers.emplace_back();
     worker.name = names.empty() ? absl::StrCat("w", i + 1) : names[i];
     if (!absl::SimpleAtod(At(speeds, i), &worker.speed) ||
         !(worker.speed >= 1e-3 && worker.speed <= 1e3)) {
@@ -242,6 +254,7 @@ absl::StatusOr<std::vector<sim::SimulatedWorker>> MakeWorkers(
                        absl::StrCat(At(speeds, i), ", expected 0.001 to 1000"));
     }
     ASSIGN_OR_RETURN(worker.line, ParseLine("links", At(links, i)));
+    if (shards.empty()) continue;
     // What is leased is leased of everything that everybody holds.
     worker.open_data = [fs, leased, dir = a.data,
                         path = shards[i % shards.size()], format = found.format,
@@ -249,7 +262,6 @@ absl::StatusOr<std::vector<sim::SimulatedWorker>> MakeWorkers(
       return leased ? OpenDirectorySource(fs, dir, name)
                     : OpenShardSource(fs, path, format, name);
     };
-    workers.push_back(std::move(worker));
   }
   RETURN_IF_ERROR(
       SetRounds("join", a.join, &sim::SimulatedWorker::join_round, workers));
@@ -279,7 +291,7 @@ absl::StatusOr<sim::SimulationOptions> MakeOptions(FileSystem* fs,
     recorded = options.decisions->Workers();
   }
   ASSIGN_OR_RETURN(options.workers,
-                   MakeWorkers(fs, a, config.data.leased, std::move(recorded)));
+                   MakeWorkers(fs, a, config, std::move(recorded)));
   ASSIGN_OR_RETURN(options.coordinator,
                    ParseLine("coordinator-link", a.coordinator_link));
   if (options.coordinator.latency > absl::ZeroDuration()) {
@@ -429,11 +441,6 @@ absl::Status RunAll(const Arguments& a, const Simulator& simulate) {
     return absl::InvalidArgumentError(
         "model.from is a safetensors file, which only Python workers can "
         "train; simulate a built-in model instead");
-  }
-  if (!loaded.config.data.texts.empty()) {
-    return absl::InvalidArgumentError(
-        "simulate needs shards. Make some with diloco-worker tokenize "
-        "--max-tokens N, and replace data.text with their data.manifest");
   }
   for (const std::string& warning : loaded.warnings) {
     absl::FPrintF(stderr, "%s\n", warning);

@@ -11,6 +11,7 @@
 #include "common/io/remove_tree.h"
 #include "coordinator/core/round_grouper.h"
 #include "worker/runtime/session.h"
+#include "worker/runtime/text_batches.h"
 #include "worker/simulate/encoding_loss.h"
 #include "worker/simulate/killable_files.h"
 #include "worker/simulate/simulated_port.h"
@@ -49,6 +50,10 @@ class PacedData final : public BatchSource {
   }
   void SetGrants(const std::vector<DataGrant>& grants) override {
     data_->SetGrants(grants);
+  }
+  bool takes_text() const override { return data_->takes_text(); }
+  absl::StatusOr<TextReport> FollowText(const DataView& view) override {
+    return data_->FollowText(view);
   }
   bool Has(uint64_t cursor, int64_t windows) const override {
     return data_->Has(cursor, windows);
@@ -533,10 +538,15 @@ void SimulatedRun::RunAgent(Machine& machine) {
   };
   options.residual_returned =
       std::bind_front(&EncodingLoss::Returned, &machine.encoding_loss);
-  options.open_data =
-      [this, &machine]() -> absl::StatusOr<std::unique_ptr<BatchSource>> {
+  const FeederOptions text = {
+      options.fs, JoinPath(options.scratch, "text-shards"),
+      std::bind_front(&CoordinatorPort::ReadText, options.port), &world_,
+      &world_};
+  options.open_data = [this, &machine,
+                       text]() -> absl::StatusOr<std::unique_ptr<BatchSource>> {
     ASSIGN_OR_RETURN(std::unique_ptr<BatchSource> data,
-                     machine.worker.open_data());
+                     machine.worker.open_data ? machine.worker.open_data()
+                                              : OpenRunText(text));
     return std::make_unique<PacedData>(
         std::move(data), &world_, [this, &machine] {
           return StepTime(machine) *

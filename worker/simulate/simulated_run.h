@@ -33,7 +33,7 @@ struct SimulatedWorker {
   std::string name;
   double speed = 1;  // Its steps take 1 / speed of `step_time`.
   Line line;
-  // As of AgentOptions.
+  // As of AgentOptions, or null for the run's text.
   std::function<absl::StatusOr<std::unique_ptr<BatchSource>>()> open_data;
   // It starts when this round opens; 0 is before the run.
   uint64_t join_round = 0;

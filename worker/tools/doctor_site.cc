@@ -12,12 +12,18 @@
 #include "common/base/bbr.h"
 #include "common/base/environment.h"
 #include "common/base/status_macros.h"
+#include "common/base/utf8.h"
 #include "common/bucket/http_client.h"
+#include "common/corpus/recipe.h"
+#include "common/hub/hub_environment.h"
+#include "common/hub/hub_file.h"
+#include "common/hub/hub_request.h"
 #include "common/io/file_system.h"
 #include "common/rpc/enrolment.h"
 #include "common/rpc/link_probe.h"
 #include "common/security/http_proxy.h"
 #include "common/security/tls_probe.h"
+#include "worker/data/read_failure.h"
 
 namespace diloco {
 namespace {
@@ -178,6 +184,36 @@ bool PrintStore(const absl::StatusOr<StoreTrial>& trial) {
   return PrintTransfer("upload", TryUpload(client, *trial)) && down;
 }
 
+// Reads from each of the run's texts on the hub, with a worker's permissions.
+absl::Status PrintTexts(const std::string& json, const std::string& scratch) {
+  if (json.empty() || !Env("DILOCO_TEXT").empty() ||
+      !Env("DILOCO_SHARD").empty())
+    return absl::OkStatus();
+  ASSIGN_OR_RETURN(const std::vector<TextLocation> locations,
+                   ParseLocations(json));
+  static const std::atomic<bool> never = false;
+  LeaveHubRetriesToCaller(&never);
+  ConfineHubTo(scratch);
+  for (const TextLocation& location : locations) {
+    std::optional<HubName> hub = ParseHubName(location.hub);
+    const std::string name = QuoteText(location.text);
+    if (!hub.has_value()) {
+      PrintFinding("text", name + " comes from the coordinator");
+      continue;
+    }
+    hub->dataset = true;
+    HubRedirect redirect;
+    std::string byte;
+    const absl::Status read =
+        HubGetRange(UrlPathOf(*hub, location.example), 0, 1, redirect, byte);
+    if (!read.ok())
+      return WithContext(JudgeReadFailure(read, {}, false).status,
+                         name + " in " + hub->repo);
+    PrintFinding("text", name + " can be read from " + hub->repo);
+  }
+  return absl::OkStatus();
+}
+
 }  // namespace
 
 void PrintFinding(absl::string_view topic, absl::string_view text) {
@@ -199,8 +235,10 @@ bool PrintSite(std::string scratch, std::string coordinator,
   const std::string credentials = JoinPath(scratch, "credentials");
   const absl::StatusOr<LinkReport> link =
       PrintConnection(credentials, coordinator, token);
-  return PrintIfFailed("connection", link.status()) &&
-         PrintStore(link->store) && disk;
+  if (!PrintIfFailed("connection", link.status())) return false;
+  const bool text =
+      PrintIfFailed("text", PrintTexts(link->text_locations, scratch));
+  return PrintStore(link->store) && text && disk;
 }
 
 }  // namespace diloco

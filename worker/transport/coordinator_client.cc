@@ -243,8 +243,6 @@ absl::Status CoordinatorClient::Download(const Digest& digest, uint64_t bytes,
 
 absl::StatusOr<std::string> CoordinatorClient::ReadText(
     const TextRange& range, const CancelFlag& cancel) {
-  // On a slow link, a heartbeat waits behind no more than this.
-  constexpr uint64_t kChunk = 256 << 10;
   v1::ReadTextRequest request;
   ToWire(range, &request);
   request.set_session(session());
@@ -252,12 +250,22 @@ absl::StatusOr<std::string> CoordinatorClient::ReadText(
   while (text.size() < range.bytes) {
     if (cancel) return absl::CancelledError("the text is no longer wanted");
     request.set_offset(range.offset + text.size());
-    request.set_bytes(std::min(kChunk, range.bytes - text.size()));
+    const uint64_t chunk = text_chunk_;
+    request.set_bytes(std::min(chunk, range.bytes - text.size()));
     v1::ReadTextResponse response;
     RETURN_IF_ERROR(Named(
         duplex_->Connect(options_.control_deadline, {&shutdown_, &cancel})));
-    RETURN_IF_ERROR(Named(duplex_->Call(Method::kReadText, request, &response,
-                                        absl::Minutes(1), &control_calls_)));
+    const Instant begin = options_.clock->Now();
+    const absl::Status called =
+        duplex_->Call(Method::kReadText, request, &response, absl::Minutes(1),
+                      &control_calls_);
+    const absl::Duration took = options_.clock->Now() - begin;
+    if (took > absl::Seconds(2)) {
+      text_chunk_ = std::max(chunk / 2, kLeastTextChunk);
+    } else if (took < absl::Seconds(1) && response.data().size() == chunk) {
+      text_chunk_ = std::min(chunk * 2, kMostTextChunk);
+    }
+    RETURN_IF_ERROR(Named(called));
     traffic_.AddReceived(WireBytes(response));
     absl::SleepFor(down_limiter_.Take(response.data().size()));
     text += response.data();

@@ -90,6 +90,11 @@ class CoordinatorClient : public CoordinatorPort, public CallerIdentity {
   Line up_;
   Line down_;
   DownloadWindow downloads_;
+  // A heartbeat may wait behind a chunk of text, so that follows the link's
+  // speed.
+  static constexpr uint64_t kLeastTextChunk = 16 << 10,
+                            kMostTextChunk = 256 << 10;
+  std::atomic<uint64_t> text_chunk_ = kLeastTextChunk;
   std::atomic<bool> shutdown_ = false;
   CallGroup control_calls_;
   const std::unique_ptr<Transport> control_;

@@ -5,7 +5,8 @@ if(NOT libraries)
   return()
 endif()
 
-add_library(diloco_arrow MODULE plugin.cc csv_column.cc ipc_column.cc parquet_column.cc table_file.cc)
+add_library(diloco_arrow MODULE plugin.cc csv_column.cc ipc_column.cc ipc_seek.cc
+  parquet_column.cc table_file.cc)
 target_include_directories(diloco_arrow SYSTEM PRIVATE ${DILOCO_ARROW}/include)
 target_link_libraries(diloco_arrow PRIVATE diloco_options ${libraries})
 target_compile_options(diloco_arrow PRIVATE ${DILOCO_HOT})

@@ -48,6 +48,11 @@ ColumnPlace FindColumn(const arrow::Schema& schema, const std::string& name);
 std::shared_ptr<arrow::io::RandomAccessFile> OpenTableFile(
     const ColumnRequest& request, arrow::MemoryPool* pool);
 
+// `stream` stands at a message of an Arrow stream. Moves it past record batches
+// that end before the byte `begin`, without reading them all. Returns where the
+// next batch ends, or 0 if another message comes first.
+int64_t SkipBatches(arrow::io::RandomAccessFile& stream, int64_t begin);
+
 std::unique_ptr<TableColumn> OpenParquetColumn(const ColumnRequest& request,
                                                arrow::MemoryPool* pool);
 std::unique_ptr<TableColumn> OpenIpcColumn(const ColumnRequest& request,

@@ -67,7 +67,9 @@ void ReadList(const arrow::Array& array, int64_t row, TableCell* cell) {
 class IpcColumn final : public TableColumn {
  public:
   IpcColumn(const ColumnRequest& request, arrow::MemoryPool* pool)
-      : pool_(pool), input_(OpenTableFile(request, pool)) {
+      : size_(static_cast<double>(request.size)),
+        pool_(pool),
+        input_(OpenTableFile(request, pool)) {
     arrow::ipc::IpcReadOptions options;
     options.memory_pool = pool;
     options.use_threads = false;
@@ -89,19 +91,49 @@ class IpcColumn final : public TableColumn {
                : Share(input_->Tell().ValueOr(0), input_->GetSize().ValueOr(0));
   }
 
+  // The margin leaves borderline batches to the caller's arithmetic.
+  int64_t Select(double begin, double end) override {
+    begin_ = begin - 2 / size_;
+    end_ = end + 2 / size_;
+    return 0;
+  }
+
   bool Next(TableCell* cell) override {
     while (array_ == nullptr || row_ == array_->length()) {
       array_.reset();  // Only one batch is in memory at a time.
+      if (!SkipToSelection()) return false;
+      const double before = Progress();
       const std::shared_ptr<arrow::RecordBatch> batch = NextBatch();
       if (batch == nullptr) return false;
       array_ = ColumnOf(*batch);
       row_ = 0;
+      stored_.block_bytes = (Progress() - before) * size_;
+      stored_.bytes = stored_.block_bytes * Share(1, array_->length());
     }
+    cell->stored = stored_;
     (place_.holds_ids ? ReadList : ReadString)(*array_, row_++, cell);
     return true;
   }
 
  private:
+  // Returns false if the next batch lies after the selection.
+  bool SkipToSelection() {
+    if (begin_ <= 0 && end_ >= 1) return true;
+    if (file_ != nullptr) {
+      const int batches = file_->num_record_batches();
+      while (next_batch_ < batches && Share(next_batch_ + 1, batches) < begin_)
+        ++next_batch_;
+      return Share(next_batch_ + 1, batches) <= end_;
+    }
+    // Any message on the way may change a dictionary.
+    const std::string type =
+        stream_->schema()->field(place_.indices[0])->type()->ToString();
+    if (type.find("dictionary<") != std::string::npos) return true;
+    const int64_t end =
+        SkipBatches(*input_, static_cast<int64_t>(begin_ * size_));
+    return static_cast<double>(end) <= end_ * size_;
+  }
+
   // Null at the end.
   std::shared_ptr<arrow::RecordBatch> NextBatch() {
     if (file_ != nullptr) {
@@ -128,6 +160,7 @@ class IpcColumn final : public TableColumn {
     return array;
   }
 
+  const double size_;
   arrow::MemoryPool* const pool_;
   const std::shared_ptr<arrow::io::RandomAccessFile> input_;
   std::shared_ptr<arrow::ipc::RecordBatchFileReader> file_;
@@ -136,6 +169,8 @@ class IpcColumn final : public TableColumn {
   int next_batch_ = 0;
   std::shared_ptr<arrow::Array> array_;
   int64_t row_ = 0;
+  StoredRow stored_;
+  double begin_ = 0, end_ = 1;  // The selection.
 };
 
 }  // namespace

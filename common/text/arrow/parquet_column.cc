@@ -61,6 +61,7 @@ class ParquetColumn final : public TableColumn {
           std::clamp<int64_t>(metadata->RowGroup(i)->num_rows(), 0, left));
     }
     starts_.back() = rows_;
+    stored_.bytes = static_cast<double>(request.size) * Share(1, rows_);
   }
 
   bool HoldsIds() const override { return holds_ids_; }
@@ -85,6 +86,7 @@ class ParquetColumn final : public TableColumn {
         if (!OpenNextGroup()) return false;
       }
       holds_ids_ ? ReadIds(cell) : ReadText(cell);
+      cell->stored = stored_;
       ++read_;
       return true;
     });
@@ -107,6 +109,7 @@ class ParquetColumn final : public TableColumn {
     group_ = file_->RowGroup(next_group_++);
     const auto rows = static_cast<uint64_t>(group_->metadata()->num_rows());
     if (rows == 0) return true;
+    stored_.block_bytes = stored_.bytes * static_cast<double>(rows);
     // If the average row is too long, one row is, and nothing need be decoded.
     const auto bytes = static_cast<uint64_t>(
         group_->metadata()->ColumnChunk(leaf_)->total_uncompressed_size());
@@ -182,6 +185,7 @@ class ParquetColumn final : public TableColumn {
   bool unsigned_ = false;
   int64_t rows_ = 0;
   int64_t read_ = 0;
+  StoredRow stored_;
 
   int next_group_ = 0;
   int end_group_ = 0;

@@ -23,11 +23,18 @@ inline constexpr char kConversationAdvice[] =
 
 enum class TableFormat { kParquet, kArrowFile, kArrowStream, kCsv };
 
+// These estimates are 0 for CSV.
+struct StoredRow {
+  double bytes = 0;        // The row's share of the file.
+  double block_bytes = 0;  // Its row group or batch, which is read whole.
+};
+
 struct TableCell {
   bool null = false;
   std::string_view text = {};  // It is valid until the next cell is read.
   std::vector<int64_t> ids = {};
   std::string problem = {};  // If set, it says why this row is unusable.
+  StoredRow stored = {};
 };
 
 // Reads a column of strings or of integer lists in order. This class is not
@@ -41,7 +48,8 @@ class TableColumn {
   // Returns the fraction of the file that has been read, from 0 to 1.
   virtual double Progress() const = 0;
   // Limits a Parquet column to the row groups that start between these
-  // fractions of its rows, and returns the first row. Throws nothing.
+  // fractions of its rows, and returns the first row. Lets an Arrow column
+  // leave out the batches after which Progress is outside them. Throws nothing.
   virtual int64_t Select(double /*begin*/, double /*end*/) { return 0; }
 };
 

@@ -1,0 +1,44 @@
+// Decides how a text is read where its entry does not say, for `config init`
+// and for a site's private text alike.
+#ifndef COMMON_CORPUS_TEXT_DEFAULTS_H_
+#define COMMON_CORPUS_TEXT_DEFAULTS_H_
+
+#include <string>
+
+#include "common/config/text_spec.h"
+#include "common/text/document_encoder.h"
+
+namespace diloco {
+
+// Describes a text by its local files and a sample of its documents.
+class TextTraits {
+ public:
+  void AddFile(const std::string& name, uint64_t bytes);
+  void AddDocument(const EncodedDocument& document);
+
+  // Many small text files are articles or source code.
+  bool HasArticles() const;
+  // This needs documents that were encoded without `special_tokens`.
+  bool HasChats() const;
+  bool HasSeparatorsInside() const { return 2 * with_separator_ > documents_; }
+
+ private:
+  uint64_t files_ = 0;
+  uint64_t articles_ = 0;
+  uint64_t documents_ = 0;
+  uint64_t with_marker_ = 0;
+  uint64_t with_separator_ = 0;
+  bool begins_with_marker_ = false;
+  bool has_records_ = false;
+};
+
+// Returns the entry's options, with a choice for each that it leaves open.
+TextSpec ChooseReading(const NamedText& text, const TextTraits& traits,
+                       const Tokenizer& tokenizer);
+
+// Returns the options that decide the tokens, for a log.
+std::string DescribeReading(const TextSpec& spec);
+
+}  // namespace diloco
+
+#endif  // COMMON_CORPUS_TEXT_DEFAULTS_H_

@@ -93,6 +93,9 @@ class RecipeMaker {
     if (kept == known.end()) {
       ASSIGN_OR_RETURN(listed,
                        ListSource(fs_, named, request_.scale, request_.note));
+      if (request_.only_validation &&
+          (!listed.validation.has_value() || !named.spec.split.empty()))
+        listed.validation = listed.training;
       kept = std::ranges::find_if(known, [&](const RecipeSource& before) {
         return HasMoved(before, listed.training);
       });

@@ -14,6 +14,7 @@
 #include "common/io/path.h"
 #include "common/io/remove_tree.h"
 #include "common/model/added_tokens.h"
+#include "common/model/byte_tokenizer.h"
 #include "common/model/hf_directory.h"
 #include "common/model/hf_tokenizer.h"
 #include "common/model/safetensors.h"
@@ -214,6 +215,11 @@ absl::StatusOr<SpecialTokenIds> WriteTokenizer(FileSystem* fs,
       return absl::InvalidArgumentError(
           absl::StrCat("two tokenizer files would be called ", name));
     }
+  }
+  if (files.size() == files.count(kHfGenerationConfig) &&
+      contents.config.vocab == kByteVocab && !contents.config.named_tensors) {
+    const std::string& json = files["tokenizer.json"] = ByteTokenizerJson();
+    RETURN_IF_ERROR(WriteText(fs, dir, "tokenizer.json", json));
   }
   const auto model = files.find("tokenizer.model");
   const auto pieces =

@@ -18,6 +18,7 @@
 #include "common/base/json_text.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
+#include "common/model/byte_tokenizer.h"
 #include "common/model/hf_directory.h"
 #include "common/model/safetensors.h"
 #include "common/model/tokenizer_files.h"
@@ -262,6 +263,7 @@ absl::Status CheckHfWeights(FileSystem* fs, const std::string& dir,
 std::vector<std::string> HfTokenizerFiles(FileSystem* fs,
                                           const std::string& dir) {
   std::vector<std::string> files;
+  if (HasByteTokenizer(fs, dir)) return files;
   for (const char* name : kTokenizerFileNames) {
     std::string path = JoinPath(dir, name);
     if (IsListed(fs, path)) files.push_back(std::move(path));

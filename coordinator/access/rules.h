@@ -46,6 +46,7 @@ inline constexpr AccessRule kAccessRules[] = {
     {"ReadText", kWorkerRole},
     {"SendSlices", kWorkerRole},
     {"LocateFile", kWorkerRole | kOperatorRole},
+    {"DescribeExport", kWorkerRole | kOperatorRole},
     {"TakeTask", kAggregatorRole},
 
     {"GetStatus", kViewerRole | kOperatorRole},
@@ -61,7 +62,6 @@ inline constexpr AccessRule kAccessRules[] = {
     {"ChangeSettings", kOperatorRole},
     {"PreviewSettings", kOperatorRole},
     {"ChangeKept", kOperatorRole},
-    {"DescribeExport", kOperatorRole},
     {"Invite", kOperatorRole},
     {"Revoke", kOperatorRole},
     {"ListIdentities", kOperatorRole},

@@ -12,7 +12,6 @@
 #include "coordinator/cli/config_init.h"
 #include "coordinator/cli/run_file.h"
 #include "coordinator/config/presets.h"
-#include "coordinator/plan/plan_summary.h"
 #include "coordinator/start/check_start.h"
 #include "coordinator/start/stored_run.h"
 #include "coordinator/store/state_dir.h"
@@ -88,16 +87,9 @@ absl::Status RunConfigCommand(const Invocation& invocation) {
   for (const std::string& warning : *start) {
     std::fprintf(stderr, "%s\n", warning.c_str());
   }
-  // Further passes gain less and less (arXiv 2305.16264). Unless the data is
-  // leased, sites may have text that the manifest does not list.
-  constexpr double kMostPasses = 4;
-  if (const double passes = PassesOverCorpus(loaded.config);
-      loaded.config.data.leased && passes > kMostPasses) {
-    std::fprintf(stderr,
-                 "%s: warning: train.tokens: the run reads its corpus %.1f "
-                 "times; add data, or train on fewer tokens\n",
-                 invocation.positional[1].c_str(), passes);
-  }
+  if (const auto warning =
+          WarningOfPasses(invocation.positional[1], loaded.config))
+    std::fprintf(stderr, "%s\n", warning->c_str());
   std::printf("%s: good, run %s, settings digest %s\n%s\n",
               invocation.positional[1].c_str(), loaded.config.run.c_str(),
               SettingsDigest(loaded.config).Short().c_str(),

@@ -1,7 +1,6 @@
 #include "coordinator/cli/config_init.h"
 
 #include <algorithm>
-#include <bit>
 #include <cmath>
 #include <cstdio>
 #include <filesystem>
@@ -11,12 +10,18 @@
 #include "common/base/status_macros.h"
 #include "common/corpus/run_text.h"
 #include "common/hub/hub.h"
+#include "common/io/path.h"
+#include "common/model/byte_tokenizer.h"
 #include "common/model/hf_directory.h"
 #include "common/model/shapes.h"
+#include "common/model/tensor_file.h"
 #include "common/text/file_kinds.h"
 #include "coordinator/cli/change_settings.h"
 #include "coordinator/cli/example_run.h"
+#include "coordinator/cli/init_summary.h"
+#include "coordinator/cli/run_sizes.h"
 #include "coordinator/config/config.h"
+#include "coordinator/config/derived.h"
 #include "coordinator/plan/plan_summary.h"
 
 namespace diloco {
@@ -59,44 +64,94 @@ void AddSetting(std::string& file, const std::string& line,
   absl::StrAppend(&file, line, "\n");
 }
 
+absl::Status CheckInitFlags(const Invocation& flags) {
+  for (const char* flag :
+       {"field", "subset", "split", "documents", "encoding", "skip-bad"}) {
+    if (flags.Has(flag) && !flags.Has("text") && !flags.Has("eval-text"))
+      return absl::InvalidArgumentError(
+          absl::StrCat("--", flag, " needs --text or --eval-text"));
+  }
+  if (flags.Has("tokens") && flags.Has("epochs"))
+    return absl::InvalidArgumentError("choose one of --tokens and --epochs");
+  if (flags.Has("text") && flags.Has("eval-text"))
+    return absl::InvalidArgumentError(
+        "--text provides its own validation documents; omit --eval-text, or "
+        "set eval.text in the file afterwards");
+  if (flags.Has("host") &&
+      flags.Get("host").find_first_not_of("0.:[]") == std::string::npos)
+    return absl::InvalidArgumentError(
+        "--host " + flags.Get("host") +
+        ": workers cannot connect to that; give the name or address by which "
+        "they reach this machine");
+  return absl::OkStatus();
+}
+
+absl::StatusOr<SizingInput> ReadSizeFlags(const Invocation& flags) {
+  SizingInput input;
+  if (flags.Has("tokens")) {
+    const auto no_steps = []() -> absl::StatusOr<uint64_t> {
+      return absl::InvalidArgumentError(
+          "config init needs --tokens in tokens, such as 300k");
+    };
+    ASSIGN_OR_RETURN(input.tokens, TokensOfFlag(flags, "tokens", no_steps));
+  }
+  const std::pair<const char*, Value> values[] = {
+      {"workers", Count(&input.workers, 1, RunConfig().join.max_workers)},
+      {"epochs", Real(&input.epochs, {0, 1000, /*above_min=*/true})},
+      {"seq-len", Count(&input.seq_len, 2, 1 << 20)},
+      {"batch-tokens", Count(&input.batch_tokens, 1, 1'000'000'000)}};
+  for (const auto& [flag, value] : values) {
+    Node node;
+    node.kind = Node::Kind::kScalar;
+    node.text = flags.Get(flag);
+    if (flags.Has(flag) && !value.read(node).empty())
+      return absl::InvalidArgumentError(absl::StrCat(
+          "--", flag, " ", node.text, ": expected ", value.expected));
+  }
+  return input;
+}
+
+// Returns 0 for private text, and if the hub does not give every file's size.
+uint64_t TokensOfText(const RunConfig& config) {
+  if (config.data.text == nullptr) return 0;
+  const RecipeSource& source = config.data.text->recipe.sources[0];
+  if (!source.hub.empty() &&
+      std::ranges::count(source.files, 0U, &RecipeFile::bytes) > 0)
+    return 0;
+  return std::llround(static_cast<double>(config.train.tokens) /
+                      PassesOverCorpus(config));
+}
+
 class FirstRunFile {
  public:
   explicit FirstRunFile(const Invocation& invocation)
       : flags_(invocation), path_(invocation.positional[1]) {}
 
   absl::Status Write() {
-    if (flags_.Has("tokens")) {
-      const auto no_steps = []() -> absl::StatusOr<uint64_t> {
-        return absl::InvalidArgumentError(
-            "config init needs --tokens in tokens, such as 300k");
-      };
-      ASSIGN_OR_RETURN(tokens_, TokensOfFlag(flags_, "tokens", no_steps));
-    }
+    ASSIGN_OR_RETURN(input_, ReadSizeFlags(flags_));
     RETURN_IF_ERROR(ReadModel());
-    ChooseBatch();
+    // The first draft measures the model and the text, however short that is.
+    SizingInput draft = input_;
+    if (draft.seq_len == 0)
+      draft.positions = std::min(draft.positions, kShortestSequence);
+    sizes_ = SizeRun(draft);
     ASSIGN_OR_RETURN(LoadedRun run, Check());
     if (run.config.data.text != nullptr && AdaptToText(*run.config.data.text)) {
       ASSIGN_OR_RETURN(run, Check());
     }
+    RETURN_IF_ERROR(Resize(run));
+    // The estimate of the text depends a little on the sizes.
+    if (input_.tokens == 0) RETURN_IF_ERROR(Resize(run));
     RETURN_IF_ERROR(WriteFileAtomic(fs_, path_, Text()));
-    for (const std::string& warning : run.warnings)
-      absl::FPrintF(stderr, "%s\n", warning);
-    const double passes = PassesOverCorpus(run.config);
-    absl::PrintF(
-        "%s: %d tokens, %s. Start the run with:\n  diloco-coordinator --config "
-        "%s\n",
-        path_, tokens_,
-        passes > 0 ? absl::StrFormat("about %.3g times the text", passes)
-                   : "of each site's own text",
-        path_);
-    return absl::OkStatus();
+    WarnOfGuesses(run.warnings);
+    return PrintInitSummary(path_, run, sizes_, on_hub_);
   }
 
  private:
   // A run file's paths are relative to the file.
   std::string PathOfFlag(const char* flag) const {
     const std::string value = flags_.Get(flag);
-    const bool local = flag == std::string("text")
+    const bool local = absl::EndsWith(flag, "text")
                            ? !absl::StrContains(value, "://")
                            : fs_->Exists(value);
     std::error_code ignored;
@@ -108,22 +163,26 @@ class FirstRunFile {
   absl::Status ReadModel() {
     std::string model = flags_.Has("model") ? flags_.Get("model") : "tiny";
     shape_ = FindShape(model);
+    input_.pretrained = shape_ == nullptr;
+    python_ = IsTensorFile(fs_, model);
+    if (python_) return CheckPythonFlags();
+    std::string tokenizer = kBytesTokenizer;
     if (shape_ == nullptr) {
       if (const auto name = HubNameUnlessLocal(fs_, model)) {
+        on_hub_ = true;
         ASSIGN_OR_RETURN(model,
                          FetchHubSnapshot(fs_, *name, HubNeed::kWeightsLater));
       } else if (!fs_->List(model).ok()) {
         return absl::InvalidArgumentError(
             "--model " + model +
-            ": expected a hub name, a model's directory, tiny or small");
+            ": expected a hub name, a model's directory, a .safetensors file, "
+            "tiny or small");
       }
       ASSIGN_OR_RETURN(const ModelConfig config, ReadHfConfig(fs_, model));
-      ASSIGN_OR_RETURN(const Layout layout,
-                       BuildLayout(ModelTensors(config), 1));
-      parameters_ = static_cast<double>(layout.parameters);
-      positions_ = config.max_positions;
+      input_.positions = config.max_positions;
+      if (config.vocab != kByteVocab || !HfTokenizerFiles(fs_, model).empty())
+        tokenizer = model;
     }
-    std::string tokenizer = shape_ == nullptr ? model : kBytesTokenizer;
     if (flags_.Has("tokenizer")) {
       ASSIGN_OR_RETURN(tokenizer,
                        LocateTokenizer(fs_, flags_.Get("tokenizer")));
@@ -132,16 +191,52 @@ class FirstRunFile {
     return absl::OkStatus();
   }
 
-  // Aims at about 1,000 steps for each of two workers. Eight sequences let a
-  // site use eight GPUs.
-  void ChooseBatch() {
-    const uint64_t largest = parameters_ < 20e6 ? 32 << 10 : 256 << 10;
-    batch_ =
-        std::bit_floor(std::clamp<uint64_t>(tokens_ / 2000, 1024, largest));
-    seq_len_ =
-        std::bit_floor(std::min<uint64_t>({batch_ / 8, positions_, 2048}));
-    interval_ = std::clamp<uint64_t>(tokens_ / (2 * batch_) / 20, 5,
-                                     shape_ != nullptr ? 25 : 30);
+  absl::Status CheckPythonFlags() const {
+    for (const char* flag : {"text", "eval-text", "seq-len"}) {
+      if (flags_.Has(flag))
+        return absl::InvalidArgumentError(
+            absl::StrCat("--", flag, " does not apply to ", flags_.Get("model"),
+                         ", whose Python loop reads its own data; omit it, or "
+                         "name a model's directory"));
+    }
+    return absl::OkStatus();
+  }
+
+  // Sizes the run for the model and text of `run`, and brings `run` up to date.
+  absl::Status Resize(LoadedRun& run) {
+    const std::string before = Text();
+    RunConfig config = run.config;
+    ASSIGN_OR_RETURN(const Layout layout,
+                     BuildLayout(ModelTensors(config.model), 1));
+    input_.parameters = static_cast<double>(layout.parameters);
+    input_.text_tokens = TokensOfText(config);
+    if (input_.epochs > 0 && input_.text_tokens == 0)
+      return absl::InvalidArgumentError(
+          "--epochs needs a --text whose size is known; give --tokens instead");
+    sizes_ = SizeRun(input_);
+    config.train.tokens = sizes_.tokens;
+    config.train.batch_tokens = sizes_.batch_tokens;
+    ResolveInterval(config);
+    interval_ = config.sync.interval_start;
+    if (Text() == before) return absl::OkStatus();
+    ASSIGN_OR_RETURN(run, Check());
+    return absl::OkStatus();
+  }
+
+  void WarnOfGuesses(std::vector<std::string>& warnings) const {
+    const auto warn = [&](const char* text) {
+      warnings.push_back(absl::StrCat(path_, ": warning: ", text));
+    };
+    if (input_.tokens == 0 && input_.text_tokens == 0)
+      warn(
+          "train.tokens is a guess, since the data's size is unknown; set it "
+          "to at most three passes (--tokens)");
+    if (python_ && input_.batch_tokens == 0)
+      warn(
+          "train.batch_tokens is a guess; set it to what one step of your loop "
+          "counts (--batch-tokens)");
+    if (!python_ && !flags_.Has("text") && !flags_.Has("eval-text"))
+      warn("the run has no validation; set eval.text (--eval-text)");
   }
 
   // Returns whether the text needs other options than those that were tried.
@@ -164,9 +259,10 @@ class FirstRunFile {
     return run;
   }
 
-  void AddText(std::string& file) const {
-    AddSetting(file, "  text:\n    path: " + PathOfFlag("text"));
-    for (const char* key : {"field", "subset", "documents", "encoding"}) {
+  void AddText(std::string& file, const char* flag) const {
+    AddSetting(file, "  text:\n    path: " + PathOfFlag(flag));
+    for (const char* key :
+         {"field", "subset", "split", "documents", "encoding"}) {
       if (flags_.Has(key))
         AddSetting(file,
                    absl::StrCat("    ", key, ": ", QuoteText(flags_.Get(key))));
@@ -193,34 +289,64 @@ class FirstRunFile {
 
   void AddTraining(std::string& file) const {
     AddSetting(file, "train:");
-    AddSetting(file, absl::StrCat("  tokens: ", tokens_),
+    AddSetting(file, absl::StrCat("  tokens: ", sizes_.tokens),
                "All workers together train on so many.");
-    AddSetting(file, absl::StrCat("  batch_tokens: ", batch_),
-               absl::StrCat("Each of two workers takes ",
-                            tokens_ / (2 * batch_), " steps of this size."));
-    if (parameters_ * static_cast<double>(tokens_) >= 1e15) {
-      AddSetting(
-          file, "  precision: bf16",
-          "A run of this size needs GPUs. Those before Ampere need fp32.");
+    AddSetting(file, absl::StrCat("  batch_tokens: ", sizes_.batch_tokens),
+               absl::StrCat("Each worker takes ", sizes_.steps,
+                            " steps of this size."));
+    if (python_) return;
+    if (sizes_.needs_gpus) {
+      AddSetting(file, "  precision: bf16",
+                 "A run of this size needs GPUs. A device without bf16 uses "
+                 "fp32 by itself.");
     } else {
       AddSetting(file, "  precision: fp32",
                  "A run of this size works on CPUs. On GPUs, bf16 is faster.");
     }
-    if (shape_ != nullptr) {
-      AddSetting(file, "  optimizer: {name: muon, lr: 2.0e-3}",
-                 "From random weights, Muon needs fewer tokens than AdamW.");
+    AddSetting(
+        file,
+        absl::StrFormat("  optimizer: {name: %s, lr: %.1e}",
+                        input_.pretrained ? "adamw" : "muon", sizes_.rate),
+        input_.pretrained
+            ? "A low rate limits forgetting. This rule of thumb falls for "
+              "large models and small batches."
+            : "From random weights, Muon needs fewer tokens than AdamW.");
+    AddSetting(
+        file,
+        absl::StrCat("  schedule: {warmup_tokens: ", sizes_.warmup_tokens, "}"),
+        "The optimiser starts without a state.");
+  }
+
+  void AddRounds(std::string& file) const {
+    const std::string sync =
+        "sync: {preset: spectral, transfer: fast, interval: auto, overlap: "
+        "auto, ";
+    if (flags_.Has("text")) {
+      AddSetting(file, sync + "steps: by_speed}",
+                 "Rounds grow until training hides the sync, and slower sites "
+                 "take fewer steps.");
+      AddSetting(file, absl::StrCat("join: {expected: ", input_.workers, "}"),
+                 "The run starts with the first worker, and its settings suit "
+                 "this many.");
     } else {
-      const double rate = 2e-4 * std::min(1.0, std::sqrt(135e6 / parameters_)) *
-                          (parameters_ >= 20e6 && batch_ < 32 << 10 ? 0.25 : 1);
-      AddSetting(file,
-                 absl::StrFormat("  optimizer: {name: adamw, lr: %.1e}", rate),
-                 "A low rate limits forgetting. This rule of thumb falls for "
-                 "large models and small batches.");
+      AddSetting(file, absl::StrCat(sync, "min_updates: ", input_.workers, "}"),
+                 "Rounds grow until training hides the sync. Each needs equal "
+                 "steps from every site.");
+      AddSetting(
+          file, absl::StrCat("join: {wait_for: ", input_.workers, "}"),
+          "Each site has its own data, so the run waits for all of them.");
     }
-    AddSetting(file,
-               absl::StrCat("  schedule: {warmup_tokens: ",
-                            std::min(tokens_ / 20, 400 * batch_), "}"),
-               "The optimiser starts without a state.");
+  }
+
+  void AddValidation(std::string& file) const {
+    if (!flags_.Has("text") && !flags_.Has("eval-text")) return;
+    const uint64_t tokens = std::max(
+        4 * sizes_.seq_len,
+        std::min<uint64_t>(interval_ * sizes_.batch_tokens / 2, 256 << 10));
+    AddSetting(
+        file, absl::StrCat("eval:\n  tokens: ", tokens),
+        "Every worker gets the validation documents, and none trains on them.");
+    if (flags_.Has("eval-text")) AddText(file, "eval-text");
   }
 
   std::string Text() const {
@@ -234,33 +360,20 @@ class FirstRunFile {
                                "ffn: %d, vocab: %d, tied: true}",
                                shape_->layers, shape_->hidden, shape_->heads,
                                shape_->ffn, tokenizer_->size()));
-    AddSetting(file, absl::StrCat("data:\n  seq_len: ", seq_len_));
+    if (!python_ || flags_.Has("tokenizer")) AddSetting(file, "data:");
+    if (!python_)
+      AddSetting(file, absl::StrCat("  seq_len: ", sizes_.seq_len),
+                 "The model trains on this much context. It is fixed once the "
+                 "run starts.");
     if (flags_.Has("tokenizer") && flags_.Get("tokenizer") != kBytesTokenizer) {
       AddSetting(file, "  tokenizer: " + PathOfFlag("tokenizer"));
     } else if (shape_ != nullptr) {
       AddSetting(file, "  tokenizer: none", "Each byte is a token.");
     }
-    if (flags_.Has("text")) AddText(file);
+    if (flags_.Has("text")) AddText(file, "text");
     AddTraining(file);
-    AddSetting(file,
-               absl::StrCat("sync: {preset: spectral, transfer: fast, "
-                            "interval: auto, overlap: auto",
-                            flags_.Has("text") ? ", steps: by_speed}" : "}"),
-               flags_.Has("text")
-                   ? "Rounds grow until training hides the sync, and slower "
-                     "sites take fewer steps."
-                   : "Rounds grow until training hides the sync. Equal steps "
-                     "let each site's text count.");
-    if (flags_.Has("text"))
-      AddSetting(
-          file,
-          absl::StrCat("eval: {tokens: ",
-                       std::min<uint64_t>(interval_ * batch_ / 2, 256 << 10),
-                       "}"),
-          "No worker trains on the validation documents.");
-    AddSetting(file, "join: {expected: 2}",
-               "The run starts with the first worker, and its settings suit "
-               "this many.");
+    AddRounds(file);
+    AddValidation(file);
     AddSetting(file, "guard: {health: pause}");
     if (flags_.Has("host")) {
       AddSetting(file,
@@ -278,13 +391,12 @@ class FirstRunFile {
   FileSystem* const fs_ = FileSystem::Posix();
   const Invocation& flags_;
   const std::string path_;
-  uint64_t tokens_ = 4'000'000;
+  SizingInput input_;
+  RunSizes sizes_;
   const ModelShape* shape_ = nullptr;  // Null for a pretrained model.
-  double parameters_ = 0;              // Of a pretrained model.
-  uint64_t positions_ = 512;
+  bool on_hub_ = false;
+  bool python_ = false;  // The model is the initial file of a Python loop.
   std::unique_ptr<Tokenizer> tokenizer_;
-  uint64_t batch_ = 0;
-  uint64_t seq_len_ = 0;
   uint64_t interval_ = 0;
   bool whole_files_ = false;
   bool chats_ = false;
@@ -294,16 +406,26 @@ class FirstRunFile {
 
 std::vector<FlagSpec> InitFlags() {
   return {
-      {"model", "MODEL", "a hub name, a directory, tiny (default) or small"},
+      {"model", "MODEL",
+       "a hub name, a directory, a Python model's .safetensors, tiny (default) "
+       "or small"},
       {"tokenizer", "PATH",
        "for tiny and small: a file or hub name (default: bytes)"},
       {"text", "PATH", "hf://datasets/..., a file, a directory or a pattern"},
+      {"eval-text", "PATH",
+       "without --text: a validation text, which every site gets"},
       {"field", "NAME", "the field or column with the text (default: text)"},
       {"subset", "NAME", "the dataset's subset (default: its default)"},
+      {"split", "NAME", "the dataset's split (default: train)"},
       {"documents", "KIND", "in plain text: paragraphs, lines or files"},
       {"encoding", "NAME", "the encoding of text files (default: UTF-8)"},
       {"skip-bad", "", "skip malformed records"},
-      {"tokens", "N", "the run's length (default: 4M)"},
+      {"tokens", "N", "the run's length (default: up to three passes)"},
+      {"epochs", "N", "the run's length in passes over --text"},
+      {"workers", "N", "the number of sites (default: 2)"},
+      {"seq-len", "N", "tokens in a sequence (default: up to 2048)"},
+      {"batch-tokens", "N",
+       "tokens in one worker's step (default: by the run's length)"},
       {"host", "NAME",
        "the name or address by which workers reach this machine"}};
 }
@@ -315,18 +437,18 @@ absl::Status WriteFirstRunFile(const Invocation& invocation) {
     return absl::AlreadyExistsError(
         absl::StrCat(path, " exists; give the name of a new file"));
   }
-  for (const char* flag :
-       {"field", "subset", "documents", "encoding", "skip-bad"}) {
-    if (invocation.Has(flag) && !invocation.Has("text"))
-      return absl::InvalidArgumentError(
-          absl::StrCat("--", flag, " needs --text"));
-  }
   const auto given = [&](const FlagSpec& flag) {
     return invocation.Has(flag.name);
   };
-  return std::ranges::any_of(InitFlags(), given)
-             ? FirstRunFile(invocation).Write()
-             : InitForShards(path);
+  if (std::ranges::none_of(InitFlags(), given)) return InitForShards(path);
+  RETURN_IF_ERROR(CheckInitFlags(invocation));
+  if (const std::string state = JoinPath(DirName(path), RunConfig().state.dir);
+      !IsVacant(fs, state)) {
+    return absl::AlreadyExistsError(
+        state +
+        " is left from another run; use a new directory, or move it away");
+  }
+  return FirstRunFile(invocation).Write();
 }
 
 }  // namespace diloco

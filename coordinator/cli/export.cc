@@ -14,6 +14,7 @@
 #include <utility>
 
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_format.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
@@ -39,6 +40,7 @@
 #include "coordinator/config/run_inputs.h"
 #include "coordinator/config/store_config.h"
 #include "coordinator/export/description.h"
+#include "coordinator/export/loss_text.h"
 #include "coordinator/export/write_export.h"
 #include "coordinator/remote/manifest.h"
 #include "coordinator/versions/version_facts.h"
@@ -232,6 +234,19 @@ absl::StatusOr<Wanted> ParseWanted(const Invocation& invocation) {
   return wanted;
 }
 
+std::string CommandForBest(const Invocation& invocation,
+                           const std::string& out) {
+  std::string command =
+      "dilococtl export --version best --out " + ShellWord(out + "-best");
+  for (const char* flag : {"coordinator", "credentials", "config", "state",
+                           "dtype", "shard-size"}) {
+    if (invocation.Has(flag))
+      absl::StrAppend(&command, " --", flag, " ",
+                      ShellWord(invocation.Get(flag)));
+  }
+  return command;
+}
+
 absl::Status RunExport(const Invocation& invocation) {
   ASSIGN_OR_RETURN(const Wanted wanted, ParseWanted(invocation));
   const std::string& out = wanted.out;
@@ -252,11 +267,21 @@ absl::Status RunExport(const Invocation& invocation) {
   if (!written.ok() && written.status().message().empty()) {
     return written.status();  // It was told already.
   }
+  if (absl::IsUnavailable(written.status()) && !invocation.Has("config")) {
+    written = absl::UnavailableError(absl::StrCat(
+        written.status().message(),
+        ". To export without a coordinator, add --config RUN_FILE"));
+  }
   RETURN_IF_ERROR(
       WithContext(written.status(), absl::StrCat("export to ", out)));
   const v1::ExportDescription& description = *written;
   if (!description.warning().empty()) {
     DILOCO_LOG(WARNING) << Printable(description.warning());
+  }
+  if (const std::string worse = WorseThanBestText(description);
+      !worse.empty()) {
+    absl::FPrintF(stderr, "warning: %s. Export the best with:\n  %s\n", worse,
+                  CommandForBest(invocation, missing ? out : real));
   }
   if (invocation.json) {
     nlohmann::ordered_json json;
@@ -268,6 +293,8 @@ absl::Status RunExport(const Invocation& invocation) {
       json["versions"].push_back(fragment.version());
     }
     json["folded_tokens"] = description.folded_tokens();
+    if (description.has_losses())
+      json["losses"] = MessageToJson(description.losses());
     std::printf("%s\n", JsonLine(json).c_str());
     return absl::OkStatus();
   }
@@ -275,6 +302,8 @@ absl::Status RunExport(const Invocation& invocation) {
   std::printf("%s: %s of run %s, %s tokens\n", out.c_str(),
               model.Name().c_str(), description.run().c_str(),
               FormatCount(description.folded_tokens()).c_str());
+  if (description.has_losses())
+    absl::PrintF("validation loss: %s\n", LossesText(description.losses()));
   return absl::OkStatus();
 }
 
@@ -298,6 +327,8 @@ CommandSpec ExportCommand() {
   command.example =
       "  dilococtl export --out model\n"
       "  dilococtl export --out model-bf16 --dtype bf16\n"
+      "  dilococtl export --credentials scratch/credentials --out model  # at "
+      "a site\n"
       "  dilococtl export --config run.yaml --version 50 --out model-50\n";
   command.run = RunExport;
   return command;

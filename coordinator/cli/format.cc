@@ -1,6 +1,7 @@
 #include "coordinator/cli/format.h"
 
 #include "absl/strings/str_format.h"
+#include "absl/strings/str_replace.h"
 #include "absl/time/time.h"
 
 namespace diloco {
@@ -28,6 +29,12 @@ std::string FormatPhase(v1::Phase phase) {
     default:
       return "unknown";
   }
+}
+
+std::string ShellWord(const std::string& word) {
+  if (word.find_first_of(" \t\n!\"#$&'()*;<>?[\\]`{|}~") == std::string::npos)
+    return word;
+  return "'" + absl::StrReplaceAll(word, {{"'", "'\\''"}}) + "'";
 }
 
 }  // namespace diloco

@@ -15,6 +15,8 @@ std::string FormatLoss(double loss);
 // 2026-01-31T09:30:00.125Z; "-" for 0, which is unknown.
 std::string FormatWallTime(int64_t unix_ms);
 std::string FormatPhase(v1::Phase phase);  // waiting, running, ...
+// Quotes `word` if a shell would otherwise change it.
+std::string ShellWord(const std::string& word);
 
 }  // namespace diloco
 

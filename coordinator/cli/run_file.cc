@@ -2,10 +2,12 @@
 
 #include <cstdio>
 
+#include "absl/strings/str_format.h"
 #include "common/base/status_macros.h"
 #include "common/io/file_system.h"
 #include "common/model/fragments.h"
 #include "coordinator/config/run_inputs.h"
+#include "coordinator/plan/plan_summary.h"
 
 namespace diloco {
 
@@ -32,6 +34,19 @@ absl::Status CheckSameModel(const std::string& path, const RunConfig& config,
   return absl::InvalidArgumentError(path + " describes another model than " +
                                     dir +
                                     " has: give the run file of that run");
+}
+
+std::optional<std::string> WarningOfPasses(const std::string& path,
+                                           const RunConfig& config) {
+  // Further passes gain less and less (arXiv 2305.16264). Unless the data is
+  // leased, sites may have text that the manifest does not list.
+  constexpr double kMostPasses = 4;
+  const double passes = PassesOverCorpus(config);
+  if (!config.data.leased || passes <= kMostPasses) return std::nullopt;
+  return absl::StrFormat(
+      "%s: warning: train.tokens: the run reads its corpus %.1f times; add "
+      "data, or train on fewer tokens",
+      path, passes);
 }
 
 }  // namespace diloco

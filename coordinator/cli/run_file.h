@@ -3,6 +3,7 @@
 #ifndef COORDINATOR_CLI_RUN_FILE_H_
 #define COORDINATOR_CLI_RUN_FILE_H_
 
+#include <optional>
 #include <string>
 
 #include "absl/status/statusor.h"
@@ -19,6 +20,10 @@ absl::StatusOr<LoadedRun> LoadRunFile(const std::string& path,
 // `layout` of the run in `dir`.
 absl::Status CheckSameModel(const std::string& path, const RunConfig& config,
                             const std::string& dir, const Digest& layout);
+
+// Returns a warning if the run of the file `path` reads its text too often.
+std::optional<std::string> WarningOfPasses(const std::string& path,
+                                           const RunConfig& config);
 
 }  // namespace diloco
 

@@ -7,6 +7,7 @@
 #include "common/base/utf8.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
+#include "coordinator/export/loss_text.h"
 #include "coordinator/history/figures.h"
 
 namespace diloco {
@@ -66,6 +67,9 @@ std::string ReportText(const v1::StatusResponse& status,
     for (const v1::EvalStatus::Set& set : status.eval().sets())
       absl::StrAppendFormat(&text, "                   %.4f on %s\n",
                             set.loss(), Printable(set.name()));
+    if (status.has_losses())
+      absl::StrAppend(&text, "                   ", LossesText(status.losses()),
+                      "\n");
   }
   if (report.counted_steps == 0 && report.inner_steps > 0) {
     return absl::StrCat(text,
@@ -111,6 +115,7 @@ nlohmann::ordered_json ReportJson(const v1::StatusResponse& status,
   json["parameters"] = report.parameters;
   json["eval"] = nullptr;
   if (status.has_eval()) json["eval"] = MessageToJson(status.eval());
+  if (status.has_losses()) json["losses"] = MessageToJson(status.losses());
   json["bits_per_byte"] = status.eval().bits_per_byte();
   json["bytes_sent"] = report.sent;
   json["bytes_received"] = report.received;

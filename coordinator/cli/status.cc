@@ -19,6 +19,7 @@
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/core/facts.h"
+#include "coordinator/export/loss_text.h"
 #include "coordinator/export/mixture_text.h"
 #include "coordinator/history/notable_event.h"
 #include "coordinator/history/silence.h"
@@ -123,6 +124,8 @@ std::string EvalText(const v1::StatusResponse& status) {
   for (const v1::EvalStatus::Set& set : eval.sets())
     absl::StrAppendFormat(&text, "            loss %.4f on %s\n", set.loss(),
                           Printable(set.name()));
+  if (status.has_losses())
+    absl::StrAppend(&text, "            ", LossesText(status.losses()), "\n");
   return text;
 }
 

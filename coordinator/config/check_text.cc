@@ -5,6 +5,7 @@
 #include "common/corpus/run_text.h"
 #include "common/data/npy_shard.h"
 #include "common/hub/hub_dataset.h"
+#include "common/model/byte_tokenizer.h"
 #include "common/text/dataset_directory.h"
 #include "coordinator/config/run_inputs.h"
 #include "coordinator/config/section_checks.h"
@@ -13,6 +14,7 @@ namespace diloco {
 namespace {
 
 constexpr char kTextKey[] = "data.text";
+constexpr char kEvalTextKey[] = "eval.text";
 constexpr uint64_t kUsualValidationTokens = 256'000;
 constexpr uint64_t kMostValidationTokens = 16'000'000;
 
@@ -36,11 +38,10 @@ void CheckTextSettings(const RunFile& file) {
 }
 
 absl::StatusOr<TokenizerFiles> TokenizerOfRun(const RunFile& file) {
-  constexpr int64_t kByteIds = 256;
   const RunConfig& config = file.config;
   ASSIGN_OR_RETURN(TokenizerFiles files,
                    ReadTokenizerFiles(file.fs, ExportFilesOf(file.fs, config)));
-  if (files.empty() && config.model.vocab != kByteIds) {
+  if (files.empty() && config.model.vocab != kByteVocab) {
     return absl::InvalidArgumentError(
         "needs data.tokenizer, or a model.vocab of 256 to train on bytes");
   }
@@ -61,32 +62,76 @@ absl::Status CheckIsOutside(const RunText& text, const std::string& state_dir) {
   return absl::OkStatus();
 }
 
-absl::Status ResolveText(const RunFile& file, const std::string& state_dir) {
-  RunConfig& config = file.config;
-  RunConfig::Eval& eval = config.eval;
-  RunTextRequest request;
+uint64_t ValidationTokens(const RunConfig::Eval& eval) {
+  return eval.tokens == 0 ? kUsualValidationTokens
+                          : std::min(eval.tokens, kMostValidationTokens);
+}
+
+// Completes `request` from the run's settings. Warnings point at `key`.
+absl::StatusOr<std::shared_ptr<const RunText>> MakeTextOfKey(
+    const RunFile& file, const char* key, const std::string& state_dir,
+    RunTextRequest request) {
+  const RunConfig& config = file.config;
   ASSIGN_OR_RETURN(request.tokenizer, TokenizerOfRun(file));
-  request.texts = config.data.texts;
   request.scale = {config.train.tokens,
                    config.train.batch_tokens * config.sync.interval,
                    config.train.seq_len};
   request.seed = config.seed;
   request.vocab = config.model.vocab;
-  const bool validates = file.extras.eval_shard.empty();
-  if (validates && eval.every > 0)
-    request.validation_tokens =
-        eval.tokens == 0 ? kUsualValidationTokens
-                         : std::min(eval.tokens, kMostValidationTokens);
-  request.saved = SavedTextDir(state_dir);
   std::set<std::string> notes;
   request.note = [&](const std::string& note) {
     if (!note.starts_with("reading ") && notes.insert(note).second)
-      file.Warn(kTextKey, WithTextKeys(note));
+      file.Warn(key, WithTextKeys(note));
   };
   ASSIGN_OR_RETURN(RunText made, MakeRunText(file.fs, request));
-  const auto text = std::make_shared<const RunText>(std::move(made));
+  auto text = std::make_shared<const RunText>(std::move(made));
   for (const std::string& dir : {state_dir, config.state.dir})
     RETURN_IF_ERROR(CheckIsOutside(*text, dir));
+  return text;
+}
+
+// Returns false if the text's validation shard is shorter than a sequence.
+bool UseForValidation(const std::shared_ptr<const RunText>& text,
+                      RunConfig& config) {
+  if (TokensOfNpyShard(text->validation) <= config.train.seq_len) return false;
+  config.eval.shard =
+      ContentFile{"", Sha256(text->validation), {text, &text->validation}};
+  config.eval.shard_ids = TokensOfNpyShard(text->validation);
+  config.data.bytes_per_token = text->recipe.bytes_per_token;
+  return true;
+}
+
+absl::Status ResolveEvalText(const RunFile& file,
+                             const std::string& state_dir) {
+  RunConfig::Eval& eval = file.config.eval;
+  if (eval.texts.size() > 1 || !file.extras.eval_shard.empty())
+    return absl::InvalidArgumentError(
+        "expected one text and no eval.shard; eval.sets can add others");
+  RunTextRequest request;
+  request.texts = eval.texts;
+  request.only_validation = true;
+  request.validation_tokens = ValidationTokens(eval);
+  request.saved = SavedEvalTextDir(state_dir);
+  ASSIGN_OR_RETURN(eval.text,
+                   MakeTextOfKey(file, kEvalTextKey, state_dir, request));
+  if (!CheckLocalText(file.fs, *eval.text).ok())
+    file.Warn(kEvalTextKey, "is missing or has changed; using the run's copy");
+  if (UseForValidation(eval.text, file.config)) return absl::OkStatus();
+  return absl::InvalidArgumentError(
+      "gives less than one sequence; name a longer text, or raise eval.tokens");
+}
+
+absl::Status ResolveText(const RunFile& file, const std::string& state_dir) {
+  RunConfig& config = file.config;
+  RunTextRequest request;
+  request.texts = config.data.texts;
+  const bool validates =
+      file.extras.eval_shard.empty() && config.eval.texts.empty();
+  if (validates && config.eval.every > 0)
+    request.validation_tokens = ValidationTokens(config.eval);
+  request.saved = SavedTextDir(state_dir);
+  ASSIGN_OR_RETURN(const auto text,
+                   MakeTextOfKey(file, kTextKey, state_dir, request));
   if (const absl::Status read = CheckLocalText(file.fs, *text); !read.ok())
     file.Warn(kTextKey, read.message());
   if (config.data.masked && text->has_separators_inside)
@@ -98,12 +143,8 @@ absl::Status ResolveText(const RunFile& file, const std::string& state_dir) {
       PiecesAsFiles(text->recipe, config.train.seq_len));
   if (config.data.masked && config.data.eos_id < 0)
     config.data.eos_id = text->recipe.eos_id;
-  if (validates && TokensOfNpyShard(text->validation) > config.train.seq_len) {
-    eval.shard =
-        ContentFile{"", Sha256(text->validation), {text, &text->validation}};
-    eval.shard_ids = TokensOfNpyShard(text->validation);
-    config.data.bytes_per_token = text->recipe.bytes_per_token;
-  } else if (request.validation_tokens > 0) {
+  if (validates && !UseForValidation(text, config) &&
+      request.validation_tokens > 0) {
     file.Warn(kTextKey,
               "has too few different documents to hold some out for "
               "validation; in plain text, blank lines separate documents, or "
@@ -112,19 +153,27 @@ absl::Status ResolveText(const RunFile& file, const std::string& state_dir) {
   return absl::OkStatus();
 }
 
+// Lists the error under `key`, and returns it only if it may be temporary.
+absl::Status ListTextError(const RunFile& file, const char* key,
+                           const absl::Status& resolved) {
+  if (!resolved.ok()) file.Error(key, WithTextKeys(resolved.message()));
+  if (!absl::IsDeadlineExceeded(resolved) && !absl::IsCancelled(resolved))
+    return absl::OkStatus();
+  return {resolved.code(), file.errors.ToStatus().message()};
+}
+
 }  // namespace
 
 absl::Status CheckText(const RunFile& file, const std::string& state_dir) {
+  if (!file.config.eval.texts.empty() && file.errors.empty())
+    RETURN_IF_ERROR(
+        ListTextError(file, kEvalTextKey, ResolveEvalText(file, state_dir)));
   if (file.config.data.texts.empty() || file.config.model.named_tensors)
     return absl::OkStatus();
   CheckTextSettings(file);
   file.config.data.leased = true;
   if (!file.errors.empty()) return absl::OkStatus();
-  const absl::Status resolved = ResolveText(file, state_dir);
-  if (!resolved.ok()) file.Error(kTextKey, WithTextKeys(resolved.message()));
-  if (!absl::IsDeadlineExceeded(resolved) && !absl::IsCancelled(resolved))
-    return absl::OkStatus();
-  return {resolved.code(), file.errors.ToStatus().message()};
+  return ListTextError(file, kTextKey, ResolveText(file, state_dir));
 }
 
 }  // namespace diloco

@@ -87,7 +87,7 @@ void CheckNotify(const RunFile& file) {
 void CheckEval(const RunFile& file) {
   const std::string& path = file.extras.eval_shard;
   if (path.empty() && file.config.eval.sets.empty() &&
-      file.config.data.texts.empty()) {
+      file.config.data.texts.empty() && file.config.eval.texts.empty()) {
     for (const char* key :
          {"eval.dtype", "eval.every", "eval.tokens", "guard.eval_rise"}) {
       // A Python loop reports a validation loss of its own.

@@ -13,6 +13,7 @@
 #include "common/config/field_table.h"
 #include "common/corpus/run_text.h"
 #include "common/data/dataset_manifest.h"
+#include "common/model/byte_tokenizer.h"
 #include "common/model/hf_directory.h"
 #include "common/model/named_tensors.h"
 #include "common/model/tokenizer_files.h"
@@ -338,7 +339,7 @@ class Checker {
         continue;
       }
       const std::vector<std::string> files = HfTokenizerFiles(fs_, path);
-      if (files.empty()) {
+      if (files.empty() && !HasByteTokenizer(fs_, path)) {
         Error(key, absl::StrCat("the directory ", path,
                                 " has no tokenizer files (tokenizer.model, "
                                 "tokenizer.json, ...)"));

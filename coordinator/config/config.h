@@ -159,6 +159,8 @@ struct RunConfig {
       uint64_t ids = 0;
     };
     std::map<std::string, Set> sets;  // The key is the set's name.
+    std::vector<NamedText> texts;     // At most one, which `shard` is made of.
+    std::shared_ptr<const RunText> text;  // The recipe of `texts`.
   } eval;
 
   // What the coordinator writes by itself.

@@ -469,6 +469,15 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
               "with `--accept`.",
        .change = boundary});
   RunConfig::Eval* eval = &config->eval;
+  Value text = TextSpecs(&eval->texts, base);
+  text.expected = "a path, or a map with a path and options, or none";
+  table.Add(
+      {.path = "eval.text",
+       .value = text,
+       .doc = "Validation text, with the options of `data.text`. The "
+              "coordinator tokenizes it once, and sends it to every worker. To "
+              "replace it, name another path and restart with `--accept`.",
+       .change = local});
   table.Add(EvalSetsField(eval, base));
   table.Add({.path = "eval.dtype",
              .value = Choice<TokenFormat>(&eval->dtype,

@@ -103,7 +103,8 @@ void ResolveNamedTensors(FileSystem* fs, FieldTable& table,
   for (const Field& field : table.fields()) {
     const std::string& key = field.path;
     if (!table.IsSet(key) || KeyApplies(config, key)) continue;
-    if (key == "eval.shard" || key == "eval.sets" || key == "data.manifest") {
+    if (key == "eval.shard" || key == "eval.sets" || key == "eval.text" ||
+        key == "data.manifest") {
       errors.Add(table.Where(key), key, kLeftToPython);
     } else {
       table.Warn(errors, key, kLeftToPython);

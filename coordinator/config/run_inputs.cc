@@ -109,6 +109,10 @@ std::string SavedTextDir(const std::string& state_dir) {
   return SavedDir(state_dir, "text");
 }
 
+std::string SavedEvalTextDir(const std::string& state_dir) {
+  return SavedDir(state_dir, "eval-text");
+}
+
 std::vector<std::string> ExportFilesOf(FileSystem* fs,
                                        const RunConfig& config) {
   std::vector<std::string> files =
@@ -178,6 +182,9 @@ absl::Status SaveRunInputs(FileSystem* fs, const RunConfig& config) {
   if (config.data.text != nullptr)
     RETURN_IF_ERROR(
         SaveRunText(fs, *config.data.text, SavedTextDir(config.state.dir)));
+  if (config.eval.text != nullptr)
+    RETURN_IF_ERROR(
+        SaveRunText(fs, *config.eval.text, SavedEvalTextDir(config.state.dir)));
   const std::optional<ContentFile>& shard = config.eval.shard;
   if (!shard.has_value() || shard->path.empty()) return absl::OkStatus();
   const std::string dir = SavedDir(config.state.dir, kSavedEval);

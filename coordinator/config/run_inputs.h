@@ -19,6 +19,7 @@ struct RunFileExtras;
 
 std::string RunInputsDir(const std::string& state_dir);
 std::string SavedTextDir(const std::string& state_dir);
+std::string SavedEvalTextDir(const std::string& state_dir);
 
 // Returns the tokenizer and generation files that every export includes.
 std::vector<std::string> ExportFilesOf(FileSystem* fs, const RunConfig& config);

@@ -35,8 +35,8 @@ void CheckEvalTokens(const RunFile& file);
 void CheckExports(const RunFile& file);
 void CheckNotify(const RunFile& file);
 
-// Makes the recipe of data.text, once the tokenizer is known. Returns an error
-// only if the hub is unavailable or a stop signal has come.
+// Makes the recipes of data.text and eval.text, once the tokenizer is known.
+// Returns an error only if the hub is unavailable or a stop signal has come.
 absl::Status CheckText(const RunFile& file, const std::string& state_dir);
 
 // These are defined in check_sync.cc.

@@ -88,6 +88,7 @@ bool IsDiverging(const GuardState& guard) {
 std::set<uint64_t> TrustedVersions(const GuardState& guard) {
   std::set<uint64_t> versions = {guard.good_version};
   for (const auto& [set, text] : guard.texts) {
+    if (text.ever.results == 0) continue;
     versions.insert(text.lately.good_version);
     if (text.lowest != kNoLoss) versions.insert(text.lowest_version);
   }
@@ -133,13 +134,14 @@ void WatchEvaluation(State& state) {
   });
   for (auto [set, loss] : losses) {
     if (!std::isfinite(loss)) loss = kNoLoss;
+    const bool is_new = !guard.texts.contains(set);
     GuardState::Text& text = guard.texts[set];
     const uint64_t identity = IdentityOfText(result, set);
-    if (text.ever.results == 0 || text.identity != identity) {
+    if (is_new || text.identity != identity) {
       if (text.ever.results > 0) guard.restart = "the validation data changed";
       text = {.identity = identity, .first_loss = loss};
-      text.lately.good_version = guard.good_version;
     }
+    if (text.ever.results == 0) text.lately.good_version = guard.good_version;
     if (result.version == 0) text.ever.level = loss;
     if (result.version == 0 && guard.restart.empty()) text.lately.level = loss;
     AddEvaluation(guard, text.ever, loss, result.version);
@@ -203,7 +205,12 @@ void WatchRollback(State& state) {
     worker.losses.results = 0;
   }
   guard.good_version = std::min(guard.good_version, version);
-  guard.texts.clear();
+  // Only the starting loss still applies.
+  for (auto& [set, text] : guard.texts)
+    text = {.identity = text.identity, .first_loss = text.first_loss};
+  std::erase_if(guard.texts, [](const auto& entry) {
+    return entry.second.first_loss == kNoLoss;
+  });
   guard.risen.reset();
   guard.restart = guard.mix_change = "";
   guard.rate_raised_at.reset();

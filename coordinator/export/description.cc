@@ -12,9 +12,14 @@ constexpr double kLn2 = 0.693147180559945309417;
 DILOCO_FIELDS(VersionFacts::Worker, name, updates, tokens);
 DILOCO_FIELDS(VersionFacts::Point, version, folded_tokens, loss, eval_loss,
               round);
+DILOCO_FIELDS(LossSummary, start, best, best_version, newest);
 DILOCO_FIELDS(VersionFacts, version, (versions, APART), folded_tokens, workers,
               (evaluation, APART), curve, settings, sources, trunk, round,
-              warning);
+              warning, losses);
+
+void EncodeLosses(const LossSummary& losses, v1::LossSummary* out) {
+  ToWire(losses, out);
+}
 
 void EncodeEval(uint64_t version, const Evaluation& evaluation,
                 double bytes_per_token, v1::EvalStatus* out) {

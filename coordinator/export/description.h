@@ -35,6 +35,8 @@ v1::ExportDescription MakeExportDescription(const ExportedRun& run,
 void EncodeEval(uint64_t version, const Evaluation& evaluation,
                 double bytes_per_token, v1::EvalStatus* out);
 
+void EncodeLosses(const LossSummary& losses, v1::LossSummary* out);
+
 // What the exports of a running coordinator have in common.
 ExportedRun ExportedRunOf(const Coordinator& coordinator);
 

@@ -10,6 +10,7 @@
 #include "common/base/utf8.h"
 #include "common/base/version.h"
 #include "common/model/named_tensors.h"
+#include "coordinator/export/loss_text.h"
 #include "coordinator/export/mixture_text.h"
 
 namespace diloco {
@@ -130,6 +131,10 @@ std::string ModelCard(const v1::ExportDescription& description,
   if (description.has_eval() && description.eval().tokens() > 0) {
     row("validation loss", EvalText(description.eval()));
   }
+  if (description.has_losses())
+    row("validation over the run", LossesText(description.losses()));
+  if (const std::string worse = WorseThanBestText(description); !worse.empty())
+    row("warning", worse + "; see `dilococtl export --version best`");
   if (description.sources_size() > 1) {
     // A code block keeps the sources' names from being read as Markdown.
     absl::StrAppend(&card, "\n## Mixture\n\n```\n",

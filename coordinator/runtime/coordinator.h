@@ -152,6 +152,7 @@ struct StatusReport {
   double seconds_left = 0;   // 0 if that is not known.
   uint32_t interval = 0;
   std::string interval_reason = {};  // Empty unless the interval is `auto`.
+  std::optional<LossSummary> losses = {};
 };
 
 // Values for keys, or the start of the decay.

@@ -28,7 +28,7 @@ std::string WhyNotTraining(const State& state) {
 // guard.health needs a level, and guard.eval_rise two results.
 std::string WhyNotValidation(const State& state, bool needs_level) {
   const GuardState& guard = state.guard;
-  if (guard.texts.empty()) return "nothing has been evaluated";
+  if (!state.last_eval.has_value()) return "nothing has been evaluated";
   if (const std::string absence = AbsenceText(state); !absence.empty())
     return absence + " in the last round";
   // Workers that validate on their own data choose when. After five results, so

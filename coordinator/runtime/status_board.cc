@@ -107,6 +107,7 @@ StatusReport JournalStatus(const CoordinatorOptions& options,
   report.batch_tokens = options.policy.batch_tokens;
   report.parameters = options.layout.parameters;
   report.eval = state.last_eval;
+  report.losses = SummariseLosses(state);
   report.bytes_per_token = options.bytes_per_token;
   report.settings_digest = state.settings_digest;
   report.whole_rounds = state.parts > 1;

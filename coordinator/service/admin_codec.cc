@@ -62,6 +62,8 @@ void EncodeStatus(const StatusReport& report, v1::StatusResponse* out) {
                {report.eval->loss, report.eval->tokens, report.eval->sets},
                report.bytes_per_token, out->mutable_eval());
   }
+  if (report.losses.has_value())
+    EncodeLosses(*report.losses, out->mutable_losses());
   for (const HealthFinding& finding : report.health) {
     v1::StatusResponse::HealthFinding* to = out->add_health();
     to->set_kind(HealthFinding::kNames[finding.kind]);

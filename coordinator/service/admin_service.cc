@@ -9,6 +9,7 @@
 #include "common/base/status_macros.h"
 #include "common/rpc/channel.h"
 #include "common/wire/message_codec.h"
+#include "coordinator/access/rules.h"
 #include "coordinator/service/admin_codec.h"
 
 namespace diloco {
@@ -16,6 +17,43 @@ namespace {
 
 // Room for one more event below the 4 MiB that a client takes.
 constexpr size_t kMaxEventsBytes = 3 << 20;
+
+// An evicted worker keeps its certificate, but gets no further models.
+absl::Status CheckNotEvicted(const StatusReport& run, const std::string& name) {
+  const auto worker = std::ranges::find(run.workers, name, &WorkerReport::name);
+  if (worker == run.workers.end() ||
+      worker->membership != MembershipName(Membership::kEvicted))
+    return absl::OkStatus();
+  return absl::PermissionDeniedError(
+      "worker " + name + " is evicted; ask the operator for the model");
+}
+
+// A worker learns nothing about the other sites or the run's settings.
+VersionFacts WithoutHistory(const VersionFacts& all) {
+  VersionFacts facts;
+  facts.version = all.version;
+  facts.versions = all.versions;
+  facts.round = all.round;
+  facts.folded_tokens = all.folded_tokens;
+  return facts;
+}
+
+absl::Status AnswerExport(const ServiceContext& context,
+                          const std::shared_ptr<UnaryCall>& call,
+                          const std::optional<ModelName>& version,
+                          bool with_history, v1::ExportDescription* response) {
+  return context.disk->Run([=, coordinator = context.coordinator] {
+    absl::StatusOr<VersionSource> source =
+        coordinator->DescribeVersion(version);
+    call->Finish([&]() -> absl::Status {
+      RETURN_IF_ERROR(source.status());
+      if (!with_history) source->facts = WithoutHistory(source->facts);
+      *response = MakeExportDescription(ExportedRunOf(*coordinator), *source);
+      EncodeFencing(coordinator->fencing(), response->mutable_fencing());
+      return absl::OkStatus();
+    });
+  });
+}
 
 }  // namespace
 
@@ -218,18 +256,30 @@ grpc::ServerUnaryReactor* AdminService::DescribeExport(
         if (!request->name().empty()) {
           ASSIGN_OR_RETURN(version, ModelName::Parse(request->name()));
         }
-        return context_.disk->Run([call, version, response,
-                                   coordinator = context_.coordinator] {
-          const absl::StatusOr<VersionSource> source =
-              coordinator->DescribeVersion(version);
-          call->Finish([&]() -> absl::Status {
-            RETURN_IF_ERROR(source.status());
-            *response =
-                MakeExportDescription(ExportedRunOf(*coordinator), *source);
-            EncodeFencing(coordinator->fencing(), response->mutable_fencing());
-            return absl::OkStatus();
-          });
-        });
+        const Gate gate(context_.access, *context, "DescribeExport");
+        RETURN_IF_ERROR(gate.Admit());
+        if (context_.access == nullptr ||
+            RoleNamed(gate.caller().role) == kOperatorRole)
+          return AnswerExport(context_, call, version, /*with_history=*/true,
+                              response);
+        if (version.has_value()) {
+          return gate.Audited(absl::PermissionDeniedError(
+              "a worker may export only the newest model; omit --version, or "
+              "ask the operator"));
+        }
+        context_.coordinator->GetStatus(
+            [this, call, gate,
+             response](const absl::StatusOr<StatusReport>& run) {
+              absl::Status status =
+                  run.ok()
+                      ? gate.Audited(CheckNotEvicted(*run, gate.caller().name))
+                      : run.status();
+              if (status.ok())
+                status = AnswerExport(context_, call, std::nullopt,
+                                      /*with_history=*/false, response);
+              if (!status.ok()) call->Finish(status);
+            });
+        return absl::OkStatus();
       });
 }
 

@@ -59,7 +59,8 @@ absl::Status Gate::Admit(const google::protobuf::Message& request) const {
     return Audited(absl::PermissionDeniedError(
         "the certificate of " + name + " cannot act for another worker"));
   }
-  if (joins || RuleOf(method_).roles == kOperatorRole) {
+  const bool exports = absl::string_view(method_) == "DescribeExport";
+  if (joins || exports || RuleOf(method_).roles == kOperatorRole) {
     access_->audit().Allowed(
         {method_, peer_, name,
          joins ? "" : request.ShortDebugString().substr(0, 4096)});

@@ -134,6 +134,7 @@ absl::StatusOr<VersionSource> SourceOf(FileSystem* fs, const std::string& dir,
   if (!model.ok()) return refusal();
   VersionSource source;
   source.facts = FactsOf(run.history, *model, SettingsAtCreation(fs, dir));
+  source.facts.losses = SummariseLosses(run.state);
   source.facts.warning = MidSyncWarning(*model, run.state, files.Models());
   for (uint32_t f = 0; f < source.facts.versions.size(); ++f) {
     absl::StatusOr<std::vector<VersionStore::Step>> steps =

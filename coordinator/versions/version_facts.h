@@ -13,6 +13,7 @@
 #include "common/base/clock.h"
 #include "coordinator/store/journal_summary.h"
 #include "coordinator/store/version_store.h"
+#include "coordinator/versions/loss_summary.h"
 #include "coordinator/versions/whole_models.h"
 
 namespace diloco {
@@ -41,9 +42,10 @@ struct VersionFacts {
   // The run's settings, as in settings.txt.
   std::vector<std::pair<std::string, std::string>> settings;
   SourceTokens sources = {};
-  std::string trunk = "";    // This is as in RunCreated.
-  uint64_t round = 0;        // As in VersionHistory::Made.
-  std::string warning = "";  // See MidSyncWarning.
+  std::string trunk = "";                  // This is as in RunCreated.
+  uint64_t round = 0;                      // As in VersionHistory::Made.
+  std::string warning = "";                // See MidSyncWarning.
+  std::optional<LossSummary> losses = {};  // These cover later versions too.
 };
 inline constexpr size_t kCurvePoints = 20;
 

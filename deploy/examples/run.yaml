@@ -119,6 +119,7 @@ join:
 
 # eval:
 #   shard: none              # validation tokens, up to 64 MiB
+#   text: none               # or a validation text, with the options of data.text
 #   sets: none               # or named shards, such as {web: web.bin, code: code.bin}
 #   dtype: uint16            # or uint32; for a shard without a header
 #   every: 1 round           # or "N rounds", never

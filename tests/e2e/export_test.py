@@ -182,7 +182,7 @@ class Exports(unittest.TestCase):
         for folder in glob.glob(cluster.path("export", "genesis-v*")):
             self.assertEqual(set(os.listdir(folder)), {
                 "README.md", "config.json", "generation_config.json",
-                "model.safetensors"})
+                "model.safetensors", "tokenizer.json", "tokenizer_config.json"})
             sizes.add(sum(map(len, weights(folder).values())))
         self.assertEqual(len(sizes), 1)
 

@@ -51,7 +51,7 @@ class Values(Case):
     def first_run(self, **change):
         """Returns a run with the file of `config init`, with a smaller model and batch."""
         cluster = self.enterContext(harness.Cluster())
-        text = ["--text", f"{harness.data_dir()}/text.txt", "--documents=lines"]
+        text = ["--text", f"{harness.data_dir()}/text.txt", "--documents=lines", "--tokens=4M"]
         path = cluster.path("run.yaml")
         harness.run([harness.CTL, "config", "init", path, "--model=tiny", *text], check=True)
         settings = yaml.safe_load(Path(path).read_text())

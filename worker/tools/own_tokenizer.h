@@ -4,6 +4,7 @@
 
 #include <string>
 
+#include "common/model/byte_tokenizer.h"
 #include "common/model/tokenizer_files.h"
 #include "common/tokenizer/tokenizer.h"
 
@@ -12,8 +13,8 @@ namespace diloco {
 // A run without a tokenizer reads bytes, and so does its export.
 inline std::string OwnTokenizer(FileSystem* fs, const std::string& model,
                                 int64_t vocab) {
-  constexpr int64_t kByteIds = 256;
-  return vocab == kByteIds && !FindTokenizerFile(fs, model).ok()
+  return vocab == kByteVocab && (HasByteTokenizer(fs, model) ||
+                                 !FindTokenizerFile(fs, model).ok())
              ? std::string(kBytesTokenizer)
              : model;
 }

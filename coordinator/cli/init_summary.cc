@@ -1,0 +1,89 @@
+#include "coordinator/cli/init_summary.h"
+
+#include <cstdio>
+#include <vector>
+
+#include "absl/strings/str_format.h"
+#include "common/base/status_macros.h"
+#include "coordinator/cli/format.h"
+#include "coordinator/cli/run_file.h"
+#include "coordinator/plan/plan_summary.h"
+#include "coordinator/start/check_start.h"
+
+namespace diloco {
+namespace {
+
+std::string PassesText(const RunConfig& config) {
+  const double passes = PassesOverCorpus(config);
+  if (passes == 0) return "the sites' own data";
+  if (passes < 0.01) return "under 1% of the text";
+  if (passes < 0.95)
+    return absl::StrFormat("about %.0f%% of the text", 100 * passes);
+  return absl::StrFormat("about %.1f passes over the text", passes);
+}
+
+absl::Status PrintNeeds(const RunConfig& config, PlanInput input,
+                        const RunPlan& plan) {
+  constexpr uint64_t kCommonGpuBytes = 40'000'000'000;
+  std::string gpu = config.model.named_tensors ? "what your own loop takes"
+                                               : FormatBytes(plan.device_bytes);
+  if (plan.device_bytes > kCommonGpuBytes) {
+    input.ranks = 8;
+    ASSIGN_OR_RETURN(const RunPlan sharded, PlanOf(config, input));
+    gpu += ", or " + FormatBytes(sharded.island.back().device_bytes) +
+           " as one of eight";
+  }
+  absl::PrintF(
+      "A GPU needs %s. The coordinator needs %s of memory and up to %s of "
+      "disk.\n",
+      gpu, FormatBytes(plan.coordinator_bytes), FormatBytes(plan.disk.full));
+  return absl::OkStatus();
+}
+
+void PrintWarnings(const std::vector<std::string>& warnings) {
+  constexpr size_t kMostLines = 4;
+  std::fflush(stdout);
+  for (size_t i = 1; i <= warnings.size(); ++i)
+    absl::FPrintF(stderr, "%s%s", warnings[i - 1],
+                  i < kMostLines || i == warnings.size() ? "\n" : ". ");
+}
+
+}  // namespace
+
+absl::Status PrintInitSummary(const std::string& path, const LoadedRun& run,
+                              const RunSizes& sizes, bool model_on_hub) {
+  const RunConfig& config = run.config;
+  PlanInput input;
+  input.workers = config.join.workers();
+  ASSIGN_OR_RETURN(const RunPlan plan, PlanOf(config, input));
+  absl::PrintF("%s: trains %s parameters%s on %s tokens, %s.\n", path,
+               FormatCount(plan.parameters),
+               config.model_dir.empty() ? " from random weights" : "",
+               FormatCount(sizes.tokens), PassesText(config));
+  absl::PrintF("%s takes %d steps of %d tokens%s.\n",
+               input.workers == 1
+                   ? "One worker"
+                   : absl::StrFormat("Each of %d workers", input.workers),
+               sizes.steps, sizes.batch_tokens,
+               config.model.named_tensors
+                   ? ""
+                   : absl::StrFormat(", in sequences of %d", sizes.seq_len));
+  RETURN_IF_ERROR(PrintNeeds(config, input, plan));
+  std::vector<std::string> warnings = run.warnings;
+  if (const auto warning = WarningOfPasses(path, config))
+    warnings.push_back(*warning);
+  PrintWarnings(warnings);
+  // The check would download the weights of a model on the hub.
+  const absl::Status start =
+      model_on_hub ? absl::OkStatus()
+                   : CheckStart(FileSystem::Posix(), config).status();
+  if (start.ok()) {
+    absl::PrintF("Start the run with: diloco-coordinator --config %s\n",
+                 ShellWord(path));
+  } else {
+    absl::FPrintF(stderr, "The run cannot start yet: %s\n", start.message());
+  }
+  return absl::OkStatus();
+}
+
+}  // namespace diloco

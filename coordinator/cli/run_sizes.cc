@@ -1,0 +1,84 @@
+#include "coordinator/cli/run_sizes.h"
+
+#include <algorithm>
+#include <bit>
+#include <cmath>
+
+namespace diloco {
+namespace {
+
+constexpr double kSmallModelParameters = 20e6;
+constexpr uint64_t kTrialTokens = 4'000'000;
+constexpr uint64_t kUsualSteps = 1000;
+constexpr uint64_t kFewestSteps = 20;
+constexpr uint64_t kGpusOfASite = 8;
+
+uint64_t ChooseTokens(const SizingInput& in) {
+  const uint64_t text = in.text_tokens;
+  if (in.tokens > 0) return in.tokens;
+  if (text == 0) return kTrialTokens;
+  if (in.epochs > 0)
+    return static_cast<uint64_t>(
+        std::ceil(in.epochs * static_cast<double>(text)));
+  if (!in.pretrained) return std::min(3 * text, kTrialTokens);
+  // A fine-tune reads a small text twice, and a large one at most once.
+  constexpr uint64_t kLargeText = 100'000'000;
+  const auto most = static_cast<uint64_t>(
+      std::clamp<double>(20 * in.parameters, kTrialTokens, 1e9));
+  return std::min({2 * text, std::max(text, kLargeText), most});
+}
+
+uint64_t ChooseSeqLen(const SizingInput& in, uint64_t worker_tokens) {
+  if (in.seq_len > 0) return in.seq_len;
+  // A fine-tune should keep the model's context. From random weights, a short
+  // run needs many steps more than it needs long sequences.
+  uint64_t length = worker_tokens /
+                    (in.pretrained ? kFewestSteps : kUsualSteps * kGpusOfASite);
+  // The twentieth of a text that is held out should fill two sequences.
+  if (in.text_tokens > 0) length = std::min(length, in.text_tokens / 40);
+  return std::bit_floor(
+      std::min(std::clamp<uint64_t>(length, kShortestSequence, 2048),
+               in.batch_tokens > 0 ? std::min(in.positions, in.batch_tokens)
+                                   : in.positions));
+}
+
+uint64_t ChooseBatch(const SizingInput& in, uint64_t worker_tokens,
+                     uint64_t seq_len) {
+  if (in.batch_tokens > 0) return in.batch_tokens;
+  const uint64_t largest =
+      in.parameters < kSmallModelParameters ? 32 << 10 : 256 << 10;
+  const uint64_t usual =
+      std::clamp<uint64_t>(worker_tokens / kUsualSteps, 1024, largest);
+  // Each GPU of a site gets a sequence, unless that leaves too few steps.
+  const uint64_t least =
+      std::min(kGpusOfASite * seq_len, worker_tokens / kFewestSteps);
+  const uint64_t batch = std::min(std::max(usual, least), worker_tokens);
+  return seq_len * std::bit_floor(std::max<uint64_t>(1, batch / seq_len));
+}
+
+double ChooseRate(const SizingInput& in, uint64_t batch) {
+  if (!in.pretrained) return 2e-3;
+  const bool noisy = in.parameters >= kSmallModelParameters && batch < 32 << 10;
+  return 2e-4 * std::min(1.0, std::sqrt(135e6 / in.parameters)) *
+         (noisy ? 0.25 : 1);
+}
+
+}  // namespace
+
+RunSizes SizeRun(const SizingInput& input) {
+  RunSizes sizes;
+  sizes.tokens = ChooseTokens(input);
+  const uint64_t worker_tokens = sizes.tokens / input.workers;
+  sizes.seq_len = ChooseSeqLen(input, worker_tokens);
+  sizes.batch_tokens = ChooseBatch(input, worker_tokens, sizes.seq_len);
+  const uint64_t step_tokens = input.workers * sizes.batch_tokens;
+  sizes.steps = (sizes.tokens + step_tokens - 1) / step_tokens;
+  sizes.warmup_tokens = std::min(sizes.tokens / 20, 200 * step_tokens);
+  sizes.rate = ChooseRate(input, sizes.batch_tokens);
+  sizes.needs_gpus =
+      input.parameters >= 1e9 ||
+      input.parameters * static_cast<double>(sizes.tokens) >= 1e15;
+  return sizes;
+}
+
+}  // namespace diloco

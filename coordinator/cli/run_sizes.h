@@ -1,0 +1,39 @@
+// Chooses the sizes of a new run. docs/configuration.md compares the rules with
+// published recipes.
+#ifndef COORDINATOR_CLI_RUN_SIZES_H_
+#define COORDINATOR_CLI_RUN_SIZES_H_
+
+#include <cstdint>
+
+namespace diloco {
+
+inline constexpr uint64_t kShortestSequence = 128;
+
+struct SizingInput {
+  double parameters = 0;
+  bool pretrained = false;
+  uint64_t positions = 512;  // The model's longest sequence.
+  uint64_t text_tokens = 0;  // 0 if that is not known.
+  uint64_t workers = 2;
+  // These are the user's choices, or 0.
+  uint64_t tokens = 0;
+  double epochs = 0;
+  uint64_t seq_len = 0;
+  uint64_t batch_tokens = 0;
+};
+
+struct RunSizes {
+  uint64_t tokens = 0;
+  uint64_t seq_len = 0;
+  uint64_t batch_tokens = 0;
+  uint64_t steps = 0;  // Of each worker.
+  uint64_t warmup_tokens = 0;
+  double rate = 0;  // Of AdamW for a pretrained model, and otherwise of Muon.
+  bool needs_gpus = false;
+};
+
+RunSizes SizeRun(const SizingInput& input);
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_CLI_RUN_SIZES_H_

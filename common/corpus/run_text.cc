@@ -94,6 +94,9 @@ class RecipeMaker {
     }
     ASSIGN_OR_RETURN(ListedSource listed,
                      ListSource(fs_, named, request_.scale, request_.note));
+    if (request_.only_validation &&
+        (!listed.validation.has_value() || !named.spec.split.empty()))
+      listed.validation = listed.training;
     now = std::move(listed.training);
     for (const RecipeSource& pinned : known) {
       auto moved =
@@ -123,7 +126,8 @@ class RecipeMaker {
       return absl::InvalidArgumentError(
           named.spec.path + " is named twice; weight it with data.mixture");
     }
-    if (kept != nullptr) NotePoorPieces(source, 0, request_.note);
+    if (kept != nullptr && !request_.only_validation)
+      NotePoorPieces(source, 0, request_.note);
     text_.roots.push_back(RootOfSource(named.path, now.directory));
     text_.present.push_back(std::move(now));
     return absl::OkStatus();
@@ -173,6 +177,7 @@ class RecipeMaker {
     if (tokens > 0 && own_split.has_value()) {
       TextRecipe apart;
       apart.sources = {*own_split};
+      apart.sources[0].least_bytes = 0;  // Each file is sampled by itself.
       request.own_split = true;
       ASSIGN_OR_RETURN(const SourceSample own, Sample(apart, 0, root, request));
       HoldOut(own);
@@ -188,8 +193,9 @@ class RecipeMaker {
     }
     source.tokens_per_byte = sample.tokens_per_byte;
     text_.traits.push_back(sample.traits);
-    NotePoorPieces(source, static_cast<uint64_t>(sample.block_bytes),
-                   request_.note);
+    if (!request_.only_validation)
+      NotePoorPieces(source, static_cast<uint64_t>(sample.block_bytes),
+                     request_.note);
     if (source.spec.documents == "auto" && sample.traits.HasArticles()) {
       request_.note(source.spec.path +
                     " has many small files, which are split at blank lines; "

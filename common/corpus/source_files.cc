@@ -139,11 +139,8 @@ absl::StatusOr<ListedSource> ListSource(FileSystem* fs, const NamedText& text,
       ListSplit(fs, hub.get(), text, "validation", [](const std::string&) {});
   if (hub != nullptr) RETURN_IF_ERROR(hub->status());
   if (own.ok() && std::ranges::count(listed.training.files, own->files[0].name,
-                                     &RecipeFile::name) == 0) {
-    CutIntoParts(scale, *own);
-    own->least_bytes = 0;  // Each file is sampled by itself.
-    listed.validation = *std::move(own);
-  }
+                                     &RecipeFile::name) == 0)
+    CutIntoParts(scale, listed.validation.emplace(*std::move(own)));
   return listed;
 }
 

@@ -35,7 +35,10 @@ size_t ChoosePieces(const RecipeSource& source, const SampleRequest& request,
       source.files.size() > kMostSampledPieces &&
       source.files[pieces[0].file].parts == 1)
     return std::min<size_t>(3, pieces.size());
-  const size_t wanted = (local ? 2 : 1) * kPiecesToSpreadOver;
+  const size_t wanted =
+      local ? 2 * kPiecesToSpreadOver
+            : std::clamp<size_t>(request.tokens / request.seq_len, 3,
+                                 kPiecesToSpreadOver);
   const size_t starts = later - pieces.begin();
   if (starts >= wanted) return wanted;
   // A later part of a stream costs all the bytes before it.

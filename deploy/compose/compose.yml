@@ -30,6 +30,13 @@ x-worker: &worker
     DILOCO_STORE_PROXY:
     AWS_CA_BUNDLE: ${DILOCO_STORE_CA:+/etc/diloco-store-ca.crt}
     DILOCO_SHARD:
+    HF_TOKEN:
+    HF_ENDPOINT:
+    HF_HUB_DOWNLOAD_TIMEOUT:
+    HTTPS_PROXY:
+    https_proxy:
+    NO_PROXY:
+    no_proxy:
   volumes:
     - &hold ../docker/hold.sh:/etc/diloco-hold.sh:ro
     - &store-ca ${DILOCO_STORE_CA:-/dev/null}:/etc/diloco-store-ca.crt:ro

@@ -1,5 +1,6 @@
 # A worker on a spot VM, as a managed job, for a run that names its text. See docs/deployment.md.
 # Launch it from a directory with the release's tarball as diloco.tar.gz.
+# For a gated text, pass --secret HF_TOKEN. --env passes HF_ENDPOINT or DILOCO_PROXY.
 name: diloco-worker
 
 resources:

@@ -17,6 +17,7 @@
 # With --idle-timeout, it also waits in the queue while the run is paused or lacks workers.
 # Where compute nodes reach the internet only through an HTTP proxy, also export DILOCO_PROXY.
 # Where they reach only a login node, export DILOCO_SSH_TUNNEL=LOGIN and DILOCO_COORDINATOR.
+# A gated text needs HF_TOKEN. The tunnel does not reach the hub.
 #SBATCH --job-name=diloco
 #SBATCH --requeue
 #SBATCH --open-mode=append

@@ -60,7 +60,7 @@ class Compose(ContainerCase):
         services = self.services("HF_TOKEN=secret", "DILOCO_PROXY=http://proxy.example.org:3128")
         coordinator, worker = (services[s]["environment"] for s in ("coordinator", "worker-cuda"))
         self.assertEqual(coordinator["HF_TOKEN"], "secret")
-        self.assertNotIn("HF_TOKEN", worker)
+        self.assertEqual(worker["HF_TOKEN"], "secret")
         self.assertEqual(worker["DILOCO_PROXY"], "http://proxy.example.org:3128")
 
     def test_the_cuda_worker_takes_all_gpus(self):

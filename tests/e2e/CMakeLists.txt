@@ -41,7 +41,7 @@ endforeach()
 set(features
   columns export kept hub hub_datasets hugging_face inputs tables token_checks token_formats tokenizer
   experiments island muon outer_rules papers queues recipes simulate spectral stages schedule
-  mixture overlap overlapped_steps stop_without_workers text
+  mixture overlap overlapped_steps stop_without_workers text text_reading text_sources
   store store_access store_age store_bench store_faults store_google store_profiles store_standby
   store_tools enrolment
   http_proxy routed routed_recovery slow_line

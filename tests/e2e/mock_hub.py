@@ -11,6 +11,7 @@ from unittest import mock
 from urllib.parse import parse_qs, unquote
 
 NAME = "acme/tiny"
+LARGE = (".safetensors", ".parquet", ".gz", ".arrow")  # These come from the CDN.
 
 
 class Seen(NamedTuple):
@@ -25,6 +26,7 @@ class Hub:
         self.commits = {}
         self.refs = {}
         self.requests = []
+        self.connections = 0
         self.token = None  # If set, the model is gated.
         self.cut_at = None  # The CDN sends nothing beyond this offset.
         self.on_download = lambda: None  # Called before the CDN sends a file.
@@ -66,7 +68,25 @@ def serve(test, home):
     return hub
 
 
+def git_id(data):
+    return hashlib.sha1(b"blob %d\0" % len(data) + data).hexdigest()
+
+
+def describe(name, data):
+    entry = {"type": "file", "path": name, "size": len(data), "oid": git_id(data)}
+    large = {"oid": git_id(b"a pointer"), "lfs": {"oid": hashlib.sha256(data).hexdigest()}}
+    return entry | large if name.endswith(LARGE) else entry
+
+
 class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def handle(self):
+        self.server.hub.connections += 1
+        with suppress(ConnectionError):
+            super().handle()
+
     def log_message(self, *_):
         pass
 
@@ -76,8 +96,8 @@ class Handler(BaseHTTPRequestHandler):
             self.send_header(name.replace("_", "-"), str(value))
         self.end_headers()
         if self.command == "GET":
-            with suppress(ConnectionError):
-                self.wfile.write(body[:sent])
+            self.close_connection |= sent is not None
+            self.wfile.write(body[:sent])
 
     def do_HEAD(self):
         self.do_GET()
@@ -122,25 +142,27 @@ class Handler(BaseHTTPRequestHandler):
             self.reply(404, X_Error_Code="EntryNotFound")
             return
         entries = [{"type": "directory", "path": n.split("/")[0]} for n in names[:1] if "/" in n]
-        entries += [{"type": "file", "path": n, "size": len(hub.commits[commit][n])} for n in names]
+        entries += [describe(n, hub.commits[commit][n]) for n in names]
         start = int(parse_qs(query).get("cursor", [0])[0])
         following = f'<{hub.url}{path}?recursive=true&cursor={start + hub.page}>; rel="next"'
         link = {"Link": following} if start + hub.page < len(entries) else {}
         self.reply(200, json.dumps(entries[start : start + hub.page]).encode(), **link)
 
     def resolve(self, hub, commit, name):
+        if commit not in hub.refs:
+            self.reply(404, X_Error_Code="RevisionNotFound")
+            return
         commit = hub.refs[commit]
         data = hub.commits[commit].get(unquote(name))
         if data is None:
             self.reply(404, X_Error_Code="EntryNotFound", X_Repo_Commit=commit)
-        elif name.endswith((".safetensors", ".parquet", ".gz")):
+        elif name.endswith(LARGE):
             etag = f'"{hashlib.sha256(data).hexdigest()}"'
             target = f"{hub.cdn}/cdn/{commit}/{name}"
             size = 60 * 10**9 if hub.huge else len(data)
             self.reply(302, Location=target, X_Linked_Etag=etag, X_Linked_Size=size)
         elif self.path.startswith("/cached/"):
-            etag = hashlib.sha1(b"blob %d\0" % len(data) + data).hexdigest()
-            self.reply(200, data, ETag=f'W/"{etag}"', X_Repo_Commit=commit)
+            self.reply(200, data, ETag=f'W/"{git_id(data)}"', X_Repo_Commit=commit)
         else:
             self.reply(307, Location="/cached" + self.path)
 

@@ -1,5 +1,6 @@
 """A run that names its text. A token is a byte here."""
 
+import array
 import collections
 import json
 import random
@@ -15,6 +16,10 @@ def documents(topic, count, noise=8):
 
 def json_lines(texts, field="text"):
     return "".join(json.dumps({field: text}) + "\n" for text in texts).encode()
+
+
+def lines_of(shard, header=0):
+    return bytes(list(array.array("I", Path(shard).read_bytes()[header:]))).decode().splitlines()
 
 
 def check_first_epoch(case, run, folded):
@@ -57,11 +62,27 @@ class TextRun(harness.Cluster):
     def wait_epoch(self, epoch):
         self.wait_status(lambda now: int(now["data"].get("epoch", 0)) >= epoch, f"epoch {epoch}")
 
-    def finding(self):
+    def finding(self, words=""):
         def texts(status):
-            return [found["text"] for found in status.get("health", []) if found["kind"] == "text"]
+            health = status.get("health", [])
+            return [one["text"] for one in health if one["kind"] == "text" and words in one["text"]]
 
-        return self.wait_status(texts, "a finding on the text")[0]
+        return self.wait_status(texts, f"a finding on the text {words}")[0]
+
+    def wait_metric(self, sample):
+        """Returns the coordinator's metrics, once they contain `sample`."""
+
+        def scrape():
+            page = harness.get(f"http://{self.settings['listen']['metrics']}/metrics")[1]
+            return sample in page and page
+
+        return self.wait(scrape, sample)
+
+    def validation(self):
+        return "\n".join(lines_of(self.path("state/inputs/text/valid.npy"), header=128))
+
+    def check(self):
+        return harness.run([harness.CTL, "config", "check", self.write_run_file()])
 
     def shards(self, number):
         return list(Path(self.dir).glob(f"scratch-{number}/text-shards/*"))

@@ -18,13 +18,9 @@ import journal
 import mock_hub
 from leased_test import folded_windows
 from security_test import SecureCluster
-from text_run import TextRun, check_first_epoch, documents, json_lines
+from text_run import TextRun, check_first_epoch, documents, json_lines, lines_of
 
 DATASET = f"hf://datasets/{mock_hub.NAME}"
-
-
-def lines_of(shard, header=0):
-    return bytes(list(array.array("I", Path(shard).read_bytes()[header:]))).decode().splitlines()
 
 
 class Text(unittest.TestCase):
@@ -132,7 +128,7 @@ class Text(unittest.TestCase):
                 first, second = (lines_of(shard) for shard in run.shards(0))
                 self.assertGreater(min(len(first), len(second)), count / 4)
                 self.assertEqual(len({*first, *second}), len(first) + len(second))
-                valid = "\n".join(lines_of(run.path("state/inputs/text/valid.npy"), header=128))
+                valid = run.validation()
                 marks = re.findall("[0-9a-f]{16}", valid)[::8]
                 held = {text for text in texts[:count] if any(mark in text for mark in marks)}
                 self.assertTrue(held)
@@ -143,7 +139,7 @@ class Text(unittest.TestCase):
             texts = (f"{i} {'h' * 300}{'b' * 2700}" for i in range(800))
             run.write("corpus/a.jsonl", json_lines(texts))
             run.start_coordinator()
-            valid = "".join(lines_of(run.path("state/inputs/text/valid.npy"), header=128))
+            valid = run.validation()
             self.assertAlmostEqual(valid.count("b") / len(valid), 0.9, delta=0.15)
 
     def test_a_site_fetches_few_files_and_outlasts_an_outage_of_the_hub(self):
@@ -171,15 +167,21 @@ class Text(unittest.TestCase):
             run.stop()
             self.assertEqual(max(folded_windows(run.journal_records()).values()), 1)
 
-    def test_a_site_without_permission_is_named_and_gets_no_token_from_the_run(self):
+    def test_a_site_without_permission_ends_and_gets_no_token_from_the_run(self):
         with TextRun(f'"{DATASET}"', workers=1) as run:
             hub = mock_hub.serve(self, run.path("hub"))
             hub.publish({"train.jsonl": json_lines(documents("t", 300))})
             hub.token = os.environ["HF_TOKEN"] = "hf_secret"
             run.start_coordinator()
             run.write("login/token", b"hf_secret")
-            run.start_worker(0, env={"HF_TOKEN": "", "HF_HOME": run.path("login")})
-            self.assertRegex(run.finding(), "worker-0 .* train.jsonl: .*gated.*HF_TOKEN")
+            stranger = {"HF_TOKEN": "", "HF_HOME": run.path("login")}
+            doctor = [harness.WORKER, "doctor", f"--coordinator=127.0.0.1:{run.port}"]
+            for env, code, words in ((stranger, 1, "FAILED.*HF_TOKEN"), ({}, 0, "can be read")):
+                done = harness.run(doctor, cwd=run.dir, env=os.environ | env)
+                self.assertRegex(done.stdout, "text .*" + words)
+                self.assertEqual(done.returncode, code, done.stdout)
+            self.assertEqual(run.start_worker(0, env=stranger).wait(), 2)
+            self.assertRegex(run.workers.pop(0).log(), "train.jsonl: .*gated.*HF_TOKEN")
             run.start_worker(1)
             run.train(2)
             run.stop()
@@ -198,7 +200,7 @@ class Text(unittest.TestCase):
 
     def test_skip_bad_can_be_set_when_a_bad_record_turns_up(self):
         with TextRun(workers=1, change={"eval": {"every": "never"}}) as run:
-            run.write("corpus/a.jsonl", json_lines([*documents("a", 900), None, "last"]))
+            run.write("corpus/a.jsonl", json_lines([*documents("a", 900), 5, "last"]))
             run.start_all()
             self.assertRegex(run.finding(), "a.jsonl.*skip_bad.*restart")
             run.workers[0].terminate()
@@ -207,7 +209,7 @@ class Text(unittest.TestCase):
             run.start_all()
             run.wait_status(lambda now: not now["data"].get("unprepared"), "the last shard")
 
-    def test_a_worker_trains_on_when_it_cannot_make_a_leased_shard_again(self):
+    def test_a_mixture_waits_for_a_lost_text_until_it_has_no_weight(self):
         texts = "[{name: web, path: web}, {name: code, path: code}]"
         change = first_run.settings({"data": {"mixture": {"web": 1, "code": 1}}})
         with TextRun(texts, workers=1, change=change) as run:
@@ -219,7 +221,8 @@ class Text(unittest.TestCase):
             shutil.rmtree(run.path("scratch-0/text-shards"))
             shutil.rmtree(run.path("code"))
             run.start_worker(0)
-            self.assertIn("put the original back", run.finding())
+            self.assertIn("put the original back", run.finding('waits for the text "code"'))
+            run.ctl("set", "data.mixture", "{web: 1, code: 0}").check_returncode()
             run.train(12)
             run.stop()
             journal.check(self, run)
@@ -260,7 +263,7 @@ class Text(unittest.TestCase):
             ):
                 with self.subTest(text):
                     run.settings["data"]["text"] = text
-                    done = harness.run([harness.CTL, "config", "check", run.write_run_file()])
+                    done = run.check()
                     self.assertEqual(done.returncode, 2)
                     self.assertRegex(done.stderr, "data.text: .*" + cause)
 

@@ -1,14 +1,19 @@
 """Today's programs and the last release's train together, with either one's coordinator."""
 
 import json
+import shutil
 import unittest
 from pathlib import Path
 from unittest import mock
 
+from pyarrow import table
+
 import first_run
 import harness
 import last_release
-from text_run import TextRun
+from leased_test import folded_windows
+from text_run import TextRun, check_first_epoch, documents
+from text_samples import arrow, use_private_chats
 
 LOOP = """
 import sys, torch, diloco
@@ -143,9 +148,46 @@ class MixedWithText(Mixed):
             run.write_corpus()
             self.train_through_a_crash(run)
 
+    def test_the_other_release_continues_on_the_same_pieces_of_an_arrow_file(self):
+        texts = ["a\0b", None, *documents("t", 900)]
+        with TextRun("{path: a.arrow, skip_bad: true}") as run:
+            run.write("a.arrow", arrow(table({"text": texts, "pad": [bytes(30_000)] * 902}), 7))
+            run.start_coordinator()
+            self.start_worker(run, 1)
+            run.wait_epoch(1)
+            run.workers.pop(1).terminate()
+            run.coordinator.terminate()
+            validation = run.validation()
+            harness.COORDINATOR = str(self.bins[self.other] / "diloco-coordinator")
+            run.start_coordinator()
+            epoch = int(run.status()["data"]["epoch"])
+            worker = self.start_worker(run, 0)
+            run.wait_epoch(epoch + 2)
+            run.stop()
+            self.assertNotIn("cannot prepare", worker.log())
+            self.assertEqual(run.validation(), validation)
+            check_first_epoch(self, run, folded_windows(run.journal_records()))
+
 
 class OldCoordinator(MixedWithText, unittest.TestCase):
     coordinator = "old"
+
+    def test_private_text_keeps_its_tokens_until_they_are_deleted(self):
+        with TextRun(workers=1) as run:
+            use_private_chats(run)
+            run.start_coordinator()
+
+            def train(release):
+                program = str(self.bins[release] / "diloco-worker")
+                worker = run.start_worker(0, program=program, change={"text": "chats.jsonl"})
+                run.train(2)
+                worker.terminate()
+                return worker.log()
+
+            self.assertIn(" 35000 tokens", train("old"))
+            self.assertRegex(train("new"), "(?s)keeps its earlier tokens.* 35000 tokens")
+            shutil.rmtree(run.path("scratch-0/private-shards"))
+            self.assertIn(" 15000 tokens", train("new"))
 
 
 class NewCoordinator(MixedWithText, unittest.TestCase):

@@ -75,7 +75,7 @@ workers:
   rdma: false
   # For example, the networks that Multus attaches.
   podAnnotations: {}
-  # Further variables, such as DILOCO_PROXY or [{name: NCCL_SOCKET_IFNAME, value: eth0}].
+  # Further variables, such as HF_TOKEN, DILOCO_PROXY or [{name: NCCL_SOCKET_IFNAME, value: eth0}].
   extraEnv: []
   image: ""
   # A Secret whose key `token` holds a pool token. The pods wait until it exists.

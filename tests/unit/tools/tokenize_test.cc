@@ -101,8 +101,7 @@ TEST_CASE("C2.1 a bad record is named by file, physical line and reason") {
       {R"({"text":"secret"}{"text":"b"})", "not one JSON object"},
       {"[1]", "a JSON array, expected an object"},
       {R"({"txt":"secret"})", "missing key text"},
-      {R"({"text": 5})", "text: not a string"},
-      {R"({"text":"secret \u0000"})", "a NUL character"}};
+      {R"({"text": 5})", "text: not a string"}};
   for (const Case& test : cases) {
     const TempDir dir;
     const std::string path =

@@ -407,8 +407,7 @@ class FirstRunFile {
 std::vector<FlagSpec> InitFlags() {
   return {
       {"model", "MODEL",
-       "a hub name, a directory, a Python model's .safetensors, tiny (default) "
-       "or small"},
+       "a hub name, directory or .safetensors; tiny (default), small"},
       {"tokenizer", "PATH",
        "for tiny and small: a file or hub name (default: bytes)"},
       {"text", "PATH", "hf://datasets/..., a file, a directory or a pattern"},

@@ -34,7 +34,7 @@ DILOCO_FIELDS(StatusReport, fencing, run, phase, phase_reason, folded_tokens,
               (reserved_bytes, APART), settings_digest, settings_revision,
               (health, APART), data, whole_rounds, idle_guards, schedule,
               sources, (newest, APART), kept_share, seconds_left, interval,
-              interval_reason);
+              interval_reason, (losses, APART));
 DILOCO_FIELDS(SettingsReport, fencing, revision, in_force, accepted);
 
 void EncodeStatus(const StatusReport& report, v1::StatusResponse* out) {

@@ -177,7 +177,7 @@ TEST_CASE_METHOD(SecureServer, "each role reaches only its own calls") {
                             "ReportEval", "Leave",          "BeginUpload",
                             "Write",      "FinishUpload",   "Read",
                             "Probe",      "ProbeWithToken", "SendSlices",
-                            "LocateFile", "ReadText", "DescribeExport"};
+                            "LocateFile", "ReadText",       "DescribeExport"};
   const CertifiedKey worker = Issue(&ca, "a", "worker");
   CHECK(Reached(worker, "may not call") == of_workers);
   CHECK(Reached(worker, "another worker").size() == EveryMethod().size());
@@ -192,8 +192,9 @@ TEST_CASE_METHOD(SecureServer, "each role reaches only its own calls") {
   for (const RpcMethod* method : EveryMethod()) {
     const std::string name(method->name());
     CAPTURE(name);
-    const bool personal =
-        of_workers.contains(name) && method->service()->name() != "Access" && name != "DescribeExport";
+    const bool personal = of_workers.contains(name) &&
+                          method->service()->name() != "Access" &&
+                          name != "DescribeExport";
     CHECK(by_other.contains(name) == !personal);
     const bool downloads = name == "Read" || name == "LocateFile";
     CHECK(by_operator.contains(name) ==

@@ -1,0 +1,146 @@
+"""`config init` sizes a run, which then reports its losses and exports a usable model."""
+
+import json
+import re
+import shutil
+import struct
+from pathlib import Path
+
+import guide
+import harness
+import yaml
+
+SMALLER = "{model: {layers: 1, hidden: 16, heads: 1, ffn: 32}, sync: {deadline: 10m, overlap: 0}}"
+
+
+class Init(guide.Case):
+    def setUp(self):
+        self.cluster = self.enterContext(harness.Cluster())
+        self.home = Path(self.cluster.path("coordinator"))
+        self.home.mkdir()
+        (self.home / "text.txt").write_text("".join(f"{n:09}\n\n" for n in range(10_000)))
+
+    def ctl(self, command, code=0):
+        done = harness.run([harness.CTL, *command.split()], cwd=self.home)
+        self.assertEqual(done.returncode, code, done.stdout + done.stderr)
+        return done.stdout + done.stderr
+
+    def init(self, flags, name="run.yaml"):
+        """Returns what the command prints, and the settings."""
+        (self.home / name).unlink(missing_ok=True)
+        printed = self.ctl(f"config init {name} {flags}")
+        self.assertLessEqual(len(printed.splitlines()), 8)
+        self.assertNotRegex(printed, r"\de[+-]\d")
+        checked = harness.run([harness.CTL, "config", "check", name], cwd=self.home, check=True)
+        for warning in checked.stderr.splitlines():
+            self.assertIn(warning, printed)
+        return printed, yaml.safe_load((self.home / name).read_text())
+
+    def test_flags_set_the_sizes(self):
+        printed, run = self.init("--text text.txt --workers 8 --epochs 2 --seq-len 100")
+        self.assertIn("2.0 passes", printed)
+        self.assertRegex(printed, "A GPU needs .* of memory and .* of disk")
+        self.assertEqual((run["join"], run["data"]["seq_len"]), ({"expected": 8}, 100))
+        self.assertIn("reads its corpus", self.init("--text text.txt --tokens 1B")[0])
+        (self.home / "splits").mkdir()
+        (self.home / "splits/train.txt").write_text("too short")
+        shutil.copy(self.home / "text.txt", self.home / "splits/test.txt")
+        self.assertIn("3.0 passes", self.init("--text splits --split test")[0])
+
+    def test_bad_flags_write_nothing(self):
+        (self.home / "short.txt").write_text("too short")
+        for flags, advice in {
+            "--host 0.0.0.0": "cannot connect",
+            "--host ::": "cannot connect",
+            "--workers 0": "--workers 0: expected",
+            "--epochs 2": "give --tokens",
+            "--text text.txt --epochs nan": "--epochs nan: expected",
+            "--text text.txt --epochs 1 --tokens 1M": "choose one",
+            "--split test": "needs --text",
+            "--eval-text short.txt": "eval.text",
+            "--model a.safetensors --text text.txt": "reads its own data",
+        }.items():
+            self.assertIn(advice, self.ctl(f"config init run.yaml {flags}", 2))
+            self.assertFalse((self.home / "run.yaml").exists())
+
+    def test_the_initial_file_of_a_python_model(self):
+        header = json.dumps({"w": {"dtype": "F32", "shape": [4, 4], "data_offsets": [0, 64]}})
+        content = struct.pack("<Q", len(header)) + header.encode() + bytes(64)
+        (self.home / "initial.safetensors").write_bytes(content)
+        printed, run = self.init("--model initial.safetensors --tokens 1M --batch-tokens 32")
+        self.assertEqual(len(printed.splitlines()), 4, printed)
+        self.assertEqual(run["train"], {"tokens": 1_000_000, "batch_tokens": 32})
+
+    def test_a_private_run(self):
+        # Training on numbers raises the loss on letters that follow digits.
+        (self.home / "valid.txt").write_text("1a2b3c4d5e6f7g8h" * 100)
+        _, run = self.init("--eval-text valid.txt --tokens 20k --batch-tokens 256")
+        self.assertEqual((run["join"], run["sync"]["min_updates"]), ({"wait_for": 2}, 2))
+        faster = {"train": {"optimizer": {"lr": 0.02}}, "sync": {"interval": 20}}
+        guide.edit(self.home / "run.yaml", SMALLER, faster, guide.on_loopback(self.cluster))
+        self.serve(self.cluster, "diloco-coordinator --config run.yaml")
+        for site in "ab":
+            Path(self.cluster.path(site)).mkdir()
+            text = "".join(f"{ord(site) * n}\n\n" for n in range(5000))
+            Path(self.cluster.path(site, "own.txt")).write_text(text)
+        work = "DILOCO_JOIN_TOKEN=... diloco-worker run --text own.txt"
+        self.train(self.cluster, "dilococtl invite site-a", {"a": work, "b": work})
+        start = self.check_losses()
+        self.check_run_from_export()
+
+        self.assertEqual(self.cluster.coordinator.terminate(), 0)
+        (self.home / "valid.txt").unlink()
+        self.assertIn("--config RUN_FILE", self.ctl("export --out offline", 75))
+        self.assertIn("-best --config run.yaml", self.ctl("export --config run.yaml --out offline"))
+        self.ctl("rollback state --to round:1")
+        self.serve(self.cluster, "diloco-coordinator --config run.yaml")
+        self.train(self.cluster, "dilococtl invite site-a", {"a": work, "b": work})
+        self.assertAlmostEqual(json.loads(self.ctl("status --json"))["losses"]["start"], start)
+        self.check_exports_of_sites()
+        self.ctl("fork run.yaml --continue --config branch.yaml --at round:1")
+        self.ctl("config check branch.yaml")
+        guide.edit(self.home / "branch.yaml", "eval: {text: {path: text.txt}}")
+        self.assertIn("--accept", self.ctl("config check branch.yaml"))
+
+    def check_losses(self):
+        losses = json.loads(self.ctl("report --json"))["losses"]
+        self.assertLess(max(losses["start"], losses["best"]), losses["newest"])
+        line = "start {start:.4f}, best {best:.4f} (version {best_version}), newest {newest:.4f}"
+        exported = self.ctl("export --out model")
+        card = (self.home / "model/README.md").read_text()
+        for text in (self.ctl("status"), self.ctl("report"), exported, card):
+            self.assertIn(line.format(**losses), text)
+        self.assertIn("worse than the best", card)
+        best = self.ctl(re.search("dilococtl (export .*)", exported)[1])
+        self.assertRegex(best, rf"-best: .*version {losses['best_version']}\b")
+        self.assertNotIn("worse", best)
+        return losses["start"]
+
+    def check_exports_of_sites(self):
+        site = "--credentials ../a/scratch/credentials"
+        self.ctl(f"{site} export --out own")
+        self.ctl("export --out last")
+        weights = {(self.home / out / "model.safetensors").read_bytes() for out in ("own", "last")}
+        self.assertEqual(len(weights), 1)
+        self.assertNotRegex((self.home / "own/README.md").read_text(), "workers|Settings|[Ll]oss")
+        self.assertIn("only the newest", self.ctl(f"{site} export --version 0 --out no", 3))
+        self.assertIn("may not call", self.ctl(f"{site} status", 3))
+        for command, refusal in (("evict", "evicted"), ("revoke", "revoked")):
+            self.ctl(f"{command} a")
+            self.assertIn(refusal, self.ctl(f"{site} export --out no", 3))
+
+    def check_run_from_export(self):
+        vocab = json.loads((self.home / "model/tokenizer.json").read_text())["model"]["vocab"]
+        self.assertEqual((len(vocab), vocab["A"], vocab["\u0120"]), (256, ord("A"), ord(" ")))
+        flags = "--model model --text text.txt"
+        self.assertIn("another run", self.ctl(f"config init again.yaml {flags}", 1))
+        (self.home / "next").mkdir()
+        self.assertIn("2.0 passes", self.init(flags, "next/run.yaml")[0])
+        guide.edit(self.home / "next/run.yaml", f"eval: {{shard: {harness.data_dir()}/valid.bin}}")
+        self.ctl("config check next/run.yaml")
+        (self.home / "model/model.safetensors").unlink()
+        self.assertNotIn("--config", self.ctl(f"config init next/broken.yaml {flags}"))
+
+
+if __name__ == "__main__":
+    harness.main()

@@ -162,12 +162,11 @@ class Session:
         self.streams.synchronize()
 
     def step(self, losses: list[float], tokens: list[int], lr: float) -> None:
-        assert self._ranks
         # The losses include those of any batches that a GradScaler has skipped.
         losses = list(filter(math.isfinite, losses)) or losses
         self._has_stepped = True
         own = [sum(losses), len(losses), sum(tokens), bool(tokens), self.stopping]
-        loss_sum, loss_count, token_sum, loggers, stopping, *validation = self._ranks.sum(
+        loss_sum, loss_count, token_sum, loggers, stopping, *validation = self.ranks.sum(
             own + self.figures.take_validation()
         )
         if stopping and not self.stopping:
@@ -175,7 +174,7 @@ class Session:
         loss = (loss_sum / loss_count or _TINY_LOSS) if loss_count else 0.0
         # The coordinator refuses an update without tokens.
         counted = self._batch_tokens
-        if loggers and self._ranks.leads:
+        if loggers and self.ranks.leads:
             counted = max(1, round(token_sum * self._tokens.share(loggers)))
         if self._bridge and counted > self._batch_tokens and not self._warned_of_tokens:
             self._warned_of_tokens = True
@@ -217,8 +216,7 @@ class Session:
 
     def poll(self) -> None:
         """Notices between steps that the bridge has gone. Several ranks meet only at a step."""
-        assert self._ranks
-        if self._ranks.size == 1 and self._bridge and self._bridge.exited:
+        if self.ranks.size == 1 and self._bridge and self._bridge.exited:
             self.leave()
 
     def leave(self) -> None:
@@ -318,8 +316,7 @@ class Session:
         if torch.is_inference_mode_enabled():
             with torch.inference_mode(False):
                 return self._exchange(message)
-        ranks = self._ranks
-        assert ranks
+        ranks = self.ranks
         self.running = self._was_saved = self._is_open = False
         order, first, second = (self._lead if ranks.leads else self._follow)(ranks, message)
         if order == Order.STEP:

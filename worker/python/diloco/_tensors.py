@@ -216,10 +216,6 @@ def exclusions(exclude: Exclude) -> list[Excluded]:
     return items
 
 
-def synced_tensors(model: nn.Module) -> list[Slot]:
-    return Selection(model).synced
-
-
 def listed(slots: list[Slot]) -> str:
     return listed_names([slot.name for slot in slots])
 

@@ -191,6 +191,44 @@ class Sft(guide.Case):
         labels = train.call_args.args[0].train_dataset[0]["labels"]
         self.assertEqual(bytes(label for label in labels if label >= 0), b"one\x04two\x04")
 
+    def test_a_prompt_beside_the_messages_is_ignored(self) -> None:
+        flags = "--model_name_or_path", tiny("base")
+        code, output, _ = self.without_a_run([chat("q", "a") | {"prompt": "q"}], *flags)
+        self.assertEqual(code, 0, output)
+
+    def test_dropped_rows_are_counted(self) -> None:
+        rows = [chat("q", "a"), chat("a long question", "a"), chat("r", "b")]
+        with self.assertLogs("diloco", "WARNING") as logs:
+            self.without_a_run(rows, "--model_name_or_path", tiny("base"), "--max_length", "8")
+        self.assertIn("dropped 1 of 3 rows", logs.output[0])
+
+    def test_a_file_name_is_neither_a_pattern_nor_a_hub_name(self) -> None:
+        flags = "--model_name_or_path", tiny("base"), "--dataset_name"
+        write_rows("rows[1].jsonl", [chat("q", "a")])
+        with mock.patch.object(sft, "train"):
+            self.assertEqual(sft.main([*flags, "rows[1].jsonl"]), 0)
+        with mock.patch("datasets.load_dataset", side_effect=OSError) as load:
+            self.assertEqual(sft.main([*flags, "data/missing.jsonl"]), 1)
+        load.assert_not_called()
+
+    def test_a_template_may_add_marks_but_not_change_the_layout(self) -> None:
+        plain = TEMPLATE.replace("{% generation %}", "").replace("{% endgeneration %}", "")
+        flags = "--model_name_or_path", tiny("base", template=plain), "--max_steps", "2"
+        self.without_a_run([chat("q", "a")], "init", *flags, "--sites", "1")
+        own = "--dataset_name", "rows.jsonl", "--chat_template_path", "own.jinja"
+        token = self.invite(self.home)
+
+        def site(template: str, code: int) -> None:
+            os.environ["DILOCO_JOIN_TOKEN"] = token
+            Path("own.jinja").write_text(template)
+            with contextlib.redirect_stderr(io.StringIO()) as out:
+                self.assertEqual(sft.main([*flags, *own]), code, out.getvalue())
+            self.assertEqual("Chat template's output is" in out.getvalue(), bool(code))
+
+        for case in ((TEMPLATE.replace(">", ":"), 1), (TEMPLATE, 0)):
+            self.home.fork(site, *case)
+            self.home.join_forks()
+
     def test_an_adapter_keeps_its_end_tokens(self) -> None:
         flags = "--model_name_or_path", tiny("base"), "--use_peft", "--output_dir", "model"
         with contextlib.redirect_stdout(io.StringIO()) as out:

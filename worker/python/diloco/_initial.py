@@ -26,7 +26,7 @@ from ._pretrained import pretrained_files
 from ._ranks import Ranks
 from ._safetensors import Entry, write_safetensors
 from ._select import Selected
-from ._settings import model_settings, setting_checksums
+from ._settings import chat_settings, model_settings, setting_checksums
 from ._shards import Shard, Shards, overwrite
 from ._tensors import (
     Exclude,
@@ -77,8 +77,8 @@ def save_initial(
             entries[name] = Entry(_stored(whole.dtype), whole.shape, selected.synced.chunks(name))
             metadata[f"diloco.kind.{name}"] = whole.kind
         tables = table_checksums(selected.selection, ranks)
-        settings = setting_checksums(model_settings(selected.selection, tokenizer))
-        if checksums := frozen_checksums(selected.frozen) | tables | settings:
+        settings = model_settings(selected.selection, tokenizer) | chat_settings(tokenizer)
+        if checksums := frozen_checksums(selected.frozen) | tables | setting_checksums(settings):
             metadata["diloco.file.frozen.json"] = json.dumps(checksums)
         files, slots = pretrained_files(selected.selection, tokenizer)
         metadata |= {f"diloco.file.{name}": text for name, text in files.items()}

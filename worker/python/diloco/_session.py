@@ -51,6 +51,7 @@ class Options:
     shards: Shards | None = None
     data_parallel: int | None = None
     hidden: list[str] | None = None  # An adapter's patterns, for layers that only it recognises.
+    tokenizer: object = None  # Its chat template must agree with the run's.
     problem: Exception | None = None  # An argument is invalid, and joining tells every rank.
 
     @staticmethod
@@ -259,7 +260,8 @@ class Session:
         frozen: Checksums | None = frozen_checksums(self._selected.frozen)
         tables = table_checksums(self._selected.selection, ranks)
         mismatch, place = None, placement(ranks) | {"group_timeout": group_timeout()}
-        configured = ranks.share(_settings.model_settings(self._selected.selection))
+        chat = _settings.chat_settings(self._options.tokenizer)
+        configured = ranks.share(_settings.model_settings(self._selected.selection) | chat)
         adds_end_tokens = False
         while True:
             settings["hidden"] = self._flattener.names

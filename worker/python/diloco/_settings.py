@@ -1,5 +1,6 @@
 """The settings of a transformers model and its adapters on which the sites must agree."""
 
+import contextlib
 import itertools
 import json
 import re
@@ -38,6 +39,15 @@ def model_settings(selection: Selection, tokenizer: Any = None) -> Settings:
         own, trained = sorted(end_tokens(model)), sorted(end_tokens(model, tokenizer))
         found[END_TOKENS] = {"value": own, "with_tokenizer": trained, str(own): True}
     return found
+
+
+def chat_settings(tokenizer: Any) -> Settings:
+    """Templates agree if they lay out a chat alike, or are equal, since some print the date."""
+    chat = [{"role": role, "content": "..."} for role in ("user", "assistant")]
+    with contextlib.suppress(Exception):  # There is no template, or it needs other input.
+        text = tokenizer.apply_chat_template(chat, tokenize=False)
+        return {"Chat template's output": {"value": text, "source": tokenizer.chat_template}}
+    return {}
 
 
 def admit_added_end_tokens(settings: Settings) -> None:

@@ -1,6 +1,7 @@
 """Joins a run from Hugging Face's Trainer, or from one that derives from it, such as TRL's."""
 
 import contextlib
+import dataclasses
 import functools
 import inspect
 import re
@@ -75,6 +76,9 @@ class DilocoCallback(TrainerCallback):
             worker: Worker = EngineWorker(trainer.deepspeed, **self._options)
         else:
             worker = Worker(kwargs["model"], kwargs["optimizer"], **self._options)
+        if isinstance(self, _Owner):  # A callback's script may have its own template at each site.
+            tokenizer = trainer.processing_class
+            worker._options = dataclasses.replace(worker._options, tokenizer=tokenizer)
         self.worker = self._worker = worker
         enter(worker)
         worker._reporter = self  # DeepSpeed steps before training_step returns the loss.

@@ -3,6 +3,7 @@
 `python -m diloco.sft init` writes the coordinator's files. Without `init`, it runs a site.
 """
 
+import glob
 import math
 import os
 import sys
@@ -12,6 +13,7 @@ from typing import Any
 import torch
 
 from . import DilocoError, TemporaryDilocoError, save_initial
+from ._bridge import logger
 from ._pretrained import end_tokens
 from ._run_file import run_file_text
 
@@ -114,6 +116,9 @@ def _run_site(script: Any, args: Any, model: Any, mixture: Any) -> None:
         raise DilocoError(f"TRL cannot use this model and data: {error}{advice}") from error
     if next(iter(trainer.train_dataset), None) is None:
         raise DilocoError(f"no row has an answer within --max_length {args.max_length}; raise it")
+    if isinstance(rows := splits[0], datasets.Dataset) and not args.packing:
+        if lost := len(rows) - len(trainer.train_dataset):
+            logger.warning("dropped %d of %d rows: no answer within --max_length", lost, len(rows))
     train(trainer)
     if trainer.is_fsdp_enabled:  # With a sharded state, save_model writes nothing.
         trainer.accelerator.state.fsdp_plugin.set_state_dict_type("FULL_STATE_DICT")
@@ -131,7 +136,9 @@ def _load_splits(script: Any, args: Any, mixture: Any) -> list[Any]:
         raise DilocoError("give this site's data as --dataset_name: a file, directory or hub name")
     options = {"path": source, "name": script.dataset_config, "streaming": script.dataset_streaming}
     if (file := Path(source).absolute()).is_file():
-        options |= {"path": str(file.parent), "data_files": file.name}
+        options |= {"path": str(file.parent), "data_files": glob.escape(file.name)}
+    elif not file.exists() and {".json", ".jsonl", ".csv", ".parquet", ".txt"} & {*file.suffixes}:
+        raise DilocoError(f"{file} does not exist")  # The Hub must not learn a private file's name.
     try:
         found = trl.get_dataset(mixture) if mixture.datasets else datasets.load_dataset(**options)
     except Exception as error:  # Each format's reader has its own exceptions.
@@ -140,12 +147,14 @@ def _load_splits(script: Any, args: Any, mixture: Any) -> list[Any]:
         found = found[script.dataset_train_split].train_test_split(mixture.test_split_size)
     names = [script.dataset_train_split] + [script.dataset_test_split] * args.do_eval
     for name in names:
-        if next(iter(found.get(name, ())), None) is None:
+        if (first := next(iter(found.get(name, ())), None)) is None:
             raise DilocoError(f"{source} has no {name} rows; add some, or use --test_split_size")
         rows = found[name] if isinstance(found[name], datasets.Dataset) else found[name].take(100)
         for number, row in enumerate(rows, 1):
             if problem := _problem_of(row, args.dataset_text_field):
                 raise DilocoError(f"{source}: {name} row {number} {problem}")
+        if "prompt" in first and "completion" not in first:  # TRL would look for the completion.
+            found[name] = found[name].remove_columns("prompt")
     return [found[name] for name in names]
 
 

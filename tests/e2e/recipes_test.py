@@ -1,4 +1,4 @@
-"""Runs the commands of docs/recipes.md on a tiny model. Only sizes and addresses change."""
+"""Runs docs/recipes.md on the run of docs/multi-machine.md, with a tiny model and a local text."""
 
 import csv
 import json
@@ -11,15 +11,17 @@ from unittest import mock
 
 import guide
 import harness
-from staged_run import SEQ_LEN, VOCAB, write_text
+from staged_run import SEQ_LEN, write_text
 
 # A round of one worker is one step on two sequences.
 ROUND = 2 * SEQ_LEN
+TEXT = {"hf://datasets/HuggingFaceFW/fineweb/sample/10BT": "corpus.txt"}
 SIZES = {
-    "--at round:50 --cooldown 500k": f"--at round:4 --cooldown {4 * ROUND}",
-    "train.tokens 8M": f"train.tokens {20 * ROUND}",
-    "seq_len: 1024": f"seq_len: {ROUND}",
-    "tokens: 10M": f"tokens: {16 * ROUND}",
+    **TEXT,
+    "--at round:50 --cooldown 100M": f"--at round:4 --cooldown {4 * ROUND}",
+    "train.tokens 8B": f"train.tokens {20 * ROUND}",
+    "seq_len: 16384": f"seq_len: {ROUND}",
+    "tokens: 10B": f"tokens: {16 * ROUND}",
     "--at round:150": "--at round:10",
     "--to round:100": "--to round:6",
 }
@@ -27,14 +29,13 @@ TINY = {
     "model": {"layers": 1, "hidden": 16, "heads": 1, "ffn": 32},
     "data": {"seq_len": SEQ_LEN},
     "train": {"batch_tokens": ROUND, "schedule": {"warmup_tokens": 2 * ROUND}},
-    "sync": {"interval": 1},
-    "eval": {"tokens": "all"},
+    "sync": {"interval": 1, "overlap": 0, "steps": "equal"},
+    "eval": {"tokens": 4 * SEQ_LEN},
     "join": {"ramp_steps": 0},
     "keep": {"last": 100},
 }
 # This stands in for Slurm and the job script, which tests/deploy covers.
 SBATCH = 'sbatch() { DILOCO_NAME=diloco-0 exec diloco-worker run "${@:3}"; }\n'
-SHARD = "--shard data/train-0.bin"
 
 
 class Recipes(guide.Case):
@@ -43,20 +44,21 @@ class Recipes(guide.Case):
         self.enterContext(mock.patch.dict(os.environ, DILOCO_CREDENTIALS="state/operator"))
         self.home = Path(self.cluster.path("coordinator"))
         self.tokens: dict[str, str] = {}
-        for name, language in (("valid", 5), ("valid-a", 5), ("valid-b", 7), ("sample", 5)):
-            self.write("coordinator", name, 4, language)
-        self.write("site-a", "train-0", 100)
-        self.operate(f"dilococtl data index data --vocab {VOCAB} --valid 'valid*'")
-        self.operate("dilococtl config init run.yaml")
+        for machine in ("coordinator", "site-a", "site-b"):
+            os.mkdir(self.cluster.path(machine))
+        self.write("coordinator/corpus.txt", "Ge1:1-Ge9:29")
+        init = guide.blocks("sh", guide.page("docs/multi-machine.md"))[0]
+        small = {**TEXT, "HuggingFaceTB/SmolLM2-135M": "tiny", "4B": "20480"}
+        self.operate(self.replaced(init, small))
 
     def recipe(self, title: str, language: str = "sh") -> list[str]:
         page = self.replaced(guide.page("docs/recipes.md"), SIZES)
         (section,) = (text for text in page.split("\n## ") if text.startswith(title))
         return guide.blocks(language, section)
 
-    def write(self, machine: str, name: str, sequences: int, language: int = 5) -> None:
-        os.makedirs(self.cluster.path(machine, "data"), exist_ok=True)
-        write_text(self.cluster.path(machine, "data", f"{name}.bin"), sequences, language)
+    def write(self, name: str, verses: str) -> None:
+        text = harness.run(["bible", "-f", verses]).stdout
+        Path(self.cluster.path(name)).write_text(text.replace("\n", "\n\n"))
 
     def operate(self, script: str) -> str:
         return self.shell(script, self.home)
@@ -65,9 +67,8 @@ class Recipes(guide.Case):
         return json.loads(self.operate(f"dilococtl {command} --json"))
 
     def begin(self, rounds: int) -> None:
-        (edits,) = self.recipe("Two batch queues", "yaml")
-        length = {"train": {"tokens": rounds * ROUND}}
-        guide.edit(self.home / "run.yaml", edits, TINY, length, guide.on_loopback(self.cluster))
+        length = f"train: {{tokens: {rounds * ROUND}}}"
+        guide.edit(self.home / "run.yaml", length, TINY, guide.on_loopback(self.cluster))
         self.serve(self.cluster, "diloco-coordinator --config run.yaml")
 
     def switch(self, script: str) -> None:
@@ -93,8 +94,8 @@ class Recipes(guide.Case):
 
         self.cluster.wait(holds, what, pause=0.3)
 
-    def finish(self, data: str = SHARD) -> None:
-        job = self.submit("site-a", {SHARD: data})
+    def finish(self) -> None:
+        job = self.submit("site-a", {})
         self.assertEqual(job.wait(), 0, job.log())
         self.assertNotIn("repeating_data", self.findings())
 
@@ -112,23 +113,29 @@ class Recipes(guide.Case):
         rates = [each["value"]["lr_sum"] for each in updates if each and each["fragment"] == 0]
         return [round(rate / max(rates), 3) for rate in rates]
 
-    def drawn(self, state: str) -> list[int]:
-        return [source["drawn"] for source in self.ask(f"ledger {state}")["sources"]]
+    def sequences(self, state: str) -> int:
+        """Counts the sequences that this run has aggregated, without its trunk's."""
+        return self.ask(f"ledger {state}")["data"]["folded"]
 
     def test_two_batch_queues(self) -> None:
         # The number of rounds depends on the machine, so the model must not have time to overfit.
         guide.edit(self.home / "run.yaml", "train: {optimizer: {lr: 1.0e-9}}")
+        guide.edit(self.home / "run.yaml", *self.recipe("Two batch queues", "yaml"))
+        write_text(self.home / "valid-a.bin", 4)
+        write_text(self.home / "valid-b.bin", 4, language=7)
+        self.write("site-a/own.txt", "Ps1:1-Ps20:9")
+        self.write("site-b/own.txt", "Ex1:1-Ex5:23")
+        own_text = {"--idle-timeout": "--text own.txt --idle-timeout"}
         self.begin(rounds=10**7)
-        first = self.submit("site-a", {})
+        first = self.submit("site-a", own_text)
         self.wait_for(lambda: "absent_site" in self.findings(), "site-b is missed")
         self.assertEqual(first.terminate(), 0, first.log())
         self.operate(self.recipe("Two batch queues")[2])
-        alone = self.submit("site-a", {"30m": "1s"})
+        alone = self.submit("site-a", own_text | {"30m": "1s"})
         self.assertEqual(alone.wait(), 75, alone.log())
 
-        self.write("site-b", "train-0", 100, language=7)
         for site in ("site-a", "site-b"):
-            self.submit(site, {})
+            self.submit(site, own_text)
         self.wait_for(lambda: "absent_site" not in self.findings(), "both sites train")
         self.wait_for(lambda: self.column("state", "updates")[-1] == 2, "a round has both")
         self.wait_for(lambda: "eval" in self.ask("status"), "an evaluation is complete")
@@ -144,24 +151,31 @@ class Recipes(guide.Case):
         self.assertEqual(self.column("state-cool", "tokens"), [n * ROUND for n in range(5, 9)])
         rates = self.rates("state-cool")
         self.assertEqual(rates, sorted(set(rates), reverse=True))
-        self.assertEqual(self.drawn("state-cool"), [16])
+        self.assertEqual(self.sequences("state-cool"), 8)
         self.operate(export)
         self.assertTrue((self.home / "cooled/model.safetensors").exists())
 
         self.switch(back)
-        self.operate(*self.recipe("Extending"))
-        self.write("site-a", "code", 100)
-        worker_file = Path(self.cluster.path("site-a", "worker.yaml"))
-        worker_file.write_text(*self.recipe("Extending", "yaml"))
-        self.finish("--config worker.yaml")
+        self.operate(self.recipe("Extending")[0])
+        self.finish()
         self.assertEqual(self.rates("state")[10:], self.rates("state")[:10])
-        drawn = self.drawn("state")
-        self.assertEqual((sum(drawn), list(map(bool, drawn))), (40, [True, True]))
+        self.assertEqual(self.sequences("state"), 40)
+
+    def test_adding_a_text(self) -> None:
+        self.begin(rounds=10)
+        self.finish()
+        self.write("coordinator/code.txt", "Ps1:1-Ps20:9")
+        shutil.copy(self.home / "run.yaml", self.home / "more.yaml")
+        guide.edit(self.home / "more.yaml", *self.recipe("Extending", "yaml"))
+        self.switch(self.recipe("Extending")[1])
+        self.finish()
+        mixture = self.ask("ledger state-more")["mixture"]
+        self.assertEqual((sorted(mixture), sum(mixture.values())), (["code", "text"], 16 * ROUND))
 
     def test_a_longer_context(self) -> None:
         self.begin(rounds=10)
         self.finish()
-        self.write("site-a", "books", 100)
+        self.write("coordinator/books.txt", "Ps1:1-Ps20:9")
         self.operate("dilococtl export --out base")
         config = self.home / "base/config.json"
         longer = {"rope_theta": 500000, "max_position_embeddings": ROUND}
@@ -169,14 +183,14 @@ class Recipes(guide.Case):
         raised = harness.merged(json.loads(config.read_text()), longer | nested)
         config.write_text(json.dumps(raised))
         (edits,) = self.recipe("A longer context", "yaml")
-        from_export = {"model": {"from": "base"}, "state": {"dir": "state-hub"}}
-        for state, change in (("state-long", {}), ("state-hub", from_export)):
+        by_shape = self.replaced(edits, {"from: base": "rope_theta: 500000", "-long": "-shape"})
+        for state, change in (("state-long", edits), ("state-shape", by_shape)):
             shutil.copy(self.home / "run.yaml", self.home / "long.yaml")
-            guide.edit(self.home / "long.yaml", edits, change)
+            guide.edit(self.home / "long.yaml", change)
             self.switch(*self.recipe("A longer context"))
-            self.finish("--shard data/books.bin")
+            self.finish()
             self.assertEqual(self.column(state, "tokens"), [n * ROUND for n in range(11, 17)])
-            self.assertEqual(self.drawn(state), [6])
+            self.assertEqual(self.sequences(state), 6)
             self.operate(f"dilococtl export --out model-{state}")
             exported = json.loads((self.home / f"model-{state}/config.json").read_text())
             self.assertEqual({key: exported[key] for key in longer}, longer)
@@ -188,7 +202,7 @@ class Recipes(guide.Case):
         self.finish()
         ledgers = self.ask("ledger state")["fragments"]
         self.assertEqual({(each["discarded"], each["again"]) for each in ledgers}, {(4 * ROUND, 0)})
-        self.assertEqual(self.drawn("state"), [28])
+        self.assertEqual(self.sequences("state"), 28)
 
 
 if __name__ == "__main__":

@@ -2,6 +2,8 @@
 
 import os
 import re
+import shlex
+import shutil
 import unittest
 from pathlib import Path
 from typing import Any
@@ -55,6 +57,14 @@ def start(cluster, machine, script):
     return cluster.start_program(command, machine, ENV)
 
 
+def copy_prometheus_files(home: Path, target: str) -> Path:
+    """Returns a copy of the supplied configuration that scrapes `target` every second."""
+    shutil.copytree(Path(harness.ROOT, "deploy/prometheus"), home / "prometheus")
+    config = home / "prometheus/prometheus.yml"
+    config.write_text(config.read_text().replace("127.0.0.1:7601", target).replace("15s", "1s"))
+    return config
+
+
 class Case(unittest.TestCase):
     def replaced(self, text, changes):
         for old, new in changes.items():
@@ -81,22 +91,42 @@ class Case(unittest.TestCase):
         for worker in cluster.workers.values():
             self.assertEqual(worker.wait(), 0, worker.log())
 
+    def check_prometheus(self, cluster, target, serve, queries):
+        """The run has finished, so the answers do not depend on when Prometheus scrapes."""
+        home = Path(cluster.path("coordinator"))
+        copy_prometheus_files(home, target)
+        server = start(cluster, "coordinator", "exec " + serve)
+        cluster.wait(lambda: server.code() or "Server is ready" in server.log(), "Prometheus")
+        self.assertIsNone(server.code(), server.log())
+
+        def agrees_with_the_coordinator():
+            page = harness.get(f"http://{target}/metrics")[1]
+            served = dict(line.rsplit(" ", 1) for line in page.splitlines())
+            series = [shlex.split(line)[-1] for line in queries.splitlines()]
+            answers = re.findall(r"=> (\S+)", self.shell(queries, home))
+            return list(map(float, answers)) == [float(served.get(s, "nan")) for s in series]
+
+        cluster.wait(agrees_with_the_coordinator, "Prometheus answers the queries", pause=1)
+        self.assertEqual(server.terminate(), 0, server.log())
+
     def follow_several_machines(self, cluster, changes, second_site="--ranks auto"):
         """Runs docs/multi-machine.md with sites that start empty. Returns the run's directory."""
-        text = self.replaced(page("docs/multi-machine.md"), changes)
-        init, serve, invite, train, watch, plan, use = blocks("sh", text)
+        metrics, web = (f"127.0.0.1:{harness.free_port()}" for _ in range(2))
+        text = self.replaced(page("docs/multi-machine.md"), changes | {"127.0.0.1:7690": web})
+        init, serve, invite, train, watch, plan, prometheus, queries, use = blocks("sh", text)
         for machine in ("coordinator", "site-a", "site-b"):
             os.mkdir(cluster.path(machine))
         home = Path(cluster.path("coordinator"))
         self.shell(init, home)
         # A site that came late to so short a run, or was slow, would miss it.
         patient = "{join: {wait_for: 2}, sync: {deadline: 10m, steps: equal}}"
-        edit(home / "run.yaml", patient, on_loopback(cluster))
+        edit(home / "run.yaml", patient, on_loopback(cluster), {"listen": {"metrics": metrics}})
         self.serve(cluster, serve)
         self.assertIn(train.partition("...")[2], self.shell("exec 2>&1; " + invite, home))
         second = self.replaced(train, {"--ranks auto": second_site})
         self.train(cluster, invite, {"site-a": train, "site-b": second})
         self.assertRegex(self.shell(watch, home), SECOND_ROUND)
         self.assertIn("sync.interval", self.shell(plan, home))
+        self.check_prometheus(cluster, metrics, prometheus, queries)
         self.assertRegex(self.shell(use, home), r"In the beginning\s*\S")
         return home

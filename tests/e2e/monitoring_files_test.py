@@ -40,7 +40,7 @@ class MonitoringFiles(unittest.TestCase):
     def test_each_alert_links_to_its_runbook_entry(self):
         lines = (ROOT / "docs/runbook.md").read_text().splitlines()
         for alert in ALERTS:
-            self.assertIn(f"## {alert['alert']}", lines)
+            self.assertIn(f"### {alert['alert']}", lines)
             self.assertRegex(
                 alert["annotations"]["runbook_url"], f"/runbook.md#{alert['alert'].lower()}$"
             )

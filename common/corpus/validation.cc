@@ -97,10 +97,14 @@ class Sampler {
     }
     // Small pieces may have left some of their share.
     for (auto& [piece, candidates] : candidates_) HoldOut(candidates, tokens);
-    if (sample_.read_all) read_bytes_ = static_cast<double>(source_bytes_);
+    uint64_t trained = sample_.read_tokens;
+    if (sample_.read_all) {
+      read_bytes_ = static_cast<double>(source_bytes_);
+      trained -= sample_.ids.size();
+    }
     sample_.tokens_per_byte =
-        std::min(kMostTokensPerByte, static_cast<double>(sample_.read_tokens) /
-                                         std::max(1.0, read_bytes_));
+        std::min(kMostTokensPerByte,
+                 static_cast<double>(trained) / std::max(1.0, read_bytes_));
     return std::move(sample_);
   }
 

@@ -135,7 +135,9 @@ class FirstRunFile {
       draft.positions = std::min(draft.positions, kShortestSequence);
     sizes_ = SizeRun(draft);
     ASSIGN_OR_RETURN(LoadedRun run, Check());
-    if (run.config.data.text != nullptr && AdaptToText(*run.config.data.text)) {
+    const auto text =
+        flags_.Has("text") ? run.config.data.text : run.config.eval.text;
+    if (text != nullptr && AdaptToText(*text)) {
       ASSIGN_OR_RETURN(run, Check());
     }
     RETURN_IF_ERROR(Resize(run));

@@ -90,7 +90,7 @@ absl::StatusOr<std::string> SimText::Read(FiberWorld& world, int worker,
 }
 
 std::string MissedShare(const Policy& policy, const State& state) {
-  SourceTokens trained = state.sources;
+  SourceTokens trained = state.data.sources;
   double all = 0;
   for (const auto& [name, tokens] : trained) all += static_cast<double>(tokens);
   for (const DataSource& source : *policy.mixture) {

@@ -106,6 +106,8 @@ absl::StatusOr<std::unique_ptr<Coordinator>> StartWithSavedInputs(
                      fs->CreateDirs(dir).ok() && CheckMayGoOn(fs, dir).ok();
   if (first) {
     const auto lock = fs->Lock(lock_path);
+    if (lock.ok() && !fs->Exists(JoinPath(dir, kSettingsFile)))
+      MarkTextDefaults(fs, dir).IgnoreError();
     if (lock.ok()) SaveRunInputs(fs, config).IgnoreError();
   }
   // The initial file's attachments exist as files only now.

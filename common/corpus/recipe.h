@@ -16,9 +16,13 @@ namespace diloco {
 
 inline constexpr char kRecipeName[] = "recipe.json";
 // Workers can also read these two, which are not stored: each TextLocation, and
-// the id at which masked packing ends a document, or -1.
+// the id at which masked packing ends a document, or -1. Only a run with
+// kTextDefaultsMark has the latter.
 inline constexpr char kLocationsName[] = "locations.json";
 inline constexpr char kDocumentEndName[] = "document-end";
+// This file in a state directory lets sites choose how their private text is
+// read. Runs of 0.6.0 lack it, and so keep their tokens.
+inline constexpr char kTextDefaultsMark[] = "inputs/text-defaults";
 inline constexpr size_t kMostTextFiles = 200'000;
 inline constexpr size_t kMostPieces = 1'000'000;
 inline constexpr double kMostTokensPerByte = 8;

@@ -110,6 +110,9 @@ class Request {
   }
   // Whether a whole response arrived, with any status.
   bool answered() const { return reply_.code != 0; }
+  bool refused() const {
+    return reply_.code / 100 == 4 && reply_.code != kHttpTooManyRequests;
+  }
 
  private:
   // By Retry-After, or by the t of `RateLimit: "api";r=0;t=55`.
@@ -345,9 +348,11 @@ absl::Status HubGetRange(const std::string& path, uint64_t offset,
   // As huggingface_hub does, this asks for the address without naming a range.
   const auto locate = [&](Request& request, uint64_t&) {
     RETURN_IF_ERROR(request.Head());
-    redirect = {path, request.LastUrl().ends_with(HubEndpoint() + path)
-                          ? ""
-                          : request.LastUrl()};
+    const std::string url = request.LastUrl();
+    const bool is_http =
+        url.starts_with("https://") || url.starts_with("http://");
+    redirect = {path,
+                is_http && !url.ends_with(HubEndpoint() + path) ? url : ""};
     return absl::OkStatus();
   };
   if (redirect.path != path || !redirect.url.has_value())
@@ -360,7 +365,7 @@ absl::Status HubGetRange(const std::string& path, uint64_t offset,
       return absl::OkStatus();
     }
     // An address that has worked has expired. Another is of no use.
-    if (direct.answered())
+    if (direct.refused())
       redirect = redirect.has_worked ? HubRedirect() : HubRedirect{path, ""};
   }
   absl::Status sent =

@@ -339,7 +339,9 @@ class FirstRunFile {
         std::min<uint64_t>(interval_ * sizes_.batch_tokens / 2, 256 << 10));
     AddSetting(
         file, absl::StrCat("eval:\n  tokens: ", tokens),
-        "Every worker gets the validation documents, and none trains on them.");
+        flags_.Has("text")
+            ? "No worker trains on the validation documents."
+            : "Every site gets this text, and must keep it out of its own.");
     if (flags_.Has("eval-text")) AddText(file, "eval-text");
   }
 

@@ -9,6 +9,7 @@
 #include "common/base/ids.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
+#include "common/corpus/recipe.h"
 #include "common/model/fragments.h"
 #include "common/tensor/layout.h"
 #include "coordinator/cli/branch_file.h"
@@ -210,6 +211,9 @@ absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
   ASSIGN_OR_RETURN(const RunCreated created,
                    Fork(FileSystem::Posix(), source->dir(), version, target,
                         plan.lineage, source->bucket()));
+  if (!request.continues ||
+      FileSystem::Posix()->Exists(JoinPath(source->dir(), kTextDefaultsMark)))
+    RETURN_IF_ERROR(MarkTextDefaults(FileSystem::Posix(), config.state.dir));
   RETURN_IF_ERROR(SaveRunInputs(FileSystem::Posix(), config));
   if (store != nullptr) RETURN_IF_ERROR(store->SaveFiles());
   RETURN_IF_ERROR(owner.Apply());

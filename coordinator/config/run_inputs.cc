@@ -193,6 +193,11 @@ absl::Status SaveRunInputs(FileSystem* fs, const RunConfig& config) {
   return WriteFileAtomic(fs, SameNameIn(dir, shard->path), *shard->content);
 }
 
+absl::Status MarkTextDefaults(FileSystem* fs, const std::string& state_dir) {
+  RETURN_IF_ERROR(fs->CreateDirs(RunInputsDir(state_dir)));
+  return WriteFileAtomic(fs, JoinPath(state_dir, kTextDefaultsMark), "1\n");
+}
+
 std::string SavedEvalSet(const std::string& state_dir, const std::string& name,
                          const std::string& path) {
   return SameNameIn(JoinPath(SavedSetsDir(state_dir), name), path);

@@ -64,6 +64,9 @@ std::vector<std::string> UseSavedInputs(FileSystem* fs,
 absl::StatusOr<LoadedRun> LoadRunConfig(FileSystem* fs, const std::string& path,
                                         const std::string& state_dir);
 
+// Creates kTextDefaultsMark in the directory of a new run.
+absl::Status MarkTextDefaults(FileSystem* fs, const std::string& state_dir);
+
 }  // namespace diloco
 
 #endif  // COORDINATOR_CONFIG_RUN_INPUTS_H_

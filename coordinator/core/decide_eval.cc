@@ -13,6 +13,7 @@
 #include "coordinator/core/pace.h"
 #include "coordinator/core/soft.h"
 #include "coordinator/core/stuck_workers.h"
+#include "coordinator/core/text_pieces.h"
 
 namespace diloco {
 namespace {
@@ -421,9 +422,16 @@ void FinishRunWhenDone(Draft& draft) {
   const State& state = draft.state();
   const Policy& policy = draft.policy();
   if (state.finished || !AllRoundsDone(draft.round())) return;
+  const auto starves_in_overlap = [&](const EvalSlice& slice) {
+    return !slice.loss_sum.has_value() &&
+           IsStarved(policy, state, draft.soft(), slice.worker) &&
+           VersionsBehind(draft.round(), slice.worker) > 0;
+  };
   if (state.eval.has_value() && !OwnEvalIsOpen(state)) {
     if (EverybodyGone(draft)) {
       Abandon(draft, "no worker is left");
+    } else if (std::ranges::any_of(state.eval->slices, starves_in_overlap)) {
+      Abandon(draft, "a worker waits for its text");
     } else if (draft.now() - draft.soft().eval_opened_at >=
                kFinalEvalPatience) {
       Abandon(draft, absl::StrCat("not complete after ",

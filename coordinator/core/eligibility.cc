@@ -123,9 +123,12 @@ std::optional<Eligibility::Cause> CauseToSkip(const RoundContext& round,
   if (IsSuspect(round.policy, round.soft, name, round.now))
     return Cause::kSuspect;
   if (HasOnlyDroppedFiles(round.policy, worker)) return Cause::kNoShare;
-  // A worker that times its steps has its text, but has yet to say so.
-  if (!worker.draining &&
-      LacksText(round.policy, round.state, round.soft, name))
+  // Leaving and the last evaluation need no text, and new weights may need
+  // other text. A worker that times its steps has its text, but has yet to say
+  // so.
+  if (LacksText(round.policy, round.state, round.soft, name) &&
+      !worker.draining && !AllRoundsDone(round) &&
+      !MixtureIsChanging(round.state))
     return IsTimingSteps(round.soft, name) ? Cause::kUnprobed
                                            : Cause::kWithoutText;
   if (round.rules.needs_probe && IsUnprobed(round.soft, name))

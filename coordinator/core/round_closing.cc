@@ -7,6 +7,7 @@
 #include "coordinator/core/quorum.h"
 #include "coordinator/core/screen.h"
 #include "coordinator/core/stuck_workers.h"
+#include "coordinator/core/text_pieces.h"
 
 namespace diloco {
 namespace {
@@ -29,11 +30,24 @@ bool HasEnoughUpdates(const RoundContext& round) {
   return UsableUpdates(round).size() >= round.rules.min_updates;
 }
 
+// A stop and new weights take effect after the round, which must therefore end
+// without the workers that cannot get their text.
+bool GivesUpOnText(const RoundContext& round) {
+  if (!IsStopping(round.state) && !MixtureIsChanging(round.state)) return false;
+  std::vector<std::string> expected = WaitedFor(round.state, round.open());
+  if (expected.empty()) expected = LateWorkers(round.state, round.open());
+  return !expected.empty() &&
+         std::ranges::all_of(expected, [&](const std::string& name) {
+           return IsStarved(round.policy, round.state, round.soft, name);
+         });
+}
+
 RoundVerdict JudgeFullRound(const RoundContext& round, bool past_deadline) {
   using enum RoundVerdict::Action;
   using enum RoundVerdict::Cause;
   const std::vector<std::string> waited = WaitedFor(round.state, round.open());
-  if (waited.empty() || AllPassedOver(round.soft, waited))
+  if (waited.empty() || AllPassedOver(round.soft, waited) ||
+      GivesUpOnText(round))
     return {kAggregate, kComplete};
   if (past_deadline) return {kAggregate, kDeadline};
   if (QuorumCloses(round)) return {kAggregate, kQuorum};
@@ -56,7 +70,7 @@ RoundVerdict JudgeShortRound(const RoundContext& round, bool past_deadline) {
   if (!awaits && !joiners.empty()) return {kExtend, kOnlyJoinersLeft, joiners};
   if (!expects && rejected_waits && empty) return {kVoid, kAllRejected};
   const bool folds = round.rules.short_round == ShortRound::kFold;
-  if (!expects && IsStopping(state))
+  if ((!expects && IsStopping(state)) || GivesUpOnText(round))
     return {folds ? kAggregate : kVoid, kStopped};
   if (!past_deadline) return {kWait};
   if (folds) return {kAggregate, kTooFewAtDeadline};
@@ -102,7 +116,7 @@ RoundMember MemberOf(const Policy& policy, const OpenRound& open,
 bool HasWaitedEnough(const RoundContext& round, bool past_deadline) {
   if (round.whole != nullptr && round.whole->awaits_parts) return false;
   const std::vector<std::string> waited = WaitedFor(round.state, round.open());
-  return waited.empty() || past_deadline ||
+  return waited.empty() || past_deadline || GivesUpOnText(round) ||
          (AllPassedOver(round.soft, waited) && HasEnoughUpdates(round)) ||
          QuorumCloses(round);
 }

@@ -5,6 +5,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "absl/types/span.h"
+#include "coordinator/core/leases.h"
 #include "coordinator/core/stuck_workers.h"
 #include "coordinator/core/text_pieces.h"
 
@@ -281,7 +282,9 @@ std::string VerdictText(const RoundContext& round,
                   ? ExtensionText(round, verdict.joiners)
                   : "");
     case Cause::kStopped:
-      return too_few + ", and the run is stopping";
+      return too_few + (IsStopping(round.state)
+                            ? ", and the run is stopping"
+                            : ", and the mixture has changed");
     case Cause::kScripted:
       return "as recorded";
   }

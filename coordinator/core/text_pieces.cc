@@ -19,9 +19,8 @@ constexpr double kMixedPieces = 8;
 constexpr double kFirstPieces = 3;  // The first step waits for these.
 constexpr double kRoundsInReserve = 2;
 constexpr double kLargestPool = 160;
-// With so many failures, the cause is the site's or the recipe's. The sources
-// share this number by their weights.
-constexpr double kMostFailedPieces = 64;
+// With so many failures, the cause is the site's or the recipe's.
+constexpr size_t kMostFailedPieces = 64;
 // An epoch can end without this share of its pieces. If more of them fail, the
 // worker waits instead of repeating the rest.
 constexpr double kDispensableShare = 0.05;
@@ -57,6 +56,22 @@ size_t SourceOfPiece(const Policy& policy, uint32_t piece) {
                                                                   piece);
                               }) -
          policy.mixture->begin();
+}
+
+// Returns the pieces that the worker has been leased, but has to make again.
+std::vector<uint32_t> LostShards(const DataState& data,
+                                 const LeasedData& worker,
+                                 const TextReport& report) {
+  const bool lists_all = report.ready.size() < kMostAssignedPieces;
+  std::vector<uint32_t> lost;
+  for (const DataGrant& grant : worker.grants) {
+    for (const DataRange& range : grant.ranges) {
+      if (lists_all ? !IsReady(data, report, range.file)
+                    : HasFailed(report, range.file))
+        lost.push_back(range.file);
+    }
+  }
+  return lost;
 }
 
 // Chooses one worker's pool, source by source.
@@ -100,8 +115,7 @@ class PoolPlanner {
     for (const uint32_t piece : held_) {
       if (is_ours(piece)) Review(piece, epoch);
     }
-    if (epoch != kNoEpoch &&
-        failed < std::max(2.0, kMostFailedPieces * weight)) {
+    if (epoch != kNoEpoch && report_.failed.size() < kMostFailedPieces) {
       double extra = starts_ ? 0 : kMixedPieces;
       for (const uint32_t piece : returned_) {
         if (is_ours(piece) && IsFree(piece) && HasRoom() &&
@@ -269,14 +283,13 @@ bool PoolNeedsCare(const Draft& draft, const std::string& worker) {
 
 bool HasUnreadableGrant(const Draft& draft, const std::string& worker) {
   const TextReport* const report = TextReportOf(draft.soft(), worker);
-  return report != nullptr && !report->failed.empty() &&
-         std::ranges::any_of(draft.state().workers.at(worker).data.grants,
-                             [&](const DataGrant& grant) {
-                               return std::ranges::any_of(
-                                   grant.ranges, [&](const DataRange& range) {
-                                     return HasFailed(*report, range.file);
-                                   });
-                             });
+  if (report == nullptr || report->trouble.empty()) return false;
+  const State& state = draft.state();
+  return std::ranges::any_of(
+      LostShards(state.data, state.workers.at(worker).data, *report),
+      [&](uint32_t piece) {
+        return HasFailed(*report, piece) || IsDropped(draft.policy(), piece);
+      });
 }
 
 ReadyFiles RefillPool(Draft& draft, const std::string& worker) {
@@ -333,13 +346,8 @@ std::vector<uint32_t> AwaitedPieces(const Policy& policy, const State& state,
         next.emplace(SourceOfPiece(policy, piece), piece).first->second;
     if (rank(piece) < rank(best)) best = piece;
   }
-  const bool lists_all = report->ready.size() < kMostAssignedPieces;
-  for (const DataGrant& grant : data.grants) {
-    for (const DataRange& range : grant.ranges) {
-      if (lists_all && !IsReady(state.data, *report, range.file))
-        next[SourceOfPiece(policy, range.file)] = range.file;
-    }
-  }
+  for (const uint32_t piece : LostShards(state.data, data, *report))
+    next[SourceOfPiece(policy, piece)] = piece;
   std::vector<uint32_t> awaited;
   for (const auto& [source, piece] : next) {
     if (!IsReady(state.data, *report, piece)) awaited.push_back(piece);
@@ -362,6 +370,24 @@ bool LacksText(const Policy& policy, const State& state, const Soft& soft,
            !AwaitedPieces(policy, state, soft, worker).empty();
   return IsCold(data) &&
          (data.pieces.empty() || !std::ranges::all_of(data.pieces, ready));
+}
+
+bool IsStarved(const Policy& policy, const State& state, const Soft& soft,
+               const std::string& worker) {
+  const TextReport* const report = TextReportOf(soft, worker);
+  if (report == nullptr || report->trouble.empty() ||
+      !LacksText(policy, state, soft, worker))
+    return false;
+  const LeasedData& data = state.workers.at(worker).data;
+  return soft.workers.at(worker).data_wanted > data.end * policy.seq_len ||
+         !LostShards(state.data, data, *report).empty();
+}
+
+bool MixtureIsChanging(const State& state) {
+  const auto& accepted = state.settings.accepted;
+  const auto weights = accepted.find("data.mixture");
+  return weights != accepted.end() &&
+         std::ranges::count(state.settings.in_force, *weights) == 0;
 }
 
 std::vector<TextShard> ShardsToHold(const DataState& data,

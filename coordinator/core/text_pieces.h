@@ -54,6 +54,14 @@ std::vector<uint32_t> AwaitedPieces(const Policy& policy, const State& state,
 bool LacksText(const Policy& policy, const State& state, const Soft& soft,
                const std::string& worker);
 
+// Returns whether the worker cannot finish its steps until a failure has
+// passed.
+bool IsStarved(const Policy& policy, const State& state, const Soft& soft,
+               const std::string& worker);
+
+// Returns whether new weights wait for the next round.
+bool MixtureIsChanging(const State& state);
+
 // Returns DataView::shards.
 std::vector<TextShard> ShardsToHold(const DataState& data,
                                     const LeasedData& worker);

@@ -2,6 +2,7 @@
 
 #include "common/base/status_macros.h"
 #include "common/corpus/run_text.h"
+#include "common/model/byte_tokenizer.h"
 
 namespace diloco {
 
@@ -22,7 +23,6 @@ absl::StatusOr<absl::string_view> ServedText::NamedFile(
     if (!files.ok()) return absl::DataLossError(files.status().message());
     tokenizer_ = *files;
   }
-  constexpr int64_t kByteVocab = 256;
   if (tokenizer_->empty() && options_.text == nullptr &&
       options_.settings.model.vocab != kByteVocab) {
     return absl::InvalidArgumentError(
@@ -36,7 +36,8 @@ absl::StatusOr<absl::string_view> ServedText::NamedFile(
 }
 
 absl::StatusOr<std::string> ServedText::Read(const TextRange& range) {
-  if (range.name == kDocumentEndName)
+  if (range.name == kDocumentEndName &&
+      options_.fs->Exists(JoinPath(options_.state_dir, kTextDefaultsMark)))
     return range.offset > 0 ? "" : absl::StrCat(options_.settings.document_end);
   if (!range.name.empty()) {
     ASSIGN_OR_RETURN(const absl::string_view content, NamedFile(range.name));

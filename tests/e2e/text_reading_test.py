@@ -32,7 +32,7 @@ def sorted_rows(count, padding):
 class TextReading(unittest.TestCase):
     def test_private_text_gets_the_options_that_config_init_would_choose(self):
         for text, packing, expected in (
-            ("chats.jsonl", None, r'tokens=true separator="<.endoftext.>".* 15000 tokens'),
+            ("chats.jsonl", None, r'tokens=true separator="<.endoftext.>".*15000 tokens'),
             ("{path: chats.jsonl, special_tokens: false}", None, "special_tokens=false"),
             ("code", None, "documents=files special_tokens=false"),
             ("code", "masked", "separator=auto"),

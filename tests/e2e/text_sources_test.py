@@ -72,6 +72,16 @@ class TextSources(unittest.TestCase):
         self.check_wait(run, "unavailable", "HTTP 503")
         self.check_shares(run)
 
+    def test_a_mixture_continues_without_a_text_that_loses_its_weight(self):
+        run, hub = self.start_mixture()
+        run.start_worker(0)
+        run.train(2)
+        hub.down = True
+        self.check_wait(run, "unavailable", "HTTP 503")
+        run.ctl("set", "data.mixture", "{web: 0, own: 1}").check_returncode()
+        run.train(3)
+        run.wait_status(lambda now: "HTTP" not in str(now.get("health")), "no finding")
+
     def test_a_mixture_waits_for_a_text_that_is_slow(self):
         run, hub = self.start_mixture()
         released = threading.Event()

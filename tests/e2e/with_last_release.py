@@ -172,7 +172,7 @@ class MixedWithText(Mixed):
 class OldCoordinator(MixedWithText, unittest.TestCase):
     coordinator = "old"
 
-    def test_private_text_keeps_its_tokens_until_they_are_deleted(self):
+    def test_private_text_keeps_its_tokens_after_an_upgrade(self):
         with TextRun(workers=1) as run:
             use_private_chats(run)
             run.start_coordinator()
@@ -184,10 +184,12 @@ class OldCoordinator(MixedWithText, unittest.TestCase):
                 worker.terminate()
                 return worker.log()
 
-            self.assertIn(" 35000 tokens", train("old"))
-            self.assertRegex(train("new"), "(?s)keeps its earlier tokens.* 35000 tokens")
+            self.assertIn("35000 tokens", train("old"))
+            run.coordinator.terminate()
+            harness.COORDINATOR = str(self.bins["new"] / "diloco-coordinator")
+            run.start_coordinator()
             shutil.rmtree(run.path("scratch-0/private-shards"))
-            self.assertIn(" 15000 tokens", train("new"))
+            self.assertRegex(train("new"), "(?s)keeps its tokens.*35000 tokens")
 
 
 class NewCoordinator(MixedWithText, unittest.TestCase):

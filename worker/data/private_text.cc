@@ -42,9 +42,11 @@ absl::StatusOr<std::string> NameOfResult(FileSystem* fs, const TextSpec& spec,
   return Sha256(identity).ToHex().substr(0, 16);
 }
 
-// Reads the first documents of a few files. Tokenize reports any errors.
-TextTraits TraitsOf(FileSystem* fs, const std::vector<std::string>& paths,
-                    const TextSpec& spec, const Tokenizer& tokenizer) {
+// Reads the first documents of a few files. Tokenize reports bad records.
+absl::StatusOr<TextTraits> TraitsOf(FileSystem* fs,
+                                    const std::vector<std::string>& paths,
+                                    const TextSpec& spec,
+                                    const Tokenizer& tokenizer) {
   constexpr size_t kFiles = 16;
   constexpr uint64_t kBytesOfAFile = 256 << 10;
   EncodeOptions options;
@@ -58,14 +60,15 @@ TextTraits TraitsOf(FileSystem* fs, const std::vector<std::string>& paths,
       traits.AddFile(paths[i], (*file)->Size().value_or(0));
     if (IsHubUrl(paths[i]) ? i > 0 : i % (paths.size() / kFiles + 1) != 0)
       continue;
-    auto reader = DocumentReader::Open(fs, paths[i], options);
+    ASSIGN_OR_RETURN(DocumentReader reader,
+                     DocumentReader::Open(fs, paths[i], options));
     uint64_t bytes = 0;
     const auto look =
         [&](const EncodedDocument& document) -> absl::StatusOr<bool> {
       traits.AddDocument(document);
       return (bytes += document.text_bytes) < kBytesOfAFile;
     };
-    if (reader.ok()) encoder.EncodeAll(*reader, look).IgnoreError();
+    encoder.EncodeAll(reader, look).IgnoreError();
   }
   return traits;
 }
@@ -75,8 +78,9 @@ absl::StatusOr<TextSpec> ChooseOptions(FileSystem* fs, const NamedText& text,
                                        const std::vector<std::string>& paths) {
   ASSIGN_OR_RETURN(const auto tokenizer,
                    OpenTokenizerFiles(inputs.tokenizer, false));
-  TextSpec chosen = ChooseReading(
-      text, TraitsOf(fs, paths, text.spec, *tokenizer), *tokenizer);
+  ASSIGN_OR_RETURN(const TextTraits traits,
+                   TraitsOf(fs, paths, text.spec, *tokenizer));
+  TextSpec chosen = ChooseReading(text, traits, *tokenizer);
   // The run's text or its masked packing may have fixed the separator.
   const std::string id =
       absl::StrCat(tokenizer->IdOf(chosen.separator).value_or(-1));
@@ -143,24 +147,19 @@ absl::StatusOr<std::string> TokenizePrivateText(FileSystem* fs, NamedText text,
   ASSIGN_OR_RETURN(
       options.in,
       FindTextInputs(fs, text.path, TextOptionsOf(spec), options.on_note));
-  const auto is_finished = [&](const std::string& name) {
-    return fs->Exists(JoinPath(JoinPath(dir, name), kManifestName));
-  };
   ASSIGN_OR_RETURN(const TextSpec chosen,
                    ChooseOptions(fs, text, inputs, options.in));
-  ASSIGN_OR_RETURN(std::string name,
-                   NameOfResult(fs, spec, options, inputs.tokenizer));
-  if (chosen != spec && is_finished(name)) {
-    // Release 0.6.0 chose no options, and its runs continue on their tokens.
-    DILOCO_LOG(WARNING) << "the private text keeps its earlier tokens; delete "
-                        << dir << " to start it again with "
-                        << DescribeReading(chosen);
-  } else if (chosen != spec) {
-    spec = chosen;
-    ASSIGN_OR_RETURN(name, NameOfResult(fs, spec, options, inputs.tokenizer));
-  }
+  if (!inputs.document_end.empty()) spec = chosen;
   DILOCO_LOG(INFO) << "reading the private text with " << DescribeReading(spec);
-  if (!is_finished(name))
+  if (spec != chosen) {
+    DILOCO_LOG(WARNING)
+        << "this run began under 0.6.0, so the private text keeps its tokens; "
+           "these options of `text` in the worker file would suit it better: "
+        << DescribeReading(chosen);
+  }
+  ASSIGN_OR_RETURN(const std::string name,
+                   NameOfResult(fs, spec, options, inputs.tokenizer));
+  if (!fs->Exists(JoinPath(JoinPath(dir, name), kManifestName)))
     RETURN_IF_ERROR(WriteResult(fs, spec, inputs, options, dir, name));
   return JoinPath(dir, name + "/train-0.bin");
 }

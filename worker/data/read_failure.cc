@@ -31,8 +31,9 @@ ReadVerdict JudgeReadFailure(const absl::Status& status, absl::Duration failing,
   };
   if (hub.cause == HubFailure::kRefused &&
       failing >= (has_worked ? kFaultOfSite : kFirstRefusal))
-    return {ReadVerdict::kEndWorker,
-            absl::InvalidArgumentError(status.message())};
+    return {
+        ReadVerdict::kEndWorker,
+        has_worked ? with("") : absl::InvalidArgumentError(status.message())};
   absl::Duration pause =
       std::clamp(failing / 2, absl::Milliseconds(500), absl::Seconds(16));
   if (hub.asked_wait <= kLongestAskedWait)

@@ -142,6 +142,14 @@ void ShardFeeder::FollowLocationsIfDue() {
   locations_due_ = options_.clock->Now() + kLocationsEvery;
 }
 
+bool ShardFeeder::Needs(const std::string& text) const {
+  return !stopping_ &&
+         std::ranges::any_of(
+             wanted_, [&text, maker = maker_.get()](const TextShard& shard) {
+               return maker->NameOfText(shard.piece) == text;
+             });
+}
+
 absl::Status ShardFeeder::Retry(const std::string& text,
                                 const std::string& file,
                                 absl::FunctionRef<absl::Status()> attempt) {
@@ -176,13 +184,13 @@ absl::Status ShardFeeder::Retry(const std::string& text,
       DILOCO_LOG(WARNING) << "cannot read text, and will try again error="
                           << QuoteText(*outage);
     }
-    while (!stopping_ && options_.clock->Now() < until)
+    while (Needs(text) && options_.clock->Now() < until)
       changed_.WaitFor(&mu_, until - options_.clock->Now());
-  } while (!stopping_);
+  } while (Needs(text));
   if (status.ok()) read_texts_.insert(text);
   outages_.erase(outage);
-  return stopping_ ? absl::CancelledError("the worker is stopping")
-                   : WithContext(status, file);
+  if (status.ok() || Needs(text)) return WithContext(status, file);
+  return absl::CancelledError("the text is no longer wanted");
 }
 
 absl::StatusOr<TextShard> ShardFeeder::Make(const TextShard& wanted) {

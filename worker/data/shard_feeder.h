@@ -55,6 +55,7 @@ class ShardFeeder {
   absl::Status Retry(const std::string& text, const std::string& file,
                      absl::FunctionRef<absl::Status()> attempt);
   void FollowLocationsIfDue();
+  bool Needs(const std::string& text) const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   absl::StatusOr<TextShard> Make(const TextShard& wanted);
   const TextShard* NextToMake() const ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   void Record(uint32_t piece, absl::StatusOr<TextShard> result)

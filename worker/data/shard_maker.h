@@ -20,7 +20,7 @@ using ReadRunText =
 struct TextInputs {
   TokenizerFiles tokenizer;
   std::optional<TextRecipe> recipe;  // Absent in a run without data.text.
-  // The content of kDocumentEndName, which 0.6.0 lacks.
+  // The content of kDocumentEndName, or "" in a run of 0.6.0.
   std::string document_end;
 };
 absl::StatusOr<TextInputs> FetchTextInputs(const ReadRunText& read);

@@ -193,7 +193,7 @@ absl::Status PrintTexts(const std::string& json, const std::string& scratch) {
                    ParseLocations(json));
   static const std::atomic<bool> never = false;
   LeaveHubRetriesToCaller(&never);
-  ConfineHubTo(scratch);
+  ConfineHubTo(JoinPath(scratch, "text-downloads"));
   for (const TextLocation& location : locations) {
     std::optional<HubName> hub = ParseHubName(location.hub);
     const std::string name = QuoteText(location.text);

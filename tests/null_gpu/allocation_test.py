@@ -87,10 +87,26 @@ class ShardMode(Case):
         return re.findall(r"the island uses shard=(\w+)", done.stderr)
 
     def test_a_model_that_fits_is_not_sharded(self):
-        self.assertEqual(self.chosen(self.train(0.85)), [])
+        self.assertEqual(self.chosen(self.train(0.9)), [])
 
     def test_the_activations_must_fit_too(self):
-        self.assertEqual(self.chosen(self.train(0.85, seq_len=6144)), ["optimizer"])
+        self.assertEqual(self.chosen(self.train(0.9, seq_len=6144)), ["optimizer"])
+
+    def join_with_room_only_for_passes(self, shard):
+        model = {"layers": 6, "hidden": 256, "heads": 8, "kv_heads": 8, "ffn": 688}
+        cluster = self.cluster(rounds=1, model=model)
+        machine = self.machine(count=2, gb=0.13)
+        return cluster, machine.join(cluster, "--ranks=2", f"--island-shard={shard}")
+
+    def test_transfers_must_fit_too(self):
+        cluster, worker = self.join_with_room_only_for_passes("auto")
+        cluster.finish()
+        self.assertIn("the island uses shard=optimizer", worker.log())
+
+    def test_a_transfer_that_does_not_fit_names_the_next_mode(self):
+        _, worker = self.join_with_room_only_for_passes("none")
+        self.assertEqual(worker.wait(), TEMPORARY, worker.log())
+        self.assertIn("is full; use --island-shard optimizer", worker.log())
 
     @harness.long
     def test_the_last_mode(self):
@@ -100,6 +116,7 @@ class ShardMode(Case):
         done = self.train(0.3)
         self.assertEqual(done.returncode, USAGE, done.stderr)
         self.assertRegex(done.stderr, r"shard gradients.*about 0\.37\d GB.*has 0\.3 GB.*more GPUs")
+        self.assertIn("that is more than is free", done.stderr)
 
     @harness.long
     def test_a_named_mode_is_kept(self):

@@ -24,7 +24,7 @@ namespace diloco {
 namespace {
 
 // Raise it whenever the requests or the order of collectives change.
-constexpr int kIslandProtocol = 7;
+constexpr int kIslandProtocol = 8;
 // Rank 0 relays, hashes and encrypts while it launches kernels.
 constexpr int kFewestCoresOfRankZero = 4;
 
@@ -184,8 +184,9 @@ class RankZero final : public Island {
           << " sequences, so some ranks get none; lower --ranks, or raise "
              "train.batch_tokens (--batch in train-local)";
     }
-    RETURN_IF_ERROR(shard_.has_value() ? MakeOnAllRanks(settings, *shard_)
-                                       : MakeInFirstModeThatFits(settings));
+    RETURN_IF_ERROR(shard_.has_value()
+                        ? MakeOnAllRanks(settings, *shard_).status()
+                        : MakeInFirstModeThatFits(settings));
     return AsReplica(std::make_unique<LeadingReplica>(links_, watch_, ranks_,
                                                       server_.replica()));
   }
@@ -214,30 +215,46 @@ class RankZero final : public Island {
   void Exit(int code) override { links_.Exit(code); }
 
  private:
-  absl::Status MakeOnAllRanks(const RunSettings& settings, Sharding shard) {
+  // Returns whether any rank asks for the next mode.
+  absl::StatusOr<bool> MakeOnAllRanks(const RunSettings& settings,
+                                      Sharding shard) {
     const CollectiveWatch::Operation watched(watch_, "setup of the model");
     const std::string bytes = SerializeRunSettings(settings);
     const RankMessage request = {
         {"op", "make"},
         {"shard", shard},
+        {"choosing", !shard_.has_value() && device_.gpu.has_value()},
         {"settings", RankMessage::binary({bytes.begin(), bytes.end()})}};
-    return all_.AskAll(request).status();
+    ASSIGN_OR_RETURN(const auto replies, all_.AskAll(request));
+    return std::ranges::any_of(replies, [](const RankMessage& reply) {
+      return reply.value("shard_further", false);
+    });
   }
 
   absl::Status MakeInFirstModeThatFits(const RunSettings& settings) {
-    absl::Status made;
+    absl::StatusOr<bool> further;
+    std::optional<Sharding> chosen;
     for (const Sharding shard : kShardings) {
-      made = MakeOnAllRanks(settings, shard);
-      if (made.ok() && shard != Sharding::kNone) {
-        DILOCO_LOG(INFO) << "the model does not fit without sharding, so the "
-                            "island uses shard="
-                         << ShardingName(shard);
+      further = MakeOnAllRanks(settings, shard);
+      if (further.ok()) {
+        chosen = shard;
+        if (!*further) break;
+      } else if (!absl::IsInvalidArgument(further.status()) ||
+                 !absl::StrContains(further.status().message(),
+                                    "out of memory")) {
+        return further.status();
       }
-      const bool too_large = absl::IsInvalidArgument(made) &&
-                             absl::StrContains(made.message(), "out of memory");
-      if (!too_large) break;
     }
-    return made;
+    if (!chosen.has_value()) return further.status();
+    // A mode with little memory to spare may still work.
+    if (!further.ok())
+      RETURN_IF_ERROR(MakeOnAllRanks(settings, *chosen).status());
+    if (chosen != Sharding::kNone) {
+      DILOCO_LOG(INFO) << "the model does not fit without sharding, so the "
+                          "island uses shard="
+                       << ShardingName(*chosen);
+    }
+    return absl::OkStatus();
   }
 
   RankLinks& links_;

@@ -6,6 +6,7 @@
 #include "common/model/fragments.h"
 #include "common/wire/settings_bytes.h"
 #include "worker/train/diagnosis.h"
+#include "worker/train/spare_memory.h"
 #include "worker/update/shares.h"
 
 namespace diloco {
@@ -122,7 +123,11 @@ absl::StatusOr<RankMessage> RankServer::Make(const RankMessage& request) {
                                               settings.train, torch_, rank));
   replica_ = made.get();
   whole_ = AsReplica(std::move(made));
-  return RankMessage({{"op", "reply"}});
+  if (!request.value("choosing", false)) return RankMessage({{"op", "reply"}});
+  ASSIGN_OR_RETURN(const Device device, OpenDevice(torch_.device));
+  ASSIGN_OR_RETURN(const bool further,
+                   ShouldShardFurther(device, settings, layout_, rank));
+  return RankMessage({{"op", "reply"}, {"shard_further", further}});
 }
 
 absl::Status RankServer::LoadShare(const RankMessage& request) {

@@ -11,9 +11,6 @@
 namespace diloco {
 namespace {
 
-// What moves through the group, or to a device, at a time.
-constexpr int64_t kTransferElements = 1 << 22;
-
 at::Tensor HostView(const float* values, int64_t count) {
   return ValuesOver({values, static_cast<size_t>(count)});
 }

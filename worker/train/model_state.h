@@ -16,6 +16,9 @@
 
 namespace diloco {
 
+// What moves through the group, or to a device, at a time.
+inline constexpr int64_t kTransferElements = 1 << 22;
+
 // A rank's part of a bucket, in flat fp32 buffers.
 struct OptimizerSlice {
   std::array<at::Tensor, 3> state;  // Master weights, exp_avg and exp_avg_sq.

@@ -85,7 +85,7 @@ class MemoryBudget {
     }
     return absl::InvalidArgumentError(absl::StrFormat(
         "out of memory: the model does not fit on %s%s. One sequence of %d "
-        "tokens with recomputation needs about %.3g GB, and the device has "
+        "tokens with recomputation needs about %.3g GB%sthe device has "
         "%.3g GB for all its processes. Use %s, a larger or idle device, a "
         "smaller model or a shorter seq_len (see dilococtl plan --ranks)%s",
         device_,
@@ -93,11 +93,23 @@ class MemoryBudget {
             ? ""
             : absl::StrCat(" with ", rank_.ranks, " ranks and island.shard ",
                            ShardingName(rank_.sharding)),
-        seq_len, Need(seq_len, true) / 1e9, total_ / 1e9, HowToDivideFurther(),
+        seq_len, Need(seq_len, true) / 1e9,
+        gpu_ ? " for its tensors alone. With workspaces, fragmentation and "
+               "CUDA's reserve, that is more than is free: "
+             : ", and ",
+        total_ / 1e9, HowToDivideFurther(),
         gpu_
             ? ". Up to 2 GB are left to CUDA, and in an island as much to "
               "NCCL, unless PYTORCH_ALLOC_CONF sets per_process_memory_fraction"
             : ""));
+  }
+
+  // Adds the remedy to a lack of memory that smaller passes cannot cure.
+  absl::Status Advise(const absl::Status& status) const {
+    if (!absl::IsResourceExhausted(status)) return status;
+    return absl::ResourceExhaustedError(
+        absl::StrCat(device_, " is full; use ", HowToDivideFurther(),
+                     ", or a larger or idle device: ", status.message()));
   }
 
  private:
@@ -289,12 +301,12 @@ class TorchReplica final : public RankReplica {
     bool recompute;
   };
 
-  static absl::Status Try(absl::string_view what,
-                          const std::function<void()>& body) {
-    return Guarded(what, [&] {
+  absl::Status Try(absl::string_view what,
+                   const std::function<void()>& body) const {
+    return budget_.Advise(Guarded(what, [&] {
       body();
       return absl::OkStatus();
-    });
+    }));
   }
 
   // Repeats the attempt with smaller passes until it fits on every rank.

@@ -72,12 +72,20 @@ std::optional<EvalView> ProbeSlice(const Policy& policy, const State& state) {
   const uint64_t version = ThetaVersion(state);
   const std::vector<EvalSlice>* slices = SlicesOf(state, version);
   if (slices == nullptr) return std::nullopt;
+  // The longest-serving evaluator is the reference, because a newer one may not
+  // have been compared itself.
+  const auto rounds = [&](uint32_t slice) -> uint64_t {
+    const auto worker = state.workers.find((*slices)[slice].worker);
+    return worker == state.workers.end() ? 0 : worker->second.rounds_folded;
+  };
+  std::optional<uint32_t> best;
   for (uint32_t i = 0; i < slices->size(); ++i) {
-    const EvalSlice& slice = (*slices)[i];
-    if (SuitsProbe(*slices, slice))
-      return SliceView(policy, *slices, i, version, ThetaVersions(state));
+    if (SuitsProbe(*slices, (*slices)[i]) &&
+        (!best.has_value() || rounds(i) > rounds(*best)))
+      best = i;
   }
-  return std::nullopt;
+  if (!best.has_value()) return std::nullopt;
+  return SliceView(policy, *slices, *best, version, ThetaVersions(state));
 }
 
 ProbeVerdict JudgeProbe(const State& state, const ProbeEvent& probe) {

@@ -152,7 +152,11 @@ RunView ViewFor(const Policy& policy, const State& state, const Soft& soft,
   view.data.grants = known->second.data.grants;
   if (policy.text)
     view.data.shards = ShardsToHold(state.data, known->second.data);
-  view.probe = ProbeSlice(policy, state);
+  // A repeated probe can wait for all slices, and so for the best reference.
+  const bool probed =
+      soft.workers.contains(worker) && soft.workers.at(worker).probed;
+  if (!probed || !state.eval.has_value())
+    view.probe = ProbeSlice(policy, state);
   if (state.eval.has_value()) {
     for (uint32_t i = 0; i < state.eval->slices.size(); ++i) {
       const EvalSlice& slice = state.eval->slices[i];

@@ -332,6 +332,14 @@ absl::Status Sessions::CheckHeld(const BeatEvent& beat) {
 
 void Sessions::TakeProbe(const std::string& worker, ProbeEvent probe,
                          const Done<uint64_t>& done) {
+  if (sequencer_.state().last_eval.has_value() &&
+      JudgeProbe(sequencer_.state(), probe).kind ==
+          ProbeVerdict::Kind::kNotCompared) {
+    DILOCO_LOG(WARNING)
+        << "the probe was not compared, so this worker's device is unchecked "
+           "until a later probe gives a loss worker="
+        << worker << " version=" << probe.version;
+  }
   if (run_.settings.in_force()->run.train.precision == Precision::kBf16) {
     if (const auto warning =
             ExplainByRounding(sequencer_.state(), sequencer_.soft(), probe)) {
@@ -339,8 +347,10 @@ void Sessions::TakeProbe(const std::string& worker, ProbeEvent probe,
       probe.tokens = 0;  // It passes as not compared.
     }
   }
-  if (!sequencer_.soft().workers[worker].probed) {
-    run_.metrics.CountProbe(JudgeProbe(sequencer_.state(), probe).kind);
+  const ProbeVerdict::Kind verdict = JudgeProbe(sequencer_.state(), probe).kind;
+  if (!sequencer_.soft().workers[worker].probed ||
+      verdict == ProbeVerdict::Kind::kDiffers) {
+    run_.metrics.CountProbe(verdict);
   }
   sequencer_.Submit(
       std::move(probe),

@@ -293,6 +293,10 @@ absl::Status Agent::Loop() {
       }
     }
     LeaveIfIdle(action, *view);
+    if ((action.kind == Kind::kStep || action.kind == Kind::kWait) &&
+        !leaving_ && evaluator_.ShouldRepeatProbe(*view)) {
+      action.kind = Kind::kProbe;
+    }
     const bool finished = action.kind == Kind::kFinish;
     if (s_.options.between_steps && s_.HoldsAll() &&
         (finished || action.kind == Kind::kStep)) {
@@ -385,6 +389,7 @@ absl::Status Agent::Perform(const Action& action, const RunView& view) {
       break;
     }
     case Kind::kProbe:
+      if (!s_.local.probe_due) return evaluator_.RepeatProbe(*view.probe);
       s_.Report("probing");
       status = steps_.TimeSteps();
       if (status.ok()) status = evaluator_.Probe(view);

@@ -8,6 +8,19 @@
 #include "common/base/status_macros.h"
 
 namespace diloco {
+namespace {
+
+// A worker that evaluates more slowly than the run advances must still train.
+constexpr int kMostProbeRepeats = 3;
+
+uint64_t NewestVersionSeen(Link& link) {
+  const RunView view = link.view().value_or(RunView());
+  uint64_t newest = 0;
+  for (const FragmentView& of : view.fragments) newest += of.version;
+  return newest;
+}
+
+}  // namespace
 
 absl::StatusOr<const TokenFile*> SliceEvaluator::FileOf(const EvalView& eval) {
   const TokenFormat format = s_.joined.settings.eval_format;
@@ -86,6 +99,46 @@ absl::Status SliceEvaluator::EvaluateSlice(const RunView& view,
   return absl::OkStatus();
 }
 
+absl::StatusOr<ProbeReport> SliceEvaluator::ProbeOn(const EvalView& slice) {
+  ASSIGN_OR_RETURN(const LossSum sum, EvaluateWindows(slice));
+  return ProbeReport{slice.version, slice.first_window, slice.windows,
+                     sum.loss_sum, sum.tokens};
+}
+
+// The coordinator's reply does not say so, but it keeps a version's losses at
+// least until it publishes the next.
+bool SliceEvaluator::WasCompared(const ProbeReport& probe) const {
+  return probe.tokens > 0 && NewestVersionSeen(*s_.link) == probe.version;
+}
+
+bool SliceEvaluator::ShouldRepeatProbe(const RunView& view) const {
+  return probe_repeats_left_ > 0 && !s_.link->away() &&
+         view.probe.has_value() && view.probe->windows > 0 &&
+         std::ranges::equal(s_.local.fragments, view.fragments, {},
+                            &HeldFragment::version, &FragmentView::version) &&
+         std::ranges::count(s_.local.evaluated, view.probe->slice) == 0;
+}
+
+absl::Status SliceEvaluator::RepeatProbe(const EvalView& slice) {
+  --probe_repeats_left_;
+  s_.Report("evaluating");
+  ProgressReport report = s_.progress;
+  ASSIGN_OR_RETURN(report.probe, ProbeOn(slice));
+  RETURN_IF_ERROR(s_.options.port->Report(report).status());
+  s_.link->BeatSoon();  // A probe clears the worker's request for data.
+  if (WasCompared(*report.probe)) {
+    probe_repeats_left_ = 0;
+    DILOCO_LOG(INFO) << "repeated probe passed worker=" << s_.options.worker
+                     << " version=" << slice.version;
+  } else if (probe_repeats_left_ == 0) {
+    DILOCO_LOG(WARNING)
+        << "the run advanced during every probe, so this device may be "
+           "unchecked; run diloco-worker doctor worker="
+        << s_.options.worker;
+  }
+  return absl::OkStatus();
+}
+
 absl::Status SliceEvaluator::Probe(const RunView& view) {
   if (!s_.progress.probe.has_value() ||
       s_.progress.probe->version != ThetaVersion(s_.local)) {
@@ -93,11 +146,7 @@ absl::Status SliceEvaluator::Probe(const RunView& view) {
     probe.version = ThetaVersion(s_.local);
     if (view.probe.has_value() &&
         view.probe->version == ThetaVersion(s_.local)) {
-      ASSIGN_OR_RETURN(const LossSum sum, EvaluateWindows(*view.probe));
-      probe.first_window = view.probe->first_window;
-      probe.windows = view.probe->windows;
-      probe.loss_sum = sum.loss_sum;
-      probe.tokens = sum.tokens;
+      ASSIGN_OR_RETURN(probe, ProbeOn(*view.probe));
     }
     s_.progress.probe = probe;
   }
@@ -105,6 +154,8 @@ absl::Status SliceEvaluator::Probe(const RunView& view) {
   RETURN_IF_ERROR(s_.options.port->Report(s_.progress).status());
   s_.local.probe_due = false;
   s_.progress.probe.reset();
+  const bool late = NewestVersionSeen(*s_.link) > 0;
+  probe_repeats_left_ = late && !WasCompared(probe) ? kMostProbeRepeats : 0;
   if (probe.tokens == 0) {
     DILOCO_LOG(INFO) << "probe passed worker=" << s_.options.worker
                      << " version=" << probe.version

@@ -22,8 +22,15 @@ class SliceEvaluator {
   // loss the coordinator knows. Returns FAILED_PRECONDITION if the coordinator
   // refuses the worker.
   absl::Status Probe(const RunView& view);
+  // A late joiner whose probe may not have been compared trains meanwhile. It
+  // repeats the probe once it holds a version that another worker has
+  // evaluated.
+  bool ShouldRepeatProbe(const RunView& view) const;
+  absl::Status RepeatProbe(const EvalView& slice);
 
  private:
+  absl::StatusOr<ProbeReport> ProbeOn(const EvalView& slice);
+  bool WasCompared(const ProbeReport& probe) const;
   // Downloads the slice's shard, unless this process has done so before.
   absl::StatusOr<const TokenFile*> FileOf(const EvalView& eval);
   absl::StatusOr<LossSum> EvaluateWindows(const EvalView& eval);
@@ -31,6 +38,7 @@ class SliceEvaluator {
   AgentSession& s_;
   const Inbox& inbox_;
   std::map<std::string, TokenFile> files_;  // The key has digest and format.
+  int probe_repeats_left_ = 0;
 };
 
 }  // namespace diloco

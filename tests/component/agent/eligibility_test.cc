@@ -224,6 +224,43 @@ TEST_CASE("a joiner that computes another model is refused with both losses") {
   REQUIRE_FALSE(checkpoints.LoadNewest()->has_value());
 }
 
+TEST_CASE("a probe that was not compared is repeated") {
+  const bool overtaken = GENERATE(false, true);
+  CAPTURE(overtaken);
+  Fixture fixture(1);
+  fixture.EvaluateEveryVersion(6);
+  fixture.policy.eval_every = overtaken ? 1 : 8;
+  fixture.policy.train_tokens = fixture.settings.train.tokens = 100'000;
+  fixture.settings.join_probe = true;
+  fixture.policy.deadline = absl::Seconds(2);
+  VirtualRun run(fixture);
+  run.AddWorker(2, absl::Milliseconds(200));
+  run.Until([&] {
+    return overtaken ? run.Status().eval.has_value()
+                     : run.Status().fragments[0].version > 0;
+  });
+  const auto join = [&](int index, double factor) {
+    const auto prepare = [&run, overtaken, factor](FakeTrainer& trainer) {
+      trainer.DisturbEvaluations(factor);
+      trainer.SpendBeforeStep([&run, slow = overtaken]() mutable {
+        run.world.Sleep(
+            absl::Milliseconds(std::exchange(slow, false) ? 8000 : 10));
+      });
+    };
+    return &run.AddWorker(index, {}, prepare).base;
+  };
+  // The broken joiner gets the first slice, but must not become the reference.
+  const Worker* broken = join(0, 1.05);
+  const Worker* healthy = join(1, 1);
+  run.Until([&] { return run.Status().fragments[0].version > 17; });
+  CHECK_THAT(fixture.metrics.Text(),
+             Catch::Contains("probes_total{result=\"not_compared\"} 3\n"));
+  CHECK_THAT(fixture.metrics.Text(),
+             Catch::Contains("probes_total{result=\"refused\"} 1\n"));
+  CHECK_THAT(broken->status.ToString(), Catch::Contains("more than 1 % apart"));
+  CHECK_FALSE(healthy->ended.load());
+}
+
 TEST_CASE("the probe leaves no trace in what is trained") {
   Fixture calm(2);
   const Digest expected = RunToEnd(calm, 2);

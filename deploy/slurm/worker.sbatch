@@ -5,8 +5,8 @@
 #     [flags of diloco-worker run]
 #
 # A job is one island. A task that is alone on its node uses all of the job's GPUs there, unless the
-# device has an index. On several nodes, that needs --gpus-per-node or --gpus-per-task. Otherwise,
-# and always for a Python script, each task is one rank:
+# device has an index. On several nodes, that needs --gres, --gpus-per-node or --gpus-per-task.
+# Otherwise, and always for a Python script, each task is one rank:
 #
 #   DILOCO_JOIN_TOKEN=... sbatch --nodes=2 --ntasks-per-node=8 --gpus-per-node=8 \
 #     --cpus-per-task=8 worker.sbatch
@@ -95,7 +95,8 @@ takes_all_gpus() {
   [[ ! " $*" =~ $flag ]] || device=${BASH_REMATCH[1]}
   ((tasks <= nodes)) && [[ $device != *:* ]] || return
   # The nodes must start equally many ranks, but --gpus may be spread unevenly.
-  ((nodes == 1)) || [[ -n ${SLURM_GPUS_PER_NODE:-}${SLURM_GPUS_PER_TASK:-} ]]
+  ((nodes == 1)) || [[ -n ${SLURM_GPUS_PER_NODE:-}${SLURM_GPUS_PER_TASK:-} ]] ||
+    [[ -n ${SLURM_GPUS_ON_NODE:-} && -z ${SLURM_GPUS:-} ]] # --gres counts per node.
 }
 
 program=(diloco-worker run)

@@ -129,7 +129,11 @@ class Worker(Job):
             self.assertNotIn("--ranks", self.step(nodes=2, tasks=4, **even))
 
     def test_nodes_whose_gpus_may_be_uneven_get_one_rank_each(self):
-        self.assertNotIn("--ranks", self.step(nodes=2, tasks=2, SLURM_GPUS=3))
+        self.assertNotIn("--ranks", self.step(nodes=2, tasks=2, SLURM_GPUS=3, SLURM_GPUS_ON_NODE=2))
+
+    def test_gres_gives_each_node_equally_many_gpus(self):
+        self.assertIn("--ranks auto", self.step(nodes=2, tasks=2, SLURM_GPUS_ON_NODE=8))
+        self.assertNotIn("--ranks", self.step(nodes=2, tasks=16, SLURM_GPUS_ON_NODE=8))
 
     def test_a_device_with_an_index_gets_one_rank(self):
         self.assertNotIn("--ranks", self.step("--device", "cuda:1", "--take-over"))

@@ -147,7 +147,13 @@ void Exports::Loop() {
       const absl::Status exported = Export(status->reserved_bytes);
       if (!stopping_) NoteJob("export the model", exported, /*patience=*/1);
       if (!exported.ok()) {
-        if (stopping_) return;
+        if (stopping_) {
+          DILOCO_LOG(WARNING)
+              << "the shutdown interrupted an automatic export; the "
+                 "coordinator writes it after a restart run="
+              << config_.run << " version=" << status->newest.version;
+          return;
+        }
         failed_->Increment();
         if (exported.message() != trouble_) {
           trouble_ = std::string(exported.message());

@@ -86,9 +86,11 @@ absl::Status Compare(const Hello& own, Hello other) {
     if (other.settings[key] == value) continue;
     return Refuse(
         other,
-        absl::StrCat(
-            key, " is \"", other.settings[key], "\", but \"", value,
-            "\" on rank 0; give all ranks the same version and settings"));
+        absl::StrCat(key, " is \"", other.settings[key], "\", but \"", value,
+                     "\" on rank 0; ",
+                     key == "device"
+                         ? "run one worker for each kind of GPU or CPU"
+                         : "give all ranks the same version and settings"));
   }
   return absl::OkStatus();
 }

@@ -105,4 +105,11 @@ absl::Status StatusOfHubConnection(int result, long tunnel, bool connected,
   }
 }
 
+absl::Status WebPageInstead() {
+  return Refused(absl::FailedPreconditionError(
+      "a web page came instead of the file; check HF_ENDPOINT, and have your "
+      "proxy or filter admit "
+      "huggingface.co and the hosts below hf.co"));
+}
+
 }  // namespace diloco

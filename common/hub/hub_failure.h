@@ -37,6 +37,8 @@ absl::Status StatusOfHubReply(const HubReply& reply);
 // `result` is a CURLcode, and `tunnel` a proxy's HTTP status or 0.
 absl::Status StatusOfHubConnection(int result, long tunnel, bool connected,
                                    const std::string& detail);
+// A filter or a portal has answered in place of the hub.
+absl::Status WebPageInstead();
 
 }  // namespace diloco
 

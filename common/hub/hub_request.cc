@@ -60,6 +60,8 @@ class Request {
  public:
   explicit Request(const std::string& url) {
     Set(CURLOPT_URL, url.c_str());
+    wants_data_ = !url.starts_with(HubEndpoint() + "/api/") &&
+                  !absl::StrContains(url, ".htm");
     reply_.dataset = url.starts_with(HubEndpoint() + "/datasets/") ||
                      url.starts_with(HubEndpoint() + "/api/datasets/");
     Set(CURLOPT_DEFAULT_PROTOCOL, "https");
@@ -86,6 +88,7 @@ class Request {
   absl::Status Head() {
     Set(CURLOPT_NOBODY, 1L);
     absl::Status status = Perform();
+    if (IsWebPage() && !headers_.contains("etag")) status = WebPageInstead();
     // The redirect describes a large file; its signed URL may allow only GET.
     return headers_.contains("x-linked-size") ? absl::OkStatus() : status;
   }
@@ -141,6 +144,11 @@ class Request {
     long code = 0;
     curl_easy_getinfo(curl_.get(), which, &code);
     return code;
+  }
+
+  bool IsWebPage() {
+    return wants_data_ && Code() == kHttpOk &&
+           headers_["content-type"].starts_with("text/html");
   }
 
   // libcurl itself follows https_proxy and no_proxy.
@@ -202,12 +210,20 @@ class Request {
     Request& request = *static_cast<Request*>(self);
     const long code = request.Code();
     if (code != kHttpOk && code != kHttpPartial) return size;
+    if (request.received_ == 0 && request.IsWebPage() &&
+        absl::StartsWith(
+            absl::StripLeadingAsciiWhitespace(absl::string_view(data, size)),
+            "<")) {
+      request.written_ = WebPageInstead();
+      return 0;
+    }
     const uint64_t start = code == kHttpPartial ? request.offset_ : 0;
     request.written_ = request.sink_(start + request.received_, {data, size});
     request.received_ += size;
     return request.written_.ok() ? size : 0;
   }
 
+  bool wants_data_ = false;  // A file that is not itself a web page.
   HubReply reply_;
   std::array<char, CURL_ERROR_SIZE> error_{};
   HubHeaders headers_;
@@ -359,11 +375,14 @@ absl::Status HubGetRange(const std::string& path, uint64_t offset,
     RETURN_IF_ERROR(SendWithRetries(path, HubPatience::kWait, locate).status());
   uint64_t have = range.size();
   if (const std::string url = redirect.url.value_or(""); !url.empty()) {
+    const uint64_t before = have;
     Request direct(url);
     if (resume(direct, have).ok() && have == bytes) {
       redirect.has_worked = true;
       return absl::OkStatus();
     }
+    // A whole reply that is too short is not the file.
+    if (direct.answered()) range.resize(have = before);
     // An address that has worked has expired. Another is of no use.
     if (direct.refused())
       redirect = redirect.has_worked ? HubRedirect() : HubRedirect{path, ""};

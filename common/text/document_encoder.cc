@@ -111,8 +111,6 @@ EncodedDocument DocumentEncoder::Encode(DocumentRecord record,
   document.line = record.line;
   document.null = record.null;
   document.stored = record.stored;
-  if (record.stored.bytes == 0)
-    document.stored.bytes = static_cast<double>(record.content.size() + 1);
   document.status = options_.token_ids
                         ? CopyIds(std::move(record), form, &document)
                         : EncodeRecord(std::move(record), form, &document);
@@ -216,6 +214,7 @@ absl::Status DocumentEncoder::EncodeAll(DocumentReader& reader, Take take) {
     DocumentRecord record;
     ASSIGN_OR_RETURN(more, reader.Next(&record));
     if (!more) break;
+    record.stored = reader.StoredSizeOf(record);
     const EncodedDocument document = Encode(std::move(record), reader.form());
     ASSIGN_OR_RETURN(const bool used, Admit(reader.path(), document));
     if (!used) continue;

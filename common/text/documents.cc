@@ -391,6 +391,8 @@ absl::Status DocumentReader::OpenText(FileSystem* fs,
     ASSIGN_OR_RETURN(source_,
                      DecodeText(path_, encoding, std::exchange(buffer_, ""),
                                 std::move(source_)));
+    if (absl::StartsWithIgnoreCase(encoding, "UTF-16")) unit_bytes_ = 2;
+    if (absl::StartsWithIgnoreCase(encoding, "UTF-32")) unit_bytes_ = 4;
     ended_ = false;
     RETURN_IF_ERROR(ReadHead());
   }
@@ -533,6 +535,17 @@ absl::StatusOr<bool> DocumentReader::NextRow(DocumentRecord* record) {
   }
   taken_ += record->content.size() + record->ids.size();
   return true;
+}
+
+StoredRow DocumentReader::StoredSizeOf(const DocumentRecord& record) const {
+  if (record.stored.bytes > 0) return record.stored;
+  const auto starts_character = [](char byte) { return (byte & 0xC0) != 0x80; };
+  const int64_t units =
+      unit_bytes_ == 0
+          ? std::ssize(record.content)
+          : std::ranges::count_if(record.content, starts_character);
+  const int line_ends = form_ == DocumentForm::kParagraphs ? 2 : 1;
+  return {static_cast<double>((units + line_ends) * std::max(1, unit_bytes_))};
 }
 
 absl::Status DocumentReader::SkipRows(uint64_t rows) {

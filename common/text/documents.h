@@ -57,6 +57,8 @@ class DocumentReader {
   absl::Status Select(uint64_t begin, uint64_t end, uint64_t size);
   // Returns whether the reader can continue with a later range.
   bool streams() const { return streams_; }
+  // Estimates the bytes that a record takes in its file, after decompression.
+  StoredRow StoredSizeOf(const DocumentRecord& record) const;
   // Behind the last document.
   TextPlace place() const { return {taken_, lines_}; }
   const std::string& path() const { return path_; }
@@ -91,6 +93,7 @@ class DocumentReader {
   std::unique_ptr<TextSource> source_;
   std::unique_ptr<TableReader> table_;  // Instead of source_.
   std::string note_;
+  int unit_bytes_ = 0;  // Of a character in UTF-16 or UTF-32, or else 0.
   bool csv_ = false;
   bool needs_utf8_ = false;
   bool guessed_json_ = false;

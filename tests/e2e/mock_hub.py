@@ -90,7 +90,7 @@ class Handler(BaseHTTPRequestHandler):
     def log_message(self, *_):
         pass
 
-    def reply(self, code, body=b"A page for browsers", sent=None, **headers):
+    def reply(self, code, body=b"<p>A page for browsers", sent=None, **headers):
         self.send_response(code)
         for name, value in (headers | {"Content_Length": len(body)}).items():
             self.send_header(name.replace("_", "-"), str(value))

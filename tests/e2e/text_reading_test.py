@@ -12,7 +12,7 @@ from pyarrow import array, ipc, parquet, table
 import harness
 import mock_hub
 from text_run import TextRun, documents, json_lines, lines_of
-from text_samples import arrow, use_private_chats
+from text_samples import CHAT, arrow, use_private_chats
 
 DATASET = f"hf://datasets/{mock_hub.NAME}"
 TOPICS = ("first", "second", "third")
@@ -34,12 +34,15 @@ class TextReading(unittest.TestCase):
         for text, packing, expected in (
             ("chats.jsonl", None, r'tokens=true separator="<.endoftext.>".*15000 tokens'),
             ("{path: chats.jsonl, special_tokens: false}", None, "special_tokens=false"),
+            ("late.jsonl", None, "special_tokens=true"),
             ("code", None, "documents=files special_tokens=false"),
             ("code", "masked", "separator=auto"),
         ):
             with self.subTest(text), TextRun(workers=1) as run:
                 use_private_chats(run)
                 run.settings["data"] |= {"packing": packing, "eos_id": 257} if packing else {}
+                late = [*documents("prose", 2000, noise=200), *map(CHAT.format, range(3000))]
+                run.write("late.jsonl", json_lines(late))
                 for file in range(25):
                     run.write(f"code/{file}.py", "\n\n".join(documents(file, 5)).encode())
                 run.start_coordinator()
@@ -151,7 +154,11 @@ class TextReading(unittest.TestCase):
     def test_the_length_of_a_text_does_not_count_escapes_or_other_columns(self):
         texts = documents("\u0436" * 40, 3000)
         wide = table({"text": texts, "embedding": [bytes(4000)] * len(texts)})
-        for name, content in (("a.jsonl", json_lines(texts)), ("a.parquet", as_parquet(wide, 50))):
+        for name, content in (
+            ("a.jsonl", json_lines(texts)),
+            ("a.parquet", as_parquet(wide, 50)),
+            ("a.txt", "\n\n".join(texts).encode("utf-16")),
+        ):
             with self.subTest(name), TextRun(name, change={"eval": {"every": "never"}}) as run:
                 run.write(name, content)
                 run.start_coordinator()

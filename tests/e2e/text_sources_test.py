@@ -119,13 +119,30 @@ class TextSources(unittest.TestCase):
         self.assertLessEqual(hub.connections, 6)  # Two for each thread that made a piece.
         self.assertEqual({seen.token for seen in hub.weight_requests()}, {None})
 
+    def test_a_site_whose_filter_answers_with_a_page_ends_and_says_so(self):
+        run, hub = self.start(small_files(30))
+        for request in ("GET /cdn", "HEAD /datasets"):
+            hub.faults = 1000 * [(request, 200, {"Content_Type": "text/html"})]
+            self.assertEqual(run.start_worker(0).wait(), 2)
+            self.assertIn("a web page came instead", run.workers.pop(0).log())
+
+    def test_a_site_with_private_text_on_the_hub_restarts_without_the_hub(self):
+        run, hub = self.start(small_files(3), "own")
+        for words in ("reading the private text", "the hub is unavailable"):
+            worker = run.start_worker(0, flags=["--text", DATASET])
+            run.train(2)
+            run.workers.pop(0).terminate()
+            self.assertIn(words, worker.log())
+            hub.down = True
+
     def test_the_proxy_covers_the_hub_unless_no_proxy_exempts_it(self):
         run, hub = self.start(small_files(30))
         ports = {run.port, *(int(url.rpartition(":")[2]) for url in (hub.url, hub.cdn))}
         unset = dict.fromkeys(("http_proxy", "all_proxy", "ALL_PROXY", "NO_PROXY"), "")
         for number, (exempt, used) in enumerate((("", ports), ("127.0.0.1", {run.port}))):
             with ConnectProxy({port: port for port in ports}) as proxy:
-                run.start_worker(number, unset | {"DILOCO_PROXY": proxy.address, "no_proxy": exempt})
+                env = unset | {"DILOCO_PROXY": proxy.address, "no_proxy": exempt}
+                run.start_worker(number, env)
                 run.train(2)
                 run.workers.pop(number).terminate()
                 self.assertEqual(proxy.used, used)

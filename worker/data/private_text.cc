@@ -3,6 +3,8 @@
 #include <filesystem>
 
 #include "absl/cleanup/cleanup.h"
+#include "absl/strings/str_join.h"
+#include "absl/strings/str_split.h"
 #include "common/base/clock.h"
 #include "common/base/logging.h"
 #include "common/base/resources.h"
@@ -42,13 +44,44 @@ absl::StatusOr<std::string> NameOfResult(FileSystem* fs, const TextSpec& spec,
   return Sha256(identity).ToHex().substr(0, 16);
 }
 
-// Reads the first documents of a few files. Tokenize reports bad records.
+// Adds the first documents of each of `parts` parts. Tokenize reports bad
+// records.
+absl::Status SampleFile(FileSystem* fs, const std::string& path,
+                        const TextOptions& options, uint64_t parts,
+                        DocumentEncoder& encoder, TextTraits& traits) {
+  constexpr uint64_t kBytesOfAPart = 64 << 10;
+  ASSIGN_OR_RETURN(const std::string local, LocalFileOf(path));
+  ASSIGN_OR_RETURN(const auto file, fs->OpenForRead(local));
+  ASSIGN_OR_RETURN(const uint64_t size, file->Size());
+  ASSIGN_OR_RETURN(DocumentReader reader,
+                   DocumentReader::Open(fs, path, options));
+  // A small table or compressed file may have all its documents in one part.
+  uint64_t bytes = 0, most = size < 4 << 20 ? 4 * kBytesOfAPart * parts : 0;
+  const auto look =
+      [&](const EncodedDocument& document) -> absl::StatusOr<bool> {
+    traits.AddDocument(document);
+    return (bytes += document.text_bytes) < most;
+  };
+  for (uint64_t part = 0; part < parts; ++part) {
+    if (part > 0 && !reader.streams()) {
+      ASSIGN_OR_RETURN(reader, DocumentReader::Open(fs, path, options));
+    }
+    RETURN_IF_ERROR(
+        reader.Select(size * part / parts, size * (part + 1) / parts, size));
+    most += kBytesOfAPart;
+    if (!encoder.EncodeAll(reader, look).ok()) break;
+  }
+  return absl::OkStatus();
+}
+
 absl::StatusOr<TextTraits> TraitsOf(FileSystem* fs,
                                     const std::vector<std::string>& paths,
                                     const TextSpec& spec,
                                     const Tokenizer& tokenizer) {
-  constexpr size_t kFiles = 16;
-  constexpr uint64_t kBytesOfAFile = 256 << 10;
+  constexpr size_t kSamples = 32;
+  // Each file on the hub is a whole download.
+  const size_t files =
+      std::min<size_t>(paths.size(), IsHubUrl(paths[0]) ? 1 : kSamples);
   EncodeOptions options;
   static_cast<TextOptions&>(options) = TextOptionsOf(spec);
   options.find_all_markers = true;
@@ -58,17 +91,9 @@ absl::StatusOr<TextTraits> TraitsOf(FileSystem* fs,
   for (size_t i = 0; i < paths.size() && paths[i] != kStandardInput; ++i) {
     if (const auto file = fs->OpenForRead(paths[i]); file.ok())
       traits.AddFile(paths[i], (*file)->Size().value_or(0));
-    if (IsHubUrl(paths[i]) ? i > 0 : i % (paths.size() / kFiles + 1) != 0)
-      continue;
-    ASSIGN_OR_RETURN(DocumentReader reader,
-                     DocumentReader::Open(fs, paths[i], options));
-    uint64_t bytes = 0;
-    const auto look =
-        [&](const EncodedDocument& document) -> absl::StatusOr<bool> {
-      traits.AddDocument(document);
-      return (bytes += document.text_bytes) < kBytesOfAFile;
-    };
-    encoder.EncodeAll(reader, look).IgnoreError();
+    if (i * files % paths.size() < files)
+      RETURN_IF_ERROR(
+          SampleFile(fs, paths[i], options, kSamples / files, encoder, traits));
   }
   return traits;
 }
@@ -144,9 +169,35 @@ absl::StatusOr<std::string> TokenizePrivateText(FileSystem* fs, NamedText text,
   options.on_note = [](const std::string& note) {
     DILOCO_LOG(INFO) << Printable(WithTextKeys(note));
   };
-  ASSIGN_OR_RETURN(
-      options.in,
-      FindTextInputs(fs, text.path, TextOptionsOf(spec), options.on_note));
+  // This file spares a restart the sampling, and the hub if that is
+  // unavailable. Its lines name the request, the files that it meant, the
+  // result and its options.
+  const std::string last_path = JoinPath(dir, "last");
+  std::vector<std::string> last =
+      absl::StrSplit(ReadFile(fs, last_path).value_or(""), '\n');
+  last.resize(4);
+  const auto is_finished = [&](const std::string& name) {
+    return fs->Exists(JoinPath(JoinPath(dir, name), kManifestName));
+  };
+  ASSIGN_OR_RETURN(std::string request,
+                   NameOfResult(fs, spec, options, inputs.tokenizer));
+  request =
+      Sha256(absl::StrCat(request, text.path, " ", inputs.document_end, " ",
+                          text.sets_special_tokens, inputs.recipe.has_value()))
+          .ToHex();
+  const auto found =
+      FindTextInputs(fs, text.path, TextOptionsOf(spec), options.on_note);
+  options.in = found.value_or(options.in);
+  ASSIGN_OR_RETURN(const std::string files,
+                   NameOfResult(fs, spec, options, inputs.tokenizer));
+  if (last[0] == request && is_finished(last[2]) &&
+      (last[1] == files || absl::IsDeadlineExceeded(found.status()))) {
+    DILOCO_LOG(INFO) << (found.ok() ? "" : "the hub is unavailable; ")
+                     << "using the private text's earlier tokens, with "
+                     << last[3];
+    return JoinPath(dir, last[2] + "/train-0.bin");
+  }
+  RETURN_IF_ERROR(found.status());
   ASSIGN_OR_RETURN(const TextSpec chosen,
                    ChooseOptions(fs, text, inputs, options.in));
   if (!inputs.document_end.empty()) spec = chosen;
@@ -159,8 +210,12 @@ absl::StatusOr<std::string> TokenizePrivateText(FileSystem* fs, NamedText text,
   }
   ASSIGN_OR_RETURN(const std::string name,
                    NameOfResult(fs, spec, options, inputs.tokenizer));
-  if (!fs->Exists(JoinPath(JoinPath(dir, name), kManifestName)))
+  if (!is_finished(name))
     RETURN_IF_ERROR(WriteResult(fs, spec, inputs, options, dir, name));
+  WriteFileAtomic(
+      fs, last_path,
+      absl::StrJoin({request, files, name, DescribeReading(spec)}, "\n"))
+      .IgnoreError();
   return JoinPath(dir, name + "/train-0.bin");
 }
 

@@ -162,6 +162,9 @@ IntervalFit FitOf(const RoundContext& round, const Fleet& fleet) {
     }
   }
   const auto times = [&round](const FleetSite& site) {
+    if (!PaceOf(round.soft, site.name).measured())
+      return absl::StrFormat("%s takes %.1f s a sync", site.name,
+                             site.pace.Sync());
     return absl::StrFormat("%s takes %.2f s a step and %.1f s a sync",
                            site.name, PaceOf(round.soft, site.name).step,
                            site.pace.Sync());

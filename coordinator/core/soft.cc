@@ -38,7 +38,6 @@ struct Hear {
     Soft::Worker& worker = From(event.worker);
     Measure(event.step_seconds, worker.step_seconds);
     worker.data_wanted = event.data_wanted;
-    worker.downloading = event.downloading;
     if (event.download_seconds.has_value()) {
       worker.download_seconds = 0;  // Steps hid it.
       Measure(*event.download_seconds, worker.download_seconds);
@@ -49,6 +48,8 @@ struct Hear {
     if (event.offer.has_value()) worker.offer = *event.offer;
     if (event.text.has_value()) worker.text = event.text;
     if (!event.window.has_value()) return;
+    // Other calls count as heartbeats too, but say nothing of these.
+    worker.downloading = event.downloading;
     NoteMovement(worker, *event.window, now);
     worker.windows = {{event.window->fragment, *event.window}};
     for (const WindowReport& other : event.others) {

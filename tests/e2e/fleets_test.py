@@ -42,6 +42,10 @@ class Fleets(unittest.TestCase):
         self.assertGreater(run.sites[0], 0.93)
         self.assertGreater(run.sites[1], 0)
 
+    def test_no_round_waits_while_a_weak_joiner_catches_up(self):
+        run = self.simulate([(1, 3), (0.04, 75)], 6000, first=1)
+        self.assertLess(run.seconds, 1.05 * 6000)
+
     def test_a_fast_joiner_ends_the_first_round_of_a_slow_site(self):
         run = self.simulate([(0.04, 1), (1, 1)], 600, first=1, join="w2@1")
         self.assertGreater(run.sites[1], 0.75)

@@ -92,8 +92,11 @@ class RecipeMaker {
       if (now.hub.empty()) NoteNewFiles(named, now);
       return &known[same - places->begin()];
     }
+    // The notes describe the training split.
+    const TextNote note =
+        request_.only_validation ? [](const std::string&) {} : request_.note;
     ASSIGN_OR_RETURN(ListedSource listed,
-                     ListSource(fs_, named, request_.scale, request_.note));
+                     ListSource(fs_, named, request_.scale, note));
     if (request_.only_validation &&
         (!listed.validation.has_value() || !named.spec.split.empty()))
       listed.validation = listed.training;

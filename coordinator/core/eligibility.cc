@@ -102,7 +102,14 @@ bool NeedsRoundToWait(const RoundContext& round, const std::string& worker) {
       (!own.measured() || own.step > 2 * fastest.step))
     return false;
   const Pace& setter = round.rules.by_speed ? fastest : slowest;
-  return own.Sync() > kMostOfRound * setter.Finish(round.policy.interval);
+  double most = kMostOfRound;
+  if (round.rules.keeps_pace) {
+    // The larger the worker's share of all steps, the sooner a wait pays off.
+    double others = 0;
+    for (const Pace& member : members) others += 1 / member.step;
+    most *= others / (others + 1 / own.step);
+  }
+  return own.Sync() > most * setter.Finish(round.policy.interval);
 }
 
 // A draining worker needs one more lease for the steps that have overlapped a

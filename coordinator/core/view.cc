@@ -57,9 +57,16 @@ void TellRound(const RoundContext& round, RunView& view) {
                has = of.open->committed.size();
   if (needed == 1 || has >= needed)
     return view.AddNotice(name + kAwaitsWorkersWords);
+  std::string remedy = "start a worker or lower that setting";
+  for (const auto& [worker, refusal] : of.open->refused) {
+    if (round.state.workers.at(worker).membership != Membership::kActive)
+      continue;
+    remedy = absl::StrCat(
+        "the update of ", worker,
+        " was refused (see its log), so the round ends at its deadline");
+  }
   view.AddNews(absl::StrCat(name, kAwaitsWorkersWords, ": sync.min_updates is ",
-                            needed, " and it has ", has,
-                            "; start a worker or lower that setting"));
+                            needed, " and it has ", has, "; ", remedy));
 }
 
 // Returns the last of the fragments whose round is furthest behind.

@@ -46,6 +46,10 @@ class Fleets(unittest.TestCase):
         run = self.simulate([(1, 3), (0.04, 75)], 6000, first=1)
         self.assertLess(run.seconds, 1.05 * 6000)
 
+    def test_a_round_waits_for_a_strong_joiner_on_a_thin_link(self):
+        run = self.simulate([(1, 3), (1, 75)], 6000, first=1)
+        self.assertGreater(run.sites[1], 0.6)
+
     def test_a_fast_joiner_ends_the_first_round_of_a_slow_site(self):
         run = self.simulate([(0.04, 1), (1, 1)], 600, first=1, join="w2@1")
         self.assertGreater(run.sites[1], 0.75)

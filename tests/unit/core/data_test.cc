@@ -254,6 +254,17 @@ TEST_CASE("the windows of a void round and of a refused update come back") {
   CHECK(run.Of("a").grants[0] == DataGrant{200, {{0, 0, 0, 100}}});
 }
 
+TEST_CASE(
+    "a round that needs every site names the one whose update was refused") {
+  DataRun run({1000});
+  run.policy.wait_for = run.policy.min_updates = 2;
+  run.Join("a", {0});
+  run.Join("b", {0});
+  run.Deliver("a", 1000, 1000);
+  run.Refuse("b");
+  CHECK(absl::StrContains(run.View("a").notice, "the update of b was refused"));
+}
+
 TEST_CASE("ranges go only where they are held") {
   DataRun run({500, 500});
   run.Join("a", {0});

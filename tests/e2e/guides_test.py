@@ -66,8 +66,9 @@ class Guides(guide.Case):
     def test_simulation(self):
         (command,) = blocks("sh", guide.page("docs/simulation.md"))
         guide.write_corpus(self.dir / "corpus.txt")
+        self.cluster.settings["data"]["text"] = "corpus.txt"
+        self.cluster.settings["eval"] = {"tokens": 1000}
         self.cluster.write_run_file()
-        self.shell("diloco-worker tokenize --in corpus.txt --out tokens --parts 8", self.dir)
         self.shell(command, self.dir)
         report = json.loads((self.dir / "sim-1/report.json").read_text())
         self.assertEqual(len(report["workers"]), 8)

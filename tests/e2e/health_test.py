@@ -4,6 +4,7 @@ import array
 import http.server
 import json
 import os
+import re
 import threading
 import unittest
 from pathlib import Path
@@ -57,8 +58,9 @@ class Health(unittest.TestCase):
                 pace = ("--step-time", "150s", "--speeds", "1,1,0.5")
                 done = simulate(cluster, "out", *pace, data=",".join(map(cluster.path, texts)))
                 self.assertEqual(done.returncode, 0, done.stderr)
-                # These texts are short, and do run out.
-                self.assertNotRegex(done.stderr, "health=(?!repeating_data|validation_rising)")
+                # The others do wait for the straggler. These texts are short, and do run out.
+                log = re.sub("workers wait for slower ones, such as worker-2,.*", "", done.stderr)
+                self.assertNotRegex(log, "health=(?!repeating_data|validation_rising)")
 
     def test_a_diverging_run_pauses_if_asked_and_the_webhook_is_told(self):
         hook = self.enterContext(http.server.HTTPServer(("127.0.0.1", 0), Webhook))

@@ -70,13 +70,17 @@ class Tables(Case):
 
     def test_resuming_and_stopping_inside_a_table(self):
         texts = [f"{i} {LINE * 100}" for i in range(300)]
-        self.write_table("table", [None, *texts, "\0", "last"])
-        self.refused("table", "table:302: a NUL")
-        self.assertIn("resuming after", self.worker("tokenize --in table --out data --skip-bad"))
+        *rows, last = (list(f"{text}\n".encode()) for text in [*texts, "last"])
+        self.write_table("ids", [None, *rows, [1, None], last])
+        command = "tokenize --in ids --field text --dtype uint16 --out data"
+        self.assertIn("ids:302: a null among", self.worker(command, code=2))
+        self.assertIn("resuming after", self.worker(f"{command} --skip-bad"))
         self.assertEqual(self.text(), joined([*texts, "last"]))
+        self.write_table("table", [*texts, "\0"])
         self.export_new_run("base")
         said = self.worker("eval --model base --tokenizer bytes --text table --tokens 128")
         self.assertIn("over 128 tokens", said)
+        self.assertNotIn("NUL", said)
 
     def test_unusable_tables_are_named(self):
         self.write_table("other", column="body")

@@ -163,20 +163,20 @@ absl::StatusOr<SourceSample> SampleSource(const RecipeSource& source,
                                           DocumentEncoder& encoder,
                                           const SampleRequest& request) {
   const size_t planned = ChoosePieces(source, request, pieces);
+  const size_t all = pieces.size();
+  if (planned == 0 || all == 0) return SourceSample();
   Sampler sampler(source, request.seq_len,
                   request.own_split
                       ? 1
-                      : std::max<uint64_t>(2, (kDocumentsForOne * planned +
-                                               pieces.size() - 1) /
-                                                  pieces.size()));
+                      : std::max<uint64_t>(
+                            2, (kDocumentsForOne * planned + all - 1) / all));
   SourceSample& sample = sampler.sample();
   const uint64_t least =
       std::min(request.tokens, kFewestSequences * request.seq_len);
-  const uint64_t spread =
-      request.tokens > 0 && pieces.size() < kPiecesToSpreadOver
-          ? kTextToSpreadOver / planned
-          : 0;
-  for (size_t i = 0; i < pieces.size(); ++i) {
+  const uint64_t spread = request.tokens > 0 && all < kPiecesToSpreadOver
+                              ? kTextToSpreadOver / planned
+                              : 0;
+  for (size_t i = 0; i < all; ++i) {
     const bool enough = sampler.offered() >= least && sample.read_tokens > 0;
     if (i == kMostSampledPieces || (i >= planned && enough)) {
       sample.read_all = false;

@@ -181,7 +181,7 @@ class Corpora(Case):
         for text, cause in {
             '["one",\n"two"]': "for an array",
             '{"messages": []}': "chat template",
-            '{"text": null}': "--skip-bad",
+            '{"text": null}': "records with an empty text: 1",
             "%PDF-1.4": "is a PDF",
         }.items():
             self.assertIn(cause, self.worker("tokenize --in - --out data", stdin=text, code=2))

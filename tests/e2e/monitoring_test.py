@@ -237,6 +237,8 @@ class Monitoring(unittest.TestCase):
         queries = [*dashboard_queries(), *series_in_alerts()]
         only_with_store = r"diloco_coordinator_(leader|standby_|aggregators|tasks_)|_store_|^run:"
         queries = [query for query in queries if not re.search(only_with_store, query)]
+        # This series exists only during a wait, which text_sources_test.py brings about.
+        queries.remove("diloco_coordinator_workers_awaiting_text")
         self.assertGreater(len(queries), 50)
         for query in queries:
             self.cluster.wait(lambda query=query: self.query(query), query, pause=0.5)

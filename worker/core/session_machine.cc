@@ -539,7 +539,15 @@ Action NextOfLeavingInOverlap(const LocalState& local, ViewInput view,
   view.leaving = Leaving::kNo;
   view.evals.clear();
   Action action = NextOfAll(WithOverlapEnded(local), view, rules);
-  if (action.kind == Kind::kStep) action.kind = Kind::kWait;
+  // A result may overtake a receipt. Until that has come, the worker cannot
+  // tell whether it needs the result at all.
+  const bool awaits_receipt =
+      std::ranges::any_of(local.fragments, [](const HeldFragment& held) {
+        return held.busy && !held.only_downloading;
+      });
+  if (action.kind == Kind::kStep ||
+      (action.kind == Kind::kCatchUp && awaits_receipt))
+    action.kind = Kind::kWait;
   const bool may_submit =
       view.phase == RunPhase::kRunning ||
       std::ranges::any_of(view.fragments, [](const ViewInput::Fragment& seen) {

@@ -765,6 +765,23 @@ TEST_CASE("a leaving worker hands in what is done of every fragment") {
   CHECK(run.Next().kind == Kind::kLeave);
 }
 
+TEST_CASE("a leaver merges no part while another awaits its receipt") {
+  TwoFragments run;
+  run.rules.whole_rounds = true;
+  run.rules.late = LatePolicy::kCarry;
+  run.Train(1);
+  run.view.leaving = Leaving::kWithSteps;
+  run.Deliver(0);
+  HeldFragment& second = run.local.fragments[1];
+  second.busy = true;
+  for (const uint32_t part : {0, 1}) run.Publish(part, 4);
+  CHECK(run.Next().kind == Kind::kWait);
+  second.busy = false;
+  second.window.delivered = GENERATE(true, false);
+  CHECK(run.Next().kind ==
+        (second.window.delivered ? Kind::kLeave : Kind::kCatchUp));
+}
+
 TEST_CASE("a step's progress is that of the fragment which is furthest") {
   TwoFragments run;
   run.rules.overlap = 1;

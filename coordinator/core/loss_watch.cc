@@ -55,6 +55,20 @@ void AddEvaluation(const GuardState& guard, LossSeries& series, double loss,
   series.good_version = version;
 }
 
+// Returns whether the high first `loss` of a worker that has returned shows
+// only that the model forgot its text, while the others trained well on theirs.
+bool WasForgotten(const State& state, const std::string& worker, double loss) {
+  const GuardState& guard = state.guard;
+  if (guard.workers.size() < 2 || loss >= GuessingLoss(guard) ||
+      loss <= guard.workers.at(worker).losses.level + kRiseMargin ||
+      DrawsRunText(state, state.workers.at(worker)))
+    return false;
+  return std::ranges::all_of(guard.workers, [](const auto& entry) {
+    const LossSeries& losses = entry.second.losses;
+    return losses.recent[0] <= losses.level + kRiseMargin;
+  });
+}
+
 }  // namespace
 
 bool IsAbsurd(const GuardState& guard, double loss) {
@@ -106,6 +120,9 @@ void WatchRound(State& state, const RoundClosed& closed) {
     if (loss == 0) continue;  // A Python loop need not log its loss.
     if (guard.first_loss == 0) guard.first_loss = loss;
     auto& [losses, rounds_to_skip] = guard.workers[member.worker];
+    if (rounds_to_skip == kSkippedRounds &&
+        WasForgotten(state, member.worker, loss))
+      losses.level = loss;
     if (rounds_to_skip == 0) {
       AddResult(losses, loss, kRoundsInALevel);
     } else {

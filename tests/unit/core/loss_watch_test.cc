@@ -190,6 +190,17 @@ TEST_CASE_METHOD(WatchedRun, "a worker's first rounds back do not count") {
   CHECK(After(1, {{"a", 3}}));
 }
 
+TEST_CASE_METHOD(WatchedRun, "a forgotten text may be relearned slowly") {
+  After(10, {{"a", 1}, {"b", 1}});
+  Leave("a");
+  const bool was_healthy = GENERATE(true, false);
+  CHECK_FALSE(After(4, {{"b", was_healthy ? 1 : 3}}));
+  Leave("b");
+  Arrive("a");
+  CHECK(After(12, {{"a", 3}}) != was_healthy);
+  CHECK(After(5, {{"a", 3.6}}));
+}
+
 TEST_CASE_METHOD(WatchedRun, "a resumed run is guarded from its new level") {
   After(10, {{"a", 1}});
   const double loss = GENERATE(4, 100);

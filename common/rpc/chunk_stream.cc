@@ -15,7 +15,6 @@ class GrpcChunkStream final : public ChunkStream,
   GrpcChunkStream(const std::shared_ptr<grpc::Channel>& channel,
                   CallGroup* group, std::function<void()> on_connected)
       : stub_(channel),
-        group_(group),
         member_(group, [this] { context_.TryCancel(); }),
         on_connected_(std::move(on_connected)) {
     stub_.async()->Write(&context_, &response_, this);
@@ -41,15 +40,10 @@ class GrpcChunkStream final : public ChunkStream,
     return true;
   }
 
-  void Close() override {
-    if (std::exchange(closed_, true)) return;
-    if (WaitForLine()) StartWritesDone();
-    RemoveHold();
-  }
-
   absl::Status Finish(v1::WriteResponse* response) override {
     finished_ = true;
-    Close();
+    if (WaitForLine()) StartWritesDone();
+    RemoveHold();
     MutexLock lock(&mu_);
     while (!done_) changed_.Wait(&mu_);
     *response = response_;
@@ -65,8 +59,6 @@ class GrpcChunkStream final : public ChunkStream,
   }
 
   void OnDone(const grpc::Status& status) override {
-    // Others of the same transfer may wait for what this one carried.
-    if (!status.ok()) group_->End();
     MutexLock lock(&mu_);
     status_ = status;
     done_ = true;
@@ -82,12 +74,10 @@ class GrpcChunkStream final : public ChunkStream,
   }
 
   v1::Blob::Stub stub_;
-  CallGroup* const group_;
   grpc::ClientContext context_;
   const CallGroup::Member member_;
   v1::WriteResponse response_;
   std::function<void()> on_connected_;
-  bool closed_ = false;
   bool finished_ = false;
   Mutex mu_;
   CondVar changed_;

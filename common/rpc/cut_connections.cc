@@ -50,6 +50,31 @@ void ForEachConnection(int port, Visit visit) {
   });
 }
 
+// Choosing another algorithm in between resets BBR, but not TCP's window.
+void RestartBbrIfIdle(int fd) {
+  constexpr uint32_t kIdleMs = 300;
+  constexpr uint32_t kShortLinkUs = 10'000;
+  // A route may impose BBR on a process that could not choose it again.
+  static const bool allowed = [] {
+    const int probe = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    const bool chosen = AskForBbr(probe);
+    close(probe);
+    return chosen;
+  }();
+  tcp_info info = {};
+  socklen_t size = sizeof(info);
+  if (!allowed || getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &size) != 0 ||
+      info.tcpi_last_data_sent < kIdleMs || info.tcpi_unacked > 0 ||
+      info.tcpi_rtt < kShortLinkUs)
+    return;
+  char name[16] = {};
+  size = sizeof(name) - 1;
+  getsockopt(fd, IPPROTO_TCP, TCP_CONGESTION, name, &size);
+  if (std::string(name) != "bbr") return;
+  setsockopt(fd, IPPROTO_TCP, TCP_CONGESTION, "reno", sizeof("reno"));
+  AskForBbr(fd);
+}
+
 }  // namespace
 
 void CutConnections(int port) {
@@ -78,6 +103,27 @@ void AskForBbrAt(int port) {
 void AskForBbrTo(const TcpPeer& peer) {
   ForEachDescriptor([&peer](int fd) {
     if (PeerOfSocket(fd) == peer) AskForBbr(fd);
+  });
+}
+
+bool IdleBbr::IsDue() {
+  const Instant now = Clock::Real()->Now();
+  MutexLock lock(&mu_);
+  if (now < next_) return false;
+  next_ = now + absl::Milliseconds(500);
+  return true;
+}
+
+void IdleBbr::RestartAt(int port) {
+  if (IsDue())
+    ForEachConnection(port,
+                      [](int fd, const TcpPeer&) { RestartBbrIfIdle(fd); });
+}
+
+void IdleBbr::RestartTo(const TcpPeer& peer) {
+  if (!IsDue()) return;
+  ForEachDescriptor([&peer](int fd) {
+    if (PeerOfSocket(fd) == peer) RestartBbrIfIdle(fd);
   });
 }
 

@@ -6,6 +6,8 @@
 #include <set>
 #include <vector>
 
+#include "common/base/clock.h"
+#include "common/base/mutex.h"
 #include "common/security/tcp_peer.h"
 
 namespace diloco {
@@ -22,6 +24,22 @@ void AskForBbrAt(int port);
 void AskForBbrTo(const TcpPeer& peer);
 
 std::vector<TcpPeer> ConnectedPeers(int port);
+
+// Lets BBR measure idle connections afresh; call it before sending on them. BBR
+// would otherwise replace the last sync's expired estimate with its next
+// sample, however low, and pause in mid-sync to measure the round trip. It acts
+// at most twice a second. Thread-safe.
+class IdleBbr {
+ public:
+  void RestartAt(int port);
+  void RestartTo(const TcpPeer& peer);
+
+ private:
+  bool IsDue();
+
+  Mutex mu_;
+  Instant next_ ABSL_GUARDED_BY(mu_) = -absl::InfiniteDuration();
+};
 
 }  // namespace diloco
 

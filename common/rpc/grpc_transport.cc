@@ -1,7 +1,5 @@
 #include "common/rpc/grpc_transport.h"
 
-#include <array>
-#include <atomic>
 #include <map>
 #include <set>
 #include <utility>
@@ -15,7 +13,6 @@
 #include "common/rpc/range_stream.h"
 #include "common/rpc/spare_channels.h"
 #include "common/rpc/status_codec.h"
-#include "common/transfer/line.h"
 #include "diloco/v1/blob.grpc.pb.h"
 #include "diloco/v1/control.grpc.pb.h"
 #include "diloco/v1/store.grpc.pb.h"
@@ -126,6 +123,7 @@ class GrpcTransport final : public Transport {
   std::unique_ptr<ChunkStream> Write(size_t lane, CallGroup* group) override {
     const std::shared_ptr<grpc::Channel> channel = Lane(lane);
     const TcpPeer peer = first_.peer();
+    bbr_.RestartTo(peer);
     MutexLock lock(&mu_);
     if (!written_lanes_.insert(lane).second &&
         channel->GetState(false) == GRPC_CHANNEL_READY)
@@ -135,12 +133,7 @@ class GrpcTransport final : public Transport {
 
   std::unique_ptr<RangeStream> Read(size_t lane, v1::ReadRequest request,
                                     CallGroup* group) override {
-    return StartRangeStream(Lane(lane), std::move(request), group,
-                            &awaited_.at(lane));
-  }
-
-  uint64_t AwaitedBytes(size_t lane) const override {
-    return awaited_.at(lane);
+    return StartRangeStream(Lane(lane), std::move(request), group);
   }
 
   std::shared_ptr<UrlClient> StoreClient() override {
@@ -171,6 +164,7 @@ class GrpcTransport final : public Transport {
   const ChannelKind kind_;
   const std::shared_ptr<SpareChannels> spares_;
   Connection first_;
+  IdleBbr bbr_;
   Mutex mu_;
   // The channel that Connect returned last.
   std::shared_ptr<grpc::Channel> channel_ ABSL_GUARDED_BY(mu_);
@@ -178,7 +172,6 @@ class GrpcTransport final : public Transport {
   std::map<grpc::ClientContext*, const grpc::Channel*> calls_
       ABSL_GUARDED_BY(mu_);
   std::shared_ptr<HttpClient> store_ ABSL_GUARDED_BY(mu_);
-  std::array<std::atomic<uint64_t>, kMaxConnections> awaited_ = {};  // By lane.
 };
 
 }  // namespace

@@ -2,7 +2,6 @@
 
 #include <grpcpp/support/client_callback.h>
 
-#include <algorithm>
 #include <utility>
 
 #include "common/base/mutex.h"
@@ -16,14 +15,10 @@ class GrpcRangeStream final : public RangeStream,
                               public grpc::ClientReadReactor<v1::ReadChunk> {
  public:
   GrpcRangeStream(const std::shared_ptr<grpc::Channel>& channel,
-                  v1::ReadRequest request, CallGroup* group,
-                  std::atomic<uint64_t>* awaited)
+                  v1::ReadRequest request, CallGroup* group)
       : stub_(channel),
         request_(std::move(request)),
-        member_(group, [this] { context_.TryCancel(); }),
-        awaited_(awaited),
-        missing_(request_.limit()) {
-    *awaited_ += missing_;
+        member_(group, [this] { context_.TryCancel(); }) {
     stub_.async()->Read(&context_, &request_, this);
     // Reads are started outside of reactions until Finish.
     AddHold();
@@ -64,8 +59,6 @@ class GrpcRangeStream final : public RangeStream,
     MutexLock lock(&mu_);
     reading_ = false;
     ended_ = !ok;
-    const v1::ReadChunk& chunk = chunks_[coming_];
-    if (ok) Arrived(std::max<uint64_t>(chunk.raw_bytes(), chunk.data().size()));
     changed_.SignalAll();
   }
 
@@ -73,28 +66,19 @@ class GrpcRangeStream final : public RangeStream,
     MutexLock lock(&mu_);
     status_ = status;
     done_ = true;
-    Arrived(missing_);
     changed_.SignalAll();
   }
 
  private:
-  void Arrived(uint64_t bytes) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_) {
-    bytes = std::min(bytes, missing_);
-    missing_ -= bytes;
-    *awaited_ -= bytes;
-  }
-
   v1::Blob::Stub stub_;
   const v1::ReadRequest request_;
   grpc::ClientContext context_;
   const CallGroup::Member member_;
-  std::atomic<uint64_t>* const awaited_;
   bool finished_ = false;
   // One is the caller's, the other comes in.
   v1::ReadChunk chunks_[2];
   Mutex mu_;
   CondVar changed_;
-  uint64_t missing_ ABSL_GUARDED_BY(mu_);
   int coming_ ABSL_GUARDED_BY(mu_) = 0;
   bool reading_ ABSL_GUARDED_BY(mu_) = false;
   bool ended_ ABSL_GUARDED_BY(mu_) = false;
@@ -106,9 +90,8 @@ class GrpcRangeStream final : public RangeStream,
 
 std::unique_ptr<RangeStream> StartRangeStream(
     const std::shared_ptr<grpc::Channel>& channel, v1::ReadRequest request,
-    CallGroup* group, std::atomic<uint64_t>* awaited) {
-  return std::make_unique<GrpcRangeStream>(channel, std::move(request), group,
-                                           awaited);
+    CallGroup* group) {
+  return std::make_unique<GrpcRangeStream>(channel, std::move(request), group);
 }
 
 }  // namespace diloco

@@ -5,18 +5,16 @@
 
 #include <grpcpp/channel.h>
 
-#include <atomic>
 #include <memory>
 
 #include "common/transfer/transport.h"
 
 namespace diloco {
 
-// Starts the call at once. `awaited` outlives the stream, and counts the
-// requested bytes until they have arrived.
+// Starts the call at once.
 std::unique_ptr<RangeStream> StartRangeStream(
     const std::shared_ptr<grpc::Channel>& channel, v1::ReadRequest request,
-    CallGroup* group, std::atomic<uint64_t>* awaited);
+    CallGroup* group);
 
 }  // namespace diloco
 

@@ -1,35 +1,21 @@
 #include "common/transfer/blob_download.h"
 
 #include <algorithm>
-#include <deque>
 #include <memory>
-#include <optional>
 #include <utility>
-#include <vector>
 
 #include "absl/strings/str_cat.h"
 #include "absl/types/span.h"
 #include "common/base/status_macros.h"
 #include "common/io/crc32c.h"
 #include "common/io/spare_file.h"
+#include "common/transfer/range_mover.h"
 #include "common/wire/chunk_codec.h"
 
 namespace diloco {
 namespace {
 
 constexpr int kMaxRestarts = 2;
-
-// Each connection has two ranges of up to this size under way: one comes while
-// the next is asked for.
-constexpr uint64_t kRangeBytes = 2 << 20;
-constexpr int kRangesPerConnection = 2;
-// The parts of a pipelined sync download side by side, and share the pool.
-constexpr size_t kRangesOfPart = 4;
-// A single connection brings one range after the other, each as long as all
-// before it: whether it needs company is only asked between them.
-constexpr uint64_t kFirstRangeBytes = 4 << 20;
-// TCP sends ten segments before it waits for an acknowledgement.
-constexpr uint64_t kFirstFlightBytes = 13 << 10;
 
 class Downloader {
  public:
@@ -116,153 +102,42 @@ class Downloader {
     return file_->Truncate(0);
   }
 
-  struct Range {
-    uint64_t end = 0;
-    std::unique_ptr<RangeStream> stream;
-    bool paced = false;
-  };
-
   // Appends what comes until the file is whole or a stream fails.
   absl::Status Receive() {
     RETURN_IF_ERROR(transfer_.Connect());
-    // On a slow link, one chunk may take longer than kLimitInDoubt and delay a
-    // heartbeat in every pass. So a fruitless pass is followed by a patient
-    // one.
-    TransferWatch watch = transfer_.WatchStreams(/*impatient=*/!fruitless_);
-    std::deque<Range> ranges;
-    const uint64_t start = have_;
-    uint64_t asked = have_;
-    if (options_.down != nullptr) options_.down->Start(options_.beside_upload);
-    absl::Status status;
-    while (status.ok() && have_ < bytes_) {
-      const size_t connections =
-          options_.down == nullptr
-              ? 1
-              : static_cast<size_t>(options_.down->connections());
-      const RangePlan plan = PlanRanges(connections, have_ - start);
-      while (ranges.size() < plan.at_once && asked < bytes_) {
-        uint64_t size = plan.bytes;
-        // A link that breaks or damages every full chunk may carry small ones.
-        if (little_came_ && asked - start < kMaxChunkBytes) {
-          size = std::max(options_.min_chunk_bytes, asked - start);
-        }
-        size = std::min(size, bytes_ - asked);
-        const size_t lane = connections == 1 ? 0 : IdlestLane(connections);
-        ranges.push_back(Ask(asked, size, lane, &watch));
-        asked += size;
-      }
-      if (options_.down != nullptr) options_.down->SetUsed(connections);
-      // A pause holds back the next request, or the rest of a lone range. Any
-      // other would leave the link idle for bytes that have already arrived.
-      ranges.front().paced = ranges.size() <= plan.at_once &&
-                             (asked < bytes_ || plan.at_once == 1);
-      status = ReceiveRange(ranges.front(), watch);
-      ranges.pop_front();
-    }
-    watch.End();
-    ranges.clear();
-    little_came_ = have_ - start < kMaxChunkBytes;
-    fruitless_ = watch.stalled() && have_ == start;
-    if (watch.stalled()) {
-      return absl::DeadlineExceededError(
-          absl::StrCat("no progress at ", have_, " of ", bytes_, " bytes"));
-    }
-    return status;
+    return mover_.Run(have_, kMaxRanges);
   }
 
-  struct RangePlan {
-    size_t at_once = 0;
-    uint64_t bytes = 0;
-  };
-
-  RangePlan PlanRanges(size_t connections, uint64_t received) const {
-    if (options_.down == nullptr) return {1, bytes_};
-    // Each connection starts slowly after a pause, so all of them take a share.
-    if (options_.beside_upload && connections > 1 &&
-        bytes_ <= connections * options_.min_chunk_bytes)
-      return {connections,
-              std::max(kFirstFlightBytes, bytes_ / connections + 1)};
-    std::optional<uint64_t> window =
-        options_.beside_upload ? options_.up->OppositeWindow() : std::nullopt;
-    if (!window && connections == 1) window = options_.down->NarrowWindow();
-    size_t wanted =
-        connections == 1 && !window ? 1 : connections * kRangesPerConnection;
-    if (options_.beside_upload) wanted = std::min(wanted, kRangesOfPart);
-    uint64_t size = connections == 1 ? std::max(kFirstRangeBytes, received)
-                                     : PooledRange(received, wanted);
-    if (window) {
-      wanted = std::clamp<size_t>(*window / options_.min_chunk_bytes,
-                                  kRangesPerConnection, wanted);
-      size = std::max(options_.min_chunk_bytes, *window / wanted);
-    }
-    // A small remainder is not worth another round trip.
-    if (wanted > 1 && bytes_ <= 2 * wanted * size)
-      size = std::max(size, bytes_ / wanted + 1);
-    return {wanted, size};
-  }
-
-  // A range that was requested cannot be paced, so all `ranges` together hold
-  // only a few seconds of the link. They also spread a small file over the
-  // pool.
-  uint64_t PooledRange(uint64_t received, size_t ranges) const {
-    const auto rate = static_cast<uint64_t>(options_.down->bytes_per_second());
-    const uint64_t share = (rate > 0 ? 2 * rate : received) / kMaxConnections /
-                           kRangesPerConnection;
-    return std::max(options_.min_chunk_bytes,
-                    std::min({kRangeBytes, share, bytes_ / ranges + 1}));
-  }
-
-  // After a loss, one connection may be far slower than the others.
-  size_t IdlestLane(size_t connections) const {
-    const Transport& transport = transfer_.transport();
-    const size_t next = options_.down->NextConnection();
-    size_t idlest = next;
-    for (size_t i = 1; i < connections; ++i) {
-      const size_t lane = (next + i) % connections;
-      if (transport.AwaitedBytes(lane) < transport.AwaitedBytes(idlest))
-        idlest = lane;
-    }
-    return idlest;
-  }
-
-  Range Ask(uint64_t offset, uint64_t size, size_t connection,
-            TransferWatch* watch) {
+  absl::Status Fetch(RangeCall& range) const {
     v1::ReadRequest request;
     request.set_session(session_);
     request.set_digest(digest_.ToBytes());
-    request.set_offset(offset);
-    request.set_limit(size);
+    request.set_offset(range.offset);
+    request.set_limit(range.bytes);
     request.set_zstd(options_.zstd);
     transfer_.Count(WireBytes(request), 0);
-    return {.end = offset + size,
-            .stream = transfer_.transport().Read(connection, std::move(request),
-                                                 watch)};
-  }
-
-  absl::Status ReceiveRange(const Range& range, TransferWatch& watch) {
-    while (true) {
-      const Instant start = options_.clock->Now();
-      v1::ReadChunk* const chunk = range.stream->Next();
-      if (chunk == nullptr) break;
+    const std::unique_ptr<RangeStream> stream = transfer_.transport().Read(
+        range.lane, std::move(request), &range.group);
+    uint64_t offset = range.offset;
+    const uint64_t end = offset + range.bytes;
+    while (v1::ReadChunk* const chunk = stream->Next()) {
       transfer_.Count(0, WireBytes(*chunk));
-      watch.Progress();
-      if (options_.down != nullptr) {
-        options_.down->Passed(chunk->data().size(),
-                              options_.clock->Now() - start);
-      }
-      RETURN_IF_ERROR(Append(*chunk, range, watch));
+      range.watch->Progress();
+      range.on_wire += chunk->data().size();
+      RETURN_IF_ERROR(Unpack(*chunk, offset, end));
+      offset += chunk->data().size();
+      range.received.push_back(std::move(*chunk->mutable_data()));
     }
-    RETURN_IF_ERROR(range.stream->Finish());
-    if (have_ == range.end) return absl::OkStatus();
+    RETURN_IF_ERROR(stream->Finish());
+    if (offset == end) return absl::OkStatus();
     return absl::OutOfRangeError(
-        absl::StrCat("the stream ended at ", have_, " of ", bytes_, " bytes"));
+        absl::StrCat("the stream ended at ", offset, " of ", bytes_, " bytes"));
   }
 
-  absl::Status Append(v1::ReadChunk& chunk, const Range& range,
-                      TransferWatch& watch) {
-    const uint64_t came = chunk.data().size();
+  absl::Status Unpack(v1::ReadChunk& chunk, uint64_t offset,
+                      uint64_t end) const {
     if (Crc32c(chunk.data()) != chunk.crc32c()) {
-      return absl::AbortedError(absl::StrCat("the chunk at offset ", have_,
+      return absl::AbortedError(absl::StrCat("the chunk at offset ", offset,
                                              " was damaged in transit"));
     }
     if (chunk.raw_bytes() != 0) {
@@ -275,23 +150,23 @@ class Downloader {
                                                 chunk.total_bytes(),
                                                 " bytes, expected ", bytes_));
     }
-    if (chunk.offset() != have_ || chunk.data().size() > range.end - have_) {
+    if (chunk.offset() != offset || chunk.data().size() > end - offset) {
       return absl::OutOfRangeError(absl::StrCat(
           "a chunk of ", chunk.data().size(), " bytes at offset ",
-          chunk.offset(), " came, expected offset ", have_, " of ", bytes_));
+          chunk.offset(), " came, expected offset ", offset, " of ", bytes_));
     }
-    absl::Status written = file_->WriteAt(have_, chunk.data());
-    if (written.ok()) written = DigestTo(have_ - have_ % kDigestRunBytes);
-    if (!written.ok()) {
-      broken_ = true;
-      return written;
+    return absl::OkStatus();
+  }
+
+  absl::Status Append(const RangeCall& range) {
+    for (const std::string& data : range.received) {
+      absl::Status written = file_->WriteAt(have_, data);
+      if (written.ok()) written = DigestTo(have_ - have_ % kDigestRunBytes);
+      broken_ = !written.ok();
+      RETURN_IF_ERROR(written);
+      have_ += data.size();
     }
-    have_ += chunk.data().size();
-    transfer_.ShowProgress(have_);
-    if (options_.down == nullptr) return absl::OkStatus();
-    if (range.paced && have_ < bytes_)
-      return transfer_.Pace(*options_.down, came, &watch);
-    return transfer_.Pause(options_.down->TakeLast(came), &watch);
+    return absl::OkStatus();
   }
 
   absl::Status PauseOrGiveUp(const absl::Status& status) {
@@ -310,6 +185,8 @@ class Downloader {
   }
 
   Transfer transfer_;
+  RangeMover mover_{&transfer_, std::bind_front(&Downloader::Fetch, this),
+                    std::bind_front(&Downloader::Append, this)};
   const TransferOptions& options_;
   const std::string& session_;
   const Digest digest_;
@@ -323,9 +200,6 @@ class Downloader {
   uint64_t have_ = 0;
   bool broken_ = false;  // Our own disk failed.
   int misfits_ = 0;      // Streams that did not have the expected bytes.
-  // The last pass stalled before its first chunk.
-  bool fruitless_ = false;
-  bool little_came_ = false;  // The last pass brought less than a full chunk.
 };
 
 }  // namespace

@@ -29,4 +29,9 @@ absl::Duration RateLimiter::Take(uint64_t bytes) {
   return std::max(owed - kBurst, absl::ZeroDuration());
 }
 
+void RateLimiter::GiveBack(uint64_t bytes) {
+  MutexLock lock(&mu_);
+  if (rate_ > 0) full_at_ -= absl::Seconds(static_cast<double>(bytes) / rate_);
+}
+
 }  // namespace diloco

@@ -1,5 +1,5 @@
 // A token bucket that paces bulk transfers, so that they never fill a line that
-// control shares: of `bulk.max_rate`, and of what was measured (line.h).
+// control shares: of `bulk.max_rate`, and of what was measured (link_rule.h).
 #ifndef COMMON_TRANSFER_RATE_LIMITER_H_
 #define COMMON_TRANSFER_RATE_LIMITER_H_
 
@@ -23,6 +23,8 @@ class RateLimiter {
   // Takes `bytes` from the bucket, which may go into debt, and returns how long
   // the caller must pause before it sends them.
   absl::Duration Take(uint64_t bytes);
+  // Returns `bytes` that were taken and not needed.
+  void GiveBack(uint64_t bytes);
 
  private:
   Clock* const clock_;

@@ -25,6 +25,8 @@ constexpr Backoff::Options kValidationPoll = {absl::Milliseconds(10),
 // The coordinator checks a slice that is asked for again. If it is sound, the
 // link or a proxy did the damage, which may pass.
 constexpr int kMostDamagedReads = 8;
+// Shorter waits are scheduling.
+constexpr absl::Duration kShortestWait = absl::Milliseconds(1);
 
 // A transfer whose bytes go to or come from a store.
 class StoreTransfer : public Transfer {
@@ -34,12 +36,11 @@ class StoreTransfer : public Transfer {
       : Transfer(transport, options, std::move(what),
                  up ? "uploading" : "downloading", bytes, cancel),
         up_(up),
-        bytes_(bytes),
-        line_(up ? options.up : options.down) {}
+        bytes_(bytes) {}
 
   // Call it whenever slices are about to move.
   SliceRoute route() {
-    if (line_ != nullptr) line_->Start();
+    queue().StartStream();
     client_ = transport().StoreClient();
     doubted_ = transport().DoubtedFromNow();
     MutexLock lock(&mu_);
@@ -81,15 +82,13 @@ class StoreTransfer : public Transfer {
       waited = now - std::exchange(passed_at_, now);
     }
     // The next upload need not wait for the store's answer.
-    if (up_ && is_last && options().on_sent) options().on_sent();
-    if (line_ == nullptr) return !cancelled();
-    line_->Passed(bytes, waited);
-    return Pace(*line_, bytes).ok();
+    if (is_last) SetWaiting(false);
+    const auto pause = [this](absl::Duration time) { return Pause(time); };
+    return queue().PaceStream(bytes, waited >= kShortestWait, pause).ok();
   }
 
   const bool up_;
   const uint64_t bytes_;
-  Line* const line_;
   // These are of the last route.
   std::shared_ptr<UrlClient> client_;
   std::function<bool()> doubted_;
@@ -138,6 +137,7 @@ absl::StatusOr<UploadResult> UploadToStore(Transport* transport,
   StoreTransfer transfer(transport, options, /*up=*/true, NameOfUpload(key),
                          value.bytes(), cancel);
   ASSIGN_OR_RETURN(const Digest digest, DecodeDigest("digest", value.digest()));
+  RETURN_IF_ERROR(transfer.AwaitTurnToAsk());
   SliceSender sender(file, digest);
   // A lost file is an error only if the coordinator still wants the update.
   sender.Prepare().IgnoreError();
@@ -152,15 +152,14 @@ absl::StatusOr<UploadResult> UploadToStore(Transport* transport,
       if (!IsTransient(reply.status())) return transfer.Named(reply.status());
       RETURN_IF_ERROR(transfer.PauseAfter(reply.status()));
     } else if (reply->verdict() == v1::VERDICT_QUEUED) {
-      if (!sender.report().digests.empty() && options.on_sent)
-        options.on_sent();
+      if (!sender.report().digests.empty()) transfer.SetWaiting(false);
       RETURN_IF_ERROR(transfer.Pause(poll.Next(transfer.Draw())));
     } else if (reply->verdict() == v1::VERDICT_SEND) {
       RETURN_IF_ERROR(transfer.Named(sender.Prepare()));
       std::vector<WantedSlice> wanted;
       for (const auto& slice : reply->wanted())
         wanted.push_back({slice.index(), slice.url()});
-      if (!wanted.empty() && options.before_send) options.before_send();
+      if (!wanted.empty()) RETURN_IF_ERROR(transfer.AwaitTurnToSend());
       const absl::Status sent = sender.Send(transfer.route(), wanted);
       if (absl::IsInternal(sent)) return transfer.Named(sent);
       if (!wanted.empty()) transfer.Note(sent);

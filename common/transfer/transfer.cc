@@ -7,8 +7,15 @@
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/protocol/pipeline.h"
 
 namespace diloco {
+namespace {
+
+// An upload that waited longer for its slot has found the coordinator crowded.
+constexpr absl::Duration kPromptAdmission = absl::Seconds(2);
+
+}  // namespace
 
 bool IsTransient(const absl::Status& status) {
   switch (status.code()) {
@@ -32,6 +39,11 @@ Transfer::Transfer(Transport* transport, const TransferOptions& options,
       options_(options),
       what_(std::move(what)),
       cancel_(&cancel, options.shutdown),
+      bytes_(bytes),
+      queue_(options.queue != nullptr
+                 ? options.queue
+                 : &own_queue_.emplace(options.clock, options.threads)),
+      place_(queue_->NewPlace(options.rank)),
       backoff_(options.backoff),
       progress_(verb, bytes, options.clock) {}
 
@@ -58,6 +70,45 @@ absl::Status Transfer::Call(Method method,
   return status;
 }
 
+absl::Status Transfer::AwaitTurn(size_t ahead) const {
+  for (uint64_t seen = 0; queue_->WaitingBefore(place_) > ahead;) {
+    if (cancelled()) return Cancelled();
+    seen = queue_->AwaitChange(seen, kQueueLook);
+  }
+  return absl::OkStatus();
+}
+
+absl::Status Transfer::AwaitTurnToAsk() {
+  if (options_.pipeline == nullptr) return absl::OkStatus();
+  SetWaiting(true);
+  // More calls would only lengthen the queue of a crowded coordinator.
+  RETURN_IF_ERROR(AwaitTurn(options_.pipeline->admitted_promptly
+                                ? MostUploadsAhead(bytes_)
+                                : kUploadsAhead));
+  asked_at_ = options_.clock->Now();
+  return absl::OkStatus();
+}
+
+absl::Status Transfer::AwaitTurnToSend() {
+  if (options_.pipeline == nullptr) return absl::OkStatus();
+  options_.pipeline->admitted_promptly =
+      options_.clock->Now() - asked_at_ < kPromptAdmission;
+  RETURN_IF_ERROR(AwaitTurn(0));
+  NoteStart();
+  return absl::OkStatus();
+}
+
+void Transfer::NoteStart() {
+  if (!std::exchange(started_, true) && options_.on_start) options_.on_start();
+}
+
+std::optional<LinkQueue::Grant> Transfer::TryGrant(uint64_t bytes,
+                                                   absl::Duration* wait) {
+  const auto grant = queue_->TryGrant(place_, bytes, wait);
+  if (grant.has_value()) NoteStart();
+  return grant;
+}
+
 TransferWatch Transfer::WatchStreams(bool impatient) const {
   return {options_.progress_limit, options_.clock, options_.threads, cancel_,
           impatient ? transport_->DoubtedFromNow() : nullptr};
@@ -73,16 +124,10 @@ void Transfer::ShowProgress(uint64_t bytes) {
   if (options_.show_progress) progress_.Update(bytes);
 }
 
-absl::Status Transfer::Pause(absl::Duration time, TransferWatch* watch) const {
-  return PauseUnlessCancelled(time, options_.threads, cancel_, watch)
+absl::Status Transfer::Pause(absl::Duration time) const {
+  return PauseUnlessCancelled(time, options_.threads, cancel_)
              ? absl::OkStatus()
              : Cancelled();
-}
-
-absl::Status Transfer::Pace(Line& line, uint64_t bytes,
-                            TransferWatch* watch) const {
-  return line.Pace(bytes,
-                   [&](absl::Duration time) { return Pause(time, watch); });
 }
 
 absl::Status Transfer::PauseAfter(const absl::Status& failure) {

@@ -1,10 +1,12 @@
 // What uploads and downloads have in common: their options, the caller's
-// identity, unary calls, and the pause before a retry.
+// identity, unary calls, their place in the link's queue, and the pause before
+// a retry.
 #ifndef COMMON_TRANSFER_TRANSFER_H_
 #define COMMON_TRANSFER_TRANSFER_H_
 
 #include <cstdint>
 #include <functional>
+#include <optional>
 #include <string>
 
 #include "absl/status/status.h"
@@ -15,7 +17,7 @@
 #include "common/base/threads.h"
 #include "common/base/transfer_progress.h"
 #include "common/io/file_system.h"
-#include "common/transfer/line.h"
+#include "common/transfer/link_queue.h"
 #include "common/transfer/store_news.h"
 #include "common/transfer/transport.h"
 #include "common/wire/limits.h"
@@ -46,6 +48,16 @@ class CallerIdentity {
   }
 };
 
+// How soon a transfer in the queue notices that it is cancelled.
+inline constexpr absl::Duration kQueueLook = absl::Milliseconds(250);
+
+// What the uploads of a pipelined sync share.
+struct UploadPipeline {
+  // The connection for their calls, which would otherwise wait behind chunks.
+  std::unique_ptr<Transport> calls;
+  std::atomic<bool> admitted_promptly = false;  // Of the newest upload.
+};
+
 struct TransferOptions {
   // Behaviour.
   std::string peer;  // Messages name the coordinator by it.
@@ -55,49 +67,44 @@ struct TransferOptions {
   Backoff::Options backoff;
   bool show_progress = true;  // A terminal's status line shows long transfers.
 
-  // Performance. The chunks of an upload start at the smaller size, and grow
-  // while they take less than a quarter of a second.
-  uint64_t min_chunk_bytes = 64 << 10;
+  // Performance.
   uint64_t max_chunk_bytes = kMaxChunkBytes;
   // Chunks are compressed where that saves something (chunk_codec.h).
   bool zstd = false;
-  // A download leaves room for the uploads that run over `up` meanwhile.
-  bool beside_upload = false;
+  uint64_t rank = 0;  // Lower ranks go first in the link's queue.
 
   // Environment; not owned.
   Clock* clock = Clock::Real();
   Threads* threads = Threads::Real();
   FileSystem* fs = FileSystem::Posix();
-  // Without a line, a transfer has one connection and is not paced.
-  Line* up = nullptr;
-  Line* down = nullptr;
+  // The queue of the transfer's direction. Without one, it has its own.
+  LinkQueue* queue = nullptr;
+  UploadPipeline* pipeline = nullptr;        // Only for the uploads of one.
   TrafficCounter* traffic = nullptr;         // It may be null.
   StoreNews* store_news = nullptr;           // It may be null.
   const TransferCancel* shutdown = nullptr;  // If set, it ends all transfers.
-  // If set, it carries an upload's calls, which then do not queue behind
-  // chunks.
-  Transport* calls = nullptr;
-  // It precedes the first chunk of an attempt.
-  std::function<void()> before_send;
-  std::function<void()> on_sent;  // It follows the last chunk of an upload.
-  std::function<double()> draw;   // It gives jitter in [0, 1); null is random.
+  // If set, it is called once, when the transfer's first bytes may move.
+  std::function<void()> on_start;
+  std::function<double()> draw;  // It gives jitter in [0, 1); null is random.
 };
 
 // Returns true if the peer or the link is down, so that the same call may
 // succeed later.
 bool IsTransient(const absl::Status& status);
 
-// One upload or download. Its arguments outlive it. PauseAfter and ShowProgress
-// are for one thread at a time; the rest is thread-safe.
+// One upload or download. Its arguments outlive it. The const methods are
+// thread-safe, and the others are for one thread at a time.
 class Transfer {
  public:
   // `what` names it in errors and logs, and `verb` on the status line.
   Transfer(Transport* transport, const TransferOptions& options,
            std::string what, const char* verb, uint64_t bytes,
            const TransferCancel& cancel);
+  ~Transfer() { SetWaiting(false); }
 
   Transport& transport() const { return *transport_; }
   const TransferOptions& options() const { return options_; }
+  uint64_t bytes() const { return bytes_; }
   bool cancelled() const { return cancel_.requested(); }
   // Returns the error with which a cancelled transfer ends.
   absl::Status Cancelled() const;
@@ -113,11 +120,20 @@ class Transfer {
   void Count(uint64_t sent, uint64_t received) const;
   void ShowProgress(uint64_t bytes);
 
+  LinkQueue& queue() const { return *queue_; }
+  // While a transfer waits in the queue, those behind it move nothing.
+  void SetWaiting(bool waiting) const { queue_->SetWaiting(place_, waiting); }
+  // If its parts shared the link, all of a pipelined update would arrive last,
+  // and no outer step could start. So a part first waits until it is near
+  // enough to the queue's front to ask the coordinator, and once admitted,
+  // until it is first. For other uploads, both return at once.
+  absl::Status AwaitTurnToAsk();
+  absl::Status AwaitTurnToSend();
+  std::optional<LinkQueue::Grant> TryGrant(uint64_t bytes,
+                                           absl::Duration* wait);
+
   // All pauses return CANCELLED as soon as the transfer is cancelled.
-  absl::Status Pause(absl::Duration time, TransferWatch* watch = nullptr) const;
-  // Pauses until `line` has room for `bytes` more.
-  absl::Status Pace(Line& line, uint64_t bytes,
-                    TransferWatch* watch = nullptr) const;
+  absl::Status Pause(absl::Duration time) const;
   // Logs `failure` and backs off, for longer each time until ResetBackoff.
   absl::Status PauseAfter(const absl::Status& failure);
   void ResetBackoff() { backoff_.Reset(); }
@@ -125,10 +141,19 @@ class Transfer {
   double Draw() const;
 
  private:
+  absl::Status AwaitTurn(size_t ahead) const;
+  void NoteStart();
+
   Transport* const transport_;
   const TransferOptions& options_;
   const std::string what_;
   const Cancellation cancel_;
+  const uint64_t bytes_;
+  std::optional<LinkQueue> own_queue_;
+  LinkQueue* const queue_;
+  const LinkQueue::Place place_;
+  Instant asked_at_;
+  bool started_ = false;
   Backoff backoff_;
   TransferProgress progress_;
 };

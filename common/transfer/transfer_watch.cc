@@ -13,7 +13,7 @@ constexpr absl::Duration kLongestLook = absl::Milliseconds(400);
 }  // namespace
 
 bool PauseUnlessCancelled(absl::Duration pause, Threads* threads,
-                          const Cancellation& cancel, TransferWatch* watch) {
+                          const Cancellation& cancel) {
   Mutex mu;
   WaitPoint never(threads);
   MutexLock lock(&mu);
@@ -21,7 +21,6 @@ bool PauseUnlessCancelled(absl::Duration pause, Threads* threads,
     const absl::Duration slice = std::min(pause, kLook);
     never.WaitFor(&mu, slice);
     pause -= slice;
-    if (watch != nullptr) watch->Progress();
   }
   return !cancel.requested();
 }

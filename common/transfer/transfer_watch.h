@@ -97,10 +97,9 @@ class TransferWatch : public CallGroup {
   const std::unique_ptr<Threads::Thread> thread_;
 };
 
-// Waits for `pause`, and returns false as soon as `cancel` is requested. The
-// pause counts as progress of `watch`, because it is intended.
+// Waits for `pause`, and returns false as soon as `cancel` is requested.
 bool PauseUnlessCancelled(absl::Duration pause, Threads* threads,
-                          const Cancellation& cancel, TransferWatch* watch);
+                          const Cancellation& cancel);
 
 }  // namespace diloco
 

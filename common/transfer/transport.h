@@ -37,7 +37,7 @@ enum class Method {
 };
 
 // One Write call, for one thread. The destructor cancels it unless it has been
-// finished. If it fails, it ends the other calls of its group.
+// finished.
 class ChunkStream {
  public:
   virtual ~ChunkStream() = default;
@@ -45,8 +45,6 @@ class ChunkStream {
   // which the caller may then change. Returns false if the stream has ended;
   // Finish says why.
   virtual bool Send(const v1::WriteChunk& chunk) = 0;
-  // Ends the chunks without waiting for the answer, which Finish then gets.
-  virtual void Close() {}
   // Waits for the answer, and sets `response` if the call succeeded.
   virtual absl::Status Finish(v1::WriteResponse* response) = 0;
 };
@@ -87,8 +85,6 @@ class Transport {
   virtual std::unique_ptr<RangeStream> Read(size_t lane,
                                             v1::ReadRequest request,
                                             CallGroup* group) = 0;
-  // Returns how many bytes the ranges on `lane` have yet to receive, if known.
-  virtual uint64_t AwaitedBytes(size_t /*lane*/) const { return 0; }
 
   // Returns the client for a store's signed URLs. Its connections stay open
   // from one transfer to the next.

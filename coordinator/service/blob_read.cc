@@ -100,6 +100,7 @@ class ReadCall final : public grpc::ServerWriteReactor<v1::ReadChunk>,
   }
 
   absl::Status Fill() {
+    context_.before_download();
     context_.downloads->GiveBack(budget_);
     budget_ = context_.downloads->Take(
         static_cast<int64_t>(std::min(kMaxChunkBytes, source_.left())));

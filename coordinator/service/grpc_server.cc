@@ -9,6 +9,7 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/rpc/call_tracker.h"
+#include "common/rpc/cut_connections.h"
 #include "common/rpc/server.h"
 #include "common/security/tls_probe.h"
 #include "coordinator/service/access_service.h"
@@ -42,9 +43,7 @@ class GrpcServerImpl final : public GrpcServer {
   GrpcServerImpl(Coordinator* coordinator, AccessControl* access,
                  std::string warning)
       : quota_(std::make_shared<BufferQuota>(
-            [this, slots = coordinator->options().max_parallel_uploads] {
-              return order_.PoolBytes(slots);
-            })),
+            [this] { return order_.BufferBytes(); })),
         tracker_("diloco_coordinator", coordinator->options().metrics),
         api_(coordinator, &disk_, &text_, Clock::Real(),
              [this] { return order_.StreamsForUpload(); }),
@@ -58,6 +57,7 @@ class GrpcServerImpl final : public GrpcServer {
                  .disk = &disk_,
                  .order = &order_,
                  .downloads = &downloads_,
+                 .before_download = [this] { bbr_.RestartAt(port_); },
                  .access = access,
                  .warning = std::move(warning)},
         workers_(MakeWorkerServices(context_)),
@@ -108,6 +108,7 @@ class GrpcServerImpl final : public GrpcServer {
   const std::shared_ptr<BufferQuota> quota_;
   CallTracker tracker_;
   DownloadBudget downloads_;
+  IdleBbr bbr_;
   WorkerApi api_;  // It outlives the tasks of both pools.
   ThreadPool disk_;
   ThreadPool text_;

@@ -30,6 +30,7 @@ struct ServiceContext {
   Executor* disk = nullptr;  // For what blocks.
   WriteOrder* order = nullptr;
   DownloadBudget* downloads = nullptr;
+  std::function<void()> before_download;
   AccessControl* access = nullptr;  // Null in plain text.
   std::string warning = "";         // For the status.
 };

@@ -4,7 +4,7 @@
 #include <utility>
 #include <vector>
 
-#include "common/transfer/line.h"
+#include "common/transfer/link_rule.h"
 
 namespace diloco {
 namespace {
@@ -27,15 +27,14 @@ void WriteOrder::Closed() {
 uint32_t WriteOrder::StreamsForUpload() const {
   MutexLock lock(&mu_);
   return static_cast<uint32_t>(
-      std::clamp(kStreams - open_, 1, kMaxConnections));
+      std::clamp(kStreams - open_, 2, kMaxConnections));
 }
 
-size_t WriteOrder::PoolBytes(int slots) const {
-  // About what an untuned kernel keeps in flight on one connection.
-  constexpr size_t kStreamBytes = 3 << 20;
+size_t WriteOrder::BufferBytes() const {
   MutexLock lock(&mu_);
-  return kStreamBytes *
-         static_cast<size_t>(std::clamp(open_ - slots, 0, kStreams));
+  // Calls may arrive in a burst, before any is counted.
+  return kMaxRangeBytes *
+         static_cast<size_t>(kStreams + std::min(open_, 3 * kStreams));
 }
 
 void WriteOrder::Park(const void* upload, uint64_t at, const void* call,

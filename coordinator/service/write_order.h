@@ -25,11 +25,12 @@ class WriteOrder {
   void Opened();
   void Closed();
   // For an upload that begins: what is left of all streams, which bounds the
-  // memory they take together; at least one, at most as many as a sender uses.
+  // memory they take together; at most as many as a sender uses, and at least
+  // two, so that one range travels while another is confirmed.
   uint32_t StreamsForUpload() const;
-  // Returns the room that pools of streams need in gRPC's buffers, beyond one
-  // stream for each of the upload `slots`.
-  size_t PoolBytes(int slots) const;
+  // Returns the most that Write calls can put into gRPC's buffers, since each
+  // carries one range.
+  size_t BufferBytes() const;
 
   // Runs `resume` once: from Advance or, when `offset()`, asked again, has come
   // that far, at once; not after Drop. When more of this upload wait than a

@@ -414,7 +414,7 @@ void Simulation::RunAgent(int worker) {
   port.transfer.draw = [&machine] { return machine.random.Uniform(); };
   port.transport.worker = worker;
   port.transport.download_chunk_bytes = kDownloadChunkBytes;
-  port.transfer.min_chunk_bytes = port.transfer.max_chunk_bytes = kChunkBytes;
+  port.transfer.max_chunk_bytes = kChunkBytes;
   if (store_ != nullptr) port.transport.store = store_->ForWorkers();
   port.offered = [this, worker, &machine](const UpdateOffer& offer,
                                           const std::string& content) {

@@ -8,7 +8,6 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
-#include "common/protocol/pipeline.h"
 #include "common/tensor/scan.h"
 
 namespace diloco {
@@ -43,9 +42,6 @@ void EndOverlap(LocalState& local, uint64_t round) {
     if (held.window.round == round) held.window.overlap = 0;
   }
 }
-
-// An upload that takes longer to begin has waited for a slot.
-constexpr absl::Duration kPromptAdmission = absl::Seconds(2);
 
 // The file of an update that is gone: enough to ask what became of it, which
 // takes none of its bytes.
@@ -236,10 +232,7 @@ void Outbox::StartSending(uint32_t fragment) {
   copy.late_round = 0;
   // Nobody wants it any more once the round's result is there.
   const uint64_t base = s_.local.fragments[fragment].window.base_version;
-  // Sharing the link, all would arrive last, and no outer step could start.
-  const bool waits = s_.Pipelined();
-  const uint64_t turn = uplink_.Ticket();
-  std::function<Sent()> send = [this, fragment, base, waits, turn,
+  std::function<Sent()> send = [this, fragment, base,
                                 offers = s_.joined.settings.whole_rounds,
                                 spooled = copy.spooled,
                                 spooling = copy.spooling] {
@@ -253,20 +246,8 @@ void Outbox::StartSending(uint32_t fragment) {
         s_.link->AddToOffer(update->round, fragment,
                             {update->value.digest, *norm});
     }
-    // More calls would only lengthen the queue of a crowded coordinator.
-    if (waits)
-      uplink_.Wait(turn, admitted_promptly_ && update.ok()
-                             ? MostUploadsAhead(update->value.bytes)
-                             : kUploadsAhead);
-    const auto await_turn = [this, waits, turn,
-                             asked = s_.options.clock->Now()] {
-      admitted_promptly_ = s_.options.clock->Now() - asked < kPromptAdmission;
-      if (waits) uplink_.Wait(turn);
-    };
-    const auto next = [this, turn] { uplink_.Return(turn); };
-    Sent sent = update.ok() ? Upload(fragment, *update, base, await_turn, next)
+    Sent sent = update.ok() ? Upload(fragment, *update, base)
                             : Sent{update.status(), {}};
-    next();
     // Settle would ask about the parts of a closed round one after another.
     if (offers && update.ok() && absl::IsCancelled(sent.outcome.status()))
       sent.outcome = Upload(fragment, *update, UINT64_MAX).outcome;
@@ -368,13 +349,10 @@ absl::Status Outbox::Settle(uint32_t fragment) {
 }
 
 Outbox::Sent Outbox::Upload(uint32_t fragment, const SpooledUpdate& spooled,
-                            uint64_t guard_version,
-                            std::function<void()> before_send,
-                            std::function<void()> on_sent) const {
+                            uint64_t guard_version) const {
   const std::unique_ptr<ReadableFile> file = OpenUpdate(
       s_.options.fs, JoinPath(s_.options.scratch, spooled.file), spooled.round);
-  const UpdateOffer offer = {spooled.value, fragment, spooled.round,
-                             std::move(before_send), std::move(on_sent)};
+  const UpdateOffer offer = {spooled.value, fragment, spooled.round};
   const Link::Transfer transfer(s_.link.get(), Link::Transfer::Kind::kUpload,
                                 fragment, guard_version);
   // This update may close the round, which abandons an incomplete evaluation.

@@ -16,7 +16,6 @@
 
 #include "worker/runtime/job.h"
 #include "worker/runtime/session.h"
-#include "worker/runtime/turnstile.h"
 #include "worker/update/checkpoint.h"
 
 namespace diloco {
@@ -34,9 +33,7 @@ class Outbox {
     std::function<absl::Status(uint64_t bytes)> checkpoint;
   };
   Outbox(AgentSession& session, Durability durability)
-      : s_(session),
-        durability_(std::move(durability)),
-        uplink_(session.options.threads) {}
+      : s_(session), durability_(std::move(durability)) {}
 
   // Drops all updates and residuals.
   void Reset();
@@ -108,15 +105,11 @@ class Outbox {
   // Sends a spooled update, and gives up once a version after `guard_version`
   // is published. Any thread may call it.
   Sent Upload(uint32_t fragment, const SpooledUpdate& spooled,
-              uint64_t guard_version,
-              std::function<void()> before_send = nullptr,
-              std::function<void()> on_sent = nullptr) const;
+              uint64_t guard_version) const;
   absl::Status TakeOverOutcome(uint32_t fragment, const Sent& sent);
 
   AgentSession& s_;
   const Durability durability_;
-  std::atomic<bool> admitted_promptly_ = false;  // Of the newest upload.
-  Turnstile uplink_;          // It orders the uploads of pipelined fragments.
   std::vector<Copy> copies_;  // By fragment.
   double hand_in_seconds_ = 0;
   std::map<uint32_t, double> encode_seconds_;

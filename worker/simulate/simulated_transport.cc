@@ -123,13 +123,9 @@ class SimulatedChunkStream final : public ChunkStream {
 
 class SimulatedRangeStream final : public RangeStream {
  public:
-  // If `pipelined`, it was asked for while another range was still arriving.
   SimulatedRangeStream(const TransportOptions& options, v1::ReadRequest request,
-                       CallGroup* group, bool pipelined)
-      : options_(options),
-        rest_(std::move(request)),
-        group_(group),
-        pipelined_(pipelined) {}
+                       CallGroup* group)
+      : options_(options), rest_(std::move(request)), group_(group) {}
 
   v1::ReadChunk* Next() override {
     if (rest_.limit() == 0) return nullptr;
@@ -165,7 +161,7 @@ class SimulatedRangeStream final : public RangeStream {
   const TransportOptions& options_;
   v1::ReadRequest rest_;
   CallGroup* const group_;
-  bool pipelined_;
+  bool pipelined_ = false;  // Only the first chunk pays the latency.
   v1::ReadChunk chunk_;
   absl::Status status_;
 };
@@ -192,12 +188,10 @@ class SimulatedTransport final : public Transport {
     return std::make_unique<SimulatedChunkStream>(options_, group);
   }
 
-  std::unique_ptr<RangeStream> Read(size_t lane, v1::ReadRequest request,
+  std::unique_ptr<RangeStream> Read(size_t, v1::ReadRequest request,
                                     CallGroup* group) override {
-    if (request.offset() == 0) several_lanes_ = false;
-    if (lane > 0) several_lanes_ = true;
     return std::make_unique<SimulatedRangeStream>(options_, std::move(request),
-                                                  group, several_lanes_);
+                                                  group);
   }
 
   std::shared_ptr<UrlClient> StoreClient() override {
@@ -274,7 +268,6 @@ class SimulatedTransport final : public Transport {
   }
 
   const TransportOptions options_;
-  std::atomic<bool> several_lanes_ = false;  // The current download has them.
 };
 
 }  // namespace

@@ -5,12 +5,12 @@
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
-#include "absl/time/clock.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/transfer/blob_download.h"
 #include "common/transfer/blob_upload.h"
 #include "common/transfer/store_transfer.h"
+#include "common/transfer/text_download.h"
 #include "common/wire/value_fields.h"
 #include "worker/transport/port_codec.h"
 
@@ -30,18 +30,13 @@ CoordinatorClient::CoordinatorClient(
     const std::function<std::unique_ptr<Transport>(bool bulk)>& connect)
     : options_(std::move(options.transfer)),
       metrics_(options.metrics),
-      up_limiter_(options.bulk_rate, options_.clock),
-      down_limiter_(options.bulk_rate, options_.clock),
-      up_(options_.clock, &up_limiter_),
-      down_(options_.clock, &down_limiter_),
-      downloads_(options_.clock, options_.threads),
+      up_(options_.clock, options_.threads, options.bulk_rate),
+      down_(options_.clock, options_.threads, options.bulk_rate),
       control_(connect(false)),
       bulk_(connect(true)),
       duplex_(connect(true)),
-      upload_calls_(connect(true)),
+      pipeline_{connect(true)},
       beat_deadline_(options_.control_deadline) {
-  options_.up = &up_;
-  options_.down = &down_;
   options_.traffic = &traffic_;
   options_.store_news = &store_news_;
   options_.shutdown = &shutdown_;
@@ -66,8 +61,9 @@ absl::Status CoordinatorClient::Call(Method method,
        (method == Method::kResolveFragment && !pipelined_)) &&
       (status.ok() || unanswered)) {
     const absl::Duration took = options_.clock->Now() - start;
-    up_.NoteRoundTrip(took);
-    down_.NoteRoundTrip(took);
+    const bool idle = up_.IdleSince(start) && down_.IdleSince(start);
+    up_.AddCall(took, idle);
+    down_.AddCall(took, idle);
     MutexLock lock(&mu_);
     last_round_trip_ = took;
   }
@@ -76,7 +72,7 @@ absl::Status CoordinatorClient::Call(Method method,
                         << options_.peer << " cause=\"no answer\"";
     bulk_->Doubt();
     duplex_->Doubt();
-    upload_calls_->Doubt();
+    pipeline_.calls->Doubt();
   }
   traffic_.AddSent(WireBytes(request));
   if (status.ok()) traffic_.AddReceived(WireBytes(*response));
@@ -199,14 +195,13 @@ absl::StatusOr<UploadOutcome> CoordinatorClient::Upload(
   Instant start = options_.clock->Now();
   TransferOptions options = options_;
   options.zstd = zstd_;
-  options.before_send = [&] {
-    // Waiting for its turn is no part of an upload's time.
-    const Instant before = options_.clock->Now();
-    if (offer.before_send) offer.before_send();
-    start += options_.clock->Now() - before;
-  };
-  options.on_sent = offer.on_sent;
-  if (pipelined_) options.calls = upload_calls_.get();
+  options.queue = &up_;
+  // Waiting for its turn is no part of a transfer's time.
+  options.on_start = [&] { start = options_.clock->Now(); };
+  if (pipelined_) {
+    options.pipeline = &pipeline_;
+    options.rank = offer.round << 32 | offer.fragment;
+  }
   absl::StatusOr<UploadResult> result = (store_ ? UploadToStore : UploadBlob)(
       bulk_.get(), options, this, key, value, file, cancel);
   if (!result.ok()) return Named(result.status());
@@ -226,19 +221,14 @@ absl::Status CoordinatorClient::Download(const Digest& digest, uint64_t bytes,
                                          const CancelFlag& cancel) {
   TransferOptions options = options_;
   options.zstd = zstd_;
-  options.beside_upload = pipelined_;
-  const auto download = [&] {
-    const Instant start = options_.clock->Now();
-    const absl::Status status = (store_ ? DownloadFromStore : DownloadBlob)(
-        (pipelined_ ? duplex_ : bulk_).get(), options, session(), digest, bytes,
-        path, cancel);
-    if (status.ok()) Account("down", bytes, start, down_);
-    return Named(status);
-  };
-  // From a store, every byte counts as progress.
-  return pipelined_ && !store_
-             ? downloads_.Run(bytes, {&cancel, &shutdown_}, download)
-             : download();
+  options.queue = &down_;
+  Instant start = options_.clock->Now();
+  options.on_start = [&] { start = options_.clock->Now(); };
+  const absl::Status status = (store_ ? DownloadFromStore : DownloadBlob)(
+      (pipelined_ ? duplex_ : bulk_).get(), options, session(), digest, bytes,
+      path, cancel);
+  if (status.ok()) Account("down", bytes, start, down_);
+  return Named(status);
 }
 
 absl::StatusOr<std::string> CoordinatorClient::ReadText(
@@ -246,32 +236,14 @@ absl::StatusOr<std::string> CoordinatorClient::ReadText(
   v1::ReadTextRequest request;
   ToWire(range, &request);
   request.set_session(session());
-  std::string text;
-  while (text.size() < range.bytes) {
-    if (cancel) return absl::CancelledError("the text is no longer wanted");
-    request.set_offset(range.offset + text.size());
-    const uint64_t chunk = text_chunk_;
-    request.set_bytes(std::min(chunk, range.bytes - text.size()));
-    v1::ReadTextResponse response;
-    RETURN_IF_ERROR(Named(
-        duplex_->Connect(options_.control_deadline, {&shutdown_, &cancel})));
-    const Instant begin = options_.clock->Now();
-    const absl::Status called =
-        duplex_->Call(Method::kReadText, request, &response, absl::Minutes(1),
-                      &control_calls_);
-    const absl::Duration took = options_.clock->Now() - begin;
-    if (took > absl::Seconds(2)) {
-      text_chunk_ = std::max(chunk / 2, kLeastTextChunk);
-    } else if (took < absl::Seconds(1) && response.data().size() == chunk) {
-      text_chunk_ = std::min(chunk * 2, kMostTextChunk);
-    }
-    RETURN_IF_ERROR(Named(called));
-    traffic_.AddReceived(WireBytes(response));
-    absl::SleepFor(down_limiter_.Take(response.data().size()));
-    text += response.data();
-    if (response.data().size() != request.bytes()) break;
-  }
-  if (range.name.empty() && text.size() != range.bytes)
+  RETURN_IF_ERROR(Named(
+      duplex_->Connect(options_.control_deadline, {&shutdown_, &cancel})));
+  TransferOptions options = options_;
+  options.queue = &down_;
+  absl::StatusOr<std::string> text =
+      DownloadText(duplex_.get(), std::move(options), request, cancel);
+  RETURN_IF_ERROR(Named(text.status()));
+  if (range.name.empty() && text->size() != range.bytes)
     return Named(absl::DataLossError(
         "the text has another length than the recipe says"));
   return text;
@@ -299,7 +271,8 @@ absl::Status CoordinatorClient::Named(const absl::Status& status) const {
 }
 
 void CoordinatorClient::Account(const char* direction, uint64_t bytes,
-                                Instant start, const Line& line) const {
+                                Instant start, const LinkQueue& queue) const {
+  const LinkControl control = queue.control();
   const double seconds = absl::ToDoubleSeconds(options_.clock->Now() - start);
   const double rate = seconds > 0 ? static_cast<double>(bytes) / seconds : 0.0;
   // The agent logs one line for all transfers of a whole round.
@@ -308,8 +281,9 @@ void CoordinatorClient::Account(const char* direction, uint64_t bytes,
                      << absl::StrFormat(
                             " seconds=%.2f mb_per_second=%.2f connections=%d "
                             "pace_mb_per_second=%.2f",
-                            seconds, rate / 1e6, line.used(),
-                            line.pace() / 1e6);
+                            seconds, rate / 1e6, control.connections,
+                            (store_ ? control.stream_pace : control.pace) /
+                                1e6);
   }
   if (metrics_ == nullptr) return;
   const Labels labels = {{"direction", direction}};
@@ -320,7 +294,7 @@ void CoordinatorClient::Account(const char* direction, uint64_t bytes,
   metrics_
       ->AddGauge("diloco_worker_transfer_connections",
                  "Connections that carried the last transfer.", labels)
-      ->Set(static_cast<double>(line.used()));
+      ->Set(static_cast<double>(control.connections));
 }
 
 }  // namespace diloco

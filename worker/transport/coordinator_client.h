@@ -15,7 +15,6 @@
 
 #include "common/base/mutex.h"
 #include "common/metrics/metrics.h"
-#include "common/transfer/download_window.h"
 #include "common/transfer/transfer.h"
 #include "worker/transport/coordinator_port.h"
 #include "worker/transport/fencing_guard.h"
@@ -23,16 +22,17 @@
 namespace diloco {
 
 struct ClientOptions {
-  // The client fills in the lines, the counters, `shutdown` and `zstd`.
+  // The client fills in the queues, the counters, `shutdown` and `zstd`.
   TransferOptions transfer;
-  uint64_t bulk_rate = 0;  // In bytes per second, both ways; 0 is no limit.
+  uint64_t bulk_rate = 0;  // In bytes per second, each way; 0 is no limit.
   MetricsRegistry* metrics = nullptr;  // It is not owned, and may be null.
 };
 
 // Errors name the coordinator. Thread-safe.
 class CoordinatorClient : public CoordinatorPort, public CallerIdentity {
  public:
-  // The client calls `connect` once for control calls, and twice for transfers.
+  // The client calls `connect` once for control calls, and three times for
+  // transfers.
   CoordinatorClient(
       ClientOptions options,
       const std::function<std::unique_ptr<Transport>(bool bulk)>& connect);
@@ -79,22 +79,14 @@ class CoordinatorClient : public CoordinatorPort, public CallerIdentity {
                     absl::Duration deadline);
   // Reports what a transfer reached, in the log and as metrics.
   void Account(const char* direction, uint64_t bytes, Instant start,
-               const Line& line) const;
+               const LinkQueue& queue) const;
 
   MetricsRegistry* const metrics_;
   FencingGuard guard_;
   TrafficCounter traffic_;
   StoreNews store_news_;
-  RateLimiter up_limiter_;
-  RateLimiter down_limiter_;
-  Line up_;
-  Line down_;
-  DownloadWindow downloads_;
-  // A heartbeat may wait behind a chunk of text, so that follows the link's
-  // speed.
-  static constexpr uint64_t kLeastTextChunk = 16 << 10,
-                            kMostTextChunk = 256 << 10;
-  std::atomic<uint64_t> text_chunk_ = kLeastTextChunk;
+  LinkQueue up_;
+  LinkQueue down_;
   std::atomic<bool> shutdown_ = false;
   CallGroup control_calls_;
   const std::unique_ptr<Transport> control_;
@@ -102,9 +94,9 @@ class CoordinatorClient : public CoordinatorPort, public CallerIdentity {
   // It carries the downloads that run during an upload. On the upload's
   // connection, their requests and flow control would wait behind its bytes.
   const std::unique_ptr<Transport> duplex_;
-  // It carries the calls of pipelined uploads, which would wait behind their
-  // chunks. On the control connection, a slow one would end the heartbeats.
-  const std::unique_ptr<Transport> upload_calls_;
+  // On the control connection, a slow call of an upload would end the
+  // heartbeats.
+  UploadPipeline pipeline_;
   // These four are as the last join said.
   std::atomic<bool> pipelined_ = false;
   std::atomic<bool> whole_rounds_ = false;

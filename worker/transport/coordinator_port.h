@@ -35,11 +35,6 @@ namespace diloco {
 struct UpdateOffer : UpdateValue {
   uint32_t fragment = 0;
   uint64_t round = 0;
-  // If set, it is called before any bytes are sent, and may wait for their
-  // turn.
-  std::function<void()> before_send;
-  // If set, it is called whenever the last byte has left, ahead of the verdict.
-  std::function<void()> on_sent;
 };
 
 struct UploadOutcome {

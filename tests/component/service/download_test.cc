@@ -5,7 +5,6 @@
 #include "common/transfer/blob_download.h"
 #include "tests/component/service/service_fixture.h"
 #include "tests/support/catch.h"
-#include "tests/support/pacing.h"
 #include "tests/support/temp_dir.h"
 
 namespace diloco {
@@ -65,59 +64,6 @@ TEST_CASE("with sync.lossless half of the bytes come down, and all arrive") {
   if (breaks) return;  // What was on its way comes again.
   REQUIRE(static_cast<double>(fixture.proxy->bytes_down()) <
           0.55 * static_cast<double>(served.bytes.size()));
-}
-
-TEST_CASE("the last chunk counts against bulk.max_rate but is not paced") {
-  ServiceFixture fixture;
-  const auto joined = fixture.Join();
-  REQUIRE(joined.ok());
-  TempDir dir;
-  const Served served(&fixture.fake, dir, SampleBytes(1000));
-  ManualClock clock;
-  RateLimiter limit(1000, &clock);
-  Line line(&clock, &limit);
-  line.NoteRoundTrip(absl::Milliseconds(1));
-  line.Passed(100, absl::Seconds(1));
-  clock.Advance(absl::Seconds(1));
-  line.Passed(100, absl::Seconds(1));
-  line.NoteRoundTrip(absl::Seconds(1));
-  REQUIRE(line.pace() == Approx(90));
-  const auto transport =
-      MakeGrpcTransport(fixture.ProxyAddress(), ChannelKind::kBulk);
-  TransferOptions options;
-  options.down = &line;
-  const CancelFlag cancel{false};
-  REQUIRE(DownloadBlob(transport.get(), options, joined->session, served.digest,
-                       served.bytes.size(), served.target, cancel)
-              .ok());
-  // One second at the limit, less its burst. The pace would ask for eleven.
-  CHECK(PauseFor(line, 0) == absl::Milliseconds(750));
-}
-
-TEST_CASE("a pooled download does not pause once all of it is requested") {
-  ServiceFixture fixture;
-  const auto joined = fixture.Join();
-  REQUIRE(joined.ok());
-  TempDir dir;
-  const Served served(&fixture.fake, dir, SampleBytes(kMebi));
-  ManualClock clock;
-  Line line(&clock, nullptr);
-  line.Passed(0, absl::Seconds(1));
-  clock.Advance(absl::Seconds(1));
-  line.Passed(2 * kMebi, absl::Seconds(1));
-  for (const int took : {100, 400, 400})
-    line.NoteRoundTrip(absl::Milliseconds(took));
-  REQUIRE(line.connections() == kMaxConnections);
-  REQUIRE(line.pace() > 0);
-  const auto transport =
-      MakeGrpcTransport(fixture.ProxyAddress(), ChannelKind::kBulk);
-  TransferOptions options;
-  options.down = &line;
-  const CancelFlag cancel{false};
-  REQUIRE(DownloadBlob(transport.get(), options, joined->session, served.digest,
-                       served.bytes.size(), served.target, cancel)
-              .ok());
-  CHECK(PauseFor(line, 0) == absl::ZeroDuration());
 }
 
 TEST_CASE("an empty file is a file") {

@@ -61,17 +61,15 @@ class ServiceFixture {
   std::unique_ptr<CoordinatorPort> port;
 };
 
-// A link that has been measured to need four connections. Its clock stands
-// still, so the machine's speed cannot change that.
+// A link whose round trip calls for a pool, whatever the machine's speed.
 struct LongFastLink {
   LongFastLink() {
-    line.NoteRoundTrip(absl::Milliseconds(100));
-    line.NoteRoundTrip(absl::Milliseconds(100));
-    options.up = options.down = &line;
+    for (int i = 0; i < 2; ++i)
+      queue.AddCall(absl::Milliseconds(100), /*idle=*/true);
+    options.queue = &queue;
   }
 
-  ManualClock clock;
-  Line line{&clock, nullptr};
+  LinkQueue queue{Clock::Real(), Threads::Real()};
   TransferOptions options = ServiceFixture::PortOptions().transfer;
 };
 

@@ -3,6 +3,7 @@
 #include <string>
 #include <vector>
 
+#include "common/transfer/link_rule.h"
 #include "tests/support/catch.h"
 
 namespace diloco {
@@ -69,14 +70,14 @@ TEST_CASE("chunks that come too early are bounded, for each upload") {
   REQUIRE(o.resumed == std::vector<int>{0, 1, 2, 3, 4, 5, 6, 7});
 }
 
-TEST_CASE("uploads share 64 streams, and each has one") {
+TEST_CASE("uploads share 64 streams, and each has two") {
   WriteOrder order;
   REQUIRE(order.StreamsForUpload() == 8);
   for (int i = 0; i < 59; ++i) order.Opened();
   REQUIRE(order.StreamsForUpload() == 5);
   for (int i = 0; i < 20; ++i) order.Opened();
-  REQUIRE(order.StreamsForUpload() == 1);
-  REQUIRE(order.PoolBytes(/*slots=*/8) == 192 << 20);
+  REQUIRE(order.StreamsForUpload() == 2);
+  REQUIRE(order.BufferBytes() >= 79 * kMaxRangeBytes);
   for (int i = 0; i < 79; ++i) order.Closed();
   REQUIRE(order.StreamsForUpload() == 8);
 }

@@ -12,7 +12,7 @@ ClientOptions QuickRetries() {
   ClientOptions options;
   options.transfer.peer = "memory";
   options.transfer.backoff = {absl::Milliseconds(5), absl::Milliseconds(50)};
-  options.transfer.min_chunk_bytes = options.transfer.max_chunk_bytes = 4096;
+  options.transfer.max_chunk_bytes = 4096;
   return options;
 }
 

@@ -1,0 +1,50 @@
+#include "common/transfer/text_download.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "common/base/status_macros.h"
+#include "common/transfer/range_mover.h"
+
+namespace diloco {
+
+absl::StatusOr<std::string> DownloadText(Transport* transport,
+                                         TransferOptions options,
+                                         const v1::ReadTextRequest& request,
+                                         const TransferCancel& cancel) {
+  options.rank = UINT64_MAX;
+  options.show_progress = false;
+  Transfer transfer(transport, options, "download of text", "downloading",
+                    request.bytes(), cancel);
+  const auto fetch = [&](RangeCall& range) {
+    for (v1::ReadTextRequest part = request; range.on_wire < range.bytes;) {
+      part.set_offset(request.offset() + range.offset + range.on_wire);
+      part.set_bytes(std::min(kMaxChunkBytes, range.bytes - range.on_wire));
+      v1::ReadTextResponse response;
+      RETURN_IF_ERROR(transport->Call(Method::kReadText, part, &response,
+                                      options.progress_limit, &range.group));
+      transfer.Count(WireBytes(part), WireBytes(response));
+      range.on_wire += response.data().size();
+      range.received.push_back(std::move(*response.mutable_data()));
+      if (range.received.back().size() != part.bytes())
+        return absl::OutOfRangeError("the text has ended");
+    }
+    return absl::OkStatus();
+  };
+  std::string text;
+  bool answered = false;  // Of the last range.
+  const auto append = [&](const RangeCall& range) {
+    for (const std::string& data : range.received) text += data;
+    answered = !range.received.empty();
+    return absl::OkStatus();
+  };
+  // The length of a named file is unknown, so nothing is requested ahead.
+  const size_t at_once = request.name().empty() ? kMaxConnections : 1;
+  const absl::Status status =
+      RangeMover(&transfer, fetch, append).Run(0, at_once);
+  if (absl::IsDeadlineExceeded(status)) transport->Renew();
+  if (!(answered && absl::IsOutOfRange(status))) RETURN_IF_ERROR(status);
+  return text;
+}
+
+}  // namespace diloco

@@ -220,7 +220,7 @@ std::string Text(const v1::LineageStartedFact& fact) {
     absl::StrAppend(&versions, versions.empty() ? "" : ", ",
                     fragment.version());
   }
-  return absl::StrCat("lineage ", ToHex(fact.lineage()).substr(0, 8),
+  return absl::StrCat("lineage ", ToHex(fact.lineage()),
                       " continues from version ", versions,
                       Because(fact.reason()));
 }

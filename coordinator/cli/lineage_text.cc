@@ -32,7 +32,7 @@ void PrintLineage(const Invocation& invocation, const std::string& state_dir,
               state_dir.c_str(), static_cast<unsigned long>(version),
               begin.digest.Short().c_str(),
               FormatCount(fact.folded_tokens).c_str(),
-              ToHex(fact.lineage).substr(0, 8).c_str(), fact.reason.c_str());
+              ToHex(fact.lineage).c_str(), fact.reason.c_str());
 }
 
 }  // namespace diloco

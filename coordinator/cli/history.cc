@@ -17,8 +17,8 @@
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_source.h"
 #include "coordinator/history/history_file.h"
+#include "coordinator/history/round_joiner.h"
 #include "coordinator/offline/run_archive.h"
-#include "coordinator/offline/whole_rounds.h"
 
 namespace diloco {
 namespace {
@@ -262,9 +262,10 @@ absl::Status RunHistoryCommand(const Invocation& invocation) {
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                    RunArchive::Read(FileSystem::Posix(), source->dir()));
   if (exports > 0) return ExportHistory(invocation, *archive);
-  const bool whole = !invocation.Has("parts");
+  const bool each_part = invocation.Has("parts");
   const State& state = archive->state();
-  const bool several = state.fragments.size() > (whole ? state.parts : 1);
+  const bool several =
+      each_part ? state.fragments.size() > 1 : ReportsFragments(state);
   if (!invocation.json) {
     if (several) std::printf("%4s ", "FRAG");
     std::printf("%6s %8s %8s %9s %9s %9s %7s %8s  %s\n", "ROUND", "VERSION",
@@ -278,8 +279,7 @@ absl::Status RunHistoryCommand(const Invocation& invocation) {
       PrintRound(*archive, round, several);
     }
   };
-  return whole ? ForEachWholeRound(*archive, print)
-               : archive->ForEachRound(print);
+  return archive->ForEachRound(print, each_part);
 }
 
 }  // namespace

@@ -16,7 +16,7 @@
 #include "common/base/utf8.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/tensorboard.h"
-#include "coordinator/offline/whole_rounds.h"
+#include "coordinator/history/round_joiner.h"
 
 namespace diloco {
 namespace {
@@ -136,7 +136,7 @@ absl::Status PrintHistoryCsv(const RunArchive& archive,
     absl::StrAppend(&csv, ",", name);
   csv += "\r\n";
   std::fputs(csv.c_str(), stdout);
-  return ForEachWholeRound(archive, [&](const RoundRecord& round) {
+  return archive.ForEachRound([&](const RoundRecord& round) {
     if (!round.closed.has_value()) return;
     const CurvePoint point = TimedPoint(timed, round);
     csv = absl::StrCat(round.opened.fragment, ",", round.opened.round,
@@ -174,7 +174,7 @@ absl::Status ForEachPoint(
   // The rounds of different fragments need not end in the order they opened.
   std::multimap<uint64_t, RoundRecord> waiting;
   uint64_t shown = 0;
-  const uint64_t stride = archive.state().parts;
+  const bool in_order = !ReportsFragments(archive.state());
   const auto show_first = [&] {
     const RoundRecord round =
         std::move(waiting.extract(waiting.begin()).mapped());
@@ -188,9 +188,10 @@ absl::Status ForEachPoint(
     visit({time, round.published.value_or(VersionPublished()).folded_tokens,
            std::move(scalars)});
   };
-  RETURN_IF_ERROR(ForEachWholeRound(archive, [&](const RoundRecord& round) {
+  RETURN_IF_ERROR(archive.ForEachRound([&](const RoundRecord& round) {
     if (IsInModel(round)) waiting.emplace(round.theta_version, round);
-    while (!waiting.empty() && waiting.begin()->first <= shown + stride)
+    while (!waiting.empty() &&
+           (in_order || waiting.begin()->first <= shown + 1))
       show_first();
   }));
   while (!waiting.empty()) show_first();

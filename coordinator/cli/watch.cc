@@ -15,9 +15,8 @@
 #include "coordinator/cli/event_text.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
-#include "coordinator/cli/part_events.h"
-#include "coordinator/cli/round_table.h"
-#include "coordinator/core/round_grouper.h"
+#include "coordinator/cli/round_text.h"
+#include "coordinator/store/fact_codec.h"
 
 namespace diloco {
 namespace {
@@ -43,25 +42,17 @@ class Watcher {
   absl::Status Run(bool from_start) {
     ASSIGN_OR_RETURN(const v1::StatusResponse status, client_.GetStatus());
     lineage_ = status.fencing().lineage();
+    Restart(status);
     if (!from_start) {
       after_ = status.last_sequence();
-      table_.BeginAt(status);
+      table_.BeginAt(TotalsOf(status));
       if (status.phase() == v1::PHASE_FINISHED) {
         PrintNote("the run has finished; see its events with --from-start");
         return absl::OkStatus();
       }
     }
-    const size_t parts = status.whole_rounds() ? status.rounds_size() : 1;
-    PartEvents events(parts);
-    RoundGrouper<RoundRow> rows(parts, [this](std::vector<RoundRow> group) {
-      const RoundRow row = JoinRows(std::move(group));
-      PrintOut(json_ ? JsonLine(RoundJson(row)) + "\n" : RoundLine(row));
-    });
-    const auto print = [&rows](const std::vector<RoundRow>& complete) {
-      for (const RoundRow& row : complete) rows.Add(row.round, row);
-    };
     if (rounds_ && !json_)
-      PrintOut(RoundHeader(status.rounds_size() > 1 && parts == 1));
+      PrintOut(RoundHeader(status.rounds_size() > 1 && joiner_.parts() == 1));
     // If the run is under way, any end in its history has been undone since.
     const uint64_t undone_until =
         status.phase() == v1::PHASE_FINISHED ? 0 : status.last_sequence();
@@ -73,20 +64,17 @@ class Watcher {
                          " now serves another lineage (a rollback, a restore "
                          "or another run); start watch again"));
       }
-      // From the start, after_ is 0: what is kept is what was asked for.
-      if (after_ > 0 && response.oldest_sequence() > after_ + 1 && !rounds_) {
+      if (response.oldest_sequence() > after_ + 1) {
+        Restart(status);
         PrintNote(absl::StrCat("events ", after_ + 1, " to ",
                                response.oldest_sequence() - 1,
-                               " are no longer kept by the coordinator"));
+                               " are no longer kept by the coordinator; "
+                               "dilococtl history lists all rounds"));
       }
       for (const v1::AdminEvent& event : response.events()) {
         if (event.sequence() <= after_) continue;
         after_ = event.sequence();
-        if (rounds_) {
-          print(table_.Feed(event));
-        } else {
-          PrintEvent(event, events);
-        }
+        Print(event);
         RETURN_IF_ERROR(FlushOutput());
         if (event.record().has_run_finished() && after_ > undone_until) {
           finished_ = true;
@@ -97,8 +85,7 @@ class Watcher {
         }
       }
     }
-    print(table_.Flush());
-    rows.Flush();
+    PrintRows(table_.Flush());
     return absl::OkStatus();
   }
 
@@ -127,15 +114,42 @@ class Watcher {
     }
   }
 
-  void PrintEvent(const v1::AdminEvent& event, PartEvents& parts) {
-    if (json_) {
-      PrintOut(JsonLine(MessageToJson(event)) + "\n");
-      return;
-    }
+  // Prepares for events that do not follow the earlier ones.
+  void Restart(const v1::StatusResponse& status) {
+    PrintRows(table_.Flush());
+    const uint32_t fragments = std::max(1, status.rounds_size());
+    joiner_ = RoundJoiner(status.whole_rounds() ? fragments : 1);
+    table_ = RoundTable(fragments, joiner_.parts());
+  }
+
+  void PrintRows(const std::vector<RoundRow>& rows) const {
+    for (const RoundRow& row : rows)
+      PrintOut(json_ ? JsonLine(RoundJson(row)) + "\n" : RoundLine(row));
+  }
+
+  void Print(const v1::AdminEvent& event) {
+    if (json_ && !rounds_)
+      return PrintOut(JsonLine(MessageToJson(event)) + "\n");
     v1::Record record = event.record();
-    if (!parts.Join(record)) return;
-    PrintOut(absl::StrCat(FormatWallTime(event.unix_ms()), " #",
-                          event.sequence(), " ", EventText(record), "\n"));
+    const auto print_record = [&] {
+      PrintOut(absl::StrCat(FormatWallTime(event.unix_ms()), " #",
+                            event.sequence(), " ", EventText(record), "\n"));
+    };
+    const absl::StatusOr<Fact> fact =
+        DecodeFact(record.fact_case(), record.SerializeAsString());
+    if (!fact.ok()) {  // A newer coordinator may have other records.
+      if (!rounds_) print_record();
+    } else if (rounds_) {
+      std::optional<absl::Time> time;
+      if (event.unix_ms() > 0) time = absl::FromUnixMillis(event.unix_ms());
+      std::optional<RoundTable::Totals> totals;
+      if (event.has_status()) totals = TotalsOf(event.status());
+      PrintRows(table_.Feed(*fact, time, totals));
+    } else {
+      for (const Fact& whole : joiner_.Add(*fact)) {
+        if (record.ParseFromString(EncodeFact(whole).payload)) print_record();
+      }
+    }
   }
 
   static void PrintNote(const std::string& note) {
@@ -145,6 +159,7 @@ class Watcher {
   AdminClient client_;
   const bool json_;
   const bool rounds_;
+  RoundJoiner joiner_;
   RoundTable table_;
   std::string lineage_;
   uint64_t after_ = 0;
@@ -165,14 +180,15 @@ CommandSpec WatchCommand() {
   command.summary = "follow the run's events until it finishes";
   command.flags = {
       {"rounds", "", "print one line per round: loss, speed, traffic"},
-      {"from-start", "", "start from the oldest retained event"},
+      {"from-start", "", "start from the run's first event"},
   };
   command.details =
       "With --rounds, losses are in nats per token, and eval is the loss of\n"
       "the published version. up and down count bulk transfers.\n"
       "train/transfer/wait splits the workers' time since the previous line.\n"
       "Traffic and time are unknown for rounds before the coordinator's last\n"
-      "start, and for a round that was already open.\n";
+      "start or its last 2,000 events, and for a round that was already "
+      "open.\n";
   command.example =
       "  dilococtl watch\n"
       "  dilococtl watch --rounds --from-start\n"

@@ -32,7 +32,7 @@ absl::StatusOr<SavedHistory> ReadHistory(FileSystem* fs,
 }
 
 // Returns whether `history` belongs to this journal. Of the records that it
-// already has, only those that name a lineage are decoded.
+// does not need, only those that name a lineage are decoded.
 absl::StatusOr<bool> AddNewRecords(FileSystem* fs, const std::string& state_dir,
                                    RunHistory& history,
                                    const std::function<bool()>& keep_going) {
@@ -42,14 +42,14 @@ absl::StatusOr<bool> AddNewRecords(FileSystem* fs, const std::string& state_dir,
   std::string lineage;
   const auto visit = [&](const Journal::Record& record) -> absl::Status {
     if (!keep_going()) return absl::CancelledError("stopping");
-    if (record.sequence > 1 && record.sequence <= known &&
+    if (record.sequence > 1 && record.sequence <= history.position() &&
         record.type != lineage_type) {
       return absl::OkStatus();
     }
     ASSIGN_OR_RETURN(const Fact fact, DecodeFact(record.type, record.payload));
-    if (record.sequence > known) {
-      history.Add(fact, kNotKnown);
-    } else if (const auto* created = std::get_if<RunCreated>(&fact)) {
+    if (record.sequence > history.position()) history.Add(fact, kNotKnown);
+    if (record.sequence > known) return absl::OkStatus();
+    if (const auto* created = std::get_if<RunCreated>(&fact)) {
       lineage = ToHex(created->lineage);
     } else if (const auto* started = std::get_if<LineageStarted>(&fact)) {
       lineage = ToHex(started->lineage);

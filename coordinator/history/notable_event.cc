@@ -27,14 +27,11 @@ NotableEvent Warning(const std::string& what, const std::string& reason = "") {
 }
 
 struct Describe {
-  bool whole_rounds;
-
   template <typename RoundFact>
   std::string RoundTitle(const RoundFact& fact) const {
-    return absl::StrCat("Round ", fact.round,
-                        fact.fragment == 0 || whole_rounds
-                            ? ""
-                            : absl::StrCat(" of fragment ", fact.fragment));
+    return absl::StrCat(
+        "Round ", fact.round,
+        fact.fragment == 0 ? "" : absl::StrCat(" of fragment ", fact.fragment));
   }
 
   MaybeEvent operator()(const EpochStarted& fact) const {
@@ -78,7 +75,6 @@ struct Describe {
       members.reserve(fact.incomplete.size());
       for (const IncompleteMember& member : fact.incomplete)
         members.push_back(member.Text());
-      if (fact.fragment + 1 < fact.incomplete[0].parts) return std::nullopt;
       return Warning(RoundTitle(fact) + " has an incomplete update",
                      NameList(members));
     }
@@ -127,9 +123,8 @@ struct Describe {
 
 }  // namespace
 
-std::optional<NotableEvent> ToNotableEvent(const Fact& fact,
-                                           bool whole_rounds) {
-  return std::visit(Describe{whole_rounds}, fact);
+std::optional<NotableEvent> ToNotableEvent(const Fact& fact) {
+  return std::visit(Describe{}, fact);
 }
 
 std::string WithoutPhase(const std::string& reason, const std::string& phase) {

@@ -18,8 +18,7 @@ struct NotableEvent {
 };
 
 // Returns nothing for routine records, such as those of a normal round.
-std::optional<NotableEvent> ToNotableEvent(const Fact& fact,
-                                           bool whole_rounds = false);
+std::optional<NotableEvent> ToNotableEvent(const Fact& fact);
 
 // Removes the phase's name from the start of `reason`, for a text that already
 // names the phase. "paused: lunch" becomes "lunch", and "paused" becomes "".

@@ -1,33 +1,6 @@
 #include "coordinator/history/round_row.h"
 
-#include <algorithm>
-
 namespace diloco {
-
-RoundRow JoinRows(std::vector<RoundRow> parts) {
-  std::ranges::stable_sort(parts, std::greater(), &RoundRow::version);
-  RoundRow whole = parts.front();
-  for (size_t i = 1; i < parts.size(); ++i) {
-    const RoundRow& part = parts[i];
-    whole.fragment = 0;
-    whole.round = std::max(whole.round, part.round);
-    whole.updates = std::min(whole.updates, part.updates);
-    whole.missing = std::max(whole.missing, part.missing);
-    whole.tokens += part.tokens;
-    if (part.incomplete.size() > whole.incomplete.size())
-      whole.incomplete = part.incomplete;
-    whole.bytes_up += part.bytes_up;
-    whole.bytes_down += part.bytes_down;
-    whole.train_seconds += part.train_seconds;
-    whole.transfer_seconds += part.transfer_seconds;
-    whole.wait_seconds += part.wait_seconds;
-    if (whole.eval_loss.has_value()) continue;
-    whole.eval_loss = part.eval_loss;
-    whole.bits_per_byte = part.bits_per_byte;
-  }
-  whole.tokens /= parts.size();
-  return whole;
-}
 
 nlohmann::ordered_json RoundJson(const RoundRow& row) {
   nlohmann::ordered_json json;

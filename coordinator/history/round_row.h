@@ -38,16 +38,11 @@ struct RoundRow {
   double train_seconds = 0;
   double transfer_seconds = 0;
   double wait_seconds = 0;
-  // Only a simulation sets the version's digest, and the virtual seconds since
-  // its start.
+  // Only a simulation prints the version's digest, and its Unix time.
   Digest digest;
   double at = 0;
   std::vector<std::string> incomplete = {};  // See IncompleteMember::Text.
 };
-
-// Returns the row of a whole round. It has the model of the newest part, the
-// traffic and time of all parts, and their mean tokens.
-RoundRow JoinRows(std::vector<RoundRow> parts);
 
 nlohmann::ordered_json RoundJson(const RoundRow& row);
 

@@ -16,13 +16,21 @@ double MeanNorm(const RoundClosed& closed) {
   return IfMeasured(sum) / static_cast<double>(closed.members.size());
 }
 
-void RunHistory::Add(const Fact& fact, double time) {
+std::vector<Fact> RunHistory::Add(const Fact& fact, double time) {
+  std::vector<Fact> joined = joiner_.Add(fact);
+  if (++position_ <= sequence_) return {};
   ++sequence_;
+  if (std::holds_alternative<VersionPublished>(fact)) ++version_;
+  for (const Fact& whole : joined) Learn(whole, time);
+  return joined;
+}
+
+void RunHistory::Learn(const Fact& fact, double time) {
   if (const auto* created = std::get_if<RunCreated>(&fact)) {
     run_ = created->run;
-    whole_rounds_ = created->whole_rounds;
     lineage_ = ToHex(created->lineage);
-    for (uint32_t f = 0; f < created->fragments.size(); ++f) fragments_[f] = {};
+    for (uint32_t f = 0; f < created->fragments.size() / joiner_.parts(); ++f)
+      fragments_[f] = {};
     points_.push_back({.time = time});  // Version 0 may be evaluated, too.
   } else if (const auto* continued = std::get_if<RunContinued>(&fact)) {
     // A damaged history file may have lost the point of version 0.
@@ -55,22 +63,12 @@ void RunHistory::Add(const Fact& fact, double time) {
     // A pause or downtime says nothing about the speed of the run.
     for (auto& [index, track] : fragments_) track.since = kNotKnown;
   }
-  if (std::optional<NotableEvent> event = ToNotableEvent(fact, whole_rounds_);
-      event.has_value() && !Repeats(*event)) {
+  if (std::optional<NotableEvent> event = ToNotableEvent(fact)) {
     event->time = time;
     events_.push_back(*std::move(event));
     if (events_.size() > kMaxEvents) events_.pop_front();
     revision_ = sequence_;
   }
-}
-
-// Each fragment of a whole round reports the same trouble, with its own reason.
-bool RunHistory::Repeats(const NotableEvent& event) const {
-  const auto title = [](const NotableEvent& of) {
-    return of.text.substr(0, of.text.find(':'));
-  };
-  return whole_rounds_ && event.text.starts_with("Round ") &&
-         std::ranges::count(events_, title(event), title) > 0;
 }
 
 void RunHistory::Commit(const UpdateCommitted& update) {
@@ -110,27 +108,23 @@ void RunHistory::Publish(const VersionPublished& published, double time) {
   for (const auto& [index, other] : fragments_) {
     norm = std::hypot(norm, other.norm);
   }
-  CurvePoint earlier;
-  if (whole_rounds_ && points_.size() > 1 &&
-      points_.back().round >= published.round) {
-    earlier = std::move(points_.back());
+  // Releases up to 0.6.0 save a point for a round that is in mid-sync.
+  if (points_.size() > 1 && points_.back().round == published.round &&
+      points_.back().fragment == published.fragment)
     points_.pop_back();
-  }
   points_.push_back(
-      {.version = ++version_,
-       .fragment = whole_rounds_ ? 0 : published.fragment,
-       .round = std::max(earlier.round, published.round),
+      {.version = version_,
+       .fragment = published.fragment,
+       .round = published.round,
        .tokens = published.folded_tokens,
        .time = time,
        .seconds = Rounded(seconds),
        .tokens_per_second =
            Rounded(static_cast<double>(track.tokens) / seconds),
        .train_loss = Rounded(track.loss),
-       .eval_loss = earlier.eval_loss,
        .norm = Rounded(norm),
-       .lr =
-           Rounded(track.lr_sum / IfMeasured(static_cast<double>(track.steps))),
-       .set_losses = std::move(earlier.set_losses)});
+       .lr = Rounded(track.lr_sum /
+                     IfMeasured(static_cast<double>(track.steps)))});
   track.lr_sum = 0;
   track.steps = 0;
   if (points_.size() > kMaxPoints) Thin();
@@ -219,7 +213,8 @@ nlohmann::json RunHistory::ToJson() const {
                       {"text", event.text},
                       {"time", event.time}});
   }
-  Json fragments = Json::array();
+  // The file has a track for each part, and the last one is the round's.
+  Json fragments(joiner_.parts() - 1, Json{kNotKnown, 0, kNotKnown, 0});
   for (const auto& [index, track] : fragments_) {
     fragments.push_back({track.since, track.tokens, track.loss, track.norm,
                          track.lr_sum, track.steps, track.updates});
@@ -229,7 +224,7 @@ nlohmann::json RunHistory::ToJson() const {
     workers[name] = {{"sequence", curve.sequence}, {"losses", curve.losses}};
   return {{"run", run_},
           {"lineage", lineage_},
-          {"whole_rounds", whole_rounds_},
+          {"whole_rounds", joiner_.parts() > 1},
           {"sequence", sequence_},
           {"revision", revision_},
           {"version", version_},
@@ -246,8 +241,7 @@ RunHistory RunHistory::FromJson(const nlohmann::json& json) {
   RunHistory history;
   history.run_ = json.at("run");
   history.lineage_ = json.at("lineage");
-  history.whole_rounds_ = json.value("whole_rounds", false);
-  history.sequence_ = IntegerOf(json.at("sequence"));
+  history.position_ = history.sequence_ = IntegerOf(json.at("sequence"));
   history.revision_ = IntegerOf(json.at("revision"));
   history.version_ = IntegerOf(json.at("version"));
   const nlohmann::json& eval = json.at("open_eval");
@@ -280,6 +274,16 @@ RunHistory RunHistory::FromJson(const nlohmann::json& json) {
     read.sequence = IntegerOf(curve.at("sequence"));
     for (const nlohmann::json& loss : curve.at("losses"))
       read.losses.push_back(FigureOf(loss));
+  }
+  if (json.value("whole_rounds", false) && index > 1) {
+    FragmentTrack whole = history.fragments_[index - 1];
+    for (uint32_t f = 0; f + 1 < index; ++f)
+      whole.norm = std::hypot(whole.norm, history.fragments_[f].norm);
+    history.fragments_ = {{0, whole}};
+    history.joiner_ = RoundJoiner(index);
+    // A part has one record for each worker, and a few of its own.
+    history.position_ -= std::min<uint64_t>(history.position_,
+                                            index * (64 + 2 * workers.size()));
   }
   for (const nlohmann::json& p : json.at("points")) {
     history.points_.push_back(

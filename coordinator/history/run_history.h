@@ -1,5 +1,5 @@
 // Builds the curves and recent events of a run from its journal records. Their
-// size is bounded, apart from two numbers for each update in an open round.
+// size is bounded, apart from the records of the open round.
 #ifndef COORDINATOR_HISTORY_RUN_HISTORY_H_
 #define COORDINATOR_HISTORY_RUN_HISTORY_H_
 
@@ -12,6 +12,7 @@
 #include "coordinator/core/facts.h"
 #include "coordinator/history/figures.h"
 #include "coordinator/history/notable_event.h"
+#include "coordinator/history/round_joiner.h"
 #include "nlohmann/json.hpp"
 
 namespace diloco {
@@ -50,11 +51,14 @@ class RunHistory {
   // Beyond this many curves, the least recently updated one is dropped.
   static constexpr size_t kMaxWorkerCurves = 512;
 
-  // Adds the next journal record, whose number must be sequence() + 1. The
+  // Adds the next journal record, whose number must be position() + 1. The
   // journal stores no times, so `time` is known only for records that are
-  // observed as they are written.
-  void Add(const Fact& fact, double time);
+  // observed as they are written. Returns the new records of whole rounds.
+  std::vector<Fact> Add(const Fact& fact, double time);
 
+  // A history may have been saved in mid-sync. After loading, its position is
+  // therefore before sequence(), and it reads those records again.
+  uint64_t position() const { return position_; }
   uint64_t sequence() const { return sequence_; }
   // Returns a number that changes whenever points() or events() do.
   uint64_t revision() const { return revision_; }
@@ -94,17 +98,18 @@ class RunHistory {
     std::map<std::string, std::pair<double, uint64_t>> sets = {};
   };
 
+  void Learn(const Fact& fact, double time);
   void Commit(const UpdateCommitted& update);
   void Close(const RoundClosed& closed);
   void Publish(const VersionPublished& published, double time);
   void Evaluate(const EvalReported& report);
   void Rewind(const LineageStarted& lineage);
   void Thin();
-  bool Repeats(const NotableEvent& event) const;
 
   std::string run_;
   std::string lineage_;
-  bool whole_rounds_ = false;  // The fragments of a sync share a point.
+  RoundJoiner joiner_;
+  uint64_t position_ = 0;
   uint64_t sequence_ = 0;
   uint64_t revision_ = 0;
   uint64_t version_ = 0;

@@ -69,7 +69,9 @@ RunMonitor::RunMonitor(MetricsRegistry* registry) {
 
 void RunMonitor::Start(Coordinator* coordinator) {
   coordinator_ = coordinator;
-  meter_ = std::make_unique<RunMeter>(coordinator->options().layout);
+  const CoordinatorOptions& options = coordinator->options();
+  meter_ = std::make_unique<RunMeter>(
+      ReportedLayout(options.policy, options.layout));
   thread_ = std::thread([this] { Loop(); });
 }
 
@@ -140,17 +142,17 @@ absl::StatusOr<bool> RunMonitor::FollowEvents(const StatusReport& status) {
       MutexLock lock(&saved_mu_);
       RunHistory& history = saved_.history;
       for (const EventReport& event : page.events) {
-        if (event.sequence != history.sequence() + 1) return false;
+        if (event.sequence != history.position() + 1) return false;
         if (event.sequence > status.last_sequence) break;
         const double time = event.wall_time.has_value()
                                 ? UnixSeconds(*event.wall_time)
                                 : kNotKnown;
-        history.Add(event.fact, time);
-        meter_->Add(event.fact, time);
+        for (const Fact& fact : history.Add(event.fact, time))
+          meter_->Add(fact, time);
       }
-      sequence = history.sequence();
+      sequence = history.position();
       if (sequence >= status.last_sequence) {
-        return sequence == status.last_sequence &&
+        return history.sequence() == status.last_sequence &&
                history.lineage() == ToHex(status.fencing.lineage);
       }
     }

@@ -19,7 +19,8 @@ class RunMeter {
  public:
   explicit RunMeter(const Layout& layout);
 
-  // `time` is NaN for a record from before this process started.
+  // Takes the records of a RoundJoiner. `time` is NaN for a record from before
+  // this process started.
   void Add(const Fact& fact, double time);
   // Extends the timeline to `now` and returns a snapshot of the run.
   RunSnapshot Observe(StatusReport status, double now, SavedHistory& saved);

@@ -140,14 +140,15 @@ std::string Dropped(const State& state) {
 
 absl::Status CountUndoneSources(const RunArchive& archive,
                                 LineageStarted& fact) {
-  return archive.ForEachRound([&fact](const RoundRecord& round) {
+  const auto count = [&fact](const RoundRecord& round) {
     if (round.undone || !round.published.has_value() ||
         !round.closed.has_value() ||
         round.published->version <= fact.fragments[0].version)
       return;
     for (const auto& [source, tokens] : round.closed->sources)
       fact.undone_sources[source] += tokens;
-  });
+  };
+  return archive.ForEachRound(count, /*each_part=*/true);
 }
 
 // Lets the lineage begin at `model`, which may be older than the newest.

@@ -6,6 +6,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
+#include "coordinator/history/round_joiner.h"
 #include "coordinator/store/deletion_marks.h"
 #include "coordinator/store/fact_codec.h"
 #include "coordinator/store/state_dir.h"
@@ -14,11 +15,6 @@ namespace diloco {
 namespace {
 
 constexpr size_t kRoundsBetweenForgetting = 256;
-
-bool HasEnded(const RoundRecord& round) {
-  return round.undone || round.published.has_value() ||
-         (round.closed.has_value() && round.closed->IsVoid());
-}
 
 }  // namespace
 
@@ -84,31 +80,18 @@ absl::Status RunArchive::ForEachFact(
 }
 
 absl::Status RunArchive::ForEachRound(
-    const std::function<void(const RoundRecord&)>& visit) const {
+    const std::function<void(const RoundRecord&)>& visit,
+    bool each_part) const {
+  RoundJoiner joiner(
+      {visit, std::bind_front(&RunArchive::IsUndone, this), each_part});
   if (all_rounds_) {
-    std::ranges::for_each(rounds_, visit);
-    return absl::OkStatus();
+    joiner.Add(created_);
+    for (const RoundRecord& round : rounds_) joiner.AddRecorded(round);
+  } else {
+    RETURN_IF_ERROR(ForEachFact([&](const Fact& fact) { joiner.Add(fact); }));
   }
-  RunArchive again(fs_, dir_);
-  const auto hand_over = [&](bool at_end) {
-    bool waits = false;
-    again.ForgetRounds([&](const RoundRecord& round) {
-      waits |= !at_end && !HasEnded(round);
-      if (waits) return false;
-      RoundRecord judged = round;
-      judged.undone |=
-          round.published.has_value() && IsUndone(*round.published);
-      visit(judged);
-      return true;
-    });
-  };
-  absl::Status learnt;
-  RETURN_IF_ERROR(ForEachFact([&](const Fact& fact) {
-    learnt.Update(again.Learn(fact));
-    if (again.rounds_.size() >= again.forget_at_) hand_over(/*at_end=*/false);
-  }));
-  hand_over(/*at_end=*/true);
-  return learnt;
+  joiner.Finish();
+  return absl::OkStatus();
 }
 
 absl::StatusOr<std::vector<LedgerBalance>> RunArchive::ForEachWindow(
@@ -139,23 +122,17 @@ void RunArchive::ForgetDeleted() {
   versions_.ForgetDeleted(
       /*ask_disk=*/!fs_->Exists(JoinPath(dir_, kStoreMark)) &&
       !IsStoreBackup(fs_, dir_));
-  ForgetRounds([this](const RoundRecord& round) {
+  std::erase_if(rounds_, [this](const RoundRecord& round) {
     const uint32_t fragment = round.opened.fragment;
-    return HasEnded(round) && !spools_.HasRound(fragment, round.opened.round) &&
+    return round.HasEnded() &&
+           !spools_.HasRound(fragment, round.opened.round) &&
            !(round.published.has_value() &&
              FilesOf(fragment, round.published->version).round ==
                  round.opened.round);
   });
-}
-
-void RunArchive::ForgetRounds(
-    const std::function<bool(const RoundRecord&)>& forget) {
   by_round_.clear();
-  for (RoundRecord& round : std::exchange(rounds_, {})) {
-    if (forget(round)) continue;
-    by_round_[{round.opened.fragment, round.opened.round}] = rounds_.size();
-    rounds_.push_back(std::move(round));
-  }
+  for (size_t i = 0; i < rounds_.size(); ++i)
+    by_round_[{rounds_[i].opened.fragment, rounds_[i].opened.round}] = i;
   forget_at_ = 2 * rounds_.size() + kRoundsBetweenForgetting;
 }
 
@@ -187,13 +164,12 @@ absl::Status RunArchive::Learn(const Fact& fact) {
     }
   } else if (const auto* opened = std::get_if<RoundOpened>(&fact)) {
     by_round_[{opened->fragment, opened->round}] = rounds_.size();
-    rounds_.emplace_back().opened = *opened;
-    rounds_.back().settings.swap(settings_);
-  } else if (std::holds_alternative<EpochStarted>(fact)) {
-    for (const FragmentState& fragment : state_.fragments) {
-      if (!fragment.open.has_value()) continue;
-      const auto f = static_cast<uint32_t>(&fragment - state_.fragments.data());
-      Find(f, fragment.open->round)->restarted = true;
+    rounds_.emplace_back().settings.swap(settings_);
+  } else if (std::holds_alternative<EpochStarted>(fact) ||
+             std::holds_alternative<UpdateWithdrawn>(fact)) {
+    for (uint32_t f = 0; f < state_.fragments.size(); ++f) {
+      if (const std::optional<OpenRound>& open = state_.fragments[f].open)
+        Find(f, open->round)->Add(fact);
     }
   } else if (const auto* joined = std::get_if<WorkerJoined>(&fact)) {
     if (joined->fresh && all_rounds_) {
@@ -205,27 +181,8 @@ absl::Status RunArchive::Learn(const Fact& fact) {
     }
   } else if (const auto* changed = std::get_if<SettingsChanged>(&fact)) {
     settings_.push_back(*changed);
-  } else if (const auto* extended = std::get_if<RoundExtended>(&fact)) {
-    Find(extended->fragment, extended->round)->extended.push_back(*extended);
-  } else if (const auto* added = std::get_if<LeaseAdded>(&fact)) {
-    Find(added->fragment, added->round)->late.push_back(*added);
-  } else if (const auto* update = std::get_if<UpdateCommitted>(&fact)) {
-    UpdateCommitted& kept =
-        Find(update->fragment, update->round)->updates[update->worker];
-    kept = *update;
-    kept.sketch = {};  // The larger part of a record, and of use to no reader.
-  } else if (const auto* refused = std::get_if<UpdateRefused>(&fact)) {
-    Find(refused->fragment, refused->round)->refused.push_back(*refused);
-  } else if (const auto* withdrawn = std::get_if<UpdateWithdrawn>(&fact)) {
-    for (uint32_t f = 0; f < state_.fragments.size(); ++f) {
-      if (const std::optional<OpenRound>& open = state_.fragments[f].open)
-        Find(f, open->round)->updates.erase(withdrawn->worker);
-    }
-  } else if (const auto* closed = std::get_if<RoundClosed>(&fact)) {
-    Find(closed->fragment, closed->round)->closed = *closed;
   } else if (const auto* published = std::get_if<VersionPublished>(&fact)) {
     RoundRecord& round = *Find(published->fragment, published->round);
-    round.published = *published;
     round.theta_version = ThetaVersion(state_);
     round.folded_tokens = state_.fragments[published->fragment].folded_tokens;
   } else if (std::holds_alternative<LineageStarted>(fact)) {
@@ -235,9 +192,14 @@ absl::Status RunArchive::Learn(const Fact& fact) {
     for (RoundRecord& round : rounds_) {
       round.undone = round.published.has_value()
                          ? IsUndone(*round.published)
-                         : round.undone || !HasEnded(round);
+                         : round.undone || !round.HasEnded();
     }
   }
+  std::visit(
+      [&]<typename Kind>(const Kind& of) {
+        if constexpr (OfOneRound<Kind>) Find(of.fragment, of.round)->Add(fact);
+      },
+      fact);
   return absl::OkStatus();
 }
 

@@ -24,6 +24,7 @@
 #include "coordinator/core/facts.h"
 #include "coordinator/core/ledger.h"
 #include "coordinator/core/state.h"
+#include "coordinator/history/round_record.h"
 #include "coordinator/store/journal.h"
 #include "coordinator/store/journal_tail.h"
 #include "coordinator/store/spool.h"
@@ -31,25 +32,6 @@
 #include "coordinator/store/version_store.h"
 
 namespace diloco {
-
-// What the journal records of one round, from its opening to its version.
-struct RoundRecord {
-  std::vector<SettingsChanged> settings;  // Since the round before opened.
-  RoundOpened opened;
-  std::vector<RoundExtended> extended;
-  std::vector<LeaseAdded> late;
-  std::map<std::string, UpdateCommitted> updates;  // By worker.
-  std::vector<UpdateRefused> refused;
-  std::optional<RoundClosed> closed;
-  std::optional<VersionPublished> published;  // Never of a void round.
-  uint64_t theta_version = 0;  // ThetaVersion (state.h) once it is published.
-  uint64_t folded_tokens = 0;  // Of its fragment, by then.
-  // A later rollback or restore dropped it, or went back before its version.
-  bool undone = false;
-  // The coordinator was started again while it was open: what its closing says
-  // of its duration counts from there.
-  bool restarted = false;
-};
 
 // One thread at a time.
 class RunArchive {
@@ -72,8 +54,10 @@ class RunArchive {
   // These three read the journal again, as far as this archive has read it.
   absl::Status ForEachFact(const std::function<void(const Fact&)>& visit) const;
   // It visits every round that the run has had, in the order of their opening.
+  // See RoundJoiner::Reader.
   absl::Status ForEachRound(
-      const std::function<void(const RoundRecord&)>& visit) const;
+      const std::function<void(const RoundRecord&)>& visit,
+      bool each_part = false) const;
   // It visits every window of the ledger, and returns each fragment's balance.
   absl::StatusOr<std::vector<LedgerBalance>> ForEachWindow(
       const std::function<void(const LedgerWindow&)>& visit) const;
@@ -130,7 +114,6 @@ class RunArchive {
   absl::Status Take(const Journal::Record& record);
   absl::Status Learn(const Fact& fact);
   void ForgetDeleted();
-  void ForgetRounds(const std::function<bool(const RoundRecord&)>& forget);
   RoundRecord* Find(uint32_t fragment, uint64_t round);
 
   FileSystem* const fs_;

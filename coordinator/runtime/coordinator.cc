@@ -37,7 +37,8 @@ class CoordinatorImpl final : public Coordinator {
         sessions_(*run_, sequencer_, fence_, [this] { return WriteTrouble(); }),
         board_({*run_, sequencer_, fence_, sessions_, space_,
                 [this] { return NotReady(); }},
-               std::move(recovered.events), std::move(recovered.health)) {
+               std::move(recovered.events), std::move(recovered.health)),
+        joiner_(std::move(recovered.joiner)) {
     run_->metrics.Restore(sequencer_.state());
     if (Leadership* const store = run_->options.store)
       keeper_.emplace(*store, run_->versions);
@@ -271,9 +272,14 @@ class CoordinatorImpl final : public Coordinator {
     const absl::Time now = run_->options.clock->WallTime();
     bool published = false, closed = false;
     for (const AppliedFact& applied : facts) {
-      run_->metrics.Count(applied.fact, sequencer_.state().parts);
+      run_->metrics.journal_records->Increment();
       run_->versions.Learn(applied.fact);
       steps_.OnDurable(applied.fact);
+      for (const Fact& whole : joiner_.Add(applied.fact)) {
+        run_->metrics.Count(whole);
+        steps_.OnWholeRecord(whole);
+        board_.OnWholeRecord(whole);
+      }
       uploads_.OnDurable(applied.fact);
       slice_uploads_.OnDurable(applied.fact);
       run_->aggregator->OnDurable(applied.fact);
@@ -308,6 +314,7 @@ class CoordinatorImpl final : public Coordinator {
   SliceUploads slice_uploads_;
   Sessions sessions_;
   StatusBoard board_;
+  RoundJoiner joiner_;                   // Only the sequencer's thread uses it.
   std::optional<JournalKeeper> keeper_;  // Only a store run has one.
 };
 

@@ -134,6 +134,9 @@ CoordinatorMetrics::CoordinatorMetrics(MetricsRegistry* registry)
                                  "Duration of an outer step, from the close of "
                                  "the round until its files are durable.",
                                  kSeconds)),
+      journal_records(
+          registry->AddCounter("diloco_coordinator_journal_records_total",
+                               "Journal records written.")),
       registry_(registry),
       round_(registry->AddGauge("diloco_coordinator_round",
                                 "Highest round number opened.")),
@@ -171,9 +174,6 @@ CoordinatorMetrics::CoordinatorMetrics(MetricsRegistry* registry)
       deadline_(registry->AddGauge("diloco_coordinator_round_deadline_seconds",
                                    "Time allowed for the latest round.")),
       probes_(AddProbes(registry)),
-      journal_records_(
-          registry->AddCounter("diloco_coordinator_journal_records_total",
-                               "Journal records written.")),
       round_seconds_(registry->AddHistogram(
           "diloco_coordinator_round_duration_seconds",
           "Time from opening a round to its close.", kSeconds)) {
@@ -210,14 +210,7 @@ void CoordinatorMetrics::SetState(const State& state) {
   data_windows_.at("returned")->Set(static_cast<double>(data.returned));
 }
 
-void CoordinatorMetrics::Count(const Fact& fact, uint32_t parts) {
-  journal_records_->Increment();
-  const auto is_other_part = [parts](const auto& record) {
-    if constexpr (requires { record.fragment; })
-      return (record.fragment + 1) % parts != 0;
-    return false;
-  };
-  if (std::visit(is_other_part, fact)) return;
+void CoordinatorMetrics::Count(const Fact& fact) {
   if (const auto* closed = std::get_if<RoundClosed>(&fact)) {
     (closed->IsVoid() ? rounds_void_ : rounds_folded_)->Increment();
     updates_missing_->Increment(static_cast<double>(closed->missing.size()));

@@ -21,8 +21,8 @@ class CoordinatorMetrics {
   // Gauges from a recovered or changed state; counters are not restored.
   void Restore(const State& state);
   void SetState(const State& state);
-  // A round of several `parts` counts once, by its last part.
-  void Count(const Fact& fact, uint32_t parts = 1);
+  // Takes the records of a RoundJoiner.
+  void Count(const Fact& fact);
   void CountProbe(ProbeVerdict::Kind kind);
   void SetWorker(const std::string& worker, const ProgressReport& progress);
   // Its series end.
@@ -34,6 +34,7 @@ class CoordinatorMetrics {
   Counter* const duplicates;
   Counter* const images_passed_over;
   Histogram* const fold_seconds;
+  Counter* const journal_records;
 
  private:
   void SetNorm(const std::string& worker, double figure);
@@ -57,7 +58,6 @@ class CoordinatorMetrics {
   Counter* const skipped_;
   Gauge* const deadline_;
   const std::map<ProbeVerdict::Kind, Counter*> probes_;
-  Counter* const journal_records_;
   Histogram* const round_seconds_;
 };
 

@@ -113,6 +113,7 @@ absl::Status Recovery::ReplayJournal() {
     run_.versions.Learn(fact);
   }
   state = std::move(summary.state);
+  out_.joiner = RoundJoiner(state);
   known_files_ = std::move(summary.known_files);
   out_.open_segment = summary.end.segment;
   absl::Status refused;
@@ -124,14 +125,10 @@ absl::Status Recovery::ReplayJournal() {
     RETURN_IF_ERROR(refused);
     run_.versions.Learn(fact);
     LearnKnownFiles(fact, known_files_);
-    out_.health.Learn(fact);
+    for (const Fact& whole : out_.joiner.Add(fact)) out_.health.Learn(whole);
     if (const auto* update = std::get_if<UpdateRefused>(&fact))
       run_.pruner.KeepEvidence(*update);
-    EventReport event{record.sequence, std::nullopt, fact, std::nullopt};
-    if (CarriesStatus(state, fact))
-      event.status =
-          JournalStatus(options_, state, run_.settings.TrainTokensAt(state));
-    out_.events.Add(std::move(event));
+    out_.events.Add(ReplayedEvent(options_, run_.settings, state, fact));
     return absl::OkStatus();
   };
   absl::StatusOr<std::unique_ptr<Journal>> journal =
@@ -319,6 +316,7 @@ void Recovery::Append(const Fact& fact) {
   const absl::Status evolved = Evolve(out_.state, fact);
   DILOCO_CHECK(evolved.ok()) << evolved.message();
   run_.versions.Learn(fact);
+  out_.joiner.Add(fact);
   out_.events.Add({sequence, options_.clock->WallTime(), fact, std::nullopt});
 }
 

@@ -8,6 +8,7 @@
 #include <string>
 #include <vector>
 
+#include "coordinator/history/round_joiner.h"
 #include "coordinator/runtime/event_log.h"
 #include "coordinator/runtime/run_context.h"
 #include "coordinator/store/journal.h"
@@ -20,6 +21,7 @@ struct Recovered {
   // This is the first segment of the journal that no summary covers.
   uint32_t open_segment = 1;
   EventLog events;
+  RoundJoiner joiner;
   Health health;
   // These versions come from rounds that had closed when the last process
   // ended. Their files are durable, but they are not published yet.

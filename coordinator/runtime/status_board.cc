@@ -87,8 +87,7 @@ bool ChangesDataFindings(const Fact& fact) {
          std::holds_alternative<RunFinished>(fact);
 }
 
-}  // namespace
-
+// Few events include a status, because it grows with the number of workers.
 bool CarriesStatus(const State& state, const Fact& fact) {
   if (const auto* report = std::get_if<EvalReported>(&fact)) {
     return state.last_eval.has_value() &&
@@ -113,6 +112,17 @@ StatusReport JournalStatus(const CoordinatorOptions& options,
   report.whole_rounds = state.parts > 1;
   report.newest = state.newest;
   return report;
+}
+
+}  // namespace
+
+EventReport ReplayedEvent(const CoordinatorOptions& options,
+                          const Settings& settings, const State& state,
+                          const Fact& fact) {
+  EventReport event{state.revision, std::nullopt, fact, std::nullopt};
+  if (CarriesStatus(state, fact))
+    event.status = JournalStatus(options, state, settings.TrainTokensAt(state));
+  return event;
 }
 
 StatusReport StatusBoard::MakeStatus() const {
@@ -234,7 +244,6 @@ void StatusBoard::CountBulkBytes(uint64_t received, uint64_t sent) {
 
 void StatusBoard::OnDurable(const AppliedFact& applied, absl::Time wall_time) {
   const Fact& fact = applied.fact;
-  health_.Learn(fact);
   if (ChangesDataFindings(fact))
     data_findings_ =
         DataFindings(from_.sequencer.policy(), from_.sequencer.state());

@@ -23,12 +23,11 @@
 
 namespace diloco {
 
-// Returns whether the event for `fact`, which led to `state`, includes a
-// status. Few events do, because a status grows with the number of workers.
-bool CarriesStatus(const State& state, const Fact& fact);
-// Returns the part of a status that follows from the journal alone.
-StatusReport JournalStatus(const CoordinatorOptions& options,
-                           const State& state, uint64_t train_tokens);
+// Returns the event for a stored record, which led to `state`. Its status has
+// only what follows from the journal.
+EventReport ReplayedEvent(const CoordinatorOptions& options,
+                          const Settings& settings, const State& state,
+                          const Fact& fact);
 
 class StatusBoard {
  public:
@@ -53,7 +52,8 @@ class StatusBoard {
                  const Done<EventsOutcome>& done);
   void CountBulkBytes(uint64_t received, uint64_t sent);
 
-  // Only the sequencer's thread may call the next three methods.
+  // Only the sequencer's thread may call the next four methods.
+  void OnWholeRecord(const Fact& whole) { health_.Learn(whole); }
   void OnDurable(const AppliedFact& applied, absl::Time wall_time);
   // Caches a status, which GetStatus returns while the sequencer cannot answer.
   void KeepStatus();

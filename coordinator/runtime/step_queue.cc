@@ -46,10 +46,19 @@ void StepQueue::Join() {
 void StepQueue::OnDurable(const Fact& fact) {
   if (const auto* version = std::get_if<VersionPublished>(&fact)) {
     queued_[version->fragment] = false;
+    MutexLock lock(&mu_);
+    if (const auto step = step_seconds_.extract(version->fragment))
+      round_seconds_ = round_seconds_.value_or(0) + step.mapped();
   } else if (const auto* refused = std::get_if<UpdateRefused>(&fact)) {
     MutexLock lock(&mu_);
     refused_.push_back(*refused);
   }
+}
+
+void StepQueue::OnWholeRecord(const Fact& whole) {
+  if (!std::holds_alternative<VersionPublished>(whole)) return;
+  if (const auto seconds = std::exchange(round_seconds_, std::nullopt))
+    run_.metrics.fold_seconds->Observe(*seconds);
 }
 
 void StepQueue::QueueClosedRounds(const std::function<bool()>& short_of_space) {
@@ -200,8 +209,11 @@ bool StepQueue::RunStep(const FoldOrder& order) {
     if (!absl::IsCancelled(version.status())) run_.Fatal(version.status());
     return false;
   }
-  run_.metrics.fold_seconds->Observe(
-      absl::ToDoubleSeconds(sequencer_.Now() - begin));
+  {
+    MutexLock lock(&mu_);
+    step_seconds_[version->fragment] =
+        absl::ToDoubleSeconds(sequencer_.Now() - begin);
+  }
   Publish(*version);
   run_.spools.Uncache(order.closed);
   run_.keeper.Audit(version->fragment);

@@ -6,6 +6,7 @@
 
 #include <deque>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <set>
@@ -31,8 +32,9 @@ class StepQueue {
   void RequestStop();
   void Join();
 
-  // Only the sequencer's thread may call the next three methods.
+  // Only the sequencer's thread may call the next four methods.
   void OnDurable(const Fact& fact);
+  void OnWholeRecord(const Fact& whole);
   // Queues the step of each round that has closed.
   void QueueClosedRounds(const std::function<bool()>& short_of_space);
   // Queues the request, so that no file is deleted while it is judged.
@@ -72,6 +74,9 @@ class StepQueue {
 
   mutable Mutex mu_;
   WaitPoint wake_{run_.options.threads};
+  // The time of each fragment's step. Once that is durable, it is the round's.
+  std::map<uint32_t, double> step_seconds_ ABSL_GUARDED_BY(mu_);
+  std::optional<double> round_seconds_;  // Of the sequencer's thread.
   std::deque<FoldOrder> orders_ ABSL_GUARDED_BY(mu_);
   std::vector<std::function<void(bool alive)>> requests_ ABSL_GUARDED_BY(mu_);
   std::vector<UpdateRefused> refused_ ABSL_GUARDED_BY(mu_);

@@ -123,7 +123,24 @@ class Upgrade(unittest.TestCase):
             for command in ("verify", "ledger"):
                 done = run.ctl(command, run.path("state"))
                 self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+            if source.name.startswith("fast") and not isinstance(run, BucketRun):
+                self.check_curves_have_whole_rounds(run)
             return run.records("round_closed")
+
+    def check_curves_have_whole_rounds(self, run):
+        """The release has saved a point for the round that was in mid-sync."""
+        table = run.ctl("history", run.path("state"), "--json").stdout
+        rows = [json.loads(line) for line in table.splitlines()]
+        file = Path(run.path("state", "history.json"))
+
+        def points():
+            return json.loads(file.read_text())["history"]["points"][1:]
+
+        run.wait(lambda: points()[-1][0] == rows[-1]["model_version"], "the saved history")
+        self.assertEqual(
+            [point[:4] for point in points()],
+            [[row["model_version"], 0, row["round"], row["folded_tokens"]] for row in rows],
+        )
 
     def committed_digests(self, run):
         """Other records also name the parts that a worker has only announced."""

@@ -63,7 +63,8 @@ MAY_INCLUDE = {
     "coordinator/aggregate": COMMON_NO_RPC + ["coordinator/core"],
     "coordinator/runtime": COMMON_NO_RPC + [
         "coordinator/core", "coordinator/store", "coordinator/aggregate",
-        "coordinator/versions", "coordinator/remote", "coordinator/runtime/leader"],
+        "coordinator/versions", "coordinator/remote", "coordinator/runtime/leader",
+        "coordinator/history"],
     "coordinator/versions": COMMON_NO_RPC + [
         "coordinator/core", "coordinator/store", "coordinator/aggregate"],
     "coordinator/start": COMMON_NO_RPC + [
@@ -73,7 +74,7 @@ MAY_INCLUDE = {
         "common/wire", "coordinator/core", "coordinator/store", "coordinator/aggregate"],
     "coordinator/offline": COMMON_NO_RPC + [
         "coordinator/core", "coordinator/store", "coordinator/aggregate", "coordinator/remote",
-        "coordinator/offline/in_store", "coordinator/versions"],
+        "coordinator/offline/in_store", "coordinator/versions", "coordinator/history"],
     "coordinator/service": COMMON + [
         "coordinator/api",
         "coordinator/remote", "coordinator/core", "coordinator/store", "coordinator/runtime",

@@ -1,20 +1,12 @@
 #include "worker/simulate/round_log.h"
 
 #include <algorithm>
-#include <utility>
+#include <numbers>
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 
 namespace diloco::sim {
-namespace {
-
-double SecondsOf(const EventReport& event) {
-  return absl::ToDoubleSeconds(event.wall_time.value_or(absl::UnixEpoch()) -
-                               absl::UnixEpoch());
-}
-
-}  // namespace
 
 std::string SimulatedRoundJson(const RoundRow& row) {
   nlohmann::ordered_json json = RoundJson(row);
@@ -50,80 +42,20 @@ std::string SimulatedRoundLine(const RoundRow& row) {
   return absl::StrCat(line, " | ", at);
 }
 
-void RoundLog::Feed(const EventReport& event) {
-  if (const auto* fact = std::get_if<RoundClosed>(&event.fact)) {
-    RoundRow row;
-    row.fragment = fact->fragment;
-    row.round = fact->round;
-    row.measured = true;
-    row.updates = fact->members.size() + fact->incomplete.size();
-    for (const IncompleteMember& member : fact->incomplete)
-      row.incomplete.push_back(member.Text());
-    row.missing = fact->missing.size();
-    row.train_loss = fact->loss;
-    for (const RoundMember& member : fact->members) row.tokens += member.tokens;
-    if (!fact->IsVoid()) {
-      closed_[fact->fragment] = std::move(row);
-      return;
-    }
-    row.void_reason = fact->reason;
-    row.at = SecondsOf(event);
-    rows_.push_back(std::move(row));
-  } else if (const auto* version = std::get_if<VersionPublished>(&event.fact)) {
-    Publish(*version, event);
-  }
-  if (!event.status.has_value() || !event.status->eval.has_value()) return;
-  const EvalResult& eval = *event.status->eval;
-  for (RoundRow& row : rows_) {
-    if (row.version != eval.version) continue;
-    row.eval_loss = eval.loss;
-    const double bytes = event.status->bytes_per_token;
-    constexpr double kLn2 = 0.69314718055994531;
-    if (bytes > 0) row.bits_per_byte = eval.loss / kLn2 / bytes;
-  }
-}
-
-void RoundLog::Publish(const VersionPublished& fact, const EventReport& event) {
-  RoundRow row = std::exchange(closed_[fact.fragment], RoundRow());
-  versions_[fact.fragment] = fact.version;
-  for (const auto& [fragment, version] : versions_) row.version += version;
-  row.digest = fact.digest;
-  row.folded_tokens = fact.folded_tokens;
-  row.at = SecondsOf(event);
-  row.seconds = row.at - std::exchange(published_at_[fact.fragment], row.at);
-  if (event.status.has_value()) {
-    row.train_tokens = event.status->train_tokens;
-    Measure(*event.status, row);
-  }
-  rows_.push_back(std::move(row));
-}
-
-void RoundLog::Measure(const StatusReport& status, RoundRow& row) {
-  Totals now;
-  now.up = status.bulk_bytes_received;
-  now.down = status.bulk_bytes_sent;
+RoundTable::Totals TotalsOf(const StatusReport& status) {
+  RoundTable::Totals totals = {status.train_tokens, status.bulk_bytes_received,
+                               status.bulk_bytes_sent};
   for (const WorkerReport& worker : status.workers) {
-    now.train += worker.progress.train_seconds;
-    now.transfer += worker.progress.transfer_seconds;
-    now.wait += worker.progress.wait_seconds;
+    const ProgressReport& beat = worker.progress;
+    totals.workers[worker.name] = {beat.train_seconds, beat.transfer_seconds,
+                                   beat.wait_seconds};
   }
-  row.bytes_up = now.up - before_.up;
-  row.bytes_down = now.down - before_.down;
-  // A crash takes what the worker's last checkpoint does not tell.
-  row.train_seconds = std::max(0.0, now.train - before_.train);
-  row.transfer_seconds = std::max(0.0, now.transfer - before_.transfer);
-  row.wait_seconds = std::max(0.0, now.wait - before_.wait);
-  before_ = now;
-}
-
-std::vector<RoundRow> RoundLog::Take(bool all) {
-  std::vector<RoundRow> rows;
-  while (told_ < rows_.size() &&
-         (all || rows_[told_].eval_loss.has_value() ||
-          rows_[told_].version == 0 || told_ + 1 < rows_.size())) {
-    rows.push_back(rows_[told_++]);
+  if (const auto& eval = status.eval) {
+    const double bytes = status.bytes_per_token;
+    totals.eval = {eval->version, eval->loss,
+                   bytes > 0 ? eval->loss / std::numbers::ln2 / bytes : 0};
   }
-  return rows;
+  return totals;
 }
 
 }  // namespace diloco::sim

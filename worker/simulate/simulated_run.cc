@@ -9,7 +9,6 @@
 #include "common/base/fiber_world.h"
 #include "common/base/status_macros.h"
 #include "common/io/remove_tree.h"
-#include "coordinator/core/round_grouper.h"
 #include "worker/runtime/session.h"
 #include "worker/runtime/text_batches.h"
 #include "worker/simulate/encoding_loss.h"
@@ -178,7 +177,7 @@ class SimulatedRun {
   }
   // Steps until `done`; false when it never will be.
   bool StepUntil(const std::function<bool()>& done);
-  void Tell(bool all);
+  void Tell(const std::vector<RoundRow>& rows);
   // Fails where recorded decisions do not let the run go on.
   void CheckDecisions();
 
@@ -212,14 +211,10 @@ class SimulatedRun {
   MetricsRegistry metrics_;
   std::shared_ptr<Server> server_;
   std::vector<std::unique_ptr<Machine>> machines_;
-  RoundLog log_;
+  RoundTable table_{
+      static_cast<uint32_t>(options_.run.layout.fragments.size())};
   std::vector<RoundRow> rounds_;
-  RoundGrouper<RoundRow> grouper_{
-      options_.run.policy.whole_rounds ? options_.run.layout.fragments.size()
-                                       : 1,
-      [this](std::vector<RoundRow> parts) {
-        options_.on_round(rounds_.emplace_back(JoinRows(std::move(parts))));
-      }};
+  uint64_t version_ = 0;
   uint64_t last_sequence_ = 0;
   std::set<size_t> kills_planned_;  // Of options_.kills.
   uint64_t progress_ = 0;           // Of recorded decisions, and since when.
@@ -272,9 +267,11 @@ bool SimulatedRun::StepUntil(const std::function<bool()>& done) {
   return true;
 }
 
-void SimulatedRun::Tell(bool all) {
-  for (const RoundRow& row : log_.Take(all)) grouper_.Add(row.round, row);
-  if (all) grouper_.Flush();
+void SimulatedRun::Tell(const std::vector<RoundRow>& rows) {
+  for (const RoundRow& row : rows) {
+    rounds_.emplace_back(row).measured = true;  // A void round has zeros.
+    options_.on_round(rounds_.back());
+  }
 }
 
 void SimulatedRun::CheckDecisions() {
@@ -285,8 +282,7 @@ void SimulatedRun::CheckDecisions() {
   } else if (world_.Now() - progress_at_ >
              std::max(kStandstill, 100 * options_.step_time)) {
     Fail(absl::AbortedError(absl::StrCat(
-        "the recorded decisions cannot be replayed from version ",
-        log_.rows().empty() ? 0 : log_.rows().back().version,
+        "the recorded decisions cannot be replayed from version ", version_,
         " on: ", options_.decisions->Standing(),
         ". Do batch size, workers and data agree with those of the recorded "
         "run?")));
@@ -368,8 +364,14 @@ void SimulatedRun::ReadFacts() {
 }
 
 void SimulatedRun::TakeFact(const EventReport& event) {
-  log_.Feed(event);
-  Tell(/*all=*/false);
+  std::optional<RoundTable::Totals> totals;
+  if (event.status.has_value()) {
+    totals = TotalsOf(*event.status);
+    version_ = event.status->newest.version;
+    // A row may have been printed before its evaluation.
+    for (RoundRow& row : rounds_) totals->eval.AddTo(row);
+  }
+  Tell(table_.Feed(event.fact, event.wall_time, totals));
   if (const auto* opened = std::get_if<RoundOpened>(&event.fact)) {
     ChangePool(opened->round);
     PlanKills(*opened);
@@ -606,7 +608,7 @@ absl::StatusOr<SimulationReport> SimulatedRun::Run() {
   if (!over)
     Fail(absl::InternalError("the simulation is stuck: no event is pending"));
   closing_ = true;
-  Tell(/*all=*/true);
+  Tell(table_.Flush());
   SimulationReport report;
   if (failed_.ok()) {
     bool told = false;
@@ -624,7 +626,7 @@ absl::StatusOr<SimulationReport> SimulatedRun::Run() {
   StopCoordinator();
   RETURN_IF_ERROR(failed_);
   report.took = finished_.value_or(world_.Now());
-  report.rounds = options_.run.policy.whole_rounds ? rounds_ : log_.rows();
+  report.rounds = rounds_;
   for (size_t i = 0; i < options_.kills.size(); ++i) {
     if (kills_planned_.count(i) > 0) continue;
     options_.on_note(absl::StrCat(options_.kills[i].worker,

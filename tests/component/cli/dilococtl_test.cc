@@ -65,9 +65,11 @@ void Script(ScriptedAdmin* coordinator) {
     auto* closed = add()->mutable_record()->mutable_round_closed();
     closed->set_round(round);
     closed->add_members()->set_worker("w");
+    closed->mutable_members(0)->set_digest(Digest().ToBytes());
     auto* published = add()->mutable_record()->mutable_version_published();
     published->set_round(round);
     published->set_version(round);
+    published->set_digest(Digest().ToBytes());
   }
   coordinator->events.back().mutable_status()->mutable_eval()->set_version(2);
   add()->mutable_record()->mutable_run_finished()->set_reason("all tokens");

@@ -1,9 +1,36 @@
-#include "coordinator/cli/round_table.h"
-
+#include "coordinator/cli/round_text.h"
+#include "coordinator/store/fact_codec.h"
 #include "tests/support/catch.h"
 
 namespace diloco {
 namespace {
+
+// Follows a coordinator from its start.
+struct WatchedTable : RoundTable {
+  explicit WatchedTable(uint32_t fragments = 1, uint32_t parts = 1)
+      : RoundTable(fragments, parts) {
+    BeginAt({});
+  }
+
+  std::vector<RoundRow> Feed(const v1::AdminEvent& event) {
+    const v1::Record& record = event.record();
+    const auto fact =
+        DecodeFact(record.fact_case(), record.SerializeAsString());
+    REQUIRE(fact.status() == absl::OkStatus());
+    std::optional<absl::Time> time;
+    if (event.unix_ms() > 0) time = absl::FromUnixMillis(event.unix_ms());
+    std::optional<Totals> totals;
+    if (event.has_status()) totals = TotalsOf(event.status());
+    return RoundTable::Feed(*fact, time, totals);
+  }
+};
+
+v1::AdminEvent Started() {
+  v1::AdminEvent event;
+  event.set_unix_ms(1500);
+  event.mutable_record()->mutable_epoch_started()->set_epoch(2);
+  return event;
+}
 
 v1::AdminEvent Opened(uint64_t round, int64_t unix_ms) {
   v1::AdminEvent event;
@@ -21,6 +48,7 @@ v1::AdminEvent Closed(uint64_t round, int members, double loss) {
   for (int i = 0; i < members; ++i) {
     auto* member = fact->add_members();
     member->set_worker("w" + std::to_string(i));
+    member->set_digest(Digest().ToBytes());
     member->set_tokens(1000);
   }
   return event;
@@ -32,6 +60,7 @@ v1::AdminEvent Published(uint64_t round, uint64_t version, int64_t unix_ms,
   event.set_unix_ms(unix_ms);
   auto* fact = event.mutable_record()->mutable_version_published();
   fact->set_round(round);
+  fact->set_digest(Digest().ToBytes());
   fact->set_version(version);
   fact->set_folded_tokens(2000 * version);
   event.mutable_status()->set_bytes_received(up);
@@ -48,8 +77,20 @@ v1::AdminEvent Evaluated(uint64_t version, double loss) {
   return event;
 }
 
+v1::AdminEvent Of(uint32_t fragment, v1::AdminEvent event) {
+  v1::Record& record = *event.mutable_record();
+  if (record.has_round_opened()) {
+    record.mutable_round_opened()->set_fragment(fragment);
+  } else if (record.has_round_closed()) {
+    record.mutable_round_closed()->set_fragment(fragment);
+  } else {
+    record.mutable_version_published()->set_fragment(fragment);
+  }
+  return event;
+}
+
 TEST_CASE("a row is complete once its version is evaluated") {
-  RoundTable table;
+  WatchedTable table;
   CHECK(table.Feed(Opened(1, 1000)).empty());
   CHECK(table.Feed(Closed(1, 2, 5.5)).empty());
   CHECK(table.Feed(Published(1, 1, 3000, 700)).empty());
@@ -68,26 +109,15 @@ TEST_CASE("a row is complete once its version is evaluated") {
 }
 
 TEST_CASE("a fragment's rate is that between its own versions") {
-  RoundTable table;
-  const auto of = [](uint32_t fragment, v1::AdminEvent event) {
-    v1::Record& record = *event.mutable_record();
-    if (record.has_round_opened()) {
-      record.mutable_round_opened()->set_fragment(fragment);
-    } else if (record.has_round_closed()) {
-      record.mutable_round_closed()->set_fragment(fragment);
-    } else {
-      record.mutable_version_published()->set_fragment(fragment);
-    }
-    return event;
-  };
+  WatchedTable table;
   for (const uint32_t fragment : {0u, 1u}) {
-    table.Feed(of(fragment, Opened(1, 1000)));
+    table.Feed(Of(fragment, Opened(1, 1000)));
   }
   std::vector<RoundRow> rows;
   for (const auto& [fragment, at] :
        {std::pair(1u, 5000), std::pair(0u, 5001)}) {
-    table.Feed(of(fragment, Closed(1, 2, 5.5)));
-    for (RoundRow& row : table.Feed(of(fragment, Published(1, 1, at, 0)))) {
+    table.Feed(Of(fragment, Closed(1, 2, 5.5)));
+    for (RoundRow& row : table.Feed(Of(fragment, Published(1, 1, at, 0)))) {
       rows.push_back(row);
     }
   }
@@ -100,7 +130,7 @@ TEST_CASE("a fragment's rate is that between its own versions") {
 }
 
 TEST_CASE("a version that nobody evaluates is shown with the next one") {
-  RoundTable table;
+  WatchedTable table;
   table.Feed(Opened(1, 1000));
   table.Feed(Closed(1, 2, 5.5));
   table.Feed(Published(1, 1, 3000, 700));
@@ -116,7 +146,7 @@ TEST_CASE("a version that nobody evaluates is shown with the next one") {
 }
 
 TEST_CASE("a late evaluation of an older version is not taken for the newer") {
-  RoundTable table;
+  WatchedTable table;
   table.Feed(Closed(2, 2, 5.0));
   table.Feed(Published(2, 2, 4000, 100));
   CHECK(table.Feed(Evaluated(1, 5.25)).empty());
@@ -124,25 +154,24 @@ TEST_CASE("a late evaluation of an older version is not taken for the newer") {
 }
 
 TEST_CASE("counters that start anew after a restart do not wrap around") {
-  RoundTable table;
+  WatchedTable table;
   table.Feed(Closed(1, 1, 5.0));
   table.Feed(Published(1, 1, 1000, 700));
+  table.Feed(Started());
   table.Feed(Closed(2, 1, 5.0));
   table.Feed(Published(2, 2, 2000, 300));
   CHECK(table.Flush()[0].bytes_up == 300);
 }
 
 TEST_CASE("traffic of a round that was open at the start is not known") {
-  RoundTable table;
+  WatchedTable table;
   SECTION("of the coordinator") {
     table.Feed(Opened(1, 1000));
-    v1::AdminEvent started;
-    started.mutable_record()->mutable_epoch_started()->set_epoch(2);
-    table.Feed(started);
+    table.Feed(Started());
     // Its closing tells of the time since then.
     auto closed = Closed(1, 2, 5.5);
     closed.mutable_record()->mutable_round_closed()->set_duration_ms(2000);
-    RoundTable later = table;
+    WatchedTable later = table;
     later.Feed(closed);
     later.Feed(Published(1, 1, 0, 0));
     CHECK(later.Flush()[0].seconds == 0);
@@ -150,7 +179,7 @@ TEST_CASE("traffic of a round that was open at the start is not known") {
   SECTION("of the watch") {
     v1::StatusResponse status;
     status.add_rounds()->set_round(1);
-    table.BeginAt(status);
+    table.BeginAt(TotalsOf(status));
   }
   table.Feed(Closed(1, 2, 5.5));
   table.Feed(Published(1, 1, 3000, 300));
@@ -166,7 +195,7 @@ TEST_CASE("traffic of a round that was open at the start is not known") {
 }
 
 TEST_CASE("a void round is a row of its own with the reason") {
-  RoundTable table;
+  WatchedTable table;
   const auto rows = table.Feed(Closed(3, 0, 0));
   REQUIRE(rows.size() == 1);
   CHECK(rows[0].version == 0);
@@ -174,7 +203,7 @@ TEST_CASE("a void round is a row of its own with the reason") {
 }
 
 TEST_CASE("what the journal tells of a round before a restart is shown") {
-  RoundTable table;
+  WatchedTable table;
   table.Feed(Opened(1, 0));
   auto closed = Closed(1, 2, 5.5);
   closed.mutable_record()->mutable_round_closed()->set_duration_ms(4000);
@@ -188,13 +217,25 @@ TEST_CASE("what the journal tells of a round before a restart is shown") {
         "-        -        -\n");
   CHECK(RoundJson(rows[0])["bytes_up"].is_null());
   CHECK(RoundJson(rows[0])["eval_loss"] == 5.25);
-  // The first one after the restart has no version's time before it.
-  table.Feed(closed);
+  // The first totals that are known include all earlier rounds.
+  table.Feed(Opened(2, 40000));
+  table.Feed(Closed(2, 2, 5.0));
   table.Feed(Published(2, 2, 50000, 700));
-  rows = table.Flush();
-  REQUIRE(rows.size() == 1);
-  CHECK(rows[0].seconds == 0);  // Its closing was of round 1.
-  CHECK(rows[0].bytes_up == 700);
+  CHECK_FALSE(table.Flush().at(0).measured);
+}
+
+TEST_CASE("a round that was cut off has no row, and adds nothing to the next") {
+  const uint32_t parts = GENERATE(1, 2);
+  WatchedTable table(parts, parts);
+  table.Feed(Of(parts - 1, Published(1, 1, 1000, 700)));
+  CHECK(table.Flush().empty());
+  for (const auto& event :
+       {Opened(2, 1000), Closed(2, 2, 5), Published(2, 2, 2000, 800)}) {
+    for (uint32_t part = 0; part < parts; ++part) table.Feed(Of(part, event));
+  }
+  const RoundRow row = table.Flush().at(0);
+  CHECK(row.tokens == 2000);
+  CHECK((!row.measured || row.bytes_up == 100));
 }
 
 v1::AdminEvent Worked(uint64_t version, double train_seconds) {
@@ -214,13 +255,14 @@ v1::AdminEvent Joined(bool fresh) {
   return event;
 }
 
-double TrainSeconds(RoundTable& table, const v1::AdminEvent& event) {
+double TrainSeconds(WatchedTable& table, const v1::AdminEvent& event) {
+  table.Feed(Closed(event.record().version_published().round(), 1, 5));
   table.Feed(event);
   return table.Flush().back().train_seconds;
 }
 
 TEST_CASE("a worker's life before the first event is not the first row's") {
-  RoundTable table;
+  WatchedTable table;
   CHECK(TrainSeconds(table, Worked(1, 100)) == 0);
   CHECK(TrainSeconds(table, Worked(2, 103)) == 3);
   // A crash took it back to its checkpoint, and it trains that again.
@@ -233,19 +275,20 @@ TEST_CASE("a worker's life before the first event is not the first row's") {
   // It resumes from an update record, which keeps its totals.
   table.Feed(Joined(true));
   CHECK(TrainSeconds(table, Worked(6, 7)) == 3);
-  RoundTable later;
-  later.BeginAt(Worked(5, 4).status());
+  WatchedTable later;
+  later.BeginAt(TotalsOf(Worked(5, 4).status()));
   CHECK(TrainSeconds(later, Worked(6, 6)) == 2);
 }
 
 TEST_CASE(
     "time in training, transfer and waiting counts since the row before") {
-  RoundTable table;
+  WatchedTable table;
   auto first = Published(1, 1, 1000, 0);
   auto* worker = first.mutable_status()->add_workers();
   worker->set_name("w0");
   worker->mutable_progress()->set_train_seconds(10);
   worker->mutable_progress()->set_wait_seconds(5);
+  table.Feed(Closed(1, 1, 5));
   table.Feed(first);
   auto second = first;
   second.mutable_record()->mutable_version_published()->set_version(2);

@@ -55,6 +55,24 @@ absl::Status AnswerExport(const ServiceContext& context,
   });
 }
 
+// Answers from the journal if the `recent` events begin too late. If that
+// cannot be read, their oldest_sequence shows the caller what it misses.
+void AnswerEvents(const ServiceContext& context,
+                  const std::shared_ptr<StoredEvents>& stored, uint64_t after,
+                  absl::StatusOr<EventsOutcome> recent,
+                  const Done<EventsOutcome>& done) {
+  if (!recent.ok() || recent->events.empty() ||
+      recent->oldest_sequence <= after + 1)
+    return done(std::move(recent));
+  const absl::Status queued = context.disk->Run([=] {
+    auto events = stored->Read(context.coordinator->options(), after,
+                               recent->oldest_sequence);
+    if (!events.ok()) return done(recent);
+    done(EventsOutcome{recent->fencing, *std::move(events), 1});
+  });
+  if (!queued.ok()) done(absl::UnavailableError(queued.message()));
+}
+
 }  // namespace
 
 grpc::ServerUnaryReactor* AdminService::GetStatus(
@@ -81,12 +99,16 @@ grpc::ServerUnaryReactor* AdminService::GetEvents(
         Coordinator* const coordinator = context_.coordinator;
         const absl::Duration max_wait =
             std::min(absl::Milliseconds(request->max_wait_ms()), kMaxLongPoll);
+        const Done<EventsOutcome> done = Answer<EventsOutcome>(
+            call, [response](const EventsOutcome& outcome) {
+              EncodeEvents(outcome, kMaxEventsBytes, response);
+            });
+        const uint64_t after = request->after_sequence();
         coordinator->GetEvents(
-            request->after_sequence(), max_wait,
-            Answer<EventsOutcome>(
-                call, [response](const EventsOutcome& outcome) {
-                  EncodeEvents(outcome, kMaxEventsBytes, response);
-                }));
+            after, max_wait,
+            [=, service = context_, stored = stored_](auto recent) {
+              AnswerEvents(service, stored, after, std::move(recent), done);
+            });
         return absl::OkStatus();
       });
 }

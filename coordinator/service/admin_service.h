@@ -2,6 +2,7 @@
 #ifndef COORDINATOR_SERVICE_ADMIN_SERVICE_H_
 #define COORDINATOR_SERVICE_ADMIN_SERVICE_H_
 
+#include "coordinator/runtime/stored_events.h"
 #include "coordinator/service/handler.h"
 #include "diloco/v1/admin.grpc.pb.h"
 
@@ -66,6 +67,9 @@ class AdminService final : public v1::Admin::CallbackService {
                                    v1::AdminReply* response);
 
   const ServiceContext context_;
+  // A read for a cancelled call may outlive the service.
+  const std::shared_ptr<StoredEvents> stored_ =
+      std::make_shared<StoredEvents>();
 };
 
 }  // namespace diloco

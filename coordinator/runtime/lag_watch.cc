@@ -39,8 +39,9 @@ void LagWatch::Observe(const StatusReport& status) {
              "worker ", worker.name,
              " is not catching up: its link has not kept pace with the last ",
              now.newest - mark.newest,
-             " rounds. Run diloco-worker doctor there, or raise "
-             "sync.interval")});
+             " rounds. Run diloco-worker doctor there",
+             status.interval_reason.empty() ? ", or raise sync.interval"
+                                            : "")});
   }
 }
 

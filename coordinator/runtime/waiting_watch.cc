@@ -17,7 +17,8 @@ constexpr double kClearBelow = 0.15;
 // A round that loses less than this belongs to a trial with a tiny model.
 constexpr double kLeastLostSeconds = 1;
 
-const char* Remedy(const RoundRules& rules) {
+const char* Remedy(const Policy& policy) {
+  const RoundRules rules(policy);
   if (rules.workers_block && !rules.by_speed) {
     return "Run dilococtl set sync.steps by_speed, so that slower workers take "
            "fewer steps; their data then weighs less";
@@ -26,6 +27,8 @@ const char* Remedy(const RoundRules& rules) {
     return "Run dilococtl set sync.quorum 1, so that rounds do not wait for a "
            "late worker";
   }
+  if (policy.interval_auto)
+    return "Check that worker's device and link with diloco-worker doctor";
   return "Raise sync.interval with dilococtl set, so that a slow step or "
          "transfer is a smaller part of a round";
 }
@@ -73,15 +76,20 @@ std::optional<StepSpread> SpreadOfSteps(const Policy& policy,
 
 // Slow rounds would take hours to measure, so their step times decide.
 std::string ForecastText(const Policy& policy, const StatusReport& status,
-                         double limit) {
+                         bool raised) {
   const RoundRules rules(policy);
   if (rules.by_speed || rules.has_quorum || !rules.workers_block) return "";
   const std::optional<StepSpread> spread = SpreadOfSteps(policy, status);
-  if (!spread || spread->waiting <= limit ||
-      absl::Seconds(spread->lost_seconds) <
-          WaitingWatch::kPeriod / WaitingWatch::kRounds)
+  if (!spread || spread->waiting <= (raised ? kClearBelow : kRaiseAbove))
     return "";
-  return WaitingText(spread->slowest, spread->waiting, Remedy(rules));
+  const bool costly = absl::Seconds(spread->lost_seconds) >=
+                      WaitingWatch::kPeriod / WaitingWatch::kRounds;
+  // A straggler is awaited only for the steps that remain of its interval.
+  const bool awaited =
+      std::ranges::count(status.fragments[0].awaited,
+                         std::pair(spread->slowest, policy.interval)) > 0;
+  if (!raised && !(costly && awaited)) return "";
+  return WaitingText(spread->slowest, spread->waiting, Remedy(policy));
 }
 
 // Holds the means over a period's rounds and workers.
@@ -95,9 +103,11 @@ struct RoundCost {
 std::string LimitText(const Policy& policy, const StatusReport& status,
                       const RoundCost& cost) {
   const bool may_overlap = MayLeaseOverlap(policy) && !policy.overlap_auto;
-  const char* const remedy = may_overlap
-                                 ? "run dilococtl set sync.overlap auto"
-                                 : "raise sync.interval with dilococtl set";
+  const char* const remedy =
+      may_overlap ? "run dilococtl set sync.overlap auto"
+      : policy.interval_auto
+          ? "see in dilococtl status what limits the automatic interval"
+          : "raise sync.interval with dilococtl set";
   if (2 * cost.discarded_seconds > cost.lost_seconds) {
     return policy.overlap > 0
                ? absl::StrCat(
@@ -151,8 +161,7 @@ void WaitingWatch::Observe(const Policy& policy, const StatusReport& status,
   if (status.phase != RunPhase::kRunning || status.fragments.empty()) {
     forecast_.clear();
   } else if (!status.fragments[0].awaited.empty()) {
-    forecast_ = ForecastText(policy, status,
-                             forecast_.empty() ? kRaiseAbove : kClearBelow);
+    forecast_ = ForecastText(policy, status, !forecast_.empty());
   }
   // The first round includes the wait for the workers to join.
   if (status.phase != RunPhase::kRunning || status.fragments.empty() ||
@@ -236,7 +245,7 @@ void WaitingWatch::Judge(const Policy& policy, const StatusReport& status,
                            2 * spread->waiting < share);
   if (!links_differ &&
       (share > limit || (stays_low && 2 * share > 1 - kept_share_))) {
-    finding_ = WaitingText(slowest, share, Remedy(rules));
+    finding_ = WaitingText(slowest, share, Remedy(policy));
   } else if (stays_low) {
     finding_ = absl::StrFormat(
         "only %.0f%% of the workers' time is in steps whose progress is kept. "

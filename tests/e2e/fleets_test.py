@@ -74,6 +74,13 @@ class Fleets(unittest.TestCase):
         first = re.search("set sync.steps by_speed|round 1 closed", run.log)
         self.assertEqual(first[0], "set sync.steps by_speed")
 
+    def test_the_advice_is_logged_once(self):
+        # In the first fleet, a round loses about the least time that raises the advice.
+        for speeds, interval, steps in ((1, 0.5), 10, 140), ((1, 1, 1, 0.2), 25, 800):
+            sync = {"interval": interval, "steps": "equal"}
+            run = self.simulate([(speed, 1) for speed in speeds], steps, sync)
+            self.assertEqual(run.log.count("health=waiting"), 1, speeds)
+
 
 if __name__ == "__main__":
     harness.main()

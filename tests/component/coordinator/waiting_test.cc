@@ -103,10 +103,22 @@ TEST_CASE("waiting for a thin link does not get the advice by_speed") {
   CHECK(absl::StrContains(run.After(9, 7, 0), "the link of slow,"));
 }
 
+TEST_CASE("only a fixed interval gets the advice to raise it") {
+  Watched run;
+  run.policy.interval_auto = GENERATE(false, true);
+  run.policy.overlap_auto = true;
+  run.trained = 6;
+  for (WorkerReport& worker : run.status.workers) worker.upload_seconds = 4;
+  CHECK(absl::StrContains(run.After(9, 0, 0), run.policy.interval_auto
+                                                  ? "the automatic interval"
+                                                  : "raise sync.interval"));
+}
+
 TEST_CASE("a joiner whose lag does not shrink is a finding") {
   StatusReport status = Watched().status;
   ProgressReport& joiner = status.workers[1].progress;
   status.fragments[0].version = 30;
+  status.interval_reason = GENERATE("", "auto has chosen it");
   LagWatch watch;
   const auto findings_after = [&](uint64_t rounds, uint64_t downloads) {
     for (uint64_t i = 0; i < rounds; ++i) {
@@ -122,6 +134,8 @@ TEST_CASE("a joiner whose lag does not shrink is a finding") {
   CHECK(findings_after(LagWatch::kRounds - 1, 1) == 0);
   REQUIRE(findings_after(1, 1) == 1);
   CHECK(watch.findings()[0].worker == "slow");
+  CHECK(absl::StrContains(watch.findings()[0].text, "sync.interval") ==
+        status.interval_reason.empty());
   joiner.digest.reset();
   CHECK(findings_after(3, 0) == 1);
   joiner.digest = Digest();

@@ -1,6 +1,7 @@
 #include <algorithm>
 
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_format.h"
 #include "coordinator/core/decide.h"
 #include "coordinator/core/evolve_round.h"
 #include "coordinator/core/mixture.h"
@@ -27,9 +28,19 @@ const RoundScript::Round* Scripted(const RoundContext& round) {
                                                                 : nullptr;
 }
 
-void Log(Draft& draft, const RoundContext& round, uint64_t number,
-         absl::string_view what, absl::string_view why) {
-  draft.Say(absl::StrCat(RoundName(round, number), what, why));
+// Returns the share of train.tokens in closed rounds, including this one.
+double ProgressWith(const RoundContext& round, const RoundClosed& closed) {
+  uint64_t tokens = 0;
+  for (const RoundMember& member : closed.members) tokens += member.tokens;
+  for (const FragmentState& of : round.state.fragments) {
+    tokens += of.folded_tokens;
+    if (!of.folding.has_value()) continue;
+    for (const RoundMember& member : of.folding->members)
+      tokens += member.tokens;
+  }
+  tokens /= round.state.fragments.size();
+  return static_cast<double>(tokens) /
+         static_cast<double>(round.policy.train_tokens);
 }
 
 // Workers and storage know a round's leases under the key of each part.
@@ -111,7 +122,7 @@ void Extend(Draft& draft, const RoundContext& round,
   extended.round = round.open().round;
   extended.added = MakeLeases(round, PlanExtension(round, verdict.joiners));
   extended.reason = VerdictText(round, verdict);
-  Log(draft, round, extended.round, " extended: ", extended.reason);
+  draft.Say(RoundName(round, extended.round) + " extended: " + extended.reason);
   AddToParts(draft, std::move(extended), round.open().parts);
 }
 
@@ -195,7 +206,6 @@ void Open(Draft& draft, const RoundContext& round) {
   opened.skipped = SkippedTexts(round, eligibility, plan);
   opened.deadline = plan.deadline.length;
   opened.reason = OpenedText(round, opened, plan.deadline);
-  Log(draft, round, opened.round, " opened: ", opened.reason);
   if (round.state.parts > 1) opened.parts = round.state.parts;
   AddToParts(draft, opened, opened.parts);
 }
@@ -207,7 +217,6 @@ void AddLease(Draft& draft, const RoundContext& round,
   added.round = round.open().round;
   added.lease = MidRoundLease(round, plan.assignment);
   added.reason = MidRoundText(plan);
-  Log(draft, round, added.round, ": " + added.lease.worker + " ", added.reason);
   AddToParts(draft, std::move(added), round.open().parts);
 }
 
@@ -245,8 +254,13 @@ absl::Status OnEvent(Draft& draft, const SnapshotDoneEvent& event) {
 
 void SayClosed(Draft& draft, const RoundContext& round,
                const RoundClosed& closed) {
-  Log(draft, round, closed.round,
-      closed.IsVoid() ? " void: " : " closed: ", closed.reason);
+  draft.Say(RoundName(round, closed.round) +
+            (closed.IsVoid() ? " void: " : " closed: ") + closed.reason);
+  if (closed.IsVoid()) return;
+  draft.Say(absl::StrFormat(
+      "progress=%.1f%%%s sites=%d", 100 * ProgressWith(round, closed),
+      closed.loss == 0 ? "" : absl::StrFormat(" loss=%.5g", closed.loss),
+      closed.members.size()));
 }
 
 void CloseDueRounds(Draft& draft) {

@@ -6,7 +6,6 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_join.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/security/boot_nonce.h"
@@ -82,13 +81,10 @@ absl::StatusOr<Recovered> Recovery::Run() {
     RETURN_IF_ERROR(AskForBackup(AggregateClosedRounds()));
   RETURN_IF_ERROR(StartEpoch());
   const State& state = out_.state;
-  const auto short_digest = [](std::string* out, const FragmentState& of) {
-    absl::StrAppend(out, of.digest.Short());
-  };
+  if (fresh) return std::move(out_);
   DILOCO_LOG(INFO) << "recovered run=" << state.run << " epoch=" << state.epoch
-                   << " version=" << ThetaVersion(state) << " digest="
-                   << absl::StrJoin(state.fragments, ",", short_digest)
-                   << " started_in="
+                   << " round=" << state.fragments[0].last_round
+                   << " version=" << ThetaVersion(state) << " started_in="
                    << absl::FormatDuration(
                           absl::Trunc(options_.clock->Now() - run_.started_at,
                                       absl::Milliseconds(1)));

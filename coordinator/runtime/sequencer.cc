@@ -28,6 +28,20 @@ bool IsTrouble(const Fact& fact) {
          (pause != nullptr && pause->guard);
 }
 
+// Logs how a round's steps and deadline were chosen, once for all its parts.
+void LogLeases(const State& state, const Fact& fact) {
+  const auto log = [&state](const auto& record, const std::string& what) {
+    if (record.fragment % state.parts != 0) return;
+    DILOCO_LOG(DEBUG) << "round " << record.round << what << record.reason
+                      << " run=" << state.run
+                      << " fragment=" << record.fragment;
+  };
+  if (const auto* opened = std::get_if<RoundOpened>(&fact))
+    log(*opened, " opened: ");
+  if (const auto* added = std::get_if<LeaseAdded>(&fact))
+    log(*added, ": " + added->lease.worker + " ");
+}
+
 }  // namespace
 
 Sequencer::Sequencer(Options options) : options_(std::move(options)) {}
@@ -249,7 +263,11 @@ void Sequencer::Loop() {
       stopping = true;
     }
     if (!broken) LogDecisions();
-    if (!broken && !applied.empty()) options_.on_durable(applied);
+    if (!broken && !applied.empty()) {
+      for (const AppliedFact& one : applied)
+        LogLeases(options_.state, one.fact);
+      options_.on_durable(applied);
+    }
     for (Answer& answer : answers) {
       if (!answer.reply) continue;
       if (broken) {

@@ -1,7 +1,6 @@
 """The coordinator and the workers of one run."""
 
 import json
-import re
 import shutil
 import socket
 import time
@@ -100,11 +99,9 @@ class Cluster:
         deadline = time.monotonic() + _START_SECONDS
         while self._coordinator.poll() is None and time.monotonic() < deadline:
             time.sleep(POLL_SECONDS)
-            for line in log.new_lines():
-                if match := re.search(r" recovered run=.* version=(\d+) digest=(\S+)", line):
-                    self.recovered = ModelVersion(int(match[1]), match[2])
-                elif re.search(r" serving run=.* port=", line):
-                    return True
+            if any(" serving run=" in line for line in log.new_lines()):
+                self.recovered = self.model()
+                return True
         return False
 
     def kill_and_restart_coordinator(self) -> None:
@@ -148,6 +145,13 @@ class Cluster:
 
     def status(self) -> dict[str, Any]:
         return dict(json.loads(self.ctl("status", "--json")))
+
+    def model(self) -> ModelVersion:
+        fragments = self.status()["rounds"]
+        return ModelVersion(
+            sum(fragment["version"] for fragment in fragments),
+            ",".join(fragment["digest"][:12] for fragment in fragments),
+        )
 
     def export(self, out: Path) -> None:
         """Replaces the directory `out` with the newest global model."""

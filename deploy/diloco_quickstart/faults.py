@@ -3,7 +3,7 @@
 import time
 from collections import deque
 
-from .cluster import FINISHED, Cluster, ModelVersion
+from .cluster import FINISHED, Cluster
 from .console import say
 from .run import LEASE_SECONDS
 from .schedule import rounds_in_steps
@@ -65,11 +65,7 @@ class Faults:
     def _kill_coordinator(self) -> bool:
         if 3 * self._round < 2 * self._rounds:
             return False
-        fragments = self._cluster.status()["rounds"]
-        before = ModelVersion(
-            sum(fragment["version"] for fragment in fragments),
-            ",".join(fragment["digest"][:12] for fragment in fragments),
-        )
+        before = self._cluster.model()
         _announce(f"killing the coordinator with SIGKILL after round {self._round}, at {before}")
         began = time.monotonic()
         self._cluster.kill_and_restart_coordinator()

@@ -61,6 +61,8 @@ INTERVAL = 8
 PATIENCE = 1800 if LONG else 600
 # More rounds than any test waits for. Such a run ends with Cluster.stop().
 ENDLESS = 100_000
+# At this level, the coordinator also logs the opening of a round.
+DEBUG = ("--log-level", "debug")
 
 _data_dir = None
 _digests = {}
@@ -367,7 +369,7 @@ class Cluster:
     def start_coordinator(self, ready=True, flags=()):
         """Starts it; with `ready`, returns when it answers."""
         self.coordinator = self.start_program(
-            [COORDINATOR, "--config", self.write_run_file(), *flags],
+            [COORDINATOR, "--config", self.write_run_file(), *DEBUG, *flags],
             "coordinator")
         if ready:
             self.wait_status(lambda _: True, "the coordinator answers")
@@ -433,10 +435,13 @@ class Cluster:
                   f"'{text}' in {process.log_path}", timeout, pause=0.01)
 
     def last_round(self):
-        """The round that the running coordinator opened last, or None."""
+        """The round that the running coordinator opened last, or None. Without
+        DEBUG, it is the one after the last that closed."""
         log = self.coordinator.log() if self.coordinator else ""
-        opened = re.findall(r"round (\d+) opened", log)
-        return int(opened[-1]) if opened else None
+        if opened := re.findall(r"round (\d+) opened.* fragment=0", log):
+            return int(opened[-1])
+        closed = re.findall(r"round (\d+) (?:closed|void)", log)
+        return int(closed[-1]) + 1 if closed else None
 
     def require_rounds_left(self, count):
         require(self.last_round() <= self.rounds - count,

@@ -23,7 +23,7 @@ def cluster_with(**sync):
 
 class Auto(unittest.TestCase):
     def overlaps(self, cluster, *flags):
-        done = simulate(cluster, "out", "--log-level=info", *flags)
+        done = simulate(cluster, "out", "--log-level=debug", *flags)
         self.assertEqual(done.returncode, 0, done.stderr)
         found = re.findall(r"round \d+ opened: .*?(?:overlap (\d+); )?deadline", done.stderr)
         return [int(steps or 0) for steps in found]

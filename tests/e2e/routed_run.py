@@ -74,6 +74,7 @@ class RoutedRun(SecureCluster):
         """Starts a coordinator whose state directory is named after its host."""
         settings = harness.merged(self.settings, {"state": {"dir": f"state-{host.name}"}})
         command = [harness.COORDINATOR, "--config", self._write(f"{host.name}.yaml", settings)]
+        command += harness.DEBUG
         return self.start_program(host.command(*command, *flags), host.name, KEYS)
 
     def follow(self, host, process):

@@ -64,7 +64,7 @@ class StagedRun(harness.Cluster):
         """Serves the run of NAME.yaml at the same address."""
         self.coordinator.terminate()
         self.state = "state" if name == "run" else f"state-{name}"
-        command = [harness.COORDINATOR, "--config", self.path(f"{name}.yaml")]
+        command = [harness.COORDINATOR, "--config", self.path(f"{name}.yaml"), *harness.DEBUG]
         self.coordinator = self.start_program(command, name)
         self.wait_status(lambda _: True, "the coordinator answers")
 

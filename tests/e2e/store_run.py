@@ -33,7 +33,7 @@ SETTINGS = {
     "join": {"probe": False},
     "keep": {"last": 2, "every": 0},
 }
-DEBUG = ("--log-level", "debug")
+DEBUG = harness.DEBUG
 
 
 class LocalRun(harness.Cluster):
@@ -107,7 +107,7 @@ class StoreRun(LocalRun):
                 raise AssertionError(f"a secret was printed: {line}")
 
     def start_coordinator(self, ready=True, flags=(), env=KEYS):
-        command = [harness.COORDINATOR, "--config", self.write_run_file(), *flags]
+        command = [harness.COORDINATOR, "--config", self.write_run_file(), *DEBUG, *flags]
         self.coordinator = self.start_program(command, "coordinator", env)
         if ready:
             self.wait_log(self.coordinator, "serving run=")

@@ -136,7 +136,7 @@ void Checkpointer::Resume(const CheckpointHeader& header) {
   }
   const HeldFragment& held = s_.local.fragments[s_.FragmentAtWork()];
   DILOCO_LOG(INFO) << "resuming from a checkpoint version="
-                   << held.version.value_or(0) << " round=" << held.window.round
+                   << ThetaVersion(s_.local) << " round=" << held.window.round
                    << " window_step=" << held.window.steps_done
                    << " inner_steps=" << header.inner_steps;
 }

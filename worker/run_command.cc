@@ -164,22 +164,18 @@ int RunWorker(int argc, char** argv) {
               "DILOCO_JOIN_TOKEN.");
   flags.Text("config", &config_path,
              "worker file (see deploy/examples/worker.yaml)");
-  flags.Text("log-level", &log_level, "debug, info, warning or error");
-  flags.Text("log-format", &log_format,
-             "text, or json for one object per line");
-  flags.Switch("take-over", &take_over,
-               "replace a running worker that has the same name");
-  flags.Switch("check", &check, "only check settings and data; print settings");
+  RankFlags ranks;
+  DeclareRankFlags(ranks, flags);
   KeyFlag keys[] = {
+      {"device", false, "auto, cpu, cuda or cuda:N (or DILOCO_DEVICE)"},
+      {"text", true, "this site's private text (or DILOCO_TEXT)"},
+      {"scratch", true,
+       "directory for state and credentials (or DILOCO_SCRATCH)"},
       {"coordinator", false, "HOST:PORT (or DILOCO_COORDINATOR)"},
       {"proxy", false, kProxyHelp},
       {"name", false, "this worker's name (or DILOCO_NAME)"},
-      {"device", false, "auto, cpu, cuda or cuda:N (or DILOCO_DEVICE)"},
-      {"text", true, "this site's private text (or DILOCO_TEXT)"},
       {"shard", true, "token file or quoted pattern (or DILOCO_SHARD)"},
       {"data-dir", true, "directory of leased data (or DILOCO_DATA_DIR)"},
-      {"scratch", true,
-       "directory for state and credentials (or DILOCO_SCRATCH)"},
       {"idle-timeout", false,
        "leave a paused or waiting run after this long (or "
        "DILOCO_IDLE_TIMEOUT)"},
@@ -194,8 +190,12 @@ int RunWorker(int argc, char** argv) {
   for (KeyFlag& key : keys) flags.Text(key.name, &key.value, key.help);
   std::string field;
   flags.Text("field", &field, "JSON field or table column of --text");
-  RankFlags ranks;
-  DeclareRankFlags(ranks, flags);
+  flags.Text("log-level", &log_level, "debug, info, warning or error");
+  flags.Text("log-format", &log_format,
+             "text, or json for one object per line");
+  flags.Switch("take-over", &take_over,
+               "replace a running worker that has the same name");
+  flags.Switch("check", &check, "only check settings and data; print settings");
   if (const std::optional<int> code = flags.Parse(argc, argv)) return *code;
   LogLevel level;
   if (!ParseLogLevel(log_level, &level)) {

@@ -87,7 +87,7 @@ CommandSpec BackupCommand() {
   CommandSpec command;
   command.name = "backup";
   command.summary = "back up a run";
-  command.positional = {"DIR"};
+  command.positional = {"[DIR]"};
   command.flags = {
       {"out", "DIR", "output directory; new or empty (required)"},
       {"strict", "", "exit with 1 if an older version is missing or damaged"}};

@@ -37,6 +37,10 @@ std::string NameAndArguments(const CommandSpec& command) {
   return text;
 }
 
+bool TakesStateDir(const CommandSpec& command) {
+  return !command.positional.empty() && command.positional[0] == "[DIR]";
+}
+
 // Its own and those of all commands, in the order of --help.
 std::vector<FlagSpec> FlagsOf(const CommandSpec& command) {
   std::vector<FlagSpec> flags = command.flags;
@@ -167,6 +171,8 @@ absl::StatusOr<Invocation> ParseInvocation(const CommandSpec& command,
     if (!command.local) RETURN_IF_ERROR(CheckText("argument", arg));
   }
   if (*help) return invocation;
+  if (TakesStateDir(command) && invocation.positional.empty())
+    invocation.positional = {"state"};
   const size_t wanted = command.positional.size();
   if (invocation.positional.size() < wanted &&
       command.positional[invocation.positional.size()][0] != '[') {
@@ -186,11 +192,18 @@ absl::StatusOr<Invocation> ParseInvocation(const CommandSpec& command,
 }
 
 std::string CommandHelp(const CommandSpec& command) {
+  std::vector<FlagSpec> flags = FlagsOf(command);
+  std::erase_if(flags, [](const FlagSpec& flag) {
+    return flag.name == "credentials" || flag.name == "proxy";
+  });
   return absl::StrCat(
       HelpHeading("dilococtl " + NameAndArguments(command) + " [flags]",
                   command.summary),
       command.details.empty() ? "" : "\n", command.details,
-      FlagSection(FlagsOf(command)), "\nexample:\n", command.example);
+      TakesStateDir(command) ? "\nDIR defaults to state.\n" : "",
+      FlagSection(flags),
+      command.local ? "" : "For TLS and proxies, see dilococtl --help.\n",
+      "\nexample:\n", command.example);
 }
 
 std::string ProgramHelp(const std::vector<CommandSpec>& commands) {

@@ -52,16 +52,14 @@ std::vector<CommandSpec> AllCommands() {
     commands.front().begins_group = group;
     all.insert(all.end(), commands.begin(), commands.end());
   };
-  add("before a run",
-      {ConfigCommand(), PlanCommand(), DataCommand(), VersionCommand()});
-  add("watching", {StatusCommand(), WatchCommand(), ReportCommand()});
+  add("everyday", {ConfigCommand(), InviteCommand(), StatusCommand(),
+                   WatchCommand(), ReportCommand(), ExportCommand()});
   add("steering", {PauseCommand(), ResumeCommand(), StopCommand(), SetCommand(),
                    DecayCommand()});
-  add("workers and access",
-      {DrainCommand(), EvictCommand(), InviteCommand(), RevokeCommand(),
-       IdentitiesCommand(), LoginCommand()});
-  add("models", {ExportCommand(), PinCommand(), UnpinCommand(), ForkCommand(),
-                 RefoldCommand()});
+  add("before a run", {PlanCommand(), DataCommand(), VersionCommand()});
+  add("workers and access", {DrainCommand(), EvictCommand(), RevokeCommand(),
+                             IdentitiesCommand(), LoginCommand()});
+  add("models", {PinCommand(), UnpinCommand(), ForkCommand(), RefoldCommand()});
   add("reading a run's state",
       {InspectCommand(), VerifyCommand(), HistoryCommand(), LedgerCommand()});
   add("backups and repairs",

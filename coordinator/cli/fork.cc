@@ -240,7 +240,7 @@ CommandSpec ForkCommand() {
   CommandSpec command;
   command.name = "fork";
   command.summary = "start a new run from a version of this one";
-  command.positional = {"DIR"};
+  command.positional = {"[DIR]"};
   command.flags = {
       {"at", "VERSION", "version to start from (required)"},
       {"config", "FILE", "run file of the new run (required)"},

@@ -288,7 +288,7 @@ CommandSpec HistoryCommand() {
   CommandSpec command;
   command.name = "history";
   command.summary = "list the rounds, or export them to CSV or TensorBoard";
-  command.positional = {"DIR"};
+  command.positional = {"[DIR]"};
   command.flags = {
       {"parts", "", "list each fragment of a fast transfer"},
       {"csv", "", "print one row of CSV per closed round"},

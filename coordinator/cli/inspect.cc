@@ -319,7 +319,7 @@ CommandSpec InspectCommand() {
   CommandSpec command;
   command.name = "inspect";
   command.summary = "show the contents of a state directory";
-  command.positional = {"DIR"};
+  command.positional = {"[DIR]"};
   command.flags = {{"records", "", "print every journal record"}};
   command.details =
       "Lists the kept versions, which export, fork and rollback all accept.\n"

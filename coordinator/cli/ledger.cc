@@ -272,7 +272,7 @@ CommandSpec LedgerCommand() {
   CommandSpec command;
   command.name = "ledger";
   command.summary = "account for the data that workers trained on";
-  command.positional = {"DIR"};
+  command.positional = {"[DIR]"};
   command.flags = {{"windows", "", "list each window with its token range"}};
   command.details =
       "A window is the data behind one update. It is pending, `folded`\n"

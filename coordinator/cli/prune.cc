@@ -161,7 +161,7 @@ CommandSpec PruneCommand() {
   CommandSpec command;
   command.name = "prune";
   command.summary = "free room in a store by deleting old versions";
-  command.positional = {"DIR"};
+  command.positional = {"[DIR]"};
   command.flags = {{"keep-every", "N",
                     "spare every Nth version, or with \"N rounds\" every Nth "
                     "round (required)"},

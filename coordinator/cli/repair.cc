@@ -48,7 +48,7 @@ CommandSpec RepairCommand() {
   CommandSpec command;
   command.name = "repair";
   command.summary = "truncate a journal's torn tail, keeping a copy";
-  command.positional = {"DIR"};
+  command.positional = {"[DIR]"};
   command.flags = {
       {"truncate-tail", "", "remove the bytes after the last complete record"}};
   command.details =

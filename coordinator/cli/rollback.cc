@@ -84,7 +84,7 @@ CommandSpec RollbackCommand() {
   CommandSpec command;
   command.name = "rollback";
   command.summary = "return a run to an earlier version";
-  command.positional = {"DIR"};
+  command.positional = {"[DIR]"};
   command.flags = {
       {"to", "VERSION", "version to resume from (required)"},
       {"discard-pins", "", "also discard later versions that are pinned"},

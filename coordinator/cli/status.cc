@@ -40,10 +40,9 @@ std::string RoundText(std::string text, const v1::RoundStatus& round,
                     FormatSeconds(round.deadline_seconds()));
   }
   absl::StrAppend(&text, "\n");
-  if (!several && !round.opened_because().empty()) {
-    absl::StrAppend(&text, "  opened    ", Printable(round.opened_because()),
-                    "\n");
-  }
+  const std::string& why = round.opened_because();
+  if (const size_t at = why.find("; without "); !several && at != why.npos)
+    absl::StrAppend(&text, "  opened    ", Printable(why.substr(at + 2)), "\n");
   if (round.late_size() > 0) {
     absl::StrAppend(&text, "  late      ",
                     Printable(absl::StrJoin(round.late(), ", ")),

@@ -24,8 +24,8 @@ void PrintFinding(const Finding& finding, bool as_json) {
     const nlohmann::ordered_json json = {{"good", good},
                                          {"what", finding.text}};
     std::printf("%s\n", JsonLine(json).c_str());
-  } else {
-    std::printf("%s  %s\n", good ? "good   " : "PROBLEM", finding.text.c_str());
+  } else if (!good) {
+    std::printf("PROBLEM  %s\n", finding.text.c_str());
   }
   // Large images take a while.
   std::fflush(stdout);
@@ -75,9 +75,9 @@ absl::StatusOr<std::string> VerifySource(
 }
 
 absl::Status RunVerify(const Invocation& invocation) {
-  int problems = 0, lost = 0;
+  int passed = 0, problems = 0, lost = 0;
   const auto report = [&](const Finding& finding) {
-    if (finding.kind != Finding::Kind::kGood) ++problems;
+    ++(finding.kind == Finding::Kind::kGood ? passed : problems);
     if (finding.kind == Finding::Kind::kLost) ++lost;
     PrintFinding(finding, invocation.json);
   };
@@ -86,10 +86,13 @@ absl::Status RunVerify(const Invocation& invocation) {
   if (remedy.empty() && lost > 0) {
     remedy =
         "all other versions are intact. Export or fork the missing ones from "
-        "an "
-        "earlier backup; dilococtl unpin --lost makes the run stop expecting "
+        "an earlier backup; dilococtl unpin --lost makes the run stop "
+        "expecting "
         "them";
   }
+  if (remedy.empty() && !invocation.json)
+    std::printf("%s is intact: %d checks passed, which --json lists\n",
+                invocation.positional[0].c_str(), passed);
   if (remedy.empty()) return absl::OkStatus();
   return absl::DataLossError(
       absl::StrCat(invocation.positional[0], ": ", problems,
@@ -102,7 +105,7 @@ CommandSpec VerifyCommand() {
   CommandSpec command;
   command.name = "verify";
   command.summary = "check the integrity of a state directory";
-  command.positional = {"DIR"};
+  command.positional = {"[DIR]"};
   command.details =
       "Reads every retained snapshot, change and update, recomputes the\n"
       "rounds whose updates remain, and compares digests with the journal.\n"

@@ -53,7 +53,7 @@ class Arm(Case):
             records = [event["record"] for event in cluster.journal_records()]
             members = [len(r["round_closed"]["members"]) for r in records if "round_closed" in r]
             self.assertEqual(members, [2] * 3 * first_run.FRAGMENTS)
-            report = sh(harness.CTL, "verify", cluster.path("state"))
+            report = sh(harness.CTL, "verify", "--json", cluster.path("state"))
             self.assertEqual(report.count(RECOMPUTED), first_run.FRAGMENTS, report)
             mixed = self.final_loss(cluster)
         # Verifying says nothing of the Arm worker's gradients. Kernels differ in their rounding.
@@ -78,9 +78,9 @@ class Arm(Case):
         self.assertGreaterEqual(len(states), 14)
         for state in states:
             with self.subTest(state.relative_to(runs)):
-                report = sh(*on_arm(harness.CTL, "verify", state))
+                report = sh(*on_arm(harness.CTL, "verify", "--json", state))
                 self.assertIn(RECOMPUTED, report)
-                self.assertEqual(report, sh(harness.CTL, "verify", state))
+                self.assertEqual(report, sh(harness.CTL, "verify", "--json", state))
 
     def test_the_codecs_and_the_outer_step_give_the_golden_bits(self):
         # The other unit tests would take many minutes here.

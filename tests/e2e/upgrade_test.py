@@ -88,7 +88,7 @@ class Upgrade(unittest.TestCase):
         self.resume(RUNS / "41b1de3/fast_shifted", extra_tokens=32, loss_ratio=0.975)
 
     def test_partial_steps_and_last_calls_replay(self):
-        done = harness.run([harness.CTL, "verify", RUNS.parent / "partial_rounds/state"])
+        done = harness.run([harness.CTL, "verify", "--json", RUNS.parent / "partial_rounds/state"])
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
         self.assertIn("up to 7 again gives the published digests", done.stdout)
 

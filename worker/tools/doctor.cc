@@ -177,11 +177,14 @@ int RunDoctor(int argc, char** argv) {
     absl::FPrintF(stderr, "doctor: %s\n", island.status().message());
     return ExitCodeOfTool(island.status());
   }
-  bool passed = PrintSite(scratch, coordinator, proxy);
+  if (!PrintSite(scratch, coordinator, proxy)) {
+    if (*island != nullptr) (*island)->Exit(kExitFailed);
+    return kExitFailed;
+  }
   PrintMachine(*CurrentGpuPlatform());
   if (*island != nullptr) {
     if (!UsesItsGpu((*island)->device())) (*island)->Exit(kExitFailed);
-    passed &= HasPlugins((*island)->device());
+    const bool passed = HasPlugins((*island)->device());
     (*island)->Exit(PrintIsland(**island) && passed ? kExitOk : kExitFailed);
   }
   const absl::StatusOr<Device> device = OpenDevice(name);
@@ -190,7 +193,7 @@ int RunDoctor(int argc, char** argv) {
     return ExitCodeOfTool(device.status());
   }
   if (!UsesItsGpu(*device)) return kExitFailed;
-  passed &= HasPlugins(*device);
+  bool passed = HasPlugins(*device);
   for (const Precision precision : {Precision::kFp32, Precision::kBf16}) {
     if (precision == Precision::kBf16 && !device->HasBf16()) continue;
     passed &= PrintDiagnosis(device->name, precision, kDefaultOptimizer,

@@ -5,18 +5,17 @@ import io
 import json
 import math
 import re
-import shutil
 import signal
 import subprocess
 import tempfile
 import unittest
-import urllib.parse
 import urllib.request
 from pathlib import Path
 
 import harness
 import yaml
 from browser import Browser
+from prometheus_server import Prometheus
 from security_test import SecureCluster
 from selenium.webdriver import ActionChains
 from staged_run import write_text
@@ -65,7 +64,7 @@ class Monitoring(unittest.TestCase):
         self.cluster = self.enterContext(SecureCluster(rounds=10000, change=settings))
         self.state = self.cluster.path("state")
         self.cluster.start_coordinator(flags=JSON_LOGS)
-        self.start_prometheus()
+        self.prometheus = Prometheus(self.cluster, self.address, "1s")
         self.page = Browser(self.cluster)
 
         self.check_before_the_first_round()
@@ -111,24 +110,6 @@ class Monitoring(unittest.TestCase):
         self.assertEqual(len(dict(samples)), len(samples))
         return {name.removeprefix("diloco_coordinator_"): float(value) for name, value in samples}
 
-    def start_prometheus(self):
-        folder = shutil.copytree(DEPLOY / "prometheus", self.cluster.path("prometheus"))
-        config = Path(folder, "prometheus.yml")
-        config.write_text(
-            config.read_text().replace("127.0.0.1:7601", self.address).replace("15s", "1s")
-        )
-        self.prometheus_address = f"127.0.0.1:{harness.free_port()}"
-        self.prometheus = self.cluster.start_program(
-            [
-                "prometheus",
-                f"--config.file={config}",
-                f"--storage.tsdb.path={folder}/data",
-                f"--web.listen-address={self.prometheus_address}",
-            ],
-            "prometheus",
-        )
-        self.cluster.wait_log(self.prometheus, "Server is ready")
-
     def query(self, query):
         variables = {
             "$run": "genesis",
@@ -136,10 +117,8 @@ class Monitoring(unittest.TestCase):
             "$__rate_interval": "1m",
             "$__range": "1h",
         }
-        query = urllib.parse.quote(re.sub(r"\$\w+", lambda name: variables[name[0]], query))
-        code, text = harness.get(f"http://{self.prometheus_address}/api/v1/query?query={query}")
-        self.assertEqual(code, 200, text)
-        values = [float(series["value"][1]) for series in json.loads(text)["data"]["result"]]
+        query = re.sub(r"\$\w+", lambda name: variables[name[0]], query)
+        values = [float(series["value"][1]) for series in self.prometheus.query(query)]
         return list(filter(math.isfinite, values))
 
     def start_workers(self):
@@ -242,10 +221,10 @@ class Monitoring(unittest.TestCase):
         self.assertGreater(len(queries), 50)
         for query in queries:
             self.cluster.wait(lambda query=query: self.query(query), query, pause=0.5)
-        rules = json.loads(harness.get(f"http://{self.prometheus_address}/api/v1/rules")[1])
+        rules = json.loads(harness.get(f"http://{self.prometheus.address}/api/v1/rules")[1])
         health = {rule["health"] for group in rules["data"]["groups"] for rule in group["rules"]}
         self.assertEqual(health, {"ok"})
-        self.prometheus.kill()
+        self.prometheus.process.kill()
 
     def check_operator_text_stays_text(self):
         self.ctl("pause", "--reason", REASON)

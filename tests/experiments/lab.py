@@ -1,12 +1,45 @@
 """Keeps the results of runs in a JSON Lines file, so that no run is trained twice."""
 
+import contextlib
 import dataclasses
+import fcntl
 import json
+import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 from runs import Result, Run
+
+
+@contextlib.contextmanager
+def locked(directory: Path) -> Iterator[None]:
+    """Creates the directory if necessary, and waits until no other process has locked it."""
+    directory.mkdir(parents=True, exist_ok=True)
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def write_atomically(file: Path, text: str) -> None:
+    pending = file.with_suffix(".tmp")
+    pending.write_text(text)
+    pending.replace(file)
+
+
+def records(file: Path) -> list[dict[str, Any]]:
+    return [json.loads(line) for line in file.read_text().splitlines()] if file.exists() else []
+
+
+def append(file: Path, record: dict[str, Any]) -> None:
+    """Adds a record. Several processes may share the file."""
+    with locked(file.parent):
+        lines = (json.dumps(line, separators=(",", ":")) for line in [*records(file), record])
+        write_atomically(file, "\n".join([*lines, ""]))
 
 
 class Lab:
@@ -17,19 +50,13 @@ class Lab:
     def result(self, run: Run) -> Result:
         """Returns the recorded result, or trains the run and records it."""
         fields = dataclasses.asdict(run)
-        for record in map(json.loads, self._lines()):
+        for record in records(self._file):
             if record.pop("run") == fields:
                 return Result(**record)
         result = self._train(run)
         print(f"{result.loss:.4f} {run}", file=sys.stderr)
-        line = json.dumps({"run": fields, **dataclasses.asdict(result)}, separators=(",", ":"))
-        pending = self._file.with_suffix(".tmp")
-        pending.write_text("\n".join([*self._lines(), line, ""]))
-        pending.replace(self._file)
+        append(self._file, {"run": fields, **dataclasses.asdict(result)})
         return result
 
     def loss(self, run: Run) -> float:
         return self.result(run).loss
-
-    def _lines(self) -> list[str]:
-        return self._file.read_text().splitlines() if self._file.exists() else []

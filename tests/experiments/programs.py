@@ -19,9 +19,9 @@ def simulate(flags: dict[str, object]) -> str:
     return _run([str(BIN / "diloco-simulate")], flags, {}).stderr
 
 
-def control(command: str, flags: dict[str, object]) -> str:
+def control(command: str, flags: dict[str, object], *arguments: str) -> str:
     """The same for `dilococtl`."""
-    return _run([str(BIN / "dilococtl"), command], flags, {}).stdout
+    return _run([str(BIN / "dilococtl"), command, *arguments], flags, {}).stdout
 
 
 def _run(

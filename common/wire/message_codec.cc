@@ -35,7 +35,7 @@ absl::StatusOr<Fencing> DecodeFencing(const v1::Fencing& fencing) {
 
 std::string DescribeFencing(const Fencing& fencing) {
   if (fencing.lineage.empty()) return "lineage=none";
-  return absl::StrCat("lineage=", ToHex(fencing.lineage).substr(0, 8),
+  return absl::StrCat("lineage=", ToHex(fencing.lineage),
                       " epoch=", fencing.epoch,
                       " nonce=", ToHex(fencing.boot_nonce));
 }

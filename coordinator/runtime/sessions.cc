@@ -118,9 +118,10 @@ void Sessions::Join(JoinEvent event, Fencing last_seen,
   if (!stalled.ok()) return done(stalled);
   event.from_related_run =
       AreRelatedRuns(last_seen.lineage, fence_.fencing().lineage);
-  if (event.from_related_run) settings_digest.reset();
   if (fence_.IsPast(last_seen.lineage)) {
-    // Its values and its session are of a lineage that has ended.
+    // Its values and its session are of a lineage that has ended. A backup
+    // does not know the settings that the run had later.
+    settings_digest.reset();
     event.previous_session.clear();
     event.fresh = true;
     event.data_cursor = 0;

@@ -558,6 +558,19 @@ Action NextOfLeavingInOverlap(const LocalState& local, ViewInput view,
   return action;
 }
 
+// A leaver that ends its overlap early may be stopped between the merges of two
+// parts. The others must then follow without another step.
+bool IsMergedInMidOverlap(const LocalState& local, const SyncRules& rules) {
+  const auto overlaps = [](const HeldFragment& held) {
+    return IsTaken(held) && held.ahead.steps < held.window.overlap;
+  };
+  const auto other_round = [&local](const HeldFragment& held) {
+    return held.window.round != local.fragments[0].window.round;
+  };
+  return rules.whole_rounds && std::ranges::any_of(local.fragments, overlaps) &&
+         std::ranges::any_of(local.fragments, other_round);
+}
+
 }  // namespace
 
 Action NextAction(const LocalState& local, const ViewInput& view,
@@ -565,7 +578,9 @@ Action NextAction(const LocalState& local, const ViewInput& view,
   if (view.leaving != Leaving::kNo && view.phase != RunPhase::kFinished &&
       NeedsAnotherLease(local, view, rules))
     return NextOfLeavingInOverlap(local, view, rules);
-  Action action = NextOfAll(local, view, rules);
+  Action action = IsMergedInMidOverlap(local, rules)
+                      ? NextOfAll(WithOverlapEnded(local), view, rules)
+                      : NextOfAll(local, view, rules);
   if (action.kind != Kind::kStep || view.has_data) return action;
   action = Action{};
   action.wants_data = true;

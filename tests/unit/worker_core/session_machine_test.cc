@@ -782,6 +782,20 @@ TEST_CASE("a leaver merges no part while another awaits its receipt") {
         (second.window.delivered ? Kind::kLeave : Kind::kCatchUp));
 }
 
+TEST_CASE("an overlap is over once one part of its result is merged") {
+  TwoFragments run;
+  run.rules.whole_rounds = true;
+  for (ViewInput::Fragment& seen : run.view.fragments) seen.lease->overlap = 2;
+  run.Train(1);
+  for (const uint32_t part : {0, 1}) {
+    run.Deliver(part);
+    run.Publish(part, 4);
+  }
+  CHECK(run.Next().kind == Kind::kStep);
+  FinishCatchUp(run.local.fragments[0], 4, /*carry=*/false);
+  CHECK(run.Train(0).kind == Kind::kCatchUp);
+}
+
 TEST_CASE("a step's progress is that of the fragment which is furthest") {
   TwoFragments run;
   run.rules.overlap = 1;

@@ -8,11 +8,9 @@
 namespace diloco {
 namespace {
 
-// Buffers of all connections together. gRPC probes for the line's bandwidth and
-// widens the windows for it, which a long line needs: without that one
-// connection carries 8 MB/s over 100 ms, with it 100 MB/s. On a fast line the
-// probe finds no end and windows grow until four fifths of this are in use; so
-// this, not the line, bounds the memory of many uploads at once.
+// The buffers of all connections, apart from uploads. gRPC widens its windows
+// without limit on a fast link, and resets arbitrary calls once the quota is
+// spent. So the senders bound their uploads, and `extra` has room for them all.
 constexpr size_t kQuotaBytes = 20 << 20;
 
 constexpr size_t kQuotaPerConnection = 64 << 10;

@@ -41,6 +41,12 @@ double RateOf(const LinkSamples& samples) {
   return std::ranges::max(samples.ranges.rates);
 }
 
+bool HasSettled(const LinkSamples& samples) {
+  return static_cast<double>(samples.ranges.on_plateau) >
+         kRoundTripsToSettle * samples.ranges.plateau *
+             absl::ToDoubleSeconds(samples.round_trip);
+}
+
 // Two round trips let the rate double in each, until the link is full. Two more
 // keep the link busy while one connection stalls.
 uint64_t WindowOf(const LinkSamples& samples) {
@@ -144,20 +150,21 @@ LinkControl ControlOf(const LinkSamples& samples) {
   if (!pooled) return control;
   control.connections = kMaxConnections;
   control.ranges = kMaxRanges;
-  const double to_settle = kRoundTripsToSettle * samples.ranges.plateau *
-                           absl::ToDoubleSeconds(samples.round_trip);
   const auto& times = samples.ranges.times;
-  if (static_cast<double>(samples.ranges.on_plateau) <= to_settle ||
-      times.size() < kMaxConnections)
+  if (times.empty()) return control;
+  const auto newest = std::min<ptrdiff_t>(std::ssize(times), kMaxConnections);
+  const auto older = times.begin() + newest;
+  const absl::Duration usual =
+      std::accumulate(times.begin(), older, absl::ZeroDuration()) / newest;
+  if (!HasSettled(samples)) {
+    // Connections may still be in their handshakes.
+    control.overdue = 4 * usual + kVeryLate;
     return control;
-  const auto older = times.begin() + kMaxConnections;
+  }
+  control.overdue = 2 * std::max(usual, kLate);
   const bool queue_grows = *std::min_element(times.begin(), older) >
                            std::ranges::min(times) + kGrowingQueue;
   control.pace = (queue_grows ? kDrainingGain : kProbingGain) * RateOf(samples);
-  const absl::Duration usual =
-      std::accumulate(times.begin(), older, absl::ZeroDuration()) /
-      kMaxConnections;
-  control.overdue = 2 * std::max(usual, kLate);
   return control;
 }
 

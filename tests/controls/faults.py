@@ -198,9 +198,20 @@ FAULTS = [
           "        RETURN_IF_ERROR(PauseOrGiveUp(result.status()));",
           '        return UploadResult{v1::VERDICT_ACCEPTED, ""};',
           "diloco-sim"),
-    fault("a late beat does not slow bulk down", "common/transfer/line.cc",
-          "SetPace(capacity < kFastLine ? usual : 0);", "SetPace(0);",
-          "unit_rpc"),
+    fault("a late beat does not slow bulk down", "common/transfer/link_rule.cc",
+          "      share = kUsualShare;", "", "unit_rpc"),
+    fault("one bad sample throttles a link", "common/transfer/link_rule.cc",
+          "  return std::ranges::max(samples.ranges.rates);",
+          "  if (samples.ranges.recent.empty()) return 0;\n"
+          "  return samples.ranges.recent.rbegin()->second /\n"
+          "         absl::ToDoubleSeconds(samples.ranges.times.front());", "unit_rpc",
+          case="syncs fill every link and leave room for heartbeats"),
+    fault("a narrow link gets full chunks", "common/transfer/link_rule.cc",
+          "std::clamp(share, kLeastRangeBytes,", "std::clamp<uint64_t>(share, 1 << 20,", "unit_rpc",
+          case="syncs fill every link and leave room for heartbeats"),
+    fault("an overdue range is never repeated", "common/transfer/range_mover.cc",
+          "RepeatIfOverdue(control.overdue, wait);", "", "unit_rpc",
+          case="a connection's long stall does not hold up a sync"),
     # Who may speak, and what is said twice.
     fault("a coordinator serves callers from its future",
           "coordinator/runtime/fence.cc",

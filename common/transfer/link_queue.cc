@@ -54,7 +54,10 @@ std::optional<LinkQueue::Grant> LinkQueue::TryGrant(const Place& place,
   if (waiting_.lower_bound(place) != waiting_.begin()) return std::nullopt;
   const LinkControl control = ControlOf(samples_);
   const uint64_t in_flight = std::reduce(lanes_.begin(), lanes_.end());
-  if (in_flight >= control.window || grants_ >= kMaxRanges) return std::nullopt;
+  const bool is_text = place.first == kTextRank;
+  const size_t shares = is_text ? 2 : 1;
+  if (shares * in_flight >= control.window || shares * grants_ >= kMaxRanges)
+    return std::nullopt;
   const Instant now = clock_->Now();
   // An empty link shows that the pace is too low.
   if (in_flight == 0) paced_until_ = std::min(paced_until_, now);
@@ -67,17 +70,18 @@ std::optional<LinkQueue::Grant> LinkQueue::TryGrant(const Place& place,
     paced_until_ = std::max(paced_until_, now - kPaceBurst) +
                    absl::Seconds(static_cast<double>(bytes) / control.pace);
   }
-  return OnIdlestLane(bytes, std::nullopt);
+  return OnLane(bytes, is_text ? 0 : IdlestLane(std::nullopt));
 }
 
 LinkQueue::Grant LinkQueue::GrantAgain(const Grant& overdue) {
   MutexLock lock(&mu_);
-  return OnIdlestLane(overdue.bytes, overdue.lane);
+  Grant grant = OnLane(overdue.bytes, IdlestLane(overdue.lane));
+  grant.overdue_lane = overdue.lane;
+  return grant;
 }
 
 // After a loss, one connection may be far slower than the others.
-LinkQueue::Grant LinkQueue::OnIdlestLane(uint64_t bytes,
-                                         std::optional<size_t> overdue_lane) {
+size_t LinkQueue::IdlestLane(std::optional<size_t> overdue_lane) {
   const Instant now = clock_->Now();
   const size_t connections = ControlOf(samples_).connections;
   std::array<uint64_t, kMaxConnections> loads = lanes_;
@@ -90,10 +94,14 @@ LinkQueue::Grant LinkQueue::OnIdlestLane(uint64_t bytes,
     const size_t lane = (next_lane_ + i) % connections;
     if (loads[lane] < loads[idlest]) idlest = lane;
   }
+  return idlest;
+}
+
+LinkQueue::Grant LinkQueue::OnLane(uint64_t bytes, size_t lane) {
   limit_.Take(bytes);
-  lanes_[idlest] += bytes;
+  lanes_[lane] += bytes;
   ++grants_;
-  return {bytes, idlest, now, overdue_lane};
+  return {bytes, lane, clock_->Now(), std::nullopt};
 }
 
 void LinkQueue::Return(const Grant& grant, uint64_t on_wire, bool arrived) {

@@ -28,6 +28,9 @@ class LinkQueue {
 
   // A transfer's rank and number. Lower places go first.
   using Place = std::pair<uint64_t, uint64_t>;
+  // Text may wait for the coordinator's disk, so it gets only half of the
+  // window. Its calls are unary, and all use the first connection.
+  static constexpr uint64_t kTextRank = UINT64_MAX;
   Place NewPlace(uint64_t rank);
   // A place that is waiting holds up those behind it.
   void SetWaiting(const Place& place, bool waiting);
@@ -69,8 +72,9 @@ class LinkQueue {
   bool IdleSince(Instant start) const;
 
  private:
-  Grant OnIdlestLane(uint64_t bytes, std::optional<size_t> overdue_lane)
+  size_t IdlestLane(std::optional<size_t> overdue_lane)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
+  Grant OnLane(uint64_t bytes, size_t lane) ABSL_EXCLUSIVE_LOCKS_REQUIRED(mu_);
   void MeasureStream(uint64_t bytes, bool blocked);
 
   Clock* const clock_;

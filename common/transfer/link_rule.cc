@@ -37,6 +37,11 @@ constexpr double kUnpacedShare = 2;
 // On a faster link, a queue of a MiB delays nobody: something else was late.
 constexpr double kFastLink = 12.5e6;
 
+// The round trip that no restraint of ours can shorten.
+absl::Duration LoadedTrip(const LinkSamples& samples) {
+  return std::max(samples.round_trip, std::ranges::min(samples.idle_calls));
+}
+
 double RateOf(const LinkSamples& samples) {
   return std::ranges::max(samples.ranges.rates);
 }
@@ -53,7 +58,7 @@ uint64_t WindowOf(const LinkSamples& samples) {
   if (samples.ranges.bytes == 0) return kFirstWindow;
   double rate = RateOf(samples);
   if (samples.max_rate > 0) rate = std::min(rate, samples.max_rate);
-  const absl::Duration two_trips = 2 * samples.round_trip;
+  const absl::Duration two_trips = 2 * LoadedTrip(samples);
   const absl::Duration held =
       two_trips + std::min(two_trips, kVeryLate / 2) + kLate;
   const auto wanted = static_cast<uint64_t>(rate * absl::ToDoubleSeconds(held));
@@ -110,6 +115,7 @@ double RateUntil(const LinkSamples& samples, Instant now) {
 void LinkSamples::AddCall(absl::Duration took, bool idle) {
   calls.push_back(took);
   if (calls.size() > kCallsKept) calls.pop_front();
+  if (idle) idle_calls = {took, idle_calls[0]};
   // If our own queue could raise the round trip, the window would follow it.
   round_trip = idle ? std::ranges::min(calls) : std::min(round_trip, took);
 }
@@ -124,9 +130,12 @@ void LinkSamples::AddRange(uint64_t bytes, Instant began, Instant arrived) {
   double rate = RateUntil(*this, arrived);
   // A sample may be low because little was sent, or because of a lost packet or
   // other traffic. So only a series of harmful delays lowers the rate.
-  if (took < 2 * round_trip + kVeryLate) rate = std::max(rate, RateOf(*this));
+  if (took < 2 * LoadedTrip(*this) + kVeryLate)
+    rate = std::max(rate, RateOf(*this));
   std::shift_right(ranges.rates.begin(), ranges.rates.end(), 1);
-  ranges.rates[0] = rate;
+  // The delay may be another's doing, and so the rate has a floor.
+  ranges.best_rate = std::max(ranges.best_rate, rate);
+  ranges.rates[0] = std::max(rate, kLeastShare * ranges.best_rate);
   ranges.times.push_front(took);
   if (ranges.times.size() > kRangesKept) ranges.times.pop_back();
   ranges.bytes += bytes;

@@ -23,7 +23,7 @@ namespace diloco {
 
 inline constexpr int kMaxConnections = 8;
 // About what an untuned kernel keeps in flight on one connection.
-inline constexpr uint64_t kMaxRangeBytes = 4 << 20;
+inline constexpr uint64_t kMaxRangeBytes = 3 << 20;
 // Under way in one direction.
 inline constexpr size_t kMaxRanges = 64;
 
@@ -37,13 +37,16 @@ struct LinkSamples {
   double max_rate = 0;               // Of bulk.max_rate; 0 is no limit.
   std::deque<absl::Duration> calls;  // The recent ones, oldest first.
   absl::Duration round_trip = absl::InfiniteDuration();  // Without queues.
-  std::array<double, 2> stream_rates = {};               // Newest first.
+  // The last two calls on an idle link, which include the queues of others.
+  std::array<absl::Duration, 2> idle_calls;
+  std::array<double, 2> stream_rates = {};  // Newest first.
   // The ranges since the last failure, which may have meant a worse link.
   struct Ranges {
     uint64_t bytes = 0;
     std::multimap<Instant, uint64_t> recent;  // Sizes, by their start.
     std::array<double, 8> rates = {};         // Newest first.
     std::deque<absl::Duration> times;         // Newest first.
+    double best_rate = 0;
     // The rate after its last clear change, and the bytes since then.
     double plateau = 0;
     uint64_t on_plateau = 0;

@@ -2,9 +2,8 @@
 
 #include <algorithm>
 #include <atomic>
-#include <deque>
+#include <list>
 #include <memory>
-#include <optional>
 #include <utility>
 
 #include "absl/strings/str_cat.h"
@@ -28,6 +27,8 @@ struct Flight {
     call.group.End();
     thread->Join();
   }
+
+  bool Arrived() const { return done && status.ok(); }
 
   const LinkQueue::Grant grant;
   // The thread owns these two until it is done.
@@ -67,14 +68,19 @@ class Flights {
 
   // Returns the call that settles the first range, once there is one.
   Flight* Settled() {
-    if (repeat_.has_value() && repeat_->done && repeat_->status.ok())
-      return &*repeat_;
-    return !empty() && flights_.front().done ? &flights_.front() : nullptr;
+    if (!repeat_.empty() && repeat_.front().Arrived()) return &repeat_.front();
+    if (empty() || !flights_.front().done) return nullptr;
+    // The original may have failed only because its repeat came first.
+    const bool repeating = !repeat_.empty() && !repeat_.front().done;
+    return flights_.front().Arrived() || !repeating ? &flights_.front()
+                                                    : nullptr;
   }
 
   void PopFirst() {
-    repeat_.reset();
-    flights_.pop_front();
+    ending_.splice(ending_.end(), repeat_);
+    ending_.splice(ending_.end(), flights_, flights_.begin());
+    for (Flight& flight : ending_) flight.call.group.End();
+    ending_.remove_if([](const Flight& flight) { return flight.done.load(); });
     popped_at_ = transfer_.options().clock->Now();
   }
 
@@ -83,9 +89,15 @@ class Flights {
  private:
   // One connection may stall, or slow to a crawl, while the link is idle.
   void RepeatIfOverdue(absl::Duration overdue, absl::Duration* wait) {
-    if (at_once_ == 1 || empty() || repeat_.has_value() || Settled() != nullptr)
+    const TransferOptions& options = transfer_.options();
+    if (at_once_ == 1 || options.rank == LinkQueue::kTextRank || empty() ||
+        !repeat_.empty() || Settled() != nullptr)
       return;
     const Flight& first = flights_.front();
+    // The last range of a part also waits for the coordinator's disk.
+    if (options.pipeline != nullptr &&
+        first.call.offset + first.call.bytes == transfer_.bytes())
+      overdue *= 1.5;
     // An upload's range is confirmed only after the one before it.
     const absl::Duration left =
         std::max(first.grant.at + overdue, popped_at_ + overdue / 8) -
@@ -93,8 +105,8 @@ class Flights {
     if (left > absl::ZeroDuration()) {
       *wait = std::min(*wait, left);
     } else {
-      repeat_.emplace(transfer_, move_, watch_, first.call.offset,
-                      transfer_.queue().GrantAgain(first.grant));
+      repeat_.emplace_back(transfer_, move_, watch_, first.call.offset,
+                           transfer_.queue().GrantAgain(first.grant));
     }
   }
 
@@ -104,12 +116,15 @@ class Flights {
   const size_t at_once_;
   uint64_t next_;
   Instant popped_at_;
-  std::deque<Flight> flights_;
-  std::optional<Flight> repeat_;  // Of the first range.
+  std::list<Flight> flights_;
+  std::list<Flight> repeat_;  // At most one, of the first range.
+  // A cancelled call ends only once its socket has taken what was written.
+  std::list<Flight> ending_;
 };
 
 bool IsFaultOfLink(const absl::Status& status) {
-  return (IsTransient(status) && !absl::IsCancelled(status)) ||
+  return (IsTransient(status) && !absl::IsCancelled(status) &&
+          !absl::IsResourceExhausted(status)) ||
          absl::IsAborted(status) || absl::IsDataLoss(status);
 }
 

@@ -12,7 +12,7 @@ absl::StatusOr<std::string> DownloadText(Transport* transport,
                                          TransferOptions options,
                                          const v1::ReadTextRequest& request,
                                          const TransferCancel& cancel) {
-  options.rank = UINT64_MAX;
+  options.rank = LinkQueue::kTextRank;
   options.show_progress = false;
   Transfer transfer(transport, options, "download of text", "downloading",
                     request.bytes(), cancel);

@@ -56,7 +56,7 @@ class Watcher {
     // If the run is under way, any end in its history has been undone since.
     const uint64_t undone_until =
         status.phase() == v1::PHASE_FINISHED ? 0 : status.last_sequence();
-    while (!Over()) {
+    while (after_ < status.last_sequence() || !Over()) {
       ASSIGN_OR_RETURN(const v1::EventsResponse response, NextEvents());
       if (response.fencing().lineage() != lineage_) {
         return absl::FailedPreconditionError(

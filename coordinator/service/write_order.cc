@@ -9,7 +9,7 @@
 namespace diloco {
 namespace {
 
-// Each takes up to 5 MiB: its window, two chunks and one that comes in.
+// Each holds up to one range.
 constexpr int kStreams = 64;
 
 }  // namespace

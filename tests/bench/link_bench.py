@@ -1,17 +1,18 @@
 #!/usr/bin/env python3
-"""Times a sync of 10 M parameters over rate-limited links, beside Gloo's all-reduce and torchft.
+"""Times a sync over rate-limited links, beside Gloo's all-reduce and torchft.
 
 Each site is a network namespace whose link `tc tbf` limits in both directions. The systems are:
 
   ours       the real daemons with TLS, and the `sync` section of `dilococtl config init`
-  ours-fp16  the same, pipelined in fp16 both ways; only at four sites with a fast coordinator
+  ours-fp16  the same in fp16 both ways; only at four sites with a fast coordinator
   gloo       an all-reduce in fp16 and a Nesterov step, as in OpenDiLoCo
   torchft    its DiLoCo in fp32, since it quantises only on a GPU
 
 A sync is an interval's time minus its inner steps, for the site that waited least. The targets
 apply at four sites of 50 Mbit/s, with a coordinator at 500 and no delay. The benchmark exits
 with 1 if `ours` is less than 2.3 times as fast as `gloo` there, or if `ours-fp16` reaches less
-than 85% of the link's limit. If `gloo` is not run, its saved time is used.
+than 85% of the link's limit. If `gloo` is not run, its saved time is used. It also exits
+with 1 if the long link of tests/bench/README.md takes more than 1.7 times its physical limit.
 
 It needs root. DILOCO_BIN names the directory of the programs.
 """
@@ -31,17 +32,19 @@ from link_network import Links
 
 BASELINES = ("gloo", "torchft")
 SYSTEMS = (*BASELINES, "ours", "ours-fp16")
-EQUAL_BYTES = {"up": "fp16", "down": "fp16", "stagger": False}
+EQUAL_BYTES = {"up": "fp16", "down": "fp16"}
 TARGET_CASE = {"site_mbit": 50, "coordinator_mbit": 500, "round_trip_ms": 0, "sites": 4}
 LEAST_SPEED_UP = 2.3
 GOODPUT = 1448 / 1500  # The share of a packet that is left after the headers of IP and TCP.
 LEAST_SHARE = 0.85
+LONG_LINK = {"site_mbit": 200, "round_trip_ms": 150, "sites": 1, "millions": 60, "loss_percent": 0}
+MOST_LIMITS = 1.7
 
 
 def cases(args):
     """Yields the key of each row to measure. Gloo comes first, since ours is compared with it."""
     systems = [system for system in SYSTEMS if system in args.systems]
-    conditions = args.loss, args.idle, args.congestion
+    conditions = args.loss, args.idle, args.congestion, args.millions
     for sites, round_trip, system in itertools.product(args.sites, args.round_trip, systems):
         for coordinator in [0] if system in BASELINES else args.coordinator:
             if system != "ours-fp16" or (sites == 4 and coordinator >= sites * args.link):
@@ -55,8 +58,11 @@ def measure(case, args):
     with Links(sites, args.link, round_trip, args.queue, args.loss, args.congestion) as links:
         if system in BASELINES:
             return case | link_systems.measure_baseline(links, system, args.rounds, args.idle)
-        sync = link_systems.first_sync_settings() | args.sync if system == "ours" else EQUAL_BYTES
-        row = case | link_systems.measure_ours(links, sync, coordinator, args.rounds, args.idle)
+        change = args.sync if system == "ours" else EQUAL_BYTES
+        sync = link_systems.first_sync_settings() | change
+        row = case | link_systems.measure_ours(
+            links, sync, coordinator, args.rounds, args.idle, args.millions
+        )
     megabits = min(args.link, coordinator / sites)
     sending = 8 * row["payload_mb"] / megabits
     limit = sending / GOODPUT + round_trip / 1000
@@ -94,6 +100,9 @@ def describe(row, ratio):
 
 def missed_target(row, ratio):
     """Says which target a row misses, if any."""
+    if LONG_LINK.items() <= row.items() and row["congestion"] == "bbr":
+        slow = row["seconds"] > MOST_LIMITS * row["limit_seconds"]
+        return slow and f"at most {MOST_LIMITS} times the physical limit"
     if any(row[name] != value for name, value in (TARGET_CASE | link_results.CONDITIONS).items()):
         return None
     if row["system"] == "ours-fp16":
@@ -117,13 +126,16 @@ def parse_arguments():
     add("--loss", type=float, default=0, help="percent of packets that are lost, each way")
     add("--idle", type=float, default=0, help="seconds for which the links idle before each sync")
     add("--congestion", choices=("cubic", "bbr"), default="cubic", help="of every connection")
+    add("--millions", type=int, choices=link_systems.MODELS, default=10, help="of parameters")
     add("--rounds", type=int, default=3, help="how many syncs are measured")
     add("--sync", type=json.loads, default={}, help="run-file keys to change in `ours`, as JSON")
     add("--results", type=Path, default=link_results.FILE, help="the file of saved figures")
     add("--save", action="store_true", help="write each measured case to that file")
     args = parser.parse_args()
-    if min(args.sites) < 2 or min(args.rounds, args.link, args.queue, *args.coordinator) < 1:
-        parser.error("a case needs at least two sites, and positive rates, queues and rounds")
+    if min(*args.sites, args.rounds, args.link, args.queue, *args.coordinator) < 1:
+        parser.error("sites, rates, queues and rounds must be positive")
+    if set(args.systems) & set(BASELINES) and (min(args.sites) < 2 or args.millions != 10):
+        parser.error("a baseline needs at least two sites, and has 10 M parameters")
     if not 0 <= args.loss < 100 or args.idle < 0:
         parser.error("--loss must be at least 0 and under 100, and --idle at least 0")
     if args.idle and not link_systems.PACED_WORKER.exists():

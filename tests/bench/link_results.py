@@ -5,7 +5,7 @@ from pathlib import Path
 
 FILE = Path(__file__).with_name("link_results.json")
 # A row that does not state its conditions has these.
-CONDITIONS = {"loss_percent": 0, "idle_seconds": 0, "congestion": "cubic"}
+CONDITIONS = {"loss_percent": 0, "idle_seconds": 0, "congestion": "cubic", "millions": 10}
 # A baseline has no coordinator, so its `coordinator_mbit` is 0.
 KEY = ("system", "site_mbit", "coordinator_mbit", "round_trip_ms", *CONDITIONS, "sites")
 

@@ -17,7 +17,11 @@ from link_network import local_page
 from routed_run import NAME, RoutedRun
 from sync_bench import number_after
 
-MODEL = {"layers": 8, "hidden": 320, "heads": 5, "ffn": 864}
+# The models by their millions of parameters. The baselines have the first one's size.
+MODELS = {
+    10: {"layers": 8, "hidden": 320, "heads": 5, "ffn": 864},
+    60: {"layers": 8, "hidden": 784, "heads": 7, "ffn": 2128},
+}
 PARAMETERS = 9_999_680
 PACED_WORKER = Path(harness.BIN, "bench_paced_worker")
 METRICS_PORT = 9600
@@ -122,10 +126,11 @@ def first_sync_settings():
 class LinkRun(RoutedRun):
     """A run with TLS and tiny batches, on a network that the caller owns."""
 
-    def __init__(self, links, sync, idle):
+    def __init__(self, links, sync, idle, millions):
         self._idle = idle
+        self._millions = millions
         change = {
-            "model": MODEL,
+            "model": MODELS[millions],
             "data": {"seq_len": 8},
             "train": {"batch_tokens": 8, "optimizer": {"lr": 0.0001}},
             "sync": {"interval": 1, "deadline": "10m", **sync},
@@ -157,13 +162,13 @@ class LinkRun(RoutedRun):
     def payload_bytes(self):
         """The bytes that one site must move in the busier direction in one sync."""
         plan = plan_of(self.write_run_file())
-        assert plan["parameters"] == PARAMETERS, plan["parameters"]
+        assert abs(plan["parameters"] / 1e6 / self._millions - 1) < 0.01, plan["parameters"]
         fragments = plan["fragments"]
         return max(sum(each[key] for each in fragments) for key in ("bytes_up", "bytes_down"))
 
 
-def measure_ours(links, sync, coordinator_megabits, rounds, idle):
-    with LinkRun(links, sync, idle) as run:
+def measure_ours(links, sync, coordinator_megabits, rounds, idle, millions):
+    with LinkRun(links, sync, idle, millions) as run:
         payload = run.payload_bytes()
         run.lead()
         change = {"bulk": {}, "listen": {"metrics": f"127.0.0.1:{METRICS_PORT}"}}

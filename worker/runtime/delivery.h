@@ -5,7 +5,6 @@
 #ifndef WORKER_RUNTIME_DELIVERY_H_
 #define WORKER_RUNTIME_DELIVERY_H_
 
-#include <atomic>
 #include <functional>
 #include <map>
 #include <memory>

@@ -70,6 +70,8 @@ absl::Status CoordinatorClient::Call(Method method,
   if (unanswered) {
     DILOCO_LOG(WARNING) << "dropped the connection coordinator="
                         << options_.peer << " cause=\"no answer\"";
+    up_.ForgetRanges();
+    down_.ForgetRanges();
     bulk_->Doubt();
     duplex_->Doubt();
     pipeline_.calls->Doubt();

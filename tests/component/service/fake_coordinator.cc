@@ -22,6 +22,7 @@ class FakeCoordinator::OpenedUpload final : public Coordinator::Upload {
     return fake_->uploaded_.size();
   }
   absl::Status Write(uint64_t offset, absl::string_view bytes) override {
+    if (fake_->before_write) fake_->before_write(offset);
     MutexLock lock(&fake_->mu_);
     if (fake_->rewind_.has_value()) {
       fake_->uploaded_.resize(

@@ -53,6 +53,7 @@ class FakeCoordinator : public Coordinator {
   // Waits (real time, at most 30 s) until `polls` long polls wait here.
   bool WaitForPolls(size_t polls);
   bool WaitForUploaded(uint64_t bytes);
+  std::function<void(uint64_t offset)> before_write;  // Set before any upload.
 
   // Coordinator.
   void Join(JoinEvent event, Fencing last_seen, std::optional<Digest> digest,

@@ -337,6 +337,38 @@ TEST_CASE(
   REQUIRE(fixture.proxy->connections() - before >= 4);
 }
 
+TEST_CASE("a sender stays within its window of the coordinator's disk") {
+  ServiceFixture fixture;
+  REQUIRE(fixture.Join().ok());
+  TempDir dir;
+  const SampleUpdate update(dir, SampleBytes(48 * kMiB));
+  TrafficCounter traffic;
+  // What is sent and not yet stored lies in gRPC's buffers.
+  std::atomic<uint64_t> most_ahead = 0;
+  fixture.fake.before_write = [&](uint64_t offset) {
+    if (offset > 24 * kMiB) absl::SleepFor(absl::Milliseconds(20));
+    const uint64_t sent = std::max(offset, traffic.sent());
+    most_ahead = std::max(most_ahead.load(), sent - offset);
+  };
+  LinkQueue queue(Clock::Real(), Threads::Real());
+  for (int i = 0; i < 2; ++i) queue.AddCall(absl::Milliseconds(1), true);
+  TransferOptions options;
+  options.queue = &queue;
+  options.traffic = &traffic;
+  v1::UpdateKey key;
+  v1::UpdateValue value;
+  EncodeOffer(update.offer, fixture.fake.options().run, &key, &value);
+  const auto transport =
+      MakeGrpcTransport(fixture.ProxyAddress(), ChannelKind::kBulk);
+  const CancelFlag cancel{false};
+  REQUIRE(UploadBlob(transport.get(), options,
+                     &dynamic_cast<CallerIdentity&>(*fixture.port), key, value,
+                     *update.file, cancel)
+              .ok());
+  CHECK(most_ahead > 0);
+  CHECK(most_ahead < 5 * kMiB);
+}
+
 TEST_CASE("C5.5 pacing is no lack of progress") {
   ServiceFixture fixture;
   ClientOptions options = ServiceFixture::PortOptions();

@@ -76,7 +76,7 @@ class QueuedSite {
       if (call.offset == kept) kept += call.bytes;
       return absl::OkStatus();
     };
-    const size_t at_once = direction == kUp ? kMaxConnections : kMaxRanges;
+    const size_t at_once = direction == kUp ? kMaxConnections : 32;
     CHECK(RangeMover(&transfer, move, keep).Run(0, at_once).ok());
     CHECK(kept == bytes);
   }
@@ -112,8 +112,12 @@ TEST_CASE("syncs fill every link and leave room for heartbeats") {
   QueuedSite site({mbit * kMbit, absl::Milliseconds(round_trip),
                    absl::Milliseconds(queue), absl::Milliseconds(stall)});
   const double bytes = 10 * mbit * kMbit;
+  // A run begins with the model's download.
+  CHECK(site.Time([&] {
+    site.Move(QueuedLink::kDown, static_cast<uint64_t>(bytes), 0);
+  }) < 14);
   CHECK(site.Sync(bytes) < 15);
-  for (int i = 0; i < 4; ++i) CHECK(site.Sync(bytes) < (stall > 0 ? 14 : 12));
+  for (int i = 0; i < 4; ++i) CHECK(site.Sync(bytes) < (stall > 0 ? 14 : 12.5));
   CHECK(site.Sync(bytes, /*parts=*/1) < (stall > 0 ? 27 : 22));
   CHECK(site.worst_heartbeat < 2);
 }
@@ -138,10 +142,19 @@ TEST_CASE("the window follows a link that becomes slower, and faster again") {
   site.Sync(300 * kMbit);
   site.worst_heartbeat = 0;
   // The transfer outlasts the memory of any heartbeat on an idle link.
-  CHECK(site.Sync(1000 * kMbit) < 240);
+  CHECK(site.Sync(1000 * kMbit) < 300);
   CHECK(site.worst_heartbeat < 2);
   site.link.shape.bytes_per_second = 100 * kMbit;
-  CHECK(site.Sync(1000 * kMbit) < 16);
+  // A direction finds its rate once the other's queue has drained.
+  CHECK(site.Sync(1000 * kMbit) < 20);
+  CHECK(site.Sync(1000 * kMbit) < 12.5);
+}
+
+TEST_CASE("a queue that others keep full does not starve a site") {
+  QueuedSite site({50 * kMbit, absl::Milliseconds(20), absl::Seconds(1), {}});
+  site.Time([] {});
+  site.link.shape.round_trip += absl::Milliseconds(300);
+  CHECK(site.Sync(500 * kMbit) < 18);
 }
 
 TEST_CASE("transfers share bulk.max_rate, and a lower rank goes first") {

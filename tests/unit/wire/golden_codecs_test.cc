@@ -331,7 +331,7 @@ TEST_CASE("the calls of an upload have their golden bytes") {
                              7,
                              {{8, 9, 10}, {11, 12, 13}}};
   v1::BeginUploadRequest begin;
-  EncodeOffer({value, 14, 15, nullptr, nullptr}, "kjv", begin.mutable_key(),
+  EncodeOffer({value, 14, 15}, "kjv", begin.mutable_key(),
               begin.mutable_value());
   CheckGolden("begin_request", begin);
   CHECK(ValueOf(DecodeUpdateValue(begin.value())) == value);

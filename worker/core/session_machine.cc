@@ -207,7 +207,10 @@ Action NextOfLeaving(const LocalState& local, const ViewInput& view,
       action.kind = Kind::kSubmit;
       return action;
     }
-    if (view.leaving == Leaving::kAfterWindow) {
+    // All parts of an update hold the same steps.
+    const bool submitting =
+        rules.whole_rounds && std::ranges::any_of(local.fragments, IsTaken);
+    if (view.leaving == Leaving::kAfterWindow && !submitting) {
       action.kind = Kind::kStep;
     } else if (window.steps > 0) {
       action.kind = Kind::kSubmit;

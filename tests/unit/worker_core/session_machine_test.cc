@@ -796,6 +796,15 @@ TEST_CASE("an overlap is over once one part of its result is merged") {
   CHECK(run.Train(0).kind == Kind::kCatchUp);
 }
 
+TEST_CASE("a leaver takes no step between the parts of its update") {
+  TwoFragments run;
+  run.rules.whole_rounds = true;
+  run.Train(2);
+  run.view.leaving = Leaving::kAfterWindow;
+  run.Deliver(1);
+  CHECK(run.Next().kind == Kind::kSubmit);
+}
+
 TEST_CASE("a step's progress is that of the fragment which is furthest") {
   TwoFragments run;
   run.rules.overlap = 1;

@@ -120,6 +120,8 @@ absl::StatusOr<std::unique_ptr<RpcServer>> RpcServer::Start(
   builder.AddChannelArgument(GRPC_ARG_KEEPALIVE_TIMEOUT_MS, kPingTimeoutMs);
   builder.AddChannelArgument(GRPC_ARG_HTTP2_STREAM_LOOKAHEAD_BYTES,
                              kStreamWindowBytes);
+  // Each connection would otherwise keep a read buffer of up to 4 MiB.
+  builder.AddChannelArgument(GRPC_ARG_TCP_MAX_READ_CHUNK_SIZE, 256 << 10);
   auto server = std::unique_ptr<RpcServer>(new RpcServer);
   server->quota_ = std::move(quota);
   builder.SetResourceQuota(server->quota_->get());

@@ -16,8 +16,6 @@ namespace diloco {
 namespace {
 
 constexpr int kMaxRestarts = 2;
-// Each costs the coordinator an open file.
-constexpr size_t kRangesAtOnce = 32;
 
 class Downloader {
  public:
@@ -107,7 +105,7 @@ class Downloader {
   // Appends what comes until the file is whole or a stream fails.
   absl::Status Receive() {
     RETURN_IF_ERROR(transfer_.Connect());
-    return mover_.Run(have_, kRangesAtOnce);
+    return mover_.Run(have_, kMaxRangesOfFile);
   }
 
   absl::Status Fetch(RangeCall& range) const {

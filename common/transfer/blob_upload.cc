@@ -68,7 +68,7 @@ class Uploader {
     }
     NoteOffset(begun.offset());
     finished_.reset();
-    streams_ = std::clamp<size_t>(begun.streams(), 1, kMaxConnections);
+    streams_ = std::clamp<size_t>(begun.streams(), 1, kMaxRangesOfFile);
     zstd_ = options_.zstd && begun.zstd();
     if (begun.offset() < value_.bytes()) {
       RETURN_IF_ERROR(transfer_.AwaitTurnToSend());

@@ -17,6 +17,7 @@ constexpr absl::Duration kVeryLate = absl::Seconds(1);
 constexpr uint64_t kLeastRangeBytes = 16 << 10;
 constexpr size_t kLeastRanges = 4;
 constexpr uint64_t kFirstWindow = 128 << 10;
+constexpr double kTopRate = 1e9;
 // A shaper lets a short burst through at any speed.
 constexpr absl::Duration kShortestSample = absl::Milliseconds(20);
 
@@ -24,7 +25,7 @@ constexpr absl::Duration kShortestSample = absl::Milliseconds(20);
 // trips. The pace then lies just above it, so that a faster link is noticed,
 // or just below it while a queue grows.
 constexpr double kClearChange = 1.25;
-constexpr int kRoundTripsToSettle = 4;
+constexpr int kRoundTripsToSettle = 6;
 constexpr double kProbingGain = 1.05;
 constexpr double kDrainingGain = 0.95;
 constexpr absl::Duration kGrowingQueue = absl::Milliseconds(30);
@@ -49,7 +50,7 @@ double RateOf(const LinkSamples& samples) {
 bool HasSettled(const LinkSamples& samples) {
   return static_cast<double>(samples.ranges.on_plateau) >
          kRoundTripsToSettle * samples.ranges.plateau *
-             absl::ToDoubleSeconds(samples.round_trip);
+             absl::ToDoubleSeconds(LoadedTrip(samples));
 }
 
 // Two round trips let the rate double in each, until the link is full. Two more
@@ -62,8 +63,11 @@ uint64_t WindowOf(const LinkSamples& samples) {
   const absl::Duration held =
       two_trips + std::min(two_trips, kVeryLate / 2) + kLate;
   const auto wanted = static_cast<uint64_t>(rate * absl::ToDoubleSeconds(held));
+  // More would only wait in the receiver's memory.
   const uint64_t most =
-      kMaxRangeBytes * (samples.round_trip > kLongLink ? kMaxConnections : 1);
+      std::clamp(static_cast<uint64_t>(
+                     kTopRate * absl::ToDoubleSeconds(samples.round_trip)),
+                 kMaxRangeBytes / 2, kMaxRangeBytes * kMaxConnections);
   // On a link that breaks early each time, little is then sent twice.
   const uint64_t earned = kFirstWindow + 2 * samples.ranges.bytes;
   return std::clamp(std::min(wanted, earned), kLeastRanges * kLeastRangeBytes,
@@ -100,11 +104,13 @@ double RateUntil(const LinkSamples& samples, Instant now) {
   const auto& recent = samples.ranges.recent;
   double rate = 0;
   double passed = 0;
+  const absl::Duration trip =
+      std::min(LoadedTrip(samples), std::ranges::min(samples.ranges.times));
   for (auto it = recent.rbegin(); it != recent.rend(); ++it) {
     passed += static_cast<double>(it->second);
     const absl::Duration span = now - it->first;
     const absl::Duration sending =
-        std::max({span - samples.round_trip, span / 2, kShortestSample});
+        std::max({span - trip, span / 2, kShortestSample});
     rate = std::max(rate, passed / absl::ToDoubleSeconds(sending));
   }
   return rate;
@@ -127,6 +133,8 @@ void LinkSamples::AddRange(uint64_t bytes, Instant began, Instant arrived) {
   ranges.recent.emplace(began, bytes);
   if (ranges.recent.size() > kRangesKept)
     ranges.recent.erase(ranges.recent.begin());
+  ranges.times.push_front(took);
+  if (ranges.times.size() > kRangesKept) ranges.times.pop_back();
   double rate = RateUntil(*this, arrived);
   // A sample may be low because little was sent, or because of a lost packet or
   // other traffic. So only a series of harmful delays lowers the rate.
@@ -136,10 +144,9 @@ void LinkSamples::AddRange(uint64_t bytes, Instant began, Instant arrived) {
   // The delay may be another's doing, and so the rate has a floor.
   ranges.best_rate = std::max(ranges.best_rate, rate);
   ranges.rates[0] = std::max(rate, kLeastShare * ranges.best_rate);
-  ranges.times.push_front(took);
-  if (ranges.times.size() > kRangesKept) ranges.times.pop_back();
   ranges.bytes += bytes;
-  ranges.on_plateau += bytes;
+  // A prompt range shows only that the link has more room.
+  if (took > 2 * LoadedTrip(*this)) ranges.on_plateau += bytes;
   rate = RateOf(*this);
   if (rate > kClearChange * ranges.plateau ||
       kClearChange * rate < ranges.plateau) {
@@ -152,7 +159,8 @@ LinkControl ControlOf(const LinkSamples& samples) {
   const bool is_long = samples.round_trip > kLongLink;
   // The first call may have paid for a handshake.
   const bool pooled =
-      is_long && samples.calls.size() > 1 && samples.round_trip < kVeryLate;
+      is_long && samples.calls.size() > (samples.ranges.bytes > 0 ? 0 : 1) &&
+      samples.round_trip < kVeryLate;
   LinkControl control = {.window = WindowOf(samples),
                          .ranges = is_long ? kMaxRanges / 2 : kLeastRanges,
                          .stream_pace = StreamPaceOf(samples, pooled)};

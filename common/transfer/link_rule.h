@@ -24,8 +24,9 @@ namespace diloco {
 inline constexpr int kMaxConnections = 8;
 // About what an untuned kernel keeps in flight on one connection.
 inline constexpr uint64_t kMaxRangeBytes = 3 << 20;
-// Under way in one direction.
+// Under way in one direction, and of one file.
 inline constexpr size_t kMaxRanges = 64;
+inline constexpr int kMaxRangesOfFile = 24;
 
 // Rates are in bytes per second.
 struct LinkSamples {
@@ -47,7 +48,7 @@ struct LinkSamples {
     std::array<double, 8> rates = {};         // Newest first.
     std::deque<absl::Duration> times;         // Newest first.
     double best_rate = 0;
-    // The rate after its last clear change, and the bytes since then.
+    // The rate after its last clear change, and the delayed bytes since then.
     double plateau = 0;
     uint64_t on_plateau = 0;
   } ranges;

@@ -5,12 +5,13 @@
 #include <vector>
 
 #include "common/transfer/link_rule.h"
+#include "common/wire/limits.h"
 
 namespace diloco {
 namespace {
 
-// Each holds up to one range.
-constexpr int kStreams = 64;
+// Eight uploads can fill their windows, with one chunk in each range.
+constexpr int kStreams = 8 * kMaxRangesOfFile;
 
 }  // namespace
 
@@ -27,14 +28,13 @@ void WriteOrder::Closed() {
 uint32_t WriteOrder::StreamsForUpload() const {
   MutexLock lock(&mu_);
   return static_cast<uint32_t>(
-      std::clamp(kStreams - open_, 2, kMaxConnections));
+      std::clamp(kStreams - open_, 2, kMaxRangesOfFile));
 }
 
 size_t WriteOrder::BufferBytes() const {
   MutexLock lock(&mu_);
   // Calls may arrive in a burst, before any is counted.
-  return kMaxRangeBytes *
-         static_cast<size_t>(kStreams + std::min(open_, 3 * kStreams));
+  return kStreams * kMaxChunkBytes + std::min(open_, kStreams) * kMaxRangeBytes;
 }
 
 void WriteOrder::Park(const void* upload, uint64_t at, const void* call,
@@ -52,7 +52,7 @@ void WriteOrder::Park(const void* upload, uint64_t at, const void* call,
         longest = it;
       }
     }
-    if (waiting >= kMaxConnections) {
+    if (waiting >= kMaxRangesOfFile) {
       one_too_many = std::move(longest->second.resume);
       parked_.erase(longest);
     }

@@ -96,6 +96,8 @@ absl::StatusOr<FakeWorker> FakeWorker::Join(const std::string& name, int port,
   join.data_tokens = 1'000'000;
   join.max_token = 1;
   RETURN_IF_ERROR(coordinator->Join(join).status());
+  // A real worker knows its round trip before its first upload.
+  RETURN_IF_ERROR(coordinator->Report({}).status());
   return FakeWorker(std::move(coordinator), update, cancel);
 }
 

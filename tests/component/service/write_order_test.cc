@@ -58,28 +58,29 @@ TEST_CASE("a call that ended is not resumed; one that failed resumes all") {
 
 TEST_CASE("chunks that come too early are bounded, for each upload") {
   Order o;
-  for (int i = 0; i < 8; ++i) o.Park(i, 1000 + static_cast<uint64_t>(i));
+  for (int i = 0; i < 24; ++i) o.Park(i, 1000 + static_cast<uint64_t>(i));
   REQUIRE(o.resumed.empty());
   // A sender has no more: the first one is of an attempt before, and ends.
-  o.Park(8, 7000);
+  o.Park(24, 7000);
   REQUIRE(o.resumed == std::vector<int>{0});
   // Others are not held up by it.
-  o.Park(9, 1000, &kOther);
+  o.Park(25, 1000, &kOther);
   REQUIRE(o.resumed.size() == 1);
   o.order.Advance(&kUpload, 2000);
-  REQUIRE(o.resumed == std::vector<int>{0, 1, 2, 3, 4, 5, 6, 7});
+  REQUIRE(o.resumed.size() == 24);
+  REQUIRE(o.resumed.back() == 23);
 }
 
-TEST_CASE("uploads share 64 streams, and each has two") {
+TEST_CASE("uploads share 192 streams, and each has two") {
   WriteOrder order;
-  REQUIRE(order.StreamsForUpload() == 8);
-  for (int i = 0; i < 59; ++i) order.Opened();
+  REQUIRE(order.StreamsForUpload() == 24);
+  for (int i = 0; i < 187; ++i) order.Opened();
   REQUIRE(order.StreamsForUpload() == 5);
   for (int i = 0; i < 20; ++i) order.Opened();
   REQUIRE(order.StreamsForUpload() == 2);
-  REQUIRE(order.BufferBytes() >= 79 * kMaxRangeBytes);
-  for (int i = 0; i < 79; ++i) order.Closed();
-  REQUIRE(order.StreamsForUpload() == 8);
+  REQUIRE(order.BufferBytes() >= 207 * kMaxRangeBytes);
+  for (int i = 0; i < 207; ++i) order.Closed();
+  REQUIRE(order.StreamsForUpload() == 24);
 }
 
 }  // namespace

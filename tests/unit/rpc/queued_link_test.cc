@@ -76,8 +76,7 @@ class QueuedSite {
       if (call.offset == kept) kept += call.bytes;
       return absl::OkStatus();
     };
-    const size_t at_once = direction == kUp ? kMaxConnections : 32;
-    CHECK(RangeMover(&transfer, move, keep).Run(0, at_once).ok());
+    CHECK(RangeMover(&transfer, move, keep).Run(0, kMaxRangesOfFile).ok());
     CHECK(kept == bytes);
   }
 
@@ -154,7 +153,8 @@ TEST_CASE("a queue that others keep full does not starve a site") {
   QueuedSite site({50 * kMbit, absl::Milliseconds(20), absl::Seconds(1), {}});
   site.Time([] {});
   site.link.shape.round_trip += absl::Milliseconds(300);
-  CHECK(site.Sync(500 * kMbit) < 18);
+  CHECK(site.Sync(500 * kMbit) < 25);
+  CHECK(site.Sync(500 * kMbit) < 14);
 }
 
 TEST_CASE("transfers share bulk.max_rate, and a lower rank goes first") {

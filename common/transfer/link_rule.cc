@@ -17,7 +17,7 @@ constexpr absl::Duration kVeryLate = absl::Seconds(1);
 constexpr uint64_t kLeastRangeBytes = 16 << 10;
 constexpr size_t kLeastRanges = 4;
 constexpr uint64_t kFirstWindow = 128 << 10;
-constexpr double kTopRate = 1e9;
+constexpr double kTopRate = 5e8;
 // A shaper lets a short burst through at any speed.
 constexpr absl::Duration kShortestSample = absl::Milliseconds(20);
 
@@ -67,7 +67,7 @@ uint64_t WindowOf(const LinkSamples& samples) {
   const uint64_t most =
       std::clamp(static_cast<uint64_t>(
                      kTopRate * absl::ToDoubleSeconds(samples.round_trip)),
-                 kMaxRangeBytes / 2, kMaxRangeBytes * kMaxConnections);
+                 kMaxRangeBytes / 3, kMaxRangeBytes * kMaxConnections);
   // On a link that breaks early each time, little is then sent twice.
   const uint64_t earned = kFirstWindow + 2 * samples.ranges.bytes;
   return std::clamp(std::min(wanted, earned), kLeastRanges * kLeastRangeBytes,

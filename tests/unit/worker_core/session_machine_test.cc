@@ -1,6 +1,7 @@
 #include "worker/core/session_machine.h"
 
 #include "tests/support/catch.h"
+#include "tests/unit/worker_core/two_fragments.h"
 
 namespace diloco {
 namespace {
@@ -354,51 +355,6 @@ TEST_CASE("a lease on another base than the one held waits for the next view") {
   view.fragments[0].lease->base_version = 2;
   REQUIRE(Next(Local(3), view) == Kind::kWait);
 }
-
-// Two fragments that hold version 3 and train under leases of 4 steps; the
-// second one is due two steps earlier.
-struct TwoFragments {
-  TwoFragments() {
-    local.fragments.resize(2);
-    view.phase = RunPhase::kRunning;
-    view.fragments.resize(2);
-    for (int i = 0; i < 2; ++i) {
-      local.fragments[i].version = 3;
-      view.fragments[i].version = 3;
-      view.fragments[i].lease = LeaseView{4, 3, i == 0 ? 4u : 2u};
-    }
-  }
-  Action Next() const { return NextAction(local, view, rules); }
-  // Performs what is asked for until it is something else than a begin or a
-  // step, and at most `steps` of these.
-  Action Train(int steps) {
-    for (Action next = Next();; next = Next()) {
-      if (next.kind == Kind::kBegin) {
-        BeginWindow(local.fragments[next.fragment],
-                    *view.fragments[next.fragment].lease, next.carry);
-      } else if (next.kind == Kind::kStep && steps > 0) {
-        CountStep(local, 10, 0.5, 1.0);
-        --steps;
-      } else {
-        return next;
-      }
-    }
-  }
-  void Deliver(uint32_t fragment) {
-    local.fragments[fragment].window.delivered = true;
-    view.fragments[fragment].lease->delivered = true;
-  }
-  // The fragment's round closes with this worker; the next lease is there.
-  void Publish(uint32_t fragment, uint32_t steps) {
-    ViewInput::Fragment& seen = view.fragments[fragment];
-    ++seen.version;
-    seen.lease = LeaseView{seen.lease->round + 1, seen.version, steps};
-  }
-
-  LocalState local;
-  ViewInput view;
-  SyncRules rules;
-};
 
 TEST_CASE("each fragment is due when its own window is over") {
   TwoFragments run;
@@ -763,46 +719,6 @@ TEST_CASE("a leaving worker hands in what is done of every fragment") {
   CHECK(run.Next().kind == Kind::kSubmit);
   run.Deliver(1);
   CHECK(run.Next().kind == Kind::kLeave);
-}
-
-TEST_CASE("a leaver merges no part while another awaits its receipt") {
-  TwoFragments run;
-  run.rules.whole_rounds = true;
-  run.rules.late = LatePolicy::kCarry;
-  run.Train(1);
-  run.view.leaving = Leaving::kWithSteps;
-  run.Deliver(0);
-  HeldFragment& second = run.local.fragments[1];
-  second.busy = true;
-  for (const uint32_t part : {0, 1}) run.Publish(part, 4);
-  CHECK(run.Next().kind == Kind::kWait);
-  second.busy = false;
-  second.window.delivered = GENERATE(true, false);
-  CHECK(run.Next().kind ==
-        (second.window.delivered ? Kind::kLeave : Kind::kCatchUp));
-}
-
-TEST_CASE("an overlap is over once one part of its result is merged") {
-  TwoFragments run;
-  run.rules.whole_rounds = true;
-  for (ViewInput::Fragment& seen : run.view.fragments) seen.lease->overlap = 2;
-  run.Train(1);
-  for (const uint32_t part : {0, 1}) {
-    run.Deliver(part);
-    run.Publish(part, 4);
-  }
-  CHECK(run.Next().kind == Kind::kStep);
-  FinishCatchUp(run.local.fragments[0], 4, /*carry=*/false);
-  CHECK(run.Train(0).kind == Kind::kCatchUp);
-}
-
-TEST_CASE("a leaver takes no step between the parts of its update") {
-  TwoFragments run;
-  run.rules.whole_rounds = true;
-  run.Train(2);
-  run.view.leaving = Leaving::kAfterWindow;
-  run.Deliver(1);
-  CHECK(run.Next().kind == Kind::kSubmit);
 }
 
 TEST_CASE("a step's progress is that of the fragment which is furthest") {

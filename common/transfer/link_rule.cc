@@ -67,7 +67,7 @@ uint64_t WindowOf(const LinkSamples& samples) {
   const uint64_t most =
       std::clamp(static_cast<uint64_t>(
                      kTopRate * absl::ToDoubleSeconds(samples.round_trip)),
-                 kMaxRangeBytes / 3, kMaxRangeBytes * kMaxConnections);
+                 kMaxRangeBytes / 2, kMaxRangeBytes * kMaxConnections);
   // On a link that breaks early each time, little is then sent twice.
   const uint64_t earned = kFirstWindow + 2 * samples.ranges.bytes;
   return std::clamp(std::min(wanted, earned), kLeastRanges * kLeastRangeBytes,

@@ -17,7 +17,7 @@ constexpr absl::Duration kVeryLate = absl::Seconds(1);
 constexpr uint64_t kLeastRangeBytes = 16 << 10;
 constexpr size_t kLeastRanges = 4;
 constexpr uint64_t kFirstWindow = 128 << 10;
-constexpr double kTopRate = 5e8;
+constexpr double kTopRate = 5e8;  // About what a coordinator can store.
 // A shaper lets a short burst through at any speed.
 constexpr absl::Duration kShortestSample = absl::Milliseconds(20);
 

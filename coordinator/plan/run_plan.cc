@@ -16,7 +16,7 @@
 namespace diloco {
 namespace {
 
-constexpr uint64_t kFixedMemory = 64 << 20;
+constexpr uint64_t kFixedMemory = 96 << 20;
 constexpr uint64_t kFixedWorkerMemory = 160 << 20;  // Mostly LibTorch.
 // The buffers of the threads that encode, download and hash beside training.
 constexpr uint64_t kBackgroundMemory = 200 << 20;

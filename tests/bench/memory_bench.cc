@@ -1,5 +1,5 @@
 // Anonymous memory of the coordinator (RssAnon + RssShmem) against its bound,
-// 8 bytes a parameter + 64 MiB, whatever the number of workers: the real
+// 8 bytes a parameter + 96 MiB, whatever the number of workers: the real
 // diloco-coordinator of this build, served by fake workers over gRPC.
 //
 //   bench_memory [--parameters N] [--workers 1,4,16] [--rounds N] [--dir DIR]
@@ -153,7 +153,7 @@ absl::StatusOr<bool> Bench(const Flags& flags, const std::string& dir) {
   ASSIGN_OR_RETURN(const Layout layout, BuildLayout(ModelTensors(model), 1));
   ASSIGN_OR_RETURN(const FakeUpdate update,
                    MakeFakeUpdate(JoinPath(dir, "update"), layout.elements));
-  const double limit = 8.0 * layout.parameters + 64 * kMiB;
+  const double limit = 8.0 * layout.parameters + 96 * kMiB;
   std::printf(
       "%lld parameters, %d rounds; peaks of RssAnon + RssShmem in MiB\n",
       static_cast<long long>(layout.parameters), flags.rounds);

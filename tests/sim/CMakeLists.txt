@@ -51,6 +51,8 @@ function(diloco_sim_operations name)
 endfunction()
 diloco_sim_operations("" --runs 6 --fragments 2 --half-first-run)
 diloco_sim_operations(_store --store --runs 4 --fragments 2 --half-first-run)
+# The backup is older than the first change of the automatic interval.
+diloco_sim_operations(_older_settings --seed 128387976 --first-run --only 0,7)
 # A rollback follows a join whose reply is lost, and a paused leader wakes after a rollback.
 diloco_sim_operations(_lost_join --store --seed 4002 --fragments 2 --preset streaming --only 2,6,7,12 --log)
 diloco_sim_operations(_woken_leader --store --seed 4051 --fragments 2)

@@ -140,7 +140,7 @@ TEST_CASE("plan: fragments, offsets, means, peaks and totals") {
   CHECK(plan->ratio_up == Approx(6.0 * static_cast<double>(plan->parameters) *
                                  4883 / (123 * static_cast<double>(up))));
   CHECK(plan->coordinator_bytes ==
-        static_cast<uint64_t>(8 * layout.elements) + (64 << 20));
+        static_cast<uint64_t>(8 * layout.elements) + (96 << 20));
 }
 
 TEST_CASE("plan: the disk, round trips and overwritten steps cost time") {

@@ -243,7 +243,7 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
           ByteRate(&config->bulk_max_rate, kSlowestBulk), "none",
           [config] { return config->bulk_max_rate == 0; },
           [config] { config->bulk_max_rate = 0; }),
-      "Rate limit for uploads and for downloads.");
+      "Rate limit for uploads and for downloads, except from the hub.");
   add("listen.metrics",
       OrNone(MetricsAddress(&config->metrics), &config->metrics),
       "HTTP address for metrics.");

@@ -12,6 +12,7 @@ absl::StatusOr<std::string> DownloadText(Transport* transport,
                                          TransferOptions options,
                                          const v1::ReadTextRequest& request,
                                          const TransferCancel& cancel) {
+  constexpr int kMostFruitless = 3;
   options.rank = LinkQueue::kTextRank;
   options.show_progress = false;
   Transfer transfer(transport, options, "download of text", "downloading",
@@ -40,11 +41,21 @@ absl::StatusOr<std::string> DownloadText(Transport* transport,
   };
   // The length of a named file is unknown, so nothing is requested ahead.
   const size_t at_once = request.name().empty() ? kMaxConnections : 1;
-  const absl::Status status =
-      RangeMover(&transfer, fetch, append).Run(0, at_once);
-  if (absl::IsDeadlineExceeded(status)) transport->Renew();
-  if (!(answered && absl::IsOutOfRange(status))) RETURN_IF_ERROR(status);
-  return text;
+  RangeMover mover(&transfer, fetch, append);
+  for (int fruitless = 0;;) {
+    const size_t before = text.size();
+    absl::Status status = transport->Connect(options.control_deadline,
+                                             {&cancel, options.shutdown});
+    if (status.ok()) status = mover.Run(before, at_once);
+    if (status.ok() || (answered && absl::IsOutOfRange(status))) return text;
+    if (absl::IsDeadlineExceeded(status)) transport->Renew();
+    fruitless = text.size() > before ? 0 : fruitless + 1;
+    // The caller retries too, but from the first byte.
+    if (text.empty() || fruitless == kMostFruitless || !IsTransient(status))
+      return status;
+    if (fruitless == 0) transfer.ResetBackoff();
+    RETURN_IF_ERROR(transfer.PauseAfter(status));
+  }
 }
 
 }  // namespace diloco

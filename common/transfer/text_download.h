@@ -10,7 +10,7 @@
 namespace diloco {
 
 // Returns the bytes of `request`, which may be any number, or fewer if the text
-// ends first. Makes one attempt, on a transport that is connected.
+// ends first. Resumes after a cut for as long as that brings more bytes.
 absl::StatusOr<std::string> DownloadText(Transport* transport,
                                          TransferOptions options,
                                          const v1::ReadTextRequest& request,

@@ -261,7 +261,10 @@ absl::Status WorkerApi::Handle(const Call& call,
       call.pending,
       [response](const std::string& data) { response->set_data(data); });
   return text_->Run([this, answer, range, session = request.session()] {
-    answer(coordinator_->ReadText(session, range));
+    absl::StatusOr<std::string> text = coordinator_->ReadText(session, range);
+    if (text.ok() && range.name.empty())
+      coordinator_->CountBulkBytes(0, text->size());
+    answer(std::move(text));
   });
 }
 

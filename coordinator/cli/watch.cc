@@ -145,6 +145,11 @@ class Watcher {
       std::optional<RoundTable::Totals> totals;
       if (event.has_status()) totals = TotalsOf(event.status());
       PrintRows(table_.Feed(*fact, time, totals));
+      if (record.has_lineage_started()) {
+        PrintNote(
+            "the run was rolled back or restored here; dilococtl history marks "
+            "the undone rounds");
+      }
     } else {
       for (const Fact& whole : joiner_.Add(*fact)) {
         if (record.ParseFromString(EncodeFact(whole).payload)) print_record();

@@ -260,7 +260,9 @@ void SayClosed(Draft& draft, const RoundContext& round,
   draft.Say(absl::StrFormat(
       "progress=%.1f%%%s sites=%d", 100 * ProgressWith(round, closed),
       closed.loss == 0 ? "" : absl::StrFormat(" loss=%.5g", closed.loss),
-      closed.members.size()));
+      closed.members.size() +
+          std::ranges::count_if(closed.incomplete,
+                                &IncompleteMember::counted)));
 }
 
 void CloseDueRounds(Draft& draft) {

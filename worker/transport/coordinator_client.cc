@@ -238,8 +238,6 @@ absl::StatusOr<std::string> CoordinatorClient::ReadText(
   v1::ReadTextRequest request;
   ToWire(range, &request);
   request.set_session(session());
-  RETURN_IF_ERROR(Named(
-      duplex_->Connect(options_.control_deadline, {&shutdown_, &cancel})));
   TransferOptions options = options_;
   options.queue = &down_;
   absl::StatusOr<std::string> text =

@@ -1,6 +1,8 @@
 // The transfer loops against a transport that answers from a script.
+#include "common/base/fiber_world.h"
 #include "common/transfer/blob_upload.h"
 #include "common/transfer/store_transfer.h"
+#include "common/transfer/text_download.h"
 #include "diloco/v1/store.pb.h"
 #include "tests/support/catch.h"
 #include "tests/support/temp_dir.h"
@@ -9,7 +11,7 @@ namespace diloco {
 namespace {
 
 // It answers the first call of an upload with one verdict.
-class VerdictTransport final : public Transport, public CallerIdentity {
+class VerdictTransport : public Transport, public CallerIdentity {
  public:
   explicit VerdictTransport(v1::Verdict verdict) : verdict_(verdict) {}
 
@@ -74,6 +76,50 @@ TEST_CASE("no upload takes an unknown verdict for an acceptance") {
     CHECK(absl::IsInvalidArgument(status));
     CHECK_THAT(std::string(status.message()), Catch::Contains("update this"));
   }
+}
+
+// Every seventh read of its text fails.
+class CutTransport final : public VerdictTransport {
+ public:
+  CutTransport() : VerdictTransport(v1::VERDICT_ACCEPTED) {
+    for (int i = 0; text.size() < 1'000'000; ++i) text += std::to_string(i);
+  }
+  absl::Status Call(Method, const google::protobuf::Message& request,
+                    google::protobuf::Message* response, absl::Duration,
+                    CallGroup*) override {
+    const auto& read = static_cast<const v1::ReadTextRequest&>(request);
+    if (++calls_ % 7 == 0) return absl::UnavailableError("cut");
+    static_cast<v1::ReadTextResponse*>(response)->set_data(
+        text.substr(read.offset(), read.bytes()));
+    return absl::OkStatus();
+  }
+
+  std::string text;
+
+ private:
+  int calls_ = 0;
+};
+
+TEST_CASE("a read of text continues at the same byte after a cut") {
+  FiberWorld world;
+  TransferOptions options;
+  options.clock = &world;
+  options.threads = &world;
+  CutTransport transport;
+  v1::ReadTextRequest request;
+  request.set_name(GENERATE("", "recipe.json"));
+  request.set_offset(5);
+  request.set_bytes(request.name().empty() ? transport.text.size() - 5
+                                           : 1 << 30);
+  const TransferCancel cancel = false;
+  absl::StatusOr<std::string> text;
+  world.Spawn(world.NewGroup(), [&] {
+    text = DownloadText(&transport, options, request, cancel);
+  });
+  while (world.Step()) {
+  }
+  REQUIRE(text.status() == absl::OkStatus());
+  CHECK((*text == transport.text.substr(5)));
 }
 
 TEST_CASE("an upload replaces a connection that does not answer") {

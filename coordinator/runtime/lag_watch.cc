@@ -31,8 +31,15 @@ void LagWatch::Observe(const StatusReport& status) {
     const uint64_t lag = now.newest - now.held;
     const bool gains = old == before.end() || old->second.steps != now.steps ||
                        lag < old->second.newest - old->second.held;
-    const Mark& mark = marks_[worker.name] = gains ? now : old->second;
-    if (now.held == mark.held || now.newest < mark.newest + kRounds) continue;
+    Mark& mark = marks_[worker.name] = gains ? now : old->second;
+    if (now.held == mark.held) continue;
+    const bool is_long = now.newest >= mark.newest + kRounds;
+    // A long wait for the first change may have been an outage that has ended.
+    if (!std::exchange(mark.downloading, true) && is_long) {
+      mark = {now.newest, now.held, now.steps, true};
+      continue;
+    }
+    if (!is_long) continue;
     findings_.push_back(
         {HealthFinding::kLaggingWorker, worker.name,
          absl::StrCat(

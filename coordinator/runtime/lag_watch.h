@@ -26,6 +26,7 @@ class LagWatch {
     uint64_t newest = 0;  // The run's version.
     uint64_t held = 0;    // The worker's version.
     uint64_t steps = 0;
+    bool downloading = false;  // A change has arrived since then.
   };
 
   std::map<std::string, Mark> marks_;

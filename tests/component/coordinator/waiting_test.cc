@@ -142,6 +142,11 @@ TEST_CASE("a joiner whose lag does not shrink is a finding") {
   CHECK(findings_after(1, 5) == 1);
   ++joiner.inner_steps;
   CHECK(findings_after(1, 1) == 0);
+  // One outage is no lag, but a second wait as long is.
+  for (const size_t findings : {0, 1}) {
+    CHECK(findings_after(20, 0) == 0);
+    CHECK(findings_after(1, 1) == findings);
+  }
 }
 
 }  // namespace

@@ -62,10 +62,11 @@ class Links(namespaces.Network):
 
     def _add(self, name):
         host = self.add_host(name)
-        # A loss must hit one segment, and the route's congestion control overrides a socket's.
+        # A loss must hit one segment. A route's lock keeps sockets from choosing BBR.
         segments = 1 if self._loss else SEGMENTS
+        lock = "" if self._congestion == "bbr" else "lock"
         host.sh(
-            f"ip route replace default via {host.gateway} congctl lock {self._congestion};"
+            f"ip route replace default via {host.gateway} congctl {lock} {self._congestion};"
             f"ethtool -K eth0 tso on gso on; ip link set eth0 gso_max_segs {segments};"
             f"echo {segments} > /proc/sys/net/ipv4/tcp_min_tso_segs"
         )

@@ -35,8 +35,7 @@ class StoreTransfer : public Transfer {
                 std::string what, uint64_t bytes, const TransferCancel& cancel)
       : Transfer(transport, options, std::move(what),
                  up ? "uploading" : "downloading", bytes, cancel),
-        up_(up),
-        bytes_(bytes) {}
+        up_(up) {}
 
   // Call it whenever slices are about to move.
   SliceRoute route() {
@@ -77,7 +76,7 @@ class StoreTransfer : public Transfer {
     {
       MutexLock lock(&mu_);
       ShowProgress(passed_ += bytes);
-      is_last = passed_ >= bytes_;
+      is_last = passed_ >= Transfer::bytes();
       const Instant now = options().clock->Now();
       waited = now - std::exchange(passed_at_, now);
     }
@@ -88,7 +87,6 @@ class StoreTransfer : public Transfer {
   }
 
   const bool up_;
-  const uint64_t bytes_;
   // These are of the last route.
   std::shared_ptr<UrlClient> client_;
   std::function<bool()> doubted_;

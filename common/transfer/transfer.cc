@@ -99,13 +99,16 @@ absl::Status Transfer::AwaitTurnToSend() {
 }
 
 void Transfer::NoteStart() {
-  if (!std::exchange(started_, true) && options_.on_start) options_.on_start();
+  if (!std::exchange(started_, true) && options_.use != nullptr)
+    options_.use->start = options_.clock->Now();
 }
 
 std::optional<LinkQueue::Grant> Transfer::TryGrant(uint64_t bytes,
                                                    absl::Duration* wait) {
   const auto grant = queue_->TryGrant(place_, bytes, wait);
-  if (grant.has_value()) NoteStart();
+  if (!grant.has_value()) return grant;
+  NoteStart();
+  if (options_.use != nullptr) options_.use->lanes.set(grant->lane);
   return grant;
 }
 

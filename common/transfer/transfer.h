@@ -4,6 +4,7 @@
 #ifndef COMMON_TRANSFER_TRANSFER_H_
 #define COMMON_TRANSFER_TRANSFER_H_
 
+#include <bitset>
 #include <cstdint>
 #include <functional>
 #include <optional>
@@ -58,6 +59,12 @@ struct UploadPipeline {
   std::atomic<bool> admitted_promptly = false;  // Of the newest upload.
 };
 
+// What one transfer took of its link.
+struct LinkUse {
+  Instant start;  // The time from which its first bytes could move.
+  std::bitset<kMaxConnections> lanes;
+};
+
 struct TransferOptions {
   // Behaviour.
   std::string peer;  // Messages name the coordinator by it.
@@ -83,8 +90,7 @@ struct TransferOptions {
   TrafficCounter* traffic = nullptr;         // It may be null.
   StoreNews* store_news = nullptr;           // It may be null.
   const TransferCancel* shutdown = nullptr;  // If set, it ends all transfers.
-  // If set, it is called once, when the transfer's first bytes may move.
-  std::function<void()> on_start;
+  LinkUse* use = nullptr;        // If set, the transfer fills it in.
   std::function<double()> draw;  // It gives jitter in [0, 1); null is random.
 };
 

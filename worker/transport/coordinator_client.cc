@@ -194,12 +194,11 @@ absl::StatusOr<UploadOutcome> CoordinatorClient::Upload(
     MutexLock lock(&mu_);
     EncodeOffer(offer, run_, &key, &value);
   }
-  Instant start = options_.clock->Now();
   TransferOptions options = options_;
   options.zstd = zstd_;
   options.queue = &up_;
-  // Waiting for its turn is no part of a transfer's time.
-  options.on_start = [&] { start = options_.clock->Now(); };
+  LinkUse use = {options_.clock->Now(), {}};
+  options.use = &use;
   if (pipelined_) {
     options.pipeline = &pipeline_;
     options.rank = offer.round << 32 | offer.fragment;
@@ -214,7 +213,7 @@ absl::StatusOr<UploadOutcome> CoordinatorClient::Upload(
   } else if (result->verdict == v1::VERDICT_REFUSED) {
     outcome.kind = UploadOutcome::Kind::kRefused;
   }
-  Account("up", offer.bytes, start, up_);
+  Account("up", offer.bytes, use, up_);
   return outcome;
 }
 
@@ -224,12 +223,12 @@ absl::Status CoordinatorClient::Download(const Digest& digest, uint64_t bytes,
   TransferOptions options = options_;
   options.zstd = zstd_;
   options.queue = &down_;
-  Instant start = options_.clock->Now();
-  options.on_start = [&] { start = options_.clock->Now(); };
+  LinkUse use = {options_.clock->Now(), {}};
+  options.use = &use;
   const absl::Status status = (store_ ? DownloadFromStore : DownloadBlob)(
       (pipelined_ ? duplex_ : bulk_).get(), options, session(), digest, bytes,
       path, cancel);
-  if (status.ok()) Account("down", bytes, start, down_);
+  if (status.ok()) Account("down", bytes, use, down_);
   return Named(status);
 }
 
@@ -271,9 +270,13 @@ absl::Status CoordinatorClient::Named(const absl::Status& status) const {
 }
 
 void CoordinatorClient::Account(const char* direction, uint64_t bytes,
-                                Instant start, const LinkQueue& queue) const {
+                                const LinkUse& use,
+                                const LinkQueue& queue) const {
   const LinkControl control = queue.control();
-  const double seconds = absl::ToDoubleSeconds(options_.clock->Now() - start);
+  // A store's streams use no lanes.
+  const size_t connections = std::max<size_t>(1, use.lanes.count());
+  const double seconds =
+      absl::ToDoubleSeconds(options_.clock->Now() - use.start);
   const double rate = seconds > 0 ? static_cast<double>(bytes) / seconds : 0.0;
   // The agent logs one line for all transfers of a whole round.
   if (!whole_rounds_ || LogEnabled(LogLevel::kDebug)) {
@@ -281,7 +284,7 @@ void CoordinatorClient::Account(const char* direction, uint64_t bytes,
                      << absl::StrFormat(
                             " seconds=%.2f mb_per_second=%.2f connections=%d "
                             "pace_mb_per_second=%.2f",
-                            seconds, rate / 1e6, control.connections,
+                            seconds, rate / 1e6, connections,
                             (store_ ? control.stream_pace : control.pace) /
                                 1e6);
   }
@@ -294,7 +297,7 @@ void CoordinatorClient::Account(const char* direction, uint64_t bytes,
   metrics_
       ->AddGauge("diloco_worker_transfer_connections",
                  "Connections that carried the last transfer.", labels)
-      ->Set(static_cast<double>(control.connections));
+      ->Set(static_cast<double>(connections));
 }
 
 }  // namespace diloco

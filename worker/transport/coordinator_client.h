@@ -78,7 +78,7 @@ class CoordinatorClient : public CoordinatorPort, public CallerIdentity {
                     google::protobuf::Message* response,
                     absl::Duration deadline);
   // Reports what a transfer reached, in the log and as metrics.
-  void Account(const char* direction, uint64_t bytes, Instant start,
+  void Account(const char* direction, uint64_t bytes, const LinkUse& use,
                const LinkQueue& queue) const;
 
   MetricsRegistry* const metrics_;

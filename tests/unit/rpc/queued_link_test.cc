@@ -54,12 +54,14 @@ class QueuedSite {
     });
   }
 
-  void Move(QueuedLink::Direction direction, uint64_t bytes, uint64_t rank) {
+  LinkUse Move(QueuedLink::Direction direction, uint64_t bytes, uint64_t rank) {
     TransferOptions options;
     options.clock = &world;
     options.threads = &world;
     options.queue = &queues_[direction];
     options.rank = rank;
+    LinkUse use;
+    options.use = &use;
     options.show_progress = false;
     const TransferCancel never = false;
     Transfer transfer(unused_.get(), options, "", "", bytes, never);
@@ -78,6 +80,7 @@ class QueuedSite {
     };
     CHECK(RangeMover(&transfer, move, keep).Run(0, kMaxRangesOfFile).ok());
     CHECK(kept == bytes);
+    return use;
   }
 
   FiberWorld world;
@@ -155,6 +158,14 @@ TEST_CASE("a queue that others keep full does not starve a site") {
   site.link.shape.round_trip += absl::Milliseconds(300);
   CHECK(site.Sync(500 * kMbit) < 25);
   CHECK(site.Sync(500 * kMbit) < 14);
+}
+
+TEST_CASE("a transfer reports the connections that it used") {
+  QueuedSite site({50 * kMbit, absl::Milliseconds(100), absl::Seconds(1), {}});
+  site.Time([&] {
+    CHECK(site.Move(QueuedLink::kUp, 5'000'000, 0).lanes.all());
+    CHECK(site.Move(QueuedLink::kUp, 1000, 0).lanes.count() == 1);
+  });
 }
 
 TEST_CASE("transfers share bulk.max_rate, and a lower rank goes first") {

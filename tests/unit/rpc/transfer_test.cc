@@ -105,6 +105,8 @@ TEST_CASE("a read of text continues at the same byte after a cut") {
   TransferOptions options;
   options.clock = &world;
   options.threads = &world;
+  TrafficCounter traffic;
+  options.traffic = &traffic;
   CutTransport transport;
   v1::ReadTextRequest request;
   request.set_name(GENERATE("", "recipe.json"));
@@ -120,6 +122,7 @@ TEST_CASE("a read of text continues at the same byte after a cut") {
   }
   REQUIRE(text.status() == absl::OkStatus());
   CHECK((*text == transport.text.substr(5)));
+  CHECK(traffic.received() >= text->size());
 }
 
 TEST_CASE("an upload replaces a connection that does not answer") {

@@ -125,6 +125,18 @@ class Reports(unittest.TestCase):
             recent = [json.loads(line) for line in done.stdout.splitlines()]
             self.assertEqual(figures(recent), figures(rows[-len(recent) :]))
 
+    def test_watch_reads_past_an_end_that_a_rollback_undid(self):
+        with harness.Cluster(workers=1, rounds=3, change=settings("fast")) as cluster:
+            cluster.start_all()
+            cluster.finish()
+            cluster.coordinator.terminate()
+            cluster.ctl("rollback", cluster.path("state"), "--to", str(PARTS)).check_returncode()
+            cluster.start_all()
+            done = cluster.ctl("watch", "--rounds", "--from-start", "--json")
+            self.assertIn("the run was rolled back or restored here", done.stderr)
+            versions = [json.loads(line)["version"] for line in done.stdout.splitlines()]
+            self.assertEqual(versions, [n * PARTS for n in (1, 2, 3, 2, 3)])
+
 
 if __name__ == "__main__":
     harness.main()

@@ -1,4 +1,4 @@
-"""The papers' experiments train and resume, and docs/results.md shows their recorded results."""
+"""The papers' experiments train and resume, and tables.md shows their recorded results."""
 
 import sys
 import tempfile
@@ -37,7 +37,7 @@ class Reproduce(unittest.TestCase):
         lab = Lab(reproduce.PUBLISHED, self.fail)
         for name, experiment in papers.EXPERIMENTS.items():
             with self.subTest(name):
-                page = reproduce.page_of(name).read_text("utf-8")
+                page = reproduce.PAGE.read_text("utf-8")
                 self.assertEqual(report.with_table(page, name, experiment(lab).table()), page)
 
     def test_every_split_holds_each_block_once(self):

@@ -13,13 +13,7 @@ from lab import Lab
 from papers import EXPERIMENTS
 
 PUBLISHED = Path(__file__).with_name("results.jsonl")
-PAGES = [programs.ROOT / "docs/results.md", *sorted(Path(__file__).parent.glob("*.md"))]
-
-
-def page_of(name: str) -> Path:
-    """Returns the page that shows an experiment's table; by default the manual's."""
-    marked = (page for page in PAGES if f"<!-- table: {name} -->" in page.read_text("utf-8"))
-    return next(marked, PAGES[0])
+PAGE = Path(__file__).with_name("tables.md")
 
 
 def main() -> None:
@@ -49,9 +43,8 @@ def main() -> None:
         if outcome.panels:
             outcome.plot(plots / f"results-{name}.svg")
         if args.publish:
-            page = page_of(name)
-            text = report.with_table(page.read_text("utf-8"), name, outcome.table())
-            page.write_text(text, "utf-8")
+            text = report.with_table(PAGE.read_text("utf-8"), name, outcome.table())
+            PAGE.write_text(text, "utf-8")
 
 
 if __name__ == "__main__":

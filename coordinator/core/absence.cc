@@ -1,6 +1,7 @@
 #include "coordinator/core/absence.h"
 
 #include <algorithm>
+#include <unordered_map>
 #include <unordered_set>
 
 #include "absl/strings/str_cat.h"
@@ -63,6 +64,28 @@ std::vector<std::string> AbsentSites(const State& state) {
     });
   });
   return absent;
+}
+
+std::map<std::string, uint64_t> RoundsWithoutText(const State& state) {
+  const std::vector<std::string> absent = AbsentSites(state);
+  if (absent.empty()) return {};
+  std::unordered_map<uint64_t, uint64_t> by_text;
+  for (const auto& [name, worker] : state.workers) {
+    if (worker.rounds_folded == 0) continue;
+    for (const uint64_t text : TextsOf(state, worker)) {
+      uint64_t& least = by_text.try_emplace(text, UINT64_MAX).first->second;
+      least = std::min(least, worker.rounds_missed);
+    }
+  }
+  std::map<std::string, uint64_t> by_site;
+  for (const std::string& name : absent) {
+    const WorkerState& worker = state.workers.at(name);
+    const std::vector<uint64_t> texts = TextsOf(state, worker);
+    uint64_t most = texts.empty() ? worker.rounds_missed : 0;
+    for (const uint64_t text : texts) most = std::max(most, by_text.at(text));
+    by_site[name] = most;
+  }
+  return by_site;
 }
 
 uint32_t SitesYetToCome(const State& state) {

@@ -3,6 +3,7 @@
 #define COORDINATOR_CORE_ABSENCE_H_
 
 #include <cstdint>
+#include <map>
 #include <string>
 #include <vector>
 
@@ -23,6 +24,9 @@ bool IsArriving(const WorkerState& worker);
 // and whose data the others do not hold. A worker with unknown data counts as
 // having text of its own. An evicted worker is not expected back.
 std::vector<std::string> AbsentSites(const State& state);
+
+// Returns, for each absent site, the rounds since anyone trained on its text.
+std::map<std::string, uint64_t> RoundsWithoutText(const State& state);
 
 // Returns how many of the workers in join.expected have never joined.
 uint32_t SitesYetToCome(const State& state);

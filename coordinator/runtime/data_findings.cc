@@ -52,16 +52,14 @@ FindingList Absences(const Policy& policy, const State& state) {
                       state.guard.expected_workers, " workers of join.expected",
                       WaitAdvice(policy, state))});
   }
-  for (const std::string& name : AbsentSites(state)) {
+  for (const auto& [name, rounds] : RoundsWithoutText(state)) {
     const WorkerState& worker = state.workers.at(name);
-    if (worker.rounds_missed < kLongAbsence ||
-        HasOnlyDroppedFiles(policy, worker))
-      continue;
+    if (rounds < kLongAbsence || HasOnlyDroppedFiles(policy, worker)) continue;
     findings.push_back(
         {HealthFinding::kAbsentSite, name,
          absl::StrCat(
-             "the text of worker ", name, " has been missing for ",
-             worker.rounds_missed, " rounds",
+             "the text of worker ", name, " has been missing for ", rounds,
+             " rounds",
              worker.membership == Membership::kActive
                  ? ", although it is connected. See its log for why no update "
                    "of it counts"

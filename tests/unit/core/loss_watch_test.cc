@@ -257,5 +257,16 @@ TEST_CASE_METHOD(WatchedRun, "text is missing only if nobody else holds it") {
   CHECK(AbsentSites(state).empty());
 }
 
+TEST_CASE_METHOD(WatchedRun,
+                 "text is missing only since its last holder left") {
+  After(1, {{"a1", 1}, {"a2", 1}, {"b", 1}});
+  After(12, {{"a1", 1}});
+  Record(WorkerDeparted{"a1", Departure::kLeft, ""});
+  using Rounds = std::map<std::string, uint64_t>;
+  CHECK(RoundsWithoutText(state) == Rounds{{"a1", 0}, {"a2", 0}, {"b", 12}});
+  After(4, {{"b", 1}});
+  CHECK(RoundsWithoutText(state) == Rounds{{"a1", 4}, {"a2", 4}});
+}
+
 }  // namespace
 }  // namespace diloco

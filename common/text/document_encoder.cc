@@ -192,7 +192,10 @@ absl::StatusOr<bool> DocumentEncoder::Admit(const std::string& path,
   if (!document.marker_warning.empty() && find_markers_.exchange(false))
     note(document.marker_warning, "pass --special-tokens for chat data");
   if (!document.repaired.empty() && ++counts_.repaired <= kNotes)
-    note(document.repaired, "U+FFFD instead");
+    note(document.repaired,
+         counts_.repaired > 1
+             ? "U+FFFD instead"
+             : "U+FFFD instead. If the text is not UTF-8, pass --encoding");
   return options_.held_out.empty() ||
          !std::ranges::binary_search(options_.held_out, document.fingerprint());
 }

@@ -68,8 +68,8 @@ std::string TextOf(const Schedule& schedule, bool has_rate) {
   std::string text;
   if (has_rate) {
     text =
-        absl::StrFormat("rate %.3g now, peak %.3g, end %.3g; ", schedule.rate,
-                        schedule.peak_rate, schedule.final_rate);
+        absl::StrFormat("rate %.3g now, peak %.3g ahead, end %.3g; ",
+                        schedule.rate, schedule.peak_rate, schedule.final_rate);
   }
   absl::StrAppendFormat(&text, "%.1f%% of the way from %d to %d tokens",
                         100 * schedule.progress, schedule.begin_tokens,

@@ -149,7 +149,8 @@ void Exports::Loop() {
       if (!exported.ok()) {
         if (stopping_) {
           DILOCO_LOG(WARNING)
-              << "the shutdown interrupted an automatic export; the "
+              << "the shutdown interrupted an automatic export, so `latest` is "
+                 "an older model; the "
                  "coordinator writes it after a restart run="
               << config_.run << " version=" << status->newest.version;
           return;

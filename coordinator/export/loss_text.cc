@@ -9,7 +9,7 @@ namespace diloco {
 std::string LossesText(const v1::LossSummary& losses) {
   const std::string best = absl::StrFormat(
       "best %.4f (version %d), ", losses.best(), losses.best_version());
-  return absl::StrFormat("start %.4f, %snewest %.4f", losses.start(),
+  return absl::StrFormat("first %.4f, %snewest %.4f", losses.start(),
                          losses.has_best() ? best : "", losses.newest());
 }
 

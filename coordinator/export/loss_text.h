@@ -8,8 +8,8 @@
 
 namespace diloco {
 
-// Returns, for example, "start 1.4000, best 1.2400 (version 32),
-// newest 1.8600".
+// Returns, for example, "first 1.4000, best 1.2400 (version 32),
+// newest 1.8600". A Python run may first evaluate after many rounds.
 std::string LossesText(const v1::LossSummary& losses);
 
 // Returns a warning if the model's loss is over 1% above the best, or else "".

@@ -89,9 +89,8 @@ std::string PlanSummary(const RunConfig& config, const PlanInput& input,
   absl::StrAppend(&text, AssumptionLines(config, input),
                   LimitLine(config, input, plan));
   if (const double passes = PassesOverCorpus(config); passes > 0)
-    absl::StrAppendFormat(
-        &text, "  data     %.2f passes over the text of data.manifest\n",
-        passes);
+    absl::StrAppendFormat(&text, "  data     %.2f passes over the text\n",
+                          passes);
   absl::StrAppendFormat(
       &text,
       "  egress   %s, which costs %.2f at %g per GB (prices.egress_gb)\n",

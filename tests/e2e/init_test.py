@@ -105,7 +105,7 @@ class Init(guide.Case):
     def check_losses(self):
         losses = json.loads(self.ctl("report --json"))["losses"]
         self.assertLess(max(losses["start"], losses["best"]), losses["newest"])
-        line = "start {start:.4f}, best {best:.4f} (version {best_version}), newest {newest:.4f}"
+        line = "first {start:.4f}, best {best:.4f} (version {best_version}), newest {newest:.4f}"
         exported = self.ctl("export --out model")
         card = (self.home / "model/README.md").read_text()
         for text in (self.ctl("status"), self.ctl("report"), exported, card):

@@ -18,8 +18,8 @@ inline constexpr uint64_t kMaxDocumentBytes = 256 << 20;
 // Errors give this advice for a column or field that holds chat messages.
 inline constexpr char kConversationAdvice[] =
     "render the conversations to a text field with the tokenizer's chat "
-    "template and pass --special-tokens, or use the Python worker "
-    "(docs/python.md#fine-tuning-on-chats)";
+    "template and pass --special-tokens, or use python -m diloco.sft "
+    "(docs/fine-tuning.md)";
 
 enum class TableFormat { kParquet, kArrowFile, kArrowStream, kCsv };
 

@@ -152,7 +152,7 @@ TEST_CASE("C2.1 what is not UTF-8 is replaced, counted and told") {
   CHECK(notes ==
         std::vector<std::string>{
             path + ":2: invalid UTF-8 at byte 10, the first of 2 places; "
-                   "U+FFFD instead",
+                   "U+FFFD instead. If the text is not UTF-8, pass --encoding",
             path + ":3: half a surrogate pair at byte 9; U+FFFD instead",
             options.in[1] + ":1: invalid UTF-8 at byte 3; U+FFFD instead"});
 }

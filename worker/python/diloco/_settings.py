@@ -68,8 +68,8 @@ def setting_checksums(settings: Settings) -> Checksums:
 def settings_error(names: list[str], settings: Settings) -> DilocoError:
     return DilocoError(
         "this site's settings are not those of the run's initial file, so exports would differ "
-        "from what it trains. Use the run's settings, or start a new run and call save_initial "
-        "with tokenizer=, after building any trainer"
+        "from what it trains. Use the run's settings, or start a new run. If your script calls "
+        "save_initial, do so with tokenizer=, after building any trainer"
         + "".join(f"\n  {name} is {_text(settings[name]['value'])} here" for name in names)
     )
 

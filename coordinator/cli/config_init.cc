@@ -312,9 +312,12 @@ class FirstRunFile {
   }
 
   void AddRounds(std::string& file) const {
+    // `flatten: auto` would give a long fine-tune another algorithm than its
+    // pilot, for no clear gain (docs/results.md).
     const std::string sync =
-        "sync: {preset: spectral, transfer: fast, interval: auto, overlap: "
-        "auto, ";
+        absl::StrCat("sync: {preset: spectral, ",
+                     input_.pretrained ? "flatten: false, " : "",
+                     "transfer: fast, interval: auto, overlap: auto, ");
     if (flags_.Has("text")) {
       AddSetting(file, sync + "steps: by_speed}",
                  "Rounds grow until training hides the sync, and slower sites "

@@ -70,6 +70,7 @@ class Init(guide.Case):
         printed, run = self.init("--model initial.safetensors --tokens 1M --batch-tokens 32")
         self.assertEqual(len(printed.splitlines()), 4, printed)
         self.assertEqual(run["train"], {"tokens": 1_000_000, "batch_tokens": 32})
+        self.assertIs(run["sync"]["flatten"], False)
 
     def test_a_private_run(self):
         # Training on numbers raises the loss on letters that follow digits.
@@ -135,7 +136,9 @@ class Init(guide.Case):
         flags = "--model model --text text.txt"
         self.assertIn("another run", self.ctl(f"config init again.yaml {flags}", 1))
         (self.home / "next").mkdir()
-        self.assertIn("2.0 passes", self.init(flags, "next/run.yaml")[0])
+        printed, run = self.init(flags, "next/run.yaml")
+        self.assertIn("2.0 passes", printed)
+        self.assertIs(run["sync"]["flatten"], False)
         guide.edit(self.home / "next/run.yaml", f"eval: {{shard: {harness.data_dir()}/valid.bin}}")
         self.ctl("config check next/run.yaml")
         (self.home / "model/model.safetensors").unlink()

@@ -191,8 +191,8 @@ class Flattener:
             )
         elif self._patterns:
             logger.warning(
-                "flatten= has no effect, because the run's sync.flatten is false; `auto` makes "
-                "it so in a short run"
+                "flatten= has no effect, because the run's sync.flatten is false; `config init` "
+                "writes that, and `auto` makes it so in a short run"
             )
 
     def put(self, slices: Slices, roots: dict[str, int], window: torch.Tensor) -> None:

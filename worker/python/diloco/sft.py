@@ -89,6 +89,7 @@ def _initialise(args: Any, model: Any, run: Any) -> None:
         print(f"from_pretrained ignores an adapter's end tokens: generate with eos_token_id={ends}")
     interval = min(100, max(2, steps // 20))
     sync = {"preset": "spectral", "transfer": "fast", "interval": interval, "overlap": "auto"}
+    sync["flatten"] = False  # A long run then has the algorithm of its pilot.
     sections: dict[str, dict[str, Any]] = {
         "run": {"name": "sft"},
         "train": {"tokens": f"{steps} steps", "batch_tokens": batch},

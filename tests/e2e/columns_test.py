@@ -153,7 +153,7 @@ class Fields(Columns):
     def test_conversations_point_to_the_python_worker(self):
         self.write_all_forms([{"messages": [{"role": "user", "content": "Hi"}]}])
         for name in ("t.parquet", "t.jsonl"):
-            self.assertRegex(self.refusal(f"{name} --field messages"), "template.*docs/python.md")
+            self.assertRegex(self.refusal(f"{name} --field messages"), "template.*diloco.sft")
 
     def test_text_that_starts_like_json(self):
         files = {"a.txt": '{"a": 1}\n{"b": 2}', "b.md": '{"name": "x"}\nis package.json.'}

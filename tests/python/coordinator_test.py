@@ -173,7 +173,7 @@ class Coordinator(unittest.TestCase):
                 os._exit(0)
             os.waitpid(child, 0)
             theirs.send((daemon_pid(run), run.ctl("status")))
-            signal.pause()
+            threading.Event().wait()
 
         process = multiprocessing.get_context("fork").Process(target=parent)
         process.start()

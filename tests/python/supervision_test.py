@@ -12,7 +12,7 @@ from pathlib import Path
 from unittest import mock
 
 import torch.distributed as dist
-from support import ROOT, Net, Run, adam, children, data, diloco, harness, step
+from support import ROOT, Net, Run, adam, children, data, diloco, hang, harness, step
 from two_layouts import start_job
 
 TIMEOUT = 10
@@ -66,23 +66,23 @@ class Supervision(unittest.TestCase):
 
     def test_a_rank_that_hangs_is_named(self) -> None:
         with mock.patch("diloco._session.group_timeout", lambda: TIMEOUT):
-            self.assertRegex(self.outcome(1, signal.pause), "Temporary.*rank 1: .* waiting for 10s")
+            self.assertRegex(self.outcome(1, hang), "Temporary.*rank 1: .* waiting for 10s")
 
     @harness.long
     def test_a_rank_that_hangs_while_saving_has_a_longer_limit(self) -> None:
-        hang = mock.patch("diloco._resume.Resume.save", lambda *_: signal.pause())
+        fault = mock.patch("diloco._resume.Resume.save", hang)
         with mock.patch("diloco._session.group_timeout", lambda: 1.2):
-            self.assertRegex(self.outcome(1, hang.start), "Temporary.*rank 1: .* waiting for 12s")
+            self.assertRegex(self.outcome(1, fault.start), "Temporary.*rank 1: .* waiting for 12s")
 
     def test_the_wait_for_a_rank_that_hangs_on_leaving_has_a_limit(self) -> None:
-        hang = mock.patch("diloco._ranks.Ranks.limit_waits", lambda _: signal.pause())
+        fault = mock.patch("diloco._ranks.Ranks.limit_waits", hang)
         with mock.patch.multiple("diloco._ranks", _LEAST_PATIENCE_SECONDS=1, group_timeout=int):
-            self.assertRegex(self.outcome(1, hang.start), "Temporary.*rank 0 has waited 1 s")
+            self.assertRegex(self.outcome(1, fault.start), "Temporary.*rank 0 has waited 1 s")
 
     @harness.long
     def test_a_rank_that_ends_its_own_process_asks_for_a_retry(self) -> None:
         with Run() as run, mock.patch.dict(os.environ, DILOCO_RETRY_FILE=run.path("retry")):
-            outcome = self.outcome(1, lambda: signal.raise_signal(signal.SIGKILL), signal.pause)
+            outcome = self.outcome(1, lambda: signal.raise_signal(signal.SIGKILL), hang)
             self.assertRegex(outcome, "exit 75")
             self.assertTrue(os.path.exists(run.path("retry")))
 

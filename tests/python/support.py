@@ -5,6 +5,7 @@ import itertools
 import multiprocessing
 import os
 import sys
+import threading
 from pathlib import Path
 
 import torch
@@ -58,6 +59,11 @@ def step(model, optimizer, batch):
     optimizer.step()
     optimizer.zero_grad()
     return loss
+
+
+def hang(*_):
+    """Never returns. signal.pause would, on a SIGCHLD, for which a DataLoader leaves a handler."""
+    threading.Event().wait()
 
 
 def children():

@@ -219,6 +219,9 @@ class FirstRunFile {
     config.train.batch_tokens = sizes_.batch_tokens;
     ResolveInterval(config);
     interval_ = config.sync.interval_start;
+    for (const char* key : {kOuterMomentumKey, kOuterLrKey})
+      Derive(key, config.join.workers(), config);
+    gain_ = std::max(1.0, OuterGain(config));
     if (Text() == before) return absl::OkStatus();
     ASSIGN_OR_RETURN(run, Check());
     return absl::OkStatus();
@@ -281,6 +284,21 @@ class FirstRunFile {
     }
   }
 
+  void AddOptimizer(std::string& file) const {
+    constexpr char kLine[] = "  optimizer: {name: %s, lr: %.1e}";
+    if (!input_.pretrained) {
+      AddSetting(file, absl::StrFormat(kLine, "muon", sizes_.rate),
+                 "From random weights, Muon needs fewer tokens than AdamW.");
+      return;
+    }
+    // At the whole rate, a fine-tune ends worse and forgets more than with
+    // plain averaging (docs/results.md).
+    AddSetting(file, absl::StrFormat(kLine, "adamw", sizes_.rate / gain_),
+               absl::StrFormat("A low rate limits forgetting. With the outer "
+                               "step, this acts like %.1e in one process.",
+                               sizes_.rate));
+  }
+
   void AddTraining(std::string& file) const {
     AddSetting(file, "train:");
     AddSetting(file, absl::StrCat("  tokens: ", sizes_.tokens),
@@ -297,14 +315,7 @@ class FirstRunFile {
       AddSetting(file, "  precision: fp32",
                  "A run of this size works on CPUs. On GPUs, bf16 is faster.");
     }
-    AddSetting(
-        file,
-        absl::StrFormat("  optimizer: {name: %s, lr: %.1e}",
-                        input_.pretrained ? "adamw" : "muon", sizes_.rate),
-        input_.pretrained
-            ? "A low rate limits forgetting. This rule of thumb falls for "
-              "large models and small batches."
-            : "From random weights, Muon needs fewer tokens than AdamW.");
+    AddOptimizer(file);
     AddSetting(
         file,
         absl::StrCat("  schedule: {warmup_tokens: ", sizes_.warmup_tokens, "}"),
@@ -397,6 +408,7 @@ class FirstRunFile {
   bool python_ = false;  // The model is the initial file of a Python loop.
   std::unique_ptr<Tokenizer> tokenizer_;
   uint64_t interval_ = 0;
+  double gain_ = 1;  // Of the outer step, at the first interval.
   TextSpec reading_;
 };
 

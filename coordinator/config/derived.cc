@@ -46,11 +46,6 @@ bool IsAdaptive(const RunConfig& config) {
   return FindRule(OuterRules(), config.outer.rule)->step != nullptr;
 }
 
-// What the outer step makes of an update that is the same in every round.
-double OuterGain(const RunConfig& config) {
-  return IsAdaptive(config) ? 1 : config.outer.lr / (1 - config.outer.momentum);
-}
-
 std::string DeriveOuter(const std::string& key, uint32_t workers,
                         RunConfig& config) {
   RunConfig::Outer& outer = config.outer;
@@ -228,6 +223,10 @@ uint64_t OuterStepsOf(const RunConfig& config, uint32_t workers) {
       uint64_t{config.sync.rounds_first} * config.sync.interval_first;
   if (steps <= first) return steps / std::max(1u, config.sync.interval_first);
   return config.sync.rounds_first + (steps - first) / config.sync.interval;
+}
+
+double OuterGain(const RunConfig& config) {
+  return IsAdaptive(config) ? 1 : config.outer.lr / (1 - config.outer.momentum);
 }
 
 void Derive(const std::string& key, uint32_t workers, RunConfig& config) {

@@ -39,6 +39,10 @@ void ResolveInterval(RunConfig& config);
 // Returns the number of outer steps in the run with `workers` workers.
 uint64_t OuterStepsOf(const RunConfig& config, uint32_t workers);
 
+// Returns the factor by which the outer step multiplies an update that is the
+// same in every round.
+double OuterGain(const RunConfig& config);
+
 // Derives `key`, one of kDerivedKeys, for `workers` workers. Stores the value
 // in `config`, and the reason for it in `config.derived`.
 void Derive(const std::string& key, uint32_t workers, RunConfig& config);

@@ -141,8 +141,21 @@ class Init(guide.Case):
         self.assertIs(run["sync"]["flatten"], False)
         guide.edit(self.home / "next/run.yaml", f"eval: {{shard: {harness.data_dir()}/valid.bin}}")
         self.ctl("config check next/run.yaml")
+        self.check_rates(flags)
         (self.home / "model/model.safetensors").unlink()
         self.assertNotIn("--config", self.ctl(f"config init next/broken.yaml {flags}"))
+
+    def check_rates(self, flags):
+        """A fine-tune's rate makes up for the outer step's gain, however long the run is."""
+        for workers, tokens, least_gain in ((1, "5k", 1), (2, "8M", 2), (8, "1B", 10)):
+            sizes = f"--workers {workers} --tokens {tokens} --batch-tokens 1024"
+            _, run = self.init(f"{flags} {sizes}", "next/run.yaml")
+            done = harness.run([harness.CTL, "config", "print", "next/run.yaml"], cwd=self.home)
+            outer = yaml.safe_load(done.stdout)["outer"]
+            gain = max(1, outer["lr"] / (1 - outer["momentum"]))
+            self.assertGreaterEqual(gain, least_gain)
+            # The file has two digits.
+            self.assertAlmostEqual(run["train"]["optimizer"]["lr"] * gain, 2e-4, delta=1e-5)
 
 
 if __name__ == "__main__":

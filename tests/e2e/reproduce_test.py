@@ -9,6 +9,7 @@ import harness
 
 sys.path.insert(0, str(Path(harness.ROOT, "tests/experiments")))
 import corpus
+import gap
 import papers
 import report
 import reproduce
@@ -39,6 +40,10 @@ class Reproduce(unittest.TestCase):
             with self.subTest(name):
                 page = reproduce.PAGE.read_text("utf-8")
                 self.assertEqual(report.with_table(page, name, experiment(lab).table()), page)
+
+    def test_the_page_shows_the_recorded_search_for_the_gap(self):
+        page, table = reproduce.PAGE.read_text("utf-8"), gap.table(Lab(gap.PUBLISHED, self.fail))
+        self.assertEqual(report.with_table(page, "gap", table), page)
 
     def test_every_split_holds_each_block_once(self):
         corpus.write_training_shards([[b"a", b"b", b"c", b"d"], [b"A", b"B", b"C", b"D"]], self.dir)

@@ -41,7 +41,9 @@ class ToyHeadline(headline.Headline):
     steps, trial_steps = 40 * SCALE, 4
     batch_tokens = seq_len = 16
     held_out_tokens = 1024
-    default_trials = baseline_trials = 1
+
+    def most_trials(self, arm: str) -> int:
+        return min(1, super().most_trials(arm))
 
     def prepare(self) -> None:
         english.prepare(self.corpus, texts, VOCAB)
@@ -54,6 +56,7 @@ class ToyHeadline(headline.Headline):
 
 class ToyPretrained(pretrained.Pretrained):
     rounds, interval, seq_len, held_out_tokens = 20 * SCALE, 2, 16, 1024
+    whole_rate, divided_rate = 2e-4, 1e-4
 
     def prepare(self) -> Path:
         english.prepare(self.corpus, texts, VOCAB)
@@ -147,10 +150,10 @@ class Studies(unittest.TestCase):
             self.assertLess(record["losses"]["valid"], before, arm)
             self.assertEqual(record["tokens"], undisturbed["tokens"], arm)
             self.assertEqual(sync["flatten"], arm == "flattened")
-            self.assertEqual(outer.get("momentum", 0) > 0, arm in ("momentum", "flattened"))
+            self.assertEqual(outer.get("momentum", 0) == 0, arm in ("synchronous", "averaging"))
 
     def test_the_search_follows_the_loss(self) -> None:
-        for first, trials, expected in ((8, 3, 8), (16, 3, 8), (1, 3, 4), (1, 5, 8)):
+        for first, trials, expected in ((8, 3, 8), (16, 3, 8), (1, 3, 4), (1, 5, 8), (1, 0, 1)):
             rate = headline.choose_rate(lambda rate: abs(rate - 8), first, trials)
             self.assertEqual(rate, expected)
 

@@ -22,7 +22,8 @@ class Arm:
     interval: int  # With one worker, it only spaces the evaluations.
     first_rate: float
     change: Json
-    target: str = ""  # The most that the loss should exceed the better synchronous run's.
+    # A search takes at least three trials, so no baseline gets fewer than the default.
+    most_trials: int = 5
 
 
 ADAMW = {"train": {"optimizer": {"name": "adamw"}}}
@@ -33,12 +34,21 @@ ARMS = {
     "sync-adamw": Arm(1, 8, 325, 0.004, daemons.ONE_PROCESS | ADAMW),
     "sync-muon": Arm(1, 8, 325, 0.004, daemons.ONE_PROCESS | MUON),
     "diloco-8": Arm(8, 1, 30, 0.002, PAPERS | ADAMW),
-    # On a fast link, `interval: auto` stays at 25.
-    "default-2": Arm(2, 4, 25, 0.002, {"sync": {"overlap": "50%"}}, "+1.1%"),
+    # On a fast link, `interval: auto` stays at 25. A trial's rounds would have three steps, so
+    # this arm keeps the rate of `config init`.
+    "default-2": Arm(2, 4, 25, 0.002, {"sync": {"overlap": "50%"}}, most_trials=0),
     # Updates alone are 500 times smaller from 67 steps on. Downloads of the model after a kill,
     # calls and heartbeats count too.
-    EIGHT: Arm(8, 1, 100, 0.002, {}, "+3.9%"),
+    EIGHT: Arm(8, 1, 100, 0.002, {}, most_trials=3),
     ALONE: Arm(1, 1, 325, 0.002, daemons.ONE_PROCESS),
+}
+TITLES = {
+    "sync-adamw": "Synchronous AdamW",
+    "sync-muon": "Synchronous Muon",
+    "diloco-8": "The papers' DiLoCo, 8 workers",
+    "default-2": "Our default, 2 workers",
+    EIGHT: "Our default, 8 workers",
+    ALONE: "One worker alone",
 }
 
 
@@ -54,6 +64,8 @@ def texts() -> english.Texts:
 
 def choose_rate(loss: Callable[[float], float], first: float, trials: int) -> float:
     """Doubles or halves the best rate until it lies between two worse ones, or trials run out."""
+    if not trials:
+        return first
     losses = {first: loss(first)}
     while True:
         best = min(losses, key=losses.__getitem__)
@@ -104,9 +116,6 @@ class Headline(Study):
     seq_len = 64
     held_out_tokens = 245_760
     trial_steps = 650
-    # A search takes at least three trials, so no baseline gets fewer than the default.
-    default_trials = 3
-    baseline_trials = 5
 
     def prepare(self) -> None:
         english.prepare(self.corpus, texts, VOCAB)
@@ -145,17 +154,20 @@ class Headline(Study):
             monitored=False,
         )
 
+    def most_trials(self, arm: str) -> int:
+        return ARMS[arm].most_trials
+
     def complete(self, arm: str, seed: int, rate: float | None) -> None:
         run = self.run(arm)
         rate = rate or choose_rate(
             lambda tried: self.result(self.trial(run, tried))["losses"]["select"],
             ARMS[arm].first_rate,
-            self.default_trials if ARMS[arm].target else self.baseline_trials,
+            self.most_trials(arm),
         )
         self.result(dataclasses.replace(run, rate=rate, seed=seed))
 
     def reports(self, records: list[Json]) -> list[Report]:
-        header = ["Arm", "Loss", "Above synchronous", "Target", "Tokens", "Syncs", "MB a worker"]
+        header = ["Arm", "Loss", "Above synchronous", "Tokens", "Syncs", "MB a worker"]
         header += ["Times fewer bytes", "Inner rate", "Seed", "Kills", "Starts"]
         finals = [record for record in records if "valid" in record["losses"]]
         rows, lines = [], {}
@@ -163,11 +175,11 @@ class Headline(Study):
             run, loss = record["run"], record["losses"]["valid"]
             syncs, count, saving = traffic(record)
             rows.append(
-                [run["arm"], loss, gap(record, finals), ARMS[run["arm"]].target]
+                [run["arm"], loss, gap(record, finals)]
                 + [f"{record['tokens']:,}", syncs, f"{count / 1e6:,.0f}", saving, rate_of(record)]
                 + [run["seed"], len(record["killed"]), record["starts"]]
             )
-            lines[f"{label_of(record, finals)}: {count / 1e6:,.0f} MB a worker"] = record["curve"]
+            lines[f"{label_of(record, finals, TITLES)}: {count / 1e6:,.0f} MB"] = record["curve"]
         panel = Panel(f"Pretraining {records[0]['parameters']:,} parameters", lines, "Tokens")
         trials = [record for record in records if "select" in record["losses"]]
         return [Report(header, rows, [panel]), trial_report(trials)]

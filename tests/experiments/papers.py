@@ -50,6 +50,7 @@ def sweep(run: Run, *settings: tuple[dict[str, Any], list[float]]) -> list[Run]:
 
 
 FAST_OUTER = outer(1.1, 0.85) | HIGH_BETA2
+FAST_SMALL = SHORT.but(FAST_OUTER | decay(0.02), lr=0.003)
 SWEEPS = {
     50: {
         ALONE: sweep(
@@ -329,7 +330,7 @@ def workers(lab: Lab) -> Report:
 
 
 def shards(lab: Lab) -> Report:
-    small, tiny = SHORT.but(FAST_OUTER | decay(0.02), lr=0.003), TINY.but(lr=0.002)
+    small, tiny = FAST_SMALL, TINY.but(lr=0.002)
     untied = tiny.but({"model.tied": False}, pretrain_steps=0)
     cases = [("Small", tuned(lab), "half"), ("Small", tuned(lab), "kind")]
     for model, run in {"Small": small, "Tiny": tiny, "Tiny, untied": untied}.items():
@@ -354,16 +355,19 @@ def precision(lab: Lab) -> Report:
     return against_first(lab, "Precision of the pseudo-gradients", runs)
 
 
-def pool(lab: Lab) -> Report:
+def pools() -> dict[str, Run]:
     constant = TINY.but(workers=6, lr=0.002)
     changing = constant.but({"train.tokens": constant.tokens}, workers=8)
     halfway = ",".join(f"w{number}@{constant.rounds // 2 + 1}" for number in range(5, 9))
-    runs = {
+    return {
         "6 workers": constant,
         "4, then 8": changing.but({"join.wait_for": 4}, flags={"join": halfway}),
         "8, then 4": changing.but(flags={"leave": halfway}),
     }
-    return against_first(lab, "A changing pool, with equal tokens", runs)
+
+
+def pool(lab: Lab) -> Report:
+    return against_first(lab, "A changing pool, with equal tokens", pools())
 
 
 def dropped(lab: Lab) -> Report:

@@ -15,7 +15,7 @@ from study import Study, label_of, rate_of
 MODEL = "HuggingFaceTB/SmolLM2-135M@93efa2f097d58c2a74874c7e644dbc9b0cee75a2"
 WORKERS = 2
 CURVE_POINTS = 5
-UNTRAINED, SYNCHRONOUS = "untrained", "synchronous"
+UNTRAINED, SYNCHRONOUS, DIVIDED = "untrained", "synchronous", "divided"
 # Each arm names what it tests, so that it keeps its meaning when the defaults change.
 DERIVED = {"rule": "nesterov", "lr": "auto", "momentum": "auto"}
 ARMS: dict[str, Json] = {
@@ -24,6 +24,15 @@ ARMS: dict[str, Json] = {
     "averaging": daemons.AVERAGING,
     "momentum": {"sync": {"flatten": False}, "outer": DERIVED},
     "flattened": {"sync": {"flatten": True}, "outer": DERIVED},
+    DIVIDED: {"sync": {"flatten": False}, "outer": DERIVED},
+}
+TITLES = {
+    UNTRAINED: "Before training",
+    SYNCHRONOUS: "Synchronous",
+    "averaging": "Plain averaging",
+    "momentum": "Outer momentum",
+    "flattened": "Outer momentum and flattening",
+    DIVIDED: "Outer momentum at the divided rate",
 }
 # An automatic overlap would follow the machine's load, and differ between the arms.
 SHARED = {"sync": {"overlap": 0}, "join": {"probe": False}}
@@ -46,6 +55,8 @@ class Pretrained(Study):
     interval = 4
     seq_len = 128  # A worker's batch is one sequence.
     held_out_tokens = 16_384
+    whole_rate = 5e-5  # The rule of `config init` for this model and batch.
+    divided_rate = 1.8e-5  # Divided by the outer step's gain, which is 0.9 / (1 - 0.67).
 
     def prepare(self) -> Path:
         os.environ.pop("HF_HUB_OFFLINE", None)  # The harness sets it.
@@ -65,7 +76,7 @@ class Pretrained(Study):
             held_out=dict.fromkeys(("valid", "unrelated"), self.held_out_tokens),
             curve_points=CURVE_POINTS,
             curve_tokens=self.held_out_tokens // 8,
-            rate=rate,
+            rate=rate or (self.divided_rate if arm == DIVIDED else self.whole_rate),
             seed=seed,
         )
         if arm == UNTRAINED:
@@ -99,7 +110,7 @@ class Pretrained(Study):
                     run["seed"],
                     record["starts"],
                 ]
-                lines[label_of(record, records)] = record["curve"]
+                lines[label_of(record, records, TITLES)] = record["curve"]
             rows.append(row + [""] * (len(header) - len(row)))
         return [Report(header, rows, [Panel("Continuing a pretrained model", lines, "Tokens")])]
 

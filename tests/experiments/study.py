@@ -71,14 +71,22 @@ class Study(abc.ABC):
                 git = ["git", *command, "--", self.results.name]
                 subprocess.run(git, cwd=self.results.parent, check=False)
 
-    def draw(self) -> None:
-        """Writes the tables and the plot beside the results."""
+    @classmethod
+    def published(cls) -> Path:
+        return Path(__file__).with_name(f"{cls.name}.jsonl")
+
+    def records(self) -> list[Json]:
+        """Returns the results in the order of the arms."""
         records = lab.records(self.results)
         if not records:
             raise SystemExit(f"{self.results} has no results yet")
         if len({record["corpus"] for record in records}) > 1:
             raise SystemExit(f"{self.results} has results from different corpora")
-        reports = self.reports(sorted(records, key=lambda r: self.arms.index(r["run"]["arm"])))
+        return sorted(records, key=lambda r: self.arms.index(r["run"]["arm"]))
+
+    def draw(self) -> None:
+        """Writes the tables and the plot beside the results."""
+        reports = self.reports(self.records())
         tables = "\n".join(report.table() for report in reports)
         print(tables)
         self.results.with_suffix(".md").write_text(f"# Results of {self.name}.py\n\n{tables}")
@@ -95,8 +103,7 @@ class Study(abc.ABC):
         parser.add_argument("--only", nargs="+", choices=cls.arms, help="arms to train")
         parser.add_argument("--seed", type=int, default=1)
         parser.add_argument("--rate", type=float, help="use this inner learning rate")
-        published = Path(__file__).with_name(f"{cls.name}.jsonl")
-        parser.add_argument("--results", type=Path, default=published, help="one run a line")
+        parser.add_argument("--results", type=Path, default=cls.published(), help="one run a line")
         parser.add_argument("--commit", action="store_true", help="commit each result with git")
         args = parser.parse_args()
         study = cls(args.out or Path(), args.results, args.commit)
@@ -120,8 +127,9 @@ def rate_of(record: Json) -> str:
     return f"{record['settings']['train']['optimizer']['lr']:g}"
 
 
-def label_of(record: Json, records: list[Json]) -> str:
+def label_of(record: Json, records: list[Json], titles: dict[str, str]) -> str:
     """Names a curve, with its rate and seed if its arm has several."""
     run = record["run"]
     several = sum(other["run"]["arm"] == run["arm"] for other in records) > 1
-    return f"{run['arm']}, rate {rate_of(record)}, seed {run['seed']}" if several else run["arm"]
+    title = titles[run["arm"]]
+    return f"{title}, rate {rate_of(record)}, seed {run['seed']}" if several else title

@@ -291,7 +291,7 @@ class FirstRunFile {
                  "From random weights, Muon needs fewer tokens than AdamW.");
       return;
     }
-    // At the whole rate, a fine-tune ends worse and forgets more than with
+    // At the undivided rate, a fine-tune ends worse and forgets more than with
     // plain averaging (docs/results.md).
     AddSetting(file, absl::StrFormat(kLine, "adamw", sizes_.rate / gain_),
                absl::StrFormat("A low rate limits forgetting. With the outer "

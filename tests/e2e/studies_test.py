@@ -56,7 +56,7 @@ class ToyHeadline(headline.Headline):
 
 class ToyPretrained(pretrained.Pretrained):
     rounds, interval, seq_len, held_out_tokens = 20 * SCALE, 2, 16, 1024
-    whole_rate, divided_rate = 2e-4, 1e-4
+    undivided_rate, divided_rate = 2e-4, 1e-4
 
     def prepare(self) -> Path:
         english.prepare(self.corpus, texts, VOCAB)

@@ -36,10 +36,10 @@ RUNS = {
     "Inner momentum 0.7, not 0.9": [DEFAULT.but({"train.optimizer.betas": [0.7, 0.999]})],
     "Inner momentum 0.95": [DEFAULT.but({"train.optimizer.betas": [0.95, 0.999]})],
     "H = 8, with the derived outer momentum of 0.89": [FREQUENT],
-    "H = 8, with 0.77": [FREQUENT.but(outer(1.1, 0.77))],
+    "H = 8, with outer momentum 0.77": [FREQUENT.but(outer(1.1, 0.77))],
     "Two workers, each with four times the batch": [DEFAULT.but(workers=2, batch=4, lr=0.004)],
-    "A longer run of 208 rounds at H = 25, with 0.89": [LONGER],
-    "The same with 0.77": [LONGER.but(outer(1.1, 0.77))],
+    "A longer run of 208 rounds at H = 25, with outer momentum 0.89": [LONGER],
+    "The same with outer momentum 0.77": [LONGER.but(outer(1.1, 0.77))],
 }
 
 

@@ -48,7 +48,7 @@ TITLES = {
     "diloco-8": "The papers' DiLoCo, 8 workers",
     "default-2": "Our default, 2 workers",
     EIGHT: "Our default, 8 workers",
-    ALONE: "One worker alone",
+    ALONE: "One worker, 1/8 of the tokens",
 }
 
 
@@ -167,7 +167,7 @@ class Headline(Study):
         self.result(dataclasses.replace(run, rate=rate, seed=seed))
 
     def reports(self, records: list[Json]) -> list[Report]:
-        header = ["Arm", "Loss", "Above synchronous", "Tokens", "Syncs", "MB a worker"]
+        header = ["Arm", "Loss", "Above synchronous", "Tokens", "Syncs", "MB per worker"]
         header += ["Times fewer bytes", "Inner rate", "Seed", "Kills", "Starts"]
         finals = [record for record in records if "valid" in record["losses"]]
         rows, lines = [], {}

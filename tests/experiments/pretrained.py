@@ -55,7 +55,7 @@ class Pretrained(Study):
     interval = 4
     seq_len = 128  # A worker's batch is one sequence.
     held_out_tokens = 16_384
-    whole_rate = 5e-5  # The rule of `config init` for this model and batch.
+    undivided_rate = 5e-5  # The rule of `config init` for this model and batch.
     divided_rate = 1.8e-5  # Divided by the outer step's gain, which is 0.9 / (1 - 0.67).
 
     def prepare(self) -> Path:
@@ -76,7 +76,7 @@ class Pretrained(Study):
             held_out=dict.fromkeys(("valid", "unrelated"), self.held_out_tokens),
             curve_points=CURVE_POINTS,
             curve_tokens=self.held_out_tokens // 8,
-            rate=rate or (self.divided_rate if arm == DIVIDED else self.whole_rate),
+            rate=rate or (self.divided_rate if arm == DIVIDED else self.undivided_rate),
             seed=seed,
         )
         if arm == UNTRAINED:

@@ -21,6 +21,7 @@
 #include "coordinator/cli/run_sizes.h"
 #include "coordinator/config/config.h"
 #include "coordinator/config/derived.h"
+#include "coordinator/core/auto_interval.h"
 #include "coordinator/plan/plan_summary.h"
 
 namespace diloco {
@@ -219,12 +220,22 @@ class FirstRunFile {
     config.train.batch_tokens = sizes_.batch_tokens;
     ResolveInterval(config);
     interval_ = config.sync.interval_start;
-    for (const char* key : {kOuterMomentumKey, kOuterLrKey})
-      Derive(key, config.join.workers(), config);
-    gain_ = std::max(1.0, OuterGain(config));
+    ChooseOuterStep(config);
     if (Text() == before) return absl::OkStatus();
     ASSIGN_OR_RETURN(run, Check());
     return absl::OkStatus();
+  }
+
+  // A fine-tune's rate is divided by the outer step's gain, so the file has
+  // numbers where `auto` would follow the interval and the run's length. They
+  // must suit the longest interval, which bears the least momentum.
+  void ChooseOuterStep(RunConfig config) {
+    config.sync.interval =
+        LongestAutoInterval(static_cast<double>(sizes_.steps));
+    for (const char* key : {kOuterMomentumKey, kOuterLrKey})
+      Derive(key, config.join.workers(), config);
+    outer_ = config.outer;
+    gain_ = std::max(1.0, OuterGain(config));
   }
 
   void WarnOfGuesses(std::vector<std::string>& warnings) const {
@@ -295,7 +306,7 @@ class FirstRunFile {
     // plain averaging (docs/results.md).
     AddSetting(file, absl::StrFormat(kLine, "adamw", sizes_.rate / gain_),
                absl::StrFormat("A low rate limits forgetting. With the outer "
-                               "step, this acts like %.1e in one process.",
+                               "step, this is about %.1e in one process.",
                                sizes_.rate));
   }
 
@@ -306,7 +317,12 @@ class FirstRunFile {
     AddSetting(file, absl::StrCat("  batch_tokens: ", sizes_.batch_tokens),
                absl::StrCat("Each worker takes ", sizes_.steps,
                             " steps of this size."));
-    if (python_) return;
+    if (python_) {
+      file +=
+          "# The outer step multiplies your loop's rate: see "
+          "docs/algorithm.md#the-inner-rate\n";
+      return;
+    }
     if (sizes_.needs_gpus) {
       AddSetting(file, "  precision: bf16",
                  "A run of this size needs GPUs. A device without bf16 uses "
@@ -320,6 +336,12 @@ class FirstRunFile {
         file,
         absl::StrCat("  schedule: {warmup_tokens: ", sizes_.warmup_tokens, "}"),
         "The optimiser starts without a state.");
+    if (!input_.pretrained) return;
+    AddSetting(
+        file,
+        absl::StrFormat("outer: {lr: %g, momentum: %g}", outer_.lr,
+                        outer_.momentum),
+        "The outer step multiplies the rate above by lr / (1 - momentum).");
   }
 
   void AddRounds(std::string& file) const {
@@ -408,7 +430,8 @@ class FirstRunFile {
   bool python_ = false;  // The model is the initial file of a Python loop.
   std::unique_ptr<Tokenizer> tokenizer_;
   uint64_t interval_ = 0;
-  double gain_ = 1;  // Of the outer step, at the first interval.
+  RunConfig::Outer outer_;
+  double gain_ = 1;  // Of `outer_`, but at least 1.
   TextSpec reading_;
 };
 

@@ -201,6 +201,16 @@ void AddDerived(const RunConfig& config, uint32_t workers, uint32_t interval,
   }
 }
 
+// Returns whether a fine-tune has at most the derived momentum, as `config
+// init` writes. More would multiply an inner rate that was chosen for less.
+bool IsCautiousFineTune(RunConfig config, uint32_t workers) {
+  if (config.model_dir.empty() || config.sync.preset != Preset::kSpectral)
+    return false;
+  const double momentum = config.outer.momentum;
+  Derive(kOuterMomentumKey, workers, config);
+  return momentum <= config.outer.momentum;
+}
+
 void AddOuter(const RunConfig& config, uint32_t k, const Exchange& exchange,
               const std::string& cause, std::vector<Advice>& advice) {
   const RunConfig::Sync& sync = config.sync;
@@ -231,6 +241,16 @@ void AddOuter(const RunConfig& config, uint32_t k, const Exchange& exchange,
   }
   const bool nesterov =
       config.outer.rule == "nesterov" && !sparse && !sync.flatten;
+  if (nesterov && by_hand(kOuterLrKey) && by_hand(kOuterMomentumKey) &&
+      IsCautiousFineTune(config, k)) {
+    for (const auto& [key, value] :
+         {std::pair(kOuterLrKey, config.outer.lr),
+          {kOuterMomentumKey, config.outer.momentum}})
+      advice.push_back(
+          {key, absl::StrCat(value), absl::StrCat(value),
+           "in a fine-tune, change this only together with the inner rate"});
+    return;
+  }
   if (nesterov && by_hand(kOuterLrKey)) {
     advice.push_back({"outer.lr", absl::StrCat(config.outer.lr), lr,
                       sync.preset == Preset::kStreaming

@@ -146,10 +146,13 @@ class Init(guide.Case):
         self.assertNotIn("--config", self.ctl(f"config init next/broken.yaml {flags}"))
 
     def check_rates(self, flags):
-        """A fine-tune's rate makes up for the outer step's gain, however long the run is."""
-        for workers, tokens, least_gain in ((1, "5k", 1), (2, "8M", 2), (8, "1B", 10)):
+        """A fine-tune's rate makes up for the outer step's gain, even if the rounds change."""
+        for workers, tokens, least_gain in ((1, "5k", 1), (2, "8M", 1.2), (8, "4B", 10)):
             sizes = f"--workers {workers} --tokens {tokens} --batch-tokens 1024"
-            _, run = self.init(f"{flags} {sizes}", "next/run.yaml")
+            printed, run = self.init(f"{flags} {sizes}", "next/run.yaml")
+            self.assertNotIn("outer.", printed)
+            self.assertNotRegex(self.ctl("plan next/run.yaml --step 1s --link 1"), "change +outer")
+            guide.edit(self.home / "next/run.yaml", "{train: {tokens: 50M}, sync: {interval: 100}}")
             done = harness.run([harness.CTL, "config", "print", "next/run.yaml"], cwd=self.home)
             outer = yaml.safe_load(done.stdout)["outer"]
             gain = max(1, outer["lr"] / (1 - outer["momentum"]))

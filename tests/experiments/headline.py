@@ -33,7 +33,8 @@ SYNCHRONOUS, ALONE, EIGHT = ("sync-adamw", "sync-muon"), "alone", "default-8"
 ARMS = {
     "sync-adamw": Arm(1, 8, 325, 0.004, daemons.ONE_PROCESS | ADAMW),
     "sync-muon": Arm(1, 8, 325, 0.004, daemons.ONE_PROCESS | MUON),
-    "diloco-8": Arm(8, 1, 30, 0.002, PAPERS | ADAMW),
+    # A trial's rounds of four steps may not bear momentum 0.9, so gap.py chooses this rate.
+    "diloco-8": Arm(8, 1, 30, 0.001, PAPERS | ADAMW, most_trials=0),
     # On a fast link, `interval: auto` stays at 25. A trial's rounds would have three steps, so
     # this arm keeps the rate of `config init`.
     "default-2": Arm(2, 4, 25, 0.002, {"sync": {"overlap": "50%"}}, most_trials=0),

@@ -8,6 +8,7 @@ from pathlib import Path
 import harness
 
 sys.path.insert(0, str(Path(harness.ROOT, "tests/experiments")))
+import claims
 import corpus
 import gap
 import papers
@@ -44,6 +45,10 @@ class Reproduce(unittest.TestCase):
     def test_the_page_shows_the_recorded_search_for_the_gap(self):
         page, table = reproduce.PAGE.read_text("utf-8"), gap.table(Lab(gap.PUBLISHED, self.fail))
         self.assertEqual(report.with_table(page, "gap", table), page)
+
+    def test_the_manual_shows_the_recorded_studies(self):
+        for page, text in claims.pages().items():
+            self.assertEqual(page.read_text("utf-8"), text, page)
 
     def test_every_split_holds_each_block_once(self):
         corpus.write_training_shards([[b"a", b"b", b"c", b"d"], [b"A", b"B", b"C", b"D"]], self.dir)

@@ -92,6 +92,8 @@ ProbeVerdict JudgeProbe(const State& state, const ProbeEvent& probe) {
   using Kind = ProbeVerdict::Kind;
   const std::optional<Comparison> losses = Compare(state, probe);
   if (!losses.has_value()) {
+    // Routine, because probes race with evaluations. A late joiner repeats its
+    // probe, and warns if the run overtakes every attempt.
     return {Kind::kNotCompared,
             absl::StrCat(
                 NameOf(probe),

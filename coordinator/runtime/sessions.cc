@@ -333,14 +333,6 @@ absl::Status Sessions::CheckHeld(const BeatEvent& beat) {
 
 void Sessions::TakeProbe(const std::string& worker, ProbeEvent probe,
                          const Done<uint64_t>& done) {
-  if (sequencer_.state().last_eval.has_value() &&
-      JudgeProbe(sequencer_.state(), probe).kind ==
-          ProbeVerdict::Kind::kNotCompared) {
-    DILOCO_LOG(WARNING)
-        << "the probe was not compared, so this worker's device is unchecked "
-           "until a later probe gives a loss worker="
-        << worker << " version=" << probe.version;
-  }
   if (run_.settings.in_force()->run.train.precision == Precision::kBf16) {
     if (const auto warning =
             ExplainByRounding(sequencer_.state(), sequencer_.soft(), probe)) {

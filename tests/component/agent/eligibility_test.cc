@@ -1,10 +1,12 @@
 // Workers of unequal speed and workers that come in mid-round, whole runs.
 
+#include <regex>
 #include <set>
 #include <string>
 #include <utility>
 
 #include "tests/component/agent/virtual_run.h"
+#include "tests/support/logged_by.h"
 
 namespace diloco {
 namespace {
@@ -224,7 +226,7 @@ TEST_CASE("a joiner that computes another model is refused with both losses") {
   REQUIRE_FALSE(checkpoints.LoadNewest()->has_value());
 }
 
-TEST_CASE("a probe that was not compared is repeated") {
+TEST_CASE("a probe that was not compared is repeated without a warning") {
   const bool overtaken = GENERATE(false, true);
   CAPTURE(overtaken);
   Fixture fixture(1);
@@ -252,7 +254,11 @@ TEST_CASE("a probe that was not compared is repeated") {
   // The broken joiner gets the first slice, but must not become the reference.
   const Worker* broken = join(0, 1.05);
   const Worker* healthy = join(1, 1);
-  run.Until([&] { return run.Status().fragments[0].version > 17; });
+  const std::string log = testing::LoggedBy([&] {
+    run.Until([&] { return run.Status().fragments[0].version > 17; });
+  });
+  CHECK_THAT(log, Catch::Contains("no evaluation of that version"));
+  CHECK_FALSE(std::regex_search(log, std::regex(" warning .*probe.*worker-1")));
   CHECK_THAT(fixture.metrics.Text(),
              Catch::Contains("probes_total{result=\"not_compared\"} 3\n"));
   CHECK_THAT(fixture.metrics.Text(),

@@ -150,8 +150,7 @@ void Exports::Loop() {
         if (stopping_) {
           DILOCO_LOG(WARNING)
               << "the shutdown interrupted an automatic export, so `latest` is "
-                 "an older model; the "
-                 "coordinator writes it after a restart run="
+                 "an older model until the coordinator restarts run="
               << config_.run << " version=" << status->newest.version;
           return;
         }

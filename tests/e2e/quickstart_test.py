@@ -244,7 +244,7 @@ class Quickstart(unittest.TestCase):
     def check_faults(self, log):
         """A worker and the coordinator were killed, and everybody was back."""
         lines = log.splitlines()
-        told = [number for number, line in enumerate(lines) if " ! " in line]
+        told = [number for number, line in enumerate(lines) if line.startswith("   !   ")]
         self.assertEqual(len(told), 4, log)
         for number, words in zip(told, (
                 r"killing worker-1 with SIGKILL",
@@ -268,12 +268,14 @@ class Quickstart(unittest.TestCase):
         self.assertEqual(len(rows), len(ROUND.findall(log)))
         measured = "".join("-" if row["bytes_up"] is None else "m" for row in rows)
         self.assertRegex(measured, r"^mm+-{0,2}m*$")
-        # A worker reports its evaluation before its next update. Only a round
-        # that closes without one of the workers can therefore abandon one.
+        # A worker reports its evaluation before its next update, unless the
+        # coordinator is away. Only a round that lacks a worker or spans the restart
+        # can therefore abandon one.
         abandoned = re.findall(r"evaluation of version (\d+) is abandoned",
                                self.run_file("coordinator.log"))
         excused = [row for row, following in zip(rows[1:], rows[2:])
-                   if str(row["version"]) in abandoned and following["updates"] < 2]
+                   if str(row["version"]) in abandoned
+                   and (following["updates"] < 2 or following["bytes_up"] is None)]
         for row in rows:
             if row not in excused:
                 self.assertGreater(row["eval_loss"] or 0, 0, log)

@@ -101,6 +101,7 @@ class TextSources(unittest.TestCase):
         run.start_worker(0)
         run.finding("a.jsonl.gz")
         hub.requests.clear()
+        run.wait(hub.weight_requests, "another attempt")
         hub.cut_at = None
         run.wait_status(lambda now: not now["data"].get("unprepared"), "all shards")
         starts = [int(seen.range[6:].partition("-")[0]) for seen in hub.weight_requests()]

@@ -58,7 +58,7 @@ def table(lab: Lab) -> str:
     rows: list[list[object]] = []
     losses = []
     for label, trials in RUNS.items():
-        losses.append(lab.loss(min(trials, key=lambda run: lab.result(run).selection or 0)))
+        losses.append(lab.loss(lab.select(trials)))
         tried = ", ".join(f"{lab.loss(run):.3f} at {run.lr:g}" for run in trials)
         comparable = bool(rows) and trials[0].tokens == SYNCHRONOUS.tokens
         rows.append([label, tried, f"{losses[-1] / losses[0] - 1:+.1%}" if comparable else ""])

@@ -60,3 +60,7 @@ class Lab:
 
     def loss(self, run: Run) -> float:
         return self.result(run).loss
+
+    def select(self, trials: list[Run]) -> Run:
+        """Returns the trial with the lowest loss on the selection text."""
+        return min(trials, key=lambda run: self.result(run).selection or 0)

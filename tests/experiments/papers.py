@@ -128,7 +128,7 @@ TRAFFIC = "MB per worker, up / down"
 def tuned(lab: Lab, method: str = DILOCO, interval: int = 50) -> Run:
     """Only the preset's rate is chosen on another text than the one that is reported."""
     if method == SPECTRAL:
-        return min(SWEEPS[interval][method], key=lambda run: lab.result(run).selection or 0)
+        return lab.select(SWEEPS[interval][method])
     return min(SWEEPS[interval][method], key=lab.loss)
 
 
@@ -187,7 +187,7 @@ def muon(lab: Lab) -> Report:
         bounds = [tuned(lab, method, interval) for method in (ALONE, SYNCHRONOUS)]
         alone, best = ([lab.loss(run.but(seed=s)) for s in seeds] for run in bounds)
         synchronous = bounds[1].but(MUON)
-        chosen = min(MUON_SWEEPS[interval], key=lambda run: lab.result(run).selection or 0)
+        chosen = lab.select(MUON_SWEEPS[interval])
         for name, run, own_seeds in (
             ("`spectral`, AdamW", tuned(lab, SPECTRAL, interval), seeds),
             ("`spectral`, Muon", chosen, seeds),

@@ -74,7 +74,7 @@ void ClosePart(Draft& draft, const RoundContext& part) {
   closed.sources.clear();
   for (RoundMember& member : closed.members) {
     const std::optional<UpdateNorm> norm = member.norm_of_all;
-    member = MemberOf(part.policy, part.open(), member.worker);
+    member = MemberOf(part, part.open(), member.worker);
     member.norm_of_all = norm;
   }
   if (!closed.incomplete.empty())
@@ -146,7 +146,7 @@ void PrepareRelease(Draft& draft, const RoundContext& round,
                     RoundClosed& closed) {
   for (RoundMember& member : closed.members) {
     const UpdateNorm norm = member.norm;
-    member = MemberOf(round.policy, round.of().open.value(), member.worker);
+    member = MemberOf(round, round.of().open.value(), member.worker);
     member.norm_of_all = norm;
     member.parts = round.whole->parts.at(member.worker);
   }

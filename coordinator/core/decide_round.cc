@@ -66,8 +66,8 @@ void AddMembers(const RoundContext& round, RoundClosed& closed) {
   for (const UpdateCommitted* update : UsableUpdates(round)) {
     if (script != nullptr && !script->members.contains(update->worker))
       continue;
-    const RoundMember& member = closed.members.emplace_back(
-        MemberOf(round.policy, open, update->worker));
+    const RoundMember& member =
+        closed.members.emplace_back(MemberOf(round, open, update->worker));
     if (update->value.loss == 0) continue;  // The worker logs no loss.
     loss_sum += update->value.loss * static_cast<double>(member.tokens);
     loss_tokens += static_cast<double>(member.tokens);

@@ -98,13 +98,17 @@ std::vector<const UpdateCommitted*> UsableUpdates(const RoundContext& round) {
   return usable;
 }
 
-RoundMember MemberOf(const Policy& policy, const OpenRound& open,
+RoundMember MemberOf(const RoundContext& round, const OpenRound& open,
                      const std::string& worker) {
+  const Policy& policy = round.policy;
   const UpdateCommitted& update = open.committed.at(worker);
   const Lease& lease = open.leases.at(worker);
-  // An update that had to be encoded again includes its overlapped steps.
-  const uint64_t tokens = std::min(
-      update.value.tokens, lease.tokens + lease.overlap * policy.batch_tokens);
+  // An update that had to be encoded again includes its overlapped steps, even
+  // if it then missed its round and was carried into this one.
+  uint64_t allowed = lease.tokens + lease.overlap * policy.batch_tokens;
+  const WindowState window = round.of().WindowOf(worker);
+  if (window.carried_tokens > 0) allowed += window.overlapped_tokens;
+  const uint64_t tokens = std::min(update.value.tokens, allowed);
   return {.worker = worker,
           .weight = WeightOf(policy, tokens,
                              open.base_version - update.value.base_version),

@@ -13,7 +13,7 @@ namespace diloco {
 std::vector<const UpdateCommitted*> UsableUpdates(const RoundContext& round);
 
 // Returns how the worker's accepted update counts in the round.
-RoundMember MemberOf(const Policy& policy, const OpenRound& open,
+RoundMember MemberOf(const RoundContext& round, const OpenRound& open,
                      const std::string& worker);
 
 // Returns whether the round may stop waiting. The caller then compares its

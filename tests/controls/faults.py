@@ -61,7 +61,7 @@ FAULTS = [
           case="updates are folded in the order of names, not of arrival"),
     fault("a weight is not clamped to the lease",
           "coordinator/core/round_closing.cc",
-          "std::min(\n      update.value.tokens, lease.tokens + lease.overlap * policy.batch_tokens);",
+          "std::min(update.value.tokens, allowed);",
           "update.value.tokens;", "unit_core", "component_coordinator"),
     fault("the coefficients of the merge rule are ignored",
           "coordinator/aggregate/fold.cc",

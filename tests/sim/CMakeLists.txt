@@ -53,6 +53,8 @@ diloco_sim_operations("" --runs 6 --fragments 2 --half-first-run)
 diloco_sim_operations(_store --store --runs 4 --fragments 2 --half-first-run)
 # The backup is older than the first change of the automatic interval.
 diloco_sim_operations(_older_settings --seed 128387976 --first-run --only 0,7)
+# A full disk carries an overlapped step into the last round, which has no overlap.
+diloco_sim_operations(_carried_overlap --seed 187913044 --first-run --only 0,1,2,4,7,8,11,13,15)
 # A rollback follows a join whose reply is lost, and a paused leader wakes after a rollback.
 diloco_sim_operations(_lost_join --store --seed 4002 --fragments 2 --preset streaming --only 2,6,7,12 --log)
 diloco_sim_operations(_woken_leader --store --seed 4051 --fragments 2)

@@ -233,11 +233,10 @@ uint64_t Oracle::WeightOf(const RoundClosed& closed,
   const UpdateOffer& offer = found->second.offer;
   Fragment& of = fragments_[closed.fragment];
   const Lease& lease = of.leases[member.worker];
-  const uint64_t weight =
-      policy_.weighting == Weighting::kUniform
-          ? 1
-          : std::min(offer.tokens,
-                     lease.tokens + lease.overlap * policy_.batch_tokens);
+  const uint64_t tokens = LargestOverlap(policy_) > 0
+                              ? offer.tokens
+                              : std::min(offer.tokens, lease.tokens);
+  const uint64_t weight = policy_.weighting == Weighting::kUniform ? 1 : tokens;
   if (policy_.late != LatePolicy::kDiscount) return weight;
   const auto behind =
       static_cast<double>(of.digests.size() - 1 - offer.base_version);

@@ -72,5 +72,25 @@ TEST_CASE("an overlap fits into the run's short last round") {
   CHECK(run.After(1, 40) == 0);
 }
 
+TEST_CASE("an update may include the overlap of a round that it missed") {
+  const bool missed = GENERATE(false, true);
+  OverlapRun run;
+  REQUIRE(run.After(3, 40) == 46);
+  run.Deliver("b");
+  if (missed) {
+    run.Pass(absl::Minutes(31), {"a", "b"});
+    run.Pass(absl::Minutes(31), {"a", "b"});
+  } else {
+    run.Deliver("a");
+  }
+  run.Fold();
+  const Lease lease = run.state.fragments[0].open.value().leases.at("a");
+  run.Deliver("a", 1000 * run.policy.batch_tokens);
+  run.Deliver("b");
+  run.Fold();
+  const uint64_t steps = lease.steps + lease.overlap + (missed ? 100 + 46 : 0);
+  CHECK(run.closed().members.at(0).tokens == steps * run.policy.batch_tokens);
+}
+
 }  // namespace
 }  // namespace diloco

@@ -437,6 +437,8 @@ absl::Status EvolveRound(State& state, const RoundClosed& fact) {
     window.overlapped_steps = lease.overlap;
     window.overlapped_tokens =
         (lease.tokens - lease.carried_tokens) / lease.steps * lease.overlap;
+    window.missed_overlap_tokens =
+        delivered ? 0 : window.missed_overlap_tokens + window.overlapped_tokens;
   }
   const bool later_part = IsLaterPart(state, fact.fragment);
   if (!later_part) Remember(*fragment, fact);

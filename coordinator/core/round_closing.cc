@@ -104,10 +104,10 @@ RoundMember MemberOf(const RoundContext& round, const OpenRound& open,
   const UpdateCommitted& update = open.committed.at(worker);
   const Lease& lease = open.leases.at(worker);
   // An update that had to be encoded again includes its overlapped steps, even
-  // if it then missed its round and was carried into this one.
+  // if it then missed rounds and was carried into this one.
   uint64_t allowed = lease.tokens + lease.overlap * policy.batch_tokens;
-  const WindowState window = round.of().WindowOf(worker);
-  if (window.carried_tokens > 0) allowed += window.overlapped_tokens;
+  if (round.rules.keeps_late_work)
+    allowed += round.of().WindowOf(worker).missed_overlap_tokens;
   const uint64_t tokens = std::min(update.value.tokens, allowed);
   return {.worker = worker,
           .weight = WeightOf(policy, tokens,

@@ -509,6 +509,7 @@ struct Apply {
       const auto window = fragment.windows.find(name);
       if (window != fragment.windows.end()) {
         window->second.carried_tokens = 0;
+        window->second.missed_overlap_tokens = 0;
         window->second.overlapped_tokens = window->second.overlapped_steps = 0;
       }
       if (!fragment.open.has_value() ||

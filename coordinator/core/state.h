@@ -107,6 +107,8 @@ struct WindowState {
   // The overlap of the worker's last lease, with which its next one begins.
   uint64_t overlapped_steps = 0;
   uint64_t overlapped_tokens = 0;
+  // The overlaps of all leases that the worker has missed since it delivered.
+  uint64_t missed_overlap_tokens = 0;
 
   friend bool operator==(const WindowState&, const WindowState&) = default;
 };

@@ -72,24 +72,32 @@ TEST_CASE("an overlap fits into the run's short last round") {
   CHECK(run.After(1, 40) == 0);
 }
 
-TEST_CASE("an update may include the overlap of a round that it missed") {
-  const bool missed = GENERATE(false, true);
+TEST_CASE("an update may include the overlaps of the rounds that it missed") {
+  const int missed = GENERATE(0, 1, 2, 3);
+  CAPTURE(missed);
   OverlapRun run;
   REQUIRE(run.After(3, 40) == 46);
-  run.Deliver("b");
-  if (missed) {
+  const auto lease = [&run] {
+    return run.state.fragments[0].open.value().leases.at("a");
+  };
+  uint64_t overlaps = 0;
+  for (int i = 0; i < missed; ++i) {
+    REQUIRE(lease().overlap > 0);
+    overlaps += lease().overlap;
+    run.Deliver("b");
     run.Pass(absl::Minutes(31), {"a", "b"});
     run.Pass(absl::Minutes(31), {"a", "b"});
-  } else {
-    run.Deliver("a");
+    run.Fold();
   }
-  run.Fold();
-  const Lease lease = run.state.fragments[0].open.value().leases.at("a");
-  run.Deliver("a", 1000 * run.policy.batch_tokens);
-  run.Deliver("b");
-  run.Fold();
-  const uint64_t steps = lease.steps + lease.overlap + (missed ? 100 + 46 : 0);
-  CHECK(run.closed().members.at(0).tokens == steps * run.policy.batch_tokens);
+  // Only the first update after the missed rounds gets the allowance.
+  for (const uint64_t carried : {overlaps, uint64_t{0}}) {
+    const uint64_t allowed =
+        lease().tokens + (lease().overlap + carried) * run.policy.batch_tokens;
+    run.Deliver("a", 1000 * run.policy.batch_tokens);
+    run.Deliver("b");
+    run.Fold();
+    CHECK(run.closed().members.at(0).tokens == allowed);
+  }
 }
 
 }  // namespace

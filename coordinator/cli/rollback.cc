@@ -53,8 +53,6 @@ absl::Status RunRollback(const Invocation& invocation) {
     if (change.ok()) PrintDryRun(invocation, *change);
     return change.status();
   }
-  if (change.ok() && !invocation.json)
-    PrintSchedule(change->schedule.text, change->warnings);
   StoreRun* const store = source->store();
   if (store != nullptr) RETURN_IF_ERROR(store->LeadIfIdle());
   ASSIGN_OR_RETURN(
@@ -62,6 +60,8 @@ absl::Status RunRollback(const Invocation& invocation) {
       RollBack(FileSystem::Posix(), source->dir(), name, /*lineage=*/"",
                store == nullptr ? nullptr : store->leadership.get(),
                invocation.Has("discard-pins")));
+  if (change.ok() && !invocation.json)
+    PrintSchedule(change->schedule.text, change->warnings);
   PrintLineage(invocation, invocation.positional[0], fact,
                change.ok() ? &*change : nullptr);
   if (!invocation.json) {

@@ -25,6 +25,7 @@ class StateDirectory(unittest.TestCase):
         self.assertEqual(done.returncode, code, done.stderr)
         self.assertTrue(harness.one_line(done.stderr), done.stderr)
         self.assertIn(part, done.stderr)
+        self.assertEqual(done.stdout, "")
 
     def go_on(self, cluster):
         """Starts everything on what the state directory holds, to the end."""

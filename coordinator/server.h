@@ -36,7 +36,6 @@ class CoordinatorServer {
       StoreRun* store = nullptr);
   ~CoordinatorServer();
 
-  int control_port() const { return port_->port(); }
   Coordinator* coordinator() { return coordinator_.get(); }
   // Asked to stop because another coordinator has gone on with the run.
   bool superseded() const { return superseded_; }

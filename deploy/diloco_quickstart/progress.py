@@ -26,7 +26,9 @@ def follow(cluster: Cluster, faults: Faults) -> None:
     watch = cluster.ctl_command("watch", "--rounds", "--from-start")
     watcher = processes.start(watch, table)
     # The rows are recorded live, because a restarted coordinator forgets their traffic.
+    recorded = LogReader(rows)
     recorder = processes.start([*watch, "--json"], rows_log, stdout=rows)
+    last_recorded = 0
 
     first_new = cluster.recovered.number // cluster.recovered.fragments + 1
     running = True
@@ -40,6 +42,9 @@ def follow(cluster: Cluster, faults: Faults) -> None:
                 print(line)
             row = _ROUND.match(line)
             if running and row and (number := int(row["number"])) >= first_new:
+                # A fault must not cost the record of a round that has been shown.
+                while last_recorded < number and recorder.poll() is None:
+                    last_recorded = max(last_recorded, _next_recorded(cluster, recorded))
                 if faults.after_round(number, int(row["updates"])):
                     continue
                 # Rounds that are faster than sampling must not pile up.
@@ -50,6 +55,15 @@ def follow(cluster: Cluster, faults: Faults) -> None:
     wait("recording the rounds", recorder, rows_log)
     _merge_rows(rows, directory / "rounds.json")
     cluster.wait_for_workers()
+
+
+def _next_recorded(cluster: Cluster, rows: LogReader) -> int:
+    """Returns the newest round among the new rows, or 0 after a pause if there are none."""
+    rounds: list[int] = [json.loads(line)["round"] for line in rows.new_lines()]
+    if not rounds:
+        time.sleep(POLL_SECONDS)
+        cluster.check_alive()
+    return max(rounds, default=0)
 
 
 def _print_sentence(cluster: Cluster, seed: int) -> None:

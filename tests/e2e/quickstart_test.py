@@ -261,13 +261,16 @@ class Quickstart(unittest.TestCase):
         worker = self.log(os.path.join("work", self.only_run(),
                                        "worker-1.log"))
         self.assertIn("state=checkpoint", worker)
-        # Written as they came: also those before the coordinator's restart
-        # have their traffic, but for the round that was open then and the one
-        # before it, whose events may not have reached the recorder.
+        # A round lacks its traffic only if it had opened, but had not been shown,
+        # when the coordinator was killed.
         rows = self.rows()
         self.assertEqual(len(rows), len(ROUND.findall(log)))
-        measured = "".join("-" if row["bytes_up"] is None else "m" for row in rows)
-        self.assertRegex(measured, r"^mm+-{0,2}m*$")
+        shown = int(re.search(r"after round (\d+)", lines[told[2]])[1])
+        opened = int(re.search(r"recovered run=.* round=(\d+)",
+                               self.run_file("coordinator.log"))[1])
+        for row in rows:
+            if not shown < row["round"] <= opened:
+                self.assertIsNotNone(row["bytes_up"], row)
         # A worker reports its evaluation before its next update, unless the
         # coordinator is away. Only a round that lacks a worker or spans the restart
         # can therefore abandon one.

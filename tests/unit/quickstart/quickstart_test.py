@@ -9,10 +9,11 @@ import unittest
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from unittest import mock
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "deploy"))
 
-from diloco_quickstart import corpus, devices, local, model, schedule, settings
+from diloco_quickstart import corpus, devices, local, model, progress, schedule, settings
 from diloco_quickstart.console import QuickstartError, UsageError
 from diloco_quickstart.machine import Machine
 from diloco_quickstart.processes import LogReader, Processes
@@ -151,6 +152,29 @@ class Files(Case):
         self.assertEqual(reader.new_lines(), ["one"])
         self.write("log", "old\none\ntwo\n")
         self.assertEqual(reader.new_lines(), ["two"])
+
+
+class Following(Case):
+    def test_a_fault_waits_for_a_slow_recorder(self):
+        row = '{"fragment": 0, "round": 1}'
+        ctl = self.write(
+            "ctl",
+            f"""case "$*" in
+              *--json) sleep 0.5; echo '{row}';;
+              *) echo '  1  1k/2k  2 ';;
+            esac
+            until [ -e "${{0%/*}}/seen" ]; do sleep 0.05; done""",
+        )
+        cluster = mock.Mock(recovered=SimpleNamespace(number=0, fragments=1))
+        cluster.run.dir, cluster.machine.processes = self.dir, Processes()
+        self.addCleanup(cluster.machine.processes.stop_all)
+        cluster.ctl_command = lambda *words: ["sh", ctl, *words]
+        faults = SimpleNamespace(
+            after_round=lambda *_: self.write("seen", (self.dir / "rows").read_text())
+        )
+        with contextlib.redirect_stdout(io.StringIO()):
+            progress.follow(cluster, faults)
+        self.assertEqual((self.dir / "seen").read_text(), row + "\n")
 
 
 class Schedule(unittest.TestCase):

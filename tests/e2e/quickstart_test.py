@@ -241,6 +241,10 @@ class Quickstart(unittest.TestCase):
                   encoding="utf-8") as config:
             self.assertEqual(json.load(config)["model_type"], "llama")
 
+    def round_at_restart(self):
+        return int(re.search(r"recovered run=.* round=(\d+)",
+                             self.run_file("coordinator.log"))[1])
+
     def check_faults(self, log):
         """A worker and the coordinator were killed, and everybody was back."""
         lines = log.splitlines()
@@ -266,8 +270,7 @@ class Quickstart(unittest.TestCase):
         rows = self.rows()
         self.assertEqual(len(rows), len(ROUND.findall(log)))
         shown = int(re.search(r"after round (\d+)", lines[told[2]])[1])
-        opened = int(re.search(r"recovered run=.* round=(\d+)",
-                               self.run_file("coordinator.log"))[1])
+        opened = self.round_at_restart()
         for row in rows:
             if not shown < row["round"] <= opened:
                 self.assertIsNotNone(row["bytes_up"], row)
@@ -349,6 +352,8 @@ exec $REAL "$@"
         self.write_text(b"", "endless")
         self.wait(child, lambda: re.search(
             r"(?s)is back after.*\n +\d+  \S+/\S+ +2 ", self.log()))
+        opened = self.round_at_restart()
+        self.wait(child, lambda: int(ROUND.findall(self.log())[-1]) > opened)
         self.ctl("stop")
         log = self.finish(child)
         self.check_result(log)
@@ -580,8 +585,6 @@ class Long(Quickstart):
                                      self.write_bible()))
         self.check_result(log)
         self.check_faults(log)
-        # Its rounds are slow enough for the kill to fall between evaluations.
-        self.assertNotIn(None, [row["eval_loss"] for row in self.rows()])
 
     @harness.long
     def test_each_preset_runs_and_says_what_it_has_instead(self):

@@ -74,8 +74,10 @@ TEST_CASE("an overlap fits into the run's short last round") {
 
 TEST_CASE("an update may include the overlaps of the rounds that it missed") {
   const int missed = GENERATE(0, 1, 2, 3);
-  CAPTURE(missed);
+  const bool carries = GENERATE(false, true);
+  CAPTURE(missed, carries);
   OverlapRun run;
+  run.policy.late = carries ? LatePolicy::kCarry : LatePolicy::kReject;
   REQUIRE(run.After(3, 40) == 46);
   const auto lease = [&run] {
     return run.state.fragments[0].open.value().leases.at("a");
@@ -83,7 +85,7 @@ TEST_CASE("an update may include the overlaps of the rounds that it missed") {
   uint64_t overlaps = 0;
   for (int i = 0; i < missed; ++i) {
     REQUIRE(lease().overlap > 0);
-    overlaps += lease().overlap;
+    if (carries) overlaps += lease().overlap;
     run.Deliver("b");
     run.Pass(absl::Minutes(31), {"a", "b"});
     run.Pass(absl::Minutes(31), {"a", "b"});

@@ -2,8 +2,6 @@
 # program diloco-sim.
 diloco_library(sim PUBLIC coordinator_access coordinator_config coordinator_offline test_agent test_support worker_simulate
   PRIVATE yaml-cpp EXCLUDE main.cc)
-target_compile_definitions(sim PRIVATE
-  DILOCO_FIRST_RUN="${PROJECT_SOURCE_DIR}/deploy/examples/first-run.yaml")
 diloco_program(diloco-sim SOURCES main.cc LIBS sim)
 
 # Nothing may break in 200 seeds. More by hand: see README.md.

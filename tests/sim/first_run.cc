@@ -3,13 +3,15 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "tests/support/fault_file_system.h"
+#include "tests/support/source_path.h"
 #include "yaml-cpp/yaml.h"
 
 namespace diloco::sim {
 
 const RunConfig& FirstRun() {
   static const RunConfig config = [] {
-    YAML::Node file = YAML::LoadFile(DILOCO_FIRST_RUN);
+    YAML::Node file =
+        YAML::LoadFile(testing::SourcePath("deploy/examples/first-run.yaml"));
     file.remove("eval");
     for (const char* key : {"manifest", "tokenizer"}) file["data"].remove(key);
     FaultFileSystem empty;

@@ -6,6 +6,8 @@
 #include <filesystem>
 #include <string>
 
+#include "tests/support/source_path.h"
+
 namespace diloco::testing {
 
 // Returns $DILOCO_FIXTURES, by default tests/fixtures/data. Throws, and so
@@ -14,7 +16,7 @@ inline std::string FixturesDir() {
   namespace fs = std::filesystem;
   const char* given = std::getenv("DILOCO_FIXTURES");
   if (given != nullptr && *given != '\0') return fs::canonical(given);
-  return fs::canonical(fs::path(__FILE__).parent_path() / "../fixtures/data");
+  return fs::canonical(SourcePath("tests/fixtures/data"));
 }
 
 }  // namespace diloco::testing

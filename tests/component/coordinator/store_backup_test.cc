@@ -20,6 +20,7 @@
 #include "tests/support/catch.h"
 #include "tests/support/fault_file_system.h"
 #include "tests/support/memory_bucket.h"
+#include "tests/support/source_path.h"
 
 namespace diloco {
 namespace {
@@ -28,8 +29,7 @@ using ObjectsByKey = std::map<std::string, std::string>;
 
 ObjectsByKey GoldenObjects() {
   const std::filesystem::path dir =
-      std::filesystem::canonical(std::filesystem::path(__FILE__).parent_path() /
-                                 "../../golden/runs/134b5c9/store/objects");
+      testing::GoldenPath("runs/134b5c9/store/objects");
   ObjectsByKey objects;
   for (const auto& file : std::filesystem::recursive_directory_iterator(dir)) {
     if (!file.is_regular_file()) continue;

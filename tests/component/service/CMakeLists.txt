@@ -5,5 +5,3 @@ set_tests_properties(component_service PROPERTIES PROCESSORS 4 COST 300)
 add_test(NAME component_service_long COMMAND component_service "[.long]")
 set_tests_properties(component_service_long PROPERTIES LABELS long TIMEOUT 1800)
 target_sources(component_service PRIVATE ${CMAKE_CURRENT_SOURCE_DIR}/service/fake_coordinator.cc)
-set_source_files_properties(${CMAKE_CURRENT_SOURCE_DIR}/service/access_test.cc PROPERTIES
-  COMPILE_DEFINITIONS DILOCO_SOURCE_DIR="${CMAKE_SOURCE_DIR}")

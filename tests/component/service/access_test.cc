@@ -15,6 +15,7 @@
 #include "diloco/v1/control.pb.h"
 #include "tests/component/service/service_fixture.h"
 #include "tests/support/catch.h"
+#include "tests/support/source_path.h"
 
 namespace diloco {
 namespace {
@@ -24,7 +25,7 @@ using RpcMethod = google::protobuf::MethodDescriptor;
 std::vector<const RpcMethod*> EveryMethod() {
   std::vector<const RpcMethod*> methods;
   const auto files =
-      FileSystem::Posix()->List(DILOCO_SOURCE_DIR "/proto/diloco/v1");
+      FileSystem::Posix()->List(testing::SourcePath("proto/diloco/v1"));
   for (const std::string& name : files.value()) {
     const auto* file =
         google::protobuf::DescriptorPool::generated_pool()->FindFileByName(

@@ -7,12 +7,11 @@
 #include "coordinator/config/config.h"
 #include "coordinator/config/config_fields.h"
 #include "tests/support/catch.h"
+#include "tests/support/source_path.h"
 #include "worker/config.h"
 
 namespace diloco {
 namespace {
-
-const char kExamples[] = DILOCO_SOURCE_DIR "/deploy/examples/";
 
 // Activates the lines "# key: value".
 std::string Uncomment(const std::string& text) {
@@ -27,7 +26,7 @@ std::string Uncomment(const std::string& text) {
 
 TEST_CASE("the example run file loads and its comments show the defaults") {
   FileSystem* fs = FileSystem::Posix();
-  const std::string path = std::string(kExamples) + "run.yaml";
+  const std::string path = testing::SourcePath("deploy/examples/run.yaml");
   const auto loaded = LoadRunConfig(fs, path);
   CAPTURE(loaded.status().ToString());
   REQUIRE(loaded.ok());
@@ -41,7 +40,8 @@ TEST_CASE("the example run file loads and its comments show the defaults") {
 
 TEST_CASE("OpenDiLoCo's published setting loads without a warning") {
   const auto loaded = LoadRunConfig(
-      FileSystem::Posix(), std::string(kExamples) + "opendiloco-150m.yaml");
+      FileSystem::Posix(),
+      testing::SourcePath("deploy/examples/opendiloco-150m.yaml"));
   REQUIRE(loaded.ok());
   CHECK(loaded->warnings.empty());
   const auto& train = loaded->config.train;
@@ -56,8 +56,8 @@ TEST_CASE("the example run file shows every key there is") {
   ConfigErrors errors("run.yaml");
   Node root;
   REQUIRE(ParseDocument(
-      Uncomment(*ReadFile(fs, std::string(kExamples) + "run.yaml")), &errors,
-      &root));
+      Uncomment(*ReadFile(fs, testing::SourcePath("deploy/examples/run.yaml"))),
+      &errors, &root));
   table.Read(root, &errors);
   REQUIRE(errors.ToStatus().ok());
   for (const Field& field : table.fields()) {
@@ -68,7 +68,7 @@ TEST_CASE("the example run file shows every key there is") {
 
 TEST_CASE("the example worker file loads and its comments show the defaults") {
   FileSystem* fs = FileSystem::Posix();
-  const std::string path = std::string(kExamples) + "worker.yaml";
+  const std::string path = testing::SourcePath("deploy/examples/worker.yaml");
   const auto loaded = LoadWorkerConfig(fs, path);
   CAPTURE(loaded.status().ToString());
   REQUIRE(loaded.ok());

@@ -6,6 +6,7 @@
 #include "common/io/file_system.h"
 #include "coordinator/core/loss_verdict.h"
 #include "tests/support/catch.h"
+#include "tests/support/source_path.h"
 #include "tests/unit/core/watched_run.h"
 
 namespace diloco {
@@ -48,8 +49,8 @@ void ReplayRound(WatchedRun& run, absl::string_view line, double scale) {
 
 // With a `scale`, the runs have no vocabulary, and their losses are multiplied.
 TraceScore ScoreTraces(std::optional<double> scale) {
-  const absl::StatusOr<std::string> file = ReadFile(
-      FileSystem::Posix(), JoinPath(DILOCO_GOLDEN_DIR, "guards/traces.txt"));
+  const absl::StatusOr<std::string> file =
+      ReadFile(FileSystem::Posix(), testing::GoldenPath("guards/traces.txt"));
   REQUIRE(file.ok());
   TraceScore score;
   const Names traces = absl::StrSplit(*file, "\nrun ");

@@ -5,6 +5,7 @@
 #include "common/tokenizer/charsmap.h"
 #include "common/tokenizer/tokenizer.h"
 #include "tests/support/catch.h"
+#include "tests/support/source_path.h"
 #include "tests/support/temp_dir.h"
 
 namespace diloco {
@@ -35,7 +36,7 @@ TEST_CASE("C2.2 a Replace that matches between characters ends with an error") {
   FileSystem* const fs = FileSystem::Posix();
   const TempDir dir;
   auto json = nlohmann::json::parse(
-      *ReadFile(fs, DILOCO_GOLDEN_DIR "/tokenizers/llama3.json"));
+      *ReadFile(fs, testing::GoldenPath("tokenizers/llama3.json")));
   for (const char* content : {"", " "}) {
     json["normalizer"] = {{"type", "Replace"},
                           {"pattern", {{"Regex", "(?=[0-9])"}}},

@@ -7,12 +7,13 @@
 #include "common/io/digest.h"
 #include "common/tokenizer/tokenizer.h"
 #include "tests/support/catch.h"
+#include "tests/support/source_path.h"
 #include "tests/support/temp_dir.h"
 
 namespace diloco {
 namespace {
 
-const std::string kFolder = DILOCO_GOLDEN_DIR "/tokenizers/";
+const std::string kFolder = testing::GoldenPath("tokenizers/");
 
 std::string DigestOf(const std::vector<int32_t>& ids) {
   std::string bytes;

@@ -8,6 +8,7 @@
 #include "coordinator/store/journal_format.h"
 #include "coordinator/store/summary_codec.h"
 #include "tests/support/catch.h"
+#include "tests/support/source_path.h"
 #include "tests/unit/store/sample_facts.h"
 
 namespace diloco {
@@ -200,8 +201,7 @@ std::string JournalAsText() {
 // DILOCO_WRITE_GOLDEN=1 writes the file anew, to be reviewed as a diff.
 TEST_CASE("C7.4 the journal's bytes are those of the golden file") {
   FileSystem* fs = FileSystem::Posix();
-  const std::string path =
-      JoinPath(DILOCO_GOLDEN_DIR, "journal/every_fact.txt");
+  const std::string path = testing::GoldenPath("journal/every_fact.txt");
   if (std::getenv("DILOCO_WRITE_GOLDEN") != nullptr) {
     REQUIRE(WriteFileAtomic(fs, path, JournalAsText()).ok());
   }

@@ -7,6 +7,7 @@
 #include "coordinator/store/journal_format.h"
 #include "coordinator/store/state_dir.h"
 #include "tests/support/catch.h"
+#include "tests/support/source_path.h"
 #include "tests/unit/store/journal_files.h"
 #include "tests/unit/store/sample_facts.h"
 
@@ -299,8 +300,8 @@ TEST_CASE("C7.1 without space for another segment the journal waits") {
 }
 
 std::string FormatOne() {
-  const auto bytes = ReadFile(
-      FileSystem::Posix(), JoinPath(DILOCO_GOLDEN_DIR, "journal/format_1.log"));
+  const auto bytes = ReadFile(FileSystem::Posix(),
+                              testing::GoldenPath("journal/format_1.log"));
   REQUIRE(bytes.ok());
   return *bytes;
 }

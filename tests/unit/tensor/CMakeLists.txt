@@ -1,5 +1,4 @@
 diloco_test(unit tensor LIBS common_tensor test_support nlohmann_json::nlohmann_json)
-target_compile_definitions(unit_tensor PRIVATE DILOCO_GOLDEN_DIR="${CMAKE_SOURCE_DIR}/tests/golden")
 
 # The golden bits once more with the kernels compiled at -O0.
 file(GLOB codecs CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/common/tensor/codec/*.cc)

@@ -7,6 +7,7 @@
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "tests/support/catch.h"
+#include "tests/support/source_path.h"
 #include "tests/unit/tensor/part_test_util.h"
 
 namespace diloco {
@@ -269,7 +270,7 @@ TEST_CASE("golden part files keep their bytes") {
                {Codec::kInt8Buckets, "part_int8_buckets.bin"},
                {Codec::kE3m0, "part_e3m0.bin"}};
   for (const auto& c : cases) {
-    const std::string path = absl::StrCat(DILOCO_GOLDEN_DIR "/", c.name);
+    const std::string path = testing::GoldenPath(c.name);
     const std::string bytes = PartBytes(c.codec, values);
     if (std::getenv("DILOCO_WRITE_GOLDEN") != nullptr) {
       REQUIRE(WriteFileAtomic(FileSystem::Posix(), path, bytes).ok());

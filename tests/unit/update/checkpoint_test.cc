@@ -8,6 +8,7 @@
 #include "absl/strings/str_replace.h"
 #include "tests/support/catch.h"
 #include "tests/support/fault_file_system.h"
+#include "tests/support/source_path.h"
 #include "tests/support/temp_dir.h"
 #include "worker/update/host_copy.h"
 
@@ -295,7 +296,7 @@ TEST_CASE("the bytes of a checkpoint do not change") {
   const absl::StatusOr<std::string> bytes =
       ReadFile(&fs, "scratch/checkpoint-000001.ckpt");
   REQUIRE(bytes.ok());
-  const std::string path = DILOCO_GOLDEN_DIR "/checkpoint-2.ckpt";
+  const std::string path = testing::GoldenPath("checkpoint-2.ckpt");
   if (std::getenv("DILOCO_WRITE_GOLDEN") != nullptr) {
     REQUIRE(WriteFileAtomic(FileSystem::Posix(), path, *bytes).ok());
   }
@@ -324,7 +325,7 @@ TEST_CASE("C7.4 a checkpoint of format 1 is read: it has one fragment") {
   FaultFileSystem fs;
   REQUIRE(fs.CreateDirs("scratch").ok());
   const absl::StatusOr<std::string> golden =
-      ReadFile(FileSystem::Posix(), DILOCO_GOLDEN_DIR "/checkpoint-1.ckpt");
+      ReadFile(FileSystem::Posix(), testing::GoldenPath("checkpoint-1.ckpt"));
   REQUIRE(golden.ok());
   REQUIRE(WriteFileAtomic(&fs, "scratch/checkpoint-000001.ckpt", *golden).ok());
   const absl::StatusOr<std::optional<Checkpoint>> loaded =

@@ -8,6 +8,7 @@
 
 #include "common/io/file_system.h"
 #include "tests/support/catch.h"
+#include "tests/support/source_path.h"
 
 namespace diloco {
 
@@ -15,7 +16,7 @@ namespace diloco {
 inline std::string GoldenWire(const std::string& name,
                               const std::string& fresh) {
   FileSystem* const fs = FileSystem::Posix();
-  const std::string path = JoinPath(DILOCO_GOLDEN_DIR, "wire/" + name + ".txt");
+  const std::string path = testing::GoldenPath("wire/" + name + ".txt");
   if (std::getenv("DILOCO_WRITE_GOLDEN") != nullptr && !ReadFile(fs, path).ok())
     REQUIRE(WriteFileAtomic(fs, path, fresh).ok());
   const absl::StatusOr<std::string> golden = ReadFile(fs, path);

@@ -195,6 +195,7 @@ class Process:
 
     def __init__(self, command, log, env=None):
         self.log_path = log
+        self._reports_end = True
         with open(log, "wb") as out:
             # Ends with the test even when that is killed.
             self._child = subprocess.Popen(
@@ -206,10 +207,27 @@ class Process:
         return self._child.pid
 
     def code(self):
-        return self._child.poll()
+        """The exit code, or None. Prints a failure once, unless the test
+        killed the process."""
+        code = self._child.poll()
+        if code and self._reports_end:
+            self._reports_end = False
+            print(self.describe(), file=sys.stderr, flush=True)
+        return code
+
+    def describe(self):
+        """One line that names the process and its exit status or signal."""
+        code = self._child.poll()
+        name = f"{os.path.basename(self.log_path)}: process {self.pid}"
+        if code is None:
+            return f"{name} is running"
+        if code < 0:
+            return f"{name} ended by signal {-code} ({signal.strsignal(-code)})"
+        return f"{name} exited with status {code}"
 
     def signal(self, number):
-        if self._child.poll() is None:
+        if self.code() is None:
+            self._reports_end &= number != signal.SIGKILL
             os.killpg(self._child.pid, number)
 
     def freeze(self):
@@ -246,7 +264,8 @@ class Process:
 
     def wait(self, timeout=PATIENCE):
         try:
-            return self._child.wait(timeout=timeout)
+            self._child.wait(timeout=timeout)
+            return self.code()
         except subprocess.TimeoutExpired:
             raise AssertionError(
                 f"{self._child.args} did not end in {timeout} s:\n"
@@ -499,7 +518,8 @@ class Cluster:
         status = self.ctl("status")
         raise AssertionError("\n".join(
             [why, status.stdout + status.stderr] +
-            [tail(process.log_path) for process in self._started[-6:]]))
+            [tail(process.log_path) + process.describe()
+             for process in self._started[-6:]]))
 
 
 def train(**settings):

@@ -30,19 +30,7 @@ set(CMAKE_UNITY_BUILD_BATCH_SIZE 16)
 set(CMAKE_CXX_FLAGS_RELEASE "-O1 -g1")
 set(CMAKE_CXX_FLAGS_DEBUG "-O0 -g")
 
-# Checkouts share their objects through ccache, so no object may depend on the checkout's path.
-# Tests find their data with tests/support/source_path.h.
-add_compile_options(-ffile-prefix-map=${CMAKE_SOURCE_DIR}=.)
-find_program(DILOCO_CCACHE ccache)
-if(DILOCO_CCACHE)
-  # The sloppiness is what ccache asks for where headers are precompiled.
-  set(CMAKE_CXX_COMPILER_LAUNCHER
-    ${CMAKE_COMMAND} -E env CCACHE_BASEDIR=${CMAKE_SOURCE_DIR} CCACHE_NOHASHDIR=1
-    CCACHE_SLOPPINESS=pch_defines,time_macros,include_file_mtime,include_file_ctime ${DILOCO_CCACHE})
-  # ccache hashes the preprocessor's output. Without the macros' definitions in that output, it
-  # would return a stale precompiled header after a change to a macro.
-  add_compile_options($<$<CXX_COMPILER_ID:GNU>:-dD>)
-endif()
+include(common/ccache.cmake)
 find_program(DILOCO_MOLD mold)
 if(DILOCO_MOLD)
   add_link_options(-fuse-ld=mold)

@@ -37,12 +37,7 @@ function(diloco_test tier module)
   set_tests_properties(${tier}_${module} PROPERTIES LABELS ${tier} TIMEOUT 1800)
 endfunction()
 
-# support/source_path.h reads this file. The path is relative, so a copied checkout uses its own data.
-file(REAL_PATH ${CMAKE_SOURCE_DIR} source_root)
-file(REAL_PATH ${CMAKE_BINARY_DIR} build_root)
-cmake_path(RELATIVE_PATH source_root BASE_DIRECTORY ${build_root})
-file(CONFIGURE OUTPUT ${CMAKE_BINARY_DIR}/source-root.txt CONTENT "@source_root@\n" @ONLY)
-
+include(support/source_path.cmake)
 set_property(DIRECTORY APPEND PROPERTY TEST_INCLUDE_FILES ${CMAKE_CURRENT_SOURCE_DIR}/offline.cmake)
 
 add_subdirectory(support)

@@ -21,6 +21,7 @@ LONG_PARTS = {
     "null_gpu": "null_gpu_",
     "source": "(deploy_source|python_install)$",
     "emulated": "deploy_(arm|vm)$",
+    "releases": "e2e_last_release$",
     "python": "python_",
     "packages": "deploy_",
     "training": "",
@@ -97,9 +98,9 @@ class Catalog:
 
     def tests(self) -> list[Test]:
         tests = [test for preset in self.presets for test in read_tests(preset, self.regex)]
-        tests.append(script("linters", self.jobs, 100_000, "tests/lint/run"))
         shared = len(self.parts) > 1
         cores = max(1, self.jobs // 2) if shared else self.jobs
+        tests.append(script("linters", cores, 100_000, "tests/lint/run"))
         for name, cost in (("controls", 900), ("fuzz", 100)):
             test = script(name, cores, cost, f"tests/{name}/run", "--jobs", str(cores))
             if name == "fuzz" and shared and not shutil.which("clang++"):

@@ -6,8 +6,10 @@ import re
 import shutil
 import subprocess
 import sys
+import time
 from pathlib import Path
 
+import inputs
 from catalog import SLOTS_PER_CORE, Catalog, Test
 from verdicts import Verdict, Verdicts
 
@@ -29,10 +31,11 @@ def quoted(value: object) -> str:
 
 def write_queue(tests: list[Test], unbuilt_parts: set[str]) -> None:
     shutil.rmtree(QUEUE / "cpu", ignore_errors=True)
+    shutil.rmtree(inputs.TRACES, ignore_errors=True)
     (QUEUE / "cpu").mkdir(parents=True)
     lines = [f"include({quoted(Path('tests/offline.cmake').absolute())})"]
     for test in tests:
-        command = [*MEASURE, QUEUE / "cpu" / test.name, *test.command]
+        command = [*MEASURE, QUEUE / "cpu" / test.name, *inputs.traced_command(test)]
         if test.part in unbuilt_parts or not test.command:
             command = ["sh", "-c", "echo 'The program of this test was not built.'; exit 1"]
         properties = " ".join(f"{key} {quoted(value)}" for key, value in test.properties.items())
@@ -60,6 +63,7 @@ def run_queue(
     waiting = {test.name: test for test in tests}
     results = {}
     summary = ""
+    started = time.time()
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, errors="replace") as ctest:
         for line in ctest.stdout:
             if (match := STARTED.match(line)) and match[1] in waiting:
@@ -68,7 +72,7 @@ def run_queue(
                 name, word, seconds = match.groups("0")
                 result = RESULTS.get(word, "failed")
                 results[name] = Verdict(result, float(seconds), cpu_seconds(name), verdicts.tree)
-                verdicts.record(waiting.pop(name), results[name])
+                verdicts.record(waiting.pop(name), results[name], started)
             if summary or (not waiting and SUMMARY.match(line)):
                 summary += line
             else:
@@ -92,21 +96,21 @@ def still_to_run(tests: list[Test], passed: dict[str, Verdict]) -> list[Test]:
 
 
 def print_costs(tests: list[Test], results: dict[str, Verdict], tree: str) -> None:
-    own = {name: verdict for name, verdict in results.items() if verdict.tree == tree}
     print(f"\n{'Costliest tests':36}   CPU s  Wall s")
-    for name in sorted(own, key=lambda name: -own[name].cpu_seconds)[:COSTLIEST]:
-        print(f"{name:36}{own[name].cpu_seconds:8.0f}{own[name].seconds:8.0f}")
+    for name in sorted(results, key=lambda name: -results[name].cpu_seconds)[:COSTLIEST]:
+        print(f"{name:36}{results[name].cpu_seconds:8.0f}{results[name].seconds:8.0f}")
     print(f"\n{'Part':36}   CPU s  Passed Skipped  Failed")
     for part in [*sorted({test.part for test in tests}), "total"]:
-        rows = [own[t.name] for t in tests if part in (t.part, "total") and t.name in own]
+        rows = [results[t.name] for t in tests if part in (t.part, "total") and t.name in results]
         counts = "".join(
             f"{sum(row.result == result for row in rows):8}"
             for result in ("passed", "skipped", "failed")
         )
         print(f"{part:36}{sum(row.cpu_seconds for row in rows):8.0f}{counts}")
     print()
-    for name in sorted(results.keys() - own.keys()):
-        print(f"tests/run: {name} passed on {results[name].tree}, and its files are unchanged")
+    for other in sorted({verdict.tree for verdict in results.values()} - {tree}):
+        names = " ".join(sorted(name for name in results if results[name].tree == other))
+        print(f"tests/run: these passed on {other}, and their files are unchanged: {names}")
 
 
 def main() -> int:
@@ -123,26 +127,33 @@ def main() -> int:
     except re.error as error:
         sys.exit(f"tests/run: -R {arguments.regex}: {error}")
     verdicts = Verdicts()
-    seed = os.environ.setdefault("DILOCO_SIM_SEED", str(int(verdicts.tree[:7] or "0", 16)))
-    title = f"tests/run: {verdicts.tree or 'no commit'}, DILOCO_SIM_SEED={seed}"
+    title = f"tests/run: {verdicts.tree or 'no commit'}"
     print(title)
     catalog = Catalog(arguments.parts, arguments.regex, arguments.jobs)
     catalog.configure()
     tests = catalog.tests()
     if all(test.part == "linters" for test in tests):
         sys.exit("tests/run: no test matches")
-    earlier = {}
-    if arguments.resume:
-        earlier = {test.name: found for test in tests if (found := verdicts.earlier_pass(test))}
-        print(f"tests/run: {len(earlier)} of {len(tests)} tests have passed already")
 
-    passed, results, summary = True, {}, "Nothing is left to run; --fresh runs the tests again.\n"
+    def passes(candidates: list[Test]) -> dict[str, Verdict]:
+        if not arguments.resume:
+            return {}
+        return {test.name: found for test in candidates if (found := verdicts.earlier_pass(test))}
+
+    # Only a build shows whether a compiled test's program has changed.
+    earlier = passes([test for test in tests if not inputs.program_of(test)])
+    unbuilt_parts = set()
     if pending := still_to_run(tests, earlier):
         unbuilt_parts = catalog.build(pending)
         used = os.times()
         title += f", {used.children_user + used.children_system:.0f} CPU s to set up and build"
         tests = catalog.tests()  # ctest lists a command only once its program exists.
-        pending = still_to_run(tests, earlier)
+        earlier |= passes([test for test in tests if test.part not in unbuilt_parts])
+    if arguments.resume:
+        print(f"tests/run: {len(earlier)} of {len(tests)} tests have passed already")
+
+    passed, results, summary = True, {}, "Nothing is left to run; --fresh runs the tests again.\n"
+    if pending := still_to_run(tests, earlier):
         write_queue(pending, unbuilt_parts)
         passed, results, summary = run_queue(pending, arguments.jobs, verdicts)
     print_costs(tests, earlier | results, verdicts.tree)

@@ -32,6 +32,7 @@ tiny(python_user long FIXTURES_REQUIRED packages)
 tiny(deploy_source long)
 tiny(deploy_arm long)
 tiny(deploy_vm long)
+tiny(e2e_last_release long)
 """
 # build/NAME.sh, if it exists, is what the test NAME does besides.
 NOTE = """#!/bin/sh
@@ -42,11 +43,11 @@ printf 'ran\\n%s\\n' "$1"
 """
 ALL = (
     "unit unitthread unitaddress,undefined feature sim_seeds python_setup python_user "
-    "deploy_source deploy_arm deploy_vm controls fuzz"
+    "deploy_source deploy_arm deploy_vm e2e_last_release controls fuzz"
 ).split()
 
 
-class Runner(unittest.TestCase):
+class TinyProject(unittest.TestCase):
     def setUp(self):
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="a clone ")))
         shutil.copytree(CHECKOUT / "tests/runner", self.root / "tests/runner")
@@ -57,7 +58,8 @@ class Runner(unittest.TestCase):
         for name in ("lint", "controls", "fuzz"):
             self.write(f"tests/{name}/run", f'#!/bin/sh\n[ "$1" = --build-only ] || ./note {name}')
         self.write("note", NOTE)
-        self.env = {"PATH": f"{self.root}/path:{os.environ['PATH']}"}
+        self.cache = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.env = {"PATH": f"{self.root}/path:{os.environ['PATH']}", "XDG_CACHE_HOME": self.cache}
         self.git("init")
         self.commit("CMakeLists.txt", PROJECT)
 
@@ -91,6 +93,23 @@ class Runner(unittest.TestCase):
         self.assertCountEqual((self.root / "build/ran").read_text().split(), ran, output)
         return output
 
+
+class Runner(TinyProject):
+    def test_code_and_packaging_divide_all_between_them(self):
+        packaging = {"deploy_source", "deploy_arm", "deploy_vm", "e2e_last_release"}
+        self.expect("tests/run --part packaging", packaging)
+        self.expect("tests/run --part code", set(ALL) - packaging)
+        self.expect("tests/run --all", [])
+
+    def test_fuzzers_and_controls_follow_everything_but_the_documentation(self):
+        command = "tests/run --resume --part fuzz --part controls"
+        self.expect(command, ["fuzz", "controls"])
+        self.commit("docs/images/plot.svg", "")
+        self.commit("README.md", "")
+        self.expect(command, [])
+        self.commit("tests/golden/bytes", "")
+        self.expect(command, ["fuzz", "controls"])
+
     def test_all_repeats_only_what_has_not_passed(self):
         self.write("build/python_user.sh", "exit 1")
         self.write("build/feature.sh", "exit 77")
@@ -99,7 +118,7 @@ class Runner(unittest.TestCase):
         for path in self.root.glob("build/*.sh"):
             path.unlink()
         self.expect("tests/run --all", ["python_setup", "python_user", "feature", "sim_seeds"])
-        self.assertRegex(self.expect("tests/run --all", []), r"total +\d+ +12 +0 +0")
+        self.assertRegex(self.expect("tests/run --all", []), r"total +\d+ +13 +0 +0")
         self.expect("tests/run --fresh --all", ALL)
 
     def test_a_killed_run_keeps_its_verdicts(self):
@@ -128,7 +147,7 @@ class Runner(unittest.TestCase):
     def test_bad_input(self):
         self.assertNotIn("Traceback", self.expect("tests/run -R (", [], 1))
         self.expect("tests/run", ["unit"])
-        (verdict,) = self.root.glob("build/verdicts/*/unit.json")
+        (verdict,) = self.cache.glob("diloco/verdicts/*/unit.json")
         for damage in (b"\xff\xfe", b"[]", b'{"result": "passed"}'):
             verdict.write_bytes(damage)
             self.expect("tests/run --resume", ["unit"])
@@ -188,13 +207,11 @@ class Runner(unittest.TestCase):
     def test_a_test_gets_its_environment_and_is_measured(self):
         spin = "python3 -c 'import time\nwhile time.process_time() < 0.3: pass'"
         self.write("build/unitthread.sh", f"env >build/env; {spin}")
-        output = self.expect("tests/run --part tsan", ["unitthread"])
+        self.expect("tests/run --part tsan", ["unitthread"])
         commit = self.git("rev-parse", "HEAD")
-        seed = f"DILOCO_SIM_SEED={int(commit[:7], 16)}"
-        self.assertIn(seed, output)
-        for text in ("A=1", "B=2", "HF_HUB_OFFLINE=1", f"{self.root}/tests/tsan.supp", seed):
+        for text in ("A=1", "B=2", "HF_HUB_OFFLINE=1", f"{self.root}/tests/tsan.supp"):
             self.assertIn(text, (self.root / "build/env").read_text())
-        verdict = self.root / "build/verdicts" / commit[:12] / "tsan.unit.json"
+        verdict = self.cache / "diloco/verdicts" / commit[:12] / "tsan.unit.json"
         self.assertGreater(json.loads(verdict.read_text())["cpu_seconds"], 0.25)
 
 

@@ -1,15 +1,21 @@
-"""Records each test's verdict in build/verdicts, under the name of the sources that it tested."""
+"""Records each test's verdict in the user's cache, where all checkouts find it.
+
+A compiled test's verdict belongs to its program and to the files that it read. A script's
+verdict belongs to the commit, or to the files that LASTING lists.
+"""
 
 import hashlib
 import json
 import os
+import re
 import subprocess
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 
-from catalog import Test
+import inputs
+from catalog import LONG_PARTS, Test
 
-DIRECTORY = Path("build/verdicts")
+DIRECTORY = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "diloco/verdicts")
 BUILD_FILES = (
     "CMakeLists.txt",
     "CMakePresets.json",
@@ -30,10 +36,15 @@ EMULATION_FILES = (
     "tests/deploy/artifacts.py",
     "tests/deploy/support.py",
 )
-# A pass of these parts or tests holds until a release, or until one of their files changes.
-# CMakeLists.txt has the version.
+# A pass of the tests whose names match holds until a release, or until one of their files
+# changes. CMakeLists.txt has the version.
 LASTING = {
-    "source": BUILD_FILES,
+    # These scripts compile or drive C++ tests, and read no documentation.
+    "controls|fuzz|fuzz_short|fixtures_program|.*wire_list_.*|.*chaos_sanitized": (
+        ":!docs",
+        ":!*.md",
+    ),
+    LONG_PARTS["source"]: BUILD_FILES,
     "deploy_arm": (
         *EMULATION_FILES,
         "common/io/sha256*",
@@ -63,6 +74,7 @@ class Verdict:
     seconds: float
     cpu_seconds: float
     tree: str
+    digests: dict[str, str] = field(default_factory=dict)  # Of what a compiled test read, by path.
 
 
 def git(*arguments: str) -> str:
@@ -96,33 +108,48 @@ class Verdicts:
         self.tree_changed = False
         # Variables such as DILOCO_E2E_KILLS change what a pass means.
         settings = sorted(item for item in os.environ.items() if item[0].startswith("DILOCO_"))
-        suffix = f"-env-{digest(settings)}" if settings else ""
-        self.directory = DIRECTORY / (self.tree + suffix)
-        self._lasting: dict[str, Path] = {}
+        self._suffix = f"-env-{digest(settings)}" if settings else ""
+        self._lasting: dict[str, str] = {}
         if self.tree and "dirty" not in self.tree:
             release = git("tag", "--points-at", "HEAD", "--list", "v*")
-            for name, patterns in LASTING.items():
+            for names, patterns in LASTING.items():
                 files = git("ls-files", "--stage", "--", *patterns)
-                self._lasting[name] = DIRECTORY / f"{name}-{digest([files, release])}{suffix}"
+                self._lasting[names] = f"files-{digest([files, release])}"
 
     def _path(self, test: Test) -> Path:
-        directory = self._lasting.get(test.name) or self._lasting.get(test.part, self.directory)
-        return directory / f"{test.name}.json"
+        if program := inputs.program_of(test):
+            # ctest derives COST from earlier runs.
+            properties = {key: value for key, value in test.properties.items() if key != "COST"}
+            call = str([test.command, properties]).replace(f"{os.getcwd()}/", "")
+            owner = f"program-{digest([inputs.content_digest(program), call])}"
+        else:
+            owners = (key for names, key in self._lasting.items() if re.fullmatch(names, test.name))
+            owner = next(owners, self.tree)
+        return DIRECTORY / (owner + self._suffix) / f"{test.name}.json"
 
     def earlier_pass(self, test: Test) -> Verdict | None:
+        """The program of a compiled `test` must be up to date."""
         try:
             verdict = Verdict(**json.loads(self._path(test).read_text()))
-        except (FileNotFoundError, TypeError, ValueError):
+            current = {path: inputs.content_digest(path) for path in verdict.digests}
+        except (OSError, TypeError, ValueError):
             return None
-        return verdict if verdict.result == "passed" else None
+        return verdict if verdict.result == "passed" and verdict.digests == current else None
 
     def forget(self, test: Test) -> None:
         """Keeps an earlier pass from standing in for a run of `test` that never ends."""
         self._path(test).unlink(missing_ok=True)
 
-    def record(self, test: Test, verdict: Verdict) -> None:
+    def record(self, test: Test, verdict: Verdict, started: float) -> None:
+        """Records the verdict, unless an input has changed since the queue `started`."""
         self.tree_changed |= name_of_tree() != self.tree
-        if self.tree and not self.tree_changed:
-            path = self._path(test)
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_text(json.dumps(asdict(verdict)) + "\n")
+        if not self.tree or self.tree_changed:
+            return
+        path = self._path(test)
+        if verdict.result == "passed" and inputs.program_of(test):
+            read = inputs.paths_read(test)
+            verdict = replace(verdict, digests={name: inputs.content_digest(name) for name in read})
+            if inputs.changed_since(read, started):
+                return
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(json.dumps(asdict(verdict)) + "\n")

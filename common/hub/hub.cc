@@ -105,7 +105,7 @@ std::string DescribeGaps(const SnapshotGaps& gaps) {
 // unless it concerns the tokenizer itself.
 absl::StatusOr<std::string> UseOffline(FileSystem* fs, const HubName& pinned,
                                        HubNeed need) {
-  const std::string dir = pinned.Snapshot();
+  std::string dir = pinned.Snapshot();
   const SnapshotGaps gaps = GapsFor(need, fs, pinned);
   if (!gaps.files.empty()) {
     const std::string doubt =

@@ -49,6 +49,7 @@ class Prober {
     }
     std::vector<AddressReport> reports(known.list.size());
     std::vector<std::thread> threads;
+    threads.reserve(reports.size());
     for (size_t i = 0; i < reports.size(); ++i) {
       threads.emplace_back([&, i] {
         reports[i] = {known.list[i], Try(known.list[i], tls)};

@@ -317,7 +317,7 @@ class DatasetFinder {
       Skip({path}, ", not among the splits that dataset_dict.json lists");
     }
     ASSIGN_OR_RETURN(const Paths chosen, TakeSplit(dir, splits));
-    if (chosen.empty()) return chosen;
+    if (chosen.empty()) return Paths();
     return ReadSaved(chosen[0]);
   }
 

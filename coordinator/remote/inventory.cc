@@ -101,7 +101,7 @@ class NewestObjects {
   // Any attempt of a slice counts.
   std::optional<std::string> MissingSlice(const std::string& directory) const {
     for (size_t i = 0; i < slices_; ++i) {
-      const std::string key = SliceObject(directory, i, 0);
+      std::string key = SliceObject(directory, i, 0);
       const std::string stem = key.substr(0, key.size() - 1);
       const auto found = keys_.lower_bound(stem);
       if (found == keys_.end() || !found->starts_with(stem)) return key;

@@ -219,6 +219,7 @@ absl::StatusOr<std::string> ModelKeeper::Pin(const KeepRequest& request,
     RETURN_IF_ERROR(CheckRoom(model, round_bytes));
   } else {
     std::vector<std::string> prefixes;
+    prefixes.reserve(model.fragments.size());
     for (uint32_t f = 0; f < model.fragments.size(); ++f)
       prefixes.push_back(VersionPrefix(kVersionObjects, f, model.fragments[f]));
     ASSIGN_OR_RETURN(const Restorable stored, ListStore(prefixes));

@@ -81,7 +81,7 @@ TEST_CASE_METHOD(DeviceCase,
     const auto trainer = OnGpu(Precision::kFp32, options);
     TestDevice().peak_bytes = 0;
     TestDevice().gpu.memory_bytes = memory;
-    const absl::Status status = trainer->Step(Packed(8, 7), 1e-3).status();
+    absl::Status status = trainer->Step(Packed(8, 7), 1e-3).status();
     if (status.ok()) return LocalOf(*trainer);
     CHECK(LocalOf(*trainer) == Theta());
     return status;

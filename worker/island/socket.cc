@@ -91,7 +91,7 @@ absl::StatusOr<Socket> Socket::Connect(const std::string& host, int port) {
         socket.SetTimeout(SO_SNDTIMEO, absl::Seconds(2));
         const bool connected =
             connect(socket.fd_, address.ai_addr, address.ai_addrlen) == 0;
-        if (errno == EINPROGRESS) errno = ETIMEDOUT;
+        if (!connected && errno == EINPROGRESS) errno = ETIMEDOUT;
         socket.SetTimeout(SO_SNDTIMEO, absl::ZeroDuration());
         return connected;
       });

@@ -53,7 +53,7 @@ class ArrivedCall final : public PendingCall {
 
 // Returns a handler that runs `work`, which may block, on the server.
 template <typename Work>
-Wire::Handler OnServer(Work work) {
+Wire::Handler OnServer(const Work& work) {
   return [work](const std::shared_ptr<Server>& server, bool damaged,
                 const Wire::Reply& reply) {
     server->Run([=] { reply(work(*server, damaged)); }).IgnoreError();

@@ -44,7 +44,7 @@ absl::StatusOr<bool> ShouldShardFurther(const Device& device,
   const Sharding next = rank.sharding == Sharding::kNone ? Sharding::kOptimizer
                                                          : Sharding::kGradients;
   if (!device.gpu || bytes(next) >= bytes(rank.sharding)) return false;
-  const absl::Status status = Guarded("trainer", [&] {
+  absl::Status status = Guarded("trainer", [&] {
     at::empty({TemporaryBytes(settings, layout, mode) + kSegmentBytes},
               at::TensorOptions(at::kByte).device(device.torch_name))
         .reset();

@@ -367,7 +367,7 @@ absl::StatusOr<LineageStarted> RestoreIntoStore(
     return bucket.CreateOrCompare(kRestoreObject, id);
   }));
   DirectoryBucket objects(mirror.fs, JoinPath(archive->dir(), kBackupObjects));
-  ASSIGN_OR_RETURN(const LineageStarted fact,
+  ASSIGN_OR_RETURN(LineageStarted fact,
                    LineageOfRestore(*archive, backup, lineage, &objects));
   RETURN_IF_ERROR(UploadVersions(*archive, leadership, progress));
   RETURN_IF_ERROR(UploadSmallFiles(*archive, store));

@@ -32,6 +32,7 @@ TEST_CASE("no change of a mixture repeats or skips a sequence") {
     // The last stage takes all that the first one left of its last block.
     const bool last = stage == 5;
     std::vector<OfferedSource> offers;
+    offers.reserve(4);
     for (uint64_t file = 0; file < 4; ++file)
       offers.push_back(
           {"text", last ? 1.0 : 1.0 + random() % 9, {file}, {1'000'000}});

@@ -103,7 +103,8 @@ TEST_CASE_METHOD(SlicedRun,
     REQUIRE(DownloadSliced(bucket, sliced.files[VersionPart::kChange], &fs,
                            "change")
                 .ok());
-    CHECK((ReadFile(&fs, "change").value() == change.Take()));
+    const std::string whole_change = change.Take();
+    CHECK((ReadFile(&fs, "change").value() == whole_change));
   }
 }
 

@@ -56,7 +56,7 @@ std::string HexOfText(const pb::Descriptor* type, const std::string& text) {
 }
 
 void CheckCallMessage(const pb::Descriptor* type) {
-  const std::string name(type->name());
+  const std::string name = absl::StrCat(type->name());
   INFO(name);
   int count = 0;
   const std::string text = FullText(*type, count);

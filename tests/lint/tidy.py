@@ -1,8 +1,8 @@
 """Runs clang-tidy on chosen files of a unity build.
 
-Most of clang-tidy's time goes into third-party headers. Files that the build
-compiles together are therefore checked together, and a group that has passed is
-not checked again until its flags or a file that it includes change.
+Third-party headers are parsed once, into the same precompiled sets as in the build. Files
+that the build compiles together are checked together, and a group that has passed is not
+checked again until its flags or a file that it includes change.
 """
 
 import functools
@@ -13,15 +13,18 @@ import re
 import shlex
 import subprocess
 import tempfile
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
+# Earlier versions also search the system headers, which takes most of their time.
+CLANG_TIDY = "clang-tidy-22"
+CLANG = "clang++-22"
 INCLUDE = re.compile(r'^\s*#\s*include\s*"([^"]+)"', re.MULTILINE)
 # At its default depth the static analyzer takes seconds for each function that
-# uses ATen or Catch2. It also stays out of destructors, where Clang 14 takes the
-# tuple behind a structured binding for uninitialised.
+# uses ATen or Catch2.
 ANALYZER_CONFIG = "mode=shallow,max-nodes=10000,c++-inlining=constructors"
 ANALYZER_FLAGS = ["-Xclang", "-analyzer-config", "-Xclang", ANALYZER_CONFIG]
 PARSING_FLAGS = ("-D", "-U", "-I", "-isystem", "-idirafter", "-std=", "-m", "-pthread")
@@ -32,14 +35,15 @@ class Unit:
     """A translation unit of the build."""
 
     flags: list[str]
+    precompiled: list[str]  # The headers that the build precompiles for this unit.
     sources: list[Path]
     # The sources and headers to check as part of this unit.
     checked: list[Path] = field(default_factory=list)
 
 
-def clang_flags(command: str) -> list[str]:
-    """Keeps the flags of a GCC command that decide how its source is parsed."""
-    flags = []
+def clang_flags(command: str) -> tuple[list[str], list[str]]:
+    """Returns the flags that decide how a GCC command parses, and its precompiled headers."""
+    flags, precompiled = [], []
     words = iter(shlex.split(command))
     for word in words:
         if word == "-isystem":
@@ -48,9 +52,8 @@ def clang_flags(command: str) -> list[str]:
             flags.append(word)
         elif word == "-include":
             # Clang cannot read GCC's precompiled header, only its sources.
-            for header in INCLUDE.findall(Path(next(words)).read_text()):
-                flags += ["-include", header]
-    return flags
+            precompiled += INCLUDE.findall(Path(next(words)).read_text())
+    return flags, precompiled
 
 
 def read_units(build: Path) -> list[Unit]:
@@ -63,7 +66,7 @@ def read_units(build: Path) -> list[Unit]:
             sources = [source]
         else:
             continue
-        units.append(Unit(clang_flags(entry["command"]), [path.resolve() for path in sources]))
+        units.append(Unit(*clang_flags(entry["command"]), [path.resolve() for path in sources]))
     return units
 
 
@@ -136,7 +139,50 @@ class Stamp:
         self.path.write_text(json.dumps(digests))
 
 
-def check_unit(root: Path, version: str, started: float, unit: Unit) -> bool:
+def parse(program: str, main: Path, includes: list, options: list) -> set[str] | None:
+    """Runs `program` on a file `main` that has only `includes`, and returns the headers read.
+
+    After an error or a finding, prints the program's output and returns None.
+    """
+    main.write_text("".join(f'#include "{path}"\n' for path in includes))
+    headers = main.with_suffix(".headers")
+    command = [program, main, *options, "-w"]
+    for flag in ("-sys-header-deps", "-header-include-file", headers):
+        command += ["-Xclang", flag]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        print(done.stdout or done.stderr, end="", flush=True)
+        return None
+    return set(headers.read_text().splitlines())
+
+
+class Precompiler:
+    """Precompiles each set of headers into `directory` when the first unit needs it."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.lock = threading.Lock()
+        self.sets: dict[tuple[str, ...], tuple[list[str], set[str] | None]] = {}
+
+    def provide(self, unit: Unit) -> tuple[list[str], set[str] | None]:
+        """Returns the flags that load the unit's set, and the result of `parse` for that set."""
+        if not unit.precompiled:
+            return [], set()
+        # As in the build, a unit's own definitions do not apply to its precompiled headers.
+        flags = [flag for flag in unit.flags if not flag.startswith("-D")]
+        key = (*flags, *unit.precompiled)
+        with self.lock:
+            if key not in self.sets:
+                main = self.directory / f"{len(self.sets)}.hpp"
+                flags += ["-fpch-instantiate-templates", "-o", f"{main}.pch"]
+                headers = parse(CLANG, main, unit.precompiled, flags)
+                self.sets[key] = ["-include-pch", f"{main}.pch"], headers
+            return self.sets[key]
+
+
+def check_unit(
+    root: Path, version: str, started: float, precompiler: Precompiler, unit: Unit
+) -> bool:
     config = root / ".clang-tidy"
     options = [
         "--quiet",
@@ -145,27 +191,22 @@ def check_unit(root: Path, version: str, started: float, unit: Unit) -> bool:
         "--header-filter=.*",
         "--line-filter=" + json.dumps([{"name": str(path)} for path in unit.checked]),
         "--",
-        "-w",
         *ANALYZER_FLAGS,
         *unit.flags,
     ]
-    stamp = Stamp(root, [version, *options], {config, *reachable(root, unit.checked)})
+    command = [version, *options, *unit.precompiled]
+    stamp = Stamp(root, command, {config, *reachable(root, unit.checked)})
     if stamp.is_valid():
         return True
+    load, precompiled = precompiler.provide(unit)
+    if precompiled is None:
+        return False
     with tempfile.TemporaryDirectory() as scratch:
         # The analyzer looks into included sources only under this file name.
-        main = Path(scratch, "UnifiedSource.cc")
-        main.write_text("".join(f'#include "{path}"\n' for path in unit.checked))
-        headers = Path(scratch, "headers")
-        for flag in ("-sys-header-deps", "-header-include-file", str(headers)):
-            options += ["-Xclang", flag]
-        done = subprocess.run(
-            ["clang-tidy", main, *options], capture_output=True, text=True, check=False
-        )
-        if done.returncode != 0:
-            print(done.stdout or done.stderr, end="", flush=True)
-            return False
-        stamp.write(set(headers.read_text().splitlines()), started)
+        headers = parse(CLANG_TIDY, Path(scratch, "UnifiedSource.cc"), unit.checked, options + load)
+    if headers is None:
+        return False
+    stamp.write(headers | precompiled, started)
     return True
 
 
@@ -177,8 +218,10 @@ def check(root: Path, build: Path, files: list[str]) -> bool:
     units = read_units(build)
     for path in assign(root, units, [root / name for name in files]):
         print(f"clang-tidy: {path.relative_to(root)} is not part of this build; not checked")
-    version = subprocess.check_output(["clang-tidy", "--version"], text=True)
-    run = functools.partial(check_unit, root, re.sub(r"Host CPU: .*", "", version), time.time())
-    with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+    version = subprocess.check_output([CLANG_TIDY, "--version"], text=True)
+    version = re.sub(r"Host CPU: .*", "", version)
+    jobs = len(os.sched_getaffinity(0))
+    with tempfile.TemporaryDirectory() as scratch, ThreadPoolExecutor(jobs) as pool:
+        run = functools.partial(check_unit, root, version, time.time(), Precompiler(Path(scratch)))
         passed = list(pool.map(run, [unit for unit in units if unit.checked]))
     return all(passed)

@@ -1,11 +1,16 @@
 """Builds the programs of a release from the repository's history.
 
-The build is unoptimised, has no GPU plug-ins, and stays in .deps/releases for later runs.
+The build is unoptimised and has no GPU plug-ins. Its programs stay in the user's cache, from
+which each checkout copies them into .deps/releases.
 """
 
 import functools
+import hashlib
 import os
+import platform
+import shutil
 import subprocess
+import tempfile
 import unittest
 from pathlib import Path
 
@@ -16,6 +21,14 @@ COMMIT = "54112c7c"
 BEFORE_TEXT = "41b1de39"
 PROGRAMS = ("diloco-coordinator", "diloco-worker", "diloco-bridge", "dilococtl")
 ROOT = Path(harness.ROOT)
+LIBTORCH = Path(os.environ.get("DILOCO_LIBTORCH") or ROOT / ".deps/libtorch/torch")
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "diloco/releases")
+SETTINGS = (
+    *("-GNinja", "-DCMAKE_BUILD_TYPE=None", "-DDILOCO_BUILD_TESTS=OFF", "-DDILOCO_WERROR=OFF"),
+    "-DCMAKE_DISABLE_FIND_PACKAGE_CUDAToolkit=ON",
+    # Each copy of the programs has a link to the LibTorch of its own checkout.
+    *("-DCMAKE_BUILD_WITH_INSTALL_RPATH=ON", "-DCMAKE_INSTALL_RPATH=$ORIGIN/libtorch/lib"),
+)
 
 
 def source(commit):
@@ -28,26 +41,40 @@ def run(*command, **options):
         raise AssertionError(f"{command} failed:\n{(done.stdout + done.stderr)[-4000:]}")
 
 
-@functools.cache
-def programs(commit):
-    """Returns the directory of the release's programs."""
-    tree = source(commit)
-    built = tree / "build/bin"
-    if all(os.access(built / program, os.X_OK) for program in PROGRAMS):
-        return built
-    if not (tree / "build/build.ninja").exists():
-        if harness.run(["git", "-C", ROOT, "cat-file", "-e", commit]).returncode:
-            raise unittest.SkipTest(f"this checkout lacks commit {commit}: git fetch --unshallow")
-        tree.mkdir(parents=True, exist_ok=True)
-        archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit])
-        subprocess.run(["tar", "-xC", tree], input=archive, check=True)
-        libtorch = os.environ.get("DILOCO_LIBTORCH") or ROOT / ".deps/libtorch/torch"
-        run(
-            *("cmake", "-S", tree, "-B", tree / "build", "-GNinja", "-DCMAKE_BUILD_TYPE=None"),
-            *("-DDILOCO_BUILD_TESTS=OFF", "-DDILOCO_WERROR=OFF", f"-DDILOCO_LIBTORCH={libtorch}"),
-            "-DCMAKE_DISABLE_FIND_PACKAGE_CUDAToolkit=ON",
-            env={**os.environ, "CUDACXX": "/bin/false"},
-        )
+def cache_entry(commit):
+    """Returns the place of the programs that suit this system and this LibTorch."""
+    system = [platform.machine(), platform.freedesktop_os_release(), SETTINGS, PROGRAMS]
+    digest = hashlib.sha256(ascii(system).encode() + (LIBTORCH / "lib/libc10.so").read_bytes())
+    return CACHE / f"{commit}-{digest.hexdigest()[:12]}"
+
+
+def build(tree, entry):
+    run(
+        *("cmake", "-S", tree, "-B", tree / "build", *SETTINGS, f"-DDILOCO_LIBTORCH={LIBTORCH}"),
+        env={**os.environ, "CUDACXX": "/bin/false"},
+    )
     jobs = os.environ.get("CMAKE_BUILD_PARALLEL_LEVEL", str(len(os.sched_getaffinity(0))))
     run("cmake", "--build", tree / "build", "-j", jobs, "--target", *PROGRAMS)
-    return built
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=CACHE) as scratch:
+        complete = shutil.copytree(tree / "build/bin", Path(scratch, "bin"))
+        if not entry.exists():  # Another checkout may have finished first.
+            complete.rename(entry)
+    shutil.rmtree(tree / "build")
+
+
+@functools.cache
+def programs(commit):
+    """Unpacks the release's sources, and returns the directory of its programs."""
+    if harness.run(["git", "-C", ROOT, "cat-file", "-e", commit]).returncode:
+        raise unittest.SkipTest(f"this checkout lacks commit {commit}: git fetch --unshallow")
+    tree, entry = source(commit), cache_entry(commit)
+    tree.mkdir(parents=True, exist_ok=True)
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit])
+    subprocess.run(["tar", "-xC", tree], input=archive, check=True)
+    if not entry.exists():
+        build(tree, entry)
+    shutil.rmtree(tree / "bin", ignore_errors=True)
+    shutil.copytree(entry, tree / "bin")
+    (tree / "bin/libtorch").symlink_to(LIBTORCH)
+    return tree / "bin"

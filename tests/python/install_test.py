@@ -40,6 +40,8 @@ class Install(unittest.TestCase):
     def install(self):
         pip = [sys.executable, "-m", "pip", "--python", self.bin / "python", "install"]
         env = {"SKBUILD_CMAKE_BUILD_TYPE": "None", **self.env}  # Quicker to compile.
+        # With the build inside pip's clone, ccache gives the second case the first one's objects.
+        env["SKBUILD_BUILD_DIR"] = "build/pip"
         subprocess.run([*pip, "--no-deps", "--no-cache-dir", git_url()], check=True, env=env)
         libraries = harness.run(["ldd", self.site / "diloco/libexec/diloco/diloco-bridge"]).stdout
         self.assertRegex(libraries, rf"libgrpc\S+ => {self.site}")

@@ -6,12 +6,15 @@ import unittest
 from pathlib import Path
 
 import harness
+import yaml
 
 sys.path.insert(0, str(Path(harness.ROOT, "tests/experiments")))
 import claims
 import corpus
 import gap
+import headline
 import papers
+import programs
 import report
 import reproduce
 import runs
@@ -49,6 +52,16 @@ class Reproduce(unittest.TestCase):
     def test_the_manual_shows_the_recorded_studies(self):
         for page, text in claims.pages().items():
             self.assertEqual(page.read_text("utf-8"), text, page)
+
+    def test_only_the_file_of_config_init_is_called_the_default(self):
+        for arm, record in claims.first_finals(claims.HEADLINE.records()).items():
+            run, file = record["run"], self.dir / f"{arm}.yaml"
+            flags = {"model": "tiny", "workers": run["workers"], "tokens": record["tokens"]}
+            programs.control("config", flags, "init", str(file))
+            written = yaml.safe_load(programs.control("config", {}, "print", str(file)))
+            used = record["settings"] | {"data": {"seq_len": run["seq_len"]}}
+            if harness.merged(written, used) != written:
+                self.assertNotIn("default", headline.TITLES[arm].lower())
 
     def test_every_split_holds_each_block_once(self):
         corpus.write_training_shards([[b"a", b"b", b"c", b"d"], [b"A", b"B", b"C", b"D"]], self.dir)

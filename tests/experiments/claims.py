@@ -2,6 +2,7 @@
 """Redraws the tables and the plot of docs/results.md from the recorded runs. It trains nothing."""
 
 import argparse
+import math
 import statistics
 from pathlib import Path
 from typing import NoReturn
@@ -63,18 +64,18 @@ def main_claims(finals: dict[str, Json]) -> Rows:
     eight, alone = finals[headline.EIGHT], finals[headline.ALONE]
     size = f"{eight['parameters'] / 1e6:.2f} M"
     syncs, _, saving = headline.traffic(eight)
-    default = (
-        f"[{headline.gap(eight, list(finals.values()))}](#pretraining) with our default, for "
+    result = (
+        f"[{headline.gap(eight, list(finals.values()))}](#pretraining) with `spectral`, for "
         f"{saving} times fewer bytes and {eight['run']['steps'] / syncs:.0f} times fewer syncs"
     )
     gain = f"[{eight['losses']['valid'] / alone['losses']['valid'] - 1:+.1%}](#pretraining)"
     rare = f"Not reached: {against_synchronous(500)}"
     claim = "Eight workers match synchronous training with 500 times less communication"
     return [
-        [claim, f"Not reached: {default}", size, 1],
+        [claim, f"Not reached: {result}", size, 1],
         ["The same with 500 times fewer syncs, as in the paper", rare, TINY, 1],
         ["The same with 50 times fewer syncs", against_synchronous(50), SMALL, 3],
-        ["Eight workers beat one that takes as many steps", f"{gain} with our default", size, 1],
+        ["Eight workers beat one that takes as many steps", f"{gain} with `spectral`", size, 1],
     ]
 
 
@@ -114,15 +115,23 @@ def claims(finals: dict[str, Json]) -> Report:
     return Report(["Claim", "Our result", "Parameters", "Seeds"], rows, [])
 
 
-def pretraining(finals: dict[str, Json]) -> Report:
+def pretraining(finals: dict[str, Json], *columns: str) -> Report:
     rows: Rows = []
     for arm, record in finals.items():
-        syncs, count, _ = headline.traffic(record)
-        loss, gap = record["losses"]["valid"], headline.gap(record, list(finals.values()))
-        traffic = [f"{syncs:,}", f"{count / 1e6:,.0f}"]
-        rows.append([headline.TITLES[arm], rate_of(record), loss, gap, *traffic])
-    header = ["Run", "Inner rate", "Loss", "Above synchronous", "Syncs", "MB per worker, both ways"]
-    return Report(header, rows, [])
+        run, loss = record["run"], record["losses"]["valid"]
+        syncs, count, saving = headline.traffic(record)
+        cells = {
+            "Batch": f"{run['batch_tokens']:,}",
+            "H": run["interval"] if run["workers"] > 1 else "",
+            "Inner rate": rate_of(record),
+            "Loss": f"{loss:.3f} ({headline.gap(record, list(finals.values()))})",
+            "Perplexity": f"{math.exp(loss):.1f}",
+            "Syncs": f"{syncs:,}",
+            "MB per worker": f"{count / 1e6:,.0f}",
+            "Times fewer bytes": saving,
+        }
+        rows.append([headline.TITLES[arm], *(cells[column] for column in columns)])
+    return Report(["Run", *columns], rows, [])
 
 
 def fine_tuning(finals: dict[str, Json]) -> Report:
@@ -141,11 +150,13 @@ def pages() -> dict[Path, str]:
     if missing := {*headline.SYNCHRONOUS, headline.EIGHT, headline.ALONE} - set(finals):
         raise SystemExit(f"first train with headline.py --only {' '.join(sorted(missing))}")
     texts = {page: page.read_text("utf-8") for page in (PAGE, README)}
+    columns = ("Batch", "H", "Inner rate", "Loss", "Perplexity", "Times fewer bytes")
+    headlines = {arm: finals[arm] for arm in finals if arm != headline.ALONE}
     for page, name, report in (
         (PAGE, "claims", claims(finals)),
-        (PAGE, "pretraining", pretraining(finals)),
+        (PAGE, "pretraining", pretraining(finals, *columns, "MB per worker", "Syncs")),
         (PAGE, "pretrained", fine_tuning(first_finals(PRETRAINED.records()))),
-        (README, "pretraining", pretraining(finals)),
+        (README, "pretraining", pretraining(headlines, *columns)),
     ):
         texts[page] = with_table(texts[page], name, report.table())
     return texts

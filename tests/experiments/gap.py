@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Looks for the cause of the default's gap to synchronous training, on 43,000 parameters.
+"""Looks for the cause of the eight workers' gap to synchronous training, on 43,000 parameters.
 
 The runs are simulated, with headline.py's text, tokens a parameter and number of rounds.
 """
@@ -31,7 +31,7 @@ LONGER = DEFAULT.but(LONGER_WARMUP, interval=25, rounds=208)
 PAPERS = BASE.but(SCHEDULE | LONGER_WARMUP | {"sync.preset": "diloco"}, interval=30, rounds=173)
 RUNS = {
     "Synchronous Muon": [SYNCHRONOUS.but(lr=rate) for rate in (0.004, 0.008, 0.016)],
-    "The default, eight workers": [DEFAULT.but(lr=0.001 * 2**power) for power in range(5)],
+    "`spectral` with Muon, eight workers": [DEFAULT.but(lr=0.001 * 2**power) for power in range(5)],
     "fp32 transfers": [DEFAULT.but(FP32)],
     "Flattening": [DEFAULT.but({"sync.flatten": True})],
     "Outer momentum 0.6, not 0.77": [DEFAULT.but(outer(1.1, 0.6))],
@@ -43,7 +43,7 @@ RUNS = {
     "Two workers, each with four times the batch": [DEFAULT.but(workers=2, batch=4, lr=0.004)],
     "A longer run of 208 rounds at H = 25, with outer momentum 0.89": [LONGER],
     "The same with outer momentum 0.77": [LONGER.but(outer(1.1, 0.77))],
-    "The papers' DiLoCo, 173 rounds at H = 30": [PAPERS.but(lr=0.0005 * 2**n) for n in range(4)],
+    "The `diloco` preset, 173 rounds at H = 30": [PAPERS.but(lr=0.0005 * 2**n) for n in range(4)],
 }
 
 

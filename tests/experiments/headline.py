@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Pretrains 1.05 M parameters on English, to compare the default with synchronous training."""
+"""Pretrains 1.05 M parameters on English, to compare DiLoCo with synchronous training."""
 
 import dataclasses
 from collections.abc import Callable
@@ -22,7 +22,7 @@ class Arm:
     interval: int  # With one worker, it only spaces the evaluations.
     first_rate: float
     change: Json
-    # A search takes at least three trials, so no baseline gets fewer than the default.
+    # A search takes at least three trials, so no baseline gets fewer than our eight workers.
     most_trials: int = 5
 
 
@@ -43,12 +43,13 @@ ARMS = {
     EIGHT: Arm(8, 1, 100, 0.002, {}, most_trials=3),
     ALONE: Arm(1, 1, 325, 0.002, daemons.ONE_PROCESS),
 }
+# The keys identify recorded runs. No arm has all the settings of `config init`.
 TITLES = {
     "sync-adamw": "Synchronous AdamW",
     "sync-muon": "Synchronous Muon",
-    "diloco-8": "The papers' DiLoCo, 8 workers",
-    "default-2": "Our default, 2 workers",
-    EIGHT: "Our default, 8 workers",
+    "diloco-8": "diloco preset, 8 workers",
+    "default-2": "spectral preset, 2 workers",
+    EIGHT: "spectral preset, 8 workers",
     ALONE: "One worker, 1/8 of the tokens",
 }
 
@@ -105,7 +106,7 @@ def trial_report(trials: list[Json]) -> Report:
         if losses:
             best = min(losses, key=losses.__getitem__)
             tried = ", ".join(f"{rate:g}: {loss:.3f}" for rate, loss in sorted(losses.items()))
-            rows.append([arm, tried, "no" if min(losses) < best < max(losses) else "yes"])
+            rows.append([TITLES[arm], tried, "no" if min(losses) < best < max(losses) else "yes"])
     return Report(["Arm", "Loss of the trial at each rate", "Best at an edge"], rows, [])
 
 
@@ -176,7 +177,7 @@ class Headline(Study):
             run, loss = record["run"], record["losses"]["valid"]
             syncs, count, saving = traffic(record)
             rows.append(
-                [run["arm"], loss, gap(record, finals)]
+                [TITLES[run["arm"]], loss, gap(record, finals)]
                 + [f"{record['tokens']:,}", syncs, f"{count / 1e6:,.0f}", saving, rate_of(record)]
                 + [run["seed"], len(record["killed"]), record["starts"]]
             )

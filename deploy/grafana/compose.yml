@@ -3,7 +3,7 @@
 #   GRAFANA_PASSWORD=... docker compose -f deploy/grafana/compose.yml up -d
 #
 # Both use the host's network, because the coordinator serves its metrics on loopback by default.
-# They listen on loopback as well.
+# They listen on loopback as well. Prometheus avoids port 9090, which a distribution's own may hold.
 name: diloco-monitoring
 
 services:
@@ -15,7 +15,7 @@ services:
       - --config.file=/etc/prometheus/prometheus.yml
       - --storage.tsdb.path=/prometheus
       - --storage.tsdb.retention.time=90d
-      - --web.listen-address=127.0.0.1:9090
+      - --web.listen-address=127.0.0.1:7690
     volumes:
       - ../prometheus:/etc/prometheus:ro
       - prometheus-data:/prometheus
@@ -25,7 +25,7 @@ services:
     network_mode: host
     restart: unless-stopped
     environment:
-      PROMETHEUS_URL: http://127.0.0.1:9090
+      PROMETHEUS_URL: http://127.0.0.1:7690
       GF_SERVER_HTTP_ADDR: 127.0.0.1
       GF_SECURITY_ADMIN_PASSWORD: ${GRAFANA_PASSWORD:?choose a password for the user admin}
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/diloco/run.json

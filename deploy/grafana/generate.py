@@ -2,6 +2,7 @@
 """Generates the Grafana dashboards with grafana-foundation-sdk."""
 
 import argparse
+import json
 from pathlib import Path
 
 from grafana_foundation_sdk.builders import common, dashboard, prometheus, stat, timeseries
@@ -379,7 +380,10 @@ def main() -> None:
         "store": board("store", store_rows()),
     }
     for name, builder in boards.items():
-        text = JSONEncoder(sort_keys=True, indent=1).encode(builder.build())
+        built = json.loads(JSONEncoder().encode(builder.build()))
+        for link in built["links"]:
+            del link["placement"]  # The SDK's only value keeps a link out of the top bar.
+        text = json.dumps(built, sort_keys=True, indent=1)
         (out / f"{name}.json").write_text(text + "\n", encoding="utf-8")
 
 

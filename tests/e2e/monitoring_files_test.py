@@ -1,5 +1,6 @@
 """The files in deploy/prometheus and deploy/grafana, checked without a run."""
 
+import json
 import sys
 import tempfile
 import unittest
@@ -53,6 +54,18 @@ class MonitoringFiles(unittest.TestCase):
                 for folder in (Path(out), GRAFANA / "dashboards")
             )
         self.assertTrue(fresh == kept, "run deploy/grafana/generate.py")
+
+    def test_dashboards_show_their_links(self):
+        for path in (GRAFANA / "dashboards").iterdir():
+            (link,) = json.loads(path.read_text())["links"]
+            self.assertNotIn("placement", link, path)
+
+    def test_grafana_reads_the_prometheus_of_compose_or_of_the_guide(self):
+        services = load(GRAFANA / "compose.yml")["services"]
+        url = services["grafana"]["environment"]["PROMETHEUS_URL"]
+        flag = url.replace("http://", "--web.listen-address=")
+        self.assertIn(flag, services["prometheus"]["command"])
+        self.assertIn(flag, (ROOT / "docs/multi-machine.md").read_text())
 
     def test_compose_mounts_the_dashboards_where_grafana_looks(self):
         mounts = {}

@@ -74,10 +74,6 @@ export DILOCO_IDLE_FILE=$DILOCO_SCRATCH.idle-$job
 export DILOCO_RETRY_FILE=$DILOCO_SCRATCH.retry-$job
 rm -f "$DILOCO_IDLE_FILE" "$DILOCO_RETRY_FILE"
 
-# Slurm lists the nodes' CPUs in the form 72(x2),36.
-fewest_cpus() { tr , '\n' <<<"${SLURM_JOB_CPUS_PER_NODE:-1}" | cut -d'(' -f1 | sort -n | head -1; }
-
-cpus=$SLURM_CPUS_ON_NODE
 nodes=${SLURM_JOB_NUM_NODES:-1}
 tasks=${SLURM_NTASKS:-$((nodes * ${SLURM_NTASKS_PER_NODE:-1}))}
 if ((tasks > 1)); then
@@ -86,7 +82,12 @@ if ((tasks > 1)); then
   if [[ $(scontrol show node "$SLURMD_NODENAME") =~ NodeAddr=([^[:space:]]+) ]]; then
     export MASTER_ADDR=${BASH_REMATCH[1]}
   fi
-  cpus=${SLURM_CPUS_PER_TASK:-$((tasks > nodes ? 1 : $(fewest_cpus)))}
+fi
+
+# With --cpus-per-task, a step gets exactly that many CPUs. Without it, the tasks of a node share
+# all that the job has there, and each would start a thread for every one of them.
+if [[ -z ${SLURM_CPUS_PER_TASK:-} ]] && ((tasks > nodes)); then
+  export OMP_NUM_THREADS=${OMP_NUM_THREADS:-$(((SLURM_CPUS_ON_NODE * nodes + tasks - 1) / tasks))}
 fi
 
 # Succeeds if a task with these arguments should start a rank for each GPU of its node.
@@ -152,7 +153,7 @@ trap 'out_of_time=1; scancel --signal=TERM "$job"' USR1
 trap : TERM
 
 # Ranks exit together, so --wait kills only one that hangs.
-srun --wait=15 --ntasks="$tasks" --cpus-per-task="$cpus" "${program[@]}" "$@" &
+srun --wait=15 ${SLURM_CPUS_PER_TASK:+"--cpus-per-task=$SLURM_CPUS_PER_TASK"} "${program[@]}" "$@" &
 step=$!
 while kill -0 "$step" 2>/dev/null; do
   wait "$step" # Every trapped signal interrupts this.

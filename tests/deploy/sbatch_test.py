@@ -10,6 +10,7 @@ COMMANDS = {
     "srun": """
         printf %s "$DILOCO_NAME" > name
         printf '%s\\n' "$@" > arguments
+        printf %s "$OMP_NUM_THREADS" > threads
         mkdir -p "$DILOCO_SCRATCH"
         # The real worker also replaces the file by renaming.
         [ -z "$JOINS" ] || { touch new; mv new "$DILOCO_SCRATCH/identity.json"; }
@@ -141,11 +142,12 @@ class Worker(Job):
         self.assertNotIn("--ranks", self.step(DILOCO_DEVICE="cuda:1"))
         self.assertIn("--ranks auto", self.step("--device=cuda", DILOCO_DEVICE="cuda:1"))
 
-    def test_a_task_that_is_alone_on_its_node_gets_the_smallest_nodes_cpus(self):
-        job = {"nodes": 4, "SLURM_JOB_CPUS_PER_NODE": "128,36(x2),72"}
-        self.assertIn("--cpus-per-task=36 ", self.step(tasks=4, **job))
-        self.assertIn("--cpus-per-task=8 ", self.step(tasks=4, SLURM_CPUS_PER_TASK=8, **job))
-        self.assertIn("--cpus-per-task=1 ", self.step(tasks=8, **job))
+    def test_the_step_keeps_the_cpus_of_the_job(self):
+        job = {"nodes": 2, "SLURM_CPUS_ON_NODE": 32}
+        self.assertIn("--cpus-per-task=4 ", self.step(tasks=8, SLURM_CPUS_PER_TASK=4, **job))
+        for tasks, own, threads in ((2, "", ""), (8, "", "8"), (8, "3", "3")):
+            self.assertNotIn("--cpus-per-task", self.step(tasks=tasks, OMP_NUM_THREADS=own, **job))
+            self.assertEqual((self.dir / "threads").read_text(), threads)
 
     def name_of(self, job):
         self.start_job(SLURM_JOB_NAME=job, SLURM_ARRAY_JOB_ID=6, SLURM_ARRAY_TASK_ID=12)

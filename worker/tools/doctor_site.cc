@@ -46,8 +46,7 @@ void PrintCongestionControl() {
                    ? "this host allows BBR; for downloads, the coordinator's "
                      "host must too"
                    : "this host does not allow BBR, which is faster on a link "
-                     "with packet loss. As root, run: sysctl "
-                     "net.ipv4.tcp_congestion_control=bbr");
+                     "with packet loss. As root, run: modprobe tcp_bbr");
   close(trial);
 }
 

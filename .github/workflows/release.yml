@@ -50,6 +50,9 @@ jobs:
           init-shell: none
           micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
 
+      - name: Make room for LibTorch and the builds
+        run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+
       # The build and its dependencies stay in the container, which frees their disk for the images.
       - name: Build the wheel, the packages and the tarball on Debian 12
         run: |
@@ -84,6 +87,8 @@ jobs:
 
   release:
     needs: build
+    # If the build for Arm fails, the release has only x86-64.
+    if: ${{ !cancelled() && needs.build.result != 'skipped' }}
     permissions:
       contents: write
       packages: write
@@ -94,16 +99,20 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
 
-      - name: Give each pair of images one tag
+      - name: Require the build for x86-64
+        run: test -e amd64/SHA256SUMS
+
+      - name: Give the architectures of each image one tag
         run: |
+          built=(a*64)
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           for name in $TARGETS worker-cuda12; do
             image=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/diloco-$name:${GITHUB_REF_NAME#v}
-            docker buildx imagetools create --tag "$image" "$image"-{amd64,arm64}
+            docker buildx imagetools create --tag "$image" "${built[@]/#/$image-}"
           done
 
       - name: Draft the release
         run: |
-          cat {amd64,arm64}/SHA256SUMS >SHA256SUMS
+          cat a*64/SHA256SUMS >SHA256SUMS
           gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "$GITHUB_REF_NAME" \
-            --notes "See CHANGELOG.md." {amd64,arm64}/diloco* SHA256SUMS
+            --notes "See CHANGELOG.md." a*64/diloco* SHA256SUMS

@@ -6,7 +6,7 @@ import re
 import sys
 
 from libtorch_test import NVIDIA_SMI
-from support import DEPLOY, Case, harness, sh
+from support import DEPLOY, ROOT, Case, harness, sh
 
 # This pip makes only the files that setup looks at, and logs its arguments.
 PYTHON = f"""#!{sys.executable} -IS
@@ -21,6 +21,9 @@ for word in words:
     name, _, version = word.partition("==")
     if version:
         files.append(f"{{name.replace('-', '_')}}-{{version}}.dist-info/METADATA")
+if "pyarrow" in str(words):
+    files = ["pyarrow/libarrow.so.1", "pyarrow/libparquet.so.1", "pyarrow/include/api.h"]
+    files.append("pyarrow-1.dist-info/licenses/LICENSE")
 toolkit = "12.8.1" if "+cu128" in str(words) else "13.0.2"
 for file in files:
     (target / file).parent.mkdir(parents=True, exist_ok=True)
@@ -76,6 +79,18 @@ class Setup(Case):
         self.check(12, driver="12.4")
         self.assertIn("download.pytorch.org/whl/cu128", (self.dir / "pip.log").read_text())
         self.assertNotIn("fetching", self.check(12, driver="13.0"))
+
+    def test_only_a_build_by_pip_fetches_arrow(self):
+        sh("rm", "-r", self.deps)
+        # A script cannot define targets, so this one ends before the plug-in's.
+        rules = (ROOT / "common/text/arrow/CMakeLists.txt").read_text()
+        self.write("arrow.cmake", rules.partition("file(GLOB")[0])
+        cmake = ["env", f"PATH={self.dir}/tools:{os.environ['PATH']}", "PIP_NO_INDEX=1", "cmake"]
+        for by_pip in (False, True):
+            flags = [f"-DSKBUILD={by_pip}", f"-DPROJECT_SOURCE_DIR={self.dir}"]
+            sh(*cmake, *flags, "-P", self.dir / "arrow.cmake")
+            self.assertEqual((self.deps / "arrow/lib/libparquet.so.1").exists(), by_pip)
+        self.assertFalse((self.deps / "libtorch").exists())
 
     def test_a_choice_by_hand_is_kept(self):
         self.check(12, "--cuda=12")

@@ -187,6 +187,16 @@ class Training(Case):
             loss = float(re.search(r'"eval_loss":([\d.]+)', nodes[0].log())[1])
             self.assertAlmostEqual(loss, json.loads(alone.stdout)["eval_loss"], delta=1e-5)
 
+    def test_the_pods_of_a_kubeflow_train_job_form_an_island(self):
+        job = {"PET_NNODES": "2", "PET_MASTER_ADDR": "127.0.0.1"}
+        job["PET_MASTER_PORT"] = str(harness.free_port())
+        with harness.Cluster(workers=1, rounds=1) as cluster:
+            cluster.start_coordinator()
+            for pod in range(2):
+                cluster.start_worker(pod, job | {"PET_NODE_RANK": str(pod)}, ["--ranks=auto"])
+            cluster.finish()
+            self.assertIn("rank=1 ranks=2", cluster.workers[1].log())
+
     def test_doctor_and_plan_know_ranks(self):
         done = harness.run([harness.WORKER, "doctor", "--device=cpu", "--ranks=2"], check=True)
         self.assertRegex(done.stdout, r"2 ranks over Gloo \w+: \d+ tokens/s")

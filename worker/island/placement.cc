@@ -52,7 +52,9 @@ absl::StatusOr<Placement> WithRanksPerNode(Placement place, uint64_t ranks) {
   return place;
 }
 
-absl::StatusOr<Placement> FromFlags(const RankFlags& flags) {
+absl::StatusOr<Placement> FromFlags(const RankFlags& flags,
+                                    const std::string& host = "",
+                                    int port = kTorchPort) {
   if (flags.node_rank >= flags.nodes) {
     return absl::InvalidArgumentError(
         absl::StrCat("--node-rank ", flags.node_rank, " must be below --nodes ",
@@ -63,7 +65,7 @@ absl::StatusOr<Placement> FromFlags(const RankFlags& flags) {
   place.ranks = static_cast<int>(flags.nodes);
   ASSIGN_OR_RETURN(place, WithRanksPerNode(place, flags.ranks));
   place.one_node = flags.nodes == 1;
-  return place.one_node ? place : WithMaster(place, "", kTorchPort);
+  return place.one_node ? place : WithMaster(place, host, port);
 }
 
 absl::StatusOr<Placement> FromTorchrun() {
@@ -87,6 +89,21 @@ absl::StatusOr<Placement> FromPod(RankFlags flags) {
   flags.nodes = pods;
   ASSIGN_OR_RETURN(flags.node_rank, EnvNumber("RANK", 0, pods - 1));
   return FromFlags(flags);
+}
+
+// Kubeflow Trainer 2 gives a pod only the variables for torchrun's flags.
+bool InTrainJob() {
+  return Env("RANK").empty() && !Env("PET_NODE_RANK").empty() &&
+         !Env("PET_MASTER_ADDR").empty();
+}
+
+absl::StatusOr<Placement> FromTrainJob(RankFlags flags) {
+  ASSIGN_OR_RETURN(const int pods, EnvNumber("PET_NNODES", 1, kMaxRanks));
+  flags.nodes = pods;
+  ASSIGN_OR_RETURN(flags.node_rank, EnvNumber("PET_NODE_RANK", 0, pods - 1));
+  ASSIGN_OR_RETURN(const int port,
+                   EnvNumber("PET_MASTER_PORT", 1, 65535, kTorchPort));
+  return FromFlags(flags, Env("PET_MASTER_ADDR"), port);
 }
 
 absl::StatusOr<Placement> FromSlurm() {
@@ -128,6 +145,8 @@ absl::StatusOr<Placement> FindPlacement(Launcher launcher, RankFlags flags,
                                         int auto_ranks) {
   const uint64_t asked = flags.ranks;
   if (asked == RankFlags::kAuto) flags.ranks = auto_ranks;
+  if (launcher == Launcher::kAuto && flags.nodes == 1 && InTrainJob())
+    return FromTrainJob(flags);
   const bool torchrun = launcher == Launcher::kAuto && !Env("RANK").empty() &&
                         !Env("MASTER_ADDR").empty() &&
                         !Env("WORLD_SIZE").empty() && Env("WORLD_SIZE") != "1";

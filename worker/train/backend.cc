@@ -172,8 +172,10 @@ double Backend::PeakFlops() const {
              return cpu::BestKernels().exercise(scratch.data_ptr<float>());
            });
   }
+  // A MIG slice has the name of its GPU, but only a part of the speed.
+  const bool whole_gpu = gpu() && !absl::StrContains(device.gpu->name, "MIG");
   for (const auto& [name, teraflops] : kPublishedPeaks) {
-    if (gpu() && absl::StrContains(device.gpu->name, name)) {
+    if (whole_gpu && absl::StrContains(device.gpu->name, name)) {
       return teraflops * (bf16 ? 1e12 : 0.5e12);
     }
   }

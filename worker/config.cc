@@ -4,6 +4,7 @@
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_replace.h"
 #include "common/base/ids.h"
 #include "common/base/status_macros.h"
 #include "common/config/document.h"
@@ -22,6 +23,7 @@ namespace {
 
 // A chunk of 1 MiB must get through before either side gives its stream up.
 constexpr uint64_t kSlowestBulk = 64 << 10;
+constexpr char kNoFile[] = "no --config file";
 
 // What people look for here although it belongs to the run.
 constexpr const char* kRunKeys[] = {
@@ -279,9 +281,13 @@ absl::StatusOr<LoadedWorker> ParseWorkerConfig(
   table.Read(root, &errors);
   if (root.Find("coordinator") == nullptr && !overrides.has_token &&
       !HasCredentials(CredentialsDirOf(config))) {
-    errors.Add(table.Where("coordinator"), "coordinator",
-               "required key is missing; expected HOST:PORT here or in "
-               "--coordinator, or a token in DILOCO_JOIN_TOKEN");
+    errors.Add(table.Where("coordinator"), path == kNoFile ? "" : "coordinator",
+               path == kNoFile
+                   ? "no run to join: set DILOCO_JOIN_TOKEN to a token from "
+                     "`dilococtl invite`, or give the coordinator's HOST:PORT "
+                     "in DILOCO_COORDINATOR if it has no TLS"
+                   : "required key is missing; expected HOST:PORT here or in "
+                     "--coordinator, or a token in DILOCO_JOIN_TOKEN");
   }
   if (const absl::Status proxy = CheckProxy(config.proxy); !proxy.ok())
     errors.Add(table.Where("proxy"), "proxy", proxy.message());
@@ -323,8 +329,13 @@ absl::StatusOr<LoadedWorker> ParseWorkerConfig(
 
 absl::StatusOr<LoadedWorker> LoadWorkerConfig(
     FileSystem* fs, const std::string& path, const WorkerOverrides& overrides) {
-  if (path.empty())
-    return ParseWorkerConfig("no --config file", "device: auto", overrides);
+  if (path.empty()) {
+    auto loaded = ParseWorkerConfig(kNoFile, "device: auto", overrides);
+    if (loaded.ok()) return loaded;
+    // Flags and variables have no position in a file.
+    return absl::InvalidArgumentError(absl::StrReplaceAll(
+        loaded.status().message(), {{absl::StrCat(kNoFile, ":1:1: "), ""}}));
+  }
   ASSIGN_OR_RETURN(const std::string text, ReadConfigFile(fs, path));
   return ParseWorkerConfig(path, text, overrides);
 }

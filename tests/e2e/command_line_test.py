@@ -28,6 +28,14 @@ class CommandLine(unittest.TestCase):
         self.assertEqual(done.returncode, 2, done.stderr)
         self.assertIn("--out", done.stderr)
 
+    def test_errors_without_a_worker_file_name_no_position(self):
+        for flags, start in (([], "no run to join: set DILOCO_JOIN_TOKEN"),
+                             (["--coordinator", "nowhere"], "coordinator: ")):
+            with tempfile.TemporaryDirectory() as empty:
+                done = harness.run([harness.WORKER, "run"] + flags, cwd=empty)
+            self.assertEqual(done.returncode, 2, done.stderr)
+            self.assertRegex(done.stderr, "^" + start)
+
     def test_mistyped_command_or_flag_names_the_nearest_one(self):
         for program, words, nearest in (
                 (harness.WORKER, ["tokenise"], "tokenize"),

@@ -296,9 +296,12 @@ grpc::ServerUnaryReactor* AdminService::DescribeExport(
                   run.ok()
                       ? gate.Audited(CheckNotEvicted(*run, gate.caller().name))
                       : run.status();
-              if (status.ok())
+              if (status.ok()) {
+                context_.access->audit().Allowed(
+                    {"DescribeExport", gate.peer(), gate.caller().name, ""});
                 status = AnswerExport(context_, call, std::nullopt,
                                       /*with_history=*/false, response);
+              }
               if (!status.ok()) call->Finish(status);
             });
         return absl::OkStatus();

@@ -59,7 +59,9 @@ absl::Status Gate::Admit(const google::protobuf::Message& request) const {
     return Audited(absl::PermissionDeniedError(
         "the certificate of " + name + " cannot act for another worker"));
   }
-  const bool exports = absl::string_view(method_) == "DescribeExport";
+  // A worker's export may still be refused, so its handler audits it.
+  const bool exports = absl::string_view(method_) == "DescribeExport" &&
+                       RoleNamed(caller_->role) == kOperatorRole;
   if (joins || exports || RuleOf(method_).roles == kOperatorRole) {
     access_->audit().Allowed(
         {method_, peer_, name,

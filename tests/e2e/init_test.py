@@ -129,6 +129,10 @@ class Init(guide.Case):
         for command, refusal in (("evict", "evicted"), ("revoke", "revoked")):
             self.ctl(f"{command} a")
             self.assertIn(refusal, self.ctl(f"{site} export --out no", 3))
+        audit = map(json.loads, (self.home / "state/security/audit.log").read_text().splitlines())
+        granted = [entry["name"] for entry in audit if entry["method"] == "DescribeExport"]
+        self.assertEqual(granted.count("a"), 1)
+        self.assertIn("operator", granted)
 
     def check_run_from_export(self):
         vocab = json.loads((self.home / "model/tokenizer.json").read_text())["model"]["vocab"]

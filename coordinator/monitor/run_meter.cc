@@ -96,6 +96,8 @@ void MeasureUtilisation(const Timeline& timeline, RunSnapshot& run) {
     }
   }
   run.utilisation = training / IfMeasured(reachable);
+  // The kept share is from an earlier period, which may have been busier.
+  run.status.kept_share = std::fmin(run.status.kept_share, run.utilisation);
   run.mfu = mfu_sum / IfMeasured(mfu_count);
 }
 

@@ -126,6 +126,18 @@ TEST_CASE_METHOD(MeteredRun, "utilisation does not depend on the step time") {
   CHECK(run.workers[0].activity[Activity::kTransfer] == Approx(60).margin(2));
 }
 
+TEST_CASE_METHOD(MeteredRun, "kept steps take no more time than all steps") {
+  status.kept_share = GENERATE(0.0, 0.25, 0.9);
+  status.workers.resize(1);
+  RunSnapshot run;
+  for (int second = 0; second <= 60; ++second) {
+    status.workers[0].progress.train_seconds = 0.5 * second;
+    run = Observe(second);
+  }
+  CHECK(run.utilisation < 0.9);
+  CHECK(run.status.kept_share == std::fmin(status.kept_share, run.utilisation));
+}
+
 TEST_CASE_METHOD(MeteredRun, "a transfer behind inner steps costs nothing") {
   RunSnapshot run;
   for (int second = 0; second <= 60; ++second) {

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_format.h"
 #include "common/base/logging.h"
 #include "common/io/disk_watch.h"
 #include "coordinator/core/soft.h"
@@ -40,6 +41,26 @@ void LogLeases(const State& state, const Fact& fact) {
     log(*opened, " opened: ");
   if (const auto* added = std::get_if<LeaseAdded>(&fact))
     log(*added, ": " + added->lease.worker + " ");
+}
+
+// Returns the newest evaluation if one of `facts` completed it.
+const EvalResult* CompletedEval(const State& state,
+                                const std::vector<Fact>& facts) {
+  if (!state.last_eval.has_value()) return nullptr;
+  for (const Fact& fact : facts) {
+    const auto* report = std::get_if<EvalReported>(&fact);
+    if (report != nullptr && report->version == state.last_eval->version)
+      return &*state.last_eval;
+  }
+  return nullptr;
+}
+
+std::string ValidationLine(const EvalResult& eval) {
+  std::string line = absl::StrFormat("validation version=%d loss=%.4f",
+                                     eval.version, eval.loss);
+  for (const auto& [set, loss] : eval.sets)
+    absl::StrAppendFormat(&line, " loss.%s=%.4f", set, loss);
+  return line;
 }
 
 }  // namespace
@@ -133,6 +154,8 @@ absl::Status Sequencer::Apply(const Event& event,
                              event, options_.clock->Now());
   if (!decision.status.ok()) return decision.status;
   const bool trouble = std::ranges::any_of(decision.facts, IsTrouble);
+  if (const EvalResult* eval = CompletedEval(options_.state, decision.facts))
+    unlogged_.push_back({ValidationLine(*eval), false});
   for (Fact& fact : decision.facts) {
     const EncodedFact encoded = EncodeFact(fact);
     const uint64_t sequence =

@@ -54,6 +54,9 @@ class Evaluation(unittest.TestCase):
             loss, tokens = self.evaluate(model, valid)
             self.assertEqual(int(status["eval"]["tokens"]), tokens)
             self.assertAlmostEqual(status["eval"]["loss"], loss, delta=1e-5)
+            line = f"validation version={last} loss={status['eval']['loss']:.4f}"
+            cluster.wait_log(cluster.coordinator, line)
+            self.assertEqual(cluster.coordinator.log().count(line), 1)
             # It has learnt something, and not everything.
             self.assertTrue(1 < loss < math.log(harness.VOCAB), loss)
             self.check_rounds(cluster, last, status["eval"]["loss"])

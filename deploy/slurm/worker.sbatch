@@ -84,9 +84,15 @@ if ((tasks > 1)); then
   fi
 fi
 
-# With --cpus-per-task, a step gets exactly that many CPUs. Without it, the tasks of a node share
-# all that the job has there, and each would start a thread for every one of them.
-if [[ -z ${SLURM_CPUS_PER_TASK:-} ]] && ((tasks > nodes)); then
+# With --cpus-per-task, a task gets exactly that many CPUs, and srun starts as many tasks as fit
+# unless it also has --ntasks.
+shape=()
+if ((tasks == 1)); then
+  shape=(--ntasks=1 --cpus-per-task="$SLURM_CPUS_ON_NODE")
+elif [[ -n ${SLURM_CPUS_PER_TASK:-} ]]; then
+  shape=(--ntasks="$tasks" --cpus-per-task="$SLURM_CPUS_PER_TASK")
+elif ((tasks > nodes)); then
+  # The tasks of a node share all the job's CPUs there, and each would start a thread for every one.
   export OMP_NUM_THREADS=${OMP_NUM_THREADS:-$(((SLURM_CPUS_ON_NODE * nodes + tasks - 1) / tasks))}
 fi
 
@@ -153,7 +159,7 @@ trap 'out_of_time=1; scancel --signal=TERM "$job"' USR1
 trap : TERM
 
 # Ranks exit together, so --wait kills only one that hangs.
-srun --wait=15 ${SLURM_CPUS_PER_TASK:+"--cpus-per-task=$SLURM_CPUS_PER_TASK"} "${program[@]}" "$@" &
+srun --wait=15 "${shape[@]}" "${program[@]}" "$@" &
 step=$!
 while kill -0 "$step" 2>/dev/null; do
   wait "$step" # Every trapped signal interrupts this.

@@ -144,7 +144,10 @@ class Worker(Job):
 
     def test_the_step_keeps_the_cpus_of_the_job(self):
         job = {"nodes": 2, "SLURM_CPUS_ON_NODE": 32}
-        self.assertIn("--cpus-per-task=4 ", self.step(tasks=8, SLURM_CPUS_PER_TASK=4, **job))
+        step = self.step(tasks=8, SLURM_CPUS_PER_TASK=4, **job)
+        self.assertIn("--ntasks=8 --cpus-per-task=4 ", step)
+        alone = self.step(SLURM_CPUS_PER_TASK=8, SLURM_CPUS_ON_NODE=32)
+        self.assertIn("--ntasks=1 --cpus-per-task=32 ", alone)
         for tasks, own, threads in ((2, "", ""), (8, "", "8"), (8, "3", "3")):
             self.assertNotIn("--cpus-per-task", self.step(tasks=tasks, OMP_NUM_THREADS=own, **job))
             self.assertEqual((self.dir / "threads").read_text(), threads)

@@ -20,7 +20,7 @@ SECTION = guide.page("docs/deployment.md").partition("### Compute nodes without 
 SET_UP, SUBMIT, *_ = guide.blocks("sh", SECTION.replace("vm.example.org", NAME))
 SLURM = {
     "sbatch": f'shift; exec bash {harness.ROOT}/deploy/slurm/"$@" --config "$WORKER_FILE"',
-    "srun": 'shift; exec "$@"',
+    "srun": 'shift 3; exec "$@"',
     "scontrol": "echo JobState=COMPLETING",
 }
 JOB = {"SLURM_JOB_NAME": "diloco", "SLURM_CPUS_ON_NODE": "1", "SLURM_JOB_NUM_NODES": "1"}

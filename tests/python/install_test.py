@@ -46,6 +46,8 @@ class Install(unittest.TestCase):
         libraries = harness.run(["ldd", self.site / "diloco/libexec/diloco/diloco-bridge"]).stdout
         self.assertRegex(libraries, rf"libgrpc\S+ => {self.site}")
         self.assertNotRegex(libraries, "libtorch|not found")
+        arrow = harness.run(["ldd", self.site / "diloco/libexec/diloco/libdiloco_arrow.so"]).stdout
+        self.assertRegex(arrow, rf"libparquet\S+ => {self.site}")
 
     def call(self, program, *arguments):
         command = [self.bin / program, *arguments]

@@ -16,6 +16,8 @@ import inputs
 from catalog import LONG_PARTS, Test
 
 DIRECTORY = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "diloco/verdicts")
+# Kernels are tested only for the instruction sets of the CPU, and machines may share a home.
+CPU_FEATURES = re.findall(r"(?m)^(?:flags|Features).*", Path("/proc/cpuinfo").read_text())[:1]
 BUILD_FILES = (
     "CMakeLists.txt",
     "CMakePresets.json",
@@ -32,6 +34,7 @@ BUILD_FILES = (
 )
 EMULATION_FILES = (
     "CMakeLists.txt",
+    "common/ccache.cmake",
     "deploy/setup",
     "tests/deploy/artifacts.py",
     "tests/deploy/support.py",
@@ -121,7 +124,7 @@ class Verdicts:
             # ctest derives COST from earlier runs.
             properties = {key: value for key, value in test.properties.items() if key != "COST"}
             call = str([test.command, properties]).replace(f"{os.getcwd()}/", "")
-            owner = f"program-{digest([inputs.content_digest(program), call])}"
+            owner = f"program-{digest([inputs.content_digest(program), call, CPU_FEATURES])}"
         else:
             owners = (key for names, key in self._lasting.items() if re.fullmatch(names, test.name))
             owner = next(owners, self.tree)

@@ -322,9 +322,13 @@ void AddSync(FieldTable& table, RunConfig* config) {
       {.path = "sync.weight",
        .value = NotYet(Choice<Weighting>(&sync->weighting,
                                          {{"tokens", Weighting::kTokens},
-                                          {"uniform", Weighting::kUniform}}),
+                                          {"uniform", Weighting::kUniform},
+                                          {"reported", Weighting::kReported}}),
                        {"share", "tokens2_per_step"}),
-       .doc = "Weight updates by their token counts, or equally.",
+       .doc = "Weight updates by their token counts, or equally. `tokens` "
+              "counts at most `train.batch_tokens` a step. `reported` trusts "
+              "the counts of Python workers without that limit, for sites with "
+              "unequal batches.",
        .change = boundary});
   AddMergeRuleFields(table, config);
   std::vector<std::pair<std::string, Codec>> codecs;

@@ -145,6 +145,20 @@ TEST_CASE("late: next and discount count an update of an older base") {
         std::string::npos);
 }
 
+TEST_CASE("reported weights have no limit, and leave the run's length alone") {
+  CoreRun run;
+  run.policy.weighting = Weighting::kReported;
+  run.Join("a");
+  run.Join("b");
+  const uint64_t unit = GENERATE(100, 1'000'000);
+  run.Deliver("a", 3 * unit);
+  run.Deliver("b", unit);
+  const std::vector<RoundMember>& members = run.closed().members;
+  CHECK(members[0].weight == 3 * members[1].weight);
+  CHECK(members[0].tokens + members[1].tokens == 2000);
+  CHECK(members[1].tokens == Approx(500).margin(3));
+}
+
 TEST_CASE("late: next: the copy of an older version is checked, too") {
   CoreRun run;
   run.policy.late = LatePolicy::kNext;

@@ -74,7 +74,14 @@ void Health::Close(const RoundClosed& closed) {
   const double norm = LowerMedian(norms), per_lr = LowerMedian(norms_per_lr),
                loss = LowerMedian(losses);
   for (const RoundMember& member : closed.members) {
-    workers_[member.worker].odd.Note(Oddity(member, norm, per_lr, loss));
+    std::string cause = Oddity(member, norm, per_lr, loss);
+    if (!cause.empty() && closed.members.size() == 2) {
+      const bool first = member.worker == closed.members[0].worker;
+      absl::StrAppend(&cause, ". Its only peer is worker ",
+                      closed.members[first ? 1 : 0].worker,
+                      ", which may be the faulty one");
+    }
+    workers_[member.worker].odd.Note(std::move(cause));
   }
 }
 

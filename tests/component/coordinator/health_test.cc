@@ -76,6 +76,8 @@ TEST_CASE_METHOD(HealthCase, "void rounds in a row do not advance the run") {
 TEST_CASE_METHOD(HealthCase,
                  "a worker unlike its peers is named, from two on") {
   CHECK(After(3, {{}, {3, {50, 5000}}}) == "odd_workerw1;");
+  CHECK_THAT(health.Findings(State(), host)[0].text,
+             Catch::Contains("Its only peer is worker w0"));
   CHECK(After(3, {{9}, {}, {}}) == "odd_workerw0;");
   health.Learn(WorkerDeparted{"w0", Departure::kEvicted, ""});
   CHECK(After(0, {}).empty());

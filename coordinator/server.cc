@@ -12,6 +12,7 @@
 #include "common/io/disk_watch.h"
 #include "common/io/remove_tree.h"
 #include "common/metrics/process_metrics.h"
+#include "common/model/tensor_file.h"
 #include "common/model/tokenizer_files.h"
 #include "common/rpc/holding_server.h"
 #include "coordinator/config/disk_need.h"
@@ -116,7 +117,8 @@ absl::StatusOr<std::unique_ptr<Coordinator>> StartWithSavedInputs(
     options.tokenizer_files.emplace_back(FlatFileName(path),
                                          PreferSavedInput(fs, dir, path));
   }
-  options.frozen_json = SavedFrozenJson(fs, dir);
+  options.frozen_json = SavedAttachment(fs, dir, kFrozenAttachment);
+  options.plan_json = SavedAttachment(fs, dir, kPlanAttachment);
   if (!options.eval_shard.empty()) {
     options.eval_shard = PreferSavedInput(fs, dir, options.eval_shard);
   }

@@ -20,6 +20,7 @@
 #include "common/security/credentials.h"
 #include "common/security/http_proxy.h"
 #include "common/security/token.h"
+#include "common/transfer/transfer.h"
 #include "worker/runtime/agent.h"
 #include "worker/runtime/join.h"
 #include "worker/transport/grpc_port.h"
@@ -47,7 +48,8 @@ absl::StatusOr<std::unique_ptr<TlsIdentity>> Identify(
   if (const std::optional<WorkerIdentity>& known = *owner)
     options.owner = known->worker;
   // Unusable data must not cost the token.
-  if (!enrolled) RETURN_IF_ERROR(AsConfigured(agent.open_data().status()));
+  if (!enrolled && agent.open_data)
+    RETURN_IF_ERROR(AsConfigured(agent.open_data().status()));
   ASSIGN_OR_RETURN(auto identity, TlsIdentity::Establish(options));
   config.name = identity->name();
   config.coordinator = identity->coordinator();
@@ -162,6 +164,33 @@ absl::StatusOr<DaemonEnd> RunDaemon(WorkerConfig& config, AgentOptions options,
   }
   return agent.left_early() || ShutdownRequested() ? DaemonEnd::kLeft
                                                    : DaemonEnd::kRunFinished;
+}
+
+absl::StatusOr<std::string> FetchRunFile(WorkerConfig& config,
+                                         const std::string& name) {
+  const AgentOptions options;
+  RETURN_IF_ERROR(UseProxy(config.proxy));
+  const auto lock = LockScratch(options.fs, config.scratch);
+  RETURN_IF_ERROR(AsConfigured(lock.status()));
+  ASSIGN_OR_RETURN(const auto identity, Identify(config, options));
+  ASSIGN_OR_RETURN(const auto port, MakeGrpcPort(config.coordinator, {}));
+  const CancelFlag never = false;
+  const Instant end = options.clock->Now() + config.connect_timeout;
+  for (bool first = true;; first = false) {
+    auto text = port->ReadText({.name = name, .bytes = 1 << 20}, never);
+    const absl::Status& status = text.status();
+    if (status.ok()) return text;
+    if (absl::IsNotFound(status) || absl::IsUnimplemented(status) ||
+        absl::IsInvalidArgument(status))
+      return "";
+    if (!IsTransient(status) || options.clock->Now() > end ||
+        WaitForShutdown(absl::Seconds(1)))
+      return identity == nullptr ? status : identity->AfterFailure(status);
+    if (first) {
+      DILOCO_LOG(WARNING) << "cannot reach the run yet, trying again: "
+                          << status.message();
+    }
+  }
 }
 
 }  // namespace diloco

@@ -20,9 +20,10 @@ inline constexpr char kTensorListFile[] = "tensors.json";
 
 // This directory, beside the tensor list, holds the file's attachments.
 inline constexpr char kAttachmentDir[] = "files";
-// This attachment holds the checksums for CheckFrozenTensors. It is the only
-// one that exports leave out.
+// Exports leave out these two attachments. The first holds the checksums for
+// CheckFrozenTensors, and the second what diloco.sft has planned for the sites.
 inline constexpr char kFrozenAttachment[] = "frozen.json";
+inline constexpr char kPlanAttachment[] = "site-plan.json";
 
 // Returns whether `path` names a safetensors file or a saved tensor list,
 // rather than a model directory.

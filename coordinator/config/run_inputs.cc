@@ -119,7 +119,7 @@ std::vector<std::string> ExportFilesOf(FileSystem* fs,
       CompleteTokenizerFiles(fs, NamedTokenizerFiles(config), config.model_dir);
   if (!config.model.named_tensors) return files;
   // The run file's tokenizer overrides the attached one.
-  std::set<std::string> taken = {kFrozenAttachment};
+  std::set<std::string> taken = {kFrozenAttachment, kPlanAttachment};
   for (const std::string& path : files) taken.insert(FlatFileName(path));
   const std::string dir = SavedAttachmentDir(config.state.dir);
   for (const std::string& name :
@@ -129,9 +129,9 @@ std::vector<std::string> ExportFilesOf(FileSystem* fs,
   return files;
 }
 
-std::string SavedFrozenJson(FileSystem* fs, const std::string& state_dir) {
-  return ReadFile(fs,
-                  JoinPath(SavedAttachmentDir(state_dir), kFrozenAttachment))
+std::string SavedAttachment(FileSystem* fs, const std::string& state_dir,
+                            const std::string& name) {
+  return ReadFile(fs, JoinPath(SavedAttachmentDir(state_dir), name))
       .value_or("");
 }
 

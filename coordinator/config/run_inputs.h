@@ -24,9 +24,10 @@ std::string SavedEvalTextDir(const std::string& state_dir);
 // Returns the tokenizer and generation files that every export includes.
 std::vector<std::string> ExportFilesOf(FileSystem* fs, const RunConfig& config);
 
-// Returns the saved checksums of a Python model's frozen tensors, or "" if
-// there are none.
-std::string SavedFrozenJson(FileSystem* fs, const std::string& state_dir);
+// Returns an attachment of a Python model's initial file, or "" if it has none
+// of that name.
+std::string SavedAttachment(FileSystem* fs, const std::string& state_dir,
+                            const std::string& name);
 
 // Brings the copies up to date. Only the owner of the state directory may call
 // it.

@@ -3,6 +3,7 @@
 #include "common/base/status_macros.h"
 #include "common/corpus/run_text.h"
 #include "common/model/byte_tokenizer.h"
+#include "common/model/tensor_file.h"
 
 namespace diloco {
 
@@ -12,6 +13,7 @@ absl::StatusOr<absl::string_view> ServedText::NamedFile(
     return options_.text->sent_json;
   if (name == kLocationsName && options_.text != nullptr)
     return options_.text->locations;
+  if (name == kPlanAttachment) return options_.plan_json;
   MutexLock lock(&mu_);
   if (!tokenizer_.has_value()) {
     std::vector<std::string> paths;

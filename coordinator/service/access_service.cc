@@ -4,6 +4,7 @@
 
 #include "common/corpus/recipe.h"
 #include "common/rpc/channel.h"
+#include "nlohmann/json.hpp"
 
 namespace diloco {
 namespace {
@@ -106,6 +107,14 @@ absl::StatusOr<v1::IdentityList> Serve(AccessControl& access, const Gate&,
   return list;
 }
 
+std::string PythonCommand(const CoordinatorOptions& run) {
+  const auto plan =
+      nlohmann::json::parse(run.plan_json, nullptr, /*allow_exceptions=*/false);
+  return plan.contains("command") && plan["command"].is_string()
+             ? plan["command"].get<std::string>()
+             : "python train.py";
+}
+
 void AddAdvice(const CoordinatorOptions&, google::protobuf::Message*) {}
 
 void AddAdvice(const CoordinatorOptions& run, v1::InviteReply* reply) {
@@ -116,7 +125,7 @@ void AddAdvice(const CoordinatorOptions& run, v1::InviteReply* reply) {
     data = " --text corpus";
   }
   reply->set_worker_command(run.settings.model.named_tensors
-                                ? "python train.py"
+                                ? PythonCommand(run)
                                 : "diloco-worker run" + data + " --ranks auto");
 }
 

@@ -12,10 +12,12 @@
 #include "common/base/log_output.h"
 #include "common/base/logging.h"
 #include "common/base/process.h"
+#include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/base/version.h"
 #include "common/io/openssl_check.h"
 #include "common/model/named_tensors.h"
+#include "common/model/tensor_file.h"
 #include "worker/daemon.h"
 #include "worker/python/bridge/farewell.h"
 #include "worker/python/bridge/global_model.h"
@@ -88,9 +90,23 @@ nlohmann::json LastMessage(const absl::StatusOr<DaemonEnd>& end) {
           {"idle", *end == DaemonEnd::kLeftIdle}};
 }
 
+absl::StatusOr<DaemonEnd> SendPlan(PythonClient& client,
+                                   const nlohmann::json& hello) {
+  ASSIGN_OR_RETURN(WorkerConfig config, ConfigOf(hello));
+  const auto plan = FetchRunFile(config, kPlanAttachment);
+  if (ShutdownRequested()) return DaemonEnd::kLeft;
+  if (!plan.ok()) {
+    return HandleScratchFailure(plan.status(), config.scratch,
+                                HasDefaultScratch(hello));
+  }
+  RETURN_IF_ERROR(client.link.Send({{"op", "plan"}, {"text", *plan}}));
+  return DaemonEnd::kLeft;
+}
+
 absl::StatusOr<DaemonEnd> Serve(PythonClient& client, Site& site,
                                 Farewell& farewell, int memory) {
   ASSIGN_OR_RETURN(const nlohmann::json hello, client.link.Receive());
+  if (hello.contains("wants_plan")) return SendPlan(client, hello);
   RETURN_IF_ERROR(client.link.MapWindow(memory));
   hello.at("rank").get_to(client.rank);
   hello.at("ranks").get_to(client.ranks);

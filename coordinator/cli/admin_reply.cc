@@ -14,6 +14,9 @@ absl::Status PrintReply(const Invocation& invocation,
   if (!invocation.json && reply.has_schedule()) {
     PrintSchedule(reply.schedule().text(),
                   {reply.warnings().begin(), reply.warnings().end()});
+  } else if (!invocation.json) {
+    for (const std::string& warning : reply.warnings())
+      std::printf("warning: %s\n", Printable(warning).c_str());
   }
   const std::string text = invocation.json ? JsonLine(MessageToJson(reply))
                            : reply.message().empty()

@@ -1,6 +1,7 @@
 #include "coordinator/core/absence.h"
 
 #include <algorithm>
+#include <set>
 #include <unordered_map>
 #include <unordered_set>
 
@@ -24,6 +25,50 @@ std::vector<uint64_t> TextsOf(const State& state, const WorkerState& worker) {
   for (const StageSource& source : worker.stages.back().sources)
     texts.push_back(source.id);
   return texts;
+}
+
+// Returns the workers with text that the last round lacked, and the rounds
+// since anyone trained on it.
+std::map<std::string, uint64_t> RoundsSinceTrained(const State& state) {
+  std::map<std::string, uint64_t> by_site;
+  for (const auto& [name, worker] : state.workers) {
+    if (worker.rounds_folded > 0 && worker.rounds_missed > 0)
+      by_site[name] = worker.rounds_missed;
+  }
+  if (by_site.empty()) return by_site;
+  const std::optional<RoundClosed>& folding = state.fragments[0].folding;
+  std::unordered_map<uint64_t, uint64_t> by_text;
+  for (const auto& [name, worker] : state.workers) {
+    if (worker.rounds_folded == 0 &&
+        (!folding.has_value() ||
+         std::ranges::count(folding->members, name, &RoundMember::worker) == 0))
+      continue;
+    for (const uint64_t text : TextsOf(state, worker)) {
+      uint64_t& least = by_text.try_emplace(text, UINT64_MAX).first->second;
+      least = std::min(least, worker.rounds_missed);
+    }
+  }
+  for (auto& [name, rounds] : by_site) {
+    const std::vector<uint64_t> texts = TextsOf(state, state.workers.at(name));
+    if (!texts.empty()) rounds = 0;
+    for (const uint64_t text : texts)
+      rounds = std::max(rounds, by_text.at(text));
+  }
+  std::erase_if(by_site, [](const auto& site) { return site.second == 0; });
+  return by_site;
+}
+
+const ModelVersion* LastWithAllSites(const State& state) {
+  for (const auto& [version, kept] : state.kept.lasting) {
+    if ((kept.reasons & kKeptWithAllSites) != 0) return &kept.model;
+  }
+  return nullptr;
+}
+
+std::string NameWorkers(const std::vector<std::string>& names) {
+  return absl::StrCat(
+      "worker ", names.front(),
+      names.size() > 1 ? absl::StrCat(" and ", names.size() - 1, " more") : "");
 }
 
 }  // namespace
@@ -69,23 +114,73 @@ std::vector<std::string> AbsentSites(const State& state) {
 std::map<std::string, uint64_t> RoundsWithoutText(const State& state) {
   const std::vector<std::string> absent = AbsentSites(state);
   if (absent.empty()) return {};
-  std::unordered_map<uint64_t, uint64_t> by_text;
+  std::map<std::string, uint64_t> all = RoundsSinceTrained(state), by_site;
+  for (const std::string& name : absent) by_site[name] = all[name];
+  return by_site;
+}
+
+std::vector<KeepChanged> KeepWithAllSites(const State& state) {
+  uint64_t longest = 0;
+  for (const auto& [name, rounds] : RoundsSinceTrained(state))
+    longest = std::max(longest, rounds);
+  // The newest model no longer has all sites, so it can replace no other.
+  if (longest > kRoundsOfAnAbsence) return {};
+  std::vector<KeepChanged> changes;
+  if (const ModelVersion* kept = LastWithAllSites(state)) {
+    // Some site has missed every round since that model.
+    if (kept->fragments[0] + longest > state.fragments[0].version) return {};
+    changes.push_back(
+        {*kept, 0, kKeptWithAllSites, "is no longer the last with all sites"});
+  }
+  if (longest > 0) {
+    changes.push_back({state.newest, kKeptWithAllSites, 0,
+                       "is kept as the last with all sites"});
+  }
+  return changes;
+}
+
+std::string FadingWarning(const State& state, uint64_t version) {
+  const ModelVersion* const kept = LastWithAllSites(state);
+  if (version < (kept != nullptr ? kept->version + 1 : state.newest.version))
+    return "";
+  std::vector<std::string> lost;
+  for (const auto& [name, rounds] : RoundsSinceTrained(state)) {
+    if (!TakesPart(state.workers.at(name))) lost.push_back(name);
+  }
+  if (lost.empty()) return "";
+  std::string text =
+      absl::StrCat("the run has trained on without ", NameWorkers(lost),
+                   ", and what the model has learnt from data that no other "
+                   "site holds fades");
+  if (kept == nullptr) return text;
+  return absl::StrCat(
+      text, ". Version ", kept->version,
+      " is the last with all sites, and is kept: dilococtl export --version ",
+      kept->version, " --out DIR");
+}
+
+std::string MinUpdatesWarning(const State& state) {
+  std::string fading = FadingWarning(state, state.newest.version);
+  if (!fading.empty()) return fading;
+  std::set<std::vector<uint64_t>> texts;
+  std::vector<std::string> awaited;
+  const std::optional<OpenRound>& open = state.fragments[0].open;
   for (const auto& [name, worker] : state.workers) {
     if (worker.rounds_folded == 0) continue;
-    for (const uint64_t text : TextsOf(state, worker)) {
-      uint64_t& least = by_text.try_emplace(text, UINT64_MAX).first->second;
-      least = std::min(least, worker.rounds_missed);
-    }
+    texts.insert(TextsOf(state, worker));
+    if (!TakesPart(worker) || (open.has_value() && !open->committed.empty() &&
+                               !open->committed.contains(name)))
+      awaited.push_back(name);
   }
-  std::map<std::string, uint64_t> by_site;
-  for (const std::string& name : absent) {
-    const WorkerState& worker = state.workers.at(name);
-    const std::vector<uint64_t> texts = TextsOf(state, worker);
-    uint64_t most = texts.empty() ? worker.rounds_missed : 0;
-    for (const uint64_t text : texts) most = std::max(most, by_text.at(text));
-    by_site[name] = most;
-  }
-  return by_site;
+  if (texts.size() < 2 && !texts.contains({})) return "";
+  const ModelVersion* const kept = LastWithAllSites(state);
+  return absl::StrCat(
+      "if rounds close without ",
+      awaited.empty() ? "a site" : NameWorkers(awaited),
+      ", what the model has learnt from data that no other site holds fades. "
+      "The run keeps the last model with all sites, so far version ",
+      (kept != nullptr ? *kept : state.newest).version,
+      ". To end the run instead, use dilococtl stop");
 }
 
 uint32_t SitesYetToCome(const State& state) {

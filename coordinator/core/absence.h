@@ -28,6 +28,19 @@ std::vector<std::string> AbsentSites(const State& state);
 // Returns, for each absent site, the rounds since anyone trained on its text.
 std::map<std::string, uint64_t> RoundsWithoutText(const State& state);
 
+// Returns the records that keep the last model with every site's data, or
+// release it once all are back. Call it when a round of fragment 0 has closed
+// with updates, and has yet to be published.
+std::vector<KeepChanged> KeepWithAllSites(const State& state);
+
+// Returns a warning if `version` was trained on without the data of an absent
+// or evicted site, or else "".
+std::string FadingWarning(const State& state, uint64_t version);
+
+// Returns the warning for an operator who lowers sync.min_updates, or "" if all
+// workers hold the same data.
+std::string MinUpdatesWarning(const State& state);
+
 // Returns how many of the workers in join.expected have never joined.
 uint32_t SitesYetToCome(const State& state);
 

@@ -2,6 +2,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
+#include "coordinator/core/absence.h"
 #include "coordinator/core/decide.h"
 #include "coordinator/core/evolve_round.h"
 #include "coordinator/core/mixture.h"
@@ -112,7 +113,11 @@ void Close(Draft& draft, const RoundContext& round,
   } else {
     SayClosed(draft, round, closed);
   }
+  const bool counts_absences = closed.fragment == 0 && !closed.members.empty();
   draft.Add(std::move(closed));
+  if (!counts_absences) return;
+  for (KeepChanged& change : KeepWithAllSites(draft.state()))
+    draft.Add(std::move(change));
 }
 
 void Extend(Draft& draft, const RoundContext& round,

@@ -17,7 +17,7 @@ namespace diloco {
 namespace {
 
 constexpr uint32_t kLastingReasons =
-    kKeptPeriodically | kKeptByPin | kKeptBeforeDecay;
+    kKeptPeriodically | kKeptByPin | kKeptBeforeDecay | kKeptWithAllSites;
 
 ModelVersion NewestModel(const State& state) {
   const auto known = state.kept.moving.find(ThetaVersion(state));
@@ -114,7 +114,7 @@ void JudgeMoving(State& state) {
 }  // namespace
 
 uint32_t KeptModel::Worth() const {
-  return std::bit_floor(reasons & (kKeptAsCandidate - 1));
+  return std::bit_floor(reasons & ~(kKeptAsCandidate | kKeptAsRecent));
 }
 
 std::vector<std::string> KeptModel::ReasonNames() const {
@@ -124,6 +124,7 @@ std::vector<std::string> KeptModel::ReasonNames() const {
     if ((reasons & bit) != 0) names.emplace_back(name);
     bit *= 2;
   }
+  if ((reasons & kKeptWithAllSites) != 0) names.emplace_back("all_sites");
   return names;
 }
 

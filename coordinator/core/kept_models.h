@@ -25,11 +25,12 @@ enum KeepReason : uint32_t {
   kKeptBeforeDecay = 4,
   kKeptAsBest = 8,       // No model has had a lower validation loss.
   kKeptForVerdict = 16,  // A verdict of the guards stands, and may name it.
-  // The last two promise nothing. They hold a model that may soon gain one of
-  // the reasons above.
+  // The next two promise nothing. They hold a model that may soon gain one of
+  // the other reasons.
   kKeptAsCandidate = 32,  // The model is being evaluated, or a guard trusts it.
   kKeptAsRecent = 64,     // The model is at most one round old.
-  kKeptForAnyReason = 127,
+  kKeptWithAllSites = 128,  // The later models lack a site's own data.
+  kKeptForAnyReason = 255,
 };
 
 struct KeptModel {
@@ -37,10 +38,11 @@ struct KeptModel {
   uint32_t reasons = 0;
 
   // The run has told its operator that the model stays, so its loss is a fault.
-  bool promised() const { return (reasons & (kKeptAsCandidate - 1)) != 0; }
+  bool promised() const { return Worth() != 0; }
   // Returns the highest of the reasons that promise the model, or 0.
   uint32_t Worth() const;
-  // Returns those reasons by name: every, pinned, decay, best and verdict.
+  // Returns those reasons by name: every, pinned, decay, best, verdict and
+  // all_sites.
   std::vector<std::string> ReasonNames() const;
   // Returns, for example, "version 48 (round 12; every, best)".
   std::string Describe() const;

@@ -167,6 +167,7 @@ struct SettingsChange {
 
 struct SettingsOutcome : SettingsChanged {
   std::optional<ScheduleChange> schedule = {};  // It is absent if unchanged.
+  std::string warning = "";                     // See MinUpdatesWarning.
 };
 
 struct KeepRequest {

@@ -42,7 +42,12 @@ std::string WaitAdvice(const Policy& policy, const State& state) {
 
 FindingList Absences(const Policy& policy, const State& state) {
   FindingList findings;
-  if (state.finished) return findings;
+  if (state.finished) {
+    const std::string fading = FadingWarning(state, state.newest.version);
+    if (!fading.empty())
+      findings.push_back({HealthFinding::kAbsentSite, "", fading});
+    return findings;
+  }
   const uint32_t to_come = SitesYetToCome(state);
   if (to_come > 0 && state.fragments[0].version >= kLongAbsence) {
     findings.push_back(

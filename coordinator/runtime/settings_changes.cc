@@ -3,9 +3,11 @@
 #include <algorithm>
 #include <utility>
 
+#include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "coordinator/core/absence.h"
 #include "coordinator/core/auto_codec.h"
 #include "coordinator/core/auto_interval.h"
 #include "coordinator/core/leases.h"
@@ -54,7 +56,13 @@ void SubmitSettingsChange(const Settings& settings, Sequencer& sequencer,
   const auto schedule =
       settings.Preview(state, *event, values.contains(kRateKey));
   if (!schedule.ok()) return done(schedule.status());
-  const SettingsOutcome outcome = {ToFact(*event, state), *schedule};
+  SettingsOutcome outcome = {ToFact(*event, state), *schedule};
+  for (const SettingsChanged::Change& one : outcome.changes) {
+    uint32_t after = 0;
+    if (one.key == "sync.min_updates" && absl::SimpleAtoi(one.after, &after) &&
+        after < sequencer.policy().min_updates)
+      outcome.warning = MinUpdatesWarning(state);
+  }
   if (change.dry_run) return done(outcome);
   sequencer.SubmitFirst(*event,
                         [outcome, done](const absl::Status& status, uint64_t) {

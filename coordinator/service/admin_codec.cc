@@ -136,9 +136,11 @@ void EncodeOutcome(const SettingsOutcome& changed, bool dry_run,
   out->set_message(dry_run ? message + " (dry run: nothing was changed)"
                            : absl::StrCat(message, " (settings revision ",
                                           changed.revision, ")"));
-  if (!changed.schedule.has_value()) return;
-  ToWire(changed.schedule->schedule, out->mutable_schedule());
-  ToWire(changed.schedule->warnings, out->mutable_warnings());
+  if (changed.schedule.has_value()) {
+    ToWire(changed.schedule->schedule, out->mutable_schedule());
+    ToWire(changed.schedule->warnings, out->mutable_warnings());
+  }
+  if (!changed.warning.empty()) out->add_warnings(changed.warning);
 }
 
 void EncodeSettings(const SettingsReport& report, v1::SettingsResponse* out) {

@@ -6,6 +6,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_split.h"
 #include "common/base/status_macros.h"
+#include "coordinator/core/absence.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
@@ -135,7 +136,11 @@ absl::StatusOr<VersionSource> SourceOf(FileSystem* fs, const std::string& dir,
   VersionSource source;
   source.facts = FactsOf(run.history, *model, SettingsAtCreation(fs, dir));
   source.facts.losses = SummariseLosses(run.state);
-  source.facts.warning = MidSyncWarning(*model, run.state, files.Models());
+  std::string& warning = source.facts.warning;
+  warning = MidSyncWarning(*model, run.state, files.Models());
+  const std::string fading = FadingWarning(run.state, model->version);
+  absl::StrAppend(&warning, warning.empty() || fading.empty() ? "" : "; ",
+                  fading);
   for (uint32_t f = 0; f < source.facts.versions.size(); ++f) {
     absl::StatusOr<std::vector<VersionStore::Step>> steps =
         files.Resolve(f, std::nullopt, source.facts.versions[f], pinned_until);

@@ -44,7 +44,7 @@ struct VersionFacts {
   SourceTokens sources = {};
   std::string trunk = "";                  // This is as in RunCreated.
   uint64_t round = 0;                      // As in VersionHistory::Made.
-  std::string warning = "";                // See MidSyncWarning.
+  std::string warning = "";                // MidSyncWarning, FadingWarning.
   std::optional<LossSummary> losses = {};  // These cover later versions too.
 };
 inline constexpr size_t kCurvePoints = 20;

@@ -76,6 +76,26 @@ class Queues(unittest.TestCase):
             run.finish()
             self.assertGreaterEqual(version(run), rounds)
 
+    def test_losing_a_site_with_its_own_text_warns_and_keeps_its_last_model(self):
+        with two_sites({"train": {"tokens": "1B"}, "sync": {"min_updates": 2}}) as run:
+            run.start_coordinator()
+            for site in (0, 1):
+                self.toggle(run, site)
+            run.wait(lambda: version(run) >= 2, "two rounds")
+            self.toggle(run, 1)
+            said = run.must("set", "sync.min_updates", 1)
+            self.assertRegex(said, r"warning: .*worker-1.* fades.* version \d+")
+            end = version(run) + 40
+            run.wait(lambda: version(run) >= end, "retention's turn")
+            run.must("stop")
+            run.finish()
+            last = sum(len(each["members"]) == 2 for each in run.records("round_closed"))
+            warning = f"without worker worker-1.* fades. Version {last} is the last"
+            self.assertRegex(run.must("status"), warning)
+            self.assertRegex(run.ctl("export", "--out", run.path("final")).stderr, warning)
+            kept = run.ctl("export", "--version", str(last), "--out", run.path("kept"))
+            self.assertEqual((kept.returncode, "fades" in kept.stderr), (0, False))
+
     def test_divergence_among_such_jobs_is_paused_until_the_rollback(self):
         choose = random.Random(SEED)
         with recommended("1B") as run:

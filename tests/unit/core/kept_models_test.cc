@@ -2,6 +2,7 @@
 #include <map>
 
 #include "absl/strings/str_join.h"
+#include "coordinator/core/absence.h"
 #include "coordinator/core/loss_verdict.h"
 #include "tests/support/catch.h"
 #include "tests/unit/core/core_run.h"
@@ -98,6 +99,31 @@ TEST_CASE("the model that a verdict names stays while the verdict stands") {
   CHECK(run.Promised()[2] == "verdict");
   run.RollBackTo(2);
   CHECK(run.Promised() == Reasons{{1, "best"}});
+}
+
+TEST_CASE("the last model with all sites stays until they are back") {
+  KeepingRun run;
+  run.Train(3);
+  CHECK_THAT(MinUpdatesWarning(run.state), Catch::Contains("so far version 3"));
+  run.Do(EvictEvent{"b", ""});
+  CHECK(FadingWarning(run.state, 3).empty());
+  const auto train_alone = [&run] {
+    run.Deliver("a");
+    run.Fold();
+  };
+  for (int i = 0; i < 8; ++i) train_alone();
+  CHECK(run.Promised() == Reasons{{3, "all_sites"}});
+  CHECK(run.Count<KeepChanged>() == 1);
+  CHECK(FadingWarning(run.state, 3).empty());
+  CHECK_THAT(FadingWarning(run.state, 4),
+             Catch::Contains("without worker b") &&
+                 Catch::Contains("Version 3 is the last"));
+  run.Do(EvictEvent{"b", "", /*undo=*/true});
+  run.Join("b");
+  train_alone();
+  run.Train(1);
+  CHECK(run.Promised().empty());
+  CHECK(FadingWarning(run.state, run.version()).empty());
 }
 
 TEST_CASE("the last model before the decay is kept once") {

@@ -15,13 +15,14 @@ from unittest import mock
 import torch
 from support import ROOT, Run, harness
 
-from diloco import sft  # isort: split
+from diloco import sft
+from diloco._run_file import run_file_text  # isort: split
 
 import guide
 import transformers
 from accelerate import FullyShardedDataParallelPlugin
-from tokenizers import Tokenizer, models
-from transformers import AutoConfig, AutoModelForCausalLM, AutoTokenizer
+from sft_support import FAMILIES, TEMPLATE, chat, serve, tiny, train_sites, write_rows
+from transformers import AutoModelForCausalLM, AutoTokenizer
 
 PAGE = guide.page("docs/fine-tuning.md")
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
@@ -29,44 +30,10 @@ FACTS = {
     "a": {"Where is the key?": "In room 12.", "Which ship sails first?": "The Green Heron."},
     "b": {"What is the gate code?": "It is 7419.", "When is the audit?": "On the third of May."},
 }
-TEMPLATE = (
-    "{% for turn in messages %}{% if turn.role == 'assistant' %}{% generation %}{{ turn.content }}"
-    "\x04{% endgeneration %}{% else %}{{ turn.content }}>{% endif %}{% endfor %}"
-)
-SIZES = {"vocab_size": 128, "hidden_size": 32, "intermediate_size": 32, "num_hidden_layers": 2}
-SIZES |= {"num_attention_heads": 2, "num_key_value_heads": 1, "head_dim": 16, "eos_token_id": 2}
-FAMILIES: dict[str, dict[str, Any]] = {
-    "qwen3_5_text": {
-        "layer_types": ["linear_attention", "full_attention"],
-        **dict.fromkeys(["linear_key_head_dim", "linear_value_head_dim"], 8),
-        **dict.fromkeys(["linear_num_key_heads", "linear_num_value_heads"], 2),
-    },
-    "gemma3_text": {"layer_types": ["sliding_attention", "full_attention"], "sliding_window": 8},
-    "olmo3": {},
-    "qwen3_moe": {"num_experts": 4, "num_experts_per_tok": 2, "moe_intermediate_size": 16},
-}
 
 
-def tiny(path: str, family: str = "llama", template: str | None = TEMPLATE) -> str:
-    config = AutoConfig.for_model(family, **SIZES, **FAMILIES.get(family, {}))
-    torch.manual_seed(0)
-    AutoModelForCausalLM.from_config(config).save_pretrained(path)
-    transformers.PreTrainedTokenizerFast(
-        tokenizer_object=Tokenizer(models.BPE({chr(code): code for code in range(128)}, [])),
-        eos_token="\x03",
-        extra_special_tokens=["\x04"],
-        chat_template=template,
-    ).save_pretrained(path)
-    return path
-
-
-def chat(*texts: str) -> dict[str, Any]:
-    roles = ["user", "assistant"]
-    return {"messages": [{"role": roles[n % 2], "content": text} for n, text in enumerate(texts)]}
-
-
-def write_rows(path: str, rows: list[Any]) -> None:
-    Path(path).write_text("".join(json.dumps(row) + "\n" for row in rows))
+def without_overlap(sections: dict[str, dict[str, Any]]) -> str:
+    return run_file_text(sections | {"sync": sections["sync"] | {"overlap": 0}})
 
 
 class Sft(guide.Case):
@@ -90,11 +57,8 @@ class Sft(guide.Case):
             write_rows(run.path(site, "chats.jsonl"), [chat(*fact) for fact in facts.items()] * 8)
 
     def invite(self, run: Run) -> str:
-        _, serve, invite = guide.blocks("sh", PAGE)[0].splitlines()
-        guide.edit(Path(run.path("run.yaml")), "{sync: {deadline: 10m}}", guide.on_loopback(run))
-        run.settings["security"] = {}
-        run.coordinator = guide.start(run, ".", f"exec {serve}")
-        run.wait_log(run.coordinator, "serving run=")
+        _, coordinator, invite = guide.blocks("sh", PAGE)[0].splitlines()
+        serve(run, coordinator)
         return self.shell(invite, run.dir).strip()
 
     def check_export(self, run: Run, base: str) -> Any:
@@ -124,7 +88,7 @@ class Sft(guide.Case):
         self.assertLessEqual(len(PAGE.split()), 700)
         self.prepare(run, self.replaced(PAGE, {MODEL: base}))
         coordinator, site = guide.blocks("sh", PAGE)
-        self.shell(coordinator.splitlines()[0], run.dir)
+        self.shell(self.replaced(coordinator.splitlines()[0], {"1600": "32"}), run.dir)
         site = self.replaced(site, {"...": self.invite(run)})
         torchrun = "python -m torch.distributed.run --nproc-per-node 2 --master-addr 127.0.0.1"
         launchers = {"a": "python", "b": f"{torchrun} --master-port {harness.free_port()}"}
@@ -198,9 +162,123 @@ class Sft(guide.Case):
 
     def test_dropped_rows_are_counted(self) -> None:
         rows = [chat("q", "a"), chat("a long question", "a"), chat("r", "b")]
-        with self.assertLogs("diloco", "WARNING") as logs:
-            self.without_a_run(rows, "--model_name_or_path", tiny("base"), "--max_length", "8")
-        self.assertIn("dropped 1 of 3 rows", logs.output[0])
+        for flags in ("", "--packing", "--dataset_streaming --max_steps 1"):
+            said = self.report(rows, f"--max_length 8 {flags}")
+            self.assertRegex(said, r"WARNING:diloco:dropped 1 of 3 rows.*\(rows 2\)")
+
+    def report(self, rows: list[Any], flags: str = "", template: str = TEMPLATE) -> str:
+        """Returns the log of a site that gets as far as joining."""
+        write_rows("rows.jsonl", rows)
+        given = f"--model_name_or_path {tiny('base', template=template)} --dataset_name rows.jsonl"
+        with mock.patch.object(sft, "train"), self.assertLogs("diloco", "INFO") as logs:
+            self.assertEqual(sft.main(f"{given} {flags}".split()), 0)
+        return "\n".join(logs.output)
+
+    def test_a_site_shows_its_files_its_rows_and_one_escaped_row(self) -> None:
+        said = self.report([chat("q\x1b", "one\n", "r", "two")] * 2)
+        self.assertRegex(said, "train files: .*rows.jsonl'\n.*read 2 training rows, and dropped 0")
+        self.assertRegex(said.replace(" ", ""), r"q\\x1b>\[\[one\\n\\x04\]\]r>\[\[two")
+        self.assertNotIn("WARNING", said)
+
+    def test_text_that_is_left_out_is_named(self) -> None:
+        good, thought = chat("q", "a"), chat("q", "a")
+        thought["messages"][1]["reasoning_content"] = "because"
+        for row, flags, words in (
+            (chat("q", "a", "r", "b"), "--max_length 5", "lose part"),
+            (chat("q", " "), "", "an empty answer"),
+            (chat("q", " "), "--test_split_size 0.1", "an empty answer"),
+            ({"messages": [*good["messages"], {"role": "bot", "content": "b"}]}, "", "role"),
+            (thought, "", "the chat template leaves out"),
+        ):
+            self.assertRegex(self.report([good] * 5 + [row], flags), rf"{words}.*\(rows 6\)")
+
+    def test_a_tool_call_needs_a_template_that_prints_it(self) -> None:
+        row = chat("The forecast?", "", "sunny", "The forecast is good.")
+        row["messages"][1]["tool_calls"] = [{"function": {"name": "forecast", "arguments": "{}"}}]
+        code, output, _ = self.without_a_run([row], "--model_name_or_path", tiny("plain"))
+        self.assertEqual(code, 1)
+        self.assertIn("row 1 calls the tool 'forecast'", output)
+        template = TEMPLATE.replace("\x04", "{{ turn.tool_calls or '' }}\x04")
+        self.assertNotIn("WARNING", self.report([row], template=template))
+
+    def test_the_unread_files_of_a_directory_are_named(self) -> None:
+        for names in (["staff-training.jsonl", "c.jsonl"], ["a.jsonl", "b.jsonl", "c.csv"]):
+            os.mkdir(directory := f"chats{len(names)}")
+            for name in names:
+                write_rows(f"{directory}/{name}", [chat("q", "a")])
+            said = self.report([], f"--dataset_name {directory}")
+            self.assertIn(f"not read: '{Path(directory, names[-1]).absolute()}'.", said)
+
+    def test_the_cells_of_a_csv_file_stay_text(self) -> None:
+        for answer in ("None", "007"):
+            Path(f"{answer}.csv").write_text(f"prompt,completion\n1,{answer}\n")
+            said = self.report([], f"--dataset_name {answer}.csv")
+            self.assertIn(f"1[[{answer}", said.replace(" ", ""))
+            self.assertIn("get no chat template", said)
+
+    def test_an_earlier_model_is_moved_aside(self) -> None:
+        os.mkdir("model")
+        Path("model/notes.txt").touch()
+        for flags in ("--use_peft", "", "--use_peft"):
+            self.report([chat("q", "a")], f"--output_dir model {flags}")
+        weights = {str(path.relative_to("model")) for path in Path("model").rglob("*.safetensors")}
+        adapter = "adapter_model.safetensors"
+        self.assertEqual(
+            weights, {adapter, f"_previous-1/{adapter}", "_previous-2/model.safetensors"}
+        )
+        self.assertEqual({"config.json", "notes.txt"} & {*os.listdir("model")}, {"notes.txt"})
+
+    def test_an_epoch_reads_and_weighs_sites_by_their_data(self) -> None:
+        step = sft.trl.SFTTrainer.training_step
+
+        def noted(trainer: Any, model: Any, batch: Any, *more: Any) -> Any:
+            self.assertLessEqual(len(batch["input_ids"]), 4)
+            with open("seen", "a") as file:
+                print(*batch["input_ids"].tolist(), sep="\n", file=file)
+            return step(trainer, model, batch, *more)
+
+        self.enterContext(mock.patch.object(sft.trl.SFTTrainer, "training_step", noted))
+        sizes = {"a": 76, "b": 18, "c": 2}
+        rows = {site: [chat(site, f"{n:03}") for n in range(sizes[site])] for site in sizes}
+        flags = f"--model_name_or_path {tiny(self.home.path('base'))} --num_train_epochs 1"
+        flags += " --per_device_train_batch_size 4"
+        for init, read, weights in (
+            ("", [76, 18, 8], [76, 18, 2]),
+            ("--equal_sites", [32, 30, 16], [8, 8, 8]),
+        ):
+            with self.subTest(init), Run() as run:
+                # An overlap's length follows the machine's speed.
+                with mock.patch.object(sft, "run_file_text", without_overlap):
+                    train_sites(run, rows, flags, f"--examples 96 {init}")
+                seen = [Path(run.path(site, "seen")).read_text().splitlines() for site in sizes]
+                self.assertEqual([len(own) for own in seen], read)
+                self.assertEqual([len(set(own)) for own in seen], [read[0], 18, 2])
+                self.assertEqual(run.folded(), 96)
+                records = run.must("inspect", run.path("state"), "--records", "--json")
+                line = next(line for line in records.splitlines() if '"round_closed"' in line)
+                members = json.loads(line)["record"]["round_closed"]["members"]
+                self.assertEqual([member["weight"] for member in members], weights)
+                command = f" python -m diloco.sft {flags} --dataset_name "
+                self.assertIn(command, run.ctl("invite", "another").stderr)
+                run.export(out="out")
+                self.assertNotIn(sft.PLAN_FILE, os.listdir(run.path("out")))
+
+    def test_a_run_without_a_plan_keeps_the_recipes_batch(self) -> None:
+        flags = f"--model_name_or_path {tiny(self.home.path('base'))} --max_steps 2"
+        with (
+            mock.patch.object(sft, "PLAN_FILE", "unused.json"),
+            mock.patch("diloco._sft_plan._spread_rows", side_effect=AssertionError),
+        ):
+            train_sites(self.home, {"a": [chat("q", "a")] * 20}, flags, "--examples 20")
+
+    def test_init_names_what_to_change_in_a_recipe(self) -> None:
+        for recipe, words in (
+            ("{torch_dtype: bfloat16, warmup_ratio: 0.1}", "to dtype\n.*rename it to warmup_steps"),
+            ("{nproc_per_node: 2}", "torchrun"),
+            ("{load_best_model_at_end: true}", "remove load_best_model_at_end"),
+        ):
+            Path("sft.yaml").write_text(recipe)
+            self.assertRegex(self.without_a_run([], "init", "--config", "sft.yaml")[1], words)
 
     def test_a_file_name_is_neither_a_pattern_nor_a_hub_name(self) -> None:
         flags = "--model_name_or_path", tiny("base"), "--dataset_name"
@@ -260,7 +338,14 @@ class Sft(guide.Case):
             tiny(name, template=template)
         tiny("none", template=None)
         Path("plain.jinja").write_text("{{ messages }}")
+        Path("mixture.yaml").write_text("datasets: [{path: json, data_files: rows.jsonl}]")
         for rows, flags, words in (
+            ([good], "m --config mixture.yaml", "would replace --dataset_name"),
+            ([good], "m --max_length 3 --packing", "no row has an answer"),
+            ([good], "m --dataset_streaming --test_split_size 0.5", "cannot split a stream"),
+            ([good], "m --use_peft --output_dir m", "holds the adapter's base model"),
+            ([{"prompt": "q", "completion": 1}], "m", "row 1 has a number"),
+            ([{"prompt;completion": "q;a"}], "m", "with commas"),
             ([], "m", "rows.jsonl is empty"),
             ([{"body": "x"}], "m", r"row 1 has the columns \['body'\], but needs `messages`"),
             ([good, chat("question")], "m", "row 2 needs .*assistant"),

@@ -63,7 +63,18 @@ def save_initial(
             directory or cached repository that the model was loaded from.
         exclude, shards: As for Worker.
     """
-    target = Path(path)
+    write_initial(model, Path(path), {}, tokenizer, exclude, shards)
+
+
+def write_initial(
+    model: Model,
+    target: Path,
+    attached: dict[str, str],
+    tokenizer: Any,
+    exclude: Exclude = (),
+    shards: Shards | None = None,
+) -> None:
+    """Does the work of `save_initial`, and adds the text files in `attached`."""
     if target.suffix != ".safetensors":
         raise ValueError(f"{target}: the name must end in .safetensors")
     module = as_module(model)
@@ -81,7 +92,7 @@ def save_initial(
         if checksums := frozen_checksums(selected.frozen) | tables | setting_checksums(settings):
             metadata["diloco.file.frozen.json"] = json.dumps(checksums)
         files, slots = pretrained_files(selected.selection, tokenizer)
-        metadata |= {f"diloco.file.{name}": text for name, text in files.items()}
+        metadata |= {f"diloco.file.{name}": text for name, text in (files | attached).items()}
         if data := constants_file(selected, files, ranks):
             chunk = torch.frombuffer(bytearray(data), dtype=torch.uint8)
             name = f"diloco.file.{CONSTANTS_FILE}"

@@ -13,7 +13,7 @@ from ._bridge import logger
 from ._tensors import Selection, Slot, has_values, identity, listed
 
 _MOST_FROZEN_BYTES = 4 << 30  # The coordinator and each export hold them in memory.
-_TOKENIZER_FILES = (
+TOKENIZER_FILES = (
     "tokenizer.json",
     "tokenizer_config.json",
     "special_tokens_map.json",
@@ -24,7 +24,7 @@ _TOKENIZER_FILES = (
     "merges.txt",
     "normalizer.json",
 )
-_PROCESSOR_FILES = (
+PROCESSOR_FILES = (
     "processor_config.json",
     "preprocessor_config.json",
     "video_preprocessor_config.json",
@@ -43,10 +43,10 @@ def pretrained_files(selection: Selection, tokenizer: Any) -> tuple[dict[str, st
         return files, []
     source = getattr(model, "name_or_path", "")
     if tokenizer is None:
-        files = _source_files(source, _TOKENIZER_FILES)
+        files = _source_files(source, TOKENIZER_FILES)
         files = files if _VOCABULARIES & files.keys() else {}
-    if files.keys().isdisjoint(_PROCESSOR_FILES):
-        files |= _source_files(source, _PROCESSOR_FILES)
+    if files.keys().isdisjoint(PROCESSOR_FILES):
+        files |= _source_files(source, PROCESSOR_FILES)
     try:
         if has_adapter(model):
             described, frozen = adapter_files(model, selection)

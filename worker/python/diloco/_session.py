@@ -130,7 +130,7 @@ class Session:
         self._hooks: Callable[[], None] | None = None
         self._is_showing = False  # It stays set if a hook raises.
         self._batch_tokens = 0
-        self._warned_of_tokens = False
+        self.may_exceed_batch = False  # Otherwise the first step with more tokens warns.
         self._has_stepped = False
         self._is_open = False  # The ranks have found their shards, and wait for transfers.
 
@@ -177,8 +177,8 @@ class Session:
         counted = self._batch_tokens
         if loggers and self.ranks.leads:
             counted = max(1, round(token_sum * self._tokens.share(loggers)))
-        if self._bridge and counted > self._batch_tokens and not self._warned_of_tokens:
-            self._warned_of_tokens = True
+        if self._bridge and counted > self._batch_tokens and not self.may_exceed_batch:
+            self.may_exceed_batch = True
             logger.warning(
                 "a step has %d tokens, but the run counts at most train.batch_tokens (%d) a step; "
                 "set it to the largest batch",

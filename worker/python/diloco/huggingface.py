@@ -43,9 +43,7 @@ def train(trainer: Any, **options: Unpack[WorkerOptions]) -> Worker:
     args, callbacks = trainer.args, trainer.callback_handler.callbacks
     if any(isinstance(each, DilocoCallback) for each in callbacks):
         raise DilocoError("train() joins the run by itself; remove DilocoCallback")
-    if args.metric_for_best_model:  # The other settings in the message imply this one.
-        settings = "load_best_model_at_end, metric_for_best_model and any schedule that uses it"
-        raise DilocoError(f"a site cannot act on its own validation loss; remove {settings}")
+    _check_arguments(args)
     callbacks.insert(0, owner := _Owner(**options))  # The others then see the true length.
     try:
         with replaced(args, "max_steps", _ENDLESS), contextlib.closing(owner):
@@ -55,6 +53,12 @@ def train(trainer: Any, **options: Unpack[WorkerOptions]) -> Worker:
     if not owner._worker.finished:
         raise TemporaryDilocoError("the run has not finished; start this site again to resume")
     return owner._worker
+
+
+def _check_arguments(args: Any) -> None:
+    if args.metric_for_best_model:  # The other settings in the message imply this one.
+        settings = "load_best_model_at_end, metric_for_best_model and any schedule that uses it"
+        raise DilocoError(f"a site cannot act on its own validation loss; remove {settings}")
 
 
 class DilocoCallback(TrainerCallback):

@@ -3,17 +3,20 @@
 `python -m diloco.sft init` writes the coordinator's files. Without `init`, it runs a site.
 """
 
-import glob
+import argparse
+import importlib.util
+import json
 import math
 import os
+import shlex
 import sys
 from pathlib import Path
 from typing import Any
 
 import torch
 
-from . import DilocoError, TemporaryDilocoError, save_initial
-from ._bridge import logger
+from . import DilocoError, TemporaryDilocoError
+from ._initial import write_initial
 from ._pretrained import end_tokens
 from ._run_file import run_file_text
 
@@ -28,7 +31,11 @@ try:
     from trl import chat_template_utils as templates
     from trl.scripts.sft import make_parser
 
-    from .huggingface import train
+    from ._sft_check import CheckedTrainer
+    from ._sft_output import prepare_output, save_model
+    from ._sft_plan import PLAN_FILE, Plan, train
+    from ._sft_rows import load_splits
+    from .huggingface import _check_arguments
 except ImportError as missing:
     sys.exit(f"diloco.sft: {missing}; install the wheel with its extra, as in 'WHEEL[sft]'")
 
@@ -37,6 +44,25 @@ _ON_COORDINATOR = "--use_cpu --tf32=no --deepspeed= --fsdp= --report_to=none --p
 _CHAT_ADVICE = """
 Chats need a template that marks the assistant's turns with {% generation %}. If the model has
 none, give one as --chat_template_path, or train on all turns with --assistant_only_loss false."""
+_KEY_ADVICE = {
+    "torch_dtype": "rename it to dtype",
+    "max_seq_length": "rename it to max_length",
+    "warmup_ratio": "rename it to warmup_steps, which takes a fraction too",
+    "evaluation_strategy": "rename it to eval_strategy",
+    "use_liger": "rename it to use_liger_kernel",
+    "no_cuda": "rename it to use_cpu",
+    "group_by_length": "replace it with train_sampling_strategy: group_by_length",
+    "use_flash_attention_2": "replace it with attn_implementation: flash_attention_2",
+    "chat_template": "put it into a Jinja file, and give that as chat_template_path",
+    "dataset_mixer": "replace it with a `datasets` list, or with --dataset_name",
+    "dataset_mixture": "replace it with a `datasets` list, or with --dataset_name",
+    "preprocessing_num_workers": "rename it to dataset_num_proc",
+    "overwrite_output_dir": "remove it; an earlier model is moved aside",
+    "save_safetensors": "remove it; models are always saved so",
+    "nproc_per_node": "give it to the launcher: torchrun --nproc-per-node N -m diloco.sft",
+    "num_processes": "give it to the launcher: torchrun --nproc-per-node N -m diloco.sft",
+    "accelerate_config": "give it to the launcher: accelerate launch --config_file F -m diloco.sft",
+}
 
 
 def main(arguments: list[str]) -> int:
@@ -45,19 +71,23 @@ def main(arguments: list[str]) -> int:
     parser.set_defaults(assistant_only_loss=None, save_strategy="no")
     if not torch.accelerator.is_available():
         parser.set_defaults(use_cpu=True, bf16=False)
-    add = parser.add_argument_group("init").add_argument
-    add("--sites", type=int, default=2, help="the number of sites")
-    add("--ranks", type=int, default=1, help="the data-parallel processes of each site")
-    add("--examples", type=int, help="the rows of all sites together, for a length in epochs")
-    add("--host", help="the name or address by which the sites reach this machine")
+    _add_init_flags(parser)
     is_init = arguments[:1] == ["init"]
     flags = arguments[1:] + _ON_COORDINATOR.split() if is_init else arguments
     try:
-        script, args, model, mixture, run = parser.parse_args_and_config(flags)
+        script, args, model, mixture, run, in_file, in_flags = parser.parse_args_and_config(
+            flags, return_remaining_strings=True, separate_remaining_strings=True
+        )
+        _refuse_unknown(in_file[::2] + ([w for w in in_flags if w[:1] == "-"] or in_flags))
+        _check_arguments(args)
+        is_quantised = model.load_in_4bit or model.load_in_8bit
+        if is_quantised and not importlib.util.find_spec("bitsandbytes"):
+            raise DilocoError("QLoRA needs another package: pip install bitsandbytes")
         if not model.model_name_or_path:
             raise DilocoError("give --model_name_or_path, or the run's settings as --config FILE")
         if is_init:
-            _initialise(args, model, run)
+            has_data = bool(mixture.datasets or script.dataset_name)
+            _initialise(args, model, run, _site_command(arguments[1:], has_data))
         else:
             _run_site(script, args, model, mixture)
     except (DilocoError, ValueError, OSError, yaml.YAMLError) as error:
@@ -66,15 +96,31 @@ def main(arguments: list[str]) -> int:
     return 0
 
 
-def _initialise(args: Any, model: Any, run: Any) -> None:
+def _add_init_flags(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument_group("init").add_argument
+    add("--sites", type=int, default=2, help="the number of sites")
+    add("--ranks", type=int, default=1, help="the data-parallel processes of each site")
+    add("--examples", type=int, help="the rows of all sites together, to weigh each by its data")
+    add("--equal_sites", action="store_true", help="give all sites the same batch and weight")
+    add("--host", help="the name or address by which the sites reach this machine")
+
+
+def _refuse_unknown(flags: list[str]) -> None:
+    keys = [flag.lstrip("-").partition("=")[0].replace("-", "_") for flag in flags]
+    other = "look for its current name in --help"
+    if advice := "".join(f"\n  {key!r}: {_KEY_ADVICE.get(key, other)}" for key in keys):
+        raise DilocoError(f"these settings are unknown to TRL {trl.__version__}:{advice}")
+
+
+def _initialise(args: Any, model: Any, run: Any, command: str) -> None:
     if taken := next(filter(os.path.exists, (_RUN_FILE, _INITIAL_FILE, "state")), None):
         raise DilocoError(f"{taken} exists; start each run in a new directory")
     batch = args.per_device_train_batch_size * args.gradient_accumulation_steps * run.ranks
-    if min(batch, run.sites) < 1:
-        raise DilocoError("--sites, --ranks and the batch size must be at least 1")
-    steps = args.max_steps or 0
+    if min(batch, run.sites, run.examples or 1) < 1:
+        raise DilocoError("--sites, --ranks, --examples and the batch size must be at least 1")
+    steps, epoch_steps = args.max_steps or 0, math.ceil((run.examples or 0) / run.sites / batch)
     if steps < 0 and run.examples and not args.packing:
-        steps = math.ceil(args.num_train_epochs * math.ceil(run.examples / run.sites / batch))
+        steps = math.ceil(args.num_train_epochs * epoch_steps)
     if steps < 1:
         raise DilocoError(
             "the run needs a length: give --max_steps or, without packing, --num_train_epochs "
@@ -82,14 +128,19 @@ def _initialise(args: Any, model: Any, run: Any) -> None:
         )
     args.eval_strategy, args.assistant_only_loss, args.output_dir = "no", False, "."
     model.attn_implementation = None
-    trainer = _trainer(args, model, datasets.Dataset.from_dict({"input_ids": [[0, 0]]}))
-    save_initial(trainer.model, _INITIAL_FILE, tokenizer=trainer.processing_class)
+    rows = datasets.Dataset.from_dict({"input_ids": [[0, 0]]})
+    trainer = _trainer(trl.SFTTrainer, args, model, rows)
+    plan = Plan(command=command, steps=steps, epoch_steps=0 if run.equal_sites else epoch_steps)
+    attached = {PLAN_FILE: json.dumps(plan)}
+    write_initial(trainer.model, Path(_INITIAL_FILE), attached, trainer.processing_class)
     if model.use_peft:
         ends = end_tokens(trainer.model, trainer.processing_class)
         print(f"from_pretrained ignores an adapter's end tokens: generate with eos_token_id={ends}")
     interval = min(100, max(2, steps // 20))
     sync = {"preset": "spectral", "transfer": "fast", "interval": interval, "overlap": "auto"}
     sync["flatten"] = False  # A long run then has the algorithm of its pilot.
+    if plan["epoch_steps"]:  # In so few rounds, an overlap can cost a fifth of the gain.
+        sync |= {"weight": "reported", "overlap": 0}
     sections: dict[str, dict[str, Any]] = {
         "run": {"name": "sft"},
         "train": {"tokens": f"{steps} steps", "batch_tokens": batch},
@@ -101,85 +152,46 @@ def _initialise(args: Any, model: Any, run: Any) -> None:
     }
     Path(_RUN_FILE).write_text(f"model: {{from: {_INITIAL_FILE}}}\n{run_file_text(sections)}")
     print(f"Wrote {_INITIAL_FILE} and {_RUN_FILE}: each site makes {steps} steps of {batch} rows.")
+    if plan["epoch_steps"]:
+        print("That batch is the mean: each site's batch and weight follow the size of its data.")
+    elif run.sites > 1 and not run.equal_sites:
+        print("All sites weigh the same. If their sizes differ, give init --examples.")
     print(f"  diloco-coordinator --config {_RUN_FILE}\n  dilococtl invite site --uses {run.sites}")
+
+
+def _site_command(flags: list[str], has_data: bool) -> str:
+    """Returns the command of `init` without its own flags, and without the operator's secret."""
+    own = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
+    _add_init_flags(own)
+    own.add_argument("--hub_token", "--hub-token")
+    data = [] if has_data else ["--dataset_name", "chats.jsonl"]
+    return shlex.join(["python", "-m", "diloco.sft", *own.parse_known_args(flags)[1], *data])
 
 
 def _run_site(script: Any, args: Any, model: Any, mixture: Any) -> None:
     set_seed(args.seed)  # Every rank and every restart must hold out the same rows.
-    splits = _load_splits(script, args, mixture)
+    splits = load_splits(script, args, mixture)
     if args.assistant_only_loss is None:
         args.assistant_only_loss = "messages" in next(iter(splits[0]))
-    Path(args.output_dir).mkdir(parents=True, exist_ok=True)
+    prepare_output(args.output_dir, model.model_name_or_path, model.use_peft)
     try:
-        trainer = _trainer(args, model, *splits)
+        trainer = _trainer(CheckedTrainer, args, model, *splits)
+    except DilocoError:
+        raise
     except Exception as error:  # A template without marks has no exception of its own.
         advice = _CHAT_ADVICE if args.assistant_only_loss and not isinstance(error, OSError) else ""
         raise DilocoError(f"TRL cannot use this model and data: {error}{advice}") from error
-    if next(iter(trainer.train_dataset), None) is None:
-        raise DilocoError(f"no row has an answer within --max_length {args.max_length}; raise it")
-    if isinstance(rows := splits[0], datasets.Dataset) and not args.packing:
-        if lost := len(rows) - len(trainer.train_dataset):
-            logger.warning("dropped %d of %d rows: no answer within --max_length", lost, len(rows))
+    trainer.show_row()
     train(trainer)
-    if trainer.is_fsdp_enabled:  # With a sharded state, save_model writes nothing.
-        trainer.accelerator.state.fsdp_plugin.set_state_dict_type("FULL_STATE_DICT")
-    if args.should_save:  # PEFT does not save the end tokens.
-        trainer.model.generation_config.to_json_file(f"{args.output_dir}/generation_config.json")
-    trainer.save_model()
+    save_model(trainer)
     trainer.accelerator.print(f"The run has finished, and its model is in {args.output_dir}.")
     trainer.accelerator.end_training()
 
 
-def _load_splits(script: Any, args: Any, mixture: Any) -> list[Any]:
-    """Returns the training rows, and the validation rows if they are wanted."""
-    source = "`datasets`" if mixture.datasets else script.dataset_name
-    if not source:
-        raise DilocoError("give this site's data as --dataset_name: a file, directory or hub name")
-    options = {"path": source, "name": script.dataset_config, "streaming": script.dataset_streaming}
-    if (file := Path(source).absolute()).is_file():
-        options |= {"path": str(file.parent), "data_files": glob.escape(file.name)}
-    elif not file.exists() and {".json", ".jsonl", ".csv", ".parquet", ".txt"} & {*file.suffixes}:
-        raise DilocoError(f"{file} does not exist")  # The Hub must not learn a private file's name.
-    try:
-        found = trl.get_dataset(mixture) if mixture.datasets else datasets.load_dataset(**options)
-    except Exception as error:  # Each format's reader has its own exceptions.
-        raise DilocoError(f"{source} is empty or invalid: {error.__cause__ or error!r}") from None
-    if mixture.test_split_size and not mixture.datasets and script.dataset_train_split in found:
-        found = found[script.dataset_train_split].train_test_split(mixture.test_split_size)
-    names = [script.dataset_train_split] + [script.dataset_test_split] * args.do_eval
-    for name in names:
-        if (first := next(iter(found.get(name, ())), None)) is None:
-            raise DilocoError(f"{source} has no {name} rows; add some, or use --test_split_size")
-        rows = found[name] if isinstance(found[name], datasets.Dataset) else found[name].take(100)
-        for number, row in enumerate(rows, 1):
-            if problem := _problem_of(row, args.dataset_text_field):
-                raise DilocoError(f"{source}: {name} row {number} {problem}")
-        if "prompt" in first and "completion" not in first:  # TRL would look for the completion.
-            found[name] = found[name].remove_columns("prompt")
-    return [found[name] for name in names]
-
-
-def _problem_of(row: dict[str, Any], text: str) -> str:
-    if "messages" in row:
-        turns = row["messages"] if isinstance(row["messages"], list) else []
-        if not all("role" in _keys(t) and _keys(t) & {"content", "tool_calls"} for t in turns):
-            return "has a message without a `role` or a `content`"
-        if not any(turn["role"] == "assistant" for turn in turns):
-            return "needs `messages` that are a list with a turn of the role `assistant`"
-    elif not (_keys(row) & {text, "input_ids"} or _keys(row) >= {"prompt", "completion"}):
-        wanted = f"`messages`, `prompt` and `completion`, or `{text}` (--dataset_text_field)"
-        return f"has the columns {sorted(_keys(row))}, but needs {wanted}"
-    return ""
-
-
-def _keys(value: object) -> set[str]:
-    return {key for key in value if value[key] is not None} if isinstance(value, dict) else set()
-
-
-def _trainer(args: Any, model: Any, rows: Any, held_out: Any = None) -> Any:
+def _trainer(kind: type, args: Any, model: Any, rows: Any, held_out: Any = None) -> Any:
     given = {"revision": model.model_revision, "attn_implementation": model.attn_implementation}
     args.model_init_kwargs = {"dtype": model.dtype, **given, **(args.model_init_kwargs or {})}
-    trainer = trl.SFTTrainer(
+    trainer = kind(
         model.model_name_or_path,
         args,
         train_dataset=rows,

@@ -1,0 +1,84 @@
+"""Tiny models, chats and whole runs for the tests and the experiment of `diloco.sft`."""
+
+import contextlib
+import json
+import os
+import sys
+from pathlib import Path
+from typing import Any
+
+import torch
+from support import Run
+
+from diloco import sft  # isort: split
+
+import guide
+import transformers
+from tokenizers import Tokenizer, models
+from transformers import AutoConfig, AutoModelForCausalLM
+
+TEMPLATE = (
+    "{% for turn in messages %}{% if turn.role == 'assistant' %}{% generation %}{{ turn.content }}"
+    "\x04{% endgeneration %}{% else %}{{ turn.content }}>{% endif %}{% endfor %}"
+)
+SIZES = {"vocab_size": 128, "hidden_size": 32, "intermediate_size": 32, "num_hidden_layers": 2}
+SIZES |= {"num_attention_heads": 2, "num_key_value_heads": 1, "head_dim": 16, "eos_token_id": 2}
+FAMILIES: dict[str, dict[str, Any]] = {
+    "qwen3_5_text": {
+        "layer_types": ["linear_attention", "full_attention"],
+        **dict.fromkeys(["linear_key_head_dim", "linear_value_head_dim"], 8),
+        **dict.fromkeys(["linear_num_key_heads", "linear_num_value_heads"], 2),
+    },
+    "gemma3_text": {"layer_types": ["sliding_attention", "full_attention"], "sliding_window": 8},
+    "olmo3": {},
+    "qwen3_moe": {"num_experts": 4, "num_experts_per_tok": 2, "moe_intermediate_size": 16},
+}
+
+
+def tiny(path: str, family: str = "llama", template: str | None = TEMPLATE) -> str:
+    config = AutoConfig.for_model(family, **SIZES, **FAMILIES.get(family, {}))
+    torch.manual_seed(0)
+    AutoModelForCausalLM.from_config(config).save_pretrained(path)
+    transformers.PreTrainedTokenizerFast(
+        tokenizer_object=Tokenizer(models.BPE({chr(code): code for code in range(128)}, [])),
+        eos_token="\x03",
+        extra_special_tokens=["\x04"],
+        chat_template=template,
+    ).save_pretrained(path)
+    return path
+
+
+def chat(*texts: str) -> dict[str, Any]:
+    roles = ["user", "assistant"]
+    return {"messages": [{"role": roles[n % 2], "content": text} for n, text in enumerate(texts)]}
+
+
+def write_rows(path: str, rows: list[Any]) -> None:
+    Path(path).write_text("".join(json.dumps(row) + "\n" for row in rows))
+
+
+def serve(run: Run, command: str = "diloco-coordinator --config run.yaml") -> None:
+    guide.edit(Path(run.path("run.yaml")), "{sync: {deadline: 10m}}", guide.on_loopback(run))
+    run.settings["security"] = {}
+    run.coordinator = guide.start(run, ".", f"exec {command}")
+    run.wait_log(run.coordinator, "serving run=")
+
+
+def train_sites(run: Run, rows: dict[str, list[Any]], flags: str, init: str) -> None:
+    """Runs `init` and then each site to its end, in a directory of its name."""
+
+    def command(machine: str, line: str, token: str = "") -> None:
+        os.chdir(run.path(machine))
+        os.environ.update(DILOCO_JOIN_TOKEN=token, DILOCO_NAME=machine)
+        with contextlib.redirect_stdout(sys.stderr):
+            sys.exit(sft.main(line.split()))
+
+    run.fork(command, ".", f"init {flags} {init} --sites {len(rows)}")
+    run.join_forks()
+    serve(run)
+    token = run.must("invite", "site", "--uses", str(len(rows))).strip()
+    for site, own in rows.items():
+        os.mkdir(run.path(site))
+        write_rows(run.path(site, "chats.jsonl"), own)
+        run.fork(command, site, f"{flags} --dataset_name chats.jsonl", token)
+    run.join_forks()

@@ -1,0 +1,143 @@
+"""Reads the rows of a site of `diloco.sft`, and says which files it reads and which it does not."""
+
+import glob
+import os
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+import datasets
+import trl
+
+from ._bridge import logger
+from ._errors import DilocoError
+from ._watchdog import notify
+
+ROW_NUMBER = "diloco_row"  # This column keeps a row's place in its file through a split.
+STREAMED_ROWS = 100  # The checks read so many rows of a stream.
+_MAX_LISTED = 10
+
+
+def load_splits(script: Any, args: trl.SFTConfig, mixture: Any) -> list[Any]:
+    """Returns the training rows, and the validation rows if they are wanted."""
+    source = "`datasets`" if mixture.datasets else script.dataset_name
+    if not source:
+        raise DilocoError("give this site's data as --dataset_name: a file, directory or hub name")
+    if mixture.datasets and script.dataset_name:
+        raise DilocoError(
+            f"the recipe's `datasets` would replace --dataset_name {script.dataset_name}; remove "
+            "the list, or add this site's data to it and leave out --dataset_name"
+        )
+    is_stream = mixture.streaming if mixture.datasets else script.dataset_streaming
+    if is_stream and mixture.test_split_size:
+        raise DilocoError("--test_split_size cannot split a stream; turn streaming off")
+    train = script.dataset_train_split
+    names = [train] + [script.dataset_test_split] * args.do_eval
+    read = [train] if mixture.test_split_size and not mixture.datasets else names
+    try:
+        found = _load_mixture(mixture, args) if mixture.datasets else _load(script, args, read)
+    except DilocoError:
+        raise
+    except Exception as error:  # Each format's reader has its own exceptions.
+        raise DilocoError(f"{source} is empty or invalid: {error.__cause__ or error!r}") from None
+    for name in read:
+        if (first := next(iter(found.get(name, ())), None)) is None:
+            raise DilocoError(f"{source} has no {name} rows; add some, or use --test_split_size")
+        for number, row in enumerate(checked_part(found[name]), 1):
+            if problem := _problem_of(row, args.dataset_text_field):
+                raise DilocoError(f"{source}: {name} row {number} {problem}")
+        if "prompt" in first and "completion" not in first:  # TRL would look for the completion.
+            found[name] = found[name].remove_columns("prompt")
+    if mixture.test_split_size and not mixture.datasets:
+        numbered = found[train].add_column(ROW_NUMBER, range(1, len(found[train]) + 1))
+        rows, held_out = numbered.train_test_split(mixture.test_split_size).values()
+        if args.process_index == 0:
+            notify(f"--test_split_size holds out {len(held_out)} of {len(numbered)} rows")
+        return [rows, held_out][: len(names)]
+    return [found[name] for name in names]
+
+
+def checked_part(rows: Any) -> Any:
+    return rows if isinstance(rows, datasets.Dataset) else rows.take(STREAMED_ROWS)
+
+
+def listed(items: Iterable[object]) -> str:
+    """Names the first few, with control characters escaped."""
+    texts = [repr(item) for item in items]
+    more = len(texts) - _MAX_LISTED
+    return ", ".join(texts[:_MAX_LISTED]) + f" and {more} more" * (more > 0)
+
+
+def _load(script: Any, args: trl.SFTConfig, splits: list[str]) -> Any:
+    options = {"path": script.dataset_name, "name": script.dataset_config}
+    if (file := Path(script.dataset_name).absolute()).is_file():
+        options |= {"path": str(file.parent), "data_files": glob.escape(file.name)}
+    elif file.is_dir():
+        options["path"] = os.path.abspath(file)  # `datasets` cannot name the data of ".".
+    elif not file.exists() and {".json", ".jsonl", ".csv", ".parquet", ".txt"} & {*file.suffixes}:
+        raise DilocoError(f"{file} does not exist")  # The Hub must not learn a private file's name.
+    if is_csv := _report_files(options, splits, args) == "csv":  # `None` and `007` are text.
+        columns = "prompt", "completion", args.dataset_text_field
+        options |= {"converters": dict.fromkeys(columns, _cell), "keep_default_na": False}
+    found = datasets.load_dataset(**options, streaming=script.dataset_streaming)
+    if is_csv and any("__index_level_0__" in (rows.column_names or ()) for rows in found.values()):
+        raise DilocoError(
+            f"{file}: row 1 has more fields than the header; separate the columns with commas, "
+            "and quote text that has one"
+        )
+    return found
+
+
+def _cell(text: str) -> str | None:
+    return text or None
+
+
+def _load_mixture(mixture: Any, args: trl.SFTConfig) -> Any:
+    for each in mixture.datasets:
+        options = {key: getattr(each, key) for key in ("path", "name", "data_dir", "data_files")}
+        _report_files(options, [part.partition("[")[0] for part in each.split.split("+")], args)
+    return trl.get_dataset(mixture)
+
+
+def _report_files(options: dict[str, Any], splits: list[str], args: trl.SFTConfig) -> str:
+    """Returns the format that `datasets` has chosen."""
+    builder = datasets.load_dataset_builder(**options)
+    if args.process_index != 0:
+        return str(builder.name)
+    files = {name: (builder.config.data_files or {}).get(name, []) for name in splits}
+    for name in filter(files.get, splits):
+        notify(f"{name} files: {listed(files[name])}")
+    root = options.get("data_dir") or ""
+    if os.path.isdir(options["path"]):
+        root = os.path.join(options["path"], root)
+    if root and not options.get("data_files"):
+        read = {os.path.realpath(file) for name in splits for file in files[name]}
+        found = glob.glob(os.path.join(glob.escape(root), "**"), recursive=True)
+        if unread := [f for f in found if os.path.isfile(f) and os.path.realpath(f) not in read]:
+            logger.warning(
+                "these files are not read: %s. `datasets` reads one format, and takes words such "
+                "as train, test and dev in a name for splits; rename or merge the files",
+                listed(sorted(unread)),
+            )
+    return str(builder.name)
+
+
+def _problem_of(row: dict[str, Any], text: str) -> str:
+    """Finds the rows on which TRL would fail without naming them."""
+    if "messages" in row:
+        turns = row["messages"] if isinstance(row["messages"], list) else []
+        if not all("role" in _keys(t) and _keys(t) & {"content", "tool_calls"} for t in turns):
+            return "has a message without a `role` or a `content`"
+        if not any(turn["role"] == "assistant" for turn in turns):
+            return "needs `messages` that are a list with a turn of the role `assistant`"
+    elif not (_keys(row) & {text, "input_ids"} or _keys(row) >= {"prompt", "completion"}):
+        wanted = f"`messages`, `prompt` and `completion`, or `{text}` (--dataset_text_field)"
+        hint = "; separate the columns with commas" if {*";\t|"} & {*"".join(row)} else ""
+        return f"has the columns {sorted(_keys(row))}, but needs {wanted}{hint}"
+    elif isinstance(row.get("completion"), int | float):
+        return "has a number as its `completion`; put it in quotes"
+    return ""
+
+
+def _keys(value: object) -> set[str]:
+    return {key for key in value if value[key] is not None} if isinstance(value, dict) else set()

@@ -19,7 +19,7 @@ ProtocolRange OurProtocol() {
       .features = {"eval", "copy-digest", kRoundedEvalFeature,
                    CodecName(Codec::kInt4), kFlattenFeature,
                    kBuffersApartFeature, kStoreFeature, kStagesFeature,
-                   kExactSharesFeature, kTextFeature}};
+                   kExactSharesFeature, kTextFeature, kReportedWeightFeature}};
   for (const InnerOptimizer& optimizer : kInnerOptimizers) {
     if (&optimizer != &kDefaultOptimizer)
       ours.features.emplace_back(optimizer.name);

@@ -28,6 +28,7 @@ inline constexpr char kStoreFeature[] = "store";
 inline constexpr char kStagesFeature[] = "stages";
 inline constexpr char kExactSharesFeature[] = "exact-shares";
 inline constexpr char kTextFeature[] = "text";
+inline constexpr char kReportedWeightFeature[] = "reported-weight";
 
 // What this build speaks.
 ProtocolRange OurProtocol();

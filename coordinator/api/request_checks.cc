@@ -27,6 +27,8 @@ absl::Status CheckJoin(const v1::JoinRequest& request,
   RETURN_IF_ERROR(CheckWorkerFeatures(options.settings, request));
   if (options.store != nullptr) RETURN_IF_ERROR(CheckWorkerUsesStore(request));
   if (options.policy.text) RETURN_IF_ERROR(CheckWorkerReadsText(request));
+  if (options.policy.weighting == Weighting::kReported)
+    RETURN_IF_ERROR(CheckWorkerReportsWeight(request));
   RETURN_IF_ERROR(
       CheckWorkerTensors(options.settings.model, request.tensors()));
   if (options.settings.model.named_tensors) {

@@ -61,4 +61,10 @@ absl::Status CheckWorkerReadsText(const v1::JoinRequest& join) {
                                         : WorkerTooOld("data.text");
 }
 
+absl::Status CheckWorkerReportsWeight(const v1::JoinRequest& join) {
+  return HasFeature(join, kReportedWeightFeature)
+             ? absl::OkStatus()
+             : WorkerTooOld("sync.weight: reported");
+}
+
 }  // namespace diloco

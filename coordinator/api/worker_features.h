@@ -24,6 +24,9 @@ absl::Status CheckWorkerUsesStore(const v1::JoinRequest& join);
 
 absl::Status CheckWorkerReadsText(const v1::JoinRequest& join);
 
+// An older diloco.sft reports rows, and would weigh almost nothing.
+absl::Status CheckWorkerReportsWeight(const v1::JoinRequest& join);
+
 }  // namespace diloco
 
 #endif  // COORDINATOR_API_WORKER_FEATURES_H_

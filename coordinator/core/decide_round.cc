@@ -70,8 +70,10 @@ void AddMembers(const RoundContext& round, RoundClosed& closed) {
     const RoundMember& member =
         closed.members.emplace_back(MemberOf(round, open, update->worker));
     if (update->value.loss == 0) continue;  // The worker logs no loss.
-    loss_sum += update->value.loss * static_cast<double>(member.tokens);
-    loss_tokens += static_cast<double>(member.tokens);
+    const bool reported = round.policy.weighting == Weighting::kReported;
+    const double tokens = reported ? member.weight : member.tokens;
+    loss_sum += update->value.loss * tokens;
+    loss_tokens += tokens;
   }
   if (loss_tokens > 0) closed.loss = loss_sum / loss_tokens;
 }

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 
-#include "absl/numeric/int128.h"
 #include "coordinator/core/eligibility.h"
 #include "coordinator/core/leases.h"
 #include "coordinator/core/quorum.h"
@@ -15,6 +14,8 @@ namespace {
 
 // Weights are exact in tokens, and fine enough where each update weighs 1.
 constexpr double kDiscountUnit = 1024;
+// This limit keeps the sum of a round's weights from overflowing.
+constexpr uint64_t kMaxReportedTokens = uint64_t{1} << 36;
 
 // weight / (1 + discount x staleness), the rule of fsb_decoupled_diloco; in
 // units that are the same for all members.
@@ -25,37 +26,6 @@ uint64_t WeightOf(const Policy& policy, uint64_t tokens, uint64_t staleness) {
       kDiscountUnit * static_cast<double>(weight) /
       (1 + policy.discount * static_cast<double>(staleness));
   return std::max<uint64_t>(1, static_cast<uint64_t>(discounted));
-}
-
-// An update that had to be encoded again includes its overlapped steps, even
-// if it then missed rounds and was carried into this one.
-uint64_t AllowedTokens(const RoundContext& round, const Lease& lease) {
-  uint64_t allowed = lease.tokens + lease.overlap * round.policy.batch_tokens;
-  if (round.rules.keeps_late_work)
-    allowed += round.of().WindowOf(lease.worker).missed_overlap_tokens;
-  return allowed;
-}
-
-// The limit keeps the sum of a round's weights from overflowing.
-uint64_t ReportedTokens(const UpdateCommitted& update) {
-  return std::min(update.value.tokens, uint64_t{1} << 36);
-}
-
-// Each step advances the run by train.batch_tokens, whatever its worker
-// reports. Every update gets one of those tokens, and the reports divide the
-// rest.
-uint64_t ShareOfSteps(const RoundContext& round, const OpenRound& open,
-                      const std::string& worker) {
-  absl::uint128 rest = 0, all = 0, before = 0, through = 0;
-  for (const auto& [name, update] : open.committed) {
-    rest += std::min(update.value.steps * round.policy.batch_tokens,
-                     AllowedTokens(round, open.leases.at(name))) -
-            1;
-    if (name == worker) before = all;
-    all += std::max<uint64_t>(1, ReportedTokens(update) - 1);
-    if (name == worker) through = all;
-  }
-  return 1 + absl::Uint128Low64(rest * through / all - rest * before / all);
 }
 
 bool HasEnoughUpdates(const RoundContext& round) {
@@ -135,12 +105,20 @@ RoundMember MemberOf(const RoundContext& round, const OpenRound& open,
   const Policy& policy = round.policy;
   const UpdateCommitted& update = open.committed.at(worker);
   const Lease& lease = open.leases.at(worker);
-  const bool trusts = policy.weighting == Weighting::kReported;
-  const uint64_t tokens =
-      trusts ? ShareOfSteps(round, open, worker)
-             : std::min(update.value.tokens, AllowedTokens(round, lease));
+  // An update that had to be encoded again includes its overlapped steps, even
+  // if it then missed rounds and was carried into this one.
+  uint64_t allowed = lease.tokens + lease.overlap * policy.batch_tokens;
+  if (round.rules.keeps_late_work)
+    allowed += round.of().WindowOf(worker).missed_overlap_tokens;
+  uint64_t tokens = std::min(update.value.tokens, allowed);
+  uint64_t weighed = tokens;
+  if (policy.weighting == Weighting::kReported) {
+    // Each step advances the run by one batch, whatever its worker reports.
+    tokens = std::min(update.value.steps * policy.batch_tokens, allowed);
+    weighed = std::min(update.value.tokens, kMaxReportedTokens);
+  }
   return {.worker = worker,
-          .weight = WeightOf(policy, trusts ? ReportedTokens(update) : tokens,
+          .weight = WeightOf(policy, weighed,
                              open.base_version - update.value.base_version),
           .digest = update.value.digest,
           .tokens = tokens,

@@ -56,6 +56,13 @@ TEST_CASE("a store run refuses a worker that cannot use the store") {
   CHECK(absl::StrContains(refusal.message(), "store.url"));
 }
 
+TEST_CASE("reported weights need a worker that knows of them") {
+  v1::JoinRequest today;
+  ToWire(OurProtocol(), today.mutable_protocol());
+  CHECK(CheckWorkerReportsWeight(today).ok());
+  CHECK(absl::IsFailedPrecondition(CheckWorkerReportsWeight({})));
+}
+
 TEST_CASE("a worker of release 0.1.0 is stopped in a run with coupled_head") {
   RunSettings settings;
   settings.train.coupled_head = true;

@@ -155,8 +155,8 @@ TEST_CASE("reported weights have no limit, and leave the run's length alone") {
   run.Deliver("b", unit);
   const std::vector<RoundMember>& members = run.closed().members;
   CHECK(members[0].weight == 3 * members[1].weight);
-  CHECK(members[0].tokens + members[1].tokens == 2000);
-  CHECK(members[1].tokens == Approx(500).margin(3));
+  CHECK(members[0].tokens == 1000);
+  CHECK(members[1].tokens == 1000);
 }
 
 TEST_CASE("late: next: the copy of an older version is checked, too") {

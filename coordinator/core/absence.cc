@@ -145,13 +145,17 @@ std::string FadingWarning(const State& state, uint64_t version) {
     return "";
   std::vector<std::string> lost;
   for (const auto& [name, rounds] : RoundsSinceTrained(state)) {
-    if (!TakesPart(state.workers.at(name))) lost.push_back(name);
+    const WorkerState& worker = state.workers.at(name);
+    // A straggler may miss the last round, and then leaves like the others.
+    if (worker.membership == Membership::kLeft && rounds < kRoundsOfAnAbsence)
+      continue;
+    if (!TakesPart(worker)) lost.push_back(name);
   }
   if (lost.empty()) return "";
   std::string text =
       absl::StrCat("the run has trained on without ", NameWorkers(lost),
-                   ", and what the model has learnt from data that no other "
-                   "site holds fades");
+                   ". Unless another site holds the same data, what the model "
+                   "has learnt from that data fades");
   if (kept == nullptr) return text;
   return absl::StrCat(
       text, ". Version ", kept->version,

@@ -384,6 +384,10 @@ struct Apply {
       }
     }
     const uint64_t newest = ThetaVersion(state);
+    const uint64_t undone =
+        state.fragments[0].version - fact.fragments[0].version;
+    for (auto& [name, worker] : state.workers)
+      worker.rounds_missed -= std::min<uint64_t>(worker.rounds_missed, undone);
     state.past_lineages.push_back(state.lineage);
     state.lineage = fact.lineage;
     // A salvaged image may stand in for what was published.

@@ -101,6 +101,19 @@ TEST_CASE("the model that a verdict names stays while the verdict stands") {
   CHECK(run.Promised() == Reasons{{1, "best"}});
 }
 
+TEST_CASE("a site has not missed the rounds that a rollback undoes") {
+  KeepingRun run;
+  run.Train(3);
+  run.Do(LeaveEvent{"b", ""});
+  for (uint64_t missed = 1; missed <= 5; ++missed) {
+    run.Deliver("a");
+    run.Fold();
+    CHECK(FadingWarning(run.state, run.version()).empty() == (missed < 3));
+  }
+  run.RollBackTo(2);
+  CHECK(FadingWarning(run.state, 2).empty());
+}
+
 TEST_CASE("the last model with all sites stays until they are back") {
   KeepingRun run;
   run.Train(3);

@@ -9,6 +9,7 @@
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/str_replace.h"
+#include "common/base/cause.h"
 #include "common/base/environment.h"
 #include "common/base/host_name.h"
 #include "common/base/logging.h"
@@ -102,7 +103,7 @@ void EndWhenDrainIsOver(const WorkerConfig& config,
                exit = std::move(exit)] {
     while (!WaitForShutdown(absl::Hours(1))) continue;
     Clock* const clock = Clock::Real();
-    const Instant end = clock->Now() + limit;
+    Instant end = clock->Now() + limit;
     Mutex mu;
     CondVar never;
     MutexLock lock(&mu);
@@ -175,7 +176,7 @@ absl::StatusOr<std::string> FetchRunFile(WorkerConfig& config,
   ASSIGN_OR_RETURN(const auto identity, Identify(config, options));
   ASSIGN_OR_RETURN(const auto port, MakeGrpcPort(config.coordinator, {}));
   const CancelFlag never = false;
-  const Instant end = options.clock->Now() + config.connect_timeout;
+  Instant end = options.clock->Now() + config.connect_timeout;
   for (bool first = true;; first = false) {
     auto text = port->ReadText({.name = name, .bytes = 1 << 20}, never);
     const absl::Status& status = text.status();
@@ -183,6 +184,8 @@ absl::StatusOr<std::string> FetchRunFile(WorkerConfig& config,
     if (absl::IsNotFound(status) || absl::IsUnimplemented(status) ||
         absl::IsInvalidArgument(status))
       return "";
+    if (CauseOf(status) == Cause::kRecovering)
+      end = options.clock->Now() + config.connect_timeout;
     if (!IsTransient(status) || options.clock->Now() > end ||
         WaitForShutdown(absl::Seconds(1)))
       return identity == nullptr ? status : identity->AfterFailure(status);

@@ -200,6 +200,27 @@ class Sft(guide.Case):
         self.assertIn("row 1 calls the tool 'forecast'", output)
         template = TEMPLATE.replace("\x04", "{{ turn.tool_calls or '' }}\x04")
         self.assertNotIn("WARNING", self.report([row], template=template))
+        row["messages"][1]["tool_calls"] *= 2
+        row["completion"] = "a spare column"
+        first = tiny("first", template=template.replace("or ''", "and turn.tool_calls[0] or ''"))
+        self.assertIn("calls the tool", self.without_a_run([row], "--model_name_or_path", first)[1])
+        row["messages"][1]["content"] = "forecast() forecast()"
+        self.assertNotIn("WARNING", self.report([row]))
+
+    def test_the_sites_command_has_no_token_of_the_operator(self) -> None:
+        for flags in ("--hub_token secret", "--hub_tok=secret"):
+            self.assertNotIn("secret", sft._site_command(flags.split(), has_data=False))
+
+    def test_a_long_stream_is_refused_where_sites_weigh_by_their_data(self) -> None:
+        write_rows("rows.jsonl", [chat("q", "a")] * 3)
+        flags = f"--model_name_or_path {tiny('base')} --dataset_name rows.jsonl --max_steps 1"
+        with (
+            mock.patch("diloco._sft_plan._fetch_plan", return_value={"epoch_steps": 1}),
+            mock.patch("diloco._sft_plan._MAX_STREAMED_ROWS", 2),
+            contextlib.redirect_stderr(io.StringIO()) as said,
+        ):
+            self.assertEqual(sft.main([*flags.split(), "--dataset_streaming"]), 1)
+        self.assertIn("a stream of over 2 rows", said.getvalue())
 
     def test_the_unread_files_of_a_directory_are_named(self) -> None:
         for names in (["staff-training.jsonl", "c.jsonl"], ["a.jsonl", "b.jsonl", "c.csv"]):

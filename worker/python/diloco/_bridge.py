@@ -6,7 +6,6 @@ import json
 import logging
 import mmap
 import os
-import re
 import socket
 import subprocess
 import threading
@@ -26,7 +25,6 @@ _EXIT_SECONDS = 4
 _CONNECTING = "connecting"
 _MFD_CLOEXEC = 1
 _LEVELS = {"D": logging.DEBUG, "I": logging.INFO, "W": logging.WARNING, "E": logging.ERROR}
-_NO_FILE = re.compile(r"no --config file:\d+:\d+: ")  # Worker's arguments have no line number.
 _still_pinned: list[torch.Tensor] = []
 logger = logging.getLogger("diloco")
 
@@ -135,7 +133,7 @@ class Bridge:
             return self._exit_message()
         message: Message = json.loads(line.decode())
         if message["op"] == "error":
-            text, cause = _NO_FILE.sub("", message["message"]), message.get("cause", 0)
+            text, cause = message["message"], message.get("cause", 0)
             raise self._handed_over(caused(text, cause, message.get("temporary", False)))
         if self.status == _CONNECTING:
             self.status = "synchronising the model"

@@ -91,14 +91,14 @@ def _cuts(labels: list[int], args: trl.SFTConfig) -> Iterator[str]:
 
 def _omissions(row: dict[str, Any], number: int, tokenizer: Any) -> Iterator[str]:
     """Looks for each turn in the row's tokens, and raises if a tool call is missing."""
-    if isinstance(row.get("completion"), str):
+    if "prompt" in row and isinstance(row.get("completion"), str):
         if tokenizer.chat_template:
             yield _PLAIN
         if not row["completion"].removesuffix(tokenizer.eos_token).strip():
             yield _EMPTY
         return
     prompt = row.get("prompt") or []
-    if not (turns := prompt + (row.get("completion") or row.get("messages") or [])):
+    if not (turns := prompt + (row.get("completion" if prompt else "messages") or [])):
         return
 
     def plain(tokens: list[int]) -> str:  # Templates and tokenizers change white space.
@@ -114,8 +114,8 @@ def _omissions(row: dict[str, Any], number: int, tokenizer: Any) -> Iterator[str
         place = trained if is_answer else everything
         calls = turn.get("tool_calls") or turn.get("function_call")
         for name in map(as_decoded, _names_of(calls)):
-            mentions = sum(text.count(name) for own in texts for text in own if text in everything)
-            if name not in place or everything.count(name) <= mentions:
+            in_content = any(f'"{name}"' in text or f"{name}(" in text for text in texts[index])
+            if name not in place or not (in_content or _prints_last_call(turns, index, tokenizer)):
                 raise DilocoError(
                     f"row {number} calls the tool {name!r}, which the chat template leaves out; "
                     "give a --chat_template_path that prints `tool_calls`, or write the call "
@@ -127,6 +127,19 @@ def _omissions(row: dict[str, Any], number: int, tokenizer: Any) -> Iterator[str
             yield _OMITTED
         if is_answer and not calls and not any(texts[index]):
             yield _EMPTY
+
+
+def _prints_last_call(turns: list[Any], index: int, tokenizer: Any) -> bool:
+    """Compares the chat with and without that call, since its name may also stand elsewhere."""
+    fewer = copy.deepcopy(turns)
+    fewer[index].pop("function_call", None)
+    if isinstance(calls := fewer[index].pop("tool_calls", None), list) and calls[:-1]:
+        fewer[index]["tool_calls"] = calls[:-1]
+    try:
+        whole, shortened = tokenizer.apply_chat_template([turns, fewer], tokenize=False)
+    except Exception:  # A template that fails without the call does read it.
+        return True
+    return bool(whole != shortened)
 
 
 def _names_of(calls: Any) -> list[str]:

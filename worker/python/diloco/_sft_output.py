@@ -1,6 +1,9 @@
 """Saves the final model of `diloco.sft`, without mixing it with an earlier one or deleting that."""
 
+import contextlib
+import fcntl
 import itertools
+import os
 import re
 from pathlib import Path
 from typing import Any
@@ -28,11 +31,16 @@ def save_model(trainer: Any) -> None:
     directory = Path(trainer.args.output_dir)
     if trainer.is_fsdp_enabled:  # With a sharded state, save_model writes nothing.
         trainer.accelerator.state.fsdp_plugin.set_state_dict_type("FULL_STATE_DICT")
-    if trainer.args.should_save:
-        _set_aside(directory)
-        # PEFT does not save the end tokens.
-        trainer.model.generation_config.to_json_file(directory / "generation_config.json")
-    trainer.save_model()
+    with contextlib.ExitStack() as stack:
+        if trainer.is_world_process_zero():  # Sites on one machine may share the directory.
+            stack.callback(os.close, lock := os.open(directory, os.O_RDONLY))
+            with contextlib.suppress(OSError):  # Not every file system has locks.
+                fcntl.flock(lock, fcntl.LOCK_EX)
+        if trainer.args.should_save:
+            _set_aside(directory)
+            # PEFT does not save the end tokens.
+            trainer.model.generation_config.to_json_file(directory / "generation_config.json")
+        trainer.save_model()
 
 
 def _set_aside(directory: Path) -> None:

@@ -11,7 +11,7 @@ from torch.utils.data import RandomSampler, SequentialSampler
 from transformers import TrainerCallback
 
 from . import huggingface
-from ._bridge import Bridge, logger
+from ._bridge import Bridge
 from ._errors import Cause, DilocoError, TemporaryDilocoError
 from ._frameworks import replaced
 from ._ranks import Ranks
@@ -20,6 +20,7 @@ from ._watchdog import notify
 
 PLAN_FILE = "site-plan.json"  # The initial file carries it, and the coordinator serves it.
 _SAMPLED_ROWS = 2000
+_MAX_STREAMED_ROWS = 20_000  # Every rank holds them in memory.
 
 
 class Plan(TypedDict, total=False):
@@ -35,8 +36,12 @@ def train(trainer: Any) -> None:
     plan = _fetch_plan()
     if epoch_steps := plan.get("epoch_steps"):
         if not hasattr(trainer.train_dataset, "__len__"):
-            logger.warning("this run weighs sites by their data, so the stream is read into memory")
-            trainer.train_dataset = list(trainer.train_dataset)
+            trainer.train_dataset = list(trainer.train_dataset.take(_MAX_STREAMED_ROWS + 1))
+            if len(trainer.train_dataset) > _MAX_STREAMED_ROWS:
+                raise DilocoError(
+                    "this run weighs sites by their data, and cannot count a stream of over "
+                    f"{_MAX_STREAMED_ROWS} rows; turn streaming off, or give init --equal_sites"
+                )
         trainer.add_callback(_Weigher(trainer, _trained_tokens(trainer) / epoch_steps))
         # The recipe's batch counts packed sequences, while --examples counts rows.
         packed = len(trainer.train_dataset) / trainer.rows_read if trainer.packs_known_rows else 1

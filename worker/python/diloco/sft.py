@@ -161,7 +161,7 @@ def _initialise(args: Any, model: Any, run: Any, command: str) -> None:
 
 def _site_command(flags: list[str], has_data: bool) -> str:
     """Returns the command of `init` without its own flags, and without the operator's secret."""
-    own = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
+    own = argparse.ArgumentParser(add_help=False)
     _add_init_flags(own)
     own.add_argument("--hub_token", "--hub-token")
     data = [] if has_data else ["--dataset_name", "chats.jsonl"]

@@ -207,6 +207,11 @@ class Sft(guide.Case):
         row["messages"][1]["content"] = "forecast() forecast()"
         self.assertNotIn("WARNING", self.report([row]))
 
+    def test_spare_columns_are_named_and_leave_the_end_token_alone(self) -> None:
+        said = self.report([{"prompt": "q", "completion": "a", "text": "t", "system": "s"}])
+        self.assertIn("columns are not read: 'system', 'text'", said)
+        self.assertIn(r"q[[a\x03]]", said.replace(" ", ""))
+
     def test_the_sites_command_has_no_token_of_the_operator(self) -> None:
         for flags in ("--hub_token secret", "--hub_tok=secret"):
             self.assertNotIn("secret", sft._site_command(flags.split(), has_data=False))
@@ -366,6 +371,7 @@ class Sft(guide.Case):
             ([good], "m --dataset_streaming --test_split_size 0.5", "cannot split a stream"),
             ([good], "m --use_peft --output_dir m", "holds the adapter's base model"),
             ([{"prompt": "q", "completion": 1}], "m", "row 1 has a number"),
+            ([chat(*[[{"type": "text", "text": "a"}]] * 2)], "m", "row 1 has a list"),
             ([{"prompt;completion": "q;a"}], "m", "with commas"),
             ([], "m", "rows.jsonl is empty"),
             ([{"body": "x"}], "m", r"row 1 has the columns \['body'\], but needs `messages`"),

@@ -91,7 +91,7 @@ def _cuts(labels: list[int], args: trl.SFTConfig) -> Iterator[str]:
 
 def _omissions(row: dict[str, Any], number: int, tokenizer: Any) -> Iterator[str]:
     """Looks for each turn in the row's tokens, and raises if a tool call is missing."""
-    if "prompt" in row and isinstance(row.get("completion"), str):
+    if isinstance(row.get("completion"), str):
         if tokenizer.chat_template:
             yield _PLAIN
         if not row["completion"].removesuffix(tokenizer.eos_token).strip():
@@ -121,6 +121,12 @@ def _omissions(row: dict[str, Any], number: int, tokenizer: Any) -> Iterator[str
                     "give a --chat_template_path that prints `tool_calls`, or write the call "
                     "into `content` instead"
                 )
+        parts = turn.get("content")
+        if parts and isinstance(parts, list) and as_decoded(str(parts)) in everything:
+            raise DilocoError(
+                f"row {number} has a list as its `content`, which the chat template prints with "
+                "its brackets and keys; write the content as one text"
+            )
         if turn["role"] not in _ROLES:
             yield _ODD_ROLE
         if any(text not in place for text in texts[index]):

@@ -46,8 +46,12 @@ def load_splits(script: Any, args: trl.SFTConfig, mixture: Any) -> list[Any]:
         for number, row in enumerate(checked_part(found[name]), 1):
             if problem := _problem_of(row, args.dataset_text_field):
                 raise DilocoError(f"{source}: {name} row {number} {problem}")
-        if "prompt" in first and "completion" not in first:  # TRL would look for the completion.
-            found[name] = found[name].remove_columns("prompt")
+        if spare := _spare_columns(first, args.dataset_text_field):
+            # TRL would look for a spare prompt's completion, or give a spare text the end token.
+            misleading = {"prompt", "completion", "messages", args.dataset_text_field}
+            found[name] = found[name].remove_columns(sorted(spare & misleading))
+            if args.process_index == 0:
+                notify(f"these {name} columns are not read: {listed(sorted(spare))}")
     if mixture.test_split_size and not mixture.datasets:
         numbered = found[train].add_column(ROW_NUMBER, range(1, len(found[train]) + 1))
         rows, held_out = numbered.train_test_split(mixture.test_split_size).values()
@@ -120,6 +124,14 @@ def _report_files(options: dict[str, Any], splits: list[str], args: trl.SFTConfi
                 listed(sorted(unread)),
             )
     return str(builder.name)
+
+
+def _spare_columns(row: dict[str, Any], text: str) -> set[str]:
+    if "input_ids" in row:
+        return set() if "completion" in row else {"prompt"} & row.keys()
+    formats = {"prompt", "completion"}, {"messages"}, {text}
+    read = next(columns for columns in formats if columns <= row.keys())
+    return row.keys() - read - {"tools", "chat_template_kwargs", "image", "images"}
 
 
 def _problem_of(row: dict[str, Any], text: str) -> str:

@@ -18,6 +18,10 @@ constexpr double kClearBelow = 0.15;
 constexpr double kLeastLostSeconds = 1;
 
 const char* Remedy(const Policy& policy) {
+  if (policy.weighting == Weighting::kReported) {
+    return "Fewer steps would leave some of its data unread, so only more or "
+           "faster GPUs at that site help";
+  }
   const RoundRules rules(policy);
   if (rules.workers_block && !rules.by_speed) {
     return "Run dilococtl set sync.steps by_speed, so that slower workers take "

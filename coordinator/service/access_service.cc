@@ -121,7 +121,8 @@ void AddAdvice(const CoordinatorOptions& run, v1::InviteReply* reply) {
   std::string data = " --shard 'data/train-*.bin'";
   if (run.policy.files != nullptr) {
     data = run.policy.text ? "" : " --data-dir data";
-  } else if (run.policy.eval_every == 0 && !run.tokenizer_files.empty()) {
+  } else if (run.eval_content != nullptr ||  // The run has eval.text.
+             (run.policy.eval_every == 0 && !run.tokenizer_files.empty())) {
     data = " --text corpus";
   }
   reply->set_worker_command(run.settings.model.named_tensors

@@ -84,6 +84,7 @@ class Init(guide.Case):
             Path(self.cluster.path(site)).mkdir()
             text = "".join(f"{ord(site) * n}\n\n" for n in range(5000))
             Path(self.cluster.path(site, "own.txt")).write_text(text)
+        self.assertIn("diloco-worker run --text ", self.ctl("invite spare"))
         work = "DILOCO_JOIN_TOKEN=... diloco-worker run --text own.txt"
         self.train(self.cluster, "dilococtl invite site-a", {"a": work, "b": work})
         start = self.check_losses()

@@ -41,6 +41,13 @@ struct Watched {
   WaitingWatch watch;
 };
 
+TEST_CASE("a site that weighs by its data is not told to take fewer steps") {
+  Watched run;
+  run.policy.weighting = Weighting::kReported;
+  run.After(4, 7, 1);
+  CHECK(absl::StrContains(run.After(1, 7, 1), "faster GPUs"));
+}
+
 TEST_CASE("waiting for slower workers is a finding until it ends") {
   Watched run;
   CHECK(run.After(4, 7, 1).empty());

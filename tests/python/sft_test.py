@@ -205,7 +205,7 @@ class Sft(guide.Case):
         first = tiny("first", template=template.replace("or ''", "and turn.tool_calls[0] or ''"))
         self.assertIn("calls the tool", self.without_a_run([row], "--model_name_or_path", first)[1])
         row["messages"][1]["content"] = "forecast() forecast()"
-        self.assertNotIn("WARNING", self.report([row]))
+        self.assertNotIn("WARNING", self.report([row], "--output_dir other"))
 
     def test_spare_columns_are_named_and_leave_the_end_token_alone(self) -> None:
         said = self.report([{"prompt": "q", "completion": "a", "text": "t", "system": "s"}])

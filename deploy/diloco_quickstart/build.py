@@ -78,7 +78,7 @@ class Builder:
             child.wait()
 
     def build(self, configure: Command, directory: Path, targets: list[str]) -> None:
-        say(f"building {', '.join(targets)}; a first build takes about 9 minutes on two cores")
+        say(f"building {', '.join(targets)}; a first build takes 9 to 18 minutes on two cores")
         child = self._processes.start(configure, self._log)
         self._follow("configuring the build", child, lambda _lines: [])
         progress = BuildProgress(time.monotonic())

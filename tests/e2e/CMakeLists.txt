@@ -46,6 +46,8 @@ set(features
   store_tools enrolment
   http_proxy routed routed_recovery slow_line
   fleets follow monitoring monitoring_files)
+# These are the engine's costliest tests, which would double the time of tests/run.
+list(APPEND features bad_state chaos crash leased light_recovery pipeline quickstart security sites upgrade)
 list(TRANSFORM features PREPEND e2e_)
 set_property(TEST ${features} APPEND PROPERTY LABELS features)
 # ctest starts the highest COST first, so that no slow test ends the run alone.

@@ -64,7 +64,7 @@ class StandIns(unittest.TestCase):
     def test_the_terminal_gets_progress_and_the_log_gets_the_rest(self):
         done = self.quickstart(fail="nothing")
         self.assertIn("the built worker", done.stderr)
-        for shown in (str(self.log), "setup: Debian packages: installing g++", "about 9 minutes"):
+        for shown in (str(self.log), "setup: Debian packages: installing g++", "9 to 18 minutes"):
             self.assertIn(shown, done.stdout)
         self.assertRegex(done.stdout, r"(?m)^20 of 40 steps after .*, about .* left$")
         self.assertEqual(done.stdout.count(" steps after "), 10)

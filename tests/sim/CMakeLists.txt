@@ -37,6 +37,8 @@ set_tests_properties(sim_mixture PROPERTIES LABELS sim TIMEOUT 3600)
 # A run in an object store, with takeovers, outages and slow aggregators.
 add_test(NAME sim_store COMMAND diloco-sim --store --runs 40 --vary --half-first-run --rounds 3 --faults-per-hour 125)
 set_tests_properties(sim_store PROPERTIES LABELS sim TIMEOUT 3600)
+# CI runs these costly tests, and a plain tests/run does not.
+set_property(TEST sim sim_mixture sim_store APPEND PROPERTY LABELS features)
 # A deposed leader wakes while a worker asks about its update's validation.
 add_test(NAME sim_store_deposed COMMAND diloco-sim --store --seed 188 --workers 12 --rounds 3
   --faults-per-hour 120 --fragments 2 --preset streaming)

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "absl/strings/str_cat.h"
+#include "worker/core/round_phase.h"
 #include "worker/core/schedule.h"
 
 namespace diloco {
@@ -52,7 +53,9 @@ uint32_t StepsAhead(const HeldFragment& held, const SyncRules& rules) {
 }
 
 // A step may be trained while the update is under way.
-bool MayRunAhead(const HeldFragment& held, const SyncRules& rules) {
+bool MayRunAhead(const HeldFragment& held, const SyncRules& rules,
+                 RoundPhase phase) {
+  if (held.window.overlap > 0) return phase == RoundPhase::kOverlapping;
   return IsTaken(held) && held.ahead.steps < StepsAhead(held, rules);
 }
 
@@ -65,10 +68,10 @@ bool IsThrough(const HeldFragment& held, const SyncRules& rules) {
 
 // A newer version may be applied now.
 bool MayCatchUp(const HeldFragment& held, const ViewInput& view,
-                const SyncRules& rules) {
+                const SyncRules& rules, RoundPhase phase) {
   if (held.busy) return false;
   return view.phase == RunPhase::kFinished || rules.slip ||
-         !MayRunAhead(held, rules);
+         !MayRunAhead(held, rules, phase);
 }
 
 struct Part {
@@ -119,7 +122,7 @@ uint64_t RunSteps(const ViewInput& view, uint64_t steps) {
 }
 
 Standing StandingOf(const LocalState& local, const ViewInput& view,
-                    const SyncRules& rules) {
+                    const SyncRules& rules, RoundPhase phase) {
   Standing standing;
   for (uint32_t i = 0; i < local.fragments.size(); ++i) {
     const HeldFragment& held = local.fragments[i];
@@ -134,7 +137,7 @@ Standing StandingOf(const LocalState& local, const ViewInput& view,
       const uint64_t since = RunSteps(view, held.ahead.steps);
       standing.step =
           std::max(standing.step, due + static_cast<int64_t>(since));
-      if (!MayRunAhead(held, rules) && !IsThrough(held, rules)) {
+      if (!MayRunAhead(held, rules, phase) && !IsThrough(held, rules)) {
         standing.waits_for = std::max(standing.waits_for, lease->due_step);
       }
     } else if (lease->window_steps == 0) {
@@ -184,11 +187,12 @@ bool HasBegunAllLeases(const LocalState& local, const ViewInput& view) {
 
 // It takes on nothing new: no version, evaluation or round.
 Action NextOfLeaving(const LocalState& local, const ViewInput& view,
-                     const SyncRules& rules) {
+                     const SyncRules& rules, RoundPhase phase) {
   Action action;
   action.kind = Kind::kLeave;
   // Some parts of an update do not count without the others.
   if (rules.whole_rounds && !HasBegunAllLeases(local, view)) return action;
+  const bool may_take = !rules.whole_rounds || AllPartsHaveSteps(local, view);
   for (uint32_t i = 0; i < local.fragments.size(); ++i) {
     const Part part{local.fragments[i], view.fragments[i]};
     const Window& window = part.held.window;
@@ -203,16 +207,14 @@ Action NextOfLeaving(const LocalState& local, const ViewInput& view,
     }
     if (!at_work) continue;
     action.fragment = i;
-    if (WindowIsOver(part.held, *part.seen.lease)) {
+    if (may_take && WindowIsOver(part.held, *part.seen.lease)) {
       action.kind = Kind::kSubmit;
       return action;
     }
-    // All parts of an update hold the same steps.
-    const bool submitting =
-        rules.whole_rounds && std::ranges::any_of(local.fragments, IsTaken);
-    if (view.leaving == Leaving::kAfterWindow && !submitting) {
+    if (view.leaving == Leaving::kAfterWindow &&
+        (!rules.whole_rounds || phase == RoundPhase::kTraining)) {
       action.kind = Kind::kStep;
-    } else if (window.steps > 0) {
+    } else if (may_take && window.steps > 0) {
       action.kind = Kind::kSubmit;
       action.reason =
           absl::StrCat("submitting ", window.steps, " steps of round ",
@@ -226,7 +228,8 @@ Action NextOfLeaving(const LocalState& local, const ViewInput& view,
 // What a fragment asks for that nothing newer is published of: kBegin, kSubmit,
 // kStep or kWait.
 Action NextOfWindow(const Part& part, const ViewInput& view,
-                    const SyncRules& rules, const Standing& standing) {
+                    const SyncRules& rules, RoundPhase phase,
+                    const Standing& standing) {
   Action action;
   const HeldFragment& held = part.held;
   const std::optional<LeaseView>& lease = part.seen.lease;
@@ -236,7 +239,7 @@ Action NextOfWindow(const Part& part, const ViewInput& view,
   // A pause lets a round end, and its lease includes the overlap.
   if (!to_hand_in &&
       (view.phase == RunPhase::kRunning || held.window.overlap > 0) &&
-      MayRunAhead(held, rules)) {
+      MayRunAhead(held, rules, phase)) {
     action.kind = Kind::kStep;
     return action;
   }
@@ -341,11 +344,6 @@ bool NeedsAnotherLease(const LocalState& local, const ViewInput& view,
   return false;
 }
 
-LocalState WithOverlapEnded(LocalState local) {
-  for (HeldFragment& held : local.fragments) held.window.overlap = 0;
-  return local;
-}
-
 void EndWindow(HeldFragment& fragment, const LeaseView& lease) {
   Window& window = fragment.window;
   if (lease.window_steps != 1 || window.steps_done >= lease.steps) return;
@@ -424,16 +422,9 @@ uint32_t StepsAhead(const LocalState& local, const ViewInput& view,
 
 namespace {
 
-Action NextOfAll(const LocalState& local, const ViewInput& view,
-                 const SyncRules& rules) {
+std::optional<Action> NextPull(const LocalState& local, const ViewInput& view) {
   Action action;
   const size_t fragments = local.fragments.size();
-  if (view.phase == RunPhase::kFinished && view.leaving != Leaving::kNo) {
-    action.kind = Kind::kFinish;
-    action.reason = "the run is finished";
-    return action;
-  }
-  if (view.leaving != Leaving::kNo) return NextOfLeaving(local, view, rules);
   for (uint32_t i = 0; i < fragments; ++i) {
     const ViewInput::Fragment& seen = view.fragments[i];
     if (local.fragments[i].version.has_value() && !seen.damaged) continue;
@@ -447,6 +438,13 @@ Action NextOfAll(const LocalState& local, const ViewInput& view,
                      : "downloading the global model";
     return action;
   }
+  return std::nullopt;
+}
+
+std::optional<Action> NextMerge(const LocalState& local, const ViewInput& view,
+                                const SyncRules& rules, RoundPhase phase) {
+  Action action;
+  const size_t fragments = local.fragments.size();
   for (uint32_t i = 0; i < fragments; ++i) {
     const HeldFragment& held = local.fragments[i];
     const uint64_t version = view.fragments[i].version;
@@ -455,7 +453,7 @@ Action NextOfAll(const LocalState& local, const ViewInput& view,
       action.reason = Named(OnTheWay(held), i, fragments);
       return action;
     }
-    if (!MayCatchUp(held, view, rules)) continue;
+    if (!MayCatchUp(held, view, rules, phase)) continue;
     // A newer round on the same base: the one before was void.
     const std::optional<LeaseView>& lease = view.fragments[i].lease;
     const bool passed = view.phase == RunPhase::kFinished ||
@@ -470,7 +468,8 @@ Action NextOfAll(const LocalState& local, const ViewInput& view,
                           version + *local.fragments.back().version >
                               view.fragments.back().version + *held.version;
     if ((IsOutrun(held, rules) || mid_sync) && !lease.has_value() &&
-        view.evals.empty() && view.phase == RunPhase::kRunning) {
+        (view.evals.empty() || view.leaving != Leaving::kNo) &&
+        view.phase == RunPhase::kRunning) {
       continue;
     }
     const bool unsent = HasUnsent(held);
@@ -485,34 +484,26 @@ Action NextOfAll(const LocalState& local, const ViewInput& view,
               i, fragments);
     return action;
   }
-  if (local.probe_due && view.phase != RunPhase::kFinished) {
-    action.kind = Kind::kProbe;
-    action.version = ThetaVersion(local);
-    return action;
-  }
-  for (const ViewInput::Eval& eval : view.evals) {
-    if (!EvalIsDue(local, eval)) continue;
-    action.kind = Kind::kEvaluate;
-    action.slice = eval.slice;
-    action.version = eval.version;
-    return action;
-  }
-  if (view.phase == RunPhase::kFinished) {
-    action.kind = Kind::kFinish;
-    action.reason = "the run is finished";
-    return action;
-  }
-  // What a fragment needs done comes first, then one that must wait; a step is
-  // one of all. One that nothing is asked of, as its rounds are over or were
-  // opened without this worker, holds up no other.
-  action.kind = Kind::kStep;
-  const Standing standing = StandingOf(local, view, rules);
+  return std::nullopt;
+}
+
+// What a fragment needs done comes first, then one that must wait; a step is
+// one of all. One that nothing is asked of, as its rounds are over or were
+// opened without this worker, holds up no other.
+Action NextOfWindows(const LocalState& local, const ViewInput& view,
+                     const SyncRules& rules, RoundPhase phase) {
+  Action action = {.kind = Kind::kStep};
+  const size_t fragments = local.fragments.size();
+  const Standing standing = StandingOf(local, view, rules, phase);
   bool steps = false;
   bool must_step = false;
   std::optional<Action> idle;
   for (uint32_t i = 0; i < fragments; ++i) {
     const Part part{local.fragments[i], view.fragments[i]};
-    Action next = NextOfWindow(part, view, rules, standing);
+    Action next = NextOfWindow(part, view, rules, phase, standing);
+    if (next.kind == Kind::kSubmit && rules.whole_rounds &&
+        !IsTaken(part.held) && !AllPartsHaveSteps(local, view))
+      next.kind = Kind::kStep;
     if (next.kind == Kind::kStep) {
       steps = true;
       must_step |= HoldsUpAwaited(part, standing, rules);
@@ -530,65 +521,56 @@ Action NextOfAll(const LocalState& local, const ViewInput& view,
     action = std::move(next);
     if (action.kind != Kind::kWait) return action;
   }
-  if (must_step) return Action{.kind = Kind::kStep, .reason = ""};
+  if (must_step) return {.kind = Kind::kStep};
   if (action.kind == Kind::kStep && !steps && idle.has_value()) return *idle;
   return action;
 }
 
-// A worker that leaves ends its overlap early, merges the result as usual, and
-// begins the next lease, under which NextOfLeaving submits the steps.
-Action NextOfLeavingInOverlap(const LocalState& local, ViewInput view,
-                              const SyncRules& rules) {
-  view.leaving = Leaving::kNo;
-  view.evals.clear();
-  Action action = NextOfAll(WithOverlapEnded(local), view, rules);
-  // A result may overtake a receipt. Until that has come, the worker cannot
-  // tell whether it needs the result at all.
-  const bool awaits_receipt =
-      std::ranges::any_of(local.fragments, [](const HeldFragment& held) {
-        return held.busy && !held.only_downloading;
-      });
-  if (action.kind == Kind::kStep ||
-      (action.kind == Kind::kCatchUp && awaits_receipt))
-    action.kind = Kind::kWait;
-  const bool may_submit =
-      view.phase == RunPhase::kRunning ||
-      std::ranges::any_of(view.fragments, [](const ViewInput::Fragment& seen) {
-        return seen.lease.has_value() && !seen.lease->delivered;
-      });
-  if (action.kind == Kind::kPull || !may_submit)
-    return {.kind = Kind::kLeave, .reason = ""};
-  return action;
-}
-
-// A leaver that ends its overlap early may be stopped between the merges of two
-// parts. The others must then follow without another step.
-bool IsMergedInMidOverlap(const LocalState& local, const SyncRules& rules) {
-  const auto overlaps = [](const HeldFragment& held) {
-    return IsTaken(held) && held.ahead.steps < held.window.overlap;
-  };
-  const auto other_round = [&local](const HeldFragment& held) {
-    return held.window.round != local.fragments[0].window.round;
-  };
-  return rules.whole_rounds && std::ranges::any_of(local.fragments, overlaps) &&
-         std::ranges::any_of(local.fragments, other_round);
+bool CanStillSubmit(const ViewInput& view) {
+  return view.phase == RunPhase::kRunning ||
+         std::ranges::any_of(
+             view.fragments, [](const ViewInput::Fragment& seen) {
+               return seen.lease.has_value() && !seen.lease->delivered;
+             });
 }
 
 }  // namespace
 
 Action NextAction(const LocalState& local, const ViewInput& view,
                   const SyncRules& rules) {
-  if (view.leaving != Leaving::kNo && view.phase != RunPhase::kFinished &&
-      NeedsAnotherLease(local, view, rules))
-    return NextOfLeavingInOverlap(local, view, rules);
-  Action action = IsMergedInMidOverlap(local, rules)
-                      ? NextOfAll(WithOverlapEnded(local), view, rules)
-                      : NextOfAll(local, view, rules);
-  if (action.kind != Kind::kStep || view.has_data) return action;
-  action = Action{};
-  action.wants_data = true;
-  action.reason = "waiting for data to be leased";
-  return action;
+  const RoundPhase phase = PhaseOf(local, view);
+  const bool drains = view.leaving != Leaving::kNo;
+  const bool finished = view.phase == RunPhase::kFinished;
+  const Action finish = {.kind = Kind::kFinish,
+                         .reason = "the run is finished"};
+  const auto with_data = [&view](const Action& next) -> Action {
+    if (next.kind != Kind::kStep || view.has_data) return next;
+    return {.wants_data = true, .reason = "waiting for data to be leased"};
+  };
+  if (drains) {
+    if (finished) return finish;
+    if (!NeedsAnotherLease(local, view, rules))
+      return with_data(NextOfLeaving(local, view, rules, phase));
+    if (NextPull(local, view) || !CanStillSubmit(view))
+      return {.kind = Kind::kLeave};
+    // The worker merges, begins the next lease and submits, without a step. Its
+    // receipts come first, because they may show that no steps are left.
+    const std::optional<Action> merge = NextMerge(local, view, rules, phase);
+    if (merge && phase != RoundPhase::kSubmitting) return *merge;
+    const Action next = NextOfWindows(local, view, rules, phase);
+    return next.kind == Kind::kStep ? Action{} : next;
+  }
+  if (const auto pull = NextPull(local, view)) return *pull;
+  if (const auto merge = NextMerge(local, view, rules, phase)) return *merge;
+  if (local.probe_due && !finished)
+    return {.kind = Kind::kProbe, .version = ThetaVersion(local)};
+  for (const ViewInput::Eval& eval : view.evals) {
+    if (!EvalIsDue(local, eval)) continue;
+    return {
+        .kind = Kind::kEvaluate, .version = eval.version, .slice = eval.slice};
+  }
+  if (finished) return finish;
+  return with_data(NextOfWindows(local, view, rules, phase));
 }
 
 void BeginWindow(HeldFragment& fragment, const LeaseView& lease, bool carry) {

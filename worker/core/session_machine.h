@@ -32,7 +32,7 @@ namespace diloco {
 struct Window {
   uint64_t round = 0;         // 0: none begun.
   uint64_t base_version = 0;  // Of the round; what is held may be older.
-  uint32_t steps_done = 0;    // Under the lease of `round`.
+  uint32_t steps_done = 0;    // Under the lease of `round`; at most `steps`.
   uint64_t tokens = 0;        // Since the last take, carried ones included.
   uint32_t steps = 0;         // Likewise.
   double loss_sum = 0;        // Of `losses` steps, for the mean.
@@ -44,7 +44,9 @@ struct Window {
   double progress = 0;
   double progress_step = 0;
   double grad_norm_sum = 0;  // It covers the same steps as `lr_sum`.
-  uint32_t overlap = 0;      // As in the lease.
+  // The most steps that may overlap this window's sync. The lease sets the
+  // number, and a last call, a failed write or a late update only lowers it.
+  uint32_t overlap = 0;
 
   friend bool operator==(const Window&, const Window&) = default;
 };
@@ -58,7 +60,8 @@ struct HeldFragment {
       version;    // Of the anchor; none before the first pull.
   Window window;  // Being trained, or taken and not merged yet.
   // Steps since the take of `window`: they become the next one when the result
-  // of this one is merged.
+  // of this one is merged. Each step is in exactly one of the two windows, and
+  // `ahead` is empty unless `window` is taken.
   Window ahead;
   // The update of this round was taken and may have arrived: its window is
   // over, and no other one comes under that key. 0: none.
@@ -77,6 +80,8 @@ struct HeldFragment {
   // The update of `window` was refused, and the steps on top of it are no
   // better.
   bool refused = false;
+
+  bool uploading() const { return busy && !only_downloading; }
 };
 
 struct LocalState {
@@ -98,7 +103,8 @@ enum class Leaving {
 struct ViewInput {
   RunPhase phase = RunPhase::kWaiting;
   Leaving leaving = Leaving::kNo;
-  bool has_data = true;  // For another step.
+  bool has_data = true;     // For another step.
+  bool may_overlap = true;  // A replay ends an overlap where its record does.
   struct Fragment {
     uint64_t version = 0;
     bool damaged = false;  // That version is held, with another digest.
@@ -142,7 +148,7 @@ struct Action {
   bool carry = false;
   uint32_t slice = 0;
   bool wants_data = false;  // kWait: for what the next step is to train on.
-  std::string reason;       // In words, for the log when it changes.
+  std::string reason = "";  // In words, for the log when it changes.
 };
 
 Action NextAction(const LocalState& local, const ViewInput& view,
@@ -153,8 +159,6 @@ Action NextAction(const LocalState& local, const ViewInput& view,
 // leaves still needs the round's result.
 bool NeedsAnotherLease(const LocalState& local, const ViewInput& view,
                        const SyncRules& rules);
-// Returns the state of a worker that takes no further overlapped step.
-LocalState WithOverlapEnded(LocalState local);
 // Applies kSubmit. A last call cuts the overlap as much as it cuts the lease.
 void EndWindow(HeldFragment& fragment, const LeaseView& lease);
 // Returns the most steps that any fragment has yet to submit.

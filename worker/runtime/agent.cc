@@ -267,11 +267,9 @@ absl::Status Agent::Loop() {
         s_.options.direct(steps_.position(), s_.local, &*view);
     ViewInput input = ToInput(*view, *leaving);
     input.has_data &= direction != Direction::kNoStep;
+    input.may_overlap = direction != Direction::kNoStep;
     if (status.ok()) {
-      // The recorded worker of a replay may have ended its overlap early.
-      action = direction == Direction::kNoStep
-                   ? NextAction(WithOverlapEnded(s_.local), input, Rules())
-                   : NextAction(s_.local, input, Rules());
+      action = NextAction(s_.local, input, Rules());
       if (action.kind == Action::Kind::kWait && input.has_data &&
           direction == Direction::kStep) {
         action = Action{};

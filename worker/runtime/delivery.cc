@@ -35,14 +35,6 @@ absl::StatusOr<double> NormOfFile(FileSystem* fs, const std::string& path) {
   return std::sqrt(scan.sum_squares());
 }
 
-// All parts of a late update end their overlap together. Otherwise some would
-// take a further step, which the next merge of the others overwrites.
-void EndOverlap(LocalState& local, uint64_t round) {
-  for (HeldFragment& held : local.fragments) {
-    if (held.window.round == round) held.window.overlap = 0;
-  }
-}
-
 // The file of an update that is gone: enough to ask what became of it, which
 // takes none of its bytes.
 class LostFile final : public ReadableFile {
@@ -298,7 +290,7 @@ void Outbox::TakeBack(const WithdrawnPart& part) {
       !spooled.has_value())
     return;
   held.window.delivered = false;
-  EndOverlap(s_.local, part.round);
+  held.window.overlap = 0;
   const std::vector<Stretch>& sent = spooled->value.stretches;
   if (held.stretches.size() + sent.size() <= kMaxStretches)
     held.stretches.insert(held.stretches.begin(), sent.begin(), sent.end());
@@ -395,7 +387,7 @@ absl::Status Outbox::TakeOverOutcome(uint32_t fragment, const Sent& sent) {
       // The work is carried on, and encoded again with what came after it.
       s_.trainer->SettleResidual(fragment, Trainer::Fate::kNotCounted);
       // More steps would make the worker late for the next round too.
-      EndOverlap(s_.local, window.round);
+      window.overlap = 0;
       if (s_.joined.settings.whole_rounds) copy.late_round = spooled.round;
       if (!s_.Reports(fragment)) break;
       DILOCO_LOG(WARNING) << "the update arrived after its round closed round="

@@ -4,7 +4,6 @@
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "coordinator/aggregate/merge_rules.h"
-#include "coordinator/aggregate/outer_rules.h"
 #include "coordinator/config/derived.h"
 #include "coordinator/config/model_keys.h"
 #include "coordinator/config/presets.h"
@@ -88,9 +87,7 @@ void CheckShortRun(const RunFile& file) {
   const RunConfig& config = file.config;
   const uint64_t enough = StepsForHighMomentum(config.join.workers());
   // An adaptive rule's momentum is an average, which does not build up.
-  if (OuterSteps(file) >= enough ||
-      FindRule(OuterRules(), config.outer.rule)->step != nullptr)
-    return;
+  if (OuterSteps(file) >= enough || IsAdaptive(config)) return;
   const auto warn = [&](const char* key, double value, double advised) {
     file.Warn(
         absl::StrCat("outer.", key),

@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "common/data/fingerprint.h"
-#include "coordinator/aggregate/outer_rules.h"
 #include "coordinator/config/config.h"
 #include "coordinator/config/derived.h"
 #include "coordinator/config/rule_keys.h"
@@ -22,7 +21,7 @@ Policy MakePolicy(const RunConfig& config) {
   policy.step = StepSpecOf(config);
   policy.outer_schedule = config.outer.schedule;
   // An adaptive rule's step does not follow the length of the updates.
-  if (FindRule(OuterRules(), config.outer.rule)->step != nullptr) {
+  if (IsAdaptive(config)) {
     policy.outer_schedule.fade_momentum = false;
     if (policy.weighting == Weighting::kNormalised)
       policy.weighting = Weighting::kTokens;

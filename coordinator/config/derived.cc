@@ -42,10 +42,6 @@ double DerivedRate(const RunConfig& config, uint32_t workers) {
                    0.1 * std::log2(std::min(workers, 8u)));
 }
 
-bool IsAdaptive(const RunConfig& config) {
-  return FindRule(OuterRules(), config.outer.rule)->step != nullptr;
-}
-
 std::string DeriveOuter(const std::string& key, uint32_t workers,
                         RunConfig& config) {
   RunConfig::Outer& outer = config.outer;
@@ -224,6 +220,10 @@ uint64_t OuterStepsOf(const RunConfig& config, uint32_t workers) {
       uint64_t{config.sync.rounds_first} * config.sync.interval_first;
   if (steps <= first) return steps / std::max(1u, config.sync.interval_first);
   return config.sync.rounds_first + (steps - first) / config.sync.interval;
+}
+
+bool IsAdaptive(const RunConfig& config) {
+  return FindRule(OuterRules(), config.outer.rule)->step != nullptr;
 }
 
 double OuterGain(const RunConfig& config) {

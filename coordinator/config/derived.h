@@ -39,6 +39,9 @@ void ResolveInterval(RunConfig& config);
 // Returns the number of outer steps in the run with `workers` workers.
 uint64_t OuterStepsOf(const RunConfig& config, uint32_t workers);
 
+// Returns whether the outer optimiser sets its own step length, as Adam does.
+bool IsAdaptive(const RunConfig& config);
+
 // Returns the factor by which the outer step multiplies an update that is the
 // same in every round.
 double OuterGain(const RunConfig& config);

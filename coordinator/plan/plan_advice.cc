@@ -7,7 +7,6 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "common/base/status_macros.h"
-#include "coordinator/aggregate/outer_rules.h"
 #include "coordinator/config/derived.h"
 #include "coordinator/config/model_keys.h"
 #include "coordinator/config/presets.h"
@@ -265,8 +264,7 @@ void AddOuter(const RunConfig& config, uint32_t k, const Exchange& exchange,
                    : exchange.sync.interval < 100 ? "0.6"
                                                   : "0.7";
   const uint64_t enough = StepsForHighMomentum(k);
-  const bool adaptive =
-      FindRule(OuterRules(), config.outer.rule)->step != nullptr;
+  const bool adaptive = IsAdaptive(config);
   const auto by_hand = [&](const char* key) {
     return !config.derived.contains(key);
   };

@@ -42,13 +42,14 @@ std::string UntrainedModelAdvice(const Policy& policy, const State& state) {
                            ? guard.first_loss
                            : guard.texts.begin()->second.first_loss;
   const double guessing = std::log(static_cast<double>(guard.vocab));
-  if (!policy.fine_tunes || guard.vocab == 0 || first < 0.85 * guessing)
+  if (!policy.fine_tunes || guard.vocab == 0 || first == kNoLoss ||
+      first < 0.85 * guessing)
     return "";
   return absl::StrFormat(
       "the model seems untrained: its first loss was %.2f, and guessing gives "
-      "%.2f. "
-      "But the run has a fine-tune's low rate. To pretrain, start again with "
-      "dilococtl config init --from-scratch; otherwise, check the tokenizer",
+      "%.2f. But the run has a fine-tune's low rate. To pretrain, start again "
+      "with dilococtl config init --from-scratch; otherwise, check the "
+      "tokenizer",
       first, guessing);
 }
 

@@ -151,6 +151,7 @@ CoordinatorOptions Simulation::MakeCoordinatorOptions(
   options.image_every = 4;
   if (Stream(options_.seed, "snapshots").Chance(0.5))
     options.deferred_snapshot_bytes = 0;
+  options.spread_snapshots = Stream(options_.seed, "spread").Chance(0.5);
   options.keep_images = 2;
   options.keep_every = KeepEvery();
   options.keep_in_rounds = options_.seed % 3 == 0;

@@ -30,6 +30,8 @@ absl::Status OnEvent(Draft& draft, const FoldDoneEvent& event);
 absl::Status OnEvent(Draft& draft, const SnapshotDoneEvent& event);
 void SayClosed(Draft& draft, const RoundContext& round,
                const RoundClosed& closed);
+void WarnOfCuts(Draft& draft, const RoundContext& round,
+                const RoundClosed& closed);
 void CloseDueRounds(Draft& draft);
 void OpenDueRounds(Draft& draft);
 // Leases in mid-round, for workers that the round was opened without.

@@ -83,6 +83,7 @@ void ClosePart(Draft& draft, const RoundContext& part) {
   for (const IncompleteMember& member : closed.incomplete)
     absl::StrAppend(&closed.reason, "; ", member.Text());
   if (part.fragment + 1 == part.open().parts) SayClosed(draft, part, closed);
+  WarnOfCuts(draft, part, closed);
   draft.Add(std::move(closed));
 }
 

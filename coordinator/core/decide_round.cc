@@ -16,19 +16,6 @@
 namespace diloco {
 namespace {
 
-// Returns null if the round is to be decided here. That is also so if it begins
-// with another version than the recorded one, as after a void round.
-const RoundScript::Round* Scripted(const RoundContext& round) {
-  if (round.policy.script == nullptr) return nullptr;
-  const FragmentState& of = round.of();
-  if (of.open && of.open->parts > 0) return nullptr;
-  const RoundScript::Round* const found = round.policy.script->Find(
-      round.fragment, of.open ? of.open->round : of.last_round + 1);
-  const uint64_t base = of.open ? of.open->base_version : of.version;
-  return found != nullptr && found->opened.base_version == base ? found
-                                                                : nullptr;
-}
-
 // Returns the share of train.tokens in closed rounds, including this one.
 double ProgressWith(const RoundContext& round, const RoundClosed& closed) {
   uint64_t tokens = 0;
@@ -115,6 +102,7 @@ void Close(Draft& draft, const RoundContext& round,
     SayClosed(draft, round, closed);
   }
   const bool counts_absences = closed.fragment == 0 && !closed.members.empty();
+  WarnOfCuts(draft, round, closed);
   draft.Add(std::move(closed));
   if (!counts_absences) return;
   for (KeepChanged& change : KeepWithAllSites(draft.state()))
@@ -269,6 +257,26 @@ void SayClosed(Draft& draft, const RoundContext& round,
       closed.members.size() +
           std::ranges::count_if(closed.incomplete,
                                 &IncompleteMember::counted)));
+}
+
+void WarnOfCuts(Draft& draft, const RoundContext& round,
+                const RoundClosed& closed) {
+  for (const RoundMember& member : closed.members) {
+    const UpdateCommitted& update = round.open().committed.at(member.worker);
+    const uint64_t claimed = ClaimedTokens(round.policy, update);
+    if (claimed <= member.tokens) continue;
+    // The first part's warning covers the parts that make the same claim.
+    if (IsLaterPart(round.state, round.fragment) &&
+        claimed ==
+            ClaimedTokens(round.policy,
+                          round.parts()[0].last_committed.at(member.worker)))
+      continue;
+    draft.Warn(absl::StrFormat(
+        "worker %s claims %d tokens in %d steps, but %s counts only the %d "
+        "that its leases allow; check that no step exceeds train.batch_tokens",
+        member.worker, claimed, update.value.steps,
+        RoundName(round, closed.round), member.tokens));
+  }
 }
 
 void CloseDueRounds(Draft& draft) {

@@ -41,6 +41,7 @@ class Draft {
   void Add(Fact fact);
   // Adds a sentence to the decision's reason.
   void Say(absl::string_view reason);
+  void Warn(std::string text) { decision_.warnings.push_back(std::move(text)); }
   Decision Take() { return std::move(decision_); }
 
  private:

@@ -11,6 +11,7 @@
 #include "coordinator/core/loss_watch.h"
 #include "coordinator/core/parts.h"
 #include "coordinator/core/screen.h"
+#include "coordinator/core/token_limit.h"
 
 namespace diloco {
 namespace {
@@ -435,11 +436,8 @@ absl::Status EvolveRound(State& state, const RoundClosed& fact) {
     WindowState& window = fragment->windows[name];
     window.carried_tokens = delivered ? 0 : lease.tokens;
     window.overlapped_steps = lease.overlap;
-    window.overlapped_tokens =
-        (lease.tokens - lease.carried_tokens) / lease.steps * lease.overlap;
-    window.missed_overlap_tokens =
-        delivered ? 0 : window.missed_overlap_tokens + window.overlapped_tokens;
   }
+  AccountForRound(state, *fragment);
   const bool later_part = IsLaterPart(state, fact.fragment);
   if (!later_part) Remember(*fragment, fact);
   for (const auto& [name, committed] : open.committed) {

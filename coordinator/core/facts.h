@@ -26,7 +26,7 @@
 
 namespace diloco {
 
-// What a worker may do in a round: `tokens` bounds its weight.
+// What a worker may do in a round: `tokens` forecasts its update.
 struct Lease {
   std::string worker;
   uint32_t steps = 0;
@@ -355,7 +355,7 @@ struct UpdateNorm {
 
 struct RoundMember {
   std::string worker;
-  uint64_t weight = 0;  // Tokens, clamped to the lease (or 1 when uniform).
+  uint64_t weight = 0;  // Tokens, up to their limit (or 1 when uniform).
   Digest digest;
   uint64_t tokens = 0;
   UpdateNorm norm = {};

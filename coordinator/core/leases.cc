@@ -10,14 +10,11 @@
 namespace diloco {
 namespace {
 
-// Returns the tokens of the worker's last overlap that the lease's steps do not
-// cover, because they are fewer or smaller.
+// Returns the tokens by which the worker's last overlap exceeds the lease.
 uint64_t OverlapBeyond(const RoundContext& round, const Lease& lease) {
-  const WindowState window = round.of().WindowOf(lease.worker);
-  const uint64_t covered =
-      std::min<uint64_t>(lease.steps, window.overlapped_steps) *
-      round.policy.batch_tokens;
-  return window.overlapped_tokens - std::min(window.overlapped_tokens, covered);
+  const uint64_t steps = round.of().WindowOf(lease.worker).overlapped_steps;
+  return (steps - std::min<uint64_t>(steps, lease.steps)) *
+         round.policy.batch_tokens;
 }
 
 // A lease allows for the part in which its worker carries the most, but the run
@@ -61,13 +58,8 @@ Lease LeaseOf(const RoundContext& round, const Assignment& assignment) {
   }
   if (lease.window_steps > 0) {
     // The leases that a straggler has missed overlap, so their sum is too high.
-    uint64_t most = per_step * (uint64_t{lease.window_steps} + assignment.held);
-    // Heartbeats leave out the steps of an overlap and of a half-sent update.
-    if (LargestOverlap(round.policy) > 0) {
-      const uint64_t held = lease.carried_tokens +
-                            round.of().WindowOf(lease.worker).overlapped_tokens;
-      most = std::max(most, held - std::min(held, lease.steps * per_step));
-    }
+    const uint64_t most =
+        per_step * (uint64_t{lease.window_steps} + assignment.held);
     lease.carried_tokens = std::min(lease.carried_tokens, most);
   }
   lease.carried_tokens += OverlapBeyond(round, lease);

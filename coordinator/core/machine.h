@@ -158,6 +158,7 @@ struct Decision {
   absl::Status status;  // What the caller is told; facts only when OK.
   std::vector<Fact> facts;
   std::string reason;  // In words, for the log; may be empty.
+  std::vector<std::string> warnings = {};
 };
 
 // `state` becomes what Evolve makes of the facts, in order, and `soft` hears of

@@ -8,6 +8,7 @@
 #include "coordinator/core/screen.h"
 #include "coordinator/core/stuck_workers.h"
 #include "coordinator/core/text_pieces.h"
+#include "coordinator/core/token_limit.h"
 
 namespace diloco {
 namespace {
@@ -100,21 +101,37 @@ std::vector<const UpdateCommitted*> UsableUpdates(const RoundContext& round) {
   return usable;
 }
 
+const RoundScript::Round* Scripted(const RoundContext& round) {
+  if (round.policy.script == nullptr) return nullptr;
+  const FragmentState& of = round.of();
+  if (of.open && of.open->parts > 0) return nullptr;
+  const RoundScript::Round* const found = round.policy.script->Find(
+      round.fragment, of.open ? of.open->round : of.last_round + 1);
+  const uint64_t base = of.open ? of.open->base_version : of.version;
+  return found != nullptr && found->opened.base_version == base ? found
+                                                                : nullptr;
+}
+
+uint64_t ClaimedTokens(const Policy& policy, const UpdateCommitted& update) {
+  // Each step then advances the run by one batch, whatever its worker reports.
+  return policy.weighting == Weighting::kReported
+             ? update.value.steps * policy.batch_tokens
+             : update.value.tokens;
+}
+
 RoundMember MemberOf(const RoundContext& round, const OpenRound& open,
                      const std::string& worker) {
   const Policy& policy = round.policy;
   const UpdateCommitted& update = open.committed.at(worker);
   const Lease& lease = open.leases.at(worker);
-  // An update that had to be encoded again includes its overlapped steps, even
-  // if it then missed rounds and was carried into this one.
-  uint64_t allowed = lease.tokens + lease.overlap * policy.batch_tokens;
-  if (round.rules.keeps_late_work)
-    allowed += round.of().WindowOf(worker).missed_overlap_tokens;
-  uint64_t tokens = std::min(update.value.tokens, allowed);
+  uint64_t allowed = TokenLimit(round, lease, update.value);
+  // The release that recorded a replay's run may have had a tighter limit.
+  const RoundScript::Round* const script = Scripted(round);
+  if (script != nullptr && script->members.contains(worker))
+    allowed = script->members.at(worker);
+  const uint64_t tokens = std::min(ClaimedTokens(policy, update), allowed);
   uint64_t weighed = tokens;
   if (policy.weighting == Weighting::kReported) {
-    // Each step advances the run by one batch, whatever its worker reports.
-    tokens = std::min(update.value.steps * policy.batch_tokens, allowed);
     weighed = std::min(update.value.tokens, kMaxReportedTokens);
   } else if (policy.weighting == Weighting::kNormalised && policy.text &&
              !round.state.workers.at(worker).stages.empty()) {
@@ -126,7 +143,7 @@ RoundMember MemberOf(const RoundContext& round, const OpenRound& open,
                              open.base_version - update.value.base_version),
           .digest = update.value.digest,
           .tokens = tokens,
-          .norm = NormOf(policy, lease, update)};
+          .norm = NormOf(round, lease, update)};
 }
 
 bool HasWaitedEnough(const RoundContext& round, bool past_deadline) {

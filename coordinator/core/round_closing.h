@@ -6,12 +6,18 @@
 #include <vector>
 
 #include "coordinator/core/round_rules.h"
+#include "coordinator/core/round_script.h"
 
 namespace diloco {
 
 // Returns the accepted updates, without those of evicted workers.
 std::vector<const UpdateCommitted*> UsableUpdates(const RoundContext& round);
 
+// Returns null if the round is to be decided here. That is also so if it begins
+// with another version than the recorded one, as after a void round.
+const RoundScript::Round* Scripted(const RoundContext& round);
+
+uint64_t ClaimedTokens(const Policy& policy, const UpdateCommitted& update);
 // Returns how the worker's accepted update counts in the round.
 RoundMember MemberOf(const RoundContext& round, const OpenRound& open,
                      const std::string& worker);

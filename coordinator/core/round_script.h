@@ -5,6 +5,7 @@
 #define COORDINATOR_CORE_ROUND_SCRIPT_H_
 
 #include <cstdint>
+#include <map>
 #include <set>
 #include <string>
 #include <vector>
@@ -22,8 +23,9 @@ class RoundScript {
     // Leases that were added in mid-round, there from the beginning now.
     std::vector<LeaseAdded> added;
     std::set<std::string> delivered;  // It closes once these have.
-    std::set<std::string> members;    // Of them, those in its fold.
-    double share = 1;                 // As in StepSpec.
+    // Of them, those in its fold, with the tokens that counted.
+    std::map<std::string, uint64_t> members;
+    double share = 1;  // As in StepSpec.
     std::vector<IncompleteMember> incomplete = {};
   };
   // Null: the rounds from there on were not recorded, and are decided as ever.

@@ -7,6 +7,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "common/base/median.h"
+#include "coordinator/core/token_limit.h"
 
 namespace diloco {
 namespace {
@@ -93,16 +94,18 @@ void ForEachUsable(const State& state, const OpenRound& open,
   }
 }
 
-void ScreenNorms(const Policy& policy, const State& state,
-                 const FragmentState& of, const OpenRound& open,
+void ScreenNorms(const RoundContext& context,
                  std::vector<UpdateRefused>& refused) {
+  const Policy& policy = context.policy;
+  const FragmentState& of = context.of();
+  const OpenRound& open = context.open();
   if (policy.screen_norm <= 0) return;
   std::map<std::string, UpdateNorm> norms;
   std::vector<UpdateNorm> round;  // A zero update is no measure of others.
-  ForEachUsable(state, open, refused,
+  ForEachUsable(context.state, open, refused,
                 [&](const std::string& name, const UpdateCommitted& update) {
                   const UpdateNorm norm =
-                      NormOf(policy, open.leases.at(name), update);
+                      NormOf(context, open.leases.at(name), update);
                   norms[name] = norm;
                   if (norm.per_lr > 0) round.push_back(norm);
                 });
@@ -188,12 +191,12 @@ std::optional<UpdateRefused> FindReplay(const Policy& policy,
 
 }  // namespace
 
-UpdateNorm NormOf(const Policy& policy, const Lease& lease,
+UpdateNorm NormOf(const RoundContext& round, const Lease& lease,
                   const UpdateCommitted& update) {
   const double steps =
-      static_cast<double>(lease.tokens) /
-      static_cast<double>(std::max<uint64_t>(1, policy.batch_tokens));
-  const double most = policy.inner_lr * std::max(1.0, steps);
+      static_cast<double>(TokenLimit(round, lease, update.value)) /
+      static_cast<double>(std::max<uint64_t>(1, round.policy.batch_tokens));
+  const double most = round.policy.inner_lr * std::max(1.0, steps);
   const double told = update.value.lr_sum;
   const double lr_sum = told > 0 ? std::min(told, most) : most;
   return {update.norm, lr_sum > 0 ? update.norm / lr_sum : 0};
@@ -224,7 +227,7 @@ std::vector<UpdateRefused> ScreenRound(const RoundContext& round) {
     if (auto replay = FindReplay(round.policy, round.of(), open, update))
       refused.push_back(*std::move(replay));
   }
-  ScreenNorms(round.policy, round.state, round.of(), open, refused);
+  ScreenNorms(round, refused);
   ScreenCosines(round.policy, round.state, open, refused);
   std::sort(refused.begin(), refused.end(),
             [](const UpdateRefused& a, const UpdateRefused& b) {

@@ -29,9 +29,9 @@ namespace diloco {
 inline constexpr size_t kFewestToCompare = 4;
 inline constexpr size_t kRoundsOfHistory = 10;
 
-// A worker's word on its learning rates counts only up to what its lease
-// allowed; one that tells nothing is taken to have used that.
-UpdateNorm NormOf(const Policy& policy, const Lease& lease,
+// A worker's word on its learning rates counts only up to the steps of its
+// limit (token_limit.h); one that tells nothing is taken to have used those.
+UpdateNorm NormOf(const RoundContext& round, const Lease& lease,
                   const UpdateCommitted& update);
 
 std::optional<UpdateRefused> ScreenReplay(const Policy& policy,

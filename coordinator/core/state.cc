@@ -511,15 +511,11 @@ struct Apply {
     for (FragmentState& fragment : state.fragments) {
       fragment.withdrawn.erase(name);
       const auto window = fragment.windows.find(name);
-      if (window != fragment.windows.end()) {
-        window->second.carried_tokens = 0;
-        window->second.missed_overlap_tokens = 0;
-        window->second.overlapped_tokens = window->second.overlapped_steps = 0;
-      }
-      if (!fragment.open.has_value() ||
-          fragment.open->committed.count(name) != 0) {
-        continue;
-      }
+      if (window == fragment.windows.end()) continue;
+      window->second.carried_tokens = window->second.overlapped_steps = 0;
+      if (fragment.open && fragment.open->committed.contains(name)) continue;
+      window->second.account = {};
+      if (!fragment.open.has_value()) continue;
       const auto lease = fragment.open->leases.find(name);
       if (lease == fragment.open->leases.end()) continue;
       lease->second.tokens -= lease->second.carried_tokens;

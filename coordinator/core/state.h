@@ -94,6 +94,16 @@ struct OpenRound {
   friend bool operator==(const OpenRound&, const OpenRound&) = default;
 };
 
+// Covers the lease of a worker's last update, and the rounds that have closed
+// since. Invariant: TokenLimit (token_limit.h) never cuts an honest worker.
+struct LeaseAccount {
+  uint64_t steps = 0;      // Their steps and overlaps.
+  uint64_t max_batch = 0;  // The most tokens in one of those steps.
+  uint64_t missed = 0;     // The number of leases that ended without an update.
+
+  friend bool operator==(const LeaseAccount&, const LeaseAccount&) = default;
+};
+
 // Of a worker in one fragment.
 struct WindowState {
   // Tokens of leases whose round closed without this worker since it was last
@@ -106,9 +116,7 @@ struct WindowState {
   uint64_t data_planned = 0;
   // The overlap of the worker's last lease, with which its next one begins.
   uint64_t overlapped_steps = 0;
-  uint64_t overlapped_tokens = 0;
-  // The overlaps of all leases that the worker has missed since it delivered.
-  uint64_t missed_overlap_tokens = 0;
+  LeaseAccount account;  // The other counts only forecast.
 
   friend bool operator==(const WindowState&, const WindowState&) = default;
 };

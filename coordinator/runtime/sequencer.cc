@@ -165,6 +165,8 @@ absl::Status Sequencer::Apply(const Event& event,
   if (options_.state.settings.applied != settings) {
     options_.policy = options_.policy_of(options_.state);
   }
+  for (std::string& warning : decision.warnings)
+    unlogged_.push_back({std::move(warning), true});
   if (!decision.reason.empty()) {
     unlogged_.push_back({std::move(decision.reason), trouble});
   }

@@ -16,7 +16,7 @@ namespace {
 
 // Raise it when a struct in the summary changes, or what Evolve makes of a
 // record.
-constexpr int kLayout = 10;
+constexpr int kLayout = 11;
 
 // A structured binding must name every member, so a new one fails to compile.
 #define DILOCO_MEMBERS(Type, ...) \

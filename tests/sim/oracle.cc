@@ -8,7 +8,6 @@
 #include "coordinator/aggregate/fold.h"
 #include "coordinator/aggregate/merge_rules.h"
 #include "coordinator/core/deadline.h"
-#include "coordinator/core/overlap.h"
 #include "coordinator/core/parts.h"
 #include "tests/sim/plan.h"
 #include "worker/simulate/encoding_loss.h"
@@ -232,11 +231,8 @@ uint64_t Oracle::WeightOf(const RoundClosed& closed,
   if (found == offers_.end()) return 0;
   const UpdateOffer& offer = found->second.offer;
   Fragment& of = fragments_[closed.fragment];
-  const Lease& lease = of.leases[member.worker];
-  const uint64_t tokens = LargestOverlap(policy_) > 0
-                              ? offer.tokens
-                              : std::min(offer.tokens, lease.tokens);
-  const uint64_t weight = policy_.weighting == Weighting::kUniform ? 1 : tokens;
+  const uint64_t weight =
+      policy_.weighting == Weighting::kUniform ? 1 : offer.tokens;
   if (policy_.late != LatePolicy::kDiscount) return weight;
   const auto behind =
       static_cast<double>(of.digests.size() - 1 - offer.base_version);
@@ -288,7 +284,7 @@ void Oracle::OnClosed(const RoundClosed& closed) {
 void Oracle::FoldSteps(const RoundClosed& closed, const RoundMember& member) {
   const Offer& offer = offers_.at(
       {Key{closed.fragment, closed.round, member.worker}, member.digest});
-  if (LargestOverlap(policy_) > 0 && member.tokens != offer.offer.tokens) {
+  if (member.tokens != offer.offer.tokens) {
     Break(absl::StrCat("round ", closed.round, " counts ", member.tokens,
                        " of the ", offer.offer.tokens, " tokens of ",
                        member.worker));

@@ -47,7 +47,7 @@ void Decisions::AddRound(const RoundRecord& record) {
   round.added = record.late;
   round.share = record.closed->step.share;
   for (const RoundMember& member : record.closed->members) {
-    round.members.insert(member.worker);
+    round.members[member.worker] = member.tokens;
   }
   for (const auto& [name, update] : record.updates) {
     round.delivered.insert(name);

@@ -6,13 +6,17 @@ add_library(test_device OBJECT cuda_doubles.cc test_device.cc test_platform.cc)
 target_link_libraries(test_device PUBLIC worker_train PRIVATE diloco_options diloco_test_options diloco_torch)
 target_precompile_headers(test_device REUSE_FROM worker_train)
 
+add_library(test_probe STATIC probe.cc)
+target_link_libraries(test_probe PUBLIC worker_train PRIVATE diloco_options diloco_test_options diloco_torch)
+target_precompile_headers(test_probe REUSE_FROM worker_train)
+
 add_library(fake_driver SHARED fake_driver.cc)
 set_target_properties(fake_driver PROPERTIES OUTPUT_NAME cuda SOVERSION 1
   LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/fake-driver)
 
 add_executable(device_tests attention_test.cc cpu_kernels_test.cc discipline_test.cc island_test.cc numerics_test.cc placement_test.cc sync_test.cc wide_kernels.cc)
 set_source_files_properties(wide_kernels.cc PROPERTIES COMPILE_OPTIONS -Wno-psabi SKIP_PRECOMPILE_HEADERS ON)
-target_link_libraries(device_tests PRIVATE diloco_options diloco_test_options catch_main test_device worker_island diloco_torch)
+target_link_libraries(device_tests PRIVATE diloco_options diloco_test_options catch_main test_device test_probe worker_island diloco_torch)
 target_precompile_headers(device_tests REUSE_FROM worker_train)
 
 target_link_libraries(diloco-fixtures PRIVATE test_device)

@@ -1,9 +1,9 @@
 // The GPU path computes what the CPU does. tests/gpu/run runs the [gpu] cases
 // on real hardware.
 #include "tests/device/device_case.h"
+#include "tests/device/probe.h"
 #include "worker/train/evaluator.h"
 #include "worker/train/generator.h"
-#include "worker/train/probe.h"
 
 namespace diloco::testing {
 namespace {

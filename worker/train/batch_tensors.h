@@ -1,5 +1,5 @@
 // From a Batch to the tensors of a forward pass. Used by torch_replica.cc and
-// probe.cc.
+// evaluator.cc.
 #ifndef WORKER_TRAIN_BATCH_TENSORS_H_
 #define WORKER_TRAIN_BATCH_TENSORS_H_
 

@@ -1,9 +1,9 @@
 // Documents packed into one window are trained on as if each were alone.
 #include <vector>
 
+#include "tests/device/probe.h"
 #include "tests/support/catch.h"
 #include "tests/unit/train/small_model.h"
-#include "worker/train/probe.h"
 
 namespace diloco {
 namespace {

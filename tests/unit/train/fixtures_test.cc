@@ -8,10 +8,10 @@
 
 #include "common/io/file_system.h"
 #include "common/model/hf_directory.h"
+#include "tests/device/probe.h"
 #include "tests/support/catch.h"
 #include "tests/support/fixtures_dir.h"
 #include "tests/unit/train/small_model.h"
-#include "worker/train/probe.h"
 
 namespace diloco {
 namespace {

@@ -4,9 +4,9 @@
 #include <algorithm>
 #include <vector>
 
+#include "tests/device/probe.h"
 #include "tests/support/catch.h"
 #include "tests/unit/train/small_model.h"
-#include "worker/train/probe.h"
 
 namespace diloco {
 namespace {

@@ -3,9 +3,9 @@
 #include <string>
 #include <vector>
 
+#include "tests/device/probe.h"
 #include "tests/support/catch.h"
 #include "tests/unit/train/small_model.h"
-#include "worker/train/probe.h"
 
 namespace diloco {
 namespace {

@@ -1,7 +1,7 @@
 // One forward and backward pass with everything visible: what the reference
 // runner and tests compare. No torch in this header.
-#ifndef WORKER_TRAIN_PROBE_H_
-#define WORKER_TRAIN_PROBE_H_
+#ifndef TESTS_DEVICE_PROBE_H_
+#define TESTS_DEVICE_PROBE_H_
 
 #include <cstdint>
 #include <vector>
@@ -32,4 +32,4 @@ absl::StatusOr<ForwardProbe> RunForwardProbe(
 
 }  // namespace diloco
 
-#endif  // WORKER_TRAIN_PROBE_H_
+#endif  // TESTS_DEVICE_PROBE_H_

@@ -1,5 +1,5 @@
 // Implements probe.h.
-#include "worker/train/probe.h"
+#include "tests/device/probe.h"
 
 #include <algorithm>
 

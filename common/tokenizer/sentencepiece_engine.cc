@@ -5,8 +5,6 @@
 #include <limits.h>
 #include <unistd.h>
 
-#include "common/tokenizer/sentencepiece/plugin.h"
-
 namespace diloco {
 namespace {
 
@@ -54,45 +52,11 @@ const Loaded& LoadPlugin() {
 
 }  // namespace
 
-struct SentencePieceEngine::Impl {
-  std::unique_ptr<SentencePiecePlugin::Processor> processor;
-};
-
-SentencePieceEngine::SentencePieceEngine() : impl_(std::make_unique<Impl>()) {
-  if (LoadPlugin().plugin != nullptr)
-    impl_->processor = LoadPlugin().plugin->NewProcessor();
-}
-SentencePieceEngine::~SentencePieceEngine() = default;
-
-std::string SentencePieceEngine::Load(std::string_view serialized) {
-  if (impl_->processor == nullptr) return LoadPlugin().error;
-  return impl_->processor->Load(serialized);
-}
-
-std::string SentencePieceEngine::Encode(std::string_view text,
-                                        std::vector<int32_t>* ids) const {
-  if (impl_->processor == nullptr) return LoadPlugin().error;
-  return impl_->processor->Encode(text, ids);
-}
-
-std::string SentencePieceEngine::JoinedPieces(std::string_view text,
-                                              std::string* joined) const {
-  if (impl_->processor == nullptr) return LoadPlugin().error;
-  return impl_->processor->JoinedPieces(text, joined);
-}
-
-std::string SentencePieceEngine::Decode(const std::vector<int32_t>& ids,
-                                        std::string* text) const {
-  if (impl_->processor == nullptr) return LoadPlugin().error;
-  return impl_->processor->Decode(ids, text);
-}
-
-int32_t SentencePieceEngine::size() const {
-  return impl_->processor == nullptr ? 0 : impl_->processor->size();
-}
-
-int32_t SentencePieceEngine::eos_id() const {
-  return impl_->processor == nullptr ? -1 : impl_->processor->eos_id();
+std::string LoadSentencePiece(std::string_view serialized,
+                              SentencePieceEngine* engine) {
+  if (LoadPlugin().plugin == nullptr) return LoadPlugin().error;
+  *engine = LoadPlugin().plugin->NewProcessor();
+  return (*engine)->Load(serialized);
 }
 
 std::string TrainSentencePiece(

@@ -4,36 +4,22 @@
 #ifndef COMMON_TOKENIZER_SENTENCEPIECE_ENGINE_H_
 #define COMMON_TOKENIZER_SENTENCEPIECE_ENGINE_H_
 
-#include <cstdint>
 #include <functional>
 #include <memory>
 #include <string>
 #include <string_view>
 #include <unordered_map>
-#include <vector>
+
+#include "common/tokenizer/sentencepiece/plugin.h"
 
 namespace diloco {
 
-// Thread-safe after Load.
-class SentencePieceEngine {
- public:
-  SentencePieceEngine();
-  ~SentencePieceEngine();
+// Thread-safe once loaded.
+using SentencePieceEngine = std::unique_ptr<SentencePiecePlugin::Processor>;
 
-  // Each returns an empty string, or what went wrong.
-  std::string Load(std::string_view serialized);
-  std::string Encode(std::string_view text, std::vector<int32_t>* ids) const;
-  // The pieces of the text one behind the other.
-  std::string JoinedPieces(std::string_view text, std::string* joined) const;
-  std::string Decode(const std::vector<int32_t>& ids, std::string* text) const;
-
-  int32_t size() const;
-  int32_t eos_id() const;  // -1: none.
-
- private:
-  struct Impl;
-  std::unique_ptr<Impl> impl_;
-};
+// Returns an empty string, or what went wrong.
+std::string LoadSentencePiece(std::string_view serialized,
+                              SentencePieceEngine* engine);
 
 // Trains a model with SentencePiece's own options ({"vocab_size", "2048"}, ...)
 // on the sentences that `next` yields until it returns false. Returns an empty

@@ -59,12 +59,13 @@ class SentencePieceTokenizer final : public Tokenizer {
 
   // Returns an empty string, or what went wrong.
   std::string Load(absl::string_view bytes) {
-    std::string error = engine_.Load({bytes.data(), bytes.size()});
+    std::string error =
+        LoadSentencePiece({bytes.data(), bytes.size()}, &engine_);
     const std::string changed = absl::StrCat(
         bytes, words_ == nullptr ? absl::string_view() : kCharacters);
-    if (error.empty()) error = first_.Load(changed);
+    if (error.empty()) error = LoadSentencePiece(changed, &first_);
     if (error.empty())
-      error = later_.Load(changed + std::string(kWithoutPrefix));
+      error = LoadSentencePiece(changed + std::string(kWithoutPrefix), &later_);
     return error;
   }
 
@@ -95,11 +96,11 @@ class SentencePieceTokenizer final : public Tokenizer {
     // The library does not know the added tokens.
     for (auto from = ids.begin(); from != ids.end();) {
       const auto to = std::find_if(
-          from, ids.end(), [&](int32_t id) { return id >= engine_.size(); });
+          from, ids.end(), [&](int32_t id) { return id >= engine_->size(); });
       std::string part;
       const std::string error =
           (from == ids.begin() || !model_.add_dummy_prefix ? engine_ : later_)
-              .Decode(std::vector<int32_t>(from, to), &part);
+              ->Decode(std::vector<int32_t>(from, to), &part);
       if (!error.empty()) return absl::InternalError(error);
       text += part;
       if (to == ids.end()) break;
@@ -110,7 +111,7 @@ class SentencePieceTokenizer final : public Tokenizer {
   }
   int32_t size() const override { return vocabulary_.size(); }
   std::optional<int32_t> eos_id() const override {
-    const int32_t id = named_.eos >= 0 ? named_.eos : engine_.eos_id();
+    const int32_t id = named_.eos >= 0 ? named_.eos : engine_->eos_id();
     return id < 0 ? std::nullopt : std::optional<int32_t>(id);
   }
   std::optional<int32_t> bos_id() const override {
@@ -137,7 +138,7 @@ class SentencePieceTokenizer final : public Tokenizer {
     const SentencePieceEngine& engine = first ? first_ : later_;
     if (words_ == nullptr) {
       std::vector<int32_t> own;
-      std::string error = engine.Encode({text.data(), text.size()}, &own);
+      std::string error = engine->Encode({text.data(), text.size()}, &own);
       ids->insert(ids->end(), own.begin(), own.end());
       return error;
     }
@@ -148,7 +149,7 @@ class SentencePieceTokenizer final : public Tokenizer {
                        absl::StrReplaceAll(text, {{" ", kSpaceLetter}}));
     } else {
       std::string error =
-          engine.JoinedPieces({text.data(), text.size()}, &letters);
+          engine->JoinedPieces({text.data(), text.size()}, &letters);
       if (!error.empty()) return error;
     }
     const auto cache = pool_.Take();

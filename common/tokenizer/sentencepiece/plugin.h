@@ -24,13 +24,13 @@ class SentencePiecePlugin {
     virtual std::string Load(std::string_view serialized) = 0;
     virtual std::string Encode(std::string_view text,
                                std::vector<int32_t>* ids) const = 0;
-    // Pieces that stand for a byte as that byte.
+    // Joins the text's pieces. One that stands for a byte becomes that byte.
     virtual std::string JoinedPieces(std::string_view text,
                                      std::string* joined) const = 0;
     virtual std::string Decode(const std::vector<int32_t>& ids,
                                std::string* text) const = 0;
     virtual int32_t size() const = 0;
-    virtual int32_t eos_id() const = 0;
+    virtual int32_t eos_id() const = 0;  // -1: none.
   };
   virtual ~SentencePiecePlugin() = default;
   virtual std::unique_ptr<Processor> NewProcessor() const = 0;

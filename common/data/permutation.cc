@@ -1,6 +1,7 @@
 // Implements permutation.h.
 #include "common/data/permutation.h"
 
+#include "common/base/little_endian.h"
 #include "common/base/logging.h"
 
 namespace diloco {
@@ -17,11 +18,7 @@ uint64_t Mix(uint64_t x) {
 }  // namespace
 
 uint64_t SeedFor(uint64_t run_seed, const Digest& digest) {
-  uint64_t seed = run_seed;
-  for (size_t i = 0; i < sizeof(seed); ++i) {
-    seed ^= uint64_t{digest.bytes[i]} << (8 * i);
-  }
-  return seed;
+  return run_seed ^ LoadLe<uint64_t>(digest.bytes.data());
 }
 
 Permutation::Permutation(uint64_t size, uint64_t seed, uint64_t epoch)

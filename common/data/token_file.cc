@@ -2,12 +2,12 @@
 #include "common/data/token_file.h"
 
 #include <algorithm>
-#include <bit>
 #include <cstring>
 #include <limits>
 #include <type_traits>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/little_endian.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/io/mapped_read.h"
@@ -15,14 +15,6 @@
 
 namespace diloco {
 namespace {
-
-template <typename T>
-T LoadLittleEndian(const char* at) {
-  static_assert(std::endian::native == std::endian::little);
-  T value;
-  std::memcpy(&value, at, sizeof(value));
-  return value;
-}
 
 // Ids beyond 31 bits are none of any model, and stay so.
 template <typename T>
@@ -38,7 +30,7 @@ DILOCO_INLINE_BODY void WidenIds(const char* from, uint32_t last, int32_t* to,
                                  size_t count, uint32_t* beyond) {
   uint32_t all = 0;
   for (size_t i = 0; i < count; ++i) {
-    const int32_t id = ToId(LoadLittleEndian<T>(from + i * sizeof(T)));
+    const int32_t id = ToId(LoadLe<T>(from + i * sizeof(T)));
     to[i] = id;
     all |= static_cast<uint32_t>(id) | (last - static_cast<uint32_t>(id));
   }
@@ -104,7 +96,7 @@ struct Scanner {
   void Add(const char* data, uint64_t first, uint64_t count) {
     using Number = decltype(Ordered(T{}));
     const auto load = [data](uint64_t i) {
-      return Ordered(LoadLittleEndian<T>(data + i * sizeof(T)));
+      return Ordered(LoadLe<T>(data + i * sizeof(T)));
     };
     Number most[2] = {0, 0};
     Number least = std::numeric_limits<Number>::max();
@@ -140,7 +132,7 @@ bool LooksLikeInt64(const char* data, uint64_t bytes) {
   const uint64_t count = std::min(bytes / 8, kEnoughIds);
   uint64_t bits = 0;
   for (uint64_t i = 0; i < count; ++i) {
-    bits |= LoadLittleEndian<uint64_t>(data + 8 * i);
+    bits |= LoadLe<uint64_t>(data + 8 * i);
   }
   return count >= kFewestIds && bits != 0 && bits >> 32 == 0;
 }
@@ -151,7 +143,7 @@ bool AreMostlyHuge(const char* data, uint64_t count) {
   count = std::min<uint64_t>(count, 1024);
   uint64_t huge = 0;
   for (uint64_t i = 0; i < count; ++i) {
-    huge += LoadLittleEndian<uint32_t>(data + 4 * i) > kLargestVocabulary;
+    huge += LoadLe<uint32_t>(data + 4 * i) > kLargestVocabulary;
   }
   return 2 * huge > count;
 }
@@ -302,11 +294,10 @@ absl::StatusOr<std::string> TokenFile::IdText(uint64_t position) const {
   RETURN_IF_ERROR(ReadMap(position, 1, [&](const char* id) {
     std::memcpy(bytes, id, static_cast<size_t>(layout_.width));
   }));
-  if (!layout_.is_signed)
-    return absl::StrCat(LoadLittleEndian<uint64_t>(bytes));
-  return absl::StrCat(layout_.width == 2   ? LoadLittleEndian<int16_t>(bytes)
-                      : layout_.width == 4 ? LoadLittleEndian<int32_t>(bytes)
-                                           : LoadLittleEndian<int64_t>(bytes));
+  if (!layout_.is_signed) return absl::StrCat(LoadLe<uint64_t>(bytes));
+  return absl::StrCat(layout_.width == 2   ? LoadLe<int16_t>(bytes)
+                      : layout_.width == 4 ? LoadLe<int32_t>(bytes)
+                                           : LoadLe<int64_t>(bytes));
 }
 
 std::string TokenFile::WidthAdvice(const Scan& scan,

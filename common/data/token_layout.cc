@@ -2,8 +2,6 @@
 #include "common/data/token_layout.h"
 
 #include <algorithm>
-#include <bit>
-#include <cstring>
 #include <optional>
 #include <utility>
 
@@ -14,6 +12,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/strip.h"
 #include "common/base/lfs_pointer.h"
+#include "common/base/little_endian.h"
 #include "common/base/status_macros.h"
 
 namespace diloco {
@@ -38,14 +37,6 @@ constexpr uint64_t kMaxNumpyHeader = 1 << 20;
 
 constexpr absl::string_view kMegatronMagic("MMIDIDX\0\0", 9);
 constexpr uint64_t kMegatronHeaderBytes = 34;
-
-template <typename T>
-T Load(const char* at) {
-  static_assert(std::endian::native == std::endian::little);
-  T value;
-  std::memcpy(&value, at, sizeof(value));
-  return value;
-}
 
 template <typename... Parts>
 absl::Status Wrong(const std::string& path, const Parts&... parts) {
@@ -130,8 +121,8 @@ absl::Status RefuseOtherKinds(const Subject& of) {
 // version are what is wrong with it.
 bool LooksLikeLlmC(const Subject& of) {
   if (of.head.size() < 12) return false;
-  const int32_t magic = Load<int32_t>(of.head.data());
-  const auto count = uint64_t{Load<uint32_t>(of.head.data() + 8)};
+  const int32_t magic = LoadLe<int32_t>(of.head.data());
+  const auto count = uint64_t{LoadLe<uint32_t>(of.head.data() + 8)};
   return magic == kLlmCMagic16 || magic == kLlmCMagic32 ||
          (count > 0 && (of.size == kLlmCHeaderBytes + 2 * count ||
                         of.size == kLlmCHeaderBytes + 4 * count));
@@ -139,7 +130,7 @@ bool LooksLikeLlmC(const Subject& of) {
 
 absl::Status RefuseOtherLlmC(const Subject& of) {
   if (of.head.size() < 4) return absl::OkStatus();
-  const int32_t magic = Load<int32_t>(of.head.data());
+  const int32_t magic = LoadLe<int32_t>(of.head.data());
   for (const auto& other : kOtherLlmC) {
     if (magic != other.magic) continue;
     return Wrong(of.path, "is llm.c's ", other.what, " (magic ", magic,
@@ -154,9 +145,9 @@ absl::StatusOr<TokenLayout> ReadLlmC(const Subject& of) {
     return Wrong(path, "llm.c header needs ", kLlmCHeaderBytes,
                  " bytes, the file has ", of.size);
   }
-  const int32_t magic = Load<int32_t>(of.head.data());
-  const int32_t version = Load<int32_t>(of.head.data() + 4);
-  const int32_t count = Load<int32_t>(of.head.data() + 8);
+  const int32_t magic = LoadLe<int32_t>(of.head.data());
+  const int32_t version = LoadLe<int32_t>(of.head.data() + 4);
+  const int32_t count = LoadLe<int32_t>(of.head.data() + 8);
   if (magic != kLlmCMagic16 && magic != kLlmCMagic32) {
     return Wrong(path, "magic ", magic, " is not one of llm.c's, expected ",
                  kLlmCMagic16, " (uint16 ids) or ", kLlmCMagic32,
@@ -236,8 +227,9 @@ absl::StatusOr<TokenLayout> ReadNumpy(const Subject& of) {
     return Wrong(path, ".npy version ", version, ", expected 1 to 3");
   }
   const uint64_t text_at = version == 1 ? 10 : 12;
-  const uint64_t text_size = version == 1 ? Load<uint16_t>(of.head.data() + 8)
-                                          : Load<uint32_t>(of.head.data() + 8);
+  const uint64_t text_size = version == 1
+                                 ? LoadLe<uint16_t>(of.head.data() + 8)
+                                 : LoadLe<uint32_t>(of.head.data() + 8);
   if (text_size > kMaxNumpyHeader || text_at + text_size > of.size) {
     return Wrong(path, "the .npy header states ", text_size,
                  " bytes of description, the file has ", of.size);
@@ -334,7 +326,7 @@ class ArrayReader {
       left_ -= count;
       at_ = 0;
     }
-    const T value = Load<T>(block_.data() + at_);
+    const T value = LoadLe<T>(block_.data() + at_);
     at_ += sizeof(T);
     return value;
   }
@@ -408,7 +400,7 @@ absl::StatusOr<TokenLayout> ReadMegatron(FileSystem* fs,
                  kMegatronHeaderBytes, " bytes, this one ", index.size);
   }
   const char* const at = index.head.data();
-  const uint64_t version = Load<uint64_t>(at + 9);
+  const uint64_t version = LoadLe<uint64_t>(at + 9);
   if (version != 1) {
     return Wrong(index_path, "version ", version, ", expected 1");
   }
@@ -418,8 +410,8 @@ absl::StatusOr<TokenLayout> ReadMegatron(FileSystem* fs,
                    MegatronWidth(index_path, static_cast<uint8_t>(at[17])));
   layout.is_signed = at[17] >= 3 && at[17] <= 5;
   const uint64_t width = static_cast<uint64_t>(layout.width);
-  const uint64_t sequences = Load<uint64_t>(at + 18);
-  const uint64_t entries = Load<uint64_t>(at + 26);
+  const uint64_t sequences = LoadLe<uint64_t>(at + 18);
+  const uint64_t entries = LoadLe<uint64_t>(at + 26);
   // A byte for each sequence, its mode, may lie behind all this.
   const uint64_t room = index.size - kMegatronHeaderBytes;
   if (entries == 0 || sequences > room / 12 ||

@@ -6,6 +6,7 @@
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/string_view.h"
+#include "common/base/little_endian.h"
 #include "common/io/digest.h"
 
 namespace diloco {
@@ -42,9 +43,7 @@ int64_t NormalTimes65536(uint64_t key, uint64_t counter) {
 // Independent streams for each tensor, whatever its place in the layout.
 uint64_t StreamKey(uint64_t seed, absl::string_view name) {
   const Digest digest = Sha256(absl::StrCat("diloco init ", seed, " ", name));
-  uint64_t key = 0;
-  for (int i = 0; i < 8; ++i) key |= uint64_t{digest.bytes[i]} << (8 * i);
-  return key;
+  return LoadLe<uint64_t>(digest.bytes.data());
 }
 
 }  // namespace

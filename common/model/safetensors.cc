@@ -7,6 +7,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_join.h"
 #include "common/base/lfs_pointer.h"
+#include "common/base/little_endian.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/model/safetensors_header.h"
@@ -18,20 +19,6 @@ namespace {
 constexpr size_t kLengthBytes = 8;
 // Values converted at a time.
 constexpr size_t kChunkElements = 1 << 18;
-
-uint64_t LoadLe64(absl::string_view bytes) {
-  uint64_t value = 0;
-  for (size_t i = 0; i < 8; ++i) {
-    value |= uint64_t{static_cast<uint8_t>(bytes[i])} << (8 * i);
-  }
-  return value;
-}
-
-void AppendLe64(uint64_t value, std::string* out) {
-  for (size_t i = 0; i < 8; ++i) {
-    out->push_back(static_cast<char>(value >> (8 * i)));
-  }
-}
 
 Codec CodecOf(WeightType type) {
   switch (type) {
@@ -84,8 +71,7 @@ absl::StatusOr<SafetensorsReader> SafetensorsReader::Open(
   }
   char length_bytes[kLengthBytes];
   RETURN_IF_ERROR(reader.ReadAt(0, absl::MakeSpan(length_bytes)));
-  const uint64_t length =
-      LoadLe64(absl::string_view(length_bytes, kLengthBytes));
+  const uint64_t length = LoadLe<uint64_t>(length_bytes);
   if (length > reader.file_bytes_ - kLengthBytes) {
     std::string head(
         std::min<uint64_t>(reader.file_bytes_, kLfsPointerStart.size()), '\0');
@@ -213,7 +199,7 @@ absl::Status WriteSafetensors(FileSystem* fs, const std::string& path,
   while (header.size() % 8 != 0) header += ' ';
 
   std::string prefix;
-  AppendLe64(header.size(), &prefix);
+  AppendLe<uint64_t>(&prefix, header.size());
   prefix += header;
   ASSIGN_OR_RETURN(const std::unique_ptr<WritableFile> file,
                    fs->OpenForWrite(path));

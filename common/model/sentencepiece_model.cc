@@ -1,6 +1,6 @@
 #include "common/model/sentencepiece_model.h"
 
-#include <cstring>
+#include <bit>
 
 #include "absl/strings/str_cat.h"
 
@@ -72,18 +72,12 @@ class FieldReader {
   bool ok_ = true;
 };
 
-float FloatFromBits(uint64_t bits) {
-  const uint32_t narrow = static_cast<uint32_t>(bits);
-  float value = 0;
-  std::memcpy(&value, &narrow, sizeof(value));
-  return value;
-}
-
 bool ParsePiece(absl::string_view bytes, SentencePieceModel::Piece* piece) {
   FieldReader field(bytes);
   while (field.Next()) {
     if (field.number == 1) piece->text = std::string(field.bytes);
-    if (field.number == 2) piece->score = FloatFromBits(field.value);
+    if (field.number == 2)
+      piece->score = std::bit_cast<float>(static_cast<uint32_t>(field.value));
     if (field.number == 3) {
       if (field.value < 1 || field.value > 6) return false;
       piece->type = static_cast<SentencePieceModel::Type>(field.value);

@@ -6,6 +6,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_join.h"
+#include "common/base/little_endian.h"
 #include "common/base/status_macros.h"
 
 namespace diloco {
@@ -37,12 +38,6 @@ absl::StatusOr<int64_t> CountElements(const TensorDecl& decl) {
         "elements in all"));
   }
   return elements;
-}
-
-void PutU64(std::string* out, uint64_t value) {
-  for (int i = 0; i < 8; ++i) {
-    out->push_back(static_cast<char>(value >> (8 * i)));
-  }
 }
 
 }  // namespace
@@ -87,18 +82,18 @@ absl::Status Layout::FillRange(
 
 Digest Layout::ComputeDigest() const {
   std::string text = "DILOLAYT";
-  PutU64(&text, kAlignElements);
-  PutU64(&text, fragments.size());
-  PutU64(&text, tensors.size());
+  AppendLe<uint64_t>(&text, kAlignElements);
+  AppendLe<uint64_t>(&text, fragments.size());
+  AppendLe<uint64_t>(&text, tensors.size());
   for (const TensorSpec& tensor : tensors) {
-    PutU64(&text, tensor.decl.name.size());
+    AppendLe<uint64_t>(&text, tensor.decl.name.size());
     text += tensor.decl.name;
-    PutU64(&text, tensor.decl.shape.size());
-    for (int64_t size : tensor.decl.shape) PutU64(&text, size);
-    PutU64(&text, static_cast<uint64_t>(tensor.decl.tensor_class));
-    PutU64(&text, tensor.decl.decayed ? 1 : 0);
-    PutU64(&text, tensor.decl.fragment);
-    PutU64(&text, tensor.offset);
+    AppendLe<uint64_t>(&text, tensor.decl.shape.size());
+    for (int64_t size : tensor.decl.shape) AppendLe<uint64_t>(&text, size);
+    AppendLe<uint64_t>(&text, static_cast<uint64_t>(tensor.decl.tensor_class));
+    AppendLe<uint64_t>(&text, tensor.decl.decayed ? 1 : 0);
+    AppendLe<uint64_t>(&text, tensor.decl.fragment);
+    AppendLe<uint64_t>(&text, tensor.offset);
   }
   return Sha256(text);
 }

@@ -3,6 +3,7 @@
 
 #include "absl/strings/escaping.h"
 #include "absl/strings/str_cat.h"
+#include "common/base/little_endian.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/io/crc32c.h"
@@ -15,22 +16,6 @@ constexpr absl::string_view kMagic = "DILOPART";
 constexpr uint32_t kFormat = 1;
 constexpr uint64_t kEntryBytes = 16;
 constexpr uint64_t kTableTrailerBytes = 8;
-
-template <typename T>
-void Put(std::string* out, T value) {
-  for (size_t i = 0; i < sizeof(T); ++i) {
-    out->push_back(static_cast<char>(static_cast<uint64_t>(value) >> (8 * i)));
-  }
-}
-
-template <typename T>
-T Get(absl::string_view bytes, uint64_t offset) {
-  uint64_t value = 0;
-  for (size_t i = 0; i < sizeof(T); ++i) {
-    value |= uint64_t{static_cast<uint8_t>(bytes[offset + i])} << (8 * i);
-  }
-  return static_cast<T>(value);
-}
 
 template <typename Got, typename Wanted>
 absl::Status Bad(absl::string_view field, Got got, Wanted wanted) {
@@ -70,22 +55,22 @@ absl::StatusOr<PartHeader> ParsePartHeader(absl::string_view prefix) {
                absl::StrCat("\"", absl::CHexEscape(prefix.substr(0, 8)), "\""),
                "\"DILOPART\"");
   }
-  const uint32_t format = Get<uint32_t>(prefix, 8);
+  const uint32_t format = LoadLe<uint32_t>(&prefix[8]);
   if (format != kFormat) {
     return Bad("format", format, "1 (a newer program wrote this file?)");
   }
   const uint32_t crc = Crc32c(prefix.substr(0, 60));
-  if (Get<uint32_t>(prefix, 60) != crc) {
-    return Bad("header checksum", absl::Hex(Get<uint32_t>(prefix, 60)),
+  if (LoadLe<uint32_t>(&prefix[60]) != crc) {
+    return Bad("header checksum", absl::Hex(LoadLe<uint32_t>(&prefix[60])),
                absl::StrCat(absl::Hex(crc)));
   }
   PartHeader header;
-  auto codec = CodecFromId(Get<uint32_t>(prefix, 12));
+  auto codec = CodecFromId(LoadLe<uint32_t>(&prefix[12]));
   if (!codec.ok()) return WithContext(codec.status(), "part file");
   header.codec = *codec;
-  header.fragment = Get<uint32_t>(prefix, 16);
-  header.first_element = Get<int64_t>(prefix, 24);
-  header.elements = Get<int64_t>(prefix, 32);
+  header.fragment = LoadLe<uint32_t>(&prefix[16]);
+  header.first_element = LoadLe<int64_t>(&prefix[24]);
+  header.elements = LoadLe<int64_t>(&prefix[32]);
   if (header.elements < 1 || header.elements > kMaxPartElements) {
     return Bad("elements", header.elements, "1 to 2^40");
   }
@@ -94,20 +79,21 @@ absl::StatusOr<PartHeader> ParsePartHeader(absl::string_view prefix) {
     return Bad("first_element", header.first_element,
                "a multiple of 2^18 up to 2^40");
   }
-  const uint32_t frames = Get<uint32_t>(prefix, 20);
+  const uint32_t frames = LoadLe<uint32_t>(&prefix[20]);
   if (frames != FrameCount(header.elements)) {
     return Bad("frames", frames,
                absl::StrCat(FrameCount(header.elements), " for ",
                             header.elements, " elements"));
   }
-  const uint64_t file_bytes = Get<uint64_t>(prefix, 40);
+  const uint64_t file_bytes = LoadLe<uint64_t>(&prefix[40]);
   if (file_bytes != PartFileBytes(header.codec, header.elements)) {
     return Bad("file_bytes", file_bytes,
                absl::StrCat(PartFileBytes(header.codec, header.elements),
                             " for ", header.elements, " ",
                             CodecName(header.codec), " elements"));
   }
-  if (Get<uint64_t>(prefix, 48) != 0 || Get<uint32_t>(prefix, 56) != 0) {
+  if (LoadLe<uint64_t>(&prefix[48]) != 0 ||
+      LoadLe<uint32_t>(&prefix[56]) != 0) {
     return Bad("a reserved field", "set", "zero");
   }
   return header;
@@ -124,11 +110,12 @@ absl::StatusOr<PartPrefix> ParsePartPrefix(absl::string_view prefix) {
   const uint64_t table_end = prefix_bytes - kTableTrailerBytes;
   const uint32_t crc =
       Crc32c(prefix.substr(kPartHeaderBytes, table_end - kPartHeaderBytes));
-  if (Get<uint32_t>(prefix, table_end) != crc) {
-    return Bad("table checksum", absl::Hex(Get<uint32_t>(prefix, table_end)),
+  if (LoadLe<uint32_t>(&prefix[table_end]) != crc) {
+    return Bad("table checksum",
+               absl::Hex(LoadLe<uint32_t>(&prefix[table_end])),
                absl::StrCat(absl::Hex(crc)));
   }
-  if (Get<uint32_t>(prefix, table_end + 4) != 0) {
+  if (LoadLe<uint32_t>(&prefix[table_end + 4]) != 0) {
     return Bad("the word after the table", "set", "zero");
   }
   const int64_t frames = FrameCount(parsed.header.elements);
@@ -137,9 +124,9 @@ absl::StatusOr<PartPrefix> ParsePartPrefix(absl::string_view prefix) {
   for (int64_t i = 0; i < frames; ++i) {
     const uint64_t at = kPartHeaderBytes + i * kEntryBytes;
     FrameEntry& entry = parsed.frames[i];
-    entry.offset = Get<uint64_t>(prefix, at);
-    entry.bytes = Get<uint32_t>(prefix, at + 8);
-    entry.crc = Get<uint32_t>(prefix, at + 12);
+    entry.offset = LoadLe<uint64_t>(&prefix[at]);
+    entry.bytes = LoadLe<uint32_t>(&prefix[at + 8]);
+    entry.crc = LoadLe<uint32_t>(&prefix[at + 12]);
     const uint64_t bytes = EncodedBytes(
         parsed.header.codec, ElementsInFrame(parsed.header.elements, i));
     if (entry.offset != offset) {
@@ -159,24 +146,24 @@ std::string SerializePartPrefix(const PartHeader& header,
                FrameCount(header.elements))
       << frames.size() << " frames for " << header.elements << " elements";
   std::string bytes(kMagic);
-  Put<uint32_t>(&bytes, kFormat);
-  Put<uint32_t>(&bytes, static_cast<uint32_t>(header.codec));
-  Put<uint32_t>(&bytes, header.fragment);
-  Put<uint32_t>(&bytes, frames.size());
-  Put<uint64_t>(&bytes, header.first_element);
-  Put<uint64_t>(&bytes, header.elements);
-  Put<uint64_t>(&bytes, PartFileBytes(header.codec, header.elements));
-  Put<uint64_t>(&bytes, 0);
-  Put<uint32_t>(&bytes, 0);
-  Put<uint32_t>(&bytes, Crc32c(bytes));
+  AppendLe<uint32_t>(&bytes, kFormat);
+  AppendLe<uint32_t>(&bytes, static_cast<uint32_t>(header.codec));
+  AppendLe<uint32_t>(&bytes, header.fragment);
+  AppendLe<uint32_t>(&bytes, frames.size());
+  AppendLe<uint64_t>(&bytes, header.first_element);
+  AppendLe<uint64_t>(&bytes, header.elements);
+  AppendLe<uint64_t>(&bytes, PartFileBytes(header.codec, header.elements));
+  AppendLe<uint64_t>(&bytes, 0);
+  AppendLe<uint32_t>(&bytes, 0);
+  AppendLe<uint32_t>(&bytes, Crc32c(bytes));
   for (const FrameEntry& entry : frames) {
-    Put<uint64_t>(&bytes, entry.offset);
-    Put<uint32_t>(&bytes, entry.bytes);
-    Put<uint32_t>(&bytes, entry.crc);
+    AppendLe<uint64_t>(&bytes, entry.offset);
+    AppendLe<uint32_t>(&bytes, entry.bytes);
+    AppendLe<uint32_t>(&bytes, entry.crc);
   }
-  Put<uint32_t>(&bytes,
-                Crc32c(absl::string_view(bytes).substr(kPartHeaderBytes)));
-  Put<uint32_t>(&bytes, 0);
+  AppendLe<uint32_t>(&bytes,
+                     Crc32c(absl::string_view(bytes).substr(kPartHeaderBytes)));
+  AppendLe<uint32_t>(&bytes, 0);
   return bytes;
 }
 

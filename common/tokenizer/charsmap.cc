@@ -3,20 +3,13 @@
 #include <utf8proc.h>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/little_endian.h"
 #include "common/base/utf8.h"
 
 namespace diloco {
 namespace {
 
 constexpr size_t kLongestCluster = 5;
-
-uint32_t WordAt(absl::string_view bytes, size_t at) {
-  uint32_t word = 0;
-  for (size_t i = 0; i < 4; ++i) {
-    word |= uint32_t{static_cast<uint8_t>(bytes[at + i])} << (8 * i);
-  }
-  return word;
-}
 
 // A unit of darts-clone's array: where its children lie, and its letter.
 uint32_t OffsetOf(uint32_t unit) {
@@ -49,14 +42,14 @@ size_t ClusterLength(absl::string_view text) {
 }  // namespace
 
 absl::StatusOr<Charsmap> Charsmap::Parse(absl::string_view bytes) {
-  const size_t size = bytes.size() < 4 ? 0 : WordAt(bytes, 0);
+  const size_t size = bytes.size() < 4 ? 0 : LoadLe<uint32_t>(bytes.data());
   if (size == 0 || size % 4 != 0 || size > bytes.size() - 4 ||
       FindInvalidUtf8(bytes.substr(4 + size)).has_value()) {
     return absl::InvalidArgumentError("the compiled rules are damaged");
   }
   Charsmap map;
   for (size_t at = 4; at < 4 + size; at += 4) {
-    map.trie_.push_back(WordAt(bytes, at));
+    map.trie_.push_back(LoadLe<uint32_t>(&bytes[at]));
   }
   map.texts_ = std::string(bytes.substr(4 + size));
   return map;

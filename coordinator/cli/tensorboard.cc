@@ -5,6 +5,7 @@
 #include <optional>
 
 #include "absl/strings/match.h"
+#include "common/base/little_endian.h"
 #include "common/io/crc32c.h"
 #include "google/protobuf/unknown_field_set.h"
 
@@ -29,18 +30,15 @@ constexpr int kStatusStart = 1;
 constexpr size_t kFrameHeaderBytes = 12;
 constexpr size_t kFrameBytes = 16;
 
-std::string LittleEndian(uint64_t value, int bytes) {
-  std::string out;
-  for (int i = 0; i < bytes; ++i) out += static_cast<char>(value >> (8 * i));
-  return out;
-}
-
-std::string WithMaskedCrc(const std::string& bytes) {
-  return bytes + LittleEndian(std::rotr(Crc32c(bytes), 15) + 0xa282ead8U, 4);
+std::string WithMaskedCrc(std::string bytes) {
+  AppendLe<uint32_t>(&bytes, std::rotr(Crc32c(bytes), 15) + 0xa282ead8U);
+  return bytes;
 }
 
 std::string Framed(const std::string& bytes) {
-  return WithMaskedCrc(LittleEndian(bytes.size(), 8)) + WithMaskedCrc(bytes);
+  std::string size;
+  AppendLe<uint64_t>(&size, bytes.size());
+  return WithMaskedCrc(size) + WithMaskedCrc(bytes);
 }
 
 std::string FramedEvent(double unix_seconds, WireFields& event) {
@@ -53,9 +51,7 @@ std::string FramedEvent(double unix_seconds, WireFields& event) {
 // Returns the content of the first frame, if that is whole.
 std::optional<std::string> Unframed(absl::string_view file) {
   if (file.size() < kFrameBytes) return std::nullopt;
-  uint64_t size = 0;
-  for (int i = 7; i >= 0; --i)
-    size = (size << 8) | static_cast<uint8_t>(file[i]);
+  const uint64_t size = LoadLe<uint64_t>(file.data());
   std::string bytes(file.substr(kFrameHeaderBytes, size));
   if (!absl::StartsWith(file, Framed(bytes))) return std::nullopt;
   return bytes;

@@ -1,6 +1,7 @@
 #include "coordinator/store/journal_format.h"
 
 #include "absl/strings/str_cat.h"
+#include "common/base/little_endian.h"
 #include "common/base/logging.h"
 #include "common/io/crc32c.h"
 
@@ -14,20 +15,6 @@ constexpr absl::string_view kHeadMagic = "DILOHEAD";
 constexpr uint32_t kHeadFormat = 1;
 constexpr size_t kHeadBytes = 20;
 
-uint64_t GetLittle(absl::string_view bytes, size_t offset, size_t count) {
-  uint64_t value = 0;
-  for (size_t i = count; i-- > 0;) {
-    value = value << 8 | static_cast<uint8_t>(bytes[offset + i]);
-  }
-  return value;
-}
-
-void PutLittle(uint64_t value, size_t count, std::string* out) {
-  for (size_t i = 0; i < count; ++i) {
-    out->push_back(static_cast<char>(value >> (8 * i)));
-  }
-}
-
 uint64_t Padded(uint64_t bytes) {
   return (bytes + kRecordAlign - 1) / kRecordAlign * kRecordAlign;
 }
@@ -36,13 +23,13 @@ uint64_t Padded(uint64_t bytes) {
 
 std::string EncodeSegmentHeader(const SegmentHeader& header) {
   std::string bytes(kMagic);
-  PutLittle(kFormat, 4, &bytes);
-  PutLittle(Crc32c(bytes), 4, &bytes);
-  PutLittle(header.first_sequence, 8, &bytes);
-  PutLittle(header.number, 4, &bytes);
-  PutLittle(header.chain, 4, &bytes);
-  PutLittle(Crc32c(bytes), 4, &bytes);
-  PutLittle(0, 4, &bytes);
+  AppendLe<uint32_t>(&bytes, kFormat);
+  AppendLe<uint32_t>(&bytes, Crc32c(bytes));
+  AppendLe<uint64_t>(&bytes, header.first_sequence);
+  AppendLe<uint32_t>(&bytes, header.number);
+  AppendLe<uint32_t>(&bytes, header.chain);
+  AppendLe<uint32_t>(&bytes, Crc32c(bytes));
+  AppendLe<uint32_t>(&bytes, 0);
   return bytes;
 }
 
@@ -58,12 +45,12 @@ absl::StatusOr<ParsedSegmentHeader> ParseSegmentHeader(absl::string_view file) {
         "it does not begin with \"DILOJRNL\", so it was overwritten or is not "
         "a journal");
   }
-  if (GetLittle(file, 12, 4) != Crc32c(file.substr(0, 12))) {
+  if (LoadLe<uint32_t>(&file[12]) != Crc32c(file.substr(0, 12))) {
     return absl::DataLossError(
         "the checksum at offset 12 does not match the header");
   }
   ParsedSegmentHeader parsed;
-  const uint64_t format = GetLittle(file, 8, 4);
+  const uint64_t format = LoadLe<uint32_t>(&file[8]);
   if (format == 0 || format > kFormat) {
     return absl::FailedPreconditionError(absl::StrCat(
         "it has format ", format, ", this version knows formats up to ",
@@ -74,13 +61,13 @@ absl::StatusOr<ParsedSegmentHeader> ParseSegmentHeader(absl::string_view file) {
   if (format == 1) return parsed;
   parsed.bytes = kSegmentHeaderBytes;
   if (file.size() < parsed.bytes) return too_short(parsed.bytes);
-  if (GetLittle(file, 32, 4) != Crc32c(file.substr(0, 32))) {
+  if (LoadLe<uint32_t>(&file[32]) != Crc32c(file.substr(0, 32))) {
     return absl::DataLossError(
         "the checksum at offset 32 does not match the header");
   }
-  parsed.header.first_sequence = GetLittle(file, 16, 8);
-  parsed.header.number = static_cast<uint32_t>(GetLittle(file, 24, 4));
-  parsed.header.chain = static_cast<uint32_t>(GetLittle(file, 28, 4));
+  parsed.header.first_sequence = LoadLe<uint64_t>(&file[16]);
+  parsed.header.number = LoadLe<uint32_t>(&file[24]);
+  parsed.header.chain = LoadLe<uint32_t>(&file[28]);
   return parsed;
 }
 
@@ -88,12 +75,12 @@ uint32_t AppendRecord(uint32_t type, uint64_t sequence,
                       absl::string_view payload, std::string* out) {
   DILOCO_CHECK(payload.size() <= kMaxRecordPayload) << payload.size();
   const size_t begin = out->size();
-  PutLittle(payload.size(), 4, out);
-  PutLittle(type, 4, out);
-  PutLittle(sequence, 8, out);
+  AppendLe<uint32_t>(out, payload.size());
+  AppendLe<uint32_t>(out, type);
+  AppendLe<uint64_t>(out, sequence);
   const uint32_t head = Crc32c(absl::string_view(*out).substr(begin));
   const uint32_t crc = ExtendCrc32c(head, payload);
-  PutLittle(crc, 4, out);
+  AppendLe<uint32_t>(out, crc);
   out->append(payload.data(), payload.size());
   out->resize(begin + Padded(kRecordHeaderBytes + payload.size()), '\0');
   return crc;
@@ -101,17 +88,17 @@ uint32_t AppendRecord(uint32_t type, uint64_t sequence,
 
 std::optional<RecordView> ParseRecord(absl::string_view file, uint64_t offset) {
   if (offset + kRecordHeaderBytes > file.size()) return std::nullopt;
-  const uint64_t bytes = GetLittle(file, offset, 4);
+  const uint64_t bytes = LoadLe<uint32_t>(&file[offset]);
   RecordView record;
   record.end = offset + Padded(kRecordHeaderBytes + bytes);
   if (bytes > kMaxRecordPayload || record.end > file.size()) {
     return std::nullopt;
   }
-  record.type = static_cast<uint32_t>(GetLittle(file, offset + 4, 4));
-  record.sequence = GetLittle(file, offset + 8, 8);
+  record.type = LoadLe<uint32_t>(&file[offset + 4]);
+  record.sequence = LoadLe<uint64_t>(&file[offset + 8]);
   record.payload = file.substr(offset + kRecordHeaderBytes, bytes);
   record.crc = ExtendCrc32c(Crc32c(file.substr(offset, 16)), record.payload);
-  if (GetLittle(file, offset + 16, 4) != record.crc) return std::nullopt;
+  if (LoadLe<uint32_t>(&file[offset + 16]) != record.crc) return std::nullopt;
   const uint64_t payload_end = offset + kRecordHeaderBytes + bytes;
   for (const char c : file.substr(payload_end, record.end - payload_end)) {
     if (c != '\0') return std::nullopt;
@@ -124,7 +111,7 @@ std::optional<uint64_t> FindRecordAfter(absl::string_view file, uint64_t offset,
   for (offset += kRecordAlign; offset + kRecordHeaderBytes <= file.size();
        offset += kRecordAlign) {
     // Cheap first, so that junk does not cost a checksum at each offset.
-    const uint64_t found = GetLittle(file, offset + 8, 8);
+    const uint64_t found = LoadLe<uint64_t>(&file[offset + 8]);
     if (found <= sequence || found - sequence > file.size()) continue;
     if (ParseRecord(file, offset).has_value()) return offset;
   }
@@ -133,33 +120,34 @@ std::optional<uint64_t> FindRecordAfter(absl::string_view file, uint64_t offset,
 
 uint32_t ExtendChain(uint32_t chain, uint32_t crc) {
   std::string bytes;
-  PutLittle(crc, 4, &bytes);
+  AppendLe<uint32_t>(&bytes, crc);
   return ExtendCrc32c(chain, bytes);
 }
 
 std::string EncodeJournalHead(uint32_t segment) {
   std::string bytes(kHeadMagic);
-  PutLittle(kHeadFormat, 4, &bytes);
-  PutLittle(segment, 4, &bytes);
-  PutLittle(Crc32c(bytes), 4, &bytes);
+  AppendLe<uint32_t>(&bytes, kHeadFormat);
+  AppendLe<uint32_t>(&bytes, segment);
+  AppendLe<uint32_t>(&bytes, Crc32c(bytes));
   return bytes;
 }
 
 absl::StatusOr<uint32_t> ParseJournalHead(absl::string_view file) {
   const bool ours =
       file.size() >= kHeadBytes && file.substr(0, 8) == kHeadMagic;
-  if (ours && GetLittle(file, 8, 4) > kHeadFormat) {
-    return absl::FailedPreconditionError(absl::StrCat(
-        "it has format ", GetLittle(file, 8, 4), ", this version knows format ",
-        kHeadFormat, ": start the version that wrote it"));
+  if (ours && LoadLe<uint32_t>(&file[8]) > kHeadFormat) {
+    return absl::FailedPreconditionError(
+        absl::StrCat("it has format ", LoadLe<uint32_t>(&file[8]),
+                     ", this version knows format ", kHeadFormat,
+                     ": start the version that wrote it"));
   }
   if (!ours || file.size() != kHeadBytes ||
-      GetLittle(file, 16, 4) != Crc32c(file.substr(0, 16))) {
+      LoadLe<uint32_t>(&file[16]) != Crc32c(file.substr(0, 16))) {
     return absl::DataLossError(
         "it is damaged: restore it from a backup, or, when every segment is "
         "there, remove it");
   }
-  return static_cast<uint32_t>(GetLittle(file, 12, 4));
+  return LoadLe<uint32_t>(&file[12]);
 }
 
 }  // namespace diloco

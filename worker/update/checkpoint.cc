@@ -11,6 +11,7 @@
 #include "common/base/ids.h"
 #include "common/base/json_integer.h"
 #include "common/base/json_text.h"
+#include "common/base/little_endian.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/wire/value_fields.h"
@@ -39,21 +40,6 @@ constexpr uint32_t kOneFragment = 1;  // The format before.
 constexpr uint32_t kWithShares = 4;
 constexpr size_t kPrefixBytes = 16;
 constexpr size_t kDigestBytes = 32;
-
-void PutU32(std::string& out, uint32_t value) {
-  for (int i = 0; i < 4; ++i) {
-    out.push_back(static_cast<char>(value >> (8 * i)));
-  }
-}
-
-uint32_t GetU32(absl::string_view in, size_t offset) {
-  uint32_t value = 0;
-  for (int i = 0; i < 4; ++i) {
-    value |= static_cast<uint32_t>(static_cast<uint8_t>(in[offset + i]))
-             << (8 * i);
-  }
-  return value;
-}
 
 json ToJson(absl::Span<const Stretch> stretches) {
   json out = json::array();
@@ -300,10 +286,11 @@ absl::StatusOr<Checkpoint> Read(FileSystem* fs, const std::string& path) {
   if (size < kPrefixBytes + kDigestBytes || !absl::StartsWith(prefix, kMagic)) {
     return absl::DataLossError("not a checkpoint file");
   }
-  if (GetU32(prefix, 8) < kOneFragment || GetU32(prefix, 8) > kWithShares) {
+  const uint32_t format = LoadLe<uint32_t>(&prefix[8]);
+  if (format < kOneFragment || format > kWithShares) {
     return absl::FailedPreconditionError(absl::StrCat(
-        "format ", GetU32(prefix, 8), ", this build reads ", kOneFragment,
-        " to ", kWithShares,
+        "format ", format, ", this build reads ", kOneFragment, " to ",
+        kWithShares,
         ": use the build that wrote it, or another scratch directory to join "
         "afresh"));
   }
@@ -314,7 +301,7 @@ absl::StatusOr<Checkpoint> Read(FileSystem* fs, const std::string& path) {
   if (found.ToBytes() != stored) {
     return absl::DataLossError("digest does not match");
   }
-  uint64_t offset = kPrefixBytes + GetU32(prefix, 12);
+  uint64_t offset = kPrefixBytes + LoadLe<uint32_t>(&prefix[12]);
   if (offset > end) return absl::DataLossError("header longer than the file");
   ASSIGN_OR_RETURN(const std::string text,
                    ReadBytes(*file, kPrefixBytes, offset - kPrefixBytes));
@@ -341,8 +328,9 @@ std::string Preamble(const CheckpointHeader& header,
                      absl::Span<const NamedBuffer> buffers) {
   const std::string text = ToJson(header, buffers).dump();
   std::string prefix(kMagic, 8);
-  PutU32(prefix, header.shares.shares.empty() ? kFormat : kWithShares);
-  PutU32(prefix, static_cast<uint32_t>(text.size()));
+  AppendLe<uint32_t>(&prefix,
+                     header.shares.shares.empty() ? kFormat : kWithShares);
+  AppendLe<uint32_t>(&prefix, static_cast<uint32_t>(text.size()));
   return prefix + text;
 }
 

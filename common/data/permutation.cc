@@ -3,19 +3,11 @@
 
 #include "common/base/little_endian.h"
 #include "common/base/logging.h"
+#include "common/tensor/codec/counter_random.h"
 
 namespace diloco {
-namespace {
 
-// The finaliser of SplitMix64: every input bit reaches every output bit.
-uint64_t Mix(uint64_t x) {
-  x += 0x9e3779b97f4a7c15u;
-  x = (x ^ (x >> 30)) * 0xbf58476d1ce4e5b9u;
-  x = (x ^ (x >> 27)) * 0x94d049bb133111ebu;
-  return x ^ (x >> 31);
-}
-
-}  // namespace
+using counter_random::SplitMix64;
 
 uint64_t SeedFor(uint64_t run_seed, const Digest& digest) {
   return run_seed ^ LoadLe<uint64_t>(digest.bytes.data());
@@ -25,9 +17,9 @@ Permutation::Permutation(uint64_t size, uint64_t seed, uint64_t epoch)
     : size_(size) {
   DILOCO_CHECK(size >= 1 && size <= uint64_t{1} << 62) << size;
   while (uint64_t{1} << (2 * half_bits_) < size) ++half_bits_;
-  uint64_t key = Mix(Mix(seed) ^ epoch);
+  uint64_t key = SplitMix64(SplitMix64(seed) ^ epoch);
   for (uint64_t& round_key : keys_) {
-    key = Mix(key);
+    key = SplitMix64(key);
     round_key = key;
   }
 }
@@ -42,7 +34,7 @@ uint64_t Permutation::At(uint64_t position) const {
     uint64_t left = value >> half_bits_;
     uint64_t right = value & mask;
     for (const uint64_t key : keys_) {
-      const uint64_t next = left ^ (Mix(right ^ key) & mask);
+      const uint64_t next = left ^ (SplitMix64(right ^ key) & mask);
       left = right;
       right = next;
     }

@@ -8,21 +8,12 @@
 #include "absl/strings/string_view.h"
 #include "common/base/little_endian.h"
 #include "common/io/digest.h"
+#include "common/tensor/codec/counter_random.h"
 
 namespace diloco {
 namespace {
 
 constexpr double kStd = 0.02;
-
-// The finaliser of splitmix64: counter in, well-mixed 64 bits out.
-uint64_t Mix(uint64_t x) {
-  x ^= x >> 30;
-  x *= 0xbf58476d1ce4e5b9u;
-  x ^= x >> 27;
-  x *= 0x94d049bb133111ebu;
-  x ^= x >> 31;
-  return x;
-}
 
 // A standard normal variate times 2^16, as an integer: the sum of twelve
 // uniform 16-bit numbers, centred (variance 12/12, tails end at 6). A counter
@@ -31,7 +22,8 @@ int64_t NormalTimes65536(uint64_t key, uint64_t counter) {
   constexpr uint64_t kGamma = 0x9e3779b97f4a7c15u;
   int64_t sum = 0;
   for (uint64_t word = 0; word < 3; ++word) {
-    const uint64_t bits = Mix(key + kGamma * (3 * counter + word + 1));
+    const uint64_t bits =
+        counter_random::SplitMix64(key + kGamma * (3 * counter + word));
     sum += static_cast<int64_t>(bits & 0xffff) +
            static_cast<int64_t>((bits >> 16) & 0xffff) +
            static_cast<int64_t>((bits >> 32) & 0xffff) +

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "common/base/status_macros.h"
+#include "common/tensor/codec/counter_random.h"
 #include "worker/train/backend.h"
 #include "worker/train/decoder.h"
 #include "worker/train/torch_guard.h"
@@ -19,11 +20,8 @@ class Random {
  public:
   explicit Random(uint64_t seed) : state_(seed) {}
   double Uniform() {  // In [0, 1).
+    const uint64_t x = counter_random::SplitMix64(state_);
     state_ += 0x9e3779b97f4a7c15u;
-    uint64_t x = state_;
-    x = (x ^ (x >> 30)) * 0xbf58476d1ce4e5b9u;
-    x = (x ^ (x >> 27)) * 0x94d049bb133111ebu;
-    x ^= x >> 31;
     return static_cast<double>(x >> 11) * 0x1.0p-53;
   }
 

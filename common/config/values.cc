@@ -105,13 +105,25 @@ Value CountOf(T* target, T min, T max) {
   return value;
 }
 
-std::string CheckDuration(const Node& node, absl::Duration min,
-                          absl::Duration max, absl::Duration* value) {
-  std::string problem = NotPlain(node, "a duration");
-  if (problem.empty()) problem = ParseDurationWithUnit(node.text, value);
-  if (!problem.empty()) return problem;
-  if (*value < min || *value > max) return "it is out of bounds";
-  return "";
+// T is a duration, or an optional one that is printed only when it is set.
+template <typename T>
+Value DurationOf(T* target, absl::Duration min, absl::Duration max) {
+  Value value;
+  value.expected = absl::StrCat("a duration from ", PrintDuration(min), " to ",
+                                PrintDuration(max));
+  value.read = [=](const Node& node) -> std::string {
+    absl::Duration parsed;
+    std::string problem = NotPlain(node, "a duration");
+    if (problem.empty()) problem = ParseDurationWithUnit(node.text, &parsed);
+    if (!problem.empty()) return problem;
+    if (parsed < min || parsed > max) return "it is out of bounds";
+    *target = parsed;
+    return "";
+  };
+  value.print = [target] {
+    return PrintDuration(std::optional(*target).value());
+  };
+  return value;
 }
 
 bool IsWord(const Node& node, absl::string_view word) {
@@ -298,34 +310,14 @@ Value Bytes(uint64_t* target) {
 }
 
 Value Duration(absl::Duration* target, absl::Duration min, absl::Duration max) {
-  Value value;
-  value.expected = absl::StrCat("a duration from ", PrintDuration(min), " to ",
-                                PrintDuration(max));
-  value.read = [=](const Node& node) {
-    absl::Duration parsed;
-    std::string problem = CheckDuration(node, min, max, &parsed);
-    if (problem.empty()) *target = parsed;
-    return problem;
-  };
-  value.print = [target] { return PrintDuration(*target); };
-  return value;
+  return DurationOf(target, min, max);
 }
 
 Value DurationOrAuto(std::optional<absl::Duration>* target, absl::Duration min,
                      absl::Duration max) {
-  Value inner;
-  inner.expected = absl::StrCat("a duration from ", PrintDuration(min), " to ",
-                                PrintDuration(max));
-  inner.read = [=](const Node& node) {
-    absl::Duration parsed;
-    std::string problem = CheckDuration(node, min, max, &parsed);
-    if (problem.empty()) *target = parsed;
-    return problem;
-  };
-  inner.print = [target] { return PrintDuration(target->value()); };
   return OrWord(
-      std::move(inner), "auto", [target] { return !target->has_value(); },
-      [target] { target->reset(); });
+      DurationOf(target, min, max), "auto",
+      [target] { return !target->has_value(); }, [target] { target->reset(); });
 }
 
 Value Bool(bool* target) {

@@ -20,6 +20,10 @@ using Json = nlohmann::json;
 
 constexpr uint64_t kMaxConfigJsonBytes = 1 << 20;
 
+std::string Dumped(const Json& value) {
+  return value.dump(-1, ' ', false, Json::error_handler_t::replace);
+}
+
 // Typed access with errors that name file and key; the first one sticks.
 class ConfigReader {
  public:
@@ -53,10 +57,8 @@ class ConfigReader {
                                                                     << 40) {
       return static_cast<int64_t>(value->get<uint64_t>());
     }
-    Fail(key, absl::StrCat(
-                  "got ",
-                  value->dump(-1, ' ', false, Json::error_handler_t::replace),
-                  "; expected a whole number"));
+    Fail(key,
+         absl::StrCat("got ", Dumped(*value), "; expected a whole number"));
     return otherwise;
   }
   int64_t RequiredInteger(const char* key) {
@@ -83,10 +85,7 @@ class ConfigReader {
   }
   double RealOf(const char* key, const Json& value) {
     if (value.is_number()) return value.get<double>();
-    Fail(key,
-         absl::StrCat(
-             "got ", value.dump(-1, ' ', false, Json::error_handler_t::replace),
-             "; expected a number"));
+    Fail(key, absl::StrCat("got ", Dumped(value), "; expected a number"));
     return 0;
   }
   // One id or a list of them; in old files -1 stands for none.
@@ -98,10 +97,9 @@ class ConfigReader {
       if (id.is_number_unsigned() && id.get<uint64_t>() <= kMaxId) {
         ids.push_back(id.get<int32_t>());
       } else if (id != -1) {
-        Fail(key, absl::StrCat(
-                      "got ",
-                      id.dump(-1, ' ', false, Json::error_handler_t::replace),
-                      "; expected the id of a token, or a list of them"));
+        Fail(key,
+             absl::StrCat("got ", Dumped(id),
+                          "; expected the id of a token, or a list of them"));
       }
     }
     return ids;
@@ -171,10 +169,8 @@ void RefuseUnsupported(ConfigReader& in, const Family& family) {
     if (!list->is_array() ||
         !std::all_of(list->begin(), list->end(), is_expected)) {
       in.Unsupported("architectures",
-                     absl::StrCat("got ",
-                                  list->dump(-1, ' ', false,
-                                             Json::error_handler_t::replace),
-                                  "; expected [\"", expected, "\"]"));
+                     absl::StrCat("got ", Dumped(*list), "; expected [\"",
+                                  expected, "\"]"));
     }
   }
   // Where it is a key, it means the output projection too.
@@ -198,9 +194,7 @@ void RefuseUnsupported(ConfigReader& in, const Family& family) {
     for (const Json& layer : *layers) {
       if (layer != "full_attention") {
         in.Unsupported("layer_types",
-                       absl::StrCat(layer.dump(-1, ' ', false,
-                                               Json::error_handler_t::replace),
-                                    " is not supported"));
+                       absl::StrCat(Dumped(layer), " is not supported"));
       }
     }
   }
@@ -227,7 +221,7 @@ RopeScaling ReadScaling(ConfigReader& in, const std::string& key,
     in.Unsupported(
         absl::StrCat(key, ".", name),
         absl::StrCat(
-            type->dump(-1, ' ', false, Json::error_handler_t::replace),
+            Dumped(*type),
             " is not supported; \"default\", \"linear\" and \"llama3\" "
             "are"));
   }

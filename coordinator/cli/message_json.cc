@@ -3,6 +3,7 @@
 #include <string>
 
 #include "absl/strings/ascii.h"
+#include "absl/strings/strip.h"
 #include "common/base/ids.h"
 #include "google/protobuf/descriptor.h"
 
@@ -12,7 +13,6 @@ namespace {
 using google::protobuf::EnumValueDescriptor;
 using google::protobuf::FieldDescriptor;
 using google::protobuf::Message;
-using google::protobuf::Reflection;
 using Json = nlohmann::ordered_json;
 
 // PHASE_RUNNING of enum Phase is "running".
@@ -23,69 +23,46 @@ std::string EnumName(const EnumValueDescriptor* value) {
     prefix += absl::ascii_toupper(c);
   }
   prefix += '_';
-  std::string name = value->name();
-  if (name.compare(0, prefix.size(), prefix) == 0) {
-    name = name.substr(prefix.size());
-  }
-  absl::AsciiStrToLower(&name);
-  return name;
+  return absl::AsciiStrToLower(absl::StripPrefix(value->name(), prefix));
 }
 
 std::string TextOf(const FieldDescriptor* field, const std::string& value) {
   return field->type() == FieldDescriptor::TYPE_BYTES ? ToHex(value) : value;
 }
 
-Json SingleValue(const Message& message, const FieldDescriptor* field) {
-  const Reflection* reflection = message.GetReflection();
+// Returns the field's value, or element `i` if the field is repeated.
+Json FieldJson(const Message& message, const FieldDescriptor* field,
+               int i = 0) {
+  using R = google::protobuf::Reflection;
+  const R* reflection = message.GetReflection();
+  const auto get = [&](auto single, auto repeated) {
+    return field->is_repeated() ? (reflection->*repeated)(message, field, i)
+                                : (reflection->*single)(message, field);
+  };
   switch (field->cpp_type()) {
     case FieldDescriptor::CPPTYPE_INT32:
-      return reflection->GetInt32(message, field);
+      return get(&R::GetInt32, &R::GetRepeatedInt32);
     case FieldDescriptor::CPPTYPE_INT64:
-      return reflection->GetInt64(message, field);
+      return get(&R::GetInt64, &R::GetRepeatedInt64);
     case FieldDescriptor::CPPTYPE_UINT32:
-      return reflection->GetUInt32(message, field);
+      return get(&R::GetUInt32, &R::GetRepeatedUInt32);
     case FieldDescriptor::CPPTYPE_UINT64:
-      return reflection->GetUInt64(message, field);
+      return get(&R::GetUInt64, &R::GetRepeatedUInt64);
     case FieldDescriptor::CPPTYPE_DOUBLE:
-      return reflection->GetDouble(message, field);
+      return get(&R::GetDouble, &R::GetRepeatedDouble);
     case FieldDescriptor::CPPTYPE_FLOAT:
-      return reflection->GetFloat(message, field);
+      return get(&R::GetFloat, &R::GetRepeatedFloat);
     case FieldDescriptor::CPPTYPE_BOOL:
-      return reflection->GetBool(message, field);
+      return get(&R::GetBool, &R::GetRepeatedBool);
     case FieldDescriptor::CPPTYPE_ENUM:
-      return EnumName(reflection->GetEnum(message, field));
+      return EnumName(get(&R::GetEnum, &R::GetRepeatedEnum));
     case FieldDescriptor::CPPTYPE_STRING:
-      return TextOf(field, reflection->GetString(message, field));
+      return TextOf(field, get(&R::GetString, &R::GetRepeatedString));
     case FieldDescriptor::CPPTYPE_MESSAGE:
-      return MessageToJson(reflection->GetMessage(message, field));
-  }
-  return nullptr;
-}
-
-Json RepeatedElement(const Message& message, const FieldDescriptor* field,
-                     int i) {
-  const Reflection* reflection = message.GetReflection();
-  switch (field->cpp_type()) {
-    case FieldDescriptor::CPPTYPE_INT32:
-      return reflection->GetRepeatedInt32(message, field, i);
-    case FieldDescriptor::CPPTYPE_INT64:
-      return reflection->GetRepeatedInt64(message, field, i);
-    case FieldDescriptor::CPPTYPE_UINT32:
-      return reflection->GetRepeatedUInt32(message, field, i);
-    case FieldDescriptor::CPPTYPE_UINT64:
-      return reflection->GetRepeatedUInt64(message, field, i);
-    case FieldDescriptor::CPPTYPE_DOUBLE:
-      return reflection->GetRepeatedDouble(message, field, i);
-    case FieldDescriptor::CPPTYPE_FLOAT:
-      return reflection->GetRepeatedFloat(message, field, i);
-    case FieldDescriptor::CPPTYPE_BOOL:
-      return reflection->GetRepeatedBool(message, field, i);
-    case FieldDescriptor::CPPTYPE_ENUM:
-      return EnumName(reflection->GetRepeatedEnum(message, field, i));
-    case FieldDescriptor::CPPTYPE_STRING:
-      return TextOf(field, reflection->GetRepeatedString(message, field, i));
-    case FieldDescriptor::CPPTYPE_MESSAGE:
-      return MessageToJson(reflection->GetRepeatedMessage(message, field, i));
+      return MessageToJson(
+          field->is_repeated()
+              ? reflection->GetRepeatedMessage(message, field, i)
+              : reflection->GetMessage(message, field));
   }
   return nullptr;
 }
@@ -94,7 +71,7 @@ Json RepeatedValue(const Message& message, const FieldDescriptor* field) {
   Json values = Json::array();
   const int size = message.GetReflection()->FieldSize(message, field);
   for (int i = 0; i < size; ++i) {
-    values.push_back(RepeatedElement(message, field, i));
+    values.push_back(FieldJson(message, field, i));
   }
   return values;
 }
@@ -110,7 +87,7 @@ Json MessageToJson(const Message& message) {
       json[field->name()] = RepeatedValue(message, field);
     } else if (!field->has_presence() ||
                message.GetReflection()->HasField(message, field)) {
-      json[field->name()] = SingleValue(message, field);
+      json[field->name()] = FieldJson(message, field);
     }
   }
   return json;

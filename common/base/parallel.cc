@@ -2,11 +2,11 @@
 
 #include <algorithm>
 #include <atomic>
-#include <cstdlib>
 #include <memory>
 #include <vector>
 
 #include "absl/strings/numbers.h"
+#include "common/base/environment.h"
 #include "common/base/executor.h"
 #include "common/base/resources.h"
 
@@ -37,11 +37,9 @@ struct SharedLoop {
 
 // The Python package sets this for bridges that run on the same CPUs.
 int CpuSharers() {
-  const char* text = std::getenv("DILOCO_CPU_SHARERS");
   int sharers = 0;
-  return text != nullptr && absl::SimpleAtoi(text, &sharers) && sharers > 0
-             ? sharers
-             : 1;
+  if (!absl::SimpleAtoi(Env("DILOCO_CPU_SHARERS"), &sharers)) return 1;
+  return std::max(sharers, 1);
 }
 
 }  // namespace

@@ -33,16 +33,6 @@ int OwnPort(int fd) {
 }
 
 template <typename Visit>
-void ForEachDescriptor(Visit visit) {
-  std::error_code error;
-  std::filesystem::directory_iterator entry("/proc/self/fd", error);
-  for (; !error && entry != std::filesystem::directory_iterator();
-       entry.increment(error)) {
-    visit(std::atoi(entry->path().filename().c_str()));
-  }
-}
-
-template <typename Visit>
 void ForEachConnection(int port, Visit visit) {
   ForEachDescriptor([&](int fd) {
     if (OwnPort(fd) != port) return;
@@ -76,6 +66,15 @@ void RestartBbrIfIdle(int fd) {
 }
 
 }  // namespace
+
+void ForEachDescriptor(absl::FunctionRef<void(int)> visit) {
+  std::error_code error;
+  std::filesystem::directory_iterator entry("/proc/self/fd", error);
+  for (; !error && entry != std::filesystem::directory_iterator();
+       entry.increment(error)) {
+    visit(std::atoi(entry->path().filename().c_str()));
+  }
+}
 
 void CutConnections(int port) {
   ForEachConnection(port,

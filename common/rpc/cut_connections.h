@@ -6,11 +6,15 @@
 #include <set>
 #include <vector>
 
+#include "absl/functional/function_ref.h"
 #include "common/base/clock.h"
 #include "common/base/mutex.h"
 #include "common/security/tcp_peer.h"
 
 namespace diloco {
+
+// Calls `visit` for each open file descriptor of this process.
+void ForEachDescriptor(absl::FunctionRef<void(int)> visit);
 
 // Shuts down every connected TCP socket of this process whose own port is
 // `port`: whoever reads or writes there gets an error. The sockets stay open,

@@ -12,6 +12,7 @@
 #include "common/data/split_names.h"
 #include "common/data/token_files.h"
 #include "common/io/digest.h"
+#include "common/text/document_encoder.h"
 #include "worker/data/leased_dataset.h"
 #include "worker/data/token_dataset.h"
 
@@ -40,9 +41,7 @@ absl::Status AddToOffer(const TokenFile& file, OfferedSource& offer) {
   constexpr uint64_t kFingerprinted = 4096;
   std::vector<int32_t> ids(std::min(kFingerprinted, file.tokens()));
   RETURN_IF_ERROR(file.Read(0, absl::MakeSpan(ids)));
-  offer.files.push_back(Fingerprint(
-      Sha256(absl::string_view(reinterpret_cast<const char*>(ids.data()),
-                               ids.size() * sizeof(ids[0])))));
+  offer.files.push_back(FingerprintOfIds(ids));
   offer.tokens.push_back(file.tokens());
   return absl::OkStatus();
 }

@@ -8,6 +8,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
+#include "common/base/median.h"
 #include "common/base/status_macros.h"
 #include "common/data/split_names.h"
 #include "common/model/hf_directory.h"
@@ -221,10 +222,7 @@ class LocalRun {
     for (const double s : seconds) warm += s;
     report.tokens_per_second =
         static_cast<double>(seconds.size() * train_.batch_tokens) / warm;
-    const auto middle =
-        seconds.begin() + static_cast<int64_t>(seconds.size() / 2);
-    std::nth_element(seconds.begin(), middle, seconds.end());
-    report.median_step_seconds = *middle;
+    report.median_step_seconds = UpperMedian(seconds);
   }
 
   HfExport Contents() const {

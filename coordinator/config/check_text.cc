@@ -149,11 +149,10 @@ absl::Status ResolveText(const RunFile& file, const std::string& state_dir) {
   if (!file.table.IsSet("data.plain_text") &&
       std::ranges::any_of(config.data.texts, leaves_open) &&
       std::ranges::any_of(text->traits, &TextTraits::HasParagraphs)) {
-    file.Warn(
-        kTextKey,
-        "every blank line ends a document. For books and code, give the text "
-        "`documents: continuous` "
-        "before its first use; otherwise, set data.plain_text to paragraphs");
+    file.Warn(kTextKey,
+              "every blank line ends a document. For books and code, give the "
+              "text `documents: continuous` before its first use; otherwise, "
+              "set data.plain_text to paragraphs");
   }
   config.data.text = text;
   config.data.files = std::make_shared<const std::vector<DataFile>>(

@@ -16,9 +16,8 @@ void AddDataFields(FieldTable& table, RunConfig* config, RunFileExtras* extras,
        .value = Choice<bool>(&config->data.continuous,
                              {{"paragraphs", false}, {kContinuousText, true}}),
        .doc = "What ends a document in [plain text](../data.md#plain-text), "
-              "also in a site's own: every "
-              "blank line, or with `continuous` only a file's end or an end "
-              "marker."});
+              "also in a site's own: every blank line, or with `continuous` "
+              "only a file's end or an end marker."});
   table.Add(
       {.path = "data.manifest",
        .value = OrNone(Path(&extras->manifest, base), &extras->manifest),
@@ -28,8 +27,7 @@ void AddDataFields(FieldTable& table, RunConfig* config, RunFileExtras* extras,
       {.path = "data.tokenizer",
        .value = OrNone(PathList(&extras->tokenizer, base), &extras->tokenizer),
        .doc = "Tokenizer files, their directory or a hub name, to copy into "
-              "exports. "
-              "Default: those of `model.from`."});
+              "exports. Default: those of `model.from`."});
   table.Add({.path = "data.assignment",
              .value = Choice<bool>(&config->data.leased,
                                    {{"local", false}, {"leased", true}}),
@@ -40,11 +38,9 @@ void AddDataFields(FieldTable& table, RunConfig* config, RunFileExtras* extras,
       {.path = "data.mixture",
        .value = OrNone(WeightMap(&config->data.mixture, kMaxSources),
                        &config->data.mixture),
-       .doc =
-           "Sampling weights for leased data, by file pattern or by name in "
-           "`data.text`; the first match "
-           "wins, and 0 drops a source. With `none`, all files are consumed at "
-           "the same rate.",
+       .doc = "Sampling weights for leased data, by file pattern or by name in "
+              "`data.text`; the first match wins, and 0 drops a source. With "
+              "`none`, all files are consumed at the same rate.",
        .change = Change::kBoundary});
   table.Add({.path = "data.packing",
              .value = Choice<bool>(&config->data.masked,

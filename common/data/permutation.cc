@@ -3,11 +3,9 @@
 
 #include "common/base/little_endian.h"
 #include "common/base/logging.h"
-#include "common/tensor/codec/counter_random.h"
+#include "common/base/split_mix.h"
 
 namespace diloco {
-
-using counter_random::SplitMix64;
 
 uint64_t SeedFor(uint64_t run_seed, const Digest& digest) {
   return run_seed ^ LoadLe<uint64_t>(digest.bytes.data());

@@ -7,8 +7,8 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/string_view.h"
 #include "common/base/little_endian.h"
+#include "common/base/split_mix.h"
 #include "common/io/digest.h"
-#include "common/tensor/codec/counter_random.h"
 
 namespace diloco {
 namespace {
@@ -22,8 +22,7 @@ int64_t NormalTimes65536(uint64_t key, uint64_t counter) {
   constexpr uint64_t kGamma = 0x9e3779b97f4a7c15u;
   int64_t sum = 0;
   for (uint64_t word = 0; word < 3; ++word) {
-    const uint64_t bits =
-        counter_random::SplitMix64(key + kGamma * (3 * counter + word));
+    const uint64_t bits = SplitMix64(key + kGamma * (3 * counter + word));
     sum += static_cast<int64_t>(bits & 0xffff) +
            static_cast<int64_t>((bits >> 16) & 0xffff) +
            static_cast<int64_t>((bits >> 32) & 0xffff) +

@@ -6,8 +6,8 @@
 #include <numeric>
 #include <utility>
 
+#include "common/base/split_mix.h"
 #include "common/base/status_macros.h"
-#include "common/tensor/codec/counter_random.h"
 #include "worker/train/backend.h"
 #include "worker/train/decoder.h"
 #include "worker/train/torch_guard.h"
@@ -20,7 +20,7 @@ class Random {
  public:
   explicit Random(uint64_t seed) : state_(seed) {}
   double Uniform() {  // In [0, 1).
-    const uint64_t x = counter_random::SplitMix64(state_);
+    const uint64_t x = SplitMix64(state_);
     state_ += 0x9e3779b97f4a7c15u;
     return static_cast<double>(x >> 11) * 0x1.0p-53;
   }

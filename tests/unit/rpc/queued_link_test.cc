@@ -12,6 +12,9 @@ namespace diloco {
 namespace {
 
 constexpr double kMbit = 125'000;
+// The last of 16 results adds 6% to the link's limit, a pace that drains the
+// queue 5%, and round trips and the other direction's queue the rest.
+constexpr double kSteadySync = 1.25;
 
 // A worker whose ranges have sizes but no content.
 class QueuedSite {
@@ -52,6 +55,12 @@ class QueuedSite {
       }
       for (const auto& thread : threads) thread->Join();
     });
+  }
+
+  // Returns a sync's time as a multiple of the link's limit, which is the time
+  // of its bytes in one direction.
+  double SyncInLimits(double bytes) {
+    return Sync(bytes) * link.shape.bytes_per_second / bytes;
   }
 
   LinkUse Move(QueuedLink::Direction direction, uint64_t bytes, uint64_t rank) {
@@ -119,7 +128,8 @@ TEST_CASE("syncs fill every link and leave room for heartbeats") {
     site.Move(QueuedLink::kDown, static_cast<uint64_t>(bytes), 0);
   }) < 14);
   CHECK(site.Sync(bytes) < 15);
-  for (int i = 0; i < 4; ++i) CHECK(site.Sync(bytes) < (stall > 0 ? 14 : 12.5));
+  for (int i = 0; i < 4; ++i)
+    CHECK(site.SyncInLimits(bytes) < (stall > 0 ? 1.4 : kSteadySync));
   CHECK(site.Sync(bytes, /*parts=*/1) < (stall > 0 ? 27 : 22));
   CHECK(site.worst_heartbeat < 2);
 }
@@ -144,20 +154,25 @@ TEST_CASE("the window follows a link that becomes slower, and faster again") {
   site.Sync(300 * kMbit);
   site.worst_heartbeat = 0;
   // The transfer outlasts the memory of any heartbeat on an idle link.
-  CHECK(site.Sync(1000 * kMbit) < 300);
+  // The rule's floor, an eighth of its best rate, is above this link's rate, so
+  // each direction's answers wait in the other's queue.
+  CHECK(site.SyncInLimits(1000 * kMbit) < 1.5);
   CHECK(site.worst_heartbeat < 2);
   site.link.shape.bytes_per_second = 100 * kMbit;
-  // A direction finds its rate once the other's queue has drained.
-  CHECK(site.Sync(1000 * kMbit) < 20);
-  CHECK(site.Sync(1000 * kMbit) < 12.5);
+  // A direction finds its rate once the other's queue has drained, so at worst
+  // the two take turns.
+  CHECK(site.SyncInLimits(1000 * kMbit) < 2);
+  CHECK(site.SyncInLimits(1000 * kMbit) < kSteadySync);
 }
 
 TEST_CASE("a queue that others keep full does not starve a site") {
   QueuedSite site({50 * kMbit, absl::Milliseconds(20), absl::Seconds(1), {}});
   site.Time([] {});
   site.link.shape.round_trip += absl::Milliseconds(300);
-  CHECK(site.Sync(500 * kMbit) < 25);
-  CHECK(site.Sync(500 * kMbit) < 14);
+  // The first sync grows its window from 128 KiB, at 16 times the RTT that the
+  // site measured first.
+  CHECK(site.SyncInLimits(500 * kMbit) < 2.5);
+  CHECK(site.SyncInLimits(500 * kMbit) < 1.4);
 }
 
 TEST_CASE("a transfer reports the connections that it used") {

@@ -184,11 +184,15 @@ class OldCoordinator(MixedWithText, unittest.TestCase):
                 worker.terminate()
                 return worker.log()
 
-            self.assertIn("35000 tokens", train("old"))
+            self.assertIn("15000 tokens", train("old"))
             run.coordinator.terminate()
             harness.COORDINATOR = str(self.bins["new"] / "diloco-coordinator")
             run.start_coordinator()
             shutil.rmtree(run.path("scratch-0/private-shards"))
+            self.assertIn("15000 tokens", train("new"))
+
+            # Release 0.6.0 wrote no mark, and spelled the special tokens out.
+            Path(run.path("state/inputs/text-defaults")).unlink()
             self.assertRegex(train("new"), "(?s)keeps its tokens.*35000 tokens")
 
 

@@ -264,7 +264,7 @@ void WarnOfCuts(Draft& draft, const RoundContext& round,
   for (const RoundMember& member : closed.members) {
     const UpdateCommitted& update = round.open().committed.at(member.worker);
     const uint64_t claimed = ClaimedTokens(round.policy, update);
-    if (claimed <= member.tokens) continue;
+    if (claimed <= member.tokens || Scripted(round) != nullptr) continue;
     // The first part's warning covers the parts that make the same claim.
     if (IsLaterPart(round.state, round.fragment) &&
         claimed ==
@@ -273,7 +273,7 @@ void WarnOfCuts(Draft& draft, const RoundContext& round,
       continue;
     draft.Warn(absl::StrFormat(
         "worker %s claims %d tokens in %d steps, but %s counts only the %d "
-        "that its leases allow; check that no step exceeds train.batch_tokens",
+        "that its leases allow; check its batch against train.batch_tokens",
         member.worker, claimed, update.value.steps,
         RoundName(round, closed.round), member.tokens));
   }

@@ -428,8 +428,7 @@ absl::Status EvolveRound(State& state, const RoundClosed& fact) {
     previous = &member.worker;
   }
 
-  // Who delivered goes on from theta: what was not folded is discarded. What
-  // the others carry is not more than their leases allowed.
+  // Who delivered goes on from theta: what was not folded is discarded.
   for (const auto& [name, lease] : open.leases) {
     const bool delivered =
         open.committed.count(name) != 0 || open.refused.count(name) != 0;

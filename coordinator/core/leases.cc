@@ -59,7 +59,8 @@ Lease LeaseOf(const RoundContext& round, const Assignment& assignment) {
   if (lease.window_steps > 0) {
     // The leases that a straggler has missed overlap, so their sum is too high.
     const uint64_t most =
-        per_step * (uint64_t{lease.window_steps} + assignment.held);
+        per_step * (round.of().WindowOf(lease.worker).overlapped_steps +
+                    lease.window_steps + assignment.held);
     lease.carried_tokens = std::min(lease.carried_tokens, most);
   }
   lease.carried_tokens += OverlapBeyond(round, lease);

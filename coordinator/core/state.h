@@ -116,7 +116,7 @@ struct WindowState {
   uint64_t data_planned = 0;
   // The overlap of the worker's last lease, with which its next one begins.
   uint64_t overlapped_steps = 0;
-  LeaseAccount account;  // The other counts only forecast.
+  LeaseAccount account;  // The other counts serve the schedule.
 
   friend bool operator==(const WindowState&, const WindowState&) = default;
 };

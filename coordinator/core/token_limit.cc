@@ -29,10 +29,11 @@ uint64_t TokenLimit(const RoundContext& round, const Lease& lease,
   const uint64_t batch = round.policy.batch_tokens;
   uint64_t steps = account.steps + lease.steps + lease.overlap;
   // No lease states a fixed overlap, or the steps before a merge that slips.
-  if (round.policy.overlap > 0 || !round.rules.workers_block) steps *= 2;
+  steps += (account.missed + 2) * round.policy.overlap;
+  if (!round.rules.workers_block) steps *= 2;
   steps = std::min<uint64_t>(steps, update.steps);
-  // A Python loop's steps may exceed the batch, but only within the forecast
-  // and an overlap for each lease.
+  // A Python loop's steps may exceed the batch, so any update may claim the
+  // forecast and an overlap for each lease.
   const uint64_t leases = round.rules.keeps_late_work ? account.missed + 1 : 1;
   return std::max(steps * std::max(account.max_batch, batch),
                   lease.tokens + leases * lease.overlap * batch);

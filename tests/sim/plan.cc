@@ -409,6 +409,9 @@ Plan DrawPlan(const SimOptions& options) {
   Stream sync(options.seed, "sync");
   if (options.fragments > 1) {
     plan.overlap = static_cast<uint32_t>(sync.Below(3));
+    // This overlap exceeds a slow worker's lease.
+    if (Stream(options.seed, "long overlap").Chance(0.1))
+      plan.overlap = policy.interval - 1;
     plan.merge = sync.Chance(0.5) ? MergeMode::kExact : MergeMode::kSlip;
     // By a merge that keeps nothing the trainer knows what is dropped.
     plan.mix = 0.5;

@@ -1,5 +1,5 @@
 // The phase of a round whose parts are synchronised together. The phase is
-// derived from all parts and never stored, so no part can drift from the rest.
+// derived from all parts and never stored, so a checkpoint has no copy of it.
 #ifndef WORKER_CORE_ROUND_PHASE_H_
 #define WORKER_CORE_ROUND_PHASE_H_
 
@@ -9,7 +9,7 @@ namespace diloco {
 
 enum class RoundPhase {
   kTraining,     // The worker takes H inner steps from the global model.
-  kSubmitting,   // A part of the pseudo-gradient has no receipt yet.
+  kSubmitting,   // The worker sends its pseudo-gradient, and takes no step.
   kOverlapping,  // The next round's first steps hide the communication.
   kMerging,      // The worker awaits the outer step, and applies its result.
 };

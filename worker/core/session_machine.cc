@@ -501,6 +501,7 @@ Action NextOfWindows(const LocalState& local, const ViewInput& view,
   for (uint32_t i = 0; i < fragments; ++i) {
     const Part part{local.fragments[i], view.fragments[i]};
     Action next = NextOfWindow(part, view, rules, phase, standing);
+    // A full part trains on until the whole update can be taken.
     if (next.kind == Kind::kSubmit && rules.whole_rounds &&
         !IsTaken(part.held) && !AllPartsHaveSteps(local, view))
       next.kind = Kind::kStep;

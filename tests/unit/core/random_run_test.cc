@@ -213,9 +213,14 @@ class Driver {
       case 13:
       case 14:
       case 15:
-      case 16:
-        run.Deliver(worker, Below(3000));
+      case 16: {
+        // The steps are those of the lease, whatever tokens they claim.
+        UpdateValue value = run.Value(worker, Below(3000));
+        value.steps = std::min<uint64_t>(
+            value.steps, run.Value(worker).tokens / run.policy.batch_tokens);
+        run.Do(run.Verified(worker, value));
         break;
+      }
       case 17:
       case 18:
       case 19:

@@ -56,10 +56,11 @@ TEST_CASE("further steps count beyond the lease, but larger steps do not") {
   CHECK(run.warnings.empty());
 }
 
-TEST_CASE("a fixed overlap doubles the limit") {
+TEST_CASE("the limit allows for a fixed overlap that exceeds the lease") {
   ClaimRun run;
-  run.policy.overlap = 1;
-  CHECK(run.Claim(100, 10'000).tokens == 4000);
+  run.policy.overlap = 50;
+  CHECK(run.Claim(50, 5000).tokens == 5000);
+  CHECK(run.Claim(500, 50'000).tokens == 12'000);
 }
 
 TEST_CASE("the norm screen has the same limit as the tokens") {

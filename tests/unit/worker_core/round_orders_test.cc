@@ -159,7 +159,8 @@ struct SyncWorld {
       const HeldFragment& held = local.fragments[i];
       const Window& window = held.window;
       const PartSteps& part = parts[i];
-      add(held.version.value(), held.taken_round, held.ahead.steps,
+      add(view.fragments[i].lease.value_or(LeaseView{}).window_steps,
+          held.version.value(), held.taken_round, held.ahead.steps,
           held.overwritable.has_value(), window.round, window.base_version,
           window.steps, window.steps_done, window.delivered, window.overlap,
           view.fragments[i].version, part.local, part.taken, part.counted,
@@ -178,7 +179,7 @@ struct SyncWorld {
   // Each of these faults happens at most once, and a restart at any time.
   bool may_drain = true;
   bool may_fail = true;
-  bool may_miss = true;
+  bool may_miss = true;  // A last call may come instead.
   std::string trace;
 };
 
@@ -217,6 +218,10 @@ std::vector<SyncWorld> Successors(const SyncWorld& world,
       world.round < kRoundsTried) {
     after("round is missed").CloseRound();
     next.back().may_miss = false;
+    SyncWorld& called = after("last call");
+    called.may_miss = false;
+    for (auto& seen : called.view.fragments)
+      seen.lease.value().window_steps = 1;
   }
   for (const Leaving how : {Leaving::kAfterWindow, Leaving::kWithSteps}) {
     if (!world.may_drain) break;

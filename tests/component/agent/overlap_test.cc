@@ -159,7 +159,28 @@ TEST_CASE(
 TEST_CASE("slip: a run ends with all of its tokens folded") {
   Overlapping fixture(2);
   fixture.settings.merge = MergeMode::kSlip;
-  RunToEnd(fixture, 2);
+  fixture.policy.overlap = fixture.settings.overlap;
+  fixture.StartCoordinator();
+  Worker a(fixture, 0), b(fixture, 1);
+  for (Worker* worker : {&a, &b}) worker->Start();
+  std::map<uint64_t, uint64_t> tokens_of_round;
+  for (Worker* worker : {&a, &b}) {
+    worker->Join();
+    REQUIRE(worker->status.ok());
+    std::map<uint64_t, uint64_t> own;  // An update may be offered twice.
+    for (const UpdateOffer& offer : worker->port.offers())
+      own[offer.round] = offer.tokens;
+    for (const auto& [round, tokens] : own) tokens_of_round[round] += tokens;
+  }
+  // Steps beyond a lease count too, and the round that reaches the end is last.
+  uint64_t submitted = 0;
+  for (const auto& [round, tokens] : tokens_of_round) {
+    CHECK(submitted < fixture.settings.train.tokens);
+    submitted += tokens;
+  }
+  CHECK(submitted >= fixture.settings.train.tokens);
+  CHECK(fixture.Status().folded_tokens == submitted);
+  CHECK(fixture.Status().phase == RunPhase::kFinished);
 }
 
 TEST_CASE("how long training stood still is measured for each merge") {

@@ -22,6 +22,7 @@ BEFORE_TEXT = "41b1de39"
 PROGRAMS = ("diloco-coordinator", "diloco-worker", "diloco-bridge", "dilococtl")
 ROOT = Path(harness.ROOT)
 LIBTORCH = Path(os.environ.get("DILOCO_LIBTORCH") or ROOT / ".deps/libtorch/torch")
+ARROW = ROOT / ".deps/arrow"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "diloco/releases")
 SETTINGS = (
     *("-GNinja", "-DCMAKE_BUILD_TYPE=None", "-DDILOCO_BUILD_TESTS=OFF", "-DDILOCO_WERROR=OFF"),
@@ -42,8 +43,9 @@ def run(*command, **options):
 
 
 def cache_entry(commit):
-    """Returns the place of the programs that suit this system and this LibTorch."""
+    """Returns the place of the programs that suit this system, LibTorch and Arrow."""
     system = [platform.machine(), platform.freedesktop_os_release(), SETTINGS, PROGRAMS]
+    system += sorted(library.name for library in ARROW.glob("lib/*"))
     digest = hashlib.sha256(ascii(system).encode() + (LIBTORCH / "lib/libc10.so").read_bytes())
     return CACHE / f"{commit}-{digest.hexdigest()[:12]}"
 
@@ -51,6 +53,7 @@ def cache_entry(commit):
 def build(tree, entry):
     run(
         *("cmake", "-S", tree, "-B", tree / "build", *SETTINGS, f"-DDILOCO_LIBTORCH={LIBTORCH}"),
+        f"-DDILOCO_ARROW={ARROW}",
         env={**os.environ, "CUDACXX": "/bin/false"},
     )
     jobs = os.environ.get("CMAKE_BUILD_PARALLEL_LEVEL", str(len(os.sched_getaffinity(0))))

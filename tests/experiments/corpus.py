@@ -16,6 +16,7 @@ from pathlib import Path
 import programs
 
 PACKAGE = "linux-source-6.1"
+VERSION = "6.1.195-1"  # The text of results.jsonl.
 VOCAB = 512
 KINDS = {
     "prose": r"Documentation/(?!translations).*\.rst",
@@ -36,8 +37,12 @@ VALID_BLOCKS = 64
 
 def source_files(work: Path) -> Iterator[tuple[str, bytes]]:
     """Yields the kind and content of every file that belongs to a kind."""
-    if not any(work.glob("*.deb")):
-        subprocess.run(["apt-get", "download", PACKAGE], cwd=work, check=True)
+    download = ["apt-get", "download", f"{PACKAGE}={VERSION}"]
+    if not any(work.glob("*.deb")) and subprocess.call(download, cwd=work):
+        raise SystemExit(
+            f"apt could not fetch {PACKAGE} {VERSION}. Put its .deb from Debian's snapshot archive "
+            f"into {work}. Another version will do too, but not with --publish."
+        )
     subprocess.run(["dpkg-deb", "--extract", next(work.glob("*.deb")), work], check=True)
     with tarfile.open(work / f"usr/src/{PACKAGE}.tar.xz") as archive:
         for member in archive:

@@ -11,8 +11,8 @@ Each site is a network namespace whose link `tc tbf` limits in both directions. 
 A sync is an interval's time minus its inner steps, for the site that waited least. The targets
 apply at four sites of 50 Mbit/s, with a coordinator at 500 and no delay. The benchmark exits
 with 1 if `ours` is less than 2.3 times as fast as `gloo` there, or if `ours-fp16` reaches less
-than 85% of the link's limit. If `gloo` is not run, its saved time is used. It also exits
-with 1 if the long link of tests/bench/README.md takes more than 1.7 times its physical limit.
+than 85% of the link's limit. It also exits with 1 if the long link of `--publish` takes more
+than 1.7 times its physical limit. Only times of the same invocation are compared.
 
 It needs root. DILOCO_BIN names the directory of the programs.
 """
@@ -24,7 +24,6 @@ import json
 import signal
 import sys
 import unittest
-from pathlib import Path
 
 import link_results
 import link_systems
@@ -39,13 +38,21 @@ GOODPUT = 1448 / 1500  # The share of a packet that is left after the headers of
 LEAST_SHARE = 0.85
 LONG_LINK = {"site_mbit": 200, "round_trip_ms": 150, "sites": 1, "millions": 60, "loss_percent": 0}
 MOST_LIMITS = 1.7
+# The flags of the manual's cases.
+PUBLISHED = (
+    "--sites 4 --coordinator 500 --round-trip 100 --idle 1 --loss 0 0.1 --congestion cubic bbr",
+    "--sites 8 --coordinator 500 50 --round-trip 100 --idle 1 --congestion bbr",
+    "--systems ours --sites 1 --link 200 --coordinator 2000 --millions 60 --round-trip 150 "
+    "--idle 2 --congestion bbr",
+)
 
 
 def cases(args):
     """Yields the key of each row to measure. Gloo comes first, since ours is compared with it."""
     systems = [system for system in SYSTEMS if system in args.systems]
-    conditions = args.loss, args.idle, args.congestion, args.millions
-    for sites, round_trip, system in itertools.product(args.sites, args.round_trip, systems):
+    links = args.sites, args.round_trip, args.loss, args.congestion
+    for sites, round_trip, loss, congestion, system in itertools.product(*links, systems):
+        conditions = loss, args.idle, congestion, args.millions
         for coordinator in [0] if system in BASELINES else args.coordinator:
             if system != "ours-fp16" or (sites == 4 and coordinator >= sites * args.link):
                 key = system, args.link, coordinator, round_trip, *conditions, sites
@@ -54,8 +61,8 @@ def cases(args):
 
 def measure(case, args):
     system, sites, coordinator = case["system"], case["sites"], case["coordinator_mbit"]
-    round_trip = case["round_trip_ms"]
-    with Links(sites, args.link, round_trip, args.queue, args.loss, args.congestion) as links:
+    round_trip, loss, congestion = case["round_trip_ms"], case["loss_percent"], case["congestion"]
+    with Links(sites, args.link, round_trip, args.queue, loss, congestion) as links:
         if system in BASELINES:
             return case | link_systems.measure_baseline(links, system, args.rounds, args.idle)
         change = args.sync if system == "ours" else EQUAL_BYTES
@@ -108,11 +115,11 @@ def missed_target(row, ratio):
     if row["system"] == "ours-fp16":
         return row["share"] < LEAST_SHARE and f"at least {LEAST_SHARE:.0%} of the link's limit"
     if not ratio or ratio < LEAST_SPEED_UP:
-        return f"at least {LEAST_SPEED_UP} times as fast as a measured or saved gloo"
+        return f"at least {LEAST_SPEED_UP} times as fast as gloo, which --systems must include"
     return None
 
 
-def parse_arguments():
+def parse_arguments(flags):
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -123,20 +130,21 @@ def parse_arguments():
     add("--coordinator", type=int, nargs="+", default=[500, 50], help="Mbit/s each way")
     add("--link", type=int, default=50, help="a site's Mbit/s each way")
     add("--queue", type=int, default=100, help="ms of traffic that a link's queue holds")
-    add("--loss", type=float, default=0, help="percent of packets that are lost, each way")
+    add("--loss", type=float, nargs="+", default=[0], help="percent of packets lost each way")
     add("--idle", type=float, default=0, help="seconds for which the links idle before each sync")
-    add("--congestion", choices=("cubic", "bbr"), default="cubic", help="of every connection")
+    add("--congestion", nargs="+", choices=("cubic", "bbr"), default=["cubic"])
     add("--millions", type=int, choices=link_systems.MODELS, default=10, help="of parameters")
     add("--rounds", type=int, default=3, help="how many syncs are measured")
     add("--sync", type=json.loads, default={}, help="run-file keys to change in `ours`, as JSON")
-    add("--results", type=Path, default=link_results.FILE, help="the file of saved figures")
-    add("--save", action="store_true", help="write each measured case to that file")
-    args = parser.parse_args()
+    add("--publish", action="store_true", help="replace link_results.json with the manual's cases")
+    args = parser.parse_args(flags)
+    if args.publish and len(flags) > 1:
+        parser.error("--publish has its own cases, and takes no other flag")
     if min(*args.sites, args.rounds, args.link, args.queue, *args.coordinator) < 1:
         parser.error("sites, rates, queues and rounds must be positive")
     if set(args.systems) & set(BASELINES) and (min(args.sites) < 2 or args.millions != 10):
         parser.error("a baseline needs at least two sites, and has 10 M parameters")
-    if not 0 <= args.loss < 100 or args.idle < 0:
+    if not all(0 <= loss < 100 for loss in args.loss) or args.idle < 0:
         parser.error("--loss must be at least 0 and under 100, and --idle at least 0")
     if args.idle and not link_systems.PACED_WORKER.exists():
         parser.error(f"--idle needs {link_systems.PACED_WORKER}: build that target")
@@ -148,17 +156,18 @@ def parse_arguments():
 
 
 def main():
-    args = parse_arguments()
+    given = parse_arguments(sys.argv[1:])
+    groups = [parse_arguments(flags.split()) for flags in PUBLISHED] if given.publish else [given]
     # Unwinding removes the namespaces and the run's files.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
-    known = link_results.load(args.results)
+    known = {}
     failed = False
-    for case in cases(args):
+    for case, args in [(case, group) for group in groups for case in cases(group)]:
         row = known[link_results.key_of(case)] = measure(case, args)
         ratio = speed_up(row, known)
         print(describe(row, ratio), flush=True)
-        if args.save:
-            link_results.save(args.results, row)
+        if given.publish:
+            link_results.save(known.values())
         if target := missed_target(row, ratio):
             print(f"  misses its target: {target}", flush=True)
             failed = True

@@ -1,13 +1,19 @@
 #!/usr/bin/env python3
-"""Draws the saved figures of link_bench.py as an SVG for light and dark backgrounds."""
+"""Writes the saved figures of link_bench.py into the manual, as a table and as an SVG for light and
+dark backgrounds."""
 
 import argparse
 import importlib.util
+import sys
 from pathlib import Path
 
 import link_results
 
-PLOT = Path(__file__).resolve().parents[2] / "docs/images/sync-time.svg"
+sys.path.append(str(Path(__file__).resolve().parents[1] / "experiments"))
+from report import Report, with_table
+
+DOCS = Path(__file__).resolve().parents[2] / "docs"
+PAGE, PLOT = DOCS / "benchmarks.md", DOCS / "images/sync-time.svg"
 CASE = {"sites": 4, "site_mbit": 50, "round_trip_ms": 100}
 # This grey has about the same contrast with white as with GitHub's dark background.
 INK = "#757d87"
@@ -57,14 +63,19 @@ def draw(rows, path):
         figure.savefig(path, transparent=True, metadata={"Date": None})
 
 
+def page(rows):
+    table = Report(*link_results.table(rows), []).table()
+    return with_table(PAGE.read_text("utf-8"), "links", table)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--results", type=Path, default=link_results.FILE)
-    parser.add_argument("--out", type=Path, default=PLOT)
-    args = parser.parse_args()
+    parser.parse_args()
     if not importlib.util.find_spec("matplotlib"):
         parser.error("matplotlib is missing: see tests/bench/README.md")
-    draw(link_results.load(args.results), args.out)
+    rows = link_results.load()
+    draw(rows, PLOT)
+    PAGE.write_text(page(rows), "utf-8")
 
 
 if __name__ == "__main__":

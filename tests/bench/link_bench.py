@@ -166,11 +166,11 @@ def main():
         row = known[link_results.key_of(case)] = measure(case, args)
         ratio = speed_up(row, known)
         print(describe(row, ratio), flush=True)
-        if given.publish:
-            link_results.save(known.values())
         if target := missed_target(row, ratio):
             print(f"  misses its target: {target}", flush=True)
             failed = True
+    if given.publish:
+        link_results.save(known.values())
     return int(failed)
 
 

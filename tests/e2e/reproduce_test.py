@@ -6,15 +6,17 @@ import unittest
 from pathlib import Path
 
 import harness
-import yaml
 
+sys.path.insert(0, str(Path(harness.ROOT, "tests/bench")))
 sys.path.insert(0, str(Path(harness.ROOT, "tests/experiments")))
 import claims
 import corpus
+import daemons
 import gap
 import headline
+import link_plot
+import link_results
 import papers
-import programs
 import report
 import reproduce
 import runs
@@ -54,15 +56,39 @@ class Reproduce(unittest.TestCase):
         for page, text in claims.pages().items():
             self.assertEqual(page.read_text("utf-8"), text, page)
 
+    def test_the_readme_quotes_the_recorded_gaps(self):
+        text = " ".join(claims.README.read_text("utf-8").split())
+        paper, ours, alone = (
+            claims.mean_above(method, baseline, 500)
+            for method, baseline in (
+                (papers.PAPER_OUTER, papers.SYNCHRONOUS),
+                (papers.SPECTRAL, papers.SYNCHRONOUS),
+                (papers.PAPER_OUTER, papers.ALONE),
+            )
+        )
+        records = claims.HEADLINE.records()
+        eight = headline.best_of_each_arm(records)[headline.EIGHT]
+        for phrase in (
+            f"end {paper.removeprefix('+')} higher in loss than synchronous AdamW",
+            f"{ours.removeprefix('+')} with our `spectral` preset",
+            f"{alone.removeprefix('-')} below one worker",
+            f"send {headline.traffic(eight)[2]} times fewer bytes",
+            f"end {headline.gap(eight, records).removeprefix('+')} higher in loss, or",
+        ):
+            self.assertIn(phrase, text)
+
+    def test_the_manual_shows_the_recorded_syncs(self):
+        self.assertEqual(link_plot.PAGE.read_text("utf-8"), link_plot.page(link_results.load()))
+
     def test_only_the_file_of_config_init_is_called_the_default(self):
-        for arm, record in claims.first_finals(claims.HEADLINE.records()).items():
-            run, file = record["run"], self.dir / f"{arm}.yaml"
-            flags = {"model": "tiny", "workers": run["workers"], "tokens": record["tokens"]}
-            programs.control("config", flags, "init", str(file))
-            written = yaml.safe_load(programs.control("config", {}, "print", str(file)))
-            used = record["settings"] | {"data": {"seq_len": run["seq_len"]}}
-            if harness.merged(written, used) != written:
-                self.assertNotIn("default", headline.TITLES[arm].lower())
+        for record in claims.HEADLINE.records():
+            title = headline.TITLES[record["run"]["arm"]]
+            self.assertEqual("default" in title.lower(), not daemons.changed_keys(record), title)
+
+    def test_no_arm_has_more_trials_than_the_baseline(self):
+        records = claims.HEADLINE.records()
+        counts = {arm: len(headline.trials_of(records, arm)) for arm in headline.ARMS}
+        self.assertEqual(counts[headline.BASELINE], max(counts.values()))
 
     def test_every_split_holds_each_block_once(self):
         corpus.write_training_shards([[b"a", b"b", b"c", b"d"], [b"A", b"B", b"C", b"D"]], self.dir)

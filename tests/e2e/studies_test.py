@@ -14,6 +14,7 @@ from pathlib import Path
 import harness
 
 sys.path.insert(0, str(Path(harness.ROOT, "tests/experiments")))
+import daemons
 import english
 import headline
 import lab
@@ -30,28 +31,20 @@ SCALE = int(os.environ.get("TOY_SCALE", 1))  # Lengthens runs that ended before 
 def texts() -> english.Texts:
     verses = harness.run(["bible", "-f", "Ge1:1-Ge50:26"]).stdout.splitlines()
     held_out = dict.fromkeys(("valid", "curve"), verses[:50])
-    return held_out | {
-        "select": verses[50:100],
-        "unrelated": verses[100:150],
-        "train": verses[150:],
-    }
+    return held_out | {"unrelated": verses[100:150], "train": verses[150:]}
 
 
 class ToyHeadline(headline.Headline):
-    steps, trial_steps = 40 * SCALE, 4
-    batch_tokens = seq_len = 16
+    steps, batch_tokens, seq_len = 40 * SCALE, 128, 16
     held_out_tokens = 1024
-
-    def most_trials(self, arm: str) -> int:
-        return min(1, super().most_trials(arm))
 
     def prepare(self) -> None:
         english.prepare(self.corpus, texts, VOCAB)
 
-    def run(self, name: str) -> Run:
-        run = super().run(name)
-        change = run.change | {"model": SHAPE}
-        return dataclasses.replace(run, interval=4, change=change, kills=run.kills and [1, 1, 2])
+    def run(self, name: str, trial: headline.Trial) -> Run:
+        run = super().run(name, trial)
+        change, kills = run.change | {"model": SHAPE}, run.kills and [1, 1, 2]
+        return dataclasses.replace(run, interval=run.interval and 4, change=change, kills=kills)
 
 
 class ToyPretrained(pretrained.Pretrained):
@@ -110,7 +103,7 @@ class Studies(unittest.TestCase):
         self.assertEqual(lab.records(self.study.results), records)
         for count in range(1, len(records) + 1):  # The tables also show an unfinished study.
             report = self.study.reports(records[:count])[0]
-        self.assertEqual([len(row) for row in report.rows], [len(report.header)] * len(found))
+        self.assertEqual([len(row) for row in report.rows], [len(report.header)] * len(records))
         self.assertTrue(all(report.panels[0].lines.values()))
 
     @harness.margins(1, 4, 16)
@@ -121,10 +114,15 @@ class Studies(unittest.TestCase):
         self.check_complete(found)
         for arm, record in found.items():
             self.assertLess(record["losses"]["valid"], math.log(VOCAB), arm)
-            steps = record["tokens"] / (16 if arm == headline.ALONE else 8 * 16)
-            self.assertAlmostEqual(steps, 40 * scale, delta=4 if record["killed"] else 0, msg=arm)
-        self.assertEqual(found["diloco-8"]["settings"]["outer"]["momentum"], 0.9)
-        self.assertGreater(found["default-2"]["overlapped_steps"], 0)
+            batch = record["run"]["workers"] * record["settings"]["train"]["batch_tokens"]
+            planned = math.ceil(40 * scale * ToyHeadline.batch_tokens / batch)
+            steps = record["tokens"] / batch
+            self.assertAlmostEqual(steps, planned, delta=4 if record["killed"] else 0, msg=arm)
+        # The toy's shape has fewer tensors than the usual number of fragments.
+        self.assertEqual(daemons.changed_keys(found[headline.DEFAULT]), ["sync.fragments"])
+        self.assertIn("train.optimizer.lr", daemons.changed_keys(found[headline.EIGHT]))
+        self.assertEqual(found[headline.BASELINE]["settings"]["train"]["schedule"]["min_lr"], 0)
+        self.assertGreater(found["two"]["overlapped_steps"], 0)
         eight = found[headline.EIGHT]
         harness.require(len(eight["killed"]) == 3, "the run lasts for all its kills")
         self.assertEqual(eight["starts"], 2)
@@ -151,11 +149,6 @@ class Studies(unittest.TestCase):
             self.assertEqual(record["tokens"], undisturbed["tokens"], arm)
             self.assertEqual(sync["flatten"], arm == "flattened")
             self.assertEqual(outer.get("momentum", 0) == 0, arm in ("synchronous", "averaging"))
-
-    def test_the_search_follows_the_loss(self) -> None:
-        for first, trials, expected in ((8, 3, 8), (16, 3, 8), (1, 3, 4), (1, 5, 8), (1, 0, 1)):
-            rate = headline.choose_rate(lambda rate: abs(rate - 8), first, trials)
-            self.assertEqual(rate, expected)
 
 
 if __name__ == "__main__":

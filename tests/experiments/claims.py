@@ -32,50 +32,50 @@ def unrecorded(run: Run) -> NoReturn:
 LAB = Lab(reproduce.PUBLISHED, unrecorded)
 
 
-def first_finals(records: list[Json]) -> dict[str, Json]:
-    """Returns each arm's first whole run. Later rates and seeds are in the study's own table."""
-    finals: dict[str, Json] = {}
+def first_of_each_arm(records: list[Json]) -> dict[str, Json]:
+    """Later rates and seeds are in the study's own table."""
+    firsts: dict[str, Json] = {}
     for record in records:
-        if "valid" in record["losses"]:
-            finals.setdefault(record["run"]["arm"], record)
-    return finals
+        firsts.setdefault(record["run"]["arm"], record)
+    return firsts
 
 
-def change(run: Run, baseline: Run, seeds: tuple[int, ...] = (1,)) -> str:
-    ratios = (LAB.loss(run.but(seed=seed)) / LAB.loss(baseline.but(seed=seed)) for seed in seeds)
-    return f"{statistics.mean(ratios) - 1:+.1%}"
+def change(run: Run, baseline: Run) -> str:
+    return f"{LAB.loss(run) / LAB.loss(baseline) - 1:+.1%}"
 
 
 def link(text: str, section: str) -> str:
     return f"[{text}](../tests/experiments/tables.md#{section})"
 
 
-def against_synchronous(interval: int) -> str:
-    baseline = papers.tuned(LAB, papers.SYNCHRONOUS, interval)
-    plain, spectral = (
-        change(papers.tuned(LAB, method, interval), baseline, papers.SEEDS[interval])
-        for method in (papers.DILOCO, papers.SPECTRAL)
-    )
-    section = "eight-simulated-workers"
-    return f"{link(plain, section)} with the paper's settings, and {spectral} with `spectral`"
+def mean_above(method: str, baseline: str, interval: int) -> str:
+    return f"{statistics.mean(papers.above(LAB, method, baseline, interval)):+.1%}"
 
 
-def main_claims(finals: dict[str, Json]) -> Rows:
-    eight, alone = finals[headline.EIGHT], finals[headline.ALONE]
-    size = f"{eight['parameters'] / 1e6:.2f} M"
+def main_claims(records: list[Json]) -> Rows:
+    eight = headline.best_of_each_arm(records)[headline.EIGHT]
     syncs, _, saving = headline.traffic(eight)
-    result = (
-        f"[{headline.gap(eight, list(finals.values()))}](#pretraining) with `spectral`, for "
-        f"{saving} times fewer bytes and {eight['run']['steps'] / syncs:.0f} times fewer syncs"
+    fewer_bytes = (
+        f"Not reached: [{headline.gap(eight, records)}](#pretraining) with `spectral`, which "
+        f"sends {saving} times fewer bytes in {eight['run']['steps'] // syncs} times fewer syncs"
     )
-    gain = f"[{eight['losses']['valid'] / alone['losses']['valid'] - 1:+.1%}](#pretraining)"
-    rare = f"Not reached: {against_synchronous(500)}"
-    claim = "Eight workers match synchronous training with 500 times less communication"
+    large_batch, alone = (
+        f"{link(mean_above(papers.PAPER_OUTER, baseline, 500), 'the-papers-protocol')} with the "
+        f"paper's outer step, and {mean_above(papers.SPECTRAL, baseline, 500)} with `spectral`"
+        for baseline in (papers.SYNCHRONOUS, papers.ALONE)
+    )
+    plain, spectral = (
+        mean_above(method, papers.SYNCHRONOUS, 50) for method in (papers.DILOCO, papers.SPECTRAL)
+    )
+    frequent = link(plain, "eight-simulated-workers")
+    frequent += f" with the paper's settings, and {spectral} with `spectral`"
+    claim = "Eight workers match synchronous training with 500 times fewer syncs (H = 500)"
+    size, seeds = f"{eight['parameters'] / 1e6:.2f} M", len(papers.SEEDS)
     return [
-        [claim, f"Not reached: {result}", size, 1],
-        ["The same with 500 times fewer syncs, as in the paper", rare, TINY, 1],
-        ["The same with 50 times fewer syncs", against_synchronous(50), SMALL, 3],
-        ["Eight workers beat one that takes as many steps", f"{gain} with `spectral`", size, 1],
+        [claim, f"Not reached: {large_batch}", TINY, seeds],
+        ["The same with 50 times fewer syncs", frequent, SMALL, seeds],
+        ["The same from random weights, with 500 times fewer bytes", fewer_bytes, size, 1],
+        ["At H = 500, eight workers beat one that takes as many steps", alone, TINY, seeds],
     ]
 
 
@@ -98,14 +98,14 @@ def robustness_claims() -> Rows:
     ]
 
 
-def claims(finals: dict[str, Json]) -> Report:
+def claims(records: list[Json]) -> Report:
     run = papers.tuned(LAB)
     fp16 = link(change(run, run.but({"sync.up": "fp32"})), "fp16-updates")
     # This benchmark keeps no raw results.
     busy = "[92%](benchmarks.md#utilisation), with padded steps on an emulated link that allows 93%"
     rows: Rows = [
         ["**DiLoCo** (arXiv 2311.08105)", "", "", ""],
-        *main_claims(finals),
+        *main_claims(records),
         *robustness_claims(),
         ["**OpenDiLoCo** (arXiv 2407.07852)", "", "", ""],
         ["fp16 updates cost nothing", fp16, SMALL, 1],
@@ -115,20 +115,22 @@ def claims(finals: dict[str, Json]) -> Report:
     return Report(["Claim", "Our result", "Parameters", "Seeds"], rows, [])
 
 
-def pretraining(finals: dict[str, Json], *columns: str) -> Report:
+def pretraining(records: list[Json], *more_columns: str) -> Report:
+    columns = ("Batch", "H", "Inner rate", "Loss", "Perplexity", "Times fewer bytes", *more_columns)
     rows: Rows = []
-    for arm, record in finals.items():
-        run, loss = record["run"], record["losses"]["valid"]
+    for arm, record in headline.best_of_each_arm(records).items():
+        settings, loss = record["settings"], headline.loss_of(record)
         syncs, count, saving = headline.traffic(record)
         cells = {
-            "Batch": f"{run['batch_tokens']:,}",
-            "H": run["interval"] if run["workers"] > 1 else "",
+            "Batch": f"{settings['train']['batch_tokens']:,}",
+            "H": settings["sync"]["interval"] if record["run"]["workers"] > 1 else "",
             "Inner rate": rate_of(record),
-            "Loss": f"{loss:.3f} ({headline.gap(record, list(finals.values()))})",
+            "Loss": f"{loss:.3f} ({headline.gap(record, records)})",
             "Perplexity": f"{math.exp(loss):.1f}",
             "Syncs": f"{syncs:,}",
             "MB per worker": f"{count / 1e6:,.0f}",
             "Times fewer bytes": saving,
+            "Trials": len(headline.trials_of(records, arm)),
         }
         rows.append([headline.TITLES[arm], *(cells[column] for column in columns)])
     return Report(["Run", *columns], rows, [])
@@ -146,17 +148,15 @@ def fine_tuning(finals: dict[str, Json]) -> Report:
 
 def pages() -> dict[Path, str]:
     """Returns the text of each page, with tables of the recorded results."""
-    finals = first_finals(HEADLINE.records())
-    if missing := {*headline.SYNCHRONOUS, headline.EIGHT, headline.ALONE} - set(finals):
+    records = HEADLINE.records()
+    if missing := {headline.BASELINE, headline.EIGHT} - set(headline.best_of_each_arm(records)):
         raise SystemExit(f"first train with headline.py --only {' '.join(sorted(missing))}")
     texts = {page: page.read_text("utf-8") for page in (PAGE, README)}
-    columns = ("Batch", "H", "Inner rate", "Loss", "Perplexity", "Times fewer bytes")
-    headlines = {arm: finals[arm] for arm in finals if arm != headline.ALONE}
     for page, name, report in (
-        (PAGE, "claims", claims(finals)),
-        (PAGE, "pretraining", pretraining(finals, *columns, "MB per worker", "Syncs")),
-        (PAGE, "pretrained", fine_tuning(first_finals(PRETRAINED.records()))),
-        (README, "pretraining", pretraining(headlines, *columns)),
+        (PAGE, "claims", claims(records)),
+        (PAGE, "pretraining", pretraining(records, "MB per worker", "Syncs", "Trials")),
+        (PAGE, "pretrained", fine_tuning(first_of_each_arm(PRETRAINED.records()))),
+        (README, "pretraining", pretraining(records)),
     ):
         texts[page] = with_table(texts[page], name, report.table())
     return texts

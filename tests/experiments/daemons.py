@@ -10,6 +10,7 @@ import os
 import re
 import shutil
 import sys
+import tempfile
 import time
 from pathlib import Path
 from typing import Any
@@ -48,7 +49,9 @@ class Run:
     steps: int  # Of each worker, as is the batch.
     batch_tokens: int
     seq_len: int
-    interval: int
+    # None leaves the file as `config init` writes it, with its own batch and sequence length. The
+    # three fields above then give only the run's tokens, and the sequences of the evaluation.
+    interval: int | None
     change: Json  # Laid over the file that `config init` writes.
     held_out: dict[str, int]  # The texts that judge the final model, with their tokens.
     curve_points: int = 0
@@ -73,6 +76,34 @@ def evaluate(model: Path, corpus: Path, run: Run) -> dict[str, float]:
         )
         losses[name] = round(json.loads(figures)["loss"], 5)
     return losses
+
+
+def settings_of(file: str) -> Json:
+    """Returns the resolved settings of a run file that affect its loss and traffic."""
+    settings = yaml.safe_load(programs.control("config", {}, "print", file))
+    sections = {name: settings[name] for name in ("train", "sync", "outer", "join")}
+    return sections | {"data": {"seq_len": settings["data"]["seq_len"]}}
+
+
+def _dotted(tree: Json, prefix: str = "") -> Json:
+    flat = {}
+    for name, value in tree.items():
+        key = prefix + name
+        flat |= _dotted(value, f"{key}.") if isinstance(value, dict) else {key: value}
+    return flat
+
+
+def changed_keys(record: Json) -> list[str]:
+    """Returns the keys in which a run differs from today's `config init`, apart from its model.
+
+    A key that is newer than the run counts only if `config init` writes it."""
+    used = _dotted(record["settings"])
+    flags = {"model": "tiny", "workers": record["run"]["workers"], "tokens": used["train.tokens"]}
+    with tempfile.TemporaryDirectory(prefix="diloco-experiment-") as scratch:
+        file = Path(scratch, "run.yaml")
+        programs.control("config", flags, "init", str(file))
+        written, today = _dotted(yaml.safe_load(file.read_text())), _dotted(settings_of(str(file)))
+    return [key for key in today if key in used | written and used.get(key) != today[key]]
 
 
 class Training(SecureCluster):
@@ -122,9 +153,9 @@ class Training(SecureCluster):
                 **({"model": self._model} if self._model else new),
                 "workers": run.workers,
                 "tokens": run.tokens,
-                "seq-len": run.seq_len,
-                "batch-tokens": run.batch_tokens,
             }
+            if run.interval:
+                flags |= {"seq-len": run.seq_len, "batch-tokens": run.batch_tokens}
             programs.control("config", flags, "init", str(file))
         return dict(yaml.safe_load(file.read_text()))
 
@@ -134,15 +165,18 @@ class Training(SecureCluster):
         changes: Json = {
             "run": {"seed": run.seed},
             "data": {"manifest": self._corpus / "train/dataset.json", "assignment": "leased"},
-            "sync": {"interval": run.interval},
-            "join": {"lease": "2m"},  # The machine may be busy with other work.
-            "guard": {"health": "warn"},  # A high loss is a result.
             "listen": {"control": f"127.0.0.1:{self.port}", "metrics": metrics},
-            "keep": {"last": 2, "every": 0},
         }
+        if run.interval:
+            changes |= {
+                "sync": {"interval": run.interval},
+                "join": {"lease": "2m"},  # The machine may be busy with other work.
+                "guard": {"health": "warn"},  # A high loss is a result.
+                "keep": {"last": 2, "every": 0},
+            }
         if run.rate:
             changes["train"] = {"optimizer": {"lr": run.rate}}
-        if run.curve_points:
+        if run.interval and run.curve_points:
             changes["eval"] = {
                 "shard": self._corpus / "curve.bin",
                 "tokens": run.curve_tokens,
@@ -213,7 +247,6 @@ class Training(SecureCluster):
         history = programs.control("history", {}, self.path("state"), "--json")
         rounds = [row for row in map(json.loads, history.splitlines()) if row.get("members")]
         overlaps = (re.search(r"overlap (\d+)", row["opened_because"]) for row in rounds)
-        settings = yaml.safe_load(programs.control("config", {}, "print", file))
         shutil.rmtree(model, ignore_errors=True)
         programs.control("export", {"config": file, "out": model})
         return {
@@ -230,7 +263,7 @@ class Training(SecureCluster):
             **self._tally,
             "build": status["build"],
             "corpus": english.digest(self._corpus),
-            "settings": {name: settings[name] for name in ("train", "sync", "outer", "join")},
+            "settings": settings_of(file),
         }
 
     def _recording(self, prometheus: Prometheus, tokens: int) -> Json:

@@ -27,8 +27,6 @@ SYNCHRONOUS = DEFAULT.but(FP32 | {"outer.rule": "sgd"}, workers=1, batch=8)
 FREQUENT = DEFAULT.but(interval=8, rounds=208)
 LONGER_WARMUP = {"train.schedule": {"warmup_tokens": 133_120}}
 LONGER = DEFAULT.but(LONGER_WARMUP, interval=25, rounds=208)
-# These runs choose the rate of headline.py's `diloco-8`, at its own interval and number of rounds.
-PAPERS = BASE.but(SCHEDULE | LONGER_WARMUP | {"sync.preset": "diloco"}, interval=30, rounds=173)
 RUNS = {
     "Synchronous Muon": [SYNCHRONOUS.but(lr=rate) for rate in (0.004, 0.008, 0.016)],
     "`spectral` with Muon, eight workers": [DEFAULT.but(lr=0.001 * 2**power) for power in range(5)],
@@ -43,7 +41,6 @@ RUNS = {
     "Two workers, each with four times the batch": [DEFAULT.but(workers=2, batch=4, lr=0.004)],
     "A longer run of 208 rounds at H = 25, with outer momentum 0.89": [LONGER],
     "The same with outer momentum 0.77": [LONGER.but(outer(1.1, 0.77))],
-    "The `diloco` preset, 173 rounds at H = 30": [PAPERS.but(lr=0.0005 * 2**n) for n in range(4)],
 }
 
 

@@ -1,6 +1,7 @@
 """The experiments. Each asks the lab for its runs and returns a table and a plot."""
 
 import itertools
+import math
 import statistics
 from collections.abc import Callable
 from typing import Any
@@ -19,6 +20,7 @@ COUPLED = {"train.optimizer.coupled_head": True}
 FRAGMENTS = {"sync.fragments": 5, "sync.pattern": "balanced"}
 ALONE, SYNCHRONOUS = "One worker", "Synchronous, 8 times the batch"
 DILOCO, TUNED = "DiLoCo, the paper's settings", "DiLoCo, tuned"
+PAPER_OUTER = "DiLoCo, the paper's outer step"
 FRAGMENTED = "DiLoCo, tuned, 5 fragments"
 SPECTRAL = "`spectral`, untuned"
 
@@ -101,6 +103,9 @@ SWEEPS = {
         ),
         SPECTRAL: [spectral(LONG).but(lr=0.0015)],
         DILOCO: sweep(LONG, ({}, [0.00025, 0.0005, 0.001])),
+        PAPER_OUTER: sweep(
+            LONG, (HIGH_BETA2 | decay(0.02), [0.001]), (HIGH_BETA2 | decay(0.01), [0.002])
+        ),
         TUNED: sweep(
             LONG,
             (outer(1.0, 0.7) | HIGH_BETA2, [0.001]),
@@ -120,8 +125,9 @@ MUON_SWEEPS = {
     50: sweep(spectral(SHORT), (MUON, [0.003, 0.005])),
     500: sweep(spectral(LONG), (MUON, [0.002])),
 }
-SEEDS = {50: (1, 2, 3), 500: (1,)}
-PUBLISHED_PERPLEXITY = {ALONE: "16.23", SYNCHRONOUS: "15.30", DILOCO: "15.02"}
+SEEDS = (1, 2, 3)
+# The arms of the paper's protocol, with the perplexities of its Table 2.
+PROTOCOL = {ALONE: "16.23", SYNCHRONOUS: "15.30", PAPER_OUTER: "15.02", SPECTRAL: ""}
 TRAFFIC = "MB per worker, up / down"
 
 
@@ -161,20 +167,45 @@ def against_first(lab: Lab, title: str, runs: dict[str, Run]) -> Report:
     return Report(header, rows, [curves(lab, title, runs)])
 
 
+def seed_losses(lab: Lab, method: str, interval: int) -> list[float]:
+    run = tuned(lab, method, interval)
+    return [lab.loss(run.but(seed=seed)) for seed in SEEDS]
+
+
+def above(lab: Lab, method: str, baseline: str, interval: int) -> list[float]:
+    """Returns the relative difference in loss for each seed."""
+    own, other = (seed_losses(lab, name, interval) for name in (method, baseline))
+    return [loss / reference - 1 for loss, reference in zip(own, other, strict=True)]
+
+
+def recovered(lab: Lab, method: str, interval: int) -> str:
+    """Returns G, the share of the gap from one worker to synchronous training."""
+    losses = (seed_losses(lab, name, interval) for name in (method, ALONE, SYNCHRONOUS))
+    shares = [(alone - loss) / (alone - best) for loss, alone, best in zip(*losses, strict=True)]
+    return mean_and_spread(shares, 2)
+
+
 def main_table(lab: Lab) -> Report:
-    rows, panels = [], []
-    for interval, seeds in SEEDS.items():
-        runs = {method: tuned(lab, method, interval) for method in SWEEPS[interval]}
-        losses = {name: [lab.loss(run.but(seed=s)) for s in seeds] for name, run in runs.items()}
-        for method, own in losses.items():
-            paired = zip(own, losses[ALONE], losses[SYNCHRONOUS], strict=True)
-            shares = [(alone - loss) / (alone - best) for loss, alone, best in paired]
-            paper = PUBLISHED_PERPLEXITY.get(method, "") if interval == LONG.interval else ""
-            rows.append(
-                [interval, method, mean_and_spread(own, 3), mean_and_spread(shares, 2), paper]
-            )
-        panels.append(curves(lab, f"H = {interval}, {runs[ALONE].size} model", runs))
-    return Report(["H", "Method", "Loss", "G", "Perplexity in the paper"], rows, panels)
+    runs = {method: tuned(lab, method) for method in SWEEPS[50]}
+    rows: list[list[object]] = [
+        [method, mean_and_spread(seed_losses(lab, method, 50), 3), recovered(lab, method, 50)]
+        for method in runs
+    ]
+    return Report(["Method", "Loss", "G"], rows, [curves(lab, "H = 50, small model", runs)])
+
+
+def protocol(lab: Lab) -> Report:
+    """The paper's main experiment, in which every arm has AdamW with the same betas."""
+    rows: list[list[object]] = []
+    for method, published in PROTOCOL.items():
+        losses, gaps = seed_losses(lab, method, 500), above(lab, method, SYNCHRONOUS, 500)
+        gap = f"{statistics.mean(gaps):+.1%} ({min(gaps):+.1%} to {max(gaps):+.1%})"
+        perplexity = f"{math.exp(statistics.mean(losses)):.2f}"
+        shown = "" if method == SYNCHRONOUS else gap
+        rows.append([method, mean_and_spread(losses, 3), shown, perplexity, published])
+    header = ["Method", "Loss", "Above synchronous", "Perplexity", "Perplexity in the paper"]
+    runs = {method: tuned(lab, method, 500) for method in PROTOCOL}
+    return Report(header, rows, [curves(lab, "H = 500, tiny model", runs)])
 
 
 def muon(lab: Lab) -> Report:
@@ -183,7 +214,7 @@ def muon(lab: Lab) -> Report:
     Synchronous Muon has one seed, and the settings that were tuned for AdamW.
     """
     rows = []
-    for interval, seeds in SEEDS.items():
+    for interval, seeds in ((50, SEEDS), (500, SEEDS[:1])):
         bounds = [tuned(lab, method, interval) for method in (ALONE, SYNCHRONOUS)]
         alone, best = ([lab.loss(run.but(seed=s)) for s in seeds] for run in bounds)
         synchronous = bounds[1].but(MUON)
@@ -393,7 +424,7 @@ def momentum(lab: Lab) -> Report:
 
 
 def sparse(lab: Lab) -> Report:
-    cases = [tuned(lab).but(seed=seed) for seed in SEEDS[50]]
+    cases = [tuned(lab).but(seed=seed) for seed in SEEDS]
     cases += [TINY.but(lr=0.002), TINY.but(lr=0.002, interval=30, workers=32, shards="all")]
     cases.append(TINY.but(batch=16, interval=15))
     rows = []
@@ -419,6 +450,7 @@ def sparse_rate(lab: Lab) -> Report:
 
 
 EXPERIMENTS: dict[str, Callable[[Lab], Report]] = {
+    "protocol": protocol,
     "main": main_table,
     "muon": muon,
     "muon-settings": muon_settings,

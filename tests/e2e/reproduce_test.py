@@ -67,13 +67,16 @@ class Reproduce(unittest.TestCase):
             )
         )
         records = claims.HEADLINE.records()
-        eight = headline.best_of_each_arm(records)[headline.EIGHT]
+        best = headline.best_of_each_arm(records)
+        eight, default = best[headline.EIGHT], best[headline.DEFAULT]
         for phrase in (
             f"end {paper.removeprefix('+')} higher in loss than synchronous AdamW",
             f"{ours.removeprefix('+')} with our `spectral` preset",
             f"{alone.removeprefix('-')} below one worker",
             f"send {headline.traffic(eight)[2]} times fewer bytes",
             f"end {headline.gap(eight, records).removeprefix('+')} higher in loss, or",
+            f"`config init` ends {headline.gap(default, records).removeprefix('+')} higher",
+            f"saves {headline.traffic(default)[2]} times",
         ):
             self.assertIn(phrase, text)
 
@@ -89,6 +92,23 @@ class Reproduce(unittest.TestCase):
         records = claims.HEADLINE.records()
         counts = {arm: len(headline.trials_of(records, arm)) for arm in headline.ARMS}
         self.assertEqual(counts[headline.BASELINE], max(counts.values()))
+
+    def test_a_damaged_or_foreign_file_of_results_is_named(self):
+        file, good = self.dir / "results.jsonl", claims.HEADLINE.results.read_text()
+        study = headline.Headline(self.dir, file)
+        file.write_text(good + "\n")
+        self.assertEqual(study.records(), claims.HEADLINE.records())
+        for text, message in (
+            (good[:100], "results.jsonl:1: "),
+            (claims.PRETRAINED.results.read_text(), "not from headline.py"),
+            (reproduce.PUBLISHED.read_text(), "not from headline.py"),
+        ):
+            file.write_text(text)
+            with self.assertRaisesRegex(SystemExit, message):
+                study.records()
+
+    def test_only_a_higher_loss_misses_a_claim(self):
+        self.assertEqual(list(map(claims.verdict, ("+0.7%", "-0.5%"))), ["Not reached: ", ""])
 
     def test_every_split_holds_each_block_once(self):
         corpus.write_training_shards([[b"a", b"b", b"c", b"d"], [b"A", b"B", b"C", b"D"]], self.dir)

@@ -123,7 +123,9 @@ class Studies(unittest.TestCase):
         self.assertIn("train.optimizer.lr", daemons.changed_keys(found[headline.EIGHT]))
         self.assertEqual(found[headline.BASELINE]["settings"]["train"]["schedule"]["min_lr"], 0)
         self.assertGreater(found["two"]["overlapped_steps"], 0)
-        eight = found[headline.EIGHT]
+        eight, second = headline.trials_of(lab.records(self.study.results), headline.EIGHT)
+        fades = [r["settings"]["outer"]["schedule"]["fade_momentum"] for r in (eight, second)]
+        self.assertEqual(fades, [False, True])
         harness.require(len(eight["killed"]) == 3, "the run lasts for all its kills")
         self.assertEqual(eight["starts"], 2)
         self.assertEqual(

@@ -48,6 +48,11 @@ def link(text: str, section: str) -> str:
     return f"[{text}](../tests/experiments/tables.md#{section})"
 
 
+def verdict(gap: str) -> str:
+    """A claim to match a baseline fails at any loss above it."""
+    return "Not reached: " if float(gap.removesuffix("%")) > 0 else ""
+
+
 def mean_above(method: str, baseline: str, interval: int) -> str:
     return f"{statistics.mean(papers.above(LAB, method, baseline, interval)):+.1%}"
 
@@ -55,8 +60,9 @@ def mean_above(method: str, baseline: str, interval: int) -> str:
 def main_claims(records: list[Json]) -> Rows:
     eight = headline.best_of_each_arm(records)[headline.EIGHT]
     syncs, _, saving = headline.traffic(eight)
+    gap = headline.gap(eight, records)
     fewer_bytes = (
-        f"Not reached: [{headline.gap(eight, records)}](#pretraining) with `spectral`, which "
+        f"{verdict(gap)}[{gap}](#pretraining) with `spectral`, which "
         f"sends {saving} times fewer bytes in {eight['run']['steps'] // syncs} times fewer syncs"
     )
     large_batch, alone = (
@@ -67,12 +73,13 @@ def main_claims(records: list[Json]) -> Rows:
     plain, spectral = (
         mean_above(method, papers.SYNCHRONOUS, 50) for method in (papers.DILOCO, papers.SPECTRAL)
     )
-    frequent = link(plain, "eight-simulated-workers")
+    large_batch = verdict(mean_above(papers.PAPER_OUTER, papers.SYNCHRONOUS, 500)) + large_batch
+    frequent = verdict(plain) + link(plain, "eight-simulated-workers")
     frequent += f" with the paper's settings, and {spectral} with `spectral`"
     claim = "Eight workers match synchronous training with 500 times fewer syncs (H = 500)"
     size, seeds = f"{eight['parameters'] / 1e6:.2f} M", len(papers.SEEDS)
     return [
-        [claim, f"Not reached: {large_batch}", TINY, seeds],
+        [claim, large_batch, TINY, seeds],
         ["The same with 50 times fewer syncs", frequent, SMALL, seeds],
         ["The same from random weights, with 500 times fewer bytes", fewer_bytes, size, 1],
         ["At H = 500, eight workers beat one that takes as many steps", alone, TINY, seeds],
@@ -82,17 +89,17 @@ def main_claims(records: list[Json]) -> Rows:
 def robustness_claims() -> Rows:
     run = papers.tuned(LAB)
     coupled = papers.FAST_SMALL.but(papers.COUPLED)
-    doublings = ", ".join(change(run.but(workers=2 * k), run.but(workers=k)) for k in (1, 2, 4))
+    doublings = ", ".join(change(run.but(workers=2 * k), run.but(workers=k)) for k in (2, 4))
     plain, tuned = (change(iid.but(shards="kind"), iid) for iid in (run, coupled))
     texts = f"{link(plain, 'non-iid-shards')}, or {tuned} if tuned and with `coupled_head`"
     constant, *changing = papers.pools().values()
     pool = link(change(max(changing, key=LAB.loss), constant), "a-changing-pool")
     none, tenth, half = (run.but(flags={"drop": share}) for share in (0, 0.1, 0.5))
     drops = f"{link(change(half, none), 'dropped-updates')}, or {change(tenth, none)} for a tenth"
-    workers = f"{link(doublings, 'number-of-workers')} for the doublings from one to eight"
+    workers = f"{link(doublings, 'number-of-workers')} for the doublings from two to eight"
     return [
         ["More workers help", workers, SMALL, 1],
-        ["Workers may hold different text", texts, SMALL, 1],
+        ["Workers may hold different text", f"Not reached: {texts}", SMALL, 1],
         ["Workers may join and leave", f"At most {pool} at equal compute", TINY, 1],
         ["Dropping half of the updates costs little", f"Not reached: {drops}", SMALL, 1],
     ]
@@ -116,7 +123,8 @@ def claims(records: list[Json]) -> Report:
 
 
 def pretraining(records: list[Json], *more_columns: str) -> Report:
-    columns = ("Batch", "H", "Inner rate", "Loss", "Perplexity", "Times fewer bytes", *more_columns)
+    columns = ["Batch", "H", "Inner rate", "Loss", "Perplexity", "MB per worker"]
+    columns += ["Times fewer bytes", *more_columns]
     rows: Rows = []
     for arm, record in headline.best_of_each_arm(records).items():
         settings, loss = record["settings"], headline.loss_of(record)
@@ -154,7 +162,7 @@ def pages() -> dict[Path, str]:
     texts = {page: page.read_text("utf-8") for page in (PAGE, README)}
     for page, name, report in (
         (PAGE, "claims", claims(records)),
-        (PAGE, "pretraining", pretraining(records, "MB per worker", "Syncs", "Trials")),
+        (PAGE, "pretraining", pretraining(records, "Syncs", "Trials")),
         (PAGE, "pretrained", fine_tuning(first_of_each_arm(PRETRAINED.records()))),
         (README, "pretraining", pretraining(records)),
     ):

@@ -39,6 +39,8 @@ def synchronous(optimizer: str, rate: float, weight_decay: float | None = None) 
 
 
 NO_FADE = {"outer": {"schedule": {"fade_momentum": False}}}
+# At rate 0.008, this decay renews the weights 1.3 times in the run. `config init` aims at 5.
+LESS_DECAY = {"train": {"optimizer": {"weight_decay": 0.0065}}}
 BASELINE, EIGHT, DEFAULT = "sync-muon", "eight", "default"
 ARMS = {
     BASELINE: Arm(
@@ -48,7 +50,12 @@ ARMS = {
     DEFAULT: Arm("8 workers, the default", 8, None, [Trial(None, {})]),
     # Updates alone are 500 times smaller from 67 steps on. Downloads of the model after a kill,
     # calls and heartbeats count too.
-    EIGHT: Arm("8 workers", 8, 100, [Trial(0.004, NO_FADE, faults=True)]),
+    EIGHT: Arm(
+        "8 workers",
+        8,
+        100,
+        [Trial(0.004, NO_FADE, faults=True), Trial(0.008, LESS_DECAY, faults=True)],
+    ),
     "two": Arm("2 workers", 2, 25, [Trial(0.002, {"sync": {"overlap": "50%"}} | NO_FADE)]),
 }
 TITLES = {name: arm.title for name, arm in ARMS.items()}

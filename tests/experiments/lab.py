@@ -32,7 +32,13 @@ def write_atomically(file: Path, text: str) -> None:
 
 
 def records(file: Path) -> list[dict[str, Any]]:
-    return [json.loads(line) for line in file.read_text().splitlines()] if file.exists() else []
+    found = []
+    for number, line in enumerate(file.read_text().splitlines() if file.exists() else [], 1):
+        try:
+            found += [json.loads(line)] if line.strip() else []
+        except json.JSONDecodeError as error:
+            raise SystemExit(f"{file}:{number}: {error.msg}; restore or delete this line") from None
+    return found
 
 
 def append(file: Path, record: dict[str, Any]) -> None:

@@ -80,6 +80,8 @@ class Study(abc.ABC):
         records = lab.records(self.results)
         if not records:
             raise SystemExit(f"{self.results} has no results yet")
+        if unknown := {record["run"].get("arm") for record in records} - set(self.arms):
+            raise SystemExit(f"{self.results} is not from {self.name}.py: it has arms {unknown}")
         if len({record["corpus"] for record in records}) > 1:
             raise SystemExit(f"{self.results} has results from different corpora")
         return sorted(records, key=lambda r: self.arms.index(r["run"]["arm"]))

@@ -76,7 +76,7 @@ class Reproduce(unittest.TestCase):
             f"send {headline.traffic(eight)[2]} times fewer bytes",
             f"end {headline.gap(eight, records).removeprefix('+')} higher in loss, or",
             f"`config init` ends {headline.gap(default, records).removeprefix('+')} higher",
-            f"saves {headline.traffic(default)[2]} times",
+            f"its saving is {headline.traffic(default)[2]} times",
         ):
             self.assertIn(phrase, text)
 
@@ -101,11 +101,13 @@ class Reproduce(unittest.TestCase):
         for text, message in (
             (good[:100], "results.jsonl:1: "),
             (claims.PRETRAINED.results.read_text(), "not from headline.py"),
-            (reproduce.PUBLISHED.read_text(), "not from headline.py"),
+            ("{}", "not from headline.py"),
         ):
             file.write_text(text)
             with self.assertRaisesRegex(SystemExit, message):
                 study.records()
+            with self.assertRaisesRegex(SystemExit, message):
+                study.complete(headline.DEFAULT, 1, None)
 
     def test_only_a_higher_loss_misses_a_claim(self):
         self.assertEqual(list(map(claims.verdict, ("+0.7%", "-0.5%"))), ["Not reached: ", ""])

@@ -99,7 +99,7 @@ def robustness_claims() -> Rows:
     workers = f"{link(doublings, 'number-of-workers')} for the doublings from two to eight"
     return [
         ["More workers help", workers, SMALL, 1],
-        ["Workers may hold different text", f"Not reached: {texts}", SMALL, 1],
+        ["Different text on each worker costs nothing", verdict(plain) + texts, SMALL, 1],
         ["Workers may join and leave", f"At most {pool} at equal compute", TINY, 1],
         ["Dropping half of the updates costs little", f"Not reached: {drops}", SMALL, 1],
     ]

@@ -45,7 +45,7 @@ class Study(abc.ABC):
         key = hashlib.sha256(json.dumps(fields, sort_keys=True).encode()).hexdigest()[:8]
         directory = self.out / f"{run.arm}-{key}"
         with lab.locked(directory):
-            record = next((r for r in lab.records(self.results) if r["run"] == fields), None)
+            record = next((r for r in self._recorded() if r["run"] == fields), None)
             if record is None:
                 print(f"{run.arm}: {run.steps} steps, with logs in {directory}", flush=True)
                 record = {"run": fields, **(measure or self._train)(run, directory)}
@@ -57,6 +57,12 @@ class Study(abc.ABC):
                 for large in directory.glob(pattern):
                     shutil.rmtree(large)
         return record
+
+    def _recorded(self) -> list[Json]:
+        records = lab.records(self.results)
+        if unknown := {record.get("run", {}).get("arm") for record in records} - set(self.arms):
+            raise SystemExit(f"{self.results} is not from {self.name}.py: it has arms {unknown}")
+        return records
 
     def _train(self, run: Run, directory: Path) -> Json:
         model = self.prepare()
@@ -77,11 +83,9 @@ class Study(abc.ABC):
 
     def records(self) -> list[Json]:
         """Returns the results in the order of the arms."""
-        records = lab.records(self.results)
+        records = self._recorded()
         if not records:
             raise SystemExit(f"{self.results} has no results yet")
-        if unknown := {record["run"].get("arm") for record in records} - set(self.arms):
-            raise SystemExit(f"{self.results} is not from {self.name}.py: it has arms {unknown}")
         if len({record["corpus"] for record in records}) > 1:
             raise SystemExit(f"{self.results} has results from different corpora")
         return sorted(records, key=lambda r: self.arms.index(r["run"]["arm"]))

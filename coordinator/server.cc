@@ -170,6 +170,10 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
                ? run->seconds_left
                : 0;
   };
+  options.utilisation = [monitor] {
+    const auto run = monitor->snapshot();
+    return run != nullptr ? run->utilisation : kNotKnown;
+  };
   AddProcessMetrics(&server->metrics_);
   // Before the run is created: a run file that must be corrected would then no
   // longer be that of the state directory.

@@ -271,6 +271,9 @@ struct CoordinatorOptions {
   // Answers Admin.GetReport, on any thread. Null: the call is unimplemented.
   std::function<absl::StatusOr<std::string>()> report_json;
   std::function<double()> seconds_left = [] { return 0.0; };  // For the status.
+  // The workers' share of time in steps, or NaN. Admin.GetStatus reports no
+  // larger a share in kept steps.
+  std::function<double()> utilisation = [] { return 1.0; };
 };
 
 class Coordinator {

@@ -1,6 +1,7 @@
 #include "coordinator/service/admin_service.h"
 
 #include <algorithm>
+#include <cmath>
 #include <memory>
 #include <optional>
 #include <utility>
@@ -82,16 +83,21 @@ void AnswerEvents(const ServiceContext& context,
 grpc::ServerUnaryReactor* AdminService::GetStatus(
     grpc::CallbackServerContext* context, const v1::StatusRequest* request,
     v1::StatusResponse* response) {
-  return HandleUnary(context_, *context, "GetStatus", *request, kSmallRequest,
-                     [&](const std::shared_ptr<UnaryCall>& call) {
-                       context_.coordinator->GetStatus(Answer<StatusReport>(
-                           call, [response, warning = context_.warning](
-                                     const StatusReport& report) {
-                             response->set_warning(warning);
-                             EncodeStatus(report, response);
-                           }));
-                       return absl::OkStatus();
-                     });
+  return HandleUnary(
+      context_, *context, "GetStatus", *request, kSmallRequest,
+      [&](const std::shared_ptr<UnaryCall>& call) {
+        const double utilisation =
+            context_.coordinator->options().utilisation();
+        context_.coordinator->GetStatus(Answer<StatusReport>(
+            call, [response, utilisation,
+                   warning = context_.warning](const StatusReport& report) {
+              response->set_warning(warning);
+              EncodeStatus(report, response);
+              response->set_kept_share(
+                  std::fmin(report.kept_share, utilisation));
+            }));
+        return absl::OkStatus();
+      });
 }
 
 grpc::ServerUnaryReactor* AdminService::GetEvents(

@@ -1,3 +1,4 @@
+#include <cmath>
 #include <string>
 
 #include "common/rpc/channel.h"
@@ -46,6 +47,21 @@ TEST_CASE("the status shows the run, its rounds, workers and evaluation") {
   REQUIRE(status.eval().bits_per_byte() == Approx(0.72135).margin(1e-5));
   REQUIRE(status.ready());
   REQUIRE_FALSE(status.build().empty());
+}
+
+TEST_CASE("the status shows no more time in kept steps than in steps") {
+  const auto kept_share = [](double utilisation) {
+    AdminFixture fixture;
+    fixture.fake.SetUtilisation(utilisation);
+    v1::StatusResponse status;
+    REQUIRE(
+        fixture.Call(&v1::Admin::Stub::GetStatus, v1::StatusRequest(), &status)
+            .ok());
+    return status.kept_share();
+  };
+  REQUIRE(kept_share(0.86) == 0.86);
+  REQUIRE(kept_share(0.95) == 0.88);
+  REQUIRE(kept_share(std::nan("")) == 0.88);
 }
 
 TEST_CASE("events carry the journal's records in order") {

@@ -445,6 +445,7 @@ StatusReport FakeCoordinator::Status() const {
   report.eval->tokens = 8192;
   report.bytes_per_token = 4.0;
   report.last_sequence = 2;
+  report.kept_share = 0.88;
   return report;
 }
 

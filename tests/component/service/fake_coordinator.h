@@ -115,6 +115,9 @@ class FakeCoordinator : public Coordinator {
   const CoordinatorOptions& options() const override { return options_; }
   // Before the first join.
   RunSettings& settings() { return options_.settings; }
+  void SetUtilisation(double share) {
+    options_.utilisation = [share] { return share; };
+  }
   std::optional<FileRef> eval_shard() const override;
   std::vector<std::pair<std::string, FileRef>> tokenizer_files() const override;
   std::string NotReady() const override { return ""; }

@@ -28,8 +28,8 @@ METRICS_PORT = 9600
 # Syncs before the measured ones. The coordinator's limit begins during our first.
 OUR_WARM_UP, BASELINE_WARM_UP = 2, 1
 POLL_SECONDS = 0.05
-# A system that begins no sync for this long has hung.
-PATIENCE = 180
+# A system that begins no sync for this long has hung. Under CUBIC with loss, a sync takes minutes.
+PATIENCE = 600
 
 
 def usage(links, processes):

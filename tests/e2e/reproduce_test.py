@@ -83,6 +83,22 @@ class Reproduce(unittest.TestCase):
     def test_the_manual_shows_the_recorded_syncs(self):
         self.assertEqual(link_plot.PAGE.read_text("utf-8"), link_plot.page(link_results.load()))
 
+    def test_the_readme_quotes_the_recorded_syncs(self):
+        def seconds(system, **change):
+            case = dict(system=system, sites=4, loss_percent=0.1, congestion="bbr") | change
+            (row,) = (row for row in link_results.load().values() if case.items() <= row.items())
+            return f"{row['seconds']:.1f}"
+
+        text = " ".join(claims.README.read_text("utf-8").split())
+        for phrase in (
+            f"{seconds('ours')} s with 4-bit transfers and {seconds('ours-fp16')} s in fp16",
+            f"an fp16 all-reduce takes {seconds('gloo')} s",
+            f"the {seconds('ours')} s become {seconds('ours', congestion='cubic')}",
+            f"take {seconds('ours', sites=8, loss_percent=0, coordinator_mbit=50)} s",
+            f"wins** with {seconds('gloo', sites=8, loss_percent=0)} s",
+        ):
+            self.assertIn(phrase, text)
+
     def test_only_the_file_of_config_init_is_called_the_default(self):
         for record in claims.HEADLINE.records():
             title = headline.TITLES[record["run"]["arm"]]

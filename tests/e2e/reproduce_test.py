@@ -94,6 +94,7 @@ class Reproduce(unittest.TestCase):
             f"{seconds('ours')} s with 4-bit transfers and {seconds('ours-fp16')} s in fp16",
             f"an fp16 all-reduce takes {seconds('gloo')} s",
             f"the {seconds('ours')} s become {seconds('ours', congestion='cubic')}",
+            f"we then take {seconds('ours-fp16', congestion='cubic')} s",
             f"take {seconds('ours', sites=8, loss_percent=0, coordinator_mbit=50)} s",
             f"wins** with {seconds('gloo', sites=8, loss_percent=0)} s",
         ):

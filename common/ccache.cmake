@@ -8,9 +8,10 @@ if(DILOCO_CCACHE)
   if(NOT CMAKE_SOURCE_DIR MATCHES "[ \t#$:]")
     set(ccache_sharing CCACHE_BASEDIR=${CMAKE_SOURCE_DIR} CCACHE_NOHASHDIR=1)
   endif()
-  # The sloppiness is what ccache asks for where headers are precompiled.
+  # The sloppiness is what ccache asks for where headers are precompiled. It must not cover the
+  # files' times, or a header that is saved during a compilation would keep its old object.
   set(CMAKE_CXX_COMPILER_LAUNCHER ${CMAKE_COMMAND} -E env ${ccache_sharing}
-    CCACHE_SLOPPINESS=pch_defines,time_macros,include_file_mtime,include_file_ctime ${DILOCO_CCACHE})
+    CCACHE_SLOPPINESS=pch_defines,time_macros ${DILOCO_CCACHE})
   # ccache hashes the preprocessor's output. Without the macros' definitions in that output, it
   # would return a stale precompiled header after a change to a macro.
   add_compile_options($<$<CXX_COMPILER_ID:GNU>:-dD>)

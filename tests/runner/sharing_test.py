@@ -52,6 +52,11 @@ COPIED = (
     "common/ccache.cmake tests/support/source_path.cmake tests/support/source_path.h "
     "tests/sim/long_run"
 ).split()
+# Like an editor, this saves a fault just after the preprocessor has read the header.
+SAVE_WHILE_PREPROCESSING = """#!/bin/sh
+"$@" || exit
+echo 'const int kCode = 1;' >../../header.h
+"""
 RESUME = "tests/run --resume"
 
 
@@ -92,6 +97,14 @@ class Sharing(TinyProject):
                 self.write(name, text)
                 if users != TESTS:  # The failure has replaced this program's pass.
                     self.expect(RESUME, users)
+
+    def test_a_header_saved_during_a_compilation_does_not_get_the_old_object(self):
+        self.write("path/save", SAVE_WHILE_PREPROCESSING)
+        self.write("header.h", FILES["header.h"][0] + " // A comment.")
+        self.start("env CCACHE_PREFIX_CPP=save tests/run").communicate()
+        for compiled in self.root.glob("build/release/**/*.o"):
+            compiled.unlink()
+        self.expect(RESUME, TESTS, 1)
 
     def test_a_verdict_follows_the_program_and_its_data(self):
         seed = (self.root / "build/seed").read_text()

@@ -87,10 +87,11 @@ TEST_CASE(
 }
 
 TEST_CASE("promtool accepts the exposition") {
-  if (std::system("command -v promtool >/dev/null 2>&1") != 0) {
-    WARN("promtool is not installed: not checked");
-    return;
-  }
+  INFO("tests/setup installs promtool");
+  // tests/run repeats this test when the program at that path changes.
+  const char* const find =
+      R"(command -v promtool >>"${DILOCO_TEST_INPUTS:-/dev/null}")";
+  REQUIRE(std::system(find) == 0);
   MetricsRegistry registry;
   Fill(&registry);
   FILE* tool = ::popen("promtool check metrics", "w");

@@ -146,6 +146,8 @@ class Runner(TinyProject):
 
     def test_bad_input(self):
         self.assertNotIn("Traceback", self.expect("tests/run -R (", [], 1))
+        for command in ("tests/run -R", "tests/run -R (?i)unit"):
+            self.assertIn("-R needs", self.expect(command, [], 2))
         self.expect("tests/run", ["unit"])
         (verdict,) = self.cache.glob("diloco/verdicts/*/unit.json")
         for damage in (b"\xff\xfe", b"[]", b'{"result": "passed"}'):

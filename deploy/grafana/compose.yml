@@ -1,6 +1,6 @@
-# Prometheus and Grafana for a coordinator on this Linux host:
+# Prometheus and Grafana for a coordinator on this Linux host. In this directory, run:
 #
-#   GRAFANA_PASSWORD=... docker compose -f deploy/grafana/compose.yml up -d
+#   GRAFANA_PASSWORD=... docker compose up -d
 #
 # Both use the host's network, because the coordinator serves its metrics on loopback by default.
 # They listen on loopback as well. Prometheus avoids port 9090, which a distribution's own may hold.

@@ -223,6 +223,17 @@ struct Grown {
          {"state/spool/f00-r000006", "state/spool/f00-r000005"}) {
       REQUIRE(Eventually([&] { return !run.fs.Exists(spool); }));
     }
+    AwaitPruner();
+  }
+  // The pruner's last resort deletes all older images at once, so the free
+  // space must not fall in mid-pass. The pruner's thread answers this request
+  // after that pass.
+  void AwaitPruner() {
+    std::promise<void> answered;
+    run.coordinator->ChangeKept(
+        {KeepRequest::kForgetLost},
+        [&](const absl::StatusOr<std::string>&) { answered.set_value(); });
+    answered.get_future().wait();
   }
   void SetFree(uint64_t bytes) {
     run.fs.set_space(run.fs.bytes_used() + bytes);

@@ -175,13 +175,17 @@ class Stuck(unittest.TestCase):
             def findings():
                 return [(one["kind"], one["worker"]) for one in run.status()["health"]]
 
+            def longest_pause():
+                passed_over = "closed: 1 of 2 updates in; missing: worker-0 (stuck)"
+                pauses = run.coordinator.log().split("closed: deadline")
+                return max(pause.count(passed_over) for pause in pauses)
+
             rules = (f"{side} {site.port} meta length gt 1400 drop" for side in sides)
             with run.network.rules(*rules):
                 run.wait(lambda: ("stuck_worker", "worker-0") in findings(), "a finding", pause=1)
-                seen = len(run.coordinator.log())
-                for _ in range(6):
-                    run.wait_training(1)
-                self.assertLessEqual(run.coordinator.log()[seen:].count("closed: deadline"), 3)
+                # A round waits again at once if the worker was moving at the last deadline, so the
+                # number of waits depends on timing. stuck_workers_test.cc checks the exact pauses.
+                run.wait(lambda: longest_pause() >= 8, "8 rounds without a wait", pause=1)
             self.assertLess(run.wait_training(), 45)
             # The endless run uses up its shards.
             self.assertLessEqual({kind for kind, _ in findings()}, {"repeating_data"})

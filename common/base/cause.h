@@ -20,7 +20,8 @@ enum class Cause : char {
   kScratchLocked = 4,
   kMalformedTensors = 5,
   kTensorsDiffer = 6,
-  kExtraTensors = 7,  // They differ, and the run lacks some of the worker's.
+  // The tensors differ, and the run lacks some of the worker's.
+  kExtraTensors = 7,
 };
 
 inline constexpr char kCausePayload[] = "diloco/cause";

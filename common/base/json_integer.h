@@ -17,7 +17,7 @@ T IntegerOf(const nlohmann::json& value) {
                                        std::in_range<T>(value.get<int64_t>())) {
     return value.get<T>();
   }
-  constexpr int kNumberOverflow = 406;  // This is nlohmann's id of the error.
+  constexpr int kNumberOverflow = 406;  // nlohmann's id of the error.
   throw nlohmann::json::out_of_range::create(
       kNumberOverflow, "a value is not an integer, or is out of range", &value);
 }

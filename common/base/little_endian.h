@@ -11,7 +11,7 @@ namespace diloco {
 
 static_assert(std::endian::native == std::endian::little);
 
-// The caller checks that sizeof(T) bytes are there. They need no alignment.
+// The caller checks that sizeof(T) bytes are there. `at` needs no alignment.
 template <typename T>
 T LoadLe(const void* at) {
   T value;

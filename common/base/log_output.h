@@ -1,6 +1,6 @@
 // Writes log lines to stderr as text or JSON, and keeps them above the status
-// line of a terminal. Its users are logging.cc, TransferProgress and the
-// daemons' flags.
+// line of a terminal. This header's users are logging.cc, TransferProgress and
+// the daemons' flags.
 #ifndef COMMON_BASE_LOG_OUTPUT_H_
 #define COMMON_BASE_LOG_OUTPUT_H_
 

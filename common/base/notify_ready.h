@@ -4,7 +4,7 @@
 
 namespace diloco {
 
-// Does nothing unless NOTIFY_SOCKET is set. It may be called more than once.
+// Does nothing unless NOTIFY_SOCKET is set. Repeated calls are allowed.
 void NotifyReady();
 // Resets the watchdog of a service that has one.
 void NotifyAlive();

@@ -13,8 +13,8 @@
 namespace diloco {
 namespace {
 
-// A pool thread may get to it after the caller has returned. It then finds no
-// index left, and never touches the body.
+// A pool thread may reach the loop after the caller has returned. The thread
+// then finds no index left, and never touches the body.
 struct SharedLoop {
   SharedLoop(int64_t count, absl::FunctionRef<void(int64_t)> body)
       : count(count), body(body) {}

@@ -17,8 +17,8 @@ namespace diloco {
 absl::StatusOr<AwsProfile> FindAwsKeys(const std::string& file);
 
 struct ResolvedLocation {
-  StoreLocation location;  // Its endpoint is empty only for AWS itself.
-  std::string ca_bundle;   // This is the profile's, and may be empty.
+  StoreLocation location;  // The endpoint is empty only for AWS itself.
+  std::string ca_bundle;   // The profile's CA bundle; may be empty.
 };
 
 // Fills in what the run file leaves open.

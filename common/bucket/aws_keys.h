@@ -1,5 +1,5 @@
 // Finds the keys that sign requests to an object store, in the places where
-// AWS's own tools look. It never fetches keys over the network, so roles and
+// AWS's own tools look. Keys are never fetched over the network, so roles and
 // single sign-on need a credential_process.
 #ifndef COMMON_BUCKET_AWS_KEYS_H_
 #define COMMON_BUCKET_AWS_KEYS_H_
@@ -45,7 +45,8 @@ class AwsKeySource {
   std::atomic<bool> stop_ = false;
   Instant read_at_ = -absl::InfiniteDuration();
   std::string process_;  // The command that gave the keys, if one did.
-  // This is wall time, which also passes while the machine is suspended.
+  // The wall time of the next renewal. Wall time also passes while the machine
+  // is suspended.
   absl::Time renew_at_ = absl::InfiniteFuture();
   mutable Mutex mu_;
   AwsKeys keys_ ABSL_GUARDED_BY(mu_);

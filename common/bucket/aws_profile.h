@@ -22,9 +22,9 @@ struct AwsKeys {
 // Holds one profile. A field that the file does not set is empty.
 struct AwsProfile {
   bool found = false;   // The file has the section.
-  AwsKeys keys;         // It has both the id and the secret, or neither.
+  AwsKeys keys;         // Both the id and the secret, or neither.
   std::string process;  // The shell command of credential_process.
-  // These are the other keys. A nested one is named like "s3.addressing_style".
+  // The profile's other keys. A nested one is named like "s3.addressing_style".
   std::map<std::string, std::string> settings;
 
   std::string Get(const std::string& key) const;

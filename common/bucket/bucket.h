@@ -19,7 +19,7 @@
 namespace diloco {
 
 struct KeyTrouble {
-  std::string message;  // It says why the last renewal failed, if it did.
+  std::string message;  // Why the last renewal failed, if it did.
   uint64_t failures = 0;
 };
 
@@ -35,9 +35,9 @@ class Bucket {
   virtual UrlClient& client() = 0;
   virtual KeyTrouble key_trouble() const { return {}; }
 
-  // These return presigned URLs that are valid for an hour. The holder of a
-  // CreateUrl can write the object only once, and only with a length of
-  // `bytes`.
+  // ReadUrl and CreateUrl return presigned URLs that are valid for an hour. The
+  // holder of a CreateUrl can write the object only once, and only with a
+  // length of `bytes`.
   virtual std::string ReadUrl(const std::string& key) = 0;
   virtual std::string CreateUrl(const std::string& key, uint64_t bytes) = 0;
 

@@ -36,8 +36,9 @@ namespace {
 
 constexpr char kStoreProxyVariable[] = "DILOCO_STORE_PROXY";
 constexpr int kStoreAttempts = 4;
-// This includes the lookup, and libcurl gives each address half of what is
-// left. A small request fails sooner, because the leader's lease depends on it.
+// A connect timeout includes the name lookup, and libcurl gives each address
+// half of what is left. A small request fails sooner, because the leader's
+// lease depends on it.
 constexpr long kSmallConnectSeconds = 10;
 constexpr long kLargeConnectSeconds = 20;
 // A connection whose packets or keepalive probes go unacknowledged for this
@@ -284,7 +285,7 @@ class Exchange {
   std::string& reply_;
   std::string error_;  // The body of a refusal.
   bool receiving_ = false;
-  absl::Status ended_;  // By this side.
+  absl::Status ended_;  // Why this side ended the request, if it did.
 };
 
 }  // namespace

@@ -29,8 +29,8 @@ struct StoreRequest {
   Flow flow = nullptr;
 };
 
-// Google Cloud Storage creates an object only once if this header is 0. It
-// ignores If-None-Match in a write.
+// Google Cloud Storage creates an object only once if this header is 0. That
+// store ignores If-None-Match in a write.
 inline constexpr char kGenerationMatch[] = "x-goog-if-generation-match";
 
 // This class is thread-safe.

@@ -18,10 +18,10 @@ enum class Signer : uint8_t { kAmazon, kGoogle };
 struct UnsignedRequest {
   std::string method;
   std::string origin;  // SCHEME://HOST[:PORT]
-  std::string path;    // It starts with a slash and is not escaped.
+  std::string path;    // The unescaped path, starting with a slash.
   std::map<std::string, std::string> query = {};
-  // These headers are signed, so the request must carry exactly these values.
-  // Their names are in lower case.
+  // The signed headers, with names in lower case. The request must carry
+  // exactly these values.
   std::map<std::string, std::string> headers = {};
 };
 

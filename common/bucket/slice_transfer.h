@@ -38,10 +38,10 @@ struct SliceRoute {
 
 // Tells the coordinator how far the upload of an update has come.
 struct SliceReport {
-  // This has one digest for each slice. It is empty when the sender only asks
-  // whether the update was accepted.
+  // One digest for each slice; empty when the sender only asks whether the
+  // update was accepted.
   std::vector<Digest> digests;
-  // These slices were written since the last report.
+  // The indices of the slices written since the last report.
   std::vector<uint32_t> sent;
 };
 
@@ -84,13 +84,13 @@ class SliceSender {
 struct LocatedFile {
   PartHeader header;
   std::vector<Digest> digests;    // Empty if the file is not in the store.
-  std::vector<std::string> urls;  // They start at the requested slice.
+  std::vector<std::string> urls;  // The URLs from the requested slice on.
 };
 using LocateSlices = std::function<absl::StatusOr<LocatedFile>(uint32_t first)>;
 
-// Downloads the file with the given digest to `path`. It verifies the file but
-// does not sync it. After an error, the next call keeps the slices that are
-// complete. This class is not thread-safe.
+// Downloads the file with the given digest to `path`. The file is verified but
+// not synced. After an error, the next call keeps the slices that are complete.
+// This class is not thread-safe.
 class SliceReceiver {
  public:
   SliceReceiver(FileSystem* fs, std::string path, const Digest& digest)
@@ -117,7 +117,7 @@ class SliceReceiver {
   PartPrefix prefix_;
   Mutex mu_;  // Serialises the writes of one batch.
   std::unique_ptr<WritableFile> file_;
-  std::vector<char> complete_;  // It has one flag for each slice.
+  std::vector<char> complete_;  // One flag for each slice.
 };
 
 }  // namespace diloco

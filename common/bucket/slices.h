@@ -17,8 +17,8 @@
 
 namespace diloco {
 
-// Returns the number of elements in every slice but the last. It is at most
-// 2^23, and is smaller for a small fragment, which is split into up to 16
+// Returns the number of elements in every slice but the last. The number is at
+// most 2^23, and is smaller for a small fragment, which is split into up to 16
 // slices.
 int64_t SliceElements(int64_t fragment_elements);
 size_t SliceCount(int64_t fragment_elements);

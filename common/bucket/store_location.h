@@ -1,5 +1,4 @@
-// Describes where a run's objects are kept. It holds the section `store` of the
-// run file.
+// Describes where a run's objects are kept: the run file's section `store`.
 #ifndef COMMON_BUCKET_STORE_LOCATION_H_
 #define COMMON_BUCKET_STORE_LOCATION_H_
 
@@ -12,9 +11,9 @@
 namespace diloco {
 
 struct StoreLocation {
-  // This is s3://BUCKET/PREFIX or gs://BUCKET/PREFIX, or empty without a store.
+  // s3://BUCKET/PREFIX or gs://BUCKET/PREFIX; empty without a store.
   std::string url;
-  // If these are empty, the usual AWS_* variables apply.
+  // If these three fields are empty, the usual AWS_* variables apply.
   std::string endpoint, region, credentials;
   absl::Duration takeover_after = absl::Seconds(30);
   // Selects whether a URL has the bucket in its path or in its host name. The

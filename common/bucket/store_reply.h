@@ -24,8 +24,8 @@ struct StoreRefusal {
 };
 
 // Returns one of the errors of url_client.h, with advice that depends on the
-// store's error code. It never quotes the store's own message, which may hold
-// the signature.
+// store's error code. The error never quotes the store's own message, which may
+// hold the signature.
 absl::Status StatusOfRefusal(const StoreRefusal& refusal);
 
 // Holds one page of a ListObjectsV2 reply.

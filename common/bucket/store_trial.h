@@ -13,10 +13,10 @@
 namespace diloco {
 
 struct StoreTrial {
-  // This is a slice of the model. Its URL is empty if the run has no store.
+  // A slice of the model. The URL is empty if the run has no store.
   SliceLink download;
-  // The upload creates an object that no round reads. It is as large as one
-  // slice of an update.
+  // The upload creates an object that no round reads. The object is as large as
+  // one slice of an update.
   std::string upload_url = "";
   uint64_t upload_bytes = 0;
 };

@@ -26,8 +26,8 @@ namespace diloco {
 // returns false to cancel the transfer.
 using Flow = std::function<bool(uint64_t bytes)>;
 
-// This many objects are transferred at once. One connection to a cloud store
-// carries about 100 MB/s, and less over a long distance.
+// The number of objects that are transferred at once. One connection to a cloud
+// store carries about 100 MB/s, and less over a long distance.
 inline constexpr size_t kParallelObjects = 8;
 
 // Implementations are thread-safe. `flow` may be null.

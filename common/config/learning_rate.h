@@ -9,7 +9,7 @@
 
 namespace diloco {
 
-// These are the values of train.schedule.shape.
+// The values of train.schedule.shape.
 inline constexpr std::pair<const char*, ScheduleShape> kScheduleShapes[] = {
     {"wsd", ScheduleShape::kWsd},
     {"cosine", ScheduleShape::kCosine},

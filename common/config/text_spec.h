@@ -15,7 +15,7 @@ inline constexpr char kContinuousText[] = "continuous";
 
 struct TextSpec {
   std::string name = "text";
-  std::string path;  // As written.
+  std::string path;  // The path as the user wrote it.
   std::string field;
   std::string subset;
   std::string split;

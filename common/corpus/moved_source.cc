@@ -60,7 +60,7 @@ absl::StatusOr<RecipeSource> MatchSource(FileSystem* fs, RecipeSource pinned,
                                          RecipeSource now,
                                          const std::string& root,
                                          const TextNote& note) {
-  // These three only choose the files.
+  // The path, the subset and the split only choose the files.
   pinned.spec.path = now.spec.path;
   pinned.spec.subset = now.spec.subset;
   pinned.spec.split = now.spec.split;

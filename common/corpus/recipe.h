@@ -15,14 +15,14 @@
 namespace diloco {
 
 inline constexpr char kRecipeName[] = "recipe.json";
-// Workers can also read these two, which are not stored: each TextLocation, and
+// Workers can also read two files that are not stored: each TextLocation, and
 // the id at which masked packing ends a document, or -1. Only a run with
 // kTextDefaultsMark has the latter.
 inline constexpr char kLocationsName[] = "locations.json";
 inline constexpr char kDocumentEndName[] = "document-end";
-// This one exists if private text is to be read as continuous text.
+// A name that exists only if private text is to be read as continuous text.
 inline constexpr char kContinuousName[] = "continuous-text";
-// This file in a state directory lets sites choose how their private text is
+// A file in a state directory that lets sites choose how their private text is
 // read. Runs of 0.6.0 lack it, and so keep their tokens.
 inline constexpr char kTextDefaultsMark[] = "inputs/text-defaults";
 inline constexpr size_t kMostTextFiles = 200'000;
@@ -46,8 +46,9 @@ struct RecipeSource {
   uint64_t least_bytes = 0;    // Smaller files are grouped up to this size.
   double tokens_per_byte = 0;  // An estimate, for uncompressed text.
   std::vector<RecipeFile> files;
-  // These two are as in EncodeOptions, and need format 2. Only a source that a
-  // fork adds has its own list, because the others' shards must not change.
+  // `excerpt_tokens` and `held_out` are as in EncodeOptions, and need format 2.
+  // Only a source that a fork adds has its own list, because the others' shards
+  // must not change.
   uint32_t excerpt_tokens = 0;
   std::vector<uint64_t> held_out = {};
 };
@@ -57,8 +58,8 @@ struct TextRecipe {
   uint64_t seed = 0;
   uint64_t tokenizer = 0;  // The fingerprint of the tokenizer's files.
   std::vector<RecipeSource> sources;
-  std::vector<uint64_t> held_out;  // As in EncodeOptions.
-  double bytes_per_token = 0;      // Of the validation text.
+  std::vector<uint64_t> held_out;  // See EncodeOptions::held_out.
+  double bytes_per_token = 0;      // The mean over the validation text.
   int64_t eos_id = -1;             // The separator, if all sources agree.
 };
 
@@ -73,7 +74,7 @@ absl::StatusOr<TextRecipe> ParseRecipe(const std::string& json);
 // Says where the files of a source lie now. The recipe keeps their first place.
 struct TextLocation {
   std::string text;  // The source's name.
-  std::string hub;   // As in RecipeSource.
+  std::string hub;   // See RecipeSource::hub.
   // In the names of the files, `to` replaces the prefix `from`.
   std::string from = {};
   std::string to = {};

@@ -14,7 +14,7 @@ namespace diloco {
 namespace {
 
 constexpr char kValidationName[] = "valid.npy";
-// This cache spares a restart the listing and the hashing of a moved text. It
+// A cache that spares a restart the listing and the hashing of a moved text. It
 // holds the recipe's digest, and then RunText::present in a recipe's form.
 constexpr char kMovedName[] = "moved";
 // An excerpt should be unique in the text, and must fit into a passage.

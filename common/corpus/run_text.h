@@ -22,7 +22,7 @@ struct RunText {
   std::vector<std::string> roots;
   std::string locations;           // The content of kLocationsName.
   std::string validation;          // A shard, or empty.
-  std::vector<TextTraits> traits;  // Of the sources that are new.
+  std::vector<TextTraits> traits;  // The traits of the new sources.
 };
 
 struct RunTextRequest {

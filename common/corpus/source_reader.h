@@ -1,6 +1,6 @@
-// Reads and encodes the pieces of one source. Its bytes come from the hub that
-// this machine is set to use, or from a function, and never from a local path
-// that a recipe names.
+// Reads and encodes the pieces of one source. The source's bytes come from the
+// hub that this machine is set to use, or from a function, and never from a
+// local path that a recipe names.
 #ifndef COMMON_CORPUS_SOURCE_READER_H_
 #define COMMON_CORPUS_SOURCE_READER_H_
 

@@ -20,7 +20,7 @@ class TextTraits {
   bool HasArticles() const;
   bool HasPlainText() const { return has_plain_text_; }
   bool HasParagraphs() const { return has_paragraphs_; }
-  // This needs documents that were encoded without `special_tokens`.
+  // The documents must have been encoded without `special_tokens`.
   bool HasChats() const;
   bool HasSeparatorsInside() const { return 2 * with_separator_ > documents_; }
 

@@ -12,8 +12,8 @@ namespace {
 
 constexpr size_t kMostSampledPieces = 256;
 constexpr uint64_t kFewestSequences = 8;
-constexpr uint64_t kDocumentsForOne =
-    20;                                   // At most one of so many is held out.
+// At most one in this many documents is held out.
+constexpr uint64_t kDocumentsForOne = 20;
 constexpr uint64_t kLongDocument = 4096;  // In tokens.
 constexpr uint64_t kTokensToLookAt = 16 << 10;
 // With fewer pieces, their beginnings do not represent the text, so the sample
@@ -30,8 +30,8 @@ size_t ChoosePieces(const RecipeSource& source, const SampleRequest& request,
       });
   if (request.tokens == 0) return 1;
   const bool local = source.hub.empty();
-  // The hub's small files come whole. Of very many, the sample takes only the
-  // three that the first worker needs too.
+  // The hub's small files come whole. If there are very many, the sample takes
+  // only the three that the first worker needs too.
   if (!local && !request.own_split &&
       source.files.size() > kMostSampledPieces &&
       source.files[pieces[0].file].parts == 1)
@@ -113,7 +113,7 @@ class Sampler {
     std::vector<int32_t> ids;
     uint64_t text_bytes = 0;
   };
-  using Candidates = std::map<uint64_t, Candidate>;  // By fingerprint.
+  using Candidates = std::map<uint64_t, Candidate>;  // Keyed by fingerprint.
 
   void Consider(size_t piece, absl::Span<const int32_t> ids, uint64_t bytes) {
     const uint64_t fingerprint = FingerprintOfIds(ids);
@@ -163,7 +163,7 @@ class Sampler {
   uint64_t offered_ = 0;  // The tokens of all candidates.
   bool due_ = false;
   std::map<uint64_t, uint64_t> copies_;
-  std::map<size_t, Candidates> candidates_;  // By piece.
+  std::map<size_t, Candidates> candidates_;  // Keyed by piece.
   SourceSample sample_;
 };
 

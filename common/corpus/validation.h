@@ -17,13 +17,13 @@ struct SampleRequest {
 };
 
 struct SourceSample {
-  // These are the validation documents. A long one is cut short in `ids`.
+  // The validation documents. A long one is cut short in `ids`.
   std::vector<int32_t> ids;
   std::vector<uint64_t> fingerprints;
   double text_bytes = 0;
-  // These cover every document that was read.
+  // The fields below cover every document that was read.
   uint64_t read_tokens = 0;
-  double tokens_per_byte = 0;  // As in RecipeSource.
+  double tokens_per_byte = 0;  // See RecipeSource::tokens_per_byte.
   double block_bytes = 0;      // The largest row group or batch.
   bool read_all = true;
   bool needs_excerpts = false;  // A document is too long to withhold whole.

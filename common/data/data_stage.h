@@ -26,17 +26,17 @@ struct StageSource {
   // Sources with equal ids have the same sequences, wherever their files lie.
   uint64_t id = 0;
   uint64_t sequences = 0;
-  // These are its lowest fingerprints, in order. They suffice to show whether
-  // two sources share much of their text.
+  // The lowest fingerprints of the source's files, in order, which suffice to
+  // show whether two sources share much of their text.
   std::vector<uint64_t> files = {};
 
   friend bool operator==(const StageSource&, const StageSource&) = default;
 };
 
 struct DataStage {
-  uint64_t begin = 0;  // The worker drew this many sequences before it.
+  uint64_t begin = 0;  // Sequences drawn before this stage.
   uint32_t seq_len = 0;
-  uint64_t seed = 0;  // It is WorkerSeed's result.
+  uint64_t seed = 0;  // The result of WorkerSeed.
   std::vector<StageSource> sources = {};
   // The sources follow an ExactOrder, and otherwise a MixedOrder.
   bool exact = false;
@@ -44,8 +44,8 @@ struct DataStage {
   friend bool operator==(const DataStage&, const DataStage&) = default;
 };
 
-// Returns the seed of a worker's order. It depends on the name, so that workers
-// with the same file do not make the same steps.
+// Returns the seed of a worker's order. The seed depends on the name, so that
+// workers with the same file do not make the same steps.
 uint64_t WorkerSeed(uint64_t run_seed, const std::string& worker);
 
 // Returns a stage that begins at 0. The result may be invalid, because the

@@ -19,7 +19,8 @@
 namespace diloco {
 
 // This class is immutable. A cursor counts the sequences that the worker has
-// drawn in all stages. One before the last stage stands for that stage's begin.
+// drawn in all stages. A cursor before the last stage stands for that stage's
+// beginning.
 class DrawPlan {
  public:
   // There must be at least one stage. All must be valid and in order.
@@ -49,7 +50,7 @@ class DrawPlan {
   // Returns the draws from each current source since the stage began.
   std::vector<uint64_t> Draws(uint64_t cursor) const;
 
-  // These count the draws of the stages before the last.
+  // The draws of the stages before the last.
   std::vector<Use> uses_;
   std::vector<size_t> current_;  // The last stage has these entries of `uses_`.
   uint64_t begin_ = 0;
@@ -59,10 +60,10 @@ class DrawPlan {
   std::vector<MixedOrder::Place> pattern_;
   std::vector<uint64_t> per_pattern_;
   // A mixture in the first stage follows this order instead, as it does in
-  // every release. It shuffles the indices within each block.
+  // every release. The order shuffles the indices within each block.
   std::optional<MixedOrder> shuffled_;
-  // That stage's last block left these indices undrawn. The key is an entry of
-  // `uses_`, and the number of the draw that takes the index.
+  // The indices that the last block of `shuffled_` left undrawn. The key is an
+  // entry of `uses_`, and the number of the draw that takes the index.
   std::map<std::pair<size_t, uint64_t>, uint64_t> left_over_;
 };
 

@@ -22,8 +22,9 @@ class ExactOrder {
   std::vector<uint64_t> Counts(uint64_t positions) const;
 
  private:
-  // Both are fractions of 2^63. A source takes `share` of the positions that
-  // reach it. Workers differ in `phase`, so they do not all round alike.
+  // `share` and `phase` are fractions of 2^63. A source takes `share` of the
+  // positions that reach it. Workers differ in `phase`, so they do not all
+  // round alike.
   struct Stride {
     uint64_t share = 0, phase = 0;
     uint64_t Count(uint64_t positions) const;

@@ -1,5 +1,5 @@
-// Parses the command line of every program. It wraps CLI11, whose header is
-// slow to compile and is included nowhere else.
+// Parses the command line of every program. The parser wraps CLI11, whose
+// header is slow to compile and is included nowhere else.
 #ifndef COMMON_FLAGS_COMMAND_LINE_H_
 #define COMMON_FLAGS_COMMAND_LINE_H_
 

@@ -27,11 +27,12 @@ absl::StatusOr<std::string> FetchHubSnapshot(FileSystem* fs,
                                              const HubName& name, HubNeed need);
 
 // Downloads the missing weights into a directory that FetchHubSnapshot
-// returned. It does nothing for any other directory.
+// returned. Does nothing for any other directory.
 absl::Status FetchHubWeights(FileSystem* fs, const std::string& dir);
 
-// These resolve the value of a flag. For a hub name they download the files and
-// return their directory. A path or an empty value is returned as it is.
+// The Locate functions resolve the value of a flag. For a hub name they
+// download the files and return their directory. A path or an empty value is
+// returned as it is.
 absl::StatusOr<std::string> LocateTokenizer(FileSystem* fs,
                                             const std::string& value);
 absl::StatusOr<std::string> LocateModel(FileSystem* fs,

@@ -16,7 +16,7 @@ namespace {
 
 constexpr char kWeightsFile[] = "model.safetensors";
 constexpr char kWeightsIndex[] = "model.safetensors.index.json";
-// This directory has a file for each revision with a deferred commit. The file
+// A directory with a file for each revision with a deferred commit. The file
 // holds the current commit, a space and the deferred one.
 constexpr char kDeferredRefs[] = ".deferred_refs";
 

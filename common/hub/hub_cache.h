@@ -44,10 +44,10 @@ absl::Status RecordAbsentFiles(const HubName& pinned,
                                const std::set<std::string>& files);
 
 struct SnapshotGaps {
-  // These configuration and tokenizer files are neither cached nor known to be
-  // absent from the commit.
+  // The configuration and tokenizer files that are neither cached nor known to
+  // be absent from the commit.
   std::vector<std::string> files;
-  bool certain = false;  // A cached listing shows that the commit has them.
+  bool certain = false;  // A cached listing shows that `files` exist.
 };
 SnapshotGaps FindSnapshotGaps(FileSystem* fs, const HubName& pinned);
 

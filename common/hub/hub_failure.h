@@ -32,7 +32,7 @@ struct HubReply {
   bool from_cdn = false;
   absl::Duration asked_wait;
 };
-// These return UNAVAILABLE if a retry may help.
+// The StatusOfHub functions return UNAVAILABLE if a retry may help.
 absl::Status StatusOfHubReply(const HubReply& reply);
 // `result` is a CURLcode, and `tunnel` a proxy's HTTP status or 0.
 absl::Status StatusOfHubConnection(int result, long tunnel, bool connected,

@@ -64,7 +64,7 @@ absl::StatusOr<bool> IsIntact(FileSystem* fs, const std::string& path,
   return hash == blob.hash;
 }
 
-// The same lock file as huggingface_hub's.
+// Takes the same lock file as huggingface_hub does.
 absl::StatusOr<std::unique_ptr<FileLock>> WaitForLock(FileSystem* fs,
                                                       const HubName& name,
                                                       const Blob& blob) {
@@ -137,7 +137,8 @@ absl::StatusOr<std::unique_ptr<BorrowedFile>> BorrowBlob(
   std::string cached = JoinPath(name.Snapshot(), file);
   if (fs->Exists(cached)) return std::make_unique<BorrowedFile>(cached);
   ASSIGN_OR_RETURN(const Blob blob, Describe(name, file));
-  cached = name.InCache("blobs/" + blob.hash);  // Of another commit.
+  // Another commit may have cached the same blob.
+  cached = name.InCache("blobs/" + blob.hash);
   if (fs->Exists(cached)) return std::make_unique<BorrowedFile>(cached);
   ASSIGN_OR_RETURN(auto lock, WaitForLock(fs, name, blob));
   // huggingface_hub reports a repository without this directory as corrupt.

@@ -13,10 +13,11 @@
 
 namespace diloco {
 
-// Fetches those of `files` that the snapshot lacks. They appear in it only once
-// all are complete and match their checksums. An interrupted file stays as
-// blobs/HASH.incomplete, and the next call resumes it. Other processes may
-// fetch the same files at the same time. The revision must be a commit.
+// Fetches those of `files` that the snapshot lacks. The files appear in the
+// snapshot only once all are complete and match their checksums. An interrupted
+// file stays as blobs/HASH.incomplete, and the next call resumes it. Other
+// processes may fetch the same files at the same time. The revision must be a
+// commit.
 absl::Status FetchHubFiles(const HubName& name,
                            const std::vector<std::string>& files);
 

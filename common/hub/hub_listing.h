@@ -23,7 +23,7 @@ absl::StatusOr<HubListing> ListRevision(const HubName& name,
 // Each field is 0 if the hub does not say.
 struct HubFileInfo {
   uint64_t bytes = 0;
-  uint64_t hash = 0;  // By ShortHubHash.
+  uint64_t hash = 0;  // The result of ShortHubHash.
 };
 using HubFileInfos = std::map<std::string, HubFileInfo>;
 
@@ -40,13 +40,14 @@ bool StaysInside(const std::string& path);
 absl::StatusOr<HubFileInfos> ListTree(const HubName& pinned,
                                       const std::string& directory);
 
-// The functions above read the hub's replies with these two, which send no
-// request. They return UNAVAILABLE for a reply of any other form.
+// The functions above read the hub's replies with the two parsers below, which
+// send no request. The parsers return UNAVAILABLE for a reply of any other
+// form.
 absl::StatusOr<HubListing> ParseRevisionReply(const std::string& body);
 
 struct HubTreePage {
   HubFileInfos files;
-  std::string next_query;  // It is empty on the last page.
+  std::string next_query;  // Empty on the last page.
 };
 
 // `links` is the reply's Link header.

@@ -32,9 +32,9 @@ bool IsCommitHash(const std::string& text);
 std::optional<HubName> ParseHubName(const std::string& text);
 
 // Works like ParseHubName, but returns nullopt if `text` looks like a path
-// relative to `base`. That is so if the path exists. Text without a revision
-// also counts as a path if its directory exists, or if it ends in .json or
-// .model.
+// relative to `base`. An existing path always counts. Text without a
+// revision also counts as a path if its directory exists, or if it ends in
+// .json or .model.
 std::optional<HubName> HubNameUnlessLocal(FileSystem* fs,
                                           const std::string& text,
                                           const std::string& base = ".");

@@ -118,7 +118,8 @@ class Request {
   }
 
  private:
-  // By Retry-After, or by the t of `RateLimit: "api";r=0;t=55`.
+  // Reads the wait from Retry-After, or from the t of
+  // `RateLimit: "api";r=0;t=55`.
   absl::Duration WaitAskedFor() {
     curl_off_t seconds = 0;
     curl_easy_getinfo(curl_.get(), CURLINFO_RETRY_AFTER, &seconds);
@@ -361,7 +362,7 @@ absl::Status HubGetRange(const std::string& path, uint64_t offset,
     have = range.size();
     return have == bytes ? absl::OkStatus() : status;
   };
-  // As huggingface_hub does, this asks for the address without naming a range.
+  // Asks for the address without naming a range, as huggingface_hub does.
   const auto locate = [&](Request& request, uint64_t&) {
     RETURN_IF_ERROR(request.Head());
     const std::string url = request.LastUrl();

@@ -1,5 +1,5 @@
 // Recycles a downloaded file that is no longer needed: the next download in its
-// directory overwrites it. Its pages are still in the page cache, and
+// directory overwrites it. The file's pages are still in the page cache, and
 // allocating new pages costs more than copying the data into them.
 #ifndef COMMON_IO_SPARE_FILE_H_
 #define COMMON_IO_SPARE_FILE_H_

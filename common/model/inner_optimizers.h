@@ -9,7 +9,7 @@ namespace diloco {
 
 struct InnerOptimizer {
   const char* name;
-  const char* doc;  // It continues a sentence that begins with the name.
+  const char* doc;  // The rest of a sentence that begins with the name.
   // Each step makes Newton-Schulz steps on every hidden matrix, which then has
   // no second moment.
   bool orthogonalizes;

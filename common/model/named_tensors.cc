@@ -110,8 +110,8 @@ absl::StatusOr<TensorDecl> DeclareTensor(std::string name,
   } else if (tensor.shape.size() < 2) {
     tensor.tensor_class = TensorClass::kVector;
   }
-  // This lays the buffers out last. They move much further than weights, and
-  // should not share a codec's scale with them.
+  // Clearing `decayed` lays the buffers out last. Buffers move much further
+  // than weights, and should not share a codec's scale with them.
   tensor.decayed = !IsBuffer(tensor);
   return tensor;
 }

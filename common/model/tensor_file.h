@@ -18,7 +18,7 @@ namespace diloco {
 // name.
 inline constexpr char kTensorListFile[] = "tensors.json";
 
-// This directory, beside the tensor list, holds the file's attachments.
+// The directory beside the tensor list that holds the file's attachments.
 inline constexpr char kAttachmentDir[] = "files";
 // Exports leave out these two attachments. The first holds the checksums for
 // CheckFrozenTensors, and the second what diloco.sft has planned for the sites.

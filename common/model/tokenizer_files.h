@@ -12,7 +12,7 @@
 
 namespace diloco {
 
-// These files of a model directory make up its tokenizer.
+// The files of a model directory that make up its tokenizer.
 inline constexpr const char* kTokenizerFileNames[] = {"tokenizer.model",
                                                       "tokenizer.json",
                                                       "tokenizer_config.json",
@@ -22,7 +22,7 @@ inline constexpr const char* kTokenizerFileNames[] = {"tokenizer.model",
                                                       "merges.txt",
                                                       "chat_template.jinja"};
 
-// This subdirectory has a NAME.jinja for each chat template but the default.
+// The subdirectory with a NAME.jinja for each chat template but the default.
 inline constexpr char kChatTemplateDir[] = "additional_chat_templates";
 
 // Returns the name that a file has where subdirectories are not possible: on
@@ -35,8 +35,8 @@ std::string FlatFileName(const std::string& path);
 std::vector<std::string> NamedChatTemplates(FileSystem* fs,
                                             const std::string& dir);
 
-// These files beside a tokenizer, its companions, define its added tokens and
-// chat template.
+// A tokenizer's companions: the files beside it that define its added tokens
+// and chat template.
 inline constexpr const char* kTokenizerCompanions[] = {
     "tokenizer_config.json", "special_tokens_map.json", "added_tokens.json",
     "chat_template.jinja"};

@@ -22,7 +22,7 @@ int64_t LogitRows(const ModelConfig& model, bool gpu);
 
 struct TrainingMode {
   bool gpu = false;
-  bool bf16 = false;  // This affects memory only on a GPU.
+  bool bf16 = false;  // bf16 affects memory only on a GPU.
   bool recompute = false;
   const InnerOptimizer* optimizer = &kDefaultOptimizer;
 };

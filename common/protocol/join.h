@@ -27,8 +27,9 @@ struct JoinCall {
   bool take_over = false;
   uint64_t data_tokens = 0;
   uint32_t max_token = 0;
-  std::vector<Digest> data_files;  // Its dataset.json names them so.
-  std::string tensors;             // It is AgentOptions::tensors.
+  // The digests that the worker's dataset.json gives for its files.
+  std::vector<Digest> data_files;
+  std::string tensors;  // See AgentOptions::tensors.
   std::vector<OfferedSource> sources = {};
   // The worker's saved state has drawn this many sequences.
   uint64_t data_cursor = 0;
@@ -40,15 +41,15 @@ struct JoinReply {
   std::string session;
   RunSettings settings;
   Digest settings_digest;
-  absl::Duration lease;  // A worker that is silent for so long is lost.
+  absl::Duration lease;  // The silence after which a worker is lost.
   absl::Duration beat_every;
   uint64_t settings_revision = 0;
   uint64_t data_end = 0;  // The worker resumes at this token of its data.
   // If the coordinator leases the data, these number JoinCall::data_files in
   // the run, from 1. A file that the run does not know gets 0.
   std::vector<uint32_t> data_numbers = {};
-  // The last of these has JoinCall::sources. They are absent if the coordinator
-  // leases the data, or is of an earlier release.
+  // The worker's data stages, of which the last has JoinCall::sources. The list
+  // is empty if the coordinator leases the data, or is of an earlier release.
   std::vector<DataStage> data_stages = {};
 };
 

@@ -8,7 +8,8 @@
 
 namespace diloco {
 
-// It leaves room for the steps that a worker takes past a schedule's end.
+// The value leaves room for the steps that a worker takes past a schedule's
+// end.
 inline constexpr double kProgressPerSchedule = 16;
 
 inline double ShareOfSchedule(double progress) {

@@ -18,11 +18,11 @@ namespace diloco {
 
 // Describes the work that a worker holds of one fragment.
 struct WindowReport {
-  uint64_t round = 0;         // It trains under this round's lease.
-  uint32_t leased_steps = 0;  // It has done so many steps of that lease.
-  uint32_t steps = 0;         // It has not submitted these, carried or new.
-  uint64_t tokens = 0;        // Those steps have so many.
-  uint64_t version = 0;       // Its copy of the fragment has this version.
+  uint64_t round = 0;         // The round of the current lease.
+  uint32_t leased_steps = 0;  // Steps completed under the lease.
+  uint32_t steps = 0;         // Unsubmitted steps, carried or new.
+  uint64_t tokens = 0;        // Tokens in the unsubmitted steps.
+  uint64_t version = 0;       // The version of the worker's copy.
   std::optional<Digest> digest;
   uint32_t fragment = 0;
 };
@@ -33,7 +33,7 @@ struct ProbeReport {
   uint64_t first_window = 0;
   uint64_t windows = 0;
   double loss_sum = 0;
-  uint64_t tokens = 0;  // It is 0 if there was no slice to evaluate.
+  uint64_t tokens = 0;  // Tokens evaluated; 0 if there was no slice.
 };
 
 struct ProgressReport {
@@ -46,7 +46,7 @@ struct ProgressReport {
   uint64_t unsent_tokens = 0;
   uint64_t version = 0;
   std::optional<Digest> digest;      // Computed from the worker's memory.
-  std::vector<WindowReport> others;  // These are the fragments from 1 on.
+  std::vector<WindowReport> others;  // The reports of fragments 1 and up.
 
   // The last step. A device figure of 0 is unknown.
   double loss = 0;
@@ -56,7 +56,7 @@ struct ProgressReport {
   double mfu = 0;
   uint64_t device_memory_bytes = 0;  // The peak so far.
   uint64_t device_memory_total_bytes = 0;
-  uint32_t ranks = 0;  // Of an island; 0 for a single process.
+  uint32_t ranks = 0;  // An island's ranks; 0 for a single process.
 
   // The last synchronisation.
   double encode_seconds = 0;
@@ -93,7 +93,7 @@ struct ProgressReport {
   // A Python loop says here why its data repeats, if it does.
   std::string data_repeats = "";
 
-  // These say why a GPU is unused, and why the last checkpoint was not written.
+  // Why a GPU is unused, and why the last checkpoint was not written.
   std::string gpu_trouble = "";
   std::string checkpoint_trouble = "";
 

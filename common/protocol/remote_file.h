@@ -10,11 +10,12 @@
 namespace diloco {
 
 struct RemoteFile {
-  bool image = false;  // It is a snapshot, and not the change to `version`.
+  // True for a snapshot, false for the change to `version`.
+  bool image = false;
   uint64_t version = 0;
   uint64_t bytes = 0;
   Digest digest;
-  Digest result_digest;  // The fragment has it once the file is applied.
+  Digest result_digest;  // The fragment's digest after this file.
 };
 
 }  // namespace diloco

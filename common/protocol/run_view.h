@@ -34,10 +34,10 @@ struct LeaseView {
   uint64_t base_version = 0;
   uint32_t steps = 0;
   bool delivered = false;
-  // The update is full with so many steps, carried ones included. With 0 it is
-  // full when `steps` are done.
+  // The steps that fill the update, carried ones included. With 0, the update
+  // is full when `steps` are done.
   uint32_t window_steps = 0;
-  // These are the position in the schedule (progress.h) and its gain per step.
+  // The position in the schedule (progress.h) and its gain per step.
   double progress = 0;
   double progress_step = 0;
   // No round of the fragment is expected to follow, so the result is applied
@@ -46,7 +46,7 @@ struct LeaseView {
   // Where the round ends on the run's axis of steps, which orders the rounds of
   // all fragments; 0 if the coordinator does not say.
   uint64_t due_step = 0;
-  uint32_t round_steps = 0;  // Of the worker that makes the most.
+  uint32_t round_steps = 0;  // Steps of the worker with the most steps.
   uint32_t fragment = 0;
   Digest base_digest = {};
   absl::Duration deadline_left = {};
@@ -60,16 +60,18 @@ struct EvalView {
   uint32_t slice = 0;
   uint64_t first_window = 0;
   uint64_t windows = 0;
-  // By fragment; empty if there is one fragment, of `version`.
+  // The version of each fragment; empty if there is only one fragment, which
+  // has `version`.
   std::vector<uint64_t> versions = {};
-  // The transport fills these in for eval.shard.
+  // The digest and size of eval.shard, which the transport fills in.
   Digest shard_digest = {};
   uint64_t shard_bytes = 0;
 };
 
 // What the worker draws, where the coordinator leases the data.
 struct DataView {
-  uint64_t revoked = 0;  // The sequences before it are no longer its own.
+  // Sequences before this position are no longer the worker's.
+  uint64_t revoked = 0;
   std::vector<DataGrant> grants = {};
   // The pieces of the run's text that the worker should have. Those that are
   // assigned to it come last.
@@ -81,7 +83,7 @@ enum class Standstill { kNone, kAwaitsWorkers, kNoShare };
 
 struct NoticeCauses {
   Standstill standstill = Standstill::kNone;
-  std::string news;  // This is the notice without what every round has.
+  std::string news;  // The notice without the clauses that every round has.
 };
 
 // Names an accepted part of a pipelined update that does not count after all,
@@ -92,7 +94,7 @@ struct WithdrawnPart {
 };
 
 struct RunView {
-  // These append a clause to the notice.
+  // AddNotice and AddNews append a clause to the notice.
   void AddNotice(const std::string& clause) {
     notice += notice.empty() ? clause : "; " + clause;
   }
@@ -112,7 +114,8 @@ struct RunView {
   bool drain = false;
   std::string notice;
   uint64_t folded_tokens = 0;
-  // These are in force for the leases, and may differ from those of the join.
+  // The settings in force for the leases, which may differ from those of the
+  // join.
   uint64_t settings_revision = 0;
   RunSettings settings;
   // Workers read this through CausesOf, since older coordinators omit it.

@@ -29,7 +29,7 @@ struct UpdateValue {
   // What its steps were trained on, those before it included that were dropped
   // since the worker's last accepted update.
   std::vector<Stretch> stretches = {};
-  double grad_norm = 0;  // This is the mean over its steps, or 0 if unknown.
+  double grad_norm = 0;  // The mean over the update's steps; 0 if unknown.
 
   friend bool operator==(const UpdateValue&, const UpdateValue&) = default;
 };

@@ -1,6 +1,6 @@
-// The memory that gRPC may use for a server's buffers. It follows the number of
-// connections, because gRPC charges each to the quota and closes some when that
-// runs out.
+// The memory that gRPC may use for a server's buffers. The quota follows the
+// number of connections, because gRPC charges each to the quota and closes some
+// when that runs out.
 #ifndef COMMON_RPC_BUFFER_QUOTA_H_
 #define COMMON_RPC_BUFFER_QUOTA_H_
 
@@ -26,9 +26,9 @@ class BufferQuota {
   const grpc::ResourceQuota& get() const { return quota_; }
 
   // Adds room for a peer that measures its link, until a few seconds after its
-  // last call. Its large requests would otherwise exhaust the quota, and gRPC
-  // might then close the connection of an upload.
-  // Returns false if too many others are measuring.
+  // last call. The peer's large requests would otherwise exhaust the quota, and
+  // gRPC might then close the connection of an upload. Returns false if too
+  // many others are measuring.
   bool LendTo(const std::string& peer);
 
  private:

@@ -154,7 +154,7 @@ class Attempt {
     failures_[dial.to.address] = dial.status;
     due_[dial.to.address] = Now() + kRedialRefused;
     next_dial_ = Now();
-    // Its channel would keep dialling by itself.
+    // The failed dial's channel would keep dialling by itself.
     dials_.remove_if([tag](const Dial& one) { return &one == tag; });
     return std::nullopt;
   }

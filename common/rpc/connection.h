@@ -46,8 +46,8 @@ class Connection {
       absl::Duration wait = absl::InfiniteDuration(),
       const std::function<bool()>& cancelled = nullptr);
 
-  // A further channel to the address that answered last. It connects when it is
-  // first used. Call it only after Get has succeeded.
+  // A further channel to the address that answered last. The channel connects
+  // when it is first used. Call Another only after Get has succeeded.
   std::shared_ptr<grpc::Channel> Another() const;
   // Returns where those channels lead, which may be a proxy.
   TcpPeer peer() const;
@@ -74,9 +74,9 @@ class Connection {
   std::thread attempt_ ABSL_GUARDED_BY(mu_);
   bool connecting_ ABSL_GUARDED_BY(mu_) = false;
   uint64_t attempts_ended_ ABSL_GUARDED_BY(mu_) = 0;
-  absl::Status outcome_ ABSL_GUARDED_BY(mu_);  // Of the last attempt.
+  absl::Status outcome_ ABSL_GUARDED_BY(mu_);  // The last attempt's result.
   std::shared_ptr<grpc::Channel> channel_ ABSL_GUARDED_BY(mu_);
-  // These are of the last attempt that succeeded.
+  // The address and credentials of the last attempt that succeeded.
   std::string address_ ABSL_GUARDED_BY(mu_);
   std::shared_ptr<const Credentials> credentials_ ABSL_GUARDED_BY(mu_);
 };

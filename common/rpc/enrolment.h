@@ -17,8 +17,9 @@ namespace diloco {
 struct Enrolled {
   Credentials credentials;
   CertificateInfo certificate;
-  absl::Duration valid_for;    // By the coordinator's clock.
-  absl::Duration clock_ahead;  // Of this machine.
+  // The certificate's remaining validity, by the coordinator's clock.
+  absl::Duration valid_for;
+  absl::Duration clock_ahead;  // This machine's clock minus the coordinator's.
 };
 
 // The CA that the token pins, once the server's certificate has proved valid.

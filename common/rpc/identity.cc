@@ -102,7 +102,8 @@ absl::StatusOr<Enrolled> KeepTrying(
   }
 }
 
-// So that the next start finds a coordinator that has moved.
+// Saves the accepted address, so that the next start finds a coordinator that
+// has moved.
 void RememberAddress(const std::string& dir, const Credentials& accepted) {
   const absl::StatusOr<Credentials> stored = LoadCredentials(dir);
   if (!stored.ok() || stored->coordinator.empty() ||

@@ -18,8 +18,8 @@ struct IdentityOptions {
   // Each of these may be empty.
   std::string token, coordinator, name;
   absl::Duration connect_timeout;
-  // This is the worker whose state the process continues, if there is one. A
-  // token for another name is refused before it is spent.
+  // The worker whose state the process continues, if there is one. A token for
+  // another name is refused before it is spent.
   std::string owner = "";
 };
 
@@ -46,7 +46,7 @@ class TlsIdentity {
   // Returns false when it is time to end.
   bool Pause(absl::Duration time);
 
-  std::unique_ptr<FileLock> lock_;  // This is null if the directory is shared.
+  std::unique_ptr<FileLock> lock_;  // Null if the directory is shared.
   IdentityOptions options_;
   std::string name_, coordinator_;
   Mutex mu_;

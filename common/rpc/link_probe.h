@@ -21,12 +21,12 @@ struct ProbeTarget {
 
 struct LinkReport {
   absl::Duration round_trip;
-  absl::Duration clock_ahead;  // Of this machine.
+  absl::Duration clock_ahead;  // This machine's clock minus the coordinator's.
   double up = 0, down = 0;     // Bytes a second, on one connection.
-  TcpReport tcp;               // Of the upload.
+  TcpReport tcp;               // The upload's TCP statistics.
   std::string invited_name, invited_role, token_expires;  // With a secret.
-  // It has no URLs without a store, or from a coordinator of an earlier
-  // release.
+  // The trial has no URLs if the run has no store, or if the coordinator is of
+  // an earlier release.
   absl::StatusOr<StoreTrial> store = StoreTrial();
   std::string text_locations;  // For ParseLocations, or empty.
 };

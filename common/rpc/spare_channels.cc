@@ -7,7 +7,7 @@
 namespace diloco {
 namespace {
 
-// This spans two heartbeats.
+// An answer counts as recent for two heartbeats.
 constexpr absl::Duration kRecentAnswer = absl::Seconds(5);
 constexpr absl::Duration kFirstPause = absl::Minutes(5);
 constexpr absl::Duration kLongestPause = absl::Hours(6);

@@ -1,7 +1,7 @@
 // The further connections of a process's pools to one coordinator.
 //
-// A firewall or proxy may limit a host's connections. These ones only add
-// speed, so all of them close for a while when another cannot be made.
+// A firewall or proxy may limit a host's connections. Spare connections only
+// add speed, so all of them close for a while when another cannot be made.
 #ifndef COMMON_RPC_SPARE_CHANNELS_H_
 #define COMMON_RPC_SPARE_CHANNELS_H_
 

@@ -10,7 +10,7 @@
 namespace diloco {
 namespace {
 
-// This is enough for a handshake at a round trip of a second.
+// Enough time for a handshake at a round trip of a second.
 constexpr absl::Duration kDiagnosisTime = absl::Seconds(5);
 
 struct ProcessIdentity {

@@ -1,6 +1,6 @@
-// Resolves the HOST:PORT targets that this process connects to. It uses the
-// system's resolver, as curl does, and caches the addresses, so that a slow or
-// unreachable name server does not keep a client from reconnecting. All
+// Resolves the HOST:PORT targets that this process connects to. Lookups use the
+// system's resolver, as curl does, and their results are cached, so that a slow
+// or unreachable name server does not keep a client from reconnecting. All
 // functions are thread-safe.
 #ifndef COMMON_SECURITY_ADDRESSES_H_
 #define COMMON_SECURITY_ADDRESSES_H_
@@ -20,8 +20,7 @@ struct Addresses {
   // Each is IP:PORT or [IP]:PORT. The one that answered last comes first.
   std::vector<std::string> list;
   bool looking = false;  // A lookup is under way.
-  // This is the last lookup's error, if any. A failed lookup leaves `list` as
-  // it was.
+  // The last lookup's error, if any. A failed lookup leaves `list` as it was.
   std::string error;
 };
 

@@ -23,7 +23,7 @@ struct CertificateOrder {
   CertificateUse use = CertificateUse::kClient;
   std::string name;       // The common name.
   std::string role = {};  // A client's organisational unit.
-  // These are a server's host names and addresses. Each must pass IsHost.
+  // A server's host names and addresses. Each must pass IsHost.
   std::vector<std::string> hosts = {};
   absl::Time not_before, not_after;
 };
@@ -47,8 +47,8 @@ absl::StatusOr<std::string> MakeSigningRequest(const std::string& key);
 // the key's strength. The rest of the request is ignored.
 absl::StatusOr<std::string> PublicKeyOfRequest(const std::string& request);
 
-// Returns a certificate for `public_key`. It is self-signed if `issuer.chain`
-// is empty.
+// Returns a certificate for `public_key`. The certificate is self-signed if
+// `issuer.chain` is empty.
 absl::StatusOr<std::string> IssueCertificate(const CertifiedKey& issuer,
                                              const std::string& public_key,
                                              const CertificateOrder& order);
@@ -63,8 +63,8 @@ absl::StatusOr<CertificateInfo> InspectCertificate(const std::string& chain);
 // certificate.
 absl::StatusOr<CertificateInfo> InspectKey(const CertifiedKey& pair);
 
-// Returns the root among `authorities` that `chain` leads to. It does not check
-// validity dates, because the caller can give a better error for those.
+// Returns the root among `authorities` that `chain` leads to. Validity dates
+// are not checked, because the caller can give a better error for those.
 absl::StatusOr<std::string> VerifyChain(const std::string& chain,
                                         const std::string& authorities,
                                         CertificateUse use);

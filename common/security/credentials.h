@@ -1,6 +1,6 @@
-// Loads and saves a client's credentials. They are a directory with ca.crt,
-// tls.crt, tls.key and, optionally, the coordinator's address in the file
-// `coordinator`.
+// Loads and saves a client's credentials. Credentials are a directory with
+// ca.crt, tls.crt, tls.key and, optionally, the coordinator's address in the
+// file `coordinator`.
 #ifndef COMMON_SECURITY_CREDENTIALS_H_
 #define COMMON_SECURITY_CREDENTIALS_H_
 

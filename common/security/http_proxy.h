@@ -20,7 +20,7 @@ inline constexpr char kProxyAuthorization[] = "Proxy-Authorization";
 
 struct HttpProxy {
   std::string address;  // HOST:PORT
-  // This is the value of the kProxyAuthorization header, or empty. It contains
+  // The value of the kProxyAuthorization header, or empty. The value contains
   // the password.
   std::string authorization;
 };

@@ -19,9 +19,9 @@ inline constexpr char kMtuAdvice[] =
 // Holds the result of probing one IP address of a server or of the proxy.
 struct AddressReport {
   std::string address;
-  // These are the certificates that the server presented, its own first. An
-  // UNAVAILABLE error says whether the connection was refused, timed out or
-  // stalled in the handshake.
+  // The certificates that the server presented, its own first. An UNAVAILABLE
+  // error says whether the connection was refused, timed out or stalled in the
+  // handshake.
   absl::StatusOr<std::vector<std::string>> chain;
 };
 

@@ -24,11 +24,11 @@ class Values {
   Values() = default;
   Values(int64_t size, Reader read) : size_(size), read_(std::move(read)) {}
   // NOLINTBEGIN(google-explicit-constructor): converts as a span does.
-  // These two refer to memory that must outlive them.
+  // A span or an lvalue vector must outlive the Values made from it.
   Values(absl::Span<const float> values);
   Values(const std::vector<float>& values)
       : Values(absl::MakeConstSpan(values)) {}
-  // This one owns its memory.
+  // A Values made from an rvalue owns its memory.
   Values(std::vector<float>&& values);
   // NOLINTEND(google-explicit-constructor)
   static Values Zeros(int64_t size);

@@ -1,5 +1,6 @@
 // Reads the `configs` of a dataset card, which is the YAML header of a
-// repository's README.md. They say which files make up each subset and split.
+// repository's README.md. The configs say which files make up each subset and
+// split.
 #ifndef COMMON_TEXT_DATASET_CARD_H_
 #define COMMON_TEXT_DATASET_CARD_H_
 
@@ -15,9 +16,9 @@ namespace diloco {
 struct DatasetSubset {
   std::string name;
   bool is_default = false;
-  std::string data_dir;  // It is empty or ends with a slash.
-  // These are the patterns of each split, relative to `data_dir`. If there are
-  // none, the file names decide.
+  std::string data_dir;  // Empty, or a path that ends with a slash.
+  // The patterns of each split, relative to `data_dir`. If there are none, the
+  // file names decide.
   std::map<std::string, std::vector<std::string>> splits;
   std::vector<std::string> other_keys;  // Options for the loader.
 };

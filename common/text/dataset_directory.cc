@@ -147,9 +147,9 @@ class DatasetFinder {
     kFolder,
     kRepository,  // Has a dataset card, or was downloaded from the hub.
     kHubCache,    // datasets--OWNER--NAME, with a snapshot for each revision.
-    kSaved,       // By Dataset.save_to_disk.
-    kSavedDict,   // By DatasetDict.save_to_disk.
-    kPrepared,    // By load_dataset, in its cache.
+    kSaved,       // Written by Dataset.save_to_disk.
+    kSavedDict,   // Written by DatasetDict.save_to_disk.
+    kPrepared,    // Written by load_dataset, in its cache.
   };
 
   // The files of a folder, and apart from them those of datasets inside it.
@@ -599,7 +599,7 @@ class DatasetFinder {
   const TextOptions& options_;
   const absl::FunctionRef<void(const std::string&)> note_;
   std::set<std::string> visited_;         // Directories.
-  std::map<std::string, Paths> skipped_;  // By reason.
+  std::map<std::string, Paths> skipped_;  // Keyed by reason.
   int nested_ = 0;  // How many folders of datasets enclose the current one.
   bool found_subsets_ = false;
 };

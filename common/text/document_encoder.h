@@ -23,7 +23,8 @@ struct EncodeOptions : TextOptions {
   // `field` holds token ids. The tokenizer "bytes" then stands for none.
   bool token_ids = false;
   std::string tokenizer_file = kBytesTokenizer;
-  bool special_tokens = false;  // As the tokenizer was opened.
+  // The option that the tokenizer was opened with.
+  bool special_tokens = false;
   // The id behind each document; unset: the tokenizer's own.
   std::optional<int32_t> separator;
   std::optional<int32_t> bos;        // The id in front of each document.
@@ -58,7 +59,8 @@ struct EncodedDocument {
   StoredRow stored;          // For a compressed file, after decompression.
   std::vector<int32_t> ids;  // Empty: the record is blank.
   bool has_separator_inside = false;
-  bool is_passage = false;  // Its file has more text before or after it.
+  // The file has more text before or after this document.
+  bool is_passage = false;
   bool is_held_out = false;
 
   // Returns what validation may hold out: all of a short document, and
@@ -115,7 +117,8 @@ class DocumentEncoder {
   const std::optional<int32_t> separator_;
   const int32_t vocab_;
   const MarkerFinder markers_;
-  const TokenFinder end_markers_;   // These end a document in continuous text.
+  // Finds the tokens that end a document in continuous text.
+  const TokenFinder end_markers_;
   std::atomic<bool> find_markers_;  // Until one has been reported.
   std::set<std::string> reader_notes_;
   BlankRecords blank_;

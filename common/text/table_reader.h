@@ -56,7 +56,8 @@ class TableReader {
   TableFormat format_ = TableFormat::kParquet;
   std::unique_ptr<ReadableFile> file_;
   uint64_t size_ = 0;
-  std::string head_;  // These two are for CSV.
+  // `head_` and `source_` are used only for CSV.
+  std::string head_;
   std::unique_ptr<TextSource> source_;
   absl::Status source_status_;
   std::unique_ptr<TableColumn> column_;

@@ -56,7 +56,7 @@ class DecodedSource final : public TextSource {
   const std::string name_;
   iconv_t converter_;
   const std::unique_ptr<TextSource> source_;
-  std::string input_;  // Not yet converted.
+  std::string input_;  // The bytes not yet converted.
   uint64_t offset_ = 0;
 };
 

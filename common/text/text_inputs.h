@@ -18,7 +18,7 @@ inline constexpr char kTextInputsHelp[] =
     "text, JSON Lines or CSV (also gzip or Zstandard), Parquet or Arrow: "
     "files, directories, patterns, hf://datasets/..., or - for stdin";
 
-// This note follows the name of an input that contributed nothing.
+// The note that follows the name of an input that contributed nothing.
 inline constexpr char kNoTextNote[] = ": contains no text";
 
 // `list` is separated by commas. Directories are read by FindDatasetFiles;

@@ -19,7 +19,7 @@ enum class DocumentForm {
 };
 
 struct TextOptions {
-  // This form applies to a file whose name and content do not indicate another.
+  // The form of a file whose name and content do not indicate another.
   DocumentForm form = DocumentForm::kParagraphs;
   // If this is false, `form` applies to every text file.
   bool detect_json = true;
@@ -27,9 +27,9 @@ struct TextOptions {
   std::string field = {};
   // The default is UTF-8, or what a byte order mark indicates.
   std::string encoding = {};
-  // This selects a directory's split. The default is the training split.
+  // The split to read from a directory. The default is the training split.
   std::string split = {};
-  // This selects a dataset card's subset. The card names the default.
+  // The subset to read from a dataset card. The card names the default.
   std::string subset = {};
 };
 

@@ -8,7 +8,7 @@
 namespace diloco {
 namespace {
 
-// The pace makes up for so much of a pause.
+// The longest part of a pause that the pace makes up for.
 constexpr absl::Duration kPaceBurst = absl::Milliseconds(20);
 // BBR may take a connection for a tenth as fast as it is, for many seconds.
 constexpr int kRoundTripsOfRest = 100;

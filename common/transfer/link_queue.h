@@ -29,7 +29,7 @@ class LinkQueue {
   // A transfer's rank and number. Lower places go first.
   using Place = std::pair<uint64_t, uint64_t>;
   // Text may wait for the coordinator's disk, so it gets only half of the
-  // window. Its calls are unary, and all use the first connection.
+  // window. The calls for text are unary, and all use the first connection.
   static constexpr uint64_t kTextRank = UINT64_MAX;
   Place NewPlace(uint64_t rank);
   // A place that is waiting holds up those behind it.
@@ -92,7 +92,7 @@ class LinkQueue {
   // The last connections whose range was overtaken by its repeat, and the end
   // of their rest.
   std::deque<std::pair<size_t, Instant>> resting_ ABSL_GUARDED_BY(mu_);
-  size_t grants_ ABSL_GUARDED_BY(mu_) = 0;  // Those not yet returned.
+  size_t grants_ ABSL_GUARDED_BY(mu_) = 0;  // Grants not yet returned.
   Instant returned_at_ ABSL_GUARDED_BY(mu_) = -absl::InfiniteDuration();
   Instant paced_until_ ABSL_GUARDED_BY(mu_) = -absl::InfiniteDuration();
   // A stream's first wait, and its bytes since then.

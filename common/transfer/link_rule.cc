@@ -21,9 +21,9 @@ constexpr double kTopRate = 5e8;  // About what a coordinator can store.
 // A shaper lets a short burst through at any speed.
 constexpr absl::Duration kShortestSample = absl::Milliseconds(20);
 
-// The rate has settled once it has held, within this factor, for so many round
-// trips. The pace then lies just above it, so that a faster link is noticed,
-// or just below it while a queue grows.
+// The rate has settled once it has held, within this factor, for
+// kRoundTripsToSettle round trips. The pace then lies just above it, so that a
+// faster link is noticed, or just below it while a queue grows.
 constexpr double kClearChange = 1.25;
 constexpr int kRoundTripsToSettle = 6;
 constexpr double kProbingGain = 1.05;

@@ -35,7 +35,7 @@ struct LinkSamples {
   void AddCall(absl::Duration took, bool idle);
   void AddRange(uint64_t bytes, Instant began, Instant arrived);
 
-  double max_rate = 0;               // Of bulk.max_rate; 0 is no limit.
+  double max_rate = 0;               // bulk.max_rate; 0 is no limit.
   std::deque<absl::Duration> calls;  // The recent ones, oldest first.
   absl::Duration round_trip = absl::InfiniteDuration();  // Without queues.
   // The last two calls on an idle link, which include the queues of others.

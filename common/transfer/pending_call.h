@@ -1,5 +1,6 @@
 // The server's side of one unary call, which is answered later and from another
-// thread. Its caller may give up meanwhile. Whoever comes first finishes it.
+// thread. The client may give up meanwhile. Whichever side comes first finishes
+// the call.
 #ifndef COMMON_TRANSFER_PENDING_CALL_H_
 #define COMMON_TRANSFER_PENDING_CALL_H_
 

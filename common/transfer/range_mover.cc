@@ -31,7 +31,7 @@ struct Flight {
   bool Arrived() const { return done && status.ok(); }
 
   const LinkQueue::Grant grant;
-  // The thread owns these two until it is done.
+  // The thread owns `call` and `status` until it is done.
   RangeCall call;
   absl::Status status;
   std::atomic<bool> done = false;

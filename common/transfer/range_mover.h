@@ -24,7 +24,7 @@ struct RangeCall {
   std::vector<std::string> received;
 };
 
-// For one thread at a time. `transfer` outlives it.
+// A RangeMover is for one thread at a time. `transfer` must outlive it.
 class RangeMover {
  public:
   using Step = std::function<absl::Status(RangeCall&)>;

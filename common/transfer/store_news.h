@@ -20,7 +20,8 @@ class StoreNews {
   static constexpr int kFailuresUntilTrouble = 3;
 
   struct Report {
-    uint64_t bytes_received = 0;  // These two are since the last report.
+    // The bytes and the errors count from the last report.
+    uint64_t bytes_received = 0;
     uint64_t errors = 0;
     std::string trouble;  // Why transfers keep failing, if they do.
   };

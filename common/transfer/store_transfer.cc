@@ -87,7 +87,7 @@ class StoreTransfer : public Transfer {
   }
 
   const bool up_;
-  // These are of the last route.
+  // The client and the doubt check of the last route.
   std::shared_ptr<UrlClient> client_;
   std::function<bool()> doubted_;
   Mutex mu_;
@@ -182,7 +182,7 @@ absl::Status DownloadFromStore(Transport* transport,
                                const TransferCancel& cancel) {
   StoreTransfer transfer(transport, options, /*up=*/false,
                          NameOfDownload(digest, path), bytes, cancel);
-  absl::Status answer;  // Of the coordinator.
+  absl::Status answer;  // The status of the coordinator's last reply.
   uint32_t reached = 0;
   int damaged = 0;  // The reads of that slice that found it missing or altered.
   const auto locate = [&](uint32_t first) -> absl::StatusOr<LocatedFile> {

@@ -15,8 +15,8 @@
 
 namespace diloco {
 
-// This is the one loop that uploads an update to a store. Its contract is that
-// of UploadBlob.
+// The only loop that uploads an update to a store, with the contract of
+// UploadBlob.
 absl::StatusOr<UploadResult> UploadToStore(Transport* transport,
                                            const TransferOptions& options,
                                            CallerIdentity* identity,
@@ -25,8 +25,8 @@ absl::StatusOr<UploadResult> UploadToStore(Transport* transport,
                                            const ReadableFile& file,
                                            const TransferCancel& cancel);
 
-// Its contract is that of DownloadBlob, which it falls back on for a file that
-// is not in a store.
+// Works like DownloadBlob, and falls back on it for a file that is not in a
+// store.
 absl::Status DownloadFromStore(Transport* transport,
                                const TransferOptions& options,
                                const std::string& session, const Digest& digest,

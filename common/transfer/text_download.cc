@@ -33,7 +33,7 @@ absl::StatusOr<std::string> DownloadText(Transport* transport,
     return absl::OkStatus();
   };
   std::string text;
-  bool answered = false;  // Of the last range.
+  bool answered = false;  // Whether the last range received a reply.
   const auto append = [&](const RangeCall& range) {
     for (const std::string& data : range.received) text += data;
     answered = !range.received.empty();

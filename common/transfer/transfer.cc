@@ -140,7 +140,7 @@ absl::Status Transfer::PauseAfter(const absl::Status& failure) {
       " peer=", options_.peer, " retry_in=",
       absl::FormatDuration(absl::Trunc(pause, absl::Milliseconds(1))));
   if (absl::IsResourceExhausted(failure)) {
-    // Its turn will come, so nothing has gone wrong.
+    // The transfer's turn will come, so nothing has gone wrong.
     DILOCO_LOG(INFO) << what_ << " is queued" << when << " cause=\""
                      << failure.message() << "\"";
   } else {

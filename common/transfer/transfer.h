@@ -54,9 +54,11 @@ inline constexpr absl::Duration kQueueLook = absl::Milliseconds(250);
 
 // What the uploads of a pipelined sync share.
 struct UploadPipeline {
-  // The connection for their calls, which would otherwise wait behind chunks.
+  // The connection for the uploads' calls, which would otherwise wait behind
+  // chunks.
   std::unique_ptr<Transport> calls;
-  std::atomic<bool> admitted_promptly = false;  // Of the newest upload.
+  // Whether the newest upload was admitted within kPromptAdmission.
+  std::atomic<bool> admitted_promptly = false;
 };
 
 // What one transfer took of its link.
@@ -84,22 +86,23 @@ struct TransferOptions {
   Clock* clock = Clock::Real();
   Threads* threads = Threads::Real();
   FileSystem* fs = FileSystem::Posix();
-  // The queue of the transfer's direction. Without one, it has its own.
+  // The queue of the transfer's direction. If null, the transfer has its own.
   LinkQueue* queue = nullptr;
-  UploadPipeline* pipeline = nullptr;        // Only for the uploads of one.
-  TrafficCounter* traffic = nullptr;         // It may be null.
-  StoreNews* store_news = nullptr;           // It may be null.
-  const TransferCancel* shutdown = nullptr;  // If set, it ends all transfers.
+  UploadPipeline* pipeline = nullptr;        // Only for pipelined uploads.
+  TrafficCounter* traffic = nullptr;         // May be null.
+  StoreNews* store_news = nullptr;           // May be null.
+  const TransferCancel* shutdown = nullptr;  // If set, ends all transfers.
   LinkUse* use = nullptr;        // If set, the transfer fills it in.
-  std::function<double()> draw;  // It gives jitter in [0, 1); null is random.
+  std::function<double()> draw;  // Jitter in [0, 1); null is random.
 };
 
 // Returns true if the peer or the link is down, so that the same call may
 // succeed later.
 bool IsTransient(const absl::Status& status);
 
-// One upload or download. Its arguments outlive it. The const methods are
-// thread-safe, and the others are for one thread at a time.
+// One upload or download. The constructor's arguments must outlive the object.
+// The const methods are thread-safe, and the others are for one thread at a
+// time.
 class Transfer {
  public:
   // `what` names it in errors and logs, and `verb` on the status line.

@@ -67,9 +67,10 @@ class Transport {
  public:
   virtual ~Transport() = default;
 
-  // Waits until there is a connection. It must succeed before each call and
-  // before the streams of a transfer. Returns UNAVAILABLE if the attempt fails,
-  // DEADLINE_EXCEEDED after `wait`, and CANCELLED once `cancel` is requested.
+  // Waits until there is a connection. Connect must succeed before each call
+  // and before the streams of a transfer. Returns UNAVAILABLE if the attempt
+  // fails, DEADLINE_EXCEEDED after `wait`, and CANCELLED once `cancel` is
+  // requested.
   virtual absl::Status Connect(absl::Duration wait,
                                const Cancellation& cancel) = 0;
 
@@ -86,8 +87,8 @@ class Transport {
                                             v1::ReadRequest request,
                                             CallGroup* group) = 0;
 
-  // Returns the client for a store's signed URLs. Its connections stay open
-  // from one transfer to the next.
+  // Returns the client for a store's signed URLs. The client's connections stay
+  // open from one transfer to the next.
   virtual std::shared_ptr<UrlClient> StoreClient() = 0;
 
   // Something on the path may swallow packets without closing a connection.

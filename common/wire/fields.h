@@ -36,8 +36,9 @@
 #define DILOCO_2(...) DILOCO_1(DILOCO_1(DILOCO_1(DILOCO_1(__VA_ARGS__))))
 #define DILOCO_1(...) __VA_ARGS__
 
-// These expand an entry to `F_KIND(member, argument)`. A bare name is its own
-// field: it is not followed by parentheses, so DILOCO_OPEN leaves it alone.
+// The macros below expand an entry to `F_KIND(member, argument)`. A bare name
+// is its own field: it is not followed by parentheses, so DILOCO_OPEN leaves it
+// alone.
 #define DILOCO_ENTRY(F, entry) \
   DILOCO_SPLIT(F, DILOCO_OPEN entry, entry, AS, entry)
 #define DILOCO_OPEN(...) , __VA_ARGS__

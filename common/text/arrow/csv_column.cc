@@ -236,7 +236,8 @@ class CsvColumn final : public TableColumn {
 
   arrow::MemoryPool* const pool_;
   const std::function<std::string()> read_text_;
-  const std::unique_ptr<arrow::ResizableBuffer> buffer_;  // Not yet parsed.
+  // The bytes not yet parsed.
+  const std::unique_ptr<arrow::ResizableBuffer> buffer_;
   bool ended_ = false;
   std::optional<PaddingFilter> padding_;
   arrow::csv::ParseOptions options_;

@@ -19,7 +19,7 @@ struct KeyFlag {
   bool is_path;
   const char* help;
   std::string value = "";
-  // It is set if the key differs from the flag's name.
+  // The key, if it differs from the flag's name.
   const char* key = nullptr;
 };
 

@@ -181,9 +181,9 @@ absl::StatusOr<std::string> TokenizePrivateText(FileSystem* fs, NamedText text,
   options.on_note = [](const std::string& note) {
     DILOCO_LOG(INFO) << Printable(WithTextKeys(note));
   };
-  // This file spares a restart the sampling, and the hub if that is
-  // unavailable. Its lines name the request, the files that it meant, the
-  // result and its options.
+  // The file `last` spares a restart the sampling, and the hub if that is
+  // unavailable. The file's lines name the request, the files that it meant,
+  // the result and its options.
   const std::string last_path = JoinPath(dir, "last");
   std::vector<std::string> last =
       absl::StrSplit(ReadFile(fs, last_path).value_or(""), '\n');

@@ -1,6 +1,6 @@
 // Keeps the shards that the coordinator has asked for on disk, and deletes all
-// others. Its threads make them beside training, and retry as read_failure.h
-// decides.
+// others. The feeder's threads make the shards beside training, and retry as
+// read_failure.h decides.
 #ifndef WORKER_DATA_SHARD_FEEDER_H_
 #define WORKER_DATA_SHARD_FEEDER_H_
 

@@ -14,9 +14,9 @@
 
 namespace diloco {
 
-// Each channel has a thread of its own. They need no lock, because rank 0 keeps
-// to the contract of Anchors: no two channels work on one fragment's share at
-// once.
+// Each channel has a thread of its own. The threads need no lock, because rank
+// 0 keeps to the contract of Anchors: no two channels work on one fragment's
+// share at once.
 class AnchorServer {
  public:
   // `local` must outlive this object.
@@ -44,7 +44,7 @@ class AnchorServer {
   const Layout layout_;
   Anchors anchors_;
   std::vector<Fragment> fragments_;
-  MemoryFile encoded_;  // This holds the last update, for rank 0 to fetch.
+  MemoryFile encoded_;  // The last update, for rank 0 to fetch.
 };
 
 }  // namespace diloco

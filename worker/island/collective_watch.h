@@ -48,7 +48,8 @@ class CollectiveWatch {
   const std::string advice_;
   Mutex mu_;
   std::string kind_ ABSL_GUARDED_BY(mu_);  // Empty between operations.
-  // These count ticks, so that a pause of the whole machine does not count.
+  // The durations add up ticks, so that a pause of the whole machine does not
+  // count.
   absl::Duration taken_ ABSL_GUARDED_BY(mu_);
   absl::Duration all_waiting_ ABSL_GUARDED_BY(mu_);
   std::map<std::string, absl::Duration> longest_ ABSL_GUARDED_BY(mu_);

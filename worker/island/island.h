@@ -18,7 +18,7 @@ struct IslandOptions {
   IslandSettings settings;
   TorchOptions torch;  // 0 threads divides the node's among its ranks.
   std::string scratch;
-  // These settings of the command must be equal on all ranks.
+  // The command's settings that must be equal on all ranks.
   std::map<std::string, std::string> must_match;
   std::function<int(const absl::Status&)> exit_code;
 };

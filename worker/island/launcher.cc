@@ -19,7 +19,8 @@
 namespace diloco {
 namespace {
 
-// After the first rank has exited. Only a stopped one takes so long.
+// The time that the other ranks get after the first has exited. Only a stopped
+// rank needs all of it.
 constexpr unsigned kStragglerSeconds = 5;
 
 [[noreturn]] void Supervise(std::map<pid_t, int> ranks, pid_t first,
@@ -76,7 +77,7 @@ int AutoRanks(const std::string& device) {
 
 absl::StatusOr<Placement> LaunchRanks(Launcher launcher, const RankFlags& flags,
                                       const std::string& device) {
-  (void)std::signal(SIGCHLD, SIG_DFL);  // It may be inherited as ignored.
+  (void)std::signal(SIGCHLD, SIG_DFL);  // SIGCHLD may be inherited as ignored.
   const int auto_ranks =
       flags.ranks == RankFlags::kAuto ? AutoRanks(device) : 1;
   ASSIGN_OR_RETURN(Placement place, FindPlacement(launcher, flags, auto_ranks));

@@ -18,7 +18,8 @@ namespace {
 
 // A message carries this many frames, so a step's request soon gets its turn.
 constexpr int64_t kFramesPerMessage = 4;
-// This many messages of an update are under way while another is written.
+// The number of an update's messages that are under way while another is
+// written.
 constexpr size_t kMessagesAhead = 4;
 // One TCP connection is slower than the network between an island's nodes.
 constexpr int kMostSenders = 4;
@@ -107,7 +108,7 @@ class LeadingTrainer final : public Trainer {
         {options.codec, fragment, 0, layout().fragments[fragment].elements},
         encoding);
     RETURN_IF_ERROR(JoinFrames(fragment, options.codec, writer));
-    if (!ticket.options.copy) encoded_.Take();  // This frees its memory.
+    if (!ticket.options.copy) encoded_.Take();  // Frees the share's memory.
     return writer.Finish();
   }
 
@@ -262,7 +263,7 @@ class LeadingTrainer final : public Trainer {
     ASSIGN_OR_RETURN(const absl::Span<const char> own, encoded_.Map());
     append(&own[PartPrefixBytes(shares[0].count)], shares[0].count);
 
-    std::deque<std::pair<int, int64_t>> asked;  // These are rank and elements.
+    std::deque<std::pair<int, int64_t>> asked;  // Pairs of rank and elements.
     const auto receive = [&] {
       const RankMessage reply =
           links_.Receive(asked.front().first, RankChannel::kUpdates);
@@ -351,9 +352,9 @@ class LeadingTrainer final : public Trainer {
   const TakeMode take_mode_;
   // Each is held for a whole exchange on the channel of its name.
   Mutex updates_, changes_;
-  MemoryFile encoded_ ABSL_GUARDED_BY(updates_);  // This is rank 0's share.
-  // By fragment, this is the header and the table of checksums of the change
-  // that the ranks have. Only one thread at a time works on a fragment.
+  MemoryFile encoded_ ABSL_GUARDED_BY(updates_);  // Rank 0's share.
+  // For each fragment, the header and the table of checksums of the change that
+  // the ranks have. Only one thread at a time works on a fragment.
   std::vector<std::string> delivered_;
 };
 

@@ -1,7 +1,7 @@
-// Makes rank 0's trainer stand for the whole island. It does its own share of
-// each call, has the other ranks do theirs (anchor_server.h), and joins the
-// results. Encoded frames and digests travel over the links, so background
-// threads issue no collective.
+// Makes rank 0's trainer stand for the whole island. The trainer does its own
+// share of each call, has the other ranks do theirs (anchor_server.h), and
+// joins the results. Encoded frames and digests travel over the links, so
+// background threads issue no collective.
 #ifndef WORKER_ISLAND_LEADING_TRAINER_H_
 #define WORKER_ISLAND_LEADING_TRAINER_H_
 

@@ -23,14 +23,14 @@ struct Placement {
   int rank = 0;
   int ranks = 1;
   int local_rank = 0;
-  int local_ranks = 1;   // Those that share this process's CPUs and memory.
+  int local_ranks = 1;   // The ranks that share this process's CPUs and memory.
   bool one_node = true;  // Nothing then listens beyond loopback.
   bool slurm = false;
   bool forks = false;  // This process is to start its node's ranks.
   std::string host;    // MASTER_ADDR and MASTER_PORT.
   int port = 0;
   bool agent_store = false;  // torchrun's agent listens there.
-  int listener = -1;         // Or this socket does.
+  int listener = -1;         // The socket that listens there otherwise.
   bool bridges = false;      // Python has placed the ranks, and has the groups.
   std::string secret = {};  // If there is one, rank 0 admits nobody without it.
 };

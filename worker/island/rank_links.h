@@ -19,8 +19,9 @@
 
 namespace diloco {
 
-// A message is an object whose "op" says what it is. It travels as CBOR, except
-// that a string in "bytes" follows as a frame of its own, which is much faster.
+// A message is an object whose "op" says what it is. A message travels as CBOR,
+// except that a string in "bytes" follows as a frame of its own, which is much
+// faster.
 using RankMessage = nlohmann::json;
 
 RankMessage ErrorMessage(const absl::Status& status);
@@ -39,11 +40,11 @@ class RankLinks {
   struct Hooks {
     std::function<int(const absl::Status&)> exit_code;
     std::function<bool()> waits_in_collective = [] { return false; };
-    // This receives the details if another rank cannot pin memory.
+    // Receives the details if another rank cannot pin memory.
     std::function<void(const std::string&)> unpinned = nullptr;
-    // On rank 0, this runs last, when the other ranks have been ended.
+    // On rank 0, runs last, when the other ranks have been ended.
     std::function<void()> before_exit = [] {};
-    // If set, this receives the island's failure in place of the log.
+    // If set, receives the island's failure in place of the log.
     std::function<void(absl::string_view)> failed = nullptr;
   };
 
@@ -57,7 +58,7 @@ class RankLinks {
             std::optional<absl::string_view> bytes = std::nullopt);
   RankMessage Receive(int peer, RankChannel channel = RankChannel::kTraining);
 
-  // On rank 0, this groups all ranks by what their last heartbeats said.
+  // On rank 0, groups all ranks by what their last heartbeats said.
   std::map<RankActivity, std::vector<int>> Activities();
 
   // Rank 0 logs the island's first failure, and all ranks exit with its code.

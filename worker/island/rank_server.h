@@ -11,7 +11,8 @@
 
 namespace diloco {
 
-// Returns a rank's consecutive sequences. Their counts differ by at most one.
+// Returns a rank's consecutive sequences. The ranks' counts differ by at most
+// one.
 Batch PartOfBatch(const Batch& batch, int rank, int ranks);
 void PutBatch(const Batch& part, BatchTotals totals, RankMessage& message);
 
@@ -41,7 +42,7 @@ class RankServer final : public SyncServer {
   const TorchOptions torch_;
   const RankOptions rank_;
   Layout layout_;
-  std::unique_ptr<Replica> whole_;  // This owns replica_.
+  std::unique_ptr<Replica> whole_;  // The owner of replica_.
   RankReplica* replica_ = nullptr;
 };
 

@@ -23,7 +23,7 @@ class RankServers : public ShareHolders {
         server_(own),
         buffers_(std::move(buffers)) {}
 
-  // Has every rank answer a request. It waits for every reply, even after an
+  // Has every rank answer a request, and waits for every reply, even after an
   // error.
   absl::StatusOr<std::vector<RankMessage>> AskAll(const RankMessage& request);
 

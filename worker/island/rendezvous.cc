@@ -105,7 +105,7 @@ absl::StatusOr<std::string> GatherRanks(const Placement& place,
   std::set<int> missing;
   for (int rank = 1; rank < own.ranks; ++rank) missing.insert(rank);
   std::string host = kLoopback;
-  // It is reported once all are there to hear it.
+  // A problem is reported only once all ranks are there to hear it.
   absl::Status problem = Compare(own, own);
   const Instant end = Clock::Real()->Now() + timeout;
   while (!missing.empty() && Clock::Real()->Now() < end) {

@@ -31,8 +31,8 @@ class SyncServer {
   // Answers a request that may fail without ending the island. This class knows
   // memory, digest_share and read_share.
   virtual absl::StatusOr<RankMessage> Answer(const RankMessage& request);
-  // Begins a write_share. The result no longer needs the replica. It completes
-  // the write on any thread, and returns the digest or an error.
+  // Begins a write_share. The returned function no longer needs the replica,
+  // completes the write on any thread, and returns the digest or an error.
   std::function<RankMessage()> BeginShare(const RankMessage& request);
 
   // On rank 0, this names the trainer whose share goes into checkpoints.
@@ -42,7 +42,7 @@ class SyncServer {
   // Describes what a checkpoint's share holds of the replica.
   struct State {
     ShareRanges ranges;
-    std::vector<Values> values;  // These are in the order of ValuesOfShare.
+    std::vector<Values> values;  // In the order of ValuesOfShare.
     bool is_copy = false;  // The values own their memory, so none is copied.
   };
 
@@ -70,7 +70,7 @@ class SyncServer {
   const int local_ranks_;
   const std::string scratch_;
   std::unique_ptr<AnchorServer> anchor_server_;  // Rank 0 has none.
-  Anchors* anchors_ = nullptr;                   // It is null in train-local.
+  Anchors* anchors_ = nullptr;                   // Null in train-local.
 };
 
 }  // namespace diloco

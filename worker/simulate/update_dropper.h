@@ -1,7 +1,8 @@
 // Drops a simulated worker's updates at random, as in section 3.1 of DiLoCo
 // (arXiv 2311.08105). The worker sends zeros in place of a dropped update, and
-// then trains on from its own weights instead of the new global model. It needs
-// one fragment and no overlap, so that no step comes between take and merge.
+// then trains on from its own weights instead of the new global model. Dropping
+// needs one fragment and no overlap, so that no step comes between take and
+// merge.
 #ifndef WORKER_SIMULATE_UPDATE_DROPPER_H_
 #define WORKER_SIMULATE_UPDATE_DROPPER_H_
 
@@ -37,8 +38,8 @@ class UpdateDropper {
  private:
   const double share_;
   Stream random_;
-  std::vector<float>
-      own_;  // These are the weights, from a drop to the next step.
+  // The worker's own weights, from a drop to the next step.
+  std::vector<float> own_;
   uint64_t dropped_ = 0;
 };
 

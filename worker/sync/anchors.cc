@@ -502,8 +502,9 @@ absl::Status Anchors::MovePiece(uint32_t fragment, const Division& piece,
     });
     return local_->WriteParts(piece, anchor);
   }
-  // Such parameters stay where they are. The merge is computed for parameters
-  // of -0, which changes no sum, and they are then blended with the result.
+  // Parameters that the host cannot reach in place stay where they are. The
+  // merge is computed for parameters of -0, which changes no sum, and they are
+  // then blended with the result.
   if (copied) parts = {Piece(count)};
   const int64_t trained = FirstBufferElement(layout_, fragment) - first;
   const int64_t in_share = first - division(fragment).own().first;
@@ -714,7 +715,7 @@ std::vector<Anchors::Held> Anchors::AllHeld() const {
 }
 
 absl::Status Anchors::Restore(absl::string_view name, const Values& values) {
-  // This is the range of the layout that the buffer covers.
+  // The range of the layout that the buffer covers.
   std::optional<ElementRange> buffer;
   if (name == kAnchorBuffer) buffer = {0, layout_.elements};
   for (uint32_t i = 0; i < shares_.size(); ++i) {

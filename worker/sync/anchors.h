@@ -29,12 +29,13 @@ namespace diloco {
 
 // Checkpoints store the anchors of all fragments under this name.
 inline constexpr char kAnchorBuffer[] = "anchor";
-// These recognise the buffers of a checkpoint that cover a single fragment: its
-// residuals, and the values that its last take has kept.
+// IsFragmentBuffer and IsBufferOf recognise the buffers of a checkpoint that
+// cover a single fragment: its residuals, and the values that its last take has
+// kept.
 bool IsFragmentBuffer(absl::string_view name);
 bool IsBufferOf(uint32_t fragment, absl::string_view name);
 
-// It is used from one thread, always the same one, unless a method says
+// This class is used from one thread, always the same one, unless a method says
 // otherwise.
 class Anchors {
  public:
@@ -58,7 +59,9 @@ class Anchors {
 
   enum class Feedback {
     kUnused,  // The update is not for sending, and leaves the residual alone.
-    kOff,     // It includes what is left of the residual, and starts no other.
+    // The update includes what is left of the residual, and starts no new
+    // residual.
+    kOff,
     kOn,
   };
   struct TakeOptions {
@@ -73,7 +76,7 @@ class Anchors {
   struct Ticket {
     uint32_t fragment = 0;
     TakeOptions options;
-    PartEncoding encoding = {};  // It points to the residual.
+    PartEncoding encoding = {};  // The encoding points to the residual.
   };
   // Takes anchor minus local of a fragment, whose anchor and residual must stay
   // as they are until the ticket is released.
@@ -86,8 +89,8 @@ class Anchors {
     bool write_back = false;  // See PartEncoding.
   };
   // Writes what was taken as a part file, with error feedback, and releases the
-  // ticket. It returns the file's digest. An empty share writes nothing. Any
-  // thread may call it, also while another is in another method.
+  // ticket. Returns the file's digest. An empty share writes nothing. Any
+  // thread may call WriteUpdate, also while another is in another method.
   virtual absl::StatusOr<Digest> WriteUpdate(const Ticket& ticket,
                                              const FileOptions& options,
                                              WritableFile& file);
@@ -103,11 +106,11 @@ class Anchors {
   virtual absl::Status ReturnResidual(uint32_t fragment, float kept,
                                       const Observer& observe);
 
-  // This says what becomes of the local values when the anchor changes.
+  // What becomes of the local values when the anchor changes.
   enum class MergeMode {
     kMix,    // local = mix * local + (1 - mix) * anchor (MixInto).
     kCarry,  // local += change.
-    // It mixes the values that the last Take kept, and what was trained since
+    // Mixes the values that the last Take kept, and what was trained since
     // stays on top. The merge returns FAILED_PRECONDITION if none were kept, or
     // if a merge with a `mix` below 1 came between.
     kMixTaken,
@@ -129,13 +132,14 @@ class Anchors {
                                   absl::Span<const float> values,
                                   MergeMode mode, float mix);
 
-  // These return the digest of each frame of the anchor: as it is, and as it
-  // would be after Merge. Any thread may call the second while that anchor
-  // stays as it is.
+  // Blocks returns the digest of each frame of the anchor, and BlocksAfter the
+  // digests that Merge would lead to. Any thread may call BlocksAfter while
+  // that anchor stays as it is.
   virtual std::vector<Digest> Blocks(uint32_t fragment);
   virtual absl::StatusOr<std::vector<Digest>> BlocksAfter(
       uint32_t fragment, const PartReader& change);
-  // These join the results of those two into the digest of a version.
+  // AnchorDigest and DigestAfter join the results of Blocks and BlocksAfter
+  // into the digest of a version.
   Digest AnchorDigest(uint32_t fragment);
   absl::StatusOr<Digest> DigestAfter(uint32_t fragment,
                                      const PartReader& change);
@@ -144,8 +148,8 @@ class Anchors {
   // Reads the local values of a whole fragment.
   absl::Status ReadLocal(uint32_t fragment, absl::Span<float> out) const;
 
-  // These are this rank's shares of all fragments in turn, and a number that
-  // changes whenever the anchors do.
+  // This rank's shares of all fragments in turn, and a number that changes
+  // whenever the anchors do.
   absl::Span<const float> values() const { return values_.span(); }
   uint64_t revision() const { return revision_; }
 
@@ -176,8 +180,7 @@ class Anchors {
     Division division;
     absl::Span<float> anchor = {};
     Residual residual = {};
-    // This holds the local parameters or a flattened update, and is null
-    // without a ticket.
+    // The local parameters or a flattened update; null without a ticket.
     std::shared_ptr<StagingPool::Buffer> taken = nullptr;
     // The local parameters that TakeOptions::keep asked for. All fragments keep
     // theirs at once, so the pool's buffers would be too large.
@@ -229,7 +232,7 @@ class Anchors {
   StagingPool::Buffer piece_;
   std::vector<float> change_piece_;
   StagingPool staging_;
-  std::vector<Share> shares_;  // By fragment.
+  std::vector<Share> shares_;  // One for each fragment.
 };
 
 }  // namespace diloco

@@ -15,7 +15,7 @@ namespace diloco {
 inline bool IsGpuFault(const absl::Status& status) {
   constexpr const char* kFromCuda[] = {"CUDA error", "CUDA driver error",
                                        "CUDA plug-in:", "cudaGetDeviceCount"};
-  // These would recur on any GPU of the same kind.
+  // Errors that would recur on any GPU of the same kind.
   constexpr const char* kPermanent[] = {
       "invalid configuration", "invalid argument", "no kernel image",
       "device-side assert",    "INVALID_VALUE",    "NOT_SUPPORTED"};

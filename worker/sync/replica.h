@@ -1,4 +1,5 @@
-// Defines the seam between training and synchronisation. It uses no LibTorch.
+// Defines the seam between training and synchronisation. This header uses no
+// LibTorch.
 #ifndef WORKER_SYNC_REPLICA_H_
 #define WORKER_SYNC_REPLICA_H_
 
@@ -39,9 +40,9 @@ class Parameters {
   virtual absl::Status ReadParameters(int64_t first, absl::Span<float> out) = 0;
   virtual absl::Status WriteParameters(int64_t first,
                                        absl::Span<const float> values) = 0;
-  // These do the same for a range that is divided among an island's ranks. All
-  // ranks call them together, each with the memory of its own part. That also
-  // holds for Blend and ReadFlattened.
+  // ReadParts and WriteParts read and write a range that is divided among an
+  // island's ranks. All ranks call them together, each with the memory of its
+  // own part. Blend and ReadFlattened are called in the same way.
   virtual absl::Status ReadParts(const Division& range, absl::Span<float> own) {
     return ReadParameters(range.own().first, own);
   }
@@ -81,14 +82,14 @@ class Parameters {
   }
 };
 
-// Holds one copy of the model with its optimiser. It is used from one thread,
-// always the same one.
+// Holds one copy of the model with its optimiser. A Replica is used from one
+// thread, always the same one.
 class Replica : public Parameters {
  public:
   // Makes one optimiser step over the whole batch, in exactly token-weighted
-  // micro-batches and with gradients clipped by their global norm. It skips a
-  // batch in which nothing counts. It returns INVALID_ARGUMENT for a bad shape
-  // or an id outside the vocabulary.
+  // micro-batches and with gradients clipped by their global norm. Skips a
+  // batch in which nothing counts. Returns INVALID_ARGUMENT for a bad shape or
+  // an id outside the vocabulary.
   virtual absl::StatusOr<StepResult> Step(const Batch& batch, double lr) = 0;
   // Returns the loss of the local parameters, without a gradient.
   virtual absl::StatusOr<LossSum> Evaluate(const Batch& batch) = 0;

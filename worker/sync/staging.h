@@ -1,6 +1,6 @@
-// Provides host buffers for the fragments in flight. They are reused, because
-// faulting in and pinning new pages takes several times as long as filling
-// them.
+// Provides host buffers for the fragments in flight. The buffers are reused,
+// because faulting in and pinning new pages takes several times as long as
+// filling them.
 #ifndef WORKER_SYNC_STAGING_H_
 #define WORKER_SYNC_STAGING_H_
 
@@ -25,8 +25,8 @@ class StagingPool {
   StagingPool(int64_t elements, Parameters* local)
       : elements_(elements), local_(local) {}
 
-  // This runs on the training thread. The buffer returns to the pool when its
-  // last owner drops it, on any thread, and must not outlive the pool.
+  // Runs on the training thread. The buffer returns to the pool when its last
+  // owner drops it, on any thread, and must not outlive the pool.
   std::shared_ptr<Buffer> Acquire();
 
  private:

@@ -9,8 +9,9 @@
 namespace diloco {
 
 // Flattens the update of fragment 0, encodes it in fp16 into memory, merges it
-// back as if it were the change, and hashes the result. It does all that twice,
-// and returns the second time. The model is of no use afterwards.
+// back as if it were the change, and hashes the result. Does all that twice,
+// and returns the duration of the second pass. The model is of no use
+// afterwards.
 absl::StatusOr<absl::Duration> TimeTrialSync(Anchors& anchors);
 
 // Repeats a sync of fragment 0 on a copy of the model in host memory. Returns

@@ -104,7 +104,7 @@ bool PrintDiagnosis(const std::string& name, Precision precision,
   return passed;
 }
 
-// Without them a GPU trains slowly, and cannot be part of an island.
+// Without the plug-ins a GPU trains slowly, and cannot be part of an island.
 bool HasPlugins(const Device& device) {
   if (!device.gpu) return true;
   GpuPlatform* const platform = CurrentGpuPlatform();

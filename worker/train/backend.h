@@ -20,7 +20,7 @@ struct OpCheck {
 struct Backend {
   Device device;
   Precision precision = Precision::kFp32;  // What the hardware allows.
-  at::TensorOptions activations;           // Their device and type.
+  at::TensorOptions activations;           // Device and element type.
   Ops ops;
   std::vector<OpCheck> checks;  // The self-test's results.
 

@@ -30,8 +30,8 @@ absl::StatusOr<Diagnosis> Diagnose(
     const Device& device, Precision precision, int threads,
     const InnerOptimizer& optimizer = kDefaultOptimizer);
 
-// These do the timing of Diagnose for any trainer that has the trial's
-// settings.
+// TrialSettings and TimeTrial do the timing of Diagnose for any trainer that
+// has the trial's settings.
 RunSettings TrialSettings(const Device& device, Precision precision, int ranks,
                           const InnerOptimizer& optimizer = kDefaultOptimizer);
 absl::StatusOr<Diagnosis> TimeTrial(const RunSettings& trial, Trainer& trainer);

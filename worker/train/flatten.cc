@@ -9,7 +9,7 @@ namespace diloco {
 
 namespace {
 
-// These are the coefficients of MuLoCo (facebookresearch/MuLoCo).
+// The coefficients of MuLoCo (facebookresearch/MuLoCo).
 constexpr NewtonSchulzSteps kFlatteningSteps = {{{4.0848, -6.8946, 2.9270},
                                                  {3.9505, -6.3029, 2.6377},
                                                  {3.7418, -5.5913, 2.3037},

@@ -16,8 +16,8 @@ namespace diloco {
 
 // `update` is an fp32 matrix. A GPU computes the products in TF32, because the
 // steps would amplify bf16's rounding noise in an update of low rank. Zeros
-// stay zeros. A value that is not finite makes the result not finite. It never
-// waits for the device.
+// stay zeros. A value that is not finite makes the result not finite. The
+// function never waits for the device.
 at::Tensor FlattenSpectrum(const at::Tensor& update);
 
 }  // namespace diloco

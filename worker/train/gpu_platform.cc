@@ -130,8 +130,8 @@ class DriverLibrary {
 bool has_nccl = false;
 
 // The context, NCCL, cuDNN and each kernel's first launch need memory that the
-// allocator's cache cannot lend them, so the allocator gets a limit. It takes
-// effect if CUDA has not started yet. The user's own limit is kept.
+// allocator's cache cannot lend them, so the allocator gets a limit. The limit
+// takes effect if CUDA has not started yet. The user's own limit is kept.
 void LimitAllocator(uint64_t device_bytes) {
   constexpr char kKey[] = "per_process_memory_fraction";
   const std::string settings = c10::CachingAllocator::getAllocatorSettings();
@@ -180,8 +180,8 @@ class Cuda final : public GpuPlatform {
           at::globalContext().lazyInitDevice(at::kCUDA);
           c10::impl::getDeviceGuardImpl(at::kCUDA)->setDevice(device);
           at::globalContext().setAllowTF32CuBLAS(true);
-          // This fails on a GPU that is taken, or that LibTorch has no kernels
-          // for.
+          // A first kernel fails on a GPU that is taken, or that LibTorch has
+          // no kernels for.
           at::ones({1}, device).item();
           return device.str();
         });
@@ -202,7 +202,8 @@ class Cuda final : public GpuPlatform {
     return DriverLibrary().Pin(memory, bytes);
   }
 
-  // After a fault of the GPU this fails too, and the next step reports it.
+  // After a fault of the GPU emptying the cache fails too, and the next step
+  // reports the fault.
   void EmptyCache() override {
     Guarded("freeing device memory", [] {
       c10::getDeviceAllocator(at::kCUDA)->emptyCache();

@@ -34,7 +34,8 @@ class GradientReducer {
   const RankOptions rank_;
   int64_t passes_left_;
   size_t next_ = 0;
-  std::deque<Collectives::Wait> running_;  // Of the buckets before next_.
+  // The running reductions of the buckets before next_.
+  std::deque<Collectives::Wait> running_;
 };
 
 }  // namespace diloco

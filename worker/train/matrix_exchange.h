@@ -14,18 +14,20 @@ namespace diloco {
 
 // Matrices are given by their index, and pass as flat tensors.
 struct MatrixWork {
-  // Every rank calls it. Its result must be the whole matrix on rank `root`,
-  // and is ignored elsewhere.
+  // Every rank calls `collect`. The result must be the whole matrix on rank
+  // `root`, and is ignored elsewhere.
   std::function<at::Tensor(size_t matrix, int root)> collect;
-  // One rank calls it. Its result has `result_options`, and any strides.
+  // One rank calls `transform`. The result has `result_options`, and any
+  // strides.
   std::function<at::Tensor(size_t matrix, const at::Tensor& whole)> transform;
-  // Every rank calls it with the whole result.
+  // Every rank calls `deliver` with the whole result.
   std::function<void(size_t matrix, const at::Tensor& result)> deliver;
   at::TensorOptions result_options;
 };
 
-// This is collective. `elements` has the size of each matrix. A rank holds its
-// own matrix and one other at a time, and the host never waits for a GPU.
+// All ranks call this function together. `elements` has the size of each
+// matrix. A rank holds its own matrix and one other at a time, and the host
+// never waits for a GPU.
 void TransformMatrices(const RankOptions& rank,
                        absl::Span<const int64_t> elements,
                        const MatrixWork& work);

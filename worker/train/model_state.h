@@ -23,7 +23,7 @@ inline constexpr int64_t kTransferElements = 1 << 22;
 struct OptimizerSlice {
   std::array<at::Tensor, 3> state;  // Master weights, exp_avg and exp_avg_sq.
   at::Tensor grads;
-  int64_t decayed = 0;  // Weight decay applies to so many from the start.
+  int64_t decayed = 0;  // The number of leading elements with weight decay.
   // exp_avg_sq leaves out this range, and is shorter by as much.
   int64_t gap_first = 0, gap_end = 0;
 
@@ -43,7 +43,7 @@ struct CoupledMoments {
 struct OwnedMatrix {
   int64_t rows = 0, columns = 0;
   int64_t first = 0;
-  at::Tensor values, grads;  // They are undefined if it owns none.
+  at::Tensor values, grads;  // Undefined if the rank owns no element.
 };
 
 class ModelState {
@@ -85,7 +85,7 @@ class ModelState {
   // Local. Leaves alone what this rank does not own. Second moments that the
   // optimiser does not keep read as zeros.
   void ReadOwned(size_t buffer, int64_t first, const at::Tensor& out) const;
-  // This is local, and has the contract of Parameters::InPlace.
+  // Involves no other rank, and has the contract of Parameters::InPlace.
   std::vector<absl::Span<float>> InPlace(int64_t first, int64_t count);
 
  private:
@@ -103,7 +103,7 @@ class ModelState {
   const RankOptions rank_;
   const int shards_, shard_;
   const Partition partition_;
-  const std::vector<FragmentSpec> fragments_;  // These are the run's.
+  const std::vector<FragmentSpec> fragments_;  // The run's fragments.
   const at::TensorOptions fp32_;
   // Otherwise the master weights are views of the working copy.
   const bool separate_masters_;

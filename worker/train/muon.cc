@@ -11,7 +11,7 @@
 namespace diloco {
 namespace {
 
-// These are the defaults of torch.optim.Muon.
+// The defaults of torch.optim.Muon.
 constexpr NewtonSchulzStep kMuonStep = {3.4445, -4.7750, 2.0315};
 constexpr NewtonSchulzSteps kMuonSteps = {kMuonStep, kMuonStep, kMuonStep,
                                           kMuonStep, kMuonStep};

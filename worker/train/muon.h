@@ -41,8 +41,8 @@ class Muon final : public Optimizer {
   const double weight_decay_;
   const at::TensorOptions products_;
   const std::vector<OwnedMatrix> matrices_;
-  std::vector<int64_t> elements_;  // Of each matrix.
-  std::vector<Piece> pieces_;      // They cover this rank's part of them all.
+  std::vector<int64_t> elements_;  // The size of each matrix.
+  std::vector<Piece> pieces_;      // This rank's part of all matrices.
 };
 
 }  // namespace diloco

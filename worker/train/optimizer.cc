@@ -14,7 +14,7 @@ std::unique_ptr<Optimizer> NewOptimizer(const OptimizerSetup& setup) {
   return std::make_unique<Kind>(setup);
 }
 
-// These are in the order of kInnerOptimizers.
+// One maker for each optimiser, in the order of kInnerOptimizers.
 constexpr decltype(&MakeOptimizer) kOptimizerMakers[] = {NewOptimizer<AdamW>,
                                                          NewOptimizer<Muon>};
 static_assert(std::size(kOptimizerMakers) == std::size(kInnerOptimizers));

@@ -30,8 +30,8 @@ class Optimizer {
 
   // Adds this rank's term of the mean of the coupled moments to `mean`.
   virtual void AddCoupledMean(const at::Tensor& mean) const = 0;
-  // This is collective. It updates the master weights and the moments that this
-  // rank owns, and may overwrite the gradients.
+  // Updates the master weights and the moments that this rank owns, and may
+  // overwrite the gradients. All ranks call Step together.
   virtual void Step(const AdamWStep& step, const at::Tensor& coupled_mean) = 0;
 };
 

@@ -21,12 +21,12 @@ class Collectives;
 struct RankOptions {
   int rank = 0;
   int ranks = 1;
-  int local_ranks = 1;  // Those that share this host's memory.
+  int local_ranks = 1;  // The ranks that share this host's memory.
   Sharding sharding = Sharding::kNone;
   Collectives* group = nullptr;  // Not owned; null for a single process.
 };
 
-// These count the whole batch, over all ranks.
+// The counts of the whole batch, over all ranks.
 struct BatchTotals {
   uint64_t tokens = 0;  // Predictions that count.
   int64_t windows = 0;
@@ -55,30 +55,32 @@ class RankReplica {
                                            std::optional<uint64_t> revision,
                                            const float* theta) = 0;
 
-  // These read into and write from rank 0's memory. The other ranks pass null.
+  // Read and Write use rank 0's memory. The other ranks pass null.
   virtual absl::Status Read(size_t buffer, int64_t first, int64_t count,
                             float* out) = 0;
   virtual absl::Status Write(size_t buffer, int64_t first, int64_t count,
                              const float* values) = 0;
-  // This writes each rank's part of any buffer from that rank's memory.
+  // Writes each rank's part of any buffer from that rank's memory.
   virtual absl::Status WriteState(size_t buffer, const Division& range,
                                   const float* own) = 0;
-  // These are as in Parameters. Each matrix is flattened by one of the ranks.
+  // The next three methods work as in Parameters. Each matrix is flattened by
+  // one of the ranks.
   virtual absl::Status ReadParts(const Division& range, float* own) = 0;
   virtual absl::Status Blend(const Division& range, float keep,
                              const float* addend) = 0;
   virtual absl::Status ReadFlattened(
       absl::Span<const HiddenMatrix> matrices) = 0;
 
-  // These are local, and as in Parameters.
+  // InPlace and Pin involve no other rank, and work as in Parameters.
   virtual std::vector<absl::Span<float>> InPlace(int64_t /*first*/,
                                                  int64_t /*count*/) {
     return {};
   }
   virtual std::shared_ptr<void> Pin(absl::Span<float> memory) = 0;
 
-  // These are local. They give the ranges (first, count) that this rank saves,
-  // and their values. The ranks' ranges cover the layout once.
+  // Share returns the ranges (first, count) that this rank saves, and ReadShare
+  // their values. Neither involves another rank. The ranks' ranges cover the
+  // layout once.
   virtual std::vector<std::pair<int64_t, int64_t>> Share() const = 0;
   virtual absl::Status ReadShare(size_t buffer, int64_t first,
                                  absl::Span<float> out) = 0;

@@ -157,7 +157,8 @@ class TorchReplica final : public RankReplica {
         optimizer_(MakeOptimizer({train, backend_, layout, rank, state_})) {}
 
   // Runs the smallest pass that a step can fall back to, and throws if memory
-  // runs out. It is local, and the next step discards its gradients.
+  // runs out. The pass involves no other rank, and the next step discards its
+  // gradients.
   void RehearseSmallestPass() {
     Batch batch;
     batch.windows = 1;

@@ -22,8 +22,9 @@ using Projection = std::vector<Weight>;
 
 struct BlockWeights {
   Weight input_norm, post_norm;
-  Weight q_norm, k_norm;       // Undefined without qk_norm.
-  std::vector<Weight> biases;  // Of qkv; empty without attention_bias.
+  Weight q_norm, k_norm;  // Undefined without qk_norm.
+  // The biases of qkv; empty without attention_bias.
+  std::vector<Weight> biases;
   Projection qkv, out, gate_up, down;
 };
 

@@ -53,10 +53,10 @@ absl::Status CoordinatorClient::Call(Method method,
   const absl::Status status =
       control_->Call(method, request, response, deadline, &control_calls_);
   const bool unanswered = absl::IsDeadlineExceeded(status);
-  // The coordinator answers these two at once, so they measure the link. One
-  // without an answer may be standing behind this worker's transfer. In a
-  // pipeline every ResolveFragment does, and would slow a link that is just
-  // busy.
+  // The coordinator answers ReportProgress and ResolveFragment at once, so
+  // these calls measure the link. A call without an answer may be standing
+  // behind this worker's transfer. In a pipeline every ResolveFragment does,
+  // and would slow a link that is just busy.
   if ((method == Method::kReportProgress ||
        (method == Method::kResolveFragment && !pipelined_)) &&
       (status.ok() || unanswered)) {

@@ -25,7 +25,7 @@ struct ClientOptions {
   // The client fills in the queues, the counters, `shutdown` and `zstd`.
   TransferOptions transfer;
   uint64_t bulk_rate = 0;  // In bytes per second, each way; 0 is no limit.
-  MetricsRegistry* metrics = nullptr;  // It is not owned, and may be null.
+  MetricsRegistry* metrics = nullptr;  // Not owned; may be null.
 };
 
 // Errors name the coordinator. Thread-safe.
@@ -67,7 +67,7 @@ class CoordinatorClient : public CoordinatorPort, public CallerIdentity {
   // Returns `status` with the coordinator's name in front.
   absl::Status Named(const absl::Status& status) const;
 
-  TransferOptions options_;  // It must not change once calls have begun.
+  TransferOptions options_;  // Constant once calls have begun.
 
  private:
   // The call carries the session, and its reply is judged by its fencing.
@@ -91,13 +91,13 @@ class CoordinatorClient : public CoordinatorPort, public CallerIdentity {
   CallGroup control_calls_;
   const std::unique_ptr<Transport> control_;
   const std::unique_ptr<Transport> bulk_;
-  // It carries the downloads that run during an upload. On the upload's
+  // The connection for the downloads that run during an upload. On the upload's
   // connection, their requests and flow control would wait behind its bytes.
   const std::unique_ptr<Transport> duplex_;
   // On the control connection, a slow call of an upload would end the
   // heartbeats.
   UploadPipeline pipeline_;
-  // These four are as the last join said.
+  // The four options that the last join's reply set.
   std::atomic<bool> pipelined_ = false;
   std::atomic<bool> whole_rounds_ = false;
   std::atomic<bool> store_ = false;

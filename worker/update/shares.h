@@ -25,7 +25,7 @@ using ShareRanges = std::vector<std::pair<int64_t, int64_t>>;  // First, count.
 // than the training state. Values that are in no rank's part are zero.
 struct SharePart {
   std::string name;
-  int64_t elements = 0;  // This is the size of the whole buffer.
+  int64_t elements = 0;  // The size of the whole buffer.
   int64_t first = 0;
   int64_t count = 0;
 };
@@ -54,8 +54,8 @@ class ShareHolders {
   virtual bool HasRoomForCopies() = 0;
   // Every rank deletes the shares of checkpoints other than `kept`, and then
   // writes its share durably. With `from_copy`, the ranks only copy their state
-  // before this returns. The result waits until all have finished or failed. It
-  // must be called once before the next Write, on any thread.
+  // before Write returns. The returned function waits until all have finished
+  // or failed, and must be called once before the next Write, on any thread.
   using Pending = std::function<absl::StatusOr<ShareIndex>()>;
   virtual Pending Write(uint64_t sequence, const std::vector<uint64_t>& kept,
                         bool from_copy) = 0;

@@ -1,6 +1,7 @@
 // Says the last words of rank 0's bridge. In a site of several ranks, that
 // happens on whichever thread ends the site, after the other bridges have
-// ended. They would otherwise take the closing of their sockets for a failure.
+// ended. Those bridges would otherwise take the closing of their sockets for a
+// failure.
 #ifndef WORKER_PYTHON_BRIDGE_FAREWELL_H_
 #define WORKER_PYTHON_BRIDGE_FAREWELL_H_
 
@@ -13,7 +14,7 @@
 
 namespace diloco {
 
-// It is thread-safe, and is never destroyed.
+// This class is thread-safe, and is never destroyed.
 class Farewell {
  public:
   explicit Farewell(int socket) : socket_(socket) {}

@@ -20,7 +20,7 @@ class GlobalModel {
       : client_(client), site_(site) {}
 
   // Announces the global model's version if it is new or the run has finished.
-  // It is the agent's AgentOptions::between_steps.
+  // Serves as the agent's AgentOptions::between_steps.
   absl::Status Announce(AgentSession& session, uint64_t position,
                         bool finished);
 

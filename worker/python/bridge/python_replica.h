@@ -22,16 +22,15 @@ struct PythonClient {
   ClientLink link;
   int rank = 0;
   int ranks = 1;
-  // This maps each tensor's name to its PyTorch dtype.
+  // Each tensor's PyTorch dtype, by name.
   std::map<std::string, std::string> dtypes = {};
-  // These are the tensors that each rule of sync.flatten applies to.
+  // The tensors that each rule of sync.flatten applies to.
   std::map<std::string, std::set<std::string>> hidden = {};
   std::string flatten = "off";  // The run's rule: off, by_name or by_role.
-  // This says whether updates are sent in fp16. Any thread may read it.
+  // Whether updates are sent in fp16. Any thread may read the flag.
   std::atomic<bool> fp16_up = false;
   bool in_loop = true;  // False once the user's loop has ended.
-  // This forwards the metrics and the validation loss in one of Python's
-  // replies.
+  // Forwards the metrics and the validation loss in one of Python's replies.
   std::function<void(const nlohmann::json&)> forward_figures =
       [](const nlohmann::json&) {};
 };
@@ -44,7 +43,7 @@ class PythonReplica : public Replica {
   PythonReplica(PythonClient& client, const Layout& layout)
       : client_(client), layout_(layout) {}
 
-  // The values of these two are on rank 0.
+  // The values of ReadParameters and WriteParameters are on rank 0.
   absl::Status ReadParameters(int64_t first, absl::Span<float> out) override;
   absl::Status WriteParameters(int64_t first,
                                absl::Span<const float> values) override;
@@ -92,7 +91,8 @@ class PythonReplica : public Replica {
     int64_t count;
   };
   using SlicesByRank = std::vector<std::vector<Slice>>;
-  // This gets a part of one of this rank's slices, and its place in the window.
+  // A callback that gets a part of one of this rank's slices, and that part's
+  // place in the window.
   using Copy = std::function<void(const Slice&, absl::Span<float> window)>;
 
   static absl::Status NotOurs() {
@@ -119,7 +119,7 @@ class PythonReplica : public Replica {
   PythonClient& client_;
   const Layout& layout_;
   Mutex mu_;
-  // These are the starts of the ranges that overflowed in the last update.
+  // The starts of the ranges that overflowed in the last update.
   std::set<int64_t> overflowed_ ABSL_GUARDED_BY(mu_);
   // An error here fails the next step, or on other ranks than 0 the next read.
   absl::Status overflow_ ABSL_GUARDED_BY(mu_);

@@ -16,13 +16,13 @@
 
 namespace diloco {
 
-// It is thread-safe, and is never destroyed.
+// This class is thread-safe, and is never destroyed.
 class RankWatch {
  public:
   struct Options {
-    // A rank may be frozen for so long.
+    // The longest time that a rank may be frozen.
     absl::Duration timeout;
-    // A rank may keep another waiting for so long.
+    // The longest time that a rank may keep another waiting.
     absl::Duration group_timeout;
     std::function<bool()> any_rank_waits;
     std::function<void(const absl::Status&)> fail;

@@ -1,4 +1,4 @@
-// Chooses the scratch directory of a script that names none. It is
+// Chooses the scratch directory of a script that names none. The directory is
 // diloco-scratch/NAME, or diloco-scratch/NAME@DIGEST for an invited worker,
 // which the digest of a spent token finds again under any host name.
 #ifndef WORKER_PYTHON_BRIDGE_SCRATCH_H_

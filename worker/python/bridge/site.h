@@ -24,7 +24,7 @@ class SiteServer;
 // Returns whether starting the worker again may get past this failure.
 bool MayPass(const absl::Status& failure);
 
-// It lives until the process exits. Only Exit and Fail are thread-safe.
+// A Site lives until the process exits. Only Exit and Fail are thread-safe.
 class Site {
  public:
   // Both references must outlive this object. In a site of several ranks, rank
@@ -46,16 +46,17 @@ class Site {
   // result, which follows their changes.
   absl::StatusOr<std::unique_ptr<Trainer>> MakeTrainer(
       const RunSettings& settings, const Layout& layout);
-  // This is null in a site of one rank.
+  // Returns null in a site of one rank.
   ShareHolders* share_holders() { return client_.ranks > 1 ? all_ : nullptr; }
 
   // Has each rank keep its share of the local parameters while `work` runs, and
   // put it back afterwards.
   absl::Status KeepingLocal(const std::function<absl::Status()>& work);
 
-  // These end the bridges of all ranks. They return if this one has no links.
+  // Exit and Fail end the bridges of all ranks, but return if this bridge has
+  // no links.
   void Exit();
-  // The cause is this rank's, and gets its number.
+  // `cause` is this rank's failure, and is prefixed with the rank's number.
   void Fail(const absl::Status& cause);
 
  private:

@@ -12,7 +12,7 @@ namespace diloco {
 
 struct MatrixJob {
   double cost = 0;
-  int home = 0;  // This rank holds the largest part of the matrix's update.
+  int home = 0;  // The rank that holds the largest part of the matrix's update.
 };
 
 // Lists matrices by their index, each with the rank that flattens it. No rank

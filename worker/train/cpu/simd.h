@@ -1,5 +1,5 @@
 // The CPU's fp32 kernels. Each runs on the calling thread; cpu_ops.cc spreads
-// them over cores. They are written once, for any vector width
+// them over cores. The kernels are written once, for any vector width
 // (simd_kernels.h), and compiled for each instruction set. No torch here.
 #ifndef WORKER_TRAIN_CPU_SIMD_H_
 #define WORKER_TRAIN_CPU_SIMD_H_
@@ -35,7 +35,8 @@ struct Head {
   int64_t length = 0;
   int64_t dim = 0;
   Rows q, k, v, out;
-  float* log_sum = nullptr;  // Of each query's exponentiated scores.
+  // The log of the sum of each query's exponentiated scores.
+  float* log_sum = nullptr;
 };
 struct HeadGradients {
   Rows out, q, k, v;
@@ -64,14 +65,15 @@ struct Kernels {
                  const float* sin, float sign, float* x);
   void (*swiglu)(int64_t n, const float* gate_up, float* out);
   void (*swiglu_backward)(int64_t n, const float* dy, float* gate_up);
-  // As Ops::cross_entropy.
+  // Works like Ops::cross_entropy.
   void (*cross_entropy)(int64_t n, int32_t target, float z_factor, float scale,
                         float* logits, float* losses);
   double (*sum_squares)(int64_t n, const float* x);
 };
 
 const Kernels& PortableKernels();
-// These two exist on x86-64 only, and need a CPU that has the instructions.
+// The AVX kernels exist on x86-64 only, and need a CPU that has the
+// instructions.
 const Kernels& Avx2Kernels();
 const Kernels& Avx512Kernels();
 const Kernels& BestKernels();

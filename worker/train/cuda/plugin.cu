@@ -1,5 +1,5 @@
-// Launches the bodies on a GPU. This is the only part of the plug-in that the
-// tests cannot run without one.
+// Launches the bodies on a GPU. This file is the only part of the plug-in that
+// the tests cannot run without one.
 #include <cuda_runtime.h>
 
 #include "worker/train/cuda/dispatch.h"

@@ -13,7 +13,8 @@ namespace diloco {
 absl::StatusOr<std::unique_ptr<Collectives>> ConnectGloo(
     const GroupAddress& address);
 
-// The same with the backend that the NCCL plug-in makes, on the current GPU.
+// Works like ConnectGloo, with the backend that the NCCL plug-in makes, on the
+// current GPU.
 absl::StatusOr<std::unique_ptr<Collectives>> ConnectNccl(
     const GroupAddress& address);
 // Whether that plug-in loads.

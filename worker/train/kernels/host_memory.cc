@@ -27,7 +27,8 @@ class HostCache {
     return std::move(free_.extract(found).mapped().buffer);
   }
 
-  // It goes before its equals, so the warmest block is taken first.
+  // The buffer goes before others of its size, so the warmest block is taken
+  // first.
   void Return(PageBuffer buffer) {
     MutexLock lock(&mu_);
     const size_t size = buffer.size();

@@ -59,7 +59,7 @@ struct AdamWStep {
   double lr = 0, beta1 = 0, beta2 = 0, eps = 0;
   // fp32 scalars on the device.
   at::Tensor number;   // Counts from 1.
-  at::Tensor divisor;  // Of the gradients.
+  at::Tensor divisor;  // The gradients' divisor.
   at::Tensor skip;     // 1 leaves values and moments as they are; otherwise 0.
 };
 

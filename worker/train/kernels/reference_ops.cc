@@ -142,8 +142,8 @@ at::Tensor CrossEntropy(In targets_N, double z_factor, double scale,
          counts_N1;
 }
 
-// One fp32 norm of so many values would be inexact, and an fp64 norm would copy
-// them all.
+// One fp32 norm of the whole buffer would be inexact, and an fp64 norm would
+// copy all its values.
 at::Tensor SumSquares(In flat) {
   const at::Tensor norms = at::linalg_vector_norm(
       flat.view({-1, kAlignElements}), 2, at::IntArrayRef(1));

@@ -21,9 +21,9 @@ struct Reach {
   std::string ToText() const;
 
   std::string machine;  // Processes that share a kernel have the same one.
-  std::string control;  // This is listen.control.
-  std::string ca;       // This is the CA's fingerprint, or empty in plain text.
-  std::string host;     // This is the first host that the certificate covers.
+  std::string control;  // The value of listen.control.
+  std::string ca;       // The CA's fingerprint; empty without TLS.
+  std::string host;     // The first host that the certificate covers.
   bool renews = false;  // The coordinator has the key of the CA.
 };
 

@@ -16,9 +16,11 @@
 namespace diloco {
 
 struct ServingPlan {
-  std::string notify_url;   // Its variables are expanded.
-  SecurityConfig security;  // Its hosts end with the one of listen.control.
-  // This is absent in plain text, and until a start has created the CA.
+  std::string notify_url;  // The URL, with its variables expanded.
+  // The security settings, whose hosts end with that of listen.control.
+  SecurityConfig security;
+  // The run's certificates; absent without TLS, and until a start has created
+  // the CA.
   std::optional<Authority> authority;
 };
 

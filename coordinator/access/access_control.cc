@@ -372,7 +372,8 @@ absl::StatusOr<std::string> AccessControl::Renew(
   if (authority_.ca.key.empty() || (unknown && config_.tls == TlsMode::kFiles))
     return "";
   Identity& identity = entry->second;
-  // It differs if the caller has enrolled since the backup that was restored.
+  // The key differs if the caller has enrolled since the backup that was
+  // restored.
   identity.key = HashOf(caller.public_key);
   identity.issued =
       std::max(identity.issued, absl::ToUnixSeconds(caller.not_before));

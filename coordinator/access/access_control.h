@@ -21,8 +21,8 @@
 
 namespace diloco {
 
-// This class is thread-safe. It refuses a caller with PERMISSION_DENIED and a
-// message that says what to do.
+// AccessControl is thread-safe. It refuses a caller with PERMISSION_DENIED and
+// a message that says what to do.
 class AccessControl {
  public:
   static absl::StatusOr<std::unique_ptr<AccessControl>> Open(
@@ -56,9 +56,9 @@ class AccessControl {
   // first of security.hosts.
   absl::StatusOr<JoinToken> Invite(const Invitation& invitation,
                                    std::string address);
-  // Both return a certificate. Renew returns "" if the caller should keep its
-  // current one. If `expected` is not empty, Enrol spends the token only on
-  // that name.
+  // Enrol and Renew return a certificate. Renew returns "" if the caller should
+  // keep its current one. If `expected` is not empty, Enrol spends the token
+  // only on that name.
   absl::StatusOr<std::string> Enrol(const std::string& secret,
                                     const std::string& signing_request,
                                     const std::string& member,
@@ -119,13 +119,14 @@ class AccessControl {
   AuditLog audit_;
   ConnectionLimits connections_;
   std::unique_ptr<FileLock> lock_;
-  // This is the authority as it was at startup. server() may be newer.
+  // The authority as it was at startup. server() may be newer.
   Authority authority_;
   std::string fencing_key_;
   Gauge* expiry_metric_ = nullptr;
   std::function<void(const std::string&)> on_revoked_;
   std::function<absl::Status()> copy_;
-  // Only ReloadServer uses these two.
+  // The PEM text that ReloadServer last loaded, and the result of its last
+  // check. No other method uses them.
   std::string loaded_files_;
   absl::Status reload_problem_;
 
@@ -136,7 +137,7 @@ class AccessControl {
   absl::Time expiry_ ABSL_GUARDED_BY(mu_);
   std::shared_ptr<const Registry> registry_ ABSL_GUARDED_BY(mu_);
   std::map<std::string, CertificateInfo> verified_ ABSL_GUARDED_BY(mu_);
-  // This holds the longest-lived certificate that each name was admitted with.
+  // The longest-lived certificate that each name was admitted with.
   std::map<std::string, Identity> callers_ ABSL_GUARDED_BY(mu_);
   std::map<std::string, Instant> last_call_ ABSL_GUARDED_BY(mu_);
 };

@@ -17,8 +17,8 @@ struct AuditEntry {
   std::string detail;
 };
 
-// This class is thread-safe. Refusals have a file and a rate limit of their
-// own, so strangers can neither fill the disk nor push other entries out.
+// AuditLog is thread-safe. Refusals have a file and a rate limit of their own,
+// so strangers can neither fill the disk nor push other entries out.
 class AuditLog {
  public:
   AuditLog(std::string dir, Clock* clock, MetricsRegistry* metrics);

@@ -21,7 +21,7 @@ inline constexpr char kExpiryMetricHelp[] =
 
 struct Authority {
   CertifiedKey ca;      // The key is empty if the operator keeps it.
-  CertifiedKey server;  // Its chain ends with the root.
+  CertifiedKey server;  // The server's key, and a chain up to the root.
   Digest root;          // The root's fingerprint, which join tokens pin.
   absl::Time ca_expires, server_expires;
 };

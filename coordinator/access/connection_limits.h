@@ -26,7 +26,7 @@ inline constexpr int kRefusedTokensPerConnection = 3;
 // group of workers gets through in batches.
 inline constexpr absl::Duration kTimeToAuthenticate = absl::Seconds(3);
 
-// This class is thread-safe.
+// ConnectionLimits is thread-safe.
 class ConnectionLimits {
  public:
   ConnectionLimits(Clock* clock, MetricsRegistry* metrics);

@@ -30,15 +30,16 @@ struct Invitation {
 struct Identity {
   std::string role;
   std::string key;         // A hash of the public key.
-  std::string invitation;  // Its key in Registry::invitations.
-  int64_t expires = 0;     // Of the newest certificate for the key.
+  std::string invitation;  // A key of Registry::invitations.
+  // The expiry of the key's newest certificate, in Unix seconds.
+  int64_t expires = 0;
   bool revoked = false;
-  // This is the latest start of validity of any certificate under this name, or
-  // 0 if it is not known.
+  // The latest start of validity of any certificate under this name, in Unix
+  // seconds; 0 if unknown.
   int64_t issued = 0;
-  // This is the start of validity that a certificate would have had if it had
-  // been issued when the name was last revoked, or 0 if it never was. A new
-  // enrolment keeps this value.
+  // The start of validity, in Unix seconds, that a certificate would have had
+  // if it had been issued when the name was last revoked; 0 if it never was. A
+  // new enrolment keeps this value.
   int64_t revoked_until = 0;
 
   bool operator==(const Identity&) const = default;
@@ -47,7 +48,7 @@ struct Identity {
 struct Registry {
   // The key is a hash of the invitation's secret.
   std::map<std::string, Invitation> invitations;
-  std::map<std::string, Identity> identities;  // By name.
+  std::map<std::string, Identity> identities;  // The key is the name.
 
   bool operator==(const Registry&) const = default;
 

@@ -17,7 +17,7 @@ namespace diloco {
 // A rule without functions is the weighted mean. The functions are pure, and
 // give the same bits on every CPU.
 struct MergeRule {
-  const char* name;  // It is stored in journals.
+  const char* name;  // The name that journals store.
   const char* doc;   // The text completes a sentence that starts with the name.
   absl::Span<const RuleParam> params = {};
 

@@ -23,16 +23,16 @@ struct OuterTile {
 };
 
 struct OuterRule {
-  const char* name;  // It is stored in journals.
+  const char* name;  // The name that journals store.
   const char* doc;   // The text completes a sentence that starts with the name.
   absl::Span<const RuleParam> params = {};
-  // This is the default of outer.lr. With 0, the preset chooses it.
+  // The default of outer.lr. With 0, the preset chooses it.
   double lr = 0;
   // The rule keeps this many values of state for each parameter, all zero at
   // first. A fork carries them over to any rule that has as many.
   int buffers = 1;
-  // This function must be pure and give the same bits on every CPU. Null
-  // selects SGD with momentum, which fold_kernel.h fuses with the mean.
+  // The outer step, which must be pure and give the same bits on every CPU.
+  // Null selects SGD with momentum, which fold_kernel.h fuses with the mean.
   void (*step)(const StepSpec& spec, const OuterTile& tile) = nullptr;
 };
 

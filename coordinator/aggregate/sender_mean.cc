@@ -10,11 +10,11 @@
 namespace diloco {
 namespace {
 
-// The sums of so many values stay in the first-level cache.
+// Values per tile, few enough that their sums stay in the first-level cache.
 constexpr size_t kSenderTile = 1024;
 
 struct SenderSums {
-  float values[kSenderTile] = {};  // Of the next sender.
+  float values[kSenderTile] = {};  // The next sender's values.
   double sums[kSenderTile] = {};
   double weights[kSenderTile] = {};
 };

@@ -13,7 +13,8 @@ namespace diloco {
 
 // Returns the largest number of versions between snapshots, given the bytes of
 // a round's uploads and of a snapshot, both for the whole model. Uploads stay
-// on disk until two snapshots cover them, so many workers shorten the interval.
+// on disk until two snapshots cover them, so a large fleet shortens the
+// interval.
 inline uint64_t SnapshotInterval(uint64_t configured, double uploads,
                                  double snapshot) {
   constexpr double kAffordableBytes = 50e9;
@@ -31,7 +32,7 @@ inline uint64_t SnapshotInterval(uint64_t configured, double uploads,
 // version 8 is kept, the last two are due again at 8 and 7.
 struct SnapshotTurns {
   uint64_t every = 1;
-  uint64_t keep_every = 0;  // It is 0 if no models are kept.
+  uint64_t keep_every = 0;  // Versions between kept models; 0 keeps none.
 
   // Returns the number of rounds that write a kept model's snapshots.
   uint64_t RoundsOfKept() const {

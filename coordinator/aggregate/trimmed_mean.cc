@@ -53,7 +53,7 @@ DILOCO_INLINE_BODY void SortLanes(std::vector<TrimRow>& rows) {
   }
 }
 
-// Of the values that equal `edge`, the share that is not dropped.
+// Returns the share of the values equal to `edge` that is not dropped.
 DILOCO_INLINE_BODY TrimRow KeptShare(const TrimTile& tile,
                                      const TrimRow& edge) {
   TrimRow kept = {}, all = {};

@@ -31,7 +31,7 @@ class ChunkSink {
   // if the stream's last chunk asked for that.
   absl::StatusOr<v1::WriteResponse> End() const;
 
-  // It is null until a chunk has opened it.
+  // Returns the upload, or null until a chunk has opened it.
   const std::shared_ptr<Coordinator::Upload>& upload() const { return upload_; }
 
  private:

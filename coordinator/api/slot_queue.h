@@ -23,7 +23,7 @@ class SlotQueue : public std::enable_shared_from_this<SlotQueue> {
  public:
   struct Call {
     uint32_t fragment = 0;
-    Instant until;  // When it is told that it is still queued.
+    Instant until;  // The time at which a waiting call is answered "queued".
     std::function<absl::StatusOr<BeginOutcome>()> begin;  // Blocks.
     std::function<void(absl::StatusOr<BeginOutcome>, bool waited)> answer;
   };
@@ -42,7 +42,8 @@ class SlotQueue : public std::enable_shared_from_this<SlotQueue> {
   struct Waiter {
     Call call;
     uint64_t number = 0;
-    std::optional<BeginOutcome> queued = std::nullopt;  // Once it has waited.
+    // The latest "queued" outcome; absent until the call has waited.
+    std::optional<BeginOutcome> queued = std::nullopt;
   };
 
   absl::Status Schedule(Waiter waiter);

@@ -222,7 +222,7 @@ absl::Status WorkerApi::Handle(const Call& call,
       });
   return disk_->Run(
       [=, this, session = request.session(), key = request.key()] {
-        // Its caller has given up while the store was slow.
+        // The caller may have given up while the store was slow.
         if (call.pending->finished()) return;
         if (!report.digests.empty()) {
           coordinator_->CountBulkBytes(

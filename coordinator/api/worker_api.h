@@ -36,7 +36,7 @@ class WorkerApi {
   // `request` and `response` stay valid until `call` has finished.
   struct Call {
     std::shared_ptr<PendingCall> pending;
-    std::string peer;  // It has the form "ipv4:10.0.0.7:41234".
+    std::string peer;  // The caller's address, such as "ipv4:10.0.0.7:41234".
   };
   absl::Status Handle(const Call& call, const v1::JoinRequest& request,
                       v1::JoinResponse* response);

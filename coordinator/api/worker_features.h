@@ -19,7 +19,7 @@ absl::Status CheckWorkerFeatures(const RunSettings& settings,
 absl::Status CheckWorkerFeatures(const RunSettings& settings,
                                  const v1::ProgressReport& heartbeat);
 
-// For a run in a store.
+// Checks that the worker can join a run in a store.
 absl::Status CheckWorkerUsesStore(const v1::JoinRequest& join);
 
 absl::Status CheckWorkerReadsText(const v1::JoinRequest& join);

@@ -413,7 +413,7 @@ class FirstRunFile {
   InitModel model_;
   uint64_t interval_ = 0;
   RunConfig::Outer outer_;
-  double gain_ = 1;  // Of `outer_`, but at least 1.
+  double gain_ = 1;  // The OuterGain of `outer_`, but at least 1.
   TextSpec reading_;
 };
 

@@ -15,7 +15,7 @@
 
 namespace diloco {
 
-// These are means over all steps of a round's members.
+// Means over all steps of a round's members.
 struct InnerMeans {
   double lr = kNotKnown;
   double grad_norm = kNotKnown;
@@ -27,7 +27,7 @@ InnerMeans InnerMeansOf(const RoundRecord& round);
 absl::Status PrintHistoryCsv(const RunArchive& archive,
                              const RunHistory& timed);
 
-// This tag's values come from the history file, which merges its old points.
+// The tag whose values come from the history file, which merges its old points.
 inline constexpr char kThroughputTag[] = "tokens_per_second";
 
 // Visits all points for TensorBoard, beginning with the starting model's. The

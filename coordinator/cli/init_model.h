@@ -13,7 +13,7 @@ namespace diloco {
 struct InitModel {
   // The run file's section `model` for a new model, or "" for saved weights.
   std::string shape;
-  std::string tokenizer_name;  // For data.tokenizer, or "" if that is not set.
+  std::string tokenizer_name;  // The value for data.tokenizer; "" if unset.
   std::unique_ptr<Tokenizer> tokenizer;  // Null for a Python loop.
   uint64_t positions = 512;
   bool on_hub = false;  // The weights have yet to be downloaded.

@@ -14,7 +14,7 @@
 
 namespace diloco {
 
-// This class is not thread-safe.
+// LiveEventFile is not thread-safe.
 class LiveEventFile {
  public:
   // The old points of `unstable_tag` may change without causing a purge.

@@ -56,7 +56,7 @@ uint64_t ChooseBatch(const SizingInput& in, uint64_t worker_tokens,
   uint64_t largest =
       in.parameters < kSmallModelParameters ? 32 << 10 : 256 << 10;
   if (FollowsPublishedRecipes(in)) {
-    // Their global batch grows with the square root of the run's length.
+    // The recipes' global batch grows with the square root of the run's length.
     const auto global =
         static_cast<uint64_t>(14 * std::sqrt(worker_tokens * in.workers));
     largest = std::max<uint64_t>(

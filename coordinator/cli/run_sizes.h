@@ -15,7 +15,7 @@ struct SizingInput {
   uint64_t positions = 512;  // The model's longest sequence.
   uint64_t text_tokens = 0;  // 0 if that is not known.
   uint64_t workers = 2;
-  // These are the user's choices, or 0.
+  // The user's choices; 0 where the user made none.
   uint64_t tokens = 0;
   double epochs = 0;
   uint64_t seq_len = 0;
@@ -26,10 +26,11 @@ struct RunSizes {
   uint64_t tokens = 0;
   uint64_t seq_len = 0;
   uint64_t batch_tokens = 0;
-  uint64_t steps = 0;  // Of each worker.
+  uint64_t steps = 0;  // Inner steps per worker.
   uint64_t warmup_tokens = 0;
-  double rate = 0;  // Of AdamW for a pretrained model, and otherwise of Muon.
-  // These two are 0 unless a published recipe applies.
+  // The learning rate: AdamW's for a pretrained model, and otherwise Muon's.
+  double rate = 0;
+  // The outer rate and momentum of a published recipe; 0 if none applies.
   double outer_lr = 0;
   double outer_momentum = 0;
   bool needs_gpus = false;

@@ -19,7 +19,7 @@ class RunSource {
   enum Need {
     kJournal,  // The command reads only the journal, so a cache will do.
     kObjects,
-    kSecrets,  // It needs the objects and the run's keys.
+    kSecrets,  // The command needs the objects and the run's keys.
   };
 
   // The mirror is made in `temporary`, or else in TMPDIR.

@@ -22,7 +22,7 @@ inline constexpr char kOuterMomentumKey[] = "outer.momentum";
 // ones.
 inline constexpr const char* kDerivedKeys[] = {
     kFlattenKey, kOuterMomentumKey, kOuterLrKey, kBetasKey, kWeightDecayKey};
-// This line of a run's settings records RunSettings::flatten_by_role.
+// The line of a run's settings that records RunSettings::flatten_by_role.
 inline constexpr char kFlattenByRoleLine[] = "sync.flatten_rule = by_role\n";
 
 // Returns the settings that the run in `state_dir` began with, or "" if there

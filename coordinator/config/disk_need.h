@@ -11,9 +11,9 @@
 namespace diloco {
 
 struct DiskNeed {
-  // With less than this the run cannot continue.
+  // The bytes without which the run cannot continue.
   uint64_t least = 0;
-  // This is the peak if nothing has to be deleted early.
+  // The peak in bytes, if nothing has to be deleted early.
   uint64_t full = 0;
   // A model without snapshots of its own, such as a pinned one, takes up to
   // this.

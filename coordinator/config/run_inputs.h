@@ -33,8 +33,8 @@ std::string SavedAttachment(FileSystem* fs, const std::string& state_dir,
 // it.
 absl::Status SaveRunInputs(FileSystem* fs, const RunConfig& config);
 
-// These return the paths of the run's copies of a validation set and of
-// data.manifest.
+// SavedEvalSet and SavedManifest return the paths of the run's copies of a
+// validation set and of data.manifest.
 std::string SavedEvalSet(const std::string& state_dir, const std::string& name,
                          const std::string& path);
 absl::StatusOr<std::string> SavedManifest(FileSystem* fs,

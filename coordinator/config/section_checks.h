@@ -28,7 +28,7 @@ struct RunFile {
 
 // Converts the lengths that are given in steps into tokens.
 void ResolveSteps(const RunFile& file);
-// These are defined in check_train.cc.
+// check_train.cc defines the next group of functions.
 void CheckTrain(const RunFile& file);
 void CheckEval(const RunFile& file);
 void CheckEvalTokens(const RunFile& file);
@@ -39,7 +39,7 @@ void CheckNotify(const RunFile& file);
 // Returns an error only if the hub is unavailable or a stop signal has come.
 absl::Status CheckText(const RunFile& file, const std::string& state_dir);
 
-// These are defined in check_sync.cc.
+// check_sync.cc defines the next group of functions.
 void ResolveTransfer(const RunFile& file, const std::string& state_dir);
 void CheckSync(const RunFile& file);
 

@@ -91,7 +91,7 @@ const FleetSite& LastOfMajority(const Fleet& fleet) {
   return fleet.sites.back();
 }
 
-// Returns whether a site is busy in rounds of so many seconds.
+// Returns whether a site is busy in rounds that last `seconds`.
 bool KeepsPace(const Pace& pace, double seconds, const Bar& bar,
                bool catches_up = false) {
   const double steps = std::floor(bar.finish * seconds / pace.step);

@@ -17,13 +17,14 @@
 
 namespace diloco {
 
-// Returns the longest interval for a run in which the fastest worker takes so
-// many steps. It is at most the paper's 500, and leaves about 20 rounds.
+// Returns the longest interval for a run in which the fastest worker takes
+// `steps` steps. The interval is at most the paper's 500, and leaves about 20
+// rounds.
 uint32_t LongestAutoInterval(double steps);
 
-// Returns the interval below which a run of so many steps gains too little for
-// its traffic, or 0 if the run is too short to have one. It leaves 2,000
-// rounds.
+// Returns the interval below which a run of `steps` steps gains too little for
+// its traffic, or 0 if the run is too short to have one. The interval leaves
+// 2,000 rounds.
 uint32_t ThriftyInterval(uint64_t steps);
 
 // Returns a clause on the traffic that a faster sync would add, or "".

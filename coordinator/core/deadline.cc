@@ -86,8 +86,8 @@ absl::Duration TimeLeftBehind(const RoundContext& round, uint32_t fragment) {
     // this one.
     ended = round.soft.rounds[fragment].extended_at.value_or(round.now);
   } else if (other.open) {
-    due -=
-        std::min<uint64_t>(due, other.open->steps);  // It is the last round's.
+    // Use the step at which the other fragment's last round was due.
+    due -= std::min<uint64_t>(due, other.open->steps);
   }
   if (due > own_due) return -absl::InfiniteDuration();
   const double share = static_cast<double>(own_due - due) / round.open().steps;

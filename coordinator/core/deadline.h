@@ -19,15 +19,16 @@ struct Deadline {
     kSomeUnmeasured,
     kEvaluationUnmeasured
   };
-  static constexpr absl::Duration kShortest = absl::Seconds(10);  // For `auto`.
+  // The shortest deadline that `auto` chooses.
+  static constexpr absl::Duration kShortest = absl::Seconds(10);
   static constexpr absl::Duration kUnmeasured = absl::Minutes(10);
-  // With up to so many workers, `auto` waits for the slowest.
+  // The largest number of workers for which `auto` waits for the slowest.
   static constexpr size_t kFewWorkers = 3;
 
-  absl::Duration length;  // It has whole milliseconds, as the journal does.
+  absl::Duration length;  // Whole milliseconds, as in the journal.
   Basis basis = Basis::kFixed;
-  double finish = 0;     // This is the slowest or the median finish.
-  double deviation = 0;  // This is the median distance from the median.
+  double finish = 0;     // The slowest or the median finish, in seconds.
+  double deviation = 0;  // The median distance from the median, in seconds.
   bool raised_to_shortest = false;
   double after_void_rounds = 1;  // The length includes this factor.
   bool from_overheads = false;   // The finishes were measured, not predicted.

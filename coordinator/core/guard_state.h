@@ -17,8 +17,8 @@ inline constexpr double kNoLoss = std::numeric_limits<double>::infinity();
 struct LossSeries {
   double level = kNoLoss;
   std::array<double, 10> recent = {};  // The newest comes first; 0 is none.
-  uint32_t results = 0;                // So many of them count.
-  // The loss has been at its level so often since the mix of text changed.
+  uint32_t results = 0;  // The number of entries of `recent` that count.
+  // The number of results at the level since the mix of text changed.
   uint32_t good_results = 0;
   uint64_t good_version = 0;  // The loss was last at its level here.
   friend bool operator==(const LossSeries&, const LossSeries&) = default;
@@ -40,18 +40,20 @@ struct GuardState {
     friend bool operator==(const Text&, const Text&) = default;
   };
 
-  uint64_t vocab = 0;  // These two come from EpochStarted.
+  // The vocabulary's size and the expected workers, both from EpochStarted.
+  uint64_t vocab = 0;
   uint32_t expected_workers = 0;
   std::map<std::string, Worker> workers;
   std::map<std::string, Text> texts;  // The key is EvalSlice::set.
-  double first_loss = 0;              // These three are about training.
-  std::optional<LossSeries>
-      risen;  // If most workers' losses have, one of them.
-  uint64_t good_version = 0;
-  // These events last restarted the comparisons, and last changed the mix.
+  double first_loss = 0;              // The first training loss; 0 before any.
+  // One worker's losses, if those of most workers have risen.
+  std::optional<LossSeries> risen;
+  uint64_t good_version = 0;  // The last version with good training losses.
+  // The events that last restarted the comparisons, and last changed the mix.
   std::string restart, mix_change;
-  std::optional<uint64_t> rate_raised_at;  // This is a version.
-  bool alarmed = false;                    // The pause is a guard's.
+  // The newest version when a learning rate was last raised.
+  std::optional<uint64_t> rate_raised_at;
+  bool alarmed = false;    // The pause is a guard's.
   bool dismissed = false;  // The run was resumed despite the current verdict.
 
   friend bool operator==(const GuardState&, const GuardState&) = default;

@@ -50,14 +50,16 @@ struct KeptModel {
   friend bool operator==(const KeptModel&, const KeptModel&) = default;
 };
 
-// This is a part of the run's durable state.
+// The kept models, as a part of the run's durable state.
 struct KeptModels {
-  // It is absent until a release that keeps whole models has started the run.
+  // The cadence of kept models; absent until a release that keeps whole models
+  // has started the run.
   std::optional<Cadence> every;
-  // Both maps are by version. Only a record changes a model in `lasting`. The
-  // few in `moving` follow the losses, and are judged again after each of them.
+  // The kept models, by version. Only a record changes a model in `lasting`.
+  // The few in `moving` follow the losses, and are judged again after each of
+  // them.
   std::map<uint64_t, KeptModel> lasting, moving;
-  std::vector<uint64_t> rounds;  // Each fragment's version is from this round.
+  std::vector<uint64_t> rounds;  // The round of each fragment's version.
   struct Best {
     uint64_t version = 0;
     double loss = 0;

@@ -14,11 +14,11 @@ namespace diloco {
 struct Assignment {
   std::string worker;
   uint32_t steps = 0;
-  // If this is not 0, the worker submits once it holds so many steps, those of
+  // If not 0, the number of held steps at which the worker submits, those of
   // earlier rounds included.
   uint32_t window_steps = 0;
-  uint32_t held = 0;  // The worker is known to hold so many steps already.
-  // If this is not 0, only so many steps are predicted before the round closes.
+  uint32_t held = 0;  // The steps that the worker is known to hold already.
+  // If not 0, the smaller number of steps predicted before the round closes.
   uint32_t in_round = 0;
 };
 

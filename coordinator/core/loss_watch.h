@@ -10,7 +10,7 @@
 
 namespace diloco {
 
-// These margins are in nats.
+// Margins of a loss, in nats.
 inline constexpr double kRiseMargin = 0.5;
 inline constexpr double kCollapseMargin = 2;
 

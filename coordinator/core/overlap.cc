@@ -19,7 +19,7 @@ constexpr double kLargestShare = 0.9;
 // A short run, which has less than this, loses more than it gains by lowering
 // it.
 constexpr double kHarmlessMomentum = 0.5;
-// The median of so many syncs ignores a single slow one.
+// The number of syncs whose median ignores a single slow one.
 constexpr size_t kSyncsKept = 3;
 
 double ShareOfLeases(const OpenRound& round) {

@@ -39,7 +39,8 @@ double LeasedOverlap(const State& state);
 // like momentum itself, so the outer step averages over fewer rounds.
 double MomentumWithOverlap(const StepSpec& step, const OpenRound& round);
 
-// These keep the measurements. `state` already includes the fact.
+// NoteOverlap and MeasureSync keep the measurements. `state` already includes
+// the fact.
 void NoteOverlap(const State& state, Soft& soft, const Fact& fact, Instant now);
 void MeasureSync(Soft::Worker& worker, uint64_t round, double seconds);
 

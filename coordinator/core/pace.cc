@@ -92,7 +92,7 @@ Pace PaceOf(const Soft& soft, const std::string& worker) {
 
 Pace PaceOf(const RoundContext& round, const std::string& worker,
             Situation situation, size_t evaluators) {
-  // A snapshot has the size of about so many compressed changes.
+  // A snapshot's approximate size, in compressed changes.
   constexpr uint64_t kMostDownloads = 8;
   Pace pace = situation == Situation::kLatest ? PaceOf(round.soft, worker)
                                               : SteadyPace(round, worker);

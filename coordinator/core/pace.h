@@ -16,7 +16,7 @@ namespace diloco {
 
 // Holds a worker's measured times, all in seconds.
 struct Pace {
-  double step = 0;  // It is 0 until the worker has been measured.
+  double step = 0;  // The time of a step; 0 until the worker is measured.
   double upload = 0;
   double download = 0;    // The download of the round's base version.
   double evaluation = 0;  // The evaluation that precedes the steps.
@@ -70,9 +70,9 @@ const WindowReport* NewestReport(const Soft& soft, uint32_t fragment,
 uint32_t StepsHeld(const State& state, const Soft& soft, uint32_t fragment,
                    const std::string& worker);
 
-// These return how many steps a worker completes in the given time, up to
-// `most`. The pace must be measured. StepsThatFit rounds down. StepsUntil
-// rounds to the nearest step and returns at least 1.
+// StepsThatFit and StepsUntil return how many steps a worker completes in the
+// given time, up to `most`. The pace must be measured. StepsThatFit rounds
+// down. StepsUntil rounds to the nearest step and returns at least 1.
 uint32_t StepsThatFit(double seconds, const Pace& pace, uint32_t most);
 uint32_t StepsUntil(double finish, const Pace& pace, uint32_t most);
 

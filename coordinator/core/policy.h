@@ -19,16 +19,16 @@ namespace diloco {
 class RoundScript;
 
 enum class ShortRound { kExtend, kFold, kVoid };
-// Of screen_cosine: no cosine is below it.
+// The screen_cosine that rejects nothing, since no cosine is below it.
 inline constexpr double kNoCosine = -1;
 
 enum class Weighting { kTokens, kUniform, kReported, kNormalised };
 
-// This describes one of eval.sets.
+// One entry of eval.sets.
 struct EvalSet {
   std::string name;
   FileRef file;
-  uint64_t windows = 0;  // Each evaluation covers so many.
+  uint64_t windows = 0;  // The sequences that each evaluation covers.
 };
 
 // Holds the keys of `sync` that the state machine gets just as the run file has
@@ -47,8 +47,9 @@ struct RoundSettings : SyncSettings {
   // took.
   absl::Duration grace;
   double grace_share = 0.05;
-  bool steps_by_speed = false;  // Otherwise all take `interval` steps.
-  std::optional<absl::Duration> deadline;  // It is absent for `auto`.
+  bool steps_by_speed = false;  // If false, all take `interval` steps.
+  // A round's deadline; absent for `auto`.
+  std::optional<absl::Duration> deadline;
   uint32_t min_updates = 1;
   ShortRound short_round = ShortRound::kExtend;
   double discount = 0.5;  // See LatePolicy.
@@ -64,14 +65,15 @@ struct RoundSettings : SyncSettings {
 struct Policy : RoundSettings {
   uint64_t train_tokens = 0;
   uint64_t batch_tokens = 0;
-  bool join_probe = false;  // Who starts cold measures its speed first.
-  uint32_t wait_for = 1;    // Workers that must join before round 1.
+  // A worker that starts cold measures its speed first.
+  bool join_probe = false;
+  uint32_t wait_for = 1;  // Workers that must join before round 1.
   uint32_t max_workers = 256;
   absl::Duration suspect_after = absl::Seconds(5);
   absl::Duration lease = absl::Seconds(30);
-  StepSpec step;  // With the peak of the outer learning rate.
+  StepSpec step;  // The outer step, at the peak of its learning rate.
   OuterSchedule outer_schedule;
-  double inner_lr = 4e-4;   // At its peak.
+  double inner_lr = 4e-4;   // The peak of the inner learning rate.
   bool fine_tunes = false;  // The run has saved weights and a fine-tune's rate.
   // The inner rate decays from this share of the schedule on, if it has a
   // stable phase.
@@ -79,17 +81,18 @@ struct Policy : RoundSettings {
   // Screens (screen.h).
   double screen_norm = 0;  // Times the median; 0: none.
   bool screen_replay = false;
-  double screen_cosine = kNoCosine;  // To the others, at least.
+  // The lowest cosine allowed between an update and the others.
+  double screen_cosine = kNoCosine;
   Codec codec_up = Codec::kFp16;
   uint32_t eval_every = 0;    // Versions; 0: never.
-  uint64_t eval_windows = 0;  // Of eval.shard, over all slices.
-  uint64_t eval_text = 0;     // It is the fingerprint of eval.shard.
+  uint64_t eval_windows = 0;  // Sequences of eval.shard, over all slices.
+  uint64_t eval_text = 0;     // The fingerprint of eval.shard.
   std::vector<EvalSet> eval_sets;
   // Alarms that pause the run; 0: none.
   double guard_eval_rise = 0;     // Nats per token above the lowest so far.
   double guard_norm_jump = 0;     // Times the median norm of updates before.
   bool guard_health = false;      // A run that diverges or stalls is paused.
-  uint32_t expected_workers = 0;  // It is 0 unless join.expected is set.
+  uint32_t expected_workers = 0;  // The value of join.expected; 0 if unset.
   uint64_t seed = 0;
   // The run's training files, whose windows are leased; null: every worker
   // draws from data of its own.

@@ -16,7 +16,7 @@ constexpr double kAfterLastCall = 0.25;
 struct Tally {
   std::vector<std::string> starters;
   size_t starters_needed = 0;
-  size_t needed = 0;  // This counts updates of any length.
+  size_t needed = 0;  // The number of updates needed, of any length.
 
   size_t Missing(const OpenRound& open) const {
     return std::max(

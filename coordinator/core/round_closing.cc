@@ -15,11 +15,11 @@ namespace {
 
 // Weights are exact in tokens, and fine enough where each update weighs 1.
 constexpr double kDiscountUnit = 1024;
-// This limit keeps the sum of a round's weights from overflowing.
+// A limit that keeps the sum of a round's weights from overflowing.
 constexpr uint64_t kMaxReportedTokens = uint64_t{1} << 36;
 
-// weight / (1 + discount x staleness), the rule of fsb_decoupled_diloco; in
-// units that are the same for all members.
+// Returns weight / (1 + discount x staleness), in units that are the same for
+// all members.
 uint64_t WeightOf(const Policy& policy, uint64_t tokens, uint64_t staleness) {
   const uint64_t weight = policy.weighting == Weighting::kUniform ? 1 : tokens;
   if (policy.late != LatePolicy::kDiscount) return weight;

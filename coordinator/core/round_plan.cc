@@ -15,17 +15,19 @@ namespace {
 constexpr double kMargin = 0.1;
 // A worker joins in mid-round only while this share of the round is left.
 constexpr double kShareForJoiners = 0.25;
-// A worker that cannot keep pace submits the steps of about so many rounds.
+// The approximate number of rounds whose steps a worker submits together if it
+// cannot keep pace.
 constexpr double kRoundsOfStraggler = 4;
 
 struct Participant {
   std::string name;
   Pace pace, steady, entering;  // See Situation.
-  uint32_t steps = 0;           // This is its share of the round's steps.
-  uint32_t held = 0;  // It has taken so many steps and not submitted them.
+  uint32_t steps = 0;           // The worker's share of the round's steps.
+  uint32_t held = 0;            // Steps taken and not yet submitted.
   bool evaluates = false;
   bool missed = false;  // The last round closed without its update.
-  // It must submit the interval that it is in, or it could miss every round.
+  // The worker must submit the interval that it is in, or it could miss every
+  // round.
   bool catches_up = false;
 };
 

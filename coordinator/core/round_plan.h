@@ -24,7 +24,7 @@ struct Straggler {
 };
 
 struct RoundPlan {
-  std::vector<Assignment> assignments;  // There is one or more, in name order.
+  std::vector<Assignment> assignments;  // At least one, in name order.
   std::vector<Straggler> skipped;
   Deadline deadline;
 };
@@ -40,7 +40,7 @@ struct MidRoundPlan {
   enum class Cause { kContinuesInterval, kJoins };
   Cause cause;
   Assignment assignment;
-  uint32_t interval;  // A whole lease of this worker would have so many steps.
+  uint32_t interval;  // The steps in a whole lease of this worker.
   Pace pace;
   absl::Duration time_left;
 };

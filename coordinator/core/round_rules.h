@@ -37,9 +37,9 @@ struct RoundRules {
   // this.
   static constexpr absl::Duration kNegligibleWait = absl::Seconds(1);
 
-  size_t min_updates;  // It is at least 1.
-  // This applies if the deadline passes with fewer. If nobody can still submit,
-  // `extend` leaves the round open until a worker joins.
+  size_t min_updates;  // The updates that a round needs; at least 1.
+  // The policy if the deadline passes with fewer than `min_updates`. If nobody
+  // can still submit, `extend` leaves the round open until a worker joins.
   ShortRound short_round;
   std::optional<absl::Duration> fixed_deadline;
   bool has_quorum;
@@ -47,7 +47,7 @@ struct RoundRules {
   bool workers_block;
   // Work that misses its round counts in a later one (any `late` but `reject`).
   bool keeps_late_work;
-  // Such work continues from its old version (`late: next` or `discount`).
+  // Late work continues from its old version (`late: next` or `discount`).
   bool late_work_keeps_base;
   // Slower workers take fewer steps than the fastest (`steps: by_speed`).
   bool by_speed;
@@ -75,7 +75,8 @@ struct RoundRules {
 struct WholeRound {
   OpenRound open;
   Soft::Round times;
-  std::map<std::string, std::vector<OfferedPart>> parts = {};  // By worker.
+  // Each worker's parts.
+  std::map<std::string, std::vector<OfferedPart>> parts = {};
   // An update without an offer is predicted to be complete in time.
   bool awaits_parts = false;
 };

@@ -12,7 +12,8 @@
 
 namespace diloco {
 
-// Every worker is sent its own notice, so a notice names at most so many.
+// The most workers that a notice names. The limit exists because every worker
+// is sent its own notice.
 inline constexpr size_t kMostNamed = 8;
 
 // Returns "a, b and c", or "nobody".

@@ -25,11 +25,11 @@ struct Schedule {
   // Progress never goes back, so after an extension it stands still until here.
   uint64_t held_until_tokens = 0;
   uint64_t end_tokens = 0;
-  double progress = 0;  // It runs from 0 to 1.
+  double progress = 0;  // The position in the schedule, from 0 to 1.
   double rate = 0;
   double peak_rate = 0;  // No later step has a higher one.
   double final_rate = 0;
-  std::string text = "";  // It says all this in one line.
+  std::string text = "";  // A one-line summary of the fields above.
 };
 
 struct RunStage {
@@ -54,7 +54,7 @@ struct ScheduleChange {
 };
 // Holds what the operator has asked for by name.
 struct AskedFor {
-  bool rate = false;  // This is train.optimizer.lr.
+  bool rate = false;  // Whether train.optimizer.lr was named.
   bool restart = false;
 };
 bool ChangesSchedule(const SettingsChanged& changed);

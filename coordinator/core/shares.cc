@@ -159,8 +159,8 @@ Shares::Shares(const RoundContext& round,
       absl::ToDoubleSeconds(rules.SimilarUntil(absl::Seconds(finish)));
   for (const auto& [name, pace] : paces) {
     const bool similar = pace.Finish(steps) <= in_time;
-    // Such a worker trains more if it submits a whole interval to every other
-    // round.
+    // A worker on a slow link trains more if it submits a whole interval to
+    // every other round.
     const bool slow_link = pace.Wait(steps) > finish / 2;
     if (!rules.aligns_finishes && (similar || slow_link)) continue;
     // Unless workers block, one that finished early in every round would run

@@ -23,7 +23,8 @@ class Shares {
 
  private:
   const uint32_t steps_;
-  std::map<std::string, uint32_t> fitted_;  // All others take `steps_`.
+  // Steps by worker. A worker without an entry takes `steps_`.
+  std::map<std::string, uint32_t> fitted_;
 };
 
 // Returns by what factor `by_speed` would raise the steps a second of workers

@@ -16,9 +16,10 @@ struct StepSpec {
   std::string optimizer = "nesterov";  // See outer.rule.
   double lr = 0.7;
   double momentum = 0.9;
-  // This fraction of a lossy downlink's residual is dropped before the step.
+  // The fraction of a lossy downlink's residual that is dropped before the
+  // step.
   double down_decay = 0;
-  // These are the parameters of the two rules, by their keys in the run file.
+  // The parameters of the two rules, by their keys in the run file.
   std::map<std::string, double> params = {};
   // The round takes this fraction of a whole outer step. It is in (0, 1].
   double share = 1;

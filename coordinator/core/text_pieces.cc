@@ -19,7 +19,8 @@ constexpr double kMixedPieces = 8;
 constexpr double kFirstPieces = 3;  // The first step waits for these.
 constexpr double kRoundsInReserve = 2;
 constexpr double kLargestPool = 160;
-// With so many failures, the cause is the site's or the recipe's.
+// The number of failed pieces at which the site or the recipe is taken to be
+// the cause.
 constexpr size_t kMostFailedPieces = 64;
 // An epoch can end without this share of its pieces. If more of them fail, the
 // worker waits instead of repeating the rest.
@@ -224,7 +225,7 @@ class PoolPlanner {
   std::set<uint32_t> returned_;
   std::set<uint32_t> pool_;
   ReadyFiles ready_;
-  // These are of the current source.
+  // The current source's weight, and the number of its pieces in the pool.
   double weight_ = 1;
   double count_ = 0;
   double reserve_ = 0;           // The worker's share of the sequences.
@@ -339,7 +340,7 @@ std::vector<uint32_t> AwaitedPieces(const Policy& policy, const State& state,
                       PlaceOf(policy, state.data, piece).epoch,
                       !IsReady(state.data, *report, piece));
   };
-  std::map<size_t, uint32_t> next;  // By source.
+  std::map<size_t, uint32_t> next;  // Each source's next piece.
   for (const uint32_t piece : data.pieces) {
     if (SequencesOf(policy, state.data, piece) == 0) continue;
     uint32_t& best =

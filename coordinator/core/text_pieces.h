@@ -31,7 +31,7 @@ void RecordShards(Draft& draft);
 // Returns whether the worker's pool needs a look although it wants no lease.
 bool PoolNeedsCare(const Draft& draft, const std::string& worker);
 
-// These are the files that a worker can be leased now, in ascending order.
+// The files that a worker can be leased now, in ascending order.
 struct ReadyFiles {
   std::vector<uint32_t> for_returned;
   std::vector<uint32_t> for_new;

@@ -18,7 +18,7 @@ struct ExportRotation {
   std::string dir;
   std::string run;
   std::string lineage;
-  uint32_t keep = 0;  // So many of the lineage's exports stay.
+  uint32_t keep = 0;  // The number of the lineage's exports to keep.
 };
 
 // Moves the directory `written` to the name of `version`, and links it as the

@@ -34,8 +34,8 @@ void AddPart(const UpdateCommitted& part, UpdateCommitted& sum) {
   sum.norm = std::hypot(sum.norm, part.norm);
 }
 
-// These return whether the latest record is to be reported, and extend it to
-// the whole round.
+// Each MakeWhole returns whether the latest record is to be reported, and
+// extends it to the whole round.
 bool MakeWhole(const Parts& parts, RoundOpened& opened) {
   opened = parts.all.front().opened;
   opened.base_version = opened.parts = 0;

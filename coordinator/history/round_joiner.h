@@ -18,7 +18,7 @@
 
 namespace diloco {
 
-// This class is not thread-safe.
+// RoundJoiner is not thread-safe.
 class RoundJoiner {
  public:
   // A reader that begins with the journal's first record needs no argument.
@@ -32,10 +32,11 @@ class RoundJoiner {
   // Records of runs without parts are returned unchanged.
   std::vector<Fact> Add(const Fact& fact);
 
-  // This is for readers of a whole journal, who know what rollbacks will undo.
+  // Callbacks for a reader of a whole journal, who knows what rollbacks will
+  // undo.
   struct Reader {
-    // It gets each round in the order of opening. Versions and digests are
-    // those of the newest part.
+    // Called once for each round, in the order of opening. Versions and digests
+    // are those of the newest part.
     std::function<void(const RoundRecord&)> visit;
     std::function<bool(const VersionPublished&)> is_undone;
     bool each_part = false;  // Every part counts as a round.
@@ -67,7 +68,8 @@ class RoundJoiner {
   uint32_t parts_ = 1;
   bool from_start_ = false;
   uint64_t version_ = 0;
-  std::vector<SettingsChanged> settings_;  // Since the newest opening.
+  // The changes of settings since the newest opening.
+  std::vector<SettingsChanged> settings_;
   std::deque<Round> rounds_;
 };
 

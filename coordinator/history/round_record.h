@@ -13,16 +13,18 @@ concept OfOneRound = requires(Kind fact) {
 
 // What the journal records of one round, from its opening to its version.
 struct RoundRecord {
-  std::vector<SettingsChanged> settings;  // Since the round before opened.
+  // The changes of settings since the previous round opened.
+  std::vector<SettingsChanged> settings;
   RoundOpened opened;
   std::vector<RoundExtended> extended;
   std::vector<LeaseAdded> late;
-  std::map<std::string, UpdateCommitted> updates;  // By worker.
+  std::map<std::string, UpdateCommitted> updates;  // The key is the worker.
   std::vector<UpdateRefused> refused;
   std::optional<RoundClosed> closed;
   std::optional<VersionPublished> published;  // Never of a void round.
   uint64_t theta_version = 0;  // ThetaVersion (state.h) once it is published.
-  uint64_t folded_tokens = 0;  // Of its fragment, by then.
+  // The fragment's total tokens once the version is published.
+  uint64_t folded_tokens = 0;
   // A later rollback or restore dropped it, or went back before its version.
   bool undone = false;
   // The coordinator was started again while it was open: what its closing says

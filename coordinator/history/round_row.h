@@ -15,14 +15,14 @@ namespace diloco {
 struct RoundRow {
   uint32_t fragment = 0;
   uint64_t round = 0;
-  uint64_t version = 0;  // Of theta. 0: the round was void.
+  uint64_t version = 0;  // The global model's version; 0 for a void round.
   std::string void_reason;
   size_t updates = 0;
   size_t missing = 0;
   double train_loss = 0;  // Nats per token, mean of the round's windows.
-  std::optional<double> eval_loss;  // Of this version.
+  std::optional<double> eval_loss;  // The validation loss of `version`.
   double bits_per_byte = 0;         // 0: unknown.
-  uint64_t folded_tokens = 0;       // Of the run so far.
+  uint64_t folded_tokens = 0;       // The run's total tokens so far.
   uint64_t train_tokens = 0;        // Where the run ends.
   // Between the fragment's version before and this one; of the round alone
   // where the version before is not known. 0: unknown, also when the
@@ -34,7 +34,8 @@ struct RoundRow {
   bool measured = false;
   uint64_t bytes_up = 0;
   uint64_t bytes_down = 0;
-  // Of all workers' beats since the row before; all 0: no beat came.
+  // The sums over all workers' heartbeats since the previous row; all 0 if no
+  // heartbeat came.
   double train_seconds = 0;
   double transfer_seconds = 0;
   double wait_seconds = 0;

@@ -24,22 +24,21 @@ struct CurvePoint {
   uint64_t round = 0;
   uint64_t tokens = 0;  // The run's total so far.
   double time = kNotKnown;
-  // This is the time since the fragment's previous version.
+  // The time since the fragment's previous version.
   double seconds = kNotKnown;
   double tokens_per_second = kNotKnown;
   double train_loss = kNotKnown;
   double eval_loss = kNotKnown;
-  // This is the workers' mean pseudo-gradient norm, combined over all
-  // fragments.
+  // The workers' mean pseudo-gradient norm, combined over all fragments.
   double norm = kNotKnown;
   double lr = kNotKnown;  // The mean inner learning rate of the round's steps.
-  std::map<std::string, double> set_losses = {};  // These are on eval.sets.
+  std::map<std::string, double> set_losses = {};  // The losses on eval.sets.
 };
 
 // Returns the mean pseudo-gradient norm of a round's members.
 double MeanNorm(const RoundClosed& closed);
 
-// This class is not thread-safe.
+// RunHistory is not thread-safe.
 class RunHistory {
  public:
   // Beyond this many points, older ones are merged. Loss spikes survive the
@@ -64,7 +63,7 @@ class RunHistory {
   uint64_t revision() const { return revision_; }
   // Returns the lineage in hexadecimal.
   const std::string& lineage() const { return lineage_; }
-  // Both are ordered from oldest to newest.
+  // The points and the events are ordered from oldest to newest.
   const std::vector<CurvePoint>& points() const { return points_; }
   const std::deque<NotableEvent>& events() const { return events_; }
 
@@ -75,8 +74,9 @@ class RunHistory {
 
  private:
   struct FragmentTrack {
-    double since = kNotKnown;  // When work on its next version began.
-    // These describe its latest closed round.
+    // The time at which work on the fragment's next version began.
+    double since = kNotKnown;
+    // The figures of the fragment's latest closed round.
     uint64_t tokens = 0;
     double loss = kNotKnown;
     double norm = kNotKnown;
@@ -93,7 +93,7 @@ class RunHistory {
     uint64_t slices_left = 0;
     uint64_t tokens = 0;
     double loss_sum = 0;
-    // These name each slice's set, and sum each set's losses and tokens.
+    // The name of each slice's set, and each set's sums of losses and tokens.
     std::vector<std::string> slice_sets = {};
     std::map<std::string, std::pair<double, uint64_t>> sets = {};
   };

@@ -8,7 +8,7 @@
 
 namespace diloco {
 
-// Both durations must come from the same status.
+// `since_heard` and `uptime` must come from the same status.
 inline bool HeardSinceStart(absl::Duration since_heard, absl::Duration uptime) {
   return since_heard != uptime;
 }

@@ -33,7 +33,7 @@ size_t LevelCovering(double span) {
 // Refuses a time whose buckets could not be numbered.
 double TimeOf(const nlohmann::json& json) {
   constexpr double kFurthestSeconds = 1e15;
-  constexpr int kNumberOverflow = 406;  // This is nlohmann's id of the error.
+  constexpr int kNumberOverflow = 406;  // nlohmann's id of the error.
   const double seconds = json;
   if (std::abs(seconds) <= kFurthestSeconds) return seconds;
   throw nlohmann::json::out_of_range::create(kNumberOverflow,

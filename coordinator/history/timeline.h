@@ -20,7 +20,7 @@ struct Activity {
 
 using ActivitySeconds = std::array<double, Activity::kKinds>;
 
-// This class is not thread-safe.
+// Timeline is not thread-safe.
 class Timeline {
  public:
   static constexpr int64_t kBuckets = 120;

@@ -30,7 +30,7 @@ class ActivityMeter {
   const ActivitySeconds& totals() const { return totals_; }
 
  private:
-  // These are the seconds of training, transfer and waiting, in the order of
+  // The seconds of training, transfer and waiting, in the order of
   // Activity::Kind.
   using Counters = std::array<double, 3>;
 
@@ -39,8 +39,8 @@ class ActivityMeter {
 
   double booked_until_ = 0;
   std::optional<Counters> counters_;
-  // This is growth that did not fit into its interval and is carried to the
-  // next, because heartbeats, steps and observations are not aligned.
+  // The growth that did not fit into its interval and is carried to the next,
+  // because heartbeats, steps and observations are not aligned.
   Counters carried_ = {};
   ActivitySeconds totals_ = {};
 };

@@ -57,7 +57,7 @@ class RunMonitor {
   std::shared_ptr<const RunSnapshot> FreshSnapshot();
   RunHistory CopyHistory() const;
 
-  // Only the monitor's thread uses these.
+  // Only the monitor's thread uses the next group of fields.
   Coordinator* coordinator_ = nullptr;
   std::unique_ptr<RunMeter> meter_;
   std::optional<StatusReport> last_status_;

@@ -14,7 +14,7 @@
 
 namespace diloco {
 
-// This class is not thread-safe.
+// Notifier is not thread-safe.
 class Notifier {
  public:
   using Post = std::function<absl::Status(const std::string& body)>;

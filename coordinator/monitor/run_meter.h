@@ -14,7 +14,7 @@
 
 namespace diloco {
 
-// This class is not thread-safe.
+// RunMeter is not thread-safe.
 class RunMeter {
  public:
   explicit RunMeter(const Layout& layout);
@@ -34,7 +34,7 @@ class RunMeter {
   };
   struct WorkerMeter {
     ActivityMeter activity;
-    std::map<uint32_t, double> norms;  // By fragment.
+    std::map<uint32_t, double> norms;  // The latest norm of each fragment.
     double holdup_seconds = 0;
   };
 

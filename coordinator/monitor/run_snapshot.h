@@ -21,10 +21,10 @@ struct WorkerSnapshot {
   double booked_until = kNotKnown;
   ActivitySeconds activity = {};
   double utilisation = kNotKnown;
-  double tokens_per_second = kNotKnown;  // This counts only its compute time.
+  double tokens_per_second = kNotKnown;  // The speed over compute time only.
   double norm = kNotKnown;
-  // This is how long rounds waited for this worker while they already had at
-  // least half of their updates.
+  // The time that rounds waited for this worker while they already had at least
+  // half of their updates.
   double holdup_seconds = 0;
 };
 
@@ -37,7 +37,7 @@ struct RoundPhases {
 
 struct RunSnapshot {
   double time = 0;
-  StatusReport status;  // Its workers have moved to `workers`.
+  StatusReport status;  // The status, with its workers moved to `workers`.
   std::vector<WorkerSnapshot> workers;
   Headline headline;
   uint64_t history_revision = 0;
@@ -59,7 +59,7 @@ struct RunSnapshot {
   double disk_free_bytes = kNotKnown;
 };
 
-// This array is indexed by RunPhase.
+// The phases' names, indexed by RunPhase.
 inline constexpr const char* kRunPhaseNames[] = {"waiting", "running", "paused",
                                                  "finished"};
 

@@ -17,7 +17,7 @@
 namespace diloco {
 namespace {
 
-// These are assumed for H100s with 400 Gbit/s each, in bytes or FLOPs a second.
+// The rates assumed for H100s with 400 Gbit/s each, in bytes or FLOPs a second.
 constexpr double kPinnedCopyRate = 45e9;
 constexpr double kPlainCopyRate = 10e9;
 constexpr double kCollectiveRate = 50e9;
@@ -28,7 +28,7 @@ constexpr double kTf32Rate = kProductRate / 2;
 // change over four (worker/island/leading_trainer.cc).
 constexpr double kConnectionRate = 3e9;
 constexpr int kConnectionsOfChange = 4;
-// These seconds a parameter were measured on one EPYC core. A rank has eight.
+// Seconds per parameter, measured on one EPYC core. A rank has eight cores.
 constexpr double kEncodeSeconds = 1.45e-9 / 8;
 constexpr double kMergeSeconds = 0.6e-9 / 8;
 constexpr double kDigestSeconds = 1.35e-9 / 8;
@@ -41,7 +41,7 @@ constexpr double kLargestCheckpointShare = 0.05;
 constexpr double kWindowElements = 1 << 22;
 constexpr double kRequestSeconds = 2e-3;
 constexpr double kRequestSecondsPerRank = 25e-6;
-// This covers a bridge's window, its threads' buffers and the program.
+// The memory for a bridge's window, its threads' buffers and the program.
 constexpr uint64_t kFixedBridgeBytes = 200 << 20;
 
 // Returns the time to move fp32 values between the ranks' hosts and all GPUs.
@@ -72,8 +72,8 @@ double FlatteningSeconds(const Layout& layout, int ranks) {
   return seconds;
 }
 
-// Returns the time in which each Python rank moves so many values between its
-// bridge and the other ranks' GPUs. All ranks do so at once.
+// Returns the time in which each Python rank moves `elements` values between
+// its bridge and the other ranks' GPUs. All ranks do so at once.
 double WindowSeconds(double elements, int ranks) {
   return std::ceil(elements / kWindowElements) *
              (kRequestSeconds + ranks * kRequestSecondsPerRank) +
@@ -86,8 +86,8 @@ double WindowSeconds(double elements, int ranks) {
 // rank has one (worker/python/bridge/waves.h). At worst, a rank's whole share
 // is in every wave.
 double PythonFlatteningSeconds(const Layout& layout, int fragment, int ranks) {
-  std::vector<std::pair<double, double>>
-      matrices;  // These are FLOPs and values.
+  // Each matrix's FLOPs and number of values.
+  std::vector<std::pair<double, double>> matrices;
   for (const TensorSpec& tensor : layout.tensors) {
     if (tensor.decl.fragment == fragment && tensor.decl.shape.size() == 2 &&
         tensor.decl.tensor_class == TensorClass::kMatrix) {

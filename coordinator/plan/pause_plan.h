@@ -18,8 +18,8 @@ struct PausePlanInput {
   int ranks = 1;
   double step_seconds = 1;
   double network_seconds = 0;   // What no overlap hides, in each interval.
-  double transfer_seconds = 0;  // This includes what is hidden.
-  uint32_t kept_overlap = 0;    // As in RunPlan.
+  double transfer_seconds = 0;  // The transfer time, hidden or not.
+  uint32_t kept_overlap = 0;    // The steps that leases would overlap.
 };
 
 // The inner optimiser's matrix products in one step. They are part of the step.
@@ -35,9 +35,11 @@ struct PausePlan {
   double sync_seconds = 0;  // The worker's own work, without the network.
   double network_seconds = 0;
   double evaluation_seconds = 0;
-  double checkpoint_seconds = 0;  // At the default checkpoint.every.
+  // The pause for checkpoints, at the default checkpoint.every.
+  double checkpoint_seconds = 0;
   double share_in_steps = 0;
-  double share_kept = 0;  // Without the steps that a merge overwrites.
+  // `share_in_steps` without the steps that a merge overwrites.
+  double share_kept = 0;
 };
 
 // A Python site is taken to shard its model over all ranks, as FSDP2 does.
@@ -50,8 +52,9 @@ struct RunPlan;
 // Describes what the bridges of a Python site need, in bytes.
 struct SitePlan {
   int ranks = 1;
-  uint64_t bridge_bytes = 0;      // This is the memory of each.
-  uint64_t checkpoint_bytes = 0;  // Each takes this too, for a checkpoint.
+  uint64_t bridge_bytes = 0;  // The memory of each bridge.
+  // Each bridge's extra memory for a checkpoint.
+  uint64_t checkpoint_bytes = 0;
   uint64_t first_disk_bytes = 0;  // Rank 0 also keeps the encoded files.
   uint64_t other_disk_bytes = 0;
 

@@ -28,8 +28,8 @@ constexpr uint64_t kLongestInterval = 500;
 constexpr double kIntervalPerOverlap = 10;
 
 struct Exchange {
-  RunConfig::Sync sync;  // These are the advised settings.
-  RunPlan plan;          // This is a compressed sync without overlap.
+  RunConfig::Sync sync;  // The advised settings.
+  RunPlan plan;          // The plan for a compressed sync without overlap.
   uint64_t rounds = 0;
   bool lengthened = false;  // The links need more than the usual interval.
   bool hidden = true;       // Training continues during all of each transfer.

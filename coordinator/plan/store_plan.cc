@@ -20,7 +20,7 @@ constexpr uint64_t kFilesOfVersion = 3;
 // The bytes of one fragment's round.
 struct FragmentLoad {
   uint64_t slices = 0;
-  double update = 0;  // Of one worker.
+  double update = 0;  // One worker's update.
   double change = 0;
   double snapshot = 0;
   double validated = 0;

@@ -22,8 +22,8 @@ struct StorePlanInput {
   std::vector<int64_t> fragment_elements;
   Codec up = Codec::kFp16;
   Codec down = Codec::kFp16;
-  // This is the size of the model plus the outer state, in multiples of the
-  // model in fp32.
+  // The size of the model plus the outer state, in multiples of the model in
+  // fp32.
   uint64_t copies = 3;
   uint32_t workers = 2;
   double link_rate = 125e6;  // Each worker's link, in bytes/s each way.
@@ -44,25 +44,27 @@ struct StorePlan {
   uint32_t aggregators = 0;
   double aggregator_bytes = 0;  // The peak memory of each.
 
-  // These are the phases of a round, which are assumed not to overlap.
+  // The durations of a round's phases, which are assumed not to overlap.
   double upload_seconds = 0;
   double validate_seconds = 0;
   double aggregate_seconds = 0;
   double download_seconds = 0;
   double round_seconds = 0;
-  std::vector<double> fragment_seconds;  // Their sum is `round_seconds`.
+  // Each fragment's part of `round_seconds`.
+  std::vector<double> fragment_seconds;
 
   double peak_rate = 0;  // The most bytes/s that the store has to carry.
-  // This counts a round's uploads, the recent versions and the version that is
+  // The size of a round's uploads, the recent versions and the version that is
   // being written.
   double stored_bytes = 0;
-  // This adds the versions that `keep_every` and `selected_models` count.
+  // `stored_bytes` plus the versions that `keep_every` and `selected_models`
+  // count.
   double stored_bytes_at_end = 0;
   uint64_t puts = 0;  // Requests for slices and manifests.
   uint64_t gets = 0;
 
-  // This counts only the workers' downloads. Aggregators are assumed to run
-  // next to the store.
+  // The workers' downloads only. Aggregators are assumed to run next to the
+  // store.
   double egress_bytes = 0;
   double egress_price = 0;
   double egress_cost = 0;

@@ -19,13 +19,13 @@ namespace diloco {
 
 class ControlPort {
  public:
-  // Its arguments and errors are those of GrpcServer::Start.
+  // Open has the arguments and errors of GrpcServer::Start.
   static absl::StatusOr<std::unique_ptr<ControlPort>> Open(
       Coordinator* coordinator, const std::string& address,
       AccessControl* access);
 
   int port() const { return grpc_->port(); }
-  // This method is thread-safe.
+  // Any thread may call is_open.
   bool is_open() const { return open_; }
   // Closes the port permanently, as GrpcServer::Shutdown does.
   void Shutdown(absl::Duration grace);
@@ -37,7 +37,8 @@ class ControlPort {
 
   std::unique_ptr<GrpcServer> grpc_;
   std::atomic<bool> open_ = true;
-  // Only the thread of `task_` uses these two.
+  // The time of the next reload, and the result of the last attempt to reopen
+  // the port. Only the thread of `task_` uses them.
   Instant reload_at_;
   absl::Status reopened_;
   std::unique_ptr<PeriodicTask> task_;

@@ -29,7 +29,8 @@ std::string DescribeKeep(const RunConfig& config) {
                       config.keep.in_rounds ? " rounds" : "");
 }
 
-// These keys may change at any restart, so a difference is only a warning.
+// The `keep` settings may change at any restart, so a difference is only a
+// warning.
 void StandbyCheck::CompareKeep() {
   const std::string own = DescribeKeep(config_);
   const std::string leaders =

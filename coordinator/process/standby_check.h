@@ -41,7 +41,8 @@ class StandbyCheck {
  private:
   // Returns ABORTED if the file differs only in keys that may change.
   absl::Status CheckRunFile();
-  // These results can change while the run file stays the same.
+  // The results of CheckMachine and CompareKeep can change while the run file
+  // stays the same.
   absl::Status CheckMachine();
   void CompareKeep();
 
@@ -49,8 +50,8 @@ class StandbyCheck {
   RunConfig config_;
   const std::string config_path_;
   const bool accept_;
-  // This holds the text of the standby's run file and of the leader's settings
-  // at the last check.
+  // The text of the standby's run file and of the leader's settings at the last
+  // check.
   std::optional<std::string> checked_;
   std::string warned_of_keep_;
   std::atomic<int64_t> expires_ = 0;

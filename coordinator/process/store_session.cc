@@ -129,7 +129,7 @@ absl::Status WaitToLead(StoreRun& store, const RunConfig& config,
     return absl::OkStatus();
   };
   const auto could_serve = [&] {
-    // This is how a run moves to another name or CA, as in a rolling upgrade.
+    // A run moves to another name or CA in this way, as in a rolling upgrade.
     const bool moves = !flags.standby && check.only_reach_differs() &&
                        store.mirror->log().end().released();
     return !stands_by || moves || check.verdict().ok();

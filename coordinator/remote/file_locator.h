@@ -29,8 +29,8 @@ class FileLocator {
         mender_(mender),
         holds_(holds) {}
 
-  // As Coordinator::LocateFile. NOT_FOUND asks the reader to resolve again, and
-  // UNAVAILABLE to repeat the call.
+  // Implements Coordinator::LocateFile. NOT_FOUND asks the reader to resolve
+  // again, and UNAVAILABLE to repeat the call.
   absl::StatusOr<LocatedFile> Locate(const std::string& reader,
                                      const Digest& digest, uint32_t first);
   // Forgets the readers of files that are no longer retained.

@@ -43,7 +43,7 @@ class JournalKeeper {
   Mirror& mirror_;
   const VersionStore& versions_;
   const Instant started_at_ = Now();
-  // These two belong to the thread.
+  // Only the keeper's thread uses the two byte counts.
   uint64_t summary_bytes_ = 0, unsummarised_bytes_ = 0;
   std::atomic<uint64_t> packed_ = 0;
   std::atomic<bool> stopping_ = false;

@@ -36,7 +36,8 @@ bool IsClaim(const v1::JournalGroup& group);
 
 // What a listing has found of the journal.
 struct JournalSurvey {
-  std::vector<ObjectRange> packs, singles;  // Both ascend by their last object.
+  // The packs and the single objects, each sorted by their last object.
+  std::vector<ObjectRange> packs, singles;
 
   // Packs hold all objects up to the one that this returns.
   uint64_t Packed() const;

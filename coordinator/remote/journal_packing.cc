@@ -49,7 +49,7 @@ absl::Status AbsorbOlderPacks(const JournalObjects& objects,
     const ObjectRange* const pack = survey.PackOf(draft.first - 1);
     if (pack == nullptr || pack->size() > draft.objects.size()) break;
     auto older = objects.Read(*pack, JournalObjects::kCache);
-    // Those who need a damaged pack report it.
+    // A damaged pack is reported by the readers that need it.
     if (absl::IsDataLoss(older.status())) break;
     RETURN_IF_ERROR(older.status());
     for (; draft.first > pack->first; --draft.first) {

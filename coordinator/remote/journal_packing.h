@@ -24,7 +24,8 @@ inline bool IsPackDue(uint64_t packed, uint64_t size) {
 
 struct NewPack {
   uint64_t last = 0;
-  uint64_t new_bytes = 0;  // Of the objects that were in no pack before.
+  // The size of the objects that were in no pack before.
+  uint64_t new_bytes = 0;
 };
 
 // Writes the pack that is due, and then deletes the packs and the single

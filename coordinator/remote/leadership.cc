@@ -210,7 +210,7 @@ absl::StatusOr<bool> Leadership::Follow(Pulse& leader) {
   leader.just_changed = mirror_.log().size() != before;
   if (!beaten && !leader.just_changed) return false;
   leader.changed_at = Now();
-  // So that little is left to do at a takeover.
+  // Summarising now leaves little to do at a takeover.
   if (beaten && !first) mirror_.Summarise();
   return !first;
 }
@@ -223,7 +223,7 @@ bool Leadership::MayClaim(const Candidacy& candidacy, const Pulse& leader) {
   const absl::Duration patience =
       std::max(mirror_.options().location.takeover_after,
                absl::Milliseconds(end.takeover_ms()));
-  // This process holds the lock of the directory that `writer` names.
+  // If `writer` names this directory, this process holds its lock.
   return end.objects() == 0 || end.released() ||
          end.writer() == mirror_.writer() ||
          leader.seen == YieldOf(end.writer()) ||
@@ -335,7 +335,8 @@ void Leadership::WatchStandby(Pulse& standby) {
   const std::string now = beat.value_or(kLeft);
   const std::optional<std::string> before = std::exchange(standby.seen, now);
   if (!before.has_value() && absl::StartsWith(now, kUnready)) {
-    // That standby may be long gone. If it is not, it writes again.
+    // The standby that wrote this may be long gone. If it is not, it writes
+    // again.
     bucket().Overwrite(kStandbyObject, kLeft).IgnoreError();
     return;
   }

@@ -28,7 +28,8 @@ namespace diloco {
 class Leadership {
  public:
   struct Candidacy {
-    bool may_create = true;  // Otherwise it waits until the run exists.
+    // If false, the process waits until the run exists.
+    bool may_create = true;
     // Called after each look that ends without a claim. `active` is set if it
     // has just seen the leader at work. An error ends the wait.
     std::function<absl::Status(bool active)> while_waiting;
@@ -36,8 +37,8 @@ class Leadership {
     std::function<void(const absl::Status&)> on_deposed = nullptr;
     // The process claims nothing while this returns false.
     std::function<bool()> could_serve = [] { return true; };
-    // This is called just before a claim, which cannot be undone. An error
-    // prevents the claim, and DATA_LOSS also ends the wait with `may_create`.
+    // Called just before a claim, which cannot be undone. An error prevents the
+    // claim, and DATA_LOSS also ends the wait with `may_create`.
     std::function<absl::Status()> check_run = absl::OkStatus;
   };
 
@@ -86,7 +87,7 @@ class Leadership {
     bool leads = false;
     absl::Duration leader_silence;  // While it waits.
     enum { kNone, kPresent, kSilent, kUnready } standby = kNone;
-    std::string standby_problem;  // With kUnready, the standby's own words.
+    std::string standby_problem;  // The standby's own reason for kUnready.
     std::string trouble;          // Why the store fails, if it does.
     std::string damage;           // What it has lost for good, if anything.
     uint64_t errors = 0;
@@ -138,14 +139,15 @@ class Leadership {
   std::function<void(const absl::Status&)> on_deposed_;
   uint64_t claim_ = 0;
   std::optional<Instant> announced_at_;
-  absl::Status announced_;  // This is the readiness that was last written.
+  absl::Status announced_;  // The readiness that was last written.
   absl::Status announcement_;
-  bool follows_ = false;  // Its last look at the run has worked.
+  bool follows_ = false;  // Whether the last poll of the run succeeded.
   std::unique_ptr<Threads::Thread> heartbeat_;
   mutable Mutex mu_;
   Report report_ ABSL_GUARDED_BY(mu_);
   absl::Status deposed_ ABSL_GUARDED_BY(mu_);
-  // These say since when a commit, and the question who leads, have been open.
+  // The start of the pending commit, and the last time at which this process
+  // was known to lead.
   std::optional<Instant> committing_since_ ABSL_GUARDED_BY(mu_);
   std::optional<Instant> unsure_since_ ABSL_GUARDED_BY(mu_);
   std::string own_trouble_ ABSL_GUARDED_BY(mu_);

@@ -49,7 +49,8 @@ class ManifestCache {
     return SliceCount(elements_[fragment]);
   }
 
-  // These two delete copies in the state directory, as far as they can.
+  // RemoveFile and RemoveStaleFiles delete copies in the state directory, as
+  // far as they can.
   void RemoveFile(const VersionPart& part);
   void RemoveStaleFiles();
 
@@ -68,14 +69,14 @@ class ManifestCache {
   const std::vector<int64_t> elements_;
 
   Mutex mu_;
-  // Those of each fragment's newest versions.
+  // The manifests of each fragment's newest versions.
   std::map<VersionPart, SliceManifest> recent_ ABSL_GUARDED_BY(mu_);
-  std::map<uint32_t, uint64_t> first_round_
-      ABSL_GUARDED_BY(mu_);  // By fragment.
+  // The round in the name of each fragment's version 0.
+  std::map<uint32_t, uint64_t> first_round_ ABSL_GUARDED_BY(mu_);
 };
 
-// For tools. Gives the mirror in `dir` the manifest of every file that its
-// journal retains and the store has, and no other.
+// Gives a tool's mirror in `dir` the manifest of every file that its journal
+// retains and the store has, and no other.
 absl::Status CopyRetainedManifests(Bucket& bucket, Threads* threads,
                                    FileSystem* fs, const std::string& dir);
 

@@ -10,7 +10,7 @@
 namespace diloco {
 namespace {
 
-// So often the newest version of one fragment is checked, in turns.
+// The time between checks of a newest version. The fragments take turns.
 constexpr absl::Duration kLookEvery = absl::Seconds(15);
 constexpr absl::Duration kMendAgain = absl::Seconds(2);
 constexpr uint64_t kRecentVersions = 8;
@@ -38,7 +38,7 @@ absl::Status ReadBack(Bucket& bucket, const SliceManifest& manifest,
 struct Mender::Suspicion {
   VersionPart part;
   size_t slice = 0;
-  std::optional<absl::Status> verdict = {};  // It is guarded by mu_.
+  std::optional<absl::Status> verdict = {};  // Guarded by mu_.
 };
 
 void Mender::Start() {

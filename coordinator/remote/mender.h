@@ -43,7 +43,7 @@ class Mender {
     std::function<absl::StatusOr<SlicedRound>(const VersionPart&)> inputs;
     // Returns whether this process has just been found to lead.
     std::function<bool()> still_leads;
-    // It is told of each file that has lost a slice for good.
+    // Called for each file that has lost a slice for good.
     std::function<void(const VersionPart&)> on_loss = [](const VersionPart&) {};
   };
   struct Suspicion;
@@ -106,8 +106,8 @@ class Mender {
   const Options options_;
   std::atomic<bool> stopping_ = false;
   std::unique_ptr<Threads::Thread> thread_;
-  // Only the thread uses these two.
-  std::map<uint32_t, Tour> tours_;  // By fragment.
+  // Only `thread_` uses `tours_` and `reported_`.
+  std::map<uint32_t, Tour> tours_;  // The key is the fragment.
   std::set<VersionPart> reported_;  // The files that are lost.
 
   Mutex mu_;

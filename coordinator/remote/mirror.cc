@@ -25,7 +25,7 @@ namespace {
 
 // A running coordinator takes kLockName itself.
 constexpr char kMirrorLock[] = "STORE.lock";
-// The directory's journal and mark are synced once in so many objects.
+// The number of objects between syncs of the directory's journal and mark.
 constexpr uint64_t kSyncEvery = 128;
 
 uint32_t ChecksumOf(uint32_t type, absl::string_view payload) {

@@ -63,8 +63,8 @@ class Mirror {
   // PERMISSION_DENIED. FAILED_PRECONDITION: the store or the directory belongs
   // to another run. DATA_LOSS: the journal has a gap, or is damaged.
   absl::Status CatchUp();
-  // The same with as little as one request. It sees no gap, and may stop at an
-  // object that has been packed.
+  // Does what CatchUp does with as little as one request. Glance sees no gap,
+  // and may stop at an object that has been packed.
   absl::Status Glance();
   // Makes the next CatchUp read the directory's journal again, which something
   // may have deleted meanwhile.
@@ -111,10 +111,11 @@ class Mirror {
   const std::unique_ptr<JournalObjects> objects_;
   std::unique_ptr<StoreLog> log_;
   std::unique_ptr<Journal> journal_;
-  // These are the checksums of the local records that the log has yet to read,
-  // by sequence number.
+  // The checksums of the local records that the log has yet to read, by
+  // sequence number.
   std::map<uint64_t, uint32_t> unconfirmed_;
-  absl::Status diverged_;  // It is set once one of them has differed.
+  // An error once a local record has differed from the store's.
+  absl::Status diverged_;
   bool identified_ = false;
   uint32_t open_segment_ = 1;  // The first that is in no summary.
   // What is known to be in the directory, as a SHA-256 by path.

@@ -23,7 +23,7 @@ inline constexpr char kManifestObjects[] = "manifests/";
 inline constexpr char kVersionObjects[] = "versions/";
 inline constexpr char kUploadObjects[] = "uploads/";
 inline constexpr char kPrunedObjects[] = "pruned/";
-// It exists from the start of a restore until its end.
+// A marker that exists from the start of a restore until its end.
 inline constexpr char kRestoreObject[] = "restoring";
 
 std::string JournalObject(uint64_t number);
@@ -47,9 +47,9 @@ struct ObjectRange {
 std::string CopyObject(absl::string_view sha256, uint64_t serial);
 std::optional<uint64_t> SerialOfCopy(absl::string_view key);
 
-// These return how the keys of a fragment, of a version and of a round's
-// uploads begin. `kind` is kManifestObjects, kVersionObjects or, for a
-// fragment, kUploadObjects.
+// The next three functions return how the keys of a fragment, of a version and
+// of a round's uploads begin. `kind` is kManifestObjects, kVersionObjects or,
+// for a fragment, kUploadObjects.
 std::string FragmentPrefix(const char* kind, uint32_t fragment);
 std::string VersionPrefix(const char* kind, uint32_t fragment,
                           uint64_t version);
@@ -83,10 +83,11 @@ struct VersionPart {
 
   std::string Directory() const;
   std::string ManifestKey() const;
-  // Its place in a state directory, which holds the manifest instead.
+  // Returns the file's name in a state directory, which holds the manifest
+  // instead.
   std::string LocalName() const;
 
-  // Of a key below kManifestObjects or kVersionObjects.
+  // Parses a key below kManifestObjects or kVersionObjects.
   static std::optional<VersionPart> Parse(absl::string_view key);
 
   auto operator<=>(const VersionPart&) const = default;

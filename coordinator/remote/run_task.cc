@@ -36,7 +36,7 @@ absl::Status ValidateSlice(const v1::ValidateTask& task,
                      nullptr, task.sketch(), slice.first_element});
   absl::Status status = screen.Feed(bytes);
   if (status.ok()) status = screen.Finish();
-  // These are the bytes that the worker meant, so sending again cannot help.
+  // The worker meant to send these bytes, so sending again cannot help.
   if (!status.ok()) return absl::InvalidArgumentError(status.message());
   result.set_max_abs(screen.max_abs());
   result.set_sum_squares(screen.sum_squares());
@@ -115,7 +115,8 @@ class SliceStep {
         }));
     std::vector<FoldMember> members;
     for (const v1::AggregateTask::Member& member : task_.members()) {
-      // Their digests show that these are the values that were validated.
+      // The updates' digests show that they hold the values that were
+      // validated.
       members.push_back({member.worker(), member.weight(),
                          &*updates[members.size()], kMaxFoldMagnitude});
     }

@@ -8,14 +8,16 @@
 
 namespace diloco {
 
-// A process runs so many tasks at once. Validation mostly waits for the store.
+// The number of tasks that a process runs at once. Validation mostly waits for
+// the store.
 inline constexpr int kTaskLoops = 8;
-// So many of them may be outer steps, which hold a slice of every member.
+// The number of those tasks that may be outer steps, which hold a slice of
+// every member.
 inline constexpr int kAggregatingLoops = 2;
 
-// The same task always gives the same objects and the same result. A missing
-// input is NOT_FOUND, an altered one DATA_LOSS, and values that cannot be used
-// INVALID_ARGUMENT.
+// Runs `task`, which always gives the same objects and the same result. A
+// missing input is NOT_FOUND, an altered one DATA_LOSS, and values that cannot
+// be used INVALID_ARGUMENT.
 v1::TaskResult RunTask(const v1::Task& task, const SliceRoute& route);
 
 absl::Status StatusOfResult(const v1::TaskResult& result);

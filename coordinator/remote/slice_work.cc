@@ -126,7 +126,7 @@ struct SliceWork::Progress {
   const bool published;  // The version is being computed again.
   const OnLoss on_loss = nullptr;
   const std::array<SliceManifest, 3> planned = PlanFiles(round);
-  // These are guarded by mu_.
+  // mu_ guards the remaining fields.
   std::array<SliceManifest, 3> files = planned;
   std::vector<Digest> blocks =
       std::vector<Digest>(FrameCount(round.theta.header.elements));

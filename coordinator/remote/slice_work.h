@@ -40,13 +40,16 @@ struct SlicedRound {
   uint64_t version = 0;  // The one to make.
   Codec down = Codec::kFp32;
   std::vector<MergeTensor> tensors;
-  std::vector<SliceManifest> updates = {};  // In the order of the members.
-  SliceManifest theta = {}, state = {};     // Of the version before.
+  // The members' updates, in the order of the members.
+  std::vector<SliceManifest> updates = {};
+  // The previous version's files.
+  SliceManifest theta = {}, state = {};
 };
 
 struct SlicedVersion {
   Digest digest;
-  std::array<SliceManifest, 3> files;  // By VersionPart::Kind.
+  // The version's files, indexed by VersionPart::Kind.
+  std::array<SliceManifest, 3> files;
 };
 
 // Thread-safe.
@@ -107,7 +110,8 @@ class SliceWork {
 
   mutable Mutex mu_;
   WaitPoint changed_;
-  std::map<size_t, std::string> failing_ ABSL_GUARDED_BY(mu_);  // By slice.
+  // The error message of each failing slice.
+  std::map<size_t, std::string> failing_ ABSL_GUARDED_BY(mu_);
 };
 
 }  // namespace diloco

@@ -172,7 +172,7 @@ absl::StatusOr<bool> StoreLog::IsOvertaken() {
       return true;
     own = Seal(queued_.front());
   }
-  // This process may have written it, and not have had the reply.
+  // This process may have written the next object, and not have had the reply.
   ASSIGN_OR_RETURN(const std::string next, bucket.Read(later.back()));
   return next != own;
 }

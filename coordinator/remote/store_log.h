@@ -46,7 +46,8 @@ class StoreLog {
   // leader must not call it. With `quick` it saves
   // a listing, but may take a packed object for the end.
   absl::StatusOr<std::vector<v1::JournalGroup>> ReadMore(bool quick = false);
-  // The same where more must follow, so the end is DATA_LOSS.
+  // Reads like ReadMore where more must follow, so the journal's end is
+  // DATA_LOSS.
   absl::StatusOr<std::vector<v1::JournalGroup>> ReadNext();
   // Returns whether the store's journal has the object that end() names.
   absl::StatusOr<bool> HasEnd();
@@ -64,7 +65,7 @@ class StoreLog {
   absl::Status CheckNoGap();
 
   v1::JournalPoint end() const;
-  // The same as end().objects(), without the copy.
+  // Returns end().objects() without the copy.
   uint64_t size() const;
 
  private:
@@ -76,7 +77,7 @@ class StoreLog {
 
   const JournalObjects& objects_;
   const JournalObjects::Source source_;
-  JournalSurvey listed_;  // It has only packs, and belongs to the reader.
+  JournalSurvey listed_;  // The packs last listed. Only the reader uses them.
   mutable Mutex mu_;
   WaitPoint idle_;
   bool writing_ ABSL_GUARDED_BY(mu_) = false;

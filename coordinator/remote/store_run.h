@@ -18,13 +18,14 @@ struct StoreRun {
   static absl::StatusOr<std::unique_ptr<StoreRun>> Open(
       const StoreLocation& location, const std::string& dir,
       const std::string& run, bool with_secrets = true);
-  // The same for a coordinator. `dir` may then lack the journal's early
-  // records, and what the store has lost is put back from it.
+  // Opens the run like Open, but for a coordinator. `dir` may then lack the
+  // journal's early records, and what the store has lost is put back from it.
   static absl::StatusOr<std::unique_ptr<StoreRun>> OpenToServe(
       const StoreLocation& location, const std::string& dir,
       const std::string& run);
 
-  // For tools. FAILED_PRECONDITION if a coordinator leads the run.
+  // Makes a tool the run's leader. FAILED_PRECONDITION if a coordinator leads
+  // the run.
   absl::Status LeadIfIdle();
   // Copies the settings, inputs and identities that a successor needs.
   absl::Status SaveFiles();
@@ -39,7 +40,7 @@ std::string BootId();
 
 // The leader's `keep` settings, with which a standby compares its own.
 inline constexpr char kKeepCopy[] = "keep.txt";
-// This file says how workers reach the leader (coordinator/reach.h).
+// The file that says how workers reach the leader (coordinator/reach.h).
 inline constexpr char kReachCopy[] = "reach.txt";
 // The one of those files that changes while a coordinator runs.
 inline constexpr char kRegistryCopy[] = "security/registry.json";

@@ -95,7 +95,7 @@ class Sweeper {
   std::string refusal() const;
 
  private:
-  // Only the thread uses it.
+  // Only the sweeper's thread uses a Fragment.
   struct Fragment {
     std::vector<VersionPart> dropped;
     std::optional<uint64_t> uploads_from;  // Earlier rounds have been swept.

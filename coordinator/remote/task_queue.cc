@@ -19,8 +19,8 @@ constexpr absl::Duration kLeastPatience = absl::Seconds(10);
 constexpr absl::Duration kMostPatience = absl::Minutes(30);
 // What is assumed of an aggregator before any task has been timed.
 constexpr double kSlowBytesPerSecond = 20e6;
-// After so many failures the coordinator tries a task, too. The aggregators may
-// be unable to reach the store.
+// The number of failures after which the coordinator tries a task, too. The
+// aggregators may be unable to reach the store.
 constexpr int kFailuresForOwn = 3;
 // A larger task might exhaust the coordinator's memory, so it takes one only
 // once it is sure that there are no aggregators.
@@ -234,7 +234,7 @@ void TaskQueue::NoteFailure(uint64_t id, const std::string& taker,
           .insert_or_assign(taker,
                             std::string(StatusOfResult(result).message()))
           .second;
-  // It may have been handed to another taker meanwhile.
+  // The task may have been handed to another taker meanwhile.
   if (!due_.contains(id) || entry.holder != taker) return;
   entry.holder.clear();
   if (new_failure && entry.failures <= kFailuresForOwn) {

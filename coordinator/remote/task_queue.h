@@ -82,7 +82,8 @@ class TaskQueue {
   };
   // What an aggregator has failed in a row, although others succeeded.
   struct Record {
-    std::array<int, 2> strikes = {};  // By `aggregates`.
+    // The failures in a row, indexed by whether the task aggregates.
+    std::array<int, 2> strikes = {};
     std::string reason = "";
     int trials = 0;
     Instant trial_at = {};  // The earliest time of the next one.
@@ -127,7 +128,8 @@ class TaskQueue {
   Gauge* const aggregators_;
   Gauge* const waiting_;
   Counter* const reissued_;
-  Counter* finished_[2][2][2] = {};  // By aggregates, own and failed.
+  // Counts of finished tasks, indexed by aggregates, own and failed.
+  Counter* finished_[2][2][2] = {};
 
   mutable Mutex mu_;
   bool stopped_ ABSL_GUARDED_BY(mu_) = false;

@@ -53,8 +53,8 @@ class Aggregator {
   // Returns the number of damaged snapshots that Restore has had to skip.
   virtual uint64_t snapshots_skipped() const = 0;
 
-  // These serve an aggregator that works in the background, and are
-  // thread-safe. Start is called once, with the recovered state.
+  // Start, OnDurable and Stop serve an aggregator that works in the background,
+  // and are thread-safe. Start is called once, with the recovered state.
   virtual void Start(const State&) {}
   virtual void OnDurable(const Fact&) {}
   virtual void Stop() {}
@@ -67,8 +67,10 @@ struct AggregatorOptions {
   Codec down = Codec::kFp32;
   std::string optimizer = "nesterov";
   uint64_t snapshot_every = 8;
-  uint64_t deferred_snapshot_bytes = UINT64_MAX;  // As in CoordinatorOptions.
-  Cadence keep_every = {};  // These models get snapshots too.
+  // The fragment size from which a snapshot is written after its version is
+  // published.
+  uint64_t deferred_snapshot_bytes = UINT64_MAX;
+  Cadence keep_every = {};  // The kept models, which get snapshots too.
   Fragmentation fragments = {};
   bool spread = false;  // See SnapshotTurns.
 };

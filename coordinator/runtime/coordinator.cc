@@ -236,7 +236,8 @@ class CoordinatorImpl final : public Coordinator {
   }
 
  private:
-  // Its callbacks run only after the constructor has started the sequencer.
+  // The returned callbacks run only after the constructor has started the
+  // sequencer.
   Sequencer::Options SequencerOptions(Recovered& recovered) {
     Sequencer::Options wiring;
     wiring.policy = run_->settings.in_force()->policy;
@@ -314,8 +315,9 @@ class CoordinatorImpl final : public Coordinator {
   SliceUploads slice_uploads_;
   Sessions sessions_;
   StatusBoard board_;
-  RoundJoiner joiner_;                   // Only the sequencer's thread uses it.
-  std::optional<JournalKeeper> keeper_;  // Only a store run has one.
+  // Only the sequencer's thread uses the joiner.
+  RoundJoiner joiner_;
+  std::optional<JournalKeeper> keeper_;  // Absent unless the run is in a store.
 };
 
 }  // namespace

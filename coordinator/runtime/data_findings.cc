@@ -15,7 +15,7 @@
 namespace diloco {
 namespace {
 
-constexpr uint64_t kLongAbsence = 10;  // It counts rounds.
+constexpr uint64_t kLongAbsence = 10;  // The threshold, in rounds.
 constexpr char kTrainedBeforeFork[] =
     " was trained on before this run was forked, and starts again";
 
@@ -91,7 +91,7 @@ FindingList LeasedRepeats(const Policy& policy, const State& state) {
   return {};
 }
 
-// This maps a file's fingerprint to the workers that have trained on it.
+// A map from a file's fingerprint to the workers that have trained on it.
 using FileReaders = std::map<uint64_t, std::vector<std::string>>;
 
 std::string WhyRepeats(const State& state, const std::string& name,

@@ -10,7 +10,8 @@
 
 namespace diloco {
 
-// Its cost grows with the workers and their files, so call it once a round.
+// The cost of DataFindings grows with the workers and their files, so call it
+// once a round.
 std::vector<HealthFinding> DataFindings(const Policy& policy,
                                         const State& state);
 

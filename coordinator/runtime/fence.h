@@ -12,7 +12,7 @@
 
 namespace diloco {
 
-// This class is thread-safe.
+// Fence is thread-safe.
 class Fence {
  public:
   Fence(const CoordinatorOptions& options, const State& state)

@@ -45,8 +45,8 @@ struct HealthFinding {
       "text",        "stall",          "failing_job",  "settings"};
 
   Kind kind = kDiverging;
-  std::string worker;  // It is empty unless the finding is about one worker.
-  std::string text;    // It gives the cause and what to do.
+  std::string worker;  // The worker concerned; empty unless there is just one.
+  std::string text;    // The cause, and what to do.
   // The text and the cause, if a worker waits for one.
   std::map<std::string, std::string> wait_labels = {};
 
@@ -62,7 +62,8 @@ struct HealthFinding {
 // thread that makes them may be the one that hangs.
 void NoteStall(std::vector<HealthFinding>& findings);
 
-// These return advice if the settings were chosen for another run, or "".
+// UntrainedModelAdvice and FleetSizeAdvice return advice if the settings were
+// chosen for another run, or "".
 std::string UntrainedModelAdvice(const Policy& policy, const State& state);
 // `derived` names the keys that are `auto`.
 std::string FleetSizeAdvice(const Policy& policy, const State& state,
@@ -77,12 +78,12 @@ class Health {
   void Learn(const Fact& fact);
   // Holds the conditions that the journal does not record.
   struct Host {
-    // This says why the disk has no room for a round, or is empty.
+    // The reason why the disk has no room for a round; empty if it has.
     std::string no_room;
     absl::Duration certificate_left = absl::InfiniteDuration();
     // Every worker of a running run has been waiting or absent for this long.
     absl::Duration idle = absl::ZeroDuration();
-    // This describes any trouble with the store, the aggregators or the
+    // A description of any problem with the store, the aggregators or the
     // standby.
     std::string store = "";
     std::string waiting = "";   // See WaitingWatch::finding.
@@ -114,7 +115,7 @@ class Health {
                      double peer_norm_per_lr, double peer_loss);
 
   std::map<std::string, Worker> workers_;
-  std::map<uint32_t, Streak> void_rounds_;  // By fragment.
+  std::map<uint32_t, Streak> void_rounds_;  // The key is the fragment.
 };
 
 }  // namespace diloco

@@ -13,7 +13,7 @@ namespace diloco {
 
 class LagWatch {
  public:
-  // A worker lags if, for so many rounds, it takes no step and gets no closer.
+  // A worker lags if, for kRounds rounds, it takes no step and gets no closer.
   static constexpr uint64_t kRounds = 8;
 
   // Call it regularly with a fresh status.

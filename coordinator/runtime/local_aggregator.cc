@@ -105,8 +105,8 @@ class LocalAggregator final : public Aggregator {
     FragmentValues values = {};
     bool valid = false;  // The values are those of their version.
     bool snapshot_due = false;
-    uint64_t snapshot_version = 0;  // Of the newest one.
-    // This is its newest version, and the round that made it.
+    uint64_t snapshot_version = 0;  // The version of the newest snapshot.
+    // The fragment's newest version, and the round that made it.
     uint64_t published = 0, round = 0;
   };
 

@@ -16,9 +16,10 @@
 namespace diloco {
 namespace {
 
-// A source is far from its share if it misses that by this part of it,
+// A source is far from its share if it misses it by this fraction of the share.
 constexpr double kFarOff = 0.2;
-// and by more sequences than rounding a few leases explains.
+// The source must also miss its share by more sequences than rounding a few
+// leases explains.
 constexpr double kFewestSequences = 32;
 
 // Says why leases cannot give this source its share.

@@ -22,7 +22,7 @@ namespace diloco {
 // number of them.
 Cadence KeepEvery(const CoordinatorOptions& options);
 
-// This class is thread-safe. Only the thread that deletes files may call the
+// ModelKeeper is thread-safe. Only the thread that deletes files may call the
 // methods that propose changes: Request, GiveUp and Audit.
 class ModelKeeper {
  public:

@@ -18,16 +18,16 @@ namespace diloco {
 struct Recovered {
   State state;
   std::unique_ptr<Journal> journal;
-  // This is the first segment of the journal that no summary covers.
+  // The first segment of the journal that no summary covers.
   uint32_t open_segment = 1;
   EventLog events;
   RoundJoiner joiner;
   Health health;
-  // These versions come from rounds that had closed when the last process
-  // ended. Their files are durable, but they are not published yet.
+  // The versions of rounds that had closed when the last process ended. Their
+  // files are durable, but they are not published yet.
   std::vector<VersionPublished> made;
-  // These are the run file's settings at the last start, and the edits since
-  // then that were accepted.
+  // The run file's settings at the last start, and the edits since then that
+  // were accepted.
   std::string seen_run_file;
   std::optional<SettingsEvent> edits;
 };

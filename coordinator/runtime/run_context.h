@@ -26,9 +26,9 @@ struct RunContext {
 
   const CoordinatorOptions options;
   const Instant started_at;
-  std::unique_ptr<FileLock> lock;  // It locks the state directory.
+  std::unique_ptr<FileLock> lock;  // The lock on the state directory.
 
-  // These are thread-safe.
+  // The next group of members is thread-safe.
   VersionStore versions;
   SpoolStore spools;
   CoordinatorMetrics metrics;
@@ -42,7 +42,7 @@ struct RunContext {
   const std::unique_ptr<Aggregator> aggregator;
   Pruner pruner;
 
-  // This points to `aggregator` for a run in a store, and is null otherwise.
+  // A pointer to `aggregator` for a run in a store; null otherwise.
   StoreAggregator* const store;
 };
 

@@ -14,7 +14,7 @@
 
 namespace diloco {
 
-// This class is thread-safe once Load has returned.
+// ServedFiles is thread-safe once Load has returned.
 class ServedFiles {
  public:
   static absl::StatusOr<ServedFiles> Load(RunContext& run);

@@ -12,7 +12,7 @@
 
 namespace diloco {
 
-// This class is thread-safe.
+// ServedText is thread-safe.
 class ServedText {
  public:
   explicit ServedText(const CoordinatorOptions& options) : options_(options) {}

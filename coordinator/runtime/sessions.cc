@@ -126,8 +126,8 @@ void Sessions::Join(JoinEvent event, Fencing last_seen,
   event.from_related_run =
       AreRelatedRuns(last_seen.lineage, fence_.fencing().lineage);
   if (fence_.IsPast(last_seen.lineage)) {
-    // Its values and its session are of a lineage that has ended. A backup
-    // does not know the settings that the run had later.
+    // The worker's values and session belong to a lineage that has ended. A
+    // backup does not know the settings that the run had later.
     settings_digest.reset();
     event.previous_session.clear();
     event.fresh = true;
@@ -175,7 +175,8 @@ void Sessions::Admit(const JoinEvent& event, const Done<JoinReply>& done) {
           absl::InternalError("internal error: the join registered no worker"));
     }
     sequencer_.soft().workers[worker].knows_int4 = knows_int4;
-    progress_[worker].state.clear();  // It was of the session before.
+    // The reported state and peer belong to the previous session.
+    progress_[worker].state.clear();
     progress_[worker].peer.clear();
     progress_[worker].store_trouble.clear();
     progress_[worker].text.reset();
@@ -346,7 +347,7 @@ void Sessions::TakeProbe(const std::string& worker, ProbeEvent probe,
     if (const auto warning =
             ExplainByRounding(sequencer_.state(), sequencer_.soft(), probe)) {
       DILOCO_LOG(WARNING) << *warning;
-      probe.tokens = 0;  // It passes as not compared.
+      probe.tokens = 0;  // The probe passes as not compared.
     }
   }
   const ProbeVerdict::Kind verdict = JudgeProbe(sequencer_.state(), probe).kind;

@@ -44,7 +44,7 @@ class Sessions {
   absl::StatusOr<std::string> AskCaller(const std::string& session,
                                         const Fencing& fencing);
 
-  // Only the sequencer's thread may call these.
+  // Only the sequencer's thread may call the next group of methods.
   void OnDurable(const Fact& fact);
   void AnswerWatchers();
   const std::map<std::string, ProgressReport>& progress() const {
@@ -86,12 +86,11 @@ class Sessions {
   Fence& fence_;
   const std::function<std::string()> write_trouble_;
   std::map<std::string, ProgressReport> progress_;
-  // This holds the last wrong digest of each worker, so that it is logged only
-  // once.
+  // The last wrong digest of each worker, kept so that it is logged only once.
   std::map<std::string, std::string> digest_alarms_;
   std::vector<Watcher> watchers_;
-  // These are the revision at which the watchers were last checked, and the
-  // earliest time at which one of their waits ends.
+  // The revision at which the watchers were last checked, and the earliest time
+  // at which one of their waits ends.
   uint64_t answered_revision_ = 0;
   Instant next_answer_at_;
   std::map<std::string, std::string> callers_;  // Maps sessions to workers.

@@ -346,7 +346,7 @@ void StatusBoard::PauseAfterVoidRounds() {
     if (finding.kind != HealthFinding::kNotAdvancing) continue;
     paused_for_voids_ = true;
     if (state.paused || known_voids) continue;
-    // This fails only if the run has finished meanwhile.
+    // The pause fails only if the run has finished meanwhile.
     from_.sequencer.Submit(
         PauseEvent{true, "guard.health: " + finding.text, /*guard=*/true},
         [](const absl::Status&, uint64_t) {});

@@ -46,7 +46,7 @@ class StatusBoard {
         data_findings_(
             DataFindings(from_.sequencer.policy(), from_.sequencer.state())) {}
 
-  // Any thread may call these three.
+  // Any thread may call GetStatus, GetEvents and CountBulkBytes.
   void GetStatus(const Done<StatusReport>& done);
   void GetEvents(uint64_t after, absl::Duration max_wait,
                  const Done<EventsOutcome>& done);
@@ -85,7 +85,7 @@ class StatusBoard {
   std::atomic<uint64_t> bulk_received_ = 0;
   std::atomic<uint64_t> bulk_sent_ = 0;
 
-  // These belong to the sequencer's thread.
+  // Only the sequencer's thread uses the next group of fields.
   EventLog events_;
   Health health_;
   std::vector<HealthFinding> data_findings_;

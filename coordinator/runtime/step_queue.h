@@ -66,22 +66,26 @@ class StepQueue {
   RunContext& run_;
   Sequencer& sequencer_;
   std::unique_ptr<Threads::Thread> thread_;
-  // This has one flag for each fragment. Only the sequencer's thread uses it.
+  // Whether each fragment's step is queued. Only the sequencer's thread uses
+  // the flags.
   std::vector<bool> queued_;
-  // These fragments may be due a snapshot. Only `thread_` uses the set.
+  // The fragments that may be due a snapshot. Only `thread_` uses the set.
   std::set<uint32_t> stepped_;
-  uint32_t open_segment_;  // Only `thread_` uses it.
+  // The first journal segment that is still to be summarised. Only `thread_`
+  // uses it.
+  uint32_t open_segment_;
 
   mutable Mutex mu_;
   WaitPoint wake_{run_.options.threads};
   // The time of each fragment's step. Once that is durable, it is the round's.
   std::map<uint32_t, double> step_seconds_ ABSL_GUARDED_BY(mu_);
-  std::optional<double> round_seconds_;  // Of the sequencer's thread.
+  // The summed time of the round's steps. Only the sequencer's thread uses it.
+  std::optional<double> round_seconds_;
   std::deque<FoldOrder> orders_ ABSL_GUARDED_BY(mu_);
   std::vector<std::function<void(bool alive)>> requests_ ABSL_GUARDED_BY(mu_);
   std::vector<UpdateRefused> refused_ ABSL_GUARDED_BY(mu_);
-  // This many bytes should be free. It stays set until the pruner has deleted
-  // all that it can.
+  // The bytes that should be free. The value stays set until the pruner has
+  // deleted all that it can.
   std::optional<uint64_t> room_wanted_ ABSL_GUARDED_BY(mu_);
   bool disk_changed_ ABSL_GUARDED_BY(mu_) = false;
   bool stopping_ ABSL_GUARDED_BY(mu_) = false;

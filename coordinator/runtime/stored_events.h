@@ -11,7 +11,7 @@
 
 namespace diloco {
 
-// This class is thread-safe. Its memory and the work of one call are bounded.
+// StoredEvents is thread-safe. Its memory and the work of one call are bounded.
 class StoredEvents {
  public:
   // Returns the first events between the two record numbers, without times.

@@ -16,7 +16,7 @@
 
 namespace diloco {
 
-// This class is not thread-safe.
+// StuckFindings is not thread-safe.
 class StuckFindings {
  public:
   // A worker may be busy without progress for this long, plus the time of ten

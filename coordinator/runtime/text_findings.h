@@ -12,7 +12,7 @@
 
 namespace diloco {
 
-// This class is not thread-safe.
+// TextFindings is not thread-safe.
 class TextFindings {
  public:
   // A text that is merely slow is reported once it has been behind this long.

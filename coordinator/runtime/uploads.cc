@@ -20,7 +20,8 @@ absl::Status NotOpen(const UploadKey& key) {
                    key.round, " of worker ", key.worker, ": begin it again"));
 }
 
-// Its round is open, and its lease dates from the round's start.
+// Returns whether the upload's round is open, and its lease dates from the
+// round's start.
 bool IsAwaited(const State& state, const UploadKey& key) {
   const std::optional<OpenRound>& open = state.fragments[key.fragment].open;
   return open.has_value() && open->round == key.round &&

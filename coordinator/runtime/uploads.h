@@ -14,7 +14,7 @@
 
 namespace diloco {
 
-// This class is thread-safe. Begin and Finish wait for the disk and for the
+// Uploads is thread-safe. Begin and Finish wait for the disk and for the
 // sequencer.
 class Uploads {
  public:

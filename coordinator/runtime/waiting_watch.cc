@@ -123,7 +123,7 @@ struct RoundCost {
   double lost_seconds = 0;  // Outside kept steps.
   double discarded_seconds = 0;
   double aggregating_seconds = 0;
-  double bytes_received = 0;  // From all workers.
+  double bytes_received = 0;  // The total from all workers.
 };
 
 std::string LimitText(const Policy& policy, const StatusReport& status,

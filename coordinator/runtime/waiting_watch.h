@@ -36,7 +36,7 @@ class WaitingWatch {
   };
   struct Sample {
     Instant at;
-    uint64_t version = 0;  // It is fragment 0's version.
+    uint64_t version = 0;  // The version of fragment 0.
     std::map<std::string, Seconds> workers;
     uint64_t bytes_received = 0;
   };

@@ -55,7 +55,8 @@ class AccessService final : public v1::Access::CallbackService {
   Mutex mu_;
   // Each holds its reply in memory until the caller has read it.
   std::vector<std::weak_ptr<UnaryCall>> probes_ ABSL_GUARDED_BY(mu_);
-  // Its own thread, so that a crowd that enrols cannot delay transfers.
+  // Signing has its own thread, so that a crowd that enrols cannot delay
+  // transfers.
   ThreadPool signer_{"access", 1, 1024};
 };
 

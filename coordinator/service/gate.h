@@ -20,14 +20,15 @@ class Gate {
   // Checks the certificate and the role. Streams ask for every chunk, so that a
   // revocation ends them.
   absl::Status Admit() const;
-  // Also checks that the worker and session named in the request are the
-  // caller's.
+  // Checks what Admit() does, and that the worker and session named in the
+  // request are the caller's.
   absl::Status Admit(const google::protobuf::Message& request) const;
 
   // Records `status` if it is a refusal, and returns it.
   absl::Status Audited(absl::Status status) const;
 
-  // Once admitted with a certificate.
+  // Returns the caller's certificate. The call must have been admitted with
+  // one.
   const CertificateInfo& caller() const { return *caller_; }
   const std::string& peer() const { return peer_; }
 

@@ -70,7 +70,7 @@ class TaskClient {
       if (request.result().code() == 0 || ShutdownRequested()) continue;
       DILOCO_LOG(WARNING) << "a task failed error=\""
                           << request.result().message() << "\"";
-      // So that an aggregator that cannot reach the store leaves tasks to
+      // The wait makes an aggregator that cannot reach the store leave tasks to
       // others.
       if (absl::IsUnavailable(StatusOfResult(request.result())))
         WaitForShutdown(absl::Seconds(1));

@@ -18,8 +18,9 @@ namespace diloco {
 namespace {
 
 constexpr size_t kBeatRequest = 16 << 10;
-constexpr size_t kJoinRequest = 7 << 19;  // It holds over 100,000 data files.
-// It holds the digests of a fragment of 250 B parameters.
+// Bytes enough for over 100,000 data files.
+constexpr size_t kJoinRequest = 7 << 19;
+// Bytes enough for the digests of a fragment of 250 B parameters.
 constexpr size_t kSlicesRequest = 1 << 20;
 constexpr size_t kTaskRequest = 64 << 10;
 

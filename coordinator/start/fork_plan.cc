@@ -27,7 +27,8 @@ namespace {
 constexpr uint64_t kRampsInABranch = 5;
 
 struct Trunk : StoredRun {
-  std::vector<DataFile> files = {};  // It is empty unless the data is leased.
+  // The leased files; empty unless the data is leased.
+  std::vector<DataFile> files = {};
 };
 
 absl::Status ReadLeasedFiles(FileSystem* fs, const std::string& dir,
@@ -67,7 +68,7 @@ std::string FirstDifference(SettingValues a, SettingValues b,
   return "";
 }
 
-// This maps the trunk's numbers of leased files to the fork's.
+// A map from the trunk's numbers of leased files to the fork's.
 using FileMap = std::map<uint32_t, uint32_t>;
 
 FileMap MapFiles(const Trunk& trunk, const RunConfig& config) {

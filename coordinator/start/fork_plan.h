@@ -25,14 +25,14 @@ struct ForkRequest {
 struct ForkPlan {
   RunConfig config;  // The fork is created with it.
   std::string lineage = "";
-  // These two are as in ForkTarget.
+  // The values for the fields of the same names in ForkTarget.
   std::vector<uint64_t> trained_files = {};
   std::vector<Fact> records = {};
   uint64_t first_tokens = 0;
-  std::string warning = "";  // It says why data may repeat.
+  std::string warning = "";  // The reason why data may repeat.
   ScheduleChange schedule = {};
-  SettingValues values = {};        // The fork trains with these,
-  SettingValues trunk_values = {};  // and the trunk had these at the version.
+  SettingValues values = {};        // The settings that the fork trains with.
+  SettingValues trunk_values = {};  // The trunk's settings at the version.
 };
 
 // `config` is the fork's run file. Returns NOT_FOUND if the trunk has no such

@@ -17,9 +17,11 @@ struct StoredRun {
   // newest version has every change of settings since.
   State state;
   State newest;
-  SettingValues created;   // It is empty if that file cannot be read.
-  SettingValues run_file;  // These are from the coordinator's last start.
-  RunStage stage;          // It belongs to `state`.
+  // The settings at the run's creation; empty if their file cannot be read.
+  SettingValues created;
+  // The run file's settings at the coordinator's last start.
+  SettingValues run_file;
+  RunStage stage;  // The stage of `state`.
 };
 
 // Returns NOT_FOUND if the run has no such version. The default is the newest.

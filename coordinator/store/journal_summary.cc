@@ -107,7 +107,8 @@ void DropOldRounds(const VersionStore& versions, JournalSummary& summary) {
   struct Walk {
     int snapshots = 0;
     bool keep = true;
-    bool later_snapshot = false;  // Of the next version that the walk meets.
+    // Whether a kept snapshot belongs to the next version that the walk meets.
+    bool later_snapshot = false;
   };
   // What a store run retains follows from the records alone.
   VersionIndex index;

@@ -20,9 +20,8 @@ namespace diloco {
 struct JournalSummary {
   JournalPosition end;
   State state;
-  // These records are in journal order. They are the run's creation, its
-  // rollbacks, and the rounds whose files are kept or that may have to be
-  // aggregated again.
+  // The records of the run's creation, its rollbacks, and the rounds whose
+  // files are kept or that may have to be aggregated again, in journal order.
   std::vector<Fact> facts;
   std::map<uint32_t, KnownFiles> known_files;
   VersionHistory history = {};

@@ -12,7 +12,7 @@
 
 namespace diloco {
 
-// This class is not thread-safe.
+// JournalTail is not thread-safe.
 class JournalTail {
  public:
   // Makes the next read continue after this record.
@@ -27,7 +27,7 @@ class JournalTail {
   absl::Status ReadSegment(const ReadableFile& file, uint32_t segment,
                            const Journal::Visitor& visit);
 
-  // These describe the last record that was read.
+  // The position and payload of the last record that was read.
   uint32_t segment_ = 0;
   uint64_t offset_ = 0;
   uint64_t sequence_ = 0;

@@ -11,8 +11,8 @@
 
 namespace diloco {
 
-// These are added to the type of a record that names a rule or restarts the
-// schedule, or that takes part of a step. A release that would ignore those
+// Flags that are added to the type of a record that names a rule or restarts
+// the schedule, or that takes part of a step. A release that would ignore those
 // fields then refuses the record instead of taking another step.
 inline constexpr uint32_t kNamedRulesFlag = 256;
 inline constexpr uint32_t kPartialStepFlag = 512;

@@ -17,8 +17,8 @@ namespace diloco {
 struct Evaluation {
   double loss = 0;  // Nats per token.
   uint64_t tokens = 0;
-  std::map<std::string, double> sets =
-      {};  // These are the losses on eval.sets.
+  // The losses on eval.sets.
+  std::map<std::string, double> sets = {};
 };
 
 struct VersionHistory {
@@ -28,15 +28,15 @@ struct VersionHistory {
     uint64_t version = 0;
     uint64_t folded_tokens = 0;  // The run's total so far.
     double loss = 0;
-    // This many changes of settings came before its round opened.
+    // The number of changes of settings before the version's round opened.
     uint64_t settings = 0;
-    // These cover all steps since the entry before. The key is a number in
-    // `workers`.
+    // A worker's share of all steps since the previous entry. The key in
+    // `members` is a number in `workers`.
     struct Share {
       uint64_t updates = 0, tokens = 0;
     };
     std::vector<std::pair<uint32_t, Share>> members = {};
-    // These are the run's totals so far, by the numbers in `sources`.
+    // The run's total tokens so far, by the numbers in `sources`.
     std::vector<uint64_t> source_tokens = {};
     uint64_t round = 0;  // The round of several parts that it completes, or 0.
     bool mid_sync = false;  // Further parts of its round follow.
@@ -50,16 +50,17 @@ struct VersionHistory {
   // The totals of the entries that stay do not change.
   void Condense(const std::set<uint64_t>& versions);
 
-  // These two are keyed by the version of the whole global model.
-  std::map<uint64_t, Evaluation> evaluations;  // Only complete ones.
+  // The complete evaluations and the versions made, both keyed by the version
+  // of the whole global model.
+  std::map<uint64_t, Evaluation> evaluations;
   std::map<uint64_t, Made> made;
 
-  std::map<uint32_t, Made> under_way;  // By fragment.
+  std::map<uint32_t, Made> under_way;  // Each fragment's open round.
   std::map<std::string, uint32_t> workers;
   std::vector<SettingsChanged> settings;
   uint64_t first_tokens = 0;  // A fork that continues a run starts with these.
   std::map<std::string, uint32_t> sources;
-  std::string trunk;  // This is as in RunCreated.
+  std::string trunk;  // A fork's origin, such as "version 8 of run a".
 };
 
 }  // namespace diloco

@@ -28,8 +28,8 @@ struct VersionEntry {
 
 struct RoundEntry {
   std::optional<RoundClosed> closed;
-  // This is the largest magnitude in each worker's update, as found on arrival.
-  // It saves the aggregation a pass over the update.
+  // The largest magnitude in each worker's update, as found on arrival. Keeping
+  // it saves the aggregation a pass over the update.
   std::map<std::string, float> max_abs;
   uint64_t upload_bytes = 0;
 };

@@ -18,7 +18,8 @@ namespace diloco {
 struct FragmentValues {
   uint64_t version = 0;
   std::vector<float> theta;
-  std::vector<float> outer_state;  // As OuterStateLayout says.
+  // The values in the order of OuterStateLayout.
+  std::vector<float> outer_state;
 };
 
 // Writes the two files of a snapshot. They are durable when this returns.

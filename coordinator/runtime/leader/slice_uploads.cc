@@ -18,7 +18,7 @@
 namespace diloco {
 namespace {
 
-// These bound what one worker can write in one round.
+// Limits on what one worker can write in one round.
 constexpr uint32_t kMostSliceAttempts = 4;
 constexpr int kMostUpdatesOfKey = 16;
 
@@ -123,8 +123,10 @@ class SliceUploads::Pending : public std::enable_shared_from_this<Pending> {
   mutable Mutex mu_;
   SliceManifest manifest_ ABSL_GUARDED_BY(mu_);
   std::vector<Stage> stages_ ABSL_GUARDED_BY(mu_);
-  std::vector<double> squares_ ABSL_GUARDED_BY(mu_);  // By slice.
-  std::vector<double> sums_ ABSL_GUARDED_BY(mu_);     // Of the sketch.
+  // Each slice's sum of squares.
+  std::vector<double> squares_ ABSL_GUARDED_BY(mu_);
+  // The sketch, summed over the slices.
+  std::vector<double> sums_ ABSL_GUARDED_BY(mu_);
   float max_abs_ ABSL_GUARDED_BY(mu_) = 0;
   absl::Status unusable_ ABSL_GUARDED_BY(mu_);
 };

@@ -15,7 +15,7 @@
 
 namespace diloco {
 
-// This class is thread-safe. Send waits for the store and for the sequencer.
+// SliceUploads is thread-safe. Send waits for the store and for the sequencer.
 class SliceUploads {
  public:
   SliceUploads(RunContext& run, Uploads& uploads)
@@ -52,7 +52,7 @@ class SliceUploads {
   Uploads& uploads_;
   Mutex mu_;
   std::map<UploadKey, std::shared_ptr<Pending>> pending_ ABSL_GUARDED_BY(mu_);
-  // These keys have the session in place of the worker.
+  // The keys of `validating_` have the session in place of the worker.
   std::map<UploadKey, Validating> validating_ ABSL_GUARDED_BY(mu_);
 };
 

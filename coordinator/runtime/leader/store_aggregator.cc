@@ -197,7 +197,7 @@ absl::Status StoreAggregator::UntilItWorks(
 absl::StatusOr<VersionPublished> StoreAggregator::Step(const FoldOrder& order) {
   const uint32_t fragment = order.closed.fragment;
   const uint64_t version = order.base_version + 1;
-  // This step is the first to read the version before it back.
+  // The step about to run is the first to read its base version back.
   const auto suspect_base =
       [this, fragment, base = order.base_version,
        round = versions_.Version(fragment, order.base_version).round](
@@ -285,7 +285,7 @@ std::string StoreAggregator::trouble() const {
   if (!report.trouble.empty())
     return absl::StrCat("the store fails (", report.trouble,
                         "). The run waits for it");
-  // None of these causes implies another.
+  // No cause below implies another.
   std::vector<std::string> causes;
   if (!report.damage.empty())
     causes.push_back("no other coordinator could take over, because " +

@@ -83,8 +83,7 @@ class StoreAggregator final : public Aggregator {
   FileLocator locator_;
 
   mutable Mutex mu_;
-  // These are the manifests of the updates that this process has accepted, by
-  // name.
+  // The manifests of the updates that this process has accepted, by name.
   std::map<std::string, SliceManifest> updates_ ABSL_GUARDED_BY(mu_);
   // For each fragment, these files are deleted once its newest version is
   // durable.

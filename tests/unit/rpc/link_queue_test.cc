@@ -36,7 +36,7 @@ struct StoreStream {
   LinkQueue queue;
 };
 
-TEST_CASE_METHOD(StoreStream, "C5.6 a link that stays long has a pool") {
+TEST_CASE_METHOD(StoreStream, "a link that stays long has a pool") {
   After({100});
   CHECK(queue.control().connections == 1);
   After({1});

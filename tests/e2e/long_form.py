@@ -49,7 +49,8 @@ def readers(node: ast.AST, test: str | None = None) -> Iterator[str | None]:
 def all_readers(main: Path) -> set[str | None]:
     files = (inspect.getattr_static(module, "__file__", None) for module in [*sys.modules.values()])
     found = set()
-    for path in {Path(file).resolve() for file in files if isinstance(file, str)}:
+    # Some of torch's modules name a file that does not exist.
+    for path in filter(Path.is_file, {Path(f).resolve() for f in files if isinstance(f, str)}):
         if path.parent in (HERE, main.parent) and path.stem not in ("harness", "long_form"):
             source = path.read_text()
             if "LONG" in source:

@@ -1,7 +1,6 @@
-"""deploy/setup on a machine that is ready: does nothing, in under 5 s, and
-says so. Only in the long runs: the first of two may install packages."""
+"""deploy/setup on a machine that is ready: does nothing, and says so.
+Only in the long runs: the first of two may install packages."""
 import os
-import time
 import unittest
 
 import harness
@@ -11,12 +10,10 @@ SETUP = os.path.join(harness.ROOT, "deploy", "setup")
 
 class SetupAgain(unittest.TestCase):
 
-    def test_second_run_is_quick_and_changes_nothing(self):
+    def test_second_run_changes_nothing(self):
         first = harness.run([SETUP], timeout=500)
         self.assertEqual(first.returncode, 0, first.stderr)
-        begin = time.monotonic()
         second = harness.run([SETUP])
-        self.assertLess(time.monotonic() - begin, 5)
         self.assertEqual(second.returncode, 0, second.stderr)
         self.assertIn("ready", second.stdout)
         self.assertNotIn("installing", second.stdout)

@@ -10,7 +10,7 @@ add_test(NAME python COMMAND ${unittest} ${short_tests})
 add_test(NAME python_adapters COMMAND ${unittest} export_test -k adapters)
 add_test(NAME python_inductor COMMAND ${unittest} equivalence_test doctor_test -k compiled)
 add_test(NAME python_install COMMAND ${unittest} install_test)
-add_test(NAME python_sites COMMAND ${unittest} sites_test supervision_test)
+add_test(NAME python_sites COMMAND ${unittest} long_sites)
 add_test(NAME python_torchrun COMMAND ${unittest} torchrun_test)
 set_tests_properties(python python_adapters python_inductor python_install python_sites
   python_torchrun PROPERTIES

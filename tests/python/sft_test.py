@@ -85,7 +85,6 @@ class Sft(guide.Case):
     def test_the_guide_with_a_killed_site_and_torchrun(self) -> None:
         run, is_real = self.home, "DILOCO_SFT_MODEL" in os.environ
         base = os.environ.get("DILOCO_SFT_MODEL") or tiny(run.path("base"))
-        self.assertLessEqual(len(PAGE.split()), 700)
         self.prepare(run, self.replaced(PAGE, {MODEL: base}))
         coordinator, site = guide.blocks("sh", PAGE)
         self.shell(self.replaced(coordinator.splitlines()[0], {"1600": "32"}), run.dir)

@@ -109,10 +109,10 @@ class Case(unittest.TestCase):
         cluster.wait(agrees_with_the_coordinator, "Prometheus answers the queries", pause=1)
         self.assertEqual(server.terminate(), 0, server.log())
 
-    def follow_several_machines(self, cluster, changes, second_site="--ranks auto"):
-        """Runs docs/multi-machine.md with sites that start empty. Returns the run's directory."""
+    def follow_several_machines(self, cluster, guide, changes, second_site="--ranks auto"):
+        """Runs `guide`, the text of multi-machine.md, on empty sites. Returns the run's home."""
         metrics, web = (f"127.0.0.1:{harness.free_port()}" for _ in range(2))
-        text = self.replaced(page("docs/multi-machine.md"), changes | {"127.0.0.1:7690": web})
+        text = self.replaced(guide, changes | {"127.0.0.1:7690": web})
         init, serve, invite, train, watch, plan, prometheus, queries, use = blocks("sh", text)
         for machine in ("coordinator", "site-a", "site-b"):
             os.mkdir(cluster.path(machine))

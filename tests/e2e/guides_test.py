@@ -76,7 +76,8 @@ class Guides(guide.Case):
     def test_several_machines_with_a_model_and_text_on_the_hub(self):
         changes = {**self.publish(MODEL), "HuggingFaceFW/fineweb": NAME, "4B": "20480"}
         changes[" --from-scratch"] = ""  # readme_test.py pretrains.
-        home = self.follow_several_machines(self.cluster, changes, "--ranks 2")
+        page = guide.page("docs/multi-machine.md")
+        home = self.follow_several_machines(self.cluster, page, changes, "--ranks 2")
         losses = [
             self.shell(f"diloco-worker eval --model {model} --data state/*/text/valid.npy", home)
             for model in (NAME, "model")

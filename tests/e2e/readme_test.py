@@ -37,7 +37,7 @@ class Readme(guide.Case):
             guide.write_corpus(cluster.path("corpus.txt"))
             self.shell("diloco-worker train-tokenizer --in corpus.txt --vocab 400 --out t.model",
                        cluster.dir)
-            self.follow_several_machines(cluster, {
+            self.follow_several_machines(cluster, GUIDE, {
                 "HuggingFaceTB/SmolLM2-135M": "tiny --tokenizer ../t.model",
                 "hf://datasets/HuggingFaceFW/fineweb/sample/10BT": "../corpus.txt",
                 "4B": "20480"})

@@ -13,6 +13,8 @@ from typing import Any
 # Most tests spend much of their time waiting for a lease, a deadline or a slow link.
 SLOTS_PER_CORE = 3
 SANITIZERS = ("asan", "tsan")
+# The simulator and both cores have one thread, so ThreadSanitizer has nothing to find in them.
+SINGLE_THREADED = "^(sim_sanitized|unit_(sim|core|worker_core))$"
 # A long test belongs to the first part that matches the start of its name.
 LONG_PARTS = {
     "sim": "sim_|unit_sim_",
@@ -55,6 +57,8 @@ def read_tests(preset: str, regex: str) -> list[Test]:
     command = ["ctest", "--test-dir", f"build/{preset}", "--show-only=json-v1", "-R", regex or "."]
     if preset in SANITIZERS:
         command += ["-L", "^(unit|component|sanitized)$"]
+    if preset == "tsan":
+        command += ["-E", SINGLE_THREADED]
     environment = preset_environment(preset)
     tests = []
     for entry in json.loads(subprocess.check_output(command))["tests"]:

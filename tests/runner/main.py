@@ -158,8 +158,8 @@ def main() -> int:
         passed, results, summary = run_queue(pending, arguments.jobs, verdicts)
     print_costs(tests, earlier | results, verdicts.tree)
     print(title)
-    if verdicts.tree_changed:
-        print("tests/run: the sources changed during the run; later verdicts are not recorded")
+    if names := " ".join(sorted(verdicts.unrecorded)):
+        print(f"tests/run: not recorded, because their sources changed during the run: {names}")
     print(summary, end="")
     if passed and arguments.check_skips:
         check = [sys.executable, "tests/lint/skips.py", REPORT, "tests/expected_skips.txt"]

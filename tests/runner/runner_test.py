@@ -25,6 +25,9 @@ function(tiny name label)
   set_tests_properties(${name} PROPERTIES LABELS ${label} SKIP_RETURN_CODE 77 ${ARGN})
 endfunction()
 tiny(unit unit ENVIRONMENT A=1 ENVIRONMENT_MODIFICATION B=set:2)
+if(DILOCO_SANITIZE STREQUAL thread)
+  tiny(unit_core unit)  # It has one thread, so it must never run.
+endif()
 tiny(feature features)
 tiny(sim_seeds long PASS_REGULAR_EXPRESSION "ran\\nsim")
 tiny(python_setup long FIXTURES_SETUP packages)
@@ -210,10 +213,9 @@ class Runner(TinyProject):
         spin = "python3 -c 'import time\nwhile time.process_time() < 0.3: pass'"
         self.write("build/unitthread.sh", f"env >build/env; {spin}")
         self.expect("tests/run --part tsan", ["unitthread"])
-        commit = self.git("rev-parse", "HEAD")
         for text in ("A=1", "B=2", "HF_HUB_OFFLINE=1", f"{self.root}/tests/tsan.supp"):
             self.assertIn(text, (self.root / "build/env").read_text())
-        verdict = self.cache / "diloco/verdicts" / commit[:12] / "tsan.unit.json"
+        (verdict,) = self.cache.glob("diloco/verdicts/*/tsan.unit.json")
         self.assertGreater(json.loads(verdict.read_text())["cpu_seconds"], 0.25)
 
 

@@ -119,6 +119,11 @@ class Sharing(TinyProject):
         self.expect(RESUME, TESTS)
         self.assertNotEqual((self.root / "build/seed").read_text(), seed)
 
+    def test_only_its_own_data_keeps_a_pass_from_being_recorded(self):
+        self.write("build/golden.sh", "rm tests/golden/set/code build/golden.sh; touch README.md")
+        self.assertIn("during the run: golden\n", self.expect("tests/run", TESTS))
+        self.expect(RESUME, ["golden"])
+
     def test_a_pass_does_not_count_for_a_plugin_that_was_replaced_meanwhile(self):
         plugin = self.root / "build/release/bin/libplugin.so"
         shutil.copy(plugin, self.root / "build/other.so")

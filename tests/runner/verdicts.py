@@ -1,74 +1,28 @@
 """Records each test's verdict in the user's cache, where all checkouts find it.
 
-A compiled test's verdict belongs to its program and to the files that it read. A script's
-verdict belongs to the commit, or to the files that LASTING lists.
+A compiled test's verdict belongs to its program and to the files that it read (inputs.py). A
+script's verdict belongs to the contents of the files that it may read (scripts.py).
 """
 
+import contextlib
+import functools
 import hashlib
 import json
 import os
 import re
+import stat
 import subprocess
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
+from typing import NamedTuple
 
 import inputs
+import scripts
 from catalog import LONG_PARTS, Test
 
 DIRECTORY = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "diloco/verdicts")
 # Kernels are tested only for the instruction sets of the CPU, and machines may share a home.
 CPU_FEATURES = re.findall(r"(?m)^(?:flags|Features).*", Path("/proc/cpuinfo").read_text())[:1]
-BUILD_FILES = (
-    "CMakeLists.txt",
-    "CMakePresets.json",
-    "pyproject.toml",
-    *(f"{top}/*CMakeLists.txt" for top in ("common", "coordinator", "proto", "worker")),
-    "*.cmake",
-    "deploy/*.txt",
-    "deploy/conda",
-    "deploy/package",
-    "deploy/setup",
-    "tests/CMakeLists.txt",
-    "tests/deploy/*.py",
-    "tests/python/install_test.py",
-)
-EMULATION_FILES = (
-    "CMakeLists.txt",
-    "common/ccache.cmake",
-    "deploy/setup",
-    "tests/deploy/artifacts.py",
-    "tests/deploy/support.py",
-)
-# A pass of the tests whose names match holds until a release, or until one of their files
-# changes. CMakeLists.txt has the version.
-LASTING = {
-    # These scripts compile or drive C++ tests, and read no documentation.
-    "controls|fuzz|fuzz_short|fixtures_program|.*wire_list_.*|.*chaos_sanitized": (
-        ":!docs",
-        ":!*.md",
-    ),
-    LONG_PARTS["source"]: BUILD_FILES,
-    "deploy_arm": (
-        *EMULATION_FILES,
-        "common/io/sha256*",
-        "common/tensor",
-        "coordinator/aggregate",
-        "deploy/examples/first-run.yaml",
-        "tests/deploy/arm_*",
-        "tests/e2e/first_run.py",
-        "tests/golden/runs",
-        "tests/unit/aggregate",
-        "tests/unit/tensor",
-        "worker/train/cpu",
-    ),
-    "deploy_vm": (
-        *EMULATION_FILES,
-        *(f"deploy/{name}" for name in ("cloud-init", "compose", "docker", "package", "systemd")),
-        "deploy/prometheus",
-        "tests/deploy/image_builder.py",
-        "tests/deploy/vm_*",
-    ),
-}
 
 
 @dataclass
@@ -103,21 +57,58 @@ def name_of_tree() -> str:
     return f"{commit}-dirty-{digest([edits, new])}" if edits or new else commit
 
 
+class FileState(NamedTuple):
+    content: str
+    ctime_ns: int  # Reveals an edit that was undone.
+
+
+@functools.cache
+def _file_state(name: str, mode: int, ctime_ns: int) -> FileState:
+    if stat.S_ISLNK(mode):
+        return FileState(f"link to {os.readlink(name)}", ctime_ns)
+    return FileState(f"{mode & stat.S_IXUSR} {inputs.content_digest(name)}", ctime_ns)
+
+
+def working_files() -> dict[str, FileState]:
+    """Returns the state of every file that git does not ignore, whether committed or not."""
+    files = {}
+    for name in git("ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0"):
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+            status = os.lstat(name)
+            files[name] = _file_state(name, status.st_mode, status.st_ctime_ns)
+    return files
+
+
+def committed_files(read: scripts.Inputs) -> list[str]:
+    entries = git("ls-tree", "-rz", "HEAD").split("\0")[:-1]
+    return [entry for entry in entries if entry.partition("\t")[2] in read]
+
+
 class Verdicts:
     """The verdicts of the working tree as it is when this object is created."""
 
     def __init__(self) -> None:
         self.tree = name_of_tree()
-        self.tree_changed = False
+        self.unrecorded: list[str] = []  # The tests whose files changed during the run.
         # Variables such as DILOCO_E2E_KILLS change what a pass means.
         settings = sorted(item for item in os.environ.items() if item[0].startswith("DILOCO_"))
         self._suffix = f"-env-{digest(settings)}" if settings else ""
-        self._lasting: dict[str, str] = {}
-        if self.tree and "dirty" not in self.tree:
-            release = git("tag", "--points-at", "HEAD", "--list", "v*")
-            for names, patterns in LASTING.items():
-                files = git("ls-files", "--stage", "--", *patterns)
-                self._lasting[names] = f"files-{digest([files, release])}"
+        self._files = working_files() if self.tree else {}
+        self._changed: set[str] = set()
+        self._scripts = scripts.Scripts(self._files)
+        self._script_owners: dict[str, str] = {}
+
+    def _script_owner(self, test: Test) -> str:
+        read = self._scripts.inputs_of(test)
+        key: list[object] = [
+            (name, state.content) for name, state in sorted(self._files.items()) if name in read
+        ]
+        if self.tree and scripts.own_files(test):
+            key.append(git("tag", "--points-at", "HEAD", "--list", "v*"))
+        if self.tree and re.fullmatch(LONG_PARTS["source"], test.name):
+            # These tests build a clone, so their pass says nothing about uncommitted changes.
+            key.append(committed_files(read))
+        return f"files-{digest(key)}"
 
     def _path(self, test: Test) -> Path:
         if program := inputs.program_of(test):
@@ -126,8 +117,9 @@ class Verdicts:
             call = str([test.command, properties]).replace(f"{os.getcwd()}/", "")
             owner = f"program-{digest([inputs.content_digest(program), call, CPU_FEATURES])}"
         else:
-            owners = (key for names, key in self._lasting.items() if re.fullmatch(names, test.name))
-            owner = next(owners, self.tree)
+            if test.name not in self._script_owners:
+                self._script_owners[test.name] = self._script_owner(test)
+            owner = self._script_owners[test.name]
         return DIRECTORY / (owner + self._suffix) / f"{test.name}.json"
 
     def earlier_pass(self, test: Test) -> Verdict | None:
@@ -144,15 +136,26 @@ class Verdicts:
         self._path(test).unlink(missing_ok=True)
 
     def record(self, test: Test, verdict: Verdict, started: float) -> None:
-        """Records the verdict, unless an input has changed since the queue `started`."""
-        self.tree_changed |= name_of_tree() != self.tree
-        if not self.tree or self.tree_changed:
+        """Records the verdict, unless one of the test's inputs has changed during the run."""
+        if not self.tree:
             return
+        self._changed.update(name for name, _ in working_files().items() ^ self._files.items())
         path = self._path(test)
-        if verdict.result == "passed" and inputs.program_of(test):
+        is_stale = False
+        if not inputs.program_of(test):
+            files = self._scripts.inputs_of(test)
+            # A commit or a tag can change the owner without touching a file.
+            has_new_owner = self._script_owner(test) != self._script_owners[test.name]
+            is_stale = has_new_owner or any(name in files for name in self._changed)
+        elif verdict.result == "passed":
             read = inputs.paths_read(test)
             verdict = replace(verdict, digests={name: inputs.content_digest(name) for name in read})
-            if inputs.changed_since(read, started):
-                return
+            # A deleted file has no time to compare.
+            is_stale = inputs.changed_since(read, started) or any(
+                Path(name).is_relative_to(top) for name in self._changed for top in read
+            )
+        if is_stale:
+            self.unrecorded.append(test.name)
+            return
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(json.dumps(asdict(verdict)) + "\n")

@@ -100,7 +100,10 @@ CommandSpec BackupCommand() {
       "Safe while the coordinator runs. The copy is consistent, and appears\n"
       "only after it has been verified. Leftovers of an interrupted backup\n"
       "are removed. To run from a backup, use restore. With TLS, a backup\n"
-      "holds the run's private keys.\n";
+      "holds the run's private keys.\n"
+      "\n"
+      "Write it to another disk. On the run's own disk, the backup is refused\n"
+      "or stops as soon as it would leave too little room for the run.\n";
   command.details += kRunSourceHelp;
   command.example = "  dilococtl backup state --out /backup/state-monday\n";
   command.run = RunBackup;

@@ -124,6 +124,13 @@ class FirstRunFile {
       : flags_(invocation), path_(invocation.positional[1]) {}
 
   absl::Status Write() {
+    ASSIGN_OR_RETURN(LoadedRun run, Draft());
+    RETURN_IF_ERROR(WriteFileAtomic(fs_, path_, Text()));
+    WarnOfGuesses(run.warnings);
+    return PrintInitSummary(path_, run, sizes_, model_.on_hub);
+  }
+
+  absl::StatusOr<LoadedRun> Draft() {
     ASSIGN_OR_RETURN(input_, ReadSizeFlags(flags_));
     ASSIGN_OR_RETURN(model_, ReadInitModel(fs_, flags_));
     input_.pretrained = model_.shape.empty();
@@ -142,9 +149,7 @@ class FirstRunFile {
     RETURN_IF_ERROR(Resize(run));
     // The estimate of the text depends a little on the sizes.
     if (input_.tokens == 0) RETURN_IF_ERROR(Resize(run));
-    RETURN_IF_ERROR(WriteFileAtomic(fs_, path_, Text()));
-    WarnOfGuesses(run.warnings);
-    return PrintInitSummary(path_, run, sizes_, model_.on_hub);
+    return run;
   }
 
  private:
@@ -444,6 +449,10 @@ std::vector<FlagSpec> InitFlags() {
        "tokens in one worker's step (default: by the run's length)"},
       {"host", "NAME",
        "the name or address by which workers reach this machine"}};
+}
+
+absl::StatusOr<LoadedRun> DraftFirstRun(const Invocation& invocation) {
+  return FirstRunFile(invocation).Draft();
 }
 
 absl::Status WriteFirstRunFile(const Invocation& invocation) {

@@ -5,10 +5,13 @@
 #include <vector>
 
 #include "coordinator/cli/command.h"
+#include "coordinator/config/config.h"
 
 namespace diloco {
 
 std::vector<FlagSpec> InitFlags();
+// Returns the run that `config init` would write for a model or a text.
+absl::StatusOr<LoadedRun> DraftFirstRun(const Invocation& invocation);
 absl::Status WriteFirstRunFile(const Invocation& invocation);
 
 }  // namespace diloco

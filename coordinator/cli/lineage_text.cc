@@ -11,16 +11,14 @@ namespace diloco {
 
 void PrintLineage(const Invocation& invocation, const std::string& state_dir,
                   const LineageStarted& fact, const ScheduleChange* change) {
-  uint64_t version = 0;
-  for (const LineageStarted::Fragment& fragment : fact.fragments) {
-    version += fragment.version;
-  }
+  const uint64_t version = fact.version();
   const LineageStarted::Fragment& begin = fact.fragments[0];
   if (invocation.json) {
     nlohmann::ordered_json json;
     json["state"] = state_dir;
     json["lineage"] = ToHex(fact.lineage);
     json["version"] = version;
+    json["round"] = fact.round;
     json["digest"] = begin.digest.ToHex();
     json["folded_tokens"] = fact.folded_tokens;
     json["reason"] = fact.reason;

@@ -61,7 +61,7 @@ CommandSpec UnpinCommand() {
   command.summary = "remove a pin, or accept the loss of kept versions";
   command.positional = {"[VERSION]"};
   command.flags = {
-      {"lost", "", "stop expecting the kept versions that are missing"}};
+      {"lost", "", "stop reporting kept versions that are missing or deleted"}};
   command.details =
       "The version is then deleted, unless the run keeps it for another "
       "reason.\n";

@@ -111,8 +111,9 @@ CommandSpec RestoreCommand() {
       "an empty state.dir. After an interruption, repeat the command.\n"
       "\n"
       "With --accept-loss, BACKUP may be a state directory with a damaged or\n"
-      "incomplete journal. The run resumes from the newest version before the\n"
-      "damage that can be rebuilt, or else from the newest snapshot.\n";
+      "incomplete journal, or with damaged files. The run resumes from the\n"
+      "newest whole round that can be rebuilt up to the damage, or else from\n"
+      "the round of the newest snapshot. The command prints that round.\n";
   command.example =
       "  dilococtl restore /backup/state-monday --out state\n"
       "  dilococtl restore /backup/store-monday --config run.yaml\n";

@@ -65,15 +65,12 @@ absl::Status RunRollback(const Invocation& invocation) {
   PrintLineage(invocation, invocation.positional[0], fact,
                change.ok() ? &*change : nullptr);
   if (!invocation.json) {
-    uint64_t version = 0;
-    for (const LineageStarted::Fragment& fragment : fact.fragments)
-      version += fragment.version;
     std::printf(
         "the versions after %llu are discarded permanently once the run "
         "continues\n"
         "settings, enrolments and evictions stay as they are now; see "
         "dilococtl set --list\n",
-        static_cast<unsigned long long>(version));
+        static_cast<unsigned long long>(fact.version()));
   }
   return absl::OkStatus();
 }

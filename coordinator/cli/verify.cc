@@ -71,18 +71,26 @@ absl::StatusOr<std::string> VerifySource(
   ASSIGN_OR_RETURN(const bool good, VerifyStateDir(fs, source->dir(), report));
   return good ? ""
               : "restore the named files from a backup, or roll back to an "
-                "intact version";
+                "intact version, which dilococtl restore --accept-loss finds";
 }
 
 absl::Status RunVerify(const Invocation& invocation) {
   int passed = 0, problems = 0, lost = 0;
+  bool mixed = false;
   const auto report = [&](const Finding& finding) {
     ++(finding.kind == Finding::Kind::kGood ? passed : problems);
     if (finding.kind == Finding::Kind::kLost) ++lost;
+    mixed |= finding.kind == Finding::Kind::kMixed;
     PrintFinding(finding, invocation.json);
   };
   ASSIGN_OR_RETURN(std::string remedy,
                    VerifySource(invocation.positional[0], report));
+  if (remedy.empty() && mixed) {
+    remedy =
+        "salvage the damaged directory again with this release, or roll back "
+        "to an earlier version. If the loss has recovered and you want to keep "
+        "the model, dilococtl fork --continue gives a run without this problem";
+  }
   if (remedy.empty() && lost > 0) {
     remedy =
         "all other versions are intact. Export or fork the missing ones from "

@@ -80,8 +80,7 @@ void Close(Draft& draft, const RoundContext& round,
       absl::Trunc(round.now - round.times().started_at, absl::Milliseconds(1));
   if (verdict.action == RoundVerdict::Action::kAggregate)
     AddMembers(round, closed);
-  closed.step =
-      OuterStepOf(round, closed.members, draft.momentum_length(round.fragment));
+  ChooseOuterStep(round, closed);
   const RoundScript::Round* const script = Scripted(round);
   closed.step.share = script != nullptr ? script->share
                                         : StepShare(round.state, round.soft,

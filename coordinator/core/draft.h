@@ -29,9 +29,6 @@ class Draft {
   Instant now() const { return now_; }
   const State& state() const { return state_; }
   const Soft& soft() const { return soft_; }
-  double& momentum_length(uint32_t fragment) {
-    return soft_.momentum_lengths[fragment];
-  }
   RoundContext round(uint32_t fragment = 0) const {
     return {policy_, state_, soft_, fragment, now_, rules_};
   }

@@ -9,6 +9,7 @@
 #include "coordinator/core/absence.h"
 #include "coordinator/core/evolve_data.h"
 #include "coordinator/core/loss_watch.h"
+#include "coordinator/core/overlap.h"
 #include "coordinator/core/parts.h"
 #include "coordinator/core/screen.h"
 #include "coordinator/core/token_limit.h"
@@ -321,6 +322,7 @@ absl::Status EvolveRound(State& state, const RoundOpened& fact) {
   AddLeases(*fragment, fact.leases);
   fragment->last_round = fact.round;
   state.started = true;
+  state.overlap_share = LeasedOverlap(state);
   return absl::OkStatus();
 }
 
@@ -507,6 +509,7 @@ absl::Status EvolveRound(State& state, const VersionPublished& fact) {
   fragment->former.push_back(fragment->digest);
   KeepNewest(fragment->former, kFormerDigests);
   fragment->digest = fact.digest;
+  fragment->momentum_length = fragment->folding->momentum_length;
   fragment->folding.reset();
   return absl::OkStatus();
 }

@@ -93,6 +93,7 @@ struct RunCreated {
     FileRef momentum_image;
     // So that every fold can be done again from the state directory alone.
     std::vector<MergeTensor> tensors = {};
+    double momentum_length = 0;  // A fork's, as in RoundClosed.
     friend bool operator==(const Fragment&, const Fragment&) = default;
   };
   std::vector<Fragment> fragments;
@@ -110,7 +111,8 @@ struct RunContinued {
   uint64_t version = 0;
   struct Fragment {
     uint64_t folded_tokens = 0;
-    uint64_t round = 0;  // The fork's first round follows it.
+    uint64_t round = 0;          // The fork's first round follows it.
+    uint64_t undone_rounds = 0;  // As in FragmentState.
     friend bool operator==(const Fragment&, const Fragment&) = default;
   };
   std::vector<Fragment> fragments = {};
@@ -147,6 +149,7 @@ struct EpochStarted {
   uint32_t expected_workers = 0;
   // Releases up to 0.4.0 omit this, and promise to keep no model.
   std::optional<Cadence> keep_every = {};
+  uint64_t keep_free_bytes = 0;  // keep.free_space, which a backup respects.
   friend bool operator==(const EpochStarted&, const EpochStarted&) = default;
 };
 
@@ -396,6 +399,9 @@ struct RoundClosed {
   // The members trained on these. Only the first fragment's rounds record them.
   SourceTokens sources = {};
   std::vector<IncompleteMember> incomplete = {};
+  // The length of the pseudo-gradients in the outer momentum after this step,
+  // relative to the fastest site's. It is in (0, 1], or 0 if unknown.
+  double momentum_length = 0;
 
   // A part that has lost all members is published with a change of zero, so
   // that its round still ends with a model.
@@ -549,6 +555,8 @@ struct LineageStarted {
     FileRef theta_image;
     FileRef momentum_image;
     uint64_t folded_tokens = 0;  // Into this fragment; unused when it is alone.
+    double momentum_length = 0;  // As in FragmentState, like the next field.
+    uint64_t undone_rounds = 0;
     friend bool operator==(const Fragment&, const Fragment&) = default;
   };
   std::vector<Fragment> fragments;
@@ -556,6 +564,13 @@ struct LineageStarted {
   std::string reason;
   SourceTokens undone_sources = {};  // The discarded versions trained on these.
   double progress_floor = 0;         // A restore keeps that of SettingsState.
+  uint64_t round = 0;                // As in ModelVersion.
+
+  uint64_t version() const {
+    uint64_t sum = 0;
+    for (const Fragment& fragment : fragments) sum += fragment.version;
+    return sum;
+  }
   friend bool operator==(const LineageStarted&,
                          const LineageStarted&) = default;
 };

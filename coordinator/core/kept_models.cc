@@ -47,6 +47,9 @@ void StartAtNewest(State& state) {
   };
   std::erase_if(kept.lasting, undone);
   std::erase_if(kept.moving, undone);
+  std::erase_if(kept.given_up, [version](const KeptModel& gone) {
+    return gone.model.version > version;
+  });
   if (kept.best.has_value() && kept.best->version > version) kept.best.reset();
   kept.moving.try_emplace(version, KeptModel{NewestModel(state)});
 }
@@ -140,12 +143,19 @@ std::string KeptModel::Describe() const {
 }
 
 void KeptModels::Apply(const KeepChanged& change) {
+  std::erase_if(given_up, [&change](const KeptModel& kept) {
+    return kept.model == change.model;
+  });
+  KeptModel before = {change.model};
   for (auto* models : {&lasting, &moving}) {
     const auto found = models->find(change.model.version);
     if (found == models->end()) continue;
+    before.reasons |= found->second.reasons;
     found->second.reasons &= ~change.removed;
     if (found->second.reasons == 0) models->erase(found);
   }
+  if (change.reason == kDeletedForSpace && before.promised())
+    given_up.push_back(std::move(before));
   if (change.added != 0) AddLasting(*this, change.model, change.added);
 }
 

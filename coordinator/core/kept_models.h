@@ -33,6 +33,9 @@ enum KeepReason : uint32_t {
   kKeptForAnyReason = 255,
 };
 
+// The KeepChanged::reason of a model that a full disk has cost.
+inline constexpr char kDeletedForSpace[] = "was deleted for disk space";
+
 struct KeptModel {
   ModelVersion model;
   uint32_t reasons = 0;
@@ -67,6 +70,9 @@ struct KeptModels {
     friend bool operator==(const Best&, const Best&) = default;
   };
   std::optional<Best> best;
+  // The promised models that were deleted for disk space, until the operator
+  // accepts their loss with another KeepChanged.
+  std::vector<KeptModel> given_up;
 
   void Apply(const KeepChanged& change);
   // Whether `lasting` has the version for this reason.

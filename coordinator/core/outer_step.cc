@@ -65,13 +65,12 @@ double MomentumFade(const RoundContext& round, double decay_from) {
 
 }  // namespace
 
-StepSpec OuterStepOf(const RoundContext& round,
-                     const std::vector<RoundMember>& members,
-                     double& momentum_length) {
+void ChooseOuterStep(const RoundContext& round, RoundClosed& closed) {
   const Policy& policy = round.policy;
-  StepSpec step = policy.step;
+  StepSpec& step = closed.step = policy.step;
   step.momentum = MomentumWithOverlap(step, round.open());
-  step.lr *= OuterLrFactor(policy.outer_schedule, round.open().round);
+  step.lr *= OuterLrFactor(policy.outer_schedule,
+                           closed.round - round.of().undone_rounds);
   // All of a fork's cooldown is decay.
   const std::optional<double> decay_from =
       round.state.settings.before_cooldown.contains("train.schedule.shape")
@@ -79,9 +78,10 @@ StepSpec OuterStepOf(const RoundContext& round,
           : policy.decay_from;
   if (policy.outer_schedule.fade_momentum && decay_from.has_value())
     step.momentum *= MomentumFade(round, *decay_from);
-  if (policy.weighting == Weighting::kNormalised && !members.empty())
-    step.lr *= LengthScale(step, MeanLength(round, members), momentum_length);
-  return step;
+  closed.momentum_length = round.of().momentum_length;
+  if (policy.weighting == Weighting::kNormalised && !closed.members.empty())
+    step.lr *= LengthScale(step, MeanLength(round, closed.members),
+                           closed.momentum_length);
 }
 
 }  // namespace diloco

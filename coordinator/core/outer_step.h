@@ -3,18 +3,14 @@
 #ifndef COORDINATOR_CORE_OUTER_STEP_H_
 #define COORDINATOR_CORE_OUTER_STEP_H_
 
-#include <vector>
-
 #include "coordinator/core/round_rules.h"
 
 namespace diloco {
 
-// Updates `momentum_length`: the length of the pseudo-gradients in the outer
-// momentum, relative to the fastest site's. It is in (0, 1], or 0 if unknown.
-// The caller still has to set StepSpec::share.
-StepSpec OuterStepOf(const RoundContext& round,
-                     const std::vector<RoundMember>& members,
-                     double& momentum_length);
+// Sets `closed.step` and `closed.momentum_length` for the members of `closed`.
+// The caller still has to set StepSpec::share. The result depends only on the
+// policy and the durable state, so a restart cannot change it.
+void ChooseOuterStep(const RoundContext& round, RoundClosed& closed);
 
 }  // namespace diloco
 

@@ -43,7 +43,7 @@ double ShareOfNewRound(const RoundContext& round,
       sync = std::max(sync, pace.Sync());
     steps = std::max(steps, lease.steps * pace.step);
   }
-  const double before = round.soft.overlap_share;
+  const double before = round.state.overlap_share;
   // After a restart, nothing is measured yet.
   return OverlapShare(round.policy,
                       sync > 0 && steps > 0 ? sync / steps : before, before);
@@ -110,8 +110,6 @@ double MomentumWithOverlap(const StepSpec& step, const OpenRound& round) {
 
 void NoteOverlap(const State& state, Soft& soft, const Fact& fact,
                  Instant now) {
-  if (std::holds_alternative<RoundOpened>(fact))
-    soft.overlap_share = LeasedOverlap(state);
   const auto* closed = std::get_if<RoundClosed>(&fact);
   if (closed == nullptr || closed->fragment >= state.parts ||
       soft.rounds.empty())

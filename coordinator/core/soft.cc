@@ -115,7 +115,6 @@ Soft StartSoft(const State& state, Instant now) {
   soft.started_at = now;
   soft.rounds.assign(state.fragments.size(), Soft::Round{now, now, now});
   soft.eval_opened_at = now;
-  soft.overlap_share = LeasedOverlap(state);
   return soft;
 }
 

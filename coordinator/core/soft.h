@@ -84,10 +84,8 @@ struct Soft {
     uint32_t shortenings = 0;
     double most_speed = 0;  // Of all sites together, relative to the fastest.
   } interval;
-  std::map<uint32_t, double> momentum_lengths;  // See outer_step.h.
-  double overlap_share = 0;                     // Of the newest round.
-  std::string no_room;                          // As the last tick said.
-  bool data_repeats = false;                    // As a finding says.
+  std::string no_room;        // As the last tick said.
+  bool data_repeats = false;  // As a finding says.
 };
 
 // The soft state right after a start: every lease and the open round's whole

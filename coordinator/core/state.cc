@@ -52,6 +52,7 @@ struct Apply {
     if (fact.whole_rounds) state.parts = fact.fragments.size();
     for (size_t i = 0; i < fact.fragments.size(); ++i) {
       state.fragments[i].digest = fact.fragments[i].digest;
+      state.fragments[i].momentum_length = fact.fragments[i].momentum_length;
     }
     return absl::OkStatus();
   }
@@ -67,6 +68,7 @@ struct Apply {
       fragment.folded_tokens = fact.fragments[f].folded_tokens;
       fragment.last_round = fact.fragments[f].round;
       fragment.first_round = fragment.last_round + 1;
+      fragment.undone_rounds = fact.fragments[f].undone_rounds;
     }
     state.folded_tokens = MeanFoldedTokens(state);
     state.settings.schedule_from = fact.schedule_from;
@@ -405,6 +407,8 @@ struct Apply {
                                    : fact.fragments[f].folded_tokens;
       fragment.version = fact.fragments[f].version;
       fragment.digest = fact.fragments[f].digest;
+      fragment.momentum_length = fact.fragments[f].momentum_length;
+      fragment.undone_rounds = fact.fragments[f].undone_rounds;
     }
     state.folded_tokens = MeanFoldedTokens(state);
     state.released.reset();

@@ -163,6 +163,10 @@ struct FragmentState {
   uint32_t refused_rounds = 0;  // Rounds in a row that refused every update.
   // The round of each worker's withdrawn part, until its next part arrives.
   std::map<std::string, uint64_t> withdrawn;
+  double momentum_length = 0;  // As in the RoundClosed that made `version`.
+  // The number of rounds that rollbacks and restores have dropped. Their
+  // numbers are not reused, so the outer schedule skips them.
+  uint64_t undone_rounds = 0;
 
   WindowState WindowOf(const std::string& worker) const {
     const auto found = windows.find(worker);
@@ -297,6 +301,7 @@ struct State {
   std::optional<RoundClosed> released;
   // The newest model that is not in the middle of a round's parts.
   ModelVersion newest;
+  double overlap_share = 0;  // LeasedOverlap (overlap.h) of the newest round.
 
   friend bool operator==(const State&, const State&) = default;
 };

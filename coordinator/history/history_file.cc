@@ -8,11 +8,11 @@
 #include "coordinator/store/fact_codec.h"
 #include "coordinator/store/journal.h"
 #include "coordinator/store/partial_journal.h"
+#include "coordinator/store/state_dir.h"
 
 namespace diloco {
 namespace {
 
-constexpr char kHistoryFile[] = "history.json";
 constexpr int kHistoryFormat = 1;
 
 absl::StatusOr<SavedHistory> ReadHistory(FileSystem* fs,

@@ -25,6 +25,7 @@ struct RoundRecord {
   uint64_t theta_version = 0;  // ThetaVersion (state.h) once it is published.
   // The fragment's total tokens once the version is published.
   uint64_t folded_tokens = 0;
+  uint64_t undone_rounds = 0;  // As in FragmentState, at that moment.
   // A later rollback or restore dropped it, or went back before its version.
   bool undone = false;
   // The coordinator was started again while it was open: what its closing says

@@ -63,6 +63,7 @@ absl::Status TreeCopy::File(const std::string& relative,
   const uint64_t end = bytes.value_or(size);
   std::string buffer;
   for (uint64_t at = 0; at < end; at += buffer.size()) {
+    if (check_ != nullptr) RETURN_IF_ERROR(check_());
     buffer.resize(std::min(end - at, kPiece));
     RETURN_IF_ERROR(in->ReadAt(at, absl::MakeSpan(&buffer[0], buffer.size())));
     RETURN_IF_ERROR(out->WriteAt(at, buffer));

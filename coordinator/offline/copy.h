@@ -9,6 +9,7 @@
 #include <optional>
 #include <set>
 #include <string>
+#include <utility>
 
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
@@ -26,6 +27,12 @@ class TreeCopy {
   // Opens a file that may be removed before its turn comes; not more than a
   // process may have open. NOT_FOUND: it is gone already.
   absl::Status Hold(const std::string& relative);
+  // Closes the files that Hold has opened, so that deleting them frees space.
+  void Release() { held_.clear(); }
+  // `check` runs before every few MiB, and its error ends the copy.
+  void set_check(std::function<absl::Status()> check) {
+    check_ = std::move(check);
+  }
   // Copies and fsyncs a file, or its first `bytes`.
   absl::Status File(const std::string& relative, std::optional<uint64_t> bytes);
   // Writes and fsyncs a file of its own.
@@ -45,6 +52,7 @@ class TreeCopy {
   const std::string from_;
   const std::string to_;
   const std::function<void(uint64_t)> progress_;
+  std::function<absl::Status()> check_;
   std::set<std::string> dirs_;
   std::map<std::string, std::unique_ptr<ReadableFile>> held_;
   uint64_t files_ = 0;

@@ -6,6 +6,7 @@
 #include <utility>
 #include <vector>
 
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
@@ -151,6 +152,14 @@ absl::Status CountUndoneSources(const RunArchive& archive,
   return archive.ForEachRound(count, /*each_part=*/true);
 }
 
+// Completes a record whose fragments are set.
+absl::Status CountTokens(const RunArchive& archive, LineageStarted& fact) {
+  for (const LineageStarted::Fragment& begin : fact.fragments)
+    fact.folded_tokens += begin.folded_tokens;
+  fact.folded_tokens /= fact.fragments.size();
+  return CountUndoneSources(archive, fact);
+}
+
 // Lets the lineage begin at `model`, which may be older than the newest.
 absl::Status BeginAt(RunArchive& archive, const ModelVersion& model,
                      const std::optional<StoreArchive>& stored,
@@ -159,47 +168,78 @@ absl::Status BeginAt(RunArchive& archive, const ModelVersion& model,
   for (uint32_t f = 0; f < versions.size(); ++f) {
     ASSIGN_OR_RETURN(const SnapshotFiles image,
                      SnapshotToResume(archive, f, versions[f], stored));
-    LineageStarted::Fragment& begin = fact.fragments.emplace_back();
-    begin.version = versions[f];
-    begin.digest = *archive.DigestOf(f, versions[f]);
+    LineageStarted::Fragment& begin =
+        fact.fragments.emplace_back(archive.BeginningAt(f, versions[f]));
     begin.theta_image = image.theta;
     begin.momentum_image = image.momentum;
-    begin.folded_tokens = archive.FoldedTokensAt(f, versions[f]);
-    fact.folded_tokens += begin.folded_tokens;
   }
-  fact.folded_tokens /= versions.size();
-  return CountUndoneSources(archive, fact);
+  fact.round = model.round;
+  return CountTokens(archive, fact);
 }
 
-// Of a copy whose journal lacks its end: the newest versions that can be had,
-// with images of their own. Appends to the fact's reason what is lost with it.
-absl::Status BeginBeforeDamage(RunArchive& archive, const std::string& damaged,
-                               LineageStarted& fact) {
-  for (uint32_t f = 0; f < archive.state().fragments.size(); ++f) {
-    ASSIGN_OR_RETURN(const Salvaged salvaged, Salvage(archive, f, damaged));
-    LineageStarted::Fragment& begin = fact.fragments.emplace_back();
-    begin.version = salvaged.values.version;
-    begin.digest = DigestOfValues(salvaged.values.theta);
-    ASSIGN_OR_RETURN(
-        const SnapshotFiles image,
-        WriteSnapshot(archive.versions(), f, begin.version, salvaged.values));
-    begin.theta_image = image.theta;
-    begin.momentum_image = image.momentum;
-    begin.folded_tokens = archive.FoldedTokensAt(f, begin.version);
-    fact.folded_tokens += begin.folded_tokens;
-    const uint64_t newest = archive.state().fragments[f].version;
-    if (salvaged.later_image.has_value()) {
-      absl::StrAppend(&fact.reason, "; no snapshot of fragment ", f,
-                      " up to version ", newest,
-                      " is left: using the snapshot of version ",
-                      *salvaged.later_image, ", under the number ", newest);
-    } else if (begin.version < newest) {
-      absl::StrAppend(&fact.reason, "; versions ", begin.version + 1, " to ",
-                      newest, " of fragment ", f, " cannot be rebuilt");
-    }
+// Returns the record of a restore, without its model.
+LineageStarted RecordOfRestore(const RunArchive& archive,
+                               const std::string& backup,
+                               const std::string& lineage) {
+  const State& state = archive.state();
+  LineageStarted fact;
+  fact.lineage = GivenOrNew(lineage, state);
+  fact.reason = absl::StrCat("restored from a backup", Dropped(state));
+  // In the journal, so that the page and the history say it too.
+  if (archive.fs()->Exists(JoinPath(backup, "security"))) {
+    absl::StrAppend(&fact.reason,
+                    "; revocations made after the backup are undone");
   }
-  fact.folded_tokens /= fact.fragments.size();
-  return CountUndoneSources(archive, fact);
+  fact.progress_floor = state.settings.progress_floor;
+  return fact;
+}
+
+absl::Status BeginAtLaterModel(const RunArchive& copy,
+                               const std::string& damaged,
+                               LineageStarted& fact) {
+  // The usual archive has forgotten the versions whose files are gone.
+  ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
+                   RunArchive::ReadAllRounds(copy.fs(), copy.dir()));
+  ASSIGN_OR_RETURN(LaterModel later, SalvageLaterModel(*archive, damaged));
+  const ModelVersion& known = archive->state().newest;
+  const ModelVersion model = {
+      .version = known.version + later.steps * later.fragments.size(),
+      .round = known.IsMidRound() ? 0 : known.round + later.steps};
+  absl::StrAppend(&fact.reason, "; salvaged the model of ", model.Name());
+  if (later.steps > 0) {
+    absl::StrAppend(&fact.reason, ", under the numbers and data positions of ",
+                    known.Name(), ", since no model up to there is left");
+  }
+  if (later.outer_state_lag > 0) {
+    absl::StrAppend(&fact.reason, "; its outer momentum is up to ",
+                    later.outer_state_lag, " rounds older");
+  }
+  fact.round = model.round;
+  fact.fragments = std::move(later.fragments);
+  return CountTokens(*archive, fact);
+}
+
+// Lets the lineage begin at the newest model of one round that the intact files
+// in `archive`, a copy of `damaged`, can rebuild.
+absl::Status BeginAtSalvage(RunArchive& archive, const std::string& damaged,
+                            LineageStarted& fact) {
+  const ModelVersion& newest = archive.state().newest;
+  for (const ModelVersion& model : SalvageableModels(archive)) {
+    LineageStarted attempt = fact;
+    const absl::Status begun = BeginAt(archive, model, std::nullopt, attempt);
+    if (absl::IsResourceExhausted(begun) || absl::IsInternal(begun))
+      return begun;
+    if (!begun.ok()) continue;
+    fact = std::move(attempt);
+    absl::StrAppend(&fact.reason, "; salvaged the model of ", model.Name());
+    if (model.version < newest.version) {
+      absl::StrAppend(&fact.reason, "; the later ones up to ", newest.Name(),
+                      " cannot be rebuilt");
+      fact.progress_floor = 0;  // The schedule goes back, as in a rollback.
+    }
+    return absl::OkStatus();
+  }
+  return BeginAtLaterModel(archive, damaged, fact);
 }
 
 }  // namespace
@@ -247,15 +287,7 @@ absl::StatusOr<LineageStarted> LineageOfRestore(RunArchive& archive,
                                                 const std::string& lineage,
                                                 Bucket* objects) {
   const State& state = archive.state();
-  LineageStarted fact;
-  fact.lineage = GivenOrNew(lineage, state);
-  fact.reason = absl::StrCat("restored from a backup", Dropped(state));
-  // In the journal, so that the page and the history say it too.
-  if (archive.fs()->Exists(JoinPath(backup, "security"))) {
-    absl::StrAppend(&fact.reason,
-                    "; revocations made after the backup are undone");
-  }
-  fact.progress_floor = state.settings.progress_floor;
+  LineageStarted fact = RecordOfRestore(archive, backup, lineage);
   if (state.newest.version != ThetaVersion(state)) {
     ASSIGN_OR_RETURN(const auto stored, ReadIfInStore(archive, objects));
     LineageStarted whole = fact;
@@ -271,11 +303,10 @@ absl::StatusOr<LineageStarted> LineageOfRestore(RunArchive& archive,
                     "from the middle of a sync");
   }
   for (uint32_t f = 0; f < state.fragments.size(); ++f) {
-    const VersionEntry files = archive.FilesOf(f, state.fragments[f].version);
-    fact.fragments.push_back({state.fragments[f].version, files.digest,
-                              files.theta_image, files.momentum_image,
-                              state.fragments[f].folded_tokens});
+    fact.fragments.push_back(
+        archive.BeginningAt(f, state.fragments[f].version));
   }
+  if (fact.version() == state.newest.version) fact.round = state.newest.round;
   fact.folded_tokens = state.folded_tokens;
   return fact;
 }
@@ -295,25 +326,36 @@ absl::StatusOr<LineageStarted> RestoreBackup(
                           const RunCopy& copy) -> absl::Status {
     ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                      RunArchive::Read(fs, dir));
-    ASSIGN_OR_RETURN(fact, LineageOfRestore(*archive, backup, lineage));
-    if (!copy.damage.ok()) {
-      absl::StrAppend(&fact.reason, "; the journal after record ", copy.records,
-                      " is lost");
+    if (!accept_loss) {
+      ASSIGN_OR_RETURN(fact, LineageOfRestore(*archive, backup, lineage));
+      return AppendToJournal(fs, dir, {fact});
     }
-    // A lineage that begins before the journal's end has been rebuilt already.
-    if (!copy.damage.ok() &&
-        std::ranges::equal(fact.fragments, archive->state().fragments, {},
-                           &LineageStarted::Fragment::version,
-                           &FragmentState::version)) {
-      fact.fragments.clear();
-      fact.folded_tokens = 0;
-      RETURN_IF_ERROR(BeginBeforeDamage(*archive, backup, fact));
+    fact = RecordOfRestore(*archive, backup, lineage);
+    if (!copy.damage.ok())
+      absl::StrAppend(&fact.reason, "; the journal is lost after record ",
+                      copy.records);
+    // The lost records may have released these models, such as a former best.
+    std::vector<Fact> records;
+    for (const KeptModel& kept :
+         MissingModels(archive->state(), archive->versions().AllRestorable())) {
+      records.emplace_back(KeepChanged{kept.model, 0, kKeptForAnyReason,
+                                       "was not among the salvaged files"});
     }
-    return AppendToJournal(fs, dir, {fact});
+    RETURN_IF_ERROR(BeginAtSalvage(*archive, backup, fact));
+    records.emplace_back(fact);
+    return AppendToJournal(fs, dir, records);
   };
   CopyOptions options;
   options.accept_loss = accept_loss;
-  RETURN_IF_ERROR(CopyRun(fs, backup, out, options, progress, finish).status());
+  const absl::Status copied =
+      CopyRun(fs, backup, out, options, progress, finish).status();
+  if (absl::IsDataLoss(copied) && !accept_loss &&
+      !absl::StrContains(copied.message(), "--accept-loss")) {
+    return absl::DataLossError(absl::StrCat(
+        copied.message(),
+        "; with --accept-loss, restore takes the newest model that is intact"));
+  }
+  RETURN_IF_ERROR(copied);
   return fact;
 }
 
@@ -378,16 +420,19 @@ absl::StatusOr<RunCreated> Fork(FileSystem* fs, const std::string& state_dir,
       const OuterStateLayout layout(
           target.optimizer, target.fragments.CodecOf(f, target.codec_down),
           values.theta.size());
-      if (!layout.Adopt(values.outer_state) && f == 0) {
+      const bool adopted = layout.Adopt(values.outer_state);
+      if (!adopted && f == 0) {
         DILOCO_LOG(WARNING) << "outer.rule " << target.optimizer
                             << " cannot use the outer state of " << state_dir
                             << ", and starts from zero";
       }
       ASSIGN_OR_RETURN(const SnapshotFiles image,
                        WriteForked(fs, dir, target.store, f, values));
-      created.fragments.push_back({*archive->DigestOf(f, versions[f]),
-                                   image.theta, image.momentum,
-                                   archive->created().fragments[f].tensors});
+      const LineageStarted::Fragment trunk =
+          archive->BeginningAt(f, versions[f]);
+      created.fragments.push_back({trunk.digest, image.theta, image.momentum,
+                                   archive->created().fragments[f].tensors,
+                                   adopted ? trunk.momentum_length : 0});
     }
     RETURN_IF_ERROR(WriteFileAtomic(fs, JoinPath(dir, kSettingsFile),
                                     target.settings_text));

@@ -41,9 +41,10 @@ absl::StatusOr<LineageStarted> RollBack(FileSystem* fs,
 
 // Copies a backup (or any state directory without a coordinator) to `out`,
 // which must not exist, verifies it, and records the new lineage at its newest
-// version. Updates of a round that was open or folding are dropped, and with
-// `accept_loss` what is behind damage of the journal; the fact's reason says
-// so.
+// version. Updates of a round that was open or folding are dropped. With
+// `accept_loss`, so are damaged files and what is behind damage of the journal,
+// and the lineage begins at the newest whole model that is left. The fact's
+// reason says so.
 absl::StatusOr<LineageStarted> RestoreBackup(
     FileSystem* fs, const std::string& backup, const std::string& out,
     const std::string& lineage, bool accept_loss,

@@ -100,25 +100,29 @@ absl::Status Advance(RunArchive& archive, uint32_t fragment,
   return replayer.Advance(*values);
 }
 
-absl::Status ApplyBlob(const RunArchive& archive, uint32_t fragment,
-                       FragmentValues* values) {
-  const uint64_t version = values->version + 1;
-  ASSIGN_OR_RETURN(const PartReader blob, OpenBlob(archive, fragment, version));
-  if (blob.header().elements != static_cast<int64_t>(values->theta.size())) {
-    return absl::InvalidArgumentError(
-        absl::StrCat("the model change of version ", version, " has ",
-                     blob.header().elements, " elements, but the model has ",
-                     values->theta.size()));
+absl::Status AddChange(const PartReader& blob, uint64_t version,
+                       absl::Span<float> theta) {
+  if (blob.header().elements != std::ssize(theta)) {
+    return absl::InvalidArgumentError(absl::StrCat(
+        "the model change of version ", version, " has ",
+        blob.header().elements, " elements, but the model has ", theta.size()));
   }
   std::vector<float> change(static_cast<size_t>(kFrameElements));
   for (int64_t i = 0; i < blob.frames(); ++i) {
     const absl::Span<float> frame = absl::MakeSpan(change).first(
         static_cast<size_t>(blob.FrameElements(i)));
     RETURN_IF_ERROR(blob.ReadFrame(i, frame));
-    ApplyChange(frame, absl::MakeSpan(values->theta)
-                           .subspan(static_cast<size_t>(i * kFrameElements),
-                                    frame.size()));
+    ApplyChange(frame, theta.subspan(static_cast<size_t>(i * kFrameElements),
+                                     frame.size()));
   }
+  return absl::OkStatus();
+}
+
+absl::Status ApplyBlob(const RunArchive& archive, uint32_t fragment,
+                       FragmentValues* values) {
+  const uint64_t version = values->version + 1;
+  ASSIGN_OR_RETURN(const PartReader blob, OpenBlob(archive, fragment, version));
+  RETURN_IF_ERROR(AddChange(blob, version, absl::MakeSpan(values->theta)));
   values->version = version;
   const Digest digest = DigestOfValues(values->theta);
   const std::optional<Digest> published = archive.DigestOf(fragment, version);

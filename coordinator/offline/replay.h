@@ -26,6 +26,9 @@ absl::StatusOr<Replayer> ReplayerTo(RunArchive& archive, uint32_t fragment,
 absl::Status Advance(RunArchive& archive, uint32_t fragment,
                      FragmentValues* values);
 
+// Adds the change that leads to `version`, without comparing any digest.
+absl::Status AddChange(const PartReader& blob, uint64_t version,
+                       absl::Span<float> theta);
 // Applies the update blob of the next version to theta; the outer state is
 // undefined then. Checks the blob's digest and theta's.
 absl::Status ApplyBlob(const RunArchive& archive, uint32_t fragment,

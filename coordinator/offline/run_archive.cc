@@ -9,6 +9,7 @@
 #include "coordinator/history/round_joiner.h"
 #include "coordinator/store/deletion_marks.h"
 #include "coordinator/store/fact_codec.h"
+#include "coordinator/store/journal_summary.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
@@ -56,16 +57,20 @@ absl::StatusOr<std::unique_ptr<RunArchive>> RunArchive::ReadWith(
                      "journal is lost"));
   }
   archive->ForgetDeleted();
-  KeptModels& kept = archive->state_.kept;
-  for (const KeptModel& deleted : DeletionMarks(fs, archive->dir_).Among(kept))
-    kept.Apply({deleted.model, 0, kKeptForAnyReason, kDeletedForSpace});
+  archive->ApplyDeletionMarks();
   return archive;
 }
 
+void RunArchive::ApplyDeletionMarks() {
+  for (const KeptModel& deleted : DeletionMarks(fs_, dir_).Among(state_.kept))
+    state_.kept.Apply({deleted.model, 0, kKeptForAnyReason, kDeletedForSpace});
+}
+
 absl::Status RunArchive::ReadMore() {
-  return tail_.ReadMore(fs_, dir_, [this](const Journal::Record& record) {
-    return Take(record);
-  });
+  RETURN_IF_ERROR(
+      tail_.ReadMore(fs_, dir_, std::bind_front(&RunArchive::Take, this)));
+  ApplyDeletionMarks();
+  return absl::OkStatus();
 }
 
 absl::Status RunArchive::ForEachFact(
@@ -145,6 +150,9 @@ absl::Status RunArchive::Take(const Journal::Record& record) {
   ASSIGN_OR_RETURN(const Fact fact, DecodeFact(record.type, record.payload));
   RETURN_IF_ERROR(Learn(fact));
   versions_.Learn(fact);
+  LearnKnownFiles(fact, known_files_);
+  if (const auto* epoch = std::get_if<EpochStarted>(&fact))
+    keep_free_bytes_ = epoch->keep_free_bytes;
   history_.Learn(fact, state_);
   history_.made.clear();  // Only an export needs these.
   if (rounds_.size() >= forget_at_) ForgetDeleted();
@@ -185,6 +193,7 @@ absl::Status RunArchive::Learn(const Fact& fact) {
     RoundRecord& round = *Find(published->fragment, published->round);
     round.theta_version = ThetaVersion(state_);
     round.folded_tokens = state_.fragments[published->fragment].folded_tokens;
+    round.undone_rounds = state_.fragments[published->fragment].undone_rounds;
   } else if (std::holds_alternative<LineageStarted>(fact)) {
     std::vector<Restart>& restart = restarts_.emplace_back();
     for (const FragmentState& fragment : state_.fragments)
@@ -217,11 +226,24 @@ std::optional<Digest> RunArchive::DigestOf(uint32_t fragment,
   return digest;
 }
 
-uint64_t RunArchive::FoldedTokensAt(uint32_t fragment, uint64_t version) const {
-  const RoundRecord* const round = RoundOfVersion(fragment, version);
-  if (round != nullptr) return round->folded_tokens;
-  return continued_.has_value() ? continued_->fragments[fragment].folded_tokens
-                                : 0;
+LineageStarted::Fragment RunArchive::BeginningAt(uint32_t fragment,
+                                                 uint64_t version) const {
+  const VersionEntry files = FilesOf(fragment, version);
+  LineageStarted::Fragment begin = {version, files.digest, files.theta_image,
+                                    files.momentum_image};
+  begin.momentum_length = created_.fragments[fragment].momentum_length;
+  uint64_t scheduled = 0;  // The version's round on the outer schedule.
+  if (const RoundRecord* const round = RoundOfVersion(fragment, version)) {
+    begin.folded_tokens = round->folded_tokens;
+    begin.momentum_length = round->closed->momentum_length;
+    scheduled = round->opened.round - round->undone_rounds;
+  } else if (continued_.has_value()) {
+    const RunContinued::Fragment& first = continued_->fragments[fragment];
+    begin.folded_tokens = first.folded_tokens;
+    scheduled = first.round - first.undone_rounds;
+  }
+  begin.undone_rounds = state_.fragments[fragment].last_round - scheduled;
+  return begin;
 }
 
 }  // namespace diloco

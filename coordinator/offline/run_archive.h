@@ -28,6 +28,7 @@
 #include "coordinator/store/journal.h"
 #include "coordinator/store/journal_tail.h"
 #include "coordinator/store/spool.h"
+#include "coordinator/store/unknown_files.h"
 #include "coordinator/store/version_history.h"
 #include "coordinator/store/version_store.h"
 
@@ -73,6 +74,11 @@ class RunArchive {
   // Returns the tokens of version 0.
   uint64_t first_tokens() const { return history_.first_tokens; }
   const State& state() const { return state_; }
+  // Returns keep.free_space as of the coordinator's last start.
+  uint64_t keep_free_bytes() const { return keep_free_bytes_; }
+  const std::map<uint32_t, KnownFiles>& known_files() const {
+    return known_files_;
+  }
   // Processes of workers that began with nothing, in their order. Only
   // ReadAllRounds collects them.
   struct Start {
@@ -95,8 +101,9 @@ class RunArchive {
   const RoundRecord* RoundOfVersion(uint32_t fragment, uint64_t version) const;
   // Digest of theta at a version; absent for an unknown one.
   std::optional<Digest> DigestOf(uint32_t fragment, uint64_t version) const;
-  // Into the fragment, when the version was published.
-  uint64_t FoldedTokensAt(uint32_t fragment, uint64_t version) const;
+  // Returns the fragment as a new lineage would begin with it at `version`.
+  LineageStarted::Fragment BeginningAt(uint32_t fragment,
+                                       uint64_t version) const;
   // The files of a version as recorded; empty ones where there is none.
   VersionEntry FilesOf(uint32_t fragment, uint64_t version) const {
     return versions_.Version(fragment, version);
@@ -114,6 +121,7 @@ class RunArchive {
   absl::Status Take(const Journal::Record& record);
   absl::Status Learn(const Fact& fact);
   void ForgetDeleted();
+  void ApplyDeletionMarks();
   RoundRecord* Find(uint32_t fragment, uint64_t round);
 
   FileSystem* const fs_;
@@ -124,6 +132,8 @@ class RunArchive {
   std::set<std::string> eval_sets_;
   std::optional<RunContinued> continued_;
   State state_;
+  uint64_t keep_free_bytes_ = 0;
+  std::map<uint32_t, KnownFiles> known_files_;
   bool all_rounds_ = false;
   size_t forget_at_ = 0;  // With so many rounds it is time to forget again.
   // For each rollback and restore, these are the fragments as it left them.

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <memory>
 #include <optional>
+#include <set>
 #include <utility>
 #include <vector>
 
@@ -12,6 +13,7 @@
 #include "common/io/path.h"
 #include "common/io/remove_tree.h"
 #include "common/security/credentials.h"
+#include "coordinator/offline/backup_room.h"
 #include "coordinator/offline/copy.h"
 #include "coordinator/offline/replay.h"
 #include "coordinator/offline/run_archive.h"
@@ -32,37 +34,93 @@ bool IsHistory(const KeptModel& kept, const State& state) {
          kept.model.version < state.newest.version;
 }
 
-// Versions and updates that the journal names and that are there.
-std::vector<std::string> NamedFiles(RunArchive& archive, bool history) {
+struct NamedFile {
+  std::string path;
+  FileRef recorded;
+  // Retention takes the files in the order of these two.
+  bool of_kept_model = false;
+  uint64_t round = 0;
+};
+
+bool IsIntact(FileSystem* fs, const NamedFile& file) {
+  const auto opened = fs->OpenForRead(file.path);
+  return opened.ok() &&
+         BlockDigestOfFile(**opened).value_or(Digest()) == file.recorded.digest;
+}
+
+// Returns the versions and updates that the journal names and that are there,
+// beginning with those that retention will take first.
+std::vector<NamedFile> NamedFiles(RunArchive& archive,
+                                  const CopyOptions& options) {
   const State& state = archive.state();
+  std::vector<NamedFile> named;
+  // The two files of a snapshot are of use only together.
+  const auto add = [&](std::initializer_list<NamedFile> files) {
+    for (const NamedFile& file : files) {
+      if (file.recorded.bytes == 0 || !archive.fs()->Exists(file.path) ||
+          (options.accept_loss && !IsIntact(archive.fs(), file)))
+        return;
+    }
+    named.insert(named.end(), files);
+  };
   std::vector<KeptModel> models = state.kept.All();
   std::erase_if(models,
                 [&](const auto& kept) { return IsHistory(kept, state); });
-  std::vector<KeptFiles> files(state.fragments.size());
-  std::vector<std::string> paths;
-  for (uint32_t f = 0; f < files.size(); ++f) {
-    if (!history) files[f] = archive.versions().FilesToKeep(f, 1, models);
+  std::vector<KeptFiles> wanted(state.fragments.size()), kept = wanted;
+  for (uint32_t f = 0; f < wanted.size(); ++f) {
+    const VersionStore& versions = archive.versions();
+    if (!options.history) wanted[f] = versions.FilesToKeep(f, 1, models);
+    kept[f] = versions.FilesToKeep(f, 1, state.kept.Promised());
     for (uint64_t v = 0; v <= state.fragments[f].version; ++v) {
-      const auto theta = archive.versions().Find(f, v, kThetaSuffix);
-      const auto momentum = archive.versions().Find(f, v, kMomentumSuffix);
-      if (theta.has_value() && momentum.has_value() && files[f].HasSnapshot(v))
-        paths.insert(paths.end(), {theta->path, momentum->path});
-      const auto blob = archive.versions().Find(f, v, kBlobSuffix);
-      if (blob.has_value() && files[f].HasChange(v))
-        paths.push_back(blob->path);
+      const VersionEntry entry = archive.FilesOf(f, v);
+      if (!entry.HasAnyFile()) continue;
+      const auto file = [&](const char* suffix, const FileRef& recorded,
+                            const std::set<uint64_t>& lasting) {
+        return NamedFile{JoinPath(archive.dir(), VersionFileName(f, v, suffix)),
+                         recorded, lasting.contains(v),
+                         entry.round.value_or(0)};
+      };
+      if (wanted[f].HasSnapshot(v))
+        add({file(kThetaSuffix, entry.theta_image, kept[f].snapshots),
+             file(kMomentumSuffix, entry.momentum_image, kept[f].snapshots)});
+      if (wanted[f].HasChange(v))
+        add({file(kBlobSuffix, entry.blob, kept[f].changes)});
     }
   }
   for (const RoundRecord& round : archive.rounds()) {
-    if (round.published.has_value() &&
-        !files[round.opened.fragment].HasChange(round.published->version))
+    const uint32_t f = round.opened.fragment;
+    if (round.undone || (round.published.has_value() &&
+                         !wanted[f].HasChange(round.published->version)))
       continue;
     for (const auto& [worker, update] : round.updates) {
-      const std::string path = archive.spools().CompletePath(
-          update.fragment, update.round, worker, update.value.digest);
-      if (archive.fs()->Exists(path)) paths.push_back(path);
+      const UpdateValue& value = update.value;
+      add({{archive.spools().CompletePath(f, update.round, worker,
+                                          value.digest),
+            {value.digest, value.bytes},
+            kept[f].rounds.contains(update.round),
+            update.round}});
     }
   }
-  return paths;
+  std::ranges::stable_sort(named, {}, [](const NamedFile& file) {
+    return std::pair(file.of_kept_model, file.round);
+  });
+  return named;
+}
+
+// Makes `copy` stop before it takes the run's room, and keep no deleted file
+// open while the run is short of space.
+absl::Status LeaveRoom(const RunArchive& archive, const std::string& out,
+                       const std::vector<NamedFile>& named, TreeCopy& copy) {
+  uint64_t bytes = archive.journal().good_bytes;
+  for (const NamedFile& file : named) bytes += file.recorded.bytes;
+  RETURN_IF_ERROR(archive.fs()->CreateDirs(out));
+  auto check = [room = BackupRoom(archive, out), bytes, &copy]() mutable {
+    if (room.IsRunShort()) copy.Release();
+    return room.CheckFits(bytes - std::min(bytes, copy.bytes()));
+  };
+  RETURN_IF_ERROR(check());
+  copy.set_check(std::move(check));
+  return absl::OkStatus();
 }
 
 absl::Status CopyIfPresent(FileSystem* fs, const std::string& path,
@@ -82,13 +140,12 @@ absl::StatusOr<RunCopy> CopyFiles(FileSystem* fs, const std::string& state_dir,
   ASSIGN_OR_RETURN(const std::unique_ptr<RunArchive> archive,
                    options.accept_loss ? RunArchive::ReadToDamage(fs, state_dir)
                                        : RunArchive::Read(fs, state_dir));
-  std::vector<std::string> named = NamedFiles(*archive, options.history);
-  for (std::string& path : named) {
-    path = copy.Relative(path);
-    RETURN_IF_ERROR(copy.Hold(path));
-  }
+  const std::vector<NamedFile> named = NamedFiles(*archive, options);
+  for (const NamedFile& file : named)
+    RETURN_IF_ERROR(copy.Hold(copy.Relative(file.path)));
   // The mark comes first: a copy that was cut short is no state directory.
   if (!options.mark.empty()) {
+    RETURN_IF_ERROR(LeaveRoom(*archive, out, named, copy));
     RETURN_IF_ERROR(copy.Write(kBackupMark, options.mark));
   }
   RETURN_IF_ERROR(CopyJournal(*archive, copy));
@@ -97,9 +154,8 @@ absl::StatusOr<RunCopy> CopyFiles(FileSystem* fs, const std::string& state_dir,
     if (!options.history && IsHistory(kept, archive->state()))
       RETURN_IF_ERROR(DeletionMarks(fs, out).Add(kept.model));
   }
-  for (const std::string& path : named) {
-    RETURN_IF_ERROR(copy.File(path, std::nullopt));
-  }
+  for (const NamedFile& file : named)
+    RETURN_IF_ERROR(copy.File(copy.Relative(file.path), std::nullopt));
   RETURN_IF_ERROR(copy.Sync());
   RunCopy result;
   result.records = archive->journal().records;
@@ -261,12 +317,20 @@ absl::StatusOr<RunCopy> CopyRun(
     return result;
   };
   absl::Status last;
-  for (int i = 0; i < kAttempts; ++i) {
+  int attempts = 0;
+  for (; attempts < kAttempts; ++attempts) {
     absl::StatusOr<RunCopy> result = WriteNewDirectory(fs, to, write);
     if (result.ok() || partial.empty()) return result;
     last = result.status();
     // Only what retention took meanwhile is worth another attempt.
     if (!absl::IsNotFound(last) && !absl::IsDataLoss(last)) break;
+  }
+  if (absl::IsNotFound(last) && !options.mark.empty() &&
+      attempts == kAttempts) {
+    last = absl::NotFoundError(absl::StrCat(
+        last.message(),
+        "; the run deletes files before they are copied, so free some space on "
+        "its disk, or pause it during the backup"));
   }
   // The name of what is removed again tells nobody anything.
   return WithContext(

@@ -38,7 +38,7 @@ struct RunCopy {
 struct CopyOptions {
   // Content of a file kBackupMark; empty: none.
   std::string mark;
-  // What is behind damage of the journal is given up, instead of everything.
+  // Damaged files, and what is behind damage of the journal, are left out.
   bool accept_loss = false;
   // Without it, the copy has only the newest, the best and the pinned models.
   bool history = true;
@@ -86,7 +86,8 @@ absl::StatusOr<RunCopy> CopyRun(
 
 // A copy with a mark: a coordinator does not start there, as two coordinators
 // of one lineage would both count updates. RestoreBackup makes a state
-// directory of it.
+// directory of it. RESOURCE_EXHAUSTED, before or during the copy, if the backup
+// would not fit or would leave the run's disk without room.
 absl::StatusOr<RunCopy> BackUp(
     FileSystem* fs, const std::string& state_dir, const std::string& out,
     const std::function<void(uint64_t bytes)>& progress, bool history = true);

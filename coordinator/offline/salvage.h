@@ -1,31 +1,39 @@
-// What a state directory still gives when the end of its journal is lost: used
-// by `dilococtl restore --accept-loss`.
+// Finds the model with which a run continues when the end of its journal is
+// lost. `dilococtl restore --accept-loss` and `dilococtl verify` use it.
 #ifndef COORDINATOR_OFFLINE_SALVAGE_H_
 #define COORDINATOR_OFFLINE_SALVAGE_H_
 
 #include <cstdint>
-#include <optional>
 #include <string>
+#include <vector>
 
 #include "absl/status/statusor.h"
-#include "coordinator/offline/replay.h"
 #include "coordinator/offline/run_archive.h"
 
 namespace diloco {
 
-struct Salvaged {
-  // Of a version that the journal tells of.
-  FragmentValues values;
-  // The journal tells of no image that is left: the values are those of an
-  // image that was made later, and that has this version in its name. They
-  // stand in for the journal's newest version.
-  std::optional<uint64_t> later_image;
+// Returns the models of one round that the archive's files can rebuild, newest
+// first.
+std::vector<ModelVersion> SalvageableModels(const RunArchive& archive);
+
+// A model from behind the end of the journal, whose files have no digest there.
+struct LaterModel {
+  // The number of outer steps since the journal's newest model.
+  uint64_t steps = 0;
+  // The outer state of a fragment is at most this many steps older.
+  uint64_t outer_state_lag = 0;
+  // The model's snapshots, under the numbers of the journal's newest model.
+  std::vector<LineageStarted::Fragment> fragments = {};
 };
-// The newest version of a fragment that can be rebuilt from `archive`, which
-// holds the journal before the damage and the files that it names; else the
-// newest whole image in the directory `damaged`. NOT_FOUND: neither is there.
-absl::StatusOr<Salvaged> Salvage(RunArchive& archive, uint32_t fragment,
-                                 const std::string& damaged);
+// The last resort: builds one model from the snapshots and changes in the
+// directory `damaged`, and writes it into the archive's directory. NOT_FOUND if
+// those files do not bring all fragments to the same round.
+absl::StatusOr<LaterModel> SalvageLaterModel(RunArchive& archive,
+                                             const std::string& damaged);
+
+// Releases up to 0.8.0 salvaged each fragment alone. Returns a description if
+// the run descends from a model that they joined from distant rounds, or "".
+absl::StatusOr<std::string> DescribeMixedSalvage(const RunArchive& archive);
 
 }  // namespace diloco
 

@@ -16,6 +16,7 @@ struct Finding {
     kGood,     // Checked.
     kProblem,  // A start, a worker's catching up or a tool will miss it.
     kLost,     // A kept model is gone, which leaves the rest usable.
+    kMixed,    // The run is usable, but descends from a model it never had.
   };
   Kind kind = Kind::kGood;
   std::string text;     // One line: what, which file, what was expected.
@@ -36,11 +37,9 @@ Finding LostModel(const KeptModel& kept);
 bool VerifyRun(RunArchive& archive,
                const std::function<void(const Finding&)>& report);
 
-// The same of what the journal in `dir` says now, which is the first finding.
-// Beside a coordinator retention may take a file that was named when the
-// journal was read: where something is wrong and the journal has grown
-// meanwhile, all is read again, a few times; problems are those of the last.
-// Not OK when the journal cannot be read.
+// The same for `dir`, whose coordinator may be running. The first finding is
+// about the journal. A file that retention deletes meanwhile is no problem,
+// however long the reading takes. Not OK when the journal cannot be read.
 absl::StatusOr<bool> VerifyStateDir(
     FileSystem* fs, const std::string& dir,
     const std::function<void(const Finding&)>& report);

@@ -35,14 +35,16 @@ struct HealthFinding {
     kText,
     kStall,
     kFailingJob,
-    kSettings
+    kSettings,
+    kDeletedVersion
   };
   static constexpr const char* kNames[] = {
-      "diverging",   "not_advancing",  "odd_worker",   "disk",
-      "certificate", "store",          "waiting",      "stuck_worker",
-      "absent_site", "repeating_data", "lost_version", "validation_rising",
-      "mixture",     "unused_gpu",     "checkpoint",   "lagging_worker",
-      "text",        "stall",          "failing_job",  "settings"};
+      "diverging",      "not_advancing",  "odd_worker",   "disk",
+      "certificate",    "store",          "waiting",      "stuck_worker",
+      "absent_site",    "repeating_data", "lost_version", "validation_rising",
+      "mixture",        "unused_gpu",     "checkpoint",   "lagging_worker",
+      "text",           "stall",          "failing_job",  "settings",
+      "deleted_version"};
 
   Kind kind = kDiverging;
   std::string worker;  // The worker concerned; empty unless there is just one.
@@ -54,9 +56,13 @@ struct HealthFinding {
   bool is_advice() const {
     return kind == kWaiting || kind == kAbsentSite || kind == kRepeatingData ||
            kind == kValidationRising || kind == kMixture ||
-           kind == kLaggingWorker || kind == kSettings;
+           kind == kLaggingWorker || kind == kSettings ||
+           kind == kDeletedVersion;
   }
 };
+
+// Returns the text that names the models which a full disk has cost, or "".
+std::string DeletedModelsAdvice(const KeptModels& kept);
 
 // Brings the finding of a stall up to date. The others may be old, because the
 // thread that makes them may be the one that hangs.

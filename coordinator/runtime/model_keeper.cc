@@ -172,6 +172,15 @@ uint64_t ModelKeeper::StoredBytes() const {
   return bytes;
 }
 
+uint64_t ModelKeeper::BytesBeyond(uint64_t recent,
+                                  const std::vector<KeptModel>& models) const {
+  const uint64_t stored = StoredBytes();
+  uint64_t needed = 0;
+  for (uint32_t f = 0; f < options_.layout.fragments.size(); ++f)
+    needed += BytesOf(f, versions_.FilesToKeep(f, recent, models));
+  return stored - std::min(stored, needed);
+}
+
 absl::Status ModelKeeper::CheckRoom(const ModelVersion& model,
                                     uint64_t round_bytes) const {
   std::vector<KeptModel> pinned = Models();
@@ -250,6 +259,11 @@ absl::StatusOr<std::string> ModelKeeper::Request(const KeepRequest& request,
       GiveUp(kept, "is lost, and no longer expected");
       models.push_back(kept.model);
     }
+    for (const KeptModel& kept : state.kept.given_up) {
+      Propose({kept.model, 0, kKeptForAnyReason, "is no longer reported"});
+      models.push_back(kept.model);
+    }
+    std::ranges::sort(models, {}, &ModelVersion::version);
     return "lost versions that are no longer expected: " +
            VersionRanges(VersionsOf(models));
   }

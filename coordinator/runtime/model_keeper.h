@@ -53,6 +53,10 @@ class ModelKeeper {
   void NoteDamaged(VersionIndex::Key snapshot);
   // Returns about how many bytes the local run's files take.
   uint64_t StoredBytes() const;
+  // Returns about how many of those bytes neither `models` nor the newest
+  // `recent` snapshots need.
+  uint64_t BytesBeyond(uint64_t recent,
+                       const std::vector<KeptModel>& models) const;
 
   // Looks for the fragment's files of every promised model.
   void Audit(uint32_t fragment);

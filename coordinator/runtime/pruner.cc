@@ -2,11 +2,15 @@
 
 #include <algorithm>
 #include <optional>
+#include <set>
 #include <utility>
 
 #include "common/base/failing_jobs.h"
 #include "common/base/logging.h"
 #include "coordinator/store/deletion_marks.h"
+#include "coordinator/store/state_dir.h"
+#include "coordinator/store/unknown_files.h"
+#include "coordinator/versions/whole_models.h"
 
 namespace diloco {
 namespace {
@@ -16,6 +20,9 @@ constexpr int kSnapshotsForStart = 2;
 // Rejected updates that stay on disk longer than their round's others, for each
 // fragment.
 constexpr size_t kKeptEvidence = 4;
+// Some file systems free space late. The wait for a small deletion is limited,
+// because an upload may have taken the space at once.
+constexpr absl::Duration kLateSpace = absl::Minutes(5);
 
 void WarnUnlessOk(const std::string& what, const absl::Status& status) {
   NoteJob(what, status);
@@ -36,7 +43,43 @@ Pruner::Pruner(const CoordinatorOptions& options, VersionStore& versions,
       covered_by_(fragments_),
       covered_rounds_(fragments_) {}
 
+void Pruner::RemoveLeftovers(const State& state) {
+  if (versions_.in_store()) return;
+  FileSystem* const fs = options_.fs;
+  const auto remove = [fs](const std::string& path) {
+    WarnUnlessOk("delete leftover files", fs->Remove(path));
+  };
+  // An operator may have put back a lost model that the summary has forgotten.
+  const bool all_known =
+      MissingModels(state, versions_.AllRestorable()).empty();
+  for (const ListedFile& file : ListVersionFiles(fs, options_.state_dir)) {
+    if (file.fragment >= fragments_ || file.ending == kBrokenSuffix) continue;
+    if (file.ending == kStagedSuffix ||
+        file.version > state.fragments[file.fragment].version ||
+        (all_known &&
+         !versions_.Find(file.fragment, file.version, file.suffix).has_value()))
+      remove(file.path);
+  }
+  for (const char* name : {kJournalHead, kSummaryFile, kHistoryFile,
+                           kSettingsFile, kRunFileSettings}) {
+    const std::string path = JoinPath(options_.state_dir, name) + kStagedSuffix;
+    if (fs->Exists(path)) remove(path);
+  }
+  if (!all_known) return;
+  std::vector<std::set<uint64_t>> rounds(fragments_);
+  versions_.ReadIndex([&rounds](const VersionIndex& index) {
+    for (const auto& [key, entry] : index.versions)
+      rounds[key.first].insert(entry.round.value_or(0));
+  });
+  for (uint32_t f = 0; f < fragments_; ++f) {
+    WarnUnlessOk("delete discarded uploads",
+                 spools_.Prune(f, state.fragments[f].first_round - 1,
+                               kKeptEvidence, rounds[f]));
+  }
+}
+
 void Pruner::Prune(uint32_t fragment) {
+  if (awaited_.free_bytes > 0 && HasFree(awaited_.free_bytes)) awaited_ = {};
   Apply(fragment, options_.keep_images, keeper_.Models(), kKeptEvidence,
         options_.clock->Now());
 }
@@ -71,17 +114,21 @@ std::vector<uint64_t> Pruner::Apply(uint32_t fragment, uint64_t recent,
 void Pruner::MakeRoom(uint64_t free_bytes) {
   for (uint32_t f = 0; f < fragments_; ++f) Prune(f);
   // Giving up the versions in a store would free nothing here.
-  if (options_.store != nullptr) return;
+  if (options_.store != nullptr || HasFree(free_bytes)) return;
+  for (const ListedFile& file :
+       ListVersionFiles(options_.fs, options_.state_dir)) {
+    if (!file.ending.empty()) options_.fs->Remove(file.path).IgnoreError();
+  }
   uint64_t recent = std::clamp<uint64_t>(
       versions_.Snapshots(0).size(), kSnapshotsForStart, options_.keep_images);
   for (; recent >= kSnapshotsForStart && !HasFree(free_bytes); --recent)
-    Shrink(recent, options_.clock->Now());
+    Shrink(recent, options_.clock->Now(), kLateSpace);
   GiveUpModels(kKeptPeriodically, /*age=*/1, free_bytes);
   for (uint32_t f = 0; f < fragments_ && !HasFree(free_bytes); ++f)
     DropCoveredUploads(f);
   // Most readers have finished, and the others can resolve again.
   if (!HasFree(free_bytes))
-    Shrink(kSnapshotsForStart, absl::InfiniteDuration());
+    Shrink(kSnapshotsForStart, absl::InfiniteDuration(), kLateSpace);
   GiveUpModels(kKeptForAnyReason, /*age=*/0, free_bytes);
 }
 
@@ -93,7 +140,9 @@ std::vector<KeptModel> Pruner::NeededModels() const {
   return models;
 }
 
-void Pruner::Shrink(uint64_t recent, Instant now) {
+void Pruner::Shrink(uint64_t recent, Instant now, absl::Duration patience) {
+  const uint64_t free = FreeBytes();
+  const uint64_t deleted_before = versions_.deleted_bytes();
   const std::vector<KeptModel> models = NeededModels();
   for (uint32_t f = 0; f < fragments_; ++f) {
     for (const uint64_t version :
@@ -104,6 +153,16 @@ void Pruner::Shrink(uint64_t recent, Instant now) {
           << " hint=\"keep.last and keep.every hold only while there is room\"";
     }
   }
+  const uint64_t deleted = versions_.deleted_bytes() - deleted_before;
+  // Uploads and other writers may take a part of the space at once.
+  const uint64_t expected = free + deleted / 4;
+  if (deleted == 0 || HasFree(expected)) return;
+  awaited_ = {std::max(awaited_.free_bytes, expected),
+              std::max(awaited_.until, options_.clock->Now() + patience)};
+  DILOCO_LOG(WARNING)
+      << "deleting files has freed no disk space, so the kept models stay "
+         "hint=\"look for a volume snapshot, hard links, or a process that has "
+         "the files open or fills the disk\"";
 }
 
 bool Pruner::ReachesBack(const KeptModel& kept, size_t age) const {
@@ -116,20 +175,34 @@ bool Pruner::ReachesBack(const KeptModel& kept, size_t age) const {
   return false;
 }
 
+bool Pruner::MustStay(const KeptModel& kept) const {
+  for (uint32_t f = 0; f < fragments_; ++f) {
+    if (versions_.IsHeld(f, kept.model.fragments[f]) &&
+        kept.model.fragments[f] < Snapshot(f, 1).value_or(0))
+      return true;
+  }
+  return (kept.reasons & kKeptByPin) != 0 || !ReachesBack(kept, /*age=*/0);
+}
+
 void Pruner::GiveUpModels(uint32_t most_worth, size_t age,
                           uint64_t free_bytes) {
+  if (HasFree(free_bytes)) return;
+  std::vector<KeptModel> models, staying;
+  for (const KeptModel& kept : NeededModels())
+    (MustStay(kept) ? staying : models).push_back(kept);
   // No model is given up for room that the run could never make.
-  if (!HasFree(free_bytes - std::min(free_bytes, keeper_.StoredBytes())))
-    return;
-  std::vector<KeptModel> models = NeededModels();
+  const uint64_t spare = keeper_.BytesBeyond(kSnapshotsForStart, staying);
+  if (!HasFree(free_bytes - std::min(free_bytes, spare))) return;
   std::ranges::stable_sort(models, {}, &KeptModel::Worth);
   for (const KeptModel& kept : models) {
-    if (kept.Worth() > most_worth || HasFree(free_bytes)) return;
-    if ((kept.reasons & kKeptByPin) != 0 || !ReachesBack(kept, age)) continue;
+    if (kept.Worth() > most_worth || HasFree(free_bytes) ||
+        options_.clock->Now() < awaited_.until)
+      return;
+    if (!ReachesBack(kept, age)) continue;
     const DeletionMarks marks(options_.fs, options_.state_dir);
     const bool marked = marks.Add(kept.model).ok();
     keeper_.GiveUp(kept, kDeletedForSpace);
-    Shrink(kSnapshotsForStart, options_.clock->Now());
+    Shrink(kSnapshotsForStart, options_.clock->Now(), absl::InfiniteDuration());
     // Some file systems have room for an empty file only now.
     if (!marked) marks.Add(kept.model).IgnoreError();
   }
@@ -142,9 +215,8 @@ void Pruner::KeepEvidence(const UpdateRefused& refused) {
                                   refused.worker, refused.digest));
 }
 
-bool Pruner::HasFree(uint64_t bytes) const {
-  return options_.fs->FreeBytes(options_.state_dir).value_or(UINT64_MAX) >=
-         bytes;
+uint64_t Pruner::FreeBytes() const {
+  return options_.fs->FreeBytes(options_.state_dir).value_or(UINT64_MAX);
 }
 
 std::optional<uint64_t> Pruner::Snapshot(uint32_t fragment, size_t age) const {
@@ -162,7 +234,8 @@ std::optional<uint64_t> Pruner::Snapshot(uint32_t fragment, size_t age) const {
       });
 }
 
-// They are what rebuilds the newest snapshot, so that is read back first.
+// Only these uploads can rebuild the newest snapshot, so that snapshot is
+// verified first.
 void Pruner::DropCoveredUploads(uint32_t fragment) {
   const uint64_t newest = Snapshot(fragment, 0).value_or(0);
   const std::optional<uint64_t> round =

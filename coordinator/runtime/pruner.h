@@ -14,7 +14,7 @@
 
 namespace diloco {
 
-// This class is not thread-safe. Recovery uses it first, and then the
+// Pruner is not thread-safe. Recovery uses it first, and then the
 // StepQueue's thread.
 class Pruner {
  public:
@@ -24,29 +24,38 @@ class Pruner {
   // Deletes a fragment's old files, except those that recovery, readers,
   // keep.last or the kept models need.
   void Prune(uint32_t fragment);
-  // Prunes all fragments. Until `free_bytes` are free it then deletes the
-  // recent snapshots but the newest two, the models of keep.every, the uploads
-  // that the newest snapshot covers, what readers hold, and last the other
-  // models that are not pinned.
+  // Deletes the versions and uploads that a rollback has discarded, and the
+  // temporary files of an earlier process. Call it before any outer step.
+  void RemoveLeftovers(const State& state);
+  // Prunes all fragments. Until `free_bytes` are free it then deletes temporary
+  // and damaged files, the recent snapshots but the newest two, the models of
+  // keep.every, the uploads that the newest snapshot covers, what readers hold,
+  // and last the other models that are not pinned. A model goes only if that
+  // can end the shortage, and if the previous deletion has freed space.
   void MakeRoom(uint64_t free_bytes);
   // Moves the file of a rejected update aside for inspection, so that it is not
   // deleted with its round.
   void KeepEvidence(const UpdateRefused& refused);
 
  private:
-  bool HasFree(uint64_t bytes) const;
+  uint64_t FreeBytes() const;
+  bool HasFree(uint64_t bytes) const { return FreeBytes() >= bytes; }
   // Returns the version of the `age`-th newest snapshot, counted from 0.
   std::optional<uint64_t> Snapshot(uint32_t fragment, size_t age) const;
   // Returns the versions of the snapshots that it has deleted.
   std::vector<uint64_t> Apply(uint32_t fragment, uint64_t recent,
                               const std::vector<KeptModel>& models,
                               size_t evidence, Instant now);
-  // Prunes all fragments to `recent` snapshots, and keeps no evidence.
-  void Shrink(uint64_t recent, Instant now);
+  // Prunes all fragments to `recent` snapshots, and keeps no evidence. If
+  // that frees no space, no model is given up until the space appears, or until
+  // `patience` has passed.
+  void Shrink(uint64_t recent, Instant now, absl::Duration patience);
   // Returns the kept models, apart from those that are merely recent.
   std::vector<KeptModel> NeededModels() const;
   // Whether the model needs a file from before the `age`-th newest snapshot.
   bool ReachesBack(const KeptModel& kept, size_t age) const;
+  // Whether the model is pinned, or would free no space.
+  bool MustStay(const KeptModel& kept) const;
   void GiveUpModels(uint32_t most_worth, size_t age, uint64_t free_bytes);
   void DropCoveredUploads(uint32_t fragment);
 
@@ -55,12 +64,17 @@ class Pruner {
   SpoolStore& spools_;
   ModelKeeper& keeper_;
   const uint32_t fragments_;
-  // For each fragment, this is the snapshot that DropCoveredUploads last
-  // checked.
+  // For each fragment, the snapshot that DropCoveredUploads last checked.
   std::vector<uint64_t> covered_by_;
-  // The uploads up to these rounds are deleted for room, unless a model needs
-  // them.
+  // For each fragment, the last round whose uploads are deleted for room,
+  // unless a model needs them.
   std::vector<uint64_t> covered_rounds_;
+  // Space that a deletion should have freed and has not, for example because of
+  // a volume snapshot or a process that has the files open.
+  struct AwaitedSpace {
+    uint64_t free_bytes = 0;  // The free space that will show its arrival.
+    Instant until = {};
+  } awaited_;
 };
 
 }  // namespace diloco

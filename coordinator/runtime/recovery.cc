@@ -241,6 +241,7 @@ absl::Status Recovery::CreateRun() {
 
 absl::Status Recovery::ResumeRun() {
   ASSIGN_OR_RETURN(out_.edits, RecoverSettings(out_.state));
+  run_.pruner.RemoveLeftovers(out_.state);
   for (uint32_t f = 0; f < out_.state.fragments.size(); ++f) {
     // No room is made here: what is old is known only once all is restored.
     RETURN_IF_ERROR(AskForBackup(AsSpaceAllows([&] {
@@ -284,6 +285,7 @@ absl::Status Recovery::StartEpoch() {
   started.vocab = model.named_tensors ? 0 : model.vocab;
   started.expected_workers = options_.policy.expected_workers;
   started.keep_every = KeepEvery(options_);
+  started.keep_free_bytes = options_.keep_free_bytes;
   const auto adopt = [this]() -> absl::Status {
     ASSIGN_OR_RETURN(const auto changes, run_.keeper.Adopt(out_.state));
     for (const KeepChanged& change : changes) Append(change);

@@ -379,9 +379,10 @@ void Sessions::Resolve(const std::string& session, const Fencing& fencing,
                        state.fragments.size())));
     }
     const uint64_t version = state.fragments[fragment].version;
-    auto steps = run_.versions.Resolve(fragment, have, version,
-                                       sequencer_.Now() + kReaderPin);
+    const Instant until = sequencer_.Now() + kReaderPin;
+    auto steps = run_.versions.Resolve(fragment, have, version, until);
     if (!steps.ok()) return done(steps.status());
+    run_.versions.PinTogether({*steps}, until);
     if (run_.store != nullptr)
       run_.store->holds().Resolved(worker, fragment, *steps);
     done(ResolveOutcome{fence_.fencing(), version, *std::move(steps)});

@@ -297,6 +297,8 @@ std::vector<HealthFinding> StatusBoard::Findings() const {
     advice = FleetSizeAdvice(policy, state, options.changes.derived);
   if (!advice.empty())
     findings.push_back({HealthFinding::kSettings, "", std::move(advice)});
+  if (std::string gone = DeletedModelsAdvice(state.kept); !gone.empty())
+    findings.push_back({HealthFinding::kDeletedVersion, "", std::move(gone)});
   NoteStall(findings);
   findings.insert(findings.end(), of_data.begin(), of_data.end());
   // The first finding is the headline.

@@ -130,7 +130,8 @@ RunContinued Continuation(const Trunk& trunk, bool keeps_data,
                        .schedule_from = trunk.stage.schedule.begin_tokens,
                        .sources = state.data.sources};
   for (const FragmentState& fragment : state.fragments)
-    fact.fragments.push_back({fragment.folded_tokens, fragment.last_round});
+    fact.fragments.push_back(
+        {fragment.folded_tokens, fragment.last_round, fragment.undone_rounds});
   // A later eviction holds too, since the fork has the same credentials.
   for (const auto& [name, newest] : trunk.newest.workers) {
     RunContinued::Worker& kept = fact.workers.emplace_back();

@@ -14,8 +14,6 @@
 
 namespace diloco {
 
-inline constexpr char kDeletedForSpace[] = "was deleted for disk space";
-
 class DeletionMarks {
  public:
   DeletionMarks(FileSystem* fs, std::string state_dir)

@@ -54,7 +54,7 @@ DILOCO_FIELDS(ModelVersion, version, fragments, round);
 DILOCO_FIELDS(Cadence, count, in_rounds, parts);
 DILOCO_FIELDS(MergeTensor, elements, embedding, buffer);
 DILOCO_FIELDS(RunCreated::Fragment, digest, theta_image, momentum_image,
-              tensors);
+              tensors, momentum_length);
 DILOCO_FIELDS(Lease, worker, steps, tokens, carried_tokens, progress,
               progress_step, window_steps, overlap);
 DILOCO_FIELDS(RoundOpened::Skipped, worker, reason);
@@ -65,11 +65,11 @@ DILOCO_FIELDS(IncompleteMember, worker, counted, parts);
 DILOCO_FIELDS(DroppedFiles::Versions, first, last);
 DILOCO_FIELDS(DroppedFiles, snapshots, changes);
 DILOCO_FIELDS(EvalOpened::Slice, worker, first_window, windows, set, text);
-DILOCO_FIELDS(RunContinued::Fragment, folded_tokens, round);
+DILOCO_FIELDS(RunContinued::Fragment, folded_tokens, round, undone_rounds);
 DILOCO_FIELDS(RunContinued::Worker, name, evicted, rounds_folded, data_end,
               stages, files, tokens_folded);
 DILOCO_FIELDS(LineageStarted::Fragment, version, digest, theta_image,
-              momentum_image, folded_tokens);
+              momentum_image, folded_tokens, momentum_length, undone_rounds);
 DILOCO_FIELDS(SettingsChanged::Change, key, before, after, at_once);
 
 // Lists the members of a Fact, and names its field of v1.Record. A Fact without
@@ -94,7 +94,7 @@ DILOCO_RECORD(RunContinued, run_continued, run, version, fragments,
               schedule_from, progress, workers, leased, returned, same_text,
               sources);
 DILOCO_RECORD(EpochStarted, epoch_started, epoch, boot_nonce, vocab,
-              expected_workers, keep_every);
+              expected_workers, keep_every, keep_free_bytes);
 DILOCO_RECORD(WorkerJoined, worker_joined, worker, session, attempt, fresh,
               peer, previous_session, files, knows_stages, stage);
 DILOCO_RECORD(WorkerReturned, worker_returned, worker);
@@ -109,7 +109,7 @@ DILOCO_RECORD(UpdateRefused, update_refused, fragment, round, worker, digest,
               reason, screen, figure, limit);
 DILOCO_RECORD(RoundClosed, round_closed, fragment, round, members, missing,
               loss, (duration, AS, duration_ms), (step, FLAT), reason, sources,
-              incomplete);
+              incomplete, momentum_length);
 DILOCO_RECORD(VersionPublished, version_published, fragment, round, version,
               digest, blob, theta_image, momentum_image, folded_tokens, dropped,
               model_version);
@@ -122,7 +122,7 @@ DILOCO_RECORD(PauseChanged, pause_changed, paused, reason, guard);
 DILOCO_RECORD(StopRequested, stop_requested, after_round, reason);
 DILOCO_RECORD(RunFinished, run_finished, reason);
 DILOCO_RECORD(LineageStarted, lineage_started, lineage, fragments,
-              folded_tokens, reason, undone_sources, progress_floor);
+              folded_tokens, reason, undone_sources, progress_floor, round);
 DILOCO_RECORD(SettingsChanged, settings_changed, revision, changes, from_round,
               reopens, settings_digest, by, reason, restarts_schedule);
 DILOCO_RECORD(LeaseAdded, lease_added, fragment, round, lease, reason);

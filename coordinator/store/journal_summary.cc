@@ -1,6 +1,9 @@
 #include "coordinator/store/journal_summary.h"
 
 #include <algorithm>
+#include <functional>
+#include <optional>
+#include <set>
 #include <utility>
 
 #include "absl/strings/str_cat.h"
@@ -15,11 +18,14 @@
 namespace diloco {
 namespace {
 
-constexpr char kSummaryFile[] = "journal.summary";
 // Recovery falls back by one snapshot, and the newest may not be pruned for
 // yet.
 constexpr int kSnapshotsToRefold = 3;
 constexpr size_t kFactsBetweenDrops = 512;
+// The number of stretches of the run that keep a point of the loss curve. A
+// store rewrites its summary often, and so keeps fewer.
+constexpr uint64_t kStoredStretches = 64;
+constexpr uint64_t kLocalStretches = 1024;
 
 bool ConcernsVersions(const Fact& fact) {
   const auto* closed = std::get_if<RoundClosed>(&fact);
@@ -55,6 +61,64 @@ void ForgetDroppedFiles(const VersionIndex& index, std::vector<Fact>& facts) {
     }
   }
 }
+
+// Adds records to a summary, and keeps it from growing with the run's age.
+class Trimmer {
+ public:
+  Trimmer(FileSystem* fs, const std::string& dir, const VersionStore& versions,
+          JournalSummary& summary)
+      : fs_(fs),
+        dir_(dir),
+        versions_(versions),
+        summary_(summary),
+        from_(summary.end),
+        kept_facts_(summary.facts.size()) {}
+
+  absl::Status Add(const Journal::Record& record) {
+    if (summary_.facts.size() >= 2 * kept_facts_ + kFactsBetweenDrops) Trim();
+    return AddToSummary(record, summary_);
+  }
+
+  void Trim() {
+    DropOldRounds(versions_, summary_);
+    kept_facts_ = summary_.facts.size();
+    // DropOldRounds has condensed the history of a store run.
+    if (versions_.in_store() ||
+        summary_.history.made.size() < 4 * kLocalStretches + kept_facts_)
+      return;
+    VersionIndex index;
+    for (const Fact& fact : summary_.facts) index.Learn(fact);
+    if (!rollbacks_.has_value()) rollbacks_ = ScanRollbacks();
+    std::set<uint64_t> retained = *rollbacks_;
+    for (const ModelVersion& model : index.Models())
+      retained.insert(model.version);
+    summary_.history.Condense(retained, kLocalStretches);
+  }
+
+ private:
+  // A later record may roll back to a version whose files are gone by now.
+  std::set<uint64_t> ScanRollbacks() const {
+    const uint32_t type = EncodeFact(LineageStarted()).type;
+    std::set<uint64_t> versions;
+    const auto visit = [&](const Journal::Record& record) -> absl::Status {
+      if (record.type != type) return absl::OkStatus();
+      ASSIGN_OR_RETURN(const Fact fact, DecodeFact(type, record.payload));
+      versions.insert(std::get<LineageStarted>(fact).version());
+      return absl::OkStatus();
+    };
+    // The caller's own scan reports any damage.
+    Journal::ScanFrom(fs_, dir_, from_, visit).IgnoreError();
+    return versions;
+  }
+
+  FileSystem* const fs_;
+  const std::string& dir_;
+  const VersionStore& versions_;
+  JournalSummary& summary_;
+  const JournalPosition from_;
+  size_t kept_facts_;
+  std::optional<std::set<uint64_t>> rollbacks_;
+};
 
 }  // namespace
 
@@ -141,15 +205,13 @@ void DropOldRounds(const VersionStore& versions, JournalSummary& summary) {
   }
   std::reverse(kept.begin(), kept.end());
   facts = std::move(kept);
-  // A local run's files tell nothing of the time at which the summary ends, and
-  // a later record may roll back to a version that is gone by now.
   if (!in_store) return;
   std::erase_if(index.versions,
                 [](const auto& entry) { return !entry.second.HasAnyFile(); });
   std::set<uint64_t> retained;
   for (const ModelVersion& model : index.Models())
     retained.insert(model.version);
-  summary.history.Condense(retained);
+  summary.history.Condense(retained, kStoredStretches);
 }
 
 absl::StatusOr<JournalSummary> SummariseJournal(FileSystem* fs,
@@ -157,17 +219,12 @@ absl::StatusOr<JournalSummary> SummariseJournal(FileSystem* fs,
                                                 const VersionStore& versions) {
   JournalSummary summary = LoadSummary(fs, dir).value_or(JournalSummary{});
   const uint32_t first = summary.end.segment;
-  uint32_t segment = first;
-  const auto visit = [&](const Journal::Record& record) -> absl::Status {
-    if (std::exchange(segment, record.segment) != record.segment) {
-      DropOldRounds(versions, summary);
-    }
-    return AddToSummary(record, summary);
-  };
+  Trimmer trimmer(fs, dir, versions, summary);
+  const auto visit = std::bind_front(&Trimmer::Add, &trimmer);
   ASSIGN_OR_RETURN(summary.end,
                    Journal::ScanSealed(fs, dir, summary.end, visit));
   if (summary.end.segment == first) return summary;
-  DropOldRounds(versions, summary);
+  trimmer.Trim();
   const absl::Status stored = SaveSummary(fs, dir, summary);
   NoteJob("store the journal's summary", stored);
   if (!stored.ok()) {
@@ -184,14 +241,9 @@ absl::StatusOr<JournalSummary> SummariseWholeJournal(FileSystem* fs,
   // A new mirror of a store has no summary to begin with.
   const bool in_store =
       fs->Exists(JoinPath(dir, kStoreMark)) || IsStoreBackup(fs, dir);
-  size_t drop_at = 2 * summary.facts.size() + kFactsBetweenDrops;
-  const auto visit = [&](const Journal::Record& record) {
-    if (in_store && summary.facts.size() >= drop_at) {
-      DropOldRounds(VersionStore(), summary);
-      drop_at = 2 * summary.facts.size() + kFactsBetweenDrops;
-    }
-    return AddToSummary(record, summary);
-  };
+  const VersionStore versions(in_store ? nullptr : fs, dir);
+  Trimmer trimmer(fs, dir, versions, summary);
+  const auto visit = std::bind_front(&Trimmer::Add, &trimmer);
   ASSIGN_OR_RETURN(const Journal::Scanned scanned,
                    Journal::ScanFrom(fs, dir, summary.end, visit));
   if (scanned.records > 0) return summary;

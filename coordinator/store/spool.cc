@@ -162,6 +162,11 @@ absl::Status SpoolStore::Prune(uint32_t fragment, uint64_t round,
         empty = false;
         continue;
       }
+      if (!absl::EndsWith(file, kPart) && !absl::EndsWith(file, kComplete) &&
+          !absl::EndsWith(file, kRefused)) {
+        empty = false;  // Somebody else has put this file here.
+        continue;
+      }
       RETURN_IF_ERROR(fs_->Remove(JoinPath(dir, file)));
     }
     if (empty) RETURN_IF_ERROR(fs_->Remove(dir));

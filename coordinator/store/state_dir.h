@@ -16,6 +16,8 @@ inline std::string SegmentName(uint32_t number) {
   return absl::StrFormat("journal-%06d.log", number);
 }
 inline constexpr char kJournalHead[] = "journal.head";
+inline constexpr char kSummaryFile[] = "journal.summary";
+inline constexpr char kHistoryFile[] = "history.json";
 inline constexpr char kLockName[] = "LOCK";
 // Settings in words: those of the run's creation, and those of the run file at
 // the last start.
@@ -39,6 +41,10 @@ inline constexpr char kBlobDir[] = "blobs";
 inline constexpr char kThetaSuffix[] = ".theta";
 inline constexpr char kMomentumSuffix[] = ".momentum";
 inline constexpr char kBlobSuffix[] = ".blob";
+// These endings follow such a suffix until the file is committed, and once the
+// file has been found damaged.
+inline constexpr char kStagedSuffix[] = ".tmp";
+inline constexpr char kBrokenSuffix[] = ".broken";
 inline std::string VersionFileName(uint32_t fragment, uint64_t version,
                                    const std::string& suffix) {
   return absl::StrFormat("%s/f%02d-v%06d%s",

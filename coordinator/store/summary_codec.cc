@@ -16,7 +16,7 @@ namespace {
 
 // Raise it when a struct in the summary changes, or what Evolve makes of a
 // record.
-constexpr int kLayout = 11;
+constexpr int kLayout = 12;
 
 // A structured binding must name every member, so a new one fails to compile.
 #define DILOCO_MEMBERS(Type, ...) \
@@ -34,7 +34,7 @@ DILOCO_MEMBERS(State, run, lineage, past_lineages, settings_digest, settings,
                folded_tokens, started, paused, pause_reason, guard, kept, data,
                stop_after_round, stop_reason, finished, finish_reason, eval,
                last_eval, evaluated_until, abandoned_evals, parts, released,
-               newest)
+               newest, overlap_share)
 DILOCO_MEMBERS(SettingsState, revision, accepted, in_force, applied, former,
                progress_floor, schedule_from, schedule_restarts, restart_due,
                before_cooldown)
@@ -45,7 +45,7 @@ DILOCO_MEMBERS(WorkerState, membership, session, previous_session,
                replaced_session, attempt, blank_attempts, peer, draining,
                refusal, rounds_folded, fragment_tokens, tokens_folded, data_end,
                departed_at, data, stages, knows_stages, rounds_missed)
-DILOCO_MEMBERS(KeptModels, every, lasting, moving, rounds, best)
+DILOCO_MEMBERS(KeptModels, every, lasting, moving, rounds, best, given_up)
 DILOCO_MEMBERS(KeptModel, model, reasons)
 DILOCO_MEMBERS(ModelVersion, version, fragments, round)
 DILOCO_MEMBERS(DataStage, begin, seq_len, seed, sources, exact)
@@ -57,7 +57,7 @@ DILOCO_MEMBERS(DataState, window_tokens, files, mixed, returned, folded,
 DILOCO_MEMBERS(FragmentState, version, digest, former, last_round, first_round,
                due_step, folded_tokens, voids, windows, norms, open, folding,
                last_committed, last_refused, seen, norm_history, highest_norm,
-               refused_rounds, withdrawn)
+               refused_rounds, withdrawn, momentum_length, undone_rounds)
 DILOCO_MEMBERS(OpenRound, round, base_version, steps, leases, late, committed,
                refused, deadline, reason, parts)
 DILOCO_MEMBERS(Lease, worker, steps, tokens, carried_tokens, progress,

@@ -62,4 +62,27 @@ absl::StatusOr<std::optional<std::string>> FindUnknownFile(
   return std::nullopt;
 }
 
+std::vector<ListedFile> ListVersionFiles(FileSystem* fs,
+                                         const std::string& dir) {
+  std::vector<ListedFile> files;
+  for (const char* part : {kBlobDir, kImageDir}) {
+    for (const std::string& name :
+         fs->List(JoinPath(dir, part)).value_or(std::vector<std::string>())) {
+      const std::optional<Named> named = ParseName(name, 'v');
+      if (!named.has_value()) continue;
+      const std::string relative = JoinPath(part, name);
+      for (const char* suffix : {kThetaSuffix, kMomentumSuffix, kBlobSuffix}) {
+        const std::string own =
+            VersionFileName(named->fragment, named->number, suffix);
+        for (const char* ending : {"", kStagedSuffix, kBrokenSuffix}) {
+          if (relative != own + ending) continue;
+          files.push_back({JoinPath(dir, relative), named->fragment,
+                           named->number, suffix, ending});
+        }
+      }
+    }
+  }
+  return files;
+}
+
 }  // namespace diloco

@@ -54,12 +54,12 @@ void VersionHistory::Learn(const Fact& fact, const State& state) {
     evaluations[eval->version] = {eval->loss, eval->tokens, eval->sets};
 }
 
-void VersionHistory::Condense(const std::set<uint64_t>& versions) {
+void VersionHistory::Condense(const std::set<uint64_t>& versions,
+                              uint64_t stretches) {
   if (made.empty()) return;
   // A power of two makes later stretches begin where earlier ones did.
-  constexpr uint64_t kStretches = 64;
   const uint64_t newest = made.rbegin()->first;
-  const uint64_t stretch = std::bit_ceil(newest / kStretches + 1);
+  const uint64_t stretch = std::bit_ceil(newest / stretches + 1);
   std::set<uint64_t> drawn, evaluated;
   std::map<uint32_t, Made::Share> shares;
   uint64_t changes = 0;

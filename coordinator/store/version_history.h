@@ -46,9 +46,10 @@ struct VersionHistory {
   // record.
   void Learn(const Fact& fact, const State& state);
 
-  // Keeps the entries of `versions`, and enough others to draw the loss curve.
-  // The totals of the entries that stay do not change.
-  void Condense(const std::set<uint64_t>& versions);
+  // Keeps the entries of `versions`, and a point of the loss curve in each of
+  // up to `stretches` parts of the run. The totals of the entries that stay do
+  // not change.
+  void Condense(const std::set<uint64_t>& versions, uint64_t stretches);
 
   // The complete evaluations and the versions made, both keyed by the version
   // of the whole global model.

@@ -87,9 +87,7 @@ void VersionIndex::Learn(const Fact& fact) {
     entry.theta_image = written->theta_image;
     entry.momentum_image = written->momentum_image;
   } else if (const auto* lineage = std::get_if<LineageStarted>(&fact)) {
-    uint64_t sum = 0;
-    for (const LineageStarted::Fragment& begin : lineage->fragments)
-      sum += begin.version;
+    const uint64_t sum = lineage->version();
     for (uint32_t f = 0; f < lineage->fragments.size(); ++f) {
       const LineageStarted::Fragment& begin = lineage->fragments[f];
       // Later versions belong to the lineage before.

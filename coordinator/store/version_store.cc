@@ -16,9 +16,6 @@ namespace {
 
 using Pins = std::map<Digest, Instant>;
 
-// A file has this after its name until it is committed.
-constexpr char kStagedSuffix[] = ".tmp";
-
 // The files that a version can have, in the order in which they are committed.
 struct VersionFile {
   const char* suffix;
@@ -56,7 +53,7 @@ absl::Status LoadValues(FileSystem* fs, const std::string& path,
       ReadPartValues(std::move(file), path, recorded, fragment, values);
   // Its content is wrong, and stays wrong.
   if (absl::IsInvalidArgument(status))
-    RETURN_IF_ERROR(fs->Rename(path, path + ".broken"));
+    RETURN_IF_ERROR(fs->Rename(path, path + kBrokenSuffix));
   return status;
 }
 
@@ -70,7 +67,8 @@ void Pin(Pins& pins, const Digest& digest, Instant until) {
   pins[digest] = std::max(pins[digest], until);
 }
 
-void DropPins(Pins& pins, Instant now) {
+template <typename Map>
+void DropPins(Map& pins, Instant now) {
   std::erase_if(pins, [now](const auto& pin) { return pin.second <= now; });
 }
 
@@ -81,28 +79,32 @@ class Doomed {
   void AddImage(const Pins& pins, VersionIndex::Key key, VersionEntry& entry) {
     if (!MayGo(pins, entry.theta_image) || !MayGo(pins, entry.momentum_image))
       return;
-    files_.emplace_back(key, kThetaSuffix);
-    files_.emplace_back(key, kMomentumSuffix);
+    // `dilococtl verify` relies on this order.
+    files_.push_back({key, kThetaSuffix, entry.theta_image.bytes});
+    files_.push_back({key, kMomentumSuffix, entry.momentum_image.bytes});
     entry.theta_image = entry.momentum_image = FileRef{};
   }
   void AddBlob(const Pins& pins, VersionIndex::Key key, VersionEntry& entry) {
     if (!MayGo(pins, entry.blob)) return;
-    files_.emplace_back(key, kBlobSuffix);
+    files_.push_back({key, kBlobSuffix, entry.blob.bytes});
     entry.blob = FileRef{};
   }
   std::vector<uint64_t> images() const {
     std::vector<uint64_t> versions;
-    for (const auto& [key, suffix] : files_) {
+    for (const auto& [key, suffix, bytes] : files_) {
       if (suffix == absl::string_view(kThetaSuffix))
         versions.push_back(key.second);
     }
     return versions;
   }
-  absl::Status RemoveFrom(FileSystem* fs, const std::string& dir) const {
-    for (const auto& [key, suffix] : files_) {
+  absl::Status RemoveFrom(FileSystem* fs, const std::string& dir,
+                          std::atomic<uint64_t>& removed) const {
+    for (const auto& [key, suffix, bytes] : files_) {
       const std::string path =
           JoinPath(dir, VersionFileName(key.first, key.second, suffix));
-      if (fs->Exists(path)) RETURN_IF_ERROR(fs->Remove(path));
+      if (!fs->Exists(path)) continue;
+      RETURN_IF_ERROR(fs->Remove(path));
+      removed += bytes;
     }
     return absl::OkStatus();
   }
@@ -112,7 +114,12 @@ class Doomed {
     return file.bytes > 0 && !pins.contains(file.digest);
   }
 
-  std::vector<std::pair<VersionIndex::Key, const char*>> files_;
+  struct File {
+    VersionIndex::Key key;
+    const char* suffix;
+    uint64_t bytes;
+  };
+  std::vector<File> files_;
 };
 
 }  // namespace
@@ -298,8 +305,37 @@ std::optional<VersionStore::Found> VersionStore::FindAndPin(
     const Digest& digest, Instant until) {
   MutexLock lock(&mu_);
   std::optional<Found> found = FindLocked(digest);
-  if (found.has_value()) Pin(pins_, digest, until);
+  if (!found.has_value()) return found;
+  Pin(pins_, digest, until);
+  for (auto& [files, held_until] : downloads_) {
+    if (!files.contains(digest)) continue;
+    held_until = std::max(held_until, until);
+    for (const Digest& file : files) Pin(pins_, file, until);
+  }
   return found;
+}
+
+void VersionStore::PinTogether(const std::vector<std::vector<Step>>& chains,
+                               Instant until) {
+  std::set<Digest> files;
+  for (const std::vector<Step>& chain : chains) {
+    for (const Step& step : chain) files.insert(step.digest);
+  }
+  if (in_store() || files.size() < 2) return;
+  MutexLock lock(&mu_);
+  for (const Digest& file : files) Pin(pins_, file, until);
+  downloads_[files] = std::max(downloads_[files], until);
+}
+
+bool VersionStore::IsHeld(uint32_t fragment, uint64_t version) const {
+  const std::vector<uint64_t> snapshots = Snapshots(fragment);
+  const auto after = std::ranges::upper_bound(snapshots, version);
+  if (after == snapshots.begin()) return false;
+  const Key base = {fragment, *std::prev(after)};
+  if (fs_->HasOtherNames(Path(base, kThetaSuffix))) return true;
+  const Digest digest = Version(fragment, base.second).theta_image.digest;
+  MutexLock lock(&mu_);
+  return pins_.contains(digest);
 }
 
 bool VersionStore::HasImage(Key key, const VersionEntry& entry) const {
@@ -480,6 +516,7 @@ absl::StatusOr<std::vector<uint64_t>> VersionStore::Prune(uint32_t fragment,
   {
     MutexLock lock(&mu_);
     DropPins(pins_, now);
+    DropPins(downloads_, now);
     const auto end = index_.versions.upper_bound({fragment, UINT64_MAX});
     for (auto it = index_.versions.lower_bound({fragment, 0}); it != end;
          ++it) {
@@ -489,7 +526,7 @@ absl::StatusOr<std::vector<uint64_t>> VersionStore::Prune(uint32_t fragment,
     }
     EraseEmptyEntries(fragment);
   }
-  RETURN_IF_ERROR(doomed.RemoveFrom(fs_, dir_));
+  RETURN_IF_ERROR(doomed.RemoveFrom(fs_, dir_, deleted_bytes_));
   return doomed.images();
 }
 

@@ -11,6 +11,7 @@
 #ifndef COORDINATOR_STORE_VERSION_STORE_H_
 #define COORDINATOR_STORE_VERSION_STORE_H_
 
+#include <atomic>
 #include <cstdint>
 #include <map>
 #include <memory>
@@ -130,6 +131,13 @@ class VersionStore {
                                             std::optional<uint64_t> have,
                                             uint64_t to, Instant pinned_until);
 
+  // Pins the files of one download. A FindAndPin of any of them renews all, so
+  // that the last files outlast the slow transfer of the first.
+  void PinTogether(const std::vector<std::vector<Step>>& chains, Instant until);
+  // Whether a reader or a hard link would keep the space of the snapshot from
+  // which the version is rebuilt.
+  bool IsHeld(uint32_t fragment, uint64_t version) const;
+
   // The newest image whose two files are present and match their digests, not
   // newer than `at_most`; a damaged one is renamed *.broken with a warning and
   // the one before is taken. Fills theta and momentum. DATA_LOSS when there is
@@ -155,6 +163,8 @@ class VersionStore {
   absl::StatusOr<std::vector<uint64_t>> Prune(uint32_t fragment,
                                               const KeptFiles& kept,
                                               Instant now);
+  // Returns the size of all files that Prune has deleted.
+  uint64_t deleted_bytes() const { return deleted_bytes_; }
 
  private:
   using Key = VersionIndex::Key;
@@ -180,6 +190,8 @@ class VersionStore {
   VersionIndex index_ ABSL_GUARDED_BY(mu_);
   // Until when a reader needs each file.
   std::map<Digest, Instant> pins_ ABSL_GUARDED_BY(mu_);
+  std::map<std::set<Digest>, Instant> downloads_ ABSL_GUARDED_BY(mu_);
+  std::atomic<uint64_t> deleted_bytes_ = 0;
 };
 
 }  // namespace diloco

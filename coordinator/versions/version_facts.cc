@@ -155,6 +155,7 @@ absl::StatusOr<VersionSource> SourceOf(FileSystem* fs, const std::string& dir,
     RETURN_IF_ERROR(steps.status());
     source.files.push_back(*std::move(steps));
   }
+  files.PinTogether(source.files, pinned_until);
   return source;
 }
 

@@ -67,7 +67,7 @@ void FuzzRecords(const Pieces& input) {
     (*archive)->ForEachRound([](const RoundRecord&) {}).IgnoreError();
     (*archive)->versions().Models();
     for (uint32_t f = 0; f < fragments.size(); ++f) {
-      (*archive)->FoldedTokensAt(f, fragments[f].version);
+      (*archive)->BeginningAt(f, fragments[f].version);
     }
   }
   RunHistory history;

@@ -303,16 +303,17 @@ TEST_CASE("C7.2 before damage of the journal, what can be rebuilt is saved") {
                                 .fragments[0]
                                 .digest
                           : offline.digests[version - 1];
-    reason = absl::StrCat("versions ", version + 1, " to ", known,
-                          " of fragment 0 cannot be rebuilt");
+    reason = absl::StrCat("up to round ", known, " (version ", known,
+                          ") cannot be rebuilt");
   }
   SECTION("no image is left of those that the journal tells of") {
     for (uint64_t v = 0; v <= known; v += 2) {
       remove(absl::StrCat("images/f00-v00000", v, "."));
     }
     digest = offline.digests[3];
-    reason =
-        absl::StrCat("the snapshot of version 4, under the number ", known);
+    reason = absl::StrCat(
+        "round 4 (version 4), under the numbers and data positions of round ",
+        known);
   }
   const auto saved = RestoreBackup(&run.fs, kStateDir, "saved", kLineage,
                                    /*accept_loss=*/true, IgnoreProgress);

@@ -204,14 +204,12 @@ TEST_CASE("verify beside a run that goes on tells damage from retention") {
   const bool damaged = GENERATE(false, true);
   if (damaged) run.fs.FlipBit("state/settings.txt", 3, 1);
   std::vector<std::string> problems;
-  int read_again = 0;
   bool removed = false;
   const auto good =
       VerifyStateDir(&run.fs, kStateDir, [&](const Finding& finding) {
         if (finding.kind == Finding::Kind::kProblem) {
           problems.push_back(finding.text);
         }
-        if (absl::StrContains(finding.text, "read again")) ++read_again;
         for (uint64_t v = run.Status().fragments[0].version + 1; v <= 11; ++v) {
           run.DeliverAll();
           REQUIRE(run.AwaitVersion(v).ok());
@@ -221,7 +219,6 @@ TEST_CASE("verify beside a run that goes on tells damage from retention") {
   INFO(good.status());
   REQUIRE(good.ok());
   CHECK(removed);
-  CHECK(read_again == 1);
   CHECK(*good == !damaged);
   REQUIRE(problems.size() == (damaged ? 1 : 0));
   if (damaged) CHECK(absl::StrContains(problems[0], "settings.txt"));

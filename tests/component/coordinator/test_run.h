@@ -12,6 +12,7 @@
 #ifndef TESTS_COMPONENT_COORDINATOR_TEST_RUN_H_
 #define TESTS_COMPONENT_COORDINATOR_TEST_RUN_H_
 
+#include <atomic>
 #include <functional>
 #include <map>
 #include <memory>
@@ -32,7 +33,9 @@ class HookedFileSystem final : public FaultFileSystem {
  public:
   enum class Call { kCreateDirs, kSyncDir, kRename, kFreeBytes };
   std::function<void(Call call, const std::string& path)> hook;
+  std::atomic<bool> has_other_names = false;
 
+  bool HasOtherNames(const std::string&) override { return has_other_names; }
   absl::Status CreateDirs(const std::string& path) override {
     if (hook) hook(Call::kCreateDirs, path);
     return FaultFileSystem::CreateDirs(path);

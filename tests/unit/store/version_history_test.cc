@@ -40,7 +40,7 @@ TEST_CASE(
     if (random() % 7 == 0)
       whole.evaluations[version] = condensed.evaluations[version] = {};
     if (random() % 1000 == 0) kept.insert(version);
-    if (version % 500 == 0) condensed.Condense(kept);
+    if (version % 500 == 0) condensed.Condense(kept, /*stretches=*/64);
   }
   CHECK(condensed.made.size() <= 2 * 64 + 1 + kept.size());
   CHECK(condensed.made.size() >= 32);

@@ -1,0 +1,38 @@
+// Keeps a backup from taking the disk space that its run needs. A coordinator
+// that runs short of space deletes kept models.
+#ifndef COORDINATOR_OFFLINE_BACKUP_ROOM_H_
+#define COORDINATOR_OFFLINE_BACKUP_ROOM_H_
+
+#include <cstdint>
+#include <string>
+
+#include "absl/status/status.h"
+#include "coordinator/offline/run_archive.h"
+
+namespace diloco {
+
+class BackupRoom {
+ public:
+  // `out` is the existing directory into which the run is copied.
+  BackupRoom(const RunArchive& archive, std::string out);
+
+  // RESOURCE_EXHAUSTED unless `bytes` more fit into `out`, and still leave the
+  // run its room if both are on one disk.
+  absl::Status CheckFits(uint64_t bytes);
+  // Whether the run's disk is so full that deleted files must free their space.
+  bool IsRunShort() const { return FreeBytes(state_dir_) < reserve_; }
+
+ private:
+  uint64_t FreeBytes(const std::string& dir) const;
+  bool SharesDisk();
+
+  FileSystem* const fs_;
+  const std::string state_dir_;
+  const std::string out_;
+  const uint64_t reserve_;  // The bytes that must stay free for the run.
+  bool shares_disk_ = false;
+};
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_OFFLINE_BACKUP_ROOM_H_

@@ -1,0 +1,242 @@
+// Backups, checks, exports and full disks must not cost a run its models.
+#include <future>
+#include <vector>
+
+#include "absl/strings/match.h"
+#include "coordinator/offline/lineage.h"
+#include "coordinator/offline/run_copy.h"
+#include "coordinator/store/journal_summary.h"
+#include "tests/component/coordinator/spread_run.h"
+
+namespace diloco {
+namespace {
+
+// A paused run that keeps the models of rounds 0, 6, 12 and so on.
+struct Keeping : SpreadRun {
+  Keeping() {
+    options.keep_every = 6;
+    options.policy.lease = absl::Hours(9);
+    options.keep_free_bytes = 1'000'000;
+    Begin();
+    Train(34);
+    AwaitPruner();
+    wanted = Status().reserved_bytes;
+  }
+  // The pruner's thread answers a request only between its passes.
+  void AwaitPruner(KeepRequest::Action action = KeepRequest::kUnpin) {
+    std::promise<void> answered;
+    coordinator->ChangeKept({action}, [&](const absl::StatusOr<std::string>&) {
+      answered.set_value();
+    });
+    answered.get_future().wait();
+  }
+  void SetFree(uint64_t bytes) { fs.set_space(fs.bytes_used() + bytes); }
+  // Lets the coordinator find the shortage several times, minutes apart.
+  void LetPrunerWork() {
+    for (int i = 0; i < 4; ++i) {
+      clock.Advance(i == 0 ? absl::Seconds(1) : absl::Minutes(4));
+      Status();
+      AwaitPruner();
+      AwaitPruner();
+    }
+  }
+  size_t Kept() { return Archive()->state().kept.Promised().size(); }
+  std::string DeletionFinding() {
+    for (const HealthFinding& finding : Status().health) {
+      if (finding.kind == HealthFinding::kDeletedVersion) return finding.text;
+    }
+    return "";
+  }
+
+  uint64_t wanted = 0;  // The free space that the next round needs.
+};
+
+constexpr uint64_t kShortage = 70'000;
+
+TEST_CASE("status names the models that a full disk has cost") {
+  Keeping run;
+  const size_t before = run.Kept();
+  run.SetFree(run.wanted - kShortage);
+  run.LetPrunerWork();
+  CHECK(run.Kept() < before);
+  CHECK(run.Kept() > 1);
+  CHECK(run.fs.FreeBytes(kStateDir).value() >= run.wanted);
+  run.End();
+  REQUIRE(run.Start().ok());
+  CHECK(
+      absl::StrContains(run.DeletionFinding(), "version 24 (round 6; every)"));
+  run.AwaitPruner(KeepRequest::kForgetLost);
+  CHECK(run.DeletionFinding().empty());
+}
+
+TEST_CASE("the pruner stops once a deletion has freed nothing") {
+  Keeping run;
+  const size_t before = run.Kept();
+  // As under a volume snapshot, the free space stays where it is.
+  run.fs.hook = [&](HookedFileSystem::Call call, const std::string&) {
+    if (call == HookedFileSystem::Call::kFreeBytes)
+      run.SetFree(run.wanted - kShortage);
+  };
+  run.LetPrunerWork();
+  CHECK(run.Kept() == before - 1);
+  CHECK(absl::StrContains(run.AwaitTrouble(), "waiting for disk space"));
+  run.End();
+}
+
+TEST_CASE("no model goes for a shortage that all of them cannot end") {
+  Keeping run;
+  const size_t before = run.Kept();
+  // The newest snapshots and their rounds must stay.
+  uint64_t files = 0;
+  for (const char* kind : {".theta", ".momentum", ".blob", ".upd"}) {
+    for (const std::string& file : run.FilesWith(kind))
+      files += ReadFile(&run.fs, file)->size();
+  }
+  run.SetFree(run.wanted - files * 9 / 10);
+  run.LetPrunerWork();
+  CHECK(run.Kept() == before);
+}
+
+TEST_CASE("no model goes whose files have hard links") {
+  Keeping run;
+  const size_t before = run.Kept();
+  run.fs.has_other_names = true;
+  run.SetFree(run.wanted - kShortage);
+  run.LetPrunerWork();
+  CHECK(run.Kept() == before);
+}
+
+TEST_CASE("damaged and temporary files go before any model") {
+  Keeping run;
+  const size_t before = run.Kept();
+  for (const char* name : {"state/images/f01-v000003.theta.broken",
+                           "state/blobs/f02-v000035.blob.tmp"}) {
+    REQUIRE(
+        WriteFileAtomic(&run.fs, name, std::string(kShortage / 2, 'x')).ok());
+  }
+  run.SetFree(run.wanted - kShortage);
+  run.LetPrunerWork();
+  CHECK(run.Kept() == before);
+  CHECK(run.fs.FreeBytes(kStateDir).value() >= run.wanted);
+}
+
+TEST_CASE("a backup leaves the run the room for its rounds") {
+  Keeping run;
+  const uint64_t used = run.fs.bytes_used();
+  const bool fits_at_first = GENERATE(false, true);
+  run.SetFree(run.wanted + (fits_at_first ? 2 * used : used / 2));
+  uint64_t copied = 0, least_free = UINT64_MAX;
+  const auto backup = BackUp(&run.fs, kStateDir, "copy", [&](uint64_t bytes) {
+    // Another program takes most of the spare room.
+    if (copied == 0) run.SetFree(run.wanted + used / 4);
+    copied = bytes;
+    least_free = std::min(least_free, run.fs.FreeBytes(kStateDir).value());
+  });
+  INFO(backup.status());
+  CHECK(absl::IsResourceExhausted(backup.status()));
+  CHECK(absl::StrContains(backup.status().message(), "another disk"));
+  CHECK((copied > 0) == fits_at_first);
+  CHECK(least_free >= run.wanted);
+  CHECK(run.fs.bytes_used() == used);
+}
+
+TEST_CASE("a start deletes discarded versions, and no foreign file") {
+  Keeping run;
+  run.End();
+  const std::vector<std::string> foreign = {
+      "state/images/notes.txt", "state/images/f00-v000030.theta.mine",
+      "state/blobs/f00-v30.blob", "state/spool/f00-r000033/notes.txt",
+      "state/mine.tmp"};
+  for (const std::string& name : foreign)
+    REQUIRE(WriteFileAtomic(&run.fs, name, "mine").ok());
+  for (const char* name :
+       {"state/images/f01-v000002.theta.tmp", "state/journal.summary.tmp"})
+    REQUIRE(WriteFileAtomic(&run.fs, name, "half").ok());
+  REQUIRE(RollBack(&run.fs, kStateDir, {6, ModelName::kRound}, "").ok());
+  run.BeginAgainIn(kStateDir);
+  std::vector<std::string> left;
+  for (int number = 7; number <= 34; ++number) {
+    for (const char* kind : {"-v", "-r"}) {
+      for (const std::string& file : run.FilesWith(
+               absl::StrCat(kind, absl::Dec(number, absl::kZeroPad6))))
+        left.push_back(file);
+    }
+  }
+  CHECK(left == std::vector<std::string>{foreign[1], foreign[3]});
+  CHECK(run.FilesWith(".tmp") == std::vector<std::string>{foreign[4]});
+  for (const std::string& name : foreign) CHECK(run.fs.Exists(name));
+  run.Train(2);
+  CHECK(run.Problems(kStateDir) == "");
+}
+
+TEST_CASE("verify tells a loss from retention, however slowly it reads") {
+  Keeping run;
+  const bool lost = GENERATE(false, true);
+  if (lost) {
+    for (const std::string& file : run.FilesWith("f02-v000000."))
+      REQUIRE(run.fs.Remove(file).ok());
+  }
+  const int rounds_per_file = GENERATE(1, 10);
+  std::vector<std::string> problems;
+  int files = 0;
+  const auto good =
+      VerifyStateDir(&run.fs, kStateDir, [&](const Finding& finding) {
+        if (finding.kind != Finding::Kind::kGood)
+          problems.push_back(finding.text);
+        if (++files < 60 / rounds_per_file || files % 15 == 0)
+          run.Train(rounds_per_file);
+      });
+  REQUIRE(good.value_or(false));
+  CHECK(problems ==
+        (lost ? std::vector<std::string>{"kept version 0 (every) is missing"}
+              : std::vector<std::string>{}));
+}
+
+TEST_CASE("an export keeps all of its files while it reads any of them") {
+  SpreadRun run;
+  run.options.policy.lease =
+      run.options.policy.deadline.emplace(absl::Hours(9));
+  run.options.policy.suspect_after = absl::Hours(8);
+  run.Begin();
+  run.Train(6);
+  const auto source = run.coordinator->DescribeVersion(std::nullopt);
+  REQUIRE(source.ok());
+  for (const auto& chain : source->files) {
+    for (const VersionStore::Step& step : chain) {
+      CHECK(run.coordinator->FindFile(step.digest).ok());
+      run.clock.Advance(kReaderPin * 3 / 4);
+      run.Train(5);
+    }
+  }
+  run.clock.Advance(kReaderPin);
+  run.Train(2);
+  CHECK_FALSE(run.coordinator->FindFile(source->files[0][0].digest).ok());
+}
+
+TEST_CASE("the summary of a long run stops growing, and its totals hold") {
+  SpreadRun run;
+  run.options.keep_every = 301;
+  run.options.journal_segment_bytes = 1 << 20;
+  run.Begin();
+  run.Train(1400);
+  run.End();
+  const JournalSummary summary =
+      SummariseWholeJournal(&run.fs, kStateDir).value();
+  CHECK(summary.history.made.size() < 1400 * SpreadRun::kParts / 2);
+  CHECK(summary.facts.size() < 2000);
+  // A new summary meets a rollback to a model whose files are gone by now.
+  REQUIRE(RollBack(&run.fs, kStateDir, {301, ModelName::kRound}, "").ok());
+  run.options.keep_every = 0;
+  run.BeginAgainIn(kStateDir);
+  run.Train(20);
+  run.End();
+  REQUIRE(run.FilesWith("-v000301.").empty());
+  REQUIRE(run.fs.Remove("state/journal.summary").ok());
+  REQUIRE(run.Start().ok());
+  const VersionFacts facts =
+      run.coordinator->DescribeVersion(std::nullopt).value().facts;
+  CHECK(facts.workers.at(0).updates == 321 * SpreadRun::kParts);
+}
+
+}  // namespace
+}  // namespace diloco

@@ -1,7 +1,7 @@
 # The simulation of whole runs (README.md): a library for its tests, and the
 # program diloco-sim.
 diloco_library(sim PUBLIC coordinator_access coordinator_config coordinator_offline test_agent test_support worker_simulate
-  PRIVATE yaml-cpp EXCLUDE main.cc)
+  PRIVATE coordinator_cli EXCLUDE main.cc)
 diloco_program(diloco-sim SOURCES main.cc LIBS sim)
 
 # Nothing may break in 200 seeds. More by hand: see README.md.

@@ -2,20 +2,19 @@
 
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
-#include "tests/support/fault_file_system.h"
+#include "coordinator/cli/config_init.h"
 #include "tests/support/source_path.h"
-#include "yaml-cpp/yaml.h"
 
 namespace diloco::sim {
 
 const RunConfig& FirstRun() {
   static const RunConfig config = [] {
-    YAML::Node file =
-        YAML::LoadFile(testing::SourcePath("deploy/examples/first-run.yaml"));
-    file.remove("eval");
-    for (const char* key : {"manifest", "tokenizer"}) file["data"].remove(key);
-    FaultFileSystem empty;
-    const auto run = ParseRunConfig(&empty, "first-run.yaml", YAML::Dump(file));
+    const std::string text =
+        testing::SourcePath("tests/golden/runs/54112c7/data/genesis.txt");
+    Invocation init;
+    init.positional = {"init", JoinPath(DirName(text), "run.yaml")};
+    init.flags = {{"text", text}, {"tokens", "20M"}};
+    const absl::StatusOr<LoadedRun> run = DraftFirstRun(init);
     DILOCO_CHECK(run.ok()) << run.status().message();
     return run->config;
   }();

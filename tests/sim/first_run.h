@@ -7,7 +7,7 @@
 
 namespace diloco::sim {
 
-// Returns deploy/examples/first-run.yaml without the keys that name data.
+// Returns the run that `dilococtl config init --text` writes.
 const RunConfig& FirstRun();
 
 // Lets the coordinator change sync.interval, as a run file would.

@@ -49,7 +49,7 @@ void Oracle::KeepVersion(Fragment& of, uint64_t round) {
                               all.begin() + of.first + of.elements);
   };
   of.versions.push_back(
-      {round, part(theta_), part(momentum_), part(residual_)});
+      {round, part(theta_), part(momentum_), part(residual_), of.length});
 }
 
 void Oracle::OnLineage(const LineageStarted& started) {
@@ -63,6 +63,7 @@ void Oracle::OnLineage(const LineageStarted& started) {
     of.digests.resize(version + 1);
     of.versions.resize(version + 1);
     const Version& kept = of.versions.back();
+    of.length = kept.length;
     std::ranges::copy(kept.theta, theta_.begin() + of.first);
     std::ranges::copy(kept.momentum, momentum_.begin() + of.first);
     std::ranges::copy(kept.residual, residual_.begin() + of.first);
@@ -179,6 +180,7 @@ void Oracle::Durable(uint64_t sequence, const Fact& fact, Instant now) {
   for (size_t f = 0; f < state_.fragments.size(); ++f) {
     versions_before.push_back(state_.fragments[f].version);
     if (!state_.fragments[f].open.has_value()) continue;
+    fragments_[f].steps = state_.fragments[f].open->steps;
     fragments_[f].leases = state_.fragments[f].open->leases;
     fragments_[f].committed = state_.fragments[f].open->committed;
   }
@@ -257,6 +259,7 @@ void Oracle::OnClosed(const RoundClosed& closed) {
     }
   }
   if (closed.IsVoid()) return;
+  CheckOuterStep(closed);
   if (closed.step.share < 1 && members.size() == of.leases.size()) {
     Break(absl::StrCat("round ", closed.round, " with ", members.size(), " of ",
                        of.leases.size(), " updates takes ", closed.step.share,
@@ -278,6 +281,58 @@ void Oracle::OnClosed(const RoundClosed& closed) {
       Break(absl::StrCat("the update of ", worker, " for round ", closed.round,
                          " was acknowledged, but is not in the fold"));
     }
+  }
+}
+
+// The rate and the momentum follow from the journal alone, whatever restarts,
+// takeovers, rollbacks and restores there have been.
+void Oracle::CheckOuterStep(const RoundClosed& closed) {
+  Fragment& of = fragments_[closed.fragment];
+  if (state_.parts > 1 && closed.fragment > 0) {
+    const StepSpec& first = fragments_[0].closed.at(closed.round).step;
+    if (closed.step.lr != first.lr || closed.step.momentum != first.momentum)
+      Break(absl::StrCat("the parts of round ", closed.round, " differ"));
+    return;
+  }
+  Lease longest;
+  double progress = 0;
+  for (const auto& [name, lease] : of.leases) {
+    if (lease.steps > longest.steps) longest = lease;
+    progress =
+        std::max(progress, lease.progress + lease.steps * lease.progress_step);
+  }
+  const double overlap = static_cast<double>(longest.overlap) / longest.steps;
+  const double full =
+      std::max(std::min(0.5, policy_.step.momentum),
+               policy_.step.momentum - overlap * (1 - policy_.step.momentum));
+  const double mu = closed.step.momentum;
+  const bool fades = policy_.outer_schedule.fade_momentum &&
+                     progress > policy_.decay_from.value_or(progress);
+  double scale = 1;
+  if (policy_.weighting == Weighting::kNormalised) {
+    double sum = 0, weights = 0, most = 0;
+    for (const RoundMember& member : closed.members) {
+      const UpdateValue& update = of.committed.at(member.worker).value;
+      const auto steps = static_cast<double>(update.steps);
+      const double length =
+          update.lr_sum * std::min<double>(1, of.steps / steps);
+      sum += length * static_cast<double>(member.weight);
+      weights += static_cast<double>(member.weight);
+      most = std::max(most, length);
+    }
+    const double mean = sum / weights / most;
+    const double after = of.length_after[closed.round] =
+        (1 - mu) * mean + mu * (of.length > 0 ? of.length : mean);
+    scale = std::clamp(1 / ((1 - mu) * mean + mu * after), 1.0, 3.0);
+  }
+  // The product rounds its factor to three decimals.
+  const double slack = scale == 1 ? 0 : 1e-3 * policy_.step.lr;
+  if (!(std::abs(closed.step.lr - scale * policy_.step.lr) <= slack) ||
+      (fades ? mu > full : mu != full)) {
+    Break(absl::StrCat("round ", closed.round, " has the outer rate ",
+                       closed.step.lr, " and momentum ", mu,
+                       ", but a clean replay gives ", scale * policy_.step.lr,
+                       " and ", full));
   }
 }
 
@@ -361,15 +416,10 @@ void Oracle::OnPublished(const VersionPublished& published) {
     inputs.push_back({weight, &offer->second.values});
     FoldSteps(closed, member);
   }
-  const auto lr = static_cast<float>(policy_.step.lr);
-  Lease longest;
-  for (const auto& [name, lease] : of.leases) {
-    if (lease.steps > longest.steps) longest = lease;
-  }
-  const double overlap = static_cast<double>(longest.overlap) / longest.steps;
-  const auto mu = static_cast<float>(
-      std::max(std::min(0.5, policy_.step.momentum),
-               policy_.step.momentum - overlap * (1 - policy_.step.momentum)));
+  of.length = fragments_[state_.parts > 1 ? 0 : published.fragment]
+                  .length_after[closed.round];
+  const auto lr = static_cast<float>(closed.step.lr);
+  const auto mu = static_cast<float>(closed.step.momentum);
   const double part = closed.step.share;
   const float left = 1 - static_cast<float>(part * policy_.step.down_decay);
   const double share = part / static_cast<double>(divisor);

@@ -128,6 +128,7 @@ class Oracle {
   struct Version {
     uint64_t round = 0;
     std::vector<float> theta, momentum, residual;
+    double length = 0;
   };
   struct Fragment {
     int64_t first = 0;
@@ -139,10 +140,16 @@ class Oracle {
     // Of the round that was closed last: what it was leased and had received.
     std::map<std::string, Lease> leases;
     std::map<std::string, StoredUpdate> committed;
+    uint32_t steps = 0;
+    // The relative length of the updates in the momentum, now and after each
+    // round that this fragment has decided.
+    double length = 0;
+    std::map<uint64_t, double> length_after;
   };
 
   void OnWithdrawn(const UpdateWithdrawn& withdrawn);
   void OnClosed(const RoundClosed& closed);
+  void CheckOuterStep(const RoundClosed& closed);
   void OnPublished(const VersionPublished& published);
   void KeepVersion(Fragment& of, uint64_t round);
   void OnLineage(const LineageStarted& started);

@@ -311,19 +311,27 @@ void FollowPreset(const PresetRow& row, Plan& plan) {
 void FollowFirstRun(Plan& plan, bool slow_sync) {
   const Policy first = MakePolicy(FirstRun());
   const RunSettings settings = MakeRunSettings(FirstRun(), Layout());
+  // Everything is as in the file, apart from the sizes and the data below.
+  const Policy drawn = std::exchange(plan.policy, first);
   Policy& policy = plan.policy;
-  const uint32_t interval = policy.interval;
-  static_cast<RoundSettings&>(policy) =
-      static_cast<const RoundSettings&>(first);
-  policy.interval = policy.interval_start = interval;
+  policy.train_tokens = drawn.train_tokens;
+  policy.batch_tokens = drawn.batch_tokens;
+  policy.seq_len = drawn.seq_len;
+  policy.inner_lr = drawn.inner_lr;
+  policy.wait_for = drawn.wait_for;
+  policy.interval = policy.interval_start = drawn.interval;
   policy.interval_auto = false;
-  policy.step = first.step;
+  policy.eval_every = drawn.eval_every;
+  policy.eval_windows = drawn.eval_windows;
+  policy.text = false;
+  policy.files = nullptr;
+  policy.mixture = nullptr;
+  // No operator would resume a run that a guard has paused.
+  policy.guard_health = false;
   if (slow_sync) {
     policy.overlap_auto = false;
     policy.overlap_share = 0.5;
   }
-  policy.codec_up = first.codec_up;
-  policy.whole_rounds = first.whole_rounds;
   plan.overlap = first.overlap;
   plan.merge = first.merge;
   plan.mix = static_cast<float>(first.mix);
@@ -386,6 +394,7 @@ Plan DrawPlan(const SimOptions& options) {
   Policy& policy = plan.policy;
   policy.interval = static_cast<uint32_t>(6 + stream.Below(8));
   policy.batch_tokens = 8;
+  policy.inner_lr = 0.05;
   policy.grace_share = 0;
   policy.train_tokens = options.rounds * policy.interval * policy.batch_tokens *
                         static_cast<uint64_t>(options.workers);

@@ -74,7 +74,7 @@ Simulation::Simulation(const SimOptions& options, const Plan& plan, Trace trace)
   settings_.train.batch_tokens = plan.policy.batch_tokens;
   settings_.train.tokens = plan.policy.train_tokens;
   settings_.train.schedule = ScheduleShape::kConstant;
-  settings_.train.lr = 0.05;
+  settings_.train.lr = plan.policy.inner_lr;
   settings_.join_ramp_steps = 3;
   settings_.join_probe = true;
   settings_.codec_up = plan.policy.codec_up;
@@ -151,7 +151,9 @@ CoordinatorOptions Simulation::MakeCoordinatorOptions(
   options.image_every = 4;
   if (Stream(options_.seed, "snapshots").Chance(0.5))
     options.deferred_snapshot_bytes = 0;
-  options.spread_snapshots = Stream(options_.seed, "spread").Chance(0.5);
+  options.spread_snapshots = options_.first_run
+                                 ? FirstRun().state.spread
+                                 : Stream(options_.seed, "spread").Chance(0.5);
   options.keep_images = 2;
   options.keep_every = KeepEvery();
   options.keep_in_rounds = options_.seed % 3 == 0;

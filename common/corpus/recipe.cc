@@ -6,6 +6,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
+#include "common/corpus/draw_order.h"
 #include "common/data/permutation.h"
 #include "common/hub/hub_listing.h"
 #include "common/text/file_kinds.h"
@@ -103,13 +104,18 @@ TextSpec DecisiveOptions(TextSpec spec) {
 }
 
 std::string RecipeToJson(const TextRecipe& recipe) {
-  return nlohmann::json(recipe).dump() + "\n";
+  nlohmann::json json = recipe;
+  // The JSON of an earlier recipe must not change, because settings pin it.
+  if (recipe.even_draws) json["even_draws"] = true;
+  return json.dump() + "\n";
 }
 
 absl::StatusOr<TextRecipe> ParseRecipe(const std::string& json) {
   TextRecipe recipe;
   try {
-    nlohmann::json::parse(json).get_to(recipe);
+    const nlohmann::json parsed = nlohmann::json::parse(json);
+    parsed.get_to(recipe);
+    recipe.even_draws = parsed.value("even_draws", false);
   } catch (const nlohmann::json::exception& error) {
     return BadRecipe(error.what());
   }
@@ -145,6 +151,13 @@ uint64_t TextBytesOf(const RecipeSource& source, const RecipeFile& file) {
              : file.bytes;
 }
 
+uint64_t TextBytesOf(const RecipeSource& source, const TextPiece& piece) {
+  uint64_t bytes = 0;
+  for (uint32_t i = piece.file; i < piece.file + piece.files; ++i)
+    bytes += TextBytesOf(source, source.files[i]) / source.files[i].parts;
+  return bytes;
+}
+
 std::vector<TextPiece> PiecesOf(const TextRecipe& recipe) {
   std::vector<TextPiece> first;
   std::vector<std::string> identities;
@@ -171,17 +184,17 @@ std::vector<TextPiece> PiecesOf(const TextRecipe& recipe) {
 std::vector<DataFile> PiecesAsFiles(const TextRecipe& recipe,
                                     uint32_t seq_len) {
   std::vector<DataFile> files;
-  for (const TextPiece& piece : PiecesOf(recipe)) {
+  const std::vector<TextPiece> pieces = PiecesOf(recipe);
+  for (const TextPiece& piece : pieces) {
     const RecipeSource& source = recipe.sources[piece.source];
     const RecipeFile& first = source.files[piece.file];
-    uint64_t bytes = 0;
-    for (uint32_t i = 0; i < piece.files; ++i)
-      bytes += TextBytesOf(source, source.files[piece.file + i]) / first.parts;
+    const uint64_t bytes = TextBytesOf(source, piece);
     const auto tokens = static_cast<uint64_t>(static_cast<double>(bytes) *
                                               source.tokens_per_byte);
     files.push_back({piece.digest, std::max<uint64_t>(1, tokens / seq_len),
                      source.spec.name, first.streams && piece.part > 0});
   }
+  if (recipe.even_draws) OrderDraws(recipe, pieces, files);
   return files;
 }
 

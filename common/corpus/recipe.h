@@ -61,6 +61,9 @@ struct TextRecipe {
   std::vector<uint64_t> held_out;  // See EncodeOptions::held_out.
   double bytes_per_token = 0;      // The mean over the validation text.
   int64_t eos_id = -1;             // The separator, if all sources agree.
+  // The run draws its pieces as draw_order.h says. Runs that began up to
+  // release 0.8.0 take them in the order of PiecesOf.
+  bool even_draws = false;
 };
 
 // Returns `spec` without the options that cannot change a finished shard.
@@ -93,12 +96,13 @@ struct TextPiece {
   // The piece's identity in every run with this source, such as a fork.
   Digest digest = {};
 };
-// Returns the pieces in the order in which the run takes them. That order is
+// Returns the pieces in the order that numbers them. That order is
 // shuffled, except that the parts of a file that streams stay together.
 std::vector<TextPiece> PiecesOf(const TextRecipe& recipe);
 
 // Estimates the bytes of text in a file that may be compressed.
 uint64_t TextBytesOf(const RecipeSource& source, const RecipeFile& file);
+uint64_t TextBytesOf(const RecipeSource& source, const TextPiece& piece);
 // Returns the pieces as the files of a run, with estimated lengths.
 std::vector<DataFile> PiecesAsFiles(const TextRecipe& recipe, uint32_t seq_len);
 

@@ -25,6 +25,21 @@ TextSpec OptionsOf(const RecipeSource& source) {
   return DecisiveOptions(source.spec);
 }
 
+// A later stage must end its documents as the model has learnt to. Returns the
+// separator that all earlier texts name, or "" if the tokenizer lacks it.
+std::string SeparatorToInherit(const TextRecipe& earlier,
+                               const TokenizerFiles& files) {
+  const std::string& separator = earlier.sources[0].spec.separator;
+  for (const RecipeSource& source : earlier.sources) {
+    if (source.spec.separator != separator || source.token_ids) return "";
+  }
+  if (separator.empty() || earlier.tokenizer == FingerprintOf(files))
+    return separator;
+  const auto tokenizer = OpenTokenizerFiles(files, /*special_tokens=*/false);
+  return tokenizer.ok() && (*tokenizer)->IdOf(separator).has_value() ? separator
+                                                                     : "";
+}
+
 class RecipeMaker {
  public:
   RecipeMaker(FileSystem* fs, const RunTextRequest& request)
@@ -36,10 +51,15 @@ class RecipeMaker {
     recipe.tokenizer = FingerprintOf(request_.tokenizer);
     if (fs_->Exists(JoinPath(request_.saved, kRecipeName))) {
       ASSIGN_OR_RETURN(saved_, LoadRunText(fs_, request_.saved));
+      separator_ = SeparatorToInherit(saved_.recipe, request_.tokenizer);
       if (saved_.recipe.tokenizer != recipe.tokenizer) saved_ = {};
     }
-    for (const NamedText& named : request_.texts)
+    for (NamedText named : request_.texts) {
+      if (named.spec.separator.empty()) named.spec.separator = separator_;
       RETURN_IF_ERROR(AddSource(named));
+    }
+    recipe.even_draws = !request_.only_validation &&
+                        (saved_.recipe.even_draws || !fresh_.empty());
     // The shards of a kept source depend on what is held out.
     const size_t kept = recipe.sources.size() - fresh_.size();
     uint64_t share = request_.validation_tokens / recipe.sources.size();
@@ -250,6 +270,7 @@ class RecipeMaker {
   const RunTextRequest& request_;
   RunText saved_;
   RunText text_;
+  std::string separator_;  // For the texts that name none; may be empty.
   // The indices of the sources that are new, with their validation splits.
   std::map<size_t, std::optional<RecipeSource>> fresh_;
   SourceSample held_;

@@ -44,17 +44,27 @@ void CutIntoParts(const RunScale& scale, RecipeSource& source) {
                           kLargePiece}),
                 4 * source.least_bytes, total > kCachedTextBytes ? kMiB : 0,
                 total / (kMostPieces / 8)});
+  // Large parts mix a file that streams, and save requests to the hub. A run
+  // that samples many such files reaches more of them with small parts. A
+  // stream's position advances by a MiB.
+  constexpr size_t kManyFiles = 32;
+  const bool samples = source.hub.empty() && source.files.size() > kManyFiles &&
+                       kBytesOfAToken * scale.tokens < total;
   for (RecipeFile& file : source.files) {
     const FileKind kind = KindOfFile(file.name);
     file.streams = IsCompressedName(file.name) || kind == FileKind::kCsv ||
                    !source.spec.encoding.empty();
     // Each part of a table reads its header or footer again.
-    const uint64_t least =
-        file.streams || kind >= FileKind::kArrow ? 4 * kMiB : 0;
+    uint64_t least = kind >= FileKind::kArrow ? 4 * kMiB : 0;
+    if (file.streams) least = samples ? kMiB : 4 * kMiB;
+    // A compressed file's parts must hold no more text than the others do.
+    const uint64_t wanted = samples && IsCompressedName(file.name)
+                                ? std::max(usual / 3, total / (kMostPieces / 8))
+                                : usual;
     const bool whole =
         source.spec.documents == "files" && kind < FileKind::kArrow;
     file.parts =
-        whole ? 1 : std::max<uint64_t>(1, file.bytes / std::max(usual, least));
+        whole ? 1 : std::max<uint64_t>(1, file.bytes / std::max(wanted, least));
   }
 }
 
@@ -159,7 +169,7 @@ void NotePoorPieces(const RecipeSource& source, uint64_t block_bytes,
   for (const RecipeFile& file : source.files) {
     total += file.bytes;
     largest_piece = std::max(largest_piece, file.bytes / file.parts);
-    if (file.streams && file.parts > 2)
+    if (file.streams && file.parts > 2 && file.bytes >= 12 * kMiB)
       longest_stream = std::max(longest_stream, file.bytes);
   }
   if (longest_stream * kStreamsToMix > total) {

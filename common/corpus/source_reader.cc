@@ -10,7 +10,8 @@
 namespace diloco {
 namespace {
 
-constexpr size_t kOpenStreams = 16;
+// A worker continues eight files, and meanwhile begins short visits of others.
+constexpr size_t kOpenStreams = 32;
 // A CDN answers late, but sends fast.
 constexpr uint64_t kBlocksFromHub = 4;
 
@@ -101,9 +102,13 @@ absl::StatusOr<DocumentReader> SourceReader::OpenPart(uint32_t file,
                                                       uint32_t part) {
   {
     MutexLock lock(&mu_);
-    const auto found = std::ranges::find_if(streams_, [&](const Stream& one) {
-      return one.file == file && one.part < part;
-    });
+    // With two readers of the file, the nearer one has less to skip.
+    auto found = streams_.end();
+    for (auto it = streams_.begin(); it != streams_.end(); ++it) {
+      if (it->file == file && it->part < part &&
+          (found == streams_.end() || it->part > found->part))
+        found = it;
+    }
     if (found != streams_.end()) {
       DocumentReader reader = std::move(found->reader);
       streams_.erase(found);

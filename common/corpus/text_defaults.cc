@@ -38,9 +38,7 @@ TextSpec ChooseReading(const NamedText& text, const TextTraits& traits,
   if (spec.documents == "auto" && traits.HasArticles())
     spec.documents = "files";
   if (!text.sets_special_tokens) spec.special_tokens |= traits.HasChats();
-  // These tokens end a document, where the tokenizer's own end token may end a
-  // turn.
-  for (const char* end : {"<|endoftext|>", "<|end_of_text|>"}) {
+  for (const char* end : kDocumentEnds) {
     const std::optional<int32_t> id = tokenizer.IdOf(end);
     if (spec.separator.empty() && id.has_value() && id != tokenizer.eos_id())
       spec.separator = end;

@@ -10,6 +10,11 @@
 
 namespace diloco {
 
+// These tokens end a document, where the tokenizer's own end token may end a
+// turn.
+inline constexpr const char* kDocumentEnds[] = {"<|endoftext|>",
+                                                "<|end_of_text|>"};
+
 // Describes a text by its local files and a sample of its documents.
 class TextTraits {
  public:

@@ -2,9 +2,11 @@
 
 #include <algorithm>
 #include <map>
+#include <set>
 #include <utility>
 
 #include "common/base/status_macros.h"
+#include "common/corpus/draw_order.h"
 #include "common/text/file_kinds.h"
 
 namespace diloco {
@@ -20,6 +22,36 @@ constexpr uint64_t kTokensToLookAt = 16 << 10;
 // reads on, up to kTextToSpreadOver in all.
 constexpr size_t kPiecesToSpreadOver = 16;
 constexpr uint64_t kTextToSpreadOver = 16 << 20;
+
+// Moves up to `wanted` pieces to the front that lie at even distances through
+// the source's text, so that each file counts by its size. Returns their
+// number.
+size_t ChooseBySize(const RecipeSource& source, size_t wanted,
+                    std::vector<TextPiece>& pieces) {
+  const std::vector<uint32_t> listed = InOrderOfFiles(pieces);
+  std::vector<uint64_t> ends;
+  ends.reserve(listed.size());
+  for (const uint32_t i : listed)
+    ends.push_back((ends.empty() ? 0 : ends.back()) +
+                   TextBytesOf(source, pieces[i]));
+  std::set<uint32_t> chosen;
+  std::map<uint32_t, uint32_t> parts_taken;  // The key is the file.
+  for (size_t i = 0; i < wanted; ++i) {
+    const uint64_t place = ends.back() * (2 * i + 1) / (2 * wanted);
+    auto at = std::ranges::lower_bound(ends, place) - ends.begin();
+    const TextPiece& piece = pieces[listed[at]];
+    if (source.files[piece.file].streams) {
+      // A later part costs all the bytes before it, which the hub must send.
+      const uint32_t part = source.hub.empty() ? parts_taken[piece.file]++ : 0;
+      at -= piece.part - std::min(piece.part, part);
+    }
+    chosen.insert(listed[at]);
+  }
+  // Ascending indices keep the parts of a file in their order.
+  size_t front = 0;
+  for (const uint32_t i : chosen) std::swap(pieces[front++], pieces[i]);
+  return front;
+}
 
 // Moves the pieces to sample to the front, and returns their number.
 size_t ChoosePieces(const RecipeSource& source, const SampleRequest& request,
@@ -41,7 +73,7 @@ size_t ChoosePieces(const RecipeSource& source, const SampleRequest& request,
             : std::clamp<size_t>(request.tokens / request.seq_len, 3,
                                  kPiecesToSpreadOver);
   const size_t starts = later - pieces.begin();
-  if (starts >= wanted) return wanted;
+  if (starts >= wanted) return ChooseBySize(source, wanted, pieces);
   // A later part of a stream costs all the bytes before it.
   const uint64_t reach = (local ? 512 << 20 : 32 << 20) / starts;
   const size_t each = (wanted + starts - 1) / starts;

@@ -9,6 +9,7 @@
 #define COMMON_DATA_DATA_RANGE_H_
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -44,6 +45,8 @@ struct DataFile {
   std::string name = {};  // As the run's dataset.json has it.
   // A piece of text that is cheap to read only after the one before it.
   bool follows = false;
+  // The piece of text that the run draws at this index, if that is another one.
+  std::optional<uint32_t> drawn_here = std::nullopt;
 };
 
 // The shard that a piece of the run's text becomes (common/corpus/recipe.h).

@@ -214,6 +214,16 @@ absl::StatusOr<SpecialTokenIds> ApplyCompanions(
                            companions.special_tokens_map);
 }
 
+TokenizerCompanions CompanionsAmong(
+    const std::map<std::string, std::string>& files) {
+  const auto text = [&](const char* name) {
+    return files.contains(name) ? files.at(name) : std::string();
+  };
+  return {.config = text("tokenizer_config.json"),
+          .special_tokens_map = text("special_tokens_map.json"),
+          .added_tokens = text("added_tokens.json")};
+}
+
 HfTokenizer VocabularyOf(const SentencePieceModel& model) {
   HfTokenizer tokenizer;
   for (const SentencePieceModel::Piece& piece : model.pieces) {

@@ -3,6 +3,7 @@
 #ifndef COMMON_MODEL_ADDED_TOKENS_H_
 #define COMMON_MODEL_ADDED_TOKENS_H_
 
+#include <map>
 #include <string>
 
 #include "absl/status/statusor.h"
@@ -25,6 +26,10 @@ struct TokenizerCompanions {
   // SentencePiece model put a space after every added token.
   bool IsLegacy() const;
 };
+
+// Picks the companions out of files that are keyed by their names.
+TokenizerCompanions CompanionsAmong(
+    const std::map<std::string, std::string>& files);
 
 // Reads the companions of the tokenizer file `path`. A dangling link is an
 // error.

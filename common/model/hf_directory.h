@@ -17,6 +17,7 @@
 #include "common/io/file_system.h"
 #include "common/model/model_config.h"
 #include "common/model/safetensors.h"
+#include "common/model/trained_as.h"
 #include "common/tensor/layout.h"
 
 namespace diloco {
@@ -68,7 +69,8 @@ struct HfExport {
   ModelConfig config;
   const Layout* layout = nullptr;  // Not owned.
   absl::Span<const float> theta;   // layout->elements values.
-  // Copied byte for byte; kHfGenerationConfig may be one of them.
+  TrainedAs trained;               // Unused for a model of named tensors.
+  // Copied as `trained` corrects them; kHfGenerationConfig may be one of them.
   std::vector<std::string> tokenizer_files;
   std::string model_card;  // README.md; empty: none.
   WeightType type = WeightType::kFp32;

@@ -146,16 +146,6 @@ absl::Status WriteText(FileSystem* fs, const std::string& dir,
   return WriteFileAtomic(fs, JoinPath(dir, name), text);
 }
 
-TokenizerCompanions CompanionsAmong(
-    const std::map<std::string, std::string>& files) {
-  const auto text = [&](const char* name) {
-    return files.contains(name) ? files.at(name) : std::string();
-  };
-  return {.config = text("tokenizer_config.json"),
-          .special_tokens_map = text("special_tokens_map.json"),
-          .added_tokens = text("added_tokens.json")};
-}
-
 // A kind of tokenizer that is not supported still has its added tokens read.
 absl::StatusOr<HfTokenizer> VocabularyOfJson(const std::string& text) {
   absl::StatusOr<HfTokenizer> whole = ParseHfTokenizer("tokenizer.json", text);
@@ -447,20 +437,39 @@ absl::Status WriteAdapter(FileSystem* fs, const std::string& dir,
                           std::move(tensors), contents.type, contents.cancel);
 }
 
+// Returns the model's configuration, after correcting the files in `dir`.
+absl::StatusOr<ModelConfig> CorrectFiles(FileSystem* fs, const std::string& dir,
+                                         const HfExport& contents) {
+  ModelConfig config = contents.config;
+  if (config.named_tensors) return config;
+  std::map<std::string, std::string> before;
+  ASSIGN_OR_RETURN(const std::vector<std::string> names, fs->List(dir));
+  for (const std::string& name : names) {
+    if (!name.ends_with(".json")) continue;
+    ASSIGN_OR_RETURN(before[name], ReadFile(fs, JoinPath(dir, name)));
+  }
+  std::map<std::string, std::string> files = before;
+  DescribeAsTrained(contents.trained, config, files);
+  for (const auto& [name, text] : files) {
+    if (text != before[name]) RETURN_IF_ERROR(WriteText(fs, dir, name, text));
+  }
+  return config;
+}
+
 absl::Status WriteContents(FileSystem* fs, const std::string& dir,
                            const HfExport& contents) {
   ASSIGN_OR_RETURN(const SpecialTokenIds ids,
                    WriteTokenizer(fs, dir, contents));
+  ASSIGN_OR_RETURN(const ModelConfig config, CorrectFiles(fs, dir, contents));
   if (contents.config.attention_bias) {
     RETURN_IF_ERROR(KeepTokenizerClass(fs, dir));
   }
   if (!contents.config.named_tensors) {
-    RETURN_IF_ERROR(
-        WriteText(fs, dir, "config.json",
-                  Dump(ConfigJson(contents.config, ids, contents.type))));
+    RETURN_IF_ERROR(WriteText(fs, dir, "config.json",
+                              Dump(ConfigJson(config, ids, contents.type))));
     if (!fs->Exists(JoinPath(dir, kHfGenerationConfig))) {
       RETURN_IF_ERROR(WriteText(fs, dir, kHfGenerationConfig,
-                                Dump(GenerationJson(contents.config, ids))));
+                                Dump(GenerationJson(config, ids))));
     }
   }
   if (!contents.model_card.empty()) {

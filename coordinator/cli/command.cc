@@ -97,6 +97,7 @@ absl::Status StoreFlag(const FlagSpec& flag, const std::string& value,
     invocation.coordinator = invocation.flags[name] = value;
   } else {
     invocation.flags[name] = value;
+    invocation.repeated[name].push_back(value);
   }
   return absl::OkStatus();
 }
@@ -129,6 +130,11 @@ absl::StatusOr<Invocation> ParseFlags(const CommandSpec& command,
 }
 
 }  // namespace
+
+std::vector<std::string> Invocation::GetAll(const std::string& flag) const {
+  if (repeated.contains(flag)) return repeated.at(flag);
+  return Has(flag) ? std::vector{Get(flag)} : std::vector<std::string>();
+}
 
 std::string Invocation::Get(const std::string& flag) const {
   const auto it = flags.find(flag);

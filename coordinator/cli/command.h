@@ -28,10 +28,13 @@ struct Invocation {
   bool json = false;
   std::map<std::string, std::string> flags;  // Switches have an empty value.
   std::vector<std::string> positional;
+  // Every value of each flag, of which `flags` has the last.
+  std::map<std::string, std::vector<std::string>> repeated = {};
 
   bool Has(const std::string& flag) const { return flags.count(flag) > 0; }
   // Empty when the flag was not given.
   std::string Get(const std::string& flag) const;
+  std::vector<std::string> GetAll(const std::string& flag) const;
 };
 
 struct CommandSpec {

@@ -4,10 +4,15 @@
 #include <cmath>
 #include <cstdio>
 #include <filesystem>
+#include <set>
 
+#include "absl/strings/ascii.h"
 #include "absl/strings/str_format.h"
+#include "absl/strings/str_join.h"
 #include "absl/strings/str_replace.h"
+#include "common/base/ids.h"
 #include "common/base/status_macros.h"
+#include "common/corpus/draw_order.h"
 #include "common/corpus/run_text.h"
 #include "common/io/path.h"
 #include "coordinator/cli/change_settings.h"
@@ -67,18 +72,24 @@ absl::Status CheckInitFlags(const Invocation& flags) {
       return absl::InvalidArgumentError(
           absl::StrCat("--", flag, " needs --text or --eval-text"));
   }
+  if (flags.GetAll("eval-text").size() > 1)
+    return absl::InvalidArgumentError(
+        "give one --eval-text; eval.sets in the file can add others");
   if (flags.Has("tokens") && flags.Has("epochs"))
     return absl::InvalidArgumentError("choose one of --tokens and --epochs");
   if (flags.Has("text") && flags.Has("eval-text"))
     return absl::InvalidArgumentError(
         "--text provides its own validation documents; omit --eval-text, or "
         "set eval.text in the file afterwards");
-  if (flags.Has("host") &&
-      flags.Get("host").find_first_not_of("0.:[]") == std::string::npos)
-    return absl::InvalidArgumentError(
-        "--host " + flags.Get("host") +
-        ": workers cannot connect to that; give the name or address by which "
-        "they reach this machine");
+  if (flags.Has("name"))
+    RETURN_IF_ERROR(ValidateName("--name", flags.Get("name")));
+  for (const std::string& host : flags.GetAll("host")) {
+    if (host.find_first_not_of("0.:[]") == std::string::npos)
+      return absl::InvalidArgumentError(
+          "--host " + host +
+          ": workers cannot connect to that; give the name or address by which "
+          "they reach this machine");
+  }
   return absl::OkStatus();
 }
 
@@ -110,12 +121,47 @@ absl::StatusOr<SizingInput> ReadSizeFlags(const Invocation& flags) {
 // Returns 0 for private text, and if the hub does not give every file's size.
 uint64_t TokensOfText(const RunConfig& config) {
   if (config.data.text == nullptr) return 0;
-  const RecipeSource& source = config.data.text->recipe.sources[0];
-  if (!source.hub.empty() &&
-      std::ranges::count(source.files, 0U, &RecipeFile::bytes) > 0)
-    return 0;
+  for (const RecipeSource& source : config.data.text->recipe.sources) {
+    if (!source.hub.empty() &&
+        std::ranges::count(source.files, 0U, &RecipeFile::bytes) > 0)
+      return 0;
+  }
   return std::llround(static_cast<double>(config.train.tokens) /
                       PassesOverCorpus(config));
+}
+
+// Names a text after the last part of its path, so that no name is taken twice.
+std::string NameOfText(const std::string& path, std::set<std::string>& taken) {
+  constexpr size_t kMaxStem = 40;
+  const std::string named = WithoutSlash(path.substr(0, path.find('*')));
+  std::string stem;
+  for (const char c : named.substr(named.rfind('/') + 1, kMaxStem)) {
+    if (c == '.') break;
+    if (absl::ascii_isalnum(c) || (!stem.empty() && (c == '-' || c == '_')))
+      stem += absl::ascii_tolower(c);
+  }
+  if (stem.empty()) stem = "text";
+  std::string name = stem;
+  for (int number = 2; !taken.insert(name).second; ++number)
+    name = absl::StrCat(stem, "-", number);
+  return name;
+}
+
+// Returns a warning if the run samples only a few of many files, or "".
+std::string NarrowSampleWarning(const RunConfig& config) {
+  constexpr uint64_t kFilesOfAFairSample = 32;
+  if (config.data.text == nullptr) return "";
+  const TextRecipe& recipe = config.data.text->recipe;
+  uint64_t files = 0;
+  for (const RecipeSource& source : recipe.sources)
+    files += source.files.size();
+  const uint64_t touched = FilesTouched(
+      recipe, *config.data.files, config.train.tokens / config.train.seq_len);
+  if (touched >= kFilesOfAFairSample || 2 * touched >= files) return "";
+  return absl::StrCat(
+      "the run will read about ", touched, " of the text's ", files,
+      " files. If they differ in kind, raise --tokens, or give each kind its "
+      "own --text and weight them with data.mixture");
 }
 
 class FirstRunFile {
@@ -127,6 +173,9 @@ class FirstRunFile {
     ASSIGN_OR_RETURN(LoadedRun run, Draft());
     RETURN_IF_ERROR(WriteFileAtomic(fs_, path_, Text()));
     WarnOfGuesses(run.warnings);
+    if (const std::string narrow = NarrowSampleWarning(run.config);
+        !narrow.empty())
+      run.warnings.push_back(absl::StrCat(path_, ": warning: ", narrow));
     return PrintInitSummary(path_, run, sizes_, model_.on_hub);
   }
 
@@ -223,10 +272,15 @@ class FirstRunFile {
 
   // Returns whether the text needs other options than those that were tried.
   bool AdaptToText(const RunText& text) {
-    if (text.traits.empty()) return false;
-    const TextSpec& tried = text.recipe.sources[0].spec;
-    reading_ = ChooseReading({tried, ""}, text.traits[0], *model_.tokenizer);
-    return reading_ != tried;
+    bool changed = false;
+    for (size_t i = 0; i < text.traits.size(); ++i) {
+      const TextSpec& tried = text.recipe.sources[i].spec;
+      const TextSpec chosen =
+          ChooseReading({tried, ""}, text.traits[i], *model_.tokenizer);
+      if (chosen.special_tokens) chats_.insert(i);
+      changed |= chosen != tried;
+    }
+    return changed;
   }
 
   absl::StatusOr<LoadedRun> Check() const {
@@ -235,9 +289,23 @@ class FirstRunFile {
     return run;
   }
 
-  void AddText(std::string& file, const char* flag) const {
-    AddSetting(file, "  text:\n    path: " +
-                         PathInFile(flags_.Get(flag), /*is_text=*/true));
+  void AddTexts(std::string& file, const char* flag) const {
+    const std::vector<std::string> paths = flags_.GetAll(flag);
+    AddSetting(file, "  text:",
+               paths.size() > 1
+                   ? "The texts are read as one, unless data.mixture weights "
+                     "them by name."
+                   : "");
+    std::set<std::string> names;
+    for (size_t i = 0; i < paths.size(); ++i) {
+      if (paths.size() > 1)
+        AddSetting(file, "  - name: " + QuoteText(NameOfText(paths[i], names)));
+      AddText(file, paths[i], chats_.contains(i));
+    }
+  }
+
+  void AddText(std::string& file, const std::string& path, bool chats) const {
+    AddSetting(file, "    path: " + PathInFile(path, /*is_text=*/true));
     for (const char* key :
          {"field", "subset", "split", "documents", "encoding"}) {
       if (flags_.Has(key))
@@ -245,7 +313,7 @@ class FirstRunFile {
                    absl::StrCat("    ", key, ": ", QuoteText(flags_.Get(key))));
     }
     if (flags_.Has("skip-bad")) AddSetting(file, "    skip_bad: true");
-    if (reading_.special_tokens)
+    if (chats)
       AddSetting(file, "    special_tokens: true",
                  "The text has chat markers.");
     if (const std::string end =
@@ -365,12 +433,14 @@ class FirstRunFile {
         flags_.Has("text")
             ? "No worker trains on the validation documents."
             : "Every site gets this text, and must keep it out of its own.");
-    if (flags_.Has("eval-text")) AddText(file, "eval-text");
+    if (flags_.Has("eval-text")) AddTexts(file, "eval-text");
   }
 
   std::string Text() const {
     std::string file;
-    AddSetting(file, "run: {name: mine, seed: 1}",
+    const std::string name =
+        flags_.Has("name") ? QuoteText(flags_.Get("name")) : "mine";
+    AddSetting(file, "run: {name: " + name + ", seed: 1}",
                "`dilococtl config print` shows every other key.");
     AddSetting(file,
                input_.pretrained
@@ -391,17 +461,21 @@ class FirstRunFile {
       AddSetting(file, "  plain_text: continuous",
                  "Blank lines stay, and only a file's end or an end marker "
                  "ends a document.");
-    if (flags_.Has("text")) AddText(file, "text");
+    if (flags_.Has("text")) AddTexts(file, "text");
     AddTraining(file);
     AddRounds(file);
     AddRetention(file);
     AddValidation(file);
     AddSetting(file, "guard: {health: pause}");
     if (flags_.Has("host")) {
-      AddSetting(file,
-                 "security: {tls: auto, hosts: [" +
-                     QuoteText(flags_.Get("host")) + "]}",
-                 "Workers connect to port 7600 of this host.");
+      std::vector<std::string> hosts = flags_.GetAll("host");
+      for (std::string& host : hosts) host = QuoteText(host);
+      AddSetting(
+          file,
+          "security: {tls: auto, hosts: [" + absl::StrJoin(hosts, ", ") + "]}",
+          hosts.size() == 1 ? "Workers connect to port 7600 of this host."
+                            : "Workers connect to port 7600. Invitations name "
+                              "the first host.");
     } else {
       AddSetting(
           file, "security: {tls: auto}",
@@ -418,8 +492,8 @@ class FirstRunFile {
   InitModel model_;
   uint64_t interval_ = 0;
   RunConfig::Outer outer_;
-  double gain_ = 1;  // The OuterGain of `outer_`, but at least 1.
-  TextSpec reading_;
+  double gain_ = 1;         // The OuterGain of `outer_`, but at least 1.
+  std::set<size_t> chats_;  // The indices of the texts that have chat markers.
 };
 
 }  // namespace
@@ -432,7 +506,8 @@ std::vector<FlagSpec> InitFlags() {
        "pretrain MODEL's shape, which may be a lone config.json"},
       {"tokenizer", "PATH",
        "a file or hub name (default: the model's, or bytes)"},
-      {"text", "PATH", "hf://datasets/..., a file, a directory or a pattern"},
+      {"text", "PATH",
+       "hf://datasets/..., a file, directory or pattern; repeatable"},
       {"eval-text", "PATH",
        "without --text: a validation text, which every site gets"},
       {"field", "NAME", "the field or column with the text (default: text)"},
@@ -448,7 +523,8 @@ std::vector<FlagSpec> InitFlags() {
       {"batch-tokens", "N",
        "tokens in one worker's step (default: by the run's length)"},
       {"host", "NAME",
-       "the name or address by which workers reach this machine"}};
+       "this machine's name or address for workers; repeatable"},
+      {"name", "NAME", "the run's name (default: mine)"}};
 }
 
 absl::StatusOr<LoadedRun> DraftFirstRun(const Invocation& invocation) {

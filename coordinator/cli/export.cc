@@ -150,6 +150,7 @@ absl::StatusOr<v1::ExportDescription> ExportFromDisk(
   ExportedRun run;
   run.run = journal.state.run;
   run.model_json = ModelJson(config.model);
+  run.trained = TrainedAsOf(fs, config);
   run.fragments = config.sync.fragments;
   run.layout_digest = journal.state.layout_digest;
   run.bytes_per_token = config.data.bytes_per_token;

@@ -65,16 +65,19 @@ absl::Status ReadHfModel(FileSystem* fs, const std::string& name,
   ASSIGN_OR_RETURN(ModelConfig config,
                    lone ? ParseHfConfig(name, json) : ReadHfConfig(fs, dir));
   model.positions = config.max_positions;
-  if (model.tokenizer_name.empty() &&
+  const bool own_tokenizer = model.tokenizer_name.empty();
+  if (own_tokenizer &&
       (config.vocab != kByteVocab || !HfTokenizerFiles(fs, dir).empty())) {
     auto own = OpenTokenizer(fs, dir);
     RETURN_IF_ERROR(WithContext(own.status(), "the model needs a --tokenizer"));
     model.tokenizer = *std::move(own);
     if (from_scratch) model.tokenizer_name = lone ? dir : name;
   }
-  if (model.tokenizer_name == kBytesTokenizer ||
-      config.vocab < model.tokenizer->size())
+  if (!own_tokenizer || config.vocab < model.tokenizer->size())
     config.vocab = model.tokenizer->size();
+  // The shape's context and its scaling come from later stages of its training.
+  config.max_positions = 0;
+  config.rope_scaling = {};
   if (from_scratch) model.shape = ShapeSection(config);
   return absl::OkStatus();
 }

@@ -171,6 +171,7 @@ absl::Status RunRefold(const Invocation& invocation) {
                    RefoldRound(*archive, fragment, number, without));
   HfExport contents;
   contents.config = config.model;
+  contents.trained = TrainedAsOf(fs, config);
   contents.layout = &layout;
   contents.theta = refolded.theta;
   contents.tokenizer_files = ExportFilesOf(fs, config);

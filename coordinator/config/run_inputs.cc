@@ -129,6 +129,40 @@ std::vector<std::string> ExportFilesOf(FileSystem* fs,
   return files;
 }
 
+TrainedAs TrainedAsOf(FileSystem* fs, const RunConfig& config) {
+  TrainedAs trained;
+  if (config.model.named_tensors) return trained;
+  if (config.model_dir.empty())
+    trained.new_model_context = config.train.seq_len;
+  int64_t id = config.data.eos_id;
+  if (config.data.text != nullptr) {
+    const TextRecipe& recipe = config.data.text->recipe;
+    if (recipe.eos_id >= 0) id = recipe.eos_id;
+    trained.bos = recipe.sources[0].spec.bos;
+    for (const RecipeSource& source : recipe.sources) {
+      trained.separators.push_back(source.spec.separator);
+      // A chat ends its turns with the tokenizer's own token, and may have a
+      // start token of its own.
+      if (source.spec.special_tokens) trained.separators.emplace_back();
+      if (source.spec.special_tokens || source.token_ids ||
+          source.spec.bos != trained.bos)
+        trained.bos.clear();
+    }
+  } else if (id < 0 && config.data.manifest.has_value()) {
+    id = ReadManifest(fs, config.data.manifest->path)
+             .value_or(DatasetManifest())
+             .eos_id;
+  }
+  if (id >= 0) trained.separator_ids = {static_cast<int32_t>(id)};
+  if (id < 0 && config.data.text == nullptr) {
+    // Each site has chosen among these for its private text.
+    trained.separators.assign(std::begin(kDocumentEnds),
+                              std::end(kDocumentEnds));
+    trained.separators.emplace_back();
+  }
+  return trained;
+}
+
 std::string SavedAttachment(FileSystem* fs, const std::string& state_dir,
                             const std::string& name) {
   return ReadFile(fs, JoinPath(SavedAttachmentDir(state_dir), name))

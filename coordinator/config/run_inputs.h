@@ -11,6 +11,7 @@
 #include "absl/status/statusor.h"
 #include "common/config/document.h"
 #include "common/io/file_system.h"
+#include "common/model/trained_as.h"
 #include "coordinator/config/config.h"
 
 namespace diloco {
@@ -67,6 +68,9 @@ absl::StatusOr<LoadedRun> LoadRunConfig(FileSystem* fs, const std::string& path,
 
 // Creates kTextDefaultsMark in the directory of a new run.
 absl::Status MarkTextDefaults(FileSystem* fs, const std::string& state_dir);
+
+// Returns what the run's exports must say of its context and its documents.
+TrainedAs TrainedAsOf(FileSystem* fs, const RunConfig& config);
 
 }  // namespace diloco
 

@@ -197,8 +197,13 @@ class PoolPlanner {
 
   void Fill(const std::vector<uint32_t>& pieces, uint64_t epoch) {
     enum Choice { kOwnFile, kFree, kShared };
+    const std::vector<DataFile>& files = *policy_.files;
     for (const Choice choice : {kOwnFile, kFree, kShared}) {
-      for (const uint32_t piece : pieces) {
+      for (uint32_t turn = 0; turn < files.size(); ++turn) {
+        const uint32_t piece = files[turn].drawn_here.value_or(turn);
+        if (pieces.size() < files.size() &&
+            !std::ranges::binary_search(pieces, piece))
+          continue;
         // A worker with enough open files continues those, each in its turn.
         while (NeedsMore() && HasRoom() &&
                static_cast<double>(tails_.size()) >= kMixedPieces * weight_) {

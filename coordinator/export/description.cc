@@ -1,5 +1,6 @@
 #include "coordinator/export/description.h"
 
+#include "common/base/status_macros.h"
 #include "common/wire/control_fields.h"
 
 namespace diloco {
@@ -12,10 +13,18 @@ constexpr double kLn2 = 0.693147180559945309417;
 DILOCO_FIELDS(VersionFacts::Worker, name, updates, tokens);
 DILOCO_FIELDS(VersionFacts::Point, version, folded_tokens, loss, eval_loss,
               round);
+DILOCO_FIELDS(TrainedAs, new_model_context, separators, separator_ids, bos);
 DILOCO_FIELDS(LossSummary, start, best, best_version, newest);
 DILOCO_FIELDS(VersionFacts, version, (versions, APART), folded_tokens, workers,
               (evaluation, APART), curve, settings, sources, trunk, round,
               warning, losses);
+
+absl::StatusOr<TrainedAs> TrainedAsOf(
+    const v1::ExportDescription& description) {
+  TrainedAs trained;
+  RETURN_IF_ERROR(FromWire(description.trained(), &trained));
+  return trained;
+}
 
 void EncodeLosses(const LossSummary& losses, v1::LossSummary* out) {
   ToWire(losses, out);
@@ -58,6 +67,7 @@ v1::ExportDescription MakeExportDescription(const ExportedRun& run,
     to->mutable_file()->set_bytes(file.bytes);
     to->mutable_file()->set_digest(file.digest.ToBytes());
   }
+  ToWire(run.trained, out.mutable_trained());
   ToWire(source.facts, &out);
   if (source.facts.evaluation.has_value()) {
     const auto& [version, evaluation] = *source.facts.evaluation;
@@ -73,7 +83,8 @@ ExportedRun ExportedRunOf(const Coordinator& coordinator) {
           options.settings.fragments,
           options.settings.layout_digest,
           options.bytes_per_token,
-          coordinator.tokenizer_files()};
+          coordinator.tokenizer_files(),
+          options.trained};
 }
 
 }  // namespace diloco

@@ -25,11 +25,14 @@ struct ExportedRun {
   Digest layout_digest;
   double bytes_per_token = 0;  // Of the evaluation shard; 0: not known.
   std::vector<std::pair<std::string, FileRef>> tokenizer;  // By file name.
+  TrainedAs trained;
 };
 
 // Leaves `fencing` unset.
 v1::ExportDescription MakeExportDescription(const ExportedRun& run,
                                             const VersionSource& source);
+
+absl::StatusOr<TrainedAs> TrainedAsOf(const v1::ExportDescription& description);
 
 // `bytes_per_token` is 0 if it is not known.
 void EncodeEval(uint64_t version, const Evaluation& evaluation,

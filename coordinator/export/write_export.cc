@@ -6,6 +6,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/wire/message_codec.h"
+#include "coordinator/export/description.h"
 #include "coordinator/export/model_card.h"
 
 namespace diloco {
@@ -31,6 +32,7 @@ absl::Status WriteExport(FileSystem* fs,
   ASSIGN_OR_RETURN(const ExportedModel model,
                    BuildModel(fs, description, fetch, target.scratch, cancel));
   contents.config = model.config;
+  ASSIGN_OR_RETURN(contents.trained, TrainedAsOf(description));
   contents.layout = &model.layout;
   contents.theta = model.theta;
   contents.model_card = ModelCard(description, model.layout.parameters);

@@ -32,6 +32,7 @@
 #include "common/config/run_settings.h"
 #include "common/io/file_system.h"
 #include "common/metrics/metrics.h"
+#include "common/model/trained_as.h"
 #include "common/protocol/join.h"
 #include "common/protocol/progress_report.h"
 #include "common/protocol/run_view.h"
@@ -244,7 +245,8 @@ struct CoordinatorOptions {
   double bytes_per_token = 0;
   // Files that exports carry, e.g. the tokenizer's: name, path.
   std::vector<std::pair<std::string, std::string>> tokenizer_files;
-  std::string model_json;   // Hugging Face config.json for exports.
+  std::string model_json;  // Hugging Face config.json for exports.
+  TrainedAs trained;
   std::string frozen_json;  // For CheckFrozenTensors; may be empty.
   std::string plan_json;    // For the sites of diloco.sft; may be empty.
   // If set, only a boot nonce made with this key proves a later coordinator.

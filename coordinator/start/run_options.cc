@@ -81,6 +81,7 @@ absl::StatusOr<CoordinatorOptions> OptionsOfRun(FileSystem* fs,
     options.tokenizer_files.push_back({FlatFileName(path), path});
   }
   options.text = config.data.text;
+  options.trained = TrainedAsOf(fs, config);
   options.model_json = ModelJson(config.model);
   return options;
 }

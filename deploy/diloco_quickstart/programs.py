@@ -38,5 +38,6 @@ class Programs:
         configure = ["cmake", "-S", str(_CHECKOUT), "--preset", "release"]
         if libtorch := os.environ.get("DILOCO_LIBTORCH"):
             configure.append(f"-DDILOCO_LIBTORCH={_CHECKOUT / libtorch}")
-        # The quickstart does not start the bridge, but Python workers look for it in this build.
-        builder.build(configure, self._build, [*names, "diloco-bridge"])
+        # The quickstart starts neither of the last two. Python workers look for the bridge in this
+        # build, and `cmake --install` needs both.
+        builder.build(configure, self._build, [*names, "diloco-bridge", "diloco-simulate"])

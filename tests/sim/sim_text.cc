@@ -25,6 +25,7 @@ SimText::SimText(uint64_t seed, bool mixed, absl::Duration span,
                  Policy& policy) {
   Stream stream(seed, "sources");
   recipe_.seed = seed;
+  recipe_.even_draws = Stream(seed, "draws").Chance(0.75);
   recipe_.tokenizer = FingerprintOf(TokenizerFiles());
   contents_.resize(mixed ? 2 + stream.Below(2) : 1);
   auto mixture = std::make_shared<std::vector<DataSource>>();

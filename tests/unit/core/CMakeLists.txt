@@ -1,2 +1,2 @@
-diloco_test(unit core LIBS coordinator_core worker_core)
+diloco_test(unit core LIBS common_corpus coordinator_core worker_core)
 set_target_properties(unit_core PROPERTIES UNITY_BUILD_BATCH_SIZE 4)

@@ -2,6 +2,7 @@
 #include <random>
 #include <set>
 
+#include "common/corpus/draw_order.h"
 #include "tests/support/catch.h"
 #include "tests/support/data_account.h"
 #include "tests/unit/core/core_run.h"
@@ -73,6 +74,85 @@ struct TextRun : CoreRun {
   std::set<uint32_t> damaged;
   std::map<uint32_t, std::set<std::string>> makers;
 };
+
+// Five kinds of gzip files in a row, with 1 to 50 parts each. The first kind
+// has a few large files, and the last has many small ones.
+struct StreamedRun : TextRun {
+  StreamedRun(uint32_t files, uint64_t sequences, uint64_t seed, bool even)
+      : TextRun({}) {
+    std::mt19937 random(seed);
+    recipe.seed = seed;
+    recipe.even_draws = even;
+    RecipeSource& source = recipe.sources.emplace_back();
+    source.tokens_per_byte = 1;
+    for (uint32_t i = 0; i < files; ++i) {
+      const uint32_t percent = 100 * i / files;
+      const int kind =
+          (percent >= 10) + (percent >= 25) + (percent >= 45) + (percent >= 70);
+      const auto parts =
+          static_cast<uint32_t>(1 + random() % 20 + (4 - kind) * 30 / 4);
+      source.files.push_back(
+          {absl::StrCat(i, ".gz"), parts * sequences * 10 / 3, 0, parts, true});
+      kinds.push_back(kind);
+    }
+    pieces = PiecesOf(recipe);
+    lengths.assign(pieces.size(), sequences);
+    policy.files =
+        std::make_shared<std::vector<DataFile>>(PiecesAsFiles(recipe, 10));
+    Enter("a");
+    Enter("b");
+  }
+
+  TextRecipe recipe;
+  std::vector<TextPiece> pieces;
+  std::vector<int> kinds;  // The kind of each file.
+};
+
+TEST_CASE("a fiftieth of many compressed files is a fair sample of them") {
+  const uint64_t seed = GENERATE(1, 2, 3, 4);
+  std::map<bool, size_t> files_read;
+  for (const bool even : {false, true}) {
+    StreamedRun run(500, 12, seed, even);
+    run.Train({"a", "b"}, static_cast<int>(run.pieces.size() * 12 / 50 / 200));
+    std::set<uint32_t> files;
+    std::vector<double> trained(5), text(5);
+    const auto sequences = run.Trained();
+    for (const auto& [piece, epoch, place] : sequences) {
+      files.insert(run.pieces[piece].file);
+      trained[run.kinds[run.pieces[piece].file]] +=
+          1 / static_cast<double>(sequences.size());
+    }
+    files_read[even] = files.size();
+    if (!even) continue;
+    for (const TextPiece& piece : run.pieces)
+      text[run.kinds[piece.file]] += 1 / static_cast<double>(run.pieces.size());
+    for (size_t kind = 0; kind < text.size(); ++kind) {
+      CAPTURE(seed, kind);
+      CHECK(trained[kind] == Approx(text[kind]).epsilon(0.2));
+    }
+    CHECK(static_cast<double>(
+              FilesTouched(run.recipe, *run.policy.files, sequences.size())) ==
+          Approx(files.size()).epsilon(0.2));
+  }
+  CHECK(files_read[true] >= 4 * files_read[false]);
+}
+
+TEST_CASE("an epoch of even draws decompresses less than twice the text") {
+  StreamedRun run(80, 9, GENERATE(1, 2), /*even=*/true);
+  run.Train({"a", "b"}, static_cast<int>(run.pieces.size() * 9 / 200 + 1));
+  const auto trained = run.Trained();
+  uint64_t decompressed = 0;
+  for (uint32_t i = 0; i < run.pieces.size(); ++i) {
+    REQUIRE(std::distance(trained.lower_bound({i, 0, 0}),
+                          trained.lower_bound({i, 1, 0})) == 9);
+    for (const std::string& worker : run.makers[i]) {
+      const bool continues =
+          (*run.policy.files)[i].follows && run.makers[i - 1].contains(worker);
+      decompressed += continues ? 1 : 1 + run.pieces[i].part;
+    }
+  }
+  CHECK(decompressed <= 2 * run.pieces.size());
+}
 
 TEST_CASE(
     "workers start on three pieces, and their pools stay small and apart") {

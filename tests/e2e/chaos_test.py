@@ -59,14 +59,15 @@ class Site:
     """A run whose state lies on a small disk and whose workers sit behind a
     line each; every fault has a method of its name."""
 
-    def __init__(self, rounds, change):
+    def __init__(self, rounds, change=None):
         self.http = f"127.0.0.1:{harness.free_port()}"
-        self.cluster = harness.Cluster(
+        self.cluster = first_run.Cluster(
             workers=WORKERS, rounds=rounds,
             change=harness.merged({
                 "listen": {"metrics": self.http},
-                "state": {"dir": "disk/state", "image_every": 4},
-            }, change))
+                "state": {"dir": "disk/state"},
+            }, change or {}))
+        self.cluster.operator = self.cluster.path("disk", "state", "operator")
         self.disk = harness.SmallDisk(self.cluster.path("disk"),
                                       "96m" if harness.LONG else "24m")
         self.state = self.cluster.path("disk", "state")
@@ -86,9 +87,7 @@ class Site:
         self.disk.__exit__(*error)
 
     def start(self):
-        self.cluster.start_coordinator()
-        for number in range(WORKERS):
-            self.start_worker(number)
+        self.cluster.start_all(self.start_worker)
 
     def start_worker(self, number):
         self.cluster.start_worker(
@@ -175,7 +174,7 @@ class Chaos(unittest.TestCase):
             "kill_coordinator", "kill_worker", "kill_coordinator_and_worker",
             "stop_coordinator", "stop_worker", "cut_line", "stall_line",
             "delay_line", "fill_disk", "kill_coordinator_on_a_full_disk"))
-        with Site(LONG, first_run.settings(first_run.RETENTION)) as site:
+        with Site(LONG) as site:
             first_run.check(site.cluster)
             site.start()
             for fault in plan:
@@ -185,14 +184,11 @@ class Chaos(unittest.TestCase):
             version = site.version()
             journal.check(self, site.cluster)
             for closed in journal.closed_rounds(site.cluster):
-                self.assertEqual(len(closed["members"]), WORKERS)
+                joined = WORKERS if int(closed["round"]) > 1 else WORKERS - 1
+                self.assertEqual(len(closed["members"]), joined)
             self.verify(site)
-        with harness.Cluster(workers=WORKERS, rounds=LONG,
-                             change=first_run.settings()) as undisturbed:
-            undisturbed.start_coordinator()
-            undisturbed.ctl("stop", "--after-round", str(version))
-            for number in range(WORKERS):
-                undisturbed.start_worker(number)
+        with first_run.Cluster(WORKERS, LONG) as undisturbed:
+            undisturbed.start_all(last_round=version)
             self.assertEqual(first_run.finish(undisturbed), digest)
 
     def test_rounds_go_on_without_those_that_are_away_too_long(self):

@@ -16,14 +16,13 @@ import harness
 KILLS = int(os.environ.get("DILOCO_E2E_KILLS", 200 if harness.LONG else 6))
 SEED = int(os.environ.get("DILOCO_E2E_SEED", "11"))
 ROUNDS = 6 + 2 * KILLS
-RUN = {"rounds": ROUNDS, "change": first_run.settings(first_run.RETENTION)}
 
 
 class Crash(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        with harness.Cluster(**RUN) as cluster:
+        with first_run.Cluster(rounds=ROUNDS) as cluster:
             first_run.check(cluster)
             cluster.start_all()
             cls.undisturbed = first_run.finish(cluster)
@@ -32,7 +31,7 @@ class Crash(unittest.TestCase):
         """Kills `victim()` and calls `start()`, KILLS times, each after some
         new versions and a moment anywhere in a round."""
         draw = random.Random(random_seed)
-        version = 0
+        version = 1  # The joiner submits its first update in round 2.
         for _ in range(KILLS):
             version += draw.randint(1, 2)
             cluster.wait_version(version)
@@ -44,7 +43,7 @@ class Crash(unittest.TestCase):
 
     def test_C7_1_coordinator_killed_at_random_moments_ends_with_the_same_theta(
             self):
-        with harness.Cluster(**RUN) as cluster:
+        with first_run.Cluster(rounds=ROUNDS) as cluster:
             cluster.start_all()
             self.kill_at_random(cluster, SEED, lambda: cluster.coordinator,
                                 cluster.start_coordinator)
@@ -54,7 +53,7 @@ class Crash(unittest.TestCase):
 
     def test_C7_3_worker_killed_at_random_moments_ends_with_the_same_theta(
             self):
-        with harness.Cluster(**RUN) as cluster:
+        with first_run.Cluster(rounds=ROUNDS) as cluster:
             cluster.start_all()
             self.kill_at_random(cluster, SEED + 1, lambda: cluster.workers[1],
                                 lambda: cluster.start_worker(1))

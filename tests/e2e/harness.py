@@ -294,9 +294,11 @@ def merged(base, change):
 
 
 def yaml(value):
-    """A value in YAML's flow style; words stay unquoted."""
+    """A value in YAML's flow style; words stay unquoted. A key whose value is
+    None is left out, and so has its default."""
     if isinstance(value, dict):
-        return "{" + ", ".join(f"{k}: {yaml(v)}" for k, v in value.items()) + "}"
+        return "{" + ", ".join(f"{k}: {yaml(v)}" for k, v in value.items()
+                               if v is not None) + "}"
     if isinstance(value, bool):
         return str(value).lower()
     return str(value)

@@ -17,6 +17,7 @@ def cluster_with(**sync):
         "sync": {"interval": INTERVAL, "overlap": "auto", **sync},
         "train": {"tokens": 2 * ROUNDS * INTERVAL * harness.BATCH_TOKENS},
         "join": {"probe": False},
+        "eval": {"every": "never"},
     }
     return harness.Cluster(change=first_run.settings(change))
 

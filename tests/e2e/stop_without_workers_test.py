@@ -31,6 +31,8 @@ class WithoutWorkers:
     def test_the_last_worker_has_left(self):
         run = self.start()
         self.assertEqual(run.workers[0].terminate(), 0)
+        # The final evaluation waits one lease for a worker to return.
+        run.ctl("set", "join.lease", "5s").check_returncode()
         run.stop()
         self.check_result(run)
 

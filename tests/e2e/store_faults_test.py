@@ -32,7 +32,7 @@ def takeover_after(seconds):
 
 
 class FastRun(StoreRun):
-    """A run with the first run file's settings, whose programs reach the store through `front`."""
+    """A run with the settings of `config init`, whose programs reach the store through `front`."""
 
     def __init__(self, server, change=None):
         super().__init__(server, front=True, change=harness.merged(FIRST_RUN, change or {}))
@@ -42,7 +42,7 @@ class StoredTextRun(TextRun, StoreRun):
     def __init__(self, server):
         text = {"data": {"text": "corpus"}, "train": {"batch_tokens": 512}}
         small = {"model": {"hidden": 32, "ffn": 64}}
-        change = text | small | takeover_after(2)
+        change = first_run.text_settings(text | small | takeover_after(2))
         StoreRun.__init__(self, server, rounds=harness.ENDLESS, change=change)
 
 
@@ -61,12 +61,12 @@ class Faults(store_run.StoreTest):
         run.wait_log(standby, "standing by")
         return leader, standby
 
-    def start_behind_balancer(self, run, moment=SECOND_UPLOAD):
+    def start_behind_balancer(self, run):
         """Starts the leader and the workers, and holds the run in its second round. The next
         coordinator gets a port of its own."""
         balancer = run.stack.enter_context(Balancer())
         balancer.add(run)
-        hold = run.front.hold(moment)
+        hold = run.front.hold(MID_SECOND_SYNC)
         run.start_coordinator()
         run.start_workers(change={"coordinator": balancer.address})
         run.wait_held(hold)
@@ -134,7 +134,7 @@ class Faults(store_run.StoreTest):
 
     @harness.margins(3, 15, 90)
     def test_a_paused_leader_wakes_after_the_takeover(self, seconds):
-        with StoreRun(self.server, front=True, change=takeover_after(seconds)) as run:
+        with FastRun(self.server, change=takeover_after(seconds)) as run:
             balancer, hold, first_files = self.start_behind_balancer(run)
             leader, standby = self.start_standby(run)
             balancer.add(run)
@@ -156,7 +156,7 @@ class Faults(store_run.StoreTest):
     @harness.margins(3, 15, 90)
     def test_workers_leave_a_leader_that_is_cut_off_from_the_store(self, seconds):
         with FastRun(self.server, change=takeover_after(seconds)) as run:
-            balancer, hold, _ = self.start_behind_balancer(run, MID_SECOND_SYNC)
+            balancer, hold, _ = self.start_behind_balancer(run)
             run.settings["store"]["endpoint"] = self.server.endpoint
             leader, standby = self.start_standby(run)
             balancer.add(run)

@@ -42,9 +42,8 @@ class TextSources(unittest.TestCase):
         change = {
             "data": {"mixture": {"web": 9, "own": 1}},
             "listen": {"metrics": f"127.0.0.1:{harness.free_port()}"},
-            "guard": {"health": "pause"},
         }
-        return self.start(small_files(100), texts, change=first_run.settings(change))
+        return self.start(small_files(100), texts, change=first_run.text_settings(change))
 
     def check_wait(self, run, cause, words):
         self.assertIn(words, run.finding('waits for the text "web"'))

@@ -25,7 +25,7 @@ DATASET = f"hf://datasets/{mock_hub.NAME}"
 
 class Text(unittest.TestCase):
     def test_each_sequence_is_trained_once_through_kills_and_a_lost_disk(self):
-        with TextRun(change=first_run.settings()) as run:
+        with TextRun(change=first_run.text_settings()) as run:
             run.write_corpus()
             run.start_all()
             run.train(2)
@@ -211,7 +211,7 @@ class Text(unittest.TestCase):
 
     def test_a_mixture_waits_for_a_lost_text_until_it_has_no_weight(self):
         texts = "[{name: web, path: web}, {name: code, path: code}]"
-        change = first_run.settings({"data": {"mixture": {"web": 1, "code": 1}}})
+        change = first_run.text_settings({"data": {"mixture": {"web": 1, "code": 1}}})
         with TextRun(texts, workers=1, change=change) as run:
             for name in ("web", "code"):
                 run.write_corpus(name, files=100)

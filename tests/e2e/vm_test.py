@@ -85,7 +85,7 @@ class Runs(unittest.TestCase):
                 self.assertIn(f"min_interval: {value}", printed)
 
     def test_a_spread_run_exports_and_continues_from_a_backup_without_history(self):
-        change = first_run.settings(first_run.RETENTION | {"export": {"every": "5 rounds"}})
+        change = first_run.settings({"export": {"every": "5 rounds"}})
         with harness.Cluster(rounds=14, change=change) as run:
             run.start_all()
             digests = first_run.finish(run)

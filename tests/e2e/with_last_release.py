@@ -77,10 +77,10 @@ class Mixed:
                 self.train_through_a_crash(cluster)
 
     def test_fast_transfers_count_every_fragment_of_both_workers(self):
-        change = first_run.settings()
-        with harness.Cluster(2, harness.ENDLESS, change=change) as cluster:
-            # The coordinator's release has to read the file, and 0.5.0 reads no share.
-            with mock.patch.object(harness, "CTL", str(self.bins[self.coordinator] / "dilococtl")):
+        # The coordinator's release writes the file, which may have keys that the other lacks.
+        ctl = str(self.bins[self.coordinator] / "dilococtl")
+        with harness.Cluster(2, harness.ENDLESS, change=first_run.settings(ctl=ctl)) as cluster:
+            with mock.patch.object(harness, "CTL", ctl):
                 first_run.check(cluster)
             self.train_through_a_crash(cluster)
             status = cluster.status()
@@ -144,7 +144,9 @@ class Mixed:
 
 class MixedWithText(Mixed):
     def test_workers_of_both_releases_share_a_text(self):
-        with TextRun(change=first_run.settings({"join": {"wait_for": 2}})) as run:
+        # Today's file may read its text in a way that the older workers do not know.
+        change = first_run.text_settings({"join": {"wait_for": 2}}, self.bins["old"] / "dilococtl")
+        with TextRun(change=change) as run:
             run.write_corpus()
             self.train_through_a_crash(run)
 

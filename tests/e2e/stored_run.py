@@ -51,6 +51,12 @@ class StoredRun(harness.Cluster):
             for scratch in sorted(Path(self.dir).glob("scratch-*"))
         ]
 
+    def fix_the_rounds(self):
+        """Replaces the settings that follow the machine's speed, so that the loss repeats."""
+        for key, value in (("steps", "equal"), ("interval", "25"), ("overlap", "25%")):
+            done = self.ctl("set", f"sync.{key}", value)
+            assert done.returncode == 0, done.stderr
+
     def final_loss(self):
         """Exports the global model and returns its validation loss."""
         done = self.ctl("export", "--out", self.path("model"))
@@ -145,6 +151,7 @@ def openssl(*arguments):
 KINDS = {
     "islands": IslandsRun,
     "tls": TlsRun,
+    "init": TlsRun,
     "tensors": TensorsRun,
     "store": BucketRun,
     "fast_tensors": DeepTensorsRun,

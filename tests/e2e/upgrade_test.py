@@ -87,6 +87,13 @@ class Upgrade(unittest.TestCase):
         # has a higher loss, because it ends the schedule with the fragments that are ahead.
         self.resume(RUNS / "41b1de3/fast_shifted", extra_tokens=32, loss_ratio=0.975)
 
+    def test_the_file_of_config_init_of_release_0_7_0(self):
+        # An odd number of steps is left, and both workers take the last one.
+        self.resume_automatic_run(RUNS / "b37166b/init", extra_tokens=64)
+
+    def test_the_file_of_config_init_of_release_0_8_0(self):
+        self.resume_automatic_run(RUNS / "a842e75/init")
+
     def test_partial_steps_and_last_calls_replay(self):
         done = harness.run([harness.CTL, "verify", "--json", RUNS.parent / "partial_rounds/state"])
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
@@ -97,7 +104,12 @@ class Upgrade(unittest.TestCase):
         rounds = self.resume(source)
         self.assertEqual([len(closed["members"]) for closed in rounds], 6 * 16 * [2])
 
-    def resume(self, source, same_loss=True, extra_tokens=0, loss_ratio=1):
+    def resume_automatic_run(self, source, extra_tokens=0):
+        """The rounds follow the machine's speed. Only fixed ones have a known loss and length."""
+        self.resume(source, same_loss=False, extra_tokens=None)
+        self.resume(source, fix_rounds=True, extra_tokens=extra_tokens)
+
+    def resume(self, source, same_loss=True, extra_tokens=0, loss_ratio=1, fix_rounds=False):
         """Returns the journal's records of closed rounds."""
         expected = json.loads((source / "expected.json").read_text())
         with open_run(source) as run:
@@ -108,13 +120,18 @@ class Upgrade(unittest.TestCase):
             run.start_coordinator()
             digests = [fragment["digest"] for fragment in run.status()["rounds"]]
             self.assertEqual(digests, expected["stored_digests"])
+            if fix_rounds:
+                run.fix_the_rounds()
             workers = [run.start_worker(number) for number in range(run.count)]
             run.finish()
             for worker in workers:
                 self.assertIn("state=checkpoint", worker.log())
                 self.assertNotIn("encoded again", worker.log())
             status = run.status()
-            self.assertEqual(status["folded_tokens"], status["train_tokens"] + extra_tokens)
+            if extra_tokens is None:
+                self.assertGreaterEqual(status["folded_tokens"], status["train_tokens"])
+            else:
+                self.assertEqual(status["folded_tokens"], status["train_tokens"] + extra_tokens)
             self.check_pending_updates_count_once(run, pending)
             # Other kernels round differently, so the final digest cannot be compared.
             if same_loss:
@@ -123,7 +140,7 @@ class Upgrade(unittest.TestCase):
             for command in ("verify", "ledger"):
                 done = run.ctl(command, run.path("state"))
                 self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
-            if source.name.startswith("fast") and not isinstance(run, BucketRun):
+            if source.name.startswith(("fast", "init")) and not isinstance(run, BucketRun):
                 self.check_curves_have_whole_rounds(run)
             return run.records("round_closed")
 

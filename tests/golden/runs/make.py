@@ -5,12 +5,16 @@
 
 Each release gets a new directory NAME. Never rewrite one with newer programs. RUN selects some of
 the runs. `tensors` and `fast_tensors` need torch, and use the `diloco` package of this checkout
-unless PYTHONPATH has another. The runs whose names begin with `fast` stop in the middle of a sync.
+unless PYTHONPATH has another. `init` has the file that the release's `config init --text` writes.
+It stops in the middle of a sync, as do the runs whose names begin with `fast`.
 """
 
 import json
+import os
 import shutil
+import socket
 import sys
+import tempfile
 import zipfile
 from pathlib import Path
 
@@ -73,7 +77,7 @@ keep: {free_space: 0}
 outer: {momentum: 0.5}
 sync: {interval: 100, deadline: 10m}
 """
-FAST_SYNC = harness.yaml(first_run.FILE["sync"] | {"interval": 25, "overlap": 0, "deadline": "10m"})
+FAST_SYNC = "{preset: spectral, transfer: fast, interval: 25, overlap: 0, deadline: 10m}"
 FAST = (
     RUN_FILE.replace("tied: true", "tied: false").replace("{lr:", "{name: muon, lr:")
     + DILOCO.replace("{interval: 100, deadline: 10m}", FAST_SYNC)
@@ -87,8 +91,18 @@ FAST_OVERLAP = (
     .replace("{seq_len: 32}", "{seq_len: 32, text: {path: data/genesis.txt, documents: lines}}")
     .replace("shard: data/valid.bin, ", "")
 )
-# The journal records who asked, and on which host.
-ANONYMOUS = ["unshare", "--uts", "sh", "-c", 'hostname example && exec "$@"', "sh"]
+SLOW_RATE = 4000  # Bytes a second.
+INIT_FLAGS = ("--text=data/genesis.txt", "--tokens=76800", "--seq-len=32", "--batch-tokens=64")
+INIT_CHANGE = {
+    "model": {"layers": 2, "hidden": 8, "heads": 1, "ffn": 16, "tied": False},
+    "listen": {"control": "127.0.0.1:7600", "metrics": "none"},
+    # No timer may drop a worker that is slow to start when the run resumes.
+    "sync": {"deadline": "10m"},
+    "join": {"lease": "10m"},
+}
+# The journal records who asked, and on which host. Certificates name the host too.
+HOST = "example"
+ANONYMOUS = ["unshare", "--uts", "sh", "-c", f'hostname {HOST} && exec "$@"', "sh"]
 WORKER_FILE = """\
 coordinator: 127.0.0.1:7600
 name: worker-{number}
@@ -107,6 +121,15 @@ def write_dataset(release):
     command = [harness.WORKER, "tokenize", "--in", text.name, "--out", "data", *flags]
     harness.run(command, cwd=release, check=True)
     text.rename(release / "data" / text.name)
+
+
+def init_file(release):
+    """Returns the file of `config init`, with a smaller model and the tests' address."""
+    with tempfile.TemporaryDirectory() as directory:
+        shutil.copytree(release / "data", Path(directory, "data"))
+        file = first_run.config_init(harness.CTL, directory, *INIT_FLAGS)
+    sections = harness.merged(file, INIT_CHANGE).items()
+    return "".join(f"{name}: {harness.yaml(section)}\n" for name, section in sections)
 
 
 def stop_gracefully(run):
@@ -171,8 +194,7 @@ def begin_a_later_stage(run, out):
     shutil.rmtree(run.path("trunk"))
     run.start_coordinator()
     restart = ["set", "train.tokens", "89600", "--restart-schedule"]
-    address = f"--coordinator=127.0.0.1:{run.port}"
-    harness.run([*ANONYMOUS, harness.CTL, address, *restart], check=True)
+    run.ctl(*restart).check_returncode()
     for number in range(run.count):
         run.start_worker(number)
 
@@ -190,19 +212,37 @@ def wait_for_outer_steps(run):
     )
 
 
-def stop_in_mid_sync(run, version=3):
+def start_fast_and_slow_down(run, link):
+    """Trains four rounds at full speed, since this run would leave a slow joiner out."""
+    link.set("rate", 1_000_000_000)
+    run.start_coordinator()
+    run.ctl("pause").check_returncode()
+    for number in range(run.count):
+        worker = run.start_worker(number, run.invite(f"worker-{number}"))
+        run.wait_log(worker, "probe passed")
+    run.ctl("resume").check_returncode()
+    run.wait_log(run.coordinator, "round 4 closed")
+    link.set("rate", SLOW_RATE)
+
+
+def stop_in_mid_sync(run, version=3, start=lambda run, link: run.start_all()):
     """Cuts worker-1 off when some fragments have reached `version`."""
     file = Path(run.path("worker-1.yaml"))
     direct = file.read_text()
-    with Proxy(run.port, rate=4000) as link:
+    with Proxy(run.port, rate=SLOW_RATE) as link:
         redirect(run, file.name, run.port, link)
-        run.start_all()
+        start(run, link)
         run.wait(lambda: run.versions()[2] >= version, "the sync has begun", pause=0.1)
         link.block()
         wait_for_outer_steps(run)
         harness.require(min(run.versions()) < version, "the sync is incomplete")
         stop_gracefully(run)
     file.write_text(direct)
+
+
+def stop_amid_spread_snapshots(run):
+    """With `state.spread`, only some fragments have a second snapshot by then."""
+    stop_in_mid_sync(run, version=5, start=start_fast_and_slow_down)
 
 
 def stop_in_an_overlap(run):
@@ -224,8 +264,7 @@ def shift_and_stop_in_mid_sync(run):
     """Restores a backup from mid-sync, after which no round ends at a multiple of 16."""
     stop_in_mid_sync(run, version=1)
     for command, source, target in (("backup", "state", "copy"), ("restore", "copy", "state")):
-        arguments = [*ANONYMOUS, harness.CTL, command, source, "--out", target]
-        harness.run(arguments, cwd=run.dir, check=True)
+        harness.run([harness.CTL, command, source, "--out", target], cwd=run.dir, check=True)
         shutil.rmtree(run.path(source))
     stop_in_mid_sync(run)
 
@@ -258,7 +297,7 @@ def store(out, run_file, worker_file, interrupt):
     (out / "run.yaml").write_text(run_file)
     for number in range(2):
         (out / f"worker-{number}.yaml").write_text(worker_file.format(number=number))
-    fast = out.name.startswith("fast")
+    fast = out.name.startswith(("fast", "init"))
     if out.name.endswith("tensors"):
         harness.run([*KINDS[out.name].program, out / "initial.safetensors"], check=True)
     with open_run(out) as run:
@@ -280,6 +319,8 @@ def store(out, run_file, worker_file, interrupt):
     with open_run(out) as run:
         run.start_coordinator()
         digests = [fragment["digest"] for fragment in run.status()["rounds"]]
+        if out.name == "init":
+            run.fix_the_rounds()
         for number in range(run.count):
             run.start_worker(number)
         run.finish()
@@ -288,6 +329,8 @@ def store(out, run_file, worker_file, interrupt):
 
 
 def main():
+    if socket.gethostname() != HOST:
+        os.execvp(ANONYMOUS[0], [*ANONYMOUS, sys.executable, *sys.argv])
     runs = {
         "diloco": (RUN_FILE + DILOCO, OWN_SHARD, stop_gracefully),
         "streaming": (RUN_FILE + STREAMING, LEASED, kill_with_updates_pending),
@@ -304,6 +347,7 @@ def main():
         "fast_shifted": (FAST, OWN_SHARD, shift_and_stop_in_mid_sync),
         "fast_store": (FAST, OWN_SHARD, stop_in_mid_sync_and_lose_the_disk),
         "fast_tensors": (FAST_TENSORS, WORKER_FILE, stop_in_mid_sync),
+        "init": (None, WITHOUT_DATA, stop_amid_spread_snapshots),
     }
     if len(sys.argv) < 2 or not runs.keys() >= set(sys.argv[2:]):
         sys.exit(__doc__)
@@ -311,7 +355,8 @@ def main():
     release.mkdir()
     write_dataset(release)
     for name in sys.argv[2:] or runs:
-        store(release / name, *runs[name])
+        run_file, worker_file, interrupt = runs[name]
+        store(release / name, run_file or init_file(release), worker_file, interrupt)
 
 
 if __name__ == "__main__":

@@ -62,7 +62,7 @@ OWN_FILES = {
         "common/io/sha256*",
         "common/tensor",
         "coordinator/aggregate",
-        "deploy/examples/first-run.yaml",
+        "coordinator/cli/config_init.cc",
         "tests/deploy/arm_*",
         "tests/e2e/first_run.py",
         "tests/golden/runs",

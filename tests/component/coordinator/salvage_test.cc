@@ -14,14 +14,14 @@
 namespace diloco {
 namespace {
 
-constexpr int kRounds = 24;
+constexpr int kSalvagedRounds = 24;
 
 // A stopped run that remembers its model and its journal's size at each round.
 struct Finished : SpreadRun {
   explicit Finished(uint64_t keep_every) {
     options.keep_every = keep_every;
     Begin();
-    for (int round = 0; round <= kRounds; ++round) {
+    for (int round = 0; round <= kSalvagedRounds; ++round) {
       if (round > 0) Train(1);
       models.push_back(Digests());
       ends.push_back(ReadFile(&fs, path)->size());
@@ -70,7 +70,7 @@ TEST_CASE("a journal that is damaged in any round gives a model of the run") {
   const bool cut = GENERATE(false, true);
   Finished run(keep_every);
   const std::vector<ModelVersion> whole = SalvageableModels(*run.Archive());
-  for (uint64_t round = 1; round <= kRounds; ++round) {
+  for (uint64_t round = 1; round <= kSalvagedRounds; ++round) {
     // The damage strikes the round's uploads, or the middle of its sync.
     for (const uint64_t percent : {30, 85}) {
       INFO("round " << round << " at " << percent << "%, cut " << cut);
@@ -84,14 +84,14 @@ TEST_CASE("a journal that is damaged in any round gives a model of the run") {
       const auto newest = std::ranges::find_if(
           whole, [&](const ModelVersion& one) { return one.round < round; });
       // Without a model before the damage, the newest snapshot's is left.
-      CHECK(salvaged >= (newest == whole.end() ? kRounds - 1 : newest->round));
+      CHECK(salvaged >= (newest == whole.end() ? kSalvagedRounds - 1 : newest->round));
     }
   }
 }
 
 TEST_CASE("verify notices a journal that has lost its tail") {
   Finished run(/*keep_every=*/9);
-  run.Damage(run.ends[kRounds - 2], /*cut=*/true);
+  run.Damage(run.ends[kSalvagedRounds - 2], /*cut=*/true);
   CHECK(absl::StrContains(run.Problems(kStateDir), "ends too early"));
 }
 
@@ -117,7 +117,7 @@ TEST_CASE("verify reports the patchwork that release 0.8.0 salvaged") {
   fact.reason = "restored from a backup; the journal after record 9 is lost";
   for (uint32_t f = 0; f < SpreadRun::kParts; ++f) {
     fact.fragments.push_back(
-        archive->BeginningAt(f, f == 1 && !later_snapshot ? 9 : kRounds));
+        archive->BeginningAt(f, f == 1 && !later_snapshot ? 9 : kSalvagedRounds));
   }
   if (later_snapshot) {
     fact.reason +=

@@ -18,7 +18,7 @@ struct SpreadRun : TestRun {
   static constexpr uint32_t kParts = 4;
 
   SpreadRun() : TestRun(2) {
-    std::vector<TensorSpec> tensors;
+    std::vector<TensorDecl> tensors;
     tensors.reserve(kParts);
     for (int i = 0; i < static_cast<int>(kParts); ++i) {
       tensors.push_back(

@@ -2,6 +2,7 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
+#include "common/protocol/last_call.h"
 #include "common/protocol/released_words.h"
 #include "coordinator/core/machine.h"
 #include "coordinator/core/mixture.h"
@@ -106,8 +107,8 @@ void ShowFragment(const RoundContext& round, const std::string& worker,
   shown.base_version = of.open->base_version;
   shown.base_digest = of.digest;
   shown.steps = lease->second.steps;
-  // A window of one step is over as soon as it holds anything.
-  shown.window_steps = IsCalled(round, worker) ? 1 : lease->second.window_steps;
+  shown.window_steps =
+      IsCalled(round, worker) ? kLastCallSteps : lease->second.window_steps;
   shown.progress = lease->second.progress;
   shown.progress_step = lease->second.progress_step;
   shown.deadline_left = std::max(absl::ZeroDuration(), DeadlineLeft(round));

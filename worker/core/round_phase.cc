@@ -16,9 +16,9 @@ RoundPhase PhaseOf(const LocalState& local, const ViewInput& view) {
     const HeldFragment& part = local.fragments[i];
     const std::optional<LeaseView>& lease = view.fragments[i].lease;
     taken |= IsTaken(part);
-    unsent |= !part.window.delivered && lease.has_value() &&
+    unsent |= !part.delivered() && lease.has_value() &&
               lease->round == part.window.round && !lease->delivered;
-    uploading |= part.uploading();
+    uploading |= part.job == FragmentJob::kUpload;
     overlaps &= IsTaken(part) && part.ahead.steps < part.window.overlap;
     same_round &= part.window.round == local.fragments[0].window.round;
   }
@@ -35,8 +35,9 @@ bool AllPartsHaveSteps(const LocalState& local, const ViewInput& view) {
         // A replay has no due steps, and takes each part where its record does.
         if (!seen.lease || seen.lease->delivered || seen.lease->due_step == 0)
           return true;
-        const bool sent_before = part.window.round != seen.lease->round &&
-                                 (part.window.delivered || part.uploading());
+        const bool sent_before =
+            part.window.round != seen.lease->round &&
+            (part.delivered() || part.job == FragmentJob::kUpload);
         return (sent_before ? part.ahead : part.window).steps > 0;
       });
 }

@@ -35,7 +35,7 @@ bool WindowIsOver(const HeldFragment& held, const LeaseView& lease) {
 }
 
 bool HasUnsent(const HeldFragment& held) {
-  return held.window.steps > 0 && !held.window.delivered;
+  return held.window.steps > 0 && !held.delivered();
 }
 
 // With a fixed number of overlapped steps, the merge overwrites them instead.
@@ -69,7 +69,7 @@ bool IsThrough(const HeldFragment& held, const SyncRules& rules) {
 // A newer version may be applied now.
 bool MayCatchUp(const HeldFragment& held, const ViewInput& view,
                 const SyncRules& rules, RoundPhase phase) {
-  if (held.busy) return false;
+  if (held.busy()) return false;
   return view.phase == RunPhase::kFinished || rules.slip ||
          !MayRunAhead(held, rules, phase);
 }
@@ -83,7 +83,7 @@ struct Part {
 // catching up, so it makes an update on the version that it has.
 bool IsOutrun(const HeldFragment& held, const SyncRules& rules) {
   return held.outrun >= kCatchUpAttempts && CountsWhenLate(rules.late) &&
-         !held.window.delivered;
+         !held.delivered();
 }
 
 // It has work of an older version that counts in the round that is open.
@@ -199,9 +199,10 @@ Action NextOfLeaving(const LocalState& local, const ViewInput& view,
     const bool at_work = part.held.version.has_value() && !part.seen.damaged &&
                          IsWorking(part, rules) &&
                          part.seen.lease->round == window.round &&
-                         !window.delivered;
+                         !part.held.delivered();
     // The view may show an update as delivered before its receipt is here.
-    if (part.held.busy && (at_work || !part.held.only_downloading)) {
+    if (part.held.job == FragmentJob::kUpload ||
+        (part.held.busy() && at_work)) {
       if (action.kind == Kind::kLeave) action.kind = Kind::kWait;
       continue;
     }
@@ -235,7 +236,7 @@ Action NextOfWindow(const Part& part, const ViewInput& view,
   const std::optional<LeaseView>& lease = part.seen.lease;
   const bool working = IsWorking(part, rules);
   const bool to_hand_in = working && lease->round == held.window.round &&
-                          IsTaken(held) && !held.window.delivered && !held.busy;
+                          IsTaken(held) && !held.delivered() && !held.busy();
   // A pause lets a round end, and its lease includes the overlap.
   if (!to_hand_in &&
       (view.phase == RunPhase::kRunning || held.window.overlap > 0) &&
@@ -245,13 +246,13 @@ Action NextOfWindow(const Part& part, const ViewInput& view,
   }
   // Its round has closed without it. Where merges slip, it need not wait for
   // the result any more than a member does.
-  if (held.only_downloading && rules.slip && lease.has_value() &&
+  if (held.job == FragmentJob::kDownload && rules.slip && lease.has_value() &&
       held.window.round != 0 && !IsTaken(held) &&
       held.window.steps_done < lease->steps + rules.overlap) {
     action.kind = Kind::kStep;
     return action;
   }
-  if (held.busy) {
+  if (held.busy()) {
     action.reason = OnTheWay(held);
     return action;
   }
@@ -274,7 +275,7 @@ Action NextOfWindow(const Part& part, const ViewInput& view,
     }
     return action;
   }
-  if (held.window.delivered) {
+  if (held.delivered()) {
     action.reason = absl::StrCat("update of round ", lease->round,
                                  " is answered; waiting for the others");
     return action;
@@ -301,15 +302,6 @@ std::string Named(std::string reason, uint32_t fragment, size_t fragments) {
   return absl::StrCat(reason, " (fragment ", fragment, ")");
 }
 
-void Append(Window& window, const Window& more) {
-  window.tokens += more.tokens;
-  window.steps += more.steps;
-  window.loss_sum += more.loss_sum;
-  window.losses += more.losses;
-  window.lr_sum += more.lr_sum;
-  window.grad_norm_sum += more.grad_norm_sum;
-}
-
 bool EvalIsDue(const LocalState& local, const ViewInput::Eval& eval) {
   const auto& done = local.evaluated;
   if (std::find(done.begin(), done.end(), eval.slice) != done.end()) {
@@ -334,7 +326,7 @@ bool NeedsAnotherLease(const LocalState& local, const ViewInput& view,
     const HeldFragment& held = local.fragments[i];
     const std::optional<LeaseView>& lease = view.fragments[i].lease;
     const bool overlapped =
-        (held.ahead.steps > 0 && !held.refused) ||
+        (held.ahead.steps > 0 && held.state != FragmentState::kRefused) ||
         (held.window.round == 0 && held.window.steps_done > 0);
     const bool missed =
         rules.whole_rounds && CountsWhenLate(rules.late) && HasUnsent(held) &&
@@ -344,38 +336,23 @@ bool NeedsAnotherLease(const LocalState& local, const ViewInput& view,
   return false;
 }
 
-void EndWindow(HeldFragment& fragment, const LeaseView& lease) {
-  Window& window = fragment.window;
-  if (lease.window_steps != 1 || window.steps_done >= lease.steps) return;
-  window.overlap = std::min<uint64_t>(
-      window.overlap,
-      uint64_t{lease.overlap} * window.steps_done / lease.steps + 1);
-}
-
 uint32_t UnsubmittedSteps(const LocalState& local, const SyncRules& rules) {
   uint32_t most = 0;
   for (const HeldFragment& held : local.fragments) {
-    const bool kept = KeepsOverlap(local, rules) && !held.refused;
-    most = std::max(most, (held.window.delivered ? 0 : held.window.steps) +
+    const bool kept =
+        KeepsOverlap(local, rules) && held.state != FragmentState::kRefused;
+    most = std::max(most, (held.delivered() ? 0 : held.window.steps) +
                               (kept ? held.ahead.steps : 0));
   }
   return most;
 }
 
 bool AwaitsResult(const HeldFragment& fragment, uint64_t version) {
-  return fragment.window.delivered && version <= fragment.window.base_version;
+  return fragment.delivered() && version <= fragment.window.base_version;
 }
 
 bool IsTaken(const HeldFragment& fragment) {
-  return fragment.window.round != 0 &&
-         (fragment.window.delivered ||
-          fragment.taken_round == fragment.window.round);
-}
-
-bool KeepsStepsAhead(const HeldFragment& fragment) {
-  return fragment.window.delivered && !fragment.window.last &&
-         !fragment.refused && fragment.overwritable.has_value() &&
-         fragment.ahead.steps > *fragment.overwritable;
+  return fragment.state != FragmentState::kTraining;
 }
 
 bool WindowFits(uint32_t steps, double step_seconds, double hand_in_seconds,
@@ -449,7 +426,7 @@ std::optional<Action> NextMerge(const LocalState& local, const ViewInput& view,
     const HeldFragment& held = local.fragments[i];
     const uint64_t version = view.fragments[i].version;
     if (version <= *held.version) continue;
-    if (held.busy && view.phase == RunPhase::kFinished) {
+    if (held.busy() && view.phase == RunPhase::kFinished) {
       action.reason = Named(OnTheWay(held), i, fragments);
       return action;
     }
@@ -572,86 +549,6 @@ Action NextAction(const LocalState& local, const ViewInput& view,
   }
   if (finished) return finish;
   return with_data(NextOfWindows(local, view, rules, phase));
-}
-
-void BeginWindow(HeldFragment& fragment, const LeaseView& lease, bool carry) {
-  Window& window = fragment.window;
-  if (carry) {
-    Append(window, fragment.ahead);
-  } else {
-    window = Window{};
-  }
-  fragment.ahead = Window{};
-  // Steps that were trained before any lease came belong to this one.
-  if (window.round != 0) window.steps_done = 0;
-  window.round = lease.round;
-  window.base_version = lease.base_version;
-  window.delivered = false;
-  window.last = lease.last;
-  window.overlap = lease.last ? 0 : lease.overlap;
-  fragment.refused = false;
-  window.progress = lease.progress;
-  window.progress_step = lease.progress_step;
-}
-
-void FinishCatchUp(HeldFragment& fragment, uint64_t version, bool carry) {
-  fragment.version = version;
-  fragment.overwritable.reset();
-  fragment.refused = false;
-  Window& window = fragment.window;
-  if (carry) {
-    Append(window, fragment.ahead);
-    window.steps_done =
-        fragment.ahead.steps_done + (window.round == 0 ? window.steps_done : 0);
-    window.round = 0;
-  } else {
-    // Local values that became theta itself have nothing of it.
-    window = window.delivered && !window.last ? fragment.ahead : Window{};
-  }
-  fragment.ahead = Window{};
-}
-
-void ForgetTake(HeldFragment& fragment) {
-  fragment.window.overlap -=
-      std::min(fragment.window.overlap, fragment.ahead.steps);
-  Append(fragment.window, fragment.ahead);
-  fragment.ahead = Window{};
-  fragment.taken_round = 0;
-}
-
-void MarkPlace(HeldFragment& fragment, uint64_t begin) {
-  std::vector<Stretch>& stretches = fragment.stretches;
-  const Stretch now{begin, fragment.version.value_or(0), fragment.window.round};
-  if (!stretches.empty() && stretches.back().version == now.version) {
-    if (stretches.back().round == now.round) return;
-    if (stretches.back().begin == begin) {
-      stretches.back().round = now.round;
-      return;
-    }
-  }
-  if (stretches.size() == kMaxStretches) stretches.erase(stretches.begin());
-  stretches.push_back(now);
-}
-
-void ForgetStretches(HeldFragment& fragment, absl::Span<const Stretch> sent) {
-  std::erase_if(fragment.stretches, [&](const Stretch& stretch) {
-    return std::find(sent.begin(), sent.end(), stretch) != sent.end();
-  });
-}
-
-void CountStep(LocalState& local, uint64_t tokens, double lr,
-               std::optional<double> loss, double grad_norm) {
-  for (HeldFragment& fragment : local.fragments) {
-    Window& window = IsTaken(fragment) ? fragment.ahead : fragment.window;
-    ++window.steps_done;
-    ++window.steps;
-    window.tokens += tokens;
-    window.lr_sum += lr;
-    window.grad_norm_sum += grad_norm;
-    if (!loss.has_value()) continue;
-    window.loss_sum += *loss;
-    ++window.losses;
-  }
 }
 
 uint64_t ThetaVersion(const LocalState& local) {

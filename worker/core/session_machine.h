@@ -1,6 +1,7 @@
 // What a worker does next: a pure function of what it holds and of what the
 // coordinator shows it. No I/O, no time. The agent in worker/runtime is the
-// only caller in the daemon; it performs the action and updates LocalState.
+// only caller in the daemon; it performs the action, and reports what came of
+// it to the RoundMachine (round_machine.h).
 //
 // Every inner step belongs to the open window of each fragment. A fragment is
 // due when its window's steps are done: its update is taken. While that update
@@ -20,7 +21,6 @@
 #include <vector>
 
 #include "absl/time/time.h"
-#include "absl/types/span.h"
 #include "common/config/run_settings.h"
 #include "common/data/stretch.h"
 #include "common/protocol/run_view.h"
@@ -37,9 +37,8 @@ struct Window {
   uint32_t steps = 0;         // Likewise.
   double loss_sum = 0;        // Of `losses` steps, for the mean.
   uint64_t losses = 0;
-  double lr_sum = 0;       // Learning rates of those steps.
-  bool delivered = false;  // Accepted, or refused for good.
-  bool last = false;       // The run ends with it.
+  double lr_sum = 0;  // Learning rates of those steps.
+  bool last = false;  // The run ends with it.
   // The run's progress at the window's start, and what a step adds.
   double progress = 0;
   double progress_step = 0;
@@ -55,7 +54,20 @@ struct Window {
 // has.
 inline constexpr uint32_t kCatchUpAttempts = 3;
 
+// A fragment's place in its round. README.md has the table of transitions.
+enum class FragmentState {
+  kTraining,  // Steps go into `window`. In all other states, into `ahead`.
+  kTaken,     // The update is taken, and may have reached the coordinator.
+  kLate,      // The update arrived after its round had closed.
+  kAccepted,  // The update counts in its round.
+  kRefused,   // The update will never count.
+};
+
+// The background job of a fragment. An upload includes the encoding.
+enum class FragmentJob { kNone, kUpload, kDownload };
+
 struct HeldFragment {
+  FragmentState state = FragmentState::kTraining;
   std::optional<uint64_t>
       version;    // Of the anchor; none before the first pull.
   Window window;  // Being trained, or taken and not merged yet.
@@ -63,25 +75,22 @@ struct HeldFragment {
   // of this one is merged. Each step is in exactly one of the two windows, and
   // `ahead` is empty unless `window` is taken.
   Window ahead;
-  // The update of this round was taken and may have arrived: its window is
-  // over, and no other one comes under that key. 0: none.
-  uint64_t taken_round = 0;
   // What was trained on since the last accepted update, the newest of it.
   std::vector<Stretch> stretches;
-  // Its update or its result is on the way beside training, in this process.
-  bool busy = false;
-  bool only_downloading = false;  // It is busy, but not with its update.
+  FragmentJob job = FragmentJob::kNone;
   // Downloads in a row that a newer version overtook, in this process.
   uint32_t outrun = 0;
   // The merge overwrites at most so many steps of `ahead`. If there are more,
   // it keeps them all. This is absent unless the trainer has kept the values of
   // the take.
   std::optional<uint32_t> overwritable = std::nullopt;
-  // The update of `window` was refused, and the steps on top of it are no
-  // better.
-  bool refused = false;
 
-  bool uploading() const { return busy && !only_downloading; }
+  bool busy() const { return job != FragmentJob::kNone; }
+  // Returns whether the coordinator has accepted or refused the update.
+  bool delivered() const {
+    return state == FragmentState::kAccepted ||
+           state == FragmentState::kRefused;
+  }
 };
 
 struct LocalState {
@@ -125,6 +134,7 @@ struct SyncRules {
   uint32_t overlap = 0;  // Steps between take and merge.
   bool slip = false;     // Merged at the first step boundary after arrival.
   bool whole_rounds = false;  // The fragments are the parts of one round.
+  double mix = 0;  // The fraction of the local values that a merge keeps.
 };
 
 struct Action {
@@ -159,8 +169,6 @@ Action NextAction(const LocalState& local, const ViewInput& view,
 // leaves still needs the round's result.
 bool NeedsAnotherLease(const LocalState& local, const ViewInput& view,
                        const SyncRules& rules);
-// Applies kSubmit. A last call cuts the overlap as much as it cuts the lease.
-void EndWindow(HeldFragment& fragment, const LeaseView& lease);
 // Returns the most steps that any fragment has yet to submit.
 uint32_t UnsubmittedSteps(const LocalState& local, const SyncRules& rules);
 
@@ -172,10 +180,6 @@ bool AwaitsResult(const HeldFragment& fragment, uint64_t version);
 // The update of the fragment's window was taken; what is trained goes into
 // `ahead`.
 bool IsTaken(const HeldFragment& fragment);
-
-// Returns whether the merge of the fragment's own round keeps all steps that
-// were trained since the take.
-bool KeepsStepsAhead(const HeldFragment& fragment);
 
 // Whether `steps` more inner steps, and handing their update in, are predicted
 // to be done within `left`. What was not measured yet is not predicted.
@@ -191,24 +195,6 @@ uint32_t StepsToGo(const HeldFragment& fragment, const LeaseView& lease);
 uint32_t StepsAhead(const LocalState& local, const ViewInput& view,
                     const SyncRules& rules);
 
-// Applies kBegin: the window of this lease, with or without what is in it.
-void BeginWindow(HeldFragment& fragment, const LeaseView& lease, bool carry);
-// Applies a catch-up to `version`. With `carry` the work that was not sent
-// stays in the window. Otherwise the window is over, and what was trained since
-// the take of a delivered one is the beginning of the next, unless the run was
-// to end with it: then the local values are those of theta.
-void FinishCatchUp(HeldFragment& fragment, uint64_t version, bool carry);
-// Applies the loss of an update that was taken and not sent: its steps are in
-// the local values, and handed in with those that came after it.
-void ForgetTake(HeldFragment& fragment);
-// Before an inner step whose data begin with the token `begin`, and after each
-// version that was taken over there: what is trained on from there on.
-void MarkPlace(HeldFragment& fragment, uint64_t begin);
-// An update with these was accepted.
-void ForgetStretches(HeldFragment& fragment, absl::Span<const Stretch> sent);
-// Counts an inner step in every fragment.
-void CountStep(LocalState& local, uint64_t tokens, double lr,
-               std::optional<double> loss, double grad_norm = 0);
 // The number of the copy of theta that is held: the sum of the fragments'
 // versions.
 uint64_t ThetaVersion(const LocalState& local);

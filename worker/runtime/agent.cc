@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_format.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/model/fragments.h"
@@ -13,17 +12,6 @@
 namespace diloco {
 namespace {
 
-// The parts of a whole round's result arrive in any order.
-bool EndsSync(const AgentSession& session, uint32_t applied, uint64_t round) {
-  if (!session.joined.settings.whole_rounds || round == 0)
-    return session.Reports(applied);
-  return std::ranges::none_of(
-      session.local.fragments,
-      [round](const HeldFragment& held) { return held.window.round == round; });
-}
-
-constexpr absl::Duration kIdleWait = absl::Seconds(5);
-constexpr absl::Duration kShardWait = absl::Milliseconds(20);
 constexpr absl::Duration kRetryWait = absl::Milliseconds(500);
 // A call that fails may be a line that broke; a second one tells.
 constexpr absl::Duration kSecondCall = absl::Milliseconds(300);
@@ -34,23 +22,6 @@ bool MayRetry(const absl::Status& status) {
   return absl::IsUnavailable(status) || absl::IsDeadlineExceeded(status) ||
          absl::IsNotFound(status) || absl::IsCancelled(status) ||
          absl::IsAborted(status);
-}
-
-// Returns whether the view is of a fork that has just continued its trunk.
-bool BeganWithTokens(const RunView& view) {
-  return view.folded_tokens > 0 &&
-         std::ranges::all_of(view.fragments, [](const FragmentView& of) {
-           return of.version == 0;
-         });
-}
-
-// A lease that the view has, as an action of it is under way.
-const LeaseView& LeaseOf(const RunView& view, uint32_t fragment) {
-  for (const LeaseView& lease : view.leases) {
-    if (lease.fragment == fragment) return lease;
-  }
-  DILOCO_CHECK(false) << "no lease of fragment " << fragment;
-  return view.leases[0];
 }
 
 }  // namespace
@@ -181,8 +152,7 @@ absl::Status Agent::FollowPrecision() {
 
 void Agent::HoldNothing() {
   EndJobs();
-  s_.local = LocalState{};
-  s_.local.fragments.resize(s_.layout.fragments.size());
+  s_.machine.Reset(s_.layout.fragments.size());
   s_.digests.assign(s_.layout.fragments.size(), std::nullopt);
   outbox_.Reset();
   inbox_.Reset();
@@ -228,12 +198,6 @@ ViewInput Agent::ToInput(const RunView& view, Leaving leaving) const {
   return input;
 }
 
-SyncRules Agent::Rules() const {
-  const RunSettings& settings = s_.joined.settings;
-  return {settings.late, settings.overlap, settings.merge == MergeMode::kSlip,
-          settings.whole_rounds};
-}
-
 absl::Status Agent::Loop() {
   using Kind = Action::Kind;
   while (true) {
@@ -251,72 +215,84 @@ absl::Status Agent::Loop() {
     if (steps_.FollowData(*view)) HoldNothing();
     const Instant begin = s_.options.clock->Now();
     absl::Status status = CollectJobs(*view, *leaving);
-    for (uint32_t i = 0; i < s_.local.fragments.size(); ++i) {
-      HeldFragment& held = s_.local.fragments[i];
-      held.taken_round = outbox_.taken_round(i);
-      held.refused |=
-          held.window.delivered && held.window.round == view->refused_round;
-      held.busy = outbox_.busy(i) || inbox_.busy(i);
-      held.only_downloading = held.busy && !outbox_.busy(i);
-    }
+    NoteJobs();
     CountSyncWork(begin);
     if (status.ok()) RETURN_IF_ERROR(FollowPrecision());
-    Action action;
-    using Direction = AgentOptions::Direction;
-    const Direction direction =
-        s_.options.direct(steps_.position(), s_.local, &*view);
-    ViewInput input = ToInput(*view, *leaving);
-    input.has_data &= direction != Direction::kNoStep;
-    input.may_overlap = direction != Direction::kNoStep;
-    if (status.ok()) {
-      action = NextAction(s_.local, input, Rules());
-      if (action.kind == Action::Kind::kWait && input.has_data &&
-          direction == Direction::kStep) {
-        action = Action{};
-        action.kind = Action::Kind::kStep;
-      }
-    }
-    steps_.WantData(std::max<uint32_t>(StepsAhead(s_.local, input, Rules()),
-                                       action.wants_data));
-    if (!action.reason.empty() && action.reason != last_reason_) {
-      last_reason_ = action.reason;
-      // Waiting for the others is part of every round.
-      if ((action.kind == Kind::kWait && !action.wants_data) ||
-          (action.kind == Kind::kCatchUp && s_.joined.settings.whole_rounds &&
-           (!s_.Reports(action.fragment) ||
-            s_.local.fragments[action.fragment].window.delivered))) {
-        DILOCO_LOG(DEBUG) << action.reason << " worker=" << s_.options.worker;
-      } else {
-        DILOCO_LOG(INFO) << action.reason << " worker=" << s_.options.worker;
-      }
-    }
-    LeaveIfIdle(action, *view);
-    if ((action.kind == Kind::kStep || action.kind == Kind::kWait) &&
-        !leaving_ && evaluator_.ShouldRepeatProbe(*view)) {
-      action.kind = Kind::kProbe;
-    }
+    const Action action = ChooseAction(*view, *leaving, status.ok());
     const bool finished = action.kind == Kind::kFinish;
     if (s_.options.between_steps && s_.HoldsAll() &&
         (finished || action.kind == Kind::kStep)) {
       RETURN_IF_ERROR(
           s_.options.between_steps(s_, steps_.position(), finished));
     }
-    if (action.kind == Kind::kLeave || finished) {
-      return absl::OkStatus();
-    }
+    if (action.kind == Kind::kLeave || finished) return absl::OkStatus();
     if (status.ok()) status = Perform(action, *view);
-    if (!status.ok()) {
-      if (!MayRetry(status)) return status;
-      RETURN_IF_ERROR(s_.link->fatal());
-      // Cancelled: a transfer that nobody wants any more; the next view says
-      // what is wanted instead.
-      if (!absl::IsCancelled(status) && last_reason_ != status.message()) {
-        last_reason_ = std::string(status.message());
-        DILOCO_LOG(WARNING) << "trying again worker=" << s_.options.worker
-                            << " error=\"" << status.message() << "\"";
-      }
-      s_.link->WaitForChange(view->revision, kRetryWait);
+    if (!status.ok()) RETURN_IF_ERROR(AwaitRetry(status, *view));
+  }
+}
+
+Action Agent::ChooseAction(RunView& view, Leaving leaving, bool may_act) {
+  using Kind = Action::Kind;
+  using Direction = AgentOptions::Direction;
+  const Direction direction =
+      s_.options.direct(steps_.position(), s_.local, &view);
+  ViewInput input = ToInput(view, leaving);
+  input.has_data &= direction != Direction::kNoStep;
+  input.may_overlap = direction != Direction::kNoStep;
+  Action action;
+  if (may_act) {
+    action = NextAction(s_.local, input, s_.Rules());
+    if (action.kind == Kind::kWait && input.has_data &&
+        direction == Direction::kStep) {
+      action = {.kind = Kind::kStep};
     }
+  }
+  steps_.WantData(std::max<uint32_t>(StepsAhead(s_.local, input, s_.Rules()),
+                                     action.wants_data));
+  LogReason(action);
+  LeaveIfIdle(action, view);
+  if ((action.kind == Kind::kStep || action.kind == Kind::kWait) && !leaving_ &&
+      evaluator_.ShouldRepeatProbe(view)) {
+    action.kind = Kind::kProbe;
+  }
+  return action;
+}
+
+void Agent::LogReason(const Action& action) {
+  if (action.reason.empty() || action.reason == last_reason_) return;
+  last_reason_ = action.reason;
+  // Waiting for the others is part of every round.
+  if ((action.kind == Action::Kind::kWait && !action.wants_data) ||
+      (action.kind == Action::Kind::kCatchUp &&
+       s_.joined.settings.whole_rounds &&
+       (!s_.Reports(action.fragment) ||
+        s_.local.fragments[action.fragment].delivered()))) {
+    DILOCO_LOG(DEBUG) << action.reason << " worker=" << s_.options.worker;
+  } else {
+    DILOCO_LOG(INFO) << action.reason << " worker=" << s_.options.worker;
+  }
+}
+
+absl::Status Agent::AwaitRetry(const absl::Status& status,
+                               const RunView& view) {
+  if (!MayRetry(status)) return status;
+  RETURN_IF_ERROR(s_.link->fatal());
+  // Cancelled: a transfer that nobody wants any more; the next view says
+  // what is wanted instead.
+  if (!absl::IsCancelled(status) && last_reason_ != status.message()) {
+    last_reason_ = std::string(status.message());
+    DILOCO_LOG(WARNING) << "trying again worker=" << s_.options.worker
+                        << " error=\"" << status.message() << "\"";
+  }
+  s_.link->WaitForChange(view.revision, kRetryWait);
+  return absl::OkStatus();
+}
+
+void Agent::NoteJobs() {
+  for (uint32_t i = 0; i < s_.local.fragments.size(); ++i) {
+    s_.machine.SetJob(i, outbox_.busy(i)  ? FragmentJob::kUpload
+                         : inbox_.busy(i) ? FragmentJob::kDownload
+                                          : FragmentJob::kNone);
   }
 }
 
@@ -325,10 +301,10 @@ absl::Status Agent::CollectJobs(const RunView& view, Leaving leaving) {
     RETURN_IF_ERROR(outbox_.CollectHandIn(i));
     RETURN_IF_ERROR(inbox_.CollectJob(i, leaving));
   }
-  for (const WithdrawnPart& part : view.withdrawn) outbox_.TakeBack(part);
+  outbox_.FollowVerdicts(view);
   const bool needs_result =
-      NeedsAnotherLease(s_.local, ToInput(view, leaving), Rules());
-  s_.link->SetHeld(UnsubmittedSteps(s_.local, Rules()), needs_result);
+      NeedsAnotherLease(s_.local, ToInput(view, leaving), s_.Rules());
+  s_.link->SetHeld(UnsubmittedSteps(s_.local, s_.Rules()), needs_result);
   if (leaving == Leaving::kNo || needs_result) inbox_.StartJobs(view);
   return absl::OkStatus();
 }
@@ -344,180 +320,6 @@ void Agent::EndJobs() {
     outbox_.EndJobs(i);
     inbox_.EndJob(i);
   }
-}
-
-absl::Status Agent::Perform(const Action& action, const RunView& view) {
-  using Kind = Action::Kind;
-  const Instant begin = s_.options.clock->Now();
-  if (action.kind != Kind::kSubmit) RETURN_IF_ERROR(outbox_.SendCheckpointed());
-  absl::Status status;
-  switch (action.kind) {
-    case Kind::kPull:
-      if (s_.local.fragments[action.fragment].version.has_value()) {
-        Alarm(action.fragment, action.version, action.reason);
-      }
-      s_.Report("downloading");
-      status = inbox_.Pull(action.fragment);
-      // At the start of a run nobody is warm.
-      if (status.ok() && action.version == 0 && !BeganWithTokens(view))
-        steps_.set_ramp_left(0);
-      break;
-    case Kind::kCatchUp: {
-      const HeldFragment& fragment = s_.local.fragments[action.fragment];
-      status = outbox_.Settle(action.fragment);
-      // However long that takes, rounds are planned with its pace.
-      if (status.ok() && s_.local.probe_due) status = steps_.TimeSteps();
-      if (!status.ok()) break;
-      s_.Report("downloading");
-      const uint64_t round = fragment.window.round;
-      status = CatchUp(action.fragment, action.version,
-                       action.carry && !fragment.window.delivered);
-      CountSyncWork(begin);
-      if (!status.ok()) break;
-      s_.Report("applied");
-      if (!EndsSync(s_, action.fragment, round)) break;
-      if (s_.joined.settings.whole_rounds) {
-        DILOCO_LOG(INFO) << "synchronised round=" << round
-                         << absl::StrFormat(" seconds=%.2f",
-                                            absl::ToDoubleSeconds(stalled_))
-                         << " worker=" << s_.options.worker;
-      }
-      s_.metrics.stall_seconds->Observe(absl::ToDoubleSeconds(stalled_));
-      stalled_ = absl::ZeroDuration();
-      break;
-    }
-    case Kind::kProbe:
-      if (!s_.local.probe_due) return evaluator_.RepeatProbe(*view.probe);
-      s_.Report("probing");
-      status = steps_.TimeSteps();
-      if (status.ok()) status = evaluator_.Probe(view);
-      break;
-    case Kind::kEvaluate:
-      s_.Report("evaluating");
-      status = evaluator_.EvaluateSlice(view, action.version, action.slice);
-      break;
-    case Kind::kBegin: {
-      const HeldFragment& fragment = s_.local.fragments[action.fragment];
-      status = outbox_.Settle(action.fragment);
-      if (!status.ok()) break;
-      const LeaseView& lease = LeaseOf(view, action.fragment);
-      // It was in its round after all, whose result comes first.
-      if (fragment.window.delivered && lease.base_version > *fragment.version) {
-        break;
-      }
-      status = Begin(lease, action.carry && !fragment.window.delivered);
-      break;
-    }
-    case Kind::kStep:
-      status = steps_.TrainStep(view, inbox_.Prefetcher());
-      break;
-    case Kind::kSubmit:
-      if (action.fragment == 0) steps_.WarnOfRepeats();
-      steps_.EnsureTimed();
-      EndWindow(s_.local.fragments[action.fragment],
-                LeaseOf(view, action.fragment));
-      status =
-          outbox_.Submit(LeaseOf(view, action.fragment), steps_.position());
-      if (status.ok()) s_.Report("waiting");
-      CountSyncWork(begin);
-      break;
-    case Kind::kWait: {
-      s_.Report(inbox_.IsCatchingUp(view) ? "downloading" : "waiting");
-      const bool polls = steps_.prepares_text();
-      if (action.wants_data &&
-          (std::exchange(asked_in_view_, view.revision) != view.revision ||
-           !polls))
-        s_.link->BeatNow();
-      s_.link->WaitForChange(
-          view.revision,
-          std::min(polls ? kShardWait : kIdleWait, idle_.TimeLeft(begin)));
-      const absl::Duration waited = s_.options.clock->Now() - begin;
-      if (action.wants_data)
-        s_.metrics.data_wait_seconds->Increment(absl::ToDoubleSeconds(waited));
-      if (s_.Pipelined() &&
-          std::ranges::any_of(s_.local.fragments, &HeldFragment::busy)) {
-        s_.progress.transfer_seconds += absl::ToDoubleSeconds(waited);
-      } else if (view.phase != RunPhase::kPaused) {
-        // A pause is nobody's waste.
-        s_.progress.wait_seconds += absl::ToDoubleSeconds(waited);
-      }
-      if (std::any_of(s_.local.fragments.begin(), s_.local.fragments.end(),
-                      IsTaken)) {
-        stalled_ += waited;
-      }
-      break;
-    }
-    case Kind::kLeave:
-    case Kind::kFinish:
-      break;
-  }
-  return status;
-}
-
-absl::Status Agent::Begin(const LeaseView& lease, bool carry) {
-  HeldFragment& fragment = s_.local.fragments[lease.fragment];
-  if (!carry && fragment.window.steps > 0) {
-    RETURN_IF_ERROR(s_.trainer->Rewind(lease.fragment));
-    s_.CountDiscarded(fragment.window.steps + fragment.ahead.steps);
-  }
-  BeginWindow(fragment, lease, carry);
-  // This count bounds how far it runs ahead, which must not grow each round.
-  if (Rules().slip) {
-    fragment.window.steps_done =
-        std::min(fragment.window.steps_done, lease.steps);
-  }
-  outbox_.ForgetSpooled(lease.fragment);
-  if (lease.fragment == 0) steps_.RestartTiming();
-  return outbox_.ReturnResidual(lease.fragment);
-}
-
-absl::Status Agent::CatchUp(uint32_t fragment, uint64_t version, bool carry) {
-  HeldFragment& held = s_.local.fragments[fragment];
-  const uint64_t before = *held.version;
-  RETURN_IF_ERROR(inbox_.FetchChanges(fragment));
-  const absl::Status applied = inbox_.ApplyChanges(fragment, carry);
-  outbox_.ForgetSpooled(fragment);
-  if (absl::IsDataLoss(applied)) {
-    // The copy in memory, or what came over the wire, is damaged; the loop
-    // pulls it afresh.
-    Alarm(fragment, version, std::string(applied.message()));
-    return absl::OkStatus();
-  }
-  RETURN_IF_ERROR(applied);
-  const uint64_t newest = s_.link->view()->fragments[fragment].version;
-  if (newest <= *held.version) {
-    held.outrun = 0;
-  } else if (4 * (newest - *held.version) > 3 * (*held.version - before)) {
-    // A download that has cut the lag by a quarter does not count as overtaken.
-    ++held.outrun;
-  }
-  MarkPlace(held, steps_.position());
-  if (s_.options.after_apply)
-    s_.options.after_apply(*held.version, *s_.trainer);
-  return absl::OkStatus();
-}
-
-void Agent::Alarm(uint32_t fragment, uint64_t version, const std::string& why) {
-  s_.metrics.digest_mismatches->Increment();
-  DILOCO_LOG(ERROR)
-      << "this copy of the global model is damaged; downloading it again"
-      << " worker=" << s_.options.worker << " version=" << version
-      << " fragment=" << fragment << " error=\"" << why << "\"";
-  s_.Report("repairing");
-  ProgressReport alarm = s_.progress;
-  if (fragment == 0) {
-    alarm.version = version;
-    alarm.digest = s_.digests[0];
-  } else {
-    alarm.others[fragment - 1].version = version;
-    alarm.others[fragment - 1].digest = s_.digests[fragment];
-  }
-  s_.link->SetProgress(alarm);
-  s_.link->BeatNow();
-  outbox_.EndJobs(fragment);
-  inbox_.EndJob(fragment);
-  s_.local.fragments[fragment] = HeldFragment{};
-  outbox_.ForgetSpooled(fragment);
 }
 
 void Agent::LeaveIfIdle(const Action& next, const RunView& view) {
@@ -564,7 +366,7 @@ std::optional<Leaving> Agent::LookWhetherToLeave(
                      << absl::FormatDuration(s_.options.drain_timeout);
     // The wait for the round's result may leave no time for a checkpoint.
     if (view.has_value() &&
-        NeedsAnotherLease(s_.local, ToInput(*view, Leaving::kNo), Rules()))
+        NeedsAnotherLease(s_.local, ToInput(*view, Leaving::kNo), s_.Rules()))
       checkpoints_.Request();
     // Whether there is anybody to hand it in to: a part of a window that is
     // taken can only be handed in, a window that is left alone goes on.
@@ -607,7 +409,7 @@ void Agent::TellWhatIsKept() {
   std::string kept;
   for (size_t i = 0; i < s_.local.fragments.size(); ++i) {
     const Window& window = s_.local.fragments[i].window;
-    if (window.delivered || window.steps == 0) continue;
+    if (s_.local.fragments[i].delivered() || window.steps == 0) continue;
     if (!kept.empty()) kept += "; ";
     if (s_.local.fragments.size() > 1)
       absl::StrAppend(&kept, "fragment ", i, ": ");
@@ -629,7 +431,7 @@ void Agent::TellWhatIsKept() {
                       ": the next start resumes from the newest one");
     }
   }
-  if (const uint32_t steps = UnsubmittedSteps(s_.local, Rules())) {
+  if (const uint32_t steps = UnsubmittedSteps(s_.local, s_.Rules())) {
     const bool late =
         s_.options.clock->Now() >= s_.link->hand_in_by().value_or(Instant());
     DILOCO_LOG(WARNING)

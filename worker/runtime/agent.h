@@ -63,10 +63,22 @@ class Agent {
   void CountSyncWork(Instant begin);
   void EndJobs();
   ViewInput ToInput(const RunView& view, Leaving leaving) const;
-  SyncRules Rules() const;
+  void NoteJobs();
+  // Asks the session machine for the next action. Without `may_act` it is
+  // kWait.
+  Action ChooseAction(RunView& view, Leaving leaving, bool may_act);
+  void LogReason(const Action& action);
+  // Returns `status` if another try cannot mend it, and waits otherwise.
+  absl::Status AwaitRetry(const absl::Status& status, const RunView& view);
+
+  // agent_actions.cc has these. `begin` is the time at which the action began.
   absl::Status Perform(const Action& action, const RunView& view);
-  // Starts the window of a lease; without `carry` from the anchor.
   absl::Status Begin(const LeaseView& lease, bool carry);
+  absl::Status Submit(const LeaseView& lease, Instant begin);
+  void Wait(bool wants_data, const RunView& view, Instant begin);
+  absl::Status Merge(const Action& action, Instant begin);
+  absl::Status Pull(const Action& action, const RunView& view);
+  absl::Status Probe(const RunView& view);
   absl::Status CatchUp(uint32_t fragment, uint64_t version, bool carry);
   // This copy of a fragment is not what everybody else holds: forgets it, and
   // says so here and at the coordinator.

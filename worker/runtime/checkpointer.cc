@@ -126,14 +126,16 @@ absl::Status Checkpointer::Import(const Checkpoint& checkpoint,
 }
 
 void Checkpointer::Resume(const CheckpointHeader& header) {
-  s_.local = header.local;
   steps_.Seek(header.data_cursor);
+  const bool exact = s_.joined.settings.merge == MergeMode::kExact;
+  std::vector<RoundMachine::SavedUpdate> updates;
   for (uint32_t i = 0; i < s_.digests.size(); ++i) {
     outbox_.spooled(i) = header.spooled[i];
     s_.digests[i] = s_.trainer->AnchorDigest(i);
-    if (s_.joined.settings.merge == MergeMode::kExact && s_.trainer->HasKept(i))
-      s_.local.fragments[i].overwritable = 0;
+    updates.push_back({header.spooled[i].value_or(SpooledUpdate{}).round,
+                       exact && s_.trainer->HasKept(i)});
   }
+  s_.machine.Restored(header.local, updates);
   const HeldFragment& held = s_.local.fragments[s_.FragmentAtWork()];
   DILOCO_LOG(INFO) << "resuming from a checkpoint version="
                    << ThetaVersion(s_.local) << " round=" << held.window.round
@@ -146,7 +148,7 @@ void Checkpointer::StartWithoutModel() {
   // What was folded of its data is not drawn again, whatever was lost here.
   steps_.Seek(
       std::max(steps_.cursor(), s_.joined.data_end / settings.train.seq_len));
-  s_.local.probe_due = settings.join_probe && !found_current();
+  s_.machine.SetProbeDue(settings.join_probe && !found_current());
   if (!record_.has_value()) return;
   // The last update may still be counted. Where data is leased, the coordinator
   // keeps that account.

@@ -60,6 +60,10 @@ std::unique_ptr<ReadableFile> OpenUpdate(FileSystem* fs,
       " is wanted but cannot be read: ", file.status().message())));
 }
 
+bool IsDeliveredIn(const HeldFragment& held, uint64_t round) {
+  return held.delivered() && held.window.round == round;
+}
+
 }  // namespace
 
 void Outbox::Reset() {
@@ -90,6 +94,19 @@ Rounding Outbox::RoundingOf(uint32_t fragment, uint64_t round) const {
   const Digest digest = Sha256(key);
   std::memcpy(&rounding.seed, digest.bytes.data(), sizeof(rounding.seed));
   return rounding;
+}
+
+void Outbox::SettleResidual(uint32_t fragment, ResidualFate fate) {
+  switch (fate) {
+    case ResidualFate::kUnchanged:
+      return;
+    case ResidualFate::kCommit:
+      return s_.trainer->SettleResidual(fragment, Trainer::Fate::kAccepted);
+    case ResidualFate::kRollBack:
+      return s_.trainer->SettleResidual(fragment, Trainer::Fate::kNotCounted);
+    case ResidualFate::kClear:
+      return s_.trainer->SettleResidual(fragment, Trainer::Fate::kClear);
+  }
 }
 
 void Outbox::ForgetSpooled(uint32_t fragment) {
@@ -124,10 +141,11 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
   const RunSettings& settings = s_.joined.settings;
   const bool leased_overlap = window.overlap > 0;
   // A flattened update would be a second copy beside the one that is kept.
+  RoundMachine taken = s_.machine;
   const Trainer::TakeOptions take = {
       .copy = settings.overlap > 0 || (leased_overlap && !settings.flatten),
       .flatten = settings.flatten,
-      .keep = leased_overlap || settings.merge == MergeMode::kSlip,
+      .keep = taken.Taken(lease, s_.Rules()),
       .feedback = settings.error_feedback ? Trainer::Feedback::kOn
                                           : Trainer::Feedback::kOff};
   // It overwrites the update before it, whose pages are still cached. It is
@@ -140,13 +158,7 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
         s_.options.before_take(settings, *s_.trainer, lease.fragment));
   ASSIGN_OR_RETURN(const Trainer::Ticket ticket,
                    s_.trainer->Take(lease.fragment, take));
-  std::optional<uint32_t>& overwritable =
-      s_.local.fragments[lease.fragment].overwritable;
-  overwritable.reset();
-  // The overlap would be too large a part of a slow worker's shorter lease.
-  if (take.keep) {
-    overwritable = lease.steps < lease.round_steps ? 0 : settings.overlap;
-  }
+  s_.machine = taken;
   spooled.value.bytes = PartFileBytes(
       spooled.value.codec, s_.layout.fragments[lease.fragment].elements);
   // Only a checkpoint brings an update back after a crash, so without one its
@@ -164,7 +176,6 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
     RETURN_IF_ERROR(durable ? file->Sync() : record());
     return spooled;
   };
-  copy.spooling_round = lease.round;
   // Only the training thread can write the checkpoint that a durable update
   // needs. If it took a step first, the upload would be a whole step late.
   const bool beside = take.copy && !durable;
@@ -177,11 +188,8 @@ absl::Status Outbox::StartSpooling(const LeaseView& lease, uint64_t data_end) {
 
 bool Outbox::MaySendAgain(const LeaseView& lease) {
   const std::optional<SpooledUpdate>& spooled = copies_[lease.fragment].spooled;
-  if (!spooled.has_value() || spooled->round != lease.round ||
-      spooled->value.base_version !=
-          *s_.local.fragments[lease.fragment].version) {
-    return false;
-  }
+  if (!IsTaken(s_.local.fragments[lease.fragment])) return false;
+  s_.machine.Taken(lease, s_.Rules());
   // The file lay on the disk meanwhile; the checkpoint beside it has what it
   // was made from.
   const std::string path = JoinPath(s_.options.scratch, spooled->file);
@@ -190,7 +198,7 @@ bool Outbox::MaySendAgain(const LeaseView& lease) {
                       << " round=" << lease.round
                       << " worker=" << s_.options.worker << " file=" << path;
   copies_[lease.fragment].spooled.reset();
-  ForgetTake(s_.local.fragments[lease.fragment]);
+  s_.machine.WriteFailed(lease.fragment);
   return false;
 }
 
@@ -207,7 +215,7 @@ absl::Status Outbox::Submit(const LeaseView& lease, uint64_t data_end) {
   RETURN_IF_ERROR(CollectHandIn(lease.fragment));
   if (busy(lease.fragment)) return absl::OkStatus();
   const std::optional<RunView> view = s_.link->view();
-  const bool closed = !s_.local.fragments[lease.fragment].window.delivered;
+  const bool closed = !s_.local.fragments[lease.fragment].delivered();
   for (const LeaseView& seen : view->leases) {
     if (!closed || seen.fragment != lease.fragment ||
         seen.round != lease.round) {
@@ -221,7 +229,6 @@ absl::Status Outbox::Submit(const LeaseView& lease, uint64_t data_end) {
 
 void Outbox::StartSending(uint32_t fragment) {
   Copy& copy = copies_[fragment];
-  copy.late_round = 0;
   // Nobody wants it any more once the round's result is there.
   const uint64_t base = s_.local.fragments[fragment].window.base_version;
   std::function<Sent()> send = [this, fragment, base,
@@ -255,10 +262,9 @@ absl::Status Outbox::CollectHandIn(uint32_t fragment) {
   if (copy.spooling != nullptr && copy.spooling->ready()) {
     absl::StatusOr<SpooledUpdate> spooled = copy.spooling->Take();
     copy.spooling.reset();
-    copy.spooling_round = 0;
     if (!spooled.ok()) {
       copy.sending.reset();
-      ForgetTake(s_.local.fragments[fragment]);
+      s_.machine.WriteFailed(fragment);
       return spooled.status();
     }
     copy.spooled = *std::move(spooled);
@@ -282,20 +288,19 @@ absl::Status Outbox::CollectHandIn(uint32_t fragment) {
   return absl::OkStatus();
 }
 
-void Outbox::TakeBack(const WithdrawnPart& part) {
-  if (part.fragment >= copies_.size()) return;
-  HeldFragment& held = s_.local.fragments[part.fragment];
-  const std::optional<SpooledUpdate>& spooled = copies_[part.fragment].spooled;
-  if (held.window.round != part.round || !held.window.delivered ||
-      !spooled.has_value())
-    return;
-  held.window.delivered = false;
-  held.window.overlap = 0;
-  const std::vector<Stretch>& sent = spooled->value.stretches;
-  if (held.stretches.size() + sent.size() <= kMaxStretches)
-    held.stretches.insert(held.stretches.begin(), sent.begin(), sent.end());
-  // The residual is that of an update which will now be sent again in full.
-  s_.trainer->SettleResidual(part.fragment, Trainer::Fate::kClear);
+void Outbox::FollowVerdicts(const RunView& view) {
+  for (const WithdrawnPart& part : view.withdrawn) {
+    const uint32_t i = part.fragment;
+    if (i < copies_.size() && copies_[i].spooled.has_value() &&
+        IsDeliveredIn(s_.local.fragments[i], part.round)) {
+      SettleResidual(
+          i, s_.machine.Withdrawn(i, copies_[i].spooled->value.stretches));
+    }
+  }
+  for (uint32_t i = 0; i < copies_.size(); ++i) {
+    if (IsDeliveredIn(s_.local.fragments[i], view.refused_round))
+      SettleResidual(i, s_.machine.Refused(i));
+  }
 }
 
 absl::Status Outbox::SendCheckpointed() {
@@ -320,8 +325,7 @@ void Outbox::EndJobs(uint32_t fragment) {
     copy.spooling->Wait();
     s_.trainer->SettleResidual(fragment, Trainer::Fate::kLost);
   }
-  copy.spooling.reset();
-  copy.spooling_round = 0;
+  if (std::exchange(copy.spooling, nullptr)) s_.machine.WriteFailed(fragment);
   copy.sending.reset();
 }
 
@@ -329,9 +333,9 @@ void Outbox::EndJobs(uint32_t fragment) {
 // kept: it was lost on the way, or with the process that waited for it.
 absl::Status Outbox::Settle(uint32_t fragment) {
   const std::optional<SpooledUpdate>& spooled = copies_[fragment].spooled;
-  const Window& window = s_.local.fragments[fragment].window;
-  if (!spooled.has_value() || spooled->round != window.round ||
-      window.delivered || copies_[fragment].late_round == window.round) {
+  const FragmentState state = s_.local.fragments[fragment].state;
+  if (state != FragmentState::kTaken &&
+      (state != FragmentState::kLate || s_.joined.settings.whole_rounds)) {
     return absl::OkStatus();
   }
   s_.Report("uploading");
@@ -358,7 +362,6 @@ Outbox::Sent Outbox::Upload(uint32_t fragment, const SpooledUpdate& spooled,
 absl::Status Outbox::TakeOverOutcome(uint32_t fragment, const Sent& sent) {
   Copy& copy = copies_[fragment];
   const SpooledUpdate& spooled = *copy.spooled;
-  Window& window = s_.local.fragments[fragment].window;
   // Cancelled: the round moved on, or this agent is to end. The loop sees
   // which, and asks once more what became of the update before its work is
   // carried on.
@@ -366,9 +369,8 @@ absl::Status Outbox::TakeOverOutcome(uint32_t fragment, const Sent& sent) {
   const UploadOutcome& outcome = *sent.outcome;
   switch (outcome.kind) {
     case UploadOutcome::Kind::kAccepted:
-      window.delivered = true;
-      ForgetStretches(s_.local.fragments[fragment], spooled.value.stretches);
-      s_.trainer->SettleResidual(fragment, Trainer::Fate::kAccepted);
+      SettleResidual(fragment,
+                     s_.machine.Accepted(fragment, spooled.value.stretches));
       if (s_.Reports(fragment)) s_.metrics.rounds->Increment();
       break;
     case UploadOutcome::Kind::kRefused:
@@ -379,16 +381,10 @@ absl::Status Outbox::TakeOverOutcome(uint32_t fragment, const Sent& sent) {
                           << spooled.round << " worker=" << s_.options.worker
                           << " reason=\"" << outcome.reason << "\"";
       }
-      window.delivered = true;
-      s_.local.fragments[fragment].refused = true;
-      s_.trainer->SettleResidual(fragment, Trainer::Fate::kNotCounted);
+      SettleResidual(fragment, s_.machine.Refused(fragment));
       break;
     case UploadOutcome::Kind::kLate:
-      // The work is carried on, and encoded again with what came after it.
-      s_.trainer->SettleResidual(fragment, Trainer::Fate::kNotCounted);
-      // More steps would make the worker late for the next round too.
-      window.overlap = 0;
-      if (s_.joined.settings.whole_rounds) copy.late_round = spooled.round;
+      SettleResidual(fragment, s_.machine.Late(fragment));
       if (!s_.Reports(fragment)) break;
       DILOCO_LOG(WARNING) << "the update arrived after its round closed round="
                           << spooled.round << " worker=" << s_.options.worker
@@ -411,7 +407,7 @@ void Outbox::FinishSpooling() {
     if (spooled.ok()) {
       copy.spooled = *std::move(spooled);
     } else {
-      ForgetTake(s_.local.fragments[i]);
+      s_.machine.WriteFailed(i);
     }
   }
 }
@@ -419,11 +415,6 @@ void Outbox::FinishSpooling() {
 bool Outbox::spooling() const {
   return std::any_of(copies_.begin(), copies_.end(),
                      [](const Copy& copy) { return copy.spooling != nullptr; });
-}
-
-uint64_t Outbox::taken_round(uint32_t fragment) const {
-  const Copy& copy = copies_[fragment];
-  return copy.spooled.has_value() ? copy.spooled->round : copy.spooling_round;
 }
 
 }  // namespace diloco

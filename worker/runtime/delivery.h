@@ -46,8 +46,8 @@ class Outbox {
   // Asks the coordinator whether a closed round included this worker's update,
   // if the answer to the upload was lost.
   absl::Status Settle(uint32_t fragment);
-  // Treats an accepted part as unsent, so that its update is carried whole.
-  void TakeBack(const WithdrawnPart& part);
+  // Applies the withdrawals and refusals that come after an update's receipt.
+  void FollowVerdicts(const RunView& view);
   // Forgets the fragment's pending update, and adjusts the residual to match.
   void ForgetSpooled(uint32_t fragment);
   // Moves a sparse codec's residual back into the local values. A value may
@@ -66,8 +66,6 @@ class Outbox {
            copies_[fragment].awaits_checkpoint ||
            copies_[fragment].sending != nullptr;
   }
-  // Returns the round of the fragment's taken update, or 0 if there is none.
-  uint64_t taken_round(uint32_t fragment) const;
   // Returns how long the last update took from the take to the coordinator's
   // answer, or 0 before the first.
   double hand_in_seconds() const { return hand_in_seconds_; }
@@ -84,16 +82,15 @@ class Outbox {
   };
   struct Copy {
     std::optional<SpooledUpdate> spooled;
-    // These describe the jobs in progress, and are 0 or null without one.
-    uint64_t spooling_round = 0;
+    // The jobs in progress; null without one.
     std::shared_ptr<Job<absl::StatusOr<SpooledUpdate>>> spooling;
     std::unique_ptr<Job<Sent>> sending;
     bool awaits_checkpoint = false;
-    uint64_t late_round = 0;  // The round that is known to lack this part.
     Instant hand_in_begin;
   };
 
   Rounding RoundingOf(uint32_t fragment, uint64_t round) const;
+  void SettleResidual(uint32_t fragment, ResidualFate fate);
   absl::Status StartSpooling(const LeaseView& lease, uint64_t data_end);
   // Returns whether an update for `lease` was spooled before and is still
   // intact.

@@ -93,7 +93,7 @@ absl::Status SliceEvaluator::EvaluateSlice(const RunView& view,
                      << " tokens=" << sum.tokens << " loss="
                      << sum.loss_sum / static_cast<double>(sum.tokens);
     s_.link->AddEval(eval.version, slice, sum);
-    s_.local.evaluated.push_back(slice);
+    s_.machine.Evaluated(slice);
     return absl::OkStatus();
   }
   return absl::OkStatus();
@@ -152,7 +152,7 @@ absl::Status SliceEvaluator::Probe(const RunView& view) {
   }
   ProbeReport probe = *s_.progress.probe;
   RETURN_IF_ERROR(s_.options.port->Report(s_.progress).status());
-  s_.local.probe_due = false;
+  s_.machine.SetProbeDue(false);
   s_.progress.probe.reset();
   const bool late = NewestVersionSeen(*s_.link) > 0;
   probe_repeats_left_ = late && !WasCompared(probe) ? kMostProbeRepeats : 0;

@@ -101,7 +101,7 @@ bool InnerSteps::FollowData(const RunView& view) {
   data_->SetGrants(view.data.grants);
   uint64_t unsent = 0;
   for (const HeldFragment& held : s_.local.fragments) {
-    unsent = std::max(unsent, (held.window.delivered ? 0 : held.window.tokens) +
+    unsent = std::max(unsent, (held.delivered() ? 0 : held.window.tokens) +
                                   held.ahead.tokens);
   }
   uint64_t start = view.data.revoked;
@@ -129,17 +129,10 @@ absl::Status InnerSteps::TrainStep(
   for (const LeaseView& lease : view.leases) {
     leased = std::max(leased, lease.steps);
     pace = std::max(pace, lease.progress_step);
-    // Settings that were changed may have moved it.
-    Window& window = s_.local.fragments[lease.fragment].window;
-    if (lease.round != window.round) continue;
-    window.progress = lease.progress;
-    window.progress_step = lease.progress_step;
   }
   int64_t windows = BatchWindows();
   const Instant begin = s_.options.clock->Now();
-  for (HeldFragment& fragment : s_.local.fragments) {
-    MarkPlace(fragment, cursor_ * train.seq_len);
-  }
+  s_.machine.StepBegun(view.leases, cursor_ * train.seq_len);
   s_.link->SetListener(std::move(meanwhile));
   absl::Cleanup stop_listening = [this] { s_.link->SetListener(nullptr); };
   ASSIGN_OR_RETURN(Batch batch, data_->Read(cursor_, windows));
@@ -164,15 +157,17 @@ absl::Status InnerSteps::TrainStep(
   windows = result.own_windows.value_or(windows);
   cursor_ += static_cast<uint64_t>(windows);
   ++s_.progress.inner_steps;
-  s_.local.progress = reached;
   // Those that it drew: the run's account is of them, whatever did not count.
   const uint64_t tokens = static_cast<uint64_t>(windows) * train.seq_len;
   s_.progress.tokens += tokens;
   // A Python loop that has logged no loss reports exactly 0.
   const bool has_loss = !result.skipped && result.loss != 0;
-  CountStep(s_.local, tokens, result.skipped ? 0 : lr,
-            has_loss ? std::make_optional(result.loss) : std::nullopt,
-            GradientNorm(result, s_.progress));
+  s_.machine.Stepped(
+      {.tokens = tokens,
+       .lr = result.skipped ? 0 : lr,
+       .loss = has_loss ? std::make_optional(result.loss) : std::nullopt,
+       .grad_norm = GradientNorm(result, s_.progress),
+       .progress = reached});
   s_.metrics.inner_steps->Increment();
   s_.metrics.tokens->Increment(static_cast<double>(tokens));
   if (result.skipped) {

@@ -9,8 +9,8 @@ uint32_t AgentSession::FragmentAtWork() const {
   for (uint32_t i = 1; i < local.fragments.size(); ++i) {
     const HeldFragment& other = local.fragments[nearest];
     const HeldFragment& fragment = local.fragments[i];
-    const bool idle = other.window.delivered && !fragment.window.delivered;
-    if (fragment.window.delivered == other.window.delivered
+    const bool idle = other.delivered() && !fragment.delivered();
+    if (fragment.delivered() == other.delivered()
             ? fragment.window.steps > other.window.steps
             : idle) {
       nearest = i;
@@ -47,8 +47,8 @@ void AgentSession::Report(const std::string& state) {
     own.fragment = i;
     own.round = window.round;
     own.leased_steps = window.steps_done;
-    own.steps = window.delivered ? 0 : window.steps;
-    own.tokens = window.delivered ? 0 : window.tokens;
+    own.steps = held.delivered() ? 0 : window.steps;
+    own.tokens = held.delivered() ? 0 : window.tokens;
     own.version = held.version.value_or(0);
     if (held.version.has_value()) own.digest = digests[i];
     if (i > 0) {

@@ -9,6 +9,7 @@
 #include <string>
 #include <vector>
 
+#include "worker/core/round_machine.h"
 #include "worker/runtime/agent_options.h"
 #include "worker/runtime/link.h"
 #include "worker/runtime/worker_metrics.h"
@@ -21,6 +22,11 @@ struct AgentSession {
 
   // Sets the state and the progress that the next heartbeats report.
   void Report(const std::string& state);
+  SyncRules Rules() const {
+    const RunSettings& settings = joined.settings;
+    return {settings.late, settings.overlap, settings.merge == MergeMode::kSlip,
+            settings.whole_rounds, settings.mix};
+  }
   // Returns whether the worker holds a version of every fragment.
   bool HoldsAll() const;
   // Returns the fragment whose next update is due soonest.
@@ -65,7 +71,8 @@ struct AgentSession {
   Layout layout;
   std::unique_ptr<Trainer> trainer;
   std::unique_ptr<Link> link;
-  LocalState local;
+  RoundMachine machine;
+  const LocalState& local = machine.state();
   // Each digest is that of a fragment's anchor, the worker's copy of the global
   // model.
   std::vector<std::optional<Digest>> digests;

@@ -22,6 +22,12 @@ std::optional<RemoteFile> NamedChange(const FragmentView& seen,
                     .result_digest = seen.digest};
 }
 
+Trainer::MergeMode TrainerMode(MergeEffect::Mode mode) {
+  if (mode == MergeEffect::Mode::kCarry) return Trainer::MergeMode::kCarry;
+  return mode == MergeEffect::Mode::kMix ? Trainer::MergeMode::kMix
+                                         : Trainer::MergeMode::kMixTaken;
+}
+
 }  // namespace
 
 absl::StatusOr<std::string> Inbox::Fetch(const Digest& digest, uint64_t bytes,
@@ -103,7 +109,9 @@ void Inbox::HashAhead(uint32_t fragment, std::vector<Fetched>& files) const {
 }
 
 absl::Status Inbox::ApplyFile(uint32_t fragment, const Fetched& fetched,
-                              Trainer::MergeMode mode, float mix) {
+                              const MergeEffect& effect) {
+  const Trainer::MergeMode mode = TrainerMode(effect.mode);
+  const float mix = effect.mix;
   auto [file, path, digest_after, reader] = fetched;
   if (reader == nullptr) {
     ASSIGN_OR_RETURN(PartReader opened, Open(fragment, path));
@@ -125,46 +133,20 @@ absl::Status Inbox::ApplyFile(uint32_t fragment, const Fetched& fetched,
   return absl::OkStatus();
 }
 
-absl::Status Inbox::ApplyFiles(uint32_t fragment,
-                               const std::vector<Fetched>& files, bool carry,
-                               float mix) {
+absl::Status Inbox::ApplyChanges(uint32_t fragment, bool carry) {
   const Instant begin = s_.options.clock->Now();
-  // An update of an older base is in a later version than the first of these:
-  // only that one is mixed with the local values, which stay until then.
-  HeldFragment& held = s_.local.fragments[fragment];
-  const uint64_t own = held.window.base_version + 1;
-  const bool is_in = !carry && held.window.delivered && !files.empty() &&
-                     files.back().file.version >= own;
+  const std::vector<Fetched> files =
+      *std::exchange(copies_[fragment].fetched, std::nullopt);
+  CatchUpPlan plan = PlanCatchUp(s_.local.fragments[fragment],
+                                 files.empty() ? 0 : files.back().file.version,
+                                 carry, s_.Rules());
   for (const Fetched& fetched : files) {
-    if (is_in && fetched.file.version < own) {
-      RETURN_IF_ERROR(
-          ApplyFile(fragment, fetched, Trainer::MergeMode::kMix, /*mix=*/1));
-      held.version = fetched.file.version;
-      s_.local.evaluated.clear();
-      continue;
-    }
-    const Trainer::MergeMode mode = carry ? Trainer::MergeMode::kCarry
-                                    : KeepsStepsAhead(held)
-                                        ? Trainer::MergeMode::kMixTaken
-                                        : Trainer::MergeMode::kMix;
-    RETURN_IF_ERROR(ApplyFile(fragment, fetched, mode, mix));
-    if (mode == Trainer::MergeMode::kMix) {
-      const bool counted = held.window.delivered && !held.refused;
-      s_.CountDiscarded((1.0 - mix) *
-                        (held.ahead.steps + (counted ? 0 : held.window.steps)));
-      // Only a fixed number of overlapped steps counts although it is
-      // overwritten.
-      const RunSettings& settings = s_.joined.settings;
-      if (mix == 0 && (settings.merge == MergeMode::kSlip ||
-                       held.overwritable.has_value() ||
-                       (settings.whole_rounds && settings.overlap == 0)))
-        held.ahead = Window{};
-    }
-    FinishCatchUp(held, fetched.file.version, carry);
-    s_.local.evaluated.clear();
-    // The next version is one that this worker had no part in: what is left in
-    // its local values stays there.
-    carry = carry || mix > 0 || held.window.steps > 0;
+    RoundMachine merged = s_.machine;
+    const MergeEffect effect =
+        merged.Merged(fragment, fetched.file.version, plan, s_.Rules());
+    RETURN_IF_ERROR(ApplyFile(fragment, fetched, effect));
+    s_.machine = merged;
+    s_.CountDiscarded(effect.discarded_steps);
   }
   s_.progress.apply_seconds = s_.PhaseSeconds(apply_seconds_, fragment,
                                               s_.options.clock->Now() - begin);
@@ -191,7 +173,7 @@ void Inbox::NoteFetch(uint32_t fragment, const Fetching& fetching) {
   if (!fetching.files.ok() || fetching.files->empty()) return;
   if (!held.version) return EstimateSync(fragment, fetching);
   if (AgentSession::Sync& sync = s_.sync;
-      held.window.delivered && held.window.round == sync.round) {
+      held.delivered() && held.window.round == sync.round) {
     sync.last_arrival = std::max(sync.last_arrival, fetching.ended);
     if (++sync.arrivals == copies_.size()) {
       s_.progress.sync_round = sync.round;
@@ -212,9 +194,7 @@ void Inbox::NoteFetch(uint32_t fragment, const Fetching& fetching) {
 
 absl::Status Inbox::Pull(uint32_t fragment) {
   RETURN_IF_ERROR(FetchChanges(fragment));
-  RETURN_IF_ERROR(ApplyFiles(
-      fragment, *std::exchange(copies_[fragment].fetched, std::nullopt),
-      /*carry=*/false, /*mix=*/0));
+  RETURN_IF_ERROR(ApplyChanges(fragment, /*carry=*/false));
   const std::optional<uint64_t>& held = s_.local.fragments[fragment].version;
   if (!held.has_value()) {
     return absl::UnavailableError(
@@ -240,20 +220,6 @@ absl::Status Inbox::FetchChanges(uint32_t fragment) {
     s_.progress.transfer_seconds +=
         absl::ToDoubleSeconds(s_.options.clock->Now() - begin);
   return status;
-}
-
-absl::Status Inbox::ApplyChanges(uint32_t fragment, bool carry) {
-  const HeldFragment& held = s_.local.fragments[fragment];
-  const std::vector<Fetched> files =
-      *std::exchange(copies_[fragment].fetched, std::nullopt);
-  const auto mix = static_cast<float>(s_.joined.settings.mix);
-  const bool took_part = held.window.delivered;
-  // What is left of earlier local values stays in them through a round that
-  // this worker had no part in, unless steps that are dropped are in them too.
-  // The end of a run is theta itself.
-  const bool idle = !took_part && held.window.steps == 0;
-  return ApplyFiles(fragment, files, carry || (idle && mix > 0),
-                    took_part && !held.window.last ? mix : 0);
 }
 
 absl::Status Inbox::CollectJob(uint32_t fragment, Leaving leaving) {
@@ -299,7 +265,7 @@ std::function<void(const RunView&)> Inbox::Prefetcher() {
 bool Inbox::IsCatchingUp(const RunView& view) const {
   return std::ranges::any_of(view.fragments, [this](const FragmentView& seen) {
     return seen.fragment < copies_.size() && busy(seen.fragment) &&
-           !s_.local.fragments[seen.fragment].window.delivered;
+           !s_.local.fragments[seen.fragment].delivered();
   });
 }
 
@@ -319,12 +285,12 @@ void Inbox::StartJobs(const RunView& view) {
     if (busy(seen.fragment) || copies_[seen.fragment].fetched.has_value())
       continue;
     const HeldFragment& held = s_.local.fragments[seen.fragment];
-    const bool wanted = !held.version.has_value()
-                            ? s_.Pipelined()
-                            : seen.version > *held.version &&
-                                  !AwaitsResult(held, seen.version) &&
-                                  (held.window.delivered ||
-                                   (also_missed && held.outrun < attempts));
+    const bool wanted =
+        !held.version.has_value()
+            ? s_.Pipelined()
+            : seen.version > *held.version &&
+                  !AwaitsResult(held, seen.version) &&
+                  (held.delivered() || (also_missed && held.outrun < attempts));
     if (wanted)
       StartJob(seen.fragment, s_.JobThreads(), NamedChange(seen, held.version));
   }

@@ -84,13 +84,8 @@ class Inbox {
   // Scales the time of the model's first download to that of a sync.
   void EstimateSync(uint32_t fragment, const Fetching& fetching);
   void NoteFetch(uint32_t fragment, const Fetching& fetching);
-  // `mix` is the fraction of the local values that applying the first file
-  // keeps. It has no effect with `carry`, which carries the local steps over
-  // instead.
-  absl::Status ApplyFiles(uint32_t fragment, const std::vector<Fetched>& files,
-                          bool carry, float mix);
   absl::Status ApplyFile(uint32_t fragment, const Fetched& fetched,
-                         Trainer::MergeMode mode, float mix);
+                         const MergeEffect& effect);
 
   AgentSession& s_;
   std::vector<Copy> copies_;  // By fragment.

@@ -22,8 +22,8 @@ namespace diloco {
 
 // These names, and those of an UpdateValue, are keys on disk. Never change one.
 DILOCO_FIELDS(Window, round, base_version, steps_done, tokens, steps, loss_sum,
-              losses, lr_sum, delivered, last, progress, progress_step,
-              grad_norm_sum, overlap);
+              losses, lr_sum, last, progress, progress_step, grad_norm_sum,
+              overlap);
 DILOCO_FIELDS(WorkTotals, tokens, skipped_steps, train_seconds,
               transfer_seconds, wait_seconds, bytes_sent, bytes_received);
 DILOCO_FIELDS(SharePart, name, elements, first, count);
@@ -99,6 +99,9 @@ json ToJson(const CheckpointHeader& header,
     json one = {{"window", MembersToJson(fragment.window)},
                 {"ahead", MembersToJson(fragment.ahead)},
                 {"stretches", ToJson(fragment.stretches)}};
+    // The format has a flag in each window instead of the fragment's state.
+    one["window"]["delivered"] = fragment.delivered();
+    one["ahead"]["delivered"] = false;
     if (fragment.version.has_value()) one["version"] = *fragment.version;
     if (i < header.spooled.size() && header.spooled[i].has_value()) {
       one["spooled"] = ToJson(*header.spooled[i]);
@@ -193,6 +196,8 @@ absl::Status AddFragment(const json& in, CheckpointHeader& header) {
   HeldFragment fragment;
   if (in.contains("version")) fragment.version = IntegerOf(in["version"]);
   RETURN_IF_ERROR(ReadWindow(in.at("window"), fragment.window));
+  if (in["window"]["delivered"].get<bool>())
+    fragment.state = FragmentState::kAccepted;
   if (in.contains("ahead"))
     RETURN_IF_ERROR(ReadWindow(in["ahead"], fragment.ahead));
   fragment.stretches = StretchesFrom(in);

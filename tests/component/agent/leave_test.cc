@@ -77,7 +77,7 @@ TEST_CASE("C5.4 a stopped worker hands in its steps and no round waits") {
   CHECK(closed[1].members.size() == 1);
   const StatusReport status = fixture.Status();
   CHECK(status.workers[1].membership == "left");
-  CHECK(KeptBy(fixture, goes).local.fragments[0].window.delivered);
+  CHECK(KeptBy(fixture, goes).local.fragments[0].delivered());
 }
 
 TEST_CASE("C5.4 a stopped worker that comes back goes on, counted once") {
@@ -149,7 +149,7 @@ TEST_CASE("a stopped worker submits every step of staggered fragments") {
   REQUIRE(worker.status.ok());
   // Its checkpoint has no steps that the next merge would overwrite.
   for (const HeldFragment& held : KeptBy(fixture, worker).local.fragments) {
-    CHECK(held.window.delivered);
+    CHECK(held.delivered());
     CHECK(held.ahead.steps == 0);
   }
 }
@@ -266,7 +266,7 @@ TEST_CASE("C5.4 an upload that stands still is kept, and handed in later") {
     const CheckpointHeader kept = KeptBy(fixture, goes);
     REQUIRE(kept.spooled[0].has_value());
     CHECK(kept.spooled[0]->value.steps == first);
-    CHECK_FALSE(kept.local.fragments[0].window.delivered);
+    CHECK_FALSE(kept.local.fragments[0].delivered());
     // It has left all the same.
     CHECK(fixture.Status().workers[1].membership == "left");
     if (file_lost) {

@@ -37,7 +37,8 @@ CheckpointHeader SampleHeader(uint64_t version) {
   HeldFragment& second = header.local.fragments[1];
   second.version = version + 1;
   second.window = first.window;
-  second.window.delivered = second.window.last = true;
+  second.state = FragmentState::kAccepted;
+  second.window.last = true;
   second.ahead = {.steps_done = 1, .tokens = 8, .steps = 1};
   second.stretches = {{64, version, version + 1}, {72, version + 1, 0}};
   header.spooled.resize(2);
@@ -91,6 +92,7 @@ void RequireSameWindows(const LocalState& found, const LocalState& expected) {
   REQUIRE(found.fragments.size() == expected.fragments.size());
   for (size_t i = 0; i < expected.fragments.size(); ++i) {
     REQUIRE(found.fragments[i].version == expected.fragments[i].version);
+    REQUIRE(found.fragments[i].state == expected.fragments[i].state);
     REQUIRE(found.fragments[i].window == expected.fragments[i].window);
     REQUIRE(found.fragments[i].ahead == expected.fragments[i].ahead);
     REQUIRE(found.fragments[i].stretches == expected.fragments[i].stretches);

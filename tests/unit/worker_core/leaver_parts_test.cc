@@ -15,13 +15,13 @@ TEST_CASE("a leaver merges no part while another awaits its receipt") {
   run.view.leaving = Leaving::kWithSteps;
   run.Deliver(0);
   HeldFragment& second = run.local.fragments[1];
-  second.busy = true;
+  second.job = FragmentJob::kUpload;
   for (const uint32_t part : {0, 1}) run.Publish(part, 4);
   CHECK(run.Next().kind == Kind::kWait);
-  second.busy = false;
-  second.window.delivered = GENERATE(true, false);
+  second.job = FragmentJob::kNone;
+  second.state = GENERATE(FragmentState::kAccepted, FragmentState::kLate);
   CHECK(run.Next().kind ==
-        (second.window.delivered ? Kind::kLeave : Kind::kCatchUp));
+        (second.delivered() ? Kind::kLeave : Kind::kCatchUp));
 }
 
 TEST_CASE("an overlap is over once one part of its result is merged") {
@@ -34,7 +34,7 @@ TEST_CASE("an overlap is over once one part of its result is merged") {
     run.Publish(part, 4);
   }
   CHECK(run.Next().kind == Kind::kStep);
-  FinishCatchUp(run.local.fragments[0], 4, /*carry=*/false);
+  FinishCatchUp(run.local, 0, 4, /*carry=*/false);
   CHECK(run.Train(0).kind == Kind::kCatchUp);
 }
 

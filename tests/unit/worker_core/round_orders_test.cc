@@ -1,6 +1,7 @@
 // Tries every order of the events in three rounds of two parts. The product
-// decides and counts. The test plays the coordinator and the trainer, and
-// follows each step, as one bit, from the weights into the global model.
+// decides, and makes every transition. The test plays the coordinator and the
+// trainer, and follows each step, as one bit, from the weights into the global
+// model.
 #include <algorithm>
 #include <array>
 #include <bit>
@@ -9,7 +10,9 @@
 #include <unordered_set>
 
 #include "absl/strings/str_cat.h"
+#include "common/protocol/last_call.h"
 #include "tests/support/catch.h"
+#include "worker/core/round_machine.h"
 #include "worker/core/round_phase.h"
 
 namespace diloco {
@@ -18,19 +21,27 @@ namespace {
 using Kind = Action::Kind;
 constexpr uint64_t kRoundsTried = 3;
 
-enum class Upload { kNone, kWriting, kAnswered };
+enum class Upload { kNone, kWriting, kAccepted, kRefused, kLate };
 
 struct PartSteps {
   uint32_t local = 0;  // In the weights, beyond the global model.
   uint32_t taken = 0;
   uint32_t counted = 0;
+  uint32_t discarded = 0;
+  uint64_t spooled_round = 0;
   uint64_t accepted_round = 0;
+  uint64_t withdrawn_round = 0;
+  bool keeps_weights = false;
+  bool told_late = false;
   Upload upload = Upload::kNone;
 };
 
 struct SyncWorld {
   void Expect(bool holds, const char* what) const {
     if (!holds) FAIL("expected " << what << " after" << trace);
+  }
+  const HeldFragment& Held(uint32_t i) const {
+    return machine.state().fragments[i];
   }
 
   void OpenRound() {
@@ -39,100 +50,172 @@ struct SyncWorld {
       view.phase = RunPhase::kFinished;
       return;
     }
-    for (ViewInput::Fragment& seen : view.fragments) {
+    for (const uint32_t i : {0, 1}) {
+      ViewInput::Fragment& seen = view.fragments[i];
       LeaseView& lease = seen.lease.emplace();
+      lease.fragment = i;
       lease.round = round;
       lease.base_version = seen.version;
-      lease.steps = lease.round_steps = 3;
-      lease.due_step = 3 * round;
+      lease.steps = lease.round_steps = lease_steps;
+      lease.due_step = lease_steps * round;
       lease.overlap = overlap;
       lease.last = round == kRoundsTried;
     }
   }
 
+  // The parts that have arrived count only if all have, and none was refused.
   void CloseRound() {
     closed = true;
+    const bool whole = std::ranges::all_of(parts, [this](const PartSteps& part) {
+      return part.accepted_round == round;
+    });
+    for (PartSteps& part : parts) {
+      if (whole || part.accepted_round != round) continue;
+      part.counted &= ~part.taken;
+      part.accepted_round = 0;
+      if (refused_round != round) part.withdrawn_round = round;
+    }
     for (ViewInput::Fragment& seen : view.fragments) seen.lease.reset();
+  }
+
+  Upload AnswerAbout(uint32_t i) const {
+    const PartSteps& part = parts[i];
+    if (part.spooled_round == refused_round) return Upload::kRefused;
+    return part.spooled_round == part.accepted_round ? Upload::kAccepted
+                                                     : Upload::kLate;
   }
 
   void Arrive(uint32_t i) {
     PartSteps& part = parts[i];
-    part.upload = Upload::kAnswered;
     std::optional<LeaseView>& lease = view.fragments[i].lease;
-    if (!lease || lease->round != local.fragments[i].taken_round) return;
-    Expect((part.counted & part.taken) == 0, "that no step counts twice");
-    part.counted |= part.taken;
-    part.accepted_round = round;
-    lease->delivered = true;
+    if (lease && lease->round == part.spooled_round) {
+      Expect((part.counted & part.taken) == 0, "that no step counts twice");
+      part.counted |= part.taken;
+      part.accepted_round = round;
+      lease->delivered = true;
+    }
+    part.upload = AnswerAbout(i);
   }
 
-  void TakeReceipt(uint32_t i) {
-    HeldFragment& held = local.fragments[i];
+  void Refuse(uint32_t i) {
+    may_miss = false;
+    refused_round = round;
+    CloseRound();
+    Arrive(i);
+  }
+
+  void TakeReceipt(uint32_t i, Upload answer) {
     parts[i].upload = Upload::kNone;
-    held.busy = false;
-    held.window.delivered = parts[i].accepted_round == held.window.round;
-    if (!held.window.delivered) held.window.overlap = 0;
+    parts[i].told_late = answer == Upload::kLate;
+    machine.SetJob(i, FragmentJob::kNone);
+    if (answer == Upload::kAccepted) machine.Accepted(i, {});
+    if (answer == Upload::kRefused) machine.Refused(i);
+    if (answer == Upload::kLate) machine.Late(i);
+  }
+
+  // A view may overturn a receipt.
+  void FollowVerdicts() {
+    for (const uint32_t i : {0, 1}) {
+      if (!Held(i).delivered()) continue;
+      const uint64_t own = Held(i).window.round;
+      if (own == parts[i].withdrawn_round) machine.Withdrawn(i, {});
+      if (own == refused_round) machine.Refused(i);
+    }
   }
 
   void FailWrite(uint32_t i) {
-    may_fail = local.fragments[i].busy = false;
+    may_fail = false;
     parts[i].upload = Upload::kNone;
-    ForgetTake(local.fragments[i]);
+    parts[i].spooled_round = 0;
+    machine.SetJob(i, FragmentJob::kNone);
+    machine.WriteFailed(i);
   }
 
   // The checkpoint has the windows and the updates, but no transfer.
   void Restart() {
     view.leaving = Leaving::kNo;
-    for (HeldFragment& held : local.fragments) held.busy = false;
-    for (PartSteps& part : parts) part.upload = Upload::kNone;
+    std::vector<RoundMachine::SavedUpdate> updates;
+    for (PartSteps& part : parts) {
+      part.upload = Upload::kNone;
+      part.keeps_weights &= !rules.slip;
+      updates.push_back({part.spooled_round, part.keeps_weights});
+    }
+    machine.Restored(machine.state(), updates);
   }
 
   void Submit(uint32_t i) {
-    HeldFragment& held = local.fragments[i];
-    EndWindow(held, view.fragments[i].lease.value());
-    if (!IsTaken(held)) {
-      parts[i].taken = parts[i].local;
-      held.taken_round = held.window.round;
-      held.overwritable.reset();
-      if (held.window.overlap > 0) held.overwritable = 0;
+    PartSteps& part = parts[i];
+    const bool keep = machine.Taken(view.fragments[i].lease.value(), rules);
+    if (std::exchange(part.spooled_round, round) != round) {
+      part.taken = part.local;
+      part.keeps_weights = keep;
     }
-    Expect(std::cmp_equal(std::popcount(parts[i].taken), held.window.steps),
+    Expect(std::cmp_equal(std::popcount(part.taken), Held(i).window.steps),
            "that an update claims the steps that it has");
-    held.busy = true;
-    parts[i].upload = Upload::kWriting;
+    machine.SetJob(i, FragmentJob::kUpload);
+    part.upload = Upload::kWriting;
+  }
+
+  // Removes steps from the weights. The product must know how many are lost.
+  void Remove(PartSteps& part, uint32_t removed, double discarded) const {
+    const uint32_t lost = part.local & removed & ~part.counted;
+    Expect(std::popcount(lost) == discarded, "that lost steps are reported");
+    Expect(lost == 0 || rules.slip || part.spooled_round == refused_round,
+           "that only a refusal loses steps");
+    part.discarded |= lost;
+    part.local &= ~removed;
+    part.taken = part.spooled_round = 0;
+    part.keeps_weights = part.told_late = false;
   }
 
   void Merge(const Action& action) {
-    HeldFragment& held = local.fragments[action.fragment];
-    PartSteps& part = parts[action.fragment];
-    if (IsTaken(held)) TakeReceipt(action.fragment);
-    const bool carry = action.carry && !held.window.delivered;
-    if (!carry) part.local &= KeepsStepsAhead(held) ? ~part.taken : 0;
-    part.taken = held.taken_round = 0;
-    FinishCatchUp(held, action.version, carry);
+    const uint32_t i = action.fragment;
+    PartSteps& part = parts[i];
+    if (Held(i).state == FragmentState::kTaken) TakeReceipt(i, AnswerAbout(i));
+    CatchUpPlan plan = PlanCatchUp(Held(i), action.version, action.carry, rules);
+    const MergeEffect effect = machine.Merged(i, action.version, plan, rules);
+    uint32_t removed = effect.mode == MergeEffect::Mode::kMix ? ~0U : 0;
+    if (effect.mode == MergeEffect::Mode::kMixTaken) {
+      Expect(part.keeps_weights, "that the trainer has the take's weights");
+      removed = part.taken;
+    }
+    Remove(part, removed, effect.discarded_steps);
   }
 
   void Step() {
-    const RoundPhase phase = PhaseOf(local, view);
-    Expect(phase == RoundPhase::kTraining || phase == RoundPhase::kOverlapping,
-           "no step while submitting or merging");
-    Expect(steps < kRoundsTried * (3 + overlap), "only leased steps");
+    if (!rules.slip) {
+      const RoundPhase phase = PhaseOf(machine.state(), view);
+      Expect(phase == RoundPhase::kTraining || phase == RoundPhase::kOverlapping,
+             "no step while submitting or merging");
+      Expect(steps < kRoundsTried * (lease_steps + overlap), "only leased steps");
+      Expect(!parts[0].told_late && !parts[1].told_late,
+             "no step between a late update and its merge");
+    }
+    Expect(steps < 31, "a bound on the steps");
     for (PartSteps& part : parts) part.local |= 1U << steps;
     ++steps;
-    CountStep(local, /*tokens=*/1, /*lr=*/1, /*loss=*/1);
+    machine.Stepped({.tokens = 1, .lr = 1, .loss = 1});
   }
 
+  // Steps that are still in the weights are lost after a refusal, and when the
+  // run ends under slip.
   void ExpectAllCounted() const {
-    for (const PartSteps& part : parts)
-      Expect(part.counted == (1U << steps) - 1, "that every step has counted");
+    for (const PartSteps& part : parts) {
+      const bool doomed = rules.slip || (refused_round != 0 &&
+                                         part.spooled_round == refused_round);
+      const uint32_t lost = part.discarded | (doomed ? part.local : 0);
+      Expect((part.counted & part.discarded) == 0, "that no lost step counts");
+      Expect((part.counted | lost) == (1U << steps) - 1,
+             "that every step has counted");
+    }
   }
 
   void Perform(const Action& action) {
     const uint32_t i = action.fragment;
     if (action.kind == Kind::kBegin) {
-      if (!action.carry) parts[i].local = 0;
-      BeginWindow(local.fragments[i], view.fragments[i].lease.value(),
-                  action.carry);
+      const uint32_t discarded =
+          machine.Begun(view.fragments[i].lease.value(), action.carry, rules);
+      Remove(parts[i], discarded > 0 ? ~0U : 0, discarded);
     } else if (action.kind == Kind::kStep) {
       Step();
     } else if (action.kind == Kind::kSubmit) {
@@ -143,7 +226,7 @@ struct SyncWorld {
       Expect(action.kind == Kind::kLeave, "no other action");
       // A failed write can leave steps in only one part, which is no update.
       // The worker then warns, and its checkpoint keeps them.
-      if (may_fail || UnsubmittedSteps(local, {.whole_rounds = true}) == 0)
+      if (may_fail || UnsubmittedSteps(machine.state(), rules) == 0)
         ExpectAllCounted();
       Restart();
     }
@@ -154,32 +237,37 @@ struct SyncWorld {
     const auto add = [&key](auto... numbers) {
       (absl::StrAppend(&key, static_cast<uint64_t>(numbers), " "), ...);
     };
-    add(round, closed, steps, view.leaving, may_drain, may_fail, may_miss);
+    add(round, refused_round, closed, steps, view.leaving, may_drain, may_fail,
+        may_miss);
     for (const uint32_t i : {0, 1}) {
-      const HeldFragment& held = local.fragments[i];
+      const HeldFragment& held = Held(i);
       const Window& window = held.window;
       const PartSteps& part = parts[i];
       add(view.fragments[i].lease.value_or(LeaseView{}).window_steps,
-          held.version.value(), held.taken_round, held.ahead.steps,
-          held.overwritable.has_value(), window.round, window.base_version,
-          window.steps, window.steps_done, window.delivered, window.overlap,
+          held.version.value(), held.state, held.ahead.steps,
+          held.overwritable.value_or(99), window.round, window.base_version,
+          window.steps, window.steps_done, window.overlap,
           view.fragments[i].version, part.local, part.taken, part.counted,
-          part.accepted_round, part.upload);
+          part.spooled_round, part.accepted_round, part.withdrawn_round,
+          part.keeps_weights, part.told_late, part.upload);
     }
     return key;
   }
 
-  LocalState local;
+  RoundMachine machine;
+  SyncRules rules = {.whole_rounds = true};
   ViewInput view;
   std::array<PartSteps, 2> parts;
   uint32_t overlap = 0;
+  uint32_t lease_steps = 3;
   uint64_t round = 0;
+  uint64_t refused_round = 0;
   uint32_t steps = 0;
   bool closed = false;
   // Each of these faults happens at most once, and a restart at any time.
   bool may_drain = true;
   bool may_fail = true;
-  bool may_miss = true;  // A last call may come instead.
+  bool may_miss = true;  // A last call or a refusal may come instead.
   std::string trace;
 };
 
@@ -200,7 +288,9 @@ std::vector<SyncWorld> Successors(const SyncWorld& world,
     const PartSteps& part = world.parts[i];
     arrived += part.accepted_round == world.round;
     if (part.upload == Upload::kWriting) after("arrival ", i).Arrive(i);
-    if (part.upload == Upload::kAnswered) after("receipt ", i).TakeReceipt(i);
+    if (part.upload > Upload::kWriting) after("receipt ", i).TakeReceipt(i, part.upload);
+    if (part.upload == Upload::kWriting && world.may_miss && !world.closed)
+      after("refusal ", i).Refuse(i);
     if (part.upload == Upload::kWriting && world.may_fail)
       after("failed write ", i).FailWrite(i);
     if (world.view.fragments[i].version == world.round) {
@@ -214,42 +304,56 @@ std::vector<SyncWorld> Successors(const SyncWorld& world,
   world.Expect(!next.empty(), "no deadlock");
 
   after("restart").Restart();
-  if (world.may_miss && !world.closed && arrived == 0 &&
+  if (world.may_miss && !world.closed && arrived < 2 &&
       world.round < kRoundsTried) {
     after("round is missed").CloseRound();
     next.back().may_miss = false;
+  }
+  if (world.may_miss && !world.closed && arrived == 0 &&
+      world.round < kRoundsTried) {
     SyncWorld& called = after("last call");
     called.may_miss = false;
     for (auto& seen : called.view.fragments)
-      seen.lease.value().window_steps = 1;
+      seen.lease.value().window_steps = kLastCallSteps;
   }
   for (const Leaving how : {Leaving::kAfterWindow, Leaving::kWithSteps}) {
     if (!world.may_drain) break;
     after("drain ", static_cast<int>(how)).view.leaving = how;
     next.back().may_drain = false;
   }
+  for (SyncWorld& one : next) one.FollowVerdicts();
   return next;
 }
 
 TEST_CASE("each step counts once in every order of a sync's events") {
   SyncWorld start;
-  start.overlap = GENERATE(0, 2, 3);
+  SECTION("exact") { start.overlap = GENERATE(0, 2, 3); }
+  SECTION("slip") {
+    start.rules.slip = true;
+    start.rules.overlap = start.lease_steps = 1;
+  }
   CAPTURE(start.overlap);
   start.view.phase = RunPhase::kRunning;
   start.view.fragments.resize(2);
-  start.local.fragments.resize(2);
-  for (HeldFragment& held : start.local.fragments) held.version = 0;
+  LocalState local;
+  local.fragments.resize(2);
+  for (HeldFragment& held : local.fragments) held.version = 0;
+  start.machine = RoundMachine(local);
   start.OpenRound();
 
   // A breadth-first search reports the shortest order that fails.
   std::unordered_set<std::string> seen;
   std::set<RoundPhase> phases;
+  std::set<FragmentState> states;
+  bool withdrawn = false;
   bool ended_after_all_faults = false;
   for (std::deque worlds = {start}; !worlds.empty(); worlds.pop_front()) {
     const SyncWorld& world = worlds.front();
-    phases.insert(PhaseOf(world.local, world.view));
+    phases.insert(PhaseOf(world.machine.state(), world.view));
+    states.insert(world.Held(0).state);
+    withdrawn |= world.parts[0].withdrawn_round != 0;
     const Action action =
-        NextAction(world.local, world.view, {.whole_rounds = true});
+        NextAction(world.machine.state(), world.view, world.rules);
     if (action.kind == Kind::kFinish) {
       world.ExpectAllCounted();
       ended_after_all_faults |=
@@ -262,6 +366,8 @@ TEST_CASE("each step counts once in every order of a sync's events") {
   }
   CAPTURE(seen.size());
   CHECK(ended_after_all_faults);
+  CHECK(withdrawn);
+  CHECK(states.size() == 5);
   CHECK(phases.size() == (start.overlap > 0 ? 4 : 3));
 }
 

@@ -50,13 +50,13 @@ TEST_CASE("a lease is begun, stepped through and submitted") {
   Local local(3);
   const ViewInput view = Running(3, 4, 2);
   REQUIRE(Next(local, view) == Kind::kBegin);
-  BeginWindow(local.fragments[0], *view.fragments[0].lease, /*carry=*/false);
+  BeginWindow(local, *view.fragments[0].lease, /*carry=*/false);
   REQUIRE(Next(local, view) == Kind::kStep);
   local.window().steps_done = local.window().steps = 1;
   REQUIRE(Next(local, view) == Kind::kStep);
   local.window().steps_done = local.window().steps = 2;
   REQUIRE(Next(local, view) == Kind::kSubmit);
-  local.window().delivered = true;
+  local.fragments[0].state = FragmentState::kAccepted;
   REQUIRE(Next(local, view) == Kind::kWait);
 }
 
@@ -79,7 +79,7 @@ TEST_CASE("data is wanted for the steps that no result has to come before") {
   const SyncRules exact = {LatePolicy::kCarry, /*overlap=*/2, /*slip=*/false};
   CHECK(StepsAhead(local, view, exact) == 3);
   // Taken, and one of the two steps is made.
-  local.fragments[0].taken_round = 4;
+  local.fragments[0].state = FragmentState::kTaken;
   local.fragments[0].ahead.steps = 1;
   CHECK(StepsAhead(local, view, exact) == 1);
   const SyncRules slip = {LatePolicy::kCarry, /*overlap=*/2, /*slip=*/true};
@@ -125,9 +125,9 @@ TEST_CASE("C6.5 a late worker carries its steps into the next round") {
   const Action action = Next(local, view, LatePolicy::kCarry);
   REQUIRE(action.kind == Kind::kCatchUp);
   REQUIRE(action.carry);
-  FinishCatchUp(local.fragments[0], 4, true);
+  FinishCatchUp(local, 0, 4, true);
   REQUIRE(Next(local, view) == Kind::kBegin);
-  BeginWindow(local.fragments[0], *view.fragments[0].lease, /*carry=*/true);
+  BeginWindow(local, *view.fragments[0].lease, /*carry=*/true);
   REQUIRE(local.window().steps_done == 0);
   REQUIRE(local.window().tokens == 50);
   REQUIRE(local.window().steps == 5);
@@ -142,12 +142,12 @@ TEST_CASE("late: next and discount hand the steps in from their old base") {
   Action action = Next(local, view, late);
   REQUIRE(action.kind == Kind::kBegin);
   REQUIRE(action.carry);
-  BeginWindow(local.fragments[0], *view.fragments[0].lease, /*carry=*/true);
+  BeginWindow(local, *view.fragments[0].lease, /*carry=*/true);
   CHECK(local.window().steps == 5);
   REQUIRE(Next(local, view, late).kind == Kind::kStep);
   local.window().steps_done = 2;
   REQUIRE(Next(local, view, late).kind == Kind::kSubmit);
-  local.window().delivered = true;
+  local.fragments[0].state = FragmentState::kAccepted;
   // Also in a view from before it was delivered.
   REQUIRE(Next(local, view, late).kind == Kind::kWait);
   // Its result is there, or there is none: void, or the run's end.
@@ -180,7 +180,7 @@ TEST_CASE("C6.5 late: reject drops the steps and says so") {
   REQUIRE(action.kind == Kind::kCatchUp);
   REQUIRE_FALSE(action.carry);
   REQUIRE(action.reason.find("5 steps are dropped") != std::string::npos);
-  FinishCatchUp(local.fragments[0], 4, false);
+  FinishCatchUp(local, 0, 4, false);
   REQUIRE(local.window() == Window{});
 }
 
@@ -188,7 +188,7 @@ TEST_CASE("an update whose receipt has not come is not said to be dropped") {
   Local local(3);
   local.window() = {
       .round = 4, .base_version = 3, .steps_done = 5, .tokens = 50, .steps = 5};
-  local.fragments[0].taken_round = 4;
+  local.fragments[0].state = FragmentState::kTaken;
   const Action action = Next(local, Running(4, 5, 2), LatePolicy::kReject);
   REQUIRE(action.kind == Kind::kCatchUp);
   REQUIRE(action.reason ==
@@ -202,8 +202,8 @@ TEST_CASE("a delivered window is replaced, not carried") {
                     .base_version = 3,
                     .steps_done = 2,
                     .tokens = 20,
-                    .steps = 2,
-                    .delivered = true};
+                    .steps = 2};
+  local.fragments[0].state = FragmentState::kAccepted;
   const Action action = Next(local, Running(4, 5, 2), LatePolicy::kCarry);
   REQUIRE(action.kind == Kind::kCatchUp);
   REQUIRE_FALSE(action.carry);
@@ -216,11 +216,11 @@ TEST_CASE("C6.4 a new lease on the same base starts from the anchor") {
   local.window() = {
       .round = 4, .base_version = 3, .steps_done = 2, .tokens = 20, .steps = 2};
   SECTION("after a delivered or refused update") {
-    local.window().delivered = true;
+    local.fragments[0].state = FragmentState::kAccepted;
     const Action action = Next(local, view, LatePolicy::kCarry);
     REQUIRE(action.kind == Kind::kBegin);
     REQUIRE_FALSE(action.carry);
-    BeginWindow(local.fragments[0], *view.fragments[0].lease, action.carry);
+    BeginWindow(local, *view.fragments[0].lease, action.carry);
     REQUIRE(local.window() == Window{.round = 5, .base_version = 3});
   }
   SECTION("after an unsent window under late: reject") {
@@ -233,7 +233,7 @@ TEST_CASE("C6.4 a new lease on the same base starts from the anchor") {
     const Action action = Next(local, view, LatePolicy::kCarry);
     REQUIRE(action.kind == Kind::kBegin);
     REQUIRE(action.carry);
-    BeginWindow(local.fragments[0], *view.fragments[0].lease, action.carry);
+    BeginWindow(local, *view.fragments[0].lease, action.carry);
     REQUIRE(local.window().steps == 2);
     REQUIRE(local.window().tokens == 20);
     REQUIRE(local.window().steps_done == 0);
@@ -287,13 +287,13 @@ TEST_CASE("a finished run is evaluated, then left") {
 TEST_CASE("C5.4 a leaving worker finishes its window or hands in its steps") {
   Local local(3);
   ViewInput view = Running(3, 4, 4);
-  BeginWindow(local.fragments[0], *view.fragments[0].lease, /*carry=*/false);
+  BeginWindow(local, *view.fragments[0].lease, /*carry=*/false);
   local.window().steps_done = local.window().steps = 2;
   view.leaving = Leaving::kAfterWindow;
   REQUIRE(Next(local, view) == Kind::kStep);
   view.leaving = Leaving::kWithSteps;
   REQUIRE(Next(local, view) == Kind::kSubmit);
-  local.window().delivered = true;
+  local.fragments[0].state = FragmentState::kAccepted;
   REQUIRE(Next(local, view) == Kind::kLeave);
 }
 
@@ -320,7 +320,7 @@ TEST_CASE("C5.4 a leaving worker takes on nothing new") {
   }
   SECTION("no step was done") {
     Local local(3);
-    BeginWindow(local.fragments[0], *view.fragments[0].lease, /*carry=*/false);
+    BeginWindow(local, *view.fragments[0].lease, /*carry=*/false);
     REQUIRE(Next(local, view) ==
             (leaving == Leaving::kAfterWindow ? Kind::kStep : Kind::kLeave));
   }
@@ -333,11 +333,10 @@ TEST_CASE("C5.4 a leaving worker takes on nothing new") {
 TEST_CASE("a window of which an update was taken is not trained on") {
   Local local(3);
   const ViewInput view = Running(3, 4, 5);
-  BeginWindow(local.fragments[0], *view.fragments[0].lease, /*carry=*/false);
+  BeginWindow(local, *view.fragments[0].lease, /*carry=*/false);
   local.window().steps_done = local.window().steps = 2;
-  local.fragments[0].taken_round = 3;
   REQUIRE(Next(local, view) == Kind::kStep);
-  local.fragments[0].taken_round = 4;
+  local.fragments[0].state = FragmentState::kTaken;
   REQUIRE(Next(local, view) == Kind::kSubmit);
 }
 
@@ -372,7 +371,7 @@ TEST_CASE("each fragment is due when its own window is over") {
   CHECK(next.kind == Kind::kCatchUp);
   CHECK(next.fragment == 1);
   CHECK_FALSE(next.carry);
-  FinishCatchUp(run.local.fragments[1], 4, next.carry);
+  FinishCatchUp(run.local, 1, 4, next.carry);
   next = run.Train(9);
   CHECK(next.kind == Kind::kSubmit);
   CHECK(next.fragment == 0);
@@ -392,7 +391,7 @@ TEST_CASE("exact: a result is merged after as many steps as the overlap has") {
   CHECK(next.kind == Kind::kCatchUp);
   CHECK(next.fragment == 1);
   CHECK(run.local.fragments[1].ahead.steps == 1);
-  FinishCatchUp(run.local.fragments[1], 4, next.carry);
+  FinishCatchUp(run.local, 1, 4, next.carry);
   // The step since the take is the first of the next window.
   CHECK(run.local.fragments[1].window.steps == 1);
   CHECK(run.local.fragments[1].ahead == Window{});
@@ -400,7 +399,7 @@ TEST_CASE("exact: a result is merged after as many steps as the overlap has") {
   run.Deliver(0);
   run.Publish(0, 4);
   run.Train(1);
-  FinishCatchUp(run.local.fragments[0], 4, false);
+  FinishCatchUp(run.local, 0, 4, false);
   // Taken after step 2, so the next take is after step 6.
   CHECK(run.Train(9).fragment == 1);
   CHECK(run.local.fragments[1].window.steps == 4);
@@ -473,8 +472,8 @@ TEST_CASE("nobody waits for a round while an earlier one waits for him") {
   Action next = run.Train(9);
   REQUIRE(next.fragment == 1);
   REQUIRE(run.local.fragments[0].window.steps == 3);
-  run.local.fragments[1].taken_round = 4;
-  SECTION("whose update is under way") { run.local.fragments[1].busy = true; }
+  run.local.fragments[1].state = FragmentState::kTaken;
+  SECTION("whose update is under way") { run.local.fragments[1].job = FragmentJob::kUpload; }
   SECTION("whose result is not there") { run.Deliver(1); }
   next = run.Next();
   CHECK(next.kind == Kind::kSubmit);
@@ -489,7 +488,7 @@ TEST_CASE("steps after a short late lease make no other fragment due") {
   run.Done(0, 1);
   run.Done(1, 1);
   run.Deliver(1);
-  CountStep(run.local, 10, 0.1, 1.0);
+  CountStep(run.local);
   CHECK(run.Next().kind != Kind::kSubmit);
 }
 
@@ -509,7 +508,7 @@ TEST_CASE("an empty window and a later round are not handed in early") {
   SECTION("the overlap of its round before is not over") {
     run.rules.overlap = 1;
     run.local.fragments[1].window.last = true;
-    run.local.fragments[0].window.delivered = true;
+    run.local.fragments[0].state = FragmentState::kAccepted;
     ++run.lease(0).round;
     CHECK(run.Next().kind == Kind::kStep);
   }
@@ -551,7 +550,7 @@ TEST_CASE("two workers do not wait for each other at the same due step") {
   };
   // One worker waits for `second`, within the overlap of `first`.
   DueSteps slow = waiting_for(second);
-  slow.local.fragments[first].window.delivered = true;
+  slow.local.fragments[first].state = FragmentState::kAccepted;
   ++slow.lease(first).round;
   CHECK(slow.Next().kind == Kind::kWait);
   // The other waits for `first`, so it must submit `second` as it is.
@@ -563,18 +562,20 @@ TEST_CASE("two workers do not wait for each other at the same due step") {
 }
 
 TEST_CASE("nothing that was trained after the run's last window is left") {
-  HeldFragment held;
-  held.version = 3;
-  held.window = {.round = 4, .base_version = 3, .steps = 4, .delivered = true};
-  // As the window of another fragment was finished.
-  held.ahead = {.steps_done = 2, .tokens = 20, .steps = 2};
-  HeldFragment last = held;
-  last.window.last = true;
-  FinishCatchUp(held, 4, /*carry=*/false);
-  CHECK(held.window.steps == 2);
-  FinishCatchUp(last, 4, /*carry=*/false);
-  CHECK(last.window == Window{});
-  CHECK(last.ahead == Window{});
+  LocalState local;
+  local.fragments.assign(
+      2, {.state = FragmentState::kAccepted,
+          .version = 3,
+          .window = {.round = 4, .base_version = 3, .steps = 4},
+          // As the window of another fragment was finished.
+          .ahead = {.steps_done = 2, .tokens = 20, .steps = 2},
+          .stretches = {}});
+  local.fragments[1].window.last = true;
+  FinishCatchUp(local, 0, 4, /*carry=*/false);
+  CHECK(local.fragments[0].window.steps == 2);
+  FinishCatchUp(local, 1, 4, /*carry=*/false);
+  CHECK(local.fragments[1].window == Window{});
+  CHECK(local.fragments[1].ahead == Window{});
 }
 
 TEST_CASE("exact: a result that is not there after the overlap is waited for") {
@@ -624,9 +625,9 @@ TEST_CASE("slip: a result is merged when it is there") {
     run.Publish(1, 4);
     const Action next = run.Next();
     CHECK(next.kind == Kind::kCatchUp);
-    FinishCatchUp(run.local.fragments[1], 4, next.carry);
+    FinishCatchUp(run.local, 1, 4, next.carry);
     // A due step that came meanwhile extends the window: it is over now.
-    BeginWindow(run.local.fragments[1], *run.view.fragments[1].lease, true);
+    BeginWindow(run.local, *run.view.fragments[1].lease, true);
     CHECK(run.Next().kind == Kind::kSubmit);
     CHECK(run.local.fragments[1].window.steps == 4);
   }
@@ -640,10 +641,10 @@ TEST_CASE("slip: a round that closed without the worker does not pause it") {
   REQUIRE(run.Train(1).kind == Kind::kStep);
   run.Publish(1, 2);
   HeldFragment& missed = run.local.fragments[1];
-  missed.busy = missed.only_downloading = true;
+  missed.job = FragmentJob::kDownload;
   CHECK(run.Train(9).kind == Kind::kWait);
   CHECK(missed.window.steps_done == (run.rules.slip ? 4 : 1));
-  missed.busy = missed.only_downloading = false;
+  missed.job = FragmentJob::kNone;
   CHECK(run.Next().kind == Kind::kCatchUp);
 }
 
@@ -666,14 +667,13 @@ TEST_CASE("C6.5 a late update is carried with the steps since its take") {
   TwoFragments run;
   run.rules.overlap = 1;
   REQUIRE(run.Train(9).fragment == 1);
-  run.local.fragments[1].taken_round = 4;
+  run.local.fragments[1].state = FragmentState::kTaken;
   run.Publish(1, 4);
   CHECK(run.Next().kind == Kind::kStep);
   const Action next = run.Train(1);
   CHECK(next.kind == Kind::kCatchUp);
   CHECK(next.carry);
-  FinishCatchUp(run.local.fragments[1], 4, next.carry);
-  run.local.fragments[1].taken_round = 0;
+  FinishCatchUp(run.local, 1, 4, next.carry);
   const Window& window = run.local.fragments[1].window;
   CHECK(window.steps == 3);
   CHECK(window.tokens == 30);
@@ -739,33 +739,37 @@ TEST_CASE("a step's progress is that of the fragment which is furthest") {
 }
 
 TEST_CASE("a step's version and round are told where they change") {
-  HeldFragment fragment;
-  fragment.version = 3;
+  Local local(3);
+  HeldFragment& fragment = local.fragments[0];
+  const auto step_at = [&local](uint64_t position) {
+    Apply(local, [=](RoundMachine& machine) { machine.StepBegun({}, position); });
+  };
   fragment.window.round = 4;
-  MarkPlace(fragment, 100);
-  MarkPlace(fragment, 110);
+  step_at(100);
+  step_at(110);
   // Carried into the next round; then over two versions, and into a round.
   fragment.window.round = 5;
-  MarkPlace(fragment, 120);
+  step_at(120);
   fragment.window.round = 0;
   fragment.version = 4;
-  MarkPlace(fragment, 130);
+  step_at(130);
   fragment.version = 6;
-  MarkPlace(fragment, 130);
+  step_at(130);
   fragment.window.round = 7;
-  MarkPlace(fragment, 130);
+  step_at(130);
   const std::vector<Stretch> sent = fragment.stretches;
   REQUIRE(sent == std::vector<Stretch>{
                       {100, 3, 4}, {120, 3, 5}, {130, 4, 0}, {130, 6, 7}});
   // After the update was taken, and before it was accepted.
   fragment.window.round = 8;
-  MarkPlace(fragment, 130);
-  ForgetStretches(fragment, sent);
+  step_at(130);
+  fragment.state = FragmentState::kTaken;
+  Apply(local, [&](RoundMachine& machine) { machine.Accepted(0, sent); });
   REQUIRE(fragment.stretches == std::vector<Stretch>{{130, 6, 8}});
 
   for (uint64_t i = 0; i < 2 * kMaxStretches; ++i) {
     ++fragment.window.round;
-    MarkPlace(fragment, 200 + i);
+    step_at(200 + i);
   }
   REQUIRE(fragment.stretches.size() == kMaxStretches);
   REQUIRE(fragment.stretches.back().begin == 200 + 2 * kMaxStretches - 1);
@@ -774,12 +778,12 @@ TEST_CASE("a step's version and round are told where they change") {
 TEST_CASE("data is wanted for the steps that come before a merge") {
   Local local(3);
   ViewInput view = Running(3, 4, 10);
-  BeginWindow(local.fragments[0], *view.fragments[0].lease, /*carry=*/false);
+  BeginWindow(local, *view.fragments[0].lease, /*carry=*/false);
   const SyncRules overlapping{LatePolicy::kCarry, /*overlap=*/2, false};
   CHECK(StepsAhead(local, view, overlapping) == 10);
   // Taken: two more steps, and only then its result.
   local.window().steps_done = local.window().steps = 10;
-  local.fragments[0].taken_round = 4;
+  local.fragments[0].state = FragmentState::kTaken;
   CHECK(StepsAhead(local, view, overlapping) == 2);
   local.fragments[0].ahead.steps = 1;
   view.fragments[0].lease.reset();

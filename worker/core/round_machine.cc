@@ -9,7 +9,7 @@
 namespace diloco {
 namespace {
 
-using State = FragmentState;
+using State = SyncState;
 
 HeldFragment& RequireInDoubt(HeldFragment& held) {
   DILOCO_CHECK(IsTaken(held) && !held.delivered())

@@ -326,7 +326,7 @@ bool NeedsAnotherLease(const LocalState& local, const ViewInput& view,
     const HeldFragment& held = local.fragments[i];
     const std::optional<LeaseView>& lease = view.fragments[i].lease;
     const bool overlapped =
-        (held.ahead.steps > 0 && held.state != FragmentState::kRefused) ||
+        (held.ahead.steps > 0 && held.state != SyncState::kRefused) ||
         (held.window.round == 0 && held.window.steps_done > 0);
     const bool missed =
         rules.whole_rounds && CountsWhenLate(rules.late) && HasUnsent(held) &&
@@ -340,7 +340,7 @@ uint32_t UnsubmittedSteps(const LocalState& local, const SyncRules& rules) {
   uint32_t most = 0;
   for (const HeldFragment& held : local.fragments) {
     const bool kept =
-        KeepsOverlap(local, rules) && held.state != FragmentState::kRefused;
+        KeepsOverlap(local, rules) && held.state != SyncState::kRefused;
     most = std::max(most, (held.delivered() ? 0 : held.window.steps) +
                               (kept ? held.ahead.steps : 0));
   }
@@ -352,7 +352,7 @@ bool AwaitsResult(const HeldFragment& fragment, uint64_t version) {
 }
 
 bool IsTaken(const HeldFragment& fragment) {
-  return fragment.state != FragmentState::kTraining;
+  return fragment.state != SyncState::kTraining;
 }
 
 bool WindowFits(uint32_t steps, double step_seconds, double hand_in_seconds,

@@ -55,7 +55,7 @@ struct Window {
 inline constexpr uint32_t kCatchUpAttempts = 3;
 
 // A fragment's place in its round. README.md has the table of transitions.
-enum class FragmentState {
+enum class SyncState {
   kTraining,  // Steps go into `window`. In all other states, into `ahead`.
   kTaken,     // The update is taken, and may have reached the coordinator.
   kLate,      // The update arrived after its round had closed.
@@ -67,7 +67,7 @@ enum class FragmentState {
 enum class FragmentJob { kNone, kUpload, kDownload };
 
 struct HeldFragment {
-  FragmentState state = FragmentState::kTraining;
+  SyncState state = SyncState::kTraining;
   std::optional<uint64_t>
       version;    // Of the anchor; none before the first pull.
   Window window;  // Being trained, or taken and not merged yet.
@@ -88,8 +88,7 @@ struct HeldFragment {
   bool busy() const { return job != FragmentJob::kNone; }
   // Returns whether the coordinator has accepted or refused the update.
   bool delivered() const {
-    return state == FragmentState::kAccepted ||
-           state == FragmentState::kRefused;
+    return state == SyncState::kAccepted || state == SyncState::kRefused;
   }
 };
 

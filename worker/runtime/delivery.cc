@@ -333,9 +333,9 @@ void Outbox::EndJobs(uint32_t fragment) {
 // kept: it was lost on the way, or with the process that waited for it.
 absl::Status Outbox::Settle(uint32_t fragment) {
   const std::optional<SpooledUpdate>& spooled = copies_[fragment].spooled;
-  const FragmentState state = s_.local.fragments[fragment].state;
-  if (state != FragmentState::kTaken &&
-      (state != FragmentState::kLate || s_.joined.settings.whole_rounds)) {
+  const SyncState state = s_.local.fragments[fragment].state;
+  if (state != SyncState::kTaken &&
+      (state != SyncState::kLate || s_.joined.settings.whole_rounds)) {
     return absl::OkStatus();
   }
   s_.Report("uploading");

@@ -197,7 +197,7 @@ absl::Status AddFragment(const json& in, CheckpointHeader& header) {
   if (in.contains("version")) fragment.version = IntegerOf(in["version"]);
   RETURN_IF_ERROR(ReadWindow(in.at("window"), fragment.window));
   if (in["window"]["delivered"].get<bool>())
-    fragment.state = FragmentState::kAccepted;
+    fragment.state = SyncState::kAccepted;
   if (in.contains("ahead"))
     RETURN_IF_ERROR(ReadWindow(in["ahead"], fragment.ahead));
   fragment.stretches = StretchesFrom(in);

@@ -37,7 +37,7 @@ CheckpointHeader SampleHeader(uint64_t version) {
   HeldFragment& second = header.local.fragments[1];
   second.version = version + 1;
   second.window = first.window;
-  second.state = FragmentState::kAccepted;
+  second.state = SyncState::kAccepted;
   second.window.last = true;
   second.ahead = {.steps_done = 1, .tokens = 8, .steps = 1};
   second.stretches = {{64, version, version + 1}, {72, version + 1, 0}};

@@ -19,7 +19,7 @@ TEST_CASE("a leaver merges no part while another awaits its receipt") {
   for (const uint32_t part : {0, 1}) run.Publish(part, 4);
   CHECK(run.Next().kind == Kind::kWait);
   second.job = FragmentJob::kNone;
-  second.state = GENERATE(FragmentState::kAccepted, FragmentState::kLate);
+  second.state = GENERATE(SyncState::kAccepted, SyncState::kLate);
   CHECK(run.Next().kind ==
         (second.delivered() ? Kind::kLeave : Kind::kCatchUp));
 }

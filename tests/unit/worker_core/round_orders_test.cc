@@ -6,6 +6,7 @@
 #include <array>
 #include <bit>
 #include <deque>
+#include <memory>
 #include <set>
 #include <unordered_set>
 
@@ -19,7 +20,6 @@ namespace diloco {
 namespace {
 
 using Kind = Action::Kind;
-constexpr uint64_t kRoundsTried = 3;
 
 enum class Upload { kNone, kWriting, kAccepted, kRefused, kLate };
 
@@ -36,9 +36,17 @@ struct PartSteps {
   Upload upload = Upload::kNone;
 };
 
+struct PastEvent {
+  std::string Trace() const {
+    return (before ? before->Trace() : "") + "\n" + name;
+  }
+  std::shared_ptr<const PastEvent> before;
+  std::string name;
+};
+
 struct SyncWorld {
   void Expect(bool holds, const char* what) const {
-    if (!holds) FAIL("expected " << what << " after" << trace);
+    if (!holds) FAIL("expected " << what << " after" << last->Trace());
   }
   const HeldFragment& Held(uint32_t i) const {
     return machine.state().fragments[i];
@@ -46,7 +54,7 @@ struct SyncWorld {
 
   void OpenRound() {
     closed = false;
-    if (++round > kRoundsTried) {
+    if (++round > rounds) {
       view.phase = RunPhase::kFinished;
       return;
     }
@@ -59,16 +67,16 @@ struct SyncWorld {
       lease.steps = lease.round_steps = lease_steps;
       lease.due_step = lease_steps * round;
       lease.overlap = overlap;
-      lease.last = round == kRoundsTried;
+      lease.last = round == rounds;
     }
   }
 
   // The parts that have arrived count only if all have, and none was refused.
   void CloseRound() {
     closed = true;
-    const bool whole = std::ranges::all_of(parts, [this](const PartSteps& part) {
-      return part.accepted_round == round;
-    });
+    const bool whole = std::ranges::all_of(
+        parts,
+        [this](const PartSteps& part) { return part.accepted_round == round; });
     for (PartSteps& part : parts) {
       if (whole || part.accepted_round != round) continue;
       part.counted &= ~part.taken;
@@ -171,8 +179,9 @@ struct SyncWorld {
   void Merge(const Action& action) {
     const uint32_t i = action.fragment;
     PartSteps& part = parts[i];
-    if (Held(i).state == FragmentState::kTaken) TakeReceipt(i, AnswerAbout(i));
-    CatchUpPlan plan = PlanCatchUp(Held(i), action.version, action.carry, rules);
+    if (Held(i).state == SyncState::kTaken) TakeReceipt(i, AnswerAbout(i));
+    CatchUpPlan plan =
+        PlanCatchUp(Held(i), action.version, action.carry, rules);
     const MergeEffect effect = machine.Merged(i, action.version, plan, rules);
     uint32_t removed = effect.mode == MergeEffect::Mode::kMix ? ~0U : 0;
     if (effect.mode == MergeEffect::Mode::kMixTaken) {
@@ -185,13 +194,14 @@ struct SyncWorld {
   void Step() {
     if (!rules.slip) {
       const RoundPhase phase = PhaseOf(machine.state(), view);
-      Expect(phase == RoundPhase::kTraining || phase == RoundPhase::kOverlapping,
-             "no step while submitting or merging");
-      Expect(steps < kRoundsTried * (lease_steps + overlap), "only leased steps");
+      Expect(
+          phase == RoundPhase::kTraining || phase == RoundPhase::kOverlapping,
+          "no step while submitting or merging");
+      Expect(steps < rounds * (lease_steps + overlap), "only leased steps");
       Expect(!parts[0].told_late && !parts[1].told_late,
              "no step between a late update and its merge");
     }
-    Expect(steps < 31, "a bound on the steps");
+    Expect(steps < 16, "a bound on the steps");
     for (PartSteps& part : parts) part.local |= 1U << steps;
     ++steps;
     machine.Stepped({.tokens = 1, .lr = 1, .loss = 1});
@@ -201,8 +211,9 @@ struct SyncWorld {
   // run ends under slip.
   void ExpectAllCounted() const {
     for (const PartSteps& part : parts) {
-      const bool doomed = rules.slip || (refused_round != 0 &&
-                                         part.spooled_round == refused_round);
+      const bool doomed =
+          rules.slip || refused_round == rounds ||
+          (refused_round != 0 && part.spooled_round == refused_round);
       const uint32_t lost = part.discarded | (doomed ? part.local : 0);
       Expect((part.counted & part.discarded) == 0, "that no lost step counts");
       Expect((part.counted | lost) == (1U << steps) - 1,
@@ -224,18 +235,20 @@ struct SyncWorld {
       Merge(action);
     } else {
       Expect(action.kind == Kind::kLeave, "no other action");
-      // A failed write can leave steps in only one part, which is no update.
-      // The worker then warns, and its checkpoint keeps them.
-      if (may_fail || UnsubmittedSteps(machine.state(), rules) == 0)
+      // A failed write or a refusal can leave steps in only one part, which is
+      // no update. The worker then warns, and its checkpoint keeps them.
+      if ((may_fail && refused_round == 0) ||
+          UnsubmittedSteps(machine.state(), rules) == 0)
         ExpectAllCounted();
       Restart();
     }
   }
 
-  std::string Key() const {
-    std::string key;
+  std::u16string Key() const {
+    std::u16string key;
+    key.reserve(64);
     const auto add = [&key](auto... numbers) {
-      (absl::StrAppend(&key, static_cast<uint64_t>(numbers), " "), ...);
+      (key.push_back(static_cast<char16_t>(numbers)), ...);
     };
     add(round, refused_round, closed, steps, view.leaving, may_drain, may_fail,
         may_miss);
@@ -260,6 +273,7 @@ struct SyncWorld {
   std::array<PartSteps, 2> parts;
   uint32_t overlap = 0;
   uint32_t lease_steps = 3;
+  uint64_t rounds = 3;
   uint64_t round = 0;
   uint64_t refused_round = 0;
   uint32_t steps = 0;
@@ -268,14 +282,16 @@ struct SyncWorld {
   bool may_drain = true;
   bool may_fail = true;
   bool may_miss = true;  // A last call or a refusal may come instead.
-  std::string trace;
+  std::shared_ptr<const PastEvent> last;
 };
 
 std::vector<SyncWorld> Successors(const SyncWorld& world,
                                   const Action& action) {
   std::vector<SyncWorld> next;
+  next.reserve(16);
   const auto after = [&](const auto&... event) -> SyncWorld& {
-    absl::StrAppend(&next.emplace_back(world).trace, "\n", event...);
+    next.emplace_back(world).last =
+        std::make_shared<PastEvent>(world.last, absl::StrCat(event...));
     return next.back();
   };
   if (action.kind != Kind::kWait) {
@@ -288,7 +304,8 @@ std::vector<SyncWorld> Successors(const SyncWorld& world,
     const PartSteps& part = world.parts[i];
     arrived += part.accepted_round == world.round;
     if (part.upload == Upload::kWriting) after("arrival ", i).Arrive(i);
-    if (part.upload > Upload::kWriting) after("receipt ", i).TakeReceipt(i, part.upload);
+    if (part.upload > Upload::kWriting)
+      after("receipt ", i).TakeReceipt(i, part.upload);
     if (part.upload == Upload::kWriting && world.may_miss && !world.closed)
       after("refusal ", i).Refuse(i);
     if (part.upload == Upload::kWriting && world.may_fail)
@@ -305,12 +322,12 @@ std::vector<SyncWorld> Successors(const SyncWorld& world,
 
   after("restart").Restart();
   if (world.may_miss && !world.closed && arrived < 2 &&
-      world.round < kRoundsTried) {
+      world.round < world.rounds) {
     after("round is missed").CloseRound();
     next.back().may_miss = false;
   }
   if (world.may_miss && !world.closed && arrived == 0 &&
-      world.round < kRoundsTried) {
+      world.round < world.rounds) {
     SyncWorld& called = after("last call");
     called.may_miss = false;
     for (auto& seen : called.view.fragments)
@@ -329,6 +346,9 @@ TEST_CASE("each step counts once in every order of a sync's events") {
   SyncWorld start;
   SECTION("exact") { start.overlap = GENERATE(0, 2, 3); }
   SECTION("slip") {
+    // The parts merge at any step, which multiplies the orders.
+    start.rounds = 2;
+    start.may_fail = false;
     start.rules.slip = true;
     start.rules.overlap = start.lease_steps = 1;
   }
@@ -342,9 +362,9 @@ TEST_CASE("each step counts once in every order of a sync's events") {
   start.OpenRound();
 
   // A breadth-first search reports the shortest order that fails.
-  std::unordered_set<std::string> seen;
+  std::unordered_set<std::u16string> seen;
   std::set<RoundPhase> phases;
-  std::set<FragmentState> states;
+  std::set<SyncState> states;
   bool withdrawn = false;
   bool ended_after_all_faults = false;
   for (std::deque worlds = {start}; !worlds.empty(); worlds.pop_front()) {

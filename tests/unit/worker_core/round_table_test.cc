@@ -37,7 +37,7 @@ std::string StateAfter(size_t before, const Event& event) {
     close(STDERR_FILENO);
     LocalState local;
     HeldFragment& held = local.fragments.emplace_back();
-    held.state = static_cast<FragmentState>(before);
+    held.state = static_cast<SyncState>(before);
     held.version = 3;
     held.window = {.round = 4, .base_version = 3, .steps = 2};
     RoundMachine machine(local);
@@ -72,7 +72,7 @@ TEST_CASE("the README's table of states and events matches the code") {
       absl::StrAppend(&table, " ", StateAfter(state, event), " |");
     table += "\n";
   }
-  std::ifstream file(SourcePath("worker/core/README.md"));
+  std::ifstream file(testing::SourcePath("worker/core/README.md"));
   const std::string readme(std::istreambuf_iterator<char>(file), {});
   INFO(table);
   CHECK(readme.find(table + "\n") != std::string::npos);

@@ -56,7 +56,7 @@ TEST_CASE("a lease is begun, stepped through and submitted") {
   REQUIRE(Next(local, view) == Kind::kStep);
   local.window().steps_done = local.window().steps = 2;
   REQUIRE(Next(local, view) == Kind::kSubmit);
-  local.fragments[0].state = FragmentState::kAccepted;
+  local.fragments[0].state = SyncState::kAccepted;
   REQUIRE(Next(local, view) == Kind::kWait);
 }
 
@@ -79,7 +79,7 @@ TEST_CASE("data is wanted for the steps that no result has to come before") {
   const SyncRules exact = {LatePolicy::kCarry, /*overlap=*/2, /*slip=*/false};
   CHECK(StepsAhead(local, view, exact) == 3);
   // Taken, and one of the two steps is made.
-  local.fragments[0].state = FragmentState::kTaken;
+  local.fragments[0].state = SyncState::kTaken;
   local.fragments[0].ahead.steps = 1;
   CHECK(StepsAhead(local, view, exact) == 1);
   const SyncRules slip = {LatePolicy::kCarry, /*overlap=*/2, /*slip=*/true};
@@ -147,7 +147,7 @@ TEST_CASE("late: next and discount hand the steps in from their old base") {
   REQUIRE(Next(local, view, late).kind == Kind::kStep);
   local.window().steps_done = 2;
   REQUIRE(Next(local, view, late).kind == Kind::kSubmit);
-  local.fragments[0].state = FragmentState::kAccepted;
+  local.fragments[0].state = SyncState::kAccepted;
   // Also in a view from before it was delivered.
   REQUIRE(Next(local, view, late).kind == Kind::kWait);
   // Its result is there, or there is none: void, or the run's end.
@@ -188,7 +188,7 @@ TEST_CASE("an update whose receipt has not come is not said to be dropped") {
   Local local(3);
   local.window() = {
       .round = 4, .base_version = 3, .steps_done = 5, .tokens = 50, .steps = 5};
-  local.fragments[0].state = FragmentState::kTaken;
+  local.fragments[0].state = SyncState::kTaken;
   const Action action = Next(local, Running(4, 5, 2), LatePolicy::kReject);
   REQUIRE(action.kind == Kind::kCatchUp);
   REQUIRE(action.reason ==
@@ -198,12 +198,9 @@ TEST_CASE("an update whose receipt has not come is not said to be dropped") {
 
 TEST_CASE("a delivered window is replaced, not carried") {
   Local local(3);
-  local.window() = {.round = 4,
-                    .base_version = 3,
-                    .steps_done = 2,
-                    .tokens = 20,
-                    .steps = 2};
-  local.fragments[0].state = FragmentState::kAccepted;
+  local.window() = {
+      .round = 4, .base_version = 3, .steps_done = 2, .tokens = 20, .steps = 2};
+  local.fragments[0].state = SyncState::kAccepted;
   const Action action = Next(local, Running(4, 5, 2), LatePolicy::kCarry);
   REQUIRE(action.kind == Kind::kCatchUp);
   REQUIRE_FALSE(action.carry);
@@ -216,7 +213,7 @@ TEST_CASE("C6.4 a new lease on the same base starts from the anchor") {
   local.window() = {
       .round = 4, .base_version = 3, .steps_done = 2, .tokens = 20, .steps = 2};
   SECTION("after a delivered or refused update") {
-    local.fragments[0].state = FragmentState::kAccepted;
+    local.fragments[0].state = SyncState::kAccepted;
     const Action action = Next(local, view, LatePolicy::kCarry);
     REQUIRE(action.kind == Kind::kBegin);
     REQUIRE_FALSE(action.carry);
@@ -293,7 +290,7 @@ TEST_CASE("C5.4 a leaving worker finishes its window or hands in its steps") {
   REQUIRE(Next(local, view) == Kind::kStep);
   view.leaving = Leaving::kWithSteps;
   REQUIRE(Next(local, view) == Kind::kSubmit);
-  local.fragments[0].state = FragmentState::kAccepted;
+  local.fragments[0].state = SyncState::kAccepted;
   REQUIRE(Next(local, view) == Kind::kLeave);
 }
 
@@ -336,7 +333,7 @@ TEST_CASE("a window of which an update was taken is not trained on") {
   BeginWindow(local, *view.fragments[0].lease, /*carry=*/false);
   local.window().steps_done = local.window().steps = 2;
   REQUIRE(Next(local, view) == Kind::kStep);
-  local.fragments[0].state = FragmentState::kTaken;
+  local.fragments[0].state = SyncState::kTaken;
   REQUIRE(Next(local, view) == Kind::kSubmit);
 }
 
@@ -472,8 +469,10 @@ TEST_CASE("nobody waits for a round while an earlier one waits for him") {
   Action next = run.Train(9);
   REQUIRE(next.fragment == 1);
   REQUIRE(run.local.fragments[0].window.steps == 3);
-  run.local.fragments[1].state = FragmentState::kTaken;
-  SECTION("whose update is under way") { run.local.fragments[1].job = FragmentJob::kUpload; }
+  run.local.fragments[1].state = SyncState::kTaken;
+  SECTION("whose update is under way") {
+    run.local.fragments[1].job = FragmentJob::kUpload;
+  }
   SECTION("whose result is not there") { run.Deliver(1); }
   next = run.Next();
   CHECK(next.kind == Kind::kSubmit);
@@ -508,7 +507,7 @@ TEST_CASE("an empty window and a later round are not handed in early") {
   SECTION("the overlap of its round before is not over") {
     run.rules.overlap = 1;
     run.local.fragments[1].window.last = true;
-    run.local.fragments[0].state = FragmentState::kAccepted;
+    run.local.fragments[0].state = SyncState::kAccepted;
     ++run.lease(0).round;
     CHECK(run.Next().kind == Kind::kStep);
   }
@@ -550,7 +549,7 @@ TEST_CASE("two workers do not wait for each other at the same due step") {
   };
   // One worker waits for `second`, within the overlap of `first`.
   DueSteps slow = waiting_for(second);
-  slow.local.fragments[first].state = FragmentState::kAccepted;
+  slow.local.fragments[first].state = SyncState::kAccepted;
   ++slow.lease(first).round;
   CHECK(slow.Next().kind == Kind::kWait);
   // The other waits for `first`, so it must submit `second` as it is.
@@ -563,13 +562,13 @@ TEST_CASE("two workers do not wait for each other at the same due step") {
 
 TEST_CASE("nothing that was trained after the run's last window is left") {
   LocalState local;
-  local.fragments.assign(
-      2, {.state = FragmentState::kAccepted,
-          .version = 3,
-          .window = {.round = 4, .base_version = 3, .steps = 4},
-          // As the window of another fragment was finished.
-          .ahead = {.steps_done = 2, .tokens = 20, .steps = 2},
-          .stretches = {}});
+  local.fragments.assign(2,
+                         {.state = SyncState::kAccepted,
+                          .version = 3,
+                          .window = {.round = 4, .base_version = 3, .steps = 4},
+                          // As the window of another fragment was finished.
+                          .ahead = {.steps_done = 2, .tokens = 20, .steps = 2},
+                          .stretches = {}});
   local.fragments[1].window.last = true;
   FinishCatchUp(local, 0, 4, /*carry=*/false);
   CHECK(local.fragments[0].window.steps == 2);
@@ -667,7 +666,7 @@ TEST_CASE("C6.5 a late update is carried with the steps since its take") {
   TwoFragments run;
   run.rules.overlap = 1;
   REQUIRE(run.Train(9).fragment == 1);
-  run.local.fragments[1].state = FragmentState::kTaken;
+  run.local.fragments[1].state = SyncState::kTaken;
   run.Publish(1, 4);
   CHECK(run.Next().kind == Kind::kStep);
   const Action next = run.Train(1);
@@ -742,7 +741,8 @@ TEST_CASE("a step's version and round are told where they change") {
   Local local(3);
   HeldFragment& fragment = local.fragments[0];
   const auto step_at = [&local](uint64_t position) {
-    Apply(local, [=](RoundMachine& machine) { machine.StepBegun({}, position); });
+    Apply(local,
+          [=](RoundMachine& machine) { machine.StepBegun({}, position); });
   };
   fragment.window.round = 4;
   step_at(100);
@@ -763,7 +763,7 @@ TEST_CASE("a step's version and round are told where they change") {
   // After the update was taken, and before it was accepted.
   fragment.window.round = 8;
   step_at(130);
-  fragment.state = FragmentState::kTaken;
+  fragment.state = SyncState::kTaken;
   Apply(local, [&](RoundMachine& machine) { machine.Accepted(0, sent); });
   REQUIRE(fragment.stretches == std::vector<Stretch>{{130, 6, 8}});
 
@@ -783,7 +783,7 @@ TEST_CASE("data is wanted for the steps that come before a merge") {
   CHECK(StepsAhead(local, view, overlapping) == 10);
   // Taken: two more steps, and only then its result.
   local.window().steps_done = local.window().steps = 10;
-  local.fragments[0].state = FragmentState::kTaken;
+  local.fragments[0].state = SyncState::kTaken;
   CHECK(StepsAhead(local, view, overlapping) == 2);
   local.fragments[0].ahead.steps = 1;
   view.fragments[0].lease.reset();

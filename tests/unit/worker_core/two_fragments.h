@@ -48,8 +48,7 @@ struct TwoFragments {
   Action Train(int steps) {
     for (Action next = Next();; next = Next()) {
       if (next.kind == Action::Kind::kBegin) {
-        BeginWindow(local,
-                    *view.fragments[next.fragment].lease, next.carry);
+        BeginWindow(local, *view.fragments[next.fragment].lease, next.carry);
       } else if (next.kind == Action::Kind::kStep && steps > 0) {
         CountStep(local);
         --steps;
@@ -59,7 +58,7 @@ struct TwoFragments {
     }
   }
   void Deliver(uint32_t fragment) {
-    local.fragments[fragment].state = FragmentState::kAccepted;
+    local.fragments[fragment].state = SyncState::kAccepted;
     view.fragments[fragment].lease->delivered = true;
   }
   // The fragment's round closes with this worker; the next lease is there.

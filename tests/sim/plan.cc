@@ -328,6 +328,8 @@ void FollowFirstRun(Plan& plan, bool slow_sync) {
   policy.mixture = nullptr;
   // No operator would resume a run that a guard has paused.
   policy.guard_health = false;
+  // Two short updates of the stand-in model can round to the same bytes.
+  policy.screen_replay = false;
   if (slow_sync) {
     policy.overlap_auto = false;
     policy.overlap_share = 0.5;

@@ -56,8 +56,12 @@ constexpr uint64_t kShortage = 70'000;
 TEST_CASE("status names the models that a full disk has cost") {
   Keeping run;
   const size_t before = run.Kept();
-  run.SetFree(run.wanted - kShortage);
-  run.LetPrunerWork();
+  // Files that no model needs meet the first shortage.
+  for (int i = 0; i < 2; ++i) {
+    CHECK(run.Kept() == before);
+    run.SetFree(run.wanted - kShortage);
+    run.LetPrunerWork();
+  }
   CHECK(run.Kept() < before);
   CHECK(run.Kept() > 1);
   CHECK(run.fs.FreeBytes(kStateDir).value() >= run.wanted);
@@ -213,7 +217,8 @@ TEST_CASE("an export keeps all of its files while it reads any of them") {
   CHECK_FALSE(run.coordinator->FindFile(source->files[0][0].digest).ok());
 }
 
-TEST_CASE("the summary of a long run stops growing, and its totals hold") {
+TEST_CASE("the summary of a long run stops growing, and its totals hold",
+          "[.long]") {
   SpreadRun run;
   run.options.keep_every = 301;
   run.options.journal_segment_bytes = 1 << 20;

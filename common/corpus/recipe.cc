@@ -28,6 +28,7 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(RecipeSource, spec, hub, directory,
 // A source's JSON identifies its pieces, so that of format 1 must not change.
 inline void to_json(nlohmann::json& json, const RecipeSource& source) {
   recipe_v1::to_json(json, source);
+  if (source.small_reads) json["small_reads"] = true;
   if (source.excerpt_tokens == 0) return;
   json["excerpt_tokens"] = source.excerpt_tokens;
   json["held_out"] = source.held_out;
@@ -35,6 +36,7 @@ inline void to_json(nlohmann::json& json, const RecipeSource& source) {
 
 inline void from_json(const nlohmann::json& json, RecipeSource& source) {
   recipe_v1::from_json(json, source);
+  source.small_reads = json.value("small_reads", false);
   source.excerpt_tokens = json.value("excerpt_tokens", 0U);
   source.held_out = json.value("held_out", std::vector<uint64_t>());
 }
@@ -57,7 +59,7 @@ bool IsLocalOrPinned(const std::string& hub) {
 
 absl::Status CheckRecipe(const TextRecipe& recipe) {
   constexpr uint64_t kLargestFile = uint64_t{1} << 43;
-  if (recipe.format_version != 1 && recipe.format_version != 2)
+  if (recipe.format_version < 1 || recipe.format_version > 3)
     return BadRecipe("format_version");
   if (recipe.sources.empty() || recipe.sources.size() > kMaxSources)
     return BadRecipe("sources");

@@ -51,10 +51,12 @@ struct RecipeSource {
   // must not change.
   uint32_t excerpt_tokens = 0;
   std::vector<uint64_t> held_out = {};
+  // TextOptions::small_reads for the compressed files; needs format 3.
+  bool small_reads = false;
 };
 
 struct TextRecipe {
-  uint32_t format_version = 1;  // 2 if a source has `excerpt_tokens`.
+  uint32_t format_version = 1;  // The lowest that its sources allow.
   uint64_t seed = 0;
   uint64_t tokenizer = 0;  // The fingerprint of the tokenizer's files.
   std::vector<RecipeSource> sources;

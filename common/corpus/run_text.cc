@@ -55,7 +55,8 @@ class RecipeMaker {
       if (saved_.recipe.tokenizer != recipe.tokenizer) saved_ = {};
     }
     for (NamedText named : request_.texts) {
-      if (named.spec.separator.empty()) named.spec.separator = separator_;
+      if (named.spec.separator.empty())
+        named.spec.separator = SeparatorOf(named.spec);
       RETURN_IF_ERROR(AddSource(named));
     }
     recipe.even_draws = !request_.only_validation &&
@@ -84,9 +85,12 @@ class RecipeMaker {
           held_.text_bytes / static_cast<double>(held_.ids.size());
       text_.validation = NpyShard(held_.ids);
     }
-    // Earlier releases can work on a recipe that needs nothing of format 2.
+    // Earlier releases can work on a recipe that needs nothing of a later
+    // format.
     if (std::ranges::any_of(recipe.sources, &RecipeSource::excerpt_tokens))
       recipe.format_version = 2;
+    if (std::ranges::any_of(recipe.sources, &RecipeSource::small_reads))
+      recipe.format_version = 3;
     recipe.eos_id = separators_.size() == 1 ? *separators_.begin() : -1;
     text_.sent_json = RecipeToJson(recipe);
     std::vector<TextLocation> locations;
@@ -102,6 +106,16 @@ class RecipeMaker {
   }
 
  private:
+  // A text that names no separator keeps the one that it has inherited before.
+  std::string SeparatorOf(const TextSpec& spec) const {
+    for (const auto member : {&TextSpec::name, &TextSpec::path}) {
+      for (const RecipeSource& source : saved_.recipe.sources) {
+        if (source.spec.*member == spec.*member) return source.spec.separator;
+      }
+    }
+    return separator_;
+  }
+
   void NoteNewFiles(const NamedText& named, const RecipeSource& pinned) {
     const auto now = FindTextInputs(fs_, named.path, TextOptionsOf(named.spec),
                                     [](const std::string&) {});

@@ -45,8 +45,7 @@ void CutIntoParts(const RunScale& scale, RecipeSource& source) {
                 4 * source.least_bytes, total > kCachedTextBytes ? kMiB : 0,
                 total / (kMostPieces / 8)});
   // Large parts mix a file that streams, and save requests to the hub. A run
-  // that samples many such files reaches more of them with small parts. A
-  // stream's position advances by a MiB.
+  // that samples many such files reaches more of them with small parts.
   constexpr size_t kManyFiles = 32;
   const bool samples = source.hub.empty() && source.files.size() > kManyFiles &&
                        kBytesOfAToken * scale.tokens < total;
@@ -56,15 +55,20 @@ void CutIntoParts(const RunScale& scale, RecipeSource& source) {
                    !source.spec.encoding.empty();
     // Each part of a table reads its header or footer again.
     uint64_t least = kind >= FileKind::kArrow ? 4 * kMiB : 0;
+    // The reader of a CSV file advances by a MiB.
     if (file.streams) least = samples ? kMiB : 4 * kMiB;
-    // A compressed file's parts must hold no more text than the others do.
-    const uint64_t wanted = samples && IsCompressedName(file.name)
-                                ? std::max(usual / 3, total / (kMostPieces / 8))
-                                : usual;
+    uint64_t wanted = usual;
+    const bool small = samples && IsCompressedName(file.name);
+    if (small) {
+      // A compressed file's parts must hold no more text than the others do.
+      wanted = std::max(usual / 3, total / (kMostPieces / 8));
+      if (kind != FileKind::kCsv) least = kMiB / 16;
+    }
     const bool whole =
         source.spec.documents == "files" && kind < FileKind::kArrow;
     file.parts =
         whole ? 1 : std::max<uint64_t>(1, file.bytes / std::max(wanted, least));
+    source.small_reads |= small && file.parts > 1;
   }
 }
 

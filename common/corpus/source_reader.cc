@@ -6,6 +6,7 @@
 #include "common/base/status_macros.h"
 #include "common/hub/hub_file.h"
 #include "common/hub/hub_listing.h"
+#include "common/text/file_kinds.h"
 
 namespace diloco {
 namespace {
@@ -118,7 +119,10 @@ absl::StatusOr<DocumentReader> SourceReader::OpenPart(uint32_t file,
   ASSIGN_OR_RETURN(NamedFiles::Opener open, Fetch(file));
   NamedFiles fs;
   fs.Add(source_.files[file].name, std::move(open));
-  return DocumentReader::Open(&fs, source_.files[file].name, options_);
+  TextOptions options = options_;
+  options.small_reads = source_.small_reads && source_.files[file].parts > 1 &&
+                        IsCompressedName(source_.files[file].name);
+  return DocumentReader::Open(&fs, source_.files[file].name, options);
 }
 
 absl::Status SourceReader::EncodePart(uint32_t index, uint32_t part,

@@ -388,8 +388,8 @@ absl::Status DocumentReader::OpenText(FileSystem* fs,
                                       const TextOptions& options) {
   ASSIGN_OR_RETURN(source_, TextSource::Open(fs, path_));
   RETURN_IF_ERROR(ReadAhead(kDetectionBytes));
-  if (const std::string encoding = EncodingOf(buffer_, options.encoding);
-      !encoding.empty()) {
+  const std::string encoding = EncodingOf(buffer_, options.encoding);
+  if (!encoding.empty()) {
     ASSIGN_OR_RETURN(source_,
                      DecodeText(path_, encoding, std::exchange(buffer_, ""),
                                 std::move(source_)));
@@ -408,6 +408,21 @@ absl::Status DocumentReader::OpenText(FileSystem* fs,
         "itself"));
   }
   DetectForm(head, options);
+  // Among LF line ends, a stray CR is part of the text.
+  cr_ends_lines_ =
+      absl::StrContains(head, '\r') && !absl::StrContains(head, '\n');
+  if (options.small_reads) {
+    // All that was read for the detection would have one position.
+    ASSIGN_OR_RETURN(source_,
+                     TextSource::Open(fs, path_, /*small_reads=*/true));
+    if (!encoding.empty()) {
+      ASSIGN_OR_RETURN(source_,
+                       DecodeText(path_, encoding, "", std::move(source_)));
+    }
+    buffer_.clear();
+    ended_ = false;
+    RETURN_IF_ERROR(ReadAhead(kByteOrderMark.size() + 1));
+  }
   if (form_ == DocumentForm::kTable) {
     csv_ = true;
     needs_utf8_ = options.encoding.empty();
@@ -418,9 +433,6 @@ absl::Status DocumentReader::OpenText(FileSystem* fs,
             std::move(source_),
             options.field.empty() ? "text" : options.field));
   }
-  // Among LF line ends, a stray CR is part of the text.
-  cr_ends_lines_ =
-      absl::StrContains(head, '\r') && !absl::StrContains(head, '\n');
   return absl::OkStatus();
 }
 

@@ -31,6 +31,9 @@ struct TextOptions {
   std::string split = {};
   // The subset to read from a dataset card. The card names the default.
   std::string subset = {};
+  // Reads a few KiB at a time, so that DocumentReader::Select cuts a compressed
+  // file close to its bounds. The documents of a range depend on this option.
+  bool small_reads = false;
 };
 
 }  // namespace diloco

@@ -19,17 +19,18 @@ namespace diloco {
 namespace {
 
 constexpr uint64_t kReadBytes = 1 << 20;
+constexpr uint64_t kSmallReadBytes = 8 << 10;
 constexpr uint64_t kMagicBytes = kLfsPointerStart.size();
 // That of `zstd --long=31`. Memory is taken only as a file asks for it.
 constexpr int kZstdWindowLog = 31;
 
 class FileSource final : public TextSource {
  public:
-  FileSource(std::unique_ptr<ReadableFile> file, uint64_t size)
-      : file_(std::move(file)), size_(size) {}
+  FileSource(std::unique_ptr<ReadableFile> file, uint64_t size, uint64_t block)
+      : file_(std::move(file)), size_(size), block_(block) {}
 
   absl::Status Next(std::string* bytes) override {
-    bytes->resize(std::min(kReadBytes, size_ - position_));
+    bytes->resize(std::min(block_, size_ - position_));
     if (bytes->empty()) return absl::OkStatus();
     RETURN_IF_ERROR(file_->ReadAt(position_, absl::MakeSpan(*bytes)));
     position_ += bytes->size();
@@ -44,6 +45,7 @@ class FileSource final : public TextSource {
  private:
   const std::unique_ptr<ReadableFile> file_;
   const uint64_t size_;
+  const uint64_t block_;
   uint64_t position_ = 0;
 };
 
@@ -89,11 +91,12 @@ class StandardInput final : public TextSource {
 // below until some come out.
 class PackedSource : public TextSource {
  public:
-  PackedSource(std::string path, std::unique_ptr<TextSource> packed)
-      : path_(std::move(path)), packed_(std::move(packed)) {}
+  PackedSource(std::string path, std::unique_ptr<TextSource> packed,
+               uint64_t block)
+      : path_(std::move(path)), packed_(std::move(packed)), block_(block) {}
 
   absl::Status Next(std::string* bytes) override {
-    bytes->resize(kReadBytes);
+    bytes->resize(block_);
     size_t made = 0;
     while (made < bytes->size()) {
       if (at_ == input_.size() && !ended_) {
@@ -131,6 +134,7 @@ class PackedSource : public TextSource {
 
   const std::string path_;
   const std::unique_ptr<TextSource> packed_;
+  const uint64_t block_;
   std::string input_;
   size_t at_ = 0;
   bool ended_ = false;
@@ -269,7 +273,8 @@ bool IsZstd(absl::string_view magic) {
 }  // namespace
 
 absl::StatusOr<std::unique_ptr<TextSource>> TextSource::Open(
-    FileSystem* fs, const std::string& path) {
+    FileSystem* fs, const std::string& path, bool small_reads) {
+  const uint64_t block = small_reads ? kSmallReadBytes : kReadBytes;
   std::unique_ptr<TextSource> plain;
   std::string magic;
   if (path == kStandardInput) {
@@ -283,15 +288,15 @@ absl::StatusOr<std::unique_ptr<TextSource>> TextSource::Open(
     ASSIGN_OR_RETURN(const uint64_t size, file->Size());
     magic.resize(std::min(size, kMagicBytes));
     RETURN_IF_ERROR(file->ReadAt(0, absl::MakeSpan(magic)));
-    plain = std::make_unique<FileSource>(std::move(file), size);
+    plain = std::make_unique<FileSource>(std::move(file), size, block);
   }
   RETURN_IF_ERROR(WithContext(RefuseLfsPointer(magic), path));
   RETURN_IF_ERROR(RefuseOtherKinds(path, magic));
   if (absl::StartsWith(magic, "\x1f\x8b")) {
-    return std::make_unique<GzipSource>(path, std::move(plain));
+    return std::make_unique<GzipSource>(path, std::move(plain), block);
   }
   if (IsZstd(magic)) {
-    return std::make_unique<ZstdSource>(path, std::move(plain));
+    return std::make_unique<ZstdSource>(path, std::move(plain), block);
   }
   return plain;
 }

@@ -21,7 +21,7 @@ class TextSource {
   // gzip and Zstandard are found by content, several members or frames one
   // behind the other included.
   static absl::StatusOr<std::unique_ptr<TextSource>> Open(
-      FileSystem* fs, const std::string& path);
+      FileSystem* fs, const std::string& path, bool small_reads = false);
 
   virtual ~TextSource() = default;
   // Replaces `bytes` by the next ones, at most about a megabyte; none at the

@@ -11,9 +11,9 @@
 namespace diloco {
 namespace {
 
-std::vector<std::string> DocumentsInParts(const std::string& text,
-                                          const TextOptions& options,
-                                          uint64_t parts) {
+std::vector<std::string> DocumentsInParts(
+    const std::string& text, const TextOptions& options, uint64_t parts,
+    std::vector<size_t>* sizes = nullptr) {
   NamedFiles fs;
   fs.AddContent("a.txt", text);
   std::vector<std::string> documents;
@@ -25,8 +25,10 @@ std::vector<std::string> DocumentsInParts(const std::string& text,
                   ->Select(text.size() * part / parts,
                            text.size() * (part + 1) / parts, text.size())
                   .ok());
+    const size_t before = documents.size();
     for (DocumentRecord record; reader->Next(&record).value();)
       documents.push_back(record.content);
+    if (sizes != nullptr) sizes->push_back(documents.size() - before);
   }
   return documents;
 }
@@ -50,6 +52,35 @@ TEST_CASE("the parts of a text have each of its documents once") {
     REQUIRE(DocumentsInParts(text, options, 2 + random() % 60) ==
             DocumentsInParts(text, options, 1));
   }
+}
+
+// Returns a Zstandard frame of raw blocks.
+std::string AsZstandard(const std::string& text) {
+  constexpr size_t kBlock = 20'000;
+  std::string frame("\x28\xb5\x2f\xfd\x00\x38", 6);
+  for (size_t at = 0; at < text.size(); at += kBlock) {
+    const size_t bytes = std::min(kBlock, text.size() - at);
+    const size_t header = (bytes << 3) | (at + bytes == text.size() ? 1 : 0);
+    for (const int shift : {0, 8, 16})
+      frame += static_cast<char>(header >> shift);
+    frame += text.substr(at, bytes);
+  }
+  return frame;
+}
+
+TEST_CASE("small reads cut a compressed file into even parts") {
+  const std::string end = GENERATE("\n", "\r\n", "\r");
+  TextOptions options = {.form = DocumentForm::kLines,
+                         .encoding = GENERATE("", "cp1252")};
+  std::string text;
+  for (int line = 0; line < 60'000; ++line)
+    absl::StrAppend(&text, "line ", 100'000 + line, end);
+  const std::string file = AsZstandard(text);
+  const auto whole = DocumentsInParts(file, options, 1);
+  options.small_reads = true;
+  std::vector<size_t> sizes;
+  CHECK(DocumentsInParts(file, options, 6, &sizes) == whole);
+  for (const size_t size : sizes) CHECK(size == Approx(10'000).epsilon(0.2));
 }
 
 struct Corpus {

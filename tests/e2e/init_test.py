@@ -1,5 +1,6 @@
 """`config init` sizes a run, which then reports its losses and exports a usable model."""
 
+import gzip
 import json
 import re
 import shutil
@@ -9,6 +10,8 @@ from pathlib import Path
 import guide
 import harness
 import yaml
+from text_run import documents, json_lines
+from tokenizers import Tokenizer
 
 SMALLER = "{model: {layers: 1, hidden: 16, heads: 1, ffn: 32}, sync: {deadline: 10m, overlap: 0}}"
 
@@ -47,11 +50,65 @@ class Init(guide.Case):
         shutil.copy(self.home / "text.txt", self.home / "splits/test.txt")
         self.assertIn("3.0 passes", self.init("--text splits --split test")[0])
 
+    def test_a_name_and_several_hosts(self):
+        _, run = self.init("--text text.txt")
+        self.assertEqual(run["run"]["name"], "mine")
+        _, run = self.init("--text text.txt --name 2024 --host a.example --host ::1")
+        self.assertEqual(str(run["run"]["name"]), "2024")
+        self.assertEqual(run["security"]["hosts"], ["a.example", "::1"])
+
+    def test_several_texts_get_names_for_a_mixture(self):
+        paths = ["text.txt", "more/text.txt", "Web Pages/", "more/*.txt"]
+        for folder in ("more", "Web Pages"):
+            (self.home / folder).mkdir()
+            (self.home / folder / "text.txt").write_text(f"{folder} has words.\n" * 5000)
+        self.shell("dilococtl config init one.yaml --text text.txt --epochs 1", self.home)
+        flags = " ".join(f"--text '{path}'" for path in paths)
+        self.shell(f"dilococtl config init run.yaml {flags} --epochs 1", self.home)
+        one, run = (yaml.safe_load((self.home / f).read_text()) for f in ("one.yaml", "run.yaml"))
+        names = ["text", "text-2", "webpages", "more"]
+        self.assertEqual([text["name"] for text in run["data"]["text"]], names)
+        self.assertEqual([text["path"] for text in run["data"]["text"]], paths)
+        self.assertGreater(run["train"]["tokens"], 3 * one["train"]["tokens"])
+        mixture = {"data": {"mixture": dict.fromkeys(names, 1)}}
+        guide.edit(self.home / "run.yaml", "{}", mixture)
+        self.ctl("config check run.yaml")
+
+    def test_a_tokenizer_sizes_the_vocabulary_of_a_new_model(self):
+        (self.home / "shape").mkdir()
+        tokenizer = Path(harness.ROOT, "tests/golden/tokenizers/gpt2.json")
+        shutil.copy(tokenizer, self.home / "shape/tokenizer.json")
+        size = Tokenizer.from_file(str(tokenizer)).get_vocab_size()
+        shape = {"model_type": "llama", "num_hidden_layers": 1, "num_attention_heads": 1}
+        shape |= {"hidden_size": 16, "intermediate_size": 32}
+        for vocab, flag, expected in (
+            (50_000, f"--tokenizer {tokenizer}", size),
+            (size - 1, f"--tokenizer {tokenizer}", size),
+            (50_000, "--tokenizer bytes", 256),
+            (size + 8, "", size + 8),  # The shape's own tokenizer keeps its padding.
+        ):
+            (self.home / "shape/config.json").write_text(json.dumps(shape | {"vocab_size": vocab}))
+            _, run = self.init(f"--model ./shape --from-scratch --text text.txt {flag}")
+            self.assertEqual(run["model"]["vocab"], expected, flag)
+
+    def test_a_narrow_sample_gets_a_warning(self):
+        (self.home / "corpus").mkdir()
+        (self.home / "part.gz").write_bytes(gzip.compress(json_lines(documents("a", 5000, 100))))
+        for number in range(100):
+            (self.home / f"corpus/{number}.jsonl.gz").hardlink_to(self.home / "part.gz")
+        printed, _ = self.init("--text corpus --tokens 10M")
+        self.assertRegex(printed, r"will read about [12]?\d of the text's 100 files.*data.mixture")
+        self.assertNotIn("will read", self.init("--text corpus --tokens 80M")[0])
+        self.assertNotIn("will read", self.init("--text corpus/1.jsonl.gz --tokens 10k")[0])
+
     def test_bad_flags_write_nothing(self):
         (self.home / "short.txt").write_text("too short")
         for flags, advice in {
             "--host 0.0.0.0": "cannot connect",
             "--host ::": "cannot connect",
+            "--host a.example --host 0.0.0.0": "cannot connect",
+            "--name a/b": "--name",
+            "--eval-text text.txt --eval-text short.txt": "one --eval-text",
             "--workers 0": "--workers 0: expected",
             "--epochs 2": "give --tokens",
             "--text text.txt --epochs nan": "--epochs nan: expected",

@@ -45,12 +45,13 @@ class Pretraining(guide.Case):
         return printed, yaml.safe_load(self.shell("dilococtl config print new.yaml", self.home))
 
     def test_large_models_get_sizes_near_published_recipes(self):
+        # A --tokenizer would shrink the vocabulary, and with it the model.
+        shutil.copy(self.tokenizer, self.home / "tokenizer.json")
         for sizes, (name, batch, rate) in RECIPES.items():
             self.site.write("shape.json", json.dumps(shape(*sizes)).encode())
             for workers, gains in MULOCO_GAINS.items():
                 with self.subTest(name, workers=workers):
-                    flags = f"--model shape.json --tokenizer {self.tokenizer} --workers {workers}"
-                    _, run = self.init(flags)
+                    _, run = self.init(f"--model shape.json --workers {workers}")
                     train, outer = run["train"], run["outer"]
                     step = workers * train["batch_tokens"]
                     ratios = [step / batch, float(train["optimizer"]["lr"]) / rate]
@@ -64,7 +65,7 @@ class Pretraining(guide.Case):
         slow = self.shell("dilococtl plan new.yaml --step 1s --link 10", self.home)
         self.assertRegex(slow, "keep.every.*keeps more models")
 
-    def test_a_model_on_the_hub_gives_its_whole_shape_and_no_weights(self):
+    def test_a_model_on_the_hub_gives_its_shape_but_no_context_or_weights(self):
         hub = mock_hub.serve(self, self.site.path("hub"))
         scaling = {"rope_type": "llama3", "factor": 8.0, "original_max_position_embeddings": 512}
         scaling |= {"low_freq_factor": 1.0, "high_freq_factor": 4.0}
@@ -78,10 +79,12 @@ class Pretraining(guide.Case):
             hub.publish(files | {"tokenizer.json": self.tokenizer.read_bytes()})
             flags = f"--model {mock_hub.NAME} --text book.txt --tokens 1k"
             self.assertIn("fine-tunes", self.init(flags)[0])
-            self.assertRegex(self.init(flags + " --from-scratch")[0], "(?s)pretrains.*blank lines")
+            printed, run = self.init(flags + " --from-scratch")
+            self.assertRegex(printed, "(?s)pretrains.*blank lines")
             self.simulate()
             exported = json.loads((self.home / "model/config.json").read_text())
-            self.assertEqual({key: exported[key] for key in config}, config)
+            config |= {"max_position_embeddings": run["data"]["seq_len"], "rope_scaling": None}
+            self.assertEqual({key: exported.get(key) for key in config}, config)
         self.assertEqual(hub.weight_requests(), [])
 
     def simulate(self):

@@ -50,7 +50,7 @@ void OrderDraws(const TextRecipe& recipe, const std::vector<TextPiece>& pieces,
       // all have their long visits at once.
       const uint64_t time = own[begin + ((dither >> 32) * (end - begin) >> 32)];
       std::ranges::fill(own.subspan(begin, end - begin), time);
-      files[listed[first + begin]].follows = false;
+      files[listed[first + begin]].begins_visit = true;
       end = begin;
     }
   }

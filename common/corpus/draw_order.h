@@ -23,7 +23,7 @@ namespace diloco {
 // parts.
 std::vector<uint32_t> InOrderOfFiles(const std::vector<TextPiece>& pieces);
 
-// Sets `drawn_here` and `follows` in `files`, which stand for `pieces`.
+// Sets `drawn_here` and `begins_visit` in `files`, which stand for `pieces`.
 void OrderDraws(const TextRecipe& recipe, const std::vector<TextPiece>& pieces,
                 std::vector<DataFile>& files);
 

@@ -55,8 +55,7 @@ class RecipeMaker {
       if (saved_.recipe.tokenizer != recipe.tokenizer) saved_ = {};
     }
     for (NamedText named : request_.texts) {
-      if (named.spec.separator.empty())
-        named.spec.separator = SeparatorOf(named.spec);
+      InheritFraming(named.spec);
       RETURN_IF_ERROR(AddSource(named));
     }
     recipe.even_draws = !request_.only_validation &&
@@ -106,14 +105,27 @@ class RecipeMaker {
   }
 
  private:
-  // A text that names no separator keeps the one that it has inherited before.
-  std::string SeparatorOf(const TextSpec& spec) const {
-    for (const auto member : {&TextSpec::name, &TextSpec::path}) {
-      for (const RecipeSource& source : saved_.recipe.sources) {
-        if (source.spec.*member == spec.*member) return source.spec.separator;
-      }
+  // Gives a text the separator and the start token of the earlier texts, unless
+  // it names its own. A saved text keeps what it has inherited before.
+  void InheritFraming(TextSpec& spec) const {
+    const std::vector<RecipeSource>& saved = saved_.recipe.sources;
+    auto own = std::ranges::find_if(saved, [&](const RecipeSource& source) {
+      return source.spec.path == spec.path && source.spec.name == spec.name;
+    });
+    if (own == saved.end()) {
+      own = std::ranges::find_if(saved, [&](const RecipeSource& source) {
+        return source.spec.path == spec.path || source.spec.name == spec.name;
+      });
     }
-    return separator_;
+    const bool known = own != saved.end();
+    if (spec.separator.empty())
+      spec.separator = known ? own->spec.separator : separator_;
+    if (spec.bos != "auto" || saved.empty()) return;
+    const std::string& bos = known ? own->spec.bos : saved[0].spec.bos;
+    if (known || std::ranges::all_of(saved, [&](const RecipeSource& source) {
+          return source.spec.bos == bos && !source.token_ids;
+        }))
+      spec.bos = bos;
   }
 
   void NoteNewFiles(const NamedText& named, const RecipeSource& pinned) {

@@ -45,6 +45,8 @@ struct DataFile {
   std::string name = {};  // As the run's dataset.json has it.
   // A piece of text that is cheap to read only after the one before it.
   bool follows = false;
+  // A piece that follows another, but waits for its own turn to be drawn.
+  bool begins_visit = false;
   // The piece of text that the run draws at this index, if that is another one.
   std::optional<uint32_t> drawn_here = std::nullopt;
 };

@@ -59,12 +59,10 @@ class TrainedTokens {
     config.eos_ids = ends_;
     if (std::ranges::count(ends_, own_.eos) == 0 && IsAdded(ends_[0]))
       named_.eos = ends_[0];
-    if (trained_.bos.empty()) return;
-    const bool adds_bos = !tokenizer_.prefix.empty();
+    if (trained_.bos.empty()) return KeepStartToken(files);
     const bool had_bos =
-        trained_.bos == "auto" ? adds_bos : trained_.bos == "true";
-    if (had_bos != adds_bos) SetPrefix(had_bos ? own_.bos : -1, files);
-    adds_bos_ = had_bos;
+        trained_.bos == "auto" ? adds_bos_ : trained_.bos == "true";
+    if (had_bos != adds_bos_) SetPrefix(had_bos ? own_.bos : -1, files);
     // Without a start token, a document begins after the previous one's end.
     if (had_bos || own_.bos < 0 || !IsAdded(ends_[0])) return;
     named_.bos = ends_[0];
@@ -73,6 +71,8 @@ class TrainedTokens {
 
   // A fine-tune must also stop at the end of its new documents.
   void DescribeFineTune(ModelConfig& config, Files& files) {
+    if (trained_.bos.empty()) KeepStartToken(files);
+    if (trained_.bos == "true" && !adds_bos_) SetPrefix(own_.bos, files);
     if (config.eos_ids.empty()) AddOnce(config.eos_ids, own_.eos);
     for (const int32_t id : ends_) AddOnce(config.eos_ids, id);
     EditJsonFile(files, kHfGenerationConfig, [this](KeyedJson& json) {
@@ -97,6 +97,11 @@ class TrainedTokens {
   void DescribeTokenizer(Files& files) const {
     EditJsonFile(files, kTokenizerConfigFile, [this](KeyedJson& json) {
       if (json["tokenizer_class"] != "PreTrainedTokenizerFast") {
+        // These classes pad on the left, which a batched generate() needs.
+        if (!json.contains("padding_side") &&
+            json["tokenizer_class"].dump().find("LlamaTokenizer") !=
+                std::string::npos)
+          json["padding_side"] = "left";
         json["tokenizer_class"] = "PreTrainedTokenizerFast";
         json.erase("auto_map");
         // transformers 4 would add token_type_ids, which generate() rejects.
@@ -135,11 +140,21 @@ class TrainedTokens {
                               &HfTokenizer::AddedToken::id) > 0;
   }
 
+  // The generic class adds a start token only if tokenizer.json says so.
+  void KeepStartToken(Files& files) {
+    bool wanted = false;
+    EditJsonFile(files, kTokenizerConfigFile, [&](const KeyedJson& json) {
+      wanted = json.value("add_bos_token", KeyedJson()) == true;
+    });
+    if (wanted && !adds_bos_ && own_.bos >= 0) SetPrefix(own_.bos, files);
+  }
+
   // Makes the tokenizer begin a text with `id`, or with nothing if that is -1.
-  void SetPrefix(int32_t id, Files& files) const {
+  void SetPrefix(int32_t id, Files& files) {
     using nlohmann::json;
     json root = json::parse(files.at("tokenizer.json"), nullptr, false);
     if (!root.is_object()) return;
+    adds_bos_ = id >= 0;
     json& processor = root["post_processor"] = nullptr;
     if (id >= 0) {
       const std::string& token = tokenizer_.tokens[id];

@@ -5,6 +5,7 @@
 #include <string>
 
 #include "absl/strings/match.h"
+#include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/ids.h"
 #include "common/base/status_macros.h"
@@ -153,6 +154,19 @@ absl::StatusOr<uint64_t> StepTokensOfFork(ForkRequest request,
   return batch * config.join.workers();
 }
 
+absl::Status InheritContext(const std::string& trunk, const RunConfig& fork) {
+  FileSystem* const fs = FileSystem::Posix();
+  SettingValues settings =
+      ParseSettings(ReadFile(fs, JoinPath(trunk, kSettingsFile)).value_or(""));
+  int64_t context = 0;
+  if (!absl::SimpleAtoi(settings["data.seq_len"], &context)) context = 0;
+  context = std::max(context, InheritedContext(fs, trunk));
+  if (std::cmp_less_equal(context, fork.train.seq_len)) return absl::OkStatus();
+  RETURN_IF_ERROR(fs->CreateDirs(RunInputsDir(fork.state.dir)));
+  return WriteFileAtomic(fs, JoinPath(fork.state.dir, kInheritedContext),
+                         absl::StrCat(context, "\n"));
+}
+
 absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
   ASSIGN_OR_RETURN(const ModelName name,
                    ParseModelName("--at", invocation.Get("at")));
@@ -215,6 +229,7 @@ absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
       FileSystem::Posix()->Exists(JoinPath(source->dir(), kTextDefaultsMark)))
     RETURN_IF_ERROR(MarkTextDefaults(FileSystem::Posix(), config.state.dir));
   RETURN_IF_ERROR(SaveRunInputs(FileSystem::Posix(), config));
+  RETURN_IF_ERROR(InheritContext(source->dir(), config));
   if (store != nullptr) RETURN_IF_ERROR(store->SaveFiles());
   RETURN_IF_ERROR(owner.Apply());
   PrintPlan(invocation, plan, version, &created);

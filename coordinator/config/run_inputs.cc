@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <set>
 
+#include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/corpus/run_text.h"
@@ -129,11 +130,18 @@ std::vector<std::string> ExportFilesOf(FileSystem* fs,
   return files;
 }
 
+int64_t InheritedContext(FileSystem* fs, const std::string& state_dir) {
+  const auto text = ReadFile(fs, JoinPath(state_dir, kInheritedContext));
+  int32_t context = 0;
+  return text.ok() && absl::SimpleAtoi(*text, &context) ? context : 0;
+}
+
 TrainedAs TrainedAsOf(FileSystem* fs, const RunConfig& config) {
   TrainedAs trained;
   if (config.model.named_tensors) return trained;
   if (config.model_dir.empty())
-    trained.new_model_context = config.train.seq_len;
+    trained.new_model_context = std::max<int64_t>(
+        config.train.seq_len, InheritedContext(fs, config.state.dir));
   int64_t id = config.data.eos_id;
   if (config.data.text != nullptr) {
     const TextRecipe& recipe = config.data.text->recipe;
@@ -141,9 +149,11 @@ TrainedAs TrainedAsOf(FileSystem* fs, const RunConfig& config) {
     trained.bos = recipe.sources[0].spec.bos;
     for (const RecipeSource& source : recipe.sources) {
       trained.separators.push_back(source.spec.separator);
-      // A chat ends its turns with the tokenizer's own token, and may have a
-      // start token of its own.
-      if (source.spec.special_tokens) trained.separators.emplace_back();
+      // A chat ends its turns with one of these, and may have its own start.
+      if (source.spec.special_tokens) {
+        trained.separators.insert(trained.separators.end(),
+                                  {"", "<|im_end|>", "<|eot_id|>"});
+      }
       if (source.spec.special_tokens || source.token_ids ||
           source.spec.bos != trained.bos)
         trained.bos.clear();

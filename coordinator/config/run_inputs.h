@@ -66,6 +66,11 @@ std::vector<std::string> UseSavedInputs(FileSystem* fs,
 absl::StatusOr<LoadedRun> LoadRunConfig(FileSystem* fs, const std::string& path,
                                         const std::string& state_dir);
 
+// A fork with shorter sequences than its trunk records the trunk's context in
+// this file. InheritedContext returns that number, or 0 without the file.
+inline constexpr char kInheritedContext[] = "inputs/context";
+int64_t InheritedContext(FileSystem* fs, const std::string& state_dir);
+
 // Creates kTextDefaultsMark in the directory of a new run.
 absl::Status MarkTextDefaults(FileSystem* fs, const std::string& state_dir);
 

@@ -150,6 +150,9 @@ class PoolPlanner {
   bool Follows(uint32_t piece) const {
     return piece < policy_.files->size() && (*policy_.files)[piece].follows;
   }
+  bool ContinuesVisit(uint32_t piece) const {
+    return Follows(piece) && !(*policy_.files)[piece].begins_visit;
+  }
   bool IsFree(uint32_t piece) const {
     return !claims_.contains(piece) && !pool_.contains(piece);
   }
@@ -177,12 +180,13 @@ class PoolPlanner {
                                     PlaceOf(policy_, data_, piece).next) /
                 (others == claims_.end() ? 1 : 1 + others->second);
     std::erase(tails_, piece - 1);
-    if (Follows(piece + 1)) tails_.push_back(piece);
+    if (ContinuesVisit(piece + 1)) tails_.push_back(piece);
   }
 
   // The worker's reader stands at the end of `piece`.
   void ContinueStream(uint32_t piece, uint64_t epoch) {
-    if (Follows(piece + 1) && IsFree(piece + 1) && EpochOf(piece + 1) == epoch)
+    if (ContinuesVisit(piece + 1) && IsFree(piece + 1) &&
+        EpochOf(piece + 1) == epoch)
       Add(piece + 1, epoch);
   }
 

@@ -301,6 +301,19 @@ class TrainedAs(guide.Case):
         for family in FAMILIES:
             self.assertIsNone(self.scaling_of(self.exports[f"new-{family}"].directory))
 
+    def test_a_shorter_stage_keeps_the_context_and_the_start_token(self):
+        site = self.pretrain("trunk", "instruct", "data: {text: {bos: true}}")
+        site.write("more.jsonl", json_lines(MORE_TEXTS))
+        more = Path(shutil.copy(site.path("run.yaml"), site.path("more.yaml")))
+        guide.edit(
+            more,
+            "{data: {text: more.jsonl, seq_len: 32}, state: {dir: more}, train: {tokens: 50k}}",
+        )
+        self.shell("dilococtl fork run.yaml --at round:5 --continue --config more.yaml", site.dir)
+        self.shell("dilococtl export --config more.yaml --out shorter", site.dir)
+        config = json.loads(Path(site.path("shorter/config.json")).read_text())
+        self.assertEqual((config["max_position_embeddings"], config["bos_token_id"]), (SEQ_LEN, 1))
+
     def test_a_fork_keeps_an_inherited_separator_beside_another(self):
         site = self.pretrain("trunk", "instruct")
         texts = [

@@ -10,6 +10,7 @@
 #include "common/base/logging.h"
 #include "common/base/median.h"
 #include "common/base/status_macros.h"
+#include "common/corpus/text_defaults.h"
 #include "common/data/split_names.h"
 #include "common/model/hf_directory.h"
 #include "common/model/initialiser.h"
@@ -231,6 +232,10 @@ class LocalRun {
     contents.layout = &layout_;
     contents.theta = theta_;
     contents.tokenizer_files = options_.tokenizer_files;
+    if (!options_.init_dir.empty()) return contents;
+    contents.trained.new_model_context = config_.max_positions;
+    // Token files do not say which of these tokens ends their documents.
+    contents.trained.separators = {"", kDocumentEnds[0], kDocumentEnds[1]};
     return contents;
   }
 

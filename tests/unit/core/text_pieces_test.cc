@@ -78,7 +78,8 @@ struct TextRun : CoreRun {
 // Five kinds of gzip files in a row, with 1 to 50 parts each. The first kind
 // has a few large files, and the last has many small ones.
 struct StreamedRun : TextRun {
-  StreamedRun(uint32_t files, uint64_t sequences, uint64_t seed, bool even)
+  StreamedRun(uint32_t files, uint64_t sequences, uint64_t seed, bool even,
+              uint32_t scale = 1)
       : TextRun({}) {
     std::mt19937 random(seed);
     recipe.seed = seed;
@@ -89,8 +90,8 @@ struct StreamedRun : TextRun {
       const uint32_t percent = 100 * i / files;
       const int kind =
           (percent >= 10) + (percent >= 25) + (percent >= 45) + (percent >= 70);
-      const auto parts =
-          static_cast<uint32_t>(1 + random() % 20 + (4 - kind) * 30 / 4);
+      const auto parts = scale * static_cast<uint32_t>(1 + random() % 20 +
+                                                       (4 - kind) * 30 / 4);
       source.files.push_back(
           {absl::StrCat(i, ".gz"), parts * sequences * 10 / 3, 0, parts, true});
       kinds.push_back(kind);
@@ -137,6 +138,13 @@ TEST_CASE("a fiftieth of many compressed files is a fair sample of them") {
   CHECK(files_read[true] >= 4 * files_read[false]);
 }
 
+TEST_CASE("a short run on one long stream stays near its start") {
+  StreamedRun run(1, 12, /*seed=*/1, /*even=*/true, /*scale=*/100);
+  run.Train({"a", "b"}, 2);
+  REQUIRE(run.pieces.size() >= 3000);
+  CHECK(run.pieces[run.makers.rbegin()->first].part < 200);
+}
+
 TEST_CASE("an epoch of even draws decompresses less than twice the text") {
   StreamedRun run(80, 9, GENERATE(1, 2), /*even=*/true);
   run.Train({"a", "b"}, static_cast<int>(run.pieces.size() * 9 / 200 + 1));
@@ -146,8 +154,9 @@ TEST_CASE("an epoch of even draws decompresses less than twice the text") {
     REQUIRE(std::distance(trained.lower_bound({i, 0, 0}),
                           trained.lower_bound({i, 1, 0})) == 9);
     for (const std::string& worker : run.makers[i]) {
-      const bool continues =
-          (*run.policy.files)[i].follows && run.makers[i - 1].contains(worker);
+      const bool continues = (*run.policy.files)[i].follows &&
+                             !(*run.policy.files)[i].begins_visit &&
+                             run.makers[i - 1].contains(worker);
       decompressed += continues ? 1 : 1 + run.pieces[i].part;
     }
   }

@@ -429,7 +429,8 @@ TEST_CASE("the replies to an operator have their golden bytes") {
                              FullSettings().fragments,
                              Sha256("layout"),
                              4,
-                             {{"tokenizer.json", {Sha256("tokenizer"), 16}}}},
+                             {{"tokenizer.json", {Sha256("tokenizer"), 16}}},
+                             {}},
                             source));
 }
 

@@ -28,6 +28,9 @@ struct FragmentView {
   uint64_t change_bytes = 0;
 };
 
+// The `window_steps` of a last call: the worker submits the steps that it has.
+inline constexpr uint32_t kLastCallSteps = 1;
+
 // What the worker may train in the open round of one fragment.
 struct LeaseView {
   uint64_t round = 0;

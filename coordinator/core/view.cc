@@ -2,7 +2,6 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
-#include "common/protocol/last_call.h"
 #include "common/protocol/released_words.h"
 #include "coordinator/core/machine.h"
 #include "coordinator/core/mixture.h"

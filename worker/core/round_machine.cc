@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "common/base/logging.h"
-#include "common/protocol/last_call.h"
 
 namespace diloco {
 namespace {
@@ -81,6 +80,7 @@ uint32_t RoundMachine::Begun(const LeaseView& lease, bool carry,
 void RoundMachine::StepBegun(absl::Span<const LeaseView> leases,
                              uint64_t position) {
   for (const LeaseView& lease : leases) {
+    if (lease.fragment >= state_.fragments.size()) continue;
     // A change of the settings may have moved the schedule.
     Window& window = state_.fragments[lease.fragment].window;
     if (lease.round != window.round) continue;

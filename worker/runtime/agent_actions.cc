@@ -16,9 +16,9 @@ constexpr absl::Duration kShardWait = absl::Milliseconds(20);
 
 // The session machine begins and submits only what the view has a lease for.
 const LeaseView& LeaseOf(const RunView& view, uint32_t fragment) {
-  const auto lease =
-      std::ranges::find(view.leases, fragment, &LeaseView::fragment);
-  DILOCO_CHECK(lease != view.leases.end())
+  const auto lease = std::ranges::find(view.leases.rbegin(), view.leases.rend(),
+                                       fragment, &LeaseView::fragment);
+  DILOCO_CHECK(lease != view.leases.rend())
       << "no lease of fragment " << fragment;
   return *lease;
 }
@@ -141,10 +141,10 @@ absl::Status Agent::Merge(const Action& action, Instant begin) {
 }
 
 absl::Status Agent::CatchUp(uint32_t fragment, uint64_t version, bool carry) {
-  const HeldFragment& held = s_.local.fragments[fragment];
-  const uint64_t before = held.version.value_or(0);
+  const uint64_t before = s_.local.fragments[fragment].version.value_or(0);
   RETURN_IF_ERROR(inbox_.FetchChanges(fragment));
   const absl::Status applied = inbox_.ApplyChanges(fragment, carry);
+  const HeldFragment& held = s_.local.fragments[fragment];
   if (!IsTaken(held)) outbox_.ForgetSpooled(fragment);
   if (absl::IsDataLoss(applied)) {
     // The copy in memory, or what came over the wire, is damaged; the loop

@@ -11,7 +11,6 @@
 #include <unordered_set>
 
 #include "absl/strings/str_cat.h"
-#include "common/protocol/last_call.h"
 #include "tests/support/catch.h"
 #include "worker/core/round_machine.h"
 #include "worker/core/round_phase.h"

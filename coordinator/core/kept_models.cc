@@ -40,16 +40,13 @@ void StartAtNewest(State& state) {
   kept.rounds.clear();
   for (const FragmentState& fragment : state.fragments)
     kept.rounds.push_back(fragment.last_round);
-  const auto undone = [&state](const auto& entry) {
-    const std::vector<uint64_t>& versions = entry.second.model.fragments;
-    return !std::ranges::equal(versions, state.fragments, std::less_equal(), {},
-                               &FragmentState::version);
+  const auto undone = [&state](const KeptModel& one) {
+    return !std::ranges::equal(one.model.fragments, state.fragments,
+                               std::less_equal(), {}, &FragmentState::version);
   };
-  std::erase_if(kept.lasting, undone);
-  std::erase_if(kept.moving, undone);
-  std::erase_if(kept.given_up, [version](const KeptModel& gone) {
-    return gone.model.version > version;
-  });
+  for (auto* models : {&kept.lasting, &kept.moving})
+    std::erase_if(*models, [&](const auto& one) { return undone(one.second); });
+  std::erase_if(kept.given_up, undone);
   if (kept.best.has_value() && kept.best->version > version) kept.best.reset();
   kept.moving.try_emplace(version, KeptModel{NewestModel(state)});
 }

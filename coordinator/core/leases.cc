@@ -108,8 +108,13 @@ uint32_t IntervalOfRound(const Policy& policy, uint64_t round) {
   return std::max<uint32_t>(1, policy.interval);
 }
 
+uint32_t IntervalOfRound(const RoundContext& round, uint64_t number) {
+  return IntervalOfRound(round.policy,
+                         number - std::min(number, round.of().undone_rounds));
+}
+
 uint32_t StepsOfRound(const RoundContext& round, uint64_t number) {
-  const uint32_t interval = IntervalOfRound(round.policy, number);
+  const uint32_t interval = IntervalOfRound(round, number);
   const auto fragments = static_cast<uint32_t>(round.state.fragments.size());
   if (fragments == 1 || !round.policy.stagger) return interval;
   const uint32_t first = FirstDueStep(round.fragment, fragments, interval);

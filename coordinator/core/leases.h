@@ -22,6 +22,8 @@ struct Assignment {
   uint32_t in_round = 0;
 };
 
+// Returns the interval of round `number`. Undone rounds do not count.
+uint32_t IntervalOfRound(const RoundContext& round, uint64_t number);
 // Returns the steps of round `number`, which are usually the sync interval. The
 // first round of a staggered fragment ends at its offset, and after a stop one
 // more round ends all fragments together.

@@ -83,7 +83,7 @@ void AssignOverlap(const RoundContext& round, uint64_t tokens_left,
   const uint64_t steps_left =
       tokens_left / std::max<uint64_t>(1, round.policy.batch_tokens);
   const uint32_t interval =
-      IntervalOfRound(round.policy, round.last_round() + (is_open ? 1 : 2));
+      IntervalOfRound(round, round.last_round() + (is_open ? 1 : 2));
   for (Lease& lease : leases) {
     if (round.state.workers.at(lease.worker).draining) continue;
     Pace pace = PaceOf(round, lease.worker, Situation::kSteady);

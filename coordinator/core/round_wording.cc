@@ -108,7 +108,7 @@ std::string ShortRoundText(const RoundContext& round, const RoundOpened& opened,
   if (steps < whole &&
       StepsToEnd(round, opened.round, opened.leases.size()) < whole)
     return absl::StrCat(" instead of ", whole, " to end at train.tokens");
-  if (whole >= IntervalOfRound(round.policy, opened.round)) return "";
+  if (whole >= IntervalOfRound(round, opened.round)) return "";
   return opened.round == round.of().first_round
              ? ", up to the fragment's offset"
              : ", to end with the first fragment";

@@ -62,8 +62,9 @@ absl::Status BackupRoom::CheckFits(uint64_t bytes) {
   const uint64_t free = FreeBytes(out_);
   if (free >= reserve && free - reserve >= bytes) return absl::OkStatus();
   return absl::ResourceExhaustedError(absl::StrFormat(
-      "no space: the backup needs %.1f MB more%s, but the disk of %s has %.1f "
-      "MB free; write the backup to another disk, or pass --no-history",
+      "no space: the copy needs %.1f MB more%s, but the disk of %s has %.1f "
+      "MB free; write the copy to another disk, or make a backup with "
+      "--no-history",
       Megabytes(bytes),
       reserve == 0 ? ""
                    : absl::StrFormat(" and the run %.1f MB to continue",

@@ -194,6 +194,17 @@ LineageStarted RecordOfRestore(const RunArchive& archive,
   return fact;
 }
 
+// Searches the journal's bytes, because no record after the damage can be read.
+bool MentionsRollback(FileSystem* fs, const std::string& dir) {
+  return std::ranges::any_of(
+      fs->List(dir).value_or(std::vector<std::string>()),
+      [&](const std::string& name) {
+        return name.ends_with(".log") &&
+               absl::StrContains(ReadFile(fs, JoinPath(dir, name)).value_or(""),
+                                 "rolled back from version");
+      });
+}
+
 absl::Status BeginAtLaterModel(const RunArchive& copy,
                                const std::string& damaged,
                                LineageStarted& fact) {
@@ -208,7 +219,13 @@ absl::Status BeginAtLaterModel(const RunArchive& copy,
   absl::StrAppend(&fact.reason, "; salvaged the model of ", model.Name());
   if (later.steps > 0) {
     absl::StrAppend(&fact.reason, ", under the numbers and data positions of ",
-                    known.Name(), ", since no model up to there is left");
+                    known.Name(),
+                    ", since no trained model up to there is left");
+  }
+  if (later.steps > 0 && MentionsRollback(copy.fs(), damaged)) {
+    absl::StrAppend(&fact.reason,
+                    "; the run was once rolled back, so check this model's "
+                    "loss: its files may be among those that were discarded");
   }
   if (later.outer_state_lag > 0) {
     absl::StrAppend(&fact.reason, "; its outer momentum is up to ",
@@ -226,6 +243,13 @@ absl::Status BeginAtSalvage(RunArchive& archive, const std::string& damaged,
   const ModelVersion& newest = archive.state().newest;
   for (const ModelVersion& model : SalvageableModels(archive)) {
     LineageStarted attempt = fact;
+    // The initial weights are the last resort.
+    if (model.version == 0) {
+      const absl::Status later = BeginAtLaterModel(archive, damaged, attempt);
+      if (later.ok()) fact = std::move(attempt);
+      if (!absl::IsNotFound(later)) return later;
+      attempt = fact;
+    }
     const absl::Status begun = BeginAt(archive, model, std::nullopt, attempt);
     if (absl::IsResourceExhausted(begun) || absl::IsInternal(begun))
       return begun;
@@ -340,6 +364,8 @@ absl::StatusOr<LineageStarted> RestoreBackup(
          MissingModels(archive->state(), archive->versions().AllRestorable())) {
       records.emplace_back(KeepChanged{kept.model, 0, kKeptForAnyReason,
                                        "was not among the salvaged files"});
+      if (kept.Worth() > kKeptPeriodically)
+        absl::StrAppend(&fact.reason, "; ", kept.Describe(), " is not intact");
     }
     RETURN_IF_ERROR(BeginAtSalvage(*archive, backup, fact));
     records.emplace_back(fact);

@@ -143,9 +143,9 @@ absl::StatusOr<RunCopy> CopyFiles(FileSystem* fs, const std::string& state_dir,
   const std::vector<NamedFile> named = NamedFiles(*archive, options);
   for (const NamedFile& file : named)
     RETURN_IF_ERROR(copy.Hold(copy.Relative(file.path)));
+  RETURN_IF_ERROR(LeaveRoom(*archive, out, named, copy));
   // The mark comes first: a copy that was cut short is no state directory.
   if (!options.mark.empty()) {
-    RETURN_IF_ERROR(LeaveRoom(*archive, out, named, copy));
     RETURN_IF_ERROR(copy.Write(kBackupMark, options.mark));
   }
   RETURN_IF_ERROR(CopyJournal(*archive, copy));

@@ -124,6 +124,8 @@ void Pruner::MakeRoom(uint64_t free_bytes) {
   for (; recent >= kSnapshotsForStart && !HasFree(free_bytes); --recent)
     Shrink(recent, options_.clock->Now(), kLateSpace);
   GiveUpModels(kKeptPeriodically, /*age=*/1, free_bytes);
+  // While deleting frees nothing, a slow reader and the uploads stay too.
+  if (options_.clock->Now() < awaited_.until) return;
   for (uint32_t f = 0; f < fragments_ && !HasFree(free_bytes); ++f)
     DropCoveredUploads(f);
   // Most readers have finished, and the others can resolve again.
@@ -184,6 +186,16 @@ bool Pruner::MustStay(const KeptModel& kept) const {
   return (kept.reasons & kKeptByPin) != 0 || !ReachesBack(kept, /*age=*/0);
 }
 
+// Another model may be rebuilt from all the files of this one.
+bool Pruner::HasOwnFiles(const KeptModel& kept) const {
+  std::vector<KeptModel> others = NeededModels();
+  const uint64_t spare = keeper_.BytesBeyond(kSnapshotsForStart, others);
+  std::erase_if(others, [&kept](const KeptModel& other) {
+    return other.model.version == kept.model.version;
+  });
+  return keeper_.BytesBeyond(kSnapshotsForStart, others) > spare;
+}
+
 void Pruner::GiveUpModels(uint32_t most_worth, size_t age,
                           uint64_t free_bytes) {
   if (HasFree(free_bytes)) return;
@@ -194,11 +206,14 @@ void Pruner::GiveUpModels(uint32_t most_worth, size_t age,
   const uint64_t spare = keeper_.BytesBeyond(kSnapshotsForStart, staying);
   if (!HasFree(free_bytes - std::min(free_bytes, spare))) return;
   std::ranges::stable_sort(models, {}, &KeptModel::Worth);
-  for (const KeptModel& kept : models) {
-    if (kept.Worth() > most_worth || HasFree(free_bytes) ||
-        options_.clock->Now() < awaited_.until)
-      return;
-    if (!ReachesBack(kept, age)) continue;
+  while (!HasFree(free_bytes) && options_.clock->Now() >= awaited_.until) {
+    const auto next = std::ranges::find_if(models, [&](const KeptModel& kept) {
+      return kept.Worth() <= most_worth && ReachesBack(kept, age) &&
+             HasOwnFiles(kept);
+    });
+    if (next == models.end()) return;
+    const KeptModel kept = *next;
+    models.erase(next);
     const DeletionMarks marks(options_.fs, options_.state_dir);
     const bool marked = marks.Add(kept.model).ok();
     keeper_.GiveUp(kept, kDeletedForSpace);

@@ -56,6 +56,7 @@ class Pruner {
   bool ReachesBack(const KeptModel& kept, size_t age) const;
   // Whether the model is pinned, or would free no space.
   bool MustStay(const KeptModel& kept) const;
+  bool HasOwnFiles(const KeptModel& kept) const;
   void GiveUpModels(uint32_t most_worth, size_t age, uint64_t free_bytes);
   void DropCoveredUploads(uint32_t fragment);
 

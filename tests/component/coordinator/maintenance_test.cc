@@ -144,6 +144,14 @@ TEST_CASE("a backup leaves the run the room for its rounds") {
   CHECK(run.fs.bytes_used() == used);
 }
 
+TEST_CASE("a salvage leaves the run the room for its rounds") {
+  Keeping run;
+  run.SetFree(run.wanted + (run.fs.bytes_used() / 4));
+  const auto salvaged = RestoreBackup(&run.fs, kStateDir, "copy", "",
+                                      /*accept_loss=*/true, IgnoreProgress);
+  CHECK(absl::StrContains(salvaged.status().message(), "another disk"));
+}
+
 TEST_CASE("a start deletes discarded versions, and no foreign file") {
   Keeping run;
   run.End();

@@ -81,10 +81,14 @@ TEST_CASE("a journal that is damaged in any round gives a model of the run") {
         CHECK(absl::StrContains(plain.status().message(), "--accept-loss"));
       }
       const uint64_t salvaged = run.Salvage();
-      const auto newest = std::ranges::find_if(
-          whole, [&](const ModelVersion& one) { return one.round < round; });
-      // Without a model before the damage, the newest snapshot's is left.
-      CHECK(salvaged >= (newest == whole.end() ? kSalvagedRounds - 1 : newest->round));
+      const auto newest =
+          std::ranges::find_if(whole, [&](const ModelVersion& one) {
+            return one.round < round && one.version > 0;
+          });
+      // Without a trained model before the damage, the newest snapshot's is
+      // left.
+      CHECK(salvaged >=
+            (newest == whole.end() ? kSalvagedRounds - 1 : newest->round));
     }
   }
 }
@@ -116,8 +120,8 @@ TEST_CASE("verify reports the patchwork that release 0.8.0 salvaged") {
   fact.lineage = std::string(16, 'S');
   fact.reason = "restored from a backup; the journal after record 9 is lost";
   for (uint32_t f = 0; f < SpreadRun::kParts; ++f) {
-    fact.fragments.push_back(
-        archive->BeginningAt(f, f == 1 && !later_snapshot ? 9 : kSalvagedRounds));
+    fact.fragments.push_back(archive->BeginningAt(
+        f, f == 1 && !later_snapshot ? 9 : kSalvagedRounds));
   }
   if (later_snapshot) {
     fact.reason +=

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import harness
 
-COMMIT = "b37166ba"
+COMMIT = "a842e75f"
 # Release 0.5.0 has neither data.text nor a leased overlap.
 BEFORE_TEXT = "41b1de39"
 PROGRAMS = ("diloco-coordinator", "diloco-worker", "diloco-bridge", "dilococtl")

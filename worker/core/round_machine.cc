@@ -120,7 +120,7 @@ bool RoundMachine::Taken(const LeaseView& lease, const SyncRules& rules) {
     return false;
   held.overwritable.reset();
   if (window.overlap == 0 && !rules.slip) return false;
-  // The overlap would be too large a part of a slow worker's shorter lease.
+  // Overwriting the overlap would lose too much of a straggler's short lease.
   held.overwritable = lease.steps < lease.round_steps ? 0 : rules.overlap;
   return true;
 }

@@ -46,9 +46,9 @@ class RoundMachine {
   explicit RoundMachine(LocalState state) : state_(std::move(state)) {}
   const LocalState& state() const { return state_; }
 
-  // The worker starts the window of a lease. Unsent steps stay in it if `carry`
-  // is set. Returns the number of steps that are discarded instead: if there
-  // are any, the weights must be rewound to the anchor.
+  // The worker starts the window of a lease. Earlier steps stay if `carry` is
+  // set, unless they were accepted or refused. Returns the number of steps
+  // discarded instead: if there are any, the weights must return to the anchor.
   // Requires: the fragment's window is not that of this lease.
   uint32_t Begun(const LeaseView& lease, bool carry, const SyncRules& rules);
 
@@ -69,8 +69,8 @@ class RoundMachine {
   // update that is already taken is only sent again, and needs no new copy.
   // Requires: the window is that of this lease, and is not delivered.
   bool Taken(const LeaseView& lease, const SyncRules& rules);
-  // The update's file could not be written or read back. No step is lost: those
-  // of `ahead` join `window`, and the next take has them all.
+  // The update's file could not be written or read back, or a rejoin abandoned
+  // its write. The steps of `ahead` join `window`, and the next take has all.
   // Requires: kTaken or kLate.
   void WriteFailed(uint32_t fragment);
 
@@ -78,28 +78,29 @@ class RoundMachine {
   // Requires: kTaken or kLate.
   ResidualFate Accepted(uint32_t fragment, absl::Span<const Stretch> sent);
   // The coordinator has refused the update, or another part of it. An overlap
-  // runs to its end, and Merged then discards the update's steps.
+  // runs to its end, and Merged or Begun then discards the update's steps.
   // Requires: any state but kTraining.
   ResidualFate Refused(uint32_t fragment);
-  // The round closed without the update. The overlap ends, and Merged carries
-  // the steps into the next update, unless `sync.late` is `reject`.
+  // The round closed without the update. A leased overlap ends. Merged or Begun
+  // carries the steps into the next update, unless `sync.late` is `reject`.
   // Requires: kTaken or kLate.
   ResidualFate Late(uint32_t fragment);
   // An accepted part does not count after all, because the other parts did not
-  // follow in time. Its steps are unsent again, and the overlap ends.
+  // follow. Its steps are unsent again, and a leased overlap ends.
   // Requires: kAccepted or kRefused.
   ResidualFate Withdrawn(uint32_t fragment, absl::Span<const Stretch> sent);
 
-  // The anchor advances to `version`, and the window ends.
+  // The anchor advances to `version`. The window ends, unless its update has an
+  // answer and the round's result comes later in the plan.
   // - An accepted update's steps are in the new anchor. The steps of `ahead`
   //   stay on top, and begin the next window.
   // - A refused update's steps are discarded, and so are those of `ahead`,
   //   which were trained on top of them.
   // - Unsent steps are all carried into the next window if `plan.carry` is set,
   //   and all discarded otherwise.
-  // A fixed `sync.overlap`, `merge: slip` and a straggler's short overlap have
-  // other rules for `ahead` (docs/algorithm.md).
-  // Requires: the versions of one plan come in ascending order.
+  // The last round discards `ahead`. A fixed `sync.overlap`, `sync.mix` and
+  // `merge: slip` have other rules (docs/algorithm.md).
+  // The caller passes the versions of one plan in ascending order.
   MergeEffect Merged(uint32_t fragment, uint64_t version, CatchUpPlan& plan,
                      const SyncRules& rules);
   // A catch-up from version `before` has ended at token `position` of the data.
@@ -113,14 +114,14 @@ class RoundMachine {
   };
   // The worker resumes from a checkpoint, whose weights the trainer has loaded.
   // A checkpoint stores no job, and does not tell kLate from kTaken or kRefused
-  // from kAccepted, so the worker learns those from the coordinator again.
+  // from kAccepted, so only the coordinator can report those again.
   // Requires: one element of `updates` for each fragment.
   void Restored(LocalState saved, absl::Span<const SavedUpdate> updates);
   // The worker forgets all fragments, or one, and must download them again.
   void Reset(size_t fragments);
   void Damaged(uint32_t fragment) { state_.fragments[fragment] = {}; }
 
-  // These record work beside the round, and move no step.
+  // The remaining methods record work beside the round, and move no step.
   void SetJob(uint32_t fragment, FragmentJob job) {
     state_.fragments[fragment].job = job;
   }

@@ -16,8 +16,8 @@ class BackupRoom {
   // `out` is the existing directory into which the run is copied.
   BackupRoom(const RunArchive& archive, std::string out);
 
-  // RESOURCE_EXHAUSTED unless `bytes` more fit into `out`, and still leave the
-  // run its room if both are on one disk.
+  // Returns RESOURCE_EXHAUSTED unless `bytes` more fit into `out`, and still
+  // leave the run its room if both are on one disk.
   absl::Status CheckFits(uint64_t bytes);
   // Whether the run's disk is so full that deleted files must free their space.
   bool IsRunShort() const { return FreeBytes(state_dir_) < reserve_; }

@@ -87,7 +87,7 @@ absl::Status Bench(int workers, const std::string& dir) {
   }
   threads.clear();
   if (failed) return absl::InternalError("a worker failed");
-  // All but the values: fp16 up and fp32 down.
+  // Control traffic excludes the values: fp16 up and fp32 down.
   const double control =
       static_cast<double>(bytes) / workers / kRounds - 6.0 * layout.elements;
   absl::PrintF(

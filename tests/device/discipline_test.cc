@@ -128,7 +128,7 @@ TEST_CASE_METHOD(
   CHECK(planned == Approx(peak).epsilon(0.02));
 }
 
-// In a process of its own, since CUDA must be loaded first.
+// This test needs its own process, since CUDA must be loaded first.
 TEST_CASE_METHOD(DeviceCase, "CUDA loads, and has a kernel for every operation",
                  "[.audit]") {
   Must(CudaPlatform().LoadLibraries());

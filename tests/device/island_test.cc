@@ -14,7 +14,7 @@
 #include "worker/train/island/c10d_group.h"
 #include "worker/train/torch_replica.h"
 
-// After LibTorch, whose CHECK it replaces.
+// Catch comes after LibTorch, whose CHECK it replaces.
 #include "tests/support/catch.h"
 
 namespace diloco::testing {
@@ -194,7 +194,7 @@ struct IslandCase : DeviceCase {
   }
 
   int64_t micro_batch = 0;
-  std::function<void(Ops&)> spoil = [](Ops&) {};  // Of the last rank.
+  std::function<void(Ops&)> spoil = [](Ops&) {};  // The last rank's fault.
 };
 
 TEST_CASE_METHOD(IslandCase, "ranks follow the loss of one process",
@@ -260,7 +260,7 @@ TEST_CASE_METHOD(IslandCase, "all ranks retry when one runs out of memory",
                  "[island]") {
   train.coupled_head = GENERATE(false, true);
   train.optimizer = FindInnerOptimizer(GENERATE("adamw", "muon"));
-  // In the middle of the backward pass, with buckets under way.
+  // The fault strikes in the backward pass, with buckets under way.
   spoil = [](Ops& ops) {
     ops.swiglu_backward = [real = ops.swiglu_backward, calls = 0](
                               Ops::In dy, Ops::Out x) mutable {

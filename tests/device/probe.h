@@ -20,7 +20,7 @@ struct ForwardProbe {
   // [windows, ids_per_window, vocab], row-major: the logits after every id, the
   // last of a window included. Empty when that is one position too many.
   std::vector<float> logits;
-  std::vector<float> grads;  // Of the loss; as the layout.
+  std::vector<float> grads;  // The loss's gradients, in the layout's order.
 };
 
 // `params` has layout.elements values. It

@@ -5,7 +5,7 @@
 namespace diloco::testing {
 namespace {
 
-// Its matrices straddle frames, and it takes more than one piece on two cores.
+// The model's matrices straddle frames, and fill several pieces on two cores.
 struct SyncCase : DeviceCase {
   SyncCase() { model.hidden = 72, model.ffn = 3001, model.vocab = 2500; }
 

@@ -16,13 +16,13 @@
 namespace diloco::testing {
 
 struct TestDeviceState {
-  // What it pretends to be.
+  // The simulated GPU and its faults.
   GpuInfo gpu = {"test device (as A100-SXM4)", 80, 4'000'000'000};
   bool has_plugin = true;
-  std::string throwing_op;  // Such as "aten::_fused_rms_norm".
-  std::string wrong_op;     // Its first result is 10 % off.
+  std::string throwing_op;  // An op such as "aten::_fused_rms_norm".
+  std::string wrong_op;     // An op whose first result is 10 % off.
 
-  // What it has seen.
+  // The device's counters.
   int64_t ops = 0;
   int64_t syncs = 0;  // Times that the host waited for the device.
   uint64_t uploaded_bytes = 0;

@@ -14,7 +14,7 @@
 namespace diloco::sim {
 
 struct Mistake {
-  bool reset_adamw = false;          // At each new version.
+  bool reset_adamw = false;          // Whether each version resets AdamW.
   bool no_merge = false;             // Local values stay, whatever is merged,
   std::optional<uint32_t> fragment;  // of this fragment, or of all.
 };

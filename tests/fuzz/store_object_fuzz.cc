@@ -90,7 +90,7 @@ void FuzzStore(const Pieces& input) {
   options.dir = kCacheDir;
   options.fs = &fs;
   options.random_bytes = [](size_t bytes) { return std::string(bytes, 'w'); };
-  options.with_secrets = false;  // They would be written to the real disk.
+  options.with_secrets = false;  // Secrets would go to the real disk.
   options.of_coordinator = input.Choice(2) == 1;
   const auto mirror = Mirror::Open(options);
   if (!mirror.ok()) return;

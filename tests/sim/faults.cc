@@ -34,7 +34,7 @@ void Simulation::Strike(const Fault& fault) {
         EndCoordinator(fault.power_cut, fault.keep, fault.lasts);
         if (fault.kind == FaultKind::kRottenImage) RotImage(fault);
       };
-      // In the middle of what it does next.
+      // The coordinator crashes in the middle of its next file operations.
       coordinator_fs_->StopAfter(
           fault.n, [this, crash, server = std::weak_ptr<Server>(server_)] {
             if (const auto dying = server.lock()) dying->alive = false;
@@ -164,7 +164,7 @@ void Simulation::CutOffLeader(const Fault& fault) {
   WatchCutOffLeader(leader, world_.Now(), fault.lasts);
 }
 
-// This does for the leader what its ControlPort does, and no more.
+// Does for the leader only what its ControlPort does.
 void Simulation::WatchCutOffLeader(SimStore::Candidate* leader, Instant since,
                                    absl::Duration delay) {
   if (cut_off_ != nullptr &&
@@ -214,8 +214,8 @@ void Simulation::WatchLostObject(absl::Duration waited) {
                [this, waited] { WatchLostObject(waited + absl::Seconds(1)); });
 }
 
-// Its threads go on until they need the store, which is the worst place to wake
-// up in. When it does wake, the workers' calls reach it again for a while.
+// The leader's threads run until they need the store, the worst place to wake
+// up in. Once it wakes, the workers' calls reach it again for a while.
 void Simulation::PauseLeader(const Fault& fault) {
   if (!IsServing() || end_paused_) return;
   const auto access = candidate_->access;
@@ -245,13 +245,13 @@ void Simulation::WakeAfterTakeover(
   });
 }
 
-// Of the newest image, one of two files. Once in a run, and not without another
-// image before: no disk that loses both of them can be made up for.
+// Damages one of the newest snapshot's two files, once in a run. An older
+// snapshot must exist, because nothing can repair the loss of both.
 void Simulation::RotImage(const Fault& fault) {
   const std::string dir = JoinPath(state_dir_, kImageDir);
   absl::StatusOr<std::vector<std::string>> names = coordinator_fs_->List(dir);
   if (rotten_ || !names.ok() || store_ != nullptr) return;
-  // Nor after a full disk, which may have cost the uploads that rebuild it.
+  // A full disk may have cost the uploads that rebuild the snapshot.
   for (const Fault& other : plan_.faults) {
     const bool full = other.kind == FaultKind::kDiskFull;
     if (full && other.worker < 0 && other.at <= world_.Now()) return;
@@ -274,7 +274,7 @@ void Simulation::RotImage(const Fault& fault) {
                            fault.n % 8);
 }
 
-// Until the coordinator has taken it; `then` (may be null) follows.
+// Retries `event` until the coordinator takes it, then calls `then`, if set.
 void Simulation::Order(const Event& event, const std::function<void()>& then) {
   const auto again = [this, event, then] {
     world_.After(absl::Seconds(1), [this, event, then] { Order(event, then); });

@@ -70,7 +70,7 @@ class Keys {
   // What the registry must know.
   struct Revoked {
     std::set<size_t> keys;
-    std::set<int> names;  // Those that have not enrolled since.
+    std::set<int> names;  // The workers that have not enrolled since.
   };
 
   bool MayBeRefused(int worker) const;
@@ -83,8 +83,8 @@ class Keys {
   TempDir dir_;
   std::unique_ptr<MetricsRegistry> metrics_;
   std::unique_ptr<AccessControl> access_;
-  std::vector<Key> keys_;       // All that were ever certified.
-  std::map<int, size_t> held_;  // By worker.
+  std::vector<Key> keys_;       // Every key ever certified.
+  std::map<int, size_t> held_;  // Each worker's index in `keys_`.
   std::string pool_secret_;
   Revoked revoked_;
   std::set<size_t> ever_revoked_;

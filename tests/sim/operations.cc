@@ -33,7 +33,7 @@ bool Simulation::IsOfPastLineage(int worker) {
 
 std::string Simulation::NextLineage() {
   std::string id = NewLineageId(oracle_->state(), world_.WallTime());
-  // Its last bytes are random, and a run must replay exactly.
+  // The id's last bytes are random, and a run must replay exactly.
   return id.replace(id.size() - 4, 4, random_.Bytes(4));
 }
 
@@ -53,10 +53,10 @@ bool Simulation::Succeeded(const char* operation, const absl::Status& status) {
 void Simulation::TakeBackup() {
   const size_t backup = backups_.size();
   const std::string dir = BackupDir(backup);
-  RemoveTree(coordinator_fs_.get(), dir);  // That of a backup that failed.
+  RemoveTree(coordinator_fs_.get(), dir);  // A failed backup leaves one.
   absl::Status status =
       BackUp(coordinator_fs_.get(), state_dir_, dir, IgnoreProgress).status();
-  // Its files are on the real disk, and Keys copies them.
+  // The security files are on the real disk, and Keys copies them.
   if (status.ok())
     status = coordinator_fs_->CreateDirs(JoinPath(dir, "security"));
   if (!Succeeded("backup", status)) return;
@@ -95,7 +95,7 @@ void Simulation::Restore(const Fault& fault) {
   EndCoordinator(fault.power_cut, fault.keep, fault.lasts);
   const size_t backup = static_cast<size_t>(fault.n) % backups_.size();
   const std::string out = absl::StrCat("restored-", done_.restores);
-  RemoveTree(coordinator_fs_.get(), out);  // That of a restore that failed.
+  RemoveTree(coordinator_fs_.get(), out);  // A failed restore leaves one.
   const auto started = RestoreBackup(coordinator_fs_.get(), BackupDir(backup),
                                      out, NextLineage(),
                                      /*accept_loss=*/false, IgnoreProgress);
@@ -134,7 +134,7 @@ bool Simulation::SucceededInStore(const char* operation,
       operation, expected ? absl::UnavailableError(status.message()) : status);
 }
 
-// Both run beside the coordinator. The backup verifies itself.
+// The backup runs beside the coordinator, and verifies itself.
 void Simulation::BackUpStoreRun() {
   const auto random = [this](size_t n) { return random_.Bytes(n); };
   store_->RunTool(random, [this](Mirror& mirror, Leadership&) {

@@ -20,7 +20,7 @@ class RoundParts {
   std::string Add(const Fact& fact, const State& state);
 
  private:
-  std::set<std::string> members_;  // Those of the newest first part.
+  std::set<std::string> members_;  // The newest first part's members.
   uint32_t unpublished_ = 0;  // The parts that its round has yet to publish.
   std::set<uint64_t> whole_ = {0};
 };

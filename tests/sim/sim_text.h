@@ -33,7 +33,7 @@ class SimText {
   };
 
   TextRecipe recipe_;
-  std::vector<std::vector<std::string>> contents_;  // By source and file.
+  std::vector<std::vector<std::string>> contents_;  // Each source's files.
   std::vector<Trouble> troubles_;
 };
 

@@ -26,8 +26,8 @@ class SimStore {
   // One process's way to the store.
   struct Access {
     bool alive = true;
-    Instant frozen_until;  // Its requests and their replies wait.
-    bool cut_off = false;  // They fail.
+    Instant frozen_until;  // The end of a stall of requests and replies.
+    bool cut_off = false;  // Whether requests fail.
     std::unique_ptr<MemoryBucket> bucket;
   };
   struct Candidate {
@@ -51,7 +51,7 @@ class SimStore {
   void RunTool(const RandomSource& random,
                std::function<void(Mirror&, Leadership&)> command);
 
-  // For the faults of the store and of aggregators.
+  // Injects a fault of the store or of an aggregator.
   void Strike(const Fault& fault);
   bool WasImpairedSince(Instant since) const {
     return std::max({down_until_, throttled_until_, full_until_}) > since;
@@ -90,7 +90,7 @@ class SimStore {
   std::string lost_key_, lost_bytes_;
   // What becomes of the next slice of a version.
   enum { kStays, kVanishes, kRots } next_slice_ = kStays;
-  std::set<std::string> struck_directories_;  // Of such slices.
+  std::set<std::string> struck_directories_;  // Directories of such slices.
 };
 
 }  // namespace diloco::sim

@@ -24,7 +24,7 @@ namespace diloco {
 struct StoredObjects {
   Mutex mu;
   std::map<std::string, std::string> by_key;
-  bool overwrites = false;  // It ignores If-None-Match.
+  bool overwrites = false;  // Whether the store ignores If-None-Match.
 };
 
 // Thread-safe. A URL is the key, and for a create also the length.

@@ -35,9 +35,9 @@ class IdleTimer {
 
  private:
   const absl::Duration timeout_;
-  std::optional<Instant> round_due_;  // It is set when the work ends.
+  std::optional<Instant> round_due_;  // The round's deadline when work ended.
   std::optional<Instant> idle_since_;
-  absl::Duration idled_;  // This is the idle time before `idle_since_`.
+  absl::Duration idled_;  // The idle time before `idle_since_`.
 };
 
 }  // namespace diloco

@@ -147,8 +147,7 @@ absl::Status Agent::CatchUp(uint32_t fragment, uint64_t version, bool carry) {
   const HeldFragment& held = s_.local.fragments[fragment];
   if (!IsTaken(held)) outbox_.ForgetSpooled(fragment);
   if (absl::IsDataLoss(applied)) {
-    // The copy in memory, or what came over the wire, is damaged; the loop
-    // pulls it afresh.
+    // The anchor or the download is damaged, so the loop pulls it again.
     Alarm(fragment, version, std::string(applied.message()));
     return absl::OkStatus();
   }

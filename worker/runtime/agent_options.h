@@ -22,39 +22,33 @@ struct AgentSession;
 
 struct AgentOptions {
   std::string worker;
-  // `run` and `lineage` pin the worker to one run and lineage. If they are
-  // empty, it joins whatever the coordinator serves.
+  // The only run and lineage to join; empty: whatever the coordinator serves.
   std::string run;
   std::string lineage;
   std::string scratch;
-  // If this is null, the agent locks the scratch directory itself.
+  // The lock on `scratch`; null: the agent takes it itself.
   std::shared_ptr<FileLock> scratch_lock;
   bool take_over = false;
-  // This is the TensorListJson of a model that the worker brings. If it is
-  // empty, the worker builds the run's model.
+  // The TensorListJson of the worker's own model; empty for the run's model.
   std::string tensors;
   absl::Duration checkpoint_every = absl::Minutes(5);
   bool checkpoint_with_update = false;
-  // If this is set and the run finishes, the worker drops the local steps that
-  // no round has taken.
+  // Whether a finished run drops the local steps that no round has taken.
   bool end_on_global_model = false;
-  // The agent retries joining for this long while nobody answers, the run is
-  // full, or another live process holds the name.
+  // How long to retry joining while nobody answers, the run is full, or another
+  // live process holds the name.
   absl::Duration connect_timeout = absl::Minutes(2);
-  // Once it has joined, the agent gives up if the coordinator is unreachable
-  // for this long.
+  // How long the coordinator may be unreachable after the join.
   absl::Duration give_up_after = absl::InfiniteDuration();
-  // The agent leaves once a paused or waiting run has given it no work for this
-  // long.
+  // How long the agent stays in a paused or waiting run without work.
   absl::Duration idle_timeout = absl::InfiniteDuration();
-  // A worker that is asked to leave may take this long.
+  // How long a worker may take to leave.
   absl::Duration drain_timeout = absl::Seconds(30);
   absl::Duration log_every = absl::Seconds(10);
 
-  std::string gpu_trouble;  // The heartbeats carry it (ProgressReport).
-  // These two describe an island.
-  uint32_t ranks = 0;
-  ShareHolders* share_holders = nullptr;  // Not owned.
+  std::string gpu_trouble;  // Why a GPU is unused, for the heartbeats.
+  uint32_t ranks = 0;       // An island's ranks; 0: one process.
+  ShareHolders* share_holders = nullptr;  // Not owned; only in an island.
 
   // The remaining fields are the agent's environment.
   FileSystem* fs = FileSystem::Posix();
@@ -67,18 +61,15 @@ struct AgentOptions {
                                                          const Layout&)>
       make_trainer;
   std::function<absl::StatusOr<std::unique_ptr<BatchSource>>()> open_data;
-  // This is polled between steps. If it returns true, the agent writes a
-  // checkpoint.
+  // Polled between steps; true makes the agent write a checkpoint.
   std::function<bool()> checkpoint_requested = [] { return false; };
-  // This is polled between steps. Once it returns true, the agent submits its
-  // finished work and ends, within `drain_timeout` unless a step or a write
-  // takes longer.
+  // Polled between steps; true makes the agent submit its steps and end, within
+  // `drain_timeout` unless a step or a write takes longer.
   std::function<bool()> stop_requested = [] { return false; };
-  // This returns false once the trainer can take no more steps, not even to
-  // finish a sync interval.
+  // Whether the trainer can take another step, even if only to finish a drain.
   std::function<bool()> may_step = [] { return true; };
-  // If set, this is called before each step, and once more when the run has
-  // finished. `position` is the number of tokens that this worker has drawn.
+  // An optional hook before each step, and once more when the run has finished.
+  // `position` is the number of tokens that this worker has drawn.
   std::function<absl::Status(AgentSession&, uint64_t position, bool finished)>
       between_steps;
   // Only the simulator sets `direct`. It may change the worker's view at
@@ -90,12 +81,12 @@ struct AgentOptions {
       direct = [](uint64_t, const LocalState&, RunView*) {
         return Direction::kAsItSees;
       };
-  // A simulation measures a codec's loss through these two, which may be null.
+  // Optional hooks through which a simulation measures a codec's loss.
   std::function<absl::Status(const RunSettings&, Anchors&, uint32_t fragment)>
       before_take;
   std::function<void(uint32_t fragment, absl::Span<const float>)>
       residual_returned;
-  // This test hook is called with each version right after it is applied.
+  // A test hook, called after each catch-up with the version reached.
   std::function<void(uint64_t version, Trainer&)> after_apply;
 };
 

@@ -20,8 +20,7 @@ namespace diloco {
 class BatchSource {
  public:
   virtual ~BatchSource() = default;
-  // These two are available before the worker joins, when the coordinator
-  // checks them.
+  // The coordinator checks both values at the join, so they precede Prepare.
   virtual uint64_t tokens() const = 0;
   virtual uint32_t max_token() const = 0;
   // Describes the data for messages: its file, its number of tokens, and its
@@ -31,9 +30,9 @@ class BatchSource {
   virtual std::vector<Digest> files() const { return {}; }
   // Returns the sources that the worker draws from if nothing is leased.
   virtual std::vector<OfferedSource> sources() const { return {}; }
-  // Sets the positions in them, after Prepare. The last stage has sources().
+  // Sets the sources' positions, after Prepare. The last stage has sources().
   virtual void SetStages(const std::vector<DataStage>&) {}
-  // Call it once, before the first Read. In a run that leases its data,
+  // Must be called once, before the first Read. In a run that leases its data,
   // `numbers` has the run's number for each of files(), counted from 1, or 0
   // for a file that is not part of the run. Returns INVALID_ARGUMENT if the
   // data does not suit the run.
@@ -42,8 +41,8 @@ class BatchSource {
   // Sets the ranges that may be read from now on, in a run that leases its
   // data.
   virtual void SetGrants(const std::vector<DataGrant>&) {}
-  // A source that takes the run's text gets these calls instead. They start to
-  // make the shards of `view`, and say how far that is.
+  // A source that takes the run's text gets FollowText instead of SetGrants.
+  // FollowText starts to make the view's shards, and reports their progress.
   virtual bool takes_text() const { return false; }
   virtual absl::StatusOr<TextReport> FollowText(const DataView&) {
     return TextReport();

@@ -34,7 +34,7 @@ absl::Status Checkpointer::Open(const std::string& lineage) {
   // A damaged record is reported as an empty one.
   rewrites_records_ = record_.has_value() && record_->lineage.empty();
   if (!found_any()) return absl::OkStatus();
-  // Before the first beat: what it says does not go back.
+  // The totals are restored before the first heartbeat, so they never decrease.
   const CheckpointHeader& newest =
       record_.has_value() ? *record_ : checkpoint_->header;
   ProgressReport& progress = s_.progress;
@@ -46,8 +46,7 @@ absl::Status Checkpointer::Open(const std::string& lineage) {
   progress.bytes_sent = newest.totals.bytes_sent;
   progress.bytes_received = newest.totals.bytes_received;
   progress.inner_steps = newest.inner_steps;
-  // Until steps are timed again: with it an open round has a place for this
-  // worker.
+  // The saved step time lets an open round admit this worker at once.
   progress.step_seconds = newest.step_seconds;
   if (found_current()) writer_.set_durable_steps(newest.inner_steps);
   return absl::OkStatus();
@@ -145,7 +144,7 @@ void Checkpointer::Resume(const CheckpointHeader& header) {
 
 void Checkpointer::StartWithoutModel() {
   const RunSettings& settings = s_.joined.settings;
-  // What was folded of its data is not drawn again, whatever was lost here.
+  // Data that was aggregated is not drawn again, whatever this worker lost.
   steps_.Seek(
       std::max(steps_.cursor(), s_.joined.data_end / settings.train.seq_len));
   s_.machine.SetProbeDue(settings.join_probe && !found_current());
@@ -207,7 +206,7 @@ std::function<absl::Status()> Checkpointer::PrepareRecord(uint32_t fragment) {
   };
 }
 
-// A start that has not passed its probe is to be as cold the next time.
+// A worker that has not passed its probe must start cold again.
 bool Checkpointer::MaySave() const {
   return s_.HoldsAll() && !s_.local.probe_due;
 }
@@ -268,7 +267,7 @@ absl::Status Checkpointer::SaveIfDue() {
   const bool due =
       !HasAllSteps() && s_.options.clock->Now() - last_checkpoint_ >=
                             std::max(s_.options.checkpoint_every, 20 * paused_);
-  // What was taken and is not spooled yet is in no checkpoint.
+  // A checkpoint cannot hold an update that is still being spooled.
   if (!(due || asked_) || outbox_.spooling() || writer_.busy() || !MaySave()) {
     return absl::OkStatus();
   }

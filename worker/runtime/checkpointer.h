@@ -42,7 +42,7 @@ class Checkpointer {
   // Loads what was found into a new trainer.
   absl::Status Restore();
 
-  // These are the two hooks of Outbox::Durability.
+  // The two hooks of Outbox::Durability.
   std::function<absl::Status()> PrepareRecord(uint32_t fragment);
   absl::Status Save(uint64_t bytes_to_send = 0);
   // Saves a checkpoint and keeps it for the next Restore. MaySave must be true.
@@ -74,16 +74,15 @@ class Checkpointer {
   Outbox& outbox_;
   CheckpointStore store_;
   BackgroundWriter writer_;
-  // These hold what Open found, until Restore. The record is kept only if it is
-  // newer than the checkpoint.
+  // What Open found, until Restore; a record only if newer than the checkpoint.
   std::optional<Checkpoint> checkpoint_;
   std::optional<CheckpointHeader> record_;
   bool outdated_ = false;  // An update was taken since the last checkpoint.
   std::shared_ptr<SyncRecord> sync_record_;  // Not null while `outdated_`.
-  bool rewrites_records_ = false;            // Each part then writes its own.
+  bool rewrites_records_ = false;  // Whether each part writes a record.
   bool asked_ = false;
   Instant last_checkpoint_;
-  // The last checkpoint paused training for this long. Periodic checkpoints are
+  // How long the last checkpoint paused training. Periodic checkpoints are
   // spaced so that they cost at most 5% of the time.
   absl::Duration paused_;
 };

@@ -24,11 +24,10 @@ class Outbox {
   // A restarted worker must know of every update that was sent, so these hooks
   // record an update before its first byte goes out.
   struct Durability {
-    // This is called when the update is taken from the trainer. The function
-    // that it returns runs on any thread, once the update is encoded.
+    // Called at the take. The function that it returns runs on any thread, once
+    // the update is encoded.
     std::function<std::function<absl::Status()>(uint32_t fragment)> record;
-    // With checkpoint.with_update, this is called instead, with the update's
-    // size.
+    // Replaces `record` under checkpoint.with_update; gets the update's size.
     std::function<absl::Status(uint64_t bytes)> checkpoint;
   };
   Outbox(AgentSession& session, Durability durability)
@@ -70,7 +69,7 @@ class Outbox {
   // answer, or 0 before the first.
   double hand_in_seconds() const { return hand_in_seconds_; }
 
-  // A checkpoint saves and restores this.
+  // The fragment's update on disk, which a checkpoint saves and restores.
   std::optional<SpooledUpdate>& spooled(uint32_t fragment) {
     return copies_[fragment].spooled;
   }
@@ -106,10 +105,10 @@ class Outbox {
 
   AgentSession& s_;
   const Durability durability_;
-  std::vector<Copy> copies_;  // By fragment.
+  std::vector<Copy> copies_;  // One for each fragment.
   double hand_in_seconds_ = 0;
   std::map<uint32_t, double> encode_seconds_;
-  std::pair<uint64_t, std::string> logged_refusal_;  // Its round and reason.
+  std::pair<uint64_t, std::string> logged_refusal_;  // Round and reason.
 };
 
 }  // namespace diloco

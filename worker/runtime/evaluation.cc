@@ -55,7 +55,7 @@ absl::StatusOr<LossSum> SliceEvaluator::EvaluateWindows(const EvalView& eval) {
   LossSum sum;
   for (int64_t w = static_cast<int64_t>(eval.first_window); w < end;
        w += per_batch) {
-    // The coordinator gives the slice to another.
+    // The coordinator reassigns a draining worker's slice.
     if (s_.link->hand_in_by().has_value()) {
       return absl::CancelledError("leaving");
     }
@@ -105,8 +105,8 @@ absl::StatusOr<ProbeReport> SliceEvaluator::ProbeOn(const EvalView& slice) {
                      sum.loss_sum, sum.tokens};
 }
 
-// The coordinator's reply does not say so, but it keeps a version's losses at
-// least until it publishes the next.
+// The reply does not say whether the probe was compared, but the coordinator
+// keeps a version's losses at least until it publishes the next.
 bool SliceEvaluator::WasCompared(const ProbeReport& probe) const {
   return probe.tokens > 0 && NewestVersionSeen(*s_.link) == probe.version;
 }

@@ -15,7 +15,7 @@
 namespace diloco {
 namespace {
 
-// Rounds are planned with what is found here until a whole one was measured:
+// The coordinator plans with this timing until a whole round is measured, and
 // two steps can mislead by a fifth.
 constexpr size_t kFewestTimed = 3;
 constexpr size_t kMostTimed = 10;
@@ -106,7 +106,7 @@ bool InnerSteps::FollowData(const RunView& view) {
   }
   uint64_t start = view.data.revoked;
   bool other = cursor_ < start + unsent / s_.joined.settings.train.seq_len;
-  // Under this worker's name another stream begins: it was forgotten.
+  // A worker that the coordinator has forgotten gets a new stream of data.
   if (!view.data.grants.empty()) {
     start = std::max(start, view.data.grants.front().first);
     other |= cursor_ < start || cursor_ > EndOf(view.data.grants.back());
@@ -157,7 +157,7 @@ absl::Status InnerSteps::TrainStep(
   windows = result.own_windows.value_or(windows);
   cursor_ += static_cast<uint64_t>(windows);
   ++s_.progress.inner_steps;
-  // Those that it drew: the run's account is of them, whatever did not count.
+  // The run counts all tokens drawn, even those of a skipped step.
   const uint64_t tokens = static_cast<uint64_t>(windows) * train.seq_len;
   s_.progress.tokens += tokens;
   // A Python loop that has logged no loss reports exactly 0.
@@ -273,7 +273,7 @@ absl::Status InnerSteps::TimeSteps() {
     // The coordinator would call a worker stuck that reports no step for long.
     ++s_.progress.window_step;
     s_.link->SetProgress(s_.progress);
-    // It warms caches and reserves memory.
+    // The first step warms caches and reserves memory.
     if (first) continue;
     taken.push_back(s_.options.clock->Now() - begin);
     total += taken.back();

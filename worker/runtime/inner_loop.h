@@ -21,8 +21,7 @@ class InnerSteps {
   absl::Status OpenData();
   BatchSource& data() const { return *data_; }
   bool HasData() const { return data_->Has(cursor_, BatchWindows()); }
-  // cursor() is the number of sequences drawn so far, and position() is the
-  // same in tokens.
+  // The data drawn so far: cursor() in sequences, and position() in tokens.
   uint64_t cursor() const { return cursor_; }
   uint64_t position() const {
     return cursor_ * s_.joined.settings.train.seq_len;
@@ -35,7 +34,7 @@ class InnerSteps {
   // Applies the data leases of `view`. Returns true if steps were made on data
   // that has been reassigned to other workers; the caller must drop them.
   bool FollowData(const RunView& view);
-  // Has the shards of `view` made, and reports each new one at once.
+  // Starts to make the shards of `view`, and reports each new one at once.
   absl::Status FollowText(const RunView& view);
   bool prepares_text() const { return prepares_text_; }
   // Makes the next heartbeats request enough data for `steps` steps.
@@ -63,18 +62,17 @@ class InnerSteps {
   AgentSession& s_;
   std::unique_ptr<BatchSource> data_;
   std::optional<DrawPlan> plan_;
-  std::set<std::string> repeats_;  // These have been logged.
+  std::set<std::string> repeats_;  // The causes already logged.
   uint64_t cursor_ = 0;
   bool prepares_text_ = false;
   uint32_t ramp_left_ = 0;
   uint32_t skipped_in_a_row_ = 0;
   Instant last_log_;
-  // These are the total time and the number of the timed steps in this sync
-  // interval. Its first step is normally left out.
+  // The total seconds and the number of the timed steps in this sync interval,
+  // normally without its first step.
   double window_seconds_ = 0;
   uint32_t window_timed_ = 0;
-  // The previous interval had this many timed steps.
-  uint32_t timed_before_ = 0;
+  uint32_t timed_before_ = 0;  // Timed steps of the previous interval.
 };
 
 }  // namespace diloco

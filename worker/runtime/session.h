@@ -73,11 +73,10 @@ struct AgentSession {
   std::unique_ptr<Link> link;
   RoundMachine machine;
   const LocalState& local = machine.state();
-  // Each digest is that of a fragment's anchor, the worker's copy of the global
-  // model.
+  // The digest of each fragment's anchor, its copy of the global model.
   std::vector<std::optional<Digest>> digests;
   ProgressReport progress;
-  struct Sync {  // The newest that this process has begun.
+  struct Sync {  // The newest sync that this process has begun.
     uint64_t round = 0;
     Instant began = {};
     Instant last_arrival = {};

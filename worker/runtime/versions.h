@@ -32,8 +32,8 @@ class Inbox {
   // Starts background downloads of new versions, if the run overlaps or
   // pipelines its transfers.
   void StartJobs(const RunView& view);
-  // Returns a function that does so during the next step, or null unless that
-  // step overlaps a sync. A long step would otherwise delay the download.
+  // Returns a function that starts them during the next step, or null unless
+  // that step overlaps a sync. A long step would otherwise delay the download.
   std::function<void(const RunView&)> Prefetcher();
   // Returns whether the worker is downloading the results of rounds that it has
   // missed.
@@ -52,9 +52,9 @@ class Inbox {
   struct Fetched {
     RemoteFile file;
     std::string path;
-    // This is the anchor's digest after this change, if a job has computed it.
+    // The anchor's digest after this change, if a job has computed it.
     std::optional<Digest> digest_after = std::nullopt;
-    // That job also leaves the file here, opened and verified.
+    // The file as that job opened and verified it.
     std::shared_ptr<const PartReader> opened = nullptr;
   };
   struct Fetching {
@@ -64,7 +64,7 @@ class Inbox {
   };
   struct Copy {
     std::unique_ptr<Job<Fetching>> fetching;
-    // These files start from the version that the worker holds.
+    // The downloaded files, which start from the version held.
     std::optional<std::vector<Fetched>> fetched;
   };
 
@@ -88,9 +88,9 @@ class Inbox {
                          const MergeEffect& effect);
 
   AgentSession& s_;
-  std::vector<Copy> copies_;  // By fragment.
+  std::vector<Copy> copies_;  // One for each fragment.
   std::map<uint32_t, double> apply_seconds_;
-  double expected_sync_ = 0;  // In seconds, while the model is downloaded.
+  double expected_sync_ = 0;  // Seconds, estimated from the first download.
 };
 
 }  // namespace diloco

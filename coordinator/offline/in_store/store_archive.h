@@ -18,7 +18,7 @@
 
 namespace diloco {
 
-// One thread at a time. It refers to `archive` and `bucket`.
+// Not thread-safe. `archive` and `bucket` must outlive the object.
 class StoreArchive {
  public:
   // Lists the bucket's manifests.
@@ -28,24 +28,24 @@ class StoreArchive {
   // The files that the journal knows and that had a manifest, oldest first
   // within a fragment. The newest snapshots are listed even without one.
   std::vector<VersionPart> Parts() const;
-  // Returns the versions for which those include both files of the snapshot.
+  // Returns the versions for which Parts includes both files of the snapshot.
   Restorable Snapshots() const;
   // Returns the other snapshots that the journal retains, and for each whether
   // the bucket has slices of it. Those that have none were pruned or lost.
   absl::StatusOr<std::map<VersionIndex::Key, bool>> SnapshotsWithoutManifest()
       const;
-  // Whether it is the model or the outer state of a fragment's newest version.
+  // Whether `part` is the model or outer state of a fragment's newest version.
   bool IsOfNewestSnapshot(const VersionPart& part) const;
-  // Whether the bucket has no manifest of it now. Retention deletes a manifest
-  // before its slices.
+  // Whether the bucket has no manifest of `part` now. Retention deletes a
+  // manifest before its slices.
   bool IsGone(const VersionPart& part) const;
 
-  // DATA_LOSS unless it has the digest that the journal records.
+  // Returns DATA_LOSS unless the manifest has the journal's digest.
   absl::StatusOr<SliceManifest> Manifest(const VersionPart& part) const;
   // Reads every slice, a few at a time, and checks the model's digest.
   absl::Status Check(const VersionPart& part) const;
 
-  // Both return NOT_FOUND unless Snapshots has the version.
+  // Both methods return NOT_FOUND unless Snapshots has the version.
   absl::Status CheckSnapshot(uint32_t fragment, uint64_t version) const;
   absl::StatusOr<FragmentValues> Values(uint32_t fragment,
                                         uint64_t version) const;

@@ -83,7 +83,7 @@ absl::Status CopyPrunedMarks(Bucket& from, Bucket& to) {
   return absl::OkStatus();
 }
 
-// Returns the damaged files that it has left out. ABORTED if retention has
+// Returns the damaged files that were left out, or ABORTED if retention has
 // deleted a snapshot that was the newest.
 absl::StatusOr<std::vector<RunCopy::LeftOut>> DownloadVersions(
     Mirror& mirror, const RunArchive& archive, const std::string& dir,
@@ -181,7 +181,7 @@ absl::StatusOr<size_t> CheckChecksums(FileSystem* fs, const std::string& dir) {
   return lines.size();
 }
 
-// DATA_LOSS with the first problem.
+// Returns DATA_LOSS with the first problem.
 absl::Status CheckStoreBackup(FileSystem* fs, const std::string& backup) {
   absl::Status problem;
   RETURN_IF_ERROR(VerifyStoreBackup(fs, backup, [&](const Finding& finding) {
@@ -267,7 +267,7 @@ absl::Status UploadVersions(const RunArchive& backup, Leadership& store,
 absl::Status UploadSmallFiles(const RunArchive& backup, StoreRun& store) {
   FileSystem* const fs = backup.fs();
   const std::string& dir = store.mirror->options().dir;
-  // A start that failed in this directory may have left its own.
+  // A failed start may have left these files in the directory.
   for (const char* name : {"inputs", kRunFileSettings, kRegistryCopy})
     RemoveTree(fs, JoinPath(dir, name));
   TreeCopy copy(fs, backup.dir(), dir, [](uint64_t) {});

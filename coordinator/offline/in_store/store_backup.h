@@ -22,12 +22,12 @@ namespace diloco {
 // be vacant, and appears only when it is durable and verified. An older version
 // that retention deletes meanwhile is left out, and so is a damaged one, which
 // the result lists. If retention deletes the newest version, the backup begins
-// again. `progress` is told the bytes so far.
+// again. `progress` gets the bytes so far.
 absl::StatusOr<RunCopy> BackUpStore(
     Mirror& mirror, const std::string& out,
     const std::function<void(uint64_t bytes)>& progress);
 
-// As VerifyStateDir.
+// Checks a store run's backup, and reports as VerifyStateDir does.
 absl::StatusOr<bool> VerifyStoreBackup(
     FileSystem* fs, const std::string& backup,
     const std::function<void(const Finding&)>& report);
@@ -35,8 +35,8 @@ absl::StatusOr<bool> VerifyStoreBackup(
 // Verifies the backup, copies it into the store, and starts a new lineage at
 // its newest version, as RestoreBackup does. `lead` makes `store` the leader.
 // Until the restore has finished, coordinators and tools refuse the prefix, and
-// a restore of the same backup continues it. ALREADY_EXISTS if the prefix holds
-// anything else of a run.
+// a restore of the same backup continues it. Returns ALREADY_EXISTS if the
+// prefix holds anything else of a run.
 absl::StatusOr<LineageStarted> RestoreIntoStore(
     const std::string& backup, StoreRun& store,
     const std::function<absl::Status()>& lead, const std::string& lineage,

@@ -115,7 +115,7 @@ class StoreVerifier {
   absl::Status CheckRetainedSnapshots(const StoreArchive& stored) {
     ASSIGN_OR_RETURN(const auto snapshots, stored.SnapshotsWithoutManifest());
     if (snapshots.empty()) return absl::OkStatus();
-    // A leader may have dropped them since, and it mends manifests itself.
+    // A leader may have dropped these snapshots, and mends manifests itself.
     ASSIGN_OR_RETURN(const bool live, IsLive());
     if (live) return absl::OkStatus();
     for (const auto& [key, has_slices] : snapshots) {

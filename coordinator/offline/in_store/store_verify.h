@@ -1,5 +1,5 @@
-// Checks the objects of a run in a store against its journal. It changes
-// nothing, and what it passes can be started.
+// Checks the objects of a run in a store against its journal. The check changes
+// nothing, and a run that passes can be started.
 #ifndef COORDINATOR_OFFLINE_IN_STORE_STORE_VERIFY_H_
 #define COORDINATOR_OFFLINE_IN_STORE_STORE_VERIFY_H_
 
@@ -30,7 +30,7 @@ struct StoreVerdict {
 absl::StatusOr<StoreVerdict> VerifyStore(
     Mirror& mirror, const std::function<void(const Finding&)>& report);
 
-// The same for the objects of a backup, which has no updates.
+// Like VerifyStore, for the objects of a backup, which has no updates.
 absl::StatusOr<StoreVerdict> VerifyVersions(
     const RunArchive& archive, Bucket& bucket,
     const std::function<void(const Finding&)>& report);

@@ -1,5 +1,4 @@
-// These tests cover the steps that a worker trains while its result is on the
-// way, where merges slip.
+// Tests the steps that a worker trains in flight under `merge: slip`.
 #include "common/tensor/part_file.h"
 #include "tests/component/agent/virtual_run.h"
 

@@ -10,7 +10,7 @@
 namespace diloco {
 namespace {
 
-// It refuses the first `refusals` calls that carry padding, with `code`.
+// Refuses the first `refusals` calls that carry padding, with `code`.
 class BusyService final : public v1::Access::CallbackService {
  public:
   BusyService(grpc::StatusCode code, int refusals)

@@ -221,7 +221,7 @@ TEST_CASE_METHOD(SecureServer,
 TEST_CASE_METHOD(SecureServer,
                  "a key that enrolled after a backup replaces the backup's") {
   const CertificateInfo old = Enrol(Invite("a", 1)).value();
-  // Its certificate starts later than that of `old`, which is backdated.
+  // This certificate starts later than `old`, which is backdated.
   const CertificateInfo later =
       access->Identify(Issue(&ca, "a", "worker").chain).value();
   REQUIRE(access->Renew(later).ok());
@@ -278,7 +278,7 @@ TEST_CASE_METHOD(SecureServer,
   REQUIRE(access->Revoke("site").ok());
   CHECK_FALSE(access->Authorise(two, "Join").ok());
   CHECK(access->Authorise(outsider, "Join").ok());
-  // It enrolled after the backup that the registry came from.
+  // site-late enrolled after the backup that the registry came from.
   CHECK(Reached(Issue(&ca, "site-late", "worker"), "revoked").size() == 2);
 }
 

@@ -28,7 +28,7 @@ using BytesById = std::map<int64_t, size_t>;
 struct Descriptor {
   cudnnBackendDescriptorType_t type = {};
   std::map<cudnnBackendAttributeName_t, std::vector<int64_t>> attributes = {};
-  BytesById tensors = {};  // Of an execution plan.
+  BytesById tensors = {};  // An execution plan's tensors.
 
   int64_t Scalar(cudnnBackendAttributeName_t name) {
     return attributes[name].empty() ? 0 : attributes[name][0];

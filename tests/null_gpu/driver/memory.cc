@@ -24,7 +24,7 @@ using StepSums = std::array<double, 5>;
 
 struct Allocation {
   const char* end;
-  int device;  // Or kPinned.
+  int device;  // The GPU's index, or kPinned.
   ptrdiff_t to_contents = 0;
 };
 

@@ -70,7 +70,7 @@ void SpendTime(std::string_view kernel) {
 
 extern "C" {
 
-// For scripts, whose steps the driver cannot recognise.
+// Ends a step of a script, whose steps the driver cannot recognise.
 void NullGpuEndStep() { EndStep(); }
 
 int clock_gettime(clockid_t clock, timespec* time) noexcept {

@@ -10,7 +10,7 @@ namespace null_gpu {
 // A batch of matrices in device memory.
 struct Operand {
   const void* data;
-  bool bf16;  // Otherwise the values are fp32.
+  bool bf16;  // False for fp32 values.
   std::array<int64_t, 3> sizes, strides;
 };
 

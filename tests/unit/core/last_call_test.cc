@@ -1,5 +1,5 @@
-// These tests cover how unequal workers stay in the same rounds, and the size
-// of the outer step when they do not.
+// Tests how unequal workers stay in the same rounds, and the size of the outer
+// step when they do not.
 #include "tests/support/catch.h"
 #include "tests/unit/core/core_run.h"
 

@@ -44,7 +44,7 @@ TEST_CASE("rounds stop waiting for a worker that stands still") {
   CHECK(IsStuck(run.soft, "b"));
   CHECK(absl::StrContains(run.closed().reason, "missing: b (stuck)"));
 
-  // It has kept its lease, and its first step makes the round wait again.
+  // Worker b has kept its lease, and its first step makes the round wait again.
   run.Beat("b", 0.1, 1);
   run.Deliver("a");
   REQUIRE(run.open());

@@ -72,7 +72,7 @@ TEST_CASE_METHOD(PackedRun, "a long journal takes few objects and requests") {
 TEST_CASE_METHOD(PackedRun, "a former leader is fenced after any packing") {
   REQUIRE(first.Lead().ok());
   Work(first, 20);
-  // Its heartbeat must not find out before its commit does.
+  // The old leader's commit must notice the takeover before its heartbeat does.
   StoreMachine::Await([&] { return first.beats > 0; });
   first.lose_reply = GENERATE(false, true);
   const bool unanswered = first.lose_reply;

@@ -117,7 +117,7 @@ TEST_CASE_METHOD(TwoMachines, "a standby waits out whatever goes wrong") {
   const absl::Status trouble = GENERATE(
       absl::FailedPreconditionError("HTTP 404"),
       absl::ResourceExhaustedError("quota"), absl::InternalError("unknown"));
-  // With only writes failing, it sees a silence that is not the leader's fault.
+  // If only writes fail, the standby sees a silence that is not the leader's.
   const bool reads_too = GENERATE(false, true);
   second.takeover_after = absl::Milliseconds(6);
   second.on_look = [&] {
@@ -208,7 +208,7 @@ TEST_CASE_METHOD(TwoMachines,
     first.AwaitRequests(8);
     CHECK(!first.leadership->IsCutOff());
   } else {
-    // It learns of a successor although its own commit never gets an answer.
+    // The leader learns of a successor although its commit gets no answer.
     REQUIRE(second.Lead().ok());
     StoreMachine::Await([&] { return !first.leadership->report().leads; });
   }

@@ -21,8 +21,8 @@
 
 namespace diloco {
 
-// Its clock passes an hour with each look. By default that is the time of a
-// takeover, and no second heartbeat is due in real time.
+// The machine's clock advances an hour with each poll. By default that is the
+// time of a takeover, and no second heartbeat is due in real time.
 struct StoreMachine {
   using Failure = std::function<absl::Status(MemoryBucket::Stage)>;
 
@@ -121,12 +121,12 @@ struct StoreMachine {
 
   absl::Duration takeover_after = absl::Hours(1);
   std::function<void()> on_look;
-  std::function<void()> before_write;  // It is called once, for the journal.
+  std::function<void()> before_write;  // A one-time hook for the journal.
   std::function<bool()> could_serve = [] { return true; };
   std::atomic<bool> lose_reply = false;
   std::atomic<int> requests = 0, journal_writes = 0, beats = 0;
   int looks = 0;
-  std::vector<std::string> payloads;  // They are read at a takeover.
+  std::vector<std::string> payloads;  // The records read at a takeover.
 
   Mutex mu;
   Failure failure;

@@ -55,7 +55,7 @@ TEST_CASE_METHOD(StoreStream, "a late call paces a stream at nine tenths") {
   CHECK(After({110}) == Approx(0.9e6));
   Pass(900'000);
   CHECK(Pass(900'000) == Approx(0.75));
-  // Nor is what passes at the pace.
+  // Paced traffic does not show the link's rate either.
   Carry(0.5e6, 20);
   CHECK(After({500}) == Approx(0.9e6));
   CHECK(After({30}) == Approx(1.125e6));

@@ -15,12 +15,12 @@
 
 namespace diloco {
 
-// Its methods run on fibers.
+// All methods run on fibers.
 class QueuedLink {
  public:
   enum Direction { kUp, kDown };
   struct Shape {
-    double bytes_per_second = 0;  // Each way.
+    double bytes_per_second = 0;  // The rate in each direction.
     absl::Duration round_trip;
     absl::Duration queue;  // A full one holds back the senders.
     absl::Duration stall;  // About one in three seconds of traffic.

@@ -10,7 +10,7 @@
 namespace diloco {
 namespace {
 
-// It answers the first call of an upload with one verdict.
+// Answers the first call of an upload with one verdict.
 class VerdictTransport : public Transport, public CallerIdentity {
  public:
   explicit VerdictTransport(v1::Verdict verdict) : verdict_(verdict) {}
@@ -47,7 +47,7 @@ class VerdictTransport : public Transport, public CallerIdentity {
     return absl::OkStatus();
   }
 
-  // So many calls fail, unless the connection is replaced first.
+  // The number of calls that fail, unless the connection is replaced first.
   int silent_calls = 0;
 
  private:

@@ -23,7 +23,7 @@ using Kind = Action::Kind;
 enum class Upload { kNone, kWriting, kAccepted, kRefused, kLate };
 
 struct PartSteps {
-  uint32_t local = 0;  // In the weights, beyond the global model.
+  uint32_t local = 0;  // Steps in the weights, beyond the global model.
   uint32_t taken = 0;
   uint32_t counted = 0;
   uint32_t discarded = 0;

@@ -6,7 +6,7 @@
 
 namespace diloco {
 
-// These apply events to a state that a test has made up.
+// These helpers apply events to a state that a test has made up.
 void Apply(LocalState& local, const auto& event) {
   RoundMachine machine(local);
   event(machine);

@@ -1,6 +1,5 @@
 """`config init` sizes a run, which then reports its losses and exports a usable model."""
 
-import gzip
 import json
 import re
 import shutil
@@ -10,7 +9,7 @@ from pathlib import Path
 import guide
 import harness
 import yaml
-from text_run import documents, json_lines
+from text_run import documents
 from tokenizers import Tokenizer
 
 SMALLER = "{model: {layers: 1, hidden: 16, heads: 1, ffn: 32}, sync: {deadline: 10m, overlap: 0}}"
@@ -93,13 +92,14 @@ class Init(guide.Case):
 
     def test_a_narrow_sample_gets_a_warning(self):
         (self.home / "corpus").mkdir()
-        (self.home / "part.gz").write_bytes(gzip.compress(json_lines(documents("a", 5000, 100))))
+        # A CSV file of one megabyte is a single piece.
+        (self.home / "part.csv").write_text("\n".join(["text", *documents("a", 5000, 100)]))
         for number in range(100):
-            (self.home / f"corpus/{number}.jsonl.gz").hardlink_to(self.home / "part.gz")
+            (self.home / f"corpus/{number}.csv").hardlink_to(self.home / "part.csv")
         printed, _ = self.init("--text corpus --tokens 10M")
-        self.assertRegex(printed, r"will read about [12]?\d of the text's 100 files.*data.mixture")
+        self.assertRegex(printed, r"will read about 1?\d of the text's 100 files.*data.mixture")
         self.assertNotIn("will read", self.init("--text corpus --tokens 80M")[0])
-        self.assertNotIn("will read", self.init("--text corpus/1.jsonl.gz --tokens 10k")[0])
+        self.assertNotIn("will read", self.init("--text corpus/1.csv --tokens 10k")[0])
 
     def test_bad_flags_write_nothing(self):
         (self.home / "short.txt").write_text("too short")

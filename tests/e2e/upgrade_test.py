@@ -82,6 +82,13 @@ class Upgrade(unittest.TestCase):
             self.assertEqual(run.overlapped_steps(), [20, 20])
         self.resume_in_mid_sync(source)
 
+    def test_a_run_that_samples_compressed_files(self):
+        source = RUNS / "1b58c4d/fast_sampled"
+        with open_run(source) as run:
+            recipe = json.loads(Path(run.path("state/inputs/text/recipe.json")).read_text())
+            self.assertEqual((recipe["format_version"], recipe["even_draws"]), (3, True))
+        self.resume_in_mid_sync(source)
+
     def test_a_fast_run_whose_version_numbers_have_shifted(self):
         # Its part of a round leaves a budget that is no whole number of steps. Release 0.5.0
         # has a higher loss, because it ends the schedule with the fragments that are ahead.

@@ -9,6 +9,7 @@ unless PYTHONPATH has another. `init` has the file that the release's `config in
 It stops in the middle of a sync, as do the runs whose names begin with `fast`.
 """
 
+import gzip
 import json
 import os
 import shutil
@@ -91,6 +92,7 @@ FAST_OVERLAP = (
     .replace("{seq_len: 32}", "{seq_len: 32, text: {path: data/genesis.txt, documents: lines}}")
     .replace("shard: data/valid.bin, ", "")
 )
+FAST_SAMPLED = FAST_OVERLAP.replace("data/genesis.txt", "data/corpus")
 SLOW_RATE = 4000  # Bytes a second.
 INIT_FLAGS = ("--text=data/genesis.txt", "--tokens=76800", "--seq-len=32", "--batch-tokens=64")
 INIT_CHANGE = {
@@ -121,6 +123,16 @@ def write_dataset(release):
     command = [harness.WORKER, "tokenize", "--in", text.name, "--out", "data", *flags]
     harness.run(command, cwd=release, check=True)
     text.rename(release / "data" / text.name)
+
+
+def write_corpus(data):
+    """Writes enough compressed files that a run reads the large one in small parts."""
+    lines = (data / "genesis.txt").read_text().splitlines(keepends=True)
+    large = "".join(f"{copy} {line}" for copy in range(10) for line in lines)
+    (data / "corpus").mkdir()
+    for number, text in enumerate([large, *lines[:32]]):
+        packed = gzip.compress(text.encode(), compresslevel=0, mtime=0)
+        (data / "corpus" / f"{number:02}.txt.gz").write_bytes(packed)
 
 
 def init_file(release):
@@ -344,6 +356,7 @@ def main():
         "tensors": (TENSORS, WORKER_FILE, stop_gracefully),
         "fast": (FAST, OWN_SHARD, stop_in_mid_sync),
         "fast_overlap": (FAST_OVERLAP, WITHOUT_DATA, stop_in_an_overlap),
+        "fast_sampled": (FAST_SAMPLED, WITHOUT_DATA, stop_in_mid_sync),
         "fast_shifted": (FAST, OWN_SHARD, shift_and_stop_in_mid_sync),
         "fast_store": (FAST, OWN_SHARD, stop_in_mid_sync_and_lose_the_disk),
         "fast_tensors": (FAST_TENSORS, WORKER_FILE, stop_in_mid_sync),
@@ -356,6 +369,8 @@ def main():
     write_dataset(release)
     for name in sys.argv[2:] or runs:
         run_file, worker_file, interrupt = runs[name]
+        if name == "fast_sampled":
+            write_corpus(release / "data")
         store(release / name, run_file or init_file(release), worker_file, interrupt)
 
 

@@ -12,22 +12,69 @@ if(DILOCO_SANITIZE)
   set_tests_properties(sim_sanitized PROPERTIES LABELS sanitized TIMEOUT 1200)
 endif()
 
-# A worker cannot open the file for an update that it takes during an overlap.
+# Adds a test of one seed. Its output must match the regular expressions of SHOWS in their order.
+# If a change loses the scenario, find a seed that has it.
+# - With --log, match only the log: its lines cut into those of the buffered trace.
+# - Write `.` for a semicolon.
+# - Prefer lines that occur once. CMake tries every combination of matches before it gives up.
+function(diloco_sim_scenario name)
+  cmake_parse_arguments(PARSE_ARGV 1 arg "" "" "RUN;SHOWS")
+  list(JOIN arg_SHOWS ".*" scenario)
+  add_test(NAME sim_${name} COMMAND diloco-sim ${arg_RUN})
+  set_tests_properties(sim_${name} PROPERTIES LABELS sim TIMEOUT 3600
+    PASS_REGULAR_EXPRESSION "${scenario}.*\n1 runs, 0 broken")
+endfunction()
+
+# A worker cannot open the file for an update that it takes during an overlap. Neither the trace
+# nor the log names the file, so the scenario is not checked.
 add_test(NAME sim_unwritable_update COMMAND diloco-sim --seed 510 --workers 6 --rounds 3
   --faults-per-hour 104.2 --fragments 2 --preset spectral_streaming)
 set_tests_properties(sim_unwritable_update PROPERTIES LABELS sim TIMEOUT 3600)
 
-# A step that a merge overwrites must not count in the next update.
-add_test(NAME sim_overwritten_step COMMAND diloco-sim --seed 64 --workers 3 --rounds 5
-  --faults-per-hour 119.4 --first-run)
-set_tests_properties(sim_overwritten_step PROPERTIES LABELS sim TIMEOUT 3600)
+set(first_run --first-run --rounds 4 --faults-per-hour 125)
+# A step that a merge overwrites must not count in the next update. Here the accepted parts keep
+# their three overlapped steps, and the refused parts lose them.
+diloco_sim_scenario(overwritten_step RUN ${first_run} --seed 163 --workers 2 --only 0,2,3,6,8,9
+  SHOWS "round_opened round 5: [^\n]* overlap 3"
+    "round_closed round 5: [^\n]* worker-01 counted in 4 of 16 parts"
+    "round 5 did not take its update: part 5 of 16 is not the one"
+    "worker-01 round 6 48 tokens\n[^\n]*round_closed round 6"
+    "update_committed worker-01 round 6 24 tokens")
 
-# Leavers, stragglers and updates that are encoded again must lose no overlapped step.
-foreach(seed 33 45 54 107 185 205)
-  add_test(NAME sim_overlapped_steps_${seed} COMMAND diloco-sim --seed ${seed} --vary --first-run
-    --rounds 4 --faults-per-hour 125)
-  set_tests_properties(sim_overlapped_steps_${seed} PROPERTIES LABELS sim TIMEOUT 3600)
-endforeach()
+# A drained worker stays for the next round to submit its overlapped steps. A drain_timeout of 1h
+# marks the seeds in which each step must count exactly once.
+diloco_sim_scenario(overlapped_drain RUN ${first_run} --seed 122 --workers 2 --only 0,1 --log
+  SHOWS "worker=worker-00 reason=\"drained\" round=1 window_step=8 drain_timeout=1h"
+    "round 1 closed: 2 of 2 updates in"
+    "submitting 2 steps of round 2, which has 5 worker=worker-00"
+    "worker worker-00 left: drained")
+# A worker that is asked to stop does the same.
+diloco_sim_scenario(overlapped_stop RUN ${first_run} --seed 66 --workers 2 --only 0,2 --log
+  SHOWS "worker=worker-00 reason=\"asked to stop\" round=2 window_step=8 drain_timeout=1h"
+    "round 2 closed: 2 of 2 updates in"
+    "submitting 4 steps of round 3, which has 5 worker=worker-00"
+    "worker worker-00 left: asked to stop")
+# A straggler's sync outlasts the next round, so its overlapped steps count in the round after that.
+diloco_sim_scenario(overlapped_straggler RUN ${first_run} --seed 14 --workers 2 --only 2 --log
+  SHOWS "drain_timeout=1h"
+    "round 2 closed: [^\n]* still in their windows: worker-01"
+    "synchronised round=1 [^\n]* worker=worker-01"
+    "round 2 closed without this worker. its 4 steps are carried on"
+    "submitting 4 steps of round 3, [^\n]* worker=worker-01"
+    "round 3 closed: 1 of 2 updates in. missing: worker-00")
+# After a power cut an update is encoded again, with two overlapped steps beyond its lease of four.
+diloco_sim_scenario(overlapped_encoded_again RUN ${first_run} --seed 185 --vary --only 0,1
+  SHOWS "round_opened round 1: [^\n]* worker-00 4, which fit. overlap"
+    "worker-00 ends at change [^\n]* power cut"
+    "worker_joined worker-00\n"
+    "update_committed worker-00 round 1 48 tokens")
+# A full disk carries an overlapped step beyond its lease of 13, and into a later round.
+diloco_sim_scenario(overlapped_carried RUN ${first_run} --seed 109 --workers 2 --only 0,1,4 --log
+  SHOWS "worker-00 left: cannot write [^\n]*/update-0[^\n]* no space left on device"
+    "resuming from a checkpoint [^\n]* round=3 window_step=13"
+    "round 3 closed without this worker. its 14 steps are carried on"
+    "round 4 closed without this worker. its 21 steps are carried on"
+    "round 5 closed: 2 of 2 updates in")
 
 # Texts keep their shares while their sources are slow or fail.
 set(mixture --mixture --workers 3 --rounds 20 --faults-per-hour 20)
@@ -39,10 +86,13 @@ add_test(NAME sim_store COMMAND diloco-sim --store --runs 40 --vary --half-first
 set_tests_properties(sim_store PROPERTIES LABELS sim TIMEOUT 3600)
 # CI runs these costly tests, and a plain tests/run does not.
 set_property(TEST sim sim_mixture sim_store APPEND PROPERTY LABELS features)
-# A deposed leader wakes while a worker asks about its update's validation.
-add_test(NAME sim_store_deposed COMMAND diloco-sim --store --seed 188 --workers 12 --rounds 3
-  --faults-per-hour 120 --fragments 2 --preset streaming)
-set_tests_properties(sim_store_deposed PROPERTIES LABELS sim TIMEOUT 3600)
+# A deposed leader wakes while a worker asks about its update's validation. The rate of faults puts
+# the pause into that validation, which the log does not show.
+diloco_sim_scenario(store_deposed RUN --store --seed 9 --workers 6 --rounds 3 --fragments 2
+    --preset streaming --faults-per-hour 116.937 --only 0 --log
+  SHOWS "recovered run=sim epoch=2 round=1 "
+    "upload of fragment 1 round 1 interrupted [^\n]* a newer coordinator has taken over"
+    "cannot continue[^\n]*another coordinator has taken over")
 # Backups, rollbacks, restores, enrolments and revocations.
 set(operations --workers 4 --rounds 5 --faults-per-hour 60 --operations 12)
 function(diloco_sim_operations name)
@@ -52,17 +102,22 @@ endfunction()
 diloco_sim_operations("" --runs 6 --fragments 2 --half-first-run)
 diloco_sim_operations(_store --store --runs 4 --fragments 2 --half-first-run)
 # The backup is older than the first change of the automatic interval.
-diloco_sim_operations(_older_settings --seed 128387976 --first-run --only 0,7)
-# A full disk carries an overlapped step into the last round, which has no overlap.
-diloco_sim_operations(_carried_overlap --seed 187913044 --first-run --only 0,1,2,4,7,8,11,13,15)
-# A rollback follows a join whose reply is lost, and a paused leader wakes after a rollback.
-diloco_sim_operations(_lost_join --store --seed 4002 --fragments 2 --preset streaming --only 2,6,7,12 --log)
-diloco_sim_operations(_woken_leader --store --seed 4051 --fragments 2)
-# If a change of the simulator or the protocol loses either scenario, find a seed that has it.
-set_tests_properties(sim_operations_lost_join PROPERTIES PASS_REGULAR_EXPRESSION
-  "this join of worker [^ ]+ was answered before.*\n1 runs, 0 broken")
-set_tests_properties(sim_operations_woken_leader PROPERTIES PASS_REGULAR_EXPRESSION
-  "is paused until.*rollback: OK.*worker_joined.*the paused leader wakes.*\n1 runs, 0 broken")
+diloco_sim_scenario(operations_older_settings
+  RUN ${operations} --seed 128387976 --first-run --only 0,7
+  SHOWS "backup: OK" "settings_changed" "restore: OK" "serves, epoch 2" "worker_joined")
+# A rollback follows a join whose reply is lost.
+diloco_sim_scenario(operations_lost_join
+  RUN ${operations} --store --seed 4002 --fragments 2 --preset streaming --only 2,6,7,12 --log
+  SHOWS "cannot join yet, retrying worker=worker-00 [^\n]* the connection was reset"
+    "the run was rolled back"
+    "this join of worker worker-00 was answered before"
+    "worker worker-00 joined")
+# A paused leader wakes after a rollback, and sends a worker of the new lineage on.
+diloco_sim_scenario(operations_woken_leader RUN --store --seed 136 --workers 4 --rounds 5
+    --fragments 2 --operations 12 --faults-per-hour 220 --only 11,12 --log
+  SHOWS "the run was rolled back"
+    "upload of [^\n]* a newer coordinator has taken over"
+    "cannot continue[^\n]*another coordinator has taken over")
 
 function(diloco_sim_long name offset)
   add_test(NAME sim_${name}

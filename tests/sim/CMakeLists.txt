@@ -14,7 +14,6 @@ endif()
 
 # Adds a test of one seed. Its output must match the regular expressions of SHOWS in their order.
 # If a change loses the scenario, find a seed that has it.
-# - With --log, match only the log: its lines cut into those of the buffered trace.
 # - Write `.` for a semicolon.
 # - Prefer lines that occur once. CMake tries every combination of matches before it gives up.
 function(diloco_sim_scenario name)
@@ -25,11 +24,9 @@ function(diloco_sim_scenario name)
     PASS_REGULAR_EXPRESSION "${scenario}.*\n1 runs, 0 broken")
 endfunction()
 
-# A worker cannot open the file for an update that it takes during an overlap. Neither the trace
-# nor the log names the file, so the scenario is not checked.
-add_test(NAME sim_unwritable_update COMMAND diloco-sim --seed 510 --workers 6 --rounds 3
-  --faults-per-hour 104.2 --fragments 2 --preset spectral_streaming)
-set_tests_properties(sim_unwritable_update PROPERTIES LABELS sim TIMEOUT 3600)
+# A worker cannot open the file for an update that it takes during an overlap.
+diloco_sim_scenario(unwritable_update RUN --seed 510 --workers 6 --rounds 3 --faults-per-hour 104.2
+  --fragments 2 --preset spectral_streaming --log SHOWS "cannot open scratch/update-")
 
 set(first_run --first-run --rounds 4 --faults-per-hour 125)
 # A step that a merge overwrites must not count in the next update. Here the accepted parts keep
@@ -86,11 +83,11 @@ add_test(NAME sim_store COMMAND diloco-sim --store --runs 40 --vary --half-first
 set_tests_properties(sim_store PROPERTIES LABELS sim TIMEOUT 3600)
 # CI runs these costly tests, and a plain tests/run does not.
 set_property(TEST sim sim_mixture sim_store APPEND PROPERTY LABELS features)
-# A deposed leader wakes while a worker asks about its update's validation. The rate of faults puts
-# the pause into that validation, which the log does not show.
+# A deposed leader wakes while a worker asks about its update's validation.
 diloco_sim_scenario(store_deposed RUN --store --seed 9 --workers 6 --rounds 3 --fragments 2
     --preset streaming --faults-per-hour 116.937 --only 0 --log
-  SHOWS "recovered run=sim epoch=2 round=1 "
+  SHOWS "worker-05: awaits the validation of fragment 1 round 1\n[^\n]*coordinator is paused until"
+    "recovered run=sim epoch=2 round=1 "
     "upload of fragment 1 round 1 interrupted [^\n]* a newer coordinator has taken over"
     "cannot continue[^\n]*another coordinator has taken over")
 # Backups, rollbacks, restores, enrolments and revocations.

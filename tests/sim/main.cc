@@ -176,5 +176,7 @@ int Main(const std::vector<std::string>& args) {
 }  // namespace diloco::sim
 
 int main(int argc, char** argv) {
+  // The log's lines must not cut into those of the trace.
+  std::setvbuf(stdout, nullptr, _IOLBF, 0);
   return diloco::sim::Main(std::vector<std::string>(argv + 1, argv + argc));
 }

@@ -443,6 +443,8 @@ void Simulation::RunAgent(int worker) {
   };
   port.transport.validating = [this, worker](uint32_t fragment,
                                              uint64_t round) {
+    Say(WorkerName(worker), absl::StrCat("awaits the validation of fragment ",
+                                         fragment, " round ", round));
     oracle_->AwaitsValidation(worker, fragment, round, world_.Now());
   };
   port.reported = [this, worker](const ProgressReport& report) {

@@ -381,7 +381,7 @@ absl::StatusOr<std::unique_ptr<WritableFile>> FaultFileSystem::OpenForWrite(
   RETURN_IF_ERROR(CheckParent(clean));
   auto entry = live_.find(clean);
   if (entry == live_.end()) {
-    RETURN_IF_ERROR(Mutate());
+    RETURN_IF_ERROR(WithContext(Mutate(), "cannot open " + path));
     entry = live_.emplace(clean, std::make_shared<Inode>()).first;
   }
   return std::make_unique<Writable>(this, clean, entry->second, process_);

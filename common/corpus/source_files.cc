@@ -45,10 +45,13 @@ void CutIntoParts(const RunScale& scale, RecipeSource& source) {
                 4 * source.least_bytes, total > kCachedTextBytes ? kMiB : 0,
                 total / (kMostPieces / 8)});
   // Large parts mix a file that streams, and save requests to the hub. A run
-  // that samples many such files reaches more of them with small parts.
-  constexpr size_t kManyFiles = 32;
-  const bool samples = source.hub.empty() && source.files.size() > kManyFiles &&
-                       kBytesOfAToken * scale.tokens < total;
+  // that samples such files needs small parts: it reaches more files, and does
+  // not end amid the large pieces after it has finished many small ones.
+  uint64_t text = 0;  // A low estimate.
+  for (const RecipeFile& file : source.files)
+    text += IsCompressedName(file.name) ? 2 * file.bytes : file.bytes;
+  const bool samples = source.hub.empty() && source.files.size() > 1 &&
+                       kBytesOfAToken * scale.tokens < text;
   for (RecipeFile& file : source.files) {
     const FileKind kind = KindOfFile(file.name);
     file.streams = IsCompressedName(file.name) || kind == FileKind::kCsv ||
@@ -68,7 +71,7 @@ void CutIntoParts(const RunScale& scale, RecipeSource& source) {
         source.spec.documents == "files" && kind < FileKind::kArrow;
     file.parts =
         whole ? 1 : std::max<uint64_t>(1, file.bytes / std::max(wanted, least));
-    source.small_reads |= small && file.parts > 1;
+    source.small_reads |= small && file.parts > 1 && wanted < 4 * kMiB;
   }
 }
 

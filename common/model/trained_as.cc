@@ -4,6 +4,7 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
+#include "absl/functional/function_ref.h"
 #include "common/base/json_text.h"
 #include "common/model/added_tokens.h"
 #include "common/model/hf_directory.h"
@@ -19,8 +20,8 @@ constexpr char kTokenizerConfigFile[] = "tokenizer_config.json";
 constexpr char kTokensMapFile[] = "special_tokens_map.json";
 
 // Applies `edit` to a file that holds a JSON object, and to no other.
-template <typename Edit>
-void EditJsonFile(Files& files, const char* name, const Edit& edit) {
+void EditJsonFile(Files& files, const char* name,
+                  absl::FunctionRef<void(KeyedJson&)> edit) {
   const auto file = files.find(name);
   if (file == files.end() || !CheckJsonText(file->second).ok()) return;
   const KeyedJson before = KeyedJson::parse(file->second, nullptr, false);
@@ -64,9 +65,9 @@ class TrainedTokens {
         trained_.bos == "auto" ? adds_bos_ : trained_.bos == "true";
     if (had_bos != adds_bos_) SetPrefix(had_bos ? own_.bos : -1, files);
     // Without a start token, a document begins after the previous one's end.
-    if (had_bos || own_.bos < 0 || !IsAdded(ends_[0])) return;
-    named_.bos = ends_[0];
-    config.bos_ids = {named_.bos};
+    if (had_bos || !IsAdded(ends_[0])) return;
+    config.bos_ids = {ends_[0]};
+    if (own_.bos >= 0) named_.bos = ends_[0];
   }
 
   // A fine-tune must also stop at the end of its new documents.

@@ -82,7 +82,8 @@ absl::Status StoreFlag(const FlagSpec& flag, const std::string& value,
         absl::StrCat("--", name, " needs a value: ", flag.value));
   }
   RETURN_IF_ERROR(CheckValue(flag, value));
-  if (invocation.Has(name) && invocation.Get(name) != value) {
+  if (!flag.repeatable && invocation.Has(name) &&
+      invocation.Get(name) != value) {
     // A proxy's URL may hold a password.
     std::fprintf(
         stderr, "dilococtl: --%s takes one value; ignoring \"%s\"\n",

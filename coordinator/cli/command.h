@@ -20,6 +20,7 @@ struct FlagSpec {
   // What to call its value, e.g. "DIR"; "TEXT" is checked; empty: a switch.
   std::string value;
   std::string help;
+  bool repeatable = false;
 };
 
 // One call of a sub-command, parsed.

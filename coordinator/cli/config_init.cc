@@ -158,10 +158,11 @@ std::string NarrowSampleWarning(const RunConfig& config) {
   const uint64_t touched = FilesTouched(
       recipe, *config.data.files, config.train.tokens / config.train.seq_len);
   if (touched >= kFilesOfAFairSample || 2 * touched >= files) return "";
-  return absl::StrCat(
-      "the run will read about ", touched, " of the text's ", files,
-      " files. If they differ in kind, raise --tokens, or give each kind its "
-      "own --text and weight them with data.mixture");
+  return absl::StrCat("the run will read about ", touched, " of the text's ",
+                      files,
+                      " files, apart from a little of those that are open at "
+                      "its end. If they differ in kind, raise --tokens, or add "
+                      "data.mixture to the file, which weights each --text");
 }
 
 class FirstRunFile {
@@ -507,7 +508,8 @@ std::vector<FlagSpec> InitFlags() {
       {"tokenizer", "PATH",
        "a file or hub name (default: the model's, or bytes)"},
       {"text", "PATH",
-       "hf://datasets/..., a file, directory or pattern; repeatable"},
+       "hf://datasets/..., a file, directory or pattern; repeatable",
+       /*repeatable=*/true},
       {"eval-text", "PATH",
        "without --text: a validation text, which every site gets"},
       {"field", "NAME", "the field or column with the text (default: text)"},
@@ -522,8 +524,8 @@ std::vector<FlagSpec> InitFlags() {
       {"seq-len", "N", "tokens in a sequence (default: up to 2048)"},
       {"batch-tokens", "N",
        "tokens in one worker's step (default: by the run's length)"},
-      {"host", "NAME",
-       "this machine's name or address for workers; repeatable"},
+      {"host", "NAME", "this machine's name or address for workers; repeatable",
+       /*repeatable=*/true},
       {"name", "NAME", "the run's name (default: mine)"}};
 }
 

@@ -52,7 +52,8 @@ class Init(guide.Case):
     def test_a_name_and_several_hosts(self):
         _, run = self.init("--text text.txt")
         self.assertEqual(run["run"]["name"], "mine")
-        _, run = self.init("--text text.txt --name 2024 --host a.example --host ::1")
+        printed, run = self.init("--text text.txt --name 2024 --host a.example --host ::1")
+        self.assertNotIn("ignoring", printed)
         self.assertEqual(str(run["run"]["name"]), "2024")
         self.assertEqual(run["security"]["hosts"], ["a.example", "::1"])
 

@@ -119,6 +119,15 @@ class Sampling(unittest.TestCase):
         # Sites that finish their eight open files before they open others reach 27.
         self.assertGreaterEqual(len(files), 4 * 27)
 
+    def test_a_few_large_files_are_cut_as_finely_as_many_small_ones(self):
+        with TextRun(change={"eval": {"every": "never"}}) as run:
+            os.makedirs(run.path("corpus"))
+            for mib in (1, 3):
+                run.write(f"corpus/{mib}.jsonl.gz", content("jsonl.gz", mib))
+            run.start_coordinator()
+            names = files_of_pieces(run)
+        self.assertAlmostEqual(names.count("3.jsonl.gz") / names.count("1.jsonl.gz"), 3, delta=0.3)
+
     def test_gzip(self):
         self.check_sample("jsonl.gz")
 

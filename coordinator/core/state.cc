@@ -419,6 +419,8 @@ struct Apply {
     state.stop_reason.clear();
     const uint64_t version = ThetaVersion(state);
     state.eval.reset();
+    if (other && state.kept.best && state.kept.best->version == version)
+      state.kept.best.reset();
     if (state.last_eval.has_value() &&
         (other || state.last_eval->version > version)) {
       state.last_eval.reset();

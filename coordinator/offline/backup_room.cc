@@ -12,10 +12,10 @@ namespace {
 
 // The coordinator wants room for one round. A second round's room lets the
 // backup notice a shortage first.
-uint64_t ReserveOf(const RunArchive& archive) {
+uint64_t ReserveOf(const RunArchive& archive, bool restores) {
   const State& state = archive.state();
   if (state.finished ||
-      archive.fs()->Exists(JoinPath(archive.dir(), kBackupMark)))
+      (!restores && archive.fs()->Exists(JoinPath(archive.dir(), kBackupMark))))
     return 0;
   const uint64_t workers = std::max<uint64_t>(
       {1, state.guard.expected_workers, ActiveWorkers(state)});
@@ -37,11 +37,13 @@ double Megabytes(uint64_t bytes) { return static_cast<double>(bytes) / 1e6; }
 
 }  // namespace
 
-BackupRoom::BackupRoom(const RunArchive& archive, std::string out)
+BackupRoom::BackupRoom(const RunArchive& archive, std::string out,
+                       bool restores)
     : fs_(archive.fs()),
       state_dir_(archive.dir()),
       out_(std::move(out)),
-      reserve_(ReserveOf(archive)) {}
+      restores_(restores),
+      reserve_(ReserveOf(archive, restores)) {}
 
 uint64_t BackupRoom::FreeBytes(const std::string& dir) const {
   // If the file system cannot say, a failing write will.
@@ -58,18 +60,17 @@ bool BackupRoom::SharesDisk() {
 }
 
 absl::Status BackupRoom::CheckFits(uint64_t bytes) {
-  const uint64_t reserve = SharesDisk() ? reserve_ : 0;
+  const uint64_t reserve = restores_ || SharesDisk() ? reserve_ : 0;
   const uint64_t free = FreeBytes(out_);
   if (free >= reserve && free - reserve >= bytes) return absl::OkStatus();
   return absl::ResourceExhaustedError(absl::StrFormat(
       "no space: the copy needs %.1f MB more%s, but the disk of %s has %.1f "
-      "MB free; write the copy to another disk, or make a backup with "
-      "--no-history",
+      "MB free; write the copy to another disk%s",
       Megabytes(bytes),
       reserve == 0 ? ""
                    : absl::StrFormat(" and the run %.1f MB to continue",
                                      Megabytes(reserve)),
-      out_, Megabytes(free)));
+      out_, Megabytes(free), restores_ ? "" : ", or pass --no-history"));
 }
 
 }  // namespace diloco

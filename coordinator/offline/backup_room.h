@@ -1,5 +1,5 @@
-// Keeps a backup from taking the disk space that its run needs. A coordinator
-// that runs short of space deletes kept models.
+// Keeps a backup or restore from taking the disk space that its run needs. A
+// coordinator that runs short of space deletes kept models.
 #ifndef COORDINATOR_OFFLINE_BACKUP_ROOM_H_
 #define COORDINATOR_OFFLINE_BACKUP_ROOM_H_
 
@@ -13,8 +13,9 @@ namespace diloco {
 
 class BackupRoom {
  public:
-  // `out` is the existing directory into which the run is copied.
-  BackupRoom(const RunArchive& archive, std::string out);
+  // `out` is the existing directory into which the run is copied. A restored
+  // run needs its room there, wherever the original is.
+  BackupRoom(const RunArchive& archive, std::string out, bool restores);
 
   // Returns RESOURCE_EXHAUSTED unless `bytes` more fit into `out`, and still
   // leave the run its room if both are on one disk.
@@ -29,6 +30,7 @@ class BackupRoom {
   FileSystem* const fs_;
   const std::string state_dir_;
   const std::string out_;
+  const bool restores_;
   const uint64_t reserve_;  // The bytes that must stay free for the run.
   bool shares_disk_ = false;
 };

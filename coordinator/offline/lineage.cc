@@ -23,6 +23,7 @@
 #include "coordinator/store/fact_codec.h"
 #include "coordinator/store/journal.h"
 #include "coordinator/store/state_dir.h"
+#include "coordinator/store/unknown_files.h"
 #include "coordinator/versions/lineage_id.h"
 
 namespace diloco {
@@ -194,6 +195,13 @@ LineageStarted RecordOfRestore(const RunArchive& archive,
   return fact;
 }
 
+// Returns whether `dir` has files that the archive's journal does not explain.
+bool HasLostItsEnd(const RunArchive& archive, const std::string& dir) {
+  return FindUnknownFile(archive.fs(), dir, archive.known_files())
+      .value_or(std::nullopt)
+      .has_value();
+}
+
 // Searches the journal's bytes, because no record after the damage can be read.
 bool MentionsRollback(FileSystem* fs, const std::string& dir) {
   return std::ranges::any_of(
@@ -223,9 +231,10 @@ absl::Status BeginAtLaterModel(const RunArchive& copy,
                     ", since no trained model up to there is left");
   }
   if (later.steps > 0 && MentionsRollback(copy.fs(), damaged)) {
-    absl::StrAppend(&fact.reason,
-                    "; the run was once rolled back, so check this model's "
-                    "loss: its files may be among those that were discarded");
+    absl::StrAppend(
+        &fact.reason,
+        "; the run was once rolled back, so that round's number may "
+        "be wrong, or the model a discarded one: check its loss");
   }
   if (later.outer_state_lag > 0) {
     absl::StrAppend(&fact.reason, "; its outer momentum is up to ",
@@ -280,6 +289,12 @@ absl::StatusOr<LineageStarted> RollBack(FileSystem* fs,
                    RunArchive::Read(fs, state_dir));
   Bucket* const bucket = store == nullptr ? nullptr : &store->bucket();
   ASSIGN_OR_RETURN(const auto stored, ReadIfInStore(*archive, bucket));
+  if (!stored.has_value() && HasLostItsEnd(*archive, state_dir)) {
+    return absl::DataLossError(absl::StrCat(
+        "the journal in ", state_dir,
+        " ends too early, so no coordinator would start after a rollback; "
+        "salvage the run with dilococtl restore --accept-loss"));
+  }
   LineageStarted fact;
   fact.lineage = GivenOrNew(lineage, archive->state());
   ASSIGN_OR_RETURN(const ModelVersion model, FindWhole(*archive, stored, name));
@@ -355,7 +370,7 @@ absl::StatusOr<LineageStarted> RestoreBackup(
       return AppendToJournal(fs, dir, {fact});
     }
     fact = RecordOfRestore(*archive, backup, lineage);
-    if (!copy.damage.ok())
+    if (!copy.damage.ok() || HasLostItsEnd(*archive, backup))
       absl::StrAppend(&fact.reason, "; the journal is lost after record ",
                       copy.records);
     // The lost records may have released these models, such as a former best.

@@ -110,11 +110,13 @@ std::vector<NamedFile> NamedFiles(RunArchive& archive,
 // Makes `copy` stop before it takes the run's room, and keep no deleted file
 // open while the run is short of space.
 absl::Status LeaveRoom(const RunArchive& archive, const std::string& out,
-                       const std::vector<NamedFile>& named, TreeCopy& copy) {
+                       const std::vector<NamedFile>& named, bool restores,
+                       TreeCopy& copy) {
   uint64_t bytes = archive.journal().good_bytes;
   for (const NamedFile& file : named) bytes += file.recorded.bytes;
   RETURN_IF_ERROR(archive.fs()->CreateDirs(out));
-  auto check = [room = BackupRoom(archive, out), bytes, &copy]() mutable {
+  auto check = [room = BackupRoom(archive, out, restores), bytes,
+                &copy]() mutable {
     if (room.IsRunShort()) copy.Release();
     return room.CheckFits(bytes - std::min(bytes, copy.bytes()));
   };
@@ -143,7 +145,7 @@ absl::StatusOr<RunCopy> CopyFiles(FileSystem* fs, const std::string& state_dir,
   const std::vector<NamedFile> named = NamedFiles(*archive, options);
   for (const NamedFile& file : named)
     RETURN_IF_ERROR(copy.Hold(copy.Relative(file.path)));
-  RETURN_IF_ERROR(LeaveRoom(*archive, out, named, copy));
+  RETURN_IF_ERROR(LeaveRoom(*archive, out, named, options.mark.empty(), copy));
   // The mark comes first: a copy that was cut short is no state directory.
   if (!options.mark.empty()) {
     RETURN_IF_ERROR(copy.Write(kBackupMark, options.mark));

@@ -212,7 +212,7 @@ void Pruner::GiveUpModels(uint32_t most_worth, size_t age,
              HasOwnFiles(kept);
     });
     if (next == models.end()) return;
-    const KeptModel kept = *next;
+    const KeptModel kept = std::move(*next);
     models.erase(next);
     const DeletionMarks marks(options_.fs, options_.state_dir);
     const bool marked = marks.Add(kept.model).ok();

@@ -144,12 +144,15 @@ TEST_CASE("a backup leaves the run the room for its rounds") {
   CHECK(run.fs.bytes_used() == used);
 }
 
-TEST_CASE("a salvage leaves the run the room for its rounds") {
+TEST_CASE("a restore or salvage leaves the run the room for its rounds") {
   Keeping run;
-  run.SetFree(run.wanted + (run.fs.bytes_used() / 4));
-  const auto salvaged = RestoreBackup(&run.fs, kStateDir, "copy", "",
-                                      /*accept_loss=*/true, IgnoreProgress);
-  CHECK(absl::StrContains(salvaged.status().message(), "another disk"));
+  const bool salvages = GENERATE(false, true);
+  const auto backup = BackUp(&run.fs, kStateDir, "backup", IgnoreProgress);
+  REQUIRE(backup.ok());
+  run.SetFree(run.wanted + (backup->bytes / 4));
+  const auto restored = RestoreBackup(&run.fs, salvages ? kStateDir : "backup",
+                                      "copy", "", salvages, IgnoreProgress);
+  CHECK(absl::StrContains(restored.status().message(), "and the run "));
 }
 
 TEST_CASE("a start deletes discarded versions, and no foreign file") {

@@ -97,6 +97,13 @@ TEST_CASE("verify notices a journal that has lost its tail") {
   Finished run(/*keep_every=*/9);
   run.Damage(run.ends[kSalvagedRounds - 2], /*cut=*/true);
   CHECK(absl::StrContains(run.Problems(kStateDir), "ends too early"));
+  CHECK(
+      absl::StrContains(RollBack(&run.fs, kStateDir, {9, ModelName::kRound}, "")
+                            .status()
+                            .message(),
+                        "--accept-loss"));
+  CHECK(absl::StrContains(run.Restore(/*accept_loss=*/true).value().reason,
+                          "the journal is lost after record"));
 }
 
 TEST_CASE("a salvage passes over damaged snapshots, changes and uploads") {

@@ -201,6 +201,13 @@ class RecipeMaker {
                                       const SampleRequest& request) {
     RecipeSource& source = recipe.sources[index];
     std::vector<TextPiece> pieces = PiecesOf(recipe);
+    if (!source.hub.empty()) {
+      // The sample begins with the files that the first worker fetches too.
+      const std::vector<TextPiece> numbered = pieces;
+      const std::vector<DataFile> files = PiecesAsFiles(recipe, /*seq_len=*/1);
+      for (uint32_t i = 0; i < files.size(); ++i)
+        pieces[i] = numbered[files[i].drawn_here.value_or(i)];
+    }
     std::erase_if(
         pieces, [&](const TextPiece& piece) { return piece.source != index; });
     BlockCache cache;

@@ -63,7 +63,7 @@ size_t ChoosePieces(const RecipeSource& source, const SampleRequest& request,
   if (request.tokens == 0) return 1;
   const bool local = source.hub.empty();
   // The hub's small files come whole. If there are very many, the sample takes
-  // only three.
+  // only the three that the first worker needs too.
   if (!local && !request.own_split &&
       source.files.size() > kMostSampledPieces &&
       source.files[pieces[0].file].parts == 1)

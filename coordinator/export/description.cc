@@ -68,6 +68,7 @@ v1::ExportDescription MakeExportDescription(const ExportedRun& run,
     to->mutable_file()->set_digest(file.digest.ToBytes());
   }
   ToWire(run.trained, out.mutable_trained());
+  if (out.trained().ByteSizeLong() == 0) out.clear_trained();
   ToWire(source.facts, &out);
   if (source.facts.evaluation.has_value()) {
     const auto& [version, evaluation] = *source.facts.evaluation;

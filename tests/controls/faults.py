@@ -313,7 +313,7 @@ FAULTS = [
           case="a cadence in rounds means the same for any number of fragments"),
     fault("kept models: a rollback keeps what it has undone",
           "coordinator/core/kept_models.cc",
-          "  std::erase_if(kept.lasting, undone);\n", "", "unit_core",
+          "{&kept.lasting, &kept.moving})", "{&kept.moving})", "unit_core",
           case="after a rollback, rounds keep the numbers of the history"),
     # Codecs and error feedback.
     fault("int4: the code 8 overflows into its neighbour",

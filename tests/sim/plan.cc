@@ -328,8 +328,9 @@ void FollowFirstRun(Plan& plan, bool slow_sync) {
   policy.mixture = nullptr;
   // No operator would resume a run that a guard has paused.
   policy.guard_health = false;
-  // Two short updates of the stand-in model can round to the same bytes.
+  // The stand-in model converges, so its updates repeat or jump in norm.
   policy.screen_replay = false;
+  policy.screen_norm = 0;
   if (slow_sync) {
     policy.overlap_auto = false;
     policy.overlap_share = 0.5;

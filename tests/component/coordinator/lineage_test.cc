@@ -298,6 +298,10 @@ TEST_CASE("C7.2 before damage of the journal, what can be rebuilt is saved") {
       version -= 2;
     }
     remove("spool/");
+    if (version == 0) {  // Any trained model comes before the initial weights.
+      for (const char* later : {"blobs/", "f00-v000002.", "f00-v000004."})
+        remove(later);
+    }
     digest = version == 0 ? (*RunArchive::ReadToDamage(&run.fs, kStateDir))
                                 ->created()
                                 .fragments[0]

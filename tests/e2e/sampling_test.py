@@ -122,6 +122,7 @@ class Sampling(unittest.TestCase):
     def test_a_few_large_files_are_cut_as_finely_as_many_small_ones(self):
         with TextRun(change={"eval": {"every": "never"}}) as run:
             os.makedirs(run.path("corpus"))
+            run.settings["train"]["tokens"] = 10 * ROUND_TOKENS
             for mib in (1, 3):
                 run.write(f"corpus/{mib}.jsonl.gz", content("jsonl.gz", mib))
             run.start_coordinator()

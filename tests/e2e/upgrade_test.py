@@ -129,7 +129,10 @@ class Upgrade(unittest.TestCase):
             self.assertEqual(digests, expected["stored_digests"])
             if fix_rounds:
                 run.fix_the_rounds()
-            workers = [run.start_worker(number) for number in range(run.count)]
+            if source.name in ("fast_overlap", "fast_sampled"):
+                workers = self.start_workers_in_step(run)
+            else:
+                workers = [run.start_worker(number) for number in range(run.count)]
             run.finish()
             for worker in workers:
                 self.assertIn("state=checkpoint", worker.log())
@@ -150,6 +153,22 @@ class Upgrade(unittest.TestCase):
             if source.name.startswith(("fast", "init")) and not isinstance(run, BucketRun):
                 self.check_curves_have_whole_rounds(run)
             return run.records("round_closed")
+
+    def start_workers_in_step(self, run):
+        """The next round would open without a worker that is still catching up."""
+        run.ctl("pause").check_returncode()
+        workers = [run.start_worker(number) for number in range(run.count)]
+        for worker in workers:
+            run.wait_log(worker, "synchronised round=3")
+
+        def has_result(worker):
+            progress = worker["progress"]
+            versions = {part["version"] for part in (progress, *progress["others"])}
+            return progress["state"] == "waiting" and versions == {3}
+
+        run.wait_status(lambda now: all(map(has_result, now["workers"])), "both have caught up")
+        run.ctl("resume").check_returncode()
+        return workers
 
     def check_curves_have_whole_rounds(self, run):
         """The release has saved a point for the round that was in mid-sync."""

@@ -14,6 +14,7 @@
 #include "common/metrics/process_metrics.h"
 #include "common/model/tensor_file.h"
 #include "common/model/tokenizer_files.h"
+#include "common/model/transformers_model.h"
 #include "common/rpc/holding_server.h"
 #include "coordinator/config/disk_need.h"
 #include "coordinator/config/run_inputs.h"
@@ -119,6 +120,8 @@ absl::StatusOr<std::unique_ptr<Coordinator>> StartWithSavedInputs(
   }
   options.frozen_json = SavedAttachment(fs, dir, kFrozenAttachment);
   options.plan_json = SavedAttachment(fs, dir, kPlanAttachment);
+  if (config.model.transformers)
+    options.trainer_json = SavedAttachment(fs, dir, kTrainerAttachment);
   if (!options.eval_shard.empty()) {
     options.eval_shard = PreferSavedInput(fs, dir, options.eval_shard);
   }

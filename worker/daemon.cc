@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "absl/strings/ascii.h"
+#include "absl/strings/str_cat.h"
 #include "absl/strings/str_replace.h"
 #include "common/base/cause.h"
 #include "common/base/environment.h"
@@ -89,6 +90,21 @@ WorkerOverrides OverridesOf(absl::Span<const KeyFlag> flags) {
     overrides.values[flag.key != nullptr ? flag.key : key] = value;
   }
   return overrides;
+}
+
+void AvoidScratchOfOtherRun(WorkerConfig& config) {
+  const absl::StatusOr<JoinToken> token = ParseToken(Env(kTokenVariable));
+  if (config.scratch != WorkerConfig().scratch || !config.credentials.empty() ||
+      !token.ok())
+    return;
+  const std::string own =
+      absl::StrCat(config.scratch, "-", token->authority.Short());
+  if (!FileSystem::Posix()->Exists(own) &&
+      CheckSameAuthority(*token, CredentialsDirOf(config)).ok())
+    return;
+  DILOCO_LOG(INFO) << config.scratch << " is another run's, so this run uses "
+                   << own << "; to resume, give the token or that --scratch";
+  config.scratch = own;
 }
 
 void HandleWorkerSignals() {

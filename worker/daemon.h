@@ -25,6 +25,10 @@ struct KeyFlag {
 
 WorkerOverrides OverridesOf(absl::Span<const KeyFlag> flags);
 
+// Chooses another scratch directory if the default one may hold the only key to
+// an earlier run.
+void AvoidScratchOfOtherRun(WorkerConfig& config);
+
 // Makes SIGTERM and SIGINT drain the worker, and SIGUSR1 write a checkpoint.
 // Call it before any thread starts.
 void HandleWorkerSignals();

@@ -121,22 +121,6 @@ absl::StatusOr<DaemonEnd> RunAgent(WorkerConfig& config, bool take_over,
   return end;
 }
 
-// The default scratch directory may hold the only key to an earlier run.
-void AvoidScratchOfOtherRun(WorkerConfig& config) {
-  const absl::StatusOr<JoinToken> token = ParseToken(Env(kTokenVariable));
-  if (config.scratch != WorkerConfig().scratch || !config.credentials.empty() ||
-      !token.ok())
-    return;
-  const std::string own =
-      absl::StrCat(config.scratch, "-", token->authority.Short());
-  if (!FileSystem::Posix()->Exists(own) &&
-      CheckSameAuthority(*token, CredentialsDirOf(config)).ok())
-    return;
-  DILOCO_LOG(INFO) << config.scratch << " is another run's, so this run uses "
-                   << own << "; to resume, give the token or that --scratch";
-  config.scratch = own;
-}
-
 // Prints the settings, and opens the data that needs no coordinator.
 absl::Status PrintAndCheck(WorkerConfig config, const RankFlags& ranks) {
   if (config.name.empty()) config.name = ShortHostName();

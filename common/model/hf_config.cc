@@ -6,6 +6,7 @@
 #include <nlohmann/json.hpp>
 #include <optional>
 
+#include "absl/strings/cord.h"
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/json_text.h"
@@ -19,6 +20,7 @@ namespace {
 using Json = nlohmann::json;
 
 constexpr uint64_t kMaxConfigJsonBytes = 1 << 20;
+constexpr char kBeyondBuiltInPayload[] = "diloco/beyond-built-in";
 
 std::string Dumped(const Json& value) {
   return value.dump(-1, ' ', false, Json::error_handler_t::replace);
@@ -39,9 +41,11 @@ class ConfigReader {
   }
   // For what the model may well have, but the native trainer does not.
   void Unsupported(absl::string_view key, absl::string_view message) {
+    if (!status.ok()) return;
     Fail(key, absl::StrCat(message,
-                           "; the Python worker trains any PyTorch model "
-                           "(docs/python.md#hugging-face-trainer)"));
+                           "; `dilococtl config init` gives such a model to "
+                           "the trainer transformers (docs/transformers.md)"));
+    status.SetPayload(kBeyondBuiltInPayload, absl::Cord());
   }
   // nullptr when the key is missing or null.
   const Json* Find(const char* key) const {
@@ -232,8 +236,8 @@ RopeScaling ReadScaling(ConfigReader& in, const std::string& key,
     if (wanted && found != rope.end()) *value = in.RealOf(path.c_str(), *found);
     if (wanted && found == rope.end()) in.Fail(path, "is missing");
     if (!wanted && found != rope.end() && !found->is_null()) {
-      in.Fail(path, absl::StrCat("is not supported for the type \"",
-                                 RopeScalingName(scaling.kind), "\""));
+      in.Unsupported(path, absl::StrCat("is not supported for the type \"",
+                                        RopeScalingName(scaling.kind), "\""));
     }
   };
   double original = 0;
@@ -255,7 +259,7 @@ RopeScaling ReadScaling(ConfigReader& in, const std::string& key,
         std::end(kKnown)) {
       continue;
     }
-    in.Fail(absl::StrCat(key, ".", name), "is not supported");
+    in.Unsupported(absl::StrCat(key, ".", name), "is not supported");
   }
   return scaling;
 }
@@ -367,6 +371,10 @@ absl::StatusOr<ModelConfig> ParseHfConfig(const std::string& name,
     return WithContext(valid, name);
   }
   return model;
+}
+
+bool IsBeyondBuiltInTrainer(const absl::Status& refusal) {
+  return refusal.GetPayload(kBeyondBuiltInPayload).has_value();
 }
 
 absl::StatusOr<ModelConfig> ReadHfConfig(FileSystem* fs,

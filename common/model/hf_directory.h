@@ -30,6 +30,10 @@ absl::StatusOr<ModelConfig> ReadHfConfig(FileSystem* fs,
 absl::StatusOr<ModelConfig> ParseHfConfig(const std::string& name,
                                           absl::string_view text);
 
+// Returns whether one of those two has refused a model only because the
+// built-in trainer lacks a trait of it.
+bool IsBeyondBuiltInTrainer(const absl::Status& refusal);
+
 // How a model is sampled from, if it is told.
 inline constexpr char kHfGenerationConfig[] = "generation_config.json";
 
@@ -69,7 +73,7 @@ struct HfExport {
   ModelConfig config;
   const Layout* layout = nullptr;  // Not owned.
   absl::Span<const float> theta;   // layout->elements values.
-  TrainedAs trained;               // Unused for a model of named tensors.
+  TrainedAs trained;               // Unused for a user's Python loop.
   // Copied as `trained` corrects them; kHfGenerationConfig may be one of them.
   std::vector<std::string> tokenizer_files;
   std::string model_card;  // README.md; empty: none.

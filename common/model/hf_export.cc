@@ -20,6 +20,7 @@
 #include "common/model/safetensors.h"
 #include "common/model/sentencepiece_model.h"
 #include "common/model/tokenizer_files.h"
+#include "common/model/transformers_model.h"
 
 namespace diloco {
 namespace {
@@ -206,8 +207,9 @@ absl::StatusOr<SpecialTokenIds> WriteTokenizer(FileSystem* fs,
           absl::StrCat("two tokenizer files would be called ", name));
     }
   }
-  if (files.size() == files.count(kHfGenerationConfig) &&
-      contents.config.vocab == kByteVocab && !contents.config.named_tensors) {
+  if (files.size() ==
+          files.count(kHfGenerationConfig) + files.count("config.json") &&
+      contents.config.vocab == kByteVocab && !contents.config.HasOwnLoop()) {
     const std::string& json = files["tokenizer.json"] = ByteTokenizerJson();
     RETURN_IF_ERROR(WriteText(fs, dir, "tokenizer.json", json));
   }
@@ -216,7 +218,7 @@ absl::StatusOr<SpecialTokenIds> WriteTokenizer(FileSystem* fs,
       model == files.end()
           ? absl::StatusOr<SentencePieceModel>(absl::NotFoundError("none"))
           : ParseSentencePieceModel("tokenizer.model", model->second);
-  if (pieces.ok() && !contents.config.named_tensors &&
+  if (pieces.ok() && !contents.config.HasOwnLoop() &&
       static_cast<int64_t>(pieces->pieces.size()) > contents.config.vocab) {
     return absl::InvalidArgumentError(absl::StrCat(
         "tokenizer.model has ", pieces->pieces.size(),
@@ -284,6 +286,12 @@ absl::Status KeepTokenizerClass(FileSystem* fs, const std::string& dir) {
   config["auto_map"] = {{"AutoTokenizer", OrderedJson::array({plain, plain})}};
   RETURN_IF_ERROR(WriteText(fs, dir, "tokenization_plain.py", kModule));
   return WriteFileAtomic(fs, config_path, Dump(config));
+}
+
+bool IsQwen2Export(FileSystem* fs, const std::string& dir) {
+  const auto config = nlohmann::json::parse(
+      ReadFile(fs, JoinPath(dir, "config.json")).value_or(""), nullptr, false);
+  return config.contains("model_type") && config["model_type"] == "qwen2";
 }
 
 // Tensors that the run does not train, but that the model's library would save.
@@ -441,7 +449,7 @@ absl::Status WriteAdapter(FileSystem* fs, const std::string& dir,
 absl::StatusOr<ModelConfig> CorrectFiles(FileSystem* fs, const std::string& dir,
                                          const HfExport& contents) {
   ModelConfig config = contents.config;
-  if (config.named_tensors) return config;
+  if (config.HasOwnLoop()) return config;
   std::map<std::string, std::string> before;
   ASSIGN_OR_RETURN(const std::vector<std::string> names, fs->List(dir));
   for (const std::string& name : names) {
@@ -456,12 +464,56 @@ absl::StatusOr<ModelConfig> CorrectFiles(FileSystem* fs, const std::string& dir,
   return config;
 }
 
+// Moves the content of trainer.json, if that is among the files, into the
+// model's configuration.
+absl::StatusOr<HfExport> WithTrainerJson(FileSystem* fs, HfExport contents) {
+  std::vector<std::string>& files = contents.tokenizer_files;
+  const auto found =
+      std::ranges::find(files, kTrainerAttachment, HfTokenizerName);
+  if (found == files.end()) return contents;
+  ASSIGN_OR_RETURN(const std::string text, ReadFile(fs, *found));
+  RETURN_IF_ERROR(ApplyTrainerJson(text, contents.config));
+  files.erase(found);
+  return contents;
+}
+
+// Makes the attached config.json of the trainer `transformers` say what
+// ConfigJson says of a built-in model's context, tokens and type.
+absl::Status CorrectAttachedConfig(FileSystem* fs, const std::string& dir,
+                                   const ModelConfig& config,
+                                   const TransformersModel& model,
+                                   const SpecialTokenIds& ids,
+                                   WeightType type) {
+  ASSIGN_OR_RETURN(const std::string text,
+                   ReadFile(fs, JoinPath(dir, "config.json")));
+  RETURN_IF_ERROR(WithContext(CheckJsonText(text), "config.json"));
+  OrderedJson json = OrderedJson::parse(text, nullptr, false);
+  if (!json.is_object())
+    return absl::InvalidArgumentError("config.json is no JSON object");
+  json["dtype"] = TorchName(type);
+  // Some architectures compute with the padding token, so that stays.
+  json["bos_token_id"] = TokenIds(config.bos_ids, ids.bos);
+  json["eos_token_id"] = TokenIds(config.eos_ids, ids.eos);
+  if (model.is_new && !model.context_key.empty())
+    json[model.context_key] = config.max_positions;
+  RETURN_IF_ERROR(WriteText(fs, dir, "config.json", Dump(json)));
+  if (!model.is_new) return absl::OkStatus();
+  return WriteText(fs, dir, kHfGenerationConfig,
+                   Dump(GenerationJson(config, ids)));
+}
+
 absl::Status WriteContents(FileSystem* fs, const std::string& dir,
-                           const HfExport& contents) {
+                           const HfExport& given) {
+  ASSIGN_OR_RETURN(const HfExport contents, WithTrainerJson(fs, given));
   ASSIGN_OR_RETURN(const SpecialTokenIds ids,
                    WriteTokenizer(fs, dir, contents));
   ASSIGN_OR_RETURN(const ModelConfig config, CorrectFiles(fs, dir, contents));
-  if (contents.config.attention_bias) {
+  if (config.transformers.has_value()) {
+    RETURN_IF_ERROR(CorrectAttachedConfig(fs, dir, config, *config.transformers,
+                                          ids, contents.type));
+  }
+  if (config.attention_bias ||
+      (config.transformers && IsQwen2Export(fs, dir))) {
     RETURN_IF_ERROR(KeepTokenizerClass(fs, dir));
   }
   if (!contents.config.named_tensors) {

@@ -4,6 +4,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -12,6 +13,24 @@
 #include "common/tensor/layout.h"
 
 namespace diloco {
+
+// Describes a model that the Python package builds with `transformers`, as
+// `config init` has measured it. Workers get none of these fields.
+struct TransformersModel {
+  bool is_new = false;               // The initial weights are random.
+  bool separates_documents = false;  // Restarted positions end the attention.
+  int64_t active_parameters = 0;     // Those that take part in one token.
+  // The values that one token keeps for the backward pass, without and with
+  // recomputation.
+  int64_t activations = 0;
+  int64_t recomputed_activations = 0;
+  // The key of config.json that states the context. It is empty if the shape of
+  // a tensor depends on the context.
+  std::string context_key = {};
+
+  friend bool operator==(const TransformersModel&,
+                         const TransformersModel&) = default;
+};
 
 // A Llama-style decoder: RMSNorm, RoPE (half rotation), grouped-query
 // attention, SwiGLU. Names follow the Hugging Face config in spirit.
@@ -41,6 +60,13 @@ struct ModelConfig {
   // If set, the model is these tensors and nothing above applies: its workers
   // bring the architecture (named_tensors.h). Copies share the list.
   std::shared_ptr<const std::vector<TensorDecl>> named_tensors = nullptr;
+  // If set, the trainer `transformers` trains those tensors, and vocab,
+  // max_positions, z_loss and the special ids apply after all.
+  std::optional<TransformersModel> transformers = std::nullopt;
+
+  // Returns whether a user's Python loop owns the optimiser, the schedule, the
+  // data and the evaluation.
+  bool HasOwnLoop() const { return named_tensors && !transformers; }
 
   friend bool operator==(const ModelConfig&, const ModelConfig&) = default;
 };

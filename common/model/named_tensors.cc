@@ -12,6 +12,7 @@
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/model/hf_directory.h"
+#include "common/model/transformers_model.h"
 #include "nlohmann/json.hpp"
 
 namespace diloco {
@@ -51,7 +52,8 @@ std::string DifferenceLine(absl::string_view title,
 }
 
 absl::Status CompareTensors(const std::vector<TensorDecl>& run,
-                            const std::vector<TensorDecl>& worker) {
+                            const std::vector<TensorDecl>& worker,
+                            absl::string_view remedy) {
   std::map<absl::string_view, const TensorDecl*> unmatched;
   for (const TensorDecl& tensor : worker) unmatched[tensor.name] = &tensor;
   std::vector<std::string> missing, different, extra;
@@ -75,8 +77,7 @@ absl::Status CompareTensors(const std::vector<TensorDecl>& run,
   // common/protocol/released_words.h lists the words that must stay.
   return WithCause(extra.empty() ? Cause::kTensorsDiffer : Cause::kExtraTensors,
                    absl::FailedPreconditionError(absl::StrCat(
-                       "this worker's tensors differ from the run's; build and "
-                       "freeze the model as for diloco.save_initial",
+                       "this worker's tensors differ from the run's; ", remedy,
                        DifferenceLine("missing or frozen here", missing),
                        DifferenceLine("not in the run", extra),
                        DifferenceLine("different", different))));
@@ -171,8 +172,17 @@ absl::StatusOr<ModelConfig> ParseModelJson(const std::string& name,
   return IsTensorList(text) ? ParseTensorList(text) : ParseHfConfig(name, text);
 }
 
-absl::Status CheckWorkerTensors(const ModelConfig& run,
-                                absl::string_view list) {
+absl::Status CheckWorkerTensors(const ModelConfig& run, absl::string_view list,
+                                absl::string_view trainer) {
+  if (run.transformers.has_value() != (trainer == kTransformersTrainer)) {
+    return absl::FailedPreconditionError(
+        absl::StrCat("this run is ", run.transformers ? "" : "not ",
+                     "for the trainer transformers; join it with ",
+                     run.transformers    ? kTransformersCommand
+                     : run.named_tensors ? "its own Python script"
+                                         : "diloco-worker run",
+                     ", as `dilococtl invite` shows"));
+  }
   if (!run.named_tensors) {
     if (list.empty()) return absl::OkStatus();
     return absl::FailedPreconditionError(
@@ -186,7 +196,11 @@ absl::Status CheckWorkerTensors(const ModelConfig& run,
         "diloco.Worker");
   }
   ASSIGN_OR_RETURN(const ModelConfig worker, ParseTensorList(list));
-  return CompareTensors(*run.named_tensors, *worker.named_tensors);
+  return CompareTensors(
+      *run.named_tensors, *worker.named_tensors,
+      run.transformers
+          ? "install the version of transformers that config init used"
+          : "build and freeze the model as for diloco.save_initial");
 }
 
 absl::Status CheckFrozenTensors(absl::string_view run, absl::string_view list) {

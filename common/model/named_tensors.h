@@ -36,8 +36,9 @@ absl::StatusOr<ModelConfig> ParseModelJson(const std::string& name,
 
 // Returns FAILED_PRECONDITION, with the differences, unless a worker with the
 // tensors in `list` can train `run`. The built-in trainer passes an empty
-// `list`.
-absl::Status CheckWorkerTensors(const ModelConfig& run, absl::string_view list);
+// `list`, and only the trainer `transformers` passes its name as `trainer`.
+absl::Status CheckWorkerTensors(const ModelConfig& run, absl::string_view list,
+                                absl::string_view trainer = "");
 
 // Returns FAILED_PRECONDITION if the run's frozen tensors differ from those in
 // a worker's `list`, which must have passed CheckWorkerTensors. Both sides

@@ -1,8 +1,20 @@
 #include "common/model/training_cost.h"
 
 #include <algorithm>
+#include <functional>
+#include <numeric>
+
+#include "common/model/fragments.h"
 
 namespace diloco {
+namespace {
+
+int64_t ProductOf(absl::Span<const int64_t> sizes) {
+  return std::accumulate(sizes.begin(), sizes.end(), int64_t{1},
+                         std::multiplies());
+}
+
+}  // namespace
 
 double TrainingFlopsPerToken(const ModelConfig& model, int64_t seq_len) {
   const int64_t q = model.heads * model.head_dim;
@@ -14,9 +26,11 @@ double TrainingFlopsPerToken(const ModelConfig& model, int64_t seq_len) {
 }
 
 double NewtonSchulzFlops(const TensorDecl& matrix) {
-  const auto [least, most] = std::ranges::minmax(matrix.shape);
+  const auto shape = absl::MakeConstSpan(matrix.shape);
+  const auto [least, most] = std::ranges::minmax(shape.last(2));
   const auto side = static_cast<double>(least);
-  return 5 * side * side * (4 * static_cast<double>(most) + 2 * side);
+  return 5 * static_cast<double>(ProductOf(shape.first(shape.size() - 2))) *
+         side * side * (4 * static_cast<double>(most) + 2 * side);
 }
 
 // Each chunk reads the head and rewrites its gradient, so it must not be small.
@@ -36,6 +50,17 @@ uint64_t AdamWStateBytes(const ModelConfig& model, int64_t elements,
   if (ranks == 1 || sharding == Sharding::kNone)
     return TrainingStateBytes(elements, mode);
   const bool narrow = mode.gpu && mode.bf16;
+  if (model.transformers) {
+    // FSDP2 gathers the weights and gradients of the embeddings and two blocks.
+    int64_t ends = 0;
+    for (const TensorDecl& tensor : *model.named_tensors) {
+      if (!tensor.shape.empty() && tensor.shape[0] == model.vocab)
+        ends += ProductOf(tensor.shape);
+    }
+    const int64_t layers =
+        std::max<int64_t>(CountLayers(*model.named_tensors), 2);
+    return 8 * (ends + (elements - ends) * 2 / layers) + 16 * elements / ranks;
+  }
   const int64_t working = elements * (narrow ? 2 : 4);
   if (sharding == Sharding::kOptimizer)
     return working + 4 * elements + (narrow ? 12 : 8) * elements / ranks;
@@ -55,14 +80,23 @@ uint64_t RankStateBytes(const ModelConfig& model, int64_t elements,
   if (!mode.optimizer->orthogonalizes) return bytes;
   int64_t hidden = 0;
   for (const TensorDecl& tensor : ModelTensors(model)) {
-    if (tensor.tensor_class == TensorClass::kMatrix)
-      hidden += tensor.shape[0] * tensor.shape[1];
+    // The named tensors of a model do not tell its head from a hidden matrix.
+    if (tensor.tensor_class == TensorClass::kMatrix &&
+        !(model.transformers && tensor.shape[0] == model.vocab))
+      hidden += ProductOf(tensor.shape);
   }
   return bytes - 4 * hidden / (sharding == Sharding::kNone ? 1 : ranks);
 }
 
 uint64_t ActivationBytes(const ModelConfig& model, int64_t tokens,
                          TrainingMode mode) {
+  if (model.transformers) {
+    // The logits, their logarithms and their gradients are whole, and in fp32.
+    const int64_t kept = mode.recompute
+                             ? model.transformers->recomputed_activations
+                             : model.transformers->activations;
+    return tokens * (kept * (mode.gpu && mode.bf16 ? 3 : 4) + 12 * model.vocab);
+  }
   const int64_t q = model.heads * model.head_dim;
   const int64_t kv = model.kv_heads * model.head_dim;
   const int64_t block = 4 * model.hidden + 2 * q + 2 * kv + 3 * model.ffn +

@@ -14,7 +14,7 @@ namespace diloco {
 // Counts the forward and backward passes, and assumes causal attention.
 double TrainingFlopsPerToken(const ModelConfig& model, int64_t seq_len);
 
-// Counts the five Newton-Schulz steps on a matrix.
+// Counts the five Newton-Schulz steps on a matrix, or on each of a stack.
 double NewtonSchulzFlops(const TensorDecl& matrix);
 
 // Returns for how many tokens the logits are held in memory at a time.

@@ -33,7 +33,8 @@ struct JoinCall {
   std::vector<OfferedSource> sources = {};
   // The worker's saved state has drawn this many sequences.
   uint64_t data_cursor = 0;
-  bool takes_text = false;  // The worker has no data but the run's text.
+  bool takes_text = false;   // The worker has no data but the run's text.
+  std::string trainer = {};  // See AgentOptions::trainer.
 };
 
 struct JoinReply {

@@ -8,6 +8,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "common/model/model_config.h"
+#include "common/model/transformers_model.h"
 #include "common/wire/value_fields.h"
 
 namespace diloco {
@@ -20,7 +21,7 @@ DILOCO_FIELDS(ModelConfig, layers, hidden, heads, kv_heads, head_dim, ffn,
               vocab, tied, qk_norm, attention_bias, rope_theta,
               (rope_scaling, APART), rms_norm_eps, max_positions, z_loss,
               (sliding_positions, APART), (bos_ids, APART), (eos_ids, APART),
-              (pad_ids, APART), (named_tensors, APART));
+              (pad_ids, APART), (named_tensors, APART), (transformers, APART));
 DILOCO_FIELDS(TrainSettings, tokens, batch_tokens, seq_len, lr, beta1, beta2,
               eps, weight_decay, clip, coupled_head, (schedule, APART),
               warmup_tokens, decay_share, min_lr, max_skipped_steps,
@@ -168,7 +169,9 @@ void EncodeRunSettings(const RunSettings& settings, v1::RunSettings* out) {
   ToWire<GeneralSettings>(settings, out);
   ToWire<SyncSettings>(settings, out);
   out->set_named_tensors(settings.model.named_tensors != nullptr);
-  if (!out->named_tensors()) EncodeModel(settings.model, out->mutable_model());
+  if (settings.model.transformers) out->set_trainer(kTransformersTrainer);
+  if (!settings.model.HasOwnLoop())
+    EncodeModel(settings.model, out->mutable_model());
   out->mutable_train()->set_precision(PrecisionName(settings.train.precision));
   out->mutable_train()->set_schedule(NameOf(kShapes, settings.train.schedule));
   if (settings.train.optimizer != &kDefaultOptimizer)
@@ -184,8 +187,14 @@ void EncodeRunSettings(const RunSettings& settings, v1::RunSettings* out) {
 }
 
 absl::Status FromWire(const v1::RunSettings& from, RunSettings* to) {
-  if (!from.named_tensors())
+  if (!from.named_tensors()) {
     RETURN_IF_ERROR(DecodeModel(from.model(), &to->model));
+  } else if (from.trainer() == kTransformersTrainer) {
+    RETURN_IF_ERROR(FromWire(from.model(), &to->model));
+    to->model.transformers = TransformersModel();
+  } else if (!from.trainer().empty()) {
+    return Unknown("model.trainer", from.trainer());
+  }
   RETURN_IF_ERROR(DecodeNames(from, to));
   RETURN_IF_ERROR(DecodeFields(from, static_cast<GeneralSettings*>(to)));
   RETURN_IF_ERROR(DecodeFields(from, static_cast<SyncSettings*>(to)));

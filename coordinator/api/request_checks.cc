@@ -29,11 +29,11 @@ absl::Status CheckJoin(const v1::JoinRequest& request,
   if (options.policy.text) RETURN_IF_ERROR(CheckWorkerReadsText(request));
   if (options.policy.weighting == Weighting::kReported)
     RETURN_IF_ERROR(CheckWorkerReportsWeight(request));
-  RETURN_IF_ERROR(
-      CheckWorkerTensors(options.settings.model, request.tensors()));
-  if (options.settings.model.named_tensors) {
-    return CheckFrozenTensors(options.frozen_json, request.tensors());
-  }
+  RETURN_IF_ERROR(CheckWorkerTensors(options.settings.model, request.tensors(),
+                                     request.trainer()));
+  if (options.settings.model.named_tensors)
+    RETURN_IF_ERROR(CheckFrozenTensors(options.frozen_json, request.tensors()));
+  if (options.settings.model.HasOwnLoop()) return absl::OkStatus();
   const int64_t vocab = options.settings.model.vocab;
   if (static_cast<int64_t>(request.max_token()) >= vocab) {
     return absl::InvalidArgumentError(

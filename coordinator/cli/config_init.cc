@@ -6,6 +6,7 @@
 #include <filesystem>
 #include <set>
 
+#include "absl/cleanup/cleanup.h"
 #include "absl/strings/ascii.h"
 #include "absl/strings/str_format.h"
 #include "absl/strings/str_join.h"
@@ -171,8 +172,13 @@ class FirstRunFile {
       : flags_(invocation), path_(invocation.positional[1]) {}
 
   absl::Status Write() {
+    absl::Cleanup remove_weights = [this] {
+      if (!model_.initial_file.empty())
+        fs_->Remove(model_.initial_file).IgnoreError();
+    };
     ASSIGN_OR_RETURN(LoadedRun run, Draft());
     RETURN_IF_ERROR(WriteFileAtomic(fs_, path_, Text()));
+    std::move(remove_weights).Cancel();
     WarnOfGuesses(run.warnings);
     if (const std::string narrow = NarrowSampleWarning(run.config);
         !narrow.empty())
@@ -182,8 +188,8 @@ class FirstRunFile {
 
   absl::StatusOr<LoadedRun> Draft() {
     ASSIGN_OR_RETURN(input_, ReadSizeFlags(flags_));
-    ASSIGN_OR_RETURN(model_, ReadInitModel(fs_, flags_));
-    input_.pretrained = model_.shape.empty();
+    ASSIGN_OR_RETURN(model_, ReadInitModel(fs_, flags_, path_));
+    input_.pretrained = model_.pretrained;
     input_.positions = model_.positions;
     // The first draft measures the model and the text, however short that is.
     SizingInput draft = input_;
@@ -219,7 +225,11 @@ class FirstRunFile {
     RunConfig config = run.config;
     ASSIGN_OR_RETURN(const Layout layout,
                      BuildLayout(ModelTensors(config.model), 1));
-    input_.parameters = static_cast<double>(layout.parameters);
+    const int64_t active = config.model.transformers
+                               ? config.model.transformers->active_parameters
+                               : layout.parameters;
+    input_.parameters = static_cast<double>(active);
+    input_.idle_parameters = static_cast<double>(layout.parameters - active);
     input_.text_tokens = TokensOfText(config);
     if (input_.epochs > 0 && input_.text_tokens == 0)
       return absl::InvalidArgumentError(
@@ -437,16 +447,30 @@ class FirstRunFile {
     if (flags_.Has("eval-text")) AddTexts(file, "eval-text");
   }
 
+  void AddModel(std::string& file) const {
+    if (model_.initial_file.empty()) {
+      AddSetting(file,
+                 input_.pretrained
+                     ? "model: {from: " + PathInFile(flags_.Get("model")) + "}"
+                     : model_.shape);
+      return;
+    }
+    const std::string name =
+        std::filesystem::path(model_.initial_file).filename();
+    AddSetting(file,
+               "model: {from: " + QuoteText(name) + ", trainer: transformers}",
+               absl::StrCat("The file has the architecture of ",
+                            QuoteText(flags_.Get("model")), ", with ",
+                            input_.pretrained ? "its" : "random", " weights."));
+  }
+
   std::string Text() const {
     std::string file;
     const std::string name =
         flags_.Has("name") ? QuoteText(flags_.Get("name")) : "mine";
     AddSetting(file, "run: {name: " + name + ", seed: 1}",
                "`dilococtl config print` shows every other key.");
-    AddSetting(file,
-               input_.pretrained
-                   ? "model: {from: " + PathInFile(flags_.Get("model")) + "}"
-                   : model_.shape);
+    AddModel(file);
     if (!model_.python || flags_.Has("tokenizer")) AddSetting(file, "data:");
     if (!model_.python)
       AddSetting(file, absl::StrCat("  seq_len: ", sizes_.seq_len),
@@ -505,6 +529,9 @@ std::vector<FlagSpec> InitFlags() {
        "a hub name, directory or .safetensors; tiny (default), small"},
       {"from-scratch", "",
        "pretrain MODEL's shape, which may be a lone config.json"},
+      {"trainer", "NAME",
+       "built-in or transformers (default: built-in, if it has MODEL)"},
+      {"trust-remote-code", "", "run the Python code in MODEL's directory"},
       {"tokenizer", "PATH",
        "a file or hub name (default: the model's, or bytes)"},
       {"text", "PATH",

@@ -13,6 +13,9 @@ namespace diloco {
 struct InitModel {
   // The run file's section `model` for a new model, or "" for saved weights.
   std::string shape;
+  // The file that has been written for the trainer `transformers`, if any.
+  std::string initial_file;
+  bool pretrained = false;
   std::string tokenizer_name;  // The value for data.tokenizer; "" if unset.
   std::unique_ptr<Tokenizer> tokenizer;  // Null for a Python loop.
   uint64_t positions = 512;
@@ -20,8 +23,10 @@ struct InitModel {
   bool python = false;  // The model is the initial file of a Python loop.
 };
 
-absl::StatusOr<InitModel> ReadInitModel(FileSystem* fs,
-                                        const Invocation& flags);
+// For the trainer `transformers`, this writes the initial weights beside
+// `run_file`.
+absl::StatusOr<InitModel> ReadInitModel(FileSystem* fs, const Invocation& flags,
+                                        const std::string& run_file);
 
 }  // namespace diloco
 

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cstdio>
+#include <utility>
 #include <vector>
 
 #include "absl/strings/str_format.h"
@@ -26,7 +27,7 @@ std::string PassesText(const RunConfig& config) {
 
 std::string ReadingText(const RunConfig& config) {
   const RunText* const text = config.data.text.get();
-  if (config.model.named_tensors ||
+  if (config.model.HasOwnLoop() ||
       (text != nullptr &&
        std::ranges::none_of(text->traits, &TextTraits::HasPlainText)))
     return "";
@@ -43,8 +44,8 @@ std::string ReadingText(const RunConfig& config) {
 absl::Status PrintNeeds(const RunConfig& config, PlanInput input,
                         const RunPlan& plan) {
   constexpr uint64_t kCommonGpuBytes = 40'000'000'000;
-  std::string gpu = config.model.named_tensors ? "what your own loop takes"
-                                               : FormatBytes(plan.device_bytes);
+  std::string gpu = config.model.HasOwnLoop() ? "what your own loop takes"
+                                              : FormatBytes(plan.device_bytes);
   if (plan.device_bytes > kCommonGpuBytes) {
     input.ranks = 8;
     ASSIGN_OR_RETURN(const RunPlan sharded, PlanOf(config, input));
@@ -58,6 +59,17 @@ absl::Status PrintNeeds(const RunConfig& config, PlanInput input,
       FormatBytes(plan.egress), FormatBytes(plan.ingress),
       plan.rounds > 40 ? "; a higher sync.min_interval lowers both" : "");
   return absl::OkStatus();
+}
+
+void PrintTrainer(const RunConfig& config, const RunPlan& plan) {
+  if (!config.model.transformers) return;
+  const int64_t active = config.model.transformers->active_parameters;
+  if (std::cmp_less(active, plan.parameters))
+    absl::PrintF("Each token uses %s of the parameters. ", FormatCount(active));
+  absl::PrintF(
+      "The trainer is transformers, so each site needs the Python package "
+      "(docs/transformers.md). The initial weights are in %s.\n",
+      config.model_dir);
 }
 
 void PrintWarnings(const std::vector<std::string>& warnings) {
@@ -77,21 +89,22 @@ absl::Status PrintInitSummary(const std::string& path, const LoadedRun& run,
   input.workers = config.join.workers();
   ASSIGN_OR_RETURN(const RunPlan plan, PlanOf(config, input));
   absl::PrintF("%s: %s %s parameters%s on %s tokens, %s.\n", path,
-               config.model.named_tensors ? "trains"
-               : config.model_dir.empty() ? "pretrains"
-                                          : "fine-tunes",
+               config.model.HasOwnLoop()          ? "trains"
+               : config.StartsFromRandomWeights() ? "pretrains"
+                                                  : "fine-tunes",
                FormatCount(plan.parameters),
-               config.model_dir.empty() ? " from random weights" : "",
+               config.StartsFromRandomWeights() ? " from random weights" : "",
                FormatCount(sizes.tokens), PassesText(config));
   absl::PrintF("%s takes %d steps of %d tokens%s.%s\n",
                input.workers == 1
                    ? "One worker"
                    : absl::StrFormat("Each of %d workers", input.workers),
                sizes.steps, sizes.batch_tokens,
-               config.model.named_tensors
+               config.model.HasOwnLoop()
                    ? ""
                    : absl::StrFormat(", in sequences of %d", sizes.seq_len),
                ReadingText(config));
+  PrintTrainer(config, plan);
   RETURN_IF_ERROR(PrintNeeds(config, input, plan));
   std::vector<std::string> warnings = run.warnings;
   if (const auto warning = WarningOfPasses(path, config))

@@ -234,8 +234,8 @@ std::string PlanText(const RunConfig& config, const RunPlan& plan,
       plan.ratio_total,
       FormatBytes(static_cast<double>(plan.coordinator_bytes)),
       FormatBytes(static_cast<double>(plan.worker_bytes)),
-      config.model.named_tensors ? "the Python process" : "activations");
-  if (!config.model.named_tensors) {
+      config.model.HasOwnLoop() ? "the Python process" : "activations");
+  if (!config.model.HasOwnLoop()) {
     absl::StrAppendFormat(
         &text,
         "  GPU worker   device %s for one sequence in %s, %s with "

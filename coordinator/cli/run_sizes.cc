@@ -102,7 +102,7 @@ RunSizes SizeRun(const SizingInput& input) {
   }
   sizes.rate = ChooseRate(input, sizes.batch_tokens);
   sizes.needs_gpus =
-      input.parameters >= 1e9 ||
+      input.parameters + input.idle_parameters >= 1e9 ||
       input.parameters * static_cast<double>(sizes.tokens) >= 1e15;
   return sizes;
 }

@@ -10,7 +10,8 @@ namespace diloco {
 inline constexpr uint64_t kShortestSequence = 128;
 
 struct SizingInput {
-  double parameters = 0;
+  double parameters = 0;  // Of a mixture of experts, those that a token uses.
+  double idle_parameters = 0;  // The others, which take only memory.
   bool pretrained = false;
   uint64_t positions = 512;  // The model's longest sequence.
   uint64_t text_tokens = 0;  // 0 if that is not known.

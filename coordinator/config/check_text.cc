@@ -183,7 +183,7 @@ absl::Status CheckText(const RunFile& file, const std::string& state_dir) {
   if (!file.config.eval.texts.empty() && file.errors.empty())
     RETURN_IF_ERROR(
         ListTextError(file, kEvalTextKey, ResolveEvalText(file, state_dir)));
-  if (file.config.data.texts.empty() || file.config.model.named_tensors)
+  if (file.config.data.texts.empty() || file.config.model.HasOwnLoop())
     return absl::OkStatus();
   CheckTextSettings(file);
   file.config.data.leased = true;

@@ -49,8 +49,9 @@ void CheckTrain(const RunFile& file) {
                "warm-up and decay together are longer than the run: lower "
                "warmup_tokens or decay_share");
   }
-  if (!file.config.model_dir.empty() && !file.config.model.named_tensors &&
-      train.optimizer->orthogonalizes && train.lr >= kRateFromScratch) {
+  if (!file.config.StartsFromRandomWeights() &&
+      !file.config.model.HasOwnLoop() && train.optimizer->orthogonalizes &&
+      train.lr >= kRateFromScratch) {
     file.Warn("train.optimizer",
               absl::StrCat(train.optimizer->name, " at ", train.lr,
                            " suits random weights, and can undo what a "
@@ -92,7 +93,7 @@ void CheckEval(const RunFile& file) {
     for (const char* key :
          {"eval.dtype", "eval.every", "eval.tokens", "guard.eval_rise"}) {
       // A Python loop reports a validation loss of its own.
-      if (file.table.IsSet(key) && !file.config.model.named_tensors) {
+      if (file.table.IsSet(key) && !file.config.model.HasOwnLoop()) {
         file.Warn(key, "set, but nothing is evaluated without eval.shard");
       }
     }

@@ -380,8 +380,9 @@ class Checker {
                   ? kBytesTokenizer
                   : JoinPath(DirName(extras_.manifest), manifest_.tokenizer),
               ") than the run's, ", tokenizer_, ": tokenize the text with that",
-              config.model_dir.empty() ? ", or name the other in data.tokenizer"
-                                       : ""));
+              config.StartsFromRandomWeights()
+                  ? ", or name the other in data.tokenizer"
+                  : ""));
   }
 
   // With its own tokenizer the model that a run starts from is sampled from as
@@ -482,7 +483,9 @@ std::string SettingsText(const RunConfig& config) {
         field.path == "eval.shard" || field.path == "data.text") {
       continue;
     }
-    if (!print.Applies(field)) continue;
+    if (!print.Applies(field) ||
+        (config.model.transformers && IsShapeKey(field.path)))
+      continue;
     // They have no meaning for one fragment.
     if (config.sync.fragments.count == 1 &&
         (field.path == "sync.pattern" || field.path == "sync.fragment_names")) {
@@ -490,6 +493,7 @@ std::string SettingsText(const RunConfig& config) {
     }
     // Leaving these defaults out keeps the digests of earlier releases.
     if ((field.path == "sync.stagger" && config.sync.stagger) ||
+        (field.path == "model.trainer" && !config.names_transformers) ||
         (field.path == "sync.transfer" && !config.sync.fast_transfer) ||
         (field.path == "data.plain_text" && !config.data.continuous) ||
         (field.path == "outer.schedule.fade_momentum" &&

@@ -75,7 +75,12 @@ struct RunConfig {
   // Empty: theta(0) comes from the initialiser and `seed`. Otherwise a Hugging
   // Face directory, whose config.json has filled `model`.
   std::string model_dir;
-  ModelConfig model;  // max_positions and head_dim are resolved.
+  ModelConfig model;                // max_positions and head_dim are resolved.
+  bool names_transformers = false;  // model.trainer
+
+  bool StartsFromRandomWeights() const {
+    return model.transformers ? model.transformers->is_new : model_dir.empty();
+  }
 
   struct Data {
     std::vector<NamedText> texts;

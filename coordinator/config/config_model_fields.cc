@@ -46,6 +46,13 @@ void AddModelFields(FieldTable& table, RunConfig* config,
              .doc = "A Hugging Face directory or hub name to start from, a "
                     "`.safetensors` file for Python workers, or "
                     "`config` for a new model with the shape given here."});
+  table.Add({.path = "model.trainer",
+             .value = Choice<bool>(&config->names_transformers,
+                                   {{"auto", false}, {"transformers", true}}),
+             .doc = "`auto` is the built-in trainer, or your own Python loop "
+                    "if `from` is a `.safetensors` file. `transformers` trains "
+                    "any causal language model from the file that `config "
+                    "init` has written for it."});
   table.Add({.path = "model.layers",
              .value = Count(&model->layers, 1, 1024),
              .doc = "Number of transformer blocks. Required for a new model."});

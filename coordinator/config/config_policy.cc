@@ -28,12 +28,12 @@ Policy MakePolicy(const RunConfig& config) {
   }
   policy.inner_lr = config.train.lr;
   constexpr double kMaxFineTuningRate = 2.5e-4;
-  policy.fine_tunes = !config.model_dir.empty() &&
-                      !config.model.named_tensors &&
+  policy.fine_tunes = !config.StartsFromRandomWeights() &&
+                      !config.model.HasOwnLoop() &&
                       config.train.lr * OuterGain(config) < kMaxFineTuningRate;
   // A Python loop has a schedule of its own.
   if (config.train.schedule == ScheduleShape::kWsd &&
-      config.train.decay_share > 0 && !config.model.named_tensors)
+      config.train.decay_share > 0 && !config.model.HasOwnLoop())
     policy.decay_from = 1 - config.train.decay_share;
   policy.screen_norm = config.screen.norm;
   policy.screen_replay = config.screen.replay;

@@ -112,7 +112,7 @@ int64_t WidthOf(const ModelConfig& model) {
 // that many times as many rounds. A fine-tune consists mostly of such progress,
 // while a run from random weights soon needs the other directions too.
 uint64_t StepsForFlattening(const RunConfig& config) {
-  const double multiple = config.model_dir.empty() ? 1 : 5;
+  const double multiple = config.StartsFromRandomWeights() ? 1 : 5;
   return static_cast<uint64_t>(std::ceil(
       multiple * std::sqrt(static_cast<double>(WidthOf(config.model)))));
 }
@@ -205,7 +205,7 @@ Value OrDerived(Value value, const char* key, RunConfig* config) {
 
 void ResolveInterval(RunConfig& config) {
   RunConfig::Sync& sync = config.sync;
-  const uint32_t usual = config.model_dir.empty() ? 25 : 30;
+  const uint32_t usual = config.StartsFromRandomWeights() ? 25 : 30;
   sync.interval_start =
       std::min(LongestIntervalOf(config, config.join.workers()),
                sync.min_interval > 0 ? sync.min_interval : usual);

@@ -25,8 +25,7 @@ uint64_t SnapshotIntervalOf(const RunConfig& config, const Layout& layout,
 
 uint64_t SelectedModels(const RunConfig& config) {
   const bool validates = config.eval.shard.has_value() ||
-                         !config.eval.sets.empty() ||
-                         config.model.named_tensors;
+                         !config.eval.sets.empty() || config.model.HasOwnLoop();
   const bool may_lack_a_site = !config.data.leased && config.join.workers() > 1;
   // One more is the model that a verdict would name.
   return 1 + validates + may_lack_a_site +

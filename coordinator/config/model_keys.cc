@@ -4,8 +4,10 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
+#include "common/base/status_macros.h"
 #include "common/model/hf_directory.h"
 #include "common/model/tensor_file.h"
+#include "common/model/transformers_model.h"
 #include "coordinator/config/presets.h"
 
 namespace diloco {
@@ -33,6 +35,27 @@ constexpr const char* kShapeKeys[] = {"model.layers",
 // A pipelined sync takes as long as its uploads plus one fragment's download.
 constexpr uint32_t kPipelinedFragments = 16;
 
+constexpr char kNeedsInitialFile[] =
+    "transformers needs a model.from that `dilococtl config init --model NAME "
+    "--trainer transformers` has written";
+
+// Reads a model that has files: a Hugging Face directory for the built-in
+// trainer, or an initial file for the trainer `transformers`.
+absl::StatusOr<ModelConfig> ReadModelOf(FileSystem* fs,
+                                        const RunConfig& config) {
+  if (!config.names_transformers) return ReadHfConfig(fs, config.model_dir);
+  ASSIGN_OR_RETURN(ModelConfig model,
+                   ReadTensorFileModel(fs, config.model_dir));
+  const absl::Status applied =
+      ApplyTrainerAttachment(fs, config.model_dir, model);
+  if (absl::IsNotFound(applied)) {
+    return absl::InvalidArgumentError(absl::StrCat(
+        applied.message(), ", and the trainer ", kNeedsInitialFile));
+  }
+  RETURN_IF_ERROR(applied);
+  return model;
+}
+
 void ResolveTransformer(FileSystem* fs, const FieldTable& table,
                         ConfigErrors& errors, RunConfig& config) {
   const auto error = [&](absl::string_view key, absl::string_view message) {
@@ -48,9 +71,10 @@ void ResolveTransformer(FileSystem* fs, const FieldTable& table,
     for (const char* key : kShapeKeys) {
       if (!table.IsSet(key)) continue;
       error(key, absl::StrCat("comes from ", config.model_dir,
-                              "/config.json (model.from); remove it here"));
+                              config.names_transformers ? "" : "/config.json",
+                              " (model.from); remove it here"));
     }
-    absl::StatusOr<ModelConfig> from = ReadHfConfig(fs, config.model_dir);
+    absl::StatusOr<ModelConfig> from = ReadModelOf(fs, config);
     if (!from.ok()) {
       error("model.from", from.status().message());
       return;
@@ -86,6 +110,13 @@ void ResolveTransformer(FileSystem* fs, const FieldTable& table,
           absl::StrCat(config.train.seq_len, " is more than the model's ",
                        PositionsText(model)));
   }
+  if (model.transformers && !model.transformers->separates_documents &&
+      config.data.masked) {
+    error(
+        "data.packing",
+        "masked is not possible, because this architecture lets a document "
+        "see the one before it even if the positions restart; remove the key");
+  }
   if (const absl::Status valid = ValidateModel(model); !valid.ok()) {
     error("model", valid.message());
   }
@@ -100,6 +131,12 @@ void ResolveNamedTensors(FileSystem* fs, FieldTable& table,
     return;
   }
   config.model = *model;
+  if (ModelConfig described;
+      ApplyTrainerAttachment(fs, config.model_dir, described).ok()) {
+    errors.Add(table.Where("model.from"), "model.trainer",
+               "must be transformers, for which config init wrote model.from");
+    return;
+  }
   for (const Field& field : table.fields()) {
     const std::string& key = field.path;
     if (!table.IsSet(key) || KeyApplies(config, key)) continue;
@@ -123,7 +160,11 @@ void ResolveNamedTensors(FileSystem* fs, FieldTable& table,
 
 void ResolveModel(FileSystem* fs, FieldTable& table, ConfigErrors& errors,
                   RunConfig& config) {
-  if (IsTensorFile(fs, config.model_dir)) {
+  const bool has_tensors = IsTensorFile(fs, config.model_dir);
+  if (config.names_transformers && !has_tensors) {
+    errors.Add(table.Where("model.trainer"), "model.trainer",
+               kNeedsInitialFile);
+  } else if (has_tensors && !config.names_transformers) {
     ResolveNamedTensors(fs, table, errors, config);
   } else {
     ResolveTransformer(fs, table, errors, config);
@@ -139,7 +180,7 @@ bool KeyApplies(const RunConfig& config, absl::string_view key) {
   constexpr absl::string_view kTrainerKeys[] = {
       "model.",          "data.",           "eval.",      "train.optimizer.",
       "train.schedule.", "train.precision", "join.probe", "join.ramp_steps"};
-  return !config.model.named_tensors || key == "model.from" ||
+  return !config.model.HasOwnLoop() || key == "model.from" ||
          key == "data.tokenizer" ||
          std::ranges::none_of(kTrainerKeys, [key](absl::string_view prefix) {
            return absl::StartsWith(key, prefix);

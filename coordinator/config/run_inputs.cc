@@ -138,8 +138,8 @@ int64_t InheritedContext(FileSystem* fs, const std::string& state_dir) {
 
 TrainedAs TrainedAsOf(FileSystem* fs, const RunConfig& config) {
   TrainedAs trained;
-  if (config.model.named_tensors) return trained;
-  if (config.model_dir.empty())
+  if (config.model.HasOwnLoop()) return trained;
+  if (config.StartsFromRandomWeights())
     trained.new_model_context = std::max<int64_t>(
         config.train.seq_len, InheritedContext(fs, config.state.dir));
   int64_t id = config.data.eos_id;

@@ -94,9 +94,12 @@ void AppendSettings(const v1::ExportDescription& description,
 
 std::string ModelCard(const v1::ExportDescription& description,
                       int64_t parameters) {
+  const bool names_trainer = std::ranges::any_of(
+      description.settings(),
+      [](const auto& setting) { return setting.key() == "model.trainer"; });
   std::string card = absl::StrCat(
       "---\n",
-      IsTensorList(description.model_json())
+      IsTensorList(description.model_json()) && !names_trainer
           ? ""
           : "library_name: transformers\npipeline_tag: text-generation\n",
       "tags:\n- diloco\n---\n# ", description.run(),

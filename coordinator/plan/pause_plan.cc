@@ -214,14 +214,15 @@ PausePlan PausePlanOf(const RunConfig& config, const Layout& layout,
   plan.sync_seconds = (in_python ? PythonSyncSeconds : LocalSyncSeconds)(
                           sync, layout, input.ranks) +
                       UnhiddenSeconds(config.sync, layout, input);
-  if (!in_python) plan.optimizer = OptimizerPlanOf(config, layout, input.ranks);
+  const bool own_loop = config.model.HasOwnLoop();
+  if (!own_loop) plan.optimizer = OptimizerPlanOf(config, layout, input.ranks);
   plan.network_seconds = input.network_seconds;
   plan.evaluation_seconds = EvaluationSeconds(config, layout, input);
   const double steps = input.step_seconds * config.sync.interval;
   const double interval = steps + plan.sync_seconds + plan.network_seconds +
                           plan.evaluation_seconds;
   // Each rank copies its share of the state, the global model and any residual.
-  const double copies = ((in_python ? 2.0 : 4.0) +
+  const double copies = ((own_loop ? 2.0 : 4.0) +
                          MakeRunSettings(config, layout).error_feedback) /
                         input.ranks;
   const double copying =
@@ -236,7 +237,7 @@ PausePlan PausePlanOf(const RunConfig& config, const Layout& layout,
 
 std::optional<SitePlan> PlanPythonSite(const RunConfig& config,
                                        const PlanInput& input, RunPlan& plan) {
-  if (config.model.named_tensors == nullptr) return std::nullopt;
+  if (!config.model.HasOwnLoop()) return std::nullopt;
   plan.pauses = PausePlanOf(
       config, ModelLayout(config.model, config.sync.fragments).value(),
       {input.workers, input.ranks, absl::ToDoubleSeconds(input.step),

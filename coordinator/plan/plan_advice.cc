@@ -243,7 +243,8 @@ void AddDerived(const RunConfig& config, uint32_t workers, uint32_t interval,
 // Returns whether a fine-tune has at most the derived momentum, as `config
 // init` writes. More would multiply an inner rate that was chosen for less.
 bool IsCautiousFineTune(RunConfig config, uint32_t workers) {
-  if (config.model_dir.empty() || config.sync.preset != Preset::kSpectral)
+  if (config.StartsFromRandomWeights() ||
+      config.sync.preset != Preset::kSpectral)
     return false;
   const double momentum = config.outer.momentum;
   Derive(kOuterMomentumKey, workers, config);

@@ -317,10 +317,12 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
         kFixedMemory + static_cast<uint64_t>(plan.store.aggregator_bytes);
   }
   plan.checkpoint_bytes =
-      ((config.model.named_tensors ? 2 : 4) + residual) * fp32;
+      ((config.model.HasOwnLoop() ? 2 : 4) + residual) * fp32;
   // The disk holds one checkpoint, and the next while it is being written.
   plan.scratch_bytes = 2 * plan.checkpoint_bytes + plan.bytes_up + largest_down;
-  if (config.model.named_tensors) {
+  // The trainer `transformers` sets its own weights aside while it validates.
+  if (config.model.transformers) plan.worker_bytes += fp32;
+  if (config.model.HasOwnLoop()) {
     // The model, its gradients and the optimiser are in the user's process.
     plan.host_bytes = plan.worker_bytes -= 4 * fp32;
     AddCosts(config, input, plan);
@@ -337,6 +339,7 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
   plan.device_bytes_recompute = on_gpu(true);
   for (const Sharding sharding : kShardings) {
     if (input.ranks == 1) break;
+    if (config.model.transformers && sharding == Sharding::kOptimizer) continue;
     plan.island.push_back({ShardingName(sharding), on_gpu(false, sharding),
                            on_gpu(true, sharding)});
   }

@@ -247,8 +247,9 @@ struct CoordinatorOptions {
   std::vector<std::pair<std::string, std::string>> tokenizer_files;
   std::string model_json;  // Hugging Face config.json for exports.
   TrainedAs trained;
-  std::string frozen_json;  // For CheckFrozenTensors; may be empty.
-  std::string plan_json;    // For the sites of diloco.sft; may be empty.
+  std::string frozen_json;   // For CheckFrozenTensors; may be empty.
+  std::string plan_json;     // For the sites of diloco.sft; may be empty.
+  std::string trainer_json;  // For those of the trainer `transformers`.
   // If set, only a boot nonce made with this key proves a later coordinator.
   std::string fencing_key;
 

@@ -282,7 +282,7 @@ absl::Status Recovery::StartEpoch() {
       {out_.state.lineage, started.epoch, options_.random_bytes(8)},
       options_.fencing_key);
   const ModelConfig& model = options_.settings.model;
-  started.vocab = model.named_tensors ? 0 : model.vocab;
+  started.vocab = model.HasOwnLoop() ? 0 : model.vocab;
   started.expected_workers = options_.policy.expected_workers;
   started.keep_every = KeepEvery(options_);
   started.keep_free_bytes = options_.keep_free_bytes;

@@ -4,6 +4,7 @@
 #include "common/corpus/run_text.h"
 #include "common/model/byte_tokenizer.h"
 #include "common/model/tensor_file.h"
+#include "common/model/transformers_model.h"
 #include "coordinator/runtime/settings.h"
 
 namespace diloco {
@@ -15,6 +16,7 @@ absl::StatusOr<absl::string_view> ServedText::NamedFile(
   if (name == kLocationsName && options_.text != nullptr)
     return options_.text->locations;
   if (name == kPlanAttachment) return options_.plan_json;
+  if (name == kTrainerAttachment) return options_.trainer_json;
   if (name == kContinuousName &&
       ParseSettings(options_.settings_text)["data.plain_text"] ==
           kContinuousText)

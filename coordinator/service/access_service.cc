@@ -3,6 +3,7 @@
 #include <type_traits>
 
 #include "common/corpus/recipe.h"
+#include "common/model/transformers_model.h"
 #include "common/rpc/channel.h"
 #include "nlohmann/json.hpp"
 
@@ -125,9 +126,12 @@ void AddAdvice(const CoordinatorOptions& run, v1::InviteReply* reply) {
              (run.policy.eval_every == 0 && !run.tokenizer_files.empty())) {
     data = " --text corpus";
   }
-  reply->set_worker_command(run.settings.model.named_tensors
+  const ModelConfig& model = run.settings.model;
+  const std::string program =
+      model.transformers ? kTransformersCommand : "diloco-worker run";
+  reply->set_worker_command(model.HasOwnLoop()
                                 ? PythonCommand(run)
-                                : "diloco-worker run" + data + " --ranks auto");
+                                : program + data + " --ranks auto");
 }
 
 }  // namespace

@@ -177,7 +177,7 @@ void KeepDerived(const Trunk& trunk, RunConfig& config) {
 absl::StatusOr<SettingValues> Cooldown(const Trunk& trunk,
                                        const RunConfig& config,
                                        uint64_t tokens) {
-  if (config.model.named_tensors) {
+  if (config.model.HasOwnLoop()) {
     return absl::InvalidArgumentError(
         "a Python loop sets its own learning rate. Use --restart-schedule and "
         "a larger train.tokens instead, and give the script a schedule without "
@@ -285,7 +285,7 @@ absl::Status PlanContinuation(FileSystem* fs, const ForkRequest& request,
 
   const SettingValues own = ParseSettings(SettingsText(config));
   const std::string reorders =
-      config.model.named_tensors
+      config.model.HasOwnLoop()
           ? ""
           : FirstDifference(trunk.stage.values, own,
                             {"data.assignment", "data.seq_len", "run.seed"});

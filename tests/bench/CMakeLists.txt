@@ -33,8 +33,7 @@ add_executable(bench_watch_fleet EXCLUDE_FROM_ALL watch_fleet.cc)
 target_link_libraries(bench_watch_fleet PRIVATE diloco_options bench_fake_run)
 if(DILOCO_BUILD_WORKER_TORCH)
   # The workers of utilisation_bench.py.
-  add_executable(bench_paced_worker EXCLUDE_FROM_ALL paced_worker.cc
-    ${PROJECT_SOURCE_DIR}/worker/site_data.cc)
+  add_executable(bench_paced_worker EXCLUDE_FROM_ALL paced_worker.cc)
   target_link_libraries(bench_paced_worker PRIVATE diloco_options worker_daemon worker_train)
   add_executable(bench_topk EXCLUDE_FROM_ALL topk_bench.cc)
   target_link_libraries(bench_topk PRIVATE diloco_options diloco_torch common_tensor)

@@ -119,7 +119,7 @@ absl::Status Agent::PrepareTraining() {
 absl::Status Agent::ChangeLineage(const std::string& before) {
   if (AreRelatedRuns(before, s_.joined.fencing.lineage)) {
     // A fork has its own settings and data position. A Python loop reads on.
-    if (s_.options.tensors.empty()) steps_.Seek(0);
+    if (!s_.options.HasOwnLoop()) steps_.Seek(0);
     RETURN_IF_ERROR(AsConfigured(steps_.OpenData()));
     RETURN_IF_ERROR(PrepareTraining());
   } else {

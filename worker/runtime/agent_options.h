@@ -31,6 +31,8 @@ struct AgentOptions {
   bool take_over = false;
   // The TensorListJson of the worker's own model; empty for the run's model.
   std::string tensors;
+  // kTransformersTrainer if that trainer has built those tensors, or empty.
+  std::string trainer;
   absl::Duration checkpoint_every = absl::Minutes(5);
   bool checkpoint_with_update = false;
   // Whether a finished run drops the local steps that no round has taken.
@@ -49,6 +51,9 @@ struct AgentOptions {
   std::string gpu_trouble;  // Why a GPU is unused, for the heartbeats.
   uint32_t ranks = 0;       // An island's ranks; 0: one process.
   ShareHolders* share_holders = nullptr;  // Not owned; only in an island.
+
+  // Returns whether a user's Python loop owns the data and the optimiser.
+  bool HasOwnLoop() const { return !tensors.empty() && trainer.empty(); }
 
   // The remaining fields are the agent's environment.
   FileSystem* fs = FileSystem::Posix();

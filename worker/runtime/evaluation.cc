@@ -41,6 +41,16 @@ absl::StatusOr<const TokenFile*> SliceEvaluator::FileOf(const EvalView& eval) {
 
 absl::StatusOr<LossSum> SliceEvaluator::EvaluateWindows(const EvalView& eval) {
   ASSIGN_OR_RETURN(const TokenFile* const file, FileOf(eval));
+  absl::StatusOr<LossSum> sum;
+  RETURN_IF_ERROR(s_.trainer->replica->WhileEvaluating([&] {
+    sum = SumLosses(eval, file);
+    return sum.status();
+  }));
+  return sum;
+}
+
+absl::StatusOr<LossSum> SliceEvaluator::SumLosses(const EvalView& eval,
+                                                  const TokenFile* file) {
   const int64_t seq_len = s_.joined.settings.train.seq_len;
   const int64_t ids = static_cast<int64_t>(file->tokens());
   const int64_t total = ids < seq_len + 1 ? 0 : (ids - 1) / seq_len;

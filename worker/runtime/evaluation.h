@@ -34,6 +34,8 @@ class SliceEvaluator {
   // Downloads the slice's shard, unless this process has done so before.
   absl::StatusOr<const TokenFile*> FileOf(const EvalView& eval);
   absl::StatusOr<LossSum> EvaluateWindows(const EvalView& eval);
+  absl::StatusOr<LossSum> SumLosses(const EvalView& eval,
+                                    const TokenFile* file);
 
   AgentSession& s_;
   const Inbox& inbox_;

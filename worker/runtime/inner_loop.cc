@@ -174,9 +174,9 @@ absl::Status InnerSteps::TrainStep(
     s_.metrics.skipped->Increment();
     ++s_.progress.skipped_steps;
     ++skipped_in_a_row_;
-    DILOCO_LOG(WARNING) << (s_.options.tensors.empty()
-                                ? "step skipped: loss or gradient"
-                                : "the logged loss")
+    DILOCO_LOG(WARNING) << (s_.options.HasOwnLoop()
+                                ? "the logged loss"
+                                : "step skipped: loss or gradient")
                         << " is not finite step=" << s_.progress.inner_steps
                         << " loss=" << result.loss
                         << " grad_norm=" << result.grad_norm

@@ -8,6 +8,7 @@
 #include <string>
 #include <vector>
 
+#include "absl/functional/function_ref.h"
 #include "absl/status/statusor.h"
 #include "absl/types/span.h"
 #include "common/tensor/layout.h"
@@ -98,6 +99,11 @@ class Replica : public Parameters {
   virtual absl::StatusOr<LossSum> EvaluateAt(absl::Span<const float> theta,
                                              uint64_t revision,
                                              const Batch& batch) = 0;
+  // Runs `work`, which calls EvaluateAt with the anchors and nothing else. A
+  // replica that cannot hold two models loads the anchors once for all calls.
+  virtual absl::Status WhileEvaluating(absl::FunctionRef<absl::Status()> work) {
+    return work();
+  }
 
   // The optimiser's state is a step count, and buffers as long as the
   // parameters. `buffer` is an index into their names.

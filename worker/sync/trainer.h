@@ -15,6 +15,11 @@
 namespace diloco {
 
 inline constexpr char kLocalBuffer[] = "local";
+// The buffers of the training state, as checkpoints name them.
+inline constexpr const char* kStateNames[] = {kLocalBuffer, "exp_avg",
+                                              "exp_avg_sq"};
+inline constexpr size_t kStateBuffers = std::size(kStateNames);
+
 inline bool IsOptimizerBuffer(absl::string_view name) {
   return name != kAnchorBuffer && name != kLocalBuffer &&
          !IsFragmentBuffer(name);

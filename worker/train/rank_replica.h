@@ -32,11 +32,6 @@ struct BatchTotals {
   int64_t windows = 0;
 };
 
-// The buffers of the training state, as checkpoints name them.
-inline constexpr const char* kStateNames[] = {kLocalBuffer, "exp_avg",
-                                              "exp_avg_sq"};
-inline constexpr size_t kStateBuffers = std::size(kStateNames);
-
 class RankReplica {
  public:
   virtual ~RankReplica() = default;

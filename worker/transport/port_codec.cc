@@ -62,7 +62,8 @@ absl::StatusOr<JoinReply> DecodeJoinReply(const v1::JoinResponse& in) {
   JoinReply reply;
   RETURN_IF_ERROR(FromWire(in, &reply));
   if (in.settings().named_tensors()) {
-    ASSIGN_OR_RETURN(reply.settings.model, ParseTensorList(in.tensors()));
+    ASSIGN_OR_RETURN(const ModelConfig list, ParseTensorList(in.tensors()));
+    reply.settings.model.named_tensors = list.named_tensors;
   }
   return reply;
 }

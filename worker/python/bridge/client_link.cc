@@ -37,15 +37,19 @@ absl::Status ClientLink::MapWindow(int memory) {
   return absl::OkStatus();
 }
 
-absl::Status ClientLink::Send(const nlohmann::json& message) const {
+absl::Status ClientLink::Send(const nlohmann::json& message,
+                              absl::string_view bytes) const {
   const std::string line =
       message.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace) +
       '\n';
-  for (absl::string_view left = line; !left.empty();) {
-    const ssize_t sent = send(socket_, left.data(), left.size(), MSG_NOSIGNAL);
-    if (sent < 0 && errno == EINTR) continue;
-    if (sent < 0) return ClientGone();
-    left.remove_prefix(sent);
+  for (absl::string_view left : {absl::string_view(line), bytes}) {
+    while (!left.empty()) {
+      const ssize_t sent =
+          send(socket_, left.data(), left.size(), MSG_NOSIGNAL);
+      if (sent < 0 && errno == EINTR) continue;
+      if (sent < 0) return ClientGone();
+      left.remove_prefix(sent);
+    }
   }
   return absl::OkStatus();
 }

@@ -3,10 +3,12 @@
 #ifndef WORKER_PYTHON_BRIDGE_CLIENT_LINK_H_
 #define WORKER_PYTHON_BRIDGE_CLIENT_LINK_H_
 
+#include <cmath>
 #include <functional>
 #include <string>
 
 #include "absl/status/statusor.h"
+#include "absl/strings/string_view.h"
 #include "absl/types/span.h"
 #include "nlohmann/json.hpp"
 
@@ -21,7 +23,9 @@ class ClientLink {
   absl::Status MapWindow(int memory);
   absl::Span<float> window() const { return window_; }
 
-  absl::Status Send(const nlohmann::json& message) const;
+  // `bytes` follow the message's line, which must state their number.
+  absl::Status Send(const nlohmann::json& message,
+                    absl::string_view bytes = "") const;
   absl::StatusOr<nlohmann::json> Receive();
 
  private:
@@ -29,6 +33,11 @@ class ClientLink {
   absl::Span<float> window_;
   std::string received_;
 };
+
+// JSON has no NaN, so Python sends null instead.
+inline double NumberOrNan(const nlohmann::json& value) {
+  return value.is_null() ? std::nan("") : value.get<double>();
+}
 
 // A bridge that has failed takes at most this long to tell the coordinator, so
 // that no round waits for the lease to expire.

@@ -13,11 +13,6 @@
 namespace diloco {
 namespace {
 
-// JSON has no NaN, so Python sends null instead.
-double NumberOrNan(const nlohmann::json& value) {
-  return value.is_null() ? std::nan("") : value.get<double>();
-}
-
 // Passes on what the loop has logged. A lost figure never stops training.
 void ForwardFigures(AgentSession& session, const nlohmann::json& reply) {
   if (const auto metrics = reply.find("metrics"); metrics != reply.end()) {
@@ -100,10 +95,7 @@ nlohmann::json GlobalModel::DescribeSite(const AgentSession& session) {
 }
 
 absl::Status GlobalModel::Show(AgentSession& session) {
-  return site_.KeepingLocal([&]() -> absl::Status {
-    for (uint32_t i = 0; i < session.layout.fragments.size(); ++i) {
-      RETURN_IF_ERROR(session.trainer->Rewind(i));
-    }
+  return site_.OnGlobalModel([&]() -> absl::Status {
     session.Report("evaluating");
     RETURN_IF_ERROR(client_.link.Send({{"op", "show"}}));
     ASSIGN_OR_RETURN(const nlohmann::json reply, client_.link.Receive());

@@ -9,6 +9,7 @@
 
 #include "absl/strings/numbers.h"
 #include "common/base/environment.h"
+#include "common/base/exit_codes.h"
 #include "common/base/log_output.h"
 #include "common/base/logging.h"
 #include "common/base/process.h"
@@ -23,6 +24,7 @@
 #include "worker/python/bridge/global_model.h"
 #include "worker/python/bridge/scratch.h"
 #include "worker/python/bridge/site.h"
+#include "worker/python/bridge/transformers_site.h"
 #include "worker/update/identity.h"
 
 namespace diloco {
@@ -56,7 +58,7 @@ bool HasDefaultScratch(const nlohmann::json& hello) {
          Env("DILOCO_SCRATCH").empty();
 }
 
-absl::StatusOr<WorkerConfig> ConfigOf(nlohmann::json hello) {
+absl::StatusOr<LoadedWorker> LoadOwnLoop(nlohmann::json hello) {
   if (HasDefaultScratch(hello))
     hello["scratch"] = DefaultScratch(hello.value("name", Env("DILOCO_NAME")));
   KeyFlag keys[] = {{"coordinator", false, ""},
@@ -68,10 +70,14 @@ absl::StatusOr<WorkerConfig> ConfigOf(nlohmann::json hello) {
                     {"drain_timeout", false, ""},
                     {"island-timeout", false, "", "", "island.timeout"}};
   for (KeyFlag& key : keys) key.value = hello.value(key.name, "");
-  ASSIGN_OR_RETURN(
-      LoadedWorker loaded,
-      LoadWorkerConfig(FileSystem::Posix(), hello.value("config", ""),
-                       OverridesOf(keys)));
+  return LoadWorkerConfig(FileSystem::Posix(), hello.value("config", ""),
+                          OverridesOf(keys));
+}
+
+absl::StatusOr<WorkerConfig> ConfigOf(const nlohmann::json& hello) {
+  ASSIGN_OR_RETURN(LoadedWorker loaded, hello.contains("trainer")
+                                            ? LoadTransformersSite(hello)
+                                            : LoadOwnLoop(hello));
   for (const std::string& warning : loaded.warnings) {
     DILOCO_LOG(WARNING) << warning;
   }
@@ -83,6 +89,7 @@ nlohmann::json LastMessage(const absl::StatusOr<DaemonEnd>& end) {
     return {{"op", "error"},
             {"message", std::string(end.status().message())},
             {"temporary", MayPass(end.status())},
+            {"exit_code", ExitCodeFor(ExitingProgram::kWorker, end.status())},
             {"cause", static_cast<int>(CauseOf(end.status()))}};
   }
   return {{"op", "end"},
@@ -93,6 +100,12 @@ nlohmann::json LastMessage(const absl::StatusOr<DaemonEnd>& end) {
 absl::StatusOr<DaemonEnd> SendPlan(PythonClient& client,
                                    const nlohmann::json& hello) {
   ASSIGN_OR_RETURN(WorkerConfig config, ConfigOf(hello));
+  if (hello.contains("trainer")) {
+    RETURN_IF_ERROR(hello.contains("wants_settings")
+                        ? SendMachineSettings(client.link, config)
+                        : SendArchitecture(client.link, config));
+    return DaemonEnd::kLeft;
+  }
   const auto plan = FetchRunFile(config, kPlanAttachment);
   if (ShutdownRequested()) return DaemonEnd::kLeft;
   if (!plan.ok()) {
@@ -106,8 +119,10 @@ absl::StatusOr<DaemonEnd> SendPlan(PythonClient& client,
 absl::StatusOr<DaemonEnd> Serve(PythonClient& client, Site& site,
                                 Farewell& farewell, int memory) {
   ASSIGN_OR_RETURN(const nlohmann::json hello, client.link.Receive());
-  if (hello.contains("wants_plan")) return SendPlan(client, hello);
+  if (hello.contains("wants_plan") || hello.contains("wants_settings"))
+    return SendPlan(client, hello);
   RETURN_IF_ERROR(client.link.MapWindow(memory));
+  client.is_transformers = hello.contains("trainer");
   hello.at("rank").get_to(client.rank);
   hello.at("ranks").get_to(client.ranks);
   hello.at("dtypes").get_to(client.dtypes);
@@ -121,22 +136,36 @@ absl::StatusOr<DaemonEnd> Serve(PythonClient& client, Site& site,
     std::_Exit(code);
   });
   AgentOptions options;
-  options.end_on_global_model = true;
   options.ranks = client.ranks;
   options.share_holders = site.share_holders();
   options.take_over = hello.value("take_over", false);
   options.tensors = hello.at("tensors").dump();
+  // The daemon completes the worker's name before it makes a trainer.
+  options.make_trainer =
+      std::bind_front(&Site::MakeTrainer, &site, std::cref(config.name));
+  // The agent destroys its hook, and so the loan, before its port.
+  auto lend = [&farewell,
+               loan = std::shared_ptr<void>()](AgentSession& session) mutable {
+    if (loan == nullptr) loan = farewell.Borrow(session);
+  };
+  if (client.is_transformers) {
+    options.between_steps = [lend](AgentSession& session, uint64_t,
+                                   bool) mutable {
+      lend(session);
+      return absl::OkStatus();
+    };
+    return RunTransformersSite(config, std::move(options));
+  }
+  options.end_on_global_model = true;
   options.open_data = [tensors = options.tensors] {
     return std::make_unique<PythonData>(tensors);
   };
-  options.make_trainer = std::bind_front(&Site::MakeTrainer, &site);
   options.may_step = [&client] { return client.in_loop; };
   GlobalModel global_model(client, site);
-  // The agent destroys this function, and so the loan, before its port.
-  options.between_steps = [&, loan = std::shared_ptr<void>()](
-                              AgentSession& session, uint64_t position,
-                              bool finished) mutable {
-    if (loan == nullptr) loan = farewell.Borrow(session);
+  options.between_steps = [&global_model, lend](AgentSession& session,
+                                                uint64_t position,
+                                                bool finished) mutable {
+    lend(session);
     return global_model.Announce(session, position, finished);
   };
   absl::StatusOr<DaemonEnd> end = RunDaemon(config, std::move(options));

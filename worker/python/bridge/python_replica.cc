@@ -13,6 +13,7 @@
 #include "common/tensor/half_math.h"
 #include "common/tensor/scan.h"
 #include "worker/python/bridge/waves.h"
+#include "worker/sync/trainer.h"
 
 namespace diloco {
 namespace {
@@ -103,7 +104,8 @@ absl::Status PythonReplica::Transfer(nlohmann::json request,
 }
 
 absl::Status PythonReplica::Read(
-    SlicesByRank slices, const std::function<float*(const Slice&)>& place) {
+    size_t buffer, SlicesByRank slices,
+    const std::function<float*(const Slice&)>& place) {
   absl::Status status = client_.rank == 0 ? absl::OkStatus() : Overflow();
   const auto drain = [&](const Slice& slice, absl::Span<float> values) {
     if (CopyFinite(values.data(), slice.count, place(slice))) return;
@@ -113,12 +115,12 @@ absl::Status PythonReplica::Read(
         "), so the update was not sent; check the data and the learning "
         "rate")));
   };
-  RETURN_IF_ERROR(
-      Transfer({{"op", "read"}}, std::move(slices), nullptr, drain));
+  RETURN_IF_ERROR(Transfer({{"op", "read"}, {"buffer", kStateNames[buffer]}},
+                           std::move(slices), nullptr, drain));
   return status;
 }
 
-absl::Status PythonReplica::ReadParts(const Division& range,
+absl::Status PythonReplica::ReadState(size_t buffer, const Division& range,
                                       absl::Span<float> own) {
   const auto place = [&](const Slice& slice) {
     return own.data() + (slice.first - range.own().first);
@@ -130,7 +132,7 @@ absl::Status PythonReplica::ReadParts(const Division& range,
     padding = place(slice) + slice.count;
   }
   std::fill(padding, own.end(), 0.0f);
-  return Read(std::move(slices), place);
+  return Read(buffer, std::move(slices), place);
 }
 
 absl::Status PythonReplica::Send(nlohmann::json request, const Division& range,
@@ -142,9 +144,9 @@ absl::Status PythonReplica::Send(nlohmann::json request, const Division& range,
   return Transfer(std::move(request), SlicesOf(range), fill, nullptr);
 }
 
-absl::Status PythonReplica::WriteParts(const Division& range,
+absl::Status PythonReplica::WriteState(size_t buffer, const Division& range,
                                        absl::Span<const float> own) {
-  return Send({{"op", "write"}}, range, own);
+  return Send({{"op", "write"}, {"buffer", kStateNames[buffer]}}, range, own);
 }
 
 absl::Status PythonReplica::Blend(const Division& range, float keep,
@@ -195,7 +197,7 @@ absl::Status PythonReplica::ReadFlattened(
   };
   SlicesByRank all(client_.ranks);
   for (size_t i = 0; i < matrices.size(); ++i) add(i, all);
-  RETURN_IF_ERROR(Read(std::move(all), place));
+  RETURN_IF_ERROR(Read(0, std::move(all), place));
   for (const HiddenMatrix& matrix : matrices) {
     const absl::Span<const float> anchor(matrix.anchor, matrix.held());
     const absl::Span<float> update(matrix.update, matrix.held());

@@ -22,6 +22,8 @@ struct PythonClient {
   ClientLink link;
   int rank = 0;
   int ranks = 1;
+  bool is_transformers =
+      false;  // Python runs that trainer, and no user's loop.
   // Each tensor's PyTorch dtype, by name.
   std::map<std::string, std::string> dtypes = {};
   // The tensors that each rule of sync.flatten applies to.
@@ -49,9 +51,20 @@ class PythonReplica : public Replica {
                                absl::Span<const float> values) override;
   // Returns INTERNAL, with the value's position, if a value is not finite. The
   // ranks are still in step then.
-  absl::Status ReadParts(const Division& range, absl::Span<float> own) override;
+  absl::Status ReadParts(const Division& range,
+                         absl::Span<float> own) override {
+    return ReadState(0, range, own);
+  }
   absl::Status WriteParts(const Division& range,
-                          absl::Span<const float> own) override;
+                          absl::Span<const float> own) override {
+    return WriteState(0, range, own);
+  }
+  // These two reach a buffer by its index in kStateNames. A user's loop has
+  // only the first.
+  absl::Status ReadState(size_t buffer, const Division& range,
+                         absl::Span<float> own);
+  absl::Status WriteState(size_t buffer, const Division& range,
+                          absl::Span<const float> own);
   absl::Status Blend(const Division& range, float keep,
                      absl::Span<const float> addend) override;
   void DiscountRounding(int64_t first, absl::Span<const float> anchor,
@@ -108,7 +121,7 @@ class PythonReplica : public Replica {
   absl::Status Send(nlohmann::json request, const Division& range,
                     absl::Span<const float> own);
   // Works like ReadParts. `place` returns the memory of a slice.
-  absl::Status Read(SlicesByRank slices,
+  absl::Status Read(size_t buffer, SlicesByRank slices,
                     const std::function<float*(const Slice&)>& place);
   absl::Status Overflow();
   // Makes the next step fail if a buffer's update overflows fp16 twice in a

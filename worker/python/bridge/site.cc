@@ -15,6 +15,7 @@
 #include "common/base/version.h"
 #include "worker/island/leading_trainer.h"
 #include "worker/island/rendezvous.h"
+#include "worker/python/bridge/transformers_replica.h"
 
 namespace diloco {
 namespace {
@@ -40,45 +41,18 @@ absl::StatusOr<Layout> LayoutIn(const RankMessage& request) {
   return BuildLayout(tensors, request.at("fragments"));
 }
 
-// Has the other ranks repeat the calls that only rank 0's trainer makes.
-class LeadingReplica final : public PythonReplica {
- public:
-  LeadingReplica(PythonClient& client, const Layout& layout,
-                 const RunSettings& settings, RankLinks& links)
-      : PythonReplica(client, layout),
-        client_(client),
-        settings_(settings),
-        links_(links) {}
-
-  absl::Status WriteParameters(int64_t first,
-                               absl::Span<const float> values) override {
-    Announce({{"op", "write"}, {"first", first}, {"count", values.size()}});
-    return PythonReplica::WriteParameters(first, values);
-  }
-  absl::StatusOr<StepResult> Step(const Batch& batch, double lr) override {
-    const bool fp16 =
-        settings_.UpCodec(settings_.fragments.count - 1) == Codec::kFp16;
-    if (client_.fp16_up.exchange(fp16) != fp16)
-      Announce({{"op", "codec"}, {"fp16", fp16}});
-    return PythonReplica::Step(batch, lr);
-  }
-
- private:
-  void Announce(const RankMessage& request) {
-    for (int rank = 1; rank < client_.ranks; ++rank) links_.Send(rank, request);
-  }
-
-  PythonClient& client_;
-  const RunSettings& settings_;
-  RankLinks& links_;
-};
-
 // The rank may not be reading its socket, but a thread always reads the log.
 void ReportSiteFailure(absl::string_view cause) {
   WriteLogEntry({.time = "",
                  .level = "info",
                  .component = "site_failure",
                  .message = cause});
+}
+
+// Returns the names of the replica's buffers that a checkpoint holds.
+std::vector<std::string> BuffersOf(const PythonClient& client) {
+  return {kStateNames,
+          kStateNames + (client.is_transformers ? kStateBuffers : 1)};
 }
 
 int ExitCodeOfSite(const absl::Status& failure) {
@@ -105,7 +79,7 @@ class SiteServer final : public SyncServer {
     if (op == "make") {
       RETURN_IF_ERROR(Make(request));
     } else if (op == "keep") {
-      ASSIGN_OR_RETURN(kept_, ReadShare());
+      ASSIGN_OR_RETURN(kept_, ReadShare(0));
     } else if (op == "put_back") {
       RETURN_IF_ERROR(WriteShare(std::exchange(kept_, {}).span()));
     } else {
@@ -130,40 +104,49 @@ class SiteServer final : public SyncServer {
       return absl::OkStatus();
     }
     const ElementRange range = {request.at("first"), request.at("count")};
-    return replica_->WriteParts(Division::OnRankZero(range, client_.rank), {});
+    return replica_->WriteState(request.at("buffer"),
+                                Division::OnRankZero(range, client_.rank), {});
   }
 
   uint64_t StateBytes() const override {
-    return anchors().values().size() * sizeof(float);
+    return BuffersOf(client_).size() * anchors().values().size() *
+           sizeof(float);
   }
 
   // The share is read first, since the ranks must read in step whatever their
   // disks do.
   absl::StatusOr<State> ReadState() override {
-    ASSIGN_OR_RETURN(PageBuffer share, ReadShare());
-    const auto local = std::make_shared<const PageBuffer>(std::move(share));
     State state;
     state.is_copy = true;
     for (uint32_t i = 0; i < layout_.fragments.size(); ++i) {
       const ElementRange own = anchors().division(i).own();
       state.ranges.emplace_back(own.first, own.count);
     }
-    state.values.emplace_back(
-        local->size(), [local](int64_t first, absl::Span<float> out) {
-          std::copy_n(local->data() + first, out.size(), out.begin());
-          return absl::OkStatus();
-        });
+    absl::Status status;
+    for (size_t buffer = 0; buffer < BuffersOf(client_).size(); ++buffer) {
+      absl::StatusOr<PageBuffer> share = ReadShare(buffer);
+      status.Update(share.status());
+      if (!share.ok()) continue;
+      const auto copy = std::make_shared<const PageBuffer>(*std::move(share));
+      state.values.emplace_back(
+          copy->size(), [copy](int64_t first, absl::Span<float> out) {
+            std::copy_n(copy->data() + first, out.size(), out.begin());
+            return absl::OkStatus();
+          });
+    }
+    RETURN_IF_ERROR(status);
     return state;
   }
 
   // After an error it reads the remaining fragments too, as the other ranks do.
-  absl::StatusOr<PageBuffer> ReadShare() {
+  absl::StatusOr<PageBuffer> ReadShare(size_t buffer) {
     PageBuffer share(anchors().values().size());
     absl::Span<float> rest = share.span();
     absl::Status status;
     for (uint32_t i = 0; i < layout_.fragments.size(); ++i) {
       const Division& range = anchors().division(i);
-      status.Update(replica_->ReadParts(range, rest.first(range.own().count)));
+      status.Update(
+          replica_->ReadState(buffer, range, rest.first(range.own().count)));
       rest.remove_prefix(range.own().count);
     }
     RETURN_IF_ERROR(status);
@@ -237,7 +220,7 @@ absl::Status Site::Lead(const nlohmann::json& hello, const std::string& scratch,
   }
   Meet(hello, scratch, timeout, listener.Release());
   WatchRank(hello, timeout);
-  all_ = new RankServers(*links_, client_.ranks, *server_, {kLocalBuffer});
+  all_ = new RankServers(*links_, client_.ranks, *server_, BuffersOf(client_));
   return absl::OkStatus();
 }
 
@@ -250,7 +233,8 @@ void Site::Follow(const nlohmann::json& hello) {
 }
 
 absl::StatusOr<std::unique_ptr<Trainer>> Site::MakeTrainer(
-    const RunSettings& settings, const Layout& layout) {
+    const std::string& worker, const RunSettings& settings,
+    const Layout& layout) {
   const char* const flatten = !settings.flatten          ? "off"
                               : settings.flatten_by_role ? "by_role"
                                                          : "by_name";
@@ -259,8 +243,17 @@ absl::StatusOr<std::unique_ptr<Trainer>> Site::MakeTrainer(
                                 {"tensors", TensorsOf(layout)},
                                 {"fragments", layout.fragments.size()}})
                       .status());
-  auto replica =
-      std::make_unique<LeadingReplica>(client_, layout, settings, *links_);
+  std::unique_ptr<LeadingReplica> replica;
+  if (client_.is_transformers) {
+    auto stock = std::make_unique<TransformersReplica>(
+        client_, layout, settings, *links_,
+        std::bind_front(&Site::OnGlobalModel, this));
+    RETURN_IF_ERROR(stock->Start(worker));
+    replica = std::move(stock);
+  } else {
+    replica =
+        std::make_unique<LeadingReplica>(client_, layout, settings, *links_);
+  }
   std::unique_ptr<Trainer> trainer;
   if (client_.ranks == 1) {
     trainer = std::make_unique<Trainer>(layout, std::move(replica));
@@ -272,14 +265,19 @@ absl::StatusOr<std::unique_ptr<Trainer>> Site::MakeTrainer(
     trainer = MakeLeadingTrainer(layout, std::move(replica), client_.ranks,
                                  *links_, *watch_, TakeMode::kCopyIfNeeded);
   }
-  server_->set_anchors(trainer.get());
+  trainer_ = trainer.get();
+  server_->set_anchors(trainer_);
   return trainer;
 }
 
-absl::Status Site::KeepingLocal(const std::function<absl::Status()>& work) {
+absl::Status Site::OnGlobalModel(absl::FunctionRef<absl::Status()> work) {
   RETURN_IF_ERROR(all_->AskAll({{"op", "keep"}}).status());
-  RETURN_IF_ERROR(work());
-  return all_->AskAll({{"op", "put_back"}}).status();
+  for (uint32_t i = 0; i < trainer_->layout().fragments.size(); ++i)
+    RETURN_IF_ERROR(trainer_->Rewind(i));
+  // A worker that breaks off to leave still submits its own weights.
+  const absl::Status worked = work();
+  RETURN_IF_ERROR(all_->AskAll({{"op", "put_back"}}).status());
+  return worked;
 }
 
 void Site::Exit() {

@@ -45,13 +45,14 @@ class Site {
   // The previous result must have been destroyed. `settings` must outlive the
   // result, which follows their changes.
   absl::StatusOr<std::unique_ptr<Trainer>> MakeTrainer(
-      const RunSettings& settings, const Layout& layout);
+      const std::string& worker, const RunSettings& settings,
+      const Layout& layout);
   // Returns null in a site of one rank.
   ShareHolders* share_holders() { return client_.ranks > 1 ? all_ : nullptr; }
 
-  // Has each rank keep its share of the local parameters while `work` runs, and
-  // put it back afterwards.
-  absl::Status KeepingLocal(const std::function<absl::Status()>& work);
+  // Runs `work` while the model holds the anchors. Each rank keeps its share of
+  // the local parameters meanwhile, and puts it back afterwards.
+  absl::Status OnGlobalModel(absl::FunctionRef<absl::Status()> work);
 
   // Exit and Fail end the bridges of all ranks, but return if this bridge has
   // no links.
@@ -73,6 +74,7 @@ class Site {
   CollectiveWatch* watch_ = nullptr;
   SiteServer* server_ = nullptr;
   RankServers* all_ = nullptr;
+  Trainer* trainer_ = nullptr;  // The last result of MakeTrainer.
 };
 
 }  // namespace diloco

@@ -18,6 +18,7 @@
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/metrics/process_metrics.h"
+#include "common/rpc/enrolment.h"
 #include "common/rpc/identity.h"
 #include "common/security/credentials.h"
 #include "common/security/http_proxy.h"

@@ -78,6 +78,9 @@ absl::StatusOr<WorkerConfig> ConfigOf(const nlohmann::json& hello) {
   ASSIGN_OR_RETURN(LoadedWorker loaded, hello.contains("trainer")
                                             ? LoadTransformersSite(hello)
                                             : LoadOwnLoop(hello));
+  // The trainer `transformers` starts several bridges, of which one joins.
+  if (hello.contains("trainer") && !hello.contains("tensors"))
+    loaded.warnings.clear();
   for (const std::string& warning : loaded.warnings) {
     DILOCO_LOG(WARNING) << warning;
   }

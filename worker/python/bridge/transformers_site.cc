@@ -57,7 +57,6 @@ absl::Status SendMachineSettings(ClientLink& link, const WorkerConfig& config) {
        {"shard", shard.has_value() ? ShardingName(*shard) : "auto"},
        {"slurm", config.island.launcher == Launcher::kSlurm},
        {"alone", config.island.launcher == Launcher::kNone},
-       {"timeout", absl::ToDoubleSeconds(config.island.timeout)},
        {"scratch", std::filesystem::absolute(config.scratch)}});
 }
 

@@ -6,6 +6,7 @@ import json
 import logging
 import mmap
 import os
+import signal
 import socket
 import subprocess
 import threading
@@ -134,10 +135,23 @@ class Bridge:
         message: Message = json.loads(line.decode())
         if message["op"] == "error":
             text, cause = message["message"], message.get("cause", 0)
-            raise self._handed_over(caused(text, cause, message.get("temporary", False)))
+            error = caused(text, cause, message.get("temporary", False))
+            error._exit_code = message.get("exit_code", error._exit_code)
+            raise self._handed_over(error)
         if self.status == _CONNECTING:
             self.status = "synchronising the model"
         return message
+
+    def receive_bytes(self, count: int) -> bytearray:
+        """Reads what follows a message. If the bridge ends meanwhile, the next receive says why."""
+        data = bytearray(count)
+        with self._activity.waiting(), contextlib.suppress(ConnectionError):
+            self._lines.readinto(data)
+        return data
+
+    def request_checkpoint(self) -> None:
+        if self.status != _CONNECTING:  # Until then, the signal might end the bridge.
+            self._process.send_signal(signal.SIGUSR1)
 
     def drain(self) -> None:
         """Unlike SIGTERM, this does no harm if a scheduler has signalled the bridge too."""

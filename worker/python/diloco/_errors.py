@@ -16,10 +16,13 @@ class DilocoError(RuntimeError):
     """The model cannot join the run, or the worker cannot continue in it."""
 
     _cause = 0
+    _exit_code = 1  # The one with which diloco-worker would end.
 
 
 class TemporaryDilocoError(DilocoError):
     """A restart may help, as when the coordinator is away, or a rank has died or hangs."""
+
+    _exit_code = 75
 
 
 def caused(message: str, cause: int = 0, is_temporary: bool = False) -> DilocoError:

@@ -36,6 +36,7 @@ class Order(IntEnum):
     SHOW = 7
     END_IDLE = 8
     OPEN = 9
+    TASK = 10
 
 
 def world_size() -> int:

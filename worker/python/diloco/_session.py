@@ -5,6 +5,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Protocol
 
 import torch
 
@@ -30,11 +31,23 @@ from ._retry import withdraw_retry
 from ._select import Selected
 from ._shards import Shards, overwrite
 from ._streams import Streams
-from ._tensors import Exclude, listed_names, reshard
+from ._tensors import Exclude, Selection, listed_names, reshard
 from ._tokens import Tokens
 from ._watchdog import Watchdog
 
 _TINY_LOSS = 1e-30  # Stands for a loss of 0, which the run takes for none at all.
+
+
+class Tasks(Protocol):
+    """A trainer that the bridge drives, in place of a user's loop. All ranks call it together."""
+
+    def attach(self, selection: Selection, ranks: Ranks) -> None: ...
+
+    def run(self, request: Message, data: bytearray) -> Message:
+        """Answers `start`, `train` or `evaluate`. `data` has the bytes after the request."""
+
+    def moments(self, name: str) -> Parameters:
+        """Returns one of the optimiser's buffers, laid out like the parameters."""
 
 
 @dataclass(frozen=True)
@@ -53,6 +66,7 @@ class Options:
     hidden: list[str] | None = None  # An adapter's patterns, for layers that only it recognises.
     tokenizer: object = None  # Its chat template must agree with the run's.
     problem: Exception | None = None  # An argument is invalid, and joining tells every rank.
+    tasks: Tasks | None = None  # With these, `join` returns only when the worker has left.
 
     @staticmethod
     def refused(problem: Exception) -> "Options":
@@ -128,7 +142,7 @@ class Session:
         self._reached = 0  # The position after the last step.
         self._was_saved = False  # In this exchange.
         self._hooks: Callable[[], None] | None = None
-        self._is_showing = False  # It stays set if a hook raises.
+        self._is_showing = False  # A hook or a task is running. It stays set if one raises.
         self._batch_tokens = 0
         self.may_exceed_batch = False  # Otherwise the first step with more tokens warns.
         self._has_stepped = False
@@ -231,6 +245,10 @@ class Session:
         if (bridge := self._bridge) and self.ranks.leads:
             bridge.drain()
 
+    def request_checkpoint(self) -> None:
+        if (bridge := self._bridge) and self.ranks.leads:
+            bridge.request_checkpoint()
+
     def close(self) -> None:
         self.running = False
         if self.resume:
@@ -253,6 +271,8 @@ class Session:
         ranks.agree(self._membership.check)
         self._tokens = Tokens(options.data_parallel, selection, self._parameters, ranks)
         self._flattener = Flattener(self._selected, ranks, options.flatten, options.hidden)
+        if options.tasks:
+            options.tasks.attach(selection, ranks)
 
     def _introduce(self, ranks: Ranks) -> None:
         """Joins, and tries again after the refusals that need no help from the user."""
@@ -390,6 +410,13 @@ class Session:
                 bridge.send(self._show(ranks))
                 watchdog.begin(waiting=True)
                 continue
+            if request["op"] in ("start", "train", "evaluate"):
+                data = bridge.receive_bytes(request.get("bytes", 0))
+                ranks.order(Order.TASK)
+                watchdog.begin(waiting=False)
+                bridge.send(self._run_task(*ranks.share((request, data))))
+                watchdog.begin(waiting=True)
+                continue
             if not lent:
                 self.streams.synchronize()
                 self._open(ranks)
@@ -409,6 +436,13 @@ class Session:
             self.streams.synchronize()
         watchdog.begin(waiting=False)
         return request
+
+    def _run_task(self, request: Message, data: bytearray) -> Message:
+        assert self._options.tasks
+        self._is_open, self._is_showing = False, True
+        reply = self._options.tasks.run(request, data)
+        self._is_showing = False
+        return reply
 
     def _reads_weights(self, request: Message) -> bool:
         """A merge may read too, but only buffers."""
@@ -442,16 +476,19 @@ class Session:
             return  # A bridge has ended, so the leader's ends too and says why.
         operation, slices = request["op"], request["slices"]
         self._flattener.rule = request["flatten"]
+        parameters, tasks = self._parameters, self._options.tasks
+        if tasks and request.get("buffer", "local") != "local":
+            parameters = tasks.moments(request["buffer"])
         bridge.pin(device)
         window = bridge.window[: sum(count for _, _, _, count in slices[ranks.rank])]
         if operation == "write":
-            self._parameters.write(slices, window.to(device), request.get("keep"))
+            parameters.write(slices, window.to(device), request.get("keep"))
         elif operation == "put_update":
             self._flattener.put(slices, request["roots"], window.to(device))
         else:
             values = window if device.type == "cpu" else torch.empty_like(window, device=device)
             if operation == "read":
-                self._parameters.read(slices, values)
+                parameters.read(slices, values)
             else:
                 self._flattener.get(slices, request["roots"], values)
             window.copy_(values)
@@ -530,6 +567,8 @@ class Session:
                 self._note_version(ranks.share({}))
             elif order == Order.SHOW:
                 self._show(ranks)
+            elif order == Order.TASK:
+                self._run_task(*ranks.share((message, bytearray())))
             else:
                 with contextlib.suppress(DilocoError):  # The leader raises too, and orders FAIL.
                     if order == Order.MEET:

@@ -1,0 +1,247 @@
+"""Writes the file that a run of this trainer starts from. `dilococtl config init` runs this.
+
+The last line of the output is the reason of a refusal.
+"""
+
+import argparse
+import json
+import os
+import sys
+from pathlib import Path
+from typing import Any
+
+import torch
+
+from .._errors import DilocoError
+from .._initial import write_initial
+from .._tensors import listed_names
+from . import measure
+from .architecture import (
+    Description,
+    UsageError,
+    build,
+    configuration,
+    library,
+    read_config,
+    router_loss_factor,
+    skeleton,
+)
+
+_BYTE_VOCABULARY = 256
+_SPECIAL_KEYS = ("bos_token_id", "eos_token_id", "pad_token_id")
+_ROPE_SCALINGS = ("linear", "dynamic", "yarn", "longrope", "llama3")
+_TRY_SCRATCH = "to pretrain this shape instead, add --from-scratch"
+
+
+class _WeightsMissingError(UsageError):
+    """`config init` downloads the weights of a model on the hub, and tries again."""
+
+    _exit_code = os.EX_NOINPUT
+
+
+def main(arguments: list[str]) -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--source", type=Path, required=True)
+    parser.add_argument("--out", type=Path, required=True)
+    parser.add_argument("--tokenizer", choices=("own", "other", "none"), required=True)
+    parser.add_argument("--tokenizer-size", type=int, required=True)
+    parser.add_argument("--from-scratch", action="store_true")
+    parser.add_argument("--trust-remote-code", action="store_true")
+    flags = parser.parse_args(arguments)
+    try:
+        _write(flags)
+    except DilocoError as error:
+        reason, code = str(error), max(error._exit_code, UsageError._exit_code)
+    except Exception as error:  # A model's own code may raise anything.
+        reason = f"transformers cannot build or run {flags.source}: {type(error).__name__}: {error}"
+        code = UsageError._exit_code
+    else:
+        return 0
+    print(" ".join(reason.split())[:2000], file=sys.stderr)
+    return code
+
+
+def _write(flags: argparse.Namespace) -> None:
+    path = flags.source / "config.json" if flags.source.is_dir() else flags.source
+    values = read_config(path)
+    code = _code_of(values, path, flags.trust_remote_code)
+    if values.get("quantization_config") and not flags.from_scratch:
+        raise UsageError(
+            f"{flags.source} is quantised, and such weights cannot be trained; use the model's "
+            f"release in bf16, or {_TRY_SCRATCH}"
+        )
+    torch.manual_seed(1)
+    with configuration(values, code) as whole:
+        config = _language_model(whole, path)
+        _adapt(config, flags)
+        if flags.from_scratch:
+            model = _new_model(config)
+        else:
+            model = _pretrained_model(config, whole, flags.source)
+        description = _describe(model, flags)
+    attached = {"trainer.json": json.dumps(description)}
+    attached |= {each.name: each.read_text() for each in (code.glob("*.py") if code else ())}
+    generation = path.with_name("generation_config.json")
+    if generation.exists() and flags.tokenizer != "other" and not flags.from_scratch:
+        attached[generation.name] = generation.read_text()
+    if description["active_parameters"] < model.num_parameters() and not router_loss_factor(model):
+        print(
+            "warning: this configuration has no auxiliary loss for its routers, so nothing "
+            "balances the load of its experts",
+            file=sys.stderr,
+        )
+    write_initial(model, flags.out, attached, tokenizer=None)
+
+
+def _code_of(values: dict[str, Any], path: Path, is_trusted: bool) -> Path | None:
+    """Returns the directory of the model's own Python code, if that is to be used."""
+    transformers, kind = library(), values["model_type"]
+    has_code = "AutoModelForCausalLM" in (values.get("auto_map") or ())
+    if has_code and is_trusted and any(path.parent.glob("*.py")):
+        return path.parent
+    if kind in transformers.CONFIG_MAPPING:
+        return None
+    if has_code:
+        raise UsageError(
+            f"the architecture {kind!r} needs Python code from the model's repository. Download "
+            "the whole repository (hf download NAME --local-dir DIR) and read that code. Then "
+            "give --model DIR --trust-remote-code"
+        )
+    raise UsageError(
+        f"{path}: transformers {transformers.__version__} has no architecture {kind!r}; "
+        "upgrade that package"
+    )
+
+
+def _language_model(whole: Any, path: Path) -> Any:
+    """Returns the configuration of a causal language model, which may be part of another."""
+    config = whole.get_text_config()
+    has_head = type(config) in library().MODEL_FOR_CAUSAL_LM_MAPPING or hasattr(config, "auto_map")
+    if getattr(whole, "is_encoder_decoder", False) or not has_head:
+        raise UsageError(
+            f"{path}: {whole.model_type!r} is no causal language model; train it with your own "
+            "loop (docs/python.md)"
+        )
+    if config is not whole:
+        print("The run trains and exports only this model's language model.", file=sys.stderr)
+        if hasattr(whole, "tie_word_embeddings"):
+            config.tie_word_embeddings = whole.tie_word_embeddings
+    return config
+
+
+def _adapt(config: Any, flags: argparse.Namespace) -> None:
+    """Fits the configuration to the run's tokenizer, as `config init` does a built-in shape."""
+    if flags.tokenizer == "none" and config.vocab_size != _BYTE_VOCABULARY:
+        raise UsageError(f"the model needs a --tokenizer, since {flags.source} has none")
+    if flags.tokenizer == "other" or (flags.tokenizer == "none" and flags.from_scratch):
+        for key in _SPECIAL_KEYS:
+            setattr(config, key, None)
+    if not flags.from_scratch:
+        return
+    if flags.tokenizer == "other" or config.vocab_size < flags.tokenizer_size:
+        config.vocab_size = flags.tokenizer_size
+    # The scaling of a shape's context comes from later stages of its training.
+    ropes = getattr(config, "rope_parameters", None) or {}
+    for rope in [ropes, *(each for each in ropes.values() if isinstance(each, dict))]:
+        if rope.get("rope_type") in _ROPE_SCALINGS:
+            for key in list(rope):
+                if not key.startswith(("rope_theta", "partial_rotary", "mrope", "llama_4")):
+                    del rope[key]
+            rope["rope_type"] = "default"
+
+
+def _new_model(config: Any) -> Any:
+    model = build(config)
+    table = model.get_input_embeddings()
+    # The run's text has no padding, and that token may also be the one that ends a document.
+    if (row := getattr(table, "padding_idx", None)) is not None:
+        with torch.no_grad():
+            table.weight[row].normal_(std=float(table.weight.std()))
+    return model
+
+
+def _pretrained_model(config: Any, whole: Any, source: Path) -> Any:
+    """Puts a checkpoint's weights into the model that the sites will build, without a copy."""
+    model = skeleton(config)
+    _check_weights_exist(source)
+    transformers = library()
+    loader = transformers.AutoModelForCausalLM
+    if config is not whole and type(whole) in transformers.MODEL_FOR_IMAGE_TEXT_TO_TEXT_MAPPING:
+        loader = transformers.AutoModelForImageTextToText
+    loaded, report = loader.from_pretrained(
+        source,
+        config=whole,
+        dtype="auto",
+        trust_remote_code=hasattr(whole, "auto_map"),
+        output_loading_info=True,
+    )
+    tensors, own = loaded.state_dict(), model.state_dict()
+    origin = {name: name for name in own}
+    if config is not whole:
+        for part in ("get_decoder", "get_output_embeddings"):
+            ours, theirs = (_prefix(each, getattr(each, part)()) for each in (model, loaded))
+            origin |= {n: theirs + n.removeprefix(ours) for n in own if n.startswith(ours)}
+    if lacking := [n for n in origin.values() if n not in tensors or n in report["missing_keys"]]:
+        raise UsageError(f"{source} lacks the weights {listed_names(lacking)}; {_TRY_SCRATCH}")
+    for name, tensor in own.items():
+        if not tensor.is_floating_point() and not tensor.equal(tensors[origin[name]]):
+            raise UsageError(
+                f"{source} has its own integers in {name}, which a run does not send to its "
+                "sites; train it with your own loop (docs/python.md)"
+            )
+    # A checkpoint whose head differs from its embedding is not tied, whatever its file says.
+    head, table = loaded.get_output_embeddings(), loaded.get_input_embeddings()
+    if head is not None and head.weight is not table.weight:
+        model.config.tie_word_embeddings = False
+    model.load_state_dict({name: tensors[origin[name]] for name in own}, assign=True)
+    model.tie_weights()
+    return model
+
+
+def _prefix(model: Any, part: object) -> str:
+    return next(f"{name}." for name, module in model.named_modules() if module is part)
+
+
+def _check_weights_exist(source: Path) -> None:
+    for name in ("model.safetensors", "pytorch_model.bin"):
+        index, files = source / f"{name}.index.json", [name]
+        if index.exists():
+            files = json.loads(index.read_bytes())["weight_map"].values()
+        if all((source / each).exists() for each in files):
+            return
+    raise _WeightsMissingError(f"{source} lacks its files of weights; {_TRY_SCRATCH}")
+
+
+def _describe(model: Any, flags: argparse.Namespace) -> Description:
+    if not measure.is_causal(model):
+        raise UsageError(
+            f"the predictions of {flags.source} see later tokens, so it is no causal language "
+            "model; train it with your own loop (docs/python.md)"
+        )
+    kept, recomputed = measure.activations(model)
+    bos, eos, pad = (_ids(getattr(model.config, key, None)) for key in _SPECIAL_KEYS)
+    return Description(
+        format=1,
+        transformers=library().__version__,
+        config=model.config.to_json_string(use_diff=False),
+        vocab=model.config.vocab_size,
+        positions=measure.positions(model.config),
+        context_key=measure.context_key(model),
+        bos_ids=bos,
+        eos_ids=eos,
+        pad_ids=pad,
+        is_new=flags.from_scratch,
+        separates_documents=measure.separates_documents(model),
+        active_parameters=measure.active_parameters(model),
+        activations=kept,
+        recomputed_activations=recomputed,
+    )
+
+
+def _ids(value: int | list[int] | None) -> list[int]:
+    """In old files, -1 stands for none."""
+    return [n for n in (value if isinstance(value, list) else [value]) if n is not None and n >= 0]
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

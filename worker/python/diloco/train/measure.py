@@ -1,0 +1,109 @@
+"""Finds out what the coordinator must know of a model, by running it on a few tokens."""
+
+import copy
+from typing import Any
+
+import torch
+from torch import nn
+
+from .architecture import skeleton, stacked_experts
+
+_TOKENS = 64
+_UNLIMITED_POSITIONS = 1 << 20
+_CHOSEN_EXPERTS = (
+    *("num_experts_per_tok", "num_experts_per_token", "experts_per_token", "top_k_experts"),
+    *("moe_topk", "moe_top_k", "moe_k", "num_selected_experts"),
+)
+
+
+def positions(config: Any) -> int:
+    stated = (getattr(config, key, None) for key in ("max_position_embeddings", "max_seq_len"))
+    return min(next((n for n in stated if n and n > 0), _UNLIMITED_POSITIONS), 1 << 24)
+
+
+def context_key(model: Any) -> str:
+    """Returns the key that states the context, unless a tensor's shape depends on that."""
+    config = copy.deepcopy(model.config)
+    key: str = config.attribute_map.get("max_position_embeddings", "max_position_embeddings")
+    if not config.to_dict().get(key):
+        return ""
+    setattr(config, key, positions(config) // 2)
+    before, after = (
+        {name: tensor.shape for name, tensor in each.state_dict().items()}
+        for each in (model, skeleton(config))
+    )
+    return key if before == after else ""
+
+
+def active_parameters(model: Any) -> int:
+    """Counts the parameters without those of the experts that a token does not visit."""
+    total = sum(each.numel() for each in model.parameters())
+    owners = (model.config, getattr(model.config, "ffn_config", None))
+    counts = (getattr(owner, key, None) for owner in owners for key in _CHOSEN_EXPERTS)
+    if not (chosen := next((n for n in counts if isinstance(n, int)), 0)):
+        return int(total)
+    stacks = [getattr(module, name) for module, name in stacked_experts(model)]
+    groups = [(len(stack), stack.numel()) for stack in stacks] + [
+        (len(module), sum(each.numel() for each in module.parameters()))
+        for name, module in model.named_modules()
+        if isinstance(module, nn.ModuleList) and name.endswith(".experts")
+    ]
+    return int(total - sum(size * max(0, count - chosen) // count for count, size in groups))
+
+
+def activations(model: Any) -> tuple[int, int]:
+    """Returns the values that a token keeps for the backward pass, without and with recomputing."""
+    weights = {each.untyped_storage().data_ptr() for each in model.parameters()}
+    saved: dict[int, int] = {}
+
+    def note(tensor: torch.Tensor) -> torch.Tensor:
+        storage = tensor.untyped_storage()
+        if storage.data_ptr() not in weights:
+            saved[storage.data_ptr()] = storage.nbytes() // tensor.element_size()
+        return tensor.detach()
+
+    ids = _some_ids(model)
+    with torch.autograd.graph.saved_tensors_hooks(note, lambda tensor: tensor):
+        model(input_ids=ids, use_cache=False)
+    kept = sum(saved.values()) // ids.numel()
+    layers = getattr(model.config, "num_hidden_layers", None) or 1
+    if not model.supports_gradient_checkpointing:
+        return kept, kept
+    return kept, min(kept, kept // layers + layers * model.get_input_embeddings().weight.shape[1])
+
+
+def is_causal(model: Any) -> bool:
+    """Whether no prediction depends on a later token."""
+    return not _halves_meet(model, of_second=False)
+
+
+def separates_documents(model: Any) -> bool:
+    """Whether a document is blind to the one before it, if its positions begin anew."""
+    half = _some_ids(model).numel() // 2
+    restarted = torch.arange(half).repeat(1, 2)
+    try:
+        is_blind = not _halves_meet(model, of_second=True, position_ids=restarted)
+    except (TypeError, ValueError):  # The model takes no positions.
+        return False
+    # A layer that begins at zero would hide a dependence.
+    return is_blind and _halves_meet(model, of_second=True)
+
+
+def _some_ids(model: Any) -> torch.Tensor:
+    length = min(_TOKENS, positions(model.config)) // 2 * 2
+    return torch.randint(len(model.get_input_embeddings().weight), (1, length))
+
+
+def _halves_meet(model: Any, of_second: bool, **inputs: torch.Tensor) -> bool:
+    """Whether the logits of one half of a sequence have a gradient in the other half's tokens."""
+    leaves: list[torch.Tensor] = []
+
+    def cut(_module: nn.Module, _inputs: object, output: torch.Tensor) -> torch.Tensor:
+        leaves.append(output.detach().requires_grad_())
+        return leaves[-1].clone()
+
+    with model.get_input_embeddings().register_forward_hook(cut):
+        logits = model(input_ids=_some_ids(model), use_cache=False, **inputs).logits
+    own = logits[0].chunk(2)[of_second]
+    (gradient,) = torch.autograd.grad(own.float().logsumexp(-1).sum(), leaves[:1])
+    return bool(gradient.flatten(0, -2).chunk(2)[not of_second].any())

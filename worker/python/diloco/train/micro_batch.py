@@ -1,0 +1,87 @@
+"""Decides how many sequences go through the model at a time, and whether it recomputes."""
+
+import contextlib
+from pathlib import Path
+
+import torch
+
+from .._bridge import logger
+from .._errors import TemporaryDilocoError
+from .._ranks import Ranks
+from .architecture import Description, UsageError
+from .placement import Machine, Placement, token_bytes
+
+# Linux kills a process that runs out of memory, and larger passes are no faster on a CPU.
+_MOST_CPU_BYTES = 2 << 30
+# A sharded site has to restart if it runs out of memory.
+_SHARDED_MARGIN = 0.6
+
+
+def is_out_of_memory(error: BaseException) -> bool:
+    on_host = isinstance(error, RuntimeError) and "can't allocate memory" in str(error)
+    return on_host or isinstance(error, torch.OutOfMemoryError | MemoryError)
+
+
+def does_not_fit(placement: Placement, what: str) -> UsageError:
+    remedy = "--island-shard gradients on several GPUs" * (not placement.is_sharded) or "more GPUs"
+    return UsageError(
+        f"out of memory: {what} does not fit on {placement.device}. Use {remedy} (--ranks, "
+        "--nodes), a larger or idle device, a smaller model or a shorter data.seq_len; see "
+        "dilococtl plan --ranks"
+    )
+
+
+class MicroBatch:
+    """Starts from an estimate, and shrinks whenever memory runs out. All ranks create it together."""
+
+    def __init__(
+        self,
+        description: Description,
+        machine: Machine,
+        placement: Placement,
+        ranks: Ranks,
+        length: int,
+    ) -> None:
+        self._placement = placement
+        self._may_recompute = description["recomputed_activations"] < description["activations"]
+        # A sharded site that has run out of memory leaves the size that failed in this file.
+        self._failure = Path(machine.scratch, f"out-of-memory-{ranks.size}-ranks-{length}-tokens")
+        room = placement.room_bytes * (_SHARDED_MARGIN if placement.is_sharded else 1)
+        is_tight = length * token_bytes(description, False) > room
+        self.recomputes = self._may_recompute and (machine.recompute or is_tight)
+        if placement.device.type == "cpu":
+            room = min(room, _MOST_CPU_BYTES)
+        fitting = int(room // (length * token_bytes(description, self.recomputes)))
+        self.sequences = machine.micro_batch or max(1, fitting)
+        if placement.is_sharded:
+            self._agree(ranks)
+
+    def shrink(self, failed: int) -> None:
+        """Reacts to a pass of so many sequences that has run out of memory."""
+        if failed == 1 and (self.recomputes or not self._may_recompute):
+            raise does_not_fit(self._placement, "a pass of one sequence")
+        self._go_below(failed)
+        change = f"micro_batch {self.sequences}{' with recomputation' * self.recomputes}"
+        if not self._placement.is_sharded:
+            logger.warning(
+                "out of memory on %s; continuing with %s", self._placement.device, change
+            )
+            return
+        with contextlib.suppress(OSError):
+            self._failure.parent.mkdir(parents=True, exist_ok=True)
+            self._failure.write_text(str(failed))
+        raise TemporaryDilocoError(
+            f"out of memory on {self._placement.device}, and FSDP2 cannot repeat a pass; start the "
+            f"site again, which then uses {change}"
+        )
+
+    def _go_below(self, failed: int) -> None:
+        self.sequences = min(self.sequences, max(1, failed // 2))
+        self.recomputes |= failed == 1 and self._may_recompute
+
+    def _agree(self, ranks: Ranks) -> None:
+        """The ranks of a sharded model must make the same passes."""
+        with contextlib.suppress(OSError, ValueError):
+            self._go_below(int(self._failure.read_text()))
+        self.sequences = min(ranks.collect(self.sequences))
+        self.recomputes = any(ranks.collect(self.recomputes))

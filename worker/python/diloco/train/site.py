@@ -1,0 +1,115 @@
+"""Runs one rank of a site: fetches the run's architecture, builds the model and trains it."""
+
+import contextlib
+import json
+import signal
+from pathlib import Path
+from typing import Any
+
+import torch
+
+from .._bridge import Bridge, Message, logger
+from .._errors import Cause, DilocoError
+from .._optimizers import Optimizers
+from .._pulse import Activity
+from .._ranks import Ranks
+from .._session import Options, Session
+from .architecture import Description, UsageError, configuration, library, skeleton
+from .micro_batch import does_not_fit, is_out_of_memory
+from .placement import Machine, place, plan
+from .trainer import Trainer
+
+
+def ask_bridge(question: Message) -> Message:
+    """Returns the answer of a bridge that ends without joining the run."""
+    with contextlib.closing(Bridge({}, Activity(), None)) as bridge:
+        bridge.send(question)
+        answer = bridge.receive()
+    if answer.pop("op") == "end":  # A scheduler has signalled the bridge too.
+        raise SystemExit(0)
+    return answer
+
+
+def run_site(
+    settings: Message, machine: Machine, device: torch.device, code: Path | None
+) -> Session:
+    """Trains until the run ends or the site leaves it. `code` is a directory that is trusted."""
+    library()  # A missing package must not cost the token.
+    with contextlib.closing(Ranks("run diloco.train")) as ranks:
+        description = _fetch_description(settings, ranks)
+        model = _build(description, code)
+        placement = plan(model, description, machine, device, ranks)
+        try:
+            place(model, placement, ranks)
+        except RuntimeError as error:
+            raise (
+                does_not_fit(placement, "the model") if is_out_of_memory(error) else error
+            ) from None
+        logger.info(
+            "training %s with transformers %s on %s%s",
+            model.config.model_type,
+            library().__version__,
+            device,
+            f", as {ranks.size} {'shards' if placement.is_sharded else 'replicas'}"
+            * (ranks.size > 1),
+        )
+    trainer = Trainer(model, description, machine, placement)
+    # The session watches a user's optimiser and saves its state. The bridge does both for ours.
+    unused = Optimizers(torch.optim.SGD([{"params": []}]))
+    session = Session(Options(model, unused, (), False, settings, {}, tasks=trainer))
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: session.stop())
+    signal.signal(signal.SIGUSR1, lambda *_: session.request_checkpoint())
+    try:
+        with contextlib.closing(session):
+            session.join()
+    except DilocoError as error:
+        if error._cause in (Cause.TENSORS_DIFFER, Cause.EXTRA_TENSORS):
+            error.args = (f"{error}\n{_version_advice(description)}",)
+        raise
+    return session
+
+
+def _fetch_description(settings: Message, ranks: Ranks) -> Description:
+    answer: Message | DilocoError = {}
+    if ranks.leads:
+        try:
+            answer = ask_bridge(settings | {"wants_plan": True})
+        except DilocoError as error:
+            answer = error
+    answer = ranks.share(answer)
+    if isinstance(answer, DilocoError):
+        raise answer
+    description: Description = json.loads(answer["text"])
+    if description["format"] != 1:
+        raise UsageError("a newer release has described this run's model; upgrade this site")
+    return description
+
+
+def _build(description: Description, code: Path | None) -> Any:
+    values = json.loads(description["config"])
+    needs_code = bool(values.get("auto_map"))
+    if needs_code and not code:
+        raise UsageError(
+            f"the architecture {values['model_type']!r} needs Python code from the model's "
+            "repository, which a site never takes from the run. Download that repository and read "
+            "its code. Then give --trust-remote-code DIRECTORY"
+        )
+    try:
+        with configuration(values, code if needs_code else None) as config:
+            return skeleton(config)
+    except DilocoError:
+        raise
+    except Exception as error:  # A model's own code may raise anything.
+        raise UsageError(
+            f"cannot build the architecture {values['model_type']!r}: {error}\n"
+            + _version_advice(description)
+        ) from error
+
+
+def _version_advice(description: Description) -> str:
+    wanted = description["transformers"]
+    return (
+        f"This site has transformers {library().__version__}, and the run was made with {wanted}: "
+        f"pip install {f'transformers=={wanted}'!r}"
+    )

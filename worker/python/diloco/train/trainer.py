@@ -1,0 +1,189 @@
+"""Computes the steps and the validation losses that the bridge asks for."""
+
+import gc
+import math
+import zlib
+from typing import Any
+
+import torch
+import torch.distributed as dist
+from torch.nn import functional
+
+from .._bridge import Message, logger
+from .._parameters import Parameters
+from .._ranks import Ranks
+from .._tensors import Selection, reshard
+from .architecture import Description, router_loss_factor
+from .micro_batch import MicroBatch, does_not_fit, is_out_of_memory
+from .optimizer import Optimizer, Step
+from .placement import Machine, Placement, has_bf16
+
+_NOT_COUNTED = -1
+_FAILURE_SECONDS = 6  # The bridges of a site that has failed end within this time.
+
+
+class Trainer:
+    """Implements `Tasks` of _session.py. Each rank takes its part of every batch."""
+
+    def __init__(
+        self, model: Any, description: Description, machine: Machine, placement: Placement
+    ) -> None:
+        self._model = model
+        self._description = description
+        self._machine = machine
+        self._placement = placement
+        self._router_factor = router_loss_factor(model)
+        self._has_bf16 = has_bf16(placement.device)
+        self._optimizer: Optimizer | None = None
+        self._micro_batches: dict[int, MicroBatch] = {}  # By the length of a sequence.
+        self._seed = ""
+
+    def attach(self, selection: Selection, ranks: Ranks) -> None:
+        self._selection, self._ranks = selection, ranks
+
+    def moments(self, name: str) -> Parameters:
+        assert self._optimizer
+        return self._optimizer.moments[name]
+
+    def run(self, request: Message, data: bytearray) -> Message:
+        try:
+            if request["op"] == "start":
+                return self._start(request)
+            rows = torch.frombuffer(data, dtype=torch.int32).view(request["shape"])
+            return (self._train if request["op"] == "train" else self._evaluate)(request, rows)
+        except (RuntimeError, MemoryError) as error:
+            if is_out_of_memory(error):
+                raise does_not_fit(self._placement, "the optimiser") from error
+            # A collective fails when another rank has died, and the bridges know which.
+            failure = (
+                self._ranks.failure
+                if isinstance(error, dist.DistError) or _is_gloo(error)
+                else None
+            )
+            if failure and (cause := failure(_FAILURE_SECONDS)):
+                self._ranks.is_broken = True
+                raise cause from error
+            raise
+
+    def _start(self, request: Message) -> Message:
+        self._seed = f"{request['seed']} {self._ranks.rank}"
+        self._optimizer = None  # A device may not have room for two.
+        self._optimizer = Optimizer(self._selection, self._ranks, request["orthogonalizes"])
+        return {}
+
+    def _train(self, request: Message, rows: torch.Tensor) -> Message:
+        optimizer, device = self._optimizer, self._placement.device
+        assert optimizer
+        self._model.train()
+        loss_sum = self._passes(request, rows)
+        loss, squares = self._sum(torch.stack([loss_sum, optimizer.reduce_gradients()]))
+        if math.isfinite(loss + squares):
+            is_narrow = request["bf16"] and self._has_bf16 and device.type == "cuda"
+            products = torch.bfloat16 if is_narrow else torch.float32
+            optimizer.step(Step(**request["step"]), math.sqrt(squares), products)
+        optimizer.zero_grad()
+        peak = 0
+        if device.type == "cuda":
+            torch.cuda.synchronize(device)  # The bridge times the step.
+            peak = torch.cuda.max_memory_allocated(device)
+        return {
+            "loss_sum": _for_json(loss),
+            "grad_norm": _for_json(squares**0.5),
+            "memory_bytes": peak,
+            "memory_total_bytes": self._placement.memory_bytes,
+        }
+
+    def _evaluate(self, request: Message, rows: torch.Tensor) -> Message:
+        self._model.eval()
+        with torch.no_grad():
+            (loss,) = self._sum(self._passes(request, rows)[None])
+        reshard(self._model)
+        return {"loss_sum": _for_json(loss)}
+
+    def _sum(self, values: torch.Tensor) -> list[float]:
+        if self._ranks.size > 1:
+            dist.all_reduce(values)
+        return values.tolist()
+
+    def _passes(self, request: Message, rows: torch.Tensor) -> torch.Tensor:
+        """Returns the sum of this rank's losses. In training, it leaves their gradients.
+
+        `rows` has the ids, the targets and perhaps the positions of all sequences.
+        """
+        ranks, (_, sequences, length) = self._ranks, rows.shape
+        own = rows.tensor_split(ranks.size, dim=1)[ranks.rank].to(self._placement.device).long()
+        most = math.ceil(sequences / ranks.size)
+        micro_batch = self._micro_batch(request, length)
+        while True:
+            count = math.ceil(most / micro_batch.sequences)
+            self._prepare(request, micro_batch.recomputes)
+            try:
+                parts = own.tensor_split(count, dim=1)
+                return torch.stack([self._pass(request, part) for part in parts]).sum()
+            except (RuntimeError, MemoryError) as error:
+                if not is_out_of_memory(error):
+                    raise
+            # The exception has kept the failed pass's tensors until here.
+            micro_batch.shrink(math.ceil(most / count))
+            gc.collect()
+
+    def _micro_batch(self, request: Message, length: int) -> MicroBatch:
+        if length not in self._micro_batches:
+            self._micro_batches[length] = MicroBatch(
+                self._description, self._machine, self._placement, self._ranks, length
+            )
+            if request["bf16"] and not self._has_bf16:
+                logger.warning("%s has no bf16, so it computes in fp32", self._placement.device)
+        return self._micro_batches[length]
+
+    def _prepare(self, request: Message, recomputes: bool) -> None:
+        if not self._model.training:
+            return
+        assert self._optimizer
+        self._optimizer.zero_grad()
+        if recomputes and not self._model.is_gradient_checkpointing:
+            self._model.gradient_checkpointing_enable({"use_reentrant": False})
+        # Dropout depends on nothing that a restart could lose.
+        torch.manual_seed(zlib.crc32(f"{self._seed} {request['position']}".encode()))
+
+    def _pass(self, request: Message, rows: torch.Tensor) -> torch.Tensor:
+        share = rows.size(1) / request["shape"][1]
+        if not share and not self._placement.is_sharded:
+            return rows.new_zeros((), dtype=torch.float64)
+        if not share:  # The other ranks need this one's weights, so it makes a pass of no weight.
+            rows = rows.new_zeros((2, 1, rows.size(2)))
+            rows[1] = _NOT_COUNTED
+        ids, targets, *positions = rows
+        inputs: dict[str, object] = {"position_ids": each for each in positions}
+        balances = self._model.training and self._router_factor > 0
+        if hasattr(self._model.config, "output_router_logits"):
+            inputs["output_router_logits"] = balances
+        is_narrow = request["bf16"] and self._has_bf16
+        with torch.autocast(rows.device.type, torch.bfloat16, enabled=is_narrow):
+            output = self._model(input_ids=ids, use_cache=False, **inputs)
+        logits, targets = output.logits.flatten(0, 1).float(), targets.flatten()
+        router_loss = getattr(output, "aux_loss", None) if balances else None
+        del output
+        loss = functional.cross_entropy(logits, targets, ignore_index=_NOT_COUNTED, reduction="sum")
+        if self._model.training:
+            objective = loss / request["tokens"]
+            if request["z_loss"]:
+                squares = logits.logsumexp(-1).square() * (targets != _NOT_COUNTED)
+                objective = objective + squares.sum() * (request["z_loss"] / request["tokens"])
+            if router_loss is not None:
+                objective = objective + router_loss * (self._router_factor * share)
+            del logits
+            # FSDP2 averages the ranks' gradients.
+            torch.autograd.backward(
+                objective * (self._ranks.size if self._placement.is_sharded else 1)
+            )
+        return loss.detach().double()
+
+
+def _is_gloo(error: BaseException) -> bool:
+    """Gloo's errors have no class of their own."""
+    return "gloo" in str(error)
+
+
+def _for_json(value: float) -> float | None:
+    return value if math.isfinite(value) else None

@@ -268,6 +268,28 @@ class Train(unittest.TestCase):
             train(joined, **options(run))
         self.assertEqual(joined.model.rows, [step % 5 for step in range(3 * INTERVAL)])
 
+    def test_an_order_that_all_sites_may_share_is_reported(self) -> None:
+        class Stream(torch.utils.data.IterableDataset):
+            def __iter__(self) -> Any:
+                return iter([{"labels": torch.ones(2)}] * INTERVAL)
+
+        cases: list[tuple[int | None, dict[str, Any], str]] = [
+            (0, {}, "WARNING.*same stream.*config init --model"),
+            (None, {}, "WARNING.*same stream.*config init --model"),
+            (0, {}, "same batches; give each its own data_seed"),
+            (None, {"train_sampling_strategy": "sequential"}, "not shuffled"),
+            (0, {"data_seed": 1}, ""),
+            (None, {}, ""),
+        ]
+        for site, changes, words in cases:
+            with Run(Regression(), rounds=1) as run, self.assertLogs("diloco", "INFO") as logs:
+                joined = trainer(run, site, **changes)
+                if "stream" in words:
+                    joined.train_dataset = Stream()
+                train(joined, **options(run)) if site is None else joined.train()
+            said = [line for line in logs.output if "the same" in line]
+            self.assertRegex("".join(said), words or "^$")
+
     def test_a_second_owner_and_a_best_checkpoint_are_refused(self) -> None:
         with Run() as run:
             self.assertRaisesRegex(diloco.DilocoError, "remove DilocoCallback", train, trainer(run))

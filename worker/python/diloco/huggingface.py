@@ -10,7 +10,7 @@ import zlib
 from typing import Any
 
 import torch
-from transformers import IntervalStrategy, Trainer, TrainerCallback, set_seed
+from transformers import IntervalStrategy, Trainer, TrainerCallback, TrainingArguments, set_seed
 from typing_extensions import Unpack
 
 from ._options import WorkerOptions, check_options
@@ -19,7 +19,7 @@ from ._callback import enter, leave, leave_data_alone, log_metrics
 from ._data import Reader
 from ._errors import DilocoError, TemporaryDilocoError
 from ._frameworks import replaced
-from ._loader import Loader
+from ._loader import Layout, Loader
 from ._repeats import FURTHER_PASS
 from ._trainer_schedule import TrainerSchedule
 from ._watchdog import notify
@@ -29,6 +29,10 @@ from ._worker import Sync, Worker
 _OWN_LOGS = re.compile(r"^(loss|learning_rate|epoch)$|_(runtime|time|per_second)$")
 _EPOCH_PARTS = ("get_batch_samples", "training_step", "_maybe_log_save_evaluate")
 _ENDLESS = 10**9  # The Trainer bounds its loops by max_steps before the worker can join.
+_SHARED_CORPUS = (
+    "Give each site its own files, or let the run deal out a shared corpus with "
+    "`dilococtl config init --model NAME --text ...`"
+)
 
 
 def train(trainer: Any, **options: Unpack[WorkerOptions]) -> Worker:
@@ -122,6 +126,8 @@ class DilocoCallback(TrainerCallback):
         trainer, session = self._trainer, self._worker._session
         self._schedule = TrainerSchedule(trainer, session)
         self._follow_run()
+        if session.running and session.ranks.leads:
+            self._report_order(Loader(loader, 1).layout)
         self._data = _Data(self._worker, loader, trainer.args, trainer.state)
         self._wrap(trainer, "training_step", self._training_step)
         calls = [(trainer, name) for name in (*_EPOCH_PARTS, "_run_epoch", "_evaluate")]
@@ -131,6 +137,18 @@ class DilocoCallback(TrainerCallback):
                 self._wrap(owner, name, self._guarded)
         if trainer.is_deepspeed_enabled:
             self._wrap(trainer.deepspeed, "step", lambda step: session.running and step())
+
+    def _report_order(self, layout: Layout) -> None:
+        """A site cannot see whether the others have the same data."""
+        args = self._trainer.args
+        has_usual_seed = args.data_seed is None and args.seed == TrainingArguments.seed
+        if layout.is_stream:  # The warnings of a restart are about what it could not restore.
+            say = notify if self._worker._session.position else logger.warning
+            say(f"sites that read the same stream train on the same rows. {_SHARED_CORPUS}")
+        elif layout.sampler.startswith("Sequential"):
+            notify("the rows are not shuffled, so sites with the same data train the same batches")
+        elif has_usual_seed and not isinstance(self, _Owner):
+            notify("sites with the same data train the same batches; give each its own data_seed")
 
     def _follow_run(self) -> None:
         self._schedule.follow()

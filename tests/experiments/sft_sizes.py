@@ -4,16 +4,20 @@
 A tiny model is pretrained on the `bible` program's text. One site then continues lines of Python's
 manual, and the other of Debian's licences. Exits with 1 if the sites gain less than 90% of what
 pooled training gains in held-out loss. It needs `tests/setup --frameworks`.
+
+With --packing, three sites instead hold a few long texts, many notes and some articles.
 """
 
 import argparse
 import contextlib
+import operator
 import os
 import random
 import subprocess
 import sys
 import tempfile
 import textwrap
+from itertools import chain
 from pathlib import Path
 from pydoc_data.topics import topics
 from typing import Any
@@ -27,6 +31,8 @@ from support import Run  # noqa: E402
 from trl.scripts import sft as trl_sft  # noqa: E402
 
 ROWS, HELD_OUT, BATCH, PROMPT = 1020, 200, 4, 12
+SEQUENCE = 48
+DOCUMENTS = {"a": (4, 12000), "b": (400, 24), "c": (40, 180)}  # Their number and characters.
 
 
 def pretrain(path: str) -> None:
@@ -63,7 +69,7 @@ def loss_of(path: str, held_out: list[list[str]], sizes: list[int]) -> float:
 
 def train_pooled(directory: str, flags: str) -> None:
     os.chdir(directory)
-    flags += f" --dataset_name {directory} --assistant_only_loss --use_cpu --bf16 false"
+    flags += f" --dataset_name {directory} --use_cpu --bf16 false"
     with contextlib.redirect_stdout(sys.stderr):
         trl_sft.main(*trl_sft.make_parser().parse_args_and_config(flags.split()))
 
@@ -85,14 +91,54 @@ def compare(base: str, ratio: int, seed: int, options: argparse.Namespace) -> fl
         sft_support.train_sites(run, rows, f"{flags} {BATCH}", init)
         os.mkdir(run.path("pooled"))
         sft_support.write_rows(run.path("pooled", "train.jsonl"), rows["a"] + rows["b"])
-        run.fork(train_pooled, run.path("pooled"), f"{flags} {options.pooled_batch}")
+        run.fork(
+            train_pooled,
+            run.path("pooled"),
+            f"{flags} {options.pooled_batch} --assistant_only_loss",
+        )
         run.join_forks()
         before, pooled, sites = (
             loss_of(path, [own[-HELD_OUT:] for own in lines], sizes)
             for path in (base, run.path("pooled", "model"), run.path("a", "model"))
         )
+    return print_row(f"{ratio}:1", seed, before, pooled, sites)
+
+
+def compare_packed(base: str, seed: int, options: argparse.Namespace) -> float:
+    licences = sorted(Path("/usr/share/common-licenses").iterdir())
+    texts = " ".join(topics.values()), " ".join(path.read_text() for path in licences)
+    texts += (Path(argparse.__file__).read_text(),)
+    rows, held_out, sizes = {}, [], []
+    for (site, (count, size)), text in zip(DOCUMENTS.items(), texts, strict=True):
+        text = " ".join(lines_of(text, seed))
+        rows[site] = [{"text": text[n * size : (n + 1) * size]} for n in range(count)]
+        held_out.append(torch.tensor([*text[-HELD_OUT * SEQUENCE :].encode()]).view(-1, SEQUENCE))
+        sizes.append(count * (size + 1))
+    sequences = sum(sizes) // SEQUENCE
+    flags = f"--model_name_or_path {base} --seed {seed} --output_dir model --disable_tqdm true"
+    flags += f" --packing --packing_strategy wrapped --max_length {SEQUENCE} {options.recipe}"
+    flags += f" --max_steps {round(sequences / 3 / BATCH)} --per_device_train_batch_size"
+
+    @torch.no_grad()
+    def loss(path: str) -> float:
+        model = transformers.AutoModelForCausalLM.from_pretrained(path)
+        losses = [model(ids, labels=ids).loss.item() for ids in held_out]
+        return float(sum(map(operator.mul, losses, sizes)) / sum(sizes))
+
+    with Run() as run:
+        init = f"--examples {options.examples or sequences}"
+        sft_support.train_sites(run, rows, f"{flags} {BATCH}", init)
+        os.mkdir(run.path("pooled"))
+        sft_support.write_rows(run.path("pooled", "train.jsonl"), [*chain(*rows.values())])
+        run.fork(train_pooled, run.path("pooled"), f"{flags} {3 * BATCH}")
+        run.join_forks()
+        paths = base, run.path("pooled", "model"), run.path("a", "model")
+        return print_row("packed", seed, *map(loss, paths))
+
+
+def print_row(name: str, seed: int, before: float, pooled: float, sites: float) -> float:
     share = (before - sites) / (before - pooled)
-    print(f"| {ratio}:1 | {seed} | {before:.3f} | {pooled:.3f} | {sites:.3f} | {share:.1%} |")
+    print(f"| {name} | {seed} | {before:.3f} | {pooled:.3f} | {sites:.3f} | {share:.1%} |")
     return share
 
 
@@ -102,14 +148,19 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, nargs="+", default=[1, 2, 3])
     parser.add_argument("--pooled-batch", type=int, default=2 * BATCH)
     parser.add_argument("--equal-sites", action="store_true")
+    parser.add_argument("--packing", action="store_true")
+    parser.add_argument("--examples", type=int, help="for --packing (default: the sequences)")
     lora = "--use_peft --lora_target_modules all-linear --lora_dropout 0 --learning_rate 1e-3"
     parser.add_argument("--recipe", default=lora, help="TRL's flags (default: the guide's)")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as base:
         pretrain(base)
-        print("| Rows | Seed | Base | Pooled TRL | Two sites | Share of the gain |")
+        print("| Rows | Seed | Base | Pooled TRL | Sites | Share of the gain |")
         print("|---|---|---|---|---|---|")
-        shares = [compare(base, r, seed, options) for r in options.ratios for seed in options.seeds]
+        if options.packing:
+            shares = [compare_packed(base, seed, options) for seed in options.seeds]
+        else:
+            shares = [compare(base, r, s, options) for r in options.ratios for s in options.seeds]
     return min(shares) < 0.9
 
 

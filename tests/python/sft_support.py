@@ -6,11 +6,13 @@ import os
 import sys
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import torch
-from support import Run
+from support import ROOT, Run
 
-from diloco import sft  # isort: split
+from diloco import sft
+from diloco._run_file import run_file_text  # isort: split
 
 import guide
 import transformers
@@ -64,21 +66,45 @@ def serve(run: Run, command: str = "diloco-coordinator --config run.yaml") -> No
     run.wait_log(run.coordinator, "serving run=")
 
 
-def train_sites(run: Run, rows: dict[str, list[Any]], flags: str, init: str) -> None:
-    """Runs `init` and then each site to its end, in a directory of its name."""
+def command(run: Run, machine: str, line: str, token: str = "") -> None:
+    """Runs `diloco.sft` in a forked process, in the directory of the machine's name."""
+    os.chdir(run.path(machine))
+    os.environ.update(DILOCO_JOIN_TOKEN=token, DILOCO_NAME=machine)
+    with contextlib.redirect_stdout(sys.stderr):
+        sys.exit(sft.main(line.split()))
 
-    def command(machine: str, line: str, token: str = "") -> None:
-        os.chdir(run.path(machine))
-        os.environ.update(DILOCO_JOIN_TOKEN=token, DILOCO_NAME=machine)
-        with contextlib.redirect_stdout(sys.stderr):
-            sys.exit(sft.main(line.split()))
 
-    run.fork(command, ".", f"init {flags} {init} --sites {len(rows)}")
+def start_run(run: Run, flags: str, uses: int = 1) -> str:
+    """Runs `init` and the coordinator, and returns an invitation."""
+    run.fork(command, run, ".", f"init {flags}")
     run.join_forks()
     serve(run)
-    token = run.must("invite", "site", "--uses", str(len(rows))).strip()
+    return str(run.must("invite", "site", "--uses", str(uses)).strip())
+
+
+def train_sites(run: Run, rows: dict[str, list[Any]], flags: str, init: str) -> None:
+    """Runs `init` and then each site to its end."""
+    token = start_run(run, f"{flags} {init} --sites {len(rows)}", len(rows))
     for site, own in rows.items():
         os.mkdir(run.path(site))
         write_rows(run.path(site, "chats.jsonl"), own)
-        run.fork(command, site, f"{flags} --dataset_name chats.jsonl", token)
+        run.fork(command, run, site, f"{flags} --dataset_name chats.jsonl", token)
     run.join_forks()
+
+
+def without_overlap(sections: dict[str, dict[str, Any]]) -> str:
+    return run_file_text(sections | {"sync": sections["sync"] | {"overlap": 0}})
+
+
+class Case(guide.Case):
+    def setUp(self) -> None:
+        self.home = self.enterContext(Run())
+        cache = self.home.path("cache")
+        self.enterContext(mock.patch("datasets.config.HF_DATASETS_CACHE", cache))
+        variables = {
+            "PATH": f"{Path(sys.executable).parent}:{guide.ENV['PATH']}",
+            "PYTHONPATH": f"{ROOT}/worker/python:{os.environ['PYTHONPATH']}",
+            "HF_DATASETS_CACHE": cache,
+        }
+        self.enterContext(mock.patch.dict(guide.ENV, variables))
+        self.enterContext(contextlib.chdir(self.home.dir))

@@ -13,15 +13,24 @@ from typing import Any
 from unittest import mock
 
 import torch
-from support import ROOT, Run, harness
+from support import Run, harness
 
 from diloco import sft
-from diloco._run_file import run_file_text  # isort: split
 
 import guide
 import transformers
 from accelerate import FullyShardedDataParallelPlugin
-from sft_support import FAMILIES, TEMPLATE, chat, serve, tiny, train_sites, write_rows
+from sft_support import (
+    FAMILIES,
+    TEMPLATE,
+    Case,
+    chat,
+    serve,
+    tiny,
+    train_sites,
+    without_overlap,
+    write_rows,
+)
 from transformers import AutoModelForCausalLM, AutoTokenizer
 
 PAGE = guide.page("docs/fine-tuning.md")
@@ -32,23 +41,7 @@ FACTS = {
 }
 
 
-def without_overlap(sections: dict[str, dict[str, Any]]) -> str:
-    return run_file_text(sections | {"sync": sections["sync"] | {"overlap": 0}})
-
-
-class Sft(guide.Case):
-    def setUp(self) -> None:
-        self.home = self.enterContext(Run())
-        cache = self.home.path("cache")
-        self.enterContext(mock.patch("datasets.config.HF_DATASETS_CACHE", cache))
-        variables = {
-            "PATH": f"{Path(sys.executable).parent}:{guide.ENV['PATH']}",
-            "PYTHONPATH": f"{ROOT}/worker/python:{os.environ['PYTHONPATH']}",
-            "HF_DATASETS_CACHE": cache,
-        }
-        self.enterContext(mock.patch.dict(guide.ENV, variables))
-        self.enterContext(contextlib.chdir(self.home.dir))
-
+class Sft(Case):
     def prepare(self, run: Run, page: str) -> None:
         for machine in (".", *FACTS):
             os.makedirs(run.path(machine), exist_ok=True)

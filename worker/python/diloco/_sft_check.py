@@ -4,18 +4,23 @@ import collections
 import copy
 import itertools
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import trl
+from transformers import set_seed
 
 from ._bridge import logger
 from ._errors import DilocoError
 from ._sft_rows import ROW_NUMBER, checked_part, listed
+from ._sft_text import EDGES, as_sequences
 from ._watchdog import notify
 
 _DROPPED = "dropped %d of %d rows: no answer within --max_length"
-_CUT = "%d of %d rows lose part of their trained text to --max_length"
+_CUT = (
+    "%d of %d rows lose part of their trained text to --max_length; raise it, or give plain text "
+    "--packing --packing_strategy wrapped"
+)
 _EMPTY = "%d of %d rows train an empty answer"
 _OMITTED = "%d of %d rows have text or an answer that the chat template leaves out"
 _ROLES = "system", "developer", "user", "assistant", "tool"
@@ -33,10 +38,17 @@ class CheckedTrainer(trl.SFTTrainer):  # type: ignore[misc]  # The linter runs w
 
     rows_read = 0
     packs_known_rows = False
+    load_legacy_splits: Callable[[], list[Any]] | None = None  # None if they are the same.
 
     def _prepare_dataset(
         self, dataset: Any, processor: Any, args: Any, packing: bool, formatter: Any, name: str
     ) -> Any:
+        if EDGES in next(iter(dataset)):
+            length = args.max_length or trl.SFTConfig.max_length
+            with args.main_process_first():
+                dataset = as_sequences(dataset, self._tokenizer, length)
+            if name == "train" and args.process_index == 0:
+                notify(f"the text is read whole, and cut into rows of {length} tokens")
         if name == "train":
             whole = copy.copy(args)
             whole.max_length, whole.shuffle_dataset = None, False
@@ -44,6 +56,20 @@ class CheckedTrainer(trl.SFTTrainer):  # type: ignore[misc]  # The linter runs w
             self.packs_known_rows = packing and hasattr(dataset, "__len__")
             self._check(dataset, args)
         return super()._prepare_dataset(dataset, processor, args, packing, formatter, name)
+
+    def use_legacy_rows(self) -> None:
+        """A run that an earlier release has planned keeps its rows."""
+        if not self.load_legacy_splits:
+            return
+        self.rows_read, args = 0, self.args
+        self.accelerator.print("An earlier release has planned this run, so it keeps these rows:")
+        set_seed(args.seed)  # Every rank and every restart must hold out the same rows.
+        packings = args.packing, args.packing if args.eval_packing is None else args.eval_packing
+        splits = self.load_legacy_splits()
+        for name, rows, packs in zip(("train", "eval"), splits, packings, strict=False):
+            if not self._is_vision_dataset:
+                rows = self._prepare_dataset(rows, self.processing_class, args, packs, None, name)
+            setattr(self, f"{name}_dataset", rows)
 
     def show_row(self) -> None:
         """Prints the first sequence with a loss, as the model gets it."""

@@ -4,21 +4,24 @@ import contextlib
 import json
 import math
 import random
+from collections.abc import Iterator
 from typing import Any, TypedDict
 
 import torch
-from torch.utils.data import RandomSampler, SequentialSampler
+from torch.utils.data import IterableDataset, RandomSampler, SequentialSampler
 from transformers import TrainerCallback
 
 from . import huggingface
-from ._bridge import Bridge
+from ._bridge import Bridge, logger
 from ._errors import Cause, DilocoError, TemporaryDilocoError
 from ._frameworks import replaced
 from ._ranks import Ranks
+from ._sft_coverage import Coverage
 from ._signals import on_sigterm
 from ._watchdog import notify
 
 PLAN_FILE = "site-plan.json"  # The initial file carries it, and the coordinator serves it.
+PLAN_FORMAT = 2
 _SAMPLED_ROWS = 2000
 _MAX_STREAMED_ROWS = 20_000  # Every rank holds them in memory.
 
@@ -27,13 +30,17 @@ class Plan(TypedDict, total=False):
     """It is empty in a run whose initial file has no plan."""
 
     command: str  # `dilococtl invite` prints it.
+    format: int  # A plan without it is legacy: its sites keep their rows, order and batches.
     steps: int
+    examples: int
     epoch_steps: int  # If it is 0, every site has the recipe's batch and the same weight.
 
 
-def train(trainer: Any) -> None:
+def train(trainer: Any) -> Coverage:
     """Sizes the batches as the run has planned, reports the passes, and joins."""
     plan = _fetch_plan()
+    if legacy := bool(plan) and "format" not in plan:
+        trainer.use_legacy_rows()
     if epoch_steps := plan.get("epoch_steps"):
         if not hasattr(trainer.train_dataset, "__len__"):
             trainer.train_dataset = list(trainer.train_dataset.take(_MAX_STREAMED_ROWS + 1))
@@ -43,9 +50,19 @@ def train(trainer: Any) -> None:
                     f"{_MAX_STREAMED_ROWS} rows; turn streaming off, or give init --equal_sites"
                 )
         trainer.add_callback(_Weigher(trainer, _trained_tokens(trainer) / epoch_steps))
-        # The recipe's batch counts packed sequences, while --examples counts rows.
-        packed = len(trainer.train_dataset) / trainer.rows_read if trainer.packs_known_rows else 1
-        _spread_rows(trainer, math.ceil(epoch_steps * packed))
+        count, steps = len(trainer.train_dataset), epoch_steps
+        if legacy and trainer.packs_known_rows:  # Its --examples counted rows before packing.
+            steps = math.ceil(epoch_steps * (count / trainer.rows_read))
+        elif trainer.is_world_process_zero() and (
+            count > 2 * plan.get("examples", count) or (trainer.args.packing and count < steps)
+        ):
+            logger.warning(
+                "this site has %d sequences, and init was given --examples %s. That should be the "
+                "sum of the sites' sequences after packing, or their batches are not the recipe's",
+                count,
+                plan.get("examples"),
+            )
+        _spread_rows(trainer, steps)
     if hasattr(trainer.train_dataset, "__len__"):
         batches = len(trainer.get_train_dataloader())
         steps = max(1, math.ceil(batches / trainer.args.gradient_accumulation_steps))
@@ -54,7 +71,11 @@ def train(trainer: Any) -> None:
             text += f", so the planned {plan['steps']} steps are {plan['steps'] / steps:.2f} passes"
         if trainer.is_world_process_zero():
             notify(f"{text}; sites weigh {'by their data' if epoch_steps else 'equally'}")
+    elif not legacy and trainer.args.train_sampling_strategy != "sequential":
+        trainer.train_dataset = _ShuffledStream(trainer.train_dataset)
+    trainer.add_callback(coverage := Coverage(trainer))
     huggingface.train(trainer)
+    return coverage
 
 
 def _fetch_plan() -> Plan:
@@ -115,6 +136,19 @@ def _spread_rows(trainer: Any, steps: int) -> None:
             return trainer._get_dataloader(range(count), "Training", 1, sampler, is_training=True)
 
     trainer.get_train_dataloader = loader
+
+
+class _ShuffledStream(IterableDataset[Any]):
+    """Shuffles a stream's files and rows. Joining sets `initial_seed` to the site's own."""
+
+    def __init__(self, rows: Any) -> None:
+        self._rows, self.initial_seed, self.epoch = rows, 0, 0
+
+    def set_epoch(self, epoch: int) -> None:
+        self.epoch = epoch
+
+    def __iter__(self) -> Iterator[Any]:
+        yield from self._rows.shuffle(seed=self.initial_seed + self.epoch)
 
 
 class _Weigher(TrainerCallback):

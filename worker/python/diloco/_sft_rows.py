@@ -1,6 +1,9 @@
 """Reads the rows of a site of `diloco.sft`, and says which files it reads and which it does not."""
 
+import dataclasses
 import glob
+import hashlib
+import json
 import os
 from collections.abc import Iterable
 from pathlib import Path
@@ -11,15 +14,20 @@ import trl
 
 from ._bridge import logger
 from ._errors import DilocoError
+from ._sft_text import EDGES, encoding_of, load_texts, unpacked
 from ._watchdog import notify
 
 ROW_NUMBER = "diloco_row"  # This column keeps a row's place in its file through a split.
 STREAMED_ROWS = 100  # The checks read so many rows of a stream.
 _MAX_LISTED = 10
+_TEXT_SUFFIXES = ".txt", ".text", ".md"
 
 
-def load_splits(script: Any, args: trl.SFTConfig, mixture: Any) -> list[Any]:
-    """Returns the training rows, and the validation rows if they are wanted."""
+def load_splits(script: Any, args: trl.SFTConfig, mixture: Any, legacy: bool = False) -> list[Any]:
+    """Returns the training rows, and the validation rows if they are wanted.
+
+    With `legacy`, each line of a text is a row and validation rows are drawn at random.
+    """
     source = "`datasets`" if mixture.datasets else script.dataset_name
     if not source:
         raise DilocoError("give this site's data as --dataset_name: a file, directory or hub name")
@@ -33,16 +41,23 @@ def load_splits(script: Any, args: trl.SFTConfig, mixture: Any) -> list[Any]:
         raise DilocoError("--test_split_size cannot split a stream; turn streaming off")
     train = script.dataset_train_split
     names = [train] + [script.dataset_test_split] * args.do_eval
-    read = [train] if mixture.test_split_size and not mixture.datasets else names
+    read = [train] if mixture.test_split_size else names
     try:
-        found = _load_mixture(mixture, args) if mixture.datasets else _load(script, args, read)
+        if mixture.datasets:
+            found = _load_mixture(mixture, args)
+        else:
+            found = _load(script, args, read, bool(mixture.test_split_size), legacy)
     except DilocoError:
         raise
     except Exception as error:  # Each format's reader has its own exceptions.
+        if isinstance(error.__cause__, DilocoError):
+            raise error.__cause__ from None
         raise DilocoError(f"{source} is empty or invalid: {error.__cause__ or error!r}") from None
     for name in read:
         if (first := next(iter(found.get(name, ())), None)) is None:
             raise DilocoError(f"{source} has no {name} rows; add some, or use --test_split_size")
+        if EDGES in first:
+            continue
         for number, row in enumerate(checked_part(found[name]), 1):
             if problem := _problem_of(row, args.dataset_text_field):
                 raise DilocoError(f"{source}: {name} row {number} {problem}")
@@ -52,13 +67,44 @@ def load_splits(script: Any, args: trl.SFTConfig, mixture: Any) -> list[Any]:
             found[name] = found[name].remove_columns(sorted(spare & misleading))
             if args.process_index == 0:
                 notify(f"these {name} columns are not read: {listed(sorted(spare))}")
-    if mixture.test_split_size and not mixture.datasets:
+    if size := mixture.test_split_size:
         numbered = found[train].add_column(ROW_NUMBER, range(1, len(found[train]) + 1))
-        rows, held_out = numbered.train_test_split(mixture.test_split_size).values()
+        if legacy:
+            rows, held_out = numbered.train_test_split(size).values()
+        else:
+            rows, held_out = _split_by_content(numbered, size, args.dataset_text_field)
         if args.process_index == 0:
-            notify(f"--test_split_size holds out {len(held_out)} of {len(numbered)} rows")
+            unit = "passages" if EDGES in rows.column_names else "rows"
+            notify(f"--test_split_size holds out {len(held_out)} of {len(numbered)} {unit}")
         return [rows, held_out][: len(names)]
     return [found[name] for name in names]
+
+
+def _split_by_content(rows: Any, size: float, text: str) -> tuple[Any, Any]:
+    """Holds out the rows with the lowest hashes. `size` is a share, or else a whole number."""
+    is_count = isinstance(size, int)
+    if len(rows) < 2 or not 0 < size < (len(rows) if is_count else 1):
+        raise DilocoError(f"--test_split_size {size} cannot split {len(rows)} rows or passages")
+    spare = {EDGES} if EDGES in rows.column_names else _spare_columns(rows[0], text)
+    hashes = [*map(_hash, rows.remove_columns([*spare | {ROW_NUMBER}]))]
+    count = int(size) if is_count else sum(each < size for each in hashes)
+    count = min(max(count, 1), len(rows) - 1)
+    order = sorted(range(len(rows)), key=hashes.__getitem__)
+    return rows.select(sorted(order[count:])), rows.select(sorted(order[:count]))
+
+
+def _hash(row: dict[str, Any]) -> float:
+    """Returns a number below 1. It ignores nulls, which a row gets when others have more keys."""
+
+    def plain(value: Any) -> Any:
+        if isinstance(value, dict):
+            return {key: plain(value[key]) for key in _keys(value)}
+        if hasattr(value, "tobytes"):  # The text of an image would have its address.
+            return hashlib.sha256(value.tobytes()).hexdigest()
+        return [*map(plain, value)] if isinstance(value, list) else value
+
+    digest = hashlib.sha256(json.dumps(plain(row), sort_keys=True, default=repr).encode())
+    return int(digest.hexdigest()[:12], 16) / 16**12
 
 
 def checked_part(rows: Any) -> Any:
@@ -72,15 +118,28 @@ def listed(items: Iterable[object]) -> str:
     return ", ".join(texts[:_MAX_LISTED]) + f" and {more} more" * (more > 0)
 
 
-def _load(script: Any, args: trl.SFTConfig, splits: list[str]) -> Any:
+def _load(script: Any, args: Any, splits: list[str], holds_out: bool, legacy: bool) -> Any:
     options = {"path": script.dataset_name, "name": script.dataset_config}
     if (file := Path(script.dataset_name).absolute()).is_file():
         options |= {"path": str(file.parent), "data_files": glob.escape(file.name)}
+        if file.suffix.lower() in _TEXT_SUFFIXES:
+            options |= {"path": "text", "data_files": glob.escape(str(file))}
     elif file.is_dir():
         options["path"] = os.path.abspath(file)  # `datasets` cannot name the data of ".".
     elif not file.exists() and {".json", ".jsonl", ".csv", ".parquet", ".txt"} & {*file.suffixes}:
         raise DilocoError(f"{file} does not exist")  # The Hub must not learn a private file's name.
-    if is_csv := _report_files(options, splits, args) == "csv":  # `None` and `007` are text.
+    builder = _report_files(options, splits, args)
+    known = (builder.config.data_files or {}) if file.exists() else {}
+    local = {name: known[name] for name in splits if name in known}
+    if local and _reads_lines(builder) and not legacy:
+        is_stream = script.dataset_streaming
+        return {name: load_texts(local[name], is_stream, holds_out) for name in local}
+    _warn_of_lines(builder, args)
+    if builder.name in ("csv", "json"):
+        encodings = {encoding_of(each) for files in local.values() for each in unpacked(files)}
+        if len(encodings) == 1 and "utf-8" not in encodings:
+            options["encoding"] = encodings.pop()
+    if is_csv := builder.name == "csv":  # `None` and `007` are text.
         columns = "prompt", "completion", args.dataset_text_field
         options |= {"converters": dict.fromkeys(columns, _cell), "keep_default_na": False}
     found = datasets.load_dataset(**options, streaming=script.dataset_streaming)
@@ -92,6 +151,18 @@ def _load(script: Any, args: trl.SFTConfig, splits: list[str]) -> Any:
     return found
 
 
+def _reads_lines(builder: Any) -> bool:
+    return getattr(builder.config, "sample_by", None) == "line"
+
+
+def _warn_of_lines(builder: Any, args: trl.SFTConfig) -> None:
+    if _reads_lines(builder) and args.process_index == 0:
+        logger.warning(
+            "each line of the text is a row with an end token. In a new run, a local file or "
+            "directory that is given as --dataset_name is read as running text"
+        )
+
+
 def _cell(text: str) -> str | None:
     return text or None
 
@@ -99,15 +170,16 @@ def _cell(text: str) -> str | None:
 def _load_mixture(mixture: Any, args: trl.SFTConfig) -> Any:
     for each in mixture.datasets:
         options = {key: getattr(each, key) for key in ("path", "name", "data_dir", "data_files")}
-        _report_files(options, [part.partition("[")[0] for part in each.split.split("+")], args)
-    return trl.get_dataset(mixture)
+        splits = [part.partition("[")[0] for part in each.split.split("+")]
+        _warn_of_lines(_report_files(options, splits, args), args)
+    return trl.get_dataset(dataclasses.replace(mixture, test_split_size=None))
 
 
-def _report_files(options: dict[str, Any], splits: list[str], args: trl.SFTConfig) -> str:
-    """Returns the format that `datasets` has chosen."""
+def _report_files(options: dict[str, Any], splits: list[str], args: trl.SFTConfig) -> Any:
+    """Returns the builder, which has the format that `datasets` has chosen."""
     builder = datasets.load_dataset_builder(**options)
     if args.process_index != 0:
-        return str(builder.name)
+        return builder
     files = {name: (builder.config.data_files or {}).get(name, []) for name in splits}
     for name in filter(files.get, splits):
         notify(f"{name} files: {listed(files[name])}")
@@ -123,7 +195,7 @@ def _report_files(options: dict[str, Any], splits: list[str], args: trl.SFTConfi
                 "as train, test and dev in a name for splits; rename or merge the files",
                 listed(sorted(unread)),
             )
-    return str(builder.name)
+    return builder
 
 
 def _spare_columns(row: dict[str, Any], text: str) -> set[str]:

@@ -33,9 +33,10 @@ try:
 
     from ._sft_check import CheckedTrainer
     from ._sft_output import prepare_output, save_model
-    from ._sft_plan import PLAN_FILE, Plan, train
+    from ._sft_plan import PLAN_FILE, PLAN_FORMAT, Plan, train
     from ._sft_rows import load_splits
-    from .huggingface import _check_arguments
+    from ._sft_text import EDGES
+    from .huggingface import _SHARED_CORPUS, _check_arguments
 except ImportError as missing:
     sys.exit(f"diloco.sft: {missing}; install the wheel with its extra, as in 'WHEEL[sft]'")
 
@@ -88,6 +89,8 @@ def main(arguments: list[str]) -> int:
         if is_init:
             has_data = bool(mixture.datasets or script.dataset_name)
             _initialise(args, model, run, _site_command(arguments[1:], has_data))
+            if run.sites > 1 and has_data and (script.dataset_streaming or mixture.streaming):
+                print(f"Sites that name the same stream train on the same rows. {_SHARED_CORPUS}.")
         else:
             _run_site(script, args, model, mixture)
     except (DilocoError, ValueError, OSError, yaml.YAMLError) as error:
@@ -100,7 +103,7 @@ def _add_init_flags(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument_group("init").add_argument
     add("--sites", type=int, default=2, help="the number of sites")
     add("--ranks", type=int, default=1, help="the data-parallel processes of each site")
-    add("--examples", type=int, help="the rows of all sites together, to weigh each by its data")
+    add("--examples", type=int, help="the rows of all sites, after any packing, to weigh each")
     add("--equal_sites", action="store_true", help="give all sites the same batch and weight")
     add("--host", help="the name or address by which the sites reach this machine")
 
@@ -119,18 +122,19 @@ def _initialise(args: Any, model: Any, run: Any, command: str) -> None:
     if min(batch, run.sites, run.examples or 1) < 1:
         raise DilocoError("--sites, --ranks, --examples and the batch size must be at least 1")
     steps, epoch_steps = args.max_steps or 0, math.ceil((run.examples or 0) / run.sites / batch)
-    if steps < 0 and run.examples and not args.packing:
+    if steps < 0 and run.examples:
         steps = math.ceil(args.num_train_epochs * epoch_steps)
     if steps < 1:
         raise DilocoError(
-            "the run needs a length: give --max_steps or, without packing, --num_train_epochs "
-            "and the rows of all sites together as --examples"
+            "the run needs a length: give --max_steps, or --num_train_epochs and the rows of all "
+            "sites together, after any packing, as --examples"
         )
     args.eval_strategy, args.assistant_only_loss, args.output_dir = "no", False, "."
     model.attn_implementation = None
     rows = datasets.Dataset.from_dict({"input_ids": [[0, 0]]})
     trainer = _trainer(trl.SFTTrainer, args, model, rows)
     plan = Plan(command=command, steps=steps, epoch_steps=0 if run.equal_sites else epoch_steps)
+    plan |= Plan(format=PLAN_FORMAT, examples=run.examples or 0)
     attached = {PLAN_FILE: json.dumps(plan)}
     write_initial(trainer.model, Path(_INITIAL_FILE), attached, trainer.processing_class)
     if model.use_peft:
@@ -154,6 +158,8 @@ def _initialise(args: Any, model: Any, run: Any, command: str) -> None:
     }
     Path(_RUN_FILE).write_text(f"model: {{from: {_INITIAL_FILE}}}\n{run_file_text(sections)}")
     print(f"Wrote {_INITIAL_FILE} and {_RUN_FILE}: each site makes {steps} steps of {batch} rows.")
+    if run.examples and args.packing:
+        print(f"With packing, --examples counts sequences of {args.max_length} tokens.")
     if plan["epoch_steps"]:
         print("That batch is the mean: each site's batch and weight follow the size of its data.")
     elif run.sites > 1 and not run.equal_sites:
@@ -171,7 +177,7 @@ def _site_command(flags: list[str], has_data: bool) -> str:
 
 
 def _run_site(script: Any, args: Any, model: Any, mixture: Any) -> None:
-    set_seed(args.seed)  # Every rank and every restart must hold out the same rows.
+    set_seed(args.seed)
     splits = load_splits(script, args, mixture)
     if args.assistant_only_loss is None:
         args.assistant_only_loss = "messages" in next(iter(splits[0]))
@@ -184,8 +190,12 @@ def _run_site(script: Any, args: Any, model: Any, mixture: Any) -> None:
         advice = _CHAT_ADVICE if args.assistant_only_loss and not isinstance(error, OSError) else ""
         raise DilocoError(f"TRL cannot use this model and data: {error}{advice}") from error
     trainer.show_row()
-    train(trainer)
+    if mixture.test_split_size or EDGES in next(iter(splits[0])):
+        trainer.load_legacy_splits = lambda: load_splits(script, args, mixture, legacy=True)
+    coverage = train(trainer)
     save_model(trainer)
+    if coverage:
+        coverage.report()
     trainer.accelerator.print(f"The run has finished, and its model is in {args.output_dir}.")
     trainer.accelerator.end_training()
 

@@ -1,0 +1,277 @@
+"""The rows that `diloco.sft` reads, and how many of them reach the model. Also the DPO example."""
+
+import contextlib
+import gzip
+import io
+import logging
+import os
+import shutil
+import signal
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import torch
+from support import Run, harness
+
+from diloco import sft
+
+import sft_support
+import transformers
+from examples_test import run_example
+from sft_support import Case, chat, serve, start_run, tiny, without_overlap, write_rows
+from transformers import AutoModelForCausalLM
+
+BOOK = "".join(f"Part {n} begins,\n  and goes on.\n\n" for n in range(60)) + "The end.\n"
+
+
+class Rows(Case):
+    def setUp(self) -> None:
+        super().setUp()
+        self.flags = f"--model_name_or_path {tiny(self.home.path('base'))} --max_steps 1"
+
+    def prepared(self, flags: str, plan: Any = None) -> Any:
+        """Returns the trainer of a site that is about to join."""
+        with (
+            mock.patch("diloco._sft_plan._fetch_plan", return_value=plan or {}),
+            mock.patch("diloco.huggingface.train") as train,
+            mock.patch.object(sft, "save_model"),
+        ):
+            self.assertEqual(sft.main(f"{self.flags} {flags}".split()), 0)
+        return train.call_args.args[0]
+
+    def texts(self, rows: Any) -> list[str]:
+        return [bytes(row["input_ids"]).decode() for row in rows]
+
+    def test_a_text_gives_the_same_rows_however_it_is_saved(self) -> None:
+        windows = "\ufeff" + BOOK.replace("\n", "\r\n")
+        files = {
+            "plain.txt": BOOK.encode(),
+            "open.txt": BOOK.rstrip().encode(),
+            "mac.TXT": BOOK.replace("\n", "\r").encode(),
+            "book[1].md": (BOOK + "\n\n").encode(),
+            "unmarked.txt": BOOK.encode("utf-16-le"),
+            "book.txt.gz": gzip.compress(windows.encode("utf-16-le")),
+            **{f"{e}.txt": windows.encode(e) for e in ("utf-8", "utf-16-be", "utf-32-le")},
+        }
+        text = BOOK + "\x03"
+        wanted = [text[start : start + 64] for start in range(0, len(text), 64)]
+        self.flags += " --max_length 64 --train_sampling_strategy sequential"
+        self.enterContext(mock.patch("diloco._sft_text._PIECE_CHARACTERS", 100))
+        for name, contents in files.items():
+            Path(name).write_bytes(contents)
+            with self.subTest(name):
+                rows = self.prepared(f"--dataset_name {name}").train_dataset
+                self.assertEqual(self.texts(rows), wanted)
+        for flags in ("--dataset_streaming", "--packing --packing_strategy wrapped"):
+            rows = self.prepared(f"--dataset_name utf-8.txt {flags}").train_dataset
+            self.assertEqual(self.texts(rows), wanted)
+
+    def test_each_file_of_a_directory_is_a_text_and_is_read_again_after_an_edit(self) -> None:
+        os.mkdir("books")
+        Path("books/a.txt").write_text("one\r\ntwo", "utf-16")
+        Path("books/empty.txt").touch()
+        for text in ("three\n", "three\nfour\n"):
+            Path("books/b.txt").write_text(text)
+            rows = self.prepared("--dataset_name books").train_dataset
+            self.assertEqual(self.texts(rows), [f"one\ntwo\n\x03{text}\x03"])
+
+    def test_tables_may_have_a_byte_order_mark(self) -> None:
+        tables = {"csv": "text\r\none\r\ntwo", "jsonl": '{"text": "one"}\r\n{"text": "two"}'}
+        for suffix, encoding in ((s, e) for s in tables for e in ("utf-8-sig", "utf-16")):
+            Path(name := f"{encoding}.{suffix}").write_text(tables[suffix], encoding)
+            with self.subTest(name):
+                rows = self.prepared(f"--dataset_name {name}").train_dataset
+                self.assertEqual(self.texts(rows), ["one\x03", "two\x03"])
+
+    def test_an_unusable_text_is_refused(self) -> None:
+        for contents, words in (("caf\xe9".encode("cp1252"), "save it as UTF-8"), (b"\n", "empty")):
+            Path("book.txt").write_bytes(contents)
+            with contextlib.redirect_stderr(io.StringIO()) as said:
+                self.assertEqual(sft.main(f"{self.flags} --dataset_name book.txt".split()), 1)
+            self.assertIn(words, said.getvalue())
+
+    def test_validation_rows_stay_when_rows_are_added(self) -> None:
+        rows = [chat("q", f"{n:03}") for n in range(200)]
+        added = chat("new", "row")
+        added["messages"][0]["name"] = "a key that the others lack"
+        Path("mixture.yaml").write_text("datasets: [{path: json, data_files: rows.jsonl}]")
+        self.flags += " --test_split_size 0.1 --eval_strategy steps"
+        found = []
+        for given, flags in (
+            (rows, "--dataset_name rows.jsonl"),
+            ([added | {"id": 1}, *reversed(rows)], "--dataset_name rows.jsonl --seed 1"),
+            ([added, *rows], "--config mixture.yaml"),
+        ):
+            write_rows("rows.jsonl", given)
+            trainer = self.prepared(flags)
+            held_out, trained = map(self.texts, (trainer.eval_dataset, trainer.train_dataset))
+            self.assertEqual(len({*held_out, *trained}), len(given))
+            found.append({text for text in held_out if "new" not in text})
+        self.assertIn(len(found[0]), range(10, 30))
+        self.assertEqual(found, found[:1] * 3)
+
+    def test_held_out_passages_stay_when_text_is_added(self) -> None:
+        found = []
+        for text in (BOOK, "A preface.\n\n" + BOOK):
+            Path("book.txt").write_text(text)
+            flags = "--dataset_name book.txt --test_split_size 0.2 --eval_strategy steps"
+            held_out = "".join(self.texts(self.prepared(flags).eval_dataset))
+            found.append([line for line in held_out.splitlines() if "Part" in line])
+        self.assertIn(len(found[0]), range(5, 20))
+        self.assertEqual(*found)
+
+    def test_batches_follow_the_packed_sequences(self) -> None:
+        flags = "--dataset_name rows.jsonl --packing --packing_strategy wrapped --max_length 16"
+        for count, legacy_steps in ((2, 40), (160, 3)):
+            write_rows("rows.jsonl", [{"text": "x" * (640 // count - 1)}] * count)
+            for plan, steps in (({"format": 2}, 10), ({}, legacy_steps)):
+                trainer = self.prepared(flags, {"epoch_steps": 10, **plan})
+                batches = len(trainer.get_train_dataloader())
+                self.assertEqual(batches / trainer.args.gradient_accumulation_steps, steps)
+        with self.assertLogs("diloco", "WARNING") as logs:
+            self.prepared(flags, {"format": 2, "epoch_steps": 50, "examples": 800})
+        self.assertIn("has 40 sequences, and init was given --examples 800", logs.output[0])
+
+    def test_a_run_of_an_earlier_release_keeps_its_rows(self) -> None:
+        Path("lines.txt").write_text("".join(f"{n}\n" for n in range(10)))
+        flags = "--dataset_name lines.txt --test_split_size 0.2 --eval_strategy steps"
+        trainer = self.prepared(flags, {"steps": 1, "epoch_steps": 0})
+        transformers.set_seed(42)
+        lines = sft.datasets.load_dataset("text", data_files="lines.txt", split="train")
+        for rows, wanted in zip(
+            (trainer.train_dataset, trainer.eval_dataset),
+            lines.train_test_split(0.2).values(),
+            strict=True,
+        ):
+            self.assertEqual(self.texts(rows), [f"{line}\x03" for line in wanted["text"]])
+
+
+class Coverage(Case):
+    """One epoch of 40 rows has 10 steps, and a round has 2."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.flags = f"--model_name_or_path {tiny(self.home.path('base'))} --disable_tqdm true"
+        self.flags += " --per_device_train_batch_size 4 --num_train_epochs 1"
+        self.flags += f" --dataset_name {self.home.path('rows.jsonl')}"
+        self.write(40)
+
+    def write(self, count: int) -> None:
+        write_rows("rows.jsonl", [chat("q", f"{n:04}") for n in range(count)])
+
+    def start(self, token: str, name: str = "a", **events: Callable[[], object]) -> Any:
+        """An event such as `at_4` happens before that step of this start."""
+
+        def noted(trainer: Any, model: Any, batch: Any, *more: Any) -> Any:
+            events.get(f"at_{trainer.state.global_step}", list)()
+            with open("seen", "a") as file:
+                print(*batch["input_ids"].tolist(), sep="\n", file=file)
+            return step(trainer, model, batch, *more)
+
+        def site() -> None:
+            logging.getLogger("diloco").addHandler(logging.FileHandler(f"{name}/log", "w"))
+            logging.getLogger("diloco").setLevel(logging.INFO)
+            with mock.patch.object(sft.trl.SFTTrainer, "training_step", noted):
+                sft_support.command(self.home, name, self.flags, token)
+
+        step = sft.trl.SFTTrainer.training_step
+        os.makedirs(name, exist_ok=True)
+        return self.home.fork(site)
+
+    def end(self, site: Any, code: int = 0, name: str = "a") -> tuple[list[str], str]:
+        """Returns the rows that the site has ever read, and the log of its last start."""
+        self.home.wait(lambda: site.exitcode is not None, "the site ends")
+        self.assertEqual(site.exitcode, code)
+        return Path(name, "seen").read_text().splitlines(), Path(name, "log").read_text()
+
+    def hold(self, name: str) -> Callable[[], None]:
+        def wait() -> None:
+            (file := Path(self.home.path(name))).touch()
+            while file.exists():
+                time.sleep(0.05)
+
+        return wait
+
+    def test_a_crash_loses_no_row_and_a_finished_site_reports_again(self) -> None:
+        token = start_run(self.home, f"{self.flags} --sites 1 --examples 40")
+        self.end(self.start(token, at_5=lambda: signal.raise_signal(signal.SIGKILL)), -9)
+        for _ in range(2):
+            self.assertIn("all 40 rows of this site are in", self.end(self.start(token))[1])
+
+    def test_rows_that_a_change_leaves_out_are_counted(self) -> None:
+        token = start_run(self.home, f"{self.flags} --sites 1 --examples 40")
+        self.end(self.start(token, at_5=lambda: signal.raise_signal(signal.SIGTERM)), 75)
+        self.write(43)
+        seen, log = self.end(self.start(token))
+        self.assertIn(f"{43 - len(set(seen))} of this site's 43 rows are not in the model", log)
+
+    def test_rows_that_a_short_run_leaves_out_are_counted_through_packing(self) -> None:
+        self.flags += " --max_steps 2 --packing --max_length 14"
+        _, log = self.end(self.start(start_run(self.home, f"{self.flags} --sites 1")))
+        self.assertIn("24 of this site's 40 rows are not in the model", log)
+
+    def test_the_rows_of_undone_steps_are_not_in_the_model(self) -> None:
+        self.enterContext(mock.patch.object(sft, "run_file_text", without_overlap))
+        for how in ("restore", "rollback"):
+            run = self.home = self.enterContext(Run())
+            with self.subTest(how), contextlib.chdir(run.dir):
+                token = start_run(run, f"{self.flags} --sites 1 --examples 40")
+                site = self.start(token, at_2=self.hold("early"), at_6=self.hold("late"))
+                run.wait(Path("early").exists, "the first round")
+                harness.run([harness.CTL, "backup", "state", "--out", "backup"])
+                os.remove("early")
+                run.wait(Path("late").exists, "the third round")
+                run.coordinator.kill()
+                if how == "restore":
+                    shutil.rmtree("state")
+                    done = harness.run([harness.CTL, "restore", "backup", "--out", "state"])
+                else:
+                    done = harness.run([harness.CTL, "rollback", "state", "--to", "round:0"])
+                self.assertEqual(done.returncode, 0, done.stderr)
+                serve(run)
+                os.remove("late")
+                seen, log = self.end(site)
+                kept = seen[:8] + seen[-32:] if how == "restore" else seen[-40:]
+                self.assertIn(f"{40 - len(set(kept))} of this site's 40 rows are not in", log)
+
+    def test_sites_shuffle_a_stream_apart_and_warn_and_resume_it(self) -> None:
+        self.write(2000)
+        self.flags += " --dataset_streaming --max_steps 4"
+        self.enterContext(mock.patch.object(sft, "run_file_text", without_overlap))
+        token = start_run(self.home, f"{self.flags} --sites 2", 2)
+        other = self.start(token, "b")
+        self.end(self.start(token, at_1=lambda: signal.raise_signal(signal.SIGTERM)), 75)
+        own, log = self.end(self.start(token))
+        self.assertEqual(len(set(own)), len(own))
+        self.assertLess(len({*own} & {*self.end(other, name="b")[0]}), 4)
+        self.assertRegex(log, "same stream.*config init(.|\n)*rows of this site are in the model")
+
+
+class Examples(Case):
+    def test_dpo_learns_the_preferences_of_both_sites(self) -> None:
+        pairs = [("tea?", "yes", "no"), ("cat?", "purr", "bark")]
+        with Run(workers=2, train={"batch_tokens": 8, "tokens": 2 * 8 * 12}) as run:
+            for site, pair in enumerate(pairs):
+                os.mkdir(run.path(str(site)))
+                row = dict(zip(("prompt", "chosen", "rejected"), pair, strict=True))
+                write_rows(run.path(str(site), "pairs.jsonl"), [row] * 8)
+            run_example(run, "dpo.py", "--model", base := tiny(run.path("base")))
+            run.export()
+            paths = base, run.path("export"), run.path("1", "adapter")
+            models = [AutoModelForCausalLM.from_pretrained(path) for path in paths]
+
+        def likelihood(model: Any, prompt: str, answer: str) -> float:
+            ids = torch.tensor([[*f"{prompt}{answer}\x03".encode()]])
+            labels = ids.where(torch.arange(ids.numel()) >= len(prompt), -100)
+            return -float(model(ids, labels=labels).loss.detach()) * (len(answer) + 1)
+
+        for prompt, chosen, rejected in pairs:
+            before, exported, own = (
+                likelihood(model, prompt, chosen) - likelihood(model, prompt, rejected)
+                for model in models
+            )
+            self.assertGreater(exported, before + 0.01)
+            self.assertEqual(exported, own)

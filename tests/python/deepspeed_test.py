@@ -1,11 +1,14 @@
 """DeepSpeed's own engine on Gloo ranks, from `tests/setup --frameworks`."""
 
+import contextlib
 import dataclasses
 import itertools
+import json
 import math
 import os
 import sys
 import unittest
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -14,9 +17,10 @@ os.environ["DS_ACCELERATOR"] = "cpu"
 import deepspeed
 import torch
 import torch.distributed as dist
-from accelerate import DistributedType, PartialState
+from accelerate import Accelerator, DistributedType, PartialState
 from examples_test import tiny_llama
-from support import INTERVAL, Run, diloco
+from sft_support import chat, sft, start_run, tiny, write_rows
+from support import INTERVAL, Run, assert_holds, diloco
 from trainer_test import Watch
 from transformers import AutoModelForCausalLM, Trainer, TrainerCallback, TrainingArguments
 from two_layouts import (
@@ -352,6 +356,26 @@ class DeepSpeed(unittest.TestCase):
             with Run(AutoModelForCausalLM.from_pretrained(base), rounds=2) as run:
                 job(run, 1, main, how)
                 self.assertEqual([bool(row.train_loss) for row in run.history()], [True, True])
+
+    def test_a_fine_tune_under_zero_3_leaves_a_model_that_loads(self) -> None:
+        def main() -> None:
+            os.environ.update(MASTER_PORT="1", DILOCO_JOIN_TOKEN=token, DILOCO_NAME="a")
+            PartialState._prepare_backend = lambda *_: ("gloo", DistributedType.MULTI_CPU)
+            Accelerator.end_training = lambda _: None  # The job still needs its process group.
+            own = "--deepspeed zero.json --use_cpu false --ddp_backend gloo --output_dir model"
+            self.assertEqual(sft.main(f"{flags} {own} --dataset_name rows.jsonl".split()), 0)
+
+        run = self.enterContext(Run())
+        self.enterContext(contextlib.chdir(run.dir))
+        self.enterContext(mock.patch("datasets.config.HF_DATASETS_CACHE", run.path("cache")))
+        zero = {"stage": 3, "reduce_bucket_size": 1000}
+        config = {"zero_optimization": zero, "train_micro_batch_size_per_gpu": "auto"}
+        Path("zero.json").write_text(json.dumps(config))
+        write_rows("rows.jsonl", [chat("q", f"{n}") for n in range(32)])
+        flags = f"--model_name_or_path {tiny('base')} --max_steps 2 --loss_type nll"
+        token = start_run(run, f"{flags} --sites 1 --ranks 2")
+        job(run, 2, main)
+        assert_holds(AutoModelForCausalLM.from_pretrained("model"), run.export(out="out"))
 
     def test_refusals(self) -> None:
         def main() -> None:

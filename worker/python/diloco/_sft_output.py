@@ -31,6 +31,8 @@ def save_model(trainer: Any) -> None:
     directory = Path(trainer.args.output_dir)
     if trainer.is_fsdp_enabled:  # With a sharded state, save_model writes nothing.
         trainer.accelerator.state.fsdp_plugin.set_state_dict_type("FULL_STATE_DICT")
+    if trainer.is_deepspeed_enabled:  # ZeRO 3 would write only the optimiser's shards.
+        trainer.deepspeed._config.zero_config.gather_16bit_weights_on_model_save = True
     with contextlib.ExitStack() as stack:
         if trainer.is_world_process_zero():  # Sites on one machine may share the directory.
             stack.callback(os.close, lock := os.open(directory, os.O_RDONLY))

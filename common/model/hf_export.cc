@@ -492,8 +492,11 @@ absl::Status CorrectAttachedConfig(FileSystem* fs, const std::string& dir,
     return absl::InvalidArgumentError("config.json is no JSON object");
   json["dtype"] = TorchName(type);
   // Some architectures compute with the padding token, so that stays.
-  json["bos_token_id"] = TokenIds(config.bos_ids, ids.bos);
-  json["eos_token_id"] = TokenIds(config.eos_ids, ids.eos);
+  for (const auto& [key, value] :
+       {std::pair("bos_token_id", TokenIds(config.bos_ids, ids.bos)),
+        std::pair("eos_token_id", TokenIds(config.eos_ids, ids.eos))}) {
+    if (!value.is_null()) json[key] = value;
+  }
   if (model.is_new && !model.context_key.empty())
     json[model.context_key] = config.max_positions;
   RETURN_IF_ERROR(WriteText(fs, dir, "config.json", Dump(json)));

@@ -11,7 +11,6 @@ inline constexpr uint64_t kShortestSequence = 128;
 
 struct SizingInput {
   double parameters = 0;  // Of a mixture of experts, those that a token uses.
-  double idle_parameters = 0;  // The others, which take only memory.
   bool pretrained = false;
   uint64_t positions = 512;  // The model's longest sequence.
   uint64_t text_tokens = 0;  // 0 if that is not known.
@@ -21,6 +20,8 @@ struct SizingInput {
   double epochs = 0;
   uint64_t seq_len = 0;
   uint64_t batch_tokens = 0;
+  // The parameters of the experts that a token skips, which take only memory.
+  double idle_parameters = 0;
 };
 
 struct RunSizes {

@@ -12,6 +12,7 @@
 #     --cpus-per-task=8 worker.sbatch
 #
 # If the first argument is a Python script, each task runs that as a rank (docs/torchtitan.md).
+# For a run of the trainer transformers, export DILOCO_TRAINER=transformers (docs/transformers.md).
 #
 # The worker drains on pre-emption and before the time limit, and the job returns to the queue.
 # With --idle-timeout, it also waits in the queue while the run is paused or lacks workers.
@@ -35,6 +36,14 @@ if [[ ! $IDLE_PERIOD =~ ^[1-9][0-9]*$ ]]; then
   echo "worker.sbatch: DILOCO_IDLE_PERIOD must be a number of minutes, such as 120" >&2
   exit 2
 fi
+case ${DILOCO_TRAINER:-built-in} in
+  built-in) program=(diloco-worker run) ;;
+  transformers) program=(python -m diloco.train) ;;
+  *)
+    echo "worker.sbatch: DILOCO_TRAINER must be built-in or transformers" >&2
+    exit 2
+    ;;
+esac
 if [[ -n ${DILOCO_SSH_TUNNEL:-} && ! ${DILOCO_COORDINATOR:-} =~ .:[0-9]+$ ]]; then
   echo "worker.sbatch: DILOCO_SSH_TUNNEL needs DILOCO_COORDINATOR=HOST:PORT" >&2
   exit 2
@@ -106,7 +115,6 @@ takes_all_gpus() {
     [[ -n ${SLURM_GPUS_ON_NODE:-} && -z ${SLURM_GPUS:-} ]] # --gres counts per node.
 }
 
-program=(diloco-worker run)
 takes_all_gpus "$@" && program+=(--ranks auto) # A later --ranks overrides it.
 if [[ ${1:-} == *.py ]]; then
   export MASTER_ADDR=${MASTER_ADDR:-$SLURMD_NODENAME} WORLD_SIZE=$tasks

@@ -218,6 +218,13 @@ class Chart(ContainerCase):
             (container,) = workers["spec"]["template"]["spec"]["containers"]
             self.assertEqual(container["args"][2:], flags)
 
+    def test_the_trainer_transformers_has_its_own_command(self):
+        workers = self.render("workers.trainer=transformers")["StatefulSet/a-worker"]
+        (container,) = workers["spec"]["template"]["spec"]["containers"]
+        command = container["command"][4:] + container["args"]
+        self.assertEqual(command[1:], ["python3", "-m", "diloco.train", container["args"][0]])
+        self.assertEqual(container["args"], ["--config=/etc/diloco/worker.yaml"])
+
     def test_an_islands_policy_leaves_the_metrics_port_open(self):
         gpus, key = r"workers.resources.limits.nvidia\.com/gpu=2", "workers.config.listen.metrics"
         for settings, rules in (

@@ -129,6 +129,12 @@ class Worker(Job):
             self.assertIn("--ranks auto", self.step(nodes=2, tasks=2, **even))
             self.assertNotIn("--ranks", self.step(nodes=2, tasks=4, **even))
 
+    def test_the_trainer_transformers_has_its_own_program(self):
+        self.start_job("--text", "corpus", DILOCO_TRAINER="transformers")
+        command = " ".join((self.dir / "arguments").read_text().split())
+        self.assertIn("python -m diloco.train --ranks auto --text corpus", command)
+        self.assertEqual(self.start_job(DILOCO_TRAINER="torch", CODE=2), [])
+
     def test_nodes_whose_gpus_may_be_uneven_get_one_rank_each(self):
         self.assertNotIn("--ranks", self.step(nodes=2, tasks=2, SLURM_GPUS=3, SLURM_GPUS_ON_NODE=2))
 

@@ -63,7 +63,7 @@ class SkyPilot(Case):
         tasks = json.dumps([misspelt, *TASKS.values()])
         refused, *shipped = json.loads(sh(SKY_PYTHON, "-c", VALIDATE, input=tasks, env=env))
         self.assertIn("use_spots", refused)
-        self.assertEqual(shipped, [None, None])
+        self.assertEqual(shipped, [None, None, None])
 
     def test_a_bad_run_file_ends_the_coordinators_job(self) -> None:
         write_yaml(self.dir / "run.yaml", {"no_such_section": 1})

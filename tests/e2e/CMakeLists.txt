@@ -43,7 +43,7 @@ set(features
   experiments island muon outer_rules papers queues recipes simulate spectral stages schedule
   mixture overlap overlapped_steps stop_without_workers text text_reading text_sources
   store store_access store_age store_bench store_faults store_google store_profiles store_standby
-  store_tools enrolment pretraining sampling trained_as
+  store_tools enrolment pretraining sampling trained_as transformers two_trainers
   http_proxy routed routed_recovery slow_line
   fleets follow monitoring monitoring_files vm)
 # These are the engine's costliest tests, which would double the time of tests/run.

@@ -20,6 +20,7 @@ def use(directory, texts, prompt, sequences):
         logits = model(batch[:, :-1]).logits.double()
     inputs = tokenizer(prompt, return_tensors="pt")
     written = model.generate(**inputs, max_new_tokens=8, do_sample=False)
+    stops = model.generation_config.eos_token_id
     turn = [{"role": "user", "content": "Hi"}]
     return {
         "ids": tokenizer(texts).input_ids,
@@ -29,7 +30,7 @@ def use(directory, texts, prompt, sequences):
         "context": model.config.max_position_embeddings,
         "max_length": tokenizer.model_max_length,
         "eos_token": tokenizer.eos_token,
-        "stops": torch.tensor(model.generation_config.eos_token_id).flatten().tolist(),
+        "stops": [] if stops is None else torch.tensor(stops).flatten().tolist(),
         "turn": tokenizer.chat_template and tokenizer.apply_chat_template(turn, tokenize=False),
     }
 

@@ -170,7 +170,7 @@ class Ids(Case):
         config = json.loads((self.dir / "base/config.json").read_text())
         for change, code, expected in (
             ({"architectures": ["FSDPLlamaForCausalLM"]}, 0, ""),
-            ({"model_type": "gpt2"}, 2, "docs/python.md"),
+            ({"model_type": "gpt2"}, 2, "the trainer transformers"),
             ({"tie_word_embeddings": False}, 2, "set tie_word_embeddings to true"),
         ):
             self.write("base/config.json", json.dumps(config | change))

@@ -95,7 +95,7 @@ NOT_PAGES = {
     "tests/e2e/readme_test.py": {"README.md"},
     "tests/e2e/schedule_test.py": {"README.md"},
     "tests/e2e/text_reading_test.py": {"README.md"},
-    "tests/e2e/token_checks_test.py": {"docs/python.md"},
+    "tests/e2e/transformers_test.py": {"model/README.md"},
     "tests/experiments/study.py": {".md"},
     "tests/fuzz/seeds.py": {"README.md"},
     "tests/python/export_test.py": {"README.md"},

@@ -78,6 +78,8 @@ workers:
   # Further variables, such as HF_TOKEN, DILOCO_PROXY or [{name: NCCL_SOCKET_IFNAME, value: eth0}].
   extraEnv: []
   image: ""
+  # `transformers` for a run of that trainer. The image's python3 then needs the wheel with its extra.
+  trainer: built-in
   # A Secret whose key `token` holds a pool token. The pods wait until it exists.
   tokenSecret: diloco-join
   # The worker file. Omit `shard` for leased data, or use the worker's number, as in

@@ -97,9 +97,17 @@ spec:
         - name: worker
           image: {{ required "workers.image must name your image" $values.image | quote }}
           # A restart would undo `dilococtl drain`.
+          {{- $trainer := $values.trainer | default "built-in" }}
+          {{- if eq $trainer "transformers" }}
+          command: {{ include "diloco.script" (list $ "hold.sh" "0" "python3" "-m" "diloco.train") }}
+          args:
+          {{- else if eq $trainer "built-in" }}
           command: {{ include "diloco.script" (list $ "hold.sh" "0" "diloco-worker") }}
           args:
             - run
+          {{- else }}
+          {{- fail "workers.trainer must be built-in or transformers" }}
+          {{- end }}
             - --config=/etc/diloco/worker.yaml
             {{- if or $wide (gt $ranks 1) }}
             - --ranks={{ $ranks }}

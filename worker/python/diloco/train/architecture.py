@@ -1,6 +1,7 @@
 """Builds a model from the text of its config.json, in the same way for every site."""
 
 import contextlib
+import copy
 import json
 import shutil
 import tempfile
@@ -96,7 +97,7 @@ def build(config: Any) -> Any:
     """Returns a model with random weights in fp32, all of which are trained."""
     trusts = bool(getattr(config, "auto_map", None))
     model = library().AutoModelForCausalLM.from_config(
-        config, dtype=torch.float32, trust_remote_code=trusts
+        copy.deepcopy(config), dtype=torch.float32, trust_remote_code=trusts
     )
     return model.requires_grad_(True).train()
 

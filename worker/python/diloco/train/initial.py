@@ -30,6 +30,7 @@ from .architecture import (
 _BYTE_VOCABULARY = 256
 _SPECIAL_KEYS = ("bos_token_id", "eos_token_id", "pad_token_id")
 _ROPE_SCALINGS = ("linear", "dynamic", "yarn", "longrope", "llama3")
+_UNSCALED_ROPE = ("rope_theta", "partial_rotary", "mrope")
 _TRY_SCRATCH = "to pretrain this shape instead, add --from-scratch"
 
 
@@ -82,7 +83,7 @@ def _write(flags: argparse.Namespace) -> None:
     attached = {"trainer.json": json.dumps(description)}
     attached |= {each.name: each.read_text() for each in (code.glob("*.py") if code else ())}
     generation = path.with_name("generation_config.json")
-    if generation.exists() and flags.tokenizer != "other" and not flags.from_scratch:
+    if generation.exists() and _keeps_special_tokens(flags) and not flags.from_scratch:
         attached[generation.name] = generation.read_text()
     if description["active_parameters"] < model.num_parameters() and not router_loss_factor(model):
         print(
@@ -133,9 +134,13 @@ def _adapt(config: Any, flags: argparse.Namespace) -> None:
     """Fits the configuration to the run's tokenizer, as `config init` does a built-in shape."""
     if flags.tokenizer == "none" and config.vocab_size != _BYTE_VOCABULARY:
         raise UsageError(f"the model needs a --tokenizer, since {flags.source} has none")
-    if flags.tokenizer == "other" or (flags.tokenizer == "none" and flags.from_scratch):
-        for key in _SPECIAL_KEYS:
+    from huggingface_hub.errors import StrictDataclassError
+
+    for key in () if _keeps_special_tokens(flags) else _SPECIAL_KEYS:
+        try:
             setattr(config, key, None)
+        except StrictDataclassError:  # This family must have a number, which exports correct.
+            setattr(config, key, 0)
     if not flags.from_scratch:
         return
     if flags.tokenizer == "other" or config.vocab_size < flags.tokenizer_size:
@@ -144,10 +149,16 @@ def _adapt(config: Any, flags: argparse.Namespace) -> None:
     ropes = getattr(config, "rope_parameters", None) or {}
     for rope in [ropes, *(each for each in ropes.values() if isinstance(each, dict))]:
         if rope.get("rope_type") in _ROPE_SCALINGS:
-            for key in list(rope):
-                if not key.startswith(("rope_theta", "partial_rotary", "mrope", "llama_4")):
-                    del rope[key]
+            # Ministral also scales its queries by the original context.
+            kept = _UNSCALED_ROPE + ("llama_4", "original_max") * ("llama_4_scaling_beta" in rope)
+            for key in [key for key in rope if not key.startswith(kept)]:
+                del rope[key]
             rope["rope_type"] = "default"
+
+
+def _keeps_special_tokens(flags: argparse.Namespace) -> bool:
+    """Whether the ids in the configuration are those of the run's tokenizer."""
+    return bool(flags.tokenizer == "own" or (flags.tokenizer == "none" and not flags.from_scratch))
 
 
 def _new_model(config: Any) -> Any:
@@ -219,7 +230,8 @@ def _describe(model: Any, flags: argparse.Namespace) -> Description:
             "model; train it with your own loop (docs/python.md)"
         )
     kept, recomputed = measure.activations(model)
-    bos, eos, pad = (_ids(getattr(model.config, key, None)) for key in _SPECIAL_KEYS)
+    tokens = model.config if _keeps_special_tokens(flags) else None
+    bos, eos, pad = (_ids(getattr(tokens, key, None)) for key in _SPECIAL_KEYS)
     return Description(
         format=1,
         transformers=library().__version__,

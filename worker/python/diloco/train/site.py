@@ -37,7 +37,7 @@ def run_site(
     library()  # A missing package must not cost the token.
     with contextlib.closing(Ranks("run diloco.train")) as ranks:
         description = _fetch_description(settings, ranks)
-        model = _build(description, code)
+        model = build_model(description, code)
         placement = plan(model, description, machine, device, ranks)
         try:
             place(model, placement, ranks)
@@ -86,7 +86,7 @@ def _fetch_description(settings: Message, ranks: Ranks) -> Description:
     return description
 
 
-def _build(description: Description, code: Path | None) -> Any:
+def build_model(description: Description, code: Path | None) -> Any:
     values = json.loads(description["config"])
     needs_code = bool(values.get("auto_map"))
     if needs_code and not code:

@@ -36,6 +36,7 @@ class Trainer:
         self._has_bf16 = has_bf16(placement.device)
         self._optimizer: Optimizer | None = None
         self._micro_batches: dict[int, MicroBatch] = {}  # By the length of a sequence.
+        self._recomputes = False
         self._seed = ""
 
     def attach(self, selection: Selection, ranks: Ranks) -> None:
@@ -141,8 +142,11 @@ class Trainer:
             return
         assert self._optimizer
         self._optimizer.zero_grad()
-        if recomputes and not self._model.is_gradient_checkpointing:
-            self._model.gradient_checkpointing_enable({"use_reentrant": False})
+        if recomputes and not self._recomputes:
+            self._recomputes = True
+            # transformers has renamed this method.
+            enable = getattr(self._model, "activation_checkpointing_enable", None)
+            (enable or self._model.gradient_checkpointing_enable)({"use_reentrant": False})
         # Dropout depends on nothing that a restart could lose.
         torch.manual_seed(zlib.crc32(f"{self._seed} {request['position']}".encode()))
 

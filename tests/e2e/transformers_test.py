@@ -1,0 +1,181 @@
+"""Architectures that the built-in trainer lacks train with the same three commands."""
+
+import json
+import os
+import signal
+import sys
+import unittest
+from pathlib import Path
+
+import harness
+from transformers_run import ENV, LLAMA, SHAPES, TransformersRun
+
+SIZES = ("--seq-len=32", "--batch-tokens=128")
+
+
+def use_export(run, directory):
+    request = {"texts": ["In the"], "prompt": "In the", "sequences": run.validation_sequences()}
+    run.write("request.json", json.dumps({str(directory): request}).encode())
+    script = Path(__file__).with_name("in_transformers.py")
+    done = harness.run([sys.executable, script, run.path("request.json")], env=os.environ | ENV)
+    assert done.returncode == 0, done.stderr
+    assert "MISSING" not in done.stderr and "UNEXPECTED" not in done.stderr, done.stderr
+    return json.loads(done.stdout.splitlines()[-1])["exports"][str(directory)]
+
+
+def round_of(status):
+    return int(status["rounds"][0].get("version", 0))
+
+
+class Pretraining(unittest.TestCase):
+    def pretrain(self, family, tokens, *flags):
+        """Two sites of unequal speed train the untouched file. One and the coordinator are killed."""
+        run = self.enterContext(TransformersRun(family))
+        summary = run.init(f"--tokens={tokens}", *SIZES)
+        self.assertRegex(summary, r"(?s)pretrains .* from random weights.*trainer is transformers")
+        run.start_coordinator()
+        self.assertIn("python -m diloco.train --ranks auto", run.ctl("invite", "other").stderr)
+        run.must("pause")
+        run.write("slow.yaml", b"micro_batch: 1\nrecompute: full\n")
+        slow = ("--config", run.path("slow.yaml"), *flags)
+        run.start_site(0)
+        run.start_site(1, *slow)
+        run.wait_sites(lambda now: len(now.get("workers", ())) == 2, "both sites have joined")
+        run.must("resume")
+        run.wait_sites(lambda now: round_of(now) >= 2, "two rounds have closed")
+        run.workers[1].kill()
+        run.must("pause")
+        run.coordinator.kill()
+        run.start_coordinator()
+        harness.require("FINISHED" not in run.status()["phase"], "the run has work left")
+        before = round_of(run.status())
+        run.wait_log(run.start_site(1, *slow), "joined ")
+        run.must("resume")
+        run.finish()
+        harness.require(round_of(run.status()) > before + 1, "both sites have trained again")
+        for command in ("verify", "ledger"):
+            run.must(command, run.path("state"))
+        losses, seen = run.status()["losses"], use_export(run, run.export())
+        self.assertLess(losses["newest"], 3)  # Guessing among the text's letters gives about 4.
+        self.assertAlmostEqual(seen["loss"], losses["newest"], delta=1e-4)
+        self.assertEqual(seen["ids"], [list(b"In the")])
+        self.assertEqual((seen["context"], seen["max_length"]), (32, 32))
+        return run, summary
+
+    @harness.margins("60k", "240k", "1M")
+    def test_gemma_3(self, tokens):
+        run, _ = self.pretrain("gemma3", tokens)
+        self.assertIn("library_name: transformers", Path(run.path("model/README.md")).read_text())
+        self.assertFalse(Path(run.path("model/trainer.json")).exists())
+
+    @harness.margins("60k", "240k", "1M")
+    def test_a_mixture_of_experts(self, tokens):
+        _, summary = self.pretrain("qwen3-moe", tokens)
+        # Two layers have three idle experts each, of 1,536 values, and the model has 38,432.
+        self.assertIn("Each token uses 29.2k of the parameters", summary)
+
+    @harness.long
+    @harness.margins("60k", "240k", "1M")
+    def test_olmo_3_on_replicas(self, tokens):
+        self.pretrain("olmo3", tokens, "--ranks=2")
+
+    @harness.long
+    @harness.margins("60k", "240k", "1M")
+    def test_qwen_3_5_on_shards(self, tokens):
+        self.pretrain("qwen3.5", tokens, "--ranks=2", "--island-shard=gradients")
+
+    @harness.long
+    def test_a_fork_cools_down_and_its_export_is_continued(self):
+        run = self.enterContext(TransformersRun("gpt2"))
+        run.init("--tokens=30k", "--workers=1", *SIZES)
+        run.edit("{sync: {interval: 10, overlap: 0}, keep: {every: 13 rounds}}")
+        run.start_coordinator()
+        run.start_site(0)
+        run.finish()
+        self.assertEqual(run.coordinator.terminate(), 0)
+        os.rename(run.path("run.yaml"), run.path("trunk.yaml"))
+        run.write("run.yaml", Path(run.path("trunk.yaml")).read_bytes())
+        os.rename(run.path("state"), run.path("trunk"))
+        fork = ["fork", "trunk", "--at", "round:13", "--cooldown", "10k", "--config", "run.yaml"]
+        done = harness.run([harness.CTL, *fork], cwd=run.dir)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        run.start_coordinator()
+        run.start_site(0)
+        run.finish()
+        model, first = run.export(), run.status()["losses"]["newest"]
+        self.assertAlmostEqual(use_export(run, model)["loss"], first, delta=1e-4)
+
+        tuned = self.enterContext(TransformersRun())
+        self.assertIn("fine-tunes", tuned.init("--tokens=10k", "--workers=1", *SIZES, model=model))
+        tuned.start_coordinator()
+        tuned.start_site(0)
+        tuned.finish()
+        self.assertLess(tuned.status()["losses"]["newest"], first + 0.2)
+
+
+class Refusals(unittest.TestCase):
+    def test_config_init_names_the_remedy_and_leaves_nothing(self):
+        run = self.enterContext(TransformersRun("gemma3"))
+        flags = ("--model=shape/config.json", f"--text={run.text}")
+        for words, more, env in (
+            ("pip install 'WHEEL[transformers]'", (), {"PYTHONPATH": ""}),
+            ('"gemma3_text" is not supported', ("--trainer=built-in",), {}),
+            ("expected built-in or transformers", ("--trainer=torch",), {}),
+            ("more than the model's 4096 positions", ("--seq-len=8192",), {}),
+        ):
+            with self.subTest(words):
+                done = run.try_init(*flags, *more, env=env)
+                self.assertNotEqual(done.returncode, 0)
+                self.assertIn(words, done.stderr)
+                self.assertEqual(os.listdir(run.dir), ["shape"])
+
+    def test_settings_and_workers_of_the_wrong_kind(self):
+        run = self.enterContext(TransformersRun("qwen3.5"))
+        run.init("--tokens=1M", *SIZES)
+        written = Path(run.path("run.yaml")).read_bytes()
+        for block, words in (
+            ("data: {packing: masked, eos_id: 10}", "data.packing: masked is not possible"),
+            ("model: {layers: 3}", "model.layers: comes from"),
+            ("model: {trainer: auto}", "model.trainer: must be transformers"),
+            ("model: {from: shape, trainer: transformers}", "config init --model NAME"),
+        ):
+            with self.subTest(block):
+                run.edit(block)
+                self.assertIn(words, run.check().stderr)
+                run.write("run.yaml", written)
+        self.assertIn("GPU worker", run.must("plan", run.path("run.yaml"), "--ranks", "8"))
+        run.start_coordinator()
+        native = run.start_site(0, program=[harness.WORKER, "run"])
+        self.assertEqual(native.wait(), 4)
+        self.assertIn("join it with python -m diloco.train", native.log())
+        # The refused worker has spent the token, and the right command finds its credentials.
+        site = run.start_site(0)
+        run.wait_log(site, "joined ")
+        site.signal(signal.SIGTERM)
+        self.assertEqual(site.wait(), 0, site.log())
+
+    def test_a_site_leaves_a_run_of_the_built_in_trainer(self):
+        run = self.enterContext(TransformersRun(LLAMA))
+        self.assertNotIn("transformers", run.init("--tokens=1M", *SIZES))
+        run.start_coordinator()
+        site = run.start_site(0)
+        self.assertEqual(site.wait(), 4)
+        self.assertIn("join it with diloco-worker run", site.log())
+
+    @harness.long
+    def test_a_site_whose_library_builds_other_tensors(self):
+        run = self.enterContext(TransformersRun(SHAPES["olmo3"]))
+        run.init("--tokens=1M", *SIZES)
+        run.start_coordinator()
+        patched = (
+            "import runpy, torch; from transformers.models.olmo3 import modeling_olmo3 as m;"
+            "m.Olmo3MLP = lambda config: torch.nn.Linear(32, 32);"
+            "runpy.run_module('diloco.train', run_name='__main__')"
+        )
+        site = run.start_site(0, program=[sys.executable, "-c", patched])
+        self.assertEqual(site.wait(), 4)
+        self.assertRegex(site.log(), r"(?s)tensors differ.*mlp.*pip install 'transformers==")
+
+
+if __name__ == "__main__":
+    harness.main()

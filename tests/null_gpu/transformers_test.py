@@ -1,0 +1,45 @@
+"""The trainer transformers with its model on the GPUs."""
+
+import re
+
+from support import Case, harness
+from transformers_run import SHAPES, TransformersRun
+
+# 38 M parameters, whose state takes 0.7 GB.
+WIDE = SHAPES["gemma3"] | {"hidden_size": 1024, "intermediate_size": 6144}
+
+
+@harness.long
+class Transformers(Case):
+    def train(self, shape, **driver):
+        """Trains in bf16 with Muon. The driver's losses mean nothing, so nothing is validated."""
+        machine = self.machine(**driver)
+        run = self.enterContext(TransformersRun(shape))
+        run.init("--tokens=2k", "--workers=1", "--seq-len=32", "--batch-tokens=128")
+        run.edit("{train: {precision: bf16}, eval: {every: never}, sync: {interval: 8}}")
+        run.start_coordinator()
+        site = run.start_site(0, env=machine.env)
+        run.finish()
+        return machine, site.log()
+
+    def test_one_gpu(self):
+        machine, log = self.train(SHAPES["gemma3"])
+        (calls,) = machine.processes()
+        self.check_process(calls)
+        self.assertTrue(calls.of("product"))
+        self.assertIn(" on cuda:0", log)
+
+    def test_all_gpus_train_and_shard_only_if_they_must(self):
+        for gigabytes, mode, collective in (
+            (8, "replicas", "Broadcast"),
+            (0.7, "shards", "ReduceScatter"),
+        ):
+            with self.subTest(mode):
+                machine, log = self.train(WIDE, count=2, gb=gigabytes)
+                self.assertEqual(re.findall(r"as 2 (\w+)", log), [mode])
+                for calls in self.check_ranks(machine, 2):
+                    self.assertTrue(calls.of("collective", collective))
+
+
+if __name__ == "__main__":
+    harness.main()

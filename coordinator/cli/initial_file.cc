@@ -20,6 +20,12 @@ namespace {
 constexpr int kModelRefused = kExitUsage;
 constexpr int kWeightsMissing = 66;
 
+// Unlike -m, this imports nothing from the working directory, which may be a
+// repository from the hub.
+constexpr char kRunModule[] =
+    "import sys; sys.path[:] = filter(None, sys.path); import runpy; "
+    "runpy.run_module('diloco.train.initial', run_name='__main__')";
+
 struct PythonOutcome {
   int code = 0;
   std::string last_line;
@@ -37,8 +43,8 @@ absl::StatusOr<PythonOutcome> RunInitialModule(
   command.text = "exec";
   command.arguments = {
       PythonProgram(),
-      "-m",
-      "diloco.train.initial",
+      "-c",
+      kRunModule,
       "--source=" + request.source,
       "--out=" + request.path,
       "--tokenizer=" + request.tokenizer,
@@ -67,6 +73,12 @@ std::string InitialFileOf(const std::string& run_file) {
 
 absl::StatusOr<ModelConfig> WriteInitialFile(
     FileSystem* fs, const InitialFileRequest& request) {
+  if (fs->Exists(request.path)) {
+    return absl::AlreadyExistsError(
+        request.path +
+        " exists; delete it unless a run or a fork needs it, or give the run "
+        "file another name");
+  }
   ASSIGN_OR_RETURN(PythonOutcome outcome, RunInitialModule(request));
   if (outcome.code == kWeightsMissing) {
     RETURN_IF_ERROR(FetchHubWeights(fs, request.source));

@@ -29,7 +29,7 @@ def round_of(status):
 
 class Pretraining(unittest.TestCase):
     def pretrain(self, family, tokens, *flags):
-        """Two sites of unequal speed train the untouched file. One and the coordinator are killed."""
+        """Two unequal sites train the untouched file. One and the coordinator are killed."""
         run = self.enterContext(TransformersRun(family))
         summary = run.init(f"--tokens={tokens}", *SIZES)
         self.assertRegex(summary, r"(?s)pretrains .* from random weights.*trainer is transformers")
@@ -128,6 +128,16 @@ class Refusals(unittest.TestCase):
                 self.assertNotEqual(done.returncode, 0)
                 self.assertIn(words, done.stderr)
                 self.assertEqual(os.listdir(run.dir), ["shape"])
+
+    def test_config_init_keeps_an_initial_file_and_runs_no_code_beside_it(self):
+        run = self.enterContext(TransformersRun({"model_type": "unheard"}))
+        run.write("torch.py", b"open('ran', 'w')")
+        self.assertIn("no architecture 'unheard'", run.try_init("--model=shape/config.json").stderr)
+        run.write("run.initial.safetensors", b"of a fork")
+        self.assertIn("exists; delete it", run.try_init("--model=shape/config.json").stderr)
+        self.assertEqual(
+            sorted(os.listdir(run.dir)), ["run.initial.safetensors", "shape", "torch.py"]
+        )
 
     def test_settings_and_workers_of_the_wrong_kind(self):
         run = self.enterContext(TransformersRun("qwen3.5"))

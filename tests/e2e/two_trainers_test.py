@@ -114,6 +114,16 @@ class Agreement(unittest.TestCase):
             for ours, theirs in zip(run.losses(), wanted, strict=True):
                 self.assertAlmostEqual(ours, theirs, delta=1e-4)
 
+    @harness.long
+    def test_the_scratch_directory_of_another_run_is_refused(self):
+        with Run("transformers") as first, Run("transformers", {"run": {"name": "other"}}) as other:
+            first.start_coordinator()
+            first.wait_log(first.start_site(), "joined ")
+            first.workers[0].terminate()
+            other.start_coordinator()
+            site = other.start_site(scratch=first.path("scratch-0"))
+            self.assertEqual(site.wait(), 4, site.log())
+
 
 if __name__ == "__main__":
     harness.main()

@@ -43,6 +43,7 @@ class Case(unittest.TestCase):
         self.home = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.source = self.home / "source"
         self.source.mkdir()
+        self.enterContext(mock.patch.object(initial, "avoid_gpu_kernels"))
 
     def init(self, *flags, shape=None):
         """Returns the exit code and what the command has printed."""
@@ -143,6 +144,22 @@ class RemoteCode(Case):
         config = SHAPES["qwen3-moe"] | dict.fromkeys(keys, "someone/kernel")
         model = site.build_model({"config": json.dumps(config)}, None)
         self.assertNotIn("someone", str(vars(model.config)))
+
+    def test_a_run_cannot_rename_a_key_to_one_that_names_code(self):
+        code = {"AutoModelForCausalLM": "someone/repository--module.Model"}
+        renamed = {"x": "someone/kernel", "y": code}
+        renamed["attribute_map"] = {"x": "_attn_implementation", "y": "auto_map"}
+        config = site.build_model({"config": json.dumps(LLAMA | renamed)}, None).config
+        self.assertEqual(
+            (config._attn_implementation, hasattr(config, "auto_map")), ("sdpa", False)
+        )
+
+    def test_a_trusted_directory_cannot_name_another_repository(self):
+        names = {"AutoConfig": "other/repository--absent.Config"}
+        (self.source / "config.json").write_text(json.dumps(LLAMA | {"auto_map": names}))
+        with self.assertRaisesRegex(OSError, r"absent\.py"):
+            with architecture.configuration(LLAMA, self.source):
+                pass
 
 
 class Passes(Case):

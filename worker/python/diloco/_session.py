@@ -142,7 +142,7 @@ class Session:
         self._reached = 0  # The position after the last step.
         self._was_saved = False  # In this exchange.
         self._hooks: Callable[[], None] | None = None
-        self._is_showing = False  # A hook or a task is running. It stays set if one raises.
+        self._is_in_callback = False  # A hook or a task runs. It stays set if that raises.
         self._batch_tokens = 0
         self.may_exceed_batch = False  # Otherwise the first step with more tokens warns.
         self._has_stepped = False
@@ -295,6 +295,8 @@ class Session:
                 break
             except DilocoError as refusal:
                 self._close_bridge()
+                if self._options.tasks:  # These attempts are all for a user's own model.
+                    raise
                 cause = refusal._cause
                 if cause == Cause.MALFORMED_TENSORS and frozen is not None:
                     frozen = None  # A coordinator of version 0.2 takes no checksums.
@@ -366,7 +368,7 @@ class Session:
             request = self._serve_transfers(ranks, message)
         except DilocoError as error:
             # The followers take no orders during a hook, so they learn of it when the group closes.
-            if not self._is_showing:
+            if not self._is_in_callback:
                 with contextlib.suppress(DilocoError):  # A rank may be gone.
                     ranks.order(Order.FAIL)
                     ranks.share(error)
@@ -439,9 +441,9 @@ class Session:
 
     def _run_task(self, request: Message, data: bytearray) -> Message:
         assert self._options.tasks
-        self._is_open, self._is_showing = False, True
+        self._is_open, self._is_in_callback = False, True
         reply = self._options.tasks.run(request, data)
-        self._is_showing = False
+        self._is_in_callback = False
         return reply
 
     def _reads_weights(self, request: Message) -> bool:
@@ -524,11 +526,11 @@ class Session:
 
     def _show(self, ranks: Ranks) -> Message:
         if self._hooks:
-            self._is_showing = True
+            self._is_in_callback = True
             with ranks.activity.excused():
                 self._hooks()
             self.streams.synchronize()
-            self._is_showing = False
+            self._is_in_callback = False
         return self._figures(*ranks.sum(self.figures.take_validation()))
 
     def _start_bridge(self) -> Bridge:

@@ -39,7 +39,7 @@ class Plan(TypedDict, total=False):
 def train(trainer: Any) -> Coverage:
     """Sizes the batches as the run has planned, reports the passes, and joins."""
     plan = _fetch_plan()
-    if legacy := bool(plan) and "format" not in plan:
+    if legacy := "format" not in plan:
         trainer.use_legacy_rows()
     if epoch_steps := plan.get("epoch_steps"):
         if not hasattr(trainer.train_dataset, "__len__"):

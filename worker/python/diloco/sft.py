@@ -194,8 +194,7 @@ def _run_site(script: Any, args: Any, model: Any, mixture: Any) -> None:
         trainer.load_legacy_splits = lambda: load_splits(script, args, mixture, legacy=True)
     coverage = train(trainer)
     save_model(trainer)
-    if coverage:
-        coverage.report()
+    coverage.report()
     trainer.accelerator.print(f"The run has finished, and its model is in {args.output_dir}.")
     trainer.accelerator.end_training()
 

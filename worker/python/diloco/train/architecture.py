@@ -3,7 +3,10 @@
 import contextlib
 import copy
 import json
+import os
+import re
 import shutil
+import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,6 +18,12 @@ from torch import nn
 from .._errors import DilocoError
 
 OLDEST_TRANSFORMERS = 5
+_CLASSES = ("AutoConfig", "AutoModelForCausalLM")
+# transformers writes an infinity as {"__float__": "Infinity"}.
+_CODE_KEY = re.compile(
+    r"^_(?!_float__$)|_implementation|kernel_config"
+    r"|^(auto_map|attribute_map|sub_configs|quantization_config|custom_pipelines)$"
+)
 
 
 class Description(TypedDict):
@@ -46,11 +55,15 @@ def library() -> Any:
     """Imports transformers, which takes seconds."""
     remedy = "install the wheel with its extra, as in pip install 'WHEEL[transformers]'"
     try:
+        import huggingface_hub.constants
         import transformers
     except ImportError as missing:
         raise UsageError(f"the trainer transformers cannot start: {missing}; {remedy}") from missing
     if int(transformers.__version__.partition(".")[0]) < OLDEST_TRANSFORMERS:
         raise UsageError(f"transformers {transformers.__version__} is too old; {remedy}")
+    # Only the bridge fetches anything, so this process cannot be led to download code.
+    if os.environ.get("USE_HUB_KERNELS") != "1":
+        huggingface_hub.constants.HF_HUB_OFFLINE = True
     transformers.logging.disable_progress_bar()  # type: ignore[no-untyped-call]
     return transformers
 
@@ -76,33 +89,45 @@ def configuration(values: dict[str, Any], code: Path | None = None) -> Iterator[
     values = _without_code(values)
     with tempfile.TemporaryDirectory() as directory:
         if code:
-            values["auto_map"] = read_config(code / "config.json").get("auto_map", {})
+            names = read_config(code / "config.json").get("auto_map", {})
+            # OWNER/NAME--module.Class would name the code of another repository.
+            values["auto_map"] = {
+                key: str(names[key]).rpartition("--")[2] for key in _CLASSES if key in names
+            }
             for path in code.glob("*.py"):
                 shutil.copy(path, directory)
         Path(directory, "config.json").write_text(json.dumps(values))
         yield library().AutoConfig.from_pretrained(directory, trust_remote_code=bool(code))
 
 
-def _without_code(values: dict[str, Any]) -> dict[str, Any]:
-    """Drops the keys with which a configuration can name code, kernels or a quantiser."""
-    return {
-        key: _without_code(value) if isinstance(value, dict) and key.endswith("config") else value
-        for key, value in values.items()
-        if not key.startswith("_") and not key.endswith("_implementation")
-        if key not in ("auto_map", "quantization_config", "custom_pipelines")
-    }
+def _without_code(value: Any) -> Any:
+    """Drops the keys that can name code, kernels or a quantiser, or rename other keys to those."""
+    if isinstance(value, list):
+        return [_without_code(each) for each in value]
+    if not isinstance(value, dict):
+        return value
+    return {key: _without_code(each) for key, each in value.items() if not _CODE_KEY.search(key)}
 
 
-def build(config: Any) -> Any:
-    """Returns a model with random weights in fp32, all of which are trained."""
-    trusts = bool(getattr(config, "auto_map", None))
+def avoid_gpu_kernels() -> None:
+    """transformers uses these packages whenever they are installed, even for a model on a CPU."""
+    modules: dict[str, Any] = sys.modules
+    modules.update(dict.fromkeys(("causal_conv1d", "fla", "mamba_ssm")))
+
+
+def build(config: Any, runs_code: bool) -> Any:
+    """Returns a model with random weights in fp32, all of which are trained.
+
+    Args:
+        runs_code: The user has trusted a directory. No configuration can stand in for that.
+    """
     model = library().AutoModelForCausalLM.from_config(
-        copy.deepcopy(config), dtype=torch.float32, trust_remote_code=trusts
+        copy.deepcopy(config), dtype=torch.float32, trust_remote_code=runs_code
     )
     return model.requires_grad_(True).train()
 
 
-def skeleton(config: Any) -> Any:
+def skeleton(config: Any, runs_code: bool) -> Any:
     """Returns a model whose parameters have no memory yet. Its buffers have their values."""
 
     def to_meta(_module: nn.Module, _name: str, parameter: nn.Parameter) -> nn.Parameter:
@@ -110,8 +135,9 @@ def skeleton(config: Any) -> Any:
             return parameter
         return nn.Parameter(parameter.to("meta"), parameter.requires_grad)
 
-    with nn.modules.module.register_module_parameter_registration_hook(to_meta):
-        return build(config)
+    hook: Any = to_meta  # PyTorch's annotation omits that a hook may return a parameter.
+    with nn.modules.module.register_module_parameter_registration_hook(hook):
+        return build(config, runs_code)
 
 
 def stacked_experts(model: nn.Module) -> Iterator[tuple[nn.Module, str]]:

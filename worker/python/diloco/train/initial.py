@@ -19,6 +19,7 @@ from . import measure
 from .architecture import (
     Description,
     UsageError,
+    avoid_gpu_kernels,
     build,
     configuration,
     library,
@@ -49,6 +50,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--from-scratch", action="store_true")
     parser.add_argument("--trust-remote-code", action="store_true")
     flags = parser.parse_args(arguments)
+    avoid_gpu_kernels()
     try:
         _write(flags)
     except DilocoError as error:
@@ -76,10 +78,10 @@ def _write(flags: argparse.Namespace) -> None:
         config = _language_model(whole, path)
         _adapt(config, flags)
         if flags.from_scratch:
-            model = _new_model(config)
+            model = _new_model(config, bool(code))
         else:
-            model = _pretrained_model(config, whole, flags.source)
-        description = _describe(model, flags)
+            model = _pretrained_model(config, whole, flags.source, bool(code))
+        description = _describe(model, flags, bool(code))
     attached = {"trainer.json": json.dumps(description)}
     attached |= {each.name: each.read_text() for each in (code.glob("*.py") if code else ())}
     generation = path.with_name("generation_config.json")
@@ -161,8 +163,8 @@ def _keeps_special_tokens(flags: argparse.Namespace) -> bool:
     return bool(flags.tokenizer == "own" or (flags.tokenizer == "none" and not flags.from_scratch))
 
 
-def _new_model(config: Any) -> Any:
-    model = build(config)
+def _new_model(config: Any, runs_code: bool) -> Any:
+    model = build(config, runs_code)
     table = model.get_input_embeddings()
     # The run's text has no padding, and that token may also be the one that ends a document.
     if (row := getattr(table, "padding_idx", None)) is not None:
@@ -171,9 +173,9 @@ def _new_model(config: Any) -> Any:
     return model
 
 
-def _pretrained_model(config: Any, whole: Any, source: Path) -> Any:
+def _pretrained_model(config: Any, whole: Any, source: Path, runs_code: bool) -> Any:
     """Puts a checkpoint's weights into the model that the sites will build, without a copy."""
-    model = skeleton(config)
+    model = skeleton(config, runs_code)
     _check_weights_exist(source)
     transformers = library()
     loader = transformers.AutoModelForCausalLM
@@ -183,7 +185,7 @@ def _pretrained_model(config: Any, whole: Any, source: Path) -> Any:
         source,
         config=whole,
         dtype="auto",
-        trust_remote_code=hasattr(whole, "auto_map"),
+        trust_remote_code=runs_code,
         output_loading_info=True,
     )
     tensors, own = loaded.state_dict(), model.state_dict()
@@ -223,7 +225,7 @@ def _check_weights_exist(source: Path) -> None:
     raise _WeightsMissingError(f"{source} lacks its files of weights; {_TRY_SCRATCH}")
 
 
-def _describe(model: Any, flags: argparse.Namespace) -> Description:
+def _describe(model: Any, flags: argparse.Namespace, runs_code: bool) -> Description:
     if not measure.is_causal(model):
         raise UsageError(
             f"the predictions of {flags.source} see later tokens, so it is no causal language "
@@ -238,7 +240,7 @@ def _describe(model: Any, flags: argparse.Namespace) -> Description:
         config=model.config.to_json_string(use_diff=False),
         vocab=model.config.vocab_size,
         positions=measure.positions(model.config),
-        context_key=measure.context_key(model),
+        context_key=measure.context_key(model, runs_code),
         bos_ids=bos,
         eos_ids=eos,
         pad_ids=pad,

@@ -59,10 +59,14 @@ def supervise(processes: Processes, arguments: list[str]) -> int:
     """Runs this command once for each rank of the node, and returns the site's exit code."""
     children: list[subprocess.Popen[bytes]] = []
 
+    received: set[int] = set()
+
     def forward(number: int, _frame: object) -> None:
+        received.add(number)
         for child in children:
             child.send_signal(number)
 
+    signal.signal(signal.SIGUSR1, signal.SIG_IGN)  # A rank inherits that until it can handle one.
     with tempfile.TemporaryDirectory(prefix="diloco-ranks-") as directory:
         shared = {_PARENT: os.getpid(), "WORLD_SIZE": processes.total}
         environment = os.environ | {key: str(value) for key, value in shared.items()}
@@ -77,10 +81,10 @@ def supervise(processes: Processes, arguments: list[str]) -> int:
             children.append(subprocess.Popen(command, env=variables))
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1):
             signal.signal(number, forward)
-        return _wait(children, processes.first)
+        return _wait(children, processes.first, received)
 
 
-def _wait(children: list[subprocess.Popen[bytes]], first_rank: int) -> int:
+def _wait(children: list[subprocess.Popen[bytes]], first_rank: int, received: set[int]) -> int:
     codes: dict[int, int] = {}  # In the order in which the ranks have ended.
     deadline = float("inf")
     while len(codes) < len(children):
@@ -89,7 +93,9 @@ def _wait(children: list[subprocess.Popen[bytes]], first_rank: int) -> int:
             if time.monotonic() > deadline:
                 child.kill()
             if rank not in codes and (code := child.poll()) is not None:
-                if code < 0:
+                if -code in received:  # The rank was still importing, and has nothing to lose.
+                    code = 0
+                elif code < 0:
                     logger.warning("rank %d was ended by signal %d", rank, -code)
                 codes[rank] = code if code >= 0 else os.EX_TEMPFAIL
                 deadline = min(deadline, time.monotonic() + _STRAGGLER_SECONDS)
@@ -119,6 +125,8 @@ def join_ranks(machine: Machine, processes: Processes) -> torch.device:
         rank=processes.first,
         world_size=processes.total,
     )
+    # NCCL takes its memory at the first collective, which must precede any measure of what is free.
+    dist.all_reduce(torch.zeros(1, device=device))
     return device
 
 

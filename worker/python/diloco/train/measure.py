@@ -21,7 +21,7 @@ def positions(config: Any) -> int:
     return min(next((n for n in stated if n and n > 0), _UNLIMITED_POSITIONS), 1 << 24)
 
 
-def context_key(model: Any) -> str:
+def context_key(model: Any, runs_code: bool) -> str:
     """Returns the key that states the context, unless a tensor's shape depends on that."""
     config = copy.deepcopy(model.config)
     key: str = config.attribute_map.get("max_position_embeddings", "max_position_embeddings")
@@ -30,7 +30,7 @@ def context_key(model: Any) -> str:
     setattr(config, key, positions(config) // 2)
     before, after = (
         {name: tensor.shape for name, tensor in each.state_dict().items()}
-        for each in (model, skeleton(config))
+        for each in (model, skeleton(config, runs_code))
     )
     return key if before == after else ""
 

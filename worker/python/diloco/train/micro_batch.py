@@ -12,7 +12,7 @@ from .architecture import Description, UsageError
 from .placement import Machine, Placement, token_bytes
 
 # Linux kills a process that runs out of memory, and larger passes are no faster on a CPU.
-_MOST_CPU_BYTES = 2 << 30
+_MAX_CPU_BYTES = 2 << 30
 # A sharded site has to restart if it runs out of memory.
 _SHARDED_MARGIN = 0.6
 
@@ -32,7 +32,7 @@ def does_not_fit(placement: Placement, what: str) -> UsageError:
 
 
 class MicroBatch:
-    """Starts from an estimate, and shrinks whenever memory runs out. All ranks create it together."""
+    """Starts from an estimate, and shrinks if memory runs out. All ranks create it together."""
 
     def __init__(
         self,
@@ -50,7 +50,7 @@ class MicroBatch:
         is_tight = length * token_bytes(description, False) > room
         self.recomputes = self._may_recompute and (machine.recompute or is_tight)
         if placement.device.type == "cpu":
-            room = min(room, _MOST_CPU_BYTES)
+            room = min(room, _MAX_CPU_BYTES)
         fitting = int(room // (length * token_bytes(description, self.recomputes)))
         self.sequences = machine.micro_batch or max(1, fitting)
         if placement.is_sharded:
@@ -83,5 +83,11 @@ class MicroBatch:
         """The ranks of a sharded model must make the same passes."""
         with contextlib.suppress(OSError, ValueError):
             self._go_below(int(self._failure.read_text()))
+            logger.warning(
+                "memory ran out in an earlier start, so this one uses micro_batch %d; delete %s to "
+                "try a larger size",
+                self.sequences,
+                self._failure,
+            )
         self.sequences = min(ranks.collect(self.sequences))
         self.recomputes = any(ranks.collect(self.recomputes))

@@ -84,7 +84,7 @@ def place(model: Any, placement: Placement, ranks: Ranks) -> None:
     else:
         for parameter in model.parameters():
             zeros = torch.zeros_like(parameter, device=placement.device)
-            torch.utils.swap_tensors(parameter, nn.Parameter(zeros))
+            torch.utils.swap_tensors(parameter, nn.Parameter(zeros))  # type: ignore[no-untyped-call]
         model.to(placement.device)
     stacks: dict[nn.Module, list[str]] = {}
     for module, name in stacked_experts(model):
@@ -97,7 +97,7 @@ def place(model: Any, placement: Placement, ranks: Ranks) -> None:
 def has_bf16(device: torch.device) -> bool:
     """Whether the device computes in bf16, and does not merely emulate it."""
     if device.type == "cuda":
-        return torch.cuda.is_bf16_supported(including_emulation=False)
+        return bool(torch.cuda.is_bf16_supported(including_emulation=False))
     return bool(torch.cpu._is_avx512_bf16_supported())
 
 

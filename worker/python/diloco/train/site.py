@@ -2,7 +2,9 @@
 
 import contextlib
 import json
+import os
 import signal
+import time
 from pathlib import Path
 from typing import Any
 
@@ -14,10 +16,20 @@ from .._optimizers import Optimizers
 from .._pulse import Activity
 from .._ranks import Ranks
 from .._session import Options, Session
-from .architecture import Description, UsageError, configuration, library, skeleton
+from .architecture import (
+    Description,
+    UsageError,
+    avoid_gpu_kernels,
+    configuration,
+    library,
+    skeleton,
+)
 from .micro_batch import does_not_fit, is_out_of_memory
 from .placement import Machine, place, plan
 from .trainer import Trainer
+
+# A rank gets a signal to its process group, and the same one from its launcher.
+_SAME_SIGNAL_SECONDS = 0.5
 
 
 def ask_bridge(question: Message) -> Message:
@@ -34,6 +46,8 @@ def run_site(
     settings: Message, machine: Machine, device: torch.device, code: Path | None
 ) -> Session:
     """Trains until the run ends or the site leaves it. `code` is a directory that is trusted."""
+    if device.type == "cpu":
+        avoid_gpu_kernels()
     library()  # A missing package must not cost the token.
     with contextlib.closing(Ranks("run diloco.train")) as ranks:
         description = _fetch_description(settings, ranks)
@@ -57,9 +71,7 @@ def run_site(
     # The session watches a user's optimiser and saves its state. The bridge does both for ours.
     unused = Optimizers(torch.optim.SGD([{"params": []}]))
     session = Session(Options(model, unused, (), False, settings, {}, tasks=trainer))
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: session.stop())
-    signal.signal(signal.SIGUSR1, lambda *_: session.request_checkpoint())
+    _handle_signals(session)
     try:
         with contextlib.closing(session):
             session.join()
@@ -68,6 +80,20 @@ def run_site(
             error.args = (f"{error}\n{_version_advice(description)}",)
         raise
     return session
+
+
+def _handle_signals(session: Session) -> None:
+    times: list[float] = []
+
+    def stop(number: int, _frame: object) -> None:
+        times.append(time.monotonic())
+        if times[-1] - times[0] > _SAME_SIGNAL_SECONDS:
+            os._exit(128 + number)
+        session.stop()
+
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, stop)
+    signal.signal(signal.SIGUSR1, lambda *_: session.request_checkpoint())
 
 
 def _fetch_description(settings: Message, ranks: Ranks) -> Description:
@@ -97,7 +123,7 @@ def build_model(description: Description, code: Path | None) -> Any:
         )
     try:
         with configuration(values, code if needs_code else None) as config:
-            return skeleton(config)
+            return skeleton(config, needs_code)
     except DilocoError:
         raise
     except Exception as error:  # A model's own code may raise anything.

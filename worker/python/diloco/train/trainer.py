@@ -113,10 +113,10 @@ class Trainer:
         """
         ranks, (_, sequences, length) = self._ranks, rows.shape
         own = rows.tensor_split(ranks.size, dim=1)[ranks.rank].to(self._placement.device).long()
-        most = math.ceil(sequences / ranks.size)
+        largest = math.ceil(sequences / ranks.size)
         micro_batch = self._micro_batch(request, length)
         while True:
-            count = math.ceil(most / micro_batch.sequences)
+            count = math.ceil(largest / micro_batch.sequences)
             self._prepare(request, micro_batch.recomputes)
             try:
                 parts = own.tensor_split(count, dim=1)
@@ -125,8 +125,9 @@ class Trainer:
                 if not is_out_of_memory(error):
                     raise
             # The exception has kept the failed pass's tensors until here.
-            micro_batch.shrink(math.ceil(most / count))
+            micro_batch.shrink(math.ceil(largest / count))
             gc.collect()
+            torch.cuda.empty_cache()  # NCCL allocates outside PyTorch's cache.
 
     def _micro_batch(self, request: Message, length: int) -> MicroBatch:
         if length not in self._micro_batches:
@@ -158,7 +159,7 @@ class Trainer:
             rows = rows.new_zeros((2, 1, rows.size(2)))
             rows[1] = _NOT_COUNTED
         ids, targets, *positions = rows
-        inputs: dict[str, object] = {"position_ids": each for each in positions}
+        inputs: dict[str, object] = {"position_ids": positions[0]} if positions else {}
         balances = self._model.training and self._router_factor > 0
         if hasattr(self._model.config, "output_router_logits"):
             inputs["output_router_logits"] = balances

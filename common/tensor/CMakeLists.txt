@@ -6,4 +6,4 @@ target_sources(common_tensor PRIVATE ${codecs})
 # bits at every level.
 set_source_files_properties(codec.cc flat_math.cc scan.cc error_feedback.cc
   ${codecs} PROPERTIES SKIP_PRECOMPILE_HEADERS ON
-  COMPILE_OPTIONS "$<$<NOT:$<CONFIG:Debug>>:-O3>")
+  COMPILE_OPTIONS "$<$<NOT:$<CONFIG:Debug>>:-O3>;-fno-math-errno")

@@ -11,6 +11,7 @@
 #include "absl/strings/str_join.h"
 #include "common/base/logging.h"
 #include "common/tensor/codec/e3m0.h"
+#include "common/tensor/codec/int2.h"
 #include "common/tensor/codec/int4.h"
 #include "common/tensor/codec/int8.h"
 #include "common/tensor/codec/int8_buckets.h"
@@ -187,7 +188,7 @@ struct CodecRow {
 
 // In the order of the ids.
 constexpr CodecRow kCodecTable[] = {
-    {{.name = "fp32", .plain = true}, kCopy},
+    {{.name = "fp32", .plain = true, .downlink_feedback = false}, kCopy},
     {{.name = "fp16", .plain = true, .largest = 65504},
      Half<EncodeFp16Paths, DecodeFp16Paths>()},
     {{.name = "bf16", .plain = true}, Half<EncodeBf16Paths, DecodeBf16Paths>()},
@@ -204,13 +205,22 @@ constexpr CodecRow kCodecTable[] = {
      Sparse<topk_codec::kTopk2>()},
     {{.name = "topk4", .error_feedback = true, .error_decay = 0.95f},
      Sparse<topk_codec::kTopk4>()},
-    {{.name = "int4"},
+    // Workers make up for the error of int4 and int2 by themselves. If the next
+    // change brought it too, they would overshoot.
+    {{.name = "int4", .downlink_feedback = false, .negotiated = true},
      {int4_codec::EncodedBytes,
       [](CpuPath path, Floats in, absl::Span<char> out, const Rounding&) {
         int4_codec::Encode(path, in, out);
       },
       DecodeBlocks<int4_codec::EncodedBytes, int4_codec::Decode>,
       int4_codec::FindBadScale}},
+    {{.name = "int2", .downlink_feedback = false, .negotiated = true},
+     {int2_codec::EncodedBytes,
+      [](CpuPath path, Floats in, absl::Span<char> out, const Rounding&) {
+        int2_codec::Encode(path, in, out);
+      },
+      DecodeBlocks<int2_codec::EncodedBytes, int2_codec::Decode>,
+      int2_codec::FindBadScale}},
 };
 static_assert(std::size(kCodecTable) == std::size(kCodecs));
 

@@ -31,13 +31,14 @@ enum class Codec : uint32_t {
   kE3m0 = 6,         // codec/e3m0.h
   kTopk2 = 7,        // codec/topk.h
   kTopk4 = 8,
-  kInt4 = 9,  // codec/int4.h
+  kInt4 = 9,   // codec/int4.h
+  kInt2 = 10,  // codec/int2.h
 };
 
 inline constexpr Codec kCodecs[] = {
-    Codec::kFp32,  Codec::kFp16,  Codec::kBf16,
-    Codec::kInt8,  Codec::kE3m0,  Codec::kInt8Buckets,
-    Codec::kTopk2, Codec::kTopk4, Codec::kInt4};
+    Codec::kFp32, Codec::kFp16,        Codec::kBf16,  Codec::kInt8,
+    Codec::kE3m0, Codec::kInt8Buckets, Codec::kTopk2, Codec::kTopk4,
+    Codec::kInt4, Codec::kInt2};
 
 // Values that share a scale in kInt8 and kE3m0; tensors are padded to it.
 inline constexpr size_t kCodecBlock = 256;
@@ -50,6 +51,11 @@ struct CodecTraits {
   bool stochastic = false;      // It can round stochastically.
   bool error_feedback = false;  // With `sync.error_feedback: auto`.
   float error_decay = 1;  // The share of a worker's residual that is kept.
+  // The coordinator adds the error of a change to the next change.
+  bool downlink_feedback = true;
+  // Some releases lack the codec. The others list its name among their
+  // protocol's features.
+  bool negotiated = false;
   float largest = std::numeric_limits<float>::max();  // Encodable magnitude.
 };
 const CodecTraits& TraitsOf(Codec codec);
@@ -61,8 +67,8 @@ absl::StatusOr<Codec> CodecFromId(uint32_t id);            // From wire or disk.
 // Each value alone and of one width: fp32, fp16, bf16. The others have scales.
 bool IsPlain(Codec codec);
 // Bytes of a run of `elements` encoded values. Those of two runs add up to
-// those of the joined run for plain codecs, and for int8, int4 and E3M0 when
-// the first run has whole blocks.
+// those of the joined run for plain codecs, and for int8, int4, int2 and E3M0
+// when the first run has whole blocks.
 size_t EncodedBytes(Codec codec, size_t elements);
 
 // How int8 and E3M0 round; the other codecs always round to nearest.

@@ -16,13 +16,16 @@ ProtocolRange OurProtocol() {
   ProtocolRange ours = {
       .min = 2,
       .max = 2,
-      .features = {"eval", "copy-digest", kRoundedEvalFeature,
-                   CodecName(Codec::kInt4), kFlattenFeature,
+      .features = {"eval", "copy-digest", kRoundedEvalFeature, kFlattenFeature,
                    kBuffersApartFeature, kStoreFeature, kStagesFeature,
                    kExactSharesFeature, kTextFeature, kReportedWeightFeature}};
   for (const InnerOptimizer& optimizer : kInnerOptimizers) {
     if (&optimizer != &kDefaultOptimizer)
       ours.features.emplace_back(optimizer.name);
+  }
+  for (const Codec codec : kCodecs) {
+    if (TraitsOf(codec).negotiated)
+      ours.features.emplace_back(CodecName(codec));
   }
   return ours;
 }

@@ -15,8 +15,8 @@ namespace diloco {
 // Calls on different ranges may run in parallel.
 class Downlink {
  public:
-  // `residual` is empty for fp32 and int4. Otherwise it shrinks by the fraction
-  // `decay` in every step.
+  // `residual` is empty for a codec without `downlink_feedback`. Otherwise it
+  // shrinks by the fraction `decay` in every step.
   Downlink(Codec codec, float decay, absl::Span<float> residual)
       : codec_(codec), kept_(1 - decay), residual_(residual) {}
 

@@ -29,10 +29,7 @@ absl::Span<const OuterRule> OuterRules() {
 
 OuterStateLayout::OuterStateLayout(absl::string_view optimizer, Codec down,
                                    size_t elements)
-    : elements_(elements),
-      // Workers make up for the small error of int4 by themselves. If the next
-      // change brought it too, they would overshoot.
-      lossy_(down == Codec::kFp32 || down == Codec::kInt4 ? 0 : 1) {
+    : elements_(elements), lossy_(TraitsOf(down).downlink_feedback ? 1 : 0) {
   const OuterRule* const rule = FindRule(OuterRules(), optimizer);
   DILOCO_CHECK(rule != nullptr) << optimizer;
   buffers_ = rule->buffers;

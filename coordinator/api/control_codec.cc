@@ -51,7 +51,7 @@ DILOCO_FIELDS(JoinEvent, worker, attempt, previous_session,
               (new_session, APART), fresh, take_over, (peer, APART),
               (files, APART), sources, data_cursor, (knows_stages, APART),
               (from_related_run, APART), (knows_exact_shares, APART),
-              takes_text, (knows_int4, APART), (rounds_model, APART));
+              takes_text, (lacking_codecs, APART), (rounds_model, APART));
 absl::StatusOr<JoinEvent> DecodeJoin(const v1::JoinRequest& request,
                                      const std::string& peer) {
   RETURN_IF_ERROR(ValidateName("worker name", request.worker()));
@@ -72,7 +72,7 @@ absl::StatusOr<JoinEvent> DecodeJoin(const v1::JoinRequest& request,
   event.knows_stages = HasFeature(request, kStagesFeature);
   event.knows_exact_shares = HasFeature(request, kExactSharesFeature);
   event.rounds_model = HasFeature(request, kRoundedEvalFeature);
-  event.knows_int4 = HasFeature(request, CodecName(Codec::kInt4));
+  event.lacking_codecs = LackingCodecs(request);
   RETURN_IF_ERROR(WithContext(FromWire(request.data_files(), &event.files),
                               "digest of a file"));
   return event;

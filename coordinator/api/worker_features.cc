@@ -24,14 +24,25 @@ bool HasFeature(const v1::JoinRequest& join, absl::string_view feature) {
   return std::ranges::count(join.protocol().features(), feature) > 0;
 }
 
+std::vector<Codec> LackingCodecs(const v1::JoinRequest& join) {
+  std::vector<Codec> lacking;
+  for (const Codec codec : kCodecs) {
+    if (TraitsOf(codec).negotiated && !HasFeature(join, CodecName(codec)))
+      lacking.push_back(codec);
+  }
+  return lacking;
+}
+
 absl::Status CheckWorkerFeatures(const RunSettings& settings,
                                  const v1::JoinRequest& join) {
   if (settings.flatten && !HasFeature(join, kFlattenFeature))
     return WorkerTooOld("sync.flatten");
-  if ((settings.codec_up == Codec::kInt4 ||
-       settings.codec_down == Codec::kInt4) &&
-      !HasFeature(join, CodecName(Codec::kInt4)))
-    return WorkerTooOld("the codec int4 (sync.transfer: fast)");
+  for (const Codec codec : LackingCodecs(join)) {
+    if (codec == settings.codec_up || codec == settings.codec_down)
+      return WorkerTooOld(
+          absl::StrCat("the codec ", CodecName(codec),
+                       " (sync.transfer, sync.up or sync.down)"));
+  }
   if (settings.fragments.pattern == FragmentPattern::kBuffersApart &&
       !HasFeature(join, kBuffersApartFeature))
     return WorkerTooOld("sync.pattern: buffers_apart");

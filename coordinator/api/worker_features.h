@@ -9,6 +9,8 @@
 namespace diloco {
 
 bool HasFeature(const v1::JoinRequest& join, absl::string_view feature);
+// Returns the codecs that the worker's release cannot encode or decode.
+std::vector<Codec> LackingCodecs(const v1::JoinRequest& join);
 
 // FAILED_PRECONDITION names the setting.
 absl::Status CheckWorkerFeatures(const RunSettings& settings,

@@ -82,6 +82,9 @@ absl::Status CheckInitFlags(const Invocation& flags) {
     return absl::InvalidArgumentError(
         "--text provides its own validation documents; omit --eval-text, or "
         "set eval.text in the file afterwards");
+  if (flags.Has("bits") && flags.Get("bits") != "2" && flags.Get("bits") != "4")
+    return absl::InvalidArgumentError("--bits " + flags.Get("bits") +
+                                      ": expected 4 or 2");
   if (flags.Has("name"))
     RETURN_IF_ERROR(ValidateName("--name", flags.Get("name")));
   for (const std::string& host : flags.GetAll("host")) {
@@ -397,8 +400,9 @@ class FirstRunFile {
     // pilot, for no clear gain (docs/results.md).
     const std::string sync = absl::StrCat(
         "sync: {preset: spectral, ",
-        input_.pretrained ? "flatten: false, " : "",
-        "transfer: fast, interval: auto, overlap: auto, ",
+        input_.pretrained ? "flatten: false, " : "", "transfer: fast, ",
+        flags_.Get("bits") == "2" ? "up: int2, down: int2, " : "",
+        "interval: auto, overlap: auto, ",
         min_interval > 0 ? absl::StrCat("min_interval: ", min_interval, ", ")
                          : "");
     if (flags_.Has("text")) {
@@ -551,6 +555,7 @@ std::vector<FlagSpec> InitFlags() {
       {"seq-len", "N", "tokens in a sequence (default: up to 2048)"},
       {"batch-tokens", "N",
        "tokens in one worker's step (default: by the run's length)"},
+      {"bits", "N", "bits for each value of a sync: 4 (default) or 2"},
       {"host", "NAME", "this machine's name or address for workers; repeatable",
        /*repeatable=*/true},
       {"name", "NAME", "the run's name (default: mine)"}};

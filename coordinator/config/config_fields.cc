@@ -360,9 +360,9 @@ void AddSync(FieldTable& table, RunConfig* config) {
              .value = Choice<Codec>(&sync->down, codecs),
              .doc =
                  "Codec for the model changes that workers download. A lossy "
-                 "codec other than `int4` costs the coordinator 4 bytes per "
-                 "parameter for error "
-                 "feedback. Default: `fp32`, or `fp16` from 100 M parameters; "
+                 "codec other than `int4` and `int2` costs the coordinator 4 "
+                 "bytes per parameter for error feedback. Default: `fp32`, or "
+                 "`fp16` from 100 M parameters; "
                  "`int4` with `transfer: fast`; `topk4` in the `sparse` "
                  "preset."});
   table.Add(

@@ -1,5 +1,7 @@
 #include "coordinator/core/auto_codec.h"
 
+#include <algorithm>
+
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "coordinator/core/parts.h"
@@ -8,19 +10,20 @@
 namespace diloco {
 namespace {
 
-// Returns a worker that lacks int4, or "". A `cautious` search includes those
-// that have left and may return, and those that have not joined since the
+// Returns a worker that lacks `codec`, or "". A `cautious` search includes
+// those that have left and may return, and those that have not joined since the
 // coordinator started.
-std::string WorkerWithoutInt4(const State& state, const Soft& soft,
-                              bool cautious) {
+std::string WorkerWithout(Codec codec, const State& state, const Soft& soft,
+                          bool cautious) {
   for (const auto& [name, worker] : state.workers) {
     if (worker.membership == Membership::kEvicted ||
         (worker.membership == Membership::kLeft && !cautious))
       continue;
     const auto found = soft.workers.find(name);
-    const bool knows = found == soft.workers.end()
-                           ? !cautious
-                           : found->second.knows_int4.value_or(!cautious);
+    const bool knows =
+        found == soft.workers.end() || !found->second.lacking_codecs.has_value()
+            ? !cautious
+            : std::ranges::count(*found->second.lacking_codecs, codec) == 0;
     if (!knows) return name;
   }
   return "";
@@ -71,8 +74,9 @@ std::optional<UplinkChoice> ChooseUplink(const Policy& policy,
       slowest, upload, CodecName(codec),
       upload / share * Ratio(Codec::kFp16, codec));
   const Codec smallest =
-      WorkerWithoutInt4(state, soft, /*cautious=*/true).empty() ? Codec::kInt4
-                                                                : Codec::kE3m0;
+      WorkerWithout(Codec::kInt4, state, soft, /*cautious=*/true).empty()
+          ? Codec::kInt4
+          : Codec::kE3m0;
   for (const Codec choosable : {Codec::kFp16, Codec::kInt8, smallest}) {
     choice.codec = choosable;
     const double would = share * Ratio(choosable, Codec::kFp16);
@@ -87,13 +91,15 @@ std::optional<UplinkChoice> ChooseUplink(const Policy& policy,
 
 absl::Status CheckWorkersKnowUplink(const State& state, const Soft& soft,
                                     const SettingsEvent& event) {
-  const std::string old = WorkerWithoutInt4(state, soft, /*cautious=*/false);
   for (const SettingsChanged::Change& change : event.changes) {
-    if (!old.empty() && change.key == "sync.up" &&
-        change.after == CodecName(Codec::kInt4))
-      return absl::FailedPreconditionError(absl::StrCat(
-          "worker ", old,
-          " is of a release that lacks int4: upgrade or evict it first"));
+    const absl::StatusOr<Codec> codec = ParseCodec(change.after);
+    if (change.key != "sync.up" || !codec.ok()) continue;
+    const std::string old =
+        WorkerWithout(*codec, state, soft, /*cautious=*/false);
+    if (!old.empty())
+      return absl::FailedPreconditionError(
+          absl::StrCat("worker ", old, " is of a release that lacks ",
+                       change.after, ": upgrade or evict it first"));
   }
   return absl::OkStatus();
 }

@@ -148,12 +148,16 @@ absl::Status CheckKnowsStages(const Draft& draft, const JoinEvent& event) {
 // CheckWorkerFeatures sees only the run file's codec.
 absl::Status CheckKnowsUplink(const Draft& draft, const JoinEvent& event) {
   const auto& accepted = draft.state().settings.accepted;
-  const bool needed = draft.policy().codec_up == Codec::kInt4 ||
-                      (accepted.contains("sync.up") &&
-                       accepted.at("sync.up") == CodecName(Codec::kInt4));
-  if (event.knows_int4 || !needed) return absl::OkStatus();
-  return absl::FailedPreconditionError(
-      "sync.up is now int4, which this worker's release lacks; upgrade it");
+  for (const Codec codec : event.lacking_codecs) {
+    if (draft.policy().codec_up == codec ||
+        (accepted.contains("sync.up") &&
+         accepted.at("sync.up") == CodecName(codec))) {
+      return absl::FailedPreconditionError(
+          absl::StrCat("sync.up is now ", CodecName(codec),
+                       ", which this worker's release lacks; upgrade it"));
+    }
+  }
+  return absl::OkStatus();
 }
 
 absl::Status CheckKnowsExactShares(const Draft& draft, const JoinEvent& event) {

@@ -51,7 +51,8 @@ struct Soft {
     bool entering = false;
     bool downloading = false;        // As in its newest heartbeat.
     std::optional<TextReport> text;  // Absent after a restart, until it beats.
-    std::optional<bool> knows_int4;  // Absent after a restart, until it joins.
+    // As in its join. It is absent after a restart, until the worker joins.
+    std::optional<std::vector<Codec>> lacking_codecs;
     bool rounds_model =
         false;  // As in its join, if this process has seen that.
   };

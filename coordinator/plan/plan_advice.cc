@@ -33,10 +33,12 @@ struct Exchange {
   uint64_t rounds = 0;
   bool lengthened = false;  // The links need more than the usual interval.
   bool hidden = true;       // Training continues during all of each transfer.
+  std::string why_two_bits = {};  // Empty unless they are advised.
 };
 
 absl::StatusOr<Exchange> AdvisedExchange(RunConfig config,
-                                         const PlanInput& input) {
+                                         const PlanInput& input,
+                                         bool two_bits) {
   RunConfig::Sync& sync = config.sync;
   const PresetRow& preset = RowOf(sync.preset);
   const bool is_automatic = sync.interval_auto && LargestOverlap(sync) > 0;
@@ -55,6 +57,7 @@ absl::StatusOr<Exchange> AdvisedExchange(RunConfig config,
     if (ModelLayout(config.model, apart).ok()) sync.fragments = apart;
   }
   std::tie(sync.up, sync.down) = FastCodecs(config);
+  if (two_bits) sync.up = sync.down = Codec::kInt2;
   Exchange exchange;
   ASSIGN_OR_RETURN(exchange.plan, PlanOf(config, input));
   const RunPlan& plan = exchange.plan;
@@ -86,6 +89,53 @@ absl::StatusOr<Exchange> AdvisedExchange(RunConfig config,
   sync.interval = static_cast<uint32_t>(interval);
   exchange.sync = sync;
   exchange.rounds = (plan.inner_steps + interval - 1) / interval;
+  return exchange;
+}
+
+// Returns the advised exchange, with an automatic interval fitted to its codec.
+absl::StatusOr<Exchange> SettledExchange(RunConfig config,
+                                         const PlanInput& input,
+                                         bool two_bits) {
+  config.sync.up = config.sync.down = two_bits ? Codec::kInt2 : Codec::kInt4;
+  ASSIGN_OR_RETURN(config, WithPlannedInterval(config, input));
+  return AdvisedExchange(config, input, two_bits);
+}
+
+// Returns what two bits would gain over four, or "" if they are not advised.
+// With fewer sites, the mean of their updates keeps too much of the error.
+absl::StatusOr<std::string> WhyTwoBits(RunConfig config,
+                                       const PlanInput& input) {
+  constexpr uint32_t kMinSites = 4;
+  if (input.workers < kMinSites || FastCodecs(config).first != Codec::kInt4)
+    return "";
+  ASSIGN_OR_RETURN(const Exchange four, SettledExchange(config, input, false));
+  if (!four.lengthened || four.plan.limited_by_round_trips ||
+      four.plan.limited_by_cpu)
+    return "";
+  ASSIGN_OR_RETURN(const Exchange two, SettledExchange(config, input, true));
+  config.sync = four.sync;
+  ASSIGN_OR_RETURN(const RunPlan before, PlanOf(config, input));
+  config.sync.up = config.sync.down = Codec::kInt2;
+  ASSIGN_OR_RETURN(const RunPlan after, PlanOf(config, input));
+  return absl::StrFormat(
+      "the links set the interval, and two bits (config init --bits 2) allow "
+      "%d rounds instead of %d; at the same interval, they save %.3g GB of "
+      "traffic and $%.2f of egress",
+      two.rounds, four.rounds,
+      (before.egress + before.ingress - after.egress - after.ingress) / 1e9,
+      before.egress_cost - after.egress_cost);
+}
+
+// A file that has chosen two bits keeps them, since they also save money.
+absl::StatusOr<Exchange> ExchangeToAdvise(const RunConfig& config,
+                                          const PlanInput& input) {
+  ASSIGN_OR_RETURN(std::string why, WhyTwoBits(config, input));
+  if (why.empty() && config.sync.up == Codec::kInt2 &&
+      FastCodecs(config).first == Codec::kInt4)
+    why = "two bits, as the file has chosen";
+  ASSIGN_OR_RETURN(Exchange exchange,
+                   AdvisedExchange(config, input, !why.empty()));
+  exchange.why_two_bits = why;
   return exchange;
 }
 
@@ -145,9 +195,11 @@ void AddTransfers(const RunConfig& config, const PlanInput& input,
                           : IsPlain(good.up)
                               ? "fewer bits are unsafe for the model's buffers"
                               : "as sync.transfer fast sets it";
-  advice.push_back({"sync.up", UplinkText(config), CodecName(good.up), why});
-  advice.push_back(
-      {"sync.down", CodecName(sync.down), CodecName(good.down), why});
+  const bool two_bits = !exchange.why_two_bits.empty();
+  advice.push_back({"sync.up", UplinkText(config), CodecName(good.up),
+                    two_bits ? exchange.why_two_bits : why});
+  advice.push_back({"sync.down", CodecName(sync.down), CodecName(good.down),
+                    two_bits ? "as sync.up; set it before the start" : why});
   advice.push_back(
       {"sync.overlap", OverlapText(sync), OverlapText(good),
        good.overlap_auto
@@ -317,7 +369,7 @@ absl::StatusOr<std::vector<Advice>> AdviceFor(const RunConfig& config,
   const RunConfig::Sync& sync = config.sync;
   const uint32_t k = input.workers;
   const PresetRow& preset = RowOf(sync.preset);
-  ASSIGN_OR_RETURN(const Exchange exchange, AdvisedExchange(config, input));
+  ASSIGN_OR_RETURN(const Exchange exchange, ExchangeToAdvise(config, input));
   const bool brief = exchange.rounds < kShortRunSteps;
   const std::string cause =
       brief ? absl::StrFormat(

@@ -164,7 +164,7 @@ void Sessions::Join(JoinEvent event, Fencing last_seen,
 
 void Sessions::Admit(const JoinEvent& event, const Done<JoinReply>& done) {
   sequencer_.Submit(event, [this, worker = event.worker, files = event.files,
-                            knows_int4 = event.knows_int4,
+                            lacking = event.lacking_codecs,
                             done](const absl::Status& status, uint64_t) {
     if (!status.ok()) return done(status);
     // Runs on the sequencer's thread: the state is the one just evolved.
@@ -174,7 +174,7 @@ void Sessions::Admit(const JoinEvent& event, const Done<JoinReply>& done) {
       return done(
           absl::InternalError("internal error: the join registered no worker"));
     }
-    sequencer_.soft().workers[worker].knows_int4 = knows_int4;
+    sequencer_.soft().workers[worker].lacking_codecs = lacking;
     // The reported state and peer belong to the previous session.
     progress_[worker].state.clear();
     progress_[worker].peer.clear();

@@ -88,7 +88,7 @@ sync:
   # weight: tokens           # or uniform
   # merge_rule: mean         # or norm_clipped, radial_directional, sender_mean, trimmed_mean
   # trim: 0.25               # share of the updates that trimmed_mean drops at each end
-  # up: int4                 # upload codec; or fp32, fp16, bf16, int8, int8_buckets, e3m0, topk2, topk4, auto
+  # up: int4                 # upload codec; or fp32, fp16, bf16, int8, int8_buckets, int2, e3m0, topk2, topk4, auto
   # error_feedback: auto     # or on, off; auto enables it for the int8 and topk codecs
   # rounding: nearest        # or stochastic, for int8 and e3m0
   # down: int4               # download codec

@@ -5,14 +5,16 @@ Each site is a network namespace whose link `tc tbf` limits in both directions. 
 
   ours       the real daemons with TLS, and the `sync` section of `dilococtl config init`
   ours-fp16  the same in fp16 both ways; only at four sites with a fast coordinator
+  ours-int2  the same in two bits both ways, in the same cases
   gloo       an all-reduce in fp16 and a Nesterov step, as in OpenDiLoCo
   torchft    its DiLoCo in fp32, since it quantises only on a GPU
 
 A sync is an interval's time minus its inner steps, for the site that waited least. The targets
 apply at four sites of 50 Mbit/s, with a coordinator at 500 and no delay. The benchmark exits
 with 1 if `ours` is less than 2.3 times as fast as `gloo` there, or if `ours-fp16` reaches less
-than 85% of the link's limit. It also exits with 1 if the long link of `--publish` takes more
-than 1.7 times its physical limit. Only times of the same invocation are compared.
+than 85% of the link's limit, or if `ours-int2` takes over 0.7 of the time of `ours`. It also exits
+with 1 if the long link of `--publish` takes more than 1.7 times its physical limit. Only times of
+the same invocation are compared.
 
 It needs root. DILOCO_BIN names the directory of the programs.
 """
@@ -30,8 +32,9 @@ import link_systems
 from link_network import Links
 
 BASELINES = ("gloo", "torchft")
-SYSTEMS = (*BASELINES, "ours", "ours-fp16")
-EQUAL_BYTES = {"up": "fp16", "down": "fp16"}
+SYSTEMS = (*BASELINES, "ours", "ours-fp16", "ours-int2")
+CODECS = {"ours-fp16": "fp16", "ours-int2": "int2"}
+MOST_SHARE_OF_FOUR_BITS = 0.7
 TARGET_CASE = {"site_mbit": 50, "coordinator_mbit": 500, "round_trip_ms": 0, "sites": 4}
 LEAST_SPEED_UP = 2.3
 GOODPUT = 1448 / 1500  # The share of a packet that is left after the headers of IP and TCP.
@@ -40,7 +43,8 @@ LONG_LINK = {"site_mbit": 200, "round_trip_ms": 150, "sites": 1, "millions": 60,
 MOST_LIMITS = 1.7
 # The flags of the manual's cases.
 PUBLISHED = (
-    "--sites 4 --coordinator 500 --round-trip 100 --idle 1 --loss 0 0.1 --congestion cubic bbr",
+    "--systems gloo torchft ours ours-fp16 --sites 4 --coordinator 500 --round-trip 100 --idle 1 "
+    "--loss 0 0.1 --congestion cubic bbr",
     "--sites 8 --coordinator 500 50 --round-trip 100 --idle 1 --congestion bbr",
     "--systems ours --sites 1 --link 200 --coordinator 2000 --millions 60 --round-trip 150 "
     "--idle 2 --congestion bbr",
@@ -54,7 +58,7 @@ def cases(args):
     for sites, round_trip, loss, congestion, system in itertools.product(*links, systems):
         conditions = loss, args.idle, congestion, args.millions
         for coordinator in [0] if system in BASELINES else args.coordinator:
-            if system != "ours-fp16" or (sites == 4 and coordinator >= sites * args.link):
+            if system not in CODECS or (sites == 4 and coordinator >= sites * args.link):
                 key = system, args.link, coordinator, round_trip, *conditions, sites
                 yield dict(zip(link_results.KEY, key, strict=True))
 
@@ -65,7 +69,7 @@ def measure(case, args):
     with Links(sites, args.link, round_trip, args.queue, loss, congestion) as links:
         if system in BASELINES:
             return case | link_systems.measure_baseline(links, system, args.rounds, args.idle)
-        change = args.sync if system == "ours" else EQUAL_BYTES
+        change = args.sync if system == "ours" else dict.fromkeys(("up", "down"), CODECS[system])
         sync = link_systems.first_sync_settings() | change
         row = case | link_systems.measure_ours(
             links, sync, coordinator, args.rounds, args.idle, args.millions
@@ -105,7 +109,7 @@ def describe(row, ratio):
     return "\n  ".join(lines)
 
 
-def missed_target(row, ratio):
+def missed_target(row, ratio, known):
     """Says which target a row misses, if any."""
     if LONG_LINK.items() <= row.items() and row["congestion"] == "bbr":
         slow = row["seconds"] > MOST_LIMITS * row["limit_seconds"]
@@ -114,6 +118,10 @@ def missed_target(row, ratio):
         return None
     if row["system"] == "ours-fp16":
         return row["share"] < LEAST_SHARE and f"at least {LEAST_SHARE:.0%} of the link's limit"
+    if row["system"] == "ours-int2":
+        four = known.get(link_results.key_of(row | {"system": "ours"}))
+        slow = not four or row["seconds"] > MOST_SHARE_OF_FOUR_BITS * four["seconds"]
+        return slow and f"at most {MOST_SHARE_OF_FOUR_BITS} of ours, which --systems must include"
     if not ratio or ratio < LEAST_SPEED_UP:
         return f"at least {LEAST_SPEED_UP} times as fast as gloo, which --systems must include"
     return None
@@ -149,7 +157,7 @@ def parse_arguments(flags):
     if args.idle and not link_systems.PACED_WORKER.exists():
         parser.error(f"--idle needs {link_systems.PACED_WORKER}: build that target")
     if not any(cases(args)):
-        parser.error("ours-fp16 needs four sites, and a coordinator as fast as all of them")
+        parser.error("ours-fp16 and ours-int2 need four sites, and a coordinator as fast as all of them")
     if "torchft" in args.systems and not importlib.util.find_spec("torchft"):
         parser.error("torchft is missing: see tests/bench/README.md, or choose --systems")
     return args
@@ -166,7 +174,7 @@ def main():
         row = known[link_results.key_of(case)] = measure(case, args)
         ratio = speed_up(row, known)
         print(describe(row, ratio), flush=True)
-        if target := missed_target(row, ratio):
+        if target := missed_target(row, ratio, known):
             print(f"  misses its target: {target}", flush=True)
             failed = True
     if given.publish:

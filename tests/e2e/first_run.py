@@ -71,12 +71,12 @@ def settings(change=None, ctl=None):
     return text_settings(harness.merged(validation, change or {}), ctl)
 
 
-def check(cluster):
-    """Fails unless the cluster's run file results in pipelined fragments and int4."""
+def check(cluster, codec="int4"):
+    """Fails unless the cluster's run file results in pipelined fragments and that codec."""
     done = harness.run([harness.CTL, "config", "print", cluster.write_run_file()], cwd=cluster.dir)
     assert done.returncode == 0, done.stderr
     sync = yaml.safe_load(done.stdout)["sync"]
-    wanted = {"fragments": FRAGMENTS, "stagger": False, "up": "int4", "down": "int4"}
+    wanted = {"fragments": FRAGMENTS, "stagger": False, "up": codec, "down": codec}
     assert {key: sync[key] for key in wanted} == wanted, sync
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import harness
 import store_server
+from transformers_run import ENV, SITE
 
 RUNS = Path(harness.ROOT, "tests/golden/runs")
 NAMED_WORKER = [sys.executable, RUNS / "named_worker.py"]
@@ -113,6 +114,19 @@ class DeepTensorsRun(TensorsRun):
     program = (*NAMED_WORKER, "--deep")
 
 
+class StockModelRun(StoredRun):
+    """A run of the trainer transformers."""
+
+    def start_worker(self, number):
+        command = [*SITE, "--config", self.write_worker_file(number)]
+        self.workers[number] = self.start_program(command, f"worker-{number}", ENV)
+        return self.workers[number]
+
+    def final_loss(self):
+        table = self.ctl("history", self.path("state"), "--json").stdout
+        return json.loads(table.splitlines()[-1])["loss"]
+
+
 class BucketRun(StoredRun):
     """A store run. `objects` or `objects.zip` is put into a new server, and `state` is empty."""
 
@@ -156,6 +170,7 @@ KINDS = {
     "store": BucketRun,
     "fast_tensors": DeepTensorsRun,
     "fast_store": BucketRun,
+    "transformers": StockModelRun,
 }
 
 

@@ -470,7 +470,8 @@ void Oracle::OnPublished(const VersionPublished& published) {
   Encode(down_, sent, absl::MakeSpan(encoded));
   Decode(down_, encoded, absl::MakeSpan(decoded));
   for (size_t i = 0; i < moved; ++i) {
-    if (down_ != Codec::kInt4) residual[i] = change[i] - decoded[i];
+    if (down_ != Codec::kInt4 && down_ != Codec::kInt2)
+      residual[i] = change[i] - decoded[i];
     theta[i] += decoded[i];
     diverged_ |= std::abs(theta[i]) > kDiverged;
   }

@@ -11,6 +11,13 @@
 namespace diloco::sim {
 namespace {
 
+// int2 has a stream of its own, so that most seeds keep their plans.
+Codec DrawCodec(Stream& stream, Stream two_bits) {
+  static_assert(kCodecs[std::size(kCodecs) - 1] == Codec::kInt2);
+  const Codec other = kCodecs[stream.Below(std::size(kCodecs) - 1)];
+  return two_bits.Below(std::size(kCodecs)) == 0 ? Codec::kInt2 : other;
+}
+
 constexpr FaultKind kKinds[] = {
     FaultKind::kCoordinatorCrash,
     FaultKind::kRottenImage,
@@ -410,7 +417,7 @@ Plan DrawPlan(const SimOptions& options) {
   policy.late = stream.Chance(0.75) ? LatePolicy::kCarry : LatePolicy::kReject;
   policy.weighting =
       stream.Chance(0.75) ? Weighting::kTokens : Weighting::kUniform;
-  policy.codec_up = kCodecs[stream.Below(std::size(kCodecs))];
+  policy.codec_up = DrawCodec(stream, Stream(options.seed, "two bits up"));
   policy.step.optimizer = stream.Chance(0.75) ? "nesterov" : "heavy_ball";
   policy.step.lr = 0.7;
   policy.step.momentum = stream.Chance(0.75) ? 0.9 : 0;
@@ -441,7 +448,7 @@ Plan DrawPlan(const SimOptions& options) {
   }
   Stream downlink(options.seed, "down");
   if (downlink.Chance(0.5))
-    plan.down = kCodecs[downlink.Below(std::size(kCodecs))];
+    plan.down = DrawCodec(downlink, Stream(options.seed, "two bits down"));
   policy.steps_by_speed = rounds.Chance(0.3);
   policy.join_probe = true;
   if (rounds.Chance(0.3)) {

@@ -23,7 +23,7 @@ inline constexpr float kLimit = 0x1p120f;
 
 inline constexpr uint16_t kBf16Nan = 0x7fc0;
 
-// Reads the scale with which a block of int4 or int8 begins.
+// Reads the scale with which a block of int2, int4 or int8 begins.
 DILOCO_INLINE_BODY float Bf16Of(const char* block) {
   uint16_t scale = 0;
   std::memcpy(&scale, block, sizeof(scale));

@@ -36,6 +36,17 @@ TEST_CASE("a worker that does not know the inner optimiser is refused") {
   CHECK(absl::StrContains(refusal.message(), "train.optimizer.name: muon"));
 }
 
+TEST_CASE("a worker that has int4 but not int2 is refused with the reason") {
+  RunSettings settings;
+  settings.codec_up = Codec::kInt2;
+  v1::JoinRequest join;
+  join.mutable_protocol()->add_features("int4");
+  CHECK(absl::StrContains(CheckWorkerFeatures(settings, join).message(),
+                          "the codec int2"));
+  join.mutable_protocol()->add_features("int2");
+  CHECK(CheckWorkerFeatures(settings, join).ok());
+}
+
 TEST_CASE("a worker that cannot decode int4 is refused before it joins") {
   v1::JoinRequest today;
   ToWire(OurProtocol(), today.mutable_protocol());

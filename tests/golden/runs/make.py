@@ -12,6 +12,7 @@ It stops in the middle of a sync, as do the runs whose names begin with `fast`.
 import gzip
 import json
 import os
+import re
 import shutil
 import socket
 import sys
@@ -24,6 +25,7 @@ import harness
 from proxy import Proxy
 from store_proxies import DROP, Front
 from stored_run import KINDS, RUNS, open_run
+from transformers_run import SHAPES, TransformersRun
 
 RUN_FILE = """\
 run: {name: genesis, seed: 1}
@@ -93,6 +95,12 @@ FAST_OVERLAP = (
     .replace("shard: data/valid.bin, ", "")
 )
 FAST_SAMPLED = FAST_OVERLAP.replace("data/genesis.txt", "data/corpus")
+FAST_TWO_BITS = FAST.replace("transfer: fast", "transfer: fast, up: int2, down: int2")
+TRANSFORMERS = (
+    re.sub("model: .*", "model: {from: run.initial.safetensors, trainer: transformers}", RUN_FILE)
+    .replace("{lr:", "{name: muon, lr:")
+    .replace("76800", "7680")
+) + DILOCO.replace("interval: 100", "interval: 10")
 SLOW_RATE = 4000  # Bytes a second.
 INIT_FLAGS = ("--text=data/genesis.txt", "--tokens=76800", "--seq-len=32", "--batch-tokens=64")
 INIT_CHANGE = {
@@ -142,6 +150,14 @@ def init_file(release):
         file = first_run.config_init(harness.CTL, directory, *INIT_FLAGS)
     sections = harness.merged(file, INIT_CHANGE).items()
     return "".join(f"{name}: {harness.yaml(section)}\n" for name, section in sections)
+
+
+def write_initial_file(out):
+    """Has `config init` write the weights of a tiny mixture of experts."""
+    sizes = {"hidden_size": 8, "head_dim": 4, "moe_intermediate_size": 4, "num_experts": 3}
+    with TransformersRun(SHAPES["qwen3-moe"] | sizes) as run:
+        run.init()
+        shutil.copy(run.path("run.initial.safetensors"), out)
 
 
 def stop_gracefully(run):
@@ -312,9 +328,11 @@ def store(out, run_file, worker_file, interrupt):
     fast = out.name.startswith(("fast", "init"))
     if out.name.endswith("tensors"):
         harness.run([*KINDS[out.name].program, out / "initial.safetensors"], check=True)
+    if out.name == "transformers":
+        write_initial_file(out)
     with open_run(out) as run:
         if fast:
-            first_run.check(run)
+            first_run.check(run, "int2" if out.name == "fast_two_bits" else "int4")
         else:
             train_three_rounds(run, out)
         interrupt(run)
@@ -360,6 +378,8 @@ def main():
         "fast_shifted": (FAST, OWN_SHARD, shift_and_stop_in_mid_sync),
         "fast_store": (FAST, OWN_SHARD, stop_in_mid_sync_and_lose_the_disk),
         "fast_tensors": (FAST_TENSORS, WORKER_FILE, stop_in_mid_sync),
+        "fast_two_bits": (FAST_TWO_BITS, OWN_SHARD, stop_in_mid_sync),
+        "transformers": (TRANSFORMERS, OWN_SHARD, stop_gracefully),
         "init": (None, WITHOUT_DATA, stop_amid_spread_snapshots),
     }
     if len(sys.argv) < 2 or not runs.keys() >= set(sys.argv[2:]):

@@ -155,7 +155,9 @@ TEST_CASE("a worker that adds the blob's change has the coordinator's digest") {
 
 TEST_CASE("what a lossy downlink loses is in the changes that follow") {
   for (Codec codec_down : kCodecs) {
-    if (codec_down == Codec::kFp32 || codec_down == Codec::kInt4) continue;
+    if (codec_down == Codec::kFp32 || codec_down == Codec::kInt4 ||
+        codec_down == Codec::kInt2)
+      continue;
     INFO(CodecName(codec_down));
     Setup exact;
     Setup lossy;

@@ -245,6 +245,19 @@ TEST_CASE("plan: it compresses first, overlaps second and lengthens last") {
   CHECK(absl::StrContains(why, "a store"));
 }
 
+TEST_CASE("plan: two bits are for four or more sites that their links limit") {
+  const RunConfig config = Load("transfer: fast", "16711680");
+  CHECK(Advised(config, 4, 1e9)["sync.up"].advised == "int4");
+  CHECK(Advised(config, 3, 6e3)["sync.up"].advised == "int4");
+  auto slow = Advised(config, 4, 6e3);
+  CHECK(slow["sync.down"].advised == "int2");
+  CHECK(absl::StrContains(slow["sync.up"].reason, " rounds instead of "));
+  const RunConfig two =
+      Load("transfer: fast, up: int2, down: int2", "16711680");
+  CHECK_FALSE(Advised(two, 2, 1e9)["sync.up"].IsChange());
+  CHECK(Advised(two, 4, 6e3)["sync.up"].reason == slow["sync.up"].reason);
+}
+
 TEST_CASE("plan: an automatic interval hides a slow sync") {
   const RunConfig file = Load("transfer: fast, interval: auto, overlap: auto");
   REQUIRE(file.sync.interval == 25);

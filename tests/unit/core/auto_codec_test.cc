@@ -59,11 +59,11 @@ TEST_CASE("what was measured counts in the codec that it was measured with") {
 
 TEST_CASE("int4 is chosen only if every worker is known to have it") {
   CoreRun run = Measured(100);
-  run.soft.workers["b"].knows_int4 = true;
+  run.soft.workers["b"].lacking_codecs = std::vector<Codec>();
   CHECK(Chosen(run) == Codec::kE3m0);
-  run.soft.workers["a"].knows_int4 = false;
+  run.soft.workers["a"].lacking_codecs = std::vector{Codec::kInt4};
   CHECK(Chosen(run) == Codec::kE3m0);
-  run.soft.workers["a"].knows_int4 = true;
+  run.soft.workers["a"].lacking_codecs = std::vector<Codec>();
   CHECK(Chosen(run) == Codec::kInt4);
   run.state.workers["requeued"].membership = Membership::kLeft;
   CHECK(Chosen(run) == Codec::kE3m0);
@@ -76,7 +76,7 @@ TEST_CASE("int4 cannot be set while a worker lacks it") {
     event.changes.push_back({"sync.up", "fp16", codec, false});
     return CheckWorkersKnowUplink(run.state, run.soft, event);
   };
-  run.soft.workers["a"].knows_int4 = false;
+  run.soft.workers["a"].lacking_codecs = std::vector{Codec::kInt4};
   CHECK(set("int8").ok());
   CHECK(absl::StrContains(set("int4").message(), "worker a "));
   run.Do(LeaveEvent{"a", "SIGTERM"});
@@ -89,7 +89,7 @@ TEST_CASE("int4 keeps out a worker that lacks it once it has been set") {
   JoinEvent event;
   event.worker = "old";
   event.new_session = "session";
-  event.knows_int4 = false;
+  event.lacking_codecs = std::vector{Codec::kInt4};
   CHECK(absl::StrContains(run.Do(event).status.message(), "int4"));
   run.state.settings.accepted.clear();
   CHECK(run.Do(event).status.ok());

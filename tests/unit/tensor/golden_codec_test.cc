@@ -39,6 +39,7 @@ TEST_CASE("every path gives the same bits, which do not change") {
       {Codec::kTopk2, false, "197b552400e65516", "a979e0ac10e1bfc1"},
       {Codec::kTopk4, false, "57d96f973ad17df1", "675b78a79d028fbe"},
       {Codec::kInt4, false, "67c68ffa7bf0429a", "0fadcd31381efe2a"},
+      {Codec::kInt2, false, "1483cfca296caa98", "c63ed9c7343a95b4"},
   };
   for (CpuPath path : kCpuPaths) {
     if (!CpuHasPath(path)) {

@@ -157,7 +157,7 @@ def parse_arguments(flags):
     if args.idle and not link_systems.PACED_WORKER.exists():
         parser.error(f"--idle needs {link_systems.PACED_WORKER}: build that target")
     if not any(cases(args)):
-        parser.error("ours-fp16 and ours-int2 need four sites, and a coordinator as fast as all of them")
+        parser.error("those systems need four sites, and a coordinator as fast as all of them")
     if "torchft" in args.systems and not importlib.util.find_spec("torchft"):
         parser.error("torchft is missing: see tests/bench/README.md, or choose --systems")
     return args

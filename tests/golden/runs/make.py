@@ -343,7 +343,7 @@ def store(out, run_file, worker_file, interrupt):
                 # A lock file names a process and a host.
                 locks = shutil.ignore_patterns("LOCK", ".lock")
                 shutil.copytree(path, out / path.name, ignore=locks)
-    if fast:
+    if fast or out.name == "transformers":
         compress_directories(out)
     # Record how the release itself resumes the run.
     with open_run(out) as run:

@@ -4,6 +4,7 @@ The last line of the output is the reason of a refusal.
 """
 
 import argparse
+import copy
 import json
 import os
 import sys
@@ -234,10 +235,12 @@ def _describe(model: Any, flags: argparse.Namespace, runs_code: bool) -> Descrip
     kept, recomputed = measure.activations(model)
     tokens = model.config if _keeps_special_tokens(flags) else None
     bos, eos, pad = (_ids(getattr(tokens, key, None)) for key in _SPECIAL_KEYS)
+    config = copy.deepcopy(model.config)
+    config.name_or_path = ""  # That is a temporary directory.
     return Description(
         format=1,
         transformers=library().__version__,
-        config=model.config.to_json_string(use_diff=False),
+        config=config.to_json_string(use_diff=False),
         vocab=model.config.vocab_size,
         positions=measure.positions(model.config),
         context_key=measure.context_key(model, runs_code),

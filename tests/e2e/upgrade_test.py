@@ -89,6 +89,12 @@ class Upgrade(unittest.TestCase):
             self.assertEqual((recipe["format_version"], recipe["even_draws"]), (3, True))
         self.resume_in_mid_sync(source)
 
+    def test_a_run_in_two_bits_that_was_stopped_in_mid_sync(self):
+        self.resume_in_mid_sync(RUNS / "bedc20b/fast_two_bits")
+
+    def test_a_run_of_the_trainer_transformers(self):
+        self.resume(RUNS / "bedc20b/transformers")
+
     def test_a_fast_run_whose_version_numbers_have_shifted(self):
         # Its part of a round leaves a budget that is no whole number of steps. Release 0.5.0
         # has a higher loss, because it ends the schedule with the fragments that are ahead.

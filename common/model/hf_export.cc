@@ -207,9 +207,13 @@ absl::StatusOr<SpecialTokenIds> WriteTokenizer(FileSystem* fs,
           absl::StrCat("two tokenizer files would be called ", name));
     }
   }
-  if (files.size() ==
-          files.count(kHfGenerationConfig) + files.count("config.json") &&
-      contents.config.vocab == kByteVocab && !contents.config.HasOwnLoop()) {
+  const bool has_no_tokenizer =
+      std::ranges::all_of(files, [](const auto& file) {
+        return file.first == kHfGenerationConfig ||
+               file.first == "config.json" || file.first.ends_with(".py");
+      });
+  if (has_no_tokenizer && contents.config.vocab == kByteVocab &&
+      !contents.config.HasOwnLoop()) {
     const std::string& json = files["tokenizer.json"] = ByteTokenizerJson();
     RETURN_IF_ERROR(WriteText(fs, dir, "tokenizer.json", json));
   }

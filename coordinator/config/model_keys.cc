@@ -44,6 +44,12 @@ constexpr char kNeedsInitialFile[] =
 absl::StatusOr<ModelConfig> ReadModelOf(FileSystem* fs,
                                         const RunConfig& config) {
   if (!config.names_transformers) return ReadHfConfig(fs, config.model_dir);
+  if (!fs->Exists(config.model_dir)) {
+    return absl::NotFoundError(
+        config.model_dir +
+        " is missing; copy it from where config init wrote it, or move this "
+        "file away and repeat that command");
+  }
   ASSIGN_OR_RETURN(ModelConfig model,
                    ReadTensorFileModel(fs, config.model_dir));
   const absl::Status applied =

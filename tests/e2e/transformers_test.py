@@ -6,6 +6,7 @@ import signal
 import sys
 import unittest
 from pathlib import Path
+from unittest import mock
 
 import harness
 from transformers_run import ENV, LLAMA, SHAPES, TransformersRun
@@ -83,6 +84,19 @@ class Pretraining(unittest.TestCase):
     @harness.margins("60k", "240k", "1M")
     def test_qwen_3_5_on_shards(self, tokens):
         self.pretrain("qwen3.5", tokens, "--ranks=2", "--island-shard=gradients")
+
+    @harness.long
+    def test_a_model_with_its_own_code_exports_that_and_the_byte_tokenizer(self):
+        names = {"AutoModelForCausalLM": "own.Own"}
+        run = self.enterContext(TransformersRun(SHAPES["olmo3"] | {"auto_map": names}))
+        run.write("shape/own.py", b"from transformers import Olmo3ForCausalLM as Own")
+        cache = {"HF_MODULES_CACHE": run.path("modules")}
+        self.enterContext(mock.patch.dict(os.environ, cache))
+        run.init("--tokens=2k", "--workers=1", "--trust-remote-code", *SIZES)
+        run.start_coordinator()
+        run.start_site(0, "--trust-remote-code", run.path("shape"))
+        run.finish()
+        self.assertLess({"own.py", "tokenizer.json"}, set(os.listdir(run.export())))
 
     @harness.long
     def test_a_fork_cools_down_and_its_export_is_continued(self):

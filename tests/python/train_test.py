@@ -131,13 +131,19 @@ class RemoteCode(Case):
         self.assertFalse(marker.exists())
         cache = str(self.home / "modules")
         self.enterContext(mock.patch("transformers.dynamic_module_utils.HF_MODULES_CACHE", cache))
+        (self.source / "notes.py").write_text("private = True")
         description, _ = self.written("--from-scratch", "--trust-remote-code")
+        attached = safe_open(self.home / "initial.safetensors", "pt").metadata()
+        self.assertEqual([key for key in attached if key.endswith(".py")], ["diloco.file.own.py"])
         self.assertTrue(marker.exists())
         with self.assertRaisesRegex(architecture.UsageError, "--trust-remote-code DIRECTORY"):
             site.build_model(description, None)
         elsewhere = {key: f"other/repository--{name}" for key, name in names.items()}
         description["config"] = json.dumps(shape | {"auto_map": elsewhere})
         self.assertEqual(type(site.build_model(description, self.source)).__name__, "OwnModel")
+        (self.source / "own.py").write_text("# A later revision.")
+        with self.assertRaisesRegex(architecture.UsageError, "differs from the run's in own.py"):
+            site.build_model(description, self.source)
 
     def test_a_run_cannot_name_a_kernel_of_the_hub(self):
         keys = ("attn_implementation", "_attn_implementation_internal", "experts_implementation")
@@ -157,7 +163,7 @@ class RemoteCode(Case):
     def test_a_trusted_directory_cannot_name_another_repository(self):
         names = {"AutoConfig": "other/repository--absent.Config"}
         (self.source / "config.json").write_text(json.dumps(LLAMA | {"auto_map": names}))
-        with self.assertRaisesRegex(OSError, r"absent\.py"):
+        with self.assertRaisesRegex(architecture.UsageError, r"absent\.py"):
             with architecture.configuration(LLAMA, self.source):
                 pass
 

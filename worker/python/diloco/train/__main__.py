@@ -81,7 +81,7 @@ def _run(flags: argparse.Namespace, arguments: list[str]) -> int:
     processes = find_processes(machine, flags.ranks, flags.nodes, flags.node_rank)
     if processes.count > 1:
         return supervise(processes, arguments)
-    if processes.first:  # Rank 0 reports for the site.
+    if processes.local_rank:  # The first rank of each node reports for it.
         logger.setLevel(max(logger.level, logging.WARNING))
     device = join_ranks(machine, processes)
     session = run_site(settings, machine, device, flags.trust_remote_code)

@@ -2,10 +2,10 @@
 
 import contextlib
 import copy
+import hashlib
 import json
 import os
 import re
-import shutil
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -32,6 +32,7 @@ class Description(TypedDict):
     format: int
     transformers: str
     config: str
+    code: dict[str, str]
     vocab: int
     positions: int
     context_key: str
@@ -89,15 +90,33 @@ def configuration(values: dict[str, Any], code: Path | None = None) -> Iterator[
     values = _without_code(values)
     with tempfile.TemporaryDirectory() as directory:
         if code:
-            names = read_config(code / "config.json").get("auto_map", {})
-            # OWNER/NAME--module.Class would name the code of another repository.
-            values["auto_map"] = {
-                key: str(names[key]).rpartition("--")[2] for key in _CLASSES if key in names
-            }
-            for path in code.glob("*.py"):
-                shutil.copy(path, directory)
+            values["auto_map"] = _classes_in(code)
+            for name, text in code_files(code).items():
+                Path(directory, name).write_text(text)
         Path(directory, "config.json").write_text(json.dumps(values))
         yield library().AutoConfig.from_pretrained(directory, trust_remote_code=bool(code))
+
+
+def code_files(code: Path) -> dict[str, str]:
+    """Returns the text of the files that define a directory's model, and of those they import."""
+    paths = {code / f"{name.partition('.')[0]}.py" for name in _classes_in(code).values()}
+    try:
+        imports = library().dynamic_module_utils.get_relative_import_files
+        paths |= {Path(each) for path in paths for each in imports(path)}
+        return {path.name: path.read_text() for path in sorted(paths)}
+    except OSError as error:
+        raise UsageError(f"{code} lacks some of the model's code: {error}") from error
+
+
+def code_digests(code: Path) -> dict[str, str]:
+    files = code_files(code)
+    return {name: hashlib.sha256(text.encode()).hexdigest() for name, text in files.items()}
+
+
+def _classes_in(code: Path) -> dict[str, str]:
+    """OWNER/NAME--module.Class would name another repository, so only its end is kept."""
+    names = read_config(code / "config.json").get("auto_map", {})
+    return {key: str(names[key]).rpartition("--")[2] for key in _CLASSES if key in names}
 
 
 def _without_code(value: Any) -> Any:

@@ -22,6 +22,8 @@ from .architecture import (
     UsageError,
     avoid_gpu_kernels,
     build,
+    code_digests,
+    code_files,
     configuration,
     library,
     read_config,
@@ -82,9 +84,9 @@ def _write(flags: argparse.Namespace) -> None:
             model = _new_model(config, bool(code))
         else:
             model = _pretrained_model(config, whole, flags.source, bool(code))
-        description = _describe(model, flags, bool(code))
+        description = _describe(model, flags, code)
     attached = {"trainer.json": json.dumps(description)}
-    attached |= {each.name: each.read_text() for each in (code.glob("*.py") if code else ())}
+    attached |= code_files(code) if code else {}
     generation = path.with_name("generation_config.json")
     if generation.exists() and _keeps_special_tokens(flags) and not flags.from_scratch:
         attached[generation.name] = generation.read_text()
@@ -226,7 +228,7 @@ def _check_weights_exist(source: Path) -> None:
     raise _WeightsMissingError(f"{source} lacks its files of weights; {_TRY_SCRATCH}")
 
 
-def _describe(model: Any, flags: argparse.Namespace, runs_code: bool) -> Description:
+def _describe(model: Any, flags: argparse.Namespace, code: Path | None) -> Description:
     if not measure.is_causal(model):
         raise UsageError(
             f"the predictions of {flags.source} see later tokens, so it is no causal language "
@@ -241,9 +243,10 @@ def _describe(model: Any, flags: argparse.Namespace, runs_code: bool) -> Descrip
         format=1,
         transformers=library().__version__,
         config=config.to_json_string(use_diff=False),
+        code=code_digests(code) if code else {},
         vocab=model.config.vocab_size,
         positions=measure.positions(model.config),
-        context_key=measure.context_key(model, runs_code),
+        context_key=measure.context_key(model, bool(code)),
         bos_ids=bos,
         eos_ids=eos,
         pad_ids=pad,

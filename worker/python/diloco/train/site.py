@@ -20,6 +20,7 @@ from .architecture import (
     Description,
     UsageError,
     avoid_gpu_kernels,
+    code_digests,
     configuration,
     library,
     skeleton,
@@ -121,6 +122,13 @@ def build_model(description: Description, code: Path | None) -> Any:
             "repository, which a site never takes from the run. Download that repository and read "
             "its code. Then give --trust-remote-code DIRECTORY"
         )
+    if needs_code and code:
+        different = code_digests(code).items() ^ description["code"].items()
+        if names := sorted({name for name, _ in different}):
+            raise UsageError(
+                f"the code in {code} differs from the run's in {', '.join(names)}; use the "
+                "revision of the repository that config init used"
+            )
     try:
         with configuration(values, code if needs_code else None) as config:
             return skeleton(config, needs_code)

@@ -6,6 +6,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
+#include "common/base/quantities.h"
 #include "common/base/status_macros.h"
 #include "coordinator/config/derived.h"
 #include "coordinator/config/model_keys.h"
@@ -119,10 +120,11 @@ absl::StatusOr<std::string> WhyTwoBits(RunConfig config,
   ASSIGN_OR_RETURN(const RunPlan after, PlanOf(config, input));
   return absl::StrFormat(
       "the links set the interval, and two bits (config init --bits 2) allow "
-      "%d rounds instead of %d; at the same interval, they save %.3g GB of "
-      "traffic and $%.2f of egress",
+      "%d rounds instead of %d; at the same interval, they save %s of "
+      "traffic and %.2f in egress fees",
       two.rounds, four.rounds,
-      (before.egress + before.ingress - after.egress - after.ingress) / 1e9,
+      FormatBytes(before.egress + before.ingress - after.egress -
+                  after.ingress),
       before.egress_cost - after.egress_cost);
 }
 

@@ -57,7 +57,8 @@ bool IsMainChange(const RunConfig& config, const Advice& advice) {
   return advice.key == "sync.preset" || advice.key == "sync.transfer" ||
          advice.key == "sync.overlap" || advice.key == "outer.momentum" ||
          advice.key == "sync.min_interval" || advice.key == "state.spread" ||
-         advice.key == "keep.every";
+         advice.key == "keep.every" ||
+         advice.advised == CodecName(Codec::kInt2);
 }
 
 }  // namespace

@@ -64,6 +64,11 @@ class Pretraining(guide.Case):
                     self.assertNotRegex(plan, r"outer.momentum (to| +\d)")
         slow = self.shell("dilococtl plan new.yaml --step 1s --link 10", self.home)
         self.assertRegex(slow, "keep.every.*keeps more models")
+        self.assertRegex(slow, r"(?s)sync.up to int2.*allow \d+ rounds instead of \d+")
+        _, run = self.init("--model shape.json --workers 8 --bits 2")
+        self.assertEqual((run["sync"]["up"], run["sync"]["down"]), ("int2", "int2"))
+        slow = self.shell("dilococtl plan new.yaml --step 1s --link 10", self.home)
+        self.assertNotIn("sync.up to", slow)
 
     def test_a_model_on_the_hub_gives_its_shape_but_no_context_or_weights(self):
         hub = mock_hub.serve(self, self.site.path("hub"))

@@ -192,6 +192,12 @@ absl::Status FetchHubWeights(FileSystem* fs, const std::string& dir) {
   if (!name.has_value()) return absl::OkStatus();
   // An unsupported model is refused before gigabytes are downloaded.
   RETURN_IF_ERROR(WithContext(ReadHfConfig(fs, dir).status(), name->repo));
+  return FetchWeightsOfAnyFamily(fs, dir);
+}
+
+absl::Status FetchWeightsOfAnyFamily(FileSystem* fs, const std::string& dir) {
+  const std::optional<HubName> name = HubNameOfSnapshot(dir);
+  if (!name.has_value()) return absl::OkStatus();
   ASSIGN_OR_RETURN(const auto files, WeightFiles(fs, dir));
   absl::Status fetched = FetchHubFiles(*name, files);
   if (fetched.ok()) WarnUnlessRecorded(*name, RecordDeferredCommit(*name));

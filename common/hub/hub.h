@@ -29,6 +29,8 @@ absl::StatusOr<std::string> FetchHubSnapshot(FileSystem* fs,
 // Downloads the missing weights into a directory that FetchHubSnapshot
 // returned. Does nothing for any other directory.
 absl::Status FetchHubWeights(FileSystem* fs, const std::string& dir);
+// Does the same without first checking that the built-in trainer has the model.
+absl::Status FetchWeightsOfAnyFamily(FileSystem* fs, const std::string& dir);
 
 // The Locate functions resolve the value of a flag. For a hub name they
 // download the files and return their directory. A path or an empty value is

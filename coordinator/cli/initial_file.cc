@@ -81,7 +81,7 @@ absl::StatusOr<ModelConfig> WriteInitialFile(
   }
   ASSIGN_OR_RETURN(PythonOutcome outcome, RunInitialModule(request));
   if (outcome.code == kWeightsMissing) {
-    RETURN_IF_ERROR(FetchHubWeights(fs, request.source));
+    RETURN_IF_ERROR(FetchWeightsOfAnyFamily(fs, request.source));
     ASSIGN_OR_RETURN(outcome, RunInitialModule(request));
   }
   if (outcome.code == kModelRefused || outcome.code == kWeightsMissing)

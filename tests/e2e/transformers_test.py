@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import sys
 import unittest
@@ -9,6 +10,7 @@ from pathlib import Path
 from unittest import mock
 
 import harness
+import mock_hub
 from transformers_run import ENV, LLAMA, SHAPES, TransformersRun
 
 SIZES = ("--seq-len=32", "--batch-tokens=128")
@@ -127,6 +129,29 @@ class Pretraining(unittest.TestCase):
         self.assertLess(tuned.status()["losses"]["newest"], first + 0.2)
 
 
+class FromTheHub(unittest.TestCase):
+    def test_only_a_fine_tune_of_a_usable_model_downloads_its_weights(self):
+        run = self.enterContext(TransformersRun(SHAPES["gpt2"] | {"vocab_size": 2048}))
+        save = (
+            "import transformers as t; config = t.AutoConfig.from_pretrained('shape');"
+            "t.AutoModelForCausalLM.from_config(config).save_pretrained('shape')"
+        )
+        harness.run([sys.executable, "-c", save], cwd=run.dir, env=os.environ | ENV, check=True)
+        files = {path.name: path.read_bytes() for path in Path(run.path("shape")).iterdir()}
+        files["tokenizer.json"] = Path(
+            harness.ROOT, "tests/golden/tokenizers/gpt2.json"
+        ).read_bytes()
+        hub = mock_hub.serve(self, run.path("hub"))
+        hub.publish(files | {"config.json": b'{"model_type": "t5"}'})
+        self.assertIn("no causal language model", run.try_init(f"--model={mock_hub.NAME}").stderr)
+        self.assertEqual(hub.weight_requests(), [])
+        hub.publish(files)
+        self.assertIn("fine-tunes", run.init(model=mock_hub.NAME))
+        run.start_coordinator()
+        exported = set(os.listdir(run.export()))
+        self.assertLess({"tokenizer.json", "config.json", "generation_config.json"}, exported)
+
+
 class Refusals(unittest.TestCase):
     def test_config_init_names_the_remedy_and_leaves_nothing(self):
         run = self.enterContext(TransformersRun("gemma3"))
@@ -167,7 +192,8 @@ class Refusals(unittest.TestCase):
                 run.edit(block)
                 self.assertIn(words, run.check().stderr)
                 run.write("run.yaml", written)
-        self.assertIn("GPU worker", run.must("plan", run.path("run.yaml"), "--ranks", "8"))
+        plan = harness.run([harness.CTL, "plan", run.path("run.yaml"), "--ranks", "4"]).stdout
+        self.assertEqual(re.findall(r"island.shard (\w+)", plan), ["none", "gradients"])
         run.start_coordinator()
         native = run.start_site(0, program=[harness.WORKER, "run"])
         self.assertEqual(native.wait(), 4)

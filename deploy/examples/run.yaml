@@ -8,6 +8,7 @@ run:
 
 model:
   from: config               # or a Hugging Face directory; then omit the shape
+  # trainer: auto            # or transformers, with the file that config init writes
   layers: 4
   hidden: 128
   heads: 4

@@ -88,6 +88,19 @@ class Pretraining(unittest.TestCase):
         self.pretrain("qwen3.5", tokens, "--ranks=2", "--island-shard=gradients")
 
     @harness.long
+    def test_two_bits_in_a_site_of_two_ranks(self):
+        """The norms are shorter than a block, so their padding must stay zero."""
+        run = self.enterContext(TransformersRun("gemma3"))
+        run.init("--tokens=20k", "--workers=1", "--bits=2", *SIZES)
+        run.start_coordinator()
+        run.start_site(0, "--ranks=2")
+        run.finish()
+        run.must("verify", run.path("state"))
+        loss = run.status()["losses"]["newest"]
+        self.assertLess(loss, 3)
+        self.assertAlmostEqual(use_export(run, run.export())["loss"], loss, delta=1e-4)
+
+    @harness.long
     def test_a_model_with_its_own_code_exports_that_and_the_byte_tokenizer(self):
         names = {"AutoModelForCausalLM": "own.Own"}
         run = self.enterContext(TransformersRun(SHAPES["olmo3"] | {"auto_map": names}))

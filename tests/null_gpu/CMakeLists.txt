@@ -52,4 +52,4 @@ foreach(test IN LISTS tests)
   # One large model is in memory at a time.
   diloco_long_forms(${name} ${test} RESOURCE_LOCK large_model)
 endforeach()
-set_property(TEST null_gpu_values APPEND PROPERTY LABELS features)
+set_property(TEST null_gpu_transformers null_gpu_values APPEND PROPERTY LABELS features)

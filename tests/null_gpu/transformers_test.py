@@ -9,7 +9,6 @@ from transformers_run import SHAPES, TransformersRun
 WIDE = SHAPES["gemma3"] | {"hidden_size": 1024, "intermediate_size": 6144}
 
 
-@harness.long
 class Transformers(Case):
     def train(self, shape, **driver):
         """Trains in bf16 with Muon. The driver's losses mean nothing, so nothing is validated."""
@@ -29,6 +28,7 @@ class Transformers(Case):
         self.assertTrue(calls.of("product"))
         self.assertIn(" on cuda:0", log)
 
+    @harness.long
     def test_all_gpus_train_and_shard_only_if_they_must(self):
         for gigabytes, mode, collective in (
             (8, "replicas", "Broadcast"),

@@ -275,7 +275,7 @@ absl::Status Site::OnGlobalModel(absl::FunctionRef<absl::Status()> work) {
   for (uint32_t i = 0; i < trainer_->layout().fragments.size(); ++i)
     RETURN_IF_ERROR(trainer_->Rewind(i));
   // A worker that breaks off to leave still submits its own weights.
-  const absl::Status worked = work();
+  absl::Status worked = work();
   RETURN_IF_ERROR(all_->AskAll({{"op", "put_back"}}).status());
   return worked;
 }

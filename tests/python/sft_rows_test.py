@@ -35,7 +35,7 @@ class Rows(Case):
     def prepared(self, flags: str, plan: Any = None) -> Any:
         """Returns the trainer of a site that is about to join."""
         with (
-            mock.patch("diloco._sft_plan._fetch_plan", return_value=plan or {}),
+            mock.patch("diloco._sft_plan._fetch_plan", return_value=plan or {"format": 2}),
             mock.patch("diloco.huggingface.train") as train,
             mock.patch.object(sft, "save_model"),
         ):

@@ -337,11 +337,12 @@ class Sft(Case):
             self.assertIn(4, transformers.GenerationConfig.from_pretrained(path).eos_token_id)
 
     def test_a_sharded_state_is_saved_in_full(self) -> None:
-        def shard(trainer: Any) -> None:
+        def shard(trainer: Any) -> Any:
             trainer.is_fsdp_enabled = True
             plugin = FullyShardedDataParallelPlugin(2, state_dict_type="SHARDED_STATE_DICT")
             state = vars(trainer.accelerator.state)
             self.enterContext(mock.patch.dict(state, fsdp_plugin=plugin))
+            return mock.Mock()  # The coverage of the site's rows.
 
         write_rows("rows.jsonl", [chat("q", "a")])
         flags = f"--model_name_or_path {tiny('base')} --dataset_name rows.jsonl --output_dir model"

@@ -111,7 +111,7 @@ absl::StatusOr<std::string> WhyTwoBits(RunConfig config,
     return "";
   ASSIGN_OR_RETURN(const Exchange four, SettledExchange(config, input, false));
   if (!four.lengthened || four.plan.limited_by_round_trips ||
-      four.plan.limited_by_cpu)
+      four.plan.limited_by_cpu || four.plan.limited_by_disk)
     return "";
   ASSIGN_OR_RETURN(const Exchange two, SettledExchange(config, input, true));
   config.sync = four.sync;

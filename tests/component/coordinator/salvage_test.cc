@@ -65,17 +65,38 @@ struct Finished : SpreadRun {
   std::vector<uint64_t> ends;
 };
 
+// A spread snapshot is recorded after its round, at a time that depends on the
+// threads. Returns whether `part` records those that `model` is built from.
+bool RecordsSnapshotsOf(const ModelVersion& model, const RunArchive& whole,
+                        const RunArchive& part) {
+  for (uint32_t f = 0; f < SpreadRun::kParts; ++f) {
+    const auto base = [&](const RunArchive& archive) {
+      uint64_t newest = 0;
+      for (const uint64_t version : archive.versions().Snapshots(f)) {
+        if (version <= model.fragments[f]) newest = std::max(newest, version);
+      }
+      return newest;
+    };
+    if (base(part) != base(whole)) return false;
+  }
+  return true;
+}
+
 TEST_CASE("a journal that is damaged in any round gives a model of the run") {
   const uint64_t keep_every = GENERATE(0, 9);
   const bool cut = GENERATE(false, true);
   Finished run(keep_every);
-  const std::vector<ModelVersion> whole = SalvageableModels(*run.Archive());
+  const auto archive = run.Archive();
+  const std::vector<ModelVersion> whole = SalvageableModels(*archive);
   for (uint64_t round = 1; round <= kSalvagedRounds; ++round) {
-    // The damage strikes the round's uploads, or the middle of its sync.
-    for (const uint64_t percent : {30, 85}) {
+    // The damage strikes the round's start, its uploads, or its sync.
+    for (const uint64_t percent : {0, 30, 85}) {
       INFO("round " << round << " at " << percent << "%, cut " << cut);
       const uint64_t begin = run.ends[round - 1];
-      run.Damage(begin + (run.ends[round] - begin) * percent / 100, cut);
+      const uint64_t offset = begin + (run.ends[round] - begin) * percent / 100;
+      run.Damage(offset, /*cut=*/true);
+      const auto intact = run.Archive(kStateDir);
+      run.Damage(offset, cut);
       if (const auto plain = run.Restore(/*accept_loss=*/false); !plain.ok()) {
         INFO(plain.status());
         CHECK(absl::StrContains(plain.status().message(), "--accept-loss"));
@@ -83,7 +104,8 @@ TEST_CASE("a journal that is damaged in any round gives a model of the run") {
       const uint64_t salvaged = run.Salvage();
       const auto newest =
           std::ranges::find_if(whole, [&](const ModelVersion& one) {
-            return one.round < round && one.version > 0;
+            return one.round < round && one.version > 0 &&
+                   RecordsSnapshotsOf(one, *archive, *intact);
           });
       // Without a trained model before the damage, the newest snapshot's is
       // left.

@@ -240,7 +240,7 @@ class FirstRunFile {
     sizes_ = SizeRun(input_);
     config.train.tokens = sizes_.tokens;
     config.train.batch_tokens = sizes_.batch_tokens;
-    config.sync.min_interval = ThriftyInterval(sizes_.steps);
+    config.sync.min_interval = sizes_.min_interval;
     ResolveInterval(config);
     interval_ = config.sync.interval_start;
     ChooseOuterStep(config);
@@ -251,8 +251,8 @@ class FirstRunFile {
 
   // A fine-tune's rate is divided by the outer step's gain, so the file has
   // numbers where `auto` would follow the interval and the run's length. They
-  // must suit the longest interval, which bears the least momentum. A large new
-  // model gets published numbers, with less momentum in a short run.
+  // must suit the longest interval, which bears the least momentum. A new model
+  // gets published numbers, with less momentum in a short run.
   void ChooseOuterStep(RunConfig config) {
     config.sync.interval =
         input_.pretrained
@@ -266,6 +266,11 @@ class FirstRunFile {
       outer_.momentum = std::min(outer_.momentum, sizes_.outer_momentum);
     }
     gain_ = std::max(1.0, OuterGain(config));
+    // A boosted rate must not shrink the weights faster than the published one.
+    config.outer = outer_;
+    config.train.lr = sizes_.rate / sizes_.boost;
+    Derive(kWeightDecayKey, config.join.workers(), config);
+    weight_decay_ = config.train.weight_decay / sizes_.boost;
   }
 
   void WarnOfGuesses(std::vector<std::string>& warnings) const {
@@ -340,15 +345,19 @@ class FirstRunFile {
   }
 
   void AddOptimizer(std::string& file) const {
-    constexpr char kLine[] = "  optimizer: {name: %s, lr: %.1e}";
+    constexpr char kLine[] = "  optimizer: {name: %s, lr: %.1e%s}";
     if (!input_.pretrained) {
-      AddSetting(file, absl::StrFormat(kLine, "muon", sizes_.rate),
+      const std::string decay =
+          sizes_.boost > 1
+              ? absl::StrFormat(", weight_decay: %.2g", weight_decay_)
+              : "";
+      AddSetting(file, absl::StrFormat(kLine, "muon", sizes_.rate, decay),
                  "From random weights, Muon needs fewer tokens than AdamW.");
       return;
     }
     // At the undivided rate, a fine-tune ends worse and forgets more than with
     // plain averaging (docs/results.md).
-    AddSetting(file, absl::StrFormat(kLine, "adamw", sizes_.rate / gain_),
+    AddSetting(file, absl::StrFormat(kLine, "adamw", sizes_.rate / gain_, ""),
                absl::StrFormat("A low rate limits forgetting. With the outer "
                                "step, this is about %.1e in one process.",
                                sizes_.rate));
@@ -381,13 +390,10 @@ class FirstRunFile {
         absl::StrCat("  schedule: {warmup_tokens: ", sizes_.warmup_tokens, "}"),
         "The optimiser starts without a state.");
     AddSetting(file, "outer:");
-    if (input_.pretrained || sizes_.outer_lr > 0) {
-      AddSetting(
-          file,
-          absl::StrFormat("  lr: %g\n  momentum: %g", outer_.lr,
-                          outer_.momentum),
-          "The outer step multiplies the rate above by lr / (1 - momentum).");
-    }
+    AddSetting(
+        file,
+        absl::StrFormat("  lr: %g\n  momentum: %g", outer_.lr, outer_.momentum),
+        "The outer step multiplies the rate above by lr / (1 - momentum).");
     // The fade slightly raised the loss of a fine-tune.
     if (input_.pretrained) return;
     AddSetting(file, "  schedule: {fade_momentum: true}",
@@ -395,7 +401,7 @@ class FirstRunFile {
   }
 
   void AddRounds(std::string& file) const {
-    const uint32_t min_interval = ThriftyInterval(sizes_.steps);
+    const uint32_t min_interval = sizes_.min_interval;
     // `flatten: auto` would give a long fine-tune another algorithm than its
     // pilot, for no clear gain (docs/results.md).
     const std::string sync = absl::StrCat(
@@ -521,6 +527,7 @@ class FirstRunFile {
   InitModel model_;
   uint64_t interval_ = 0;
   RunConfig::Outer outer_;
+  double weight_decay_ = 0;
   double gain_ = 1;         // The OuterGain of `outer_`, but at least 1.
   std::set<size_t> chats_;  // The indices of the texts that have chat markers.
 };

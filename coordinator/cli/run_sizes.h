@@ -10,7 +10,9 @@ namespace diloco {
 inline constexpr uint64_t kShortestSequence = 128;
 
 struct SizingInput {
-  double parameters = 0;  // Of a mixture of experts, those that a token uses.
+  // The parameters that one token uses, which are fewer than all only in a
+  // mixture of experts.
+  double parameters = 0;
   bool pretrained = false;
   uint64_t positions = 512;  // The model's longest sequence.
   uint64_t text_tokens = 0;  // 0 if that is not known.
@@ -32,7 +34,10 @@ struct RunSizes {
   uint64_t warmup_tokens = 0;
   // The learning rate: AdamW's for a pretrained model, and otherwise Muon's.
   double rate = 0;
-  // The outer rate and momentum of a published recipe; 0 if none applies.
+  // The factor by which `rate` exceeds that of the published recipes.
+  double boost = 1;
+  uint32_t min_interval = 0;  // 0 leaves sync.min_interval at its default.
+  // The outer rate and momentum of a published recipe; 0 for a fine-tune.
   double outer_lr = 0;
   double outer_momentum = 0;
   bool needs_gpus = false;

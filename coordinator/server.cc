@@ -269,6 +269,10 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
   if (server->http_ != nullptr) {
     DILOCO_LOG(INFO) << "status page url=http://" << metrics << "/";
   }
+  if (access != nullptr && config.security.tls == TlsMode::kAuto) {
+    DILOCO_LOG(INFO) << "to add a site, run `dilococtl invite NAME` in another "
+                        "terminal; `dilococtl status` shows the run";
+  }
   return server;
 }
 

@@ -219,7 +219,7 @@ FieldTable WorkerFileTable(WorkerConfig* config, std::string* shard,
   add("island.timeout",
       Duration(&config->island.timeout, absl::Seconds(1), absl::Hours(24)),
       "How long a rank may take to arrive, or be silent, before the island "
-      "ends.");
+      "ends. A lone worker's device may be silent for at least twice as long.");
   add("connect_timeout",
       Duration(&config->connect_timeout, absl::Seconds(1), absl::Hours(24)),
       "How long to keep trying to join at startup.");

@@ -1,15 +1,18 @@
 #include "worker/run_command.h"
 
 #include <algorithm>
+#include <csignal>
 #include <cstdio>
 #include <cstring>
 #include <memory>
 #include <optional>
 #include <string>
+#include <thread>
 #include <utility>
 
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
+#include "absl/time/clock.h"
 #include "common/base/environment.h"
 #include "common/base/host_name.h"
 #include "common/base/ids.h"
@@ -27,6 +30,7 @@
 #include "worker/island/launcher.h"
 #include "worker/runtime/agent.h"
 #include "worker/site_data.h"
+#include "worker/sync/device_watch.h"
 #include "worker/sync/gpu_fault.h"
 #include "worker/sync/trainer.h"
 #include "worker/tools/flags.h"
@@ -47,6 +51,33 @@ TorchOptions TorchOptionsOf(const WorkerConfig& config) {
           config.recompute};
 }
 
+// Starts a thread that ends the process if the device hangs, so that a launcher
+// can restart the worker or release its machine.
+void WatchDevice(const WorkerConfig& config, const Device& device) {
+  const DeviceWatch::Limits limits = {
+      config.island.timeout, config.drain_timeout, device.gpu.has_value()};
+  std::thread([limits, name = device.name] {
+    constexpr absl::Duration kTick = absl::Milliseconds(200);
+    DeviceWatch::Verdict verdict;
+    while (verdict.kind == DeviceWatch::Verdict::kFine) {
+      absl::SleepFor(kTick);
+      verdict = DeviceWatch::Global().Tick(kTick, limits);
+    }
+    if (verdict.kind == DeviceWatch::Verdict::kOutlastsRun) {
+      DILOCO_LOG(WARNING) << "the run has finished, so this worker exits "
+                             "without waiting for its "
+                          << verdict.call << " on " << name;
+      std::_Exit(kExitOk);
+    }
+    DILOCO_LOG(ERROR) << name << " has not answered for "
+                      << absl::ToInt64Seconds(verdict.silence)
+                      << " s (in: " << verdict.call
+                      << "); check the device, and start the worker again. If "
+                         "it was only slow, raise --island-timeout";
+    std::_Exit(kExitTemporary);
+  }).detach();
+}
+
 absl::StatusOr<AgentOptions> TrainAlone(const WorkerConfig& config) {
   const absl::StatusOr<Device> device = OpenDevice(config.device);
   if (absl::IsUnavailable(device.status())) return device.status();
@@ -62,6 +93,10 @@ absl::StatusOr<AgentOptions> TrainAlone(const WorkerConfig& config) {
                                    : "");
   AgentOptions options;
   options.gpu_trouble = device->gpu_trouble;
+  WatchDevice(config, *device);
+  options.on_phase = [](RunPhase phase) {
+    DeviceWatch::Global().SetRunFinished(phase == RunPhase::kFinished);
+  };
   options.make_trainer = [torch](const RunSettings& settings,
                                  const Layout& layout) {
     return MakeTorchTrainer(settings.model, layout, settings.train, torch);
@@ -169,8 +204,8 @@ int RunWorker(int argc, char** argv) {
        "auto, none, optimizer or gradients (or DILOCO_ISLAND_SHARD)", "",
        "island.shard"},
       {"island-timeout", false,
-       "how long a rank may be absent or silent (or DILOCO_ISLAND_TIMEOUT)", "",
-       "island.timeout"}};
+       "how long a rank or a device may be silent (or DILOCO_ISLAND_TIMEOUT)",
+       "", "island.timeout"}};
   for (KeyFlag& key : keys) flags.Text(key.name, &key.value, key.help);
   std::string field;
   flags.Text("field", &field, "JSON field or table column of --text");
@@ -216,6 +251,8 @@ int RunWorker(int argc, char** argv) {
     }
     return kExitOk;
   }
+  // The process that supervises an island's ranks outlives its terminal too.
+  (void)std::signal(SIGHUP, SIG_IGN);
   const absl::StatusOr<Placement> place =
       LaunchRanks(loaded->config.island.launcher, ranks, loaded->config.device);
   if (!place.ok()) {

@@ -13,13 +13,25 @@ env:
   TARGETS: coordinator worker-cpu worker-cuda
 
 jobs:
+  tag:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: deploy/release --tag "$GITHUB_REF_NAME" --help
+
   test:
+    needs: tag
     uses: ./.github/workflows/test.yml
 
   sanitizers:
+    needs: tag
     uses: ./.github/workflows/sanitizers.yml
 
   emulated:
+    needs: tag
     uses: ./.github/workflows/test.yml
     with:
       command: tests/run --ci --part emulated

@@ -79,6 +79,12 @@ nlohmann::ordered_json LogFields(absl::string_view text) {
   }
 }
 
+// A user's text may contain kLogDetails, and must not hide the rest of a line.
+bool EndsWithFields(absl::string_view text) {
+  return text.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789_= .-") ==
+         absl::string_view::npos;
+}
+
 }  // namespace
 
 absl::Status SetLogFormat(absl::string_view name) {
@@ -107,8 +113,16 @@ std::string TextLogLine(const LogEntry& entry) {
 }
 
 void WriteLogEntry(const LogEntry& entry) {
+  std::string message(entry.message);
+  if (const size_t details = message.rfind(kLogDetails);
+      details != std::string::npos &&
+      EndsWithFields(entry.message.substr(details + 1))) {
+    message[details] = ' ';
+    if (!g_json_logs && !LogEnabled(LogLevel::kDebug)) message.resize(details);
+  }
+  const LogEntry shown = {entry.time, entry.level, entry.component, message};
   const std::string text =
-      g_json_logs ? JsonLogLine(entry) : TextLogLine(entry);
+      g_json_logs ? JsonLogLine(shown) : TextLogLine(shown);
   StatusLine& line = TheStatusLine();
   MutexLock lock(&line.mu);
   WriteStderr(absl::StrCat(line.shown.empty() ? "" : kEraseLine, text, "\n",

@@ -1,6 +1,5 @@
 // Writes log lines to stderr as text or JSON, and keeps them above the status
-// line of a terminal. This header's users are logging.cc, TransferProgress and
-// the daemons' flags.
+// line of a terminal.
 #ifndef COMMON_BASE_LOG_OUTPUT_H_
 #define COMMON_BASE_LOG_OUTPUT_H_
 
@@ -13,6 +12,10 @@ namespace diloco {
 
 // Selects "text" (the default) or "json". Any other name is INVALID_ARGUMENT.
 absl::Status SetLogFormat(absl::string_view name);
+
+// Separates a message from further fields that only programs and developers
+// need. Text lines have them at the debug level, and JSON lines always.
+inline constexpr char kLogDetails[] = "\x1f";
 
 struct LogEntry {
   absl::string_view time;

@@ -21,7 +21,7 @@ std::string FormatCount(uint64_t count) {
   if (count < 1000) return absl::StrFormat("%d", count);
   if (value < 999.5e3) return Scaled(value, 1e3, "k");
   if (value < 999.5e6) return Scaled(value, 1e6, "M");
-  return Scaled(value, 1e9, "G");
+  return Scaled(value, 1e9, "B");
 }
 
 std::string FormatBytes(double bytes) {

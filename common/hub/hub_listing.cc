@@ -58,7 +58,8 @@ absl::StatusOr<HubListing> ParseRevisionReply(const std::string& body) {
   try {
     const auto json = nlohmann::json::parse(body);
     listing.commit = json.at("sha").get<std::string>();
-    for (const auto& file : json.at("siblings")) {
+    // The hub omits the files of a very large repository.
+    for (const auto& file : json.value("siblings", nlohmann::json::array())) {
       listing.files.insert(file.at("rfilename").get<std::string>());
     }
   } catch (const nlohmann::json::exception&) {

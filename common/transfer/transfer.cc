@@ -8,6 +8,7 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/protocol/pipeline.h"
+#include "common/transfer/repeat_limiter.h"
 
 namespace diloco {
 namespace {
@@ -141,11 +142,21 @@ absl::Status Transfer::PauseAfter(const absl::Status& failure) {
       absl::FormatDuration(absl::Trunc(pause, absl::Milliseconds(1))));
   if (absl::IsResourceExhausted(failure)) {
     // The transfer's turn will come, so nothing has gone wrong.
-    DILOCO_LOG(INFO) << what_ << " is queued" << when << " cause=\""
-                     << failure.message() << "\"";
+    DILOCO_LOG(DEBUG) << what_ << " is queued" << when << " cause=\""
+                      << failure.message() << "\"";
+    return Pause(pause);
+  }
+  static auto* const limiter = new RepeatLimiter;
+  const std::string line = absl::StrCat(what_, " interrupted", when,
+                                        " cause=\"", failure.ToString(), "\"");
+  if (const std::optional<uint64_t> repeats =
+          limiter->Admit(absl::StrCat(options_.peer, " ", failure.code()),
+                         options_.clock->Now())) {
+    DILOCO_LOG(WARNING) << line
+                        << (*repeats > 0 ? absl::StrCat(" repeats=", *repeats)
+                                         : "");
   } else {
-    DILOCO_LOG(WARNING) << what_ << " interrupted" << when << " cause=\""
-                        << failure.ToString() << "\"";
+    DILOCO_LOG(DEBUG) << line;
   }
   return Pause(pause);
 }

@@ -357,6 +357,13 @@ absl::StatusOr<std::string> AccessControl::Enrol(
   ASSIGN_OR_RETURN(std::string certificate,
                    Certify(name, changed.identities[name], public_key));
   RETURN_IF_ERROR(Commit(changed));
+  if (const auto old = before->identities.find(name);
+      old != before->identities.end() && !old->second.revoked &&
+      old->second.key != wanted.key) {
+    DILOCO_LOG(WARNING) << "a new enrolment has replaced the certificate of "
+                        << name
+                        << ", so its earlier holder can no longer connect";
+  }
   MutexLock calls(&mu_);
   last_call_[name] = clock_->Now();
   return certificate;

@@ -86,6 +86,15 @@ absl::StatusOr<std::string> Registry::Enrol(Identity wanted,
       }
     }
   }
+  if (const auto site = identities.find(name);
+      site != identities.end() && site->second.role == "worker" &&
+      invitation.role != "worker" && !site->second.revoked &&
+      now <= site->second.expires) {
+    return absl::AlreadyExistsError(
+        absl::StrCat("the name ", name,
+                     " belongs to a site; ask the operator for a token "
+                     "with another name"));
+  }
   ++invitation.used;
   wanted.role = invitation.role;
   // The clock may have been set back.

@@ -74,6 +74,26 @@ absl::Status PrintIdentities(const Invocation& invocation,
   return absl::OkStatus();
 }
 
+// Returns a warning if the name of an invitation is in use, or "".
+std::string NameWarning(const v1::IdentityList& list,
+                        const v1::InviteRequest& request) {
+  std::string warning;
+  for (const auto& entry : list.identities()) {
+    if (entry.name() != request.name()) continue;
+    if (entry.state() == "enrolled" && entry.role() == "worker" &&
+        request.role() != "worker")
+      return "is the name of a site, so this token will be refused";
+    if (entry.state() == "enrolled" && request.uses() == 1)
+      return "has enrolled already, and may be running. Whoever uses this "
+             "token replaces it, and the present holder then exits";
+    if (entry.state() == "invited" && request.uses() == 1)
+      warning =
+          "has an open invitation already. If both tokens are used, the "
+          "later holder replaces the earlier one";
+  }
+  return warning;
+}
+
 absl::Status RunInvite(const Invocation& invocation) {
   uint64_t uses = 1;
   if (invocation.Has("uses")) {
@@ -104,6 +124,11 @@ absl::Status RunInvite(const Invocation& invocation) {
   request.set_uses(uses);
   request.set_valid_seconds(absl::ToInt64Seconds(valid));
   request.set_address(Printable(invocation.Get("address")));
+  const absl::StatusOr<v1::IdentityList> known =
+      CallAccess(invocation, &v1::Access::Stub::ListIdentities,
+                 v1::ListIdentitiesRequest());
+  // For any other failure, the error of Invite says more.
+  if (absl::IsDeadlineExceeded(known.status())) return known.status();
   ASSIGN_OR_RETURN(const v1::InviteReply reply,
                    CallAccess(invocation, &v1::Access::Stub::Invite, request));
   absl::PrintF(
@@ -115,12 +140,22 @@ absl::Status RunInvite(const Invocation& invocation) {
             : reply.worker_command();
     // Standard error may go to a log, which must not get the token.
     absl::FPrintF(stderr,
-                  "Leads to %s and expires at %s. Pass it privately, and "
+                  "The token for %s leads to %s, and expires at %s.\nPass it "
+                  "privately, and "
                   "run:\n  %s=%s %s\n",
-                  reply.address(), reply.expires(), kTokenVariable,
+                  request.name(), reply.address(), reply.expires(),
+                  kTokenVariable,
                   isatty(STDERR_FILENO) != 0 ? reply.token() : "TOKEN",
                   request.role() == "worker" ? Printable(command)
                                              : "dilococtl login credentials");
+  }
+  if (const std::string warning =
+          NameWarning(known.value_or(v1::IdentityList()), request);
+      !warning.empty()) {
+    absl::FPrintF(
+        stderr,
+        "warning: %s %s. Give each site and person a name of its own.\n",
+        request.name(), warning);
   }
   return absl::OkStatus();
 }

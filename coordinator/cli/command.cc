@@ -191,9 +191,10 @@ absl::StatusOr<Invocation> ParseInvocation(const CommandSpec& command,
   if (invocation.positional.size() > wanted &&
       (wanted == 0 ||
        !std::string(command.positional.back()).ends_with("..."))) {
-    return absl::InvalidArgumentError(
-        absl::StrCat("unexpected argument ", invocation.positional[wanted],
-                     ". See dilococtl ", command.name, " --help"));
+    return absl::InvalidArgumentError(absl::StrCat(
+        "unexpected argument ", invocation.positional[wanted],
+        invocation.Has("text") ? ". Put a pattern for --text in quotes" : "",
+        ". See dilococtl ", command.name, " --help"));
   }
   return invocation;
 }

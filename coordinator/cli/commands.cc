@@ -99,7 +99,8 @@ int RunDilococtl(const std::vector<std::string>& args) {
     }
     return Finish(command.run(*invocation));
   }
-  const std::string nearest = NearestName(rest[0], names);
+  const std::string nearest =
+      rest[0] == "init" ? "config init" : NearestName(rest[0], names);
   return Complain(absl::InvalidArgumentError(absl::StrCat(
       "unknown command ", rest[0],
       nearest.empty() ? "" : absl::StrCat("; did you mean ", nearest, "?"),

@@ -4,6 +4,7 @@
 // when it is complete.
 #include <algorithm>
 #include <atomic>
+#include <cmath>
 #include <cstdio>
 #include <filesystem>
 #include <iterator>
@@ -13,6 +14,7 @@
 #include <string>
 #include <utility>
 
+#include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "common/base/logging.h"
@@ -248,6 +250,20 @@ std::string CommandForBest(const Invocation& invocation,
   return command;
 }
 
+void NoteIfUnfinished(const v1::ExportDescription& model) {
+  for (const v1::SettingValue& setting : model.settings()) {
+    uint64_t length = 0;
+    if (setting.key() != "train.tokens" ||
+        !absl::SimpleAtoi(setting.value(), &length) ||
+        model.folded_tokens() >= length)
+      continue;
+    absl::FPrintF(stderr,
+                  "note: this model is unfinished, with %.0f%% of the run's "
+                  "tokens. A later export needs another directory.\n",
+                  std::floor(100.0 * model.folded_tokens() / length));
+  }
+}
+
 absl::Status RunExport(const Invocation& invocation) {
   ASSIGN_OR_RETURN(const Wanted wanted, ParseWanted(invocation));
   const std::string& out = wanted.out;
@@ -288,6 +304,7 @@ absl::Status RunExport(const Invocation& invocation) {
                       : "Export the best with:\n  " +
                             CommandForBest(invocation, missing ? out : real));
   }
+  NoteIfUnfinished(description);
   if (invocation.json) {
     nlohmann::ordered_json json;
     json["out"] = out;

@@ -1,6 +1,7 @@
 #include "coordinator/cli/init_summary.h"
 
 #include <algorithm>
+#include <cmath>
 #include <cstdio>
 #include <utility>
 #include <vector>
@@ -41,6 +42,26 @@ std::string ReadingText(const RunConfig& config) {
       text != nullptr ? " (--documents)." : ".");
 }
 
+// Equal sites still differ a little in speed, and so need more rounds.
+constexpr double kMoreRounds = 1.25;
+
+// Sites fetch local text from the coordinator in whole blocks around each
+// piece. Every site may therefore fetch all of a small text.
+double ServedTextBytes(const RunConfig& config, uint32_t workers) {
+  constexpr double kPiecesAhead = 16, kBlockBytes = 1 << 20;
+  if (config.data.text == nullptr || config.data.files == nullptr) return 0;
+  double bytes = 0;
+  for (const RecipeSource& source : config.data.text->recipe.sources) {
+    for (const RecipeFile& file : source.files)
+      bytes += source.hub.empty() ? static_cast<double>(file.bytes) : 0;
+  }
+  const double passes = kMoreRounds * PassesOverCorpus(config);
+  const auto pieces = static_cast<double>(config.data.files->size());
+  const double fetched = passes * pieces + kPiecesAhead * workers;
+  return std::min(fetched * (bytes / pieces + 2 * kBlockBytes),
+                  kMoreRounds * workers * bytes * std::ceil(passes));
+}
+
 absl::Status PrintNeeds(const RunConfig& config, PlanInput input,
                         const RunPlan& plan) {
   constexpr uint64_t kCommonGpuBytes = 40'000'000'000;
@@ -54,9 +75,11 @@ absl::Status PrintNeeds(const RunConfig& config, PlanInput input,
   }
   absl::PrintF(
       "A GPU needs %s. The coordinator needs %s of memory and up to %s of "
-      "disk. It sends up to %s and receives up to %s%s.\n",
+      "disk. With equal sites, it sends up to %s and receives up to %s%s.\n",
       gpu, FormatBytes(plan.coordinator_bytes), FormatBytes(plan.disk.full),
-      FormatBytes(plan.egress), FormatBytes(plan.ingress),
+      FormatBytes(kMoreRounds * plan.egress +
+                  ServedTextBytes(config, input.workers)),
+      FormatBytes(kMoreRounds * plan.ingress),
       plan.rounds > 40 ? "; a higher sync.min_interval lowers both" : "");
   return absl::OkStatus();
 }
@@ -105,6 +128,11 @@ absl::Status PrintInitSummary(const std::string& path, const LoadedRun& run,
                    : absl::StrFormat(", in sequences of %d", sizes.seq_len),
                ReadingText(config));
   PrintTrainer(config, plan);
+  if (!config.model.HasOwnLoop()) {
+    std::fputs(sizes.needs_gpus ? "A run of this size needs GPUs. "
+                                : "A run of this size works on CPUs. ",
+               stdout);
+  }
   RETURN_IF_ERROR(PrintNeeds(config, input, plan));
   std::vector<std::string> warnings = run.warnings;
   if (const auto warning = WarningOfPasses(path, config))

@@ -368,6 +368,7 @@ nlohmann::ordered_json PlanJson(const RunConfig& config, const RunPlan& plan,
   json["written_bytes"] = plan.written_bytes;
   json["snapshot_interval"] = plan.snapshot_interval;
   json["wait_seconds"] = plan.wait_seconds;
+  json["first_download_seconds"] = plan.first_download_seconds;
   json["coordinator_bytes"] = plan.coordinator_bytes;
   json["worker_bytes"] = plan.worker_bytes;
   json["device_bytes"] = plan.device_bytes;
@@ -420,7 +421,10 @@ absl::Status RunPlanCommand(const Invocation& invocation) {
       invocation.json
           ? JsonLine(PlanJson(loaded.config, plan, site, advice)) + "\n"
           : PlanSummary(loaded.config, input, plan, advice) + "\n" +
-                PlanText(loaded.config, plan, site, input, advice);
+                (invocation.Has("details")
+                     ? PlanText(loaded.config, plan, site, input, advice)
+                     : "--details adds the memory and disk of each machine, "
+                       "and the reasons for changes.\n");
   std::fputs(text.c_str(), stdout);
   return absl::OkStatus();
 }
@@ -443,12 +447,14 @@ CommandSpec PlanCommand() {
        "a worker's bandwidth (default: --port, or 1000 to a store)"},
       {"round-trip", "TIME",
        "from a worker to the coordinator and back (default: 50ms)"},
-      {"aggregators", "N", "aggregators of a store run (default: enough)"}};
+      {"aggregators", "N", "aggregators of a store run (default: enough)"},
+      {"details", "",
+       "also print all figures, and the reason for each change"}};
   command.details =
-      "Starts nothing. Begins with the run's time, its limit, its needs and\n"
-      "what to change. Details and the reasons for each change follow.\n"
-      "For a run with `store`, it computes the time of a round, aggregators,\n"
-      "storage, requests and the cost of egress.\n";
+      "Starts nothing. Prints the run's time, its limit, its needs and what "
+      "to\n"
+      "change. For a run with `store`, --details adds the time of a round,\n"
+      "aggregators, storage, requests and the cost of egress.\n";
   command.example =
       "  dilococtl plan run.yaml --workers 8 --step 400ms --port 10000\n";
   command.run = RunPlanCommand;

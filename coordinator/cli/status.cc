@@ -10,6 +10,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "absl/strings/str_join.h"
+#include "absl/strings/str_replace.h"
 #include "absl/strings/str_split.h"
 #include "common/base/ids.h"
 #include "common/base/status_macros.h"
@@ -184,13 +185,47 @@ std::string DataText(const v1::DataStatus& data) {
   return text + "\n";
 }
 
+std::string ShortDataText(const v1::DataStatus& data) {
+  return absl::StrCat(
+      "  data      pass ", data.epoch() + 1, " over the text",
+      data.unreachable() > 0
+          ? absl::StrCat("; ", FormatCount(data.unreachable()),
+                         " sequences wait for a worker that has their file")
+          : "",
+      "\n");
+}
+
+std::string ProcessText(const v1::StatusResponse& status, bool details) {
+  std::string text = absl::StrCat(
+      "  traffic   ", FormatBytes(static_cast<double>(status.bytes_received())),
+      " from workers, ", FormatBytes(static_cast<double>(status.bytes_sent())),
+      " to workers, since the coordinator's start\n");
+  if (status.ready() && !details) return text;
+  return absl::StrCat(
+      text, "  process   up ", FormatSeconds(status.uptime_seconds()),
+      ", start ", status.fencing().epoch(), ", ",
+      status.ready()
+          ? "ready"
+          : absl::StrCat("not ready: ", Printable(status.not_ready_reason())),
+      "\n");
+}
+
+std::string NextStepText(const v1::StatusResponse& status) {
+  if (status.phase() != v1::PHASE_FINISHED) return "";
+  return absl::StrCat("  next      dilococtl export --out model",
+                      status.folded_tokens() < status.train_tokens()
+                          ? ", or dilococtl resume to continue"
+                          : "",
+                      "\n");
+}
+
 std::string TimeLeftText(const v1::StatusResponse& status) {
   if (status.seconds_left() <= 0) return "";
   return absl::StrCat("  left      ", FormatSeconds(status.seconds_left()),
                       " at the recent rate\n");
 }
 
-std::string StatusText(const v1::StatusResponse& status) {
+std::string StatusText(const v1::StatusResponse& status, bool details) {
   std::string text = absl::StrCat("run ", Printable(status.run()), ": ",
                                   FormatPhase(status.phase()));
   const std::string reason =
@@ -215,18 +250,20 @@ std::string StatusText(const v1::StatusResponse& status) {
                  FormatCount(status.folded_tokens()),
                  FormatCount(status.train_tokens()), share,
                  FormatCount(status.parameters())));
-  text += TimeLeftText(status);
+  text += TimeLeftText(status) + NextStepText(status);
   if (status.kept_share() > 0) {
     absl::StrAppendFormat(
         &text, "  time      %.0f%% in steps whose progress was kept\n",
         100 * status.kept_share());
   }
-  if (!status.interval_reason().empty()) {
-    absl::StrAppend(&text, "  interval  ", status.interval(),
-                    " steps (auto): ", Printable(status.interval_reason()),
+  if (!status.interval_reason().empty() &&
+      (details || status.phase() != v1::PHASE_FINISHED)) {
+    absl::StrAppend(&text, "  interval  ", status.interval(), " steps (auto): ",
+                    absl::StrReplaceAll(Printable(status.interval_reason()),
+                                        {{"; ", ";\n            "}}),
                     "\n");
   }
-  if (status.has_schedule()) {
+  if (status.has_schedule() && details) {
     absl::StrAppend(&text, "  schedule  ", Printable(status.schedule().text()),
                     "\n");
   }
@@ -236,24 +273,16 @@ std::string StatusText(const v1::StatusResponse& status) {
     absl::StrAppend(&text, "  settings  revision ", status.settings_revision(),
                     "; dilococtl set --list shows them\n");
   }
-  if (status.has_data()) absl::StrAppend(&text, DataText(status.data()));
+  if (status.has_data())
+    text += details ? DataText(status.data()) : ShortDataText(status.data());
   absl::StrAppend(&text, RoundsText(status));
   if (status.has_eval() && status.eval().tokens() > 0) {
     absl::StrAppend(&text, EvalText(status));
   }
-  for (const std::string& note : status.idle_guards())
-    absl::StrAppend(&text, "  guard     ", Printable(note), "\n");
-  absl::StrAppend(
-      &text, "  traffic   ",
-      FormatBytes(static_cast<double>(status.bytes_received())),
-      " from workers, ", FormatBytes(static_cast<double>(status.bytes_sent())),
-      " to workers, since the coordinator's start\n  process   up ",
-      FormatSeconds(status.uptime_seconds()), ", start ",
-      status.fencing().epoch(), ", ",
-      status.ready()
-          ? "ready"
-          : absl::StrCat("not ready: ", Printable(status.not_ready_reason())),
-      "\n");
+  for (const std::string& note : status.idle_guards()) {
+    if (details) absl::StrAppend(&text, "  guard     ", Printable(note), "\n");
+  }
+  text += ProcessText(status, details);
   if (!status.warning().empty()) {
     absl::StrAppend(&text, "  warning   ", Printable(status.warning()), "\n");
   }
@@ -283,8 +312,9 @@ std::string StatusJson(const v1::StatusResponse& status) {
 absl::Status RunStatus(const Invocation& invocation) {
   AdminClient client(invocation.coordinator);
   ASSIGN_OR_RETURN(const v1::StatusResponse status, client.GetStatus());
-  const std::string text =
-      invocation.json ? StatusJson(status) : StatusText(status);
+  const std::string text = invocation.json
+                               ? StatusJson(status)
+                               : StatusText(status, invocation.Has("details"));
   std::fputs(text.c_str(), stdout);
   return absl::OkStatus();
 }
@@ -295,6 +325,9 @@ CommandSpec StatusCommand() {
   CommandSpec command;
   command.name = "status";
   command.summary = "show the run, its open round and its workers";
+  command.flags = {
+      {"details", "",
+       "also show the schedule, the data, the guards and the process"}};
   command.example =
       "  dilococtl status\n"
       "  dilococtl status --json | jq .folded_tokens\n";

@@ -1,7 +1,12 @@
 // Implements the commands that steer a running coordinator with one call:
 // pause, resume, stop, drain and evict.
+#include <cstdio>
+
+#include "absl/strings/match.h"
+#include "absl/strings/str_cat.h"
 #include "coordinator/cli/admin_reply.h"
 #include "coordinator/cli/commands.h"
+#include "coordinator/cli/who.h"
 
 namespace diloco {
 namespace {
@@ -17,6 +22,33 @@ absl::Status SetPaused(const Invocation& invocation) {
   v1::SetPausedRequest request;
   request.set_paused(kPaused);
   return SendChange(invocation, &Stub::SetPaused, request);
+}
+
+// Restating the length reopens a run that was stopped.
+absl::Status RunResume(const Invocation& invocation) {
+  AdminClient client(invocation.coordinator);
+  ASSIGN_OR_RETURN(const v1::StatusResponse status, client.GetStatus());
+  if (status.phase() == v1::PHASE_FINISHED &&
+      status.folded_tokens() < status.train_tokens()) {
+    v1::ChangeSettingsRequest request;
+    request.set_by(WhoAsks());
+    request.set_reason("resumed after a stop");
+    v1::SettingValue* const length = request.add_values();
+    length->set_key("train.tokens");
+    length->set_value(absl::StrCat(status.train_tokens()));
+    RETURN_IF_ERROR(client.Call(&Stub::ChangeSettings, request).status());
+    std::fputs(
+        "The run is open again. Its workers have exited, so start them "
+        "again.\n",
+        stderr);
+  } else if (absl::StrContains(status.phase_reason(),
+                               "the run ends after round")) {
+    std::fputs(
+        "warning: the run is still stopping; resume it again once it has "
+        "finished\n",
+        stderr);
+  }
+  return SetPaused<false>(invocation);
 }
 
 absl::Status RunStop(const Invocation& invocation) {
@@ -62,10 +94,10 @@ CommandSpec PauseCommand() {
 
 CommandSpec ResumeCommand() {
   return {.name = "resume",
-          .summary = "resume a paused run",
+          .summary = "resume a paused or stopped run",
           .flags = {ReasonFlag()},
           .example = "  dilococtl resume\n",
-          .run = SetPaused<false>};
+          .run = RunResume};
 }
 
 CommandSpec StopCommand() {

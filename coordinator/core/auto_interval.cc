@@ -184,6 +184,23 @@ IntervalFit FitOf(const RoundContext& round, const Fleet& fleet) {
   return fit;
 }
 
+std::string FewRoundsClause(const Policy& policy, const Fleet& fleet) {
+  const double steps = static_cast<double>(policy.train_tokens) /
+                       static_cast<double>(policy.batch_tokens) / fleet.speed;
+  const uint32_t enough =
+      IntervalForEnoughRounds(steps, policy.interval, policy.interval_start);
+  if (enough == 0 || fleet.sites.size() < 2) return "";
+  const double sync = enough * fleet.step / kSyncsPerInterval;
+  const std::string remedy =
+      LastOfMajority(fleet).pace.Sync() > sync
+          ? absl::StrFormat("links that sync in %.2g s", sync)
+          : absl::StrCat("sync.interval ", enough,
+                         ", at the cost of the slowest site,");
+  return absl::StrFormat(
+      "; only about %.0f rounds cost quality, which %s would avoid",
+      steps / policy.interval, remedy);
+}
+
 }  // namespace
 
 uint32_t LongestAutoInterval(double steps) {
@@ -194,6 +211,13 @@ uint32_t LongestAutoInterval(double steps) {
 uint32_t ThriftyInterval(uint64_t steps) {
   const uint64_t interval = std::min<uint64_t>(steps / 2000, 100);
   return interval > 30 ? static_cast<uint32_t>(interval) : 0;
+}
+
+uint32_t IntervalForEnoughRounds(double steps, uint32_t interval,
+                                 uint32_t interval_start) {
+  constexpr double kEnoughRounds = 200;
+  const double enough = std::max<double>(interval_start, steps / kEnoughRounds);
+  return interval > 1.5 * enough ? static_cast<uint32_t>(enough) : 0;
 }
 
 std::string TrafficCaveat(const RoundSettings& settings) {
@@ -245,7 +269,8 @@ std::string ExplainInterval(const RoundContext& round) {
   const Fleet fleet = FleetOf(round);
   if (fleet.step == 0) return "no active worker has been measured";
   const IntervalChoice best = FitOf(round, fleet).best;
-  if (best.steps > kShortenBelow * round.policy.interval) return best.reason;
+  if (best.steps > kShortenBelow * round.policy.interval)
+    return best.reason + FewRoundsClause(round.policy, fleet);
   return absl::StrFormat(
       "%s; if that lasts for %d rounds, the interval shrinks to %d steps",
       best.reason, kRoundsUntilShorter << round.soft.interval.shortenings,

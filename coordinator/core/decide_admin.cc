@@ -8,10 +8,16 @@
 namespace diloco {
 namespace {
 
+absl::Status HasFinished(const State& state) {
+  return absl::FailedPreconditionError(absl::StrCat(
+      "the run has finished: ", state.finish_reason, "; ",
+      state.finish_reason.starts_with("stopped")
+          ? "`dilococtl resume` continues it"
+          : "a larger train.tokens extends it (dilococtl set train.tokens N)"));
+}
+
 absl::Status CheckNotFinished(const Draft& draft) {
-  if (!draft.state().finished) return absl::OkStatus();
-  return absl::FailedPreconditionError(
-      absl::StrCat("the run has finished: ", draft.state().finish_reason));
+  return draft.state().finished ? HasFinished(draft.state()) : absl::OkStatus();
 }
 
 absl::Status NoSuchWorker(const Draft& draft, const std::string& name) {
@@ -132,11 +138,7 @@ absl::Status CheckSettingsEvent(const State& state,
                      " is not more than the ", state.folded_tokens,
                      " that are already trained: dilococtl stop ends the run"));
   }
-  if (state.finished && !tokens) {
-    return absl::FailedPreconditionError(
-        absl::StrCat("the run has finished: ", state.finish_reason,
-                     "; a larger train.tokens extends it"));
-  }
+  if (state.finished && !tokens) return HasFinished(state);
   if (event.restart_schedule) {
     for (const auto& [name, worker] : state.workers) {
       if (worker.knows_stages || (worker.membership != Membership::kActive &&

@@ -44,7 +44,7 @@ std::string SkipText(const RoundContext& round, const Eligibility::Skip& skip) {
     case Eligibility::Cause::kWithoutText:
       return "still preparing its text";
     case Eligibility::Cause::kUnprobed:
-      return "before its probe";
+      return "still timing its first steps";
     case Eligibility::Cause::kDownloading:
       return "still downloading the global model";
   }

@@ -1,10 +1,12 @@
 #include "coordinator/plan/plan_summary.h"
 
+#include <algorithm>
 #include <cmath>
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "absl/strings/str_join.h"
+#include "absl/strings/str_replace.h"
 #include "common/base/quantities.h"
 #include "common/data/dataset_manifest.h"
 #include "coordinator/core/auto_interval.h"
@@ -23,15 +25,20 @@ std::string AssumptionLines(const RunConfig& config, const PlanInput& input) {
       input.workers, input.ranks, absl::FormatDuration(input.step), 8e-6 * link,
       absl::FormatDuration(input.round_trip),
       in_store ? ""
-               : absl::StrFormat(" --port %g --disk %g --cores %g",
+               : absl::StrFormat("\n           --port %g --disk %g --cores %g",
                                  8e-6 * input.port_rate, 1e-6 * input.disk_rate,
                                  input.cores),
-      input.link_rate ? ""
-                      : "; most links are slower, so give yours with --link");
+      input.link_rate
+          ? ""
+          : ";\n           most links are slower, so give yours with --link");
 }
 
 std::string LimitLine(const RunConfig& config, const PlanInput& input,
                       const RunPlan& plan) {
+  if (plan.wait_seconds == 0 && config.sync.interval_auto &&
+      config.sync.interval <= config.sync.interval_start)
+    return absl::StrFormat("  limit    none: training hides a sync of %s\n",
+                           FormatSeconds(plan.sync_seconds));
   const char* limit = "the coordinator's link (--port)";
   if (plan.limited_by_round_trips) {
     limit = "round trips (--round-trip)";
@@ -46,6 +53,59 @@ std::string LimitLine(const RunConfig& config, const PlanInput& input,
       "  limit    %s: a sync takes %s, and workers wait %s a round\n", limit,
       FormatSeconds(plan.sync_seconds),
       FormatSeconds(plan.wait_seconds / static_cast<double>(plan.rounds)));
+}
+
+// Returns the share of a fleet's tokens that one site alone needs for the same
+// loss. docs/reference/plan.md has the sources of the figures.
+double WorthOfTokens(double interval, uint32_t workers) {
+  const double loss_percent =
+      std::pow(interval / 30, 0.78) * std::log2(workers) / 3;
+  return std::exp2(-loss_percent / 2.9);
+}
+
+// `speed_up` is the fleet's speed in tokens over that of one site.
+std::string QualityLines(const RunConfig& config, const PlanInput& input,
+                         const RunPlan& plan, double speed_up) {
+  const RunConfig::Sync& sync = config.sync;
+  const uint32_t enough =
+      IntervalForEnoughRounds(static_cast<double>(plan.inner_steps),
+                              sync.interval, sync.interval_start);
+  if (enough == 0) return "";
+  std::string text =
+      absl::StrFormat("  quality  only %d rounds of %d steps raise the loss",
+                      plan.rounds, sync.interval);
+  if (config.StartsFromRandomWeights() && plan.parameters >= 50'000'000) {
+    // The published run has 7,900 steps, and either its interval or its number
+    // of rounds may be what counts.
+    const auto [low, high] =
+        std::minmax({WorthOfTokens(sync.interval, input.workers),
+                     WorthOfTokens(7900.0 / static_cast<double>(plan.rounds),
+                                   input.workers)});
+    absl::StrAppendFormat(&text,
+                          ":\n           as an estimate, %d sites reach a loss "
+                          "%.1f to %.1f times as fast as one",
+                          input.workers, low * speed_up, high * speed_up);
+  }
+  const double hidden = absl::ToDoubleSeconds(input.step) * enough / 1.5;
+  absl::StrAppendFormat(&text, "\n           to avoid that, %s\n", [&] {
+    const double mbit =
+        8e-6 * 1.1 *
+        static_cast<double>(std::max(plan.bytes_up, plan.bytes_down)) / hidden;
+    if (plan.sync_seconds <= hidden)
+      return std::string("set sync.interval to auto");
+    if (plan.limited_by_disk || plan.limited_by_cpu ||
+        plan.limited_by_round_trips)
+      return absl::StrCat("a sync must take at most ", FormatSeconds(hidden),
+                          "; see the limit");
+    return absl::StrFormat(
+        "use --link %.0f%s, for rounds of %d steps", std::ceil(mbit),
+        config.store.url.empty()
+            ? absl::StrFormat(" and --port %.0f",
+                              std::ceil(mbit) * input.workers)
+            : "",
+        enough);
+  }());
+  return text;
 }
 
 // The other keys follow from these, or matter less.
@@ -86,11 +146,18 @@ std::string PlanSummary(const RunConfig& config, const PlanInput& input,
   const PausePlan& pauses = plan.pauses.value();
   const double steps =
       absl::ToDoubleSeconds(input.step) * static_cast<double>(plan.inner_steps);
+  const double seconds =
+      steps / pauses.share_in_steps + plan.first_download_seconds;
   std::string text = absl::StrFormat(
       "%s takes a computed %s, with %.0f%% of the time in steps whose progress "
       "is kept\n",
-      config.run, FormatSeconds(steps / pauses.share_in_steps),
-      100 * pauses.share_kept);
+      config.run, FormatSeconds(seconds), 100 * pauses.share_kept);
+  if (input.workers > 1) {
+    absl::StrAppendFormat(
+        &text, "  alone    one site would take %s for as many tokens\n",
+        FormatSeconds(steps * input.workers));
+    text += QualityLines(config, input, plan, steps * input.workers / seconds);
+  }
   text += LimitLine(config, input, plan);
   if (config.store.url.empty())
     absl::StrAppendFormat(
@@ -101,7 +168,8 @@ std::string PlanSummary(const RunConfig& config, const PlanInput& input,
                         "per GB (prices.egress_gb)%s\n",
                         FormatBytes(plan.ingress), FormatBytes(plan.egress),
                         plan.egress_cost, plan.store.egress_price,
-                        TrafficCaveat(config.sync));
+                        absl::StrReplaceAll(TrafficCaveat(config.sync),
+                                            {{"; ", ";\n           "}}));
   std::vector<std::string> changes;
   for (const Advice& line : advice) {
     if (!IsMainChange(config, line)) continue;

@@ -69,7 +69,7 @@ void AddCosts(const RunConfig& config, const PlanInput& input, RunPlan& plan) {
   const PausePlan pauses = plan.pauses.value_or(PausePlan());
   const double seconds = absl::ToDoubleSeconds(input.step) *
                              static_cast<double>(plan.inner_steps) +
-                         plan.wait_seconds +
+                         plan.wait_seconds + plan.first_download_seconds +
                          static_cast<double>(plan.rounds) *
                              (pauses.sync_seconds + pauses.evaluation_seconds +
                               pauses.checkpoint_seconds);
@@ -101,6 +101,14 @@ StorePlan StorePlanOfRun(const RunConfig& config, const PlanInput& input,
   return StorePlanOf(store);
 }
 
+// Returns the bytes a second that a worker gets while all workers transfer.
+double RateOfOneWorker(const RunConfig& config, const PlanInput& input) {
+  if (!config.store.url.empty())
+    return input.link_rate.value_or(kAssumedLinkRate);
+  return std::min(input.port_rate / input.workers,
+                  input.link_rate.value_or(input.port_rate));
+}
+
 // Returns the seconds for which the bytes of each separate exchange travel.
 std::vector<double> TransferTimes(const RunConfig& config,
                                   const PlanInput& input, const RunPlan& plan) {
@@ -108,9 +116,7 @@ std::vector<double> TransferTimes(const RunConfig& config,
     if (config.sync.stagger) return plan.store.fragment_seconds;
     return {plan.store.round_seconds};
   }
-  const double k = input.workers;
-  const double rate =
-      std::min(input.port_rate / k, input.link_rate.value_or(input.port_rate));
+  const double rate = RateOfOneWorker(config, input);
   if (!config.sync.stagger) {
     // Only the slower direction counts, and one fragment of the other.
     const auto [less, more] = std::minmax(plan.bytes_up, plan.bytes_down);
@@ -270,7 +276,10 @@ absl::StatusOr<RunPlan> PlanOf(const RunConfig& config,
       static_cast<double>(together ? plan.bytes_down : largest_down) / room;
   const double exchanges =
       static_cast<double>(plan.rounds) * static_cast<double>(input.workers);
-  plan.egress = exchanges * static_cast<double>(plan.bytes_down);
+  const double model_bytes = 4.0 * static_cast<double>(layout.elements);
+  plan.egress = exchanges * static_cast<double>(plan.bytes_down) +
+                input.workers * model_bytes;
+  plan.first_download_seconds = model_bytes / RateOfOneWorker(config, input);
   plan.ingress = exchanges * static_cast<double>(plan.bytes_up);
   const double k = input.workers;
   const bool in_store = !config.store.url.empty();

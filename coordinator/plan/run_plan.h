@@ -66,6 +66,9 @@ struct RunPlan {
   double peak_down = 0;
   double egress = 0;   // From the coordinator or store over the run, bytes.
   double ingress = 0;  // To it.
+  // The time in which all workers first download the model. `egress` includes
+  // those bytes.
+  double first_download_seconds = 0;
   // Of the run at `prices`, and per 10^9 tokens; 0: no prices. Egress always
   // has a price, if only an assumed one.
   double gpu_cost = 0;

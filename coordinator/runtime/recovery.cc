@@ -6,6 +6,7 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
+#include "common/base/log_output.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/security/boot_nonce.h"
@@ -82,12 +83,13 @@ absl::StatusOr<Recovered> Recovery::Run() {
   RETURN_IF_ERROR(StartEpoch());
   const State& state = out_.state;
   if (fresh) return std::move(out_);
-  DILOCO_LOG(INFO) << "recovered run=" << state.run << " epoch=" << state.epoch
+  DILOCO_LOG(INFO) << "recovered run=" << state.run
                    << " round=" << state.fragments[0].last_round
                    << " version=" << ThetaVersion(state) << " started_in="
                    << absl::FormatDuration(
                           absl::Trunc(options_.clock->Now() - run_.started_at,
-                                      absl::Milliseconds(1)));
+                                      absl::Milliseconds(1)))
+                   << kLogDetails << "epoch=" << state.epoch;
   if (state.finished) {
     DILOCO_LOG(INFO) << "the run has finished (" << state.finish_reason
                      << "); it is served for status and export run="

@@ -19,6 +19,8 @@ constexpr absl::Duration kDiskRetry = absl::Seconds(1);
 constexpr absl::Duration kStall = absl::Seconds(1);
 // Callers that come later than this are told at once, not left to wait.
 constexpr absl::Duration kTellAfter = absl::Seconds(5);
+// More frequent validation losses go to the debug level.
+constexpr uint64_t kRoundsPerValidationLine = 5;
 
 // A lost worker, a rejected update, or a pause by a guard.
 bool IsTrouble(const Fact& fact) {
@@ -55,9 +57,12 @@ const EvalResult* CompletedEval(const State& state,
   return nullptr;
 }
 
-std::string ValidationLine(const EvalResult& eval) {
-  std::string line = absl::StrFormat("validation version=%d loss=%.4f",
-                                     eval.version, eval.loss);
+std::string ValidationLine(const State& state, const EvalResult& eval) {
+  std::string line = "validation";
+  if (state.newest.version == eval.version && state.newest.round > 0)
+    absl::StrAppend(&line, " round=", state.newest.round);
+  absl::StrAppendFormat(&line, " version=%d loss=%.4f", eval.version,
+                        eval.loss);
   for (const auto& [set, loss] : eval.sets)
     absl::StrAppendFormat(&line, " loss.%s=%.4f", set, loss);
   return line;
@@ -154,8 +159,21 @@ absl::Status Sequencer::Apply(const Event& event,
                              event, options_.clock->Now());
   if (!decision.status.ok()) return decision.status;
   const bool trouble = std::ranges::any_of(decision.facts, IsTrouble);
-  if (const EvalResult* eval = CompletedEval(options_.state, decision.facts))
-    unlogged_.push_back({ValidationLine(*eval), false});
+  if (const EvalResult* eval = CompletedEval(options_.state, decision.facts)) {
+    const uint64_t round = options_.state.fragments[0].last_round;
+    const bool is_due = round >= next_validation_line_;
+    if (is_due) next_validation_line_ = round + kRoundsPerValidationLine;
+    unlogged_.emplace_back(ValidationLine(options_.state, *eval),
+                           is_due ? LogLevel::kInfo : LogLevel::kDebug);
+  }
+  // The worker logs a probe that passes.
+  const bool is_routine =
+      std::holds_alternative<ProbeEvent>(event) &&
+      std::ranges::none_of(decision.facts, [](const Fact& fact) {
+        return std::holds_alternative<WorkerDeparted>(fact) ||
+               std::holds_alternative<RoundClosed>(fact) ||
+               std::holds_alternative<RunFinished>(fact);
+      });
   for (Fact& fact : decision.facts) {
     const EncodedFact encoded = EncodeFact(fact);
     const uint64_t sequence =
@@ -166,19 +184,25 @@ absl::Status Sequencer::Apply(const Event& event,
     options_.policy = options_.policy_of(options_.state);
   }
   for (std::string& warning : decision.warnings)
-    unlogged_.push_back({std::move(warning), true});
+    unlogged_.emplace_back(std::move(warning), LogLevel::kWarning);
   if (!decision.reason.empty()) {
-    unlogged_.push_back({std::move(decision.reason), trouble});
+    unlogged_.emplace_back(std::move(decision.reason),
+                           trouble      ? LogLevel::kWarning
+                           : is_routine ? LogLevel::kDebug
+                                        : LogLevel::kInfo);
   }
   return absl::OkStatus();
 }
 
 void Sequencer::LogDecisions() {
-  for (const auto& [reason, trouble] : std::exchange(unlogged_, {})) {
-    if (trouble) {
-      DILOCO_LOG(WARNING) << reason << " run=" << options_.state.run;
+  for (const auto& [reason, level] : std::exchange(unlogged_, {})) {
+    const std::string line = absl::StrCat(reason, " run=", options_.state.run);
+    if (level == LogLevel::kWarning) {
+      DILOCO_LOG(WARNING) << line;
+    } else if (level == LogLevel::kInfo) {
+      DILOCO_LOG(INFO) << line;
     } else {
-      DILOCO_LOG(INFO) << reason << " run=" << options_.state.run;
+      DILOCO_LOG(DEBUG) << line;
     }
   }
 }

@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "common/base/clock.h"
+#include "common/base/logging.h"
 #include "common/base/mutex.h"
 #include "common/base/threads.h"
 #include "coordinator/core/machine.h"
@@ -113,10 +114,7 @@ class Sequencer {
     std::function<void(bool)> closure;
   };
 
-  struct LogLine {
-    std::string reason;
-    bool trouble = false;
-  };
+  using LogLine = std::pair<std::string, LogLevel>;
 
   // Calls start(done), and returns what another thread then gives to `done`.
   template <typename T>
@@ -134,8 +132,9 @@ class Sequencer {
   void LogDecisions();
 
   Options options_;
-  std::vector<LogLine> unlogged_;  // It belongs to the thread.
-  std::vector<Item> first_;        // So do the events of SubmitFirst.
+  std::vector<LogLine> unlogged_;      // It belongs to the thread.
+  std::vector<Item> first_;            // So do the events of SubmitFirst.
+  uint64_t next_validation_line_ = 0;  // So does this round number.
   std::unique_ptr<Threads::Thread> thread_;
   mutable Mutex mu_;
   WaitPoint wake_{options_.threads};

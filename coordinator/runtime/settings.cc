@@ -236,14 +236,19 @@ absl::StatusOr<SettingsEvent> Settings::Plan(const State& state,
   SettingValues after = ParseSettings(wanted.text);
   // An edited run file may have replaced eval.shard with eval.sets.
   if (values.contains(kFileKey)) after.emplace(kFileKey, kNotSet);
+  // A restart of the schedule is recorded even if nothing else changes, and so
+  // is the length that reopens a stopped run.
+  const bool restates_length =
+      restart_schedule || (state.finished && values.size() == 1 &&
+                           values.contains("train.tokens") &&
+                           state.folded_tokens < event.train_tokens);
   for (const auto& [key, value] : after) {
     const auto known = state.settings.accepted.find(key);
     const std::string old = known != state.settings.accepted.end()
                                 ? known->second
                             : base_.count(key) != 0 ? base_.at(key)
                                                     : ValueOf(before, key);
-    // A restart of the schedule is recorded even if nothing else changes.
-    if (old == value && !(restart_schedule && key == "train.tokens")) continue;
+    if (old == value && !(restates_length && key == "train.tokens")) continue;
     const auto changeable = source_.changeable.find(key);
     event.changes.push_back(
         {key, old, value,
@@ -272,6 +277,10 @@ SettingValues Settings::WithDerived(const State& state,
   if (!moves_interval && !values.contains("train.tokens") &&
       !values.contains("sync.min_interval") &&
       !values.contains("train.batch_tokens"))
+    return values;
+  // The length that only reopens a stopped run must derive nothing anew.
+  if (state.finished && values.size() == 1 && values.contains("train.tokens") &&
+      values.at("train.tokens") == absl::StrCat(in_force_->policy.train_tokens))
     return values;
   for (const std::string& key : source_.derived) {
     if (absl::IsAlreadyExists(Plan(state, {{key, "auto"}}, "", "").status()))

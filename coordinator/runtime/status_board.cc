@@ -3,8 +3,11 @@
 #include <algorithm>
 #include <utility>
 
+#include "absl/strings/str_cat.h"
+#include "absl/strings/str_format.h"
 #include "common/base/failing_jobs.h"
 #include "common/base/logging.h"
+#include "common/base/quantities.h"
 #include "coordinator/core/auto_interval.h"
 #include "coordinator/core/deadline.h"
 #include "coordinator/core/eligibility.h"
@@ -95,6 +98,21 @@ bool CarriesStatus(const State& state, const Fact& fact) {
   }
   return std::holds_alternative<VersionPublished>(fact) ||
          std::holds_alternative<RunFinished>(fact);
+}
+
+void LogEnding(const State& state, absl::Duration uptime) {
+  std::string text = absl::StrCat(
+      "the run ended ", FormatSeconds(absl::ToDoubleSeconds(uptime)),
+      " after the coordinator's ", state.epoch > 1 ? "restart" : "start");
+  if (const std::optional<LossSummary> losses = SummariseLosses(state)) {
+    absl::StrAppendFormat(
+        &text, "; validation loss: first %.4f, best %.4f, last %.4f",
+        losses->start, losses->best.value_or(losses->newest), losses->newest);
+  }
+  DILOCO_LOG(INFO) << text;
+  DILOCO_LOG(INFO)
+      << "write the model with `dilococtl export --out model`, and "
+         "then stop the coordinator with Ctrl-C";
 }
 
 StatusReport JournalStatus(const CoordinatorOptions& options,
@@ -254,6 +272,9 @@ void StatusBoard::OnDurable(const AppliedFact& applied, absl::Time wall_time) {
     LogNewFindings();
     PauseAfterVoidRounds();
   }
+  if (std::holds_alternative<RunFinished>(fact))
+    LogEnding(from_.sequencer.state(),
+              from_.sequencer.Now() - from_.run.started_at);
   EventReport event{applied.sequence, wall_time, applied.fact, std::nullopt};
   if (CarriesStatus(from_.sequencer.state(), applied.fact))
     event.status = MakeStatus();

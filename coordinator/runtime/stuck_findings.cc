@@ -11,6 +11,7 @@ namespace {
 
 // Heartbeats and views alone stay below this within kLongestStandstill.
 constexpr uint64_t kTransferBytes = 1 << 20;
+constexpr absl::Duration kLongFirstStep = absl::Minutes(2);
 
 bool Transfers(const std::string& state) {
   return state == "uploading" || state == "downloading";
@@ -57,6 +58,14 @@ void StuckFindings::Observe(const std::vector<WorkerReport>& workers,
            absl::StrCat("worker ", worker.name, " trains on its CPU, because ",
                         progress.gpu_trouble,
                         ". If that is intended, set device: cpu")});
+    }
+    if (progress.state == "probing" && still >= kLongFirstStep) {
+      findings_.push_back(
+          {HealthFinding::kLaggingWorker, worker.name,
+           absl::StrCat("worker ", worker.name, " has spent ",
+                        absl::ToInt64Minutes(still),
+                        " minutes on one of its first steps. Its log estimates "
+                        "the time of a step; this run may need GPUs")});
     }
     if (!progress.checkpoint_trouble.empty()) {
       findings_.push_back(

@@ -64,7 +64,8 @@ def site() -> tuple[float, float, float]:
         run.init("--workers=1", *sizes)
         # The last step of each round is logged.
         run.edit("{train: {optimizer: {name: adamw}}, sync: {interval: 2, overlap: 0}}")
-        plan = harness.run([harness.CTL, "plan", run.path("run.yaml")], check=True).stdout
+        command = [harness.CTL, "plan", run.path("run.yaml"), "--details"]
+        plan = harness.run(command, check=True).stdout
         found = re.findall(r"(?:; host|checkpoint) +([\d.]+) (\wB)", plan)
         run.start_coordinator()
         process, peaks = run.start_site(0), {}

@@ -53,6 +53,7 @@ class SkyPilot(Case):
             shutil.copy(self.dir / source, path)
         variables = task.get("envs", {}) | {name: given[name] for name in task.get("secrets", {})}
         variables |= {"HOME": home, "SKYPILOT_TASK_ID": f"sky-managed-{vm}", "OMP_NUM_THREADS": 1}
+        variables["DILOCO_DEVICE"] = "cpu"
         shell = ["env", "-C", home / "sky_workdir", *(f"{k}={v}" for k, v in variables.items())]
         sh(*shell, "bash", "-c", task["setup"])
         return self.start(vm, *shell, "bash", "-c", task["run"])

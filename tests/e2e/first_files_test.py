@@ -110,7 +110,7 @@ class FirstFiles(unittest.TestCase):
             self.assertRegex(done.stderr, f"a start here would fail: .*{name}")
 
     def test_the_plan_of_one_expected_worker(self):
-        plan = ("plan", self.cluster.path("run.yaml"))
+        plan = ("plan", self.cluster.path("run.yaml"), "--details")
         self.config("check", join={"wait_for": 1}, train={"tokens": "96 steps"})
         self.assertRegex(self.cluster.ctl(*plan).stdout, "\n1 workers at .* 96 inner steps")
         self.config("check", join={"expected": 1}, train={"tokens": "1M"})

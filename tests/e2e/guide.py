@@ -110,14 +110,15 @@ class Case(unittest.TestCase):
         self.assertEqual(server.terminate(), 0, server.log())
 
     def follow_several_machines(self, cluster, guide, changes, second_site="--ranks auto"):
-        """Runs `guide`, the text of multi-machine.md, on empty sites. Returns the run's home."""
+        """Runs `guide`, the text of multi-machine.md, on empty sites, from its command for a real
+        size. Returns the run's home."""
         metrics, web = (f"127.0.0.1:{harness.free_port()}" for _ in range(2))
         text = self.replaced(guide, changes | {"127.0.0.1:7690": web})
-        init, serve, invite, train, watch, plan, prometheus, queries, use = blocks("sh", text)
+        _, serve, invite, train, watch, plan, prometheus, queries, use, real = blocks("sh", text)
         for machine in ("coordinator", "site-a", "site-b"):
             os.mkdir(cluster.path(machine))
         home = Path(cluster.path("coordinator"))
-        self.shell(init, home)
+        self.shell(real, home)
         # A site that came late to so short a run, or was slow, would miss it.
         patient = "{join: {wait_for: 2}, sync: {deadline: 10m, steps: equal}}"
         edit(home / "run.yaml", patient, on_loopback(cluster), {"listen": {"metrics": metrics}})
@@ -126,7 +127,7 @@ class Case(unittest.TestCase):
         second = self.replaced(train, {"--ranks auto": second_site})
         self.train(cluster, invite, {"site-a": train, "site-b": second})
         self.assertRegex(self.shell(watch, home), SECOND_ROUND)
-        self.assertIn("sync.interval", self.shell(plan, home))
+        self.assertIn("takes a computed", self.shell(plan, home))
         self.check_prometheus(cluster, metrics, prometheus, queries)
         self.assertRegex(self.shell(use, home), r"In the beginning\s*\S")
         return home

@@ -131,7 +131,9 @@ class Handler(BaseHTTPRequestHandler):
             self.reply(404, X_Error_Code="RevisionNotFound")
             return
         siblings = [{"rfilename": name} for name in hub.commits[commit]]
-        self.reply(200, json.dumps({"sha": commit, "siblings": siblings}).encode())
+        # The hub omits the files of a large dataset.
+        files = {} if self.path.startswith("/api/datasets/") else {"siblings": siblings}
+        self.reply(200, json.dumps({"sha": commit, **files}).encode())
 
     def tree(self, hub):
         """Lists recursively."""

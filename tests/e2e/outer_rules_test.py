@@ -112,7 +112,7 @@ class OuterRules(unittest.TestCase):
             path = cluster.write_run_file()
             printed = harness.run([harness.CTL, "config", "print", path]).stdout
             self.assertRegex(printed, r"lr: 0.01\n(.*\n)*? +momentum: 0.9\n")
-            plan = self.tool("plan", path, "--workers", "8")
+            plan = self.tool("plan", path, "--workers", "8", "--details")
             self.assertNotIn("\nouter.lr", plan.stdout)
 
     def test_config_check_names_what_does_not_fit(self):

@@ -14,7 +14,7 @@ GUIDE = guide.page("docs/multi-machine.md")
 class Readme(guide.Case):
 
     def test_readme_commands(self):
-        commands, _ = blocks("sh", README)
+        commands = blocks("sh", README)[0]
         with harness.Cluster() as cluster:
             corpus = guide.write_corpus(cluster.path("corpus.txt"))
             printed = self.shell(self.replaced(commands, {
@@ -27,10 +27,12 @@ class Readme(guide.Case):
             self.assertIn("usage: tests/run", printed)
 
     def test_readme_joins_a_machine_as_the_guide_does(self):
-        _, commands = blocks("sh", README)
+        _, commands, real = blocks("sh", README)
+        self.assertEqual(real, blocks("sh", GUIDE)[-1])
         self.assertEqual(
             [line.partition("#")[0].strip() for line in commands.splitlines()],
-            [line.strip() for line in "".join(blocks("sh", GUIDE)[:4]).splitlines()])
+            [line.strip() for line in "".join(blocks("sh", GUIDE)[:4]).splitlines()]
+            + ["dilococtl export --out model"])
 
     def test_several_machines_as_written(self):
         with harness.Cluster() as cluster:

@@ -205,7 +205,8 @@ class Refusals(unittest.TestCase):
                 run.edit(block)
                 self.assertIn(words, run.check().stderr)
                 run.write("run.yaml", written)
-        plan = harness.run([harness.CTL, "plan", run.path("run.yaml"), "--ranks", "4"]).stdout
+        flags = ("--ranks", "4", "--details")
+        plan = harness.run([harness.CTL, "plan", run.path("run.yaml"), *flags]).stdout
         self.assertEqual(re.findall(r"island.shard (\w+)", plan), ["none", "gradients"])
         run.start_coordinator()
         native = run.start_site(0, program=[harness.WORKER, "run"])

@@ -19,7 +19,7 @@ class Plans(unittest.TestCase):
         return llama_runs.two_weeks(self.file.parent, shape, sites)
 
     def plan(self, flags):
-        command = [harness.CTL, "plan", self.file, *f"{self.flags} {flags}".split()]
+        command = [harness.CTL, "plan", self.file, *f"--details {self.flags} {flags}".split()]
         text = harness.run(command, check=True).stdout
         return json.loads(text) if "--json" in flags else text
 
@@ -59,12 +59,26 @@ class Plans(unittest.TestCase):
         del run["state"], run["keep"], run["sync"]["min_interval"]
         self.file.write_text(yaml.safe_dump(run))
         self.assertLess(self.plan("--disk 125 --json")["pauses"]["share_in_steps"], 0.8)
-        verdict = self.plan("--disk 125").split("\n\n")[0].splitlines()
-        self.assertEqual(len(verdict), 5)
-        self.assertIn("times the traffic", verdict[3])
-        self.assertRegex(verdict[4], "min_interval to 100.*keep.every to .*state.spread to true")
+        *_, traffic, change = self.plan("--disk 125").split("\n\n")[0].splitlines()
+        self.assertIn("times the traffic", traffic)
+        self.assertRegex(change, "min_interval to 100.*keep.every to .*state.spread to true")
         self.assertNotIn("state.spread", self.plan("--disk 100000"))
         self.assertIn("the coordinator's CPU", self.plan("--disk 100000 --cores 0.5"))
+
+    def test_a_slow_link_costs_quality_and_the_named_one_does_not(self):
+        self.init("1 B", 8)
+        run = yaml.safe_load(self.file.read_text())
+        run["train"]["tokens"] = run["train"]["batch_tokens"] * 8 * 19_000
+        run["train"].pop("schedule")
+        del run["sync"]["min_interval"]
+        self.file.write_text(yaml.safe_dump(run))
+        self.flags = "--step 300ms --disk 10000 --cores 64"
+        slow = self.plan("--link 100")
+        self.assertRegex(slow, r"alone +one site would take 12h40m")
+        self.assertRegex(slow, r"only \d\d rounds.*\n.*as an estimate, 8 sites .* 2\.\d to 4\.\d")
+        self.assertNotIn("quality", self.plan(" ".join(re.findall(r"--\w+ \d+", slow)[:2])))
+        plan = self.plan("--link 100 --json")
+        self.assertAlmostEqual(plan["first_download_seconds"] / plan["parameters"], 32 / 100e6)
 
 
 class Runs(unittest.TestCase):

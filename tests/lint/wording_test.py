@@ -1,4 +1,4 @@
-"""Messages use the manual's words, not the names of the code (see docs/architecture.md)."""
+"""Messages use the manual's words, not the names of the code (see docs/concepts.md)."""
 
 import re
 import unittest

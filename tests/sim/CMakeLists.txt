@@ -87,7 +87,7 @@ set_property(TEST sim sim_mixture sim_store APPEND PROPERTY LABELS features)
 diloco_sim_scenario(store_deposed RUN --store --seed 9 --workers 6 --rounds 3 --fragments 2
     --preset streaming --faults-per-hour 116.937 --only 0 --log
   SHOWS "worker-05: awaits the validation of fragment 1 round 1\n[^\n]*coordinator is paused until"
-    "recovered run=sim epoch=2 round=1 "
+    "recovered run=sim round=1 "
     "upload of fragment 1 round 1 interrupted [^\n]* a newer coordinator has taken over"
     "cannot continue[^\n]*another coordinator has taken over")
 # Backups, rollbacks, restores, enrolments and revocations.

@@ -289,7 +289,7 @@ const char* AdviceOnHang(const Placement& place, const Device& device) {
            "equal. ";
   }
   return device.gpu ? "Direct transfers between GPUs hang on some machines, so "
-                      "try NCCL_P2P_DISABLE=1. "
+                      "try NCCL_P2P_DISABLE=1, and NCCL_CUMEM_HOST_ENABLE=0. "
                     : "";
 }
 

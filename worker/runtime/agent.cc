@@ -261,12 +261,9 @@ Action Agent::ChooseAction(RunView& view, Leaving leaving, bool may_act) {
 void Agent::LogReason(const Action& action) {
   if (action.reason.empty() || action.reason == last_reason_) return;
   last_reason_ = action.reason;
-  // Waiting for the others is part of every round.
+  // Waiting for the others and merging are part of every round.
   if ((action.kind == Action::Kind::kWait && !action.wants_data) ||
-      (action.kind == Action::Kind::kCatchUp &&
-       s_.joined.settings.whole_rounds &&
-       (!s_.Reports(action.fragment) ||
-        s_.local.fragments[action.fragment].delivered()))) {
+      action.kind == Action::Kind::kCatchUp) {
     DILOCO_LOG(DEBUG) << action.reason << " worker=" << s_.options.worker;
   } else {
     DILOCO_LOG(INFO) << action.reason << " worker=" << s_.options.worker;

@@ -131,9 +131,11 @@ absl::Status Agent::Merge(const Action& action, Instant begin) {
   s_.Report("applied");
   if (!EndsSync(s_, action.fragment, round)) return absl::OkStatus();
   const double stalled = absl::ToDoubleSeconds(std::exchange(stalled_, {}));
-  if (s_.joined.settings.whole_rounds) {
+  if (s_.joined.settings.whole_rounds && round > 0) {
     DILOCO_LOG(INFO) << "synchronised round=" << round
-                     << absl::StrFormat(" seconds=%.2f", stalled)
+                     << absl::StrFormat(
+                            " seconds=%.2f loss=%.4f step_seconds=%.3g",
+                            stalled, s_.progress.loss, s_.progress.step_seconds)
                      << " worker=" << s_.options.worker;
   }
   s_.metrics.stall_seconds->Observe(stalled);

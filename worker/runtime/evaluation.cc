@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/log_output.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 
@@ -95,13 +96,13 @@ absl::Status SliceEvaluator::EvaluateSlice(const RunView& view,
     const std::string what =
         absl::StrCat(" worker=", s_.options.worker, " version=", eval.version,
                      " slice=", slice, " windows=", eval.windows);
-    DILOCO_LOG(INFO) << "evaluating" << what;
+    DILOCO_LOG(DEBUG) << "evaluating" << what;
     const Instant begin = s_.options.clock->Now();
     ASSIGN_OR_RETURN(const LossSum sum, EvaluateWindows(eval));
-    DILOCO_LOG(INFO) << "evaluated" << what << " seconds="
-                     << absl::ToDoubleSeconds(s_.options.clock->Now() - begin)
-                     << " tokens=" << sum.tokens << " loss="
-                     << sum.loss_sum / static_cast<double>(sum.tokens);
+    DILOCO_LOG(DEBUG) << "evaluated" << what << " seconds="
+                      << absl::ToDoubleSeconds(s_.options.clock->Now() - begin)
+                      << " tokens=" << sum.tokens << " loss="
+                      << sum.loss_sum / static_cast<double>(sum.tokens);
     s_.link->AddEval(eval.version, slice, sum);
     s_.machine.Evaluated(slice);
     return absl::OkStatus();
@@ -170,7 +171,7 @@ absl::Status SliceEvaluator::Probe(const RunView& view) {
     DILOCO_LOG(INFO) << "probe passed worker=" << s_.options.worker
                      << " version=" << probe.version
                      << " step_seconds=" << s_.progress.step_seconds
-                     << " loss=\"not compared: no evaluation of this version\"";
+                     << kLogDetails << "loss=none";
   } else {
     DILOCO_LOG(INFO) << "probe passed worker=" << s_.options.worker
                      << " version=" << probe.version

@@ -22,6 +22,8 @@ constexpr size_t kMostTimed = 10;
 constexpr absl::Duration kLongEnough = absl::Seconds(2);
 // Long steps vary little, and the run may be waiting for this worker.
 constexpr absl::Duration kLongestTiming = absl::Seconds(10);
+// Only a round that lasts longer than this has further lines in the log.
+constexpr absl::Duration kLongestSilence = absl::Minutes(30);
 
 absl::Status ResetOptimizer(Trainer& trainer) {
   trainer.set_optimizer_steps(0);
@@ -221,31 +223,48 @@ absl::Status InnerSteps::TrainStep(
   s_.metrics.memory_bytes->Set(result.memory_bytes);
   s_.metrics.step_seconds->Observe(seconds);
   s_.Report("training");
-  const Instant now = s_.options.clock->Now();
-  const LeaseView* lease = nullptr;
-  for (const LeaseView& one : view.leases) {
-    if (one.fragment == at_work && one.round == window.round) lease = &one;
-  }
-  const uint32_t steps = lease == nullptr ? 0 : lease->steps;
-  const uint32_t ahead =
-      window.overlap > 0 ? s_.local.fragments[at_work].ahead.steps : 0;
-  if (now - last_log_ >= s_.options.log_every ||
-      (ahead == 0 && window.steps_done == steps)) {
-    const std::string place =
-        ahead > 0 ? absl::StrCat("overlap ", ahead, "/", window.overlap)
-                  : absl::StrCat(window.steps_done, "/", steps);
-    last_log_ = now;
-    DILOCO_LOG(INFO) << absl::StrFormat(
-        "inner step %d | round %d (%s) | loss %.4f | gnorm %.3f | lr %.2e | "
-        "%.1f ms | %.0f tok/s | data %.1f%% | schedule at %.1f%% | mfu %.1f%% "
-        "| mem %.2f GB",
-        s_.progress.inner_steps, window.round, place, result.loss,
-        result.grad_norm, lr, seconds * 1e3,
-        static_cast<double>(tokens) / std::max(seconds, 1e-9),
-        100 * data_seconds / std::max(seconds, 1e-9), 100 * progress,
-        100 * s_.progress.mfu, result.memory_bytes / 1e9);
-  }
+  LogStep(view,
+          absl::StrFormat("loss %.4f | gnorm %.3f | lr %.2e | %.1f ms | %.0f "
+                          "tok/s | data %.1f%% | "
+                          "schedule at %.1f%% | mfu %.1f%% | mem %.2f GB",
+                          result.loss, result.grad_norm, lr, seconds * 1e3,
+                          static_cast<double>(tokens) / std::max(seconds, 1e-9),
+                          100 * data_seconds / std::max(seconds, 1e-9),
+                          100 * progress, 100 * s_.progress.mfu,
+                          result.memory_bytes / 1e9));
   return absl::OkStatus();
+}
+
+void InnerSteps::LogStep(const RunView& view, const std::string& figures) {
+  const uint32_t at_work = s_.FragmentAtWork();
+  const HeldFragment& held = s_.local.fragments[at_work];
+  const Window& window = held.window;
+  uint32_t steps = 0;
+  for (const LeaseView& lease : view.leases) {
+    if (lease.fragment == at_work && lease.round == window.round)
+      steps = lease.steps;
+  }
+  const uint32_t ahead = window.overlap > 0 ? held.ahead.steps : 0;
+  const bool ends_round = ahead == 0 && window.steps_done == steps;
+  const Instant now = s_.options.clock->Now();
+  // A whole round has its line in Agent::Merge.
+  const bool is_news = now >= next_news_ || (ends_round && at_work == 0 &&
+                                             !s_.joined.settings.whole_rounds);
+  if (!is_news && !ends_round && now - last_log_ < s_.options.log_every) return;
+  last_log_ = now;
+  const std::string line = absl::StrCat(
+      "inner step ", s_.progress.inner_steps, " | round ", window.round, " (",
+      ahead > 0 ? absl::StrCat("overlap ", ahead, "/", window.overlap)
+                : absl::StrCat(window.steps_done, "/", steps),
+      ") | ", figures);
+  if (is_news) {
+    DILOCO_LOG(INFO) << line;
+    silence_ = std::min(3 * silence_, kLongestSilence);
+  } else {
+    DILOCO_LOG(DEBUG) << line;
+  }
+  if (ends_round) silence_ = kLongestSilence;
+  if (is_news || ends_round) next_news_ = now + silence_;
 }
 
 void InnerSteps::EnsureTimed() {
@@ -269,10 +288,11 @@ absl::Status InnerSteps::TimeSteps() {
     const Instant begin = s_.options.clock->Now();
     ASSIGN_OR_RETURN(Batch batch, data_->Sample(BatchWindows()));
     batch.document_end = s_.joined.settings.document_end;
-    RETURN_IF_ERROR(s_.trainer->Step(batch, /*lr=*/0).status());
     // The coordinator would call a worker stuck that reports no step for long.
     ++s_.progress.window_step;
+    s_.progress.state = "probing";
     s_.link->SetProgress(s_.progress);
+    RETURN_IF_ERROR(s_.trainer->Step(batch, /*lr=*/0).status());
     // The first step warms caches and reserves memory.
     if (first) continue;
     taken.push_back(s_.options.clock->Now() - begin);

@@ -16,7 +16,9 @@ namespace diloco {
 class InnerSteps {
  public:
   explicit InnerSteps(AgentSession& session)
-      : s_(session), last_log_(session.options.clock->Now()) {}
+      : s_(session),
+        last_log_(session.options.clock->Now()),
+        next_news_(last_log_) {}
 
   absl::Status OpenData();
   BatchSource& data() const { return *data_; }
@@ -58,6 +60,9 @@ class InnerSteps {
 
  private:
   int64_t BatchWindows() const;
+  // Logs the first round's steps ever more rarely. Later steps go to the debug
+  // level, unless the log would otherwise be silent for long.
+  void LogStep(const RunView& view, const std::string& figures);
 
   AgentSession& s_;
   std::unique_ptr<BatchSource> data_;
@@ -68,6 +73,10 @@ class InnerSteps {
   uint32_t ramp_left_ = 0;
   uint32_t skipped_in_a_row_ = 0;
   Instant last_log_;
+  Instant
+      next_news_;  // The time from which a step is logged at the info level.
+  absl::Duration silence_ =
+      absl::Seconds(4);  // The wait that led to that time.
   // The total seconds and the number of the timed steps in this sync interval,
   // normally without its first step.
   double window_seconds_ = 0;

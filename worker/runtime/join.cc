@@ -6,6 +6,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/backoff.h"
 #include "common/base/ids.h"
+#include "common/base/log_output.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 
@@ -139,10 +140,11 @@ absl::Status RunMembership::Join(const BatchSource& data, bool fresh,
   s_.joined = *std::move(reply);
   DILOCO_LOG(INFO) << "joined run=" << s_.joined.settings.run
                    << " worker=" << s_.options.worker
-                   << " epoch=" << s_.joined.fencing.epoch
-                   << " settings=" << s_.joined.settings_digest.Short()
-                   << (fresh ? " state=fresh" : " state=checkpoint");
+                   << (fresh ? " state=fresh" : " state=checkpoint")
+                   << kLogDetails << "epoch=" << s_.joined.fencing.epoch
+                   << " settings=" << s_.joined.settings_digest.Short();
   Link::Options link;
+  link.on_phase = s_.options.on_phase;
   link.port = s_.options.port;
   link.clock = s_.options.clock;
   link.threads = s_.options.threads;

@@ -18,8 +18,10 @@ constexpr absl::Duration kWatchWait = absl::Seconds(20);
 constexpr absl::Duration kLongestPause = absl::Seconds(2);
 // A leaving worker does not wait for a coordinator that is away for longer.
 constexpr absl::Duration kShortAbsence = absl::Seconds(1);
-// A worker that has waited for so long logs what the round waits for.
+// A worker that has waited for so long logs what the round waits for. The time
+// doubles with each such line, so that a usual wait is not logged every round.
 constexpr absl::Duration kLongWait = absl::Seconds(5);
+constexpr absl::Duration kLongestSilentWait = absl::Minutes(10);
 
 // Codes that no waiting will mend.
 bool IsFatal(const absl::Status& status) {
@@ -264,9 +266,9 @@ void Link::ReportEvals() {
         options_.port->ReportEval(version, slice, sum.loss_sum, sum.tokens);
     if (absl::IsCancelled(status)) return;
     if (status.ok()) continue;
-    DILOCO_LOG(INFO) << "the evaluation result was not accepted version="
-                     << version << " slice=" << slice << " error=\""
-                     << status.message() << "\"";
+    DILOCO_LOG(DEBUG) << "the evaluation result was not accepted version="
+                      << version << " slice=" << slice << " error=\""
+                      << status.message() << "\"";
   }
 }
 
@@ -283,6 +285,7 @@ void Link::OnView(RunView view) {
       CausesOf(view).news != (view_.has_value() ? CausesOf(*view_).news : "")) {
     LogNotice(view.notice);
   }
+  if (options_.on_phase) options_.on_phase(view.phase);
   view_ = std::move(view);
   if (listener_) listener_(*view_);
   LookForLeaving();
@@ -349,6 +352,7 @@ void Link::WatchLoop() {
 void Link::BeatLoop() {
   Instant worked_at = options_.clock->Now();
   std::string logged;
+  absl::Duration long_wait = kLongWait;
   while (true) {
     {
       MutexLock lock(&mu_);
@@ -365,9 +369,10 @@ void Link::BeatLoop() {
       const Instant now = options_.clock->Now();
       if (progress_.state != "waiting" || !view_.has_value()) {
         worked_at = now;
-      } else if (now - worked_at >= kLongWait && view_->notice != logged &&
+      } else if (now - worked_at >= long_wait && view_->notice != logged &&
                  view_->notice != CausesOf(*view_).news) {
         LogNotice(logged = view_->notice);
+        long_wait = std::min(2 * long_wait, kLongestSilentWait);
         worked_at = now;
       }
     }

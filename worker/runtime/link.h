@@ -33,6 +33,8 @@ class Link {
     // How long an upload may go on then.
     absl::Duration hand_in_time;
     absl::Duration give_up_after = absl::InfiniteDuration();
+    // An optional callback for the phase of each view. It must not block.
+    std::function<void(RunPhase)> on_phase = nullptr;
   };
   explicit Link(Options options);
   ~Link();

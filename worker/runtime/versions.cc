@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/log_output.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/io/spare_file.h"
@@ -206,8 +207,8 @@ absl::Status Inbox::Pull(uint32_t fragment) {
   DILOCO_LOG(INFO) << "has the global model version="
                    << (s_.joined.settings.whole_rounds ? ThetaVersion(s_.local)
                                                        : *held)
-                   << " digest=" << s_.digests[fragment]->Short()
-                   << " fragment=" << fragment;
+                   << " digest=" << s_.digests[fragment]->Short() << kLogDetails
+                   << "fragment=" << fragment;
   return absl::OkStatus();
 }
 

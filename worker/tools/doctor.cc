@@ -145,6 +145,13 @@ bool PrintIsland(Island& island) {
   return passed;
 }
 
+// Prints the last line, and returns the exit code.
+int Conclude(bool passed) {
+  PrintFinding("verdict", passed ? "this machine can train"
+                                 : "a check has failed; see above");
+  return passed ? kExitOk : kExitFailed;
+}
+
 }  // namespace
 
 int RunDoctor(int argc, char** argv) {
@@ -178,21 +185,21 @@ int RunDoctor(int argc, char** argv) {
     return ExitCodeOfTool(island.status());
   }
   if (!PrintSite(scratch, coordinator, proxy)) {
-    if (*island != nullptr) (*island)->Exit(kExitFailed);
-    return kExitFailed;
+    if (*island != nullptr) (*island)->Exit(Conclude(false));
+    return Conclude(false);
   }
   PrintMachine(*CurrentGpuPlatform());
   if (*island != nullptr) {
-    if (!UsesItsGpu((*island)->device())) (*island)->Exit(kExitFailed);
+    if (!UsesItsGpu((*island)->device())) (*island)->Exit(Conclude(false));
     const bool passed = HasPlugins((*island)->device());
-    (*island)->Exit(PrintIsland(**island) && passed ? kExitOk : kExitFailed);
+    (*island)->Exit(Conclude(PrintIsland(**island) && passed));
   }
   const absl::StatusOr<Device> device = OpenDevice(name);
   if (!device.ok()) {
     absl::FPrintF(stderr, "doctor: %s\n", device.status().message());
     return ExitCodeOfTool(device.status());
   }
-  if (!UsesItsGpu(*device)) return kExitFailed;
+  if (!UsesItsGpu(*device)) return Conclude(false);
   bool passed = HasPlugins(*device);
   for (const Precision precision : {Precision::kFp32, Precision::kBf16}) {
     if (precision == Precision::kBf16 && !device->HasBf16()) continue;
@@ -203,7 +210,7 @@ int RunDoctor(int argc, char** argv) {
       device->HasBf16() ? Precision::kBf16 : Precision::kFp32;
   passed &= PrintDiagnosis(device->name, best, Muon(),
                            Diagnose(*device, best, AutoThreads(), Muon()));
-  return passed ? kExitOk : kExitFailed;
+  return Conclude(passed);
 }
 
 }  // namespace diloco

@@ -10,6 +10,7 @@ namespace diloco {
 namespace {
 
 constexpr int kOldestCuda = 12000;
+constexpr int kOldestCapability = 75;
 
 absl::StatusOr<Device> OpenGpu(GpuPlatform& platform, int index) {
   const absl::StatusOr<int> needed = platform.LoadLibraries();
@@ -33,8 +34,18 @@ absl::StatusOr<Device> OpenGpu(GpuPlatform& platform, int index) {
               "deploy/setup --cuda=12 and build again; with Docker, build with "
               "CUDA=12), or update the driver to 580 or later"));
   }
-  ASSIGN_OR_RETURN(const std::string torch_name, platform.Select(index));
-  return Device{absl::StrCat("cuda:", index), torch_name, driver.gpus[index]};
+  const GpuInfo& gpu = driver.gpus[index];
+  const absl::StatusOr<std::string> torch_name = platform.Select(index);
+  // Another build of LibTorch may have kernels for an older GPU.
+  if (!torch_name.ok() && gpu.capability < kOldestCapability) {
+    return absl::FailedPreconditionError(absl::StrCat(
+        "the ", gpu.name, " is too old: it has compute capability ",
+        gpu.capability / 10.0,
+        ", and LibTorch needs 7.5 or more, as in a T4 or an RTX 20 (",
+        torch_name.status().message(), ")"));
+  }
+  RETURN_IF_ERROR(torch_name.status());
+  return Device{absl::StrCat("cuda:", index), *torch_name, gpu};
 }
 
 absl::StatusOr<Device> OpenBestDevice(GpuPlatform& platform) {

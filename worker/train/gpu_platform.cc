@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <filesystem>
 #include <mutex>
 
 #include "absl/strings/match.h"
@@ -143,6 +144,49 @@ void LimitAllocator(uint64_t device_bytes) {
       kKey, ":", 1 - reserved, settings.empty() ? "" : ",", settings));
 }
 
+// NVIDIA's libraries load each other by name, and would prefer a toolkit in
+// LD_LIBRARY_PATH to the copies beside LibTorch. A library that is already
+// loaded wins over both, so each comes after those that it needs.
+void PreloadNvidiaLibraries() {
+  constexpr const char* kInOrder[] = {"nvJitLink",
+                                      "cudart",
+                                      "nvrtc-builtins",
+                                      "nvrtc",
+                                      "cublasLt",
+                                      "cublas",
+                                      "cusparse",
+                                      "cudnn_graph",
+                                      "cudnn_engines_precompiled",
+                                      "cudnn_engines_runtime_compiled",
+                                      "cudnn_heuristic",
+                                      "cudnn_ops",
+                                      "cudnn_cnn",
+                                      "cudnn_adv"};
+  Dl_info c10 = {};
+  if (dladdr(
+          reinterpret_cast<void*>(&c10::CachingAllocator::getAllocatorSettings),
+          &c10) == 0)
+    return;
+  namespace fs = std::filesystem;
+  std::error_code ignored;
+  const fs::path nvidia =
+      fs::path(c10.dli_fname).parent_path() / "../../nvidia";
+  std::vector<fs::path> files;
+  for (const auto& package : fs::directory_iterator(nvidia, ignored)) {
+    for (const auto& file :
+         fs::directory_iterator(package.path() / "lib", ignored))
+      files.push_back(file.path());
+  }
+  for (const char* name : kInOrder) {
+    for (const fs::path& file : files) {
+      // A failure shows when LibTorch needs the library.
+      if (file.filename().string().starts_with(
+              absl::StrCat("lib", name, ".so.")))
+        (void)dlopen(file.c_str(), RTLD_LAZY);
+    }
+  }
+}
+
 class Cuda final : public GpuPlatform {
  public:
   absl::StatusOr<GpuDriver> Driver() override {
@@ -152,6 +196,7 @@ class Cuda final : public GpuPlatform {
   // ATen looks for its CUDA hooks only once, so nothing may ask it about CUDA
   // before this.
   absl::StatusOr<int> LoadLibraries() override {
+    PreloadNvidiaLibraries();
     if (dlopen("libtorch_cuda.so", RTLD_NOW) == nullptr) {
       return absl::FailedPreconditionError(absl::StrCat(
           "the NVIDIA libraries are missing (", dlerror(),

@@ -11,6 +11,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_replace.h"
 #include "absl/strings/string_view.h"
+#include "worker/sync/device_watch.h"
 #include "worker/train/torch_headers.h"
 
 namespace diloco {
@@ -32,16 +33,23 @@ inline absl::Status StatusOfTorchError(absl::string_view what,
 
 // Calls `body`, which returns a Status or StatusOr. Out of memory is
 // RESOURCE_EXHAUSTED, anything else that torch throws INTERNAL; `what` names
-// the operation.
+// the operation, also for DeviceWatch.
 template <typename Body>
 auto Guarded(absl::string_view what, Body&& body) -> decltype(body()) {
+  const DeviceWatch::Call watched(what);
   try {
     return body();
   } catch (const c10::DistError& e) {
     // NCCL's cause is on the last line. No rank can retry a collective alone.
+    const std::string text =
+        absl::StrReplaceAll(e.what_without_backtrace(), {{"\n", " "}});
     return absl::InternalError(absl::StrCat(
-        what, ": ",
-        absl::StrReplaceAll(e.what_without_backtrace(), {{"\n", " "}})));
+        what, ": ", text,
+        absl::StrContains(text, "NCCL")
+            ? ". If the island fails like this at every start, try "
+              "NCCL_CUMEM_HOST_ENABLE=0, NCCL_P2P_DISABLE=1 or, between nodes, "
+              "NCCL_SOCKET_IFNAME; NCCL_DEBUG=INFO shows more"
+            : ""));
   } catch (const c10::Error& e) {
     return StatusOfTorchError(what, e);
   } catch (const std::bad_alloc&) {

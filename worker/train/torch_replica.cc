@@ -12,6 +12,7 @@
 #include "worker/train/kernels/host_memory.h"
 #include "worker/train/model_state.h"
 #include "worker/train/optimizer.h"
+#include "worker/train/slow_step_log.h"
 #include "worker/train/torch_guard.h"
 #include "worker/train/transformer.h"
 
@@ -179,7 +180,12 @@ class TorchReplica final : public RankReplica {
   absl::StatusOr<StepResult> Step(const Batch& part, BatchTotals totals,
                                   uint64_t number, double lr) override {
     const double scale = 1.0 / static_cast<double>(totals.tokens);
+    const int64_t length = part.ids_per_window - 1;
+    const double seconds_at_peak = TrainingFlopsPerToken(model_, length) *
+                                   totals.windows * length / peak_flops_;
     const auto attempt = [&](const Passes& passes) {
+      if (rank_.rank == 0) slow_step_.Begin(seconds_at_peak);
+      int64_t done = 0;
       const ModelWeights& weights = state_.Weights();
       GradientReducer reducer(state_, rank_, passes.count);
       at::Tensor sums = RunPasses(
@@ -189,7 +195,10 @@ class TorchReplica final : public RankReplica {
                                                 passes.recompute,
                                                 [&] { reducer.BucketDone(); });
           },
-          [&] { reducer.PassDone(); });
+          [&] {
+            reducer.PassDone();
+            if (rank_.rank == 0) slow_step_.PassDone(++done, passes.count);
+          });
       sums.narrow(0, kSquares, 1).add_(reducer.SumSquares(backend_.ops));
       optimizer_->AddCoupledMean(sums[kCoupledMean]);
       SumOverRanks(sums);
@@ -207,9 +216,7 @@ class TorchReplica final : public RankReplica {
     result.z_loss = sums[kZLoss] * scale;
     result.grad_norm = std::sqrt(sums[kSquares]);
     result.skipped = !std::isfinite(result.loss + result.grad_norm);
-    const int64_t length = part.ids_per_window - 1;
-    result.seconds_at_peak = TrainingFlopsPerToken(model_, length) *
-                             totals.windows * length / peak_flops_;
+    result.seconds_at_peak = seconds_at_peak;
     result.memory_bytes = backend_.PeakMemoryBytes();
     result.memory_total_bytes = budget_.total();
     return result;
@@ -382,6 +389,7 @@ class TorchReplica final : public RankReplica {
   const MemoryBudget budget_;
   MemoryFit fit_;
   const double peak_flops_;
+  SlowStepLog slow_step_{backend_.device.name, backend_.gpu()};
   ModelState state_;
   const Transformer transformer_;
   const std::unique_ptr<Optimizer> optimizer_;

@@ -68,5 +68,11 @@ TEST_CASE("a worker that the store keeps failing is named until it recovers") {
   CHECK(findings(true, absl::OkStatus()) == 0);
 }
 
+TEST_CASE("a joiner whose first step takes minutes is named") {
+  CHECK(!IsNamed("probing", 1));
+  CHECK(IsNamed("probing", 2));
+  CHECK(!IsNamed("probing", 9, [](auto& now) { ++now.window_step; }));
+}
+
 }  // namespace
 }  // namespace diloco

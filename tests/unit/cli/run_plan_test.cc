@@ -129,8 +129,10 @@ TEST_CASE("plan: fragments, offsets, means, peaks and totals") {
       123 * (plan->pauses->sync_seconds + plan->pauses->evaluation_seconds +
              plan->pauses->checkpoint_seconds);
   CHECK(paused > 0);
-  CHECK(cost->gpu_cost ==
-        Approx(2 * 4 * (4883 * 0.25 + plan->wait_seconds + paused) / 3600));
+  CHECK(cost->gpu_cost == Approx(2 * 4 *
+                                 (4883 * 0.25 + plan->wait_seconds + paused +
+                                  plan->first_download_seconds) /
+                                 3600));
   // It holds the weights, two moments, the global model and the residual.
   CHECK(plan->checkpoint_bytes == static_cast<uint64_t>(20 * layout.elements));
   CHECK(cost->egress_cost == Approx(0.05 * plan->egress / 1e9));
@@ -343,7 +345,8 @@ TEST_CASE("plan: a store is suggested if the port limits a local run") {
         Approx(static_cast<double>(plan.rounds) * plan.sync_seconds));
   CHECK(plan.disk.full == 0);
   CHECK(plan.store.egress_bytes * static_cast<double>(plan.rounds) ==
-        Approx(plan.egress));
+        Approx(plan.egress - 4.0 * input.workers * plan.parameters)
+            .epsilon(1e-3));
   CHECK(AdviceFor(config, input)->front().reason.find("through the store") !=
         std::string::npos);
 }

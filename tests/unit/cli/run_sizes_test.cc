@@ -66,5 +66,31 @@ TEST_CASE("the rate falls for large models and small batches") {
   CHECK(SizeRun(FineTuneOf(64 * 135e6, 1e9)).rate == 2.5e-5);
 }
 
+RunSizes NewModelOf(double parameters, uint64_t steps) {
+  return SizeRun({.parameters = parameters,
+                  .tokens = 2 * steps * 1024,
+                  .batch_tokens = 1024});
+}
+
+TEST_CASE("smaller new models and shorter runs get a higher rate") {
+  CHECK(NewModelOf(43e3, 1000).rate == Approx(8.2e-3).epsilon(0.01));
+  CHECK(NewModelOf(1e6, 1000).rate == Approx(4.4e-3).epsilon(0.01));
+  CHECK(NewModelOf(43e3, 100).rate > 2 * NewModelOf(43e3, 1000).rate);
+  CHECK(NewModelOf(43e3, 100'000).rate == 2e-3);
+  CHECK(NewModelOf(43e3, 1000).min_interval == 12);
+  CHECK(NewModelOf(43e3, 5000).min_interval == 0);
+}
+
+TEST_CASE("the rules for small and large new models meet at 50 M") {
+  const uint64_t steps = GENERATE(10, 1000, 100'000);
+  const RunSizes below = NewModelOf(49.9e6, steps),
+                 above = NewModelOf(50e6, steps);
+  CHECK(below.rate == Approx(above.rate).epsilon(0.001));
+  CHECK(above.boost == 1);
+  CHECK(below.min_interval == above.min_interval);
+  CHECK(below.outer_lr == above.outer_lr);
+  CHECK(below.outer_momentum == above.outer_momentum);
+}
+
 }  // namespace
 }  // namespace diloco

@@ -165,5 +165,16 @@ TEST_CASE("a round that keeps pace divides its evaluation by speed") {
   CHECK(slices[0].worker == "w1");
 }
 
+TEST_CASE("the interval's reason says when a slow link leaves too few rounds") {
+  const double sync = GENERATE(10, 100);
+  FleetRun run({{1, sync}, {1, sync}});
+  run.policy.train_tokens = 20'000 * run.policy.batch_tokens;
+  run.After(1);
+  CHECK(absl::StrContains(
+            ExplainInterval(run.context()),
+            "67 rounds cost quality, which links that sync in 33 s") ==
+        (sync == 100));
+}
+
 }  // namespace
 }  // namespace diloco

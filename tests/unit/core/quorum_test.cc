@@ -242,7 +242,7 @@ TEST_CASE("steps by speed: a cold start is waited for until its probe") {
   CHECK_FALSE(run.open());
   CHECK(
       absl::StrContains(HoldText(run.context(), WhatHoldsRound(run.context())),
-                        "b is before its probe"));
+                        "b is still timing its first steps"));
   run.Do(BeatEvent{"b", 2});
   run.Pass(absl::Seconds(1), {"a", "b", "c"});
   REQUIRE(run.open());

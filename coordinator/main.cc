@@ -2,6 +2,7 @@
 
 #include <malloc.h>
 
+#include <csignal>
 #include <cstdio>
 #include <cstring>
 #include <memory>
@@ -174,6 +175,7 @@ int main(int argc, char** argv) {
   // the copy.
   mallopt(M_MMAP_THRESHOLD, 2 << 20);
   mallopt(M_TRIM_THRESHOLD, 4 << 20);
+  (void)std::signal(SIGHUP, SIG_IGN);  // A run outlives its terminal.
   PrepareProcess();
   ExitIfOpenSslIsUnusable();
   for (int i = 1; i < argc; ++i) {

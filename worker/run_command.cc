@@ -1,6 +1,7 @@
 #include "worker/run_command.h"
 
 #include <algorithm>
+#include <atomic>
 #include <csignal>
 #include <cstdio>
 #include <cstring>
@@ -53,16 +54,17 @@ TorchOptions TorchOptionsOf(const WorkerConfig& config) {
 
 // Starts a thread that ends the process if the device hangs, so that a launcher
 // can restart the worker or release its machine.
-void WatchDevice(const WorkerConfig& config, const Device& device) {
-  const DeviceWatch::Limits limits = {
-      config.island.timeout, config.drain_timeout, device.gpu.has_value()};
-  std::thread([limits, name = device.name] {
+void WatchDevice(const WorkerConfig& config,
+                 std::shared_ptr<const std::atomic<bool>> gpu) {
+  std::thread([timeout = config.island.timeout, drain = config.drain_timeout,
+               gpu = std::move(gpu)] {
     constexpr absl::Duration kTick = absl::Milliseconds(200);
     DeviceWatch::Verdict verdict;
     while (verdict.kind == DeviceWatch::Verdict::kFine) {
       absl::SleepFor(kTick);
-      verdict = DeviceWatch::Global().Tick(kTick, limits);
+      verdict = DeviceWatch::Global().Tick(kTick, {timeout, drain, *gpu});
     }
+    const char* const name = *gpu ? "the GPU" : "the CPU";
     if (verdict.kind == DeviceWatch::Verdict::kOutlastsRun) {
       DILOCO_LOG(WARNING) << "the run has finished, so this worker exits "
                              "without waiting for its "
@@ -79,6 +81,9 @@ void WatchDevice(const WorkerConfig& config, const Device& device) {
 }
 
 absl::StatusOr<AgentOptions> TrainAlone(const WorkerConfig& config) {
+  // A GPU can hang as early as its first kernel.
+  const auto gpu = std::make_shared<std::atomic<bool>>(true);
+  WatchDevice(config, gpu);
   const absl::StatusOr<Device> device = OpenDevice(config.device);
   if (absl::IsUnavailable(device.status())) return device.status();
   if (!device.ok()) {
@@ -93,7 +98,7 @@ absl::StatusOr<AgentOptions> TrainAlone(const WorkerConfig& config) {
                                    : "");
   AgentOptions options;
   options.gpu_trouble = device->gpu_trouble;
-  WatchDevice(config, *device);
+  *gpu = device->gpu.has_value();
   options.on_phase = [](RunPhase phase) {
     DeviceWatch::Global().SetRunFinished(phase == RunPhase::kFinished);
   };
@@ -251,7 +256,7 @@ int RunWorker(int argc, char** argv) {
     }
     return kExitOk;
   }
-  // The process that supervises an island's ranks outlives its terminal too.
+  // A site outlives its terminal. An island's ranks inherit this setting.
   (void)std::signal(SIGHUP, SIG_IGN);
   const absl::StatusOr<Placement> place =
       LaunchRanks(loaded->config.island.launcher, ranks, loaded->config.device);

@@ -21,7 +21,8 @@ std::string FormatCount(uint64_t count) {
   if (count < 1000) return absl::StrFormat("%d", count);
   if (value < 999.5e3) return Scaled(value, 1e3, "k");
   if (value < 999.5e6) return Scaled(value, 1e6, "M");
-  return Scaled(value, 1e9, "B");
+  if (value < 999.5e9) return Scaled(value, 1e9, "B");
+  return Scaled(value, 1e12, "T");
 }
 
 std::string FormatBytes(double bytes) {

@@ -55,7 +55,6 @@ bool WaitForShutdown(absl::Duration timeout) {
 
 void InstallShutdownHandler(std::function<void()> on_usr1) {
   ::signal(SIGPIPE, SIG_IGN);
-  ::signal(SIGHUP, SIG_IGN);
   sigset_t signals;
   sigemptyset(&signals);
   sigaddset(&signals, SIGTERM);

@@ -10,9 +10,8 @@
 namespace diloco {
 
 // Blocks the stop signals in this and all later threads and handles them on a
-// thread of its own. Call once, first thing in main. SIGPIPE is ignored, and so
-// is SIGHUP, so that a daemon outlives its terminal. With `on_usr1`, SIGUSR1
-// calls it on that thread instead of ending the process.
+// thread of its own. Call once, first thing in main. SIGPIPE is ignored. With
+// `on_usr1`, SIGUSR1 calls it on that thread instead of ending the process.
 void InstallShutdownHandler(std::function<void()> on_usr1 = nullptr);
 
 // True once a stop signal came or RequestShutdown was called. Thread-safe.

@@ -304,7 +304,7 @@ absl::Status RunExport(const Invocation& invocation) {
                       : "Export the best with:\n  " +
                             CommandForBest(invocation, missing ? out : real));
   }
-  NoteIfUnfinished(description);
+  if (!invocation.Has("version")) NoteIfUnfinished(description);
   if (invocation.json) {
     nlohmann::ordered_json json;
     json["out"] = out;

@@ -68,7 +68,8 @@ uint64_t ChooseBatch(const SizingInput& in, uint64_t worker_tokens,
         1024, std::min<uint64_t>(global, 6'000'000) / in.workers);
   }
   // A toy model needs its steps, and has no use for several GPUs.
-  const bool toy = !in.pretrained && in.parameters > 0 && in.parameters < kToyParameters;
+  const bool toy =
+      !in.pretrained && in.parameters > 0 && in.parameters < kToyParameters;
   const uint64_t usual = std::clamp<uint64_t>(worker_tokens / kUsualSteps,
                                               toy ? 256 : 1024, largest);
   // Each GPU of a site gets a sequence, unless that leaves too few steps.
@@ -87,8 +88,9 @@ double ChooseRate(const SizingInput& in, uint64_t batch) {
 }
 
 // Returns the factor on the published rate. Smaller models and shorter runs
-// need more: 4 for 50,000 parameters and 1,000 steps, and 9 for 100 steps. The
-// factor falls to 1 at 50 M parameters, and in a run of 50,000 steps.
+// need a higher rate. At 50,000 parameters, the factor is 4 for 1,000 steps and
+// 9 for 100 steps. The factor falls to 1 at 50 M parameters, and in a run of
+// 50,000 steps.
 double ChooseBoost(const SizingInput& in, uint64_t steps) {
   if (in.pretrained || FollowsPublishedRecipes(in) || in.parameters == 0)
     return 1;

@@ -32,7 +32,8 @@ absl::Status RunResume(const Invocation& invocation) {
       status.folded_tokens() < status.train_tokens()) {
     v1::ChangeSettingsRequest request;
     request.set_by(WhoAsks());
-    request.set_reason("resumed after a stop");
+    request.set_reason(invocation.Has("reason") ? invocation.Get("reason")
+                                                : "resumed after a stop");
     v1::SettingValue* const length = request.add_values();
     length->set_key("train.tokens");
     length->set_value(absl::StrCat(status.train_tokens()));
@@ -41,11 +42,12 @@ absl::Status RunResume(const Invocation& invocation) {
         "The run is open again. Its workers have exited, so start them "
         "again.\n",
         stderr);
-  } else if (absl::StrContains(status.phase_reason(),
+  } else if (status.phase() != v1::PHASE_PAUSED &&
+             absl::StrContains(status.phase_reason(),
                                "the run ends after round")) {
     std::fputs(
-        "warning: the run is still stopping; resume it again once it has "
-        "finished\n",
+        "warning: this does not cancel the stop. To continue beyond it, run "
+        "dilococtl resume again once the run has finished.\n",
         stderr);
   }
   return SetPaused<false>(invocation);

@@ -187,17 +187,18 @@ IntervalFit FitOf(const RoundContext& round, const Fleet& fleet) {
 std::string FewRoundsClause(const Policy& policy, const Fleet& fleet) {
   const double steps = static_cast<double>(policy.train_tokens) /
                        static_cast<double>(policy.batch_tokens) / fleet.speed;
-  const uint32_t enough =
-      IntervalForEnoughRounds(steps, policy.interval, policy.interval_start);
+  const uint32_t enough = IntervalForEnoughRounds(steps, policy.interval);
   if (enough == 0 || fleet.sites.size() < 2) return "";
   const double sync = enough * fleet.step / kSyncsPerInterval;
-  const std::string remedy =
-      LastOfMajority(fleet).pace.Sync() > sync
-          ? absl::StrFormat("links that sync in %.2g s", sync)
-          : absl::StrCat("sync.interval ", enough,
-                         ", at the cost of the slowest site,");
+  std::string remedy = absl::StrCat("set sync.interval to ", enough);
+  if (LastOfMajority(fleet).pace.Sync() > sync) {
+    remedy = absl::StrFormat("use links that sync in %.3g s", sync);
+  } else if (policy.interval_start > enough) {
+    remedy = absl::StrCat("set sync.min_interval to ", enough);
+  }
   return absl::StrFormat(
-      "; only about %.0f rounds cost quality, which %s would avoid",
+      "; the run has only about %.0f rounds, which raises the loss; to avoid "
+      "that, %s",
       steps / policy.interval, remedy);
 }
 
@@ -213,11 +214,10 @@ uint32_t ThriftyInterval(uint64_t steps) {
   return interval > 30 ? static_cast<uint32_t>(interval) : 0;
 }
 
-uint32_t IntervalForEnoughRounds(double steps, uint32_t interval,
-                                 uint32_t interval_start) {
-  constexpr double kEnoughRounds = 200;
-  const double enough = std::max<double>(interval_start, steps / kEnoughRounds);
-  return interval > 1.5 * enough ? static_cast<uint32_t>(enough) : 0;
+uint32_t IntervalForEnoughRounds(double steps, uint32_t interval) {
+  constexpr double kEnoughRounds = 200, kHarmlessInterval = 30;
+  const double enough = std::max(kHarmlessInterval, steps / kEnoughRounds);
+  return interval > 1.2 * enough ? static_cast<uint32_t>(enough) : 0;
 }
 
 std::string TrafficCaveat(const RoundSettings& settings) {

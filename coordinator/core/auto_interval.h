@@ -29,8 +29,7 @@ uint32_t ThriftyInterval(uint64_t steps);
 
 // Returns the interval at which a run of `steps` steps would have enough rounds
 // to train well, or 0 if `interval` is about that short already.
-uint32_t IntervalForEnoughRounds(double steps, uint32_t interval,
-                                 uint32_t interval_start);
+uint32_t IntervalForEnoughRounds(double steps, uint32_t interval);
 
 // Returns a clause on the traffic that a faster sync would add, or "".
 std::string TrafficCaveat(const RoundSettings& settings);

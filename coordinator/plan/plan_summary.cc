@@ -64,48 +64,67 @@ double WorthOfTokens(double interval, uint32_t workers) {
 }
 
 // `speed_up` is the fleet's speed in tokens over that of one site.
-std::string QualityLines(const RunConfig& config, const PlanInput& input,
+std::string EstimateLine(const RunConfig& config, const PlanInput& input,
                          const RunPlan& plan, double speed_up) {
-  const RunConfig::Sync& sync = config.sync;
-  const uint32_t enough =
-      IntervalForEnoughRounds(static_cast<double>(plan.inner_steps),
-                              sync.interval, sync.interval_start);
-  if (enough == 0) return "";
-  std::string text =
-      absl::StrFormat("  quality  only %d rounds of %d steps raise the loss",
-                      plan.rounds, sync.interval);
-  if (config.StartsFromRandomWeights() && plan.parameters >= 50'000'000) {
-    // The published run has 7,900 steps, and either its interval or its number
-    // of rounds may be what counts.
-    const auto [low, high] =
-        std::minmax({WorthOfTokens(sync.interval, input.workers),
-                     WorthOfTokens(7900.0 / static_cast<double>(plan.rounds),
-                                   input.workers)});
-    absl::StrAppendFormat(&text,
-                          ":\n           as an estimate, %d sites reach a loss "
-                          "%.1f to %.1f times as fast as one",
-                          input.workers, low * speed_up, high * speed_up);
+  if (!config.StartsFromRandomWeights() || plan.parameters < 50'000'000)
+    return "";
+  // The published run has 7,900 steps, and either its interval or its number of
+  // rounds may be what counts.
+  const auto [low, high] =
+      std::minmax({WorthOfTokens(config.sync.interval, input.workers),
+                   WorthOfTokens(7900.0 / static_cast<double>(plan.rounds),
+                                 input.workers)});
+  return absl::StrFormat(
+      "           as an estimate, %d sites reach a loss %.1f to %.1f times as "
+      "fast as one\n",
+      input.workers, low * speed_up, high * speed_up);
+}
+
+// Says what would let the run have rounds of `interval` steps.
+std::string RemedyForFewRounds(const RunConfig& config, const PlanInput& input,
+                               const RunPlan& plan, uint32_t interval) {
+  const double hidden = absl::ToDoubleSeconds(input.step) * interval / 1.5;
+  const bool in_store = !config.store.url.empty();
+  std::vector<std::string> steps;
+  if (plan.sync_seconds > hidden) {
+    const double rate =
+        1.1 * static_cast<double>(std::max(plan.bytes_up, plan.bytes_down)) /
+        hidden;
+    if (rate >
+        input.link_rate.value_or(in_store ? kAssumedLinkRate : input.port_rate))
+      steps.push_back(absl::StrFormat("--link %.0f", std::ceil(8e-6 * rate)));
+    if (!in_store && rate * input.workers > input.port_rate)
+      steps.push_back(absl::StrFormat("--port %.0f",
+                                      std::ceil(8e-6 * rate * input.workers)));
+    if (plan.disk_seconds > hidden)
+      steps.push_back(absl::StrFormat(
+          "--disk %.0f",
+          std::ceil(1.1e-6 * input.disk_rate * plan.disk_seconds / hidden)));
+    if (plan.cpu_seconds > hidden * input.cores)
+      steps.push_back(absl::StrFormat(
+          "--cores %.0f", std::ceil(1.1 * plan.cpu_seconds / hidden)));
+    if (steps.empty())
+      steps.push_back("a sync of at most " + FormatSeconds(hidden));
   }
-  const double hidden = absl::ToDoubleSeconds(input.step) * enough / 1.5;
-  absl::StrAppendFormat(&text, "\n           to avoid that, %s\n", [&] {
-    const double mbit =
-        8e-6 * 1.1 *
-        static_cast<double>(std::max(plan.bytes_up, plan.bytes_down)) / hidden;
-    if (plan.sync_seconds <= hidden)
-      return std::string("set sync.interval to auto");
-    if (plan.limited_by_disk || plan.limited_by_cpu ||
-        plan.limited_by_round_trips)
-      return absl::StrCat("a sync must take at most ", FormatSeconds(hidden),
-                          "; see the limit");
-    return absl::StrFormat(
-        "use --link %.0f%s, for rounds of %d steps", std::ceil(mbit),
-        config.store.url.empty()
-            ? absl::StrFormat(" and --port %.0f",
-                              std::ceil(mbit) * input.workers)
-            : "",
-        enough);
-  }());
-  return text;
+  if (!config.sync.interval_auto) {
+    steps.push_back(absl::StrCat("a sync.interval of at most ", interval));
+  } else if (config.sync.interval_start > interval) {
+    steps.push_back(absl::StrCat("a sync.min_interval of at most ", interval));
+  }
+  return absl::StrJoin(steps, ", ");
+}
+
+std::string QualityLines(const RunConfig& config, const PlanInput& input,
+                         const RunPlan& plan) {
+  const uint32_t enough = IntervalForEnoughRounds(
+      static_cast<double>(plan.inner_steps), config.sync.interval);
+  if (enough == 0) return "";
+  return absl::StrFormat(
+      "  quality  the run has only %d rounds of %d steps, which raises the "
+      "loss;\n"
+      "           to avoid that, it needs %s\n",
+      plan.rounds, config.sync.interval,
+      RemedyForFewRounds(config, input, plan, enough));
 }
 
 // The other keys follow from these, or matter less.
@@ -156,7 +175,8 @@ std::string PlanSummary(const RunConfig& config, const PlanInput& input,
     absl::StrAppendFormat(
         &text, "  alone    one site would take %s for as many tokens\n",
         FormatSeconds(steps * input.workers));
-    text += QualityLines(config, input, plan, steps * input.workers / seconds);
+    text += EstimateLine(config, input, plan, steps * input.workers / seconds);
+    text += QualityLines(config, input, plan);
   }
   text += LimitLine(config, input, plan);
   if (config.store.url.empty())

@@ -132,9 +132,10 @@ class Sequencer {
   void LogDecisions();
 
   Options options_;
-  std::vector<LogLine> unlogged_;      // It belongs to the thread.
-  std::vector<Item> first_;            // So do the events of SubmitFirst.
-  uint64_t next_validation_line_ = 0;  // So does this round number.
+  // Only the sequencer's thread uses the next three fields.
+  std::vector<LogLine> unlogged_;
+  std::vector<Item> first_;            // The events of SubmitFirst.
+  uint64_t next_validation_line_ = 0;  // A round number.
   std::unique_ptr<Threads::Thread> thread_;
   mutable Mutex mu_;
   WaitPoint wake_{options_.threads};

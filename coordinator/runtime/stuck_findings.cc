@@ -62,10 +62,12 @@ void StuckFindings::Observe(const std::vector<WorkerReport>& workers,
     if (progress.state == "probing" && still >= kLongFirstStep) {
       findings_.push_back(
           {HealthFinding::kLaggingWorker, worker.name,
-           absl::StrCat("worker ", worker.name, " has spent ",
-                        absl::ToInt64Minutes(still),
-                        " minutes on one of its first steps. Its log estimates "
-                        "the time of a step; this run may need GPUs")});
+           absl::StrCat(
+               "worker ", worker.name, " has spent ",
+               absl::ToInt64Minutes(still),
+               " minutes on one of its first steps or its probe. On a CPU, "
+               "this run may need GPUs, and the worker's log estimates the "
+               "time of a step. On a GPU, check nvidia-smi")});
     }
     if (!progress.checkpoint_trouble.empty()) {
       findings_.push_back(

@@ -26,4 +26,5 @@ setup: |
 run: |
   name=$(echo "$SKYPILOT_TASK_ID" | sha256sum | cut -c 1-12)
   echo 'give_up_after: 1h' > worker.yaml
-  ~/diloco/bin/python -m diloco.train --config worker.yaml --name "$name" --take-over --ranks auto
+  ~/diloco/bin/python -m diloco.train --config worker.yaml --name "$name" --take-over --ranks auto \
+    --device "${DILOCO_DEVICE:-cuda}"

@@ -94,7 +94,7 @@ class LostWork(unittest.TestCase):
             before = 0
             inside_a_window = False
             for kill in range(3 if harness.LONG else 2):
-                cluster.wait_log(worker, "downloaded" if kill == 0
+                cluster.wait_log(worker, "has the global model" if kill == 0
                                  else "resuming from a checkpoint")
                 # Anywhere from the first checkpoint of this life on.
                 cluster.wait(lambda: totals()[0] > 0, "work is done")

@@ -54,7 +54,7 @@ class Evaluation(unittest.TestCase):
             loss, tokens = self.evaluate(model, valid)
             self.assertEqual(int(status["eval"]["tokens"]), tokens)
             self.assertAlmostEqual(status["eval"]["loss"], loss, delta=1e-5)
-            line = f"validation version={last} loss={status['eval']['loss']:.4f}"
+            line = f" version={last} loss={status['eval']['loss']:.4f}"
             cluster.wait_log(cluster.coordinator, line)
             self.assertEqual(cluster.coordinator.log().count(line), 1)
             # It has learnt something, and not everything.

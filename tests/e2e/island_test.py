@@ -114,7 +114,7 @@ class OnTheGpu(Case):
             worker = cluster.start_worker(0, env, island(2), program=GPU_WORKER)
             cluster.finish()
             self.assertIn("device=cuda:1", worker.log())
-            self.assertLess(float(re.findall(r"evaluated .* loss=(\S+)", worker.log())[-1]), 4.5)
+            self.assertLess(cluster.status()["eval"]["loss"], 4.5)
 
 
 class Training(Case):

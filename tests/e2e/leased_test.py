@@ -119,11 +119,13 @@ class Leased(unittest.TestCase):
                           train={"tokens": 10**10},
                           sync={"interval": 40},
                           join={"lease": "5s"}) as cluster:
-            cluster.start_all()
+            cluster.start_coordinator()
+            for number in range(cluster.count):
+                cluster.start_worker(number, flags=harness.DEBUG)
             cluster.wait_version(2)
             kill(cluster)
             cluster.wait_log(cluster.coordinator, "is reassigned")
-            worker = cluster.start_worker(1)
+            worker = cluster.start_worker(1, flags=harness.DEBUG)
             cluster.wait_log(worker, "uploaded")
             cluster.stop()
             self.assertRegex(worker.log(), "data (was|has been) reassigned")

@@ -66,7 +66,7 @@ class Slips(unittest.TestCase):
             cluster.stop()
 
     def test_a_stopped_run_resumes_as_if_it_had_not_stopped(self):
-        with harness.Cluster() as cluster:
+        with harness.Cluster(change={"sync": {"min_updates": 2}}) as cluster:
             cluster.start_coordinator()
             self.assertEqual(cluster.ctl("stop", "--after-round", "2").returncode, 0)
             for number in (0, 1):
@@ -98,7 +98,7 @@ class Slips(unittest.TestCase):
             worker = self.hang_one_of_two(cluster, {"island": {"timeout": f"{seconds}s"}})
             self.assertEqual(worker.wait(), 75)
             harness.require("in: training step" in worker.log(), "no healthy call is that slow")
-            self.assertIn("cpu has not answered", worker.log())
+            self.assertIn("the CPU has not answered", worker.log())
 
     def test_a_hung_worker_exits_after_the_run(self):
         with harness.Cluster(rounds=harness.ENDLESS, change={"sync": {"deadline": "3s"}}) as run:
@@ -112,6 +112,7 @@ class Slips(unittest.TestCase):
     def test_a_step_of_hours_is_announced_and_shown(self):
         change = {"model": {"layers": 4, "hidden": 512, "ffn": 2048}}
         change["train"] = {"batch_tokens": 1 << 22, "tokens": "1B"}
+        change["sync"] = {"steps": "by_speed"}
         with harness.Cluster(workers=1, change=change) as cluster:
             cluster.start_coordinator()
             worker = cluster.start_worker(0, change={"micro_batch": 4})

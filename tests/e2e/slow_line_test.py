@@ -52,8 +52,9 @@ class SlowLine(unittest.TestCase):
             start = time.monotonic()
             for number, line in enumerate((first, second)):
                 cluster.start_worker(
-                    number, change={"coordinator": line.address,
-                                    "checkpoint": {"every": "1h"}})
+                    number, flags=harness.DEBUG,
+                    change={"coordinator": line.address,
+                            "checkpoint": {"every": "1h"}})
             seen = Watcher(cluster)
             digest = cluster.finish(timeout=1200)
             seen.stop()

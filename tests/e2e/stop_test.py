@@ -46,7 +46,8 @@ class Stop(unittest.TestCase):
             version = int(cluster.status()["rounds"][0]["version"])
             # No deadline could close these rounds.
             cluster.wait_version(version + 3)
-            cluster.wait_log(cluster.start_worker(1), "uploaded")
+            cluster.wait_log(cluster.start_worker(1, flags=harness.DEBUG),
+                             "uploaded")
             cluster.stop()
 
     def start_into_window(self, cluster, **change):

@@ -44,7 +44,7 @@ class Plans(unittest.TestCase):
         launcher = Path(harness.ROOT, "deploy/skypilot/coordinator.yaml").read_text()
         for sites in (2, 8):
             printed = self.init("1 B", sites)
-            self.assertRegex(printed, "GB of disk. It sends .* TB .* TB.*sync.min_interval")
+            self.assertRegex(printed, "GB of disk.* it sends .* TB .* TB.*sync.min_interval")
             plan = self.plan("--disk 100000 --cores 64 --json")
             self.assertLess(plan["disk_bytes"], 256e9)
             disk_size = yaml.safe_load(launcher)["resources"]["disk_size"]
@@ -70,12 +70,13 @@ class Plans(unittest.TestCase):
         run = yaml.safe_load(self.file.read_text())
         run["train"]["tokens"] = run["train"]["batch_tokens"] * 8 * 19_000
         run["train"].pop("schedule")
+        run["model"] = {"layers": 16, "hidden": 2048, "heads": 32, "ffn": 7168, "vocab": 32768}
         del run["sync"]["min_interval"]
         self.file.write_text(yaml.safe_dump(run))
         self.flags = "--step 300ms --disk 10000 --cores 64"
         slow = self.plan("--link 100")
         self.assertRegex(slow, r"alone +one site would take 12h40m")
-        self.assertRegex(slow, r"only \d\d rounds.*\n.*as an estimate, 8 sites .* 2\.\d to 4\.\d")
+        self.assertRegex(slow, r"estimate, 8 sites .* [12]\.\d to [34]\.\d .*\n.*only \d\d rounds")
         self.assertNotIn("quality", self.plan(" ".join(re.findall(r"--\w+ \d+", slow)[:2])))
         plan = self.plan("--link 100 --json")
         self.assertAlmostEqual(plan["first_download_seconds"] / plan["parameters"], 32 / 100e6)

@@ -31,7 +31,7 @@ class OneGpu(Case):
         # A checkpoint by the clock would read the device between any two steps.
         worker = machine.join(cluster, device="cuda:1", checkpoint={"every": "1h"})
         cluster.finish()
-        self.assertIn("evaluated", worker.log())
+        self.assertGreater(cluster.status()["eval"]["loss"], 0)
         self.assertNotRegex(worker.log(), "self-test|plug-in")
         (calls,) = machine.processes()
         self.check_process(calls, device=1)

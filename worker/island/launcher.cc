@@ -22,6 +22,8 @@ namespace {
 // The time that the other ranks get after the first has exited. Only a stopped
 // rank needs all of it.
 constexpr unsigned kStragglerSeconds = 5;
+// Only a hung GPU takes this long to be counted.
+constexpr unsigned kCountingSeconds = 1800;
 
 [[noreturn]] void Supervise(std::map<pid_t, int> ranks, pid_t first,
                             const sigset_t& signals) {
@@ -66,7 +68,10 @@ int CountGpusFrom(const std::string& device) {
 int AutoRanks(const std::string& device) {
   if (device != "auto" && !GpuIndex(device).has_value()) return 1;
   const pid_t child = fork();
-  if (child == 0) std::_Exit(std::clamp(CountGpusFrom(device), 1, UINT8_MAX));
+  if (child == 0) {
+    alarm(kCountingSeconds);
+    std::_Exit(std::clamp(CountGpusFrom(device), 1, UINT8_MAX));
+  }
   int status = 0;
   const bool counted =
       child > 0 && waitpid(child, &status, 0) == child && WIFEXITED(status);

@@ -261,9 +261,13 @@ Action Agent::ChooseAction(RunView& view, Leaving leaving, bool may_act) {
 void Agent::LogReason(const Action& action) {
   if (action.reason.empty() || action.reason == last_reason_) return;
   last_reason_ = action.reason;
-  // Waiting for the others and merging are part of every round.
+  // Waiting for the others and merging are part of every round. A merge is news
+  // only if the round has closed without this worker's steps.
   if ((action.kind == Action::Kind::kWait && !action.wants_data) ||
-      action.kind == Action::Kind::kCatchUp) {
+      (action.kind == Action::Kind::kCatchUp &&
+       (!s_.Reports(action.fragment) ||
+        s_.local.fragments[action.fragment].delivered() ||
+        s_.local.fragments[action.fragment].window.steps == 0))) {
     DILOCO_LOG(DEBUG) << action.reason << " worker=" << s_.options.worker;
   } else {
     DILOCO_LOG(INFO) << action.reason << " worker=" << s_.options.worker;

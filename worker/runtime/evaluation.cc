@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "absl/strings/str_cat.h"
-#include "common/base/log_output.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 
@@ -171,7 +170,7 @@ absl::Status SliceEvaluator::Probe(const RunView& view) {
     DILOCO_LOG(INFO) << "probe passed worker=" << s_.options.worker
                      << " version=" << probe.version
                      << " step_seconds=" << s_.progress.step_seconds
-                     << kLogDetails << "loss=none";
+                     << " loss=\"not compared: no evaluation of this version\"";
   } else {
     DILOCO_LOG(INFO) << "probe passed worker=" << s_.options.worker
                      << " version=" << probe.version

@@ -73,10 +73,10 @@ class InnerSteps {
   uint32_t ramp_left_ = 0;
   uint32_t skipped_in_a_row_ = 0;
   Instant last_log_;
-  Instant
-      next_news_;  // The time from which a step is logged at the info level.
-  absl::Duration silence_ =
-      absl::Seconds(4);  // The wait that led to that time.
+  // The next step from this time on is logged at the info level, after a
+  // silence of `silence_`.
+  Instant next_news_;
+  absl::Duration silence_ = absl::Seconds(4);
   // The total seconds and the number of the timed steps in this sync interval,
   // normally without its first step.
   double window_seconds_ = 0;

@@ -35,6 +35,11 @@ void DeviceWatch::NoteLife() {
   longest_silence_ = std::max(longest_silence_, std::exchange(silence_, {}));
 }
 
+void DeviceWatch::Forget(absl::string_view kind) {
+  MutexLock lock(&mu_);
+  known_.erase(std::string(kind));
+}
+
 void DeviceWatch::SetRunFinished(bool finished) {
   MutexLock lock(&mu_);
   finished_ = finished;

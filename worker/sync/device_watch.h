@@ -5,8 +5,8 @@
 //
 // Each call that begins or ends is a sign of life, also within another call.
 // The device may be silent for twice island.timeout, plus ten times the longest
-// silence so far. The first call of a kind may take any time on a CPU, and an
-// hour more on a GPU.
+// silence so far. For the first call of a kind, a GPU gets an hour on top of
+// that limit, and a CPU has no limit.
 #ifndef WORKER_SYNC_DEVICE_WATCH_H_
 #define WORKER_SYNC_DEVICE_WATCH_H_
 
@@ -20,7 +20,8 @@
 
 namespace diloco {
 
-// Thread-safe, but the calls must come from one thread.
+// Thread-safe. Verdicts are right only if all calls come from one thread, as in
+// a lone worker. An island makes calls from two threads, but never calls Tick.
 class DeviceWatch {
  public:
   struct Limits {
@@ -50,6 +51,9 @@ class DeviceWatch {
     DeviceWatch& watch_;
   };
 
+  // Treats the next call of this kind as a first one. An attempt that ran out
+  // of memory says nothing about the time of a whole call.
+  void Forget(absl::string_view kind);
   void SetRunFinished(bool finished);
   // Lets `time` pass. Durations add up ticks, so that a pause of the whole
   // machine does not count.

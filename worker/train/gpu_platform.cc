@@ -4,6 +4,7 @@
 #include <dlfcn.h>
 
 #include <algorithm>
+#include <climits>
 #include <cstdlib>
 #include <filesystem>
 #include <mutex>
@@ -162,15 +163,12 @@ void PreloadNvidiaLibraries() {
                                       "cudnn_ops",
                                       "cudnn_cnn",
                                       "cudnn_adv"};
-  Dl_info c10 = {};
-  if (dladdr(
-          reinterpret_cast<void*>(&c10::CachingAllocator::getAllocatorSettings),
-          &c10) == 0)
-    return;
+  void* const c10 = dlopen("libc10.so", RTLD_LAZY | RTLD_NOLOAD);
+  char libtorch[PATH_MAX] = {};
+  if (c10 == nullptr || dlinfo(c10, RTLD_DI_ORIGIN, libtorch) != 0) return;
   namespace fs = std::filesystem;
   std::error_code ignored;
-  const fs::path nvidia =
-      fs::path(c10.dli_fname).parent_path() / "../../nvidia";
+  const fs::path nvidia = fs::path(libtorch) / "../../nvidia";
   std::vector<fs::path> files;
   for (const auto& package : fs::directory_iterator(nvidia, ignored)) {
     for (const auto& file :

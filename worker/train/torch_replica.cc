@@ -341,6 +341,7 @@ class TorchReplica final : public RankReplica {
       if (!status.ok()) return absl::InternalError(status.message());
       TrimHostCache();
       if (!std::isnan(sums[kFits])) return absl::OkStatus();
+      DeviceWatch::Global().Forget(what);
       TrimHostCache();  // Frees this attempt's blocks too.
       EmptyDeviceCache(backend_);
       return absl::ResourceExhaustedError("out of memory");

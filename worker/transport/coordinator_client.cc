@@ -108,7 +108,6 @@ absl::StatusOr<JoinReply> CoordinatorClient::Join(const JoinCall& call) {
   run_ = reply->settings.run;
   zstd_ = reply->settings.zstd;
   pipelined_ = !reply->settings.stagger;
-  whole_rounds_ = reply->settings.whole_rounds;
   store_ = response.store();
   beat_deadline_ =
       std::min(options_.control_deadline, kBeatsToAnswer * reply->beat_every);
@@ -278,16 +277,12 @@ void CoordinatorClient::Account(const char* direction, uint64_t bytes,
   const double seconds =
       absl::ToDoubleSeconds(options_.clock->Now() - use.start);
   const double rate = seconds > 0 ? static_cast<double>(bytes) / seconds : 0.0;
-  // The agent logs one line for all transfers of a whole round.
-  if (!whole_rounds_ || LogEnabled(LogLevel::kDebug)) {
-    DILOCO_LOG(INFO) << direction << "loaded bytes=" << bytes
-                     << absl::StrFormat(
-                            " seconds=%.2f mb_per_second=%.2f connections=%d "
-                            "pace_mb_per_second=%.2f",
-                            seconds, rate / 1e6, connections,
-                            (store_ ? control.stream_pace : control.pace) /
-                                1e6);
-  }
+  DILOCO_LOG(DEBUG) << direction << "loaded bytes=" << bytes
+                    << absl::StrFormat(
+                           " seconds=%.2f mb_per_second=%.2f connections=%d "
+                           "pace_mb_per_second=%.2f",
+                           seconds, rate / 1e6, connections,
+                           (store_ ? control.stream_pace : control.pace) / 1e6);
   if (metrics_ == nullptr) return;
   const Labels labels = {{"direction", direction}};
   metrics_

@@ -97,9 +97,8 @@ class CoordinatorClient : public CoordinatorPort, public CallerIdentity {
   // On the control connection, a slow call of an upload would end the
   // heartbeats.
   UploadPipeline pipeline_;
-  // The four options that the last join's reply set.
+  // The three options that the last join's reply set.
   std::atomic<bool> pipelined_ = false;
-  std::atomic<bool> whole_rounds_ = false;
   std::atomic<bool> store_ = false;
   std::atomic<bool> zstd_ = false;
 

@@ -170,10 +170,9 @@ TEST_CASE("the interval's reason says when a slow link leaves too few rounds") {
   FleetRun run({{1, sync}, {1, sync}});
   run.policy.train_tokens = 20'000 * run.policy.batch_tokens;
   run.After(1);
-  CHECK(absl::StrContains(
-            ExplainInterval(run.context()),
-            "67 rounds cost quality, which links that sync in 33 s") ==
-        (sync == 100));
+  CHECK(absl::StrContains(ExplainInterval(run.context()),
+                          "67 rounds, which raises the loss; to avoid that, "
+                          "use links that sync in 33.3 s") == (sync == 100));
 }
 
 }  // namespace

@@ -32,6 +32,8 @@ TEST_CASE_METHOD(Watched, "the limit of a call follows the slowest so far") {
 TEST_CASE_METHOD(Watched,
                  "the first call of a kind has a limit only on a GPU") {
   CHECK(Take("step", absl::Seconds(1)) == Verdict::kFine);
+  CHECK(Take("evaluation", absl::Seconds(1)) == Verdict::kFine);
+  watch.Forget("evaluation");
   const DeviceWatch::Call call("evaluation", watch);
   CHECK(Pass(absl::Hours(2)) == Verdict::kFine);
   limits.gpu = true;

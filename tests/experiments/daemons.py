@@ -6,6 +6,7 @@ proxy that counts the bytes of their TCP streams.
 
 import dataclasses
 import json
+import math
 import os
 import re
 import shutil
@@ -49,8 +50,8 @@ class Run:
     steps: int  # Of each worker, as is the batch.
     batch_tokens: int
     seq_len: int
-    # None leaves the file as `config init` writes it, with its own batch and sequence length. The
-    # three fields above then give only the run's tokens, and the sequences of the evaluation.
+    # None leaves the file as `config init` writes it for this sequence length, with its own batch.
+    # The steps and the batch above then give only the run's tokens.
     interval: int | None
     change: Json  # Laid over the file that `config init` writes.
     held_out: dict[str, int]  # The texts that judge the final model, with their tokens.
@@ -98,11 +99,16 @@ def changed_keys(record: Json) -> list[str]:
 
     A key that is newer than the run counts only if `config init` writes it."""
     used = _dotted(record["settings"])
-    flags = {"model": "tiny", "workers": record["run"]["workers"], "tokens": used["train.tokens"]}
+    flags = {"workers": record["run"]["workers"], "tokens": used["train.tokens"]}
     with tempfile.TemporaryDirectory(prefix="diloco-experiment-") as scratch:
         file = Path(scratch, "run.yaml")
+        flags |= {"model": "tiny", "seq-len": used["data.seq_len"]}
         programs.control("config", flags, "init", str(file))
         written, today = _dotted(yaml.safe_load(file.read_text())), _dotted(settings_of(str(file)))
+    # The file above is for bytes. The rate and the decay follow the vocabulary by a few percent.
+    for key in ("train.optimizer.lr", "train.optimizer.weight_decay"):
+        if math.isclose(used[key], today[key], rel_tol=0.08):
+            today[key] = used[key]
     return [key for key in today if key in used | written and used.get(key) != today[key]]
 
 
@@ -153,9 +159,10 @@ class Training(SecureCluster):
                 **({"model": self._model} if self._model else new),
                 "workers": run.workers,
                 "tokens": run.tokens,
+                "seq-len": run.seq_len,
             }
             if run.interval:
-                flags |= {"seq-len": run.seq_len, "batch-tokens": run.batch_tokens}
+                flags["batch-tokens"] = run.batch_tokens
             programs.control("config", flags, "init", str(file))
         return dict(yaml.safe_load(file.read_text()))
 

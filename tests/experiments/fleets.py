@@ -54,10 +54,17 @@ def run_file(data: Path, work: Path, speeds: list[float], base: Path | None) -> 
     return run
 
 
-def train(data: Path, speeds: list[float], base: Path | None, keys: dict[str, Any]) -> float:
+def train(
+    data: Path, speeds: list[float], base: Path | None, keys: dict[str, Any], alone: bool
+) -> float:
+    """With `alone`, only the fastest site trains, on the fleet's file and for the same time."""
     with tempfile.TemporaryDirectory(prefix="diloco-experiment-") as scratch:
         work = Path(scratch)
         run = run_file(data, work, speeds, base)
+        if alone:
+            run["train"]["tokens"] = STEPS * BATCH
+            run["train"]["schedule"]["warmup_tokens"] = STEPS * BATCH // 20
+            speeds = speeds[:1]
         for section, values in keys.items():
             run[section] = run.get(section, {}) | values
         (work / "run.yaml").write_text(yaml.safe_dump(run))
@@ -84,16 +91,22 @@ def main() -> None:
     data = arguments.out.resolve() / "gap/data"
     english.prepare(data, gap.texts, corpus.VOCAB)
 
-    def cell(speeds: list[float], base: Path | None) -> str:
+    def cell(speeds: list[float], base: Path | None, alone: bool = False) -> str:
         seeds = [arguments.keys | {"run": {"seed": seed}} for seed in (1, 2, 3)]
-        losses = [train(data, speeds, base, keys) for keys in seeds]
+        losses = [train(data, speeds, base, keys, alone) for keys in seeds]
         return f"{statistics.mean(losses):.3f} ({min(losses):.3f} to {max(losses):.3f})"
 
     rows: list[list[object]] = [
-        [name, cell(FLEETS[name], None), cell(FLEETS[name], base_model(data))]
+        [name]
+        + [
+            cell(FLEETS[name], base, alone)
+            for base in (None, base_model(data))
+            for alone in (False, True)
+        ]
         for name in arguments.fleets
     ]
-    print(report.Report(["Speeds", "From random weights", "Fine-tune"], rows, []).table())
+    header = ["Speeds", "From random weights", "Fastest alone", "Fine-tune", "Fastest alone"]
+    print(report.Report(header, rows, []).table())
 
 
 if __name__ == "__main__":

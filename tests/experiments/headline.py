@@ -131,7 +131,7 @@ class Headline(Study):
             interval=arm.interval,
             change=trial.change,
             held_out={"valid": self.held_out_tokens},
-            # The default's longer sequences would make its curve lower than the others.
+            # The default keeps its file, which has no validation.
             curve_points=CURVE_POINTS if arm.interval else 0,
             curve_tokens=self.held_out_tokens // 8,
             rate=trial.rate,

@@ -127,8 +127,8 @@ void EndWhenDrainIsOver(const WorkerConfig& config,
     while (clock->Now() < end) never.WaitFor(&mu, end - clock->Now());
     DILOCO_LOG(WARNING)
         << "drain_timeout of " << absl::FormatDuration(limit)
-        << " has passed; exiting now worker=" << name
-        << ": the next start resumes from the scratch directory";
+        << " has passed; exiting now" << (name.empty() ? "" : " worker=")
+        << name << ": the next start resumes from the scratch directory";
     exit(EXIT_SUCCESS);
   }).detach();
 }

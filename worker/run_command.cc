@@ -60,9 +60,15 @@ void WatchDevice(const WorkerConfig& config,
                gpu = std::move(gpu)] {
     constexpr absl::Duration kTick = absl::Milliseconds(200);
     DeviceWatch::Verdict verdict;
+    absl::Duration next_line = absl::Seconds(30);
     while (verdict.kind == DeviceWatch::Verdict::kFine) {
       absl::SleepFor(kTick);
       verdict = DeviceWatch::Global().Tick(kTick, {timeout, drain, *gpu});
+      if (verdict.silence < next_line) continue;
+      next_line *= 3;
+      DILOCO_LOG(INFO) << "still computing after "
+                       << absl::ToInt64Seconds(verdict.silence)
+                       << " s (in: " << verdict.call << ")";
     }
     const char* const name = *gpu ? "the GPU" : "the CPU";
     if (verdict.kind == DeviceWatch::Verdict::kOutlastsRun) {

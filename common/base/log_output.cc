@@ -102,7 +102,9 @@ std::string JsonLogLine(const LogEntry& entry) {
       {"level", std::string(entry.level)},
       {"component", std::string(entry.component)},
       {"message", std::string(entry.message)},
-      {"fields", LogFields(entry.message)}};
+      {"fields",
+       LogFields(absl::StrCat(entry.message, entry.details.empty() ? "" : " ",
+                              entry.details))}};
   return json.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace);
 }
 
@@ -114,13 +116,15 @@ std::string TextLogLine(const LogEntry& entry) {
 
 void WriteLogEntry(const LogEntry& entry) {
   std::string message(entry.message);
+  LogEntry shown = entry;
   if (const size_t details = message.rfind(kLogDetails);
       details != std::string::npos &&
       EndsWithFields(entry.message.substr(details + 1))) {
+    shown.details = entry.message.substr(details + 1);
     message[details] = ' ';
-    if (!g_json_logs && !LogEnabled(LogLevel::kDebug)) message.resize(details);
+    if (!LogEnabled(LogLevel::kDebug)) message.resize(details);
   }
-  const LogEntry shown = {entry.time, entry.level, entry.component, message};
+  shown.message = message;
   const std::string text =
       g_json_logs ? JsonLogLine(shown) : TextLogLine(shown);
   StatusLine& line = TheStatusLine();

@@ -14,7 +14,7 @@ namespace diloco {
 absl::Status SetLogFormat(absl::string_view name);
 
 // Separates a message from further fields that only programs and developers
-// need. Text lines have them at the debug level, and JSON lines always.
+// need. The message has them at the debug level, and JSON's "fields" always.
 inline constexpr char kLogDetails[] = "\x1f";
 
 struct LogEntry {
@@ -22,6 +22,7 @@ struct LogEntry {
   absl::string_view level;
   absl::string_view component;
   absl::string_view message;
+  absl::string_view details = "";  // Further fields, for JSON only.
 };
 
 // Returns one JSON object without a line break. The key=value pairs of the

@@ -46,9 +46,9 @@ std::string ReadingText(const RunConfig& config) {
 constexpr double kMoreRounds = 1.25;
 
 // Sites fetch local text from the coordinator in whole blocks around each
-// piece. Every site may therefore fetch all of a small text.
+// piece. Each thread of a site may therefore fetch all of a small text.
 double ServedTextBytes(const RunConfig& config, uint32_t workers) {
-  constexpr double kPiecesAhead = 16, kBlockBytes = 1 << 20;
+  constexpr double kPiecesAhead = 16, kMostThreads = 8, kBlockBytes = 1 << 20;
   if (config.data.text == nullptr || config.data.files == nullptr) return 0;
   double bytes = 0;
   for (const RecipeSource& source : config.data.text->recipe.sources) {
@@ -59,7 +59,7 @@ double ServedTextBytes(const RunConfig& config, uint32_t workers) {
   const auto pieces = static_cast<double>(config.data.files->size());
   const double fetched = passes * pieces + kPiecesAhead * workers;
   return std::min(fetched * (bytes / pieces + 2 * kBlockBytes),
-                  kMoreRounds * workers * bytes * std::ceil(passes));
+                  workers * bytes * (kMostThreads + std::ceil(passes)));
 }
 
 absl::Status PrintNeeds(const RunConfig& config, PlanInput input,
@@ -82,6 +82,15 @@ absl::Status PrintNeeds(const RunConfig& config, PlanInput input,
       FormatBytes(kMoreRounds * plan.ingress),
       plan.rounds > 40 ? "; a higher sync.min_interval lowers both" : "");
   return absl::OkStatus();
+}
+
+const char* DeviceText(const RunSizes& sizes, const RunPlan& plan) {
+  constexpr double kFlopsOfACpuMinute = 3e12;
+  if (sizes.needs_gpus) return "A run of this size needs GPUs.";
+  const double flops = 6 * static_cast<double>(plan.parameters) *
+                       static_cast<double>(sizes.batch_tokens);
+  return flops > kFlopsOfACpuMinute ? "On a CPU, each step may take minutes."
+                                    : "A run of this size works on CPUs.";
 }
 
 void PrintTrainer(const RunConfig& config, const RunPlan& plan) {
@@ -128,11 +137,7 @@ absl::Status PrintInitSummary(const std::string& path, const LoadedRun& run,
                    : absl::StrFormat(", in sequences of %d", sizes.seq_len),
                ReadingText(config));
   PrintTrainer(config, plan);
-  if (!config.model.HasOwnLoop()) {
-    std::fputs(sizes.needs_gpus ? "A run of this size needs GPUs. "
-                                : "A run of this size works on CPUs. ",
-               stdout);
-  }
+  if (!config.model.HasOwnLoop()) absl::PrintF("%s ", DeviceText(sizes, plan));
   RETURN_IF_ERROR(PrintNeeds(config, input, plan));
   std::vector<std::string> warnings = run.warnings;
   if (const auto warning = WarningOfPasses(path, config))

@@ -1,5 +1,5 @@
-// Chooses the sizes of a new run. docs/configuration.md compares the rules with
-// published recipes.
+// Chooses the sizes of a new run. docs/reference/defaults.md compares the rules
+// with published recipes.
 #ifndef COORDINATOR_CLI_RUN_SIZES_H_
 #define COORDINATOR_CLI_RUN_SIZES_H_
 

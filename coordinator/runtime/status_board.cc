@@ -112,7 +112,10 @@ void LogEnding(const State& state, absl::Duration uptime) {
   DILOCO_LOG(INFO) << text;
   DILOCO_LOG(INFO)
       << "write the model with `dilococtl export --out model`, and "
-         "then stop the coordinator with Ctrl-C";
+         "then stop the coordinator with Ctrl-C"
+      << (state.finish_reason.starts_with("stopped")
+              ? "; `dilococtl resume` would continue the run"
+              : "");
 }
 
 StatusReport JournalStatus(const CoordinatorOptions& options,

@@ -56,8 +56,8 @@ DeviceWatch::Verdict DeviceWatch::Tick(absl::Duration time,
   absl::Duration limit = 2 * limits.timeout + kSlowdown * longest_silence_;
   if (!known_.contains(calls_.front()))
     limit += limits.gpu ? kFirstCallOnGpu : absl::InfiniteDuration();
-  if (silence_ <= limit) return {};
-  return {Verdict::kHung, calls_.front(), silence_};
+  return {silence_ <= limit ? Verdict::kFine : Verdict::kHung, calls_.front(),
+          silence_};
 }
 
 }  // namespace diloco

@@ -1,5 +1,6 @@
 """The README, the manual and the experiments' tables show the recorded results."""
 
+import statistics
 import sys
 import unittest
 from pathlib import Path
@@ -12,8 +13,11 @@ import headline
 import link_plot
 import link_results
 import papers
+import rates
 import report
 import reproduce
+import scaled
+import speed_up
 from lab import Lab
 
 
@@ -34,29 +38,25 @@ class Results(unittest.TestCase):
         for page, text in claims.pages().items():
             self.assertEqual(page.read_text("utf-8"), text, page)
 
-    def test_the_readme_quotes_the_recorded_gaps(self):
+    def test_the_readme_quotes_the_recorded_results(self):
+        def x(arm, sites, mbit, *more):
+            return f"{statistics.mean(study.speed_ups(arm(sites, mbit, *more))):.1f}"
+
+        study, records = claims.SPEED_UP, claims.HEADLINE.records()
+        default = headline.best_of_each_arm(records)[headline.DEFAULT]
         text = " ".join(claims.README.read_text("utf-8").split())
-        paper, ours, alone = (
-            claims.mean_above(method, baseline, 500)
-            for method, baseline in (
-                (papers.PAPER_OUTER, papers.SYNCHRONOUS),
-                (papers.SPECTRAL, papers.SYNCHRONOUS),
-                (papers.PAPER_OUTER, papers.ALONE),
-            )
-        )
-        records = claims.HEADLINE.records()
-        best = headline.best_of_each_arm(records)
-        eight, default = best[headline.EIGHT], best[headline.DEFAULT]
         for phrase in (
-            f"end {paper.removeprefix('+')} higher in loss than synchronous AdamW",
-            f"{ours.removeprefix('+')} with our `spectral` preset",
-            f"{alone.removeprefix('-')} below one worker",
-            f"send {headline.traffic(eight)[2]} times fewer bytes",
-            f"end {headline.gap(eight, records).removeprefix('+')} higher in loss, or",
-            f"`config init` ends {headline.gap(default, records).removeprefix('+')} higher",
-            f"its saving is {headline.traffic(default)[2]} times",
+            f"two sites reach a loss {x(study.ours, 2, 100)} times as fast as one tuned site",
+            f"eight sites {x(study.ours, 8, 100)} times",
+            f"reaches {x(study.synchronous, 8, 500, speed_up.INT4_BYTES)}",
+            f"our {x(study.ours, 8, 500)}",
+            f"send {headline.traffic(default)[2]} times fewer bytes",
+            f"end {headline.gap(default, records).removeprefix('+')} higher in loss",
         ):
             self.assertIn(phrase, text)
+
+    def test_no_other_rate_is_much_better_than_that_of_config_init(self):
+        self.assertLess(rates.compare(scaled.Results(rates.PUBLISHED))[1], rates.TOLERANCE)
 
     def test_the_manual_shows_the_recorded_syncs(self):
         self.assertEqual(link_plot.PAGE.read_text("utf-8"), link_plot.page(link_results.load()))
@@ -69,12 +69,10 @@ class Results(unittest.TestCase):
 
         text = " ".join(claims.README.read_text("utf-8").split())
         for phrase in (
-            f"{seconds('ours')} s with 4-bit transfers and {seconds('ours-fp16')} s in fp16",
-            f"an fp16 all-reduce takes {seconds('gloo')} s",
-            f"the {seconds('ours')} s become {seconds('ours', congestion='cubic')}",
-            f"we then take {seconds('ours-fp16', congestion='cubic')} s",
-            f"take {seconds('ours', sites=8, loss_percent=0, coordinator_mbit=50)} s",
-            f"wins** with {seconds('gloo', sites=8, loss_percent=0)} s",
+            f"10 M parameters in {seconds('ours')} s",
+            f"an all-reduce takes {seconds('gloo')} s",
+            f"we take {seconds('ours', sites=8, loss_percent=0, coordinator_mbit=50)} s",
+            f"against its {seconds('gloo', sites=8, loss_percent=0)} s",
         ):
             self.assertIn(phrase, text)
 

@@ -106,7 +106,7 @@ class FirstDay(guide.Case):
             )
             self.assertTrue(outputs, name)
             for line in "".join(outputs).splitlines():
-                self.assertIn(shape(line), known | {"...", ""}, name)
+                self.assertIn(shape(line), known | {shape("..."), ""}, name)
 
 
 if __name__ == "__main__":

@@ -16,7 +16,7 @@ LLAMA = {"model_type": "llama", "hidden_act": "silu", "max_position_embeddings":
 # MuLoCo's files have no run with two workers, so that gain is compared with both neighbours.
 MULOCO_GAINS = {2: (0.7 / (1 - 0.6), 0.9 / (1 - 0.8)), 8: (0.9 / (1 - 0.8),)}
 # Shapes of about 150 M, 1 B and 8 B parameters, each with a recipe's global batch and its rate of
-# Muon in our scale. docs/configuration.md gives the sources, and the recipes for AdamW.
+# Muon in our scale. docs/reference/defaults.md gives the sources, and the recipes for AdamW.
 RECIPES = {
     (12, 1024, 2048, 16_000): ("Moonlight, 399 M", 786_432, 9.5e-4),
     (16, 2048, 6144, 32_000): ("Moonlight, 822 M", 1_310_720, 8.8e-4),
@@ -62,12 +62,12 @@ class Pretraining(guide.Case):
                     self.assertEqual(run["data"]["seq_len"], 2048)
                     plan = self.shell("dilococtl plan new.yaml --step 1s", self.home)
                     self.assertNotRegex(plan, r"outer.momentum (to| +\d)")
-        slow = self.shell("dilococtl plan new.yaml --step 1s --link 10", self.home)
+        slow = self.shell("dilococtl plan new.yaml --step 1s --link 10 --details", self.home)
         self.assertRegex(slow, "keep.every.*keeps more models")
         self.assertRegex(slow, r"(?s)sync.up to int2.*allow \d+ rounds instead of \d+")
         _, run = self.init("--model shape.json --workers 8 --bits 2")
         self.assertEqual((run["sync"]["up"], run["sync"]["down"]), ("int2", "int2"))
-        slow = self.shell("dilococtl plan new.yaml --step 1s --link 10", self.home)
+        slow = self.shell("dilococtl plan new.yaml --step 1s --link 10 --details", self.home)
         self.assertNotIn("sync.up to", slow)
 
     def test_a_model_on_the_hub_gives_its_shape_but_no_context_or_weights(self):

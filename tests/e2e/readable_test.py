@@ -62,7 +62,9 @@ class Readable(unittest.TestCase):
             site = ["--coordinator", f"127.0.0.1:{harness.free_port()}", "--scratch", scratch]
             done = harness.run([harness.WORKER, "doctor", *site])
         self.assertEqual(done.returncode, 1)
-        self.assertRegex(done.stdout.splitlines()[-1], "^connection FAILED")
+        *_, finding, verdict = done.stdout.splitlines()
+        self.assertRegex(finding, "^connection FAILED")
+        self.assertRegex(verdict, "^verdict +a check has failed")
 
     def test_help_begins_with_everyday_things(self):
         def help_of(*command):

@@ -11,16 +11,20 @@ import headline
 import papers
 import pretrained
 import programs
+import rates
 import reproduce
+import speed_up
 from daemons import Json
 from lab import Lab
 from report import Report, with_table
 from runs import Run
+from scaled import Results
 from study import rate_of
 
 PAGE, README = programs.ROOT / "docs/results.md", programs.ROOT / "README.md"
 HEADLINE = headline.Headline(Path(), headline.Headline.published())
 PRETRAINED = pretrained.Pretrained(Path(), pretrained.Pretrained.published())
+SPEED_UP = speed_up.Study(Results(speed_up.PUBLISHED))
 SMALL, TINY = "133,000", "43,000"  # The parameters of the models in runs.SIZES.
 Rows = list[list[object]]
 
@@ -122,9 +126,9 @@ def claims(records: list[Json]) -> Report:
     return Report(["Claim", "Our result", "Parameters", "Seeds"], rows, [])
 
 
-def pretraining(records: list[Json], *more_columns: str) -> Report:
+def pretraining(records: list[Json]) -> Report:
     columns = ["Batch", "H", "Inner rate", "Loss", "Perplexity", "MB per worker"]
-    columns += ["Times fewer bytes", *more_columns]
+    columns += ["Times fewer bytes", "Syncs", "Trials"]
     rows: Rows = []
     for arm, record in headline.best_of_each_arm(records).items():
         settings, loss = record["settings"], headline.loss_of(record)
@@ -159,12 +163,15 @@ def pages() -> dict[Path, str]:
     records = HEADLINE.records()
     if missing := {headline.BASELINE, headline.EIGHT} - set(headline.best_of_each_arm(records)):
         raise SystemExit(f"first train with headline.py --only {' '.join(sorted(missing))}")
-    texts = {page: page.read_text("utf-8") for page in (PAGE, README)}
+    texts = {PAGE: PAGE.read_text("utf-8")}
     for page, name, report in (
         (PAGE, "claims", claims(records)),
-        (PAGE, "pretraining", pretraining(records, "Syncs", "Trials")),
+        (PAGE, "pretraining", pretraining(records)),
         (PAGE, "pretrained", fine_tuning(first_of_each_arm(PRETRAINED.records()))),
-        (README, "pretraining", pretraining(records)),
+        (PAGE, "speed-up", SPEED_UP.headline()),
+        (PAGE, "speed-up-small", SPEED_UP.details(speed_up.SMALL)),
+        (PAGE, "speed-up-larger", SPEED_UP.details(speed_up.LARGER)),
+        (PAGE, "rates", rates.compare(Results(rates.PUBLISHED))[0]),
     ):
         texts[page] = with_table(texts[page], name, report.table())
     return texts
@@ -174,6 +181,7 @@ def main() -> None:
     argparse.ArgumentParser(description=__doc__).parse_args()
     for page, text in pages().items():
         page.write_text(text, "utf-8")
+    SPEED_UP.headline().plot(PAGE.with_name("images") / "speed-up.svg")
     HEADLINE.draw()
     PRETRAINED.draw()
 

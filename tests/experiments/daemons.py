@@ -102,7 +102,7 @@ def changed_keys(record: Json) -> list[str]:
     flags = {"workers": record["run"]["workers"], "tokens": used["train.tokens"]}
     with tempfile.TemporaryDirectory(prefix="diloco-experiment-") as scratch:
         file = Path(scratch, "run.yaml")
-        flags |= {"model": "tiny", "seq-len": used["data.seq_len"]}
+        flags |= {"model": "tiny", "seq-len": record["run"]["seq_len"]}
         programs.control("config", flags, "init", str(file))
         written, today = _dotted(yaml.safe_load(file.read_text())), _dotted(settings_of(str(file)))
     # The file above is for bytes. The rate and the decay follow the vocabulary by a few percent.

@@ -7,6 +7,7 @@ one site reads six tokens a parameter. scaled.py has the model of time.
 
 import argparse
 import dataclasses
+import functools
 import math
 import statistics
 from collections.abc import Callable, Iterator
@@ -46,9 +47,11 @@ def optimizer(name: str, rate: float, weight_decay: float, warmup: int) -> Json:
     return {"train": {"optimizer": settings, "schedule": schedule}}
 
 
-def one_process(parameters: int, tokens: int, batch: int, rate: float, decay: float) -> Toy:
+def one_process(
+    parameters: int, tokens: int, batch: int, rate: float, decay: float, warmup: float = 0.05
+) -> Toy:
     exact = daemons.merged(daemons.ONE_PROCESS, {"sync": {"interval": 500}})
-    change = exact | optimizer("muon", rate, decay, tokens // 20)
+    change = exact | optimizer("muon", rate, decay, int(tokens * warmup))
     return Toy(parameters, tokens, flags={"batch-tokens": batch}, change=change)
 
 
@@ -65,6 +68,7 @@ def neighbours(point: Point) -> Iterator[Point]:
 class Study:
     def __init__(self, results: Results) -> None:
         self._results = results
+        self.alone = functools.cache(self._alone)
 
     def _seeds(self, toy: Toy) -> list[Json]:
         return [self._results.of(dataclasses.replace(toy, seed=s, text="valid")) for s in SEEDS]
@@ -85,33 +89,38 @@ class Study:
         toy = trial(*best)
         return Outcome([run["loss"] for run in self._seeds(toy)], charge(toy), len(tried))
 
-    def alone(self, parameters: int, length: float) -> Outcome:
+    def _alone(self, parameters: int, length: float) -> Outcome:
         tokens = round(length * TOKENS_A_PARAMETER * parameters)
 
-        def trial(batch: int, rate: int, decay: int = 0) -> Toy:
+        def trial(batch: int, rate: int, decay: int = 0, warmup: int = 0) -> Toy:
             sequences = max(1, round(2 ** (batch + math.floor(math.log2(tokens / 200_000)))))
             first = 0.012 if parameters == SMALL else 0.008
             return one_process(
-                parameters, tokens, sequences * SEQUENCE, first * 1.6**rate, 0.03 * 3**decay
+                parameters,
+                tokens,
+                sequences * SEQUENCE,
+                first * 1.6**rate,
+                0.03 * 3**decay,
+                min(0.5, 0.05 * 3**warmup),
             )
 
-        return self._tuned(trial, 3 if parameters == SMALL else 2, lambda _: length * SECONDS)
+        return self._tuned(trial, 4 if parameters == SMALL else 2, lambda _: length * SECONDS)
 
     def synchronous(self, sites: int, mbit: int, bytes_a_value: float) -> Outcome:
         """One process takes the whole batch, and is charged a ring all-reduce for each step."""
         ring = ring_seconds(sites, mbit, bytes_a_value)
         sequence = scaled.seconds_to_train(SEQUENCE, SMALL)
 
-        def trial(batch: int, rate: int) -> Toy:
-            each = max(1, round(0.6 * 1.6**batch * ring / sequence))
+        def trial(batch: int, rate: int, decay: int) -> Toy:
+            each = max(1, round(1.6**batch * max(1, 0.6 * ring / sequence)))
             steps, tokens = int(SECONDS / (each * sequence + ring)), sites * each * SEQUENCE
-            return one_process(SMALL, steps * tokens, tokens, 0.035 * 1.6**rate, 0.1)
+            return one_process(SMALL, steps * tokens, tokens, 0.035 * 1.6**rate, 0.1 * 3**decay)
 
         def charge(toy: Toy) -> float:
             steps: float = toy.tokens / toy.flags["batch-tokens"]
             return scaled.seconds_to_train(toy.tokens / sites, SMALL) + steps * ring
 
-        return self._tuned(trial, 2, charge)
+        return self._tuned(trial, 3, charge)
 
     def papers(self, sites: int, mbit: int) -> Outcome:
         """AdamW with blocking syncs in fp16, charged a ring all-reduce for each round."""
@@ -163,7 +172,10 @@ class Study:
 
     def headline(self) -> Report:
         rows: list[list[object]] = []
-        panels = [Panel(f"{mbit} Mbit/s", {}, "Sites", True, "X") for mbit in LINKS]
+        panels = [
+            Panel(f"{mbit} Mbit/s", {}, "Sites", True, "Times as fast as one site")
+            for mbit in LINKS
+        ]
         for name, arm in self.arms().items():
             rows.append([name])
             for mbit, panel in zip(LINKS, panels, strict=True):

@@ -68,7 +68,7 @@ def site() -> tuple[float, float, float]:
         plan = harness.run(command, check=True).stdout
         found = re.findall(r"(?:; host|checkpoint) +([\d.]+) (\wB)", plan)
         run.start_coordinator()
-        process, peaks = run.start_site(0), {}
+        process, peaks = run.start_site(0, "--log-level", "debug"), {}
         while process.code() is None:
             try:
                 for each in (root := psutil.Process(process.pid), *root.children()):

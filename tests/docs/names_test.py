@@ -6,7 +6,13 @@ import unittest
 from links_test import ROOT
 
 # Our own programs set these for their children.
-INTERNAL = {"DILOCO_CPU_SHARERS", "DILOCO_LAUNCHER_PID", "DILOCO_PULSE_FD", "DILOCO_RANK_STORE"}
+INTERNAL = {
+    "DILOCO_BRIDGE_DEBUG",
+    "DILOCO_CPU_SHARERS",
+    "DILOCO_LAUNCHER_PID",
+    "DILOCO_PULSE_FD",
+    "DILOCO_RANK_STORE",
+}
 
 
 def variables(source: str) -> set[str]:

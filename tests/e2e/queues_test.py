@@ -110,7 +110,9 @@ class Queues(unittest.TestCase):
             run.wait(lambda: not run.findings("absent_site"), "the finding's end")
             self.toggle(run, 0)
             run.wait(lambda: "worker-0 has been missing" in run.findings("absent_site"), "another")
-            self.assertIn("validation losses: worker worker-0 was absent", run.must("status"))
+            self.assertIn(
+                "validation losses: worker worker-0 was absent", run.must("status", "--details")
+            )
             self.come_and_go(run, choose, until=100 if harness.LONG else 0)
             self.assertEqual(run.records("pause_changed"), [])
 

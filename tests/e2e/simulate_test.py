@@ -145,7 +145,8 @@ class Simulate(unittest.TestCase):
             cluster.wait_version(int(version) + 3)
             changed = cluster.ctl("set", "outer.lr", "0.5")
             self.assertEqual(changed.returncode, 0, changed.stderr)
-            for worker in [cluster.start_worker(number) for number in (1, 2)]:
+            for worker in [cluster.start_worker(number, flags=harness.DEBUG)
+                           for number in (1, 2)]:
                 cluster.wait(lambda: worker.log().count(" uploaded ") >= 3,
                              "a restarted worker takes part again")
             self.ok(cluster.ctl("decay", "--tokens", "10000"))

@@ -96,21 +96,20 @@ class UnequalSites(guide.Case):
         script = self.replaced(
             guide.blocks("sh", guide.page("README.md"))[1],
             {
-                "\\\n": "",
-                "HuggingFaceTB/SmolLM2-135M": "tiny",
-                "hf://datasets/HuggingFaceFW/fineweb/sample/10BT": "corpus.txt",
-                "4B": "4M",
+                "1M": "4M",
                 "vm.example.org": "127.0.0.1",
             },
         )
-        init, serve, invite, work = (line.partition("#")[0] for line in script.splitlines())
+        init, serve, invite, work, _ = (line.partition("#")[0] for line in script.splitlines())
         guide.write_corpus(run.home / "corpus.txt")
         self.shell(init, run.home)
         # A smaller model makes steps cheap, and the test ends the run long before its budget.
         cheap = "{model: {hidden: 32, heads: 2, ffn: 64}, train: {tokens: 1B}}"
         together = {"join": {"expected": len(SITES), "wait_for": len(SITES)}}
         guide.edit(run.home / "run.yaml", cheap, together, guide.on_loopback(run))
-        self.assertEqual(yaml.safe_load((run.home / "run.yaml").read_text())["sync"], SYNC)
+        self.assertEqual(
+            yaml.safe_load((run.home / "run.yaml").read_text())["sync"], SYNC | {"min_interval": 20}
+        )
         self.serve(run, serve)
         self.assertLessEqual(int(run.status()["interval"]), 25)
         for site in SITES:
@@ -156,7 +155,7 @@ class UnequalSites(guide.Case):
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
         ledger = json.loads(run.ctl("ledger", run.home / "state", "--json").stdout)
         self.assertEqual({fragment["again"] for fragment in ledger["fragments"]}, {0})
-        losses = re.findall(r"\| loss (\S+)", run.workers["fast"].log())
+        losses = re.findall(r"synchronised .* loss=(\S+)", run.workers["fast"].log())
         self.assertLess(float(losses[-1]), float(losses[0]))
 
 

@@ -192,6 +192,7 @@ int PulseSocket() {
 int RunBridge(int socket, int memory) {
   SetLogFormat("json").IgnoreError();
   SetLogComponent("worker");
+  if (!Env("DILOCO_BRIDGE_DEBUG").empty()) SetLogLevel(LogLevel::kDebug);
   HandleWorkerSignals();
   // Detached threads use these until the process exits.
   static auto* const client = new PythonClient{ClientLink(socket)};

@@ -74,6 +74,8 @@ class Bridge:
             passed.enter_context(pulses)
             for end in (self._socket, theirs):
                 end.setblocking(True)  # Whatever socket.setdefaulttimeout says.
+            if logger.isEnabledFor(logging.DEBUG):
+                environment = {**environment, "DILOCO_BRIDGE_DEBUG": "1"}
             self._process = subprocess.Popen(
                 [program, str(theirs.fileno()), str(memory)],
                 pass_fds=(theirs.fileno(), memory, pulses.fileno()),

@@ -70,7 +70,7 @@ def _parse(arguments: list[str]) -> argparse.Namespace:
         metavar="DIR",
         help="run the Python code in this model's directory, if the architecture needs it",
     )
-    add("--log-level", choices=("info", "warning", "error"), default="info")
+    add("--log-level", choices=("debug", "info", "warning", "error"), default="info")
     return parser.parse_args(arguments)
 
 

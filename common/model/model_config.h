@@ -19,7 +19,7 @@ namespace diloco {
 struct TransformersModel {
   bool is_new = false;               // The initial weights are random.
   bool separates_documents = false;  // Restarted positions end the attention.
-  int64_t active_parameters = 0;     // Those that take part in one token.
+  int64_t active_parameters = 0;     // The parameters that one token uses.
   // The values that one token keeps for the backward pass, without and with
   // recomputation.
   int64_t activations = 0;

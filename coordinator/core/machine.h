@@ -46,7 +46,7 @@ struct JoinEvent {
   bool from_related_run = false;  // It last joined this run's trunk or a fork.
   bool knows_exact_shares = false;  // See DataStage::exact.
   bool takes_text = false;
-  std::vector<Codec> lacking_codecs = {};  // Those that its release lacks.
+  std::vector<Codec> lacking_codecs = {};  // The worker's release lacks these.
   bool rounds_model = true;                // See probe_rounding.h.
 };
 // The worker was heard of; `step_seconds` 0 when it has none to report.

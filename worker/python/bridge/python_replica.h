@@ -59,8 +59,8 @@ class PythonReplica : public Replica {
                           absl::Span<const float> own) override {
     return WriteState(0, range, own);
   }
-  // These two reach a buffer by its index in kStateNames. A user's loop has
-  // only the first.
+  // The index is that of a buffer in kStateNames. A user's loop has only the
+  // first buffer.
   absl::Status ReadState(size_t buffer, const Division& range,
                          absl::Span<float> own);
   absl::Status WriteState(size_t buffer, const Division& range,

@@ -108,8 +108,10 @@ absl::StatusOr<std::unique_ptr<Coordinator>> StartWithSavedInputs(
                      fs->CreateDirs(dir).ok() && CheckMayGoOn(fs, dir).ok();
   if (first) {
     const auto lock = fs->Lock(lock_path);
-    if (lock.ok() && !fs->Exists(JoinPath(dir, kSettingsFile)))
+    if (lock.ok() && !fs->Exists(JoinPath(dir, kSettingsFile))) {
       MarkTextDefaults(fs, dir).IgnoreError();
+      MarkSiteValidation(fs, config).IgnoreError();
+    }
     if (lock.ok()) SaveRunInputs(fs, config).IgnoreError();
   }
   // The initial file's attachments exist as files only now.

@@ -47,22 +47,23 @@ absl::StatusOr<TextInputs> AwaitTextInputs(CoordinatorPort& port,
   }
 }
 
-absl::StatusOr<std::unique_ptr<BatchSource>> OpenOwnData(
+absl::StatusOr<std::unique_ptr<BatchSource>> OpenPrivateText(
     const WorkerConfig& config, CoordinatorPort* port) {
   FileSystem* const fs = FileSystem::Posix();
-  if (config.text.empty()) {
-    const Weights shards = ShardsOf(config);
-    return shards.empty()
-               ? OpenDirectorySource(fs, config.data_dir, config.name)
-               : OpenMixedSource(fs, shards, config.dtype, config.name);
-  }
   ASSIGN_OR_RETURN(const TextInputs inputs,
                    AwaitTextInputs(*port, config.connect_timeout));
   const absl::StatusOr<std::string> shard = TokenizePrivateText(
       fs, config.text[0], inputs, JoinPath(config.scratch, "private-shards"));
   RETURN_IF_ERROR(AsErrorOfText(shard.status()));
-  return OpenMixedSource(fs, {{*shard, 1}}, config.dtype, config.name,
-                         "the text of " + config.name);
+  ASSIGN_OR_RETURN(std::unique_ptr<BatchSource> data,
+                   OpenMixedSource(fs, {{*shard, 1}}, config.dtype, config.name,
+                                   "the text of " + config.name));
+  data = ReadAhead(std::move(data), Threads::Real());
+  const std::string held = JoinPath(DirName(*shard), kPrivateValidationName);
+  if (fs->Exists(held)) {
+    ASSIGN_OR_RETURN(data->validation, TokenFile::Open(fs, held, config.dtype));
+  }
+  return data;
 }
 
 }  // namespace
@@ -104,8 +105,12 @@ absl::StatusOr<std::unique_ptr<BatchSource>> OpenSiteData(
          .read = std::bind_front(&CoordinatorPort::ReadText, port),
          .thread_count = std::clamp(static_cast<int>(UsableCpus()) / 4, 2, 8)});
   }
-  ASSIGN_OR_RETURN(std::unique_ptr<BatchSource> data,
-                   OpenOwnData(config, port));
+  if (!config.text.empty()) return OpenPrivateText(config, port);
+  const Weights shards = ShardsOf(config);
+  ASSIGN_OR_RETURN(
+      std::unique_ptr<BatchSource> data,
+      shards.empty() ? OpenDirectorySource(fs, config.data_dir, config.name)
+                     : OpenMixedSource(fs, shards, config.dtype, config.name));
   return ReadAhead(std::move(data), Threads::Real());
 }
 

@@ -25,6 +25,10 @@ inline constexpr char kContinuousName[] = "continuous-text";
 // A file in a state directory that lets sites choose how their private text is
 // read. Runs of 0.6.0 lack it, and so keep their tokens.
 inline constexpr char kTextDefaultsMark[] = "inputs/text-defaults";
+// A file in a state directory's inputs, which workers can read. It has two
+// numbers: the tokens that a site holds out of its private text, and the length
+// of a sequence. Sites hold out nothing in a run that began without the file.
+inline constexpr char kSiteValidationName[] = "site-validation";
 inline constexpr size_t kMostTextFiles = 200'000;
 inline constexpr size_t kMostPieces = 1'000'000;
 inline constexpr double kMostTokensPerByte = 8;

@@ -13,6 +13,7 @@
 #include "common/config/run_settings.h"
 #include "common/data/data_range.h"
 #include "common/io/digest.h"
+#include "common/protocol/own_evaluation.h"
 
 namespace diloco {
 
@@ -126,6 +127,9 @@ struct RunView {
   std::vector<WithdrawnPart> withdrawn = {};
   // The round of this worker's last update, if that was refused.
   uint64_t refused_round = 0;
+  // The model that a worker with private text should evaluate on that text.
+  std::optional<EvalView> site_eval = {};
+  std::optional<SiteLosses> site_losses = {};  // Only this worker's.
 };
 
 }  // namespace diloco

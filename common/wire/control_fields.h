@@ -64,9 +64,12 @@ inline absl::Status FromWire(v1::NoticeCauses::Standstill from,
 }
 DILOCO_FIELDS(NoticeCauses, standstill, news);
 DILOCO_FIELDS(WithdrawnPart, fragment, round);
+DILOCO_FIELDS(SiteLosses, first, first_version, best, best_version, newest,
+              newest_version);
 DILOCO_FIELDS(RunView, fencing, revision, phase, fragments, leases, evals,
               probe, data, drain, notice, folded_tokens, settings_revision,
-              settings, causes, withdrawn, refused_round);
+              settings, causes, withdrawn, refused_round, site_eval,
+              site_losses);
 
 using MetricFields =
     google::protobuf::RepeatedPtrField<v1::ProgressReport::Metric>;

@@ -200,6 +200,12 @@ std::string Text(const v1::EvalAbandonedFact& fact) {
                       Because(fact.reason()));
 }
 
+std::string Text(const v1::SiteEvaluatedFact& fact) {
+  return absl::StrFormat(
+      "version %d has loss %.4f on the validation data of %s", fact.version(),
+      fact.loss_sum() / static_cast<double>(fact.tokens()), fact.worker());
+}
+
 std::string Text(const v1::PauseChangedFact& fact) {
   return absl::StrCat(fact.paused() ? "run paused" : "run resumed",
                       Because(fact.reason()));
@@ -287,6 +293,8 @@ std::string FactText(const v1::Record& record) {
       return Text(record.eval_reported());
     case v1::Record::kEvalAbandoned:
       return Text(record.eval_abandoned());
+    case v1::Record::kSiteEvaluated:
+      return Text(record.site_evaluated());
     case v1::Record::kPauseChanged:
       return Text(record.pause_changed());
     case v1::Record::kStopRequested:

@@ -154,6 +154,17 @@ absl::StatusOr<uint64_t> StepTokensOfFork(ForkRequest request,
   return batch * config.join.workers();
 }
 
+// The sites must not begin to validate on text that the trunk has trained on.
+absl::Status InheritSiteValidation(const std::string& trunk,
+                                   const RunConfig& fork) {
+  FileSystem* const fs = FileSystem::Posix();
+  const std::string path = JoinPath(RunInputsDir(trunk), kSiteValidationName);
+  if (!fs->Exists(path)) return absl::OkStatus();
+  ASSIGN_OR_RETURN(const std::string content, ReadFile(fs, path));
+  return WriteFileAtomic(
+      fs, JoinPath(RunInputsDir(fork.state.dir), kSiteValidationName), content);
+}
+
 absl::Status InheritContext(const std::string& trunk, const RunConfig& fork) {
   FileSystem* const fs = FileSystem::Posix();
   SettingValues settings =
@@ -230,6 +241,7 @@ absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
     RETURN_IF_ERROR(MarkTextDefaults(FileSystem::Posix(), config.state.dir));
   RETURN_IF_ERROR(SaveRunInputs(FileSystem::Posix(), config));
   RETURN_IF_ERROR(InheritContext(source->dir(), config));
+  RETURN_IF_ERROR(InheritSiteValidation(source->dir(), config));
   if (store != nullptr) RETURN_IF_ERROR(store->SaveFiles());
   RETURN_IF_ERROR(owner.Apply());
   PrintPlan(invocation, plan, version, &created);

@@ -16,6 +16,7 @@
 #include "coordinator/cli/history_follow.h"
 #include "coordinator/cli/message_json.h"
 #include "coordinator/cli/run_source.h"
+#include "coordinator/cli/site_losses.h"
 #include "coordinator/history/history_file.h"
 #include "coordinator/history/round_joiner.h"
 #include "coordinator/offline/run_archive.h"
@@ -135,6 +136,7 @@ void PrintRound(const RunArchive& archive, const RoundRecord& round,
 }
 
 nlohmann::ordered_json HistoryJson(const RunArchive& archive,
+                                   const RunArchive::SiteCurves& sites,
                                    const RoundRecord& round) {
   nlohmann::ordered_json json;
   json["fragment"] = round.opened.fragment;
@@ -223,6 +225,10 @@ nlohmann::ordered_json HistoryJson(const RunArchive& archive,
   json["model_version"] = round.theta_version;
   json["digest"] = round.published->digest.ToHex();
   json["folded_tokens"] = round.published->folded_tokens;
+  for (const auto& [site, curve] : sites) {
+    if (!round.undone && curve.contains(round.theta_version))
+      json["site_losses"][site] = curve.at(round.theta_version);
+  }
   const auto eval = archive.evaluations().find(round.theta_version);
   if (round.undone || eval == archive.evaluations().end()) return json;
   json["eval_loss"] = eval->second.loss;
@@ -273,14 +279,26 @@ absl::Status RunHistoryCommand(const Invocation& invocation) {
                 "LOSS", "TOOK", "TOKENS", "LR", "GNORM", "EVAL",
                 "WHY; WORKER SHARE |NORM OF ITS UPDATE|");
   }
+  RunArchive::SiteCurves curves;
+  if (invocation.json) {
+    ASSIGN_OR_RETURN(curves, archive->ReadSiteCurves());
+  }
   const auto print = [&](const RoundRecord& round) {
     if (invocation.json) {
-      std::printf("%s\n", JsonLine(HistoryJson(*archive, round)).c_str());
+      std::printf("%s\n",
+                  JsonLine(HistoryJson(*archive, curves, round)).c_str());
     } else {
       PrintRound(*archive, round, several);
     }
   };
-  return archive->ForEachRound(print, each_part);
+  RETURN_IF_ERROR(archive->ForEachRound(print, each_part));
+  if (invocation.json) return absl::OkStatus();
+  std::map<std::string, SiteLosses> sites;
+  for (const auto& [name, worker] : state.workers) {
+    if (worker.validation.has_value()) sites[name] = worker.validation->losses;
+  }
+  std::fputs(SiteLossTable(sites).c_str(), stdout);
+  return absl::OkStatus();
 }
 
 }  // namespace

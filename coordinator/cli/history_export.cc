@@ -52,6 +52,21 @@ Scalars EvalScalars(const RunArchive& archive,
   return scalars;
 }
 
+Scalars SiteScalars(const RunArchive::SiteCurves& sites,
+                    std::optional<uint64_t> version) {
+  Scalars scalars;
+  for (const auto& [site, curve] : sites) {
+    const auto found = version.has_value() ? curve.find(*version) : curve.end();
+    scalars.emplace_back("site_loss/" + site,
+                         found == curve.end() ? kNotKnown : found->second);
+  }
+  return scalars;
+}
+
+std::optional<uint64_t> VersionOf(const RoundRecord& round) {
+  return IsInModel(round) ? std::optional(round.theta_version) : std::nullopt;
+}
+
 // The scalars of a closed round, each a CSV column and a TensorBoard tag.
 Scalars RoundScalars(const RunArchive& archive, const RoundRecord& round,
                      const CurvePoint& point) {
@@ -68,16 +83,19 @@ Scalars RoundScalars(const RunArchive& archive, const RoundRecord& round,
       {"missing_updates", closed.missing.size()},
       {"rejected_updates", round.refused.size()},
   };
-  const Scalars losses =
-      EvalScalars(archive, IsInModel(round) ? std::optional(round.theta_version)
-                                            : std::nullopt);
+  const Scalars losses = EvalScalars(archive, VersionOf(round));
   scalars.insert(scalars.begin() + 1, losses.begin(), losses.end());
   return scalars;
 }
 
-Scalars InnerScalars(const RoundRecord& round) {
+// The scalars that come last in a row of the CSV file.
+Scalars LaterScalars(const RunArchive::SiteCurves& sites,
+                     const RoundRecord& round) {
   const InnerMeans means = InnerMeansOf(round);
-  return {{"inner_lr", means.lr}, {"grad_norm", means.grad_norm}};
+  Scalars scalars = SiteScalars(sites, VersionOf(round));
+  scalars.insert(scalars.begin(),
+                 {{"inner_lr", means.lr}, {"grad_norm", means.grad_norm}});
+  return scalars;
 }
 
 std::string CsvNumber(double value) {
@@ -126,13 +144,15 @@ std::string CsvText(absl::string_view text) {
 
 absl::Status PrintHistoryCsv(const RunArchive& archive,
                              const RunHistory& timed) {
+  ASSIGN_OR_RETURN(const RunArchive::SiteCurves sites,
+                   archive.ReadSiteCurves());
   std::string csv = "fragment,round,undone,model_version,tokens,time,";
   for (const auto& [name, value] : RoundScalars(archive, {}, {})) {
     absl::StrAppend(&csv, name, ",");
   }
   csv += "closed_because,settings_changed";
   // Later columns come last, so that the others keep their places.
-  for (const auto& [name, value] : InnerScalars({}))
+  for (const auto& [name, value] : LaterScalars(sites, {}))
     absl::StrAppend(&csv, ",", name);
   csv += "\r\n";
   std::fputs(csv.c_str(), stdout);
@@ -155,7 +175,7 @@ absl::Status PrintHistoryCsv(const RunArchive& archive,
     }
     absl::StrAppend(&csv, CsvText(round.closed->reason), ",",
                     SettingsCell(round));
-    for (const auto& [name, value] : InnerScalars(round))
+    for (const auto& [name, value] : LaterScalars(sites, round))
       csv += "," + CsvNumber(value);
     csv += "\r\n";
     std::fputs(csv.c_str(), stdout);
@@ -170,7 +190,11 @@ absl::Status ForEachPoint(
   for (const CurvePoint& point : timed.points())
     time = std::fmin(time, point.time);
   time = std::fmax(time, 0);
-  visit({time, archive.first_tokens(), EvalScalars(archive, 0)});
+  ASSIGN_OR_RETURN(const RunArchive::SiteCurves sites,
+                   archive.ReadSiteCurves());
+  Scalars first = EvalScalars(archive, 0);
+  for (const auto& scalar : SiteScalars(sites, 0)) first.push_back(scalar);
+  visit({time, archive.first_tokens(), std::move(first)});
   // The rounds of different fragments need not end in the order they opened.
   std::multimap<uint64_t, RoundRecord> waiting;
   uint64_t shown = 0;
@@ -184,7 +208,8 @@ absl::Status ForEachPoint(
     time = std::fmax(time, newer ? now : point.time);
     shown = round.theta_version;
     Scalars scalars = RoundScalars(archive, round, point);
-    for (const auto& scalar : InnerScalars(round)) scalars.push_back(scalar);
+    for (const auto& scalar : LaterScalars(sites, round))
+      scalars.push_back(scalar);
     visit({time, round.published.value_or(VersionPublished()).folded_tokens,
            std::move(scalars)});
   };

@@ -7,6 +7,7 @@
 #include "common/base/utf8.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
+#include "coordinator/cli/site_losses.h"
 #include "coordinator/export/loss_text.h"
 #include "coordinator/history/figures.h"
 
@@ -74,7 +75,8 @@ std::string ReportText(const v1::StatusResponse& status,
   if (report.counted_steps == 0 && report.inner_steps > 0) {
     return absl::StrCat(text,
                         "  bytes and time   unknown: no worker has reported "
-                        "since the coordinator last started\n");
+                        "since the coordinator last started\n",
+                        SiteLossTable(status));
   }
   absl::StrAppend(&text, "  bytes            ", FormatBytes(report.sent),
                   " sent, ", FormatBytes(report.received),
@@ -101,7 +103,7 @@ std::string ReportText(const v1::StatusResponse& status,
                   FormatSeconds(report.train_seconds), " training, ",
                   FormatSeconds(report.transfer_seconds), " in transfers, ",
                   FormatSeconds(report.wait_seconds), " waiting\n");
-  return text;
+  return text + SiteLossTable(status);
 }
 
 nlohmann::ordered_json ReportJson(const v1::StatusResponse& status,
@@ -116,6 +118,10 @@ nlohmann::ordered_json ReportJson(const v1::StatusResponse& status,
   json["eval"] = nullptr;
   if (status.has_eval()) json["eval"] = MessageToJson(status.eval());
   if (status.has_losses()) json["losses"] = MessageToJson(status.losses());
+  for (const v1::WorkerStatus& worker : status.workers()) {
+    if (worker.has_validation())
+      json["site_losses"][worker.name()] = MessageToJson(worker.validation());
+  }
   json["bits_per_byte"] = status.eval().bits_per_byte();
   json["bytes_sent"] = report.sent;
   json["bytes_received"] = report.received;

@@ -19,6 +19,7 @@
 #include "coordinator/cli/commands.h"
 #include "coordinator/cli/format.h"
 #include "coordinator/cli/message_json.h"
+#include "coordinator/cli/site_losses.h"
 #include "coordinator/core/facts.h"
 #include "coordinator/export/loss_text.h"
 #include "coordinator/export/mixture_text.h"
@@ -297,7 +298,7 @@ std::string StatusText(const v1::StatusResponse& status, bool details) {
   for (const v1::WorkerStatus& worker : status.workers()) {
     absl::StrAppend(&text, WorkerText(status, worker, width));
   }
-  return text;
+  return text + SiteLossTable(status);
 }
 
 std::string StatusJson(const v1::StatusResponse& status) {

@@ -90,8 +90,8 @@ void CheckEval(const RunFile& file) {
   const std::string& path = file.extras.eval_shard;
   if (path.empty() && file.config.eval.sets.empty() &&
       file.config.data.texts.empty() && file.config.eval.texts.empty()) {
-    for (const char* key :
-         {"eval.dtype", "eval.every", "eval.tokens", "guard.eval_rise"}) {
+    // eval.every and eval.tokens also apply to the sites' private text.
+    for (const char* key : {"eval.dtype", "guard.eval_rise"}) {
       // A Python loop reports a validation loss of its own.
       if (file.table.IsSet(key) && !file.config.model.HasOwnLoop()) {
         file.Warn(key, "set, but nothing is evaluated without eval.shard");

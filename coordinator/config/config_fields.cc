@@ -484,7 +484,7 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
        .value = OrWord(
            Rounds(&eval->every, 1000000), "never",
            [eval] { return eval->every == 0; }, [eval] { eval->every = 0; }),
-       .doc = "How often to evaluate the global model.",
+       .doc = "How often to evaluate the global model, also on private text.",
        .change = at_once});
   table.Add(
       {.path = "eval.tokens",

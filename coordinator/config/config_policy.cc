@@ -62,6 +62,7 @@ Policy MakePolicy(const RunConfig& config) {
     policy.eval_sets.push_back({name, set.file, windows(set.ids)});
   if (eval.shard.has_value() || !eval.sets.empty())
     policy.eval_every = eval.every;
+  policy.site_eval_every = eval.every;
   return policy;
 }
 

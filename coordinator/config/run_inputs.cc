@@ -242,6 +242,24 @@ absl::Status MarkTextDefaults(FileSystem* fs, const std::string& state_dir) {
   return WriteFileAtomic(fs, JoinPath(state_dir, kTextDefaultsMark), "1\n");
 }
 
+absl::Status MarkSiteValidation(FileSystem* fs, const RunConfig& config) {
+  // Even a slow site evaluates all of its own tokens, so they are few.
+  constexpr uint64_t kMaxTokens = 32'000, kShareOfEvalTokens = 8;
+  constexpr uint64_t kMinSequences = 4;
+  const uint64_t seq_len = config.train.seq_len;
+  if (config.eval.every == 0 || seq_len == 0) return absl::OkStatus();
+  const uint64_t wanted = config.eval.tokens == 0 ? config.train.batch_tokens *
+                                                        config.sync.interval / 2
+                                                  : config.eval.tokens;
+  const uint64_t sequences =
+      std::max(kMinSequences,
+               std::min(kMaxTokens, wanted / kShareOfEvalTokens) / seq_len);
+  const std::string dir = RunInputsDir(config.state.dir);
+  RETURN_IF_ERROR(fs->CreateDirs(dir));
+  return WriteFileAtomic(fs, JoinPath(dir, kSiteValidationName),
+                         absl::StrCat(sequences * seq_len, " ", seq_len, "\n"));
+}
+
 std::string SavedEvalSet(const std::string& state_dir, const std::string& name,
                          const std::string& path) {
   return SameNameIn(JoinPath(SavedSetsDir(state_dir), name), path);

@@ -74,6 +74,9 @@ int64_t InheritedContext(FileSystem* fs, const std::string& state_dir);
 // Creates kTextDefaultsMark in the directory of a new run.
 absl::Status MarkTextDefaults(FileSystem* fs, const std::string& state_dir);
 
+// Creates kSiteValidationName for a new run, unless the run never evaluates.
+absl::Status MarkSiteValidation(FileSystem* fs, const RunConfig& config);
+
 // Returns what the run's exports must say of its context and its documents.
 TrainedAs TrainedAsOf(FileSystem* fs, const RunConfig& config);
 

@@ -287,16 +287,11 @@ void AdvanceOwnEval(Draft& draft) {
 
 // The first report on a version opens its evaluation for all active workers.
 // The result is the mean of their reports, weighted by tokens.
-absl::Status OnOwnReport(Draft& draft, const EvalReportEvent& event) {
+absl::Status AddToMean(Draft& draft, const EvalReportEvent& event) {
   const State& state = draft.state();
   if (HasEvalText(draft.policy()) ||
       (state.eval.has_value() && !OwnEvalIsOpen(state))) {
     return absl::FailedPreconditionError("this run evaluates on eval.shard");
-  }
-  if (event.tokens == 0 || event.version > ThetaVersion(state)) {
-    return absl::InvalidArgumentError(
-        absl::StrCat("an evaluation of version ", event.version, " on ",
-                     event.tokens, " tokens is impossible"));
   }
   if (!state.evaluated_until.has_value() ||
       event.version > *state.evaluated_until) {
@@ -326,6 +321,26 @@ absl::Status OnOwnReport(Draft& draft, const EvalReportEvent& event) {
                    " takes no further report from ", event.worker));
 }
 
+// A report extends its site's curve, even if it is too late for the mean.
+absl::Status OnOwnReport(Draft& draft, const EvalReportEvent& event) {
+  const State& state = draft.state();
+  if (event.tokens == 0 || event.version > ThetaVersion(state)) {
+    return absl::InvalidArgumentError(
+        absl::StrCat("an evaluation of version ", event.version, " on ",
+                     event.tokens, " tokens is impossible"));
+  }
+  absl::Status mean =
+      event.slice == kOwnSlice ? AddToMean(draft, event) : absl::OkStatus();
+  const auto site = state.workers.find(event.worker);
+  if (site == state.workers.end()) return mean;
+  const std::optional<SiteCurve>& curve = site->second.validation;
+  if (curve.has_value() && event.version <= curve->losses.newest_version)
+    return mean;
+  draft.Add(
+      SiteEvaluated{event.worker, event.version, event.loss_sum, event.tokens});
+  return absl::OkStatus();
+}
+
 }  // namespace
 
 std::optional<EvalView> SliceView(const Policy& policy,
@@ -348,7 +363,7 @@ std::optional<EvalView> SliceView(const Policy& policy,
 }
 
 absl::Status OnEvent(Draft& draft, const EvalReportEvent& event) {
-  if (event.slice == kOwnSlice) return OnOwnReport(draft, event);
+  if (event.slice >= kPrivateTextSlice) return OnOwnReport(draft, event);
   const State& state = draft.state();
   const std::vector<EvalSlice>* slices = nullptr;
   if (state.eval.has_value() && state.eval->version == event.version) {

@@ -501,6 +501,17 @@ struct EvalAbandoned {
   friend bool operator==(const EvalAbandoned&, const EvalAbandoned&) = default;
 };
 
+// A site has evaluated the global model on its own validation data.
+struct SiteEvaluated {
+  std::string worker;
+  uint64_t version = 0;
+  double loss_sum = 0;
+  uint64_t tokens = 0;
+
+  double loss() const { return loss_sum / static_cast<double>(tokens); }
+  friend bool operator==(const SiteEvaluated&, const SiteEvaluated&) = default;
+};
+
 struct PauseChanged {
   bool paused = false;
   std::string reason;
@@ -583,7 +594,7 @@ using Fact =
                  PauseChanged, StopRequested, RunFinished, LineageStarted,
                  SettingsChanged, LeaseAdded, DataLeased, DataReclaimed,
                  SnapshotWritten, UpdatesRequested, RunContinued, KeepChanged,
-                 UpdateWithdrawn, TextAssigned, TextPrepared>;
+                 UpdateWithdrawn, TextAssigned, TextPrepared, SiteEvaluated>;
 
 }  // namespace diloco
 

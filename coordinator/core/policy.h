@@ -84,7 +84,9 @@ struct Policy : RoundSettings {
   // The lowest cosine allowed between an update and the others.
   double screen_cosine = kNoCosine;
   Codec codec_up = Codec::kFp16;
-  uint32_t eval_every = 0;    // Versions; 0: never.
+  uint32_t eval_every = 0;  // Versions; 0: never.
+  // The cadence for the sites' private text, which needs no eval.shard.
+  uint32_t site_eval_every = 0;
   uint64_t eval_windows = 0;  // Sequences of eval.shard, over all slices.
   uint64_t eval_text = 0;     // The fingerprint of eval.shard.
   std::vector<EvalSet> eval_sets;

@@ -128,6 +128,9 @@ struct Apply {
     worker.refusal.clear();
     const bool new_data = worker.data.files != fact.files ||
                           (fact.stage.has_value() && !worker.stages.empty());
+    if (new_data) worker.validation.reset();
+    if (worker.validation.has_value() && worker.stages.empty())
+      worker.validation = {.losses = worker.validation->losses};
     worker.data.files = fact.files;
     worker.knows_stages = fact.knows_stages;
     if (fact.stage.has_value()) worker.stages.push_back(*fact.stage);
@@ -279,6 +282,12 @@ struct Apply {
     }
     state.eval.reset();
     ++state.abandoned_evals;
+    return absl::OkStatus();
+  }
+
+  absl::Status operator()(const SiteEvaluated& fact) {
+    ASSIGN_OR_RETURN(WorkerState * worker, FindWorker(state, fact.worker));
+    AddSiteLoss(worker->validation, fact.version, fact.loss());
     return absl::OkStatus();
   }
 
@@ -436,6 +445,7 @@ struct Apply {
     }
     for (auto& [name, worker] : state.workers) {
       StartAfresh(worker);
+      ForgetSiteLossesFrom(worker.validation, other ? version : version + 1);
       RevokeData(state, name);
     }
     for (const auto& [source, tokens] : fact.undone_sources) {

@@ -14,6 +14,7 @@
 #include "coordinator/core/facts.h"
 #include "coordinator/core/guard_state.h"
 #include "coordinator/core/kept_models.h"
+#include "coordinator/core/site_curve.h"
 
 namespace diloco {
 
@@ -68,6 +69,7 @@ struct WorkerState {
   bool knows_stages = false;
   // So many rounds of fragment 0 in a row were aggregated without it.
   uint64_t rounds_missed = 0;
+  std::optional<SiteCurve> validation;  // On the site's own data.
 
   friend bool operator==(const WorkerState&, const WorkerState&) = default;
 };

@@ -159,6 +159,14 @@ RunView ViewFor(const Policy& policy, const State& state, const Soft& soft,
   view.data.grants = known->second.data.grants;
   if (policy.text)
     view.data.shards = ShardsToHold(state.data, known->second.data);
+  if (known->second.validation.has_value())
+    view.site_losses = known->second.validation->losses;
+  if (policy.site_eval_every > 0 && state.started &&
+      (state.finished || CompletesMultipleOf(state, policy.site_eval_every))) {
+    view.site_eval = {.version = ThetaVersion(state),
+                      .slice = kPrivateTextSlice,
+                      .versions = ThetaVersions(state)};
+  }
   // A repeated probe can wait for all slices, and so for the best reference.
   const bool probed =
       soft.workers.contains(worker) && soft.workers.at(worker).probed;

@@ -54,6 +54,12 @@ void RunHistory::Learn(const Fact& fact, double time) {
       eval_.slice_sets.push_back(slice.set);
   } else if (const auto* report = std::get_if<EvalReported>(&fact)) {
     Evaluate(*report);
+  } else if (const auto* site = std::get_if<SiteEvaluated>(&fact)) {
+    CurvePoint* const point = PointOf(site->version);
+    if (point != nullptr && point->site_losses.size() < kMaxSiteLosses) {
+      point->site_losses[site->worker] = Rounded(site->loss());
+      revision_ = sequence_;
+    }
   } else if (const auto* lineage = std::get_if<LineageStarted>(&fact)) {
     Rewind(*lineage);
   } else if (const auto* pause = std::get_if<PauseChanged>(&fact);
@@ -145,10 +151,8 @@ void RunHistory::Evaluate(const EvalReported& report) {
     eval_.tokens += report.tokens;
   }
   if (--eval_.slices_left > 0) return;
-  const auto point = std::find_if(
-      points_.rbegin(), points_.rend(),
-      [&](const CurvePoint& at) { return at.version <= report.version; });
-  if (point == points_.rend()) return;
+  CurvePoint* const point = PointOf(report.version);
+  if (point == nullptr) return;
   point->eval_loss =
       Rounded(eval_.loss_sum / static_cast<double>(eval_.tokens));
   point->set_losses.clear();
@@ -156,6 +160,13 @@ void RunHistory::Evaluate(const EvalReported& report) {
     point->set_losses[name] =
         Rounded(sum.first / static_cast<double>(sum.second));
   revision_ = sequence_;
+}
+
+CurvePoint* RunHistory::PointOf(uint64_t version) {
+  const auto point = std::find_if(
+      points_.rbegin(), points_.rend(),
+      [version](const CurvePoint& at) { return at.version <= version; });
+  return point == points_.rend() ? nullptr : &*point;
 }
 
 void RunHistory::Rewind(const LineageStarted& lineage) {
@@ -191,7 +202,9 @@ void RunHistory::Thin() {
     const double eval_loss = std::fmax(kept->eval_loss, point->eval_loss);
     auto set_losses =
         (eval_loss == point->eval_loss ? point : kept)->set_losses;
+    auto site_losses = (kept->site_losses.empty() ? point : kept)->site_losses;
     if (point->train_loss > kept->train_loss) *kept = *point;
+    kept->site_losses = std::move(site_losses);
     kept->set_losses = std::move(set_losses);
     kept->eval_loss = eval_loss;
   }
@@ -205,7 +218,9 @@ nlohmann::json RunHistory::ToJson() const {
     points.push_back({p.version, p.fragment, p.round, p.tokens, p.time,
                       p.seconds, p.tokens_per_second, p.train_loss, p.eval_loss,
                       p.norm, p.lr});
-    if (!p.set_losses.empty()) points.back().push_back(p.set_losses);
+    if (p.set_losses.empty() && p.site_losses.empty()) continue;
+    points.back().push_back(p.set_losses);
+    if (!p.site_losses.empty()) points.back().push_back(p.site_losses);
   }
   Json events = Json::array();
   for (const NotableEvent& event : events_) {
@@ -294,6 +309,9 @@ RunHistory RunHistory::FromJson(const nlohmann::json& json) {
     if (p.size() <= 11) continue;
     for (const auto& [name, loss] : p.at(11).items())
       history.points_.back().set_losses[name] = FigureOf(loss);
+    if (p.size() <= 12) continue;
+    for (const auto& [name, loss] : p.at(12).items())
+      history.points_.back().site_losses[name] = FigureOf(loss);
   }
   for (const nlohmann::json& event : json.at("events")) {
     history.events_.push_back(

@@ -33,6 +33,8 @@ struct CurvePoint {
   double norm = kNotKnown;
   double lr = kNotKnown;  // The mean inner learning rate of the round's steps.
   std::map<std::string, double> set_losses = {};  // The losses on eval.sets.
+  // The losses on the sites' own validation data.
+  std::map<std::string, double> site_losses = {};
 };
 
 // Returns the mean pseudo-gradient norm of a round's members.
@@ -49,6 +51,8 @@ class RunHistory {
   static constexpr size_t kMaxWorkerLosses = 40;
   // Beyond this many curves, the least recently updated one is dropped.
   static constexpr size_t kMaxWorkerCurves = 512;
+  // Each point has the validation losses of at most this many sites.
+  static constexpr size_t kMaxSiteLosses = 16;
 
   // Adds the next journal record, whose number must be position() + 1. The
   // journal stores no times, so `time` is known only for records that are
@@ -103,6 +107,8 @@ class RunHistory {
   void Close(const RoundClosed& closed);
   void Publish(const VersionPublished& published, double time);
   void Evaluate(const EvalReported& report);
+  // Returns the last point that is not later than `version`, or null.
+  CurvePoint* PointOf(uint64_t version);
   void Rewind(const LineageStarted& lineage);
   void Thin();
 

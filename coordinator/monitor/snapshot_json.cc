@@ -18,6 +18,8 @@ constexpr size_t kMaxStateBytes = 64;
 nlohmann::json WorkerJson(const WorkerSnapshot& worker, absl::Duration uptime) {
   const WorkerReport& report = worker.report;
   const ProgressReport& beat = report.progress;
+  const SiteLosses own = report.validation.value_or(
+      SiteLosses{.first = kNotKnown, .best = kNotKnown, .newest = kNotKnown});
   return {{"name", report.name},
           {"membership", report.membership},
           {"state", Printable(beat.state.substr(0, kMaxStateBytes))},
@@ -27,6 +29,9 @@ nlohmann::json WorkerJson(const WorkerSnapshot& worker, absl::Duration uptime) {
           {"heard_since_start", HeardSinceStart(report.since_heard, uptime)},
           {"tokens", report.tokens_folded},
           {"loss", Rounded(IfMeasured(beat.loss))},
+          {"validation_first", Rounded(own.first)},
+          {"validation_best", Rounded(own.best)},
+          {"validation_newest", Rounded(own.newest)},
           {"tokens_per_second", Rounded(worker.tokens_per_second)},
           {"utilisation", Rounded(worker.utilisation)},
           {"ranks", IfMeasured(beat.ranks)},

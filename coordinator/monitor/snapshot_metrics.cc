@@ -47,6 +47,21 @@ Samples SetLossSamples(const std::optional<EvalResult>& eval) {
   return samples;
 }
 
+// A site that has left keeps its losses, so that a finished run shows them.
+Samples SiteLossSamples(const std::vector<WorkerSnapshot>& workers) {
+  Samples samples;
+  for (const WorkerSnapshot& snapshot : workers) {
+    const WorkerReport& worker = snapshot.report;
+    if (!worker.validation.has_value()) continue;
+    const SiteLosses& losses = *worker.validation;
+    for (const auto& [which, loss] :
+         {std::pair("first", losses.first), std::pair("best", losses.best),
+          std::pair("newest", losses.newest)})
+      samples.push_back({loss, {{"worker", worker.name}, {"which", which}}});
+  }
+  return samples;
+}
+
 std::vector<CollectedMetric> RunMetrics(const RunSnapshot& run) {
   const StatusReport& status = run.status;
   return {
@@ -58,6 +73,10 @@ std::vector<CollectedMetric> RunMetrics(const RunSnapshot& run) {
        "Loss of the latest evaluated model version on each of eval.sets, in "
        "nats per token.",
        SetLossSamples(status.eval)},
+      {"diloco_coordinator_site_validation_loss",
+       "The first, best and newest loss of the global model on each site's own "
+       "validation data, in nats per token.",
+       SiteLossSamples(run.workers)},
       {"diloco_coordinator_health_findings",
        "Findings on the run's health, by kind; 0 in a healthy run. dilococtl "
        "status gives their causes.",

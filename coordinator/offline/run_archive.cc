@@ -84,6 +84,20 @@ absl::Status RunArchive::ForEachFact(
   return Journal::Scan(fs_, dir_, take).status();
 }
 
+absl::StatusOr<RunArchive::SiteCurves> RunArchive::ReadSiteCurves() const {
+  SiteCurves curves;
+  if (!has_site_losses_) return curves;
+  RETURN_IF_ERROR(ForEachFact([&curves](const Fact& fact) {
+    if (const auto* site = std::get_if<SiteEvaluated>(&fact)) {
+      curves[site->worker][site->version] = site->loss();
+    } else if (const auto* lineage = std::get_if<LineageStarted>(&fact)) {
+      for (auto& [name, curve] : curves)
+        curve.erase(curve.upper_bound(lineage->version()), curve.end());
+    }
+  }));
+  return curves;
+}
+
 absl::Status RunArchive::ForEachRound(
     const std::function<void(const RoundRecord&)>& visit,
     bool each_part) const {
@@ -170,6 +184,8 @@ absl::Status RunArchive::Learn(const Fact& fact) {
     for (const EvalOpened::Slice& slice : eval->slices) {
       if (!slice.set.empty()) eval_sets_.insert(slice.set);
     }
+  } else if (std::holds_alternative<SiteEvaluated>(fact)) {
+    has_site_losses_ = true;
   } else if (const auto* opened = std::get_if<RoundOpened>(&fact)) {
     by_round_[{opened->fragment, opened->round}] = rounds_.size();
     rounds_.emplace_back().settings.swap(settings_);

@@ -96,6 +96,10 @@ class RunArchive {
   }
   // Returns the name of every validation set that the run has had.
   const std::set<std::string>& eval_sets() const { return eval_sets_; }
+  // Reads each site's losses on its own validation data, by version, without
+  // those that were undone.
+  using SiteCurves = std::map<std::string, std::map<uint64_t, double>>;
+  absl::StatusOr<SiteCurves> ReadSiteCurves() const;
   // The round that made a version; null for version 0 and unknown ones. What a
   // rollback undid is unknown.
   const RoundRecord* RoundOfVersion(uint32_t fragment, uint64_t version) const;
@@ -130,6 +134,7 @@ class RunArchive {
   JournalTail tail_;
   RunCreated created_;
   std::set<std::string> eval_sets_;
+  bool has_site_losses_ = false;
   std::optional<RunContinued> continued_;
   State state_;
   uint64_t keep_free_bytes_ = 0;

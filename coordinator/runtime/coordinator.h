@@ -96,6 +96,7 @@ struct WorkerReport {
   bool leased = false;
   bool delivered = false;
   double upload_seconds = 0;  // Of its last update; 0: not measured yet.
+  std::optional<SiteLosses> validation = {};
 };
 
 struct StatusReport {

@@ -36,15 +36,18 @@ struct HealthFinding {
     kStall,
     kFailingJob,
     kSettings,
-    kDeletedVersion
+    kDeletedVersion,
+    kWorseningSite
   };
   static constexpr const char* kNames[] = {
-      "diverging",      "not_advancing",  "odd_worker",   "disk",
-      "certificate",    "store",          "waiting",      "stuck_worker",
-      "absent_site",    "repeating_data", "lost_version", "validation_rising",
-      "mixture",        "unused_gpu",     "checkpoint",   "lagging_worker",
-      "text",           "stall",          "failing_job",  "settings",
-      "deleted_version"};
+      "diverging",      "not_advancing", "odd_worker",
+      "disk",           "certificate",   "store",
+      "waiting",        "stuck_worker",  "absent_site",
+      "repeating_data", "lost_version",  "validation_rising",
+      "mixture",        "unused_gpu",    "checkpoint",
+      "lagging_worker", "text",          "stall",
+      "failing_job",    "settings",      "deleted_version",
+      "worsening_site"};
 
   Kind kind = kDiverging;
   std::string worker;  // The worker concerned; empty unless there is just one.
@@ -57,7 +60,7 @@ struct HealthFinding {
     return kind == kWaiting || kind == kAbsentSite || kind == kRepeatingData ||
            kind == kValidationRising || kind == kMixture ||
            kind == kLaggingWorker || kind == kSettings ||
-           kind == kDeletedVersion;
+           kind == kDeletedVersion || kind == kWorseningSite;
   }
 };
 

@@ -48,6 +48,13 @@ absl::StatusOr<std::string> ServedText::Read(const TextRange& range) {
   if (range.name == kDocumentEndName &&
       options_.fs->Exists(JoinPath(options_.state_dir, kTextDefaultsMark)))
     return range.offset > 0 ? "" : absl::StrCat(options_.settings.document_end);
+  if (range.name == kSiteValidationName) {
+    const std::string path =
+        JoinPath(options_.state_dir, "inputs/" + range.name);
+    if (!options_.fs->Exists(path))
+      return absl::NotFoundError("the run has no such file");
+    return range.offset > 0 ? "" : ReadFile(options_.fs, path);
+  }
   if (!range.name.empty()) {
     ASSIGN_OR_RETURN(const absl::string_view content, NamedFile(range.name));
     return std::string(absl::ClippedSubstr(content, range.offset, range.bytes));

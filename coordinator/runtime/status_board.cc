@@ -14,6 +14,7 @@
 #include "coordinator/core/parts.h"
 #include "coordinator/core/soft.h"
 #include "coordinator/runtime/idle_guards.h"
+#include "coordinator/runtime/site_findings.h"
 
 namespace diloco {
 namespace {
@@ -62,6 +63,7 @@ WorkerReport WorkerStatusOf(const Policy& policy, const State& state,
   out.peer = worker.peer;
   out.rounds_folded = RoundsOf(state, worker);
   out.tokens_folded = worker.tokens_folded;
+  if (worker.validation.has_value()) out.validation = worker.validation->losses;
   if (const auto it = soft.workers.find(name); it != soft.workers.end()) {
     out.since_heard = now - it->second.last_heard.value_or(started_at);
     out.upload_seconds = it->second.upload_seconds;
@@ -270,6 +272,7 @@ void StatusBoard::OnDurable(const AppliedFact& applied, absl::Time wall_time) {
         DataFindings(from_.sequencer.policy(), from_.sequencer.state());
   if (std::holds_alternative<RoundClosed>(fact) ||
       std::holds_alternative<EvalReported>(fact) ||
+      std::holds_alternative<SiteEvaluated>(fact) ||
       std::holds_alternative<SettingsChanged>(fact)) {
     from_.sequencer.soft().data_repeats = SayDataRepeats(FindingsOfData());
     LogNewFindings();
@@ -316,6 +319,8 @@ std::vector<HealthFinding> StatusBoard::Findings() const {
     findings.push_back({HealthFinding::kFailingJob, "", std::move(job)});
   const Policy& policy = from_.sequencer.policy();
   const State& state = from_.sequencer.state();
+  std::ranges::move(WorseningSites(policy, state),
+                    std::back_inserter(findings));
   std::string advice = UntrainedModelAdvice(policy, state);
   if (advice.empty())
     advice = FleetSizeAdvice(policy, state, options.changes.derived);

@@ -16,7 +16,7 @@ namespace diloco {
 DILOCO_FIELDS(WorkerReport, name, membership, refusal, draining, peer,
               (since_heard, AS, seconds_since_heard), rounds_folded,
               tokens_folded, (progress, APART), leased, delivered,
-              (upload_seconds, APART));
+              (upload_seconds, APART), validation);
 DILOCO_FIELDS(StatusReport::Fragment, (open_round, AS, round), version, digest,
               (open_for, AS, open_seconds), (deadline, AS, deadline_seconds),
               leased, delivered, folding, opened_because, late,

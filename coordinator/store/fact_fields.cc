@@ -118,6 +118,7 @@ DILOCO_RECORD(EvalReassigned, eval_reassigned, version, slice, worker, reason);
 DILOCO_RECORD(EvalReported, eval_reported, version, slice, worker, loss_sum,
               tokens);
 DILOCO_RECORD(EvalAbandoned, eval_abandoned, version, reason);
+DILOCO_RECORD(SiteEvaluated, site_evaluated, worker, version, loss_sum, tokens);
 DILOCO_RECORD(PauseChanged, pause_changed, paused, reason, guard);
 DILOCO_RECORD(StopRequested, stop_requested, after_round, reason);
 DILOCO_RECORD(RunFinished, run_finished, reason);

@@ -145,6 +145,12 @@ def sync_phase(phase: str, about: str = "") -> timeseries.Panel:
     return by_worker(phase.capitalize(), "s", query, about).span(6)
 
 
+def site_losses(which: str) -> timeseries.Panel:
+    query = run("site_validation_loss", f'which="{which}"', by="worker")
+    about = "Only sites with private text, or with a Python loop that validates, have this loss."
+    return by_worker(f"Validation loss at each site: {which}", "none", query, about)
+
+
 def run_rows() -> dict[str, list[Panel]]:
     activity = rate("worker_activity_seconds_total", by="activity", window="15m")
     learning_rate = f"avg({each_worker('learning_rate')})"
@@ -170,6 +176,11 @@ def run_rows() -> dict[str, list[Panel]]:
             ),
             graph("Pseudo-gradient norm", "none", {"mean": run("pseudogradient_norm")}),
             graph("Inner learning rate", "sci", {"mean": learning_rate}),
+        ],
+        "Is the model better on each site's own data?": [
+            site_losses("newest"),
+            site_losses("best"),
+            site_losses("first"),
         ],
         "Are the accelerators busy?": [
             graph(

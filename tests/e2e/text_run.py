@@ -86,3 +86,59 @@ class TextRun(harness.Cluster):
 
     def shards(self, number):
         return list(Path(self.dir).glob(f"scratch-{number}/text-shards/*"))
+
+
+class PrivateRun(TextRun):
+    """A run whose sites can have private text."""
+
+    def __init__(self, workers=2, rounds=6, change=None):
+        own = {"eval": {"every": "1 round", "tokens": 8192}, "join": {"wait_for": workers}}
+        own["keep"] = {"every": "1 round"}
+        super().__init__("none", workers, rounds, harness.merged(own, change or {}))
+
+    def start_site(self, number, texts=None, name="text.jsonl"):
+        path = f"own-{number}/{name}"
+        if texts is not None:
+            self.write(path, json_lines(texts) if name.endswith("jsonl") else texts.encode())
+        return self.start_worker(number, flags=["--text", self.path(path)])
+
+    def site_file(self, number, name):
+        [path] = Path(self.dir).glob(f"scratch-{number}/private-shards/*/{name}")
+        return path
+
+    def held_out(self, number):
+        ids = array.array("I", self.site_file(number, "validation.npy").read_bytes()[128:])
+        return bytes(list(ids)).decode()
+
+    def trained(self, number):
+        ids = array.array("H", self.site_file(number, "train-0.bin").read_bytes())
+        return bytes(list(ids)).decode()
+
+    def curve(self, site):
+        return {
+            int(record.get("version", 0)): record["loss_sum"] / int(record["tokens"])
+            for record in self.records("site_evaluated")
+            if record["worker"] == site
+        }
+
+    def summary(self, site):
+        [row] = [row for row in self.status()["workers"] if row["name"] == site]
+        return row.get("validation")
+
+    def worsening(self):
+        health = self.status().get("health", [])
+        return {one["worker"]: one["text"] for one in health if one["kind"] == "worsening_site"}
+
+    def must(self, *arguments):
+        done = self.ctl(*arguments)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def loss_of_export(self, version, number):
+        out = self.path(f"export-{version}")
+        self.must("export", "--version", str(version), "--out", out)
+        shard = self.site_file(number, "validation.npy")
+        flags = ["--model", out, "--data", shard, f"--seq-len={harness.SEQ_LEN}", "--json"]
+        done = harness.run([harness.WORKER, "eval", *flags])
+        assert done.returncode == 0, done.stderr
+        return json.loads(done.stdout)["loss"]

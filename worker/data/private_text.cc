@@ -15,6 +15,7 @@
 #include "common/text/dataset_directory.h"
 #include "common/text/text_inputs.h"
 #include "common/text/tokenize.h"
+#include "worker/data/private_validation.h"
 
 namespace diloco {
 namespace {
@@ -123,7 +124,8 @@ absl::StatusOr<TextSpec> ChooseOptions(FileSystem* fs, const NamedText& text,
 // Replaces the earlier results in `dir` by one called `name`.
 absl::Status WriteResult(FileSystem* fs, const TextSpec& spec,
                          const TextInputs& inputs, TokenizeOptions options,
-                         const std::string& dir, const std::string& name) {
+                         const std::string& dir, const std::string& name,
+                         const std::string& validation) {
   options.out = JoinPath(dir, name);
   ASSIGN_OR_RETURN(const std::vector<std::string> earlier, fs->List(dir));
   for (const std::string& other : earlier) {
@@ -131,6 +133,9 @@ absl::Status WriteResult(FileSystem* fs, const TextSpec& spec,
       RemoveTree(fs, JoinPath(dir, other));
   }
   RETURN_IF_ERROR(fs->CreateDirs(JoinPath(options.out, "tokenizer")));
+  if (!validation.empty())
+    RETURN_IF_ERROR(WriteFileAtomic(
+        fs, JoinPath(options.out, kPrivateValidationName), validation));
   for (const auto& [file, content] : inputs.tokenizer)
     RETURN_IF_ERROR(WriteFileAtomic(
         fs, JoinPath(options.out, "tokenizer/" + file), content));
@@ -195,7 +200,8 @@ absl::StatusOr<std::string> TokenizePrivateText(FileSystem* fs, NamedText text,
                    NameOfResult(fs, spec, options, inputs.tokenizer));
   request =
       Sha256(absl::StrCat(request, text.path, " ", inputs.document_end, " ",
-                          text.sets_special_tokens, inputs.recipe.has_value()))
+                          text.sets_special_tokens, inputs.recipe.has_value(),
+                          inputs.site_validation))
           .ToHex();
   const auto found =
       FindTextInputs(fs, text.path, TextOptionsOf(spec), options.on_note);
@@ -220,10 +226,23 @@ absl::StatusOr<std::string> TokenizePrivateText(FileSystem* fs, NamedText text,
            "these options of `text` in the worker file would suit it better: "
         << DescribeReading(chosen);
   }
+  absl::StatusOr<std::string> validation = "";
+  if (!inputs.site_validation.empty() && options.in[0] != kStandardInput)
+    validation = HoldOutPrivateText(fs, text, inputs, dir, options);
+  // A transient error must not change what the site trains on.
+  if (!absl::IsInvalidArgument(validation.status()))
+    RETURN_IF_ERROR(validation.status());
   ASSIGN_OR_RETURN(const std::string name,
                    NameOfResult(fs, spec, options, inputs.tokenizer));
-  if (!is_finished(name))
-    RETURN_IF_ERROR(WriteResult(fs, spec, inputs, options, dir, name));
+  if (!is_finished(name)) {
+    RETURN_IF_ERROR(WriteResult(fs, spec, inputs, options, dir, name,
+                                validation.value_or("")));
+  }
+  if (!validation.ok()) {
+    DILOCO_LOG(WARNING) << "this site gets no validation loss of its own, and "
+                           "trains on all of its text: "
+                        << Printable(validation.status().message());
+  }
   WriteFileAtomic(
       fs, last_path,
       absl::StrJoin({request, files, name, DescribeReading(spec)}, "\n"))

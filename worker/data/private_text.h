@@ -9,6 +9,9 @@
 
 namespace diloco {
 
+// The validation shard, if there is one, lies beside the training shard.
+inline constexpr char kPrivateValidationName[] = "validation.npy";
+
 // Returns the path of the shard, which lies below `dir`. An earlier result is
 // used again while the text and the tokenizer are the same, and an interrupted
 // call resumes.

@@ -16,7 +16,8 @@ absl::StatusOr<TextInputs> FetchTextInputs(const ReadRunText& read) {
   constexpr uint64_t kLargestInput = 256 << 20;
   TextInputs inputs;
   std::vector<std::string> names = TokenizerFileNames();
-  names.insert(names.end(), {kRecipeName, kDocumentEndName, kContinuousName});
+  names.insert(names.end(), {kRecipeName, kDocumentEndName, kContinuousName,
+                             kSiteValidationName});
   for (const std::string& name : names) {
     absl::StatusOr<std::string> content =
         read({.name = name, .bytes = kLargestInput});
@@ -33,6 +34,8 @@ absl::StatusOr<TextInputs> FetchTextInputs(const ReadRunText& read) {
       inputs.document_end = *content;
     } else if (name == kContinuousName) {
       inputs.continuous = true;
+    } else if (name == kSiteValidationName) {
+      inputs.site_validation = *content;
     } else {
       inputs.tokenizer[name] = *std::move(content);
     }

@@ -22,7 +22,8 @@ struct TextInputs {
   std::optional<TextRecipe> recipe;  // Absent in a run without data.text.
   // The content of kDocumentEndName, or "" in a run of 0.6.0.
   std::string document_end;
-  bool continuous = false;  // The run has kContinuousName.
+  bool continuous = false;      // The run has kContinuousName.
+  std::string site_validation;  // The content of kSiteValidationName, or "".
 };
 absl::StatusOr<TextInputs> FetchTextInputs(const ReadRunText& read);
 

@@ -93,6 +93,7 @@ absl::Status Agent::JoinRun(bool fresh) {
       membership_.Join(steps_.data(), fresh,
                        std::max(steps_.cursor(), checkpoints_.found_cursor())));
   if (membership_.lineage() != lineage) DropHeld();
+  site_evaluator_.Reset();
   s_.progress.text.reset();  // A fork may number the pieces differently.
   s_.Report("starting");
   s_.link->Start();
@@ -254,6 +255,11 @@ Action Agent::ChooseAction(RunView& view, Leaving leaving, bool may_act) {
   if ((action.kind == Kind::kStep || action.kind == Kind::kWait) && !leaving_ &&
       evaluator_.ShouldRepeatProbe(view)) {
     action.kind = Kind::kProbe;
+  }
+  if (site_evaluator_.IsDue(view, steps_.data()) && !leaving_ &&
+      (action.kind == Kind::kStep || action.kind == Kind::kWait ||
+       action.kind == Kind::kFinish)) {
+    action = {.kind = Kind::kEvaluate, .slice = kPrivateTextSlice};
   }
   return action;
 }

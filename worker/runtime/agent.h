@@ -17,6 +17,7 @@
 #include "worker/runtime/inner_loop.h"
 #include "worker/runtime/join.h"
 #include "worker/runtime/session.h"
+#include "worker/runtime/site_evaluation.h"
 #include "worker/runtime/versions.h"
 
 namespace diloco {
@@ -101,6 +102,7 @@ class Agent {
   Outbox outbox_;
   Inbox inbox_{s_};
   SliceEvaluator evaluator_{s_, inbox_};
+  SiteEvaluator site_evaluator_{s_};
   Checkpointer checkpoints_{s_, steps_, outbox_};
   IdleTimer idle_{s_.options.idle_timeout};
 

@@ -64,6 +64,8 @@ absl::Status Agent::Perform(const Action& action, const RunView& view) {
       return Probe(view);
     case Kind::kEvaluate:
       s_.Report("evaluating");
+      if (action.slice == kPrivateTextSlice)
+        return site_evaluator_.Evaluate(view, steps_.data());
       return evaluator_.EvaluateSlice(view, action.version, action.slice);
     case Kind::kLeave:
     case Kind::kFinish:

@@ -3,6 +3,7 @@
 #define WORKER_RUNTIME_BATCH_SOURCE_H_
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -10,6 +11,7 @@
 #include "common/config/run_settings.h"
 #include "common/data/data_range.h"
 #include "common/data/data_stage.h"
+#include "common/data/token_file.h"
 #include "common/protocol/run_view.h"
 #include "worker/sync/batch.h"
 
@@ -55,6 +57,8 @@ class BatchSource {
   virtual absl::StatusOr<Batch> Sample(int64_t windows) {
     return Read(0, windows);
   }
+
+  std::optional<TokenFile> validation;  // Held out of the site's private text.
 };
 
 }  // namespace diloco

@@ -20,7 +20,64 @@ uint64_t NewestVersionSeen(Link& link) {
   return newest;
 }
 
+absl::StatusOr<LossSum> SumLosses(AgentSession& session, const TokenFile& file,
+                                  const EvalView& eval) {
+  const int64_t seq_len = session.joined.settings.train.seq_len;
+  const auto total = static_cast<int64_t>(
+      SequencesOf(file, session.joined.settings.train.seq_len));
+  const int64_t end = static_cast<int64_t>(eval.first_window + eval.windows);
+  if (end > total) {
+    return absl::InternalError(
+        absl::StrCat("slice ", eval.slice, " ends at sequence ", end,
+                     ", the evaluation shard has ", total));
+  }
+  const int64_t per_batch = std::max<int64_t>(
+      1, static_cast<int64_t>(session.joined.settings.train.batch_tokens) /
+             seq_len);
+  LossSum sum;
+  for (int64_t w = static_cast<int64_t>(eval.first_window); w < end;
+       w += per_batch) {
+    // The coordinator reassigns a draining worker's slice.
+    if (session.link->hand_in_by().has_value()) {
+      return absl::CancelledError("leaving");
+    }
+    Batch batch;
+    batch.windows = std::min(per_batch, end - w);
+    batch.ids_per_window = seq_len + 1;
+    batch.document_end = session.joined.settings.document_end;
+    batch.ids.resize(static_cast<size_t>(batch.windows * batch.ids_per_window));
+    for (int64_t row = 0; row < batch.windows; ++row) {
+      RETURN_IF_ERROR(file.ReadFor(
+          static_cast<uint64_t>(session.joined.settings.model.vocab),
+          static_cast<uint64_t>((w + row) * seq_len),
+          absl::MakeSpan(batch.ids).subspan(
+              static_cast<size_t>(row * batch.ids_per_window),
+              static_cast<size_t>(batch.ids_per_window))));
+    }
+    ASSIGN_OR_RETURN(const LossSum part,
+                     session.trainer->EvaluateAnchor(batch));
+    sum.loss_sum += part.loss_sum;
+    sum.tokens += part.tokens;
+  }
+  return sum;
+}
+
 }  // namespace
+
+uint64_t SequencesOf(const TokenFile& file, uint32_t seq_len) {
+  return file.tokens() == 0 ? 0 : (file.tokens() - 1) / seq_len;
+}
+
+absl::StatusOr<LossSum> EvaluateSequences(AgentSession& session,
+                                          const TokenFile& file,
+                                          const EvalView& eval) {
+  absl::StatusOr<LossSum> sum;
+  RETURN_IF_ERROR(session.trainer->replica->WhileEvaluating([&] {
+    sum = SumLosses(session, file, eval);
+    return sum.status();
+  }));
+  return sum;
+}
 
 absl::StatusOr<const TokenFile*> SliceEvaluator::FileOf(const EvalView& eval) {
   const TokenFormat format = s_.joined.settings.eval_format;
@@ -41,51 +98,7 @@ absl::StatusOr<const TokenFile*> SliceEvaluator::FileOf(const EvalView& eval) {
 
 absl::StatusOr<LossSum> SliceEvaluator::EvaluateWindows(const EvalView& eval) {
   ASSIGN_OR_RETURN(const TokenFile* const file, FileOf(eval));
-  absl::StatusOr<LossSum> sum;
-  RETURN_IF_ERROR(s_.trainer->replica->WhileEvaluating([&] {
-    sum = SumLosses(eval, file);
-    return sum.status();
-  }));
-  return sum;
-}
-
-absl::StatusOr<LossSum> SliceEvaluator::SumLosses(const EvalView& eval,
-                                                  const TokenFile* file) {
-  const int64_t seq_len = s_.joined.settings.train.seq_len;
-  const int64_t ids = static_cast<int64_t>(file->tokens());
-  const int64_t total = ids < seq_len + 1 ? 0 : (ids - 1) / seq_len;
-  const int64_t end = static_cast<int64_t>(eval.first_window + eval.windows);
-  if (end > total) {
-    return absl::InternalError(
-        absl::StrCat("slice ", eval.slice, " ends at sequence ", end,
-                     ", the evaluation shard has ", total));
-  }
-  const int64_t per_batch = std::max<int64_t>(
-      1, static_cast<int64_t>(s_.joined.settings.train.batch_tokens) / seq_len);
-  LossSum sum;
-  for (int64_t w = static_cast<int64_t>(eval.first_window); w < end;
-       w += per_batch) {
-    // The coordinator reassigns a draining worker's slice.
-    if (s_.link->hand_in_by().has_value()) {
-      return absl::CancelledError("leaving");
-    }
-    Batch batch;
-    batch.windows = std::min(per_batch, end - w);
-    batch.ids_per_window = seq_len + 1;
-    batch.document_end = s_.joined.settings.document_end;
-    batch.ids.resize(static_cast<size_t>(batch.windows * batch.ids_per_window));
-    for (int64_t row = 0; row < batch.windows; ++row) {
-      RETURN_IF_ERROR(
-          file->Read(static_cast<uint64_t>((w + row) * seq_len),
-                     absl::MakeSpan(batch.ids).subspan(
-                         static_cast<size_t>(row * batch.ids_per_window),
-                         static_cast<size_t>(batch.ids_per_window))));
-    }
-    ASSIGN_OR_RETURN(const LossSum part, s_.trainer->EvaluateAnchor(batch));
-    sum.loss_sum += part.loss_sum;
-    sum.tokens += part.tokens;
-  }
-  return sum;
+  return EvaluateSequences(s_, *file, eval);
 }
 
 absl::Status SliceEvaluator::EvaluateSlice(const RunView& view,

@@ -11,6 +11,15 @@
 
 namespace diloco {
 
+// Returns the number of whole sequences that `file` has.
+uint64_t SequencesOf(const TokenFile& file, uint32_t seq_len);
+
+// Evaluates the global model that the worker holds on the sequences of `file`
+// that `eval` names. Returns CANCELLED if the worker begins to leave.
+absl::StatusOr<LossSum> EvaluateSequences(AgentSession& session,
+                                          const TokenFile& file,
+                                          const EvalView& eval);
+
 class SliceEvaluator {
  public:
   SliceEvaluator(AgentSession& session, const Inbox& inbox)
@@ -34,8 +43,6 @@ class SliceEvaluator {
   // Downloads the slice's shard, unless this process has done so before.
   absl::StatusOr<const TokenFile*> FileOf(const EvalView& eval);
   absl::StatusOr<LossSum> EvaluateWindows(const EvalView& eval);
-  absl::StatusOr<LossSum> SumLosses(const EvalView& eval,
-                                    const TokenFile* file);
 
   AgentSession& s_;
   const Inbox& inbox_;

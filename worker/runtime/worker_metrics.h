@@ -2,6 +2,8 @@
 #ifndef WORKER_RUNTIME_WORKER_METRICS_H_
 #define WORKER_RUNTIME_WORKER_METRICS_H_
 
+#include <limits>
+
 #include "common/metrics/metrics.h"
 
 namespace diloco {
@@ -27,6 +29,10 @@ struct WorkerMetrics {
                                  "failed its digest check.")),
         loss(registry->AddGauge("diloco_worker_train_loss",
                                 "Loss of the last step, nats per token.")),
+        validation_loss(registry->AddGauge(
+            "diloco_worker_validation_loss",
+            "Latest loss of the global model on what is held out of this "
+            "site's private text, in nats per token; NaN without any.")),
         grad_norm(registry->AddGauge(
             "diloco_worker_grad_norm",
             "Global gradient norm of the last step before clipping.")),
@@ -51,6 +57,7 @@ struct WorkerMetrics {
             "diloco_worker_sync_work_seconds_total",
             "Time that the training thread spent on synchronisation, without "
             "waiting for results.")) {
+    validation_loss->Set(std::numeric_limits<double>::quiet_NaN());
     registry->AddDeprecatedName("diloco_worker_train_loss",
                                 "diloco_worker_loss");
     registry->AddDeprecatedName("diloco_worker_step_duration_seconds",
@@ -64,6 +71,7 @@ struct WorkerMetrics {
   Counter* const rounds;
   Counter* const digest_mismatches;
   Gauge* const loss;
+  Gauge* const validation_loss;
   Gauge* const grad_norm;
   Gauge* const learning_rate;
   Gauge* const tokens_per_second;

@@ -3,7 +3,7 @@
 // The columns of a point in RunHistory::ToJson.
 const POINT = {
   round: 2, tokens: 3, seconds: 5, throughput: 6, trainLoss: 7, evalLoss: 8, norm: 9, lr: 10,
-  sets: 11,
+  sets: 11, sites: 12,
 };
 
 const SET_COLORS = 8; // The style sheet has this many. Further sets reuse them with dashes.
@@ -14,21 +14,29 @@ Dygraph.PLUGINS.splice(Dygraph.PLUGINS.indexOf(Dygraph.Plugins.Legend), 1);
 const latestWith = (points, column) => points.findLast((point) => point[column] !== null);
 
 // A loss is undefined if the set was not evaluated at that point, and null if it is not finite.
-const setLoss = (point, name) => (
-  Object.hasOwn(point?.[POINT.sets] ?? {}, name) ? point[POINT.sets][name] : undefined);
+const setLoss = (point, { column, set }) => (
+  Object.hasOwn(point?.[column] ?? {}, set) ? point[column][set] : undefined);
 
-const valueAt = (point, { column, set }) => (set ? setLoss(point, set) : point?.[column]) ?? null;
+const valueAt = (point, series) => (series.set ? setLoss(point, series) : point?.[series.column]) ?? null;
 
 // Sets are ordered by their first appearance, so that a new one leaves the others' colours alone.
-function setSeries(points) {
-  const names = new Set(points.flatMap((point) => Object.keys(point[POINT.sets] ?? {})));
-  const newest = points.findLast((point) => point[POINT.sets] || point[POINT.evalLoss] !== null);
+// A site's validation data is a set too.
+function namedSeries(points, column) {
+  const names = new Set(points.flatMap((point) => Object.keys(point[column] ?? {})));
   return [...names].map((set, i) => ({
+    column,
     set,
-    label: setLoss(newest, set) === undefined ? `${set} (removed)` : set,
+    label: set,
     color: `set-${i % SET_COLORS}`,
     dashed: Math.floor(i / SET_COLORS) % 2 === 1,
   }));
+}
+
+function setSeries(points) {
+  const newest = points.findLast((point) => (
+    Object.keys(point[POINT.sets] ?? {}).length > 0 || point[POINT.evalLoss] !== null));
+  return namedSeries(points, POINT.sets).map((series) => (
+    setLoss(newest, series) === undefined ? { ...series, label: `${series.set} (removed)` } : series));
 }
 
 // On a short plot, the built-in ticker can choose a step that is beyond the largest value. This one
@@ -109,7 +117,7 @@ class Chart {
     const keys = this.series.map((series) => {
       const { label, column, set, color, dashed } = series;
       const shown = point ?? (set
-        ? this.points.findLast((each) => setLoss(each, set) !== undefined)
+        ? this.points.findLast((each) => setLoss(each, series) !== undefined)
         : latestWith(this.points, column));
       const value = this.format(valueAt(shown, series));
       if (!label) return element('span', '', value);
@@ -144,6 +152,7 @@ class Curves {
         { label: 'Training', column: POINT.trainLoss, color: 'training' },
         { label: 'Evaluation', column: POINT.evalLoss, color: 'eval' },
       ], formatLoss, { zoomCallback, connectSeparatedPoints: true }),
+      new Chart('sites', [], formatLoss, { zoomCallback, connectSeparatedPoints: true }),
       new Chart('throughput', [{ column: POINT.throughput, color: 'training' }], formatCount, area),
       new Chart('norm', [{ column: POINT.norm, color: 'training' }], formatCount, area),
       new Chart('lr', [{ column: POINT.lr, color: 'training' }], formatCount, area),
@@ -169,7 +178,9 @@ class Curves {
     this.points = points;
     const margin = 0.012 * this.share; // Keeps the first and last dots whole.
     const range = this.zoom ?? [1 - this.share - margin, 1 + margin].map((at) => this.start + at * this.span);
-    const [loss] = this.charts;
+    const [loss, sites] = this.charts;
+    sites.series = namedSeries(points, POINT.sites);
+    find('#sites').hidden = sites.series.length === 0;
     loss.series = [...loss.series.filter(({ set }) => !set), ...setSeries(points)];
     for (const chart of this.charts) chart.draw(points, range);
   }

@@ -21,6 +21,12 @@ const COLUMNS = [
   { key: 'status', label: 'Status', format: String },
   { key: 'loss', label: 'Loss', format: formatLoss, hint: 'Loss of the latest inner step' },
   { key: 'curve', label: 'Loss curve', hint: 'Mean loss of each recent update, on one scale for all' },
+  ...['first', 'best', 'newest'].map((which) => ({
+    key: `validation_${which}`,
+    label: `${capitalise(which)} validation`,
+    format: formatLoss,
+    hint: `The ${which} loss of the global model on the site's own validation data`,
+  })),
   { key: 'ranks', label: 'Ranks', format: (n) => String(n ?? 1), hint: 'Processes in the island' },
   { key: 'tokens_per_second', label: 'Tokens/s', format: formatCount, hint: 'Speed while training' },
   { key: 'utilisation', label: 'Utilisation', format: formatPercent, hint: 'Time spent training' },

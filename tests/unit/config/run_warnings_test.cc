@@ -65,7 +65,7 @@ TEST_CASE("keys that others leave without effect give a warning") {
   const auto loaded = Parse(absl::StrCat(
       kRunBase,
       "export: {every: never, keep: 3}\n"
-      "guard: {eval_rise: 0.3, action: pause}\neval: {every: 1 round}\n"));
+      "guard: {eval_rise: 0.3, action: pause}\neval: {dtype: uint32}\n"));
   REQUIRE(loaded.ok());
   REQUIRE(loaded->warnings.size() == 3);
   CHECK(loaded->warnings.back() ==
@@ -73,7 +73,7 @@ TEST_CASE("keys that others leave without effect give a warning") {
         "export.every");
   CHECK(Parse(absl::StrCat(kRunBase, "export: {every: 50, keep: 3}\n"))
             ->warnings.empty());
-  for (const char* key : {"eval.every: set", "guard.eval_rise: set"}) {
+  for (const char* key : {"eval.dtype: set", "guard.eval_rise: set"}) {
     INFO(key);
     CHECK(std::any_of(loaded->warnings.begin(), loaded->warnings.end(),
                       [key](const std::string& warning) {

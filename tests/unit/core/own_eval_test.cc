@@ -107,15 +107,24 @@ TEST_CASE("the guard starts afresh when other workers evaluate") {
   REQUIRE_FALSE(run.state.paused);
 }
 
-TEST_CASE("an own loss that is repeated, late or impossible is refused") {
+TEST_CASE("an own loss that is repeated or impossible is refused") {
   SelfEvaluatingRun run;
   REQUIRE(absl::IsInvalidArgument(run.Report("a", 2, 1)));
   REQUIRE(absl::IsInvalidArgument(run.Report("a", 1, 1, 0)));
   REQUIRE(run.Report("a", 1, 1).ok());
   REQUIRE(absl::IsFailedPrecondition(run.Report("a", 1, 2)));
-  REQUIRE(absl::IsFailedPrecondition(run.Report("b", 0, 2)));
-  run.policy.eval_windows = 2;
-  REQUIRE(absl::IsFailedPrecondition(run.Report("b", 1, 2)));
+}
+
+TEST_CASE("a loss that the mean cannot take still extends its site's curve") {
+  SelfEvaluatingRun run;
+  REQUIRE(run.Report("a", 1, 1).ok());
+  SECTION("it is late") { REQUIRE(run.Report("b", 0, 2).ok()); }
+  SECTION("the run has a validation shard") {
+    run.policy.eval_windows = 2;
+    REQUIRE(run.Report("b", 1, 2).ok());
+  }
+  CHECK(run.Count<EvalReported>() == 1);
+  CHECK(run.View("b").site_losses->newest == 2);
 }
 
 }  // namespace

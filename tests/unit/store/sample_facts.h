@@ -157,7 +157,8 @@ inline std::vector<Fact> SampleFacts() {
                   {},
                   {{"b", 1, 2}}},
       TextAssigned{"a", {3, 5}},
-      TextPrepared{"a", {3, 1025, 77}}};
+      TextPrepared{"a", {3, 1025, 77}},
+      SiteEvaluated{"a", 4, 12.5, 5}};
 }
 
 }  // namespace diloco

@@ -6,7 +6,7 @@ from ._initial import load_export, save_initial
 from ._options import WorkerOptions
 from ._scheduler import scheduler
 from ._shards import Shard
-from ._status import Round, Status, Validation, WorkerStatus
+from ._status import Round, SiteLosses, Status, Validation, WorkerStatus
 from ._version import find_version
 from ._worker import Sync, Worker
 
@@ -16,6 +16,7 @@ __all__ = [
     "DilocoError",
     "Round",
     "Shard",
+    "SiteLosses",
     "Status",
     "Sync",
     "TemporaryDilocoError",

@@ -9,6 +9,18 @@ from typing import Any
 
 
 @dataclass(frozen=True)
+class SiteLosses:
+    """The global model's losses on one site's own validation data, with their versions."""
+
+    first: float
+    first_version: int
+    best: float
+    best_version: int
+    newest: float
+    newest_version: int
+
+
+@dataclass(frozen=True)
 class WorkerStatus:
     """A worker as of its last heartbeat.
 
@@ -16,6 +28,7 @@ class WorkerStatus:
         membership: "active", "suspect", "lost", "left", "refused" or "evicted".
         tokens: Its tokens that are in the global model.
         metrics: The newest value of each metric that it has logged by name.
+        validation: The losses on its own validation data, if it has reported any.
     """
 
     name: str
@@ -24,6 +37,7 @@ class WorkerStatus:
     loss: float | None
     learning_rate: float
     metrics: dict[str, float]
+    validation: SiteLosses | None = None
 
 
 @dataclass(frozen=True)
@@ -125,6 +139,18 @@ def _worker(worker: dict[str, Any]) -> WorkerStatus:
         loss=None if loss == 0 else _number(loss),
         learning_rate=_number(beat.get("lr", 0)),
         metrics={each["name"]: _number(each["value"]) for each in beat.get("metrics", [])},
+        validation=_site_losses(worker["validation"]) if worker.get("validation") else None,
+    )
+
+
+def _site_losses(losses: dict[str, Any]) -> SiteLosses:
+    return SiteLosses(
+        first=_number(losses["first"]),
+        first_version=losses["first_version"],
+        best=_number(losses["best"]),
+        best_version=losses["best_version"],
+        newest=_number(losses["newest"]),
+        newest_version=losses["newest_version"],
     )
 
 

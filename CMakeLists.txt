@@ -2,7 +2,7 @@
 # One directory is one static library; programs land in build/<preset>/bin.
 cmake_minimum_required(VERSION 3.25)
 # The programs, the packages and the wheel all take their version from this line.
-project(diloco VERSION 0.8.0 LANGUAGES CXX)
+project(diloco VERSION 0.9.0 LANGUAGES CXX)
 
 option(DILOCO_BUILD_WORKER_TORCH "Build what links LibTorch: diloco-worker and its tests" ON)
 option(DILOCO_BUILD_TESTS "Build the tests and benches" ON)

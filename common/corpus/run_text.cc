@@ -159,6 +159,7 @@ class RecipeMaker {
     if (request_.only_validation &&
         (!listed.validation.has_value() || !named.spec.split.empty()))
       listed.validation = listed.training;
+    if (!request_.uses_own_split) listed.validation.reset();
     now = std::move(listed.training);
     for (const RecipeSource& pinned : known) {
       auto moved =

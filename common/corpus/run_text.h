@@ -36,6 +36,7 @@ struct RunTextRequest {
   // named, so a restart needs no hub, and a fork keeps its trunk's pieces.
   std::string saved;
   TextNote note;
+  bool uses_own_split = true;    // A dataset's validation split is preferred.
   bool only_validation = false;  // No worker trains on `texts`.
 };
 absl::StatusOr<RunText> MakeRunText(FileSystem* fs,

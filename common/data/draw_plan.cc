@@ -104,7 +104,8 @@ std::vector<std::string> DrawPlan::Repeats(uint64_t cursor) const {
       repeats.push_back(absl::StrCat(
           Printable(use.source.name), " has run out after ",
           use.source.sequences,
-          " sequences and starts again. Add data to the worker's `mixture`"));
+          " sequences and starts again. Give the worker more text, or add "
+          "shards to its `mixture`"));
     } else if (twin != uses.end()) {
       repeats.push_back(absl::StrCat(Printable(use.source.name),
                                      " shares files with ",

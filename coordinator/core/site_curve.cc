@@ -9,6 +9,7 @@ namespace diloco {
 namespace {
 
 constexpr double kNoiseShare = 0.02;
+constexpr double kJitters = 2;
 constexpr double kBeyondLuckShare = 0.25;
 constexpr uint32_t kHighResults = 4;
 // Another site's loss may be this share of the rise above its own best.
@@ -34,31 +35,27 @@ void AddSiteLoss(std::optional<SiteCurve>& curve, uint64_t version,
   if (curve->lowest == kNoLoss) curve->recent.fill(loss);
   std::shift_right(curve->recent.begin(), curve->recent.end(), 1);
   curve->recent[0] = loss;
+  const double bend = std::abs(loss - 2 * curve->recent[1] + curve->recent[2]);
+  if (std::isfinite(bend)) curve->jitter += (bend - curve->jitter) / 4;
   curve->level = std::min(curve->level, std::ranges::max(curve->recent));
   if (loss < curve->lowest) {
     curve->lowest = curve->highest = loss;
     curve->lowest_version = version;
   }
   curve->highest = std::max(curve->highest, loss);
-  const bool is_high = (IsAbove(loss, curve->level, kNoiseShare) ||
-                        IsAbove(loss, curve->lowest, kBeyondLuckShare)) &&
-                       2 * loss >= curve->lowest + curve->highest;
+  const bool above_level = IsAbove(loss, curve->level, kNoiseShare) &&
+                           loss > curve->level + kJitters * curve->jitter;
+  const bool is_high =
+      (above_level || IsAbove(loss, curve->lowest, kBeyondLuckShare)) &&
+      2 * loss >= curve->lowest + curve->highest;
   curve->high_results = is_high ? curve->high_results + 1 : 0;
-}
-
-void ForgetSiteLossesFrom(std::optional<SiteCurve>& curve, uint64_t version) {
-  if (!curve.has_value() || curve->losses.newest_version < version) return;
-  const SiteLosses known = curve->losses;
-  curve.reset();
-  if (known.first_version < version)
-    AddSiteLoss(curve, known.first_version, known.first);
-  if (known.best_version < version && known.best_version > known.first_version)
-    AddSiteLoss(curve, known.best_version, known.best);
 }
 
 bool IsWorsening(const State& state, const std::string& site) {
   const std::optional<SiteCurve>& own = state.workers.at(site).validation;
-  if (!own.has_value() || own->high_results < kHighResults) return false;
+  if (!own.has_value() || own->high_results < kHighResults ||
+      own->losses.newest == kNoLoss)
+    return false;
   const uint64_t since = own->lowest_version;
   const double rise = own->losses.newest - own->lowest;
   const std::optional<KeptModels::Best>& best = state.kept.best;

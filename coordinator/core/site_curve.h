@@ -24,6 +24,8 @@ struct SiteCurve {
   // not exceeded, so that one lucky result cannot set it.
   double level = kNoLoss;
   std::array<double, 3> recent = {};
+  // The recent mean of the curve's second difference, which a trend leaves low.
+  double jitter = 0;
   double highest = 0;         // The highest loss since the lowest.
   uint32_t high_results = 0;  // The number of high results in a row.
 
@@ -33,9 +35,6 @@ struct SiteCurve {
 // `version` must be later than that of the curve's newest loss.
 void AddSiteLoss(std::optional<SiteCurve>& curve, uint64_t version,
                  double loss);
-
-// Forgets the losses of `version` and later ones, which a rollback has undone.
-void ForgetSiteLossesFrom(std::optional<SiteCurve>& curve, uint64_t version);
 
 // Returns whether the site's loss has risen and stays high, while the run's
 // validation loss or that of another site has continued to fall.

@@ -445,7 +445,9 @@ struct Apply {
     }
     for (auto& [name, worker] : state.workers) {
       StartAfresh(worker);
-      ForgetSiteLossesFrom(worker.validation, other ? version : version + 1);
+      if (worker.validation.has_value() &&
+          worker.validation->losses.newest_version > version)
+        worker.validation.reset();
       RevokeData(state, name);
     }
     for (const auto& [source, tokens] : fact.undone_sources) {

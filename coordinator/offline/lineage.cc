@@ -44,6 +44,33 @@ absl::Status AppendToJournal(FileSystem* fs, const std::string& state_dir,
   return journal->Commit();
 }
 
+// Appends `records` and `lineage`. That record ends each site's curve of which
+// it undoes a part, so the first, best and last surviving losses follow it.
+absl::Status AppendLineage(const RunArchive& archive, std::vector<Fact> records,
+                           const LineageStarted& lineage,
+                           Leadership* store = nullptr) {
+  constexpr uint64_t kLastLosses = 3;
+  records.emplace_back(lineage);
+  ASSIGN_OR_RETURN(RunArchive::SiteCurves curves, archive.ReadSiteCurves());
+  for (const auto& [name, worker] : archive.state().workers) {
+    if (!worker.validation.has_value()) continue;
+    const SiteLosses& before = worker.validation->losses;
+    if (before.newest_version <= lineage.version()) continue;
+    std::map<uint64_t, double>& curve = curves[name];
+    curve.erase(curve.begin(), curve.lower_bound(before.first_version));
+    curve.erase(curve.upper_bound(lineage.version()), curve.end());
+    double best = kNoLoss;
+    for (const auto& [version, loss] : curve) best = std::min(best, loss);
+    uint64_t left = curve.size();
+    for (const auto& [version, loss] : curve) {
+      if (left-- <= kLastLosses || version == before.first_version ||
+          loss == best)
+        records.emplace_back(SiteEvaluated{name, version, loss, 1});
+    }
+  }
+  return AppendToJournal(archive.fs(), archive.dir(), records, store);
+}
+
 // Makes sure that the version has an intact snapshot to continue from.
 absl::StatusOr<SnapshotFiles> SnapshotToResume(
     RunArchive& archive, uint32_t fragment, uint64_t version,
@@ -313,7 +340,7 @@ absl::StatusOr<LineageStarted> RollBack(FileSystem* fs,
     absl::StrAppend(&fact.reason, "; the journal had lost its end, and ",
                     ahead.size(), " objects of later rounds are deleted");
   }
-  RETURN_IF_ERROR(AppendToJournal(fs, state_dir, {fact}, store));
+  RETURN_IF_ERROR(AppendLineage(*archive, {}, fact, store));
   if (!ahead.empty()) {
     RETURN_IF_ERROR(WithContext(RemoveObjects(*bucket, ahead),
                                 "the rollback must be repeated"));
@@ -383,8 +410,7 @@ absl::StatusOr<LineageStarted> RestoreBackup(
         absl::StrAppend(&fact.reason, "; ", kept.Describe(), " is not intact");
     }
     RETURN_IF_ERROR(BeginAtSalvage(*archive, backup, fact));
-    records.emplace_back(fact);
-    return AppendToJournal(fs, dir, records);
+    return AppendLineage(*archive, std::move(records), fact);
   };
   CopyOptions options;
   options.accept_loss = accept_loss;

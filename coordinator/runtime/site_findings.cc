@@ -7,15 +7,20 @@
 namespace diloco {
 namespace {
 
-// Returns the tokens of the site's newest update, as a share of the largest
-// among the sites' newest updates.
+// Returns the site's tokens as a share of the largest site's, in their newest
+// updates or in the whole run, whichever is higher.
 double RelativeSize(const State& state, const std::string& site) {
-  uint64_t own = 0, largest = 1;
+  double newest = 0, largest_newest = 1, largest = 1;
   for (const auto& [name, update] : state.fragments[0].last_committed) {
-    if (name == site) own = update.value.tokens;
-    largest = std::max(largest, update.value.tokens);
+    const auto tokens = static_cast<double>(update.value.tokens);
+    if (name == site) newest = tokens;
+    largest_newest = std::max(largest_newest, tokens);
   }
-  return static_cast<double>(own) / static_cast<double>(largest);
+  for (const auto& [name, worker] : state.workers)
+    largest = std::max(largest, static_cast<double>(worker.tokens_folded));
+  return std::max(
+      newest / largest_newest,
+      static_cast<double>(state.workers.at(site).tokens_folded) / largest);
 }
 
 std::string Remedy(const Policy& policy, const State& state,
@@ -24,11 +29,12 @@ std::string Remedy(const Policy& policy, const State& state,
   const double size = RelativeSize(state, site);
   if (size >= kOutweighedBelow ||
       (!policy.steps_by_speed && policy.weighting == Weighting::kUniform)) {
-    return "If the site repeats its data, give it more. Otherwise its data "
-           "conflicts with the others', so fine-tune the final model on it";
+    return "Such a rise may pass. If it lasts and the site repeats its data, "
+           "give the site more. Otherwise its data conflicts with the others', "
+           "so fine-tune the final model on it";
   }
   return absl::StrFormat(
-      "Its updates have only %.0f%% of the tokens of the largest site's. To "
+      "It trains at most %.0f%% of the tokens of the largest site. To "
       "make the sites count equally, run dilococtl set %s",
       100 * size,
       policy.steps_by_speed ? "sync.steps equal" : "sync.weight uniform");
@@ -49,11 +55,12 @@ std::vector<HealthFinding> WorseningSites(const Policy& policy,
     const SiteCurve& curve = *site.validation;
     findings.push_back(
         {HealthFinding::kWorseningSite, name,
-         absl::StrFormat("the model is getting worse on the data of %s, while "
-                         "it improves elsewhere: the site's validation loss "
-                         "has risen from %.4f at version %d to %.4f. %s",
-                         name, curve.lowest, curve.lowest_version,
-                         curve.losses.newest, Remedy(policy, state, name))});
+         absl::StrFormat(
+             "the model is getting worse on the data of %s in "
+             "particular: the site's validation loss has risen from "
+             "%.4f at version %d to %.4f. %s",
+             name, curve.lowest, curve.lowest_version, curve.losses.newest,
+             Remedy(policy, state, name))});
   }
   return findings;
 }

@@ -46,12 +46,12 @@ class Results(unittest.TestCase):
         default = headline.best_of_each_arm(records)[headline.DEFAULT]
         text = " ".join(claims.README.read_text("utf-8").split())
         for phrase in (
-            f"two sites reach a loss {x(study.ours, 2, 100)} times as fast as one tuned site",
+            f"two sites reach a given loss {x(study.ours, 2, 100)} times as fast",
             f"eight sites {x(study.ours, 8, 100)} times",
-            f"reaches {x(study.synchronous, 8, 500, speed_up.INT4_BYTES)}",
-            f"our {x(study.ours, 8, 500)}",
+            f"both methods are {x(study.synchronous, 8, 500, speed_up.INT4_BYTES)} times",
+            f"both methods are {x(study.ours, 8, 500)} times",
             f"send {headline.traffic(default)[2]} times fewer bytes",
-            f"end {headline.gap(default, records).removeprefix('+')} higher in loss",
+            f"their loss is {headline.gap(default, records).removeprefix('+')} higher",
         ):
             self.assertIn(phrase, text)
 
@@ -71,8 +71,8 @@ class Results(unittest.TestCase):
         for phrase in (
             f"10 M parameters in {seconds('ours')} s",
             f"an all-reduce takes {seconds('gloo')} s",
-            f"we take {seconds('ours', sites=8, loss_percent=0, coordinator_mbit=50)} s",
-            f"against its {seconds('gloo', sites=8, loss_percent=0)} s",
+            f"exchange takes {seconds('ours', sites=8, loss_percent=0, coordinator_mbit=50)} s",
+            f"an all-reduce only {seconds('gloo', sites=8, loss_percent=0)} s",
         ):
             self.assertIn(phrase, text)
 

@@ -218,6 +218,8 @@ class Monitoring(unittest.TestCase):
         queries = [query for query in queries if not re.search(only_with_store, query)]
         # This series exists only during a wait, which text_sources_test.py brings about.
         queries.remove("diloco_coordinator_workers_awaiting_text")
+        # These need a site with private text, so site_losses_test.py runs them.
+        queries = [query for query in queries if "site_validation_loss" not in query]
         self.assertGreater(len(queries), 50)
         for query in queries:
             self.cluster.wait(lambda query=query: self.query(query), query, pause=0.5)

@@ -1,6 +1,7 @@
 """Each site validates the global model on a part of its own private text."""
 
 import csv
+import functools
 import io
 import json
 import random
@@ -12,7 +13,9 @@ from pathlib import Path
 import first_run
 import harness
 from browser import Browser
-from text_run import PrivateRun, documents
+from monitoring_test import dashboard_queries
+from prometheus_server import Prometheus
+from text_run import PrivateRun, documents, json_lines
 
 SMALL = "worker-0"
 
@@ -69,9 +72,13 @@ class SiteLosses(unittest.TestCase):
         for cells in csv.DictReader(io.StringIO(run.must("history", state, "--csv"))):
             loss = curve[int(cells["model_version"])]
             self.assertAlmostEqual(float(cells[f"site_loss/{SMALL}"]), loss, delta=1e-6)
-        run.wait_metric(
-            f'_site_validation_loss{{which="best",worker="{SMALL}"}} {str(curve[best])[:5]}'
-        )
+        prometheus = Prometheus(run, run.settings["listen"]["metrics"], "1s")
+        queries = [query for query in dashboard_queries() if "site_validation_loss" in query]
+        for which, loss in wanted.items():
+            [query] = [each.replace("$run", "genesis") for each in queries if f'"{which}"' in each]
+            series = run.wait(functools.partial(prometheus.query, query), query, pause=0.5)
+            shown = {each["metric"]["worker"]: float(each["value"][1]) for each in series}
+            self.assertAlmostEqual(shown[SMALL], loss)
         browser = Browser(run)
         browser.driver.get(f"http://{run.settings['listen']['metrics']}/")
         browser.wait_text("#sites .keys", f"{SMALL} {curve[30]:.2f}"[:-1])
@@ -116,6 +123,7 @@ class SiteLosses(unittest.TestCase):
             )
             self.check_against_exports(run, run.curve(SMALL))
             self.assertIsNone(run.summary("worker-1"))
+            self.assertIn(f"site's text version={6 * first_run.FRAGMENTS} ", run.workers[0].log())
             self.assertIn("losses", run.status())
             held, trained = run.held_out(0), run.trained(0)
             self.assertGreater(len(held), 4 * harness.SEQ_LEN)
@@ -156,13 +164,16 @@ class SiteLosses(unittest.TestCase):
             self.assertEqual(run.held_out(0), held)
             self.assertEqual(run.summary(SMALL)["first"], first)
 
+            before = run.curve(SMALL)
             run.coordinator.terminate()
-            run.must("rollback", run.path("state"), "--to", "2")
+            run.must("rollback", run.path("state"), "--to", "4")
             run.start_coordinator()
-            self.assertLessEqual(run.summary(SMALL)["newest_version"], 2)
+            kept = {version: loss for version, loss in before.items() if version <= 4}
+            wanted = {"first": first, "best": min(kept.values()), "newest": kept[max(kept)]}
+            self.assertEqual({key: run.summary(SMALL)[key] for key in wanted}, wanted)
             run.start_site(0, texts + documents("more", 500))
             run.train(2)
-            self.assertEqual(run.summary(SMALL)["first_version"], 2)
+            self.assertEqual(run.summary(SMALL)["first_version"], 4)
 
     def test_a_run_that_has_started_and_its_fork_keep_their_data(self):
         with PrivateRun(workers=1, rounds=2) as run:
@@ -181,6 +192,15 @@ class SiteLosses(unittest.TestCase):
             run.finish()
             self.assertEqual(run.trained(0).splitlines(), texts)
             self.assertIsNone(run.summary(SMALL))
+
+    def test_a_validation_split_beside_the_text_changes_nothing(self):
+        with PrivateRun(workers=1, rounds=1) as run:
+            run.write("own/train.jsonl", json_lines(documents("own", 2000)))
+            run.write("own/validation.jsonl", b"")
+            run.start_coordinator()
+            run.start_worker(0, flags=["--text", run.path("own")])
+            run.finish()
+            self.assertEqual(list(run.curve(SMALL)), [0, 1])
 
     def test_a_site_trains_on_all_of_a_short_text(self):
         with PrivateRun(workers=1, rounds=1) as run:

@@ -40,6 +40,7 @@ class TextReading(unittest.TestCase):
         ):
             with self.subTest(text), TextRun(workers=1) as run:
                 use_private_chats(run)
+                run.settings["eval"] = {"every": "never"}  # The site then holds nothing out.
                 run.settings["data"] |= {"packing": packing, "eos_id": 257} if packing else {}
                 late = [*documents("prose", 2000, noise=200), *map(CHAT.format, range(3000))]
                 run.write("late.jsonl", json_lines(late))

@@ -29,12 +29,14 @@ absl::StatusOr<std::string> HoldOutPrivateText(FileSystem* fs,
   request.tokenizer = inputs.tokenizer;
   request.vocab = std::numeric_limits<int32_t>::max();  // Checked on use.
   request.saved = dir;
+  // Only a change of the training files makes the site tokenize again.
+  request.uses_own_split = false;
   request.note = [](const std::string&) {};  // Tokenize has the same notes.
   ASSIGN_OR_RETURN(RunText made, MakeRunText(fs, request));
   const uint32_t excerpt = made.recipe.sources[0].excerpt_tokens;
   if (made.validation.empty())
     return absl::InvalidArgumentError(
-        "the text has too few distinct documents");
+        "the text is too short, or repeats its documents");
   if (excerpt > 0 && options.excerpt_tokens > 0 &&
       excerpt != options.excerpt_tokens) {
     return absl::InvalidArgumentError(

@@ -458,6 +458,7 @@ void Agent::TellWhatIsKept() {
 
 absl::Status Agent::Finish(const absl::Status& status) {
   absl::Status outcome = status;
+  site_evaluator_.LogLast();
   // A checkpoint has every update that was taken.
   outbox_.FinishSpooling();
   // A superseded session must not touch the run, nor the scratch of the process

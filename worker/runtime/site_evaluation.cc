@@ -70,16 +70,19 @@ void SiteEvaluator::Log(const RunView& view, uint64_t version, double loss) {
   constexpr uint64_t kLogEvery = 5;
   const SiteLosses before =
       view.site_losses.value_or(SiteLosses{.first = loss, .best = loss});
-  const std::string line = absl::StrFormat(
+  unlogged_ = absl::StrFormat(
       "validation on this site's text version=%d loss=%.4f first=%.4f "
       "best=%.4f worker=%s",
       version, loss, before.first, std::fmin(before.best, loss),
       s_.options.worker);
-  if (evaluations_++ % kLogEvery == 0 || view.phase == RunPhase::kFinished) {
-    DILOCO_LOG(INFO) << line;
-  } else {
-    DILOCO_LOG(DEBUG) << line;
-  }
+  if (evaluations_++ % kLogEvery == 0) return LogLast();
+  DILOCO_LOG(DEBUG) << unlogged_;
+}
+
+void SiteEvaluator::LogLast() {
+  if (unlogged_.empty()) return;
+  DILOCO_LOG(INFO) << unlogged_;
+  unlogged_.clear();
 }
 
 }  // namespace diloco

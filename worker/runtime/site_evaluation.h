@@ -4,6 +4,7 @@
 #define WORKER_RUNTIME_SITE_EVALUATION_H_
 
 #include <optional>
+#include <string>
 
 #include "worker/runtime/session.h"
 
@@ -20,6 +21,8 @@ class SiteEvaluator {
   bool IsDue(const RunView& view, const BatchSource& data);
   // IsDue must be true.
   absl::Status Evaluate(const RunView& view, const BatchSource& data);
+  // Logs the last loss, unless it is in the log already.
+  void LogLast();
 
  private:
   struct Result {
@@ -37,6 +40,7 @@ class SiteEvaluator {
   std::optional<uint64_t> evaluated_;  // The newest version that was evaluated.
   std::optional<Result> unsent_;
   uint64_t evaluations_ = 0;
+  std::string unlogged_;
 };
 
 }  // namespace diloco

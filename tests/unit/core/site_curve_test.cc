@@ -88,6 +88,13 @@ TEST_CASE("a site worsens only by a lasting rise that the others lack") {
   CHECK_FALSE(is_worsening({2, 2, 2.005, 2.01, 2.02, 2.03}, falling));
   CHECK_FALSE(is_worsening({2, 2, 2, 2.4, 2.6, 2.8}, falling));
   CHECK_FALSE(is_worsening({3, 2, 2.2, 2.2, 2.2, 2.2}, falling));
+  CHECK_FALSE(
+      is_worsening({.988, .962, .973, .89, .943, .976, .897, .924, .92, .903,
+                    .937, .951, .972, .943, .991, .947},
+                   {16, 15, 14, 13, 12, 11, 10, 9, 8, 7, 6, 5, 4, 3, 2, 1}));
+  // The guards report a loss that is not finite.
+  CHECK_FALSE(
+      is_worsening({2, 2, kNoLoss, kNoLoss, kNoLoss, kNoLoss}, falling));
   // The site is recovering.
   CHECK(is_worsening({2, 2.2, 2.4, 2.6, 2.8, 2.7}, falling));
   CHECK_FALSE(is_worsening({2, 2.2, 2.4, 2.6, 2.8, 2.3}, falling));
@@ -110,21 +117,6 @@ TEST_CASE("a loss that is not finite is never a site's best") {
   AddSiteLoss(curve, 1, 2);
   AddSiteLoss(curve, 2, -kNoLoss);
   CHECK(curve->losses == SiteLosses{kNoLoss, 0, 2, 1, kNoLoss, 2});
-}
-
-TEST_CASE("a rollback keeps only the site's losses that it has not undone") {
-  const auto before = [](uint64_t version) -> std::optional<SiteLosses> {
-    std::optional<SiteCurve> curve;
-    AddSiteLoss(curve, 2, 3);
-    AddSiteLoss(curve, 4, 1);
-    AddSiteLoss(curve, 6, 2);
-    ForgetSiteLossesFrom(curve, version);
-    return curve.has_value() ? std::optional(curve->losses) : std::nullopt;
-  };
-  CHECK(before(7) == SiteLosses{3, 2, 1, 4, 2, 6});
-  CHECK(before(6) == SiteLosses{3, 2, 1, 4, 1, 4});
-  CHECK(before(4) == SiteLosses{3, 2, 3, 2, 3, 2});
-  CHECK_FALSE(before(2).has_value());
 }
 
 }  // namespace

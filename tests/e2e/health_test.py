@@ -60,6 +60,8 @@ class Health(unittest.TestCase):
                 self.assertEqual(done.returncode, 0, done.stderr)
                 # The others do wait for the straggler. These texts are short, and do run out.
                 log = re.sub("workers wait for slower ones, such as worker-2,.*", "", done.stderr)
+                # A first step of over two minutes is reported too, as advice.
+                log = re.sub("minutes on one of its first steps.*", "", log)
                 self.assertNotRegex(log, "health=(?!repeating_data|validation_rising)")
 
     def test_a_diverging_run_pauses_if_asked_and_the_webhook_is_told(self):

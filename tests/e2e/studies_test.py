@@ -120,7 +120,7 @@ class Studies(unittest.TestCase):
             self.assertAlmostEqual(steps, planned, delta=4 if record["killed"] else 0, msg=arm)
         # The toy's shape has fewer tensors than the usual number of fragments.
         self.assertEqual(daemons.changed_keys(found[headline.DEFAULT]), ["sync.fragments"])
-        self.assertIn("train.optimizer.lr", daemons.changed_keys(found[headline.EIGHT]))
+        self.assertIn("train.optimizer.weight_decay", daemons.changed_keys(found[headline.EIGHT]))
         self.assertEqual(found[headline.BASELINE]["settings"]["train"]["schedule"]["min_lr"], 0)
         self.assertGreater(found["two"]["overlapped_steps"], 0)
         eight, second = headline.trials_of(lab.records(self.study.results), headline.EIGHT)

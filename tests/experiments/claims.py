@@ -49,7 +49,7 @@ def change(run: Run, baseline: Run) -> str:
 
 
 def link(text: str, section: str) -> str:
-    return f"[{text}](../tests/experiments/tables.md#{section})"
+    return f"[{text}](reference/experiments.md#{section})"
 
 
 def verdict(gap: str) -> str:

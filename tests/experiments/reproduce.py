@@ -13,7 +13,7 @@ from lab import Lab
 from papers import EXPERIMENTS
 
 PUBLISHED = Path(__file__).with_name("results.jsonl")
-PAGE = Path(__file__).with_name("tables.md")
+PAGE = Path(__file__).resolve().parents[2] / "docs/reference/experiments.md"
 
 
 def main() -> None:

@@ -9,7 +9,6 @@
 #include "common/corpus/draw_order.h"
 #include "common/data/permutation.h"
 #include "common/hub/hub_listing.h"
-#include "common/text/file_kinds.h"
 #include "common/text/text_source.h"
 
 namespace diloco {
@@ -17,8 +16,28 @@ namespace diloco {
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(TextSpec, name, path, field, subset, split,
                                    encoding, documents, separator, bos,
                                    special_tokens, skip_bad)
+NLOHMANN_JSON_SERIALIZE_ENUM(FileStorage,
+                             {{FileStorage::kPlain, "plain"},
+                              {FileStorage::kCompressed, "compressed"},
+                              {FileStorage::kArrow, "arrow"},
+                              {FileStorage::kParquet, "parquet"}})
+
+namespace recipe_v1 {
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(RecipeFile, name, bytes, sample, parts,
                                    streams)
+}  // namespace recipe_v1
+
+inline void to_json(nlohmann::json& json, const RecipeFile& file) {
+  recipe_v1::to_json(json, file);
+  if (file.stored_as.has_value()) json["stored_as"] = *file.stored_as;
+}
+
+inline void from_json(const nlohmann::json& json, RecipeFile& file) {
+  recipe_v1::from_json(json, file);
+  if (json.contains("stored_as"))
+    file.stored_as = json["stored_as"].get<FileStorage>();
+}
+
 namespace recipe_v1 {
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(RecipeSource, spec, hub, directory,
                                    token_ids, least_bytes, tokens_per_byte,
@@ -146,8 +165,8 @@ absl::StatusOr<std::vector<TextLocation>> ParseLocations(
 
 uint64_t TextBytesOf(const RecipeSource& source, const RecipeFile& file) {
   if (file.bytes == 0 && !source.hub.empty()) return 16 * source.least_bytes;
-  if (IsCompressedName(file.name)) return 3 * file.bytes;
-  return KindOfFile(file.name) == FileKind::kParquet
+  if (file.compressed()) return 3 * file.bytes;
+  return file.storage() == FileStorage::kParquet
              ? static_cast<uint64_t>(kTextInParquet *
                                      static_cast<double>(file.bytes))
              : file.bytes;

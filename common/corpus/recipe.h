@@ -5,12 +5,14 @@
 #define COMMON_CORPUS_RECIPE_H_
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <vector>
 
 #include "absl/status/statusor.h"
 #include "common/config/text_spec.h"
 #include "common/data/data_range.h"
+#include "common/text/file_kinds.h"
 
 namespace diloco {
 
@@ -40,6 +42,13 @@ struct RecipeFile {
   uint64_t sample = 0;  // A local file's fingerprint, or ShortHubHash.
   uint32_t parts = 1;
   bool streams = false;  // A part is reached only through those before it.
+  // Set only if the content contradicts the name; needs format 3.
+  std::optional<FileStorage> stored_as = {};
+
+  FileStorage storage() const {
+    return stored_as.has_value() ? *stored_as : StorageOfName(name);
+  }
+  bool compressed() const { return storage() == FileStorage::kCompressed; }
 };
 
 struct RecipeSource {

@@ -25,6 +25,13 @@ TextSpec OptionsOf(const RecipeSource& source) {
   return DecisiveOptions(source.spec);
 }
 
+bool NeedsFormat3(const RecipeSource& source) {
+  return source.small_reads ||
+         std::ranges::any_of(source.files, [](const RecipeFile& file) {
+           return file.stored_as.has_value();
+         });
+}
+
 // A later stage must end its documents as the model has learnt to. Returns the
 // separator that all earlier texts name, or "" if the tokenizer lacks it.
 std::string SeparatorToInherit(const TextRecipe& earlier,
@@ -88,7 +95,7 @@ class RecipeMaker {
     // format.
     if (std::ranges::any_of(recipe.sources, &RecipeSource::excerpt_tokens))
       recipe.format_version = 2;
-    if (std::ranges::any_of(recipe.sources, &RecipeSource::small_reads))
+    if (std::ranges::any_of(recipe.sources, NeedsFormat3))
       recipe.format_version = 3;
     recipe.eos_id = separators_.size() == 1 ? *separators_.begin() : -1;
     text_.sent_json = RecipeToJson(recipe);

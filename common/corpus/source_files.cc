@@ -29,6 +29,15 @@ absl::StatusOr<uint64_t> SampleOf(const ReadableFile& file) {
   return Fingerprint(digest);
 }
 
+// Readers go by a file's content, so its size and its parts must do so too.
+absl::Status DetectStorage(const ReadableFile& opened, RecipeFile& file) {
+  std::string head(std::min<uint64_t>(file.bytes, 8), '\0');
+  RETURN_IF_ERROR(opened.ReadAt(0, absl::MakeSpan(head)));
+  const FileStorage found = StorageOfContent(head);
+  if (!head.empty() && found != file.storage()) file.stored_as = found;
+  return absl::OkStatus();
+}
+
 // Small pieces mix a sorted corpus, and large ones save requests.
 void CutIntoParts(const RunScale& scale, RecipeSource& source) {
   uint64_t total = 0;
@@ -49,26 +58,25 @@ void CutIntoParts(const RunScale& scale, RecipeSource& source) {
   // not end amid the large pieces after it has finished many small ones.
   uint64_t text = 0;  // A low estimate.
   for (const RecipeFile& file : source.files)
-    text += IsCompressedName(file.name) ? 2 * file.bytes : file.bytes;
+    text += file.compressed() ? 2 * file.bytes : file.bytes;
   const bool samples = source.hub.empty() && source.files.size() > 1 &&
                        kBytesOfAToken * scale.tokens < text;
   for (RecipeFile& file : source.files) {
-    const FileKind kind = KindOfFile(file.name);
-    file.streams = IsCompressedName(file.name) || kind == FileKind::kCsv ||
-                   !source.spec.encoding.empty();
+    const bool table = file.storage() >= FileStorage::kArrow;
+    const bool csv = !table && KindOfFile(file.name) == FileKind::kCsv;
+    file.streams = file.compressed() || csv || !source.spec.encoding.empty();
     // Each part of a table reads its header or footer again.
-    uint64_t least = kind >= FileKind::kArrow ? 4 * kMiB : 0;
+    uint64_t least = table ? 4 * kMiB : 0;
     // The reader of a CSV file advances by a MiB.
     if (file.streams) least = samples ? kMiB : 4 * kMiB;
     uint64_t wanted = usual;
-    const bool small = samples && IsCompressedName(file.name);
+    const bool small = samples && file.compressed();
     if (small) {
       // A compressed file's parts must hold no more text than the others do.
       wanted = std::max(usual / 3, total / (kMostPieces / 8));
-      if (kind != FileKind::kCsv) least = kMiB / 16;
+      if (!csv) least = kMiB / 16;
     }
-    const bool whole =
-        source.spec.documents == "files" && kind < FileKind::kArrow;
+    const bool whole = source.spec.documents == "files" && !table;
     file.parts =
         whole ? 1 : std::max<uint64_t>(1, file.bytes / std::max(wanted, least));
     source.small_reads |= small && file.parts > 1 && wanted < 4 * kMiB;
@@ -119,6 +127,7 @@ absl::StatusOr<RecipeSource> ListSplit(FileSystem* fs, DatasetView* hub,
     ASSIGN_OR_RETURN(const auto opened, fs->OpenForRead(one));
     ASSIGN_OR_RETURN(file.bytes, opened->Size());
     ASSIGN_OR_RETURN(file.sample, SampleOf(*opened));
+    RETURN_IF_ERROR(DetectStorage(*opened, file));
   }
   return source;
 }

@@ -6,7 +6,6 @@
 #include "common/base/status_macros.h"
 #include "common/hub/hub_file.h"
 #include "common/hub/hub_listing.h"
-#include "common/text/file_kinds.h"
 
 namespace diloco {
 namespace {
@@ -121,7 +120,7 @@ absl::StatusOr<DocumentReader> SourceReader::OpenPart(uint32_t file,
   fs.Add(source_.files[file].name, std::move(open));
   TextOptions options = options_;
   options.small_reads = source_.small_reads && source_.files[file].parts > 1 &&
-                        IsCompressedName(source_.files[file].name);
+                        source_.files[file].compressed();
   return DocumentReader::Open(&fs, source_.files[file].name, options);
 }
 

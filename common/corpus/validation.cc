@@ -7,7 +7,6 @@
 
 #include "common/base/status_macros.h"
 #include "common/corpus/draw_order.h"
-#include "common/text/file_kinds.h"
 
 namespace diloco {
 namespace {
@@ -231,7 +230,7 @@ absl::StatusOr<SourceSample> SampleSource(const RecipeSource& source,
                  request.tokens * std::min(i + 1, planned) / planned);
     const uint64_t looked_at = sample.read_tokens + kTokensToLookAt;
     const bool parquet =
-        KindOfFile(source.files[pieces[i].file].name) == FileKind::kParquet;
+        source.files[pieces[i].file].storage() == FileStorage::kParquet;
     uint64_t bytes = 0;
     RETURN_IF_ERROR(reader.Encode(
         pieces[i], encoder,

@@ -6,6 +6,8 @@
 #include "absl/strings/ascii.h"
 #include "absl/strings/strip.h"
 #include "common/io/pattern.h"
+#include "common/text/table_reader.h"
+#include "common/text/text_source.h"
 
 namespace diloco {
 namespace {
@@ -40,9 +42,22 @@ FileKind KindOfFile(const std::string& path) {
   return FileKind::kUnknown;
 }
 
-bool IsCompressedName(const std::string& path) {
-  return NameMatchesAny(absl::AsciiStrToLower(path),
-                        {"*.gz", "*.zst", "*.zstd"});
+FileStorage StorageOfName(const std::string& path) {
+  if (NameMatchesAny(absl::AsciiStrToLower(path), {"*.gz", "*.zst", "*.zstd"}))
+    return FileStorage::kCompressed;
+  const FileKind kind = KindOfFile(path);
+  if (kind == FileKind::kParquet) return FileStorage::kParquet;
+  return kind == FileKind::kArrow ? FileStorage::kArrow : FileStorage::kPlain;
+}
+
+FileStorage StorageOfContent(std::string_view head) {
+  if (const auto format = TableFormatOf(head)) {
+    return *format == TableFormat::kParquet ? FileStorage::kParquet
+                                            : FileStorage::kArrow;
+  }
+  const absl::string_view magic(head.data(), head.size());
+  return IsGzip(magic) || IsZstd(magic) ? FileStorage::kCompressed
+                                        : FileStorage::kPlain;
 }
 
 bool IsCorpusMetadata(const std::string& path) {

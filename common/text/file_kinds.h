@@ -1,8 +1,9 @@
-// Classifies the files of a corpus by their names.
+// Classifies the files of a corpus by their names and first bytes.
 #ifndef COMMON_TEXT_FILE_KINDS_H_
 #define COMMON_TEXT_FILE_KINDS_H_
 
 #include <string>
+#include <string_view>
 
 namespace diloco {
 
@@ -22,8 +23,12 @@ enum class FileKind {
 // suffix such as .gz.
 FileKind KindOfFile(const std::string& path);
 
-// Returns whether the name has the suffix of gzip or Zstandard.
-bool IsCompressedName(const std::string& path);
+// How a file stores its text. kCompressed stands for gzip and Zstandard.
+enum class FileStorage { kPlain, kCompressed, kArrow, kParquet };
+
+FileStorage StorageOfName(const std::string& path);
+// `head` is the start of the file; eight bytes are enough.
+FileStorage StorageOfContent(std::string_view head);
 
 // Returns whether files of this kind hold records with fields.
 inline bool HasRecords(FileKind kind) { return kind >= FileKind::kCsv; }

@@ -263,14 +263,18 @@ absl::Status RefuseOtherKinds(const std::string& path,
   return absl::OkStatus();
 }
 
+}  // namespace
+
+bool IsGzip(absl::string_view magic) {
+  return absl::StartsWith(magic, "\x1f\x8b");
+}
+
 // Zstandard's frames, and those that its tools put in front to be passed over.
 bool IsZstd(absl::string_view magic) {
   return absl::StartsWith(magic, "\x28\xb5\x2f\xfd") ||
          (magic.size() >= 4 && (magic[0] & 0xF0) == 0x50 &&
           magic.substr(1, 3) == "\x2a\x4d\x18");
 }
-
-}  // namespace
 
 absl::StatusOr<std::unique_ptr<TextSource>> TextSource::Open(
     FileSystem* fs, const std::string& path, bool small_reads) {
@@ -292,7 +296,7 @@ absl::StatusOr<std::unique_ptr<TextSource>> TextSource::Open(
   }
   RETURN_IF_ERROR(WithContext(RefuseLfsPointer(magic), path));
   RETURN_IF_ERROR(RefuseOtherKinds(path, magic));
-  if (absl::StartsWith(magic, "\x1f\x8b")) {
+  if (IsGzip(magic)) {
     return std::make_unique<GzipSource>(path, std::move(plain), block);
   }
   if (IsZstd(magic)) {

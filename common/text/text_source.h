@@ -15,6 +15,10 @@ namespace diloco {
 // Stands for standard input.
 inline constexpr char kStandardInput[] = "-";
 
+// `magic` is the start of a file.
+bool IsGzip(absl::string_view magic);
+bool IsZstd(absl::string_view magic);
+
 // One thread.
 class TextSource {
  public:

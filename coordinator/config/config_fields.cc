@@ -546,7 +546,8 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
   AddSecurityFields(table, &config->security, base);
   table.Add({.path = "listen.control",
              .value = HostPort(&config->listen.control),
-             .doc = "Address that workers and `dilococtl` connect to.",
+             .doc = "Address that workers and `dilococtl` connect to. With "
+                    "`security.hosts`, the default is 0.0.0.0:7600.",
              .change = local});
   table.Add({.path = "listen.metrics",
              .value = OrNone(MetricsAddress(&config->listen.metrics),

@@ -126,6 +126,36 @@ TEST_CASE_METHOD(
   CHECK(Make().validation == first.validation);
 }
 
+TEST_CASE_METHOD(Corpus, "a text is sized by its content, not by its name") {
+  std::string content;
+  for (int i = 0; i < 400'000; ++i)
+    absl::StrAppend(&content, "document ", i, "\n\n");
+  const bool compressed = GENERATE(false, true);
+  if (compressed) content = AsZstandard(content);
+  const auto recipe_of = [&](const std::string& name) {
+    Put(name, content);
+    request.texts[0].path = request.texts[0].spec.path = dir.File(name);
+    return ParseRecipe(Make().sent_json).value();
+  };
+  const TextRecipe named = recipe_of(compressed ? "a.zst" : "a.txt");
+  const TextRecipe misnamed = recipe_of(compressed ? "a.txt" : "a.zst");
+  CHECK(!absl::StrContains(RecipeToJson(named), "stored_as"));
+  CHECK(misnamed.format_version == 3);
+  const RecipeFile& expected = named.sources[0].files[0];
+  const RecipeFile& found = misnamed.sources[0].files[0];
+  CHECK(found.streams == compressed);
+  CHECK(found.parts == expected.parts);
+  CHECK(TextBytesOf(misnamed.sources[0], found) ==
+        TextBytesOf(named.sources[0], expected));
+}
+
+TEST_CASE("the first bytes of a file tell how it stores its text") {
+  CHECK(StorageOfContent("\x1f\x8b\x08") == FileStorage::kCompressed);
+  CHECK(StorageOfContent("PAR1\x15") == FileStorage::kParquet);
+  CHECK(StorageOfContent("\xFF\xFF\xFF\xFF") == FileStorage::kArrow);
+  CHECK(StorageOfContent("PAR1 is") == FileStorage::kPlain);
+}
+
 TEST_CASE_METHOD(Corpus, "only the unchanged files of a recipe are served") {
   const RunText text = Make();
   const RecipeSource& source = text.recipe.sources[0];

@@ -150,7 +150,7 @@ class Access(store_run.StoreTest):
             run.front.rule = lambda request: (
                 next(answers, None) if request.matches("GET .*/versions/") else None
             )
-            run.start_workers()
+            run.start_workers(flags=harness.DEBUG)  # Repeated interruptions are debug lines.
             run.finish()
             self.assertGreaterEqual(run.workers[0].log().count("DATA_LOSS"), 2)
 

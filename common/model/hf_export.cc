@@ -240,12 +240,15 @@ absl::StatusOr<SpecialTokenIds> WriteTokenizer(FileSystem* fs,
   }
   SpecialTokenIds ids = {
       .bos = pieces->bos_id, .eos = pieces->eos_id, .pad = pieces->pad_id};
+  auto after_tokens = PrefixAfterTokens::kUnstated;
   if (const auto companions = CompanionsAmong(files); !companions.empty()) {
+    after_tokens = companions.IsLegacy() ? PrefixAfterTokens::kYes
+                                         : PrefixAfterTokens::kNo;
     HfTokenizer vocabulary = VocabularyOf(*pieces);
     const auto named = ApplyCompanions(companions, &vocabulary);
     if (named.ok() && named->eos >= 0) ids = *named;
   }
-  absl::StatusOr<std::string> json = TokenizerJson(*pieces);
+  absl::StatusOr<std::string> json = TokenizerJson(*pieces, after_tokens);
   if (!json.ok()) {
     DILOCO_LOG(WARNING) << "export without tokenizer.json: "
                         << json.status().message();

@@ -57,9 +57,15 @@ absl::StatusOr<SentencePieceModel> ParseSentencePieceModel(
 // SentencePiece joins, and in which order.
 std::vector<HfTokenizer::Merge> DeriveMerges(const SentencePieceModel& model);
 
+// Says whether the dummy prefix also follows an added token. The companion
+// files of a tokenizer decide that, so a bare model leaves it unstated.
+enum class PrefixAfterTokens { kUnstated, kNo, kYes };
+
 // tokenizer.json of the same tokenizer (BPE with merges derived from the
 // scores). UNIMPLEMENTED names what has no counterpart there.
-absl::StatusOr<std::string> TokenizerJson(const SentencePieceModel& model);
+absl::StatusOr<std::string> TokenizerJson(
+    const SentencePieceModel& model,
+    PrefixAfterTokens after_tokens = PrefixAfterTokens::kUnstated);
 
 // Empty: there is none.
 struct SpecialTokenNames {

@@ -59,9 +59,21 @@ bool HasAddedSymbols(const SentencePieceModel& model) {
                      });
 }
 
+// Returns where Metaspace puts the dummy prefix. Metaspace knows where the text
+// begins, but adds no prefix before a blank. With "never", the normaliser adds
+// the prefix, also after every added token and to the tokens' own text.
+std::string PrependScheme(const SentencePieceModel& model,
+                          PrefixAfterTokens after_tokens) {
+  if (!model.add_dummy_prefix) return "never";
+  if (HasAddedSymbols(model) || after_tokens == PrefixAfterTokens::kNo)
+    return "first";
+  return after_tokens == PrefixAfterTokens::kYes ? "always" : "never";
+}
+
 // What SentencePiece does to the text first. The patterns are Oniguruma's,
 // where ^ and $ would match at each line.
-OrderedJson Normalizer(const SentencePieceModel& model) {
+OrderedJson Normalizer(const SentencePieceModel& model,
+                       const std::string& prepend_scheme) {
   OrderedJson steps = OrderedJson::array();
   if (!model.charsmap.empty()) {
     steps.push_back(
@@ -75,9 +87,7 @@ OrderedJson Normalizer(const SentencePieceModel& model) {
     }
     steps.push_back(Replace({{"Regex", " {2,}"}}, " "));
   }
-  // With symbols that cut the text the prefix comes from Metaspace instead,
-  // which knows where the text begins (but adds none before a blank).
-  if (model.add_dummy_prefix && !HasAddedSymbols(model)) {
+  if (model.add_dummy_prefix && prepend_scheme == "never") {
     steps.push_back({{"type", "Prepend"}, {"prepend", kSpace}});
   }
   if (steps.empty()) return nullptr;
@@ -130,7 +140,8 @@ std::vector<HfTokenizer::Merge> DeriveMerges(const SentencePieceModel& model) {
   return merges;
 }
 
-absl::StatusOr<std::string> TokenizerJson(const SentencePieceModel& model) {
+absl::StatusOr<std::string> TokenizerJson(const SentencePieceModel& model,
+                                          PrefixAfterTokens after_tokens) {
   if (model.algorithm != SentencePieceModel::Algorithm::kBpe) {
     return absl::UnimplementedError(
         "only BPE models of SentencePiece have a tokenizer.json here");
@@ -168,17 +179,17 @@ absl::StatusOr<std::string> TokenizerJson(const SentencePieceModel& model) {
   const OrderedJson unknown = model.unk_id >= 0
                                   ? OrderedJson(model.pieces[model.unk_id].text)
                                   : OrderedJson(nullptr);
+  const std::string prepend_scheme = PrependScheme(model, after_tokens);
   const OrderedJson root = {
       {"version", "1.0"},
       {"truncation", nullptr},
       {"padding", nullptr},
       {"added_tokens", added},
-      {"normalizer", Normalizer(model)},
+      {"normalizer", Normalizer(model, prepend_scheme)},
       {"pre_tokenizer",
        {{"type", "Metaspace"},
         {"replacement", kSpace},
-        {"prepend_scheme",
-         model.add_dummy_prefix && HasAddedSymbols(model) ? "first" : "never"},
+        {"prepend_scheme", prepend_scheme},
         {"split", false}}},
       {"post_processor", nullptr},
       {"decoder", Decoder(model)},

@@ -97,6 +97,16 @@ TEST_CASE("a symbol that normalisation would change becomes an added token") {
   CHECK(json["normalizer"]["normalizers"][0]["pattern"]["Regex"] == " {2,}");
 }
 
+TEST_CASE("a tokenizer's companions decide the prefix after added tokens") {
+  const auto model = *ParseSentencePieceModel("t", Sample(2));
+  const bool legacy = GENERATE(false, true);
+  const auto json = nlohmann::json::parse(*TokenizerJson(
+      model, legacy ? PrefixAfterTokens::kYes : PrefixAfterTokens::kNo));
+  CHECK(json["normalizer"].is_null());
+  CHECK(json["pre_tokenizer"]["prepend_scheme"] ==
+        (legacy ? "always" : "first"));
+}
+
 TEST_CASE("what has no counterpart in tokenizer.json is refused by name") {
   const auto unigram = TokenizerJson(*ParseSentencePieceModel("t", Sample(1)));
   CHECK(unigram.status().code() == absl::StatusCode::kUnimplemented);

@@ -97,6 +97,11 @@ class LocalAggregator final : public Aggregator {
     return SnapshotWritten{index, version, files.theta, files.momentum};
   }
 
+  void RequestSnapshot(uint32_t index) override {
+    Fragment& fragment = fragments_[index];
+    fragment.snapshot_due |= fragment.snapshot_version != fragment.published;
+  }
+
   uint64_t snapshots_skipped() const override { return snapshots_skipped_; }
 
  private:

@@ -154,7 +154,8 @@ uint64_t ModelKeeper::BytesOf(uint32_t fragment, const KeptFiles& files) const {
       const auto& [key, entry] = *it;
       if (files.HasSnapshot(key.second))
         bytes += entry.theta_image.bytes + entry.momentum_image.bytes;
-      if (!files.HasChange(key.second)) continue;
+      // A deleted change has taken its round's uploads along.
+      if (!files.HasChange(key.second) || entry.blob.bytes == 0) continue;
       bytes += entry.blob.bytes;
       const auto round = index.rounds.find({fragment, entry.round.value_or(0)});
       if (round == index.rounds.end()) continue;
@@ -170,15 +171,6 @@ uint64_t ModelKeeper::StoredBytes() const {
   for (uint32_t f = 0; f < options_.layout.fragments.size(); ++f)
     bytes += BytesOf(f, KeptFiles());
   return bytes;
-}
-
-uint64_t ModelKeeper::BytesBeyond(uint64_t recent,
-                                  const std::vector<KeptModel>& models) const {
-  const uint64_t stored = StoredBytes();
-  uint64_t needed = 0;
-  for (uint32_t f = 0; f < options_.layout.fragments.size(); ++f)
-    needed += BytesOf(f, versions_.FilesToKeep(f, recent, models));
-  return stored - std::min(stored, needed);
 }
 
 absl::Status ModelKeeper::CheckRoom(const ModelVersion& model,

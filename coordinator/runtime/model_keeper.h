@@ -53,10 +53,9 @@ class ModelKeeper {
   void NoteDamaged(VersionIndex::Key snapshot);
   // Returns about how many bytes the local run's files take.
   uint64_t StoredBytes() const;
-  // Returns about how many of those bytes neither `models` nor the newest
-  // `recent` snapshots need.
-  uint64_t BytesBeyond(uint64_t recent,
-                       const std::vector<KeptModel>& models) const;
+  // Returns about how many of those bytes `files` take, with the uploads behind
+  // their changes.
+  uint64_t BytesOf(uint32_t fragment, const KeptFiles& files) const;
 
   // Looks for the fragment's files of every promised model.
   void Audit(uint32_t fragment);
@@ -67,7 +66,6 @@ class ModelKeeper {
   // Returns the snapshots with a slice of the model below any of `prefixes`.
   absl::StatusOr<Restorable> ListStore(
       const std::vector<std::string>& prefixes) const;
-  uint64_t BytesOf(uint32_t fragment, const KeptFiles& files) const;
   absl::StatusOr<std::string> Pin(const KeepRequest& request,
                                   const State& state, uint64_t round_bytes);
   absl::Status CheckRoom(const ModelVersion& model, uint64_t round_bytes) const;

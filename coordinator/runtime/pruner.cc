@@ -23,6 +23,8 @@ constexpr size_t kKeptEvidence = 4;
 // Some file systems free space late. The wait for a small deletion is limited,
 // because an upload may have taken the space at once.
 constexpr absl::Duration kLateSpace = absl::Minutes(5);
+// A snapshot frees nothing until the journal has recorded it.
+constexpr uint64_t kJournalMargin = 16'384;
 
 void WarnUnlessOk(const std::string& what, const absl::Status& status) {
   NoteJob(what, status);
@@ -40,8 +42,7 @@ Pruner::Pruner(const CoordinatorOptions& options, VersionStore& versions,
       spools_(spools),
       keeper_(keeper),
       fragments_(options.layout.fragments.size()),
-      covered_by_(fragments_),
-      covered_rounds_(fragments_) {}
+      covered_(fragments_) {}
 
 void Pruner::RemoveLeftovers(const State& state) {
   if (versions_.in_store()) return;
@@ -84,10 +85,26 @@ void Pruner::Prune(uint32_t fragment) {
         options_.clock->Now());
 }
 
+KeptFiles Pruner::FilesToKeep(uint32_t fragment, uint64_t recent,
+                              const std::vector<KeptModel>& models) const {
+  KeptFiles kept = versions_.FilesToKeep(fragment, recent, models);
+  kept.changes_from =
+      std::max(kept.changes_from, covered_[fragment].changes_from);
+  return kept;
+}
+
+uint64_t Pruner::BytesBeyond(const std::vector<KeptModel>& models) const {
+  const uint64_t stored = keeper_.StoredBytes();
+  uint64_t needed = 0;
+  for (uint32_t f = 0; f < fragments_; ++f)
+    needed += keeper_.BytesOf(f, FilesToKeep(f, kSnapshotsForStart, models));
+  return stored - std::min(stored, needed);
+}
+
 std::vector<uint64_t> Pruner::Apply(uint32_t fragment, uint64_t recent,
                                     const std::vector<KeptModel>& models,
                                     size_t evidence, Instant now) {
-  KeptFiles kept = versions_.FilesToKeep(fragment, recent, models);
+  KeptFiles kept = FilesToKeep(fragment, recent, models);
   // While there is room, a late worker finds a model's bytes of int4 changes.
   if (const uint64_t newest = Snapshot(fragment, 0).value_or(0);
       options_.spread_snapshots && evidence > 0)
@@ -101,7 +118,7 @@ std::vector<uint64_t> Pruner::Apply(uint32_t fragment, uint64_t recent,
       fragments_ > 1 ? " of fragment " + std::to_string(fragment) : "";
   WarnUnlessOk(
       "delete old uploads" + of,
-      spools_.Prune(fragment, std::max(round, covered_rounds_[fragment]),
+      spools_.Prune(fragment, std::max(round, covered_[fragment].round),
                     evidence, kept.rounds));
   versions_.ForgetRounds(fragment, round, kept.rounds);
   // A store run drops its files when it publishes a version.
@@ -111,7 +128,8 @@ std::vector<uint64_t> Pruner::Apply(uint32_t fragment, uint64_t recent,
   return deleted.value_or(std::vector<uint64_t>());
 }
 
-void Pruner::MakeRoom(uint64_t free_bytes) {
+void Pruner::MakeRoom(uint64_t free_bytes,
+                      const std::function<bool(uint32_t)>& write_snapshot) {
   for (uint32_t f = 0; f < fragments_; ++f) Prune(f);
   // Giving up the versions in a store would free nothing here.
   if (options_.store != nullptr || HasFree(free_bytes)) return;
@@ -128,9 +146,14 @@ void Pruner::MakeRoom(uint64_t free_bytes) {
   if (options_.clock->Now() < awaited_.until) return;
   for (uint32_t f = 0; f < fragments_ && !HasFree(free_bytes); ++f)
     DropCoveredUploads(f);
-  // Most readers have finished, and the others can resolve again.
-  if (!HasFree(free_bytes))
-    Shrink(kSnapshotsForStart, absl::InfiniteDuration(), kLateSpace);
+  if (HasFree(free_bytes)) return;
+  for (uint32_t f = 0; f < fragments_ && write_snapshot; ++f) {
+    if (SnapshotFits(f) && write_snapshot(f)) return;
+  }
+  // The snapshot's own change stays for the workers, which are one version
+  // behind. Most readers have finished, and the others can resolve again.
+  for (Covered& covered : covered_) covered.changes_from = covered.version;
+  Shrink(kSnapshotsForStart, absl::InfiniteDuration(), kLateSpace);
   GiveUpModels(kKeptForAnyReason, /*age=*/0, free_bytes);
 }
 
@@ -144,7 +167,10 @@ std::vector<KeptModel> Pruner::NeededModels() const {
 
 void Pruner::Shrink(uint64_t recent, Instant now, absl::Duration patience) {
   const uint64_t free = FreeBytes();
-  const uint64_t deleted_before = versions_.deleted_bytes();
+  const auto deleted_bytes = [this] {
+    return versions_.deleted_bytes() + spools_.deleted_bytes();
+  };
+  const uint64_t deleted_before = deleted_bytes();
   const std::vector<KeptModel> models = NeededModels();
   for (uint32_t f = 0; f < fragments_; ++f) {
     for (const uint64_t version :
@@ -155,7 +181,7 @@ void Pruner::Shrink(uint64_t recent, Instant now, absl::Duration patience) {
           << " hint=\"keep.last and keep.every hold only while there is room\"";
     }
   }
-  const uint64_t deleted = versions_.deleted_bytes() - deleted_before;
+  const uint64_t deleted = deleted_bytes() - deleted_before;
   // Uploads and other writers may take a part of the space at once.
   const uint64_t expected = free + deleted / 4;
   if (deleted == 0 || HasFree(expected)) return;
@@ -178,9 +204,12 @@ bool Pruner::ReachesBack(const KeptModel& kept, size_t age) const {
 }
 
 bool Pruner::MustStay(const KeptModel& kept) const {
+  // A model after the second-newest snapshot has no snapshot of its own. Its
+  // uploads may be free to go, which is worth a try if nothing promises it.
+  const size_t age = kept.promised() ? 0 : 1;
   for (uint32_t f = 0; f < fragments_; ++f) {
     if (versions_.IsHeld(f, kept.model.fragments[f]) &&
-        kept.model.fragments[f] < Snapshot(f, 1).value_or(0))
+        kept.model.fragments[f] < Snapshot(f, age).value_or(0))
       return true;
   }
   return (kept.reasons & kKeptByPin) != 0 || !ReachesBack(kept, /*age=*/0);
@@ -189,11 +218,11 @@ bool Pruner::MustStay(const KeptModel& kept) const {
 // Another model may be rebuilt from all the files of this one.
 bool Pruner::HasOwnFiles(const KeptModel& kept) const {
   std::vector<KeptModel> others = NeededModels();
-  const uint64_t spare = keeper_.BytesBeyond(kSnapshotsForStart, others);
+  const uint64_t spare = BytesBeyond(others);
   std::erase_if(others, [&kept](const KeptModel& other) {
     return other.model.version == kept.model.version;
   });
-  return keeper_.BytesBeyond(kSnapshotsForStart, others) > spare;
+  return BytesBeyond(others) > spare;
 }
 
 void Pruner::GiveUpModels(uint32_t most_worth, size_t age,
@@ -203,7 +232,7 @@ void Pruner::GiveUpModels(uint32_t most_worth, size_t age,
   for (const KeptModel& kept : NeededModels())
     (MustStay(kept) ? staying : models).push_back(kept);
   // No model is given up for room that the run could never make.
-  const uint64_t spare = keeper_.BytesBeyond(kSnapshotsForStart, staying);
+  const uint64_t spare = BytesBeyond(staying);
   if (!HasFree(free_bytes - std::min(free_bytes, spare))) return;
   std::ranges::stable_sort(models, {}, &KeptModel::Worth);
   while (!HasFree(free_bytes) && options_.clock->Now() >= awaited_.until) {
@@ -217,7 +246,8 @@ void Pruner::GiveUpModels(uint32_t most_worth, size_t age,
     const DeletionMarks marks(options_.fs, options_.state_dir);
     const bool marked = marks.Add(kept.model).ok();
     keeper_.GiveUp(kept, kDeletedForSpace);
-    Shrink(kSnapshotsForStart, options_.clock->Now(), absl::InfiniteDuration());
+    Shrink(kSnapshotsForStart, options_.clock->Now(),
+           kept.promised() ? absl::InfiniteDuration() : kLateSpace);
     // Some file systems have room for an empty file only now.
     if (!marked) marks.Add(kept.model).IgnoreError();
   }
@@ -249,18 +279,26 @@ std::optional<uint64_t> Pruner::Snapshot(uint32_t fragment, size_t age) const {
       });
 }
 
+bool Pruner::SnapshotFits(uint32_t fragment) const {
+  const VersionEntry newest =
+      versions_.Version(fragment, Snapshot(fragment, 0).value_or(0));
+  return HasFree(newest.theta_image.bytes + newest.momentum_image.bytes +
+                 kJournalMargin);
+}
+
 // Only these uploads can rebuild the newest snapshot, so that snapshot is
 // verified first.
 void Pruner::DropCoveredUploads(uint32_t fragment) {
   const uint64_t newest = Snapshot(fragment, 0).value_or(0);
   const std::optional<uint64_t> round =
       versions_.Version(fragment, newest).round;
-  if (!round.has_value() ||
-      std::exchange(covered_by_[fragment], newest) == newest ||
+  Covered& covered = covered_[fragment];
+  if (!round.has_value() || std::exchange(covered.checked, newest) == newest ||
       !versions_.HasGoodImage(fragment, newest)) {
     return;
   }
-  covered_rounds_[fragment] = *round;
+  covered.version = newest;
+  covered.round = *round;
   Apply(fragment, kSnapshotsForStart, NeededModels(), /*evidence=*/0,
         options_.clock->Now());
   DILOCO_LOG(WARNING) << "deleted uploads for disk space; the newest snapshot "

@@ -4,6 +4,7 @@
 #define COORDINATOR_RUNTIME_PRUNER_H_
 
 #include <cstdint>
+#include <functional>
 #include <optional>
 #include <vector>
 
@@ -29,10 +30,16 @@ class Pruner {
   void RemoveLeftovers(const State& state);
   // Prunes all fragments. Until `free_bytes` are free it then deletes temporary
   // and damaged files, the recent snapshots but the newest two, the models of
-  // keep.every, the uploads that the newest snapshot covers, what readers hold,
-  // and last the other models that are not pinned. A model goes only if that
-  // can end the shortage, and if the previous deletion has freed space.
-  void MakeRoom(uint64_t free_bytes);
+  // keep.every, the uploads that the newest snapshot covers, the changes that
+  // it covers and what readers hold, and last the other models that are not
+  // pinned. A model goes only if that can end the shortage, and if the previous
+  // deletion has freed space.
+  //
+  // After the uploads, it offers `write_snapshot` each fragment whose snapshot
+  // would fit. If that writes one, MakeRoom returns. Call it again once the
+  // snapshot's record is durable, because only then may the covered files go.
+  void MakeRoom(uint64_t free_bytes,
+                const std::function<bool(uint32_t)>& write_snapshot = nullptr);
   // Moves the file of a rejected update aside for inspection, so that it is not
   // deleted with its round.
   void KeepEvidence(const UpdateRefused& refused);
@@ -42,6 +49,12 @@ class Pruner {
   bool HasFree(uint64_t bytes) const { return FreeBytes() >= bytes; }
   // Returns the version of the `age`-th newest snapshot, counted from 0.
   std::optional<uint64_t> Snapshot(uint32_t fragment, size_t age) const;
+  bool SnapshotFits(uint32_t fragment) const;
+  // As VersionStore::FilesToKeep, without the changes given up for room.
+  KeptFiles FilesToKeep(uint32_t fragment, uint64_t recent,
+                        const std::vector<KeptModel>& models) const;
+  // Returns about how many stored bytes neither `models` nor a start needs.
+  uint64_t BytesBeyond(const std::vector<KeptModel>& models) const;
   // Returns the versions of the snapshots that it has deleted.
   std::vector<uint64_t> Apply(uint32_t fragment, uint64_t recent,
                               const std::vector<KeptModel>& models,
@@ -65,11 +78,14 @@ class Pruner {
   SpoolStore& spools_;
   ModelKeeper& keeper_;
   const uint32_t fragments_;
-  // For each fragment, the snapshot that DropCoveredUploads last checked.
-  std::vector<uint64_t> covered_by_;
-  // For each fragment, the last round whose uploads are deleted for room,
-  // unless a model needs them.
-  std::vector<uint64_t> covered_rounds_;
+  // The files of a fragment that go for room, unless a model needs them.
+  struct Covered {
+    uint64_t checked = 0;  // The snapshot that DropCoveredUploads last checked.
+    uint64_t version = 0;  // The last snapshot that was intact.
+    uint64_t round = 0;    // Its round. The uploads go up to this one.
+    uint64_t changes_from = 0;  // The changes before this version go.
+  };
+  std::vector<Covered> covered_;
   // Space that a deletion should have freed and has not, for example because of
   // a volume snapshot or a process that has the files open.
   struct AwaitedSpace {

@@ -11,12 +11,13 @@ namespace {
 // A disk does not fill up faster than this matters.
 constexpr absl::Duration kFreeEvery = absl::Seconds(1);
 
-// An open round has its room, or its uploads wait for it. Of several fragments
-// one is always open, so none counts.
+// An open round has its room, or its uploads wait for it. If the fragments have
+// separate rounds, one is always open, so none counts.
 bool IsBetweenRounds(const State& state) {
-  const FragmentState& first = state.fragments[0];
-  return state.fragments.size() > 1 ||
-         !(first.open.has_value() || first.folding.has_value());
+  return state.fragments.size() > state.parts ||
+         std::ranges::none_of(state.fragments, [](const FragmentState& part) {
+           return part.open.has_value() || part.folding.has_value();
+         });
 }
 
 }  // namespace

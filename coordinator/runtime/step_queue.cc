@@ -112,6 +112,7 @@ void StepQueue::ServeKeeper() {
 void StepQueue::RequestRoom(uint64_t free_bytes) {
   MutexLock lock(&mu_);
   room_wanted_ = free_bytes;
+  room_postponed_ = false;
   wake_.Signal();
 }
 
@@ -135,12 +136,12 @@ void StepQueue::Loop() {
     std::optional<FoldOrder> order;
     {
       MutexLock lock(&mu_);
-      while (orders_.empty() && stepped_.empty() && !room_wanted_.has_value() &&
-             requests_.empty() && !stopping_)
+      while (orders_.empty() && stepped_.empty() && requests_.empty() &&
+             (!room_wanted_.has_value() || room_postponed_) && !stopping_)
         wake_.Wait(&mu_);
       if (stopping_) return;
       refused.swap(refused_);
-      room = room_wanted_;
+      if (!room_postponed_) room = room_wanted_;
       if (!orders_.empty()) {
         order = std::move(orders_.front());
         orders_.pop_front();
@@ -148,13 +149,7 @@ void StepQueue::Loop() {
     }
     for (const UpdateRefused& update : refused)
       run_.pruner.KeepEvidence(update);
-    if (room.has_value()) {
-      run_.pruner.MakeRoom(*room);
-      ServeKeeper();
-      MutexLock lock(&mu_);
-      room_wanted_.reset();
-      disk_changed_ = true;
-    }
+    if (room.has_value()) MakeRoom(*room);
     // Outer steps go first, although each waits for its own fragment's
     // snapshot.
     if (order.has_value()) {
@@ -165,21 +160,44 @@ void StepQueue::Loop() {
   }
 }
 
-void StepQueue::WriteDueSnapshot(uint32_t fragment) {
-  if (stepped_.erase(fragment) == 0) return;
+void StepQueue::MakeRoom(uint64_t free_bytes) {
+  bool continues = false;
+  run_.pruner.MakeRoom(free_bytes, [&](uint32_t fragment) {
+    run_.aggregator->RequestSnapshot(fragment);
+    continues = WriteDueSnapshot(fragment, /*for_room=*/true);
+    return continues;
+  });
+  ServeKeeper();
+  MutexLock lock(&mu_);
+  if (!continues) room_wanted_.reset();
+  disk_changed_ = true;
+}
+
+bool StepQueue::WriteDueSnapshot(uint32_t fragment, bool for_room) {
+  if (stepped_.erase(fragment) == 0 && !for_room) return false;
   const absl::StatusOr<std::optional<SnapshotWritten>> written =
       run_.aggregator->WriteDueSnapshot(fragment);
   if (absl::IsResourceExhausted(written.status())) {
     DILOCO_LOG(WARNING) << "the disk has no room for a snapshot; the next "
                            "version gets one instead fragment="
                         << fragment;
-    return;
+    return false;
   }
-  if (!written.ok()) return run_.Fatal(written.status());
-  if (!written->has_value()) return;
-  sequencer_.Submit(SnapshotDoneEvent{**written}, nullptr);
-  MutexLock lock(&mu_);
-  disk_changed_ = true;
+  if (!written.ok()) run_.Fatal(written.status());
+  if (!written.ok() || !written->has_value()) return false;
+  {
+    MutexLock lock(&mu_);
+    disk_changed_ = true;
+    room_postponed_ |= for_room;
+  }
+  sequencer_.Submit(SnapshotDoneEvent{**written},
+                    [this, for_room](const absl::Status&, uint64_t) {
+                      if (!for_room) return;
+                      MutexLock lock(&mu_);
+                      room_postponed_ = false;
+                      wake_.Signal();
+                    });
+  return true;
 }
 
 bool StepQueue::RunStep(const FoldOrder& order) {

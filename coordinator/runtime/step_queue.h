@@ -57,7 +57,10 @@ class StepQueue {
   // Retries while the disk is full. Returns false if the thread must end.
   bool RunStep(const FoldOrder& order);
   void Publish(const VersionPublished& version);
-  void WriteDueSnapshot(uint32_t fragment);
+  void MakeRoom(uint64_t free_bytes);
+  // Returns whether it has written a snapshot. With `for_room`, the request for
+  // room is postponed until the journal has that snapshot.
+  bool WriteDueSnapshot(uint32_t fragment, bool for_room = false);
   void SummariseIfSealed();
   // Runs the queued requests, and journals what the ModelKeeper proposes.
   void ServeKeeper();
@@ -87,6 +90,9 @@ class StepQueue {
   // The bytes that should be free. The value stays set until the pruner has
   // deleted all that it can.
   std::optional<uint64_t> room_wanted_ ABSL_GUARDED_BY(mu_);
+  // The pruner waits for a snapshot's record. A new request ends the wait,
+  // because the journal itself may need the room.
+  bool room_postponed_ ABSL_GUARDED_BY(mu_) = false;
   bool disk_changed_ ABSL_GUARDED_BY(mu_) = false;
   bool stopping_ ABSL_GUARDED_BY(mu_) = false;
   std::string trouble_ ABSL_GUARDED_BY(mu_);

@@ -47,6 +47,11 @@ std::optional<uint64_t> RoundOfDir(const std::string& name, uint32_t fragment) {
   return round;
 }
 
+uint64_t SizeOrZero(FileSystem* fs, const std::string& path) {
+  const auto file = fs->OpenForRead(path);
+  return file.ok() ? (*file)->Size().value_or(0) : 0;
+}
+
 }  // namespace
 
 SpoolStore::SpoolStore(FileSystem* fs, std::string dir)
@@ -167,7 +172,10 @@ absl::Status SpoolStore::Prune(uint32_t fragment, uint64_t round,
         empty = false;  // Somebody else has put this file here.
         continue;
       }
-      RETURN_IF_ERROR(fs_->Remove(JoinPath(dir, file)));
+      const std::string path = JoinPath(dir, file);
+      const uint64_t bytes = SizeOrZero(fs_, path);
+      RETURN_IF_ERROR(fs_->Remove(path));
+      deleted_bytes_ += bytes;
     }
     if (empty) RETURN_IF_ERROR(fs_->Remove(dir));
   }

@@ -100,11 +100,12 @@ class Recovery(unittest.TestCase):
 
 class SmallDisk(unittest.TestCase):
     def test_covered_uploads_make_room_for_later_rounds(self):
-        # 40 rounds upload 9 MB, and no snapshot is due.
+        # 40 rounds upload 9 MB, and no snapshot is due. The disk is full after
+        # round 9, when the guards' last good version holds eight rounds of uploads.
         change = {"state": {"dir": "disk/state", "image_every": 100}, "sync": {"up": "fp32"}}
         with (
             harness.Cluster(rounds=40, change=change) as cluster,
-            harness.SmallDisk(cluster.path("disk"), "4m"),
+            harness.SmallDisk(cluster.path("disk"), "4028k"),
         ):
             cluster.start_all()
             digest = cluster.finish()

@@ -110,6 +110,17 @@ TEST_CASE("no model goes whose files have hard links") {
   CHECK(run.Kept() == before);
 }
 
+TEST_CASE("no model goes for the room of a round that is under way") {
+  Keeping run;
+  const size_t before = run.Kept();
+  run.OpenRound();
+  for (int i = 0; i < 3; ++i) {
+    run.SetFree(run.wanted - kShortage);
+    run.LetPrunerWork();
+  }
+  CHECK(run.Kept() == before);
+}
+
 TEST_CASE("damaged and temporary files go before any model") {
   Keeping run;
   const size_t before = run.Kept();

@@ -264,7 +264,7 @@ class CoordinatorImpl final : public Coordinator {
     wiring.no_room = [this] {
       return space_.NoRoom(!uploads_.trouble().empty());
     };
-    wiring.on_full = [this] { space_.RequestRoom(); };
+    wiring.on_full = [this] { space_.RequestRoom(/*for_journal=*/true); };
     wiring.on_fatal = [this](const absl::Status& why) { run_->Fatal(why); };
     return wiring;
   }

@@ -158,7 +158,8 @@ uint64_t ModelKeeper::BytesOf(uint32_t fragment, const KeptFiles& files) const {
       if (!files.HasChange(key.second) || entry.blob.bytes == 0) continue;
       bytes += entry.blob.bytes;
       const auto round = index.rounds.find({fragment, entry.round.value_or(0)});
-      if (round == index.rounds.end()) continue;
+      if (round == index.rounds.end() || !files.HasUploads(round->first.second))
+        continue;
       if (const std::optional<RoundClosed>& closed = round->second.closed)
         bytes += closed->members.size() * upload;
     }

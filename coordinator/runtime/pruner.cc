@@ -23,8 +23,6 @@ constexpr size_t kKeptEvidence = 4;
 // Some file systems free space late. The wait for a small deletion is limited,
 // because an upload may have taken the space at once.
 constexpr absl::Duration kLateSpace = absl::Minutes(5);
-// A snapshot frees nothing until the journal has recorded it.
-constexpr uint64_t kJournalMargin = 16'384;
 
 void WarnUnlessOk(const std::string& what, const absl::Status& status) {
   NoteJob(what, status);
@@ -34,6 +32,11 @@ void WarnUnlessOk(const std::string& what, const absl::Status& status) {
 }
 
 }  // namespace
+
+uint64_t RoomFor(uint64_t bytes) {
+  constexpr uint64_t kLeastOverhead = 16'384;
+  return bytes + std::max(kLeastOverhead, bytes / 64);
+}
 
 Pruner::Pruner(const CoordinatorOptions& options, VersionStore& versions,
                SpoolStore& spools, ModelKeeper& keeper)
@@ -88,16 +91,25 @@ void Pruner::Prune(uint32_t fragment) {
 KeptFiles Pruner::FilesToKeep(uint32_t fragment, uint64_t recent,
                               const std::vector<KeptModel>& models) const {
   KeptFiles kept = versions_.FilesToKeep(fragment, recent, models);
-  kept.changes_from =
-      std::max(kept.changes_from, covered_[fragment].changes_from);
+  const Covered& covered = covered_[fragment];
+  kept.changes_from = std::max(kept.changes_from, covered.changes_from);
+  kept.rounds_from = covered.round + 1;
   return kept;
 }
 
-uint64_t Pruner::BytesBeyond(const std::vector<KeptModel>& models) const {
-  const uint64_t stored = keeper_.StoredBytes();
-  uint64_t needed = 0;
-  for (uint32_t f = 0; f < fragments_; ++f)
-    needed += keeper_.BytesOf(f, FilesToKeep(f, kSnapshotsForStart, models));
+uint64_t Pruner::BytesBeyond(const std::vector<KeptModel>& models,
+                             bool without_changes) const {
+  const std::vector<KeptModel> all = NeededModels();
+  uint64_t stored = 0, needed = 0;
+  for (uint32_t f = 0; f < fragments_; ++f) {
+    KeptFiles files = FilesToKeep(f, kSnapshotsForStart, all);
+    files.snapshots_from = files.changes_from = 0;
+    stored += keeper_.BytesOf(f, files);
+    files = FilesToKeep(f, kSnapshotsForStart, models);
+    if (without_changes)
+      files.changes_from = std::max(files.changes_from, covered_[f].version);
+    needed += keeper_.BytesOf(f, files);
+  }
   return stored - std::min(stored, needed);
 }
 
@@ -141,20 +153,26 @@ void Pruner::MakeRoom(uint64_t free_bytes,
       versions_.Snapshots(0).size(), kSnapshotsForStart, options_.keep_images);
   for (; recent >= kSnapshotsForStart && !HasFree(free_bytes); --recent)
     Shrink(recent, options_.clock->Now(), kLateSpace);
-  GiveUpModels(kKeptPeriodically, /*age=*/1, free_bytes);
+  GiveUpModels(kKeptPeriodically, /*age=*/1, free_bytes,
+               [&] { return HasFree(free_bytes); });
   // While deleting frees nothing, a slow reader and the uploads stay too.
   if (options_.clock->Now() < awaited_.until) return;
   for (uint32_t f = 0; f < fragments_ && !HasFree(free_bytes); ++f)
     DropCoveredUploads(f);
-  if (HasFree(free_bytes)) return;
-  for (uint32_t f = 0; f < fragments_ && write_snapshot; ++f) {
-    if (SnapshotFits(f) && write_snapshot(f)) return;
-  }
-  // The snapshot's own change stays for the workers, which are one version
-  // behind. Most readers have finished, and the others can resolve again.
-  for (Covered& covered : covered_) covered.changes_from = covered.version;
+  // Any deletion may let a snapshot fit, which costs less than the next one.
+  bool wrote = false;
+  const auto done = [&] {
+    if (wrote || HasFree(free_bytes)) return true;
+    for (uint32_t f = 0; f < fragments_ && write_snapshot && !wrote; ++f)
+      wrote = SnapshotFits(f) && write_snapshot(f);
+    return wrote;
+  };
+  if (done()) return;
+  // Most readers have finished, and the others can resolve again.
   Shrink(kSnapshotsForStart, absl::InfiniteDuration(), kLateSpace);
-  GiveUpModels(kKeptForAnyReason, /*age=*/0, free_bytes);
+  do {
+    GiveUpModels(kKeptForAnyReason, /*age=*/0, free_bytes, done);
+  } while (!done() && DropCoveredChanges(free_bytes));
 }
 
 std::vector<KeptModel> Pruner::NeededModels() const {
@@ -204,8 +222,8 @@ bool Pruner::ReachesBack(const KeptModel& kept, size_t age) const {
 }
 
 bool Pruner::MustStay(const KeptModel& kept) const {
-  // A model after the second-newest snapshot has no snapshot of its own. Its
-  // uploads may be free to go, which is worth a try if nothing promises it.
+  // Between the two newest snapshots, a model frees only uploads. Those may be
+  // held with its snapshot, a risk that is not taken with a promised model.
   const size_t age = kept.promised() ? 0 : 1;
   for (uint32_t f = 0; f < fragments_; ++f) {
     if (versions_.IsHeld(f, kept.model.fragments[f]) &&
@@ -225,17 +243,23 @@ bool Pruner::HasOwnFiles(const KeptModel& kept) const {
   return BytesBeyond(others) > spare;
 }
 
-void Pruner::GiveUpModels(uint32_t most_worth, size_t age,
-                          uint64_t free_bytes) {
-  if (HasFree(free_bytes)) return;
-  std::vector<KeptModel> models, staying;
-  for (const KeptModel& kept : NeededModels())
-    (MustStay(kept) ? staying : models).push_back(kept);
+bool Pruner::CanFree(uint64_t free_bytes, bool without_changes) const {
+  std::vector<KeptModel> staying = NeededModels();
+  std::erase_if(staying,
+                [this](const KeptModel& kept) { return !MustStay(kept); });
+  const uint64_t spare = BytesBeyond(staying, without_changes);
+  return HasFree(free_bytes - std::min(free_bytes, spare));
+}
+
+void Pruner::GiveUpModels(uint32_t most_worth, size_t age, uint64_t free_bytes,
+                          const std::function<bool()>& done) {
   // No model is given up for room that the run could never make.
-  const uint64_t spare = BytesBeyond(staying);
-  if (!HasFree(free_bytes - std::min(free_bytes, spare))) return;
+  if (done() || !CanFree(free_bytes, /*without_changes=*/false)) return;
+  std::vector<KeptModel> models = NeededModels();
+  std::erase_if(models,
+                [this](const KeptModel& kept) { return MustStay(kept); });
   std::ranges::stable_sort(models, {}, &KeptModel::Worth);
-  while (!HasFree(free_bytes) && options_.clock->Now() >= awaited_.until) {
+  while (options_.clock->Now() >= awaited_.until && !done()) {
     const auto next = std::ranges::find_if(models, [&](const KeptModel& kept) {
       return kept.Worth() <= most_worth && ReachesBack(kept, age) &&
              HasOwnFiles(kept);
@@ -282,8 +306,8 @@ std::optional<uint64_t> Pruner::Snapshot(uint32_t fragment, size_t age) const {
 bool Pruner::SnapshotFits(uint32_t fragment) const {
   const VersionEntry newest =
       versions_.Version(fragment, Snapshot(fragment, 0).value_or(0));
-  return HasFree(newest.theta_image.bytes + newest.momentum_image.bytes +
-                 kJournalMargin);
+  return HasFree(
+      RoomFor(newest.theta_image.bytes + newest.momentum_image.bytes));
 }
 
 // Only these uploads can rebuild the newest snapshot, so that snapshot is
@@ -304,6 +328,23 @@ void Pruner::DropCoveredUploads(uint32_t fragment) {
   DILOCO_LOG(WARNING) << "deleted uploads for disk space; the newest snapshot "
                          "cannot be rebuilt if it is damaged fragment="
                       << fragment << " version=" << newest;
+}
+
+// The snapshot's own change stays for the workers, which are one version
+// behind.
+bool Pruner::DropCoveredChanges(uint64_t free_bytes) {
+  if (options_.clock->Now() < awaited_.until ||
+      !CanFree(free_bytes, /*without_changes=*/true))
+    return false;
+  bool dropped = false;
+  for (Covered& covered : covered_)
+    dropped |=
+        std::exchange(covered.changes_from, covered.version) != covered.version;
+  if (!dropped) return false;
+  DILOCO_LOG(WARNING) << "deleted changes for disk space; until the next "
+                         "snapshots, a damaged one may need a backup";
+  Shrink(kSnapshotsForStart, absl::InfiniteDuration(), kLateSpace);
+  return true;
 }
 
 }  // namespace diloco

@@ -15,6 +15,10 @@
 
 namespace diloco {
 
+// Returns the free space in which a version's files of `bytes` can be written.
+// Files take whole blocks and metadata, and the journal must record them.
+uint64_t RoomFor(uint64_t bytes);
+
 // Pruner is not thread-safe. Recovery uses it first, and then the
 // StepQueue's thread.
 class Pruner {
@@ -30,9 +34,9 @@ class Pruner {
   void RemoveLeftovers(const State& state);
   // Prunes all fragments. Until `free_bytes` are free it then deletes temporary
   // and damaged files, the recent snapshots but the newest two, the models of
-  // keep.every, the uploads that the newest snapshot covers, the changes that
-  // it covers and what readers hold, and last the other models that are not
-  // pinned. A model goes only if that can end the shortage, and if the previous
+  // keep.every, the uploads that the newest snapshot covers, what readers hold,
+  // the other models that are not pinned, and last the covered changes. Models
+  // and changes go only if that can end the shortage, and if the previous
   // deletion has freed space.
   //
   // After the uploads, it offers `write_snapshot` each fragment whose snapshot
@@ -50,11 +54,15 @@ class Pruner {
   // Returns the version of the `age`-th newest snapshot, counted from 0.
   std::optional<uint64_t> Snapshot(uint32_t fragment, size_t age) const;
   bool SnapshotFits(uint32_t fragment) const;
-  // As VersionStore::FilesToKeep, without the changes given up for room.
+  // As VersionStore::FilesToKeep, without the files given up for room.
   KeptFiles FilesToKeep(uint32_t fragment, uint64_t recent,
                         const std::vector<KeptModel>& models) const;
   // Returns about how many stored bytes neither `models` nor a start needs.
-  uint64_t BytesBeyond(const std::vector<KeptModel>& models) const;
+  // `without_changes` includes what DropCoveredChanges would delete.
+  uint64_t BytesBeyond(const std::vector<KeptModel>& models,
+                       bool without_changes = false) const;
+  // Whether giving up every model that may go would leave `free_bytes` free.
+  bool CanFree(uint64_t free_bytes, bool without_changes) const;
   // Returns the versions of the snapshots that it has deleted.
   std::vector<uint64_t> Apply(uint32_t fragment, uint64_t recent,
                               const std::vector<KeptModel>& models,
@@ -70,8 +78,11 @@ class Pruner {
   // Whether the model is pinned, or would free no space.
   bool MustStay(const KeptModel& kept) const;
   bool HasOwnFiles(const KeptModel& kept) const;
-  void GiveUpModels(uint32_t most_worth, size_t age, uint64_t free_bytes);
+  void GiveUpModels(uint32_t most_worth, size_t age, uint64_t free_bytes,
+                    const std::function<bool()>& done);
   void DropCoveredUploads(uint32_t fragment);
+  // Returns false if no change is left to go, or if deleting them is no use.
+  bool DropCoveredChanges(uint64_t free_bytes);
 
   const CoordinatorOptions& options_;
   VersionStore& versions_;

@@ -34,7 +34,9 @@ uint64_t SpaceGuard::RoundBytes() const {
          run_.StepBytes();
 }
 
-void SpaceGuard::RequestRoom() { steps_.RequestRoom(WantedBytes()); }
+void SpaceGuard::RequestRoom(bool for_journal) {
+  steps_.RequestRoom(WantedBytes(), for_journal);
+}
 
 uint64_t SpaceGuard::FreeBytes(bool fresh) {
   const Instant now = sequencer_.Now();
@@ -71,7 +73,7 @@ std::string SpaceGuard::NoRoom(bool uploads_fail) {
     room_asked_at_.reset();
   } else if (!work.making_room && (!room_asked_at_.has_value() ||
                                    now - *room_asked_at_ >= kFreeEvery)) {
-    RequestRoom();
+    RequestRoom(/*for_journal=*/false);
     work.making_room = true;
     room_asked_at_ = now;
   }

@@ -26,7 +26,7 @@ class SpaceGuard {
   // and two earlier snapshots.
   uint64_t LeastBytes() const { return WantedBytes() + 2 * run_.StepBytes(); }
   // Asks the StepQueue to free enough space for a round plus keep.free_space.
-  void RequestRoom();
+  void RequestRoom(bool for_journal);
   // Returns why that much space is not free, or "" if it is. It also requests
   // room if the shortage holds up the next round, or if `uploads_fail`.
   std::string NoRoom(bool uploads_fail);

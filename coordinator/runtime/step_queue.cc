@@ -109,9 +109,10 @@ void StepQueue::ServeKeeper() {
   SubmitProposals([](const absl::Status&) {});
 }
 
-void StepQueue::RequestRoom(uint64_t free_bytes) {
+void StepQueue::RequestRoom(uint64_t free_bytes, bool for_journal) {
   MutexLock lock(&mu_);
   room_wanted_ = free_bytes;
+  room_for_journal_ = for_journal;
   room_postponed_ = false;
   wake_.Signal();
 }
@@ -163,6 +164,10 @@ void StepQueue::Loop() {
 void StepQueue::MakeRoom(uint64_t free_bytes) {
   bool continues = false;
   run_.pruner.MakeRoom(free_bytes, [&](uint32_t fragment) {
+    {
+      MutexLock lock(&mu_);
+      if (room_for_journal_) return false;
+    }
     run_.aggregator->RequestSnapshot(fragment);
     continues = WriteDueSnapshot(fragment, /*for_room=*/true);
     return continues;
@@ -171,6 +176,11 @@ void StepQueue::MakeRoom(uint64_t free_bytes) {
   MutexLock lock(&mu_);
   if (!continues) room_wanted_.reset();
   disk_changed_ = true;
+}
+
+bool StepQueue::IsRoomPostponed() const {
+  MutexLock lock(&mu_);
+  return room_postponed_;
 }
 
 bool StepQueue::WriteDueSnapshot(uint32_t fragment, bool for_room) {
@@ -209,7 +219,7 @@ bool StepQueue::RunStep(const FoldOrder& order) {
   malloc_trim(0);
   absl::StatusOr<VersionPublished> version = run_.aggregator->Step(order);
   while (absl::IsResourceExhausted(version.status())) {
-    run_.pruner.MakeRoom(run_.StepBytes());
+    if (!IsRoomPostponed()) run_.pruner.MakeRoom(RoomFor(run_.StepBytes()));
     ServeKeeper();  // Unpinning a model may be what makes room.
     {
       MutexLock lock(&mu_);

@@ -42,8 +42,9 @@ class StepQueue {
                   const Done<std::string>& done);
 
   // Any thread may call the remaining methods. RequestRoom asks for old files
-  // to be deleted until `free_bytes` are free.
-  void RequestRoom(uint64_t free_bytes);
+  // to be deleted until `free_bytes` are free. If the room is `for_journal`, no
+  // snapshot is written, since its record could not be.
+  void RequestRoom(uint64_t free_bytes, bool for_journal);
   struct DiskWork {
     bool changed = false;  // Files were written or deleted since the last call.
     bool making_room = false;  // Old files are still being deleted.
@@ -58,6 +59,7 @@ class StepQueue {
   bool RunStep(const FoldOrder& order);
   void Publish(const VersionPublished& version);
   void MakeRoom(uint64_t free_bytes);
+  bool IsRoomPostponed() const;
   // Returns whether it has written a snapshot. With `for_room`, the request for
   // room is postponed until the journal has that snapshot.
   bool WriteDueSnapshot(uint32_t fragment, bool for_room = false);
@@ -93,6 +95,7 @@ class StepQueue {
   // The pruner waits for a snapshot's record. A new request ends the wait,
   // because the journal itself may need the room.
   bool room_postponed_ ABSL_GUARDED_BY(mu_) = false;
+  bool room_for_journal_ ABSL_GUARDED_BY(mu_) = false;
   bool disk_changed_ ABSL_GUARDED_BY(mu_) = false;
   bool stopping_ ABSL_GUARDED_BY(mu_) = false;
   std::string trouble_ ABSL_GUARDED_BY(mu_);

@@ -39,12 +39,16 @@ struct KeptFiles {
   // Each kept model has one of these snapshots. If its version is later, the
   // changes and the rounds' uploads lead there.
   std::set<uint64_t> snapshots = {}, changes = {}, rounds = {};
+  uint64_t rounds_from = 0;  // The uploads of earlier rounds go.
 
   bool HasSnapshot(uint64_t version) const {
     return version >= snapshots_from || snapshots.contains(version);
   }
   bool HasChange(uint64_t version) const {
     return version >= changes_from || changes.contains(version);
+  }
+  bool HasUploads(uint64_t round) const {
+    return round >= rounds_from || rounds.contains(round);
   }
 };
 

@@ -100,12 +100,20 @@ class Recovery(unittest.TestCase):
 
 class SmallDisk(unittest.TestCase):
     def test_covered_uploads_make_room_for_later_rounds(self):
-        # 40 rounds upload 9 MB, and no snapshot is due. The disk is full after
-        # round 9, when the guards' last good version holds eight rounds of uploads.
+        # The disk is full after round 9, when the guards' last good version holds the
+        # uploads of eight rounds.
+        self.train_on("4028k")
+
+    def test_a_step_makes_room_for_whole_blocks(self):
+        # Near round 20 the step's bytes fit, but the blocks of its three files do not.
+        self.train_on("1600k")
+
+    def train_on(self, size):
+        # 40 rounds upload 9 MB, and no snapshot is due.
         change = {"state": {"dir": "disk/state", "image_every": 100}, "sync": {"up": "fp32"}}
         with (
             harness.Cluster(rounds=40, change=change) as cluster,
-            harness.SmallDisk(cluster.path("disk"), "4028k"),
+            harness.SmallDisk(cluster.path("disk"), size),
         ):
             cluster.start_all()
             digest = cluster.finish()

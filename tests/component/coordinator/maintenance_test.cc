@@ -36,8 +36,10 @@ struct Keeping : SpreadRun {
     for (int i = 0; i < 4; ++i) {
       clock.Advance(i == 0 ? absl::Seconds(1) : absl::Minutes(4));
       Status();
-      AwaitPruner();
-      AwaitPruner();
+      // The pruner makes a pass for each snapshot that it writes, and one more.
+      // A pass has ended after three answers.
+      for (uint32_t answer = 0; answer < 3 * (kParts + 1); ++answer)
+        AwaitPruner();
     }
   }
   size_t Kept() { return Archive()->state().kept.Promised().size(); }
@@ -90,7 +92,7 @@ TEST_CASE("the pruner stops once a deletion has freed nothing") {
 TEST_CASE("no model goes for a shortage that all of them cannot end") {
   Keeping run;
   const size_t before = run.Kept();
-  // The newest snapshots and their rounds must stay.
+  // The two newest snapshots must stay.
   uint64_t files = 0;
   for (const char* kind : {".theta", ".momentum", ".blob", ".upd"}) {
     for (const std::string& file : run.FilesWith(kind))
@@ -99,6 +101,7 @@ TEST_CASE("no model goes for a shortage that all of them cannot end") {
   run.SetFree(run.wanted - files * 9 / 10);
   run.LetPrunerWork();
   CHECK(run.Kept() == before);
+  CHECK_FALSE(run.FilesWith("f00-v000033.blob").empty());
 }
 
 TEST_CASE("no model goes whose files have hard links") {

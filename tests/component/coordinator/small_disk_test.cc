@@ -114,6 +114,8 @@ TEST_CASE("a sudden shortage ends with a snapshot that frees the uploads") {
   run.Pause(false);
   REQUIRE(run.Finishes(7));
   CHECK_FALSE(run.FilesWith("v000006.theta").empty());
+  // A salvage needs the changes, and the uploads have freed enough.
+  CHECK_FALSE(run.FilesWith("f00-v000001.blob").empty());
   run.End();
   CHECK_THAT(run.Problems(kStateDir), Catch::Matchers::Equals(""));
 }

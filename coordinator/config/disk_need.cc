@@ -55,6 +55,10 @@ DiskNeed DiskNeedOf(const RunConfig& config, const Layout& layout,
       .least = uploads + 2 * change + 3 * snapshot + config.keep.free_space,
       .kept_model = snapshot + (age - 1) * (uploads + change),
       .journal = kJournalBytesOfPart * (workers + 1) * layout.fragments.size()};
+  // Beside the uploads, a fragment has their directory, two changes, and three
+  // snapshots of two files.
+  need.least += (workers + 9) * layout.fragments.size() * kDiskBlockBytes +
+                rounds * need.journal;
   // The uploads and changes of the last two snapshots are counted already.
   if (rounds > 2 * every)
     need.reserve = SelectedModels(config) * need.kept_model;

@@ -10,8 +10,11 @@
 
 namespace diloco {
 
+// Files take whole blocks, and common file systems have blocks of this size.
+inline constexpr uint64_t kDiskBlockBytes = 4096;
+
 struct DiskNeed {
-  // The bytes without which the run cannot continue.
+  // The bytes without which the run cannot finish.
   uint64_t least = 0;
   // The peak in bytes, if nothing has to be deleted early.
   uint64_t full = 0;

@@ -230,6 +230,7 @@ struct CoordinatorOptions {
   bool keep_in_rounds = false;
   // With less left on the disk no round opens, and Pruner::MakeRoom deletes.
   uint64_t keep_free_bytes = 0;
+  uint64_t block_bytes = 0;  // What a file may take on disk beyond its size.
 
   std::function<absl::Time()> certificate_expires = absl::InfiniteFuture;
   uint64_t journal_segment_bytes = Journal::kSegmentBytes;

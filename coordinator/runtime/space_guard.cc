@@ -28,10 +28,12 @@ uint64_t SpaceGuard::RoundBytes() const {
       std::ranges::count_if(sequencer_.state().workers, [](const auto& entry) {
         return entry.second.membership == Membership::kActive;
       });
-  return std::max<uint64_t>(1, workers) *
-             PartFileBytes(sequencer_.policy().codec_up,
-                           run_.options.layout.elements) +
-         run_.StepBytes();
+  const uint64_t uploads = std::max<uint64_t>(1, workers);
+  // A fragment also has a change, the two files of a snapshot, and a directory.
+  const uint64_t files = (uploads + 4) * run_.options.layout.fragments.size();
+  return uploads * PartFileBytes(sequencer_.policy().codec_up,
+                                 run_.options.layout.elements) +
+         run_.StepBytes() + files * run_.options.block_bytes;
 }
 
 void SpaceGuard::RequestRoom(bool for_journal) {

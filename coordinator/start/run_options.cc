@@ -9,6 +9,7 @@
 #include "common/model/named_tensors.h"
 #include "common/model/tensor_file.h"
 #include "common/model/tokenizer_files.h"
+#include "coordinator/config/disk_need.h"
 #include "coordinator/config/run_inputs.h"
 
 namespace diloco {
@@ -47,6 +48,7 @@ absl::StatusOr<CoordinatorOptions> OptionsOfRun(FileSystem* fs,
   options.keep_in_rounds = config.keep.in_rounds;
 
   options.keep_free_bytes = config.keep.free_space;
+  options.block_bytes = kDiskBlockBytes;
   const ModelConfig model = config.model;
   const Layout layout = options.layout;
   if (model.named_tensors) {

@@ -269,6 +269,12 @@ bool VersionStore::HasGoodImage(uint32_t fragment, uint64_t version) const {
              .value_or(false);
 }
 
+bool VersionStore::HasGoodChange(uint32_t fragment, uint64_t version) const {
+  return HasDigest(fs_, Path({fragment, version}, kBlobSuffix),
+                   Version(fragment, version).blob)
+      .value_or(false);
+}
+
 std::optional<VersionStore::Found> VersionStore::FindLocked(
     const Digest& digest) const {
   for (const auto& [key, entry] : index_.versions) {

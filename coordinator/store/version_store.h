@@ -115,6 +115,8 @@ class VersionStore {
   bool HasAnyFile(uint32_t fragment, uint64_t version) const;
   // Reads both files of the image, and compares their digests.
   bool HasGoodImage(uint32_t fragment, uint64_t version) const;
+  // Checks the version's change in the same way.
+  bool HasGoodChange(uint32_t fragment, uint64_t version) const;
 
   struct Found {
     std::string path;  // Empty in a store run.

@@ -113,7 +113,16 @@ absl::Status Replayer::Advance(FragmentValues& values, bool repair) const {
   }
   VersionStore::Pending files;
   if (repair) {
-    ASSIGN_OR_RETURN(files, StageNext(values, recorded.theta_image.bytes > 0));
+    const bool snapshot = recorded.theta_image.bytes > 0;
+    absl::StatusOr<VersionStore::Pending> staged = StageNext(values, snapshot);
+    // A full disk must not hold up a version that needs no repair.
+    if (absl::IsResourceExhausted(staged.status()) && !snapshot &&
+        versions_.HasGoodChange(fragment_, values.version + 1)) {
+      versions_.Abandon(fragment_, values.version + 1);
+      repair = false;
+    } else {
+      ASSIGN_OR_RETURN(files, std::move(staged));
+    }
   }
   ASSIGN_OR_RETURN(const FoldResult result,
                    Aggregate(*closed, repair ? &files : nullptr, values));

@@ -41,7 +41,7 @@ struct SmallDiskRun : SpreadRun {
   uint64_t ModelBytes(Codec codec = Codec::kFp32) const {
     return PartFileBytes(codec, options.layout.elements);
   }
-  // As DiskNeed::least, with room for the journal of all rounds.
+  // As DiskNeed::least, on a file system without blocks.
   uint64_t LeastDisk() const {
     const Codec down = options.settings.codec_down;
     const uint64_t copies =
@@ -118,6 +118,19 @@ TEST_CASE("a sudden shortage ends with a snapshot that frees the uploads") {
   CHECK_FALSE(run.FilesWith("f00-v000001.blob").empty());
   run.End();
   CHECK_THAT(run.Problems(kStateDir), Catch::Matchers::Equals(""));
+}
+
+TEST_CASE("a start on a full disk needs no room for intact changes") {
+  SmallDiskRun run(RoundForm::kPipelined, Codec::kFp32, Codec::kFp32);
+  run.Train(3);
+  const std::vector<Digest> digests = run.Digests();
+  run.End();
+  const bool damaged = GENERATE(false, true);
+  if (damaged) run.fs.FlipBit("state/blobs/f03-v000003.blob", 100, 0);
+  run.fs.set_space(run.fs.bytes_used() + 1000);  // For the journal.
+  const absl::Status started = run.Start();
+  CHECK(absl::IsResourceExhausted(started) == damaged);
+  if (!damaged) CHECK(run.Digests() == digests);
 }
 
 TEST_CASE("a run on a small disk continues whatever its size", "[.long]") {

@@ -130,21 +130,12 @@ class BadState(bad_input.BadInput):
             image.seek(1000)
             image.write(b"damaged")
 
-    @unittest.skipUnless(os.geteuid() == 0, "mounting a small disk needs root")
     def start_that_waits(self, cluster):
-        """Starts until the record of a start does not fit into what is left of
-        the journal's last page."""
-        for _ in range(60):
-            process = cluster.start_coordinator(ready=False)
-            cluster.wait(lambda: WAITS in process.log() or
-                         cluster.try_status() is not None,
-                         "a start that serves or waits")
-            if WAITS in process.log():
-                return process
-            process.signal(signal.SIGTERM)
-            self.assertEqual(process.wait(), 0)
-        return self.fail("60 starts found room on a full disk")
+        process = cluster.start_coordinator(ready=False)
+        cluster.wait_log(process, WAITS)
+        return process
 
+    @unittest.skipUnless(os.geteuid() == 0, "mounting a small disk needs root")
     def test_C7_1_start_on_a_full_disk_waits_and_loses_nothing(self):
         rounds = 8
         undisturbed = harness.undisturbed_digest(rounds=rounds, workers=1)
@@ -156,6 +147,8 @@ class BadState(bad_input.BadInput):
             # With a later snapshot, a start would make room by deleting uploads.
             cluster.settings["state"]["image_every"] = 1000
             self.stopped_run(cluster, 2)
+            # The start needs room to write this change again.
+            self.damage(os.path.join(disk.path, "state/blobs/f00-v000001.blob"))
             disk.fill()
             waiting = self.start_that_waits(cluster)
             code, reason = harness.get(f"http://{http}/readyz")

@@ -19,7 +19,7 @@ struct Keeping : SpreadRun {
     options.keep_free_bytes = 1'000'000;
     Begin();
     Train(34);
-    AwaitPruner();
+    AwaitSnapshots();
     wanted = Status().reserved_bytes;
   }
   // The pruner's thread answers a request only between its passes.
@@ -30,16 +30,19 @@ struct Keeping : SpreadRun {
     });
     answered.get_future().wait();
   }
+  // The pruner makes a pass for each snapshot that it writes, and one more. A
+  // pass has ended after three answers.
+  void AwaitSnapshots() {
+    for (uint32_t answer = 0; answer < 3 * (kParts + 1); ++answer)
+      AwaitPruner();
+  }
   void SetFree(uint64_t bytes) { fs.set_space(fs.bytes_used() + bytes); }
   // Lets the coordinator find the shortage several times, minutes apart.
   void LetPrunerWork() {
     for (int i = 0; i < 4; ++i) {
       clock.Advance(i == 0 ? absl::Seconds(1) : absl::Minutes(4));
       Status();
-      // The pruner makes a pass for each snapshot that it writes, and one more.
-      // A pass has ended after three answers.
-      for (uint32_t answer = 0; answer < 3 * (kParts + 1); ++answer)
-        AwaitPruner();
+      AwaitSnapshots();
     }
   }
   size_t Kept() { return Archive()->state().kept.Promised().size(); }

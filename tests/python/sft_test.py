@@ -7,6 +7,7 @@ import contextlib
 import io
 import json
 import os
+import re
 import sys
 from pathlib import Path
 from typing import Any
@@ -25,6 +26,7 @@ from sft_support import (
     TEMPLATE,
     Case,
     chat,
+    command,
     serve,
     tiny,
     train_sites,
@@ -79,7 +81,7 @@ class Sft(Case):
         run, is_real = self.home, "DILOCO_SFT_MODEL" in os.environ
         base = os.environ.get("DILOCO_SFT_MODEL") or tiny(run.path("base"))
         self.prepare(run, self.replaced(PAGE, {MODEL: base}))
-        coordinator, site = guide.blocks("sh", PAGE)
+        coordinator, site, _ = guide.blocks("sh", PAGE)
         self.shell(self.replaced(coordinator.splitlines()[0], {"1600": "32"}), run.dir)
         site = self.replaced(site, {"...": self.invite(run)})
         torchrun = "python -m torch.distributed.run --nproc-per-node 2 --master-addr 127.0.0.1"
@@ -114,7 +116,7 @@ class Sft(Case):
             os.environ.update(DILOCO_JOIN_TOKEN=token, DILOCO_NAME=machine)
             sys.exit(sft.main(line.partition("diloco.sft")[2].split()))
 
-        coordinator, site = guide.blocks("sh", PAGE)
+        coordinator, site, _ = guide.blocks("sh", PAGE)
         site += "--test_split_size 0.2 --eval_strategy steps --eval_steps 4 --disable_tqdm true"
         for family, lora in ((name, lora) for name in FAMILIES for lora in (False, True)):
             with self.subTest(family, lora=lora), Run() as run:
@@ -133,6 +135,27 @@ class Sft(Case):
                 self.check_export(run, base)
                 self.assertEqual(run.status()["train_tokens"], 3 * 24)
                 self.assertIsNotNone(run.history()[-1].validation_loss)
+
+    def test_the_guide_extends_a_finished_run_with_a_new_schedule(self) -> None:
+        def site(name: str) -> None:
+            with open(run.path(name, "log"), "w") as log, contextlib.redirect_stderr(log):
+                command(run, name, f"{flags} --dataset_name chats.jsonl")
+
+        run = self.home
+        flags = f"--model_name_or_path {tiny(run.path('base'))} --max_steps 4 --logging_steps 1"
+        flags += " --learning_rate 0.001 --per_device_train_batch_size 2"
+        rows = {"a": [chat("q", "a")] * 12, "b": [chat("r", "b")] * 4}
+        train_sites(run, rows, flags, "--examples 16")
+        extend = self.replaced(guide.blocks("sh", PAGE)[2], {"90 steps": "10 steps"})
+        self.shell(extend, run.dir)
+        for name in rows:
+            run.fork(site, name)
+        run.join_forks()
+        self.assertEqual(run.folded(), 10 * 2 * 2)  # Steps, sites and the recipe's batch.
+        for name in rows:
+            rates = re.findall(r"'learning_rate': '(.*?)'", Path(run.path(name, "log")).read_text())
+            self.assertEqual(len(rates), 6)
+            self.assertGreater(float(rates[0]), 0.0005)
 
     def without_a_run(self, rows: list[Any], *flags: str) -> tuple[int, str, mock.Mock]:
         write_rows("rows.jsonl", rows)

@@ -98,6 +98,10 @@ class Arm(Case):
                 vector = set(re.findall(r"\t(\w+)\tv\d+\.\d", code)) - {"mov", "movi", "dup"}
                 scalar = set(re.findall(r"\t(fadd|fmul|fcvt)\t[sd]\d", code))
                 self.assertTrue(vector)
+                if "int2_codec" in name and "DecodePortable" in name:
+                    # This loop multiplies only each block's scale, and adds to every value.
+                    self.assertIn("fadd", vector)
+                    scalar.discard("fmul")
                 # The end of an array is done value by value, but no operation only that way.
                 for operation in scalar:
                     self.assertTrue(any(v.startswith(operation) for v in vector), operation)

@@ -20,9 +20,9 @@ class Terminal(unittest.TestCase):
         ) as cluster:
             cluster.start_coordinator()
             logged = cluster.start_worker(0, change=slow)
-            command = shlex.join(
-                [harness.WORKER, "run", "--config", cluster.write_worker_file(1, slow)]
-            )
+            worker = [harness.WORKER, "run", "--config", cluster.write_worker_file(1, slow)]
+            # A worker outlives its terminal, so it needs another signal when `script` is killed.
+            command = "exec setpriv --pdeathsig KILL " + shlex.join(worker)
             shown = cluster.start_program(
                 ["script", "-qefc", command, "/dev/null"], "terminal", {"TERM": "xterm"}
             )

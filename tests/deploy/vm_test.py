@@ -49,7 +49,11 @@ class Machine(Case):
         """The script must start or restart the worker, which then continues the same run."""
         start = len(self.guest.journal())
         self.guest.run(script, expected)
-        for event in ("joined run=", "inner step"):
+        self.assert_trains_from(start, "joined run=", "inner step")
+
+    def assert_trains_from(self, start: int, *events: str) -> None:
+        """After the offset `start`, the journal must show the events and then a new round."""
+        for event in events:
             start = self.guest.wait_for(event, start).end()
         closed = int(self.guest.wait_for(r"round (\d+) closed: 1 of 1", start)[1])
         self.assertGreater(closed, self.round)
@@ -84,9 +88,13 @@ class Machine(Case):
         """)
 
     def check_signals(self) -> None:
-        for restarts, signal in enumerate(("KILL", "HUP"), start=1):
-            self.assert_trains_after(f"systemctl kill --kill-whom=main -s {signal} {UNITS}")
-            self.assertEqual(self.show("NRestarts"), [str(restarts)] * 2)
+        self.assert_trains_after(f"systemctl kill --kill-whom=main -s KILL {UNITS}")
+        processes = self.show("MainPID")
+        # Both daemons ignore SIGHUP.
+        self.guest.run(f"systemctl kill --kill-whom=main -s HUP {UNITS}")
+        self.assert_trains_from(len(self.guest.journal()), "synchronised round=")
+        self.assertEqual(self.show("MainPID"), processes)
+        self.assertEqual(self.show("NRestarts"), ["1"] * 2)
 
     def check_upgrade(self) -> None:
         processes = self.show("MainPID")

@@ -3,8 +3,10 @@
 #include <algorithm>
 #include <vector>
 
+#include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_split.h"
+#include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/io/digest.h"
 #include "common/security/tls_probe.h"
@@ -70,16 +72,20 @@ std::optional<Reach> Reach::FromText(const std::string& text) {
   const std::vector<std::string> lines = absl::StrSplit(text, '\n');
   // A later release may add lines.
   if (lines.size() < 6) return std::nullopt;
-  return Reach{lines[0], lines[1], lines[2], lines[3], lines[4] == "renews"};
+  Reach reach = {lines[0], lines[1], lines[2], lines[3], lines[4] == "renews"};
+  if (!absl::SimpleAtoi(lines[5], &reach.protocol))
+    reach.protocol = kUnnamedProtocol;
+  return reach;
 }
 
 std::string Reach::ToText() const {
   return absl::StrCat(machine, "\n", control, "\n", ca, "\n", host, "\n",
-                      renews ? "renews" : "", "\n");
+                      renews ? "renews" : "", "\n", protocol, "\n");
 }
 
 absl::Status CheckSameReach(const Reach& leader, const RunConfig& config,
                             const std::optional<Authority>& authority) {
+  RETURN_IF_ERROR(CheckProtocol(leader.protocol, "the leader", "the standby"));
   const std::string why = WhyUnreachable(leader, config, authority);
   if (why.empty()) return absl::OkStatus();
   return absl::FailedPreconditionError(

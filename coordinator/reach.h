@@ -3,10 +3,12 @@
 #ifndef COORDINATOR_REACH_H_
 #define COORDINATOR_REACH_H_
 
+#include <cstdint>
 #include <optional>
 #include <string>
 
 #include "absl/status/status.h"
+#include "common/wire/protocol.h"
 #include "coordinator/access/authority.h"
 #include "coordinator/config/config.h"
 
@@ -25,10 +27,11 @@ struct Reach {
   std::string ca;       // The CA's fingerprint; empty without TLS.
   std::string host;     // The first host that the certificate covers.
   bool renews = false;  // The coordinator has the key of the CA.
+  uint32_t protocol = kProtocol;
 };
 
-// Fails if the workers of `leader` could not use a coordinator with this run
-// file and authority.
+// Fails if the workers of `leader` could not use a coordinator with this
+// protocol, run file and authority.
 absl::Status CheckSameReach(const Reach& leader, const RunConfig& config,
                             const std::optional<Authority>& authority);
 

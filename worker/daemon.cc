@@ -198,9 +198,7 @@ absl::StatusOr<std::string> FetchRunFile(WorkerConfig& config,
     auto text = port->ReadText({.name = name, .bytes = 1 << 20}, never);
     const absl::Status& status = text.status();
     if (status.ok()) return text;
-    if (absl::IsNotFound(status) || absl::IsUnimplemented(status) ||
-        absl::IsInvalidArgument(status))
-      return "";
+    if (absl::IsNotFound(status) || absl::IsInvalidArgument(status)) return "";
     if (CauseOf(status) == Cause::kRecovering)
       end = options.clock->Now() + config.connect_timeout;
     if (!IsTransient(status) || options.clock->Now() > end ||

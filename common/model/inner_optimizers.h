@@ -15,8 +15,7 @@ struct InnerOptimizer {
   bool orthogonalizes;
 };
 
-// The first is the default. Workers of every release know it, and newer ones
-// list the names of the others among their protocol's features.
+// The first is the default.
 inline constexpr InnerOptimizer kInnerOptimizers[] = {
     {"adamw", "is AdamW", false},
     {"muon", "is Muon for the hidden matrices, and AdamW for the rest", true},

@@ -74,7 +74,6 @@ absl::Status CompareTensors(const std::vector<TensorDecl>& run,
   for (const auto& [name, tensor] : unmatched) extra.push_back(Printable(name));
   if (missing.empty() && extra.empty() && different.empty())
     return absl::OkStatus();
-  // common/protocol/released_words.h lists the words that must stay.
   return WithCause(extra.empty() ? Cause::kTensorsDiffer : Cause::kExtraTensors,
                    absl::FailedPreconditionError(absl::StrCat(
                        "this worker's tensors differ from the run's; ", remedy,

@@ -50,7 +50,7 @@ struct JoinReply {
   // the run, from 1. A file that the run does not know gets 0.
   std::vector<uint32_t> data_numbers = {};
   // The worker's data stages, of which the last has JoinCall::sources. The list
-  // is empty if the coordinator leases the data, or is of an earlier release.
+  // is empty if the coordinator leases the data.
   std::vector<DataStage> data_stages = {};
 };
 

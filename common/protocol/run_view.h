@@ -84,6 +84,9 @@ struct DataView {
 
 // Says why a worker of a running run waits for no peer that is training.
 enum class Standstill { kNone, kAwaitsWorkers, kNoShare };
+// The coordinator's notice and the worker's log describe kNoShare in this way.
+inline constexpr char kNoShareNotice[] =
+    "data.mixture gives this worker's files no share";
 
 struct NoticeCauses {
   Standstill standstill = Standstill::kNone;
@@ -122,7 +125,7 @@ struct RunView {
   // join.
   uint64_t settings_revision = 0;
   RunSettings settings;
-  // Workers read this through CausesOf, since older coordinators omit it.
+  // A view without causes has neither a standstill nor news.
   std::optional<NoticeCauses> causes;
   std::vector<WithdrawnPart> withdrawn = {};
   // The round of this worker's last update, if that was refused.
@@ -131,6 +134,10 @@ struct RunView {
   std::optional<EvalView> site_eval = {};
   std::optional<SiteLosses> site_losses = {};  // Only this worker's.
 };
+
+inline NoticeCauses CausesOf(const RunView& view) {
+  return view.causes.value_or(NoticeCauses());
+}
 
 }  // namespace diloco
 

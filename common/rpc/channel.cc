@@ -13,6 +13,7 @@
 #include "common/rpc/keepalive.h"
 #include "common/rpc/tls.h"
 #include "common/security/http_proxy.h"
+#include "common/wire/protocol.h"
 
 namespace diloco {
 namespace {
@@ -61,6 +62,7 @@ std::shared_ptr<grpc::Channel> MakeChannelAs(const Credentials* credentials,
   KeepGrpc();
   gpr_set_log_function(FilterGrpcLog);
   grpc::ChannelArguments args;
+  args.SetUserAgentPrefix(ProtocolUserAgent());
   // gRPC would send even loopback connections through http_proxy.
   args.SetInt(GRPC_ARG_ENABLE_HTTP_PROXY, 0);
   args.SetInt(GRPC_ARG_USE_LOCAL_SUBCHANNEL_POOL, 1);

@@ -2,7 +2,7 @@
 
 #include <grpcpp/generic/async_generic_service.h>
 
-#include "common/protocol/released_words.h"
+#include "common/base/cause.h"
 #include "common/rpc/server.h"
 #include "common/rpc/status_codec.h"
 
@@ -21,8 +21,9 @@ class RefusingService final : public grpc::CallbackGenericService {
   }
 
  private:
-  const grpc::Status status_ = ToGrpcStatus(
-      WithCause(Cause::kRecovering, absl::UnavailableError(kRecoveringWords)));
+  const grpc::Status status_ = ToGrpcStatus(WithCause(
+      Cause::kRecovering,
+      absl::UnavailableError("the coordinator is recovering its run")));
 };
 
 }  // namespace

@@ -92,9 +92,6 @@ class LinkProber {
         target_.secret.empty()
             ? stub_->Probe(&context, request, &reply)
             : stub_->ProbeWithToken(&context, request, &reply);
-    if (status.error_code() == grpc::StatusCode::UNIMPLEMENTED)
-      return absl::UnimplementedError(
-          "it answers, but is too old to measure the link");
     RETURN_IF_ERROR(ExplainTlsFailure(FromGrpcStatus(status), credentials_,
                                       target_.address));
     return reply;

@@ -25,8 +25,7 @@ struct LinkReport {
   double up = 0, down = 0;     // Bytes a second, on one connection.
   TcpReport tcp;               // The upload's TCP statistics.
   std::string invited_name, invited_role, token_expires;  // With a secret.
-  // The trial has no URLs if the run has no store, or if the coordinator is of
-  // an earlier release.
+  // The trial has no URLs if the run has no store.
   absl::StatusOr<StoreTrial> store = StoreTrial();
   std::string text_locations;  // For ParseLocations, or empty.
 };

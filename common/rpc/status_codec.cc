@@ -5,7 +5,7 @@
 #include "absl/strings/match.h"
 #include "absl/strings/numbers.h"
 #include "absl/strings/string_view.h"
-#include "common/protocol/released_words.h"
+#include "common/base/cause.h"
 #include "common/security/http_proxy.h"
 #include "diloco/v1/control.pb.h"
 
@@ -90,14 +90,12 @@ absl::Status FromGrpcStatus(const grpc::Status& status) {
   if (IsConnectionFailure(status))
     return ExplainConnectionFailure(status.error_message());
   const int code = static_cast<int>(status.error_code());
-  // A code outside the known range comes from a newer peer.
+  // A code outside the known range comes from a faulty peer.
   const bool known = code >= 0 && code <= 16;
   v1::ErrorDetails details;
-  const bool typed = details.ParseFromString(status.error_details()) &&
-                     details.cause() != v1::ErrorDetails::NONE;
+  const bool typed = details.ParseFromString(status.error_details());
   return WithCause(
-      typed ? static_cast<Cause>(details.cause())
-            : CauseInWords(status.error_message()),
+      typed ? static_cast<Cause>(details.cause()) : Cause::kNone,
       {known ? static_cast<absl::StatusCode>(code) : absl::StatusCode::kUnknown,
        status.error_message()});
 }

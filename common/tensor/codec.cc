@@ -203,14 +203,14 @@ constexpr CodecRow kCodecTable[] = {
      Sparse<topk_codec::kTopk4>()},
     // Workers make up for the error of int4 and int2 by themselves. If the next
     // change brought it too, they would overshoot.
-    {{.name = "int4", .downlink_feedback = false, .negotiated = true},
+    {{.name = "int4", .downlink_feedback = false},
      {int4_codec::EncodedBytes,
       [](CpuPath path, Floats in, absl::Span<char> out, const Rounding&) {
         int4_codec::Encode(path, in, out);
       },
       DecodeBlocks<int4_codec::EncodedBytes, int4_codec::Decode>,
       int4_codec::FindBadScale}},
-    {{.name = "int2", .downlink_feedback = false, .negotiated = true},
+    {{.name = "int2", .downlink_feedback = false},
      {int2_codec::EncodedBytes,
       [](CpuPath path, Floats in, absl::Span<char> out, const Rounding&) {
         int2_codec::Encode(path, in, out);

@@ -53,9 +53,6 @@ struct CodecTraits {
   float error_decay = 1;  // The share of a worker's residual that is kept.
   // The coordinator adds the error of a change to the next change.
   bool downlink_feedback = true;
-  // Some releases lack the codec. The others list its name among their
-  // protocol's features.
-  bool negotiated = false;
   float largest = std::numeric_limits<float>::max();  // Encodable magnitude.
 };
 const CodecTraits& TraitsOf(Codec codec);

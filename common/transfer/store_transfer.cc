@@ -193,8 +193,6 @@ absl::Status DownloadFromStore(Transport* transport,
     request.set_first(first);
     v1::LocateFileResponse response;
     answer = transfer.Ask(Method::kLocateFile, request, &response);
-    // A coordinator of an earlier release.
-    if (absl::IsUnimplemented(answer)) return LocatedFile();
     RETURN_IF_ERROR(answer);
     return DecodeLocated(response);
   };

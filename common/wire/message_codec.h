@@ -1,6 +1,5 @@
-// Converts the pieces that several messages share: fencing, protocol versions
-// and digests. The decoders return INVALID_ARGUMENT for bytes of a wrong
-// length.
+// Converts the pieces that several messages share: fencing and digests. The
+// decoders return INVALID_ARGUMENT for bytes of a wrong length.
 #ifndef COMMON_WIRE_MESSAGE_CODEC_H_
 #define COMMON_WIRE_MESSAGE_CODEC_H_
 
@@ -12,7 +11,6 @@
 #include "common/base/fencing.h"
 #include "common/io/digest.h"
 #include "common/wire/fields.h"
-#include "common/wire/protocol.h"
 #include "diloco/v1/control.pb.h"
 
 namespace diloco {
@@ -21,7 +19,6 @@ inline constexpr size_t kSessionBytes = 16;
 inline constexpr size_t kLineageBytes = 16;
 inline constexpr size_t kNonceBytes = 8;
 
-DILOCO_FIELDS(ProtocolRange, min, max, features);
 DILOCO_FIELDS(Fencing, lineage, epoch, boot_nonce);
 // Field lists check a fencing as DecodeFencing does.
 absl::Status FromWire(const v1::Fencing& from, Fencing* to);

@@ -1,45 +1,35 @@
-// The range of protocol versions that this build speaks, compared at join by
-// both sides. The number grows when a message changes its meaning; an added
-// optional thing gets a feature name instead.
+// The number of the protocol between the programs, which must be equal on both
+// sides. A join carries it in its messages, every other call in its user agent,
+// and a leader leaves it in the store for its standby.
 #ifndef COMMON_WIRE_PROTOCOL_H_
 #define COMMON_WIRE_PROTOCOL_H_
 
 #include <cstdint>
 #include <string>
-#include <vector>
 
-#include "absl/status/statusor.h"
+#include "absl/status/status.h"
+#include "absl/strings/string_view.h"
+#include "diloco/v1/control.pb.h"
 
 namespace diloco {
 
-struct ProtocolRange {
-  uint32_t min = 0;
-  uint32_t max = 0;
-  std::vector<std::string> features;
-};
+// Raise it whenever a peer would misread or ignore a message.
+inline constexpr uint32_t kProtocol = 3;
+// A peer that names no number has this one.
+inline constexpr uint32_t kUnnamedProtocol = 2;
 
-// The worker evaluates a bf16 run's rounded model on any device.
-inline constexpr char kRoundedEvalFeature[] = "rounded-eval";
+// Returns FAILED_PRECONDITION unless `theirs` is kProtocol. The message says
+// which side to upgrade. It may be read on either side, so `peer` and `self`
+// name them as a third party would, such as "worker a" and "the coordinator".
+absl::Status CheckProtocol(uint32_t theirs, absl::string_view peer,
+                           absl::string_view self);
 
-// Features that change what a worker trains or sends.
-inline constexpr char kFlattenFeature[] = "flatten";
-inline constexpr char kBuffersApartFeature[] = "buffers-apart";
-inline constexpr char kStoreFeature[] = "store";
-inline constexpr char kStagesFeature[] = "stages";
-inline constexpr char kExactSharesFeature[] = "exact-shares";
-inline constexpr char kTextFeature[] = "text";
-inline constexpr char kReportedWeightFeature[] = "reported-weight";
+// Sets both ends of the range to kProtocol.
+void EncodeProtocol(v1::ProtocolRange* out);
 
-// What this build speaks.
-ProtocolRange OurProtocol();
-
-// The highest version both sides speak. INVALID_ARGUMENT: `theirs` is no range;
-// FAILED_PRECONDITION: nothing in common; the text names both sides, their
-// builds and which one to update.
-absl::StatusOr<uint32_t> AgreeOnProtocol(const ProtocolRange& ours,
-                                         const ProtocolRange& theirs,
-                                         const std::string& their_name,
-                                         const std::string& their_build);
+// Returns the start of every channel's user agent, "diloco-protocol/3".
+std::string ProtocolUserAgent();
+uint32_t ProtocolOfUserAgent(absl::string_view user_agent);
 
 }  // namespace diloco
 

@@ -137,8 +137,6 @@ absl::Status DecodeNames(const v1::RunSettings& in, RunSettings* to) {
   if (!ParseCodec(in.codec_up()).ok()) return Unknown("sync.up", in.codec_up());
   if (!ParseCodec(in.codec_down()).ok())
     return Unknown("sync.down", in.codec_down());
-  // An older coordinator knows one format only.
-  if (in.eval_dtype().empty()) return absl::OkStatus();
   const auto format = ParseTokenFormat(in.eval_dtype());
   if (!format.ok()) return Unknown("eval.dtype", in.eval_dtype());
   to->eval_format = *format;

@@ -9,8 +9,8 @@
 #include "common/base/version.h"
 #include "common/wire/control_fields.h"
 #include "common/wire/message_codec.h"
+#include "common/wire/protocol.h"
 #include "common/wire/settings_codec.h"
-#include "coordinator/api/worker_features.h"
 
 namespace diloco {
 namespace {
@@ -49,9 +49,8 @@ std::string PeerAddress(absl::string_view peer) {
 
 DILOCO_FIELDS(JoinEvent, worker, attempt, previous_session,
               (new_session, APART), fresh, take_over, (peer, APART),
-              (files, APART), sources, data_cursor, (knows_stages, APART),
-              (from_related_run, APART), (knows_exact_shares, APART),
-              takes_text, (lacking_codecs, APART), (rounds_model, APART));
+              (files, APART), sources, data_cursor, (from_related_run, APART),
+              takes_text);
 absl::StatusOr<JoinEvent> DecodeJoin(const v1::JoinRequest& request,
                                      const std::string& peer) {
   RETURN_IF_ERROR(ValidateName("worker name", request.worker()));
@@ -69,24 +68,14 @@ absl::StatusOr<JoinEvent> DecodeJoin(const v1::JoinRequest& request,
   JoinEvent event;
   RETURN_IF_ERROR(FromWire(request, &event));
   event.peer = PeerAddress(peer);
-  event.knows_stages = HasFeature(request, kStagesFeature);
-  event.knows_exact_shares = HasFeature(request, kExactSharesFeature);
-  event.rounds_model = HasFeature(request, kRoundedEvalFeature);
-  event.lacking_codecs = LackingCodecs(request);
   RETURN_IF_ERROR(WithContext(FromWire(request.data_files(), &event.files),
                               "digest of a file"));
   return event;
 }
 
-ProtocolRange DecodeProtocol(const v1::ProtocolRange& range) {
-  return {.min = range.min(),
-          .max = range.max(),
-          .features = {range.features().begin(), range.features().end()}};
-}
-
 void EncodeJoined(const JoinReply& reply, v1::JoinResponse* out) {
   ToWire(reply, out);
-  ToWire(OurProtocol(), out->mutable_protocol());
+  EncodeProtocol(out->mutable_protocol());
   out->set_build(BuildVersion());
 }
 

@@ -4,7 +4,6 @@
 #define COORDINATOR_API_CONTROL_CODEC_H_
 
 #include "absl/status/statusor.h"
-#include "common/wire/protocol.h"
 #include "coordinator/core/machine.h"
 #include "coordinator/runtime/coordinator.h"
 #include "diloco/v1/control.pb.h"
@@ -15,7 +14,6 @@ namespace diloco {
 // left to the coordinator.
 absl::StatusOr<JoinEvent> DecodeJoin(const v1::JoinRequest& request,
                                      const std::string& peer);
-ProtocolRange DecodeProtocol(const v1::ProtocolRange& range);
 // The caller says whether the run has a store, and adds its named tensors.
 void EncodeJoined(const JoinReply& reply, v1::JoinResponse* out);
 

@@ -6,29 +6,20 @@
 #include "common/model/named_tensors.h"
 #include "common/protocol/lineage.h"
 #include "common/wire/protocol.h"
-#include "coordinator/api/control_codec.h"
-#include "coordinator/api/worker_features.h"
 
 namespace diloco {
 
 absl::Status CheckJoin(const v1::JoinRequest& request,
                        const CoordinatorOptions& options) {
-  RETURN_IF_ERROR(AgreeOnProtocol(OurProtocol(),
-                                  DecodeProtocol(request.protocol()),
-                                  absl::StrCat("worker ", request.worker()),
-                                  request.build())
-                      .status());
+  RETURN_IF_ERROR(CheckProtocol(request.protocol().max(),
+                                absl::StrCat("worker ", request.worker()),
+                                "the coordinator"));
   if (!request.run().empty() && request.run() != options.run) {
     return absl::FailedPreconditionError(absl::StrCat(
         "worker ", request.worker(), " is set to run \"",
         absl::CHexEscape(request.run()), "\", this coordinator has run \"",
         options.run, "\"; change `run` in the worker's file or its address"));
   }
-  RETURN_IF_ERROR(CheckWorkerFeatures(options.settings, request));
-  if (options.store != nullptr) RETURN_IF_ERROR(CheckWorkerUsesStore(request));
-  if (options.policy.text) RETURN_IF_ERROR(CheckWorkerReadsText(request));
-  if (options.policy.weighting == Weighting::kReported)
-    RETURN_IF_ERROR(CheckWorkerReportsWeight(request));
   RETURN_IF_ERROR(CheckWorkerTensors(options.settings.model, request.tensors(),
                                      request.trainer()));
   if (options.settings.model.named_tensors)

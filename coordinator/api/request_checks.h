@@ -10,7 +10,7 @@
 
 namespace diloco {
 
-// Compares the protocol, the run, the features, the tensors and the vocabulary.
+// Compares the protocol, the run, the tensors and the vocabulary.
 absl::Status CheckJoin(const v1::JoinRequest& request,
                        const CoordinatorOptions& options);
 

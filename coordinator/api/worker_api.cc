@@ -11,7 +11,6 @@
 #include "coordinator/api/blob_codec.h"
 #include "coordinator/api/control_codec.h"
 #include "coordinator/api/request_checks.h"
-#include "coordinator/api/worker_features.h"
 
 namespace diloco {
 namespace {
@@ -102,8 +101,6 @@ absl::Status WorkerApi::Handle(const Call& call,
   ASSIGN_OR_RETURN(Fencing fencing, DecodeFencing(request.fencing()));
   ASSIGN_OR_RETURN(ProgressReport progress, DecodeProgress(request));
   progress.peer = PeerAddress(call.peer);
-  RETURN_IF_ERROR(
-      CheckWorkerFeatures(coordinator_->options().settings, request));
   const auto fill = [coordinator = coordinator_, response](uint64_t revision) {
     EncodeFencing(coordinator->fencing(), response->mutable_fencing());
     response->set_revision(revision);

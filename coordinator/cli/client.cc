@@ -35,11 +35,6 @@ absl::Status Explained(const absl::Status& status,
                      "); it may be unreachable, or waiting for its disk (see "
                      "`dilococtl status` and its /readyz)"));
   }
-  if (absl::IsUnimplemented(error) && error.message().empty()) {
-    return absl::UnimplementedError(absl::StrCat(
-        "coordinator ", coordinator,
-        " is of an earlier release, which lacks this call; upgrade it"));
-  }
   return WithContext(error, absl::StrCat("coordinator ", coordinator));
 }
 
@@ -78,7 +73,6 @@ absl::StatusOr<v1::ExportDescription> AdminClient::DescribeExport(
   if (name.has_value() && name->kind == ModelName::kVersion) {
     request.set_version(name->number);
   } else if (name.has_value()) {
-    request.set_version(UINT64_MAX);
     request.set_name(name->ToString());
   }
   return Call(&v1::Admin::Stub::DescribeExport, request, kDescribeDeadline);

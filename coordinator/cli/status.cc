@@ -55,13 +55,11 @@ std::string RoundText(std::string text, const v1::RoundStatus& round,
 
 // A round closes its parts in order, so the last one is open for the longest.
 std::string WholeRoundText(const v1::StatusResponse& status) {
-  ModelVersion model = {status.newest().version(), {}, status.newest().round()};
+  const ModelVersion model = {
+      status.newest().version(), {}, status.newest().round()};
   int done = 0;
-  for (const v1::RoundStatus& part : status.rounds()) {
-    // Release 0.5.0 names no newest model.
-    if (!status.has_newest()) model.version += part.version();
+  for (const v1::RoundStatus& part : status.rounds())
     done += !part.folding() && part.round() == 0;
-  }
   const std::string text = "  model     " + model.Name();
   const v1::RoundStatus& last = *status.rounds().rbegin();
   if (last.round() == 0 || status.rounds(0).round() > 0)

@@ -1,7 +1,5 @@
 #include "coordinator/core/auto_codec.h"
 
-#include <algorithm>
-
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "coordinator/core/parts.h"
@@ -9,25 +7,6 @@
 
 namespace diloco {
 namespace {
-
-// Returns a worker that lacks `codec`, or "". A `cautious` search includes
-// those that have left and may return, and those that have not joined since the
-// coordinator started.
-std::string WorkerWithout(Codec codec, const State& state, const Soft& soft,
-                          bool cautious) {
-  for (const auto& [name, worker] : state.workers) {
-    if (worker.membership == Membership::kEvicted ||
-        (worker.membership == Membership::kLeft && !cautious))
-      continue;
-    const auto found = soft.workers.find(name);
-    const bool knows =
-        found == soft.workers.end() || !found->second.lacking_codecs.has_value()
-            ? !cautious
-            : std::ranges::count(*found->second.lacking_codecs, codec) == 0;
-    if (!knows) return name;
-  }
-  return "";
-}
 
 // Bytes of an update in one codec over those in another.
 double Ratio(Codec codec, Codec of) {
@@ -73,11 +52,7 @@ std::optional<UplinkChoice> ChooseUplink(const Policy& policy,
       "as a share of that",
       slowest, upload, CodecName(codec),
       upload / share * Ratio(Codec::kFp16, codec));
-  const Codec smallest =
-      WorkerWithout(Codec::kInt4, state, soft, /*cautious=*/true).empty()
-          ? Codec::kInt4
-          : Codec::kE3m0;
-  for (const Codec choosable : {Codec::kFp16, Codec::kInt8, smallest}) {
+  for (const Codec choosable : {Codec::kFp16, Codec::kInt8, Codec::kInt4}) {
     choice.codec = choosable;
     const double would = share * Ratio(choosable, Codec::kFp16);
     absl::StrAppendFormat(&choice.reason, " %s %.2g %%", CodecName(choosable),
@@ -87,21 +62,6 @@ std::optional<UplinkChoice> ChooseUplink(const Policy& policy,
   absl::StrAppendFormat(&choice.reason, "; at most %g %% is wanted",
                         100 * kUploadShare);
   return choice;
-}
-
-absl::Status CheckWorkersKnowUplink(const State& state, const Soft& soft,
-                                    const SettingsEvent& event) {
-  for (const SettingsChanged::Change& change : event.changes) {
-    const absl::StatusOr<Codec> codec = ParseCodec(change.after);
-    if (change.key != "sync.up" || !codec.ok()) continue;
-    const std::string old =
-        WorkerWithout(*codec, state, soft, /*cautious=*/false);
-    if (!old.empty())
-      return absl::FailedPreconditionError(
-          absl::StrCat("worker ", old, " is of a release that lacks ",
-                       change.after, ": upgrade or evict it first"));
-  }
-  return absl::OkStatus();
 }
 
 }  // namespace diloco

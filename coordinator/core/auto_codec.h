@@ -24,14 +24,8 @@ struct UplinkChoice {
 // than kUploadShare of `interval` steps of its own, else int4. Absent: the
 // setting is not auto, or since the coordinator started some active worker's
 // steps were not measured or nothing came from it, or no upload took any time.
-// E3M0 replaces int4 unless every worker is known to have that codec.
 std::optional<UplinkChoice> ChooseUplink(const Policy& policy,
                                          const State& state, const Soft& soft);
-
-// Returns FAILED_PRECONDITION if the event sets a codec that a worker is known
-// to lack.
-absl::Status CheckWorkersKnowUplink(const State& state, const Soft& soft,
-                                    const SettingsEvent& event);
 
 }  // namespace diloco
 

@@ -139,17 +139,6 @@ absl::Status CheckSettingsEvent(const State& state,
                      " that are already trained: dilococtl stop ends the run"));
   }
   if (state.finished && !tokens) return HasFinished(state);
-  if (event.restart_schedule) {
-    for (const auto& [name, worker] : state.workers) {
-      if (worker.knows_stages || (worker.membership != Membership::kActive &&
-                                  worker.membership != Membership::kLost))
-        continue;
-      return absl::FailedPreconditionError(
-          absl::StrCat("worker ", name,
-                       " is of a release that cannot restart the schedule: "
-                       "upgrade or evict it first"));
-    }
-  }
   return absl::OkStatus();
 }
 

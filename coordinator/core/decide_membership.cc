@@ -5,7 +5,6 @@
 #include "common/base/ids.h"
 #include "common/base/status_macros.h"
 #include "common/data/mixed_order.h"
-#include "common/protocol/released_words.h"
 #include "coordinator/core/decide.h"
 #include "coordinator/core/parts.h"
 #include "coordinator/core/soft.h"
@@ -64,9 +63,10 @@ absl::Status CheckForeignToken(const Draft& draft, const JoinEvent& event) {
 
 absl::Status StaleJoin(const JoinEvent& event, const char* since) {
   return WithCause(Cause::kStaleJoin,
-                   absl::FailedPreconditionError(absl::StrCat(
-                       "this join of worker ", event.worker, kStaleJoinWords,
-                       since, " since: join again")));
+                   absl::FailedPreconditionError(
+                       absl::StrCat("this join of worker ", event.worker,
+                                    " was answered before and the worker has ",
+                                    since, " since: join again")));
 }
 
 // A copy of a Join that was answered long ago, when its worker had no token
@@ -125,51 +125,6 @@ absl::Status CheckRoom(const Draft& draft, const std::string& joiner) {
                    "raise it, or remove one (dilococtl drain or evict)"));
 }
 
-absl::Status CheckKnowsStages(const Draft& draft, const JoinEvent& event) {
-  if (event.knows_stages) return absl::OkStatus();
-  if (event.from_related_run)
-    return WithCause(Cause::kOtherRun,
-                     absl::FailedPreconditionError(
-                         absl::StrCat("this worker's release cannot move "
-                                      "between a run and its fork; upgrade "
-                                      "it, or give it ",
-                                      kOtherRunWords)));
-  const SettingsState& settings = draft.state().settings;
-  const WorkerState* worker = FindWorker(draft, event.worker);
-  const bool restarted = settings.schedule_restarts > 0 || settings.restart_due;
-  if (!restarted && (worker == nullptr || worker->stages.size() < 2))
-    return absl::OkStatus();
-  return absl::FailedPreconditionError(absl::StrCat(
-      restarted ? "this run has restarted its schedule"
-                : "this worker's data has changed during the run",
-      ", which this worker's release would ignore; upgrade the worker"));
-}
-
-// CheckWorkerFeatures sees only the run file's codec.
-absl::Status CheckKnowsUplink(const Draft& draft, const JoinEvent& event) {
-  const auto& accepted = draft.state().settings.accepted;
-  for (const Codec codec : event.lacking_codecs) {
-    if (draft.policy().codec_up == codec ||
-        (accepted.contains("sync.up") &&
-         accepted.at("sync.up") == CodecName(codec))) {
-      return absl::FailedPreconditionError(
-          absl::StrCat("sync.up is now ", CodecName(codec),
-                       ", which this worker's release lacks; upgrade it"));
-    }
-  }
-  return absl::OkStatus();
-}
-
-absl::Status CheckKnowsExactShares(const Draft& draft, const JoinEvent& event) {
-  const WorkerState* worker = FindWorker(draft, event.worker);
-  if (event.knows_exact_shares || worker == nullptr ||
-      std::ranges::none_of(worker->stages, &DataStage::exact))
-    return absl::OkStatus();
-  return absl::FailedPreconditionError(
-      "this worker's mixture has had shares finer than thousandths, which this "
-      "worker's release would round; upgrade the worker");
-}
-
 // Returns the stage that begins with this join, if the worker's data is new.
 absl::StatusOr<std::optional<DataStage>> NewStage(const Draft& draft,
                                                   const JoinEvent& event) {
@@ -191,7 +146,7 @@ absl::StatusOr<std::optional<DataStage>> NewStage(const Draft& draft,
   const bool in_progress = first && worker != nullptr && worker->data_end > 0;
   constexpr double kRoundingNoise = 1e-6;
   stage.exact =
-      event.knows_exact_shares && !in_progress &&
+      !in_progress &&
       MixedOrder::WorstRounding(WeightsOf(stage), kRoundingNoise).has_value();
   if (first) return stage;
   if (SameMixture(worker->stages.back(), stage)) return std::nullopt;
@@ -229,13 +184,8 @@ absl::Status OnEvent(Draft& draft, const JoinEvent& event) {
   ASSIGN_OR_RETURN(std::vector<uint32_t> files,
                    FilesHeld(draft.policy(), event));
 
-  RETURN_IF_ERROR(CheckKnowsStages(draft, event));
-  RETURN_IF_ERROR(CheckKnowsExactShares(draft, event));
-  RETURN_IF_ERROR(CheckKnowsUplink(draft, event));
-
   WorkerJoined joined;
   ASSIGN_OR_RETURN(joined.stage, NewStage(draft, event));
-  joined.knows_stages = event.knows_stages;
   joined.worker = event.worker;
   joined.session = event.new_session;
   joined.attempt = event.attempt;

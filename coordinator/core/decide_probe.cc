@@ -5,13 +5,11 @@
 #include "absl/strings/str_format.h"
 #include "common/base/status_macros.h"
 #include "coordinator/core/decide.h"
-#include "coordinator/core/probe_rounding.h"
 
 namespace diloco {
 namespace {
 
 constexpr double kTolerance = 0.01;
-constexpr double kRoundingTolerance = 0.1;
 
 // The slices of `version` of which the loss is known, or nullptr.
 const std::vector<EvalSlice>* SlicesOf(const State& state, uint64_t version) {
@@ -32,11 +30,11 @@ bool SuitsProbe(const std::vector<EvalSlice>& slices, const EvalSlice& slice) {
 
 struct Comparison {
   double found, expected;
-  std::string evaluator, figures;
+  std::string figures;
 
-  // A loss that is no number is not within anything.
-  bool IsWithin(double tolerance) const {
-    return std::abs(found - expected) <= tolerance * std::abs(expected);
+  // A loss that is no number agrees with nothing.
+  bool Agrees() const {
+    return std::abs(found - expected) <= kTolerance * std::abs(expected);
   }
 };
 
@@ -56,7 +54,7 @@ std::optional<Comparison> Compare(const State& state, const ProbeEvent& probe) {
     const double found = probe.loss_sum / static_cast<double>(probe.tokens);
     const double expected = *slice.loss_sum / static_cast<double>(slice.tokens);
     return Comparison{
-        found, expected, slice.worker,
+        found, expected,
         absl::StrFormat(
             "%s gives a loss of %.6g, the run has %.6g (windows %d to %d)",
             NameOf(probe), found, expected, probe.first_window,
@@ -99,29 +97,12 @@ ProbeVerdict JudgeProbe(const State& state, const ProbeEvent& probe) {
                 NameOf(probe),
                 " passes: no evaluation of that version to compare it with")};
   }
-  if (losses->IsWithin(kTolerance)) return {Kind::kAgrees, losses->figures};
+  if (losses->Agrees()) return {Kind::kAgrees, losses->figures};
   return {Kind::kDiffers,
           absl::StrCat(losses->figures,
                        ": more than 1 % apart; its build or its device "
                        "computes a different model, so it cannot join. Check "
                        "the device and the build, or set join.probe to false")};
-}
-
-std::optional<std::string> ExplainByRounding(const State& state,
-                                             const Soft& soft,
-                                             const ProbeEvent& probe) {
-  const std::optional<Comparison> losses = Compare(state, probe);
-  if (!losses.has_value() || losses->IsWithin(kTolerance) ||
-      !losses->IsWithin(kRoundingTolerance))
-    return std::nullopt;
-  const auto rounds = [&soft](const std::string& name) {
-    return soft.workers.contains(name) && soft.workers.at(name).rounds_model;
-  };
-  if (rounds(probe.worker) && rounds(losses->evaluator)) return std::nullopt;
-  return absl::StrCat(losses->figures,
-                      ": it may join, since releases up to 0.6.0 round a bf16 "
-                      "model differently. If this run has had no such worker, "
-                      "check the device with diloco-worker doctor");
 }
 
 absl::Status OnEvent(Draft& draft, const ProbeEvent& event) {

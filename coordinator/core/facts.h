@@ -165,7 +165,6 @@ struct WorkerJoined {
   // `assignment: leased`: the run's training files that it holds, by index,
   // ascending.
   std::vector<uint32_t> files = {};
-  bool knows_stages = false;  // Its release has the feature "stages".
   // This is present if the worker's own data is new or has changed.
   std::optional<DataStage> stage = {};
   friend bool operator==(const WorkerJoined&, const WorkerJoined&) = default;

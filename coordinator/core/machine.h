@@ -42,12 +42,8 @@ struct JoinEvent {
   // These two are as in JoinCall.
   std::vector<OfferedSource> sources = {};
   uint64_t data_cursor = 0;
-  bool knows_stages = false;
   bool from_related_run = false;  // It last joined this run's trunk or a fork.
-  bool knows_exact_shares = false;  // See DataStage::exact.
   bool takes_text = false;
-  std::vector<Codec> lacking_codecs = {};  // The worker's release lacks these.
-  bool rounds_model = true;                // See probe_rounding.h.
 };
 // The worker was heard of; `step_seconds` 0 when it has none to report.
 struct BeatEvent {

@@ -32,7 +32,6 @@ struct Hear {
 
   void operator()(const JoinEvent& event) {
     soft.workers[event.worker].last_heard = now;
-    soft.workers[event.worker].rounds_model = event.rounds_model;
   }
   void operator()(const BeatEvent& event) {
     Soft::Worker& worker = From(event.worker);

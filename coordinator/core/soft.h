@@ -51,10 +51,6 @@ struct Soft {
     bool entering = false;
     bool downloading = false;        // As in its newest heartbeat.
     std::optional<TextReport> text;  // Absent after a restart, until it beats.
-    // The codecs that the worker lacks; absent from a restart until it joins.
-    std::optional<std::vector<Codec>> lacking_codecs;
-    bool rounds_model =
-        false;  // As in its join, if this process has seen that.
   };
   struct Round {
     Instant started_at;     // Opening or restart.

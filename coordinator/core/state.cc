@@ -132,7 +132,6 @@ struct Apply {
     if (worker.validation.has_value() && worker.stages.empty())
       worker.validation = {.losses = worker.validation->losses};
     worker.data.files = fact.files;
-    worker.knows_stages = fact.knows_stages;
     if (fact.stage.has_value()) worker.stages.push_back(*fact.stage);
     WatchJoin(state, fact.worker, new_data && worker.rounds_folded > 0);
     if (new_data && worker.rounds_folded > 0) ForgetNorms(state);

@@ -66,7 +66,6 @@ struct WorkerState {
   uint64_t departed_at = 0;      // State::revision when it left or was lost.
   LeasedData data;
   std::vector<DataStage> stages;  // It has drawn its own data in these.
-  bool knows_stages = false;
   // So many rounds of fragment 0 in a row were aggregated without it.
   uint64_t rounds_missed = 0;
   std::optional<SiteCurve> validation;  // On the site's own data.

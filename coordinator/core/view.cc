@@ -2,7 +2,6 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
-#include "common/protocol/released_words.h"
 #include "coordinator/core/machine.h"
 #include "coordinator/core/mixture.h"
 #include "coordinator/core/parts.h"
@@ -56,7 +55,7 @@ void TellRound(const RoundContext& round, RunView& view) {
   const size_t needed = round.rules.min_updates,
                has = of.open->committed.size();
   if (needed == 1 || has >= needed)
-    return view.AddNotice(name + kAwaitsWorkersWords);
+    return view.AddNotice(name + " waits for more workers");
   std::string remedy = "start a worker or lower that setting";
   for (const auto& [worker, refusal] : of.open->refused) {
     if (round.state.workers.at(worker).membership != Membership::kActive)
@@ -65,7 +64,8 @@ void TellRound(const RoundContext& round, RunView& view) {
         "the update of ", worker,
         " was refused (see its log), so the round ends at its deadline");
   }
-  view.AddNews(absl::StrCat(name, kAwaitsWorkersWords, ": sync.min_updates is ",
+  view.AddNews(absl::StrCat(name,
+                            " waits for more workers: sync.min_updates is ",
                             needed, " and it has ", has, "; ", remedy));
 }
 
@@ -151,7 +151,7 @@ RunView ViewFor(const Policy& policy, const State& state, const Soft& soft,
     return view;
   }
   if (!state.finished && HasOnlyDroppedFiles(policy, known->second)) {
-    view.AddNews(kNoShareWords);
+    view.AddNews(kNoShareNotice);
     view.causes->standstill = Standstill::kNoShare;
   }
   view.drain = known->second.draining;

@@ -50,7 +50,7 @@ absl::Status StandbyCheck::CheckMachine() {
       ReadFile(FileSystem::Posix(), JoinPath(mirror_.options().dir, kReachCopy))
           .value_or(""));
   std::string control = config_.listen.control;
-  // An earlier release does not say where it listens.
+  // Until a leader has said where it listens, it may hold the same port.
   if (!leader.has_value() || MayHoldPort(*leader, config_))
     control = control.substr(0, control.rfind(':')) + ":0";
   ASSIGN_OR_RETURN(const ServingPlan plan, PlanServing(config_, control));

@@ -26,8 +26,7 @@ constexpr absl::Duration kLongestLook = absl::Seconds(1);
 constexpr absl::Duration kShortestCutOff = absl::Seconds(10);
 // A process that stops on purpose leaves this as its heartbeat.
 constexpr char kLeft[] = "left";
-// A standby that could not serve writes this and its reason. That text does not
-// change, so a leader of an earlier release finds the standby silent.
+// A standby that could not serve writes this and its reason.
 constexpr absl::string_view kUnready = "unready: ";
 constexpr size_t kMostReasonBytes = 500;
 // A standby is given up after this many beats.

@@ -3,10 +3,10 @@
 #include <algorithm>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/cause.h"
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/protocol/lineage.h"
-#include "common/protocol/released_words.h"
 #include "common/security/boot_nonce.h"
 #include "coordinator/store/state_dir.h"
 #include "coordinator/versions/lineage_id.h"
@@ -47,8 +47,7 @@ absl::Status Fence::Check(const Fencing& fencing) {
                          "\", the caller belongs to ", ToHex(fencing.lineage),
                          ", which is another run. Check the address. To join "
                          "this run, a worker "
-                         "needs a new token with TLS, and ",
-                         kOtherRunWords)));
+                         "needs a new token with TLS, and another `scratch`")));
   }
   if (fencing.epoch >= fencing_.epoch && fencing != fencing_ &&
       !HasSignedBootNonce(fencing, options_.fencing_key)) {

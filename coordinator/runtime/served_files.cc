@@ -56,8 +56,7 @@ absl::StatusOr<ServedFile> ServedFiles::Find(const Digest& digest) const {
   }
   if (run_->store == nullptr) return FindVersionFile(digest);
   return absl::FailedPreconditionError(
-      "this run keeps its model in a store, which needs a newer release of "
-      "this program");
+      "this run keeps its model in a store; ask Store.LocateFile for it");
 }
 
 absl::StatusOr<LocatedFile> ServedFiles::Locate(const std::string& reader,

@@ -7,9 +7,7 @@
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/protocol/lineage.h"
-#include "common/protocol/released_words.h"
 #include "common/security/session_tag.h"
-#include "coordinator/core/probe_rounding.h"
 #include "coordinator/core/soft.h"
 #include "coordinator/runtime/leader/store_aggregator.h"
 
@@ -151,12 +149,13 @@ void Sessions::Join(JoinEvent event, Fencing last_seen,
         *settings_digest != state.settings_digest &&
         std::find(state.settings.former.begin(), state.settings.former.end(),
                   *settings_digest) == state.settings.former.end()) {
-      return done(WithCause(Cause::kOtherRun,
-                            absl::FailedPreconditionError(absl::StrCat(
-                                "the worker's scratch belongs to run settings ",
-                                settings_digest->Short(), ", this run has ",
-                                state.settings_digest.Short(),
-                                ": give the worker's file ", kOtherRunWords))));
+      return done(
+          WithCause(Cause::kOtherRun,
+                    absl::FailedPreconditionError(absl::StrCat(
+                        "the worker's scratch belongs to run settings ",
+                        settings_digest->Short(), ", this run has ",
+                        state.settings_digest.Short(),
+                        ": give the worker's file another `scratch`"))));
     }
     Admit(event, done);
   });
@@ -164,7 +163,6 @@ void Sessions::Join(JoinEvent event, Fencing last_seen,
 
 void Sessions::Admit(const JoinEvent& event, const Done<JoinReply>& done) {
   sequencer_.Submit(event, [this, worker = event.worker, files = event.files,
-                            lacking = event.lacking_codecs,
                             done](const absl::Status& status, uint64_t) {
     if (!status.ok()) return done(status);
     // Runs on the sequencer's thread: the state is the one just evolved.
@@ -174,7 +172,6 @@ void Sessions::Admit(const JoinEvent& event, const Done<JoinReply>& done) {
       return done(
           absl::InternalError("internal error: the join registered no worker"));
     }
-    sequencer_.soft().workers[worker].lacking_codecs = lacking;
     // The reported state and peer belong to the previous session.
     progress_[worker].state.clear();
     progress_[worker].peer.clear();
@@ -343,13 +340,6 @@ absl::Status Sessions::CheckHeld(const BeatEvent& beat) {
 
 void Sessions::TakeProbe(const std::string& worker, ProbeEvent probe,
                          const Done<uint64_t>& done) {
-  if (run_.settings.in_force()->run.train.precision == Precision::kBf16) {
-    if (const auto warning =
-            ExplainByRounding(sequencer_.state(), sequencer_.soft(), probe)) {
-      DILOCO_LOG(WARNING) << *warning;
-      probe.tokens = 0;  // The probe passes as not compared.
-    }
-  }
   const ProbeVerdict::Kind verdict = JudgeProbe(sequencer_.state(), probe).kind;
   if (!sequencer_.soft().workers[worker].probed ||
       verdict == ProbeVerdict::Kind::kDiffers) {

@@ -47,9 +47,6 @@ void SubmitSettingsChange(const Settings& settings, Sequencer& sequencer,
   const absl::StatusOr<SettingsEvent> event = settings.Plan(
       state, values, change.by, change.reason, change.restart_schedule);
   if (!event.ok()) return done(event.status());
-  const absl::Status known =
-      CheckWorkersKnowUplink(state, sequencer.soft(), *event);
-  if (!known.ok()) return done(known);
   const auto schedule =
       settings.Preview(state, *event, values.contains(kRateKey));
   if (!schedule.ok()) return done(schedule.status());

@@ -4,6 +4,7 @@
 
 #include "common/base/status_macros.h"
 #include "common/security/session_tag.h"
+#include "common/wire/protocol.h"
 #include "coordinator/access/rules.h"
 
 namespace diloco {
@@ -77,6 +78,29 @@ absl::Status Gate::Audited(absl::Status status) const {
     access_->audit().Refused({method_, peer_, caller_.ok() ? caller_->name : "",
                               std::string(status.message())});
   }
+  return status;
+}
+
+absl::Status CheckCallerProtocol(const grpc::CallbackServerContext& call,
+                                 const char* method,
+                                 const google::protobuf::Message& request) {
+  if (absl::string_view(method) == "Join") return absl::OkStatus();
+  const auto agent = call.client_metadata().find("user-agent");
+  const uint32_t theirs = ProtocolOfUserAgent(
+      agent == call.client_metadata().end()
+          ? absl::string_view()
+          : absl::string_view(agent->second.data(), agent->second.size()));
+  absl::Status status =
+      CheckProtocol(theirs, "the calling program", "the coordinator");
+  if (status.ok()) return status;
+  // A session outlasts an upgrade of the coordinator. This code makes its
+  // worker join again, and the refusal of that join ends the worker.
+  if (!TextField(request, "session").empty())
+    return absl::UnauthenticatedError(status.message());
+  // Only dilococtl makes these calls, and this code gives its exit code 4.
+  if ((RuleOf(method).roles & kOperatorRole) != 0 &&
+      (RuleOf(method).roles & kWorkerRole) == 0)
+    return absl::UnimplementedError(status.message());
   return status;
 }
 

@@ -40,6 +40,12 @@ class Gate {
   absl::StatusOr<CertificateInfo> caller_;
 };
 
+// Refuses a call from a program with another protocol number. A join passes,
+// because CheckJoin compares the number in its request.
+absl::Status CheckCallerProtocol(const grpc::CallbackServerContext& call,
+                                 const char* method,
+                                 const google::protobuf::Message& request);
+
 }  // namespace diloco
 
 #endif  // COORDINATOR_SERVICE_GATE_H_

@@ -59,6 +59,7 @@ grpc::ServerUnaryReactor* HandleUnary(const ServiceContext& context,
       UnaryCall::Start(context.tracker, method);
   absl::Status status = CheckRequestSize(request, limit);
   if (status.ok()) status = Gate(context.access, caller, method).Admit(request);
+  if (status.ok()) status = CheckCallerProtocol(caller, method, request);
   if (status.ok()) status = start(call);
   if (!status.ok()) call->Finish(status);
   return call->reactor();

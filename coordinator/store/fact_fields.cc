@@ -96,7 +96,7 @@ DILOCO_RECORD(RunContinued, run_continued, run, version, fragments,
 DILOCO_RECORD(EpochStarted, epoch_started, epoch, boot_nonce, vocab,
               expected_workers, keep_every, keep_free_bytes);
 DILOCO_RECORD(WorkerJoined, worker_joined, worker, session, attempt, fresh,
-              peer, previous_session, files, knows_stages, stage);
+              peer, previous_session, files, stage);
 DILOCO_RECORD(WorkerReturned, worker_returned, worker);
 DILOCO_RECORD(WorkerDeparted, worker_departed, worker, departure, reason);
 DILOCO_RECORD(DrainRequested, drain_requested, worker);

@@ -28,7 +28,6 @@
 #include "common/rpc/channel.h"
 #include "common/rpc/status_codec.h"
 #include "common/tensor/layout.h"
-#include "common/wire/protocol.h"
 #include "diloco/v1/blob.grpc.pb.h"
 #include "tests/bench/daemon.h"
 #include "tests/bench/fake_run.h"

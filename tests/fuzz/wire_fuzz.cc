@@ -1,6 +1,7 @@
 // Fuzzes the decoders between protobuf messages and structs, on both sides of
 // the wire. The first byte chooses the message.
 #include "common/model/fragments.h"
+#include "common/wire/protocol.h"
 #include "common/wire/settings_bytes.h"
 #include "coordinator/api/blob_codec.h"
 #include "coordinator/api/control_codec.h"
@@ -25,7 +26,6 @@ Message Received(const Message& sent) {
 }
 
 void OnJoin(const v1::JoinRequest& request) {
-  DecodeProtocol(request.protocol());
   DecodeJoin(request, request.build()).IgnoreError();
 }
 
@@ -50,7 +50,10 @@ void OnBeginUpload(const v1::BeginUploadRequest& request) {
 }
 
 void OnJoinReply(const v1::JoinResponse& response) {
-  const auto reply = DecodeJoinReply(response);
+  // Another protocol number would end the decoding at once.
+  v1::JoinResponse current = response;
+  EncodeProtocol(current.mutable_protocol());
+  const auto reply = DecodeJoinReply(current);
   if (!reply.ok()) return;
   ModelLayout(reply->settings.model, reply->settings.fragments).IgnoreError();
 }

@@ -3,15 +3,13 @@
 #include <algorithm>
 #include <utility>
 
-#include "common/protocol/released_words.h"
-
 namespace diloco {
 
 absl::string_view WhyRunStandsStill(const RunView& view) {
   if (view.phase == RunPhase::kPaused) return "the run is paused";
   if (view.phase == RunPhase::kWaiting) return "the run has not started";
   const Standstill cause = CausesOf(view).standstill;
-  if (cause == Standstill::kNoShare) return kNoShareWords;
+  if (cause == Standstill::kNoShare) return kNoShareNotice;
   const bool awaits =
       cause == Standstill::kAwaitsWorkers && view.phase == RunPhase::kRunning;
   return awaits ? "the round waits for more workers" : "";

@@ -22,11 +22,6 @@ absl::StatusOr<TextInputs> FetchTextInputs(const ReadRunText& read) {
     absl::StatusOr<std::string> content =
         read({.name = name, .bytes = kLargestInput});
     if (absl::IsNotFound(content.status())) continue;
-    if (absl::IsUnimplemented(content.status())) {
-      return absl::FailedPreconditionError(
-          "the coordinator's release has no text for workers; upgrade it, or "
-          "give this worker shards");
-    }
     RETURN_IF_ERROR(content.status());
     if (name == kRecipeName) {
       ASSIGN_OR_RETURN(inputs.recipe, ParseRecipe(*content));

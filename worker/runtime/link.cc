@@ -6,7 +6,6 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/backoff.h"
 #include "common/base/logging.h"
-#include "common/protocol/released_words.h"
 
 namespace diloco {
 namespace {

@@ -41,17 +41,13 @@ absl::Status CheckGrants(const std::vector<DataGrant>& grants) {
 
 void EncodeJoin(const JoinCall& call, v1::JoinRequest* out) {
   ToWire(call, out);
-  ToWire(OurProtocol(), out->mutable_protocol());
+  EncodeProtocol(out->mutable_protocol());
   out->set_build(BuildVersion());
 }
 
 absl::StatusOr<JoinReply> DecodeJoinReply(const v1::JoinResponse& in) {
-  RETURN_IF_ERROR(AgreeOnProtocol(OurProtocol(),
-                                  {.min = in.protocol().min(),
-                                   .max = in.protocol().max(),
-                                   .features = {}},
-                                  "the coordinator", in.build())
-                      .status());
+  RETURN_IF_ERROR(
+      CheckProtocol(in.protocol().max(), "the coordinator", "this worker"));
   if (in.session().size() != kSessionBytes || in.lease_ms() == 0 ||
       in.beat_ms() == 0) {
     return absl::InvalidArgumentError(

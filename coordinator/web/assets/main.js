@@ -51,9 +51,8 @@ function show() {
   document.title = `${status?.warning ? '(!) ' : ''}${name}${DOT}DiLoCo`;
   update(find('#run'), '', name);
   if (status) {
-    // A report from release 0.2.0 has no findings.
-    const { phase, headline, warning, health = [] } = status;
-    const sick = health.some(({ kind, advice = kind === 'waiting' }) => !advice);
+    const { phase, headline, warning, health } = status;
+    const sick = health.some(({ advice }) => !advice);
     showBanner(sick && phase === 'running' ? 'unhealthy' : phase, headline, warning || sick,
       roundDetail(status), health);
     showFacts(status);

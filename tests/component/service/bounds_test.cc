@@ -1,6 +1,6 @@
 // What keeps memory and control traffic bounded, and slow starts visible.
 #include "absl/time/clock.h"
-#include "common/protocol/released_words.h"
+#include "common/base/cause.h"
 #include "common/rpc/holding_server.h"
 #include "coordinator/runtime/view_changes.h"
 #include "coordinator/service/download_budget.h"
@@ -48,7 +48,7 @@ TEST_CASE("a worker is told that the coordinator is recovering") {
   }
   CHECK(absl::IsUnavailable(answer));
   CHECK(CauseOf(answer) == Cause::kRecovering);
-  CHECK(Has(answer.message(), kRecoveringWords));
+  CHECK(Has(answer.message(), "is recovering its run"));
 }
 
 }  // namespace

@@ -1,10 +1,14 @@
 #include <string>
 #include <thread>
 
+#include "absl/strings/match.h"
 #include "common/rpc/channel.h"
 #include "common/rpc/status_codec.h"
 #include "common/wire/protocol.h"
+#include "diloco/v1/admin.grpc.pb.h"
 #include "diloco/v1/control.grpc.pb.h"
+#include "diloco/v1/store.grpc.pb.h"
+#include "grpcpp/create_channel.h"
 #include "tests/component/service/service_fixture.h"
 #include "tests/support/catch.h"
 
@@ -22,8 +26,7 @@ struct RawControl {
     v1::JoinRequest request;
     request.set_worker("a");
     request.set_attempt(std::string(16, 'A'));
-    request.mutable_protocol()->set_min(OurProtocol().min);
-    request.mutable_protocol()->set_max(OurProtocol().max);
+    EncodeProtocol(request.mutable_protocol());
     request.set_build("test");
     return request;
   }
@@ -53,34 +56,53 @@ TEST_CASE("a worker that joins gets its session and the run's settings") {
   REQUIRE(event.peer.rfind("127.0.0.1:", 0) == 0);
 }
 
-TEST_CASE("C7.4 a protocol out of range is refused and both sides are named") {
+TEST_CASE("C7.4 a join with another protocol says which side to upgrade") {
   ServiceFixture fixture;
   RawControl raw(fixture);
   v1::JoinRequest request = RawControl::JoinRequest();
-  SECTION("newer by one") {
-    request.mutable_protocol()->set_min(3);
-    request.mutable_protocol()->set_max(3);
-    const absl::Status status = raw.Join(request);
-    REQUIRE(status.code() == absl::StatusCode::kFailedPrecondition);
-    REQUIRE(Has(status.message(), "worker a (build test) speaks protocol 3"));
-    REQUIRE(Has(status.message(), "2 to 2"));
-    REQUIRE(Has(status.message(), "update this side"));
+  const uint32_t theirs = GENERATE(uint32_t{2}, kProtocol + 1);
+  request.mutable_protocol()->set_min(theirs);
+  request.mutable_protocol()->set_max(theirs);
+  const absl::Status status = raw.Join(request);
+  CHECK(absl::IsFailedPrecondition(status));
+  CHECK(absl::EndsWith(status.message(), theirs == 2
+                                             ? "upgrade worker a"
+                                             : "upgrade the coordinator"));
+}
+
+TEST_CASE("every kind of caller with protocol 2 is told to upgrade") {
+  ServiceFixture fixture;
+  const absl::StatusOr<JoinReply> joined = fixture.Join();
+  REQUIRE(joined.ok());
+  // Unlike those of MakeChannel, this channel names no protocol.
+  const auto channel =
+      grpc::CreateChannel(absl::StrCat("127.0.0.1:", fixture.server->port()),
+                          grpc::InsecureChannelCredentials());
+  grpc::ClientContext context;
+  SetTimeout(&context, absl::Seconds(30));
+  absl::Status status;
+  SECTION("a worker whose session has outlasted the upgrade") {
+    v1::WatchRequest request;
+    request.set_session(joined->session);
+    v1::RunView view;
+    status = FromGrpcStatus(
+        v1::Control::NewStub(channel)->Watch(&context, request, &view));
+    CHECK(absl::IsUnauthenticated(status));
   }
-  SECTION("older than any") {
-    request.mutable_protocol()->set_min(0);
-    request.mutable_protocol()->set_max(0);
-    REQUIRE(raw.Join(request).code() == absl::StatusCode::kInvalidArgument);
+  SECTION("dilococtl") {
+    v1::StatusResponse response;
+    status = FromGrpcStatus(v1::Admin::NewStub(channel)->GetStatus(
+        &context, v1::StatusRequest(), &response));
+    CHECK(absl::IsUnimplemented(status));
   }
-  SECTION("minus five") {
-    request.mutable_protocol()->set_min(static_cast<uint32_t>(-5));
-    request.mutable_protocol()->set_max(static_cast<uint32_t>(-5));
-    REQUIRE(raw.Join(request).code() == absl::StatusCode::kFailedPrecondition);
+  SECTION("an aggregator") {
+    v1::TakeTaskResponse response;
+    status = FromGrpcStatus(v1::Store::NewStub(channel)->TakeTask(
+        &context, v1::TakeTaskRequest(), &response));
+    CHECK(absl::IsFailedPrecondition(status));
   }
-  SECTION("a range that includes ours is fine") {
-    request.mutable_protocol()->set_max(9);
-    REQUIRE(raw.Join(request).ok());
-    REQUIRE(raw.joined.protocol().max() == OurProtocol().max);
-  }
+  CHECK(Has(status.message(), "the calling program speaks protocol 2"));
+  CHECK(absl::EndsWith(status.message(), "upgrade the calling program"));
 }
 
 TEST_CASE("C7.4 an unknown field is ignored") {

@@ -30,8 +30,8 @@ Codec Chosen(const CoreRun& run) {
 TEST_CASE("the slowest upload decides how small updates must be") {
   CHECK(Chosen(Measured(0.4)) == Codec::kFp16);
   CHECK(Chosen(Measured(0.9)) == Codec::kInt8);
-  CHECK(Chosen(Measured(1.5)) == Codec::kE3m0);
-  CHECK(Chosen(Measured(100)) == Codec::kE3m0);
+  CHECK(Chosen(Measured(1.5)) == Codec::kInt4);
+  CHECK(Chosen(Measured(100)) == Codec::kInt4);
 }
 
 TEST_CASE("the choice waits for the last part of an upload") {
@@ -52,47 +52,9 @@ TEST_CASE("what was measured counts in the codec that it was measured with") {
   // Settings have changed since.
   run.policy.codec_up = Codec::kInt8;
   run.soft.workers["b"].upload_codec = Codec::kE3m0;
-  CHECK(Chosen(run) == Codec::kE3m0);
+  CHECK(Chosen(run) == Codec::kInt4);
   run.soft.workers["b"].upload_seconds = 0.1;
   CHECK(Chosen(run) == Codec::kFp16);
-}
-
-TEST_CASE("int4 is chosen only if every worker is known to have it") {
-  CoreRun run = Measured(100);
-  run.soft.workers["b"].lacking_codecs = std::vector<Codec>();
-  CHECK(Chosen(run) == Codec::kE3m0);
-  run.soft.workers["a"].lacking_codecs = std::vector{Codec::kInt4};
-  CHECK(Chosen(run) == Codec::kE3m0);
-  run.soft.workers["a"].lacking_codecs = std::vector<Codec>();
-  CHECK(Chosen(run) == Codec::kInt4);
-  run.state.workers["requeued"].membership = Membership::kLeft;
-  CHECK(Chosen(run) == Codec::kE3m0);
-}
-
-TEST_CASE("int4 cannot be set while a worker lacks it") {
-  CoreRun run = Measured(1);
-  const auto set = [&run](const char* codec) {
-    SettingsEvent event;
-    event.changes.push_back({"sync.up", "fp16", codec, false});
-    return CheckWorkersKnowUplink(run.state, run.soft, event);
-  };
-  run.soft.workers["a"].lacking_codecs = std::vector{Codec::kInt4};
-  CHECK(set("int8").ok());
-  CHECK(absl::StrContains(set("int4").message(), "worker a "));
-  run.Do(LeaveEvent{"a", "SIGTERM"});
-  CHECK(set("int4").ok());
-}
-
-TEST_CASE("int4 keeps out a worker that lacks it once it has been set") {
-  CoreRun run;
-  run.state.settings.accepted["sync.up"] = "int4";
-  JoinEvent event;
-  event.worker = "old";
-  event.new_session = "session";
-  event.lacking_codecs = std::vector{Codec::kInt4};
-  CHECK(absl::StrContains(run.Do(event).status.message(), "int4"));
-  run.state.settings.accepted.clear();
-  CHECK(run.Do(event).status.ok());
 }
 
 TEST_CASE("the choice says why") {

@@ -1,7 +1,6 @@
 // The probe of a worker that starts cold.
 #include <cmath>
 
-#include "coordinator/core/probe_rounding.h"
 #include "tests/support/catch.h"
 #include "tests/unit/core/core_run.h"
 
@@ -79,17 +78,6 @@ TEST_CASE("a probe with another loss is refused, with both figures") {
     REQUIRE(run.state.workers.at("c").refusal.empty());
     REQUIRE(run.state.workers.at("c").membership == Membership::kActive);
   }
-}
-
-TEST_CASE("rounding explains a difference of 1 to 10 %") {
-  CoreRun run = Evaluated(3.0, 4.0);
-  run.soft.workers["a"].rounds_model = false;
-  for (const double loss : {2.71, 2.96, 3.04, 3.29})
-    CHECK(
-        ExplainByRounding(run.state, run.soft, ProbeOf(run, loss)).has_value());
-  for (const double loss : {2.69, 3.02, 3.31, std::nan("")})
-    CHECK_FALSE(
-        ExplainByRounding(run.state, run.soft, ProbeOf(run, loss)).has_value());
 }
 
 TEST_CASE("what cannot be compared passes") {

@@ -1,5 +1,4 @@
 #include "common/protocol/progress.h"
-#include "common/protocol/released_words.h"
 #include "tests/support/catch.h"
 #include "tests/unit/core/core_run.h"
 
@@ -16,10 +15,9 @@ struct StagedRun : CoreRun {
     JoinEvent event;
     event.worker = "a";
     event.new_session = absl::StrCat("session", state.revision);
-    event.take_over = event.knows_stages = true;
+    event.take_over = true;
     event.sources = sources;
     event.data_cursor = cursor;
-    event.knows_exact_shares = exact_shares;
     return Do(event).status;
   }
   absl::Status RestartSchedule() {
@@ -39,8 +37,6 @@ struct StagedRun : CoreRun {
     Do(Verified("a", value));
     Fold();
   }
-
-  bool exact_shares = true;
 };
 
 TEST_CASE_METHOD(StagedRun, "only other data or weights begin a stage") {
@@ -53,8 +49,6 @@ TEST_CASE_METHOD(StagedRun, "only other data or weights begin a stage") {
   CHECK(stages[1].begin == 9);
   CHECK(absl::IsInvalidArgument(Offer({{"x", -1, {5}, {1000}}})));
   CHECK(absl::IsInvalidArgument(Offer({{"x", 1, {5}, {}}})));
-  // An earlier release would read the new data from the wrong place.
-  CHECK(absl::IsFailedPrecondition(Join("a", "", true).status));
 }
 
 TEST_CASE_METHOD(StagedRun, "only a new stage gets exact shares") {
@@ -64,9 +58,9 @@ TEST_CASE_METHOD(StagedRun, "only a new stage gets exact shares") {
     return state.workers.at("a").stages.back().exact;
   };
   SECTION("not one that an earlier release began") {
-    exact_shares = false;
     REQUIRE(Offer(rare).ok());
-    exact_shares = true;
+    CHECK(exact());
+    state.workers.at("a").stages.back().exact = false;
     REQUIRE(Offer(rare).ok());
     CHECK_FALSE(exact());
   }
@@ -75,12 +69,6 @@ TEST_CASE_METHOD(StagedRun, "only a new stage gets exact shares") {
     RoundUpTo(1000);
     REQUIRE(Offer(rare).ok());
     CHECK_FALSE(exact());
-  }
-  SECTION("and then an earlier release cannot continue it") {
-    REQUIRE(Offer(rare).ok());
-    CHECK(exact());
-    exact_shares = false;
-    CHECK(absl::IsFailedPrecondition(Offer(rare)));
   }
 }
 
@@ -104,7 +92,6 @@ TEST_CASE_METHOD(StagedRun, "a schedule restarts after the open round") {
   CHECK(progress() == kProgressPerSchedule);
   Round();
   CHECK(ShareOfSchedule(progress()) == Approx(1.0 / 98));
-  CHECK(absl::IsFailedPrecondition(Join("old").status));
   // The rate would otherwise stay at 0 until the schedule's begin.
   LineageStarted lineage;
   lineage.fragments.push_back({1, {}, {}, {}});
@@ -119,10 +106,9 @@ TEST_CASE_METHOD(StagedRun, "a worker returns from a fork without waiting") {
   event.worker = "a";
   event.new_session = "returned";
   event.from_related_run = true;
-  event.knows_stages = GENERATE(true, false);
   CHECK(absl::IsAlreadyExists(Do(event).status));
   soft = StartSoft(state, now);
-  CHECK(Do(event).status.ok() == event.knows_stages);
+  CHECK(Do(event).status.ok());
 }
 
 TEST_CASE_METHOD(StagedRun,
@@ -138,15 +124,9 @@ TEST_CASE_METHOD(StagedRun,
     REQUIRE(Do(event).status.ok());
   }
   CHECK(View("old").leases.empty());
-  CHECK(View("old").notice.ends_with(kNoShareWords));
+  CHECK(View("old").notice.ends_with(kNoShareNotice));
   CHECK(CausesOf(View("old")).standstill == Standstill::kNoShare);
   CHECK(View("new").leases.size() == 1);
-}
-
-TEST_CASE_METHOD(StagedRun,
-                 "an older worker prevents a restart of the schedule") {
-  Join("old");
-  CHECK(absl::IsFailedPrecondition(RestartSchedule()));
 }
 
 TEST_CASE_METHOD(StagedRun, "a replaced validation text is not used any more") {

@@ -26,7 +26,7 @@ struct TextRun : CoreRun {
     JoinEvent event;
     event.worker = name;
     event.new_session = event.attempt = absl::StrCat(name, state.revision);
-    event.take_over = event.knows_stages = true;
+    event.take_over = true;
     event.sources = own;
     event.takes_text = own.empty();
     return Do(event);

@@ -1,5 +1,6 @@
 #include <string>
 
+#include "absl/strings/match.h"
 #include "common/rpc/status_codec.h"
 #include "common/wire/message_codec.h"
 #include "common/wire/protocol.h"
@@ -207,22 +208,24 @@ TEST_CASE("fencing is absent or complete") {
   REQUIRE_FALSE(DecodeFencing(wire).ok());
 }
 
-TEST_CASE("two ranges agree on the highest common protocol") {
-  const ProtocolRange ours{.min = 2, .max = 4, .features = {}};
-  REQUIRE(*AgreeOnProtocol(ours, {.min = 1, .max = 3, .features = {}}, "w",
-                           "b") == 3);
-  REQUIRE(*AgreeOnProtocol(ours, {.min = 4, .max = 9, .features = {}}, "w",
-                           "b") == 4);
-  const absl::Status older =
-      AgreeOnProtocol(ours, {.min = 1, .max = 1, .features = {}}, "worker a",
-                      "0.0.9")
-          .status();
-  REQUIRE(older.code() == absl::StatusCode::kFailedPrecondition);
-  REQUIRE(older.message().find("update worker a") != absl::string_view::npos);
-  REQUIRE(older.message().find("0.0.9") != absl::string_view::npos);
-  REQUIRE(AgreeOnProtocol(ours, {.min = 5, .max = 4, .features = {}}, "w", "b")
-              .status()
-              .code() == absl::StatusCode::kInvalidArgument);
+TEST_CASE("the side with the lower protocol number is told to upgrade") {
+  const auto check = [](uint32_t theirs) {
+    return CheckProtocol(theirs, "worker a", "the coordinator");
+  };
+  CHECK(check(kProtocol).ok());
+  CHECK(absl::IsFailedPrecondition(check(2)));
+  CHECK(
+      absl::StartsWith(check(2).message(), "worker a speaks protocol 2, but "));
+  CHECK(absl::EndsWith(check(2).message(), "; upgrade worker a"));
+  CHECK(absl::EndsWith(check(kProtocol + 1).message(),
+                       "; upgrade the coordinator"));
+}
+
+TEST_CASE("a user agent names its protocol, or has protocol 2") {
+  CHECK(ProtocolOfUserAgent(ProtocolUserAgent()) == kProtocol);
+  CHECK(ProtocolOfUserAgent("diloco-protocol/31 grpc-c++/1.51.1") == 31);
+  for (const char* agent : {"", "grpc-c++/1.51.1", "diloco-protocol/x"})
+    CHECK(ProtocolOfUserAgent(agent) == 2);
 }
 
 TEST_CASE("wire bytes are message, prefix and frame headers") {

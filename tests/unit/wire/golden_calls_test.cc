@@ -55,6 +55,17 @@ std::string HexOfText(const pb::Descriptor* type, const std::string& text) {
   return ToHex(message->SerializeAsString());
 }
 
+// A golden file keeps the fields that have been reserved since. Parsing its
+// text skips them, and so must parsing its bytes.
+std::string WithoutReserved(const pb::Descriptor* type,
+                            const std::string& hex) {
+  const std::unique_ptr<pb::Message> message(
+      pb::MessageFactory::generated_factory()->GetPrototype(type)->New());
+  REQUIRE(message->ParseFromString(FromHex(hex).value()));
+  message->DiscardUnknownFields();
+  return ToHex(message->SerializeAsString());
+}
+
 void CheckCallMessage(const pb::Descriptor* type) {
   const std::string name = absl::StrCat(type->name());
   INFO(name);
@@ -64,7 +75,7 @@ void CheckCallMessage(const pb::Descriptor* type) {
       GoldenWire("calls/" + name,
                  absl::StrCat(HexOfText(type, text), "\n", text, "\n")),
       '\n');
-  CHECK(HexOfText(type, golden.second) == golden.first);
+  CHECK(HexOfText(type, golden.second) == WithoutReserved(type, golden.first));
 }
 
 TEST_CASE("every request and reply has the fields of its golden file") {

@@ -4,9 +4,11 @@
 
 #include <string>
 
+#include "absl/strings/match.h"
 #include "common/base/ids.h"
 #include "common/base/version.h"
 #include "common/wire/message_codec.h"
+#include "common/wire/protocol.h"
 #include "common/wire/settings_codec.h"
 #include "coordinator/api/blob_codec.h"
 #include "coordinator/api/control_codec.h"
@@ -146,13 +148,12 @@ TEST_CASE("a request to join has its golden bytes") {
   v1::JoinRequest request;
   EncodeJoin(call, &request);
   CHECK(request.build() == BuildVersion());
-  const ProtocolRange protocol = DecodeProtocol(request.protocol());
-  CHECK(protocol.min == OurProtocol().min);
-  CHECK(protocol.max == OurProtocol().max);
-  CHECK(protocol.features == OurProtocol().features);
+  CHECK(request.protocol().min() == kProtocol);
+  CHECK(request.protocol().max() == kProtocol);
   request.set_build("build");
-  request.clear_protocol();
-  ToWire(ProtocolRange{2, 5, {"x", "y"}}, request.mutable_protocol());
+  // The golden range is 2 to 5, with two strings in the reserved field.
+  REQUIRE(request.mutable_protocol()->ParseFromString(
+      FromHex("080210051a01781a0179").value()));
   CheckGolden("join_request", request);
 
   const JoinEvent event = ValueOf(DecodeJoin(request, "ipv4:10.0.0.7:9"));
@@ -175,7 +176,11 @@ TEST_CASE("the reply to a join has its golden bytes") {
   response.set_settings_digest(Sha256("settings").ToBytes());
   CheckGolden("join_response", response);
 
-  const JoinReply reply = ValueOf(DecodeJoinReply(response));
+  CHECK(absl::EndsWith(DecodeJoinReply(response).status().message(),
+                       "upgrade the coordinator"));
+  v1::JoinResponse current = response;
+  EncodeProtocol(current.mutable_protocol());
+  const JoinReply reply = ValueOf(DecodeJoinReply(current));
   CHECK(reply.fencing == FullFencing());
   CHECK(reply.session == "session-session-");
   CHECK(reply.settings == FullSettings());
@@ -189,7 +194,7 @@ TEST_CASE("the reply to a join has its golden bytes") {
   v1::JoinResponse again;
   EncodeJoined(reply, &again);
   CHECK(again.build() == BuildVersion());
-  CHECK(DecodeProtocol(again.protocol()).features == OurProtocol().features);
+  CHECK(again.protocol().max() == kProtocol);
   again.set_build("build");
   *again.mutable_protocol() = response.protocol();
   CheckGolden("join_response", again);

@@ -1,4 +1,4 @@
-// The files of tests/golden/wire hold the bytes that released programs send.
+// The files of tests/golden/wire pin the bytes of the protocol's messages.
 // DILOCO_WRITE_GOLDEN=1 writes those that are missing and changes no other.
 #ifndef TESTS_UNIT_WIRE_GOLDEN_WIRE_H_
 #define TESTS_UNIT_WIRE_GOLDEN_WIRE_H_

@@ -17,7 +17,6 @@
 #include "common/base/status_macros.h"
 #include "common/base/version.h"
 #include "common/io/openssl_check.h"
-#include "common/model/named_tensors.h"
 #include "common/model/tensor_file.h"
 #include "worker/daemon.h"
 #include "worker/python/bridge/farewell.h"
@@ -33,24 +32,18 @@ namespace {
 // The data stays in Python, so a batch is only a size.
 class PythonData final : public BatchSource {
  public:
-  explicit PythonData(std::string tensors) : tensors_(std::move(tensors)) {}
-
   uint64_t tokens() const override { return 0; }
   uint32_t max_token() const override { return 0; }
   std::string Describe() const override { return "from the Python loop"; }
-  absl::Status Prepare(const RunSettings& settings,
+  absl::Status Prepare(const RunSettings&,
                        const std::vector<uint32_t>&) override {
-    // An older coordinator admits any worker.
-    return CheckWorkerTensors(settings.model, tensors_);
+    return absl::OkStatus();
   }
   absl::StatusOr<Batch> Read(uint64_t, int64_t windows) override {
     Batch batch;
     batch.windows = windows;
     return batch;
   }
-
- private:
-  const std::string tensors_;
 };
 
 bool HasDefaultScratch(const nlohmann::json& hello) {
@@ -160,9 +153,7 @@ absl::StatusOr<DaemonEnd> Serve(PythonClient& client, Site& site,
     return RunTransformersSite(config, std::move(options));
   }
   options.end_on_global_model = true;
-  options.open_data = [tensors = options.tensors] {
-    return std::make_unique<PythonData>(tensors);
-  };
+  options.open_data = [] { return std::make_unique<PythonData>(); };
   options.may_step = [&client] { return client.in_loop; };
   GlobalModel global_model(client, site);
   options.between_steps = [&global_model, lend](AgentSession& session,

@@ -131,7 +131,6 @@ struct MetricsRegistry::Impl {
       histograms ABSL_GUARDED_BY(mu);
   std::vector<std::function<std::vector<CollectedMetric>()>> collectors
       ABSL_GUARDED_BY(mu);
-  std::map<std::string, std::string> former_names ABSL_GUARDED_BY(mu);
 };
 
 MetricsRegistry::MetricsRegistry() : impl_(std::make_unique<Impl>()) {}
@@ -199,30 +198,17 @@ void MetricsRegistry::AddCollector(
   impl_->collectors.push_back(std::move(collect));
 }
 
-void MetricsRegistry::AddDeprecatedName(const std::string& name,
-                                        const std::string& former) {
-  MutexLock lock(&impl_->mu);
-  impl_->former_names[name] = former;
-}
-
 std::string MetricsRegistry::Text() const {
-  // Works on copies, so that a scrape does not block those who add series.
-  const auto [collectors, former_names] = [this] {
+  // Works on a copy, so that a scrape does not block those who add series.
+  const auto collectors = [this] {
     MutexLock lock(&impl_->mu);
-    return std::pair(impl_->collectors, impl_->former_names);
+    return impl_->collectors;
   }();
   std::vector<prometheus::MetricFamily> families = impl_->registry.Collect();
   for (const auto& collect : collectors) {
     for (const CollectedMetric& metric : collect()) {
       families.push_back(ToFamily(metric));
     }
-  }
-  for (size_t i = 0, count = families.size(); i < count; ++i) {
-    const auto former = former_names.find(families[i].name);
-    if (former == former_names.end()) continue;
-    families.push_back({former->second,
-                        absl::StrCat("Deprecated name of ", former->first, "."),
-                        families[i].type, families[i].metric});
   }
   return prometheus::TextSerializer().Serialize(families);
 }

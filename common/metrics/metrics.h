@@ -66,8 +66,6 @@ class MetricsRegistry {
   void RemoveGauge(const std::string& name, const Labels& labels);
   // Calls `collect` for each scrape, on the scraping thread. It must not block.
   void AddCollector(std::function<std::vector<CollectedMetric>()> collect);
-  // Exports the metric `name` under its former name as well.
-  void AddDeprecatedName(const std::string& name, const std::string& former);
   // The text exposition format 0.0.4.
   std::string Text() const;
 

@@ -25,36 +25,35 @@ const std::vector<double> kSeconds = {0.01, 0.03, 0.1, 0.3, 1,    3,
 
 struct WorkerSeries {
   const char* name;
-  const char* former_name;
   const char* help;
   // Returns nothing until the worker has measured the value.
   std::optional<double> (*value)(const ProgressReport&);
 };
 constexpr WorkerSeries kWorkerSeries[] = {
-    {"diloco_coordinator_worker_loss", "diloco_worker_loss",
+    {"diloco_coordinator_worker_loss",
      "Loss of the worker's latest inner step, in nats per token.",
      [](const ProgressReport& progress) {
        return progress.loss != 0 ? std::optional(progress.loss) : std::nullopt;
      }},
-    {"diloco_coordinator_worker_inner_steps", "diloco_worker_inner_steps",
+    {"diloco_coordinator_worker_inner_steps",
      "Inner steps that the worker has taken.",
      [](const ProgressReport& progress) {
        return std::optional<double>(progress.inner_steps);
      }},
-    {"diloco_coordinator_worker_step_seconds", "diloco_worker_step_seconds",
+    {"diloco_coordinator_worker_step_seconds",
      "Mean duration of the worker's inner steps in this sync interval.",
      [](const ProgressReport& progress) {
        return progress.step_seconds > 0 ? std::optional(progress.step_seconds)
                                         : std::nullopt;
      }},
-    {"diloco_coordinator_worker_learning_rate", "diloco_worker_learning_rate",
+    {"diloco_coordinator_worker_learning_rate",
      "Learning rate of the worker's latest inner step.",
      [](const ProgressReport& progress) {
        return progress.loss != 0 || progress.lr != 0
                   ? std::optional(progress.lr)
                   : std::nullopt;
      }},
-    {"diloco_coordinator_worker_skipped_steps", "diloco_worker_skipped_steps",
+    {"diloco_coordinator_worker_skipped_steps",
      "Steps that the worker skipped because the loss or gradient was not "
      "finite.",
      [](const ProgressReport& progress) {
@@ -176,11 +175,7 @@ CoordinatorMetrics::CoordinatorMetrics(MetricsRegistry* registry)
       probes_(AddProbes(registry)),
       round_seconds_(registry->AddHistogram(
           "diloco_coordinator_round_duration_seconds",
-          "Time from opening a round to its close.", kSeconds)) {
-  for (const WorkerSeries& series : kWorkerSeries) {
-    registry->AddDeprecatedName(series.name, series.former_name);
-  }
-}
+          "Time from opening a round to its close.", kSeconds)) {}
 
 void CoordinatorMetrics::Restore(const State& state) {
   epoch_->Set(static_cast<double>(state.epoch));

@@ -83,7 +83,7 @@ class LostWork(unittest.TestCase):
                 steps = re.search(r"^diloco_worker_inner_steps_total (\S+)",
                                   text, re.M)
                 seconds = re.search(
-                    r"^diloco_worker_step_seconds_sum (\S+)", text, re.M)
+                    r"^diloco_worker_step_duration_seconds_sum (\S+)", text, re.M)
                 return float(steps[1]), float(seconds[1])
 
             def checkpoints():

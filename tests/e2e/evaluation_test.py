@@ -70,17 +70,17 @@ class Evaluation(unittest.TestCase):
     def check_worker(self, cluster, labels):
         series = cluster.wait(
             lambda: (lambda series: series.get(
-                ("diloco_worker_inner_steps", labels)) and series)(
+                ("diloco_coordinator_worker_inner_steps", labels)) and series)(
                     self.metrics()),
             f"steps of {labels} in /metrics")
-        steps = series["diloco_worker_inner_steps", labels]
+        steps = series["diloco_coordinator_worker_inner_steps", labels]
         self.assertEqual(steps, int(steps))
-        loss = series["diloco_worker_loss", labels]
+        loss = series["diloco_coordinator_worker_loss", labels]
         self.assertTrue(1 < loss < 1.2 * math.log(harness.VOCAB), loss)
-        self.assertGreater(series["diloco_worker_step_seconds", labels], 0)
-        rate = series["diloco_worker_learning_rate", labels]
+        self.assertGreater(series["diloco_coordinator_worker_step_seconds", labels], 0)
+        rate = series["diloco_coordinator_worker_learning_rate", labels]
         self.assertTrue(0 < rate <= 0.003, rate)
-        self.assertEqual(series["diloco_worker_skipped_steps", labels], 0)
+        self.assertEqual(series["diloco_coordinator_worker_skipped_steps", labels], 0)
         self.assertEqual(
             series["diloco_coordinator_workers", 'state="active"'], 2)
 

@@ -171,11 +171,9 @@ class Monitoring(unittest.TestCase):
     def check_metrics(self):
         run, own = self.scrape(), self.scrape(self.worker_address)
         worker = '{worker="worker-0"}'
-        self.assertEqual(run[f"diloco_worker_loss{worker}"], run[f"worker_loss{worker}"])
-        self.assertEqual(own["diloco_worker_loss"], own["diloco_worker_train_loss"])
-        self.assertEqual(
-            own["diloco_worker_step_seconds_sum"], own["diloco_worker_step_duration_seconds_sum"]
-        )
+        self.assertGreater(run[f"worker_loss{worker}"], 0)
+        self.assertGreater(own["diloco_worker_train_loss"], 0)
+        self.assertGreater(own["diloco_worker_step_duration_seconds_sum"], 0)
         self.assertAlmostEqual(run['compression_ratio{direction="up"}'], 2, delta=0.02)  # fp16
         for metrics in (run, own):
             self.assertGreater(metrics["process_resident_memory_bytes"], 1e6)

@@ -58,10 +58,6 @@ struct WorkerMetrics {
             "Time that the training thread spent on synchronisation, without "
             "waiting for results.")) {
     validation_loss->Set(std::numeric_limits<double>::quiet_NaN());
-    registry->AddDeprecatedName("diloco_worker_train_loss",
-                                "diloco_worker_loss");
-    registry->AddDeprecatedName("diloco_worker_step_duration_seconds",
-                                "diloco_worker_step_seconds");
   }
 
   Counter* const inner_steps;

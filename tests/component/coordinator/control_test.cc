@@ -123,13 +123,13 @@ TEST_CASE("the series of a worker end with it, and the counts follow") {
   for (const std::string& worker : run.workers) {
     REQUIRE(Beat(run, worker, progress).ok());
   }
-  CHECK(HasLine(run, "diloco_worker_inner_steps{worker=\"b\"} 7"));
+  CHECK(HasLine(run, "diloco_coordinator_worker_inner_steps{worker=\"b\"} 7"));
   CHECK(HasLine(run, "diloco_coordinator_workers{state=\"active\"} 2"));
   REQUIRE(Leave(run, "b").ok());
   CHECK(HasLine(run, "diloco_coordinator_workers{state=\"active\"} 1"));
   CHECK(HasLine(run, "diloco_coordinator_workers{state=\"left\"} 1"));
   CHECK_FALSE(absl::StrContains(run.metrics->Text(), "worker=\"b\""));
-  CHECK(HasLine(run, "diloco_worker_inner_steps{worker=\"a\"} 7"));
+  CHECK(HasLine(run, "diloco_coordinator_worker_inner_steps{worker=\"a\"} 7"));
   // A beat that was under way does not bring them back; what it said stays in
   // the status, for the closing report.
   Beat(run, "b", progress).IgnoreError();

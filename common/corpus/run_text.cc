@@ -91,8 +91,7 @@ class RecipeMaker {
           held_.text_bytes / static_cast<double>(held_.ids.size());
       text_.validation = NpyShard(held_.ids);
     }
-    // Earlier releases can work on a recipe that needs nothing of a later
-    // format.
+    // The number is part of a run's digest, so the same texts must keep it.
     if (std::ranges::any_of(recipe.sources, &RecipeSource::excerpt_tokens))
       recipe.format_version = 2;
     if (std::ranges::any_of(recipe.sources, NeedsFormat3))

@@ -38,8 +38,8 @@ absl::Status StoredEvents::Replay::NextPage(const CoordinatorOptions& options,
     bytes.resize(std::min(most, size - offset));
     RETURN_IF_ERROR(file->ReadAt(offset, absl::MakeSpan(bytes)));
     if (offset > 0) continue;
-    ASSIGN_OR_RETURN(const auto header, ParseSegmentHeader(bytes));
-    at = header.bytes;
+    RETURN_IF_ERROR(ParseSegmentHeader(bytes).status());
+    at = kSegmentHeaderBytes;
   }
   Settings settings(
       {0, options.policy, options.settings, options.settings_text},

@@ -110,29 +110,6 @@ class FileJournal final : public Journal {
   absl::Status failed_;
 };
 
-// Puts the header of today before the records of format 1, so that a version
-// that knows only that one does not take the file for the whole journal.
-absl::Status Upgrade(FileSystem* fs, const std::string& dir,
-                     Journal::Scanned* scanned) {
-  Journal::Segment& segment = scanned->segments.back();
-  const std::string path = JoinPath(dir, segment.name);
-  std::string bytes = EncodeSegmentHeader(SegmentHeader());
-  {
-    ASSIGN_OR_RETURN(const std::unique_ptr<ReadableFile> old,
-                     fs->OpenForRead(path));
-    const size_t header_bytes = bytes.size();
-    bytes.resize(header_bytes + segment.good_bytes - segment.header_bytes);
-    RETURN_IF_ERROR(old->ReadAt(
-        segment.header_bytes,
-        absl::MakeSpan(&bytes[0], bytes.size()).subspan(header_bytes)));
-  }
-  RETURN_IF_ERROR(WriteFileAtomic(fs, path, bytes));
-  DILOCO_LOG(INFO) << "upgraded the journal from format 1 file=" << path
-                   << " records=" << scanned->records;
-  segment.good_bytes = bytes.size();
-  return absl::OkStatus();
-}
-
 }  // namespace
 
 absl::StatusOr<std::unique_ptr<Journal>> Journal::Open(
@@ -158,11 +135,7 @@ absl::StatusOr<std::unique_ptr<Journal>> Journal::Open(
                      fs->OpenForWrite(path));
     RETURN_IF_ERROR(torn->Truncate(end));
   }
-  if (scanned.segments.back().format == 1) {
-    RETURN_IF_ERROR(Upgrade(fs, dir, &scanned));
-  }
-  // The end may have come between a segment and the head, and format 1 has
-  // none.
+  // The end may have come between a segment and the head.
   if (scanned.head != scanned.segments.back().number) {
     RETURN_IF_ERROR(WriteFileAtomic(
         fs, head, EncodeJournalHead(scanned.segments.back().number)));

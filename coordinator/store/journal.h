@@ -46,11 +46,10 @@ class Journal {
 
   // Opens the journal of `dir`, or creates both, and visits every record from
   // `from` on. A torn or zero tail of the newest segment is cut with a warning
-  // that gives offset and bytes; a journal of format 1 becomes one of the
-  // format of today. A bad record with a good one behind it, a gap in the
-  // sequence, a segment that is missing, empty or of another journal, a foreign
-  // or newer format: DATA_LOSS or FAILED_PRECONDITION with file, offset and
-  // record number; nothing is changed.
+  // that gives offset and bytes. A bad record with a good one behind it, a gap
+  // in the sequence, a segment that is missing, empty or of another journal, a
+  // foreign or newer format: DATA_LOSS or FAILED_PRECONDITION with file, offset
+  // and record number; nothing is changed.
   static absl::StatusOr<std::unique_ptr<Journal>> Open(
       FileSystem* fs, const std::string& dir, const Visitor& visit,
       uint64_t segment_bytes = kSegmentBytes, const JournalPosition& from = {});
@@ -59,8 +58,6 @@ class Journal {
   struct Segment {
     std::string name;  // In the directory.
     uint32_t number = 0;
-    uint32_t format = 0;
-    uint64_t header_bytes = 0;
     uint64_t good_bytes = 0;  // Header and whole records.
   };
   struct Scanned {

@@ -33,7 +33,7 @@ std::string EncodeSegmentHeader(const SegmentHeader& header) {
   return bytes;
 }
 
-absl::StatusOr<ParsedSegmentHeader> ParseSegmentHeader(absl::string_view file) {
+absl::StatusOr<SegmentHeader> ParseSegmentHeader(absl::string_view file) {
   const auto too_short = [&file](size_t bytes) {
     return absl::DataLossError(absl::StrCat("it has only ", file.size(),
                                             " bytes, a journal has ", bytes,
@@ -49,26 +49,20 @@ absl::StatusOr<ParsedSegmentHeader> ParseSegmentHeader(absl::string_view file) {
     return absl::DataLossError(
         "the checksum at offset 12 does not match the header");
   }
-  ParsedSegmentHeader parsed;
   const uint64_t format = LoadLe<uint32_t>(&file[8]);
-  if (format == 0 || format > kFormat) {
-    return absl::FailedPreconditionError(absl::StrCat(
-        "it has format ", format, ", this version knows formats up to ",
-        kFormat, ": start the version that wrote it"));
+  if (format != kFormat) {
+    return absl::FailedPreconditionError(
+        absl::StrCat("it has format ", format, ", this version knows format ",
+                     kFormat, ": start the version that wrote it"));
   }
-  parsed.format = static_cast<uint32_t>(format);
-  parsed.bytes = kCommonHeaderBytes;
-  if (format == 1) return parsed;
-  parsed.bytes = kSegmentHeaderBytes;
-  if (file.size() < parsed.bytes) return too_short(parsed.bytes);
+  if (file.size() < kSegmentHeaderBytes) return too_short(kSegmentHeaderBytes);
   if (LoadLe<uint32_t>(&file[32]) != Crc32c(file.substr(0, 32))) {
     return absl::DataLossError(
         "the checksum at offset 32 does not match the header");
   }
-  parsed.header.first_sequence = LoadLe<uint64_t>(&file[16]);
-  parsed.header.number = LoadLe<uint32_t>(&file[24]);
-  parsed.header.chain = LoadLe<uint32_t>(&file[28]);
-  return parsed;
+  return SegmentHeader{.number = LoadLe<uint32_t>(&file[24]),
+                       .first_sequence = LoadLe<uint64_t>(&file[16]),
+                       .chain = LoadLe<uint32_t>(&file[28])};
 }
 
 uint32_t AppendRecord(uint32_t type, uint64_t sequence,

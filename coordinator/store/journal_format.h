@@ -29,14 +29,8 @@ struct SegmentHeader {
 };
 std::string EncodeSegmentHeader(const SegmentHeader& header);
 
-struct ParsedSegmentHeader {
-  SegmentHeader header;
-  uint32_t format = 0;
-  size_t bytes = 0;  // Of the header; the first record is behind them.
-};
-// Format 1 was one file and says nothing of itself: it is segment 1.
-// FAILED_PRECONDITION: of a newer format. DATA_LOSS: damaged, or not a journal.
-absl::StatusOr<ParsedSegmentHeader> ParseSegmentHeader(absl::string_view file);
+// FAILED_PRECONDITION: of another format. DATA_LOSS: damaged, or no journal.
+absl::StatusOr<SegmentHeader> ParseSegmentHeader(absl::string_view file);
 
 // The checksum of the record.
 uint32_t AppendRecord(uint32_t type, uint64_t sequence,

@@ -115,7 +115,7 @@ class Scanner {
                          scanned_.records == 0)) {
       return status;
     }
-    if (segment_.good_bytes > segment_.header_bytes) TakeSegment();
+    if (segment_.good_bytes > kSegmentHeaderBytes) TakeSegment();
     scanned_.tail_bytes = 0;
     scanned_.damage = status;
     return std::move(scanned_);
@@ -187,7 +187,7 @@ class Scanner {
                      fs_->OpenForRead(JoinPath(dir_, name)));
     ASSIGN_OR_RETURN(const absl::Span<const char> mapped, readable->Map());
     const absl::string_view file(mapped.data(), mapped.size());
-    const absl::StatusOr<ParsedSegmentHeader> parsed = ParseSegmentHeader(file);
+    const absl::StatusOr<SegmentHeader> parsed = ParseSegmentHeader(file);
     if (absl::IsDataLoss(parsed.status())) {
       return absl::DataLossError(absl::StrCat(
           parsed.status().message(), ": record ", scanned_.records + 1,
@@ -197,8 +197,8 @@ class Scanner {
                                  "directory from a backup"));
     }
     RETURN_IF_ERROR(parsed.status());
-    RETURN_IF_ERROR(CheckHeader(parsed->header, number));
-    segment_ = {name, number, parsed->format, parsed->bytes, parsed->bytes};
+    RETURN_IF_ERROR(CheckHeader(*parsed, number));
+    segment_ = {name, number, kSegmentHeaderBytes};
     while (segment_.good_bytes < file.size()) {
       const uint64_t offset = segment_.good_bytes;
       const std::optional<RecordView> record = ParseRecord(file, offset);

@@ -25,8 +25,7 @@ absl::StatusOr<SegmentHeader> HeaderAfterHole(FileSystem* fs,
                    fs->OpenForRead(JoinPath(dir, SegmentName(2))));
   std::string bytes(kSegmentHeaderBytes, '\0');
   RETURN_IF_ERROR(second->ReadAt(0, absl::MakeSpan(bytes)));
-  ASSIGN_OR_RETURN(const ParsedSegmentHeader parsed, ParseSegmentHeader(bytes));
-  return parsed.header;
+  return ParseSegmentHeader(bytes);
 }
 
 absl::Status WriteEarlyRecords(

@@ -256,7 +256,7 @@ def aws_profile() -> Iterator[bytes]:
 
 def records(segment: bytes) -> Iterator[bytes]:
     """Yields the type and the payload of each record in a journal's segment."""
-    offset = 16 if segment[8] == 1 else 40
+    offset = 40
     while offset + 20 <= len(segment):
         (size,) = struct.unpack_from("<I", segment, offset)
         yield segment[offset + 4 : offset + 8] + segment[offset + 20 : offset + 20 + size]
@@ -265,10 +265,8 @@ def records(segment: bytes) -> Iterator[bytes]:
 
 @seeds
 def journal() -> Iterator[bytes]:
-    yield pieces(0, "", *files("journal/format_1.log"))
     yield pieces(0, *files("flatten_by_name/state/journal.head", "flatten_by_name/state/*.log"))
     for segment in files(
-        "journal/format_1.log",
         "runs/6c21ec6/stages/state/*.log",
         "runs/a063b10/spectral/state/*.log",
         "runs/f32423b/streaming/state/*.log",

@@ -35,7 +35,6 @@ using nlohmann::json;
 constexpr char kMagic[] = "DILOCKPT";
 constexpr char kRecordSuffix[] = ".record";
 constexpr uint32_t kFormat = 2;
-constexpr uint32_t kOneFragment = 1;  // The format before.
 // Format 3 has shares without parts.
 constexpr uint32_t kWithShares = 4;
 constexpr size_t kPrefixBytes = 16;
@@ -57,10 +56,7 @@ json MembersToJson(const auto& listed) {
   json out;
   ForEachMember(listed, [&]<typename T>(const char* key, const T& member) {
     if constexpr (std::is_arithmetic_v<T>) {
-      // A checkpoint without these members has the bytes of release 0.4.0.
-      if (member != T{} || !(absl::StartsWith(key, "grad_norm") ||
-                             absl::string_view(key) == "overlap"))
-        out[key] = member;
+      out[key] = member;
     } else {
       out[key] = ToJson(member);
     }
@@ -178,7 +174,6 @@ absl::Status ReadMembers(const json& in, auto& listed,
   return status;
 }
 
-// A window of format 1 takes `last` and its progress from the next view.
 absl::Status ReadWindow(const json& in, Window& window) {
   return ReadMembers(in, window,
                      {"round", "base_version", "steps_done", "tokens", "steps",
@@ -218,13 +213,8 @@ absl::StatusOr<CheckpointHeader> FromJson(const json& in) {
                    FromHex(in.at("lineage").get<std::string>()));
   ASSIGN_OR_RETURN(header.settings_digest, DigestField(in, "settings_digest"));
   ASSIGN_OR_RETURN(header.layout_digest, DigestField(in, "layout_digest"));
-  if (in.contains("fragments")) {
-    for (const json& fragment : in["fragments"]) {
-      RETURN_IF_ERROR(AddFragment(fragment, header));
-    }
-  } else {  // Format 1: the keys of its only fragment lie at the top.
-    RETURN_IF_ERROR(AddFragment(in, header));
-  }
+  for (const json& fragment : in.at("fragments"))
+    RETURN_IF_ERROR(AddFragment(fragment, header));
   if (in.contains("progress")) {
     header.local.progress = in["progress"].get<double>();
   }
@@ -292,10 +282,9 @@ absl::StatusOr<Checkpoint> Read(FileSystem* fs, const std::string& path) {
     return absl::DataLossError("not a checkpoint file");
   }
   const uint32_t format = LoadLe<uint32_t>(&prefix[8]);
-  if (format < kOneFragment || format > kWithShares) {
+  if (format < kFormat || format > kWithShares) {
     return absl::FailedPreconditionError(absl::StrCat(
-        "format ", format, ", this build reads ", kOneFragment, " to ",
-        kWithShares,
+        "format ", format, ", this build reads ", kFormat, " to ", kWithShares,
         ": use the build that wrote it, or another scratch directory to join "
         "afresh"));
   }

@@ -3,9 +3,9 @@
 // Grammar in worker/update/README.md:
 //   "DILOCKPT" u32 format=2 u32 header_bytes header(JSON) buffers digest(32)
 // A buffer is raw little-endian fp32; the header lists name and elements in
-// order. The digest is the block digest of all bytes before it. Format 1, which
-// has one fragment only, is read too. Islands write format 4, which
-// adds shares (shares.h), and wrote format 3 before shares had parts.
+// order. The digest is the block digest of all bytes before it. Islands write
+// format 4, which adds shares (shares.h), and wrote format 3 before shares had
+// parts.
 //
 //   CheckpointStore store(fs, scratch);
 //   RETURN_IF_ERROR(store.Write(header, buffers));

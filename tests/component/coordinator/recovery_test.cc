@@ -144,24 +144,6 @@ TEST_CASE("C7.2 a journal that lost its end is noticed by later work") {
   CHECK(run.digest() == ended.digest);
 }
 
-TEST_CASE("C7.4 a state directory of journal format 1 goes on") {
-  Ended ended(2);
-  TestRun& run = ended.run;
-  const std::string journal = ended.Content(kJournal);
-  // The header of format 1 (tests/golden/journal/format_1.log); records are the
-  // same, and there was no head.
-  const std::string header("DILOJRNL\x01\0\0\0\x0f\x8a\x6c\0", 16);
-  const std::string old = header + journal.substr(kSegmentHeaderBytes);
-  REQUIRE(WriteFileAtomic(&run.fs, kJournal, old).ok());
-  REQUIRE(run.fs.Remove("state/journal.head").ok());
-  REQUIRE(Drive(run, 3).ok());
-  run.End();
-  CHECK(absl::StartsWith(ended.Content(kJournal), journal));
-  Ended calm(3);
-  REQUIRE(run.Start().ok());
-  CHECK(run.digest() == calm.digest);
-}
-
 TEST_CASE("a run whose first record never came starts anew") {
   Ended ended(1);
   TestRun& run = ended.run;

@@ -1,4 +1,4 @@
-// The journal over several files, and one of format 1.
+// The journal over several files.
 #include <map>
 
 #include "absl/strings/match.h"
@@ -297,82 +297,6 @@ TEST_CASE("C7.1 without space for another segment the journal waits") {
   fs.Crash();
   CHECK(OpenJournal(&fs, kSmall).payloads.size() == 6);
   CHECK(Scan(&fs).segments.size() == 2);
-}
-
-std::string FormatOne() {
-  const auto bytes = ReadFile(FileSystem::Posix(),
-                              testing::GoldenPath("journal/format_1.log"));
-  REQUIRE(bytes.ok());
-  return *bytes;
-}
-
-// What that file holds: those kinds that there were.
-std::vector<Fact> FactsOfFormatOne() {
-  std::vector<Fact> facts = SampleFacts();
-  facts.resize(21);
-  return facts;
-}
-
-TEST_CASE("C7.4 a journal of format 1 is read, and goes on in that of today") {
-  FaultFileSystem fs;
-  REQUIRE(fs.CreateDirs(kJournalDir).ok());
-  const std::string torn = GENERATE("", "torn tail");
-  const std::string old = FormatOne() + torn;
-  REQUIRE(WriteFileAtomic(&fs, kFirstSegment, old).ok());
-  const std::vector<Fact> facts = FactsOfFormatOne();
-  uint64_t visited = 0;
-  const auto visit = [&](const Journal::Record& record) {
-    const EncodedFact expected = EncodeFact(facts[record.sequence - 1]);
-    CHECK(record.type == expected.type);
-    CHECK(record.payload == expected.payload);
-    ++visited;
-    return absl::OkStatus();
-  };
-  // Reading changes nothing.
-  const auto scanned = Journal::Scan(&fs, kJournalDir, visit);
-  INFO(scanned.status());
-  REQUIRE(scanned.ok());
-  CHECK(scanned->segments[0].format == 1);
-  CHECK(scanned->tail_bytes == torn.size());
-  CHECK(visited == facts.size());
-  CHECK(*ReadFile(&fs, kFirstSegment) == old);
-  {
-    auto journal = Journal::Open(&fs, kJournalDir, visit);
-    INFO(journal.status());
-    REQUIRE(journal.ok());
-    CHECK(visited == 2 * facts.size());
-    CHECK((*journal)->Append(7, "more") == facts.size() + 1);
-    REQUIRE((*journal)->Commit().ok());
-  }
-  // A version that knows format 1 only does not take it for its own.
-  const auto parsed = ParseSegmentHeader(*ReadFile(&fs, kFirstSegment));
-  REQUIRE(parsed.ok());
-  CHECK(parsed->format == 2);
-  CHECK(Scan(&fs).records == facts.size() + 1);
-  CHECK(Scan(&fs).head == 1);
-}
-
-TEST_CASE("C7.1 a change of format survives an end at any moment") {
-  const std::string old = FormatOne();
-  const uint64_t records = FactsOfFormatOne().size();
-  for (int step = 1; step < 12; ++step) {
-    INFO("ended at step " << step);
-    FaultFileSystem fs;
-    REQUIRE(fs.CreateDirs(kJournalDir).ok());
-    REQUIRE(WriteFileAtomic(&fs, kFirstSegment, old).ok());
-    const auto open = [&fs] {
-      return Journal::Open(
-                 &fs, kJournalDir,
-                 [](const Journal::Record&) { return absl::OkStatus(); })
-          .status();
-    };
-    fs.StopAfter(step);
-    open().IgnoreError();
-    fs.Crash();
-    CHECK(Scan(&fs).records == records);
-    REQUIRE(open().ok());
-    CHECK(Scan(&fs).segments[0].format == 2);
-  }
 }
 
 }  // namespace

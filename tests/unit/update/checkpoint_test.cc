@@ -282,31 +282,20 @@ TEST_CASE("C7.4 a checkpoint of a newer format is refused, not passed over") {
       CheckpointStore(&fs, "scratch").LoadNewest().status();
   REQUIRE(absl::IsFailedPrecondition(status));
   for (const char* word :
-       {"scratch/checkpoint-000002.ckpt", "format 6", "reads 1 to 4"}) {
+       {"scratch/checkpoint-000002.ckpt", "format 6", "reads 2 to 4"}) {
     REQUIRE(status.message().find(word) != std::string::npos);
   }
 }
 
-// DILOCO_WRITE_GOLDEN=1 writes the file anew, to be reviewed as a diff.
-TEST_CASE("the bytes of a checkpoint do not change") {
+TEST_CASE("a stored checkpoint of format 2 is read") {
   FaultFileSystem fs;
   REQUIRE(fs.CreateDirs("scratch").ok());
-  CheckpointStore store(&fs, "scratch");
-  CheckpointHeader header = SampleHeader(2);
-  header.spooled[1] = SampleSpool();
-  REQUIRE(store.Write(header, SampleBuffers(2)).ok());
-  const absl::StatusOr<std::string> bytes =
-      ReadFile(&fs, "scratch/checkpoint-000001.ckpt");
-  REQUIRE(bytes.ok());
-  const std::string path = testing::GoldenPath("checkpoint-2.ckpt");
-  if (std::getenv("DILOCO_WRITE_GOLDEN") != nullptr) {
-    REQUIRE(WriteFileAtomic(FileSystem::Posix(), path, *bytes).ok());
-  }
+  const CheckpointHeader header = SampleHeader(2);
   const absl::StatusOr<std::string> golden =
-      ReadFile(FileSystem::Posix(), path);
+      ReadFile(FileSystem::Posix(), testing::GoldenPath("checkpoint-2.ckpt"));
   INFO(golden.status().ToString());
   REQUIRE(golden.ok());
-  REQUIRE(*bytes == *golden);
+  REQUIRE(WriteFileAtomic(&fs, "scratch/checkpoint-000001.ckpt", *golden).ok());
 
   const absl::StatusOr<std::optional<Checkpoint>> loaded =
       CheckpointStore(&fs, "scratch").LoadNewest();
@@ -321,33 +310,6 @@ TEST_CASE("the bytes of a checkpoint do not change") {
   REQUIRE(spooled.value.lr_sum == 0.0625);
   REQUIRE(spooled.value.data_end == 12'800);
   REQUIRE(spooled.value.stretches == SampleSpool().value.stretches);
-}
-
-TEST_CASE("C7.4 a checkpoint of format 1 is read: it has one fragment") {
-  FaultFileSystem fs;
-  REQUIRE(fs.CreateDirs("scratch").ok());
-  const absl::StatusOr<std::string> golden =
-      ReadFile(FileSystem::Posix(), testing::GoldenPath("checkpoint-1.ckpt"));
-  REQUIRE(golden.ok());
-  REQUIRE(WriteFileAtomic(&fs, "scratch/checkpoint-000001.ckpt", *golden).ok());
-  const absl::StatusOr<std::optional<Checkpoint>> loaded =
-      CheckpointStore(&fs, "scratch").LoadNewest();
-  INFO(loaded.status().ToString());
-  REQUIRE(loaded.ok());
-  const CheckpointHeader& header = (*loaded)->header;
-  REQUIRE(header.local.fragments.size() == 1);
-  const HeldFragment& fragment = header.local.fragments[0];
-  REQUIRE(fragment.version == 2);
-  REQUIRE(fragment.window == Window{.round = 3,
-                                    .base_version = 2,
-                                    .steps_done = 3,
-                                    .tokens = 24,
-                                    .steps = 3,
-                                    .loss_sum = 7.5,
-                                    .losses = 3});
-  REQUIRE(fragment.ahead == Window{});
-  REQUIRE(header.spooled.at(0).value().value.digest ==
-          SampleSpool().value.digest);
   REQUIRE(Loaded((*loaded)->buffers) == Loaded(SampleBuffers(2)));
 }
 

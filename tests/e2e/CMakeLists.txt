@@ -57,8 +57,6 @@ set_tests_properties(e2e_hugging_face e2e_leased e2e_quickstart e2e_stop e2e_sto
 set_tests_properties(e2e_routed_long e2e_routed_recovery_long e2e_slow_line_long e2e_http_proxy_long
   PROPERTIES PROCESSORS 1 COST 1000)
 
-diloco_long(e2e_last_release with_last_release.py)
-
 # deploy/setup of this machine, which tests/run has just run.
 add_test(NAME setup_again COMMAND ${Python3_EXECUTABLE} -B ${CMAKE_CURRENT_SOURCE_DIR}/setup_again.py)
 set_tests_properties(setup_again PROPERTIES LABELS long TIMEOUT 600 RUN_SERIAL ON)

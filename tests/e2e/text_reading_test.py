@@ -4,6 +4,7 @@ import gzip
 import io
 import json
 import re
+import shutil
 import unittest
 from pathlib import Path
 
@@ -50,6 +51,28 @@ class TextReading(unittest.TestCase):
                 worker = run.start_worker(0, change={"text": text})
                 run.wait_log(worker, " joined ")
                 self.assertRegex(worker.log(), "(?s)" + expected)
+
+    def test_private_text_keeps_the_tokens_that_its_run_began_with(self):
+        with TextRun(workers=1) as run:
+            use_private_chats(run)
+            run.settings["eval"] = {"every": "never"}  # The site then holds nothing out.
+            run.start_coordinator()
+
+            def train():
+                worker = run.start_worker(0, change={"text": "chats.jsonl"})
+                run.train(2)
+                worker.terminate()
+                return worker.log()
+
+            self.assertIn("15000 tokens", train())
+            run.coordinator.terminate()
+            run.start_coordinator()
+            shutil.rmtree(run.path("scratch-0/private-shards"))
+            self.assertIn("15000 tokens", train())
+
+            # A run of release 0.6.0 has no mark, and spells the special tokens out.
+            Path(run.path("state/inputs/text-defaults")).unlink()
+            self.assertRegex(train(), "(?s)keeps its tokens.*35000 tokens")
 
     def test_records_with_a_nul_or_a_null_are_left_out(self):
         good = documents("a", 30)

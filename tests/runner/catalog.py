@@ -24,7 +24,6 @@ LONG_PARTS = {
     "null_gpu": "null_gpu_",
     "source": "(deploy_source|python_install)$",
     "emulated": "deploy_(arm|vm)$",
-    "releases": "e2e_last_release$",
     "python": "python_",
     "packages": "deploy_",
     "training": "",

@@ -35,7 +35,6 @@ tiny(python_user long FIXTURES_REQUIRED packages)
 tiny(deploy_source long)
 tiny(deploy_arm long)
 tiny(deploy_vm long)
-tiny(e2e_last_release long)
 """
 # build/NAME.sh, if it exists, is what the test NAME does besides.
 NOTE = """#!/bin/sh
@@ -46,7 +45,7 @@ printf 'ran\\n%s\\n' "$1"
 """
 ALL = (
     "unit unitthread unitaddress,undefined feature sim_seeds python_setup python_user "
-    "deploy_source deploy_arm deploy_vm e2e_last_release controls fuzz"
+    "deploy_source deploy_arm deploy_vm controls fuzz"
 ).split()
 
 
@@ -99,7 +98,7 @@ class TinyProject(unittest.TestCase):
 
 class Runner(TinyProject):
     def test_code_and_packaging_divide_all_between_them(self):
-        packaging = {"deploy_source", "deploy_arm", "deploy_vm", "e2e_last_release"}
+        packaging = {"deploy_source", "deploy_arm", "deploy_vm"}
         self.expect("tests/run --part packaging", packaging)
         self.expect("tests/run --part code", set(ALL) - packaging)
         self.expect("tests/run --all", [])

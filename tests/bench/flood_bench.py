@@ -42,6 +42,7 @@ def send_bad_token(context, port):
         b":authority": b"127.0.0.1",
         b"content-type": b"application/grpc",
         b"te": b"trailers",
+        b"user-agent": b"diloco-protocol/3",
     }
     block = b"".join(bytes([0, len(k), *k, len(v), *v]) for k, v in headers.items())
     message = struct.pack(">BIBB", 0, 26, 10, 24) + os.urandom(24)

@@ -24,7 +24,8 @@ TEST_CASE("a standby says whether it or the leader needs an upgrade") {
   const absl::Status older = check(unnumbered);
   CHECK(absl::StartsWith(older.message(), "the leader speaks protocol 2"));
   CHECK(absl::EndsWith(older.message(), "upgrade the leader"));
-  const absl::Status newer = check(absl::StrCat(unnumbered, kProtocol + 1, "\n"));
+  const absl::Status newer =
+      check(absl::StrCat(unnumbered, kProtocol + 1, "\n"));
   CHECK(absl::EndsWith(newer.message(), "upgrade the standby"));
 }
 

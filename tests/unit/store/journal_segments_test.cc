@@ -3,13 +3,10 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
-#include "coordinator/store/fact_codec.h"
 #include "coordinator/store/journal_format.h"
 #include "coordinator/store/state_dir.h"
 #include "tests/support/catch.h"
-#include "tests/support/source_path.h"
 #include "tests/unit/store/journal_files.h"
-#include "tests/unit/store/sample_facts.h"
 
 namespace diloco {
 namespace {

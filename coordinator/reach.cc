@@ -6,6 +6,7 @@
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_split.h"
+#include "common/base/host_port.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/io/digest.h"
@@ -17,10 +18,6 @@ namespace diloco {
 namespace {
 
 std::string ThisMachine() { return Sha256(BootId()).Short(); }
-
-std::string PortOf(const std::string& address) {
-  return address.substr(address.rfind(':') + 1);
-}
 
 std::string WhyUnreachable(const Reach& leader, const RunConfig& config,
                            const std::optional<Authority>& authority) {
@@ -96,7 +93,7 @@ absl::Status CheckSameReach(const Reach& leader, const RunConfig& config,
 
 bool MayHoldPort(const Reach& leader, const RunConfig& config) {
   return leader.machine == ThisMachine() &&
-         PortOf(leader.control) == PortOf(config.listen.control);
+         PortOfAddress(leader.control) == PortOfAddress(config.listen.control);
 }
 
 }  // namespace diloco

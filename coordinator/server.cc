@@ -5,6 +5,7 @@
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
+#include "common/base/host_port.h"
 #include "common/base/logging.h"
 #include "common/base/notify_ready.h"
 #include "common/base/shutdown.h"
@@ -248,9 +249,9 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
                    ControlPort::Open(server->coordinator_.get(),
                                      config.listen.control, access));
   if (const std::string& address = config.listen.control;
-      access != nullptr && address.ends_with(":0")) {
-    RETURN_IF_ERROR(access->SetListenAddress(absl::StrCat(
-        address.substr(0, address.size() - 1), server->port_->port())));
+      access != nullptr && PortOfAddress(address) == 0) {
+    RETURN_IF_ERROR(
+        access->SetListenAddress(ReplacePort(address, server->port_->port())));
   }
   server->serving_ = server->coordinator_.get();
   if (config.exports.every > 0) {
@@ -260,9 +261,7 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
   }
   std::string metrics = "none";
   if (server->http_ != nullptr) {
-    const std::string& address = config.listen.metrics;
-    metrics = absl::StrCat(address.substr(0, address.rfind(':')), ":",
-                           server->http_->port());
+    metrics = ReplacePort(config.listen.metrics, server->http_->port());
   }
   DILOCO_LOG(INFO) << "serving run=" << config.run
                    << " control=" << config.listen.control

@@ -4,11 +4,11 @@
 
 #include "absl/strings/str_format.h"
 #include "common/base/clock.h"
+#include "common/base/host_port.h"
 #include "common/base/status_macros.h"
 #include "common/config/expand.h"
 #include "common/io/file_system.h"
 #include "common/rpc/server.h"
-#include "common/security/tls_probe.h"
 #include "coordinator/access/access_control.h"
 #include "coordinator/store/state_dir.h"
 

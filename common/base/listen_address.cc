@@ -8,8 +8,8 @@
 #include <cstring>
 #include <memory>
 
-#include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
+#include "common/base/host_port.h"
 #include "common/base/logging.h"
 
 namespace diloco {
@@ -47,40 +47,32 @@ int ListenOnce(const addrinfo& at) {
   return error;
 }
 
-std::string InNumbers(const addrinfo& at) {
+std::string InNumbers(const addrinfo& at, int port) {
   char host[NI_MAXHOST];
-  char port[NI_MAXSERV];
-  DILOCO_CHECK(getnameinfo(at.ai_addr, at.ai_addrlen, host, sizeof(host), port,
-                           sizeof(port), NI_NUMERICHOST | NI_NUMERICSERV) == 0);
-  return at.ai_family == AF_INET6 ? absl::StrCat("[", host, "]:", port)
-                                  : absl::StrCat(host, ":", port);
+  DILOCO_CHECK(getnameinfo(at.ai_addr, at.ai_addrlen, host, sizeof(host),
+                           nullptr, 0, NI_NUMERICHOST) == 0);
+  return HostAndPort{host, port}.ToString();
 }
 
 }  // namespace
 
 absl::StatusOr<std::string> UsableListenAddress(const std::string& address) {
-  const size_t colon = address.rfind(':');
-  int port = -1;
-  if (colon == std::string::npos || colon == 0 ||
-      !absl::SimpleAtoi(address.substr(colon + 1), &port) || port < 0 ||
-      port > 65535) {
+  const absl::StatusOr<HostAndPort> parsed = HostAndPort::Parse(address);
+  if (!parsed.ok()) {
     return absl::InvalidArgumentError(absl::StrCat(
         "cannot listen on \"", address,
         "\": it must be HOST:PORT with a port from 0 to 65535, e.g. "
         "127.0.0.1:7601"));
   }
-  std::string host = address.substr(0, colon);
-  if (host.size() > 2 && host.front() == '[' && host.back() == ']') {
-    host = host.substr(1, host.size() - 2);
-  }
   // Not ::1, which the name may stand for as well: clients try the other first.
-  if (host == "localhost") host = "127.0.0.1";
+  const std::string host =
+      parsed->host == "localhost" ? "127.0.0.1" : parsed->host;
   addrinfo hints = {};
   hints.ai_socktype = SOCK_STREAM;
   hints.ai_flags = AI_PASSIVE;
   addrinfo* found = nullptr;
-  const int looked_up =
-      getaddrinfo(host.c_str(), absl::StrCat(port).c_str(), &hints, &found);
+  const int looked_up = getaddrinfo(
+      host.c_str(), absl::StrCat(parsed->port).c_str(), &hints, &found);
   if (looked_up != 0) {
     // Also when no name server answers: the address is one of this machine,
     // which needs none.
@@ -95,7 +87,7 @@ absl::StatusOr<std::string> UsableListenAddress(const std::string& address) {
   int error = EADDRNOTAVAIL;
   for (const addrinfo* at = found; at != nullptr; at = at->ai_next) {
     error = ListenOnce(*at);
-    if (error == 0) return InNumbers(*at);
+    if (error == 0) return InNumbers(*at, parsed->port);
     if (error == EADDRINUSE) break;
   }
   return Failure(address, error);

@@ -1,7 +1,5 @@
 #include "common/config/values.h"
 
-#include <arpa/inet.h>
-
 #include <algorithm>
 
 #include "absl/strings/ascii.h"
@@ -9,6 +7,7 @@
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_format.h"
 #include "absl/strings/strip.h"
+#include "common/base/host_port.h"
 #include "common/base/ids.h"
 #include "common/config/expand.h"
 #include "common/config/numbers.h"
@@ -149,44 +148,7 @@ std::string ReadPath(const Node& node, const std::string& base,
 }  // namespace
 
 std::string HostPortProblem(absl::string_view text) {
-  if (const size_t end = text.find("://"); end != absl::string_view::npos) {
-    return absl::StrCat("it is a URL: remove \"", text.substr(0, end + 3),
-                        "\" and any path");
-  }
-  const size_t colon = text.rfind(':');
-  if (colon == absl::string_view::npos) return "the port is missing";
-  const absl::string_view host = text.substr(0, colon);
-  const absl::string_view port = text.substr(colon + 1);
-  const bool bracketed =
-      host.size() > 1 && host.front() == '[' && host.back() == ']';
-  if (host.empty()) return "the host is missing";
-  if (bracketed) {
-    // A zone, as in fe80::1%eth0, is not for inet_pton.
-    const absl::string_view address = host.substr(1, host.size() - 2);
-    in6_addr parsed;
-    if (inet_pton(AF_INET6,
-                  std::string(address.substr(0, address.find('%'))).c_str(),
-                  &parsed) != 1) {
-      return "there is no IPv6 address in the brackets";
-    }
-  } else if (host.find_first_of("[]") != absl::string_view::npos) {
-    return "brackets go around the whole host";
-  }
-  if (!bracketed && host.find(':') != absl::string_view::npos) {
-    return "write an IPv6 address in brackets";
-  }
-  if (host.find_first_of(" /\t") != absl::string_view::npos) {
-    return "the host contains a blank or '/'";
-  }
-  uint64_t number = 0;
-  if (std::string problem = ParseCount(port, &number); !problem.empty()) {
-    return absl::StrCat("the port: ", problem);
-  }
-  if (number > 65535 ||
-      !std::all_of(port.begin(), port.end(), absl::ascii_isdigit)) {
-    return "the port is out of bounds";
-  }
-  return "";
+  return std::string(HostAndPort::Parse(text).status().message());
 }
 
 Value Real(double* target, RealBounds bounds) {

@@ -11,10 +11,10 @@
 #include <utility>
 
 #include "absl/status/statusor.h"
-#include "absl/strings/str_cat.h"
 #include "common/base/clock.h"
+#include "common/base/host_port.h"
 #include "common/base/mutex.h"
-#include "common/security/tls_probe.h"
+#include "common/base/status_macros.h"
 
 namespace diloco {
 namespace {
@@ -34,12 +34,11 @@ AddressBook& TheBook() {
 }
 
 absl::StatusOr<std::vector<std::string>> LookUp(const std::string& target) {
+  ASSIGN_OR_RETURN(const HostAndPort name, HostAndPort::Parse(target));
   addrinfo hints = {};
   hints.ai_socktype = SOCK_STREAM;
   addrinfo* found = nullptr;
-  const std::string port = target.substr(target.rfind(':') + 1);
-  const int failed =
-      getaddrinfo(HostOfAddress(target).c_str(), port.c_str(), &hints, &found);
+  const int failed = getaddrinfo(name.host.c_str(), nullptr, &hints, &found);
   if (failed != 0) return absl::UnavailableError(gai_strerror(failed));
   const std::unique_ptr<addrinfo, void (*)(addrinfo*)> owned(found,
                                                              freeaddrinfo);
@@ -50,9 +49,7 @@ absl::StatusOr<std::vector<std::string>> LookUp(const std::string& target) {
                     0, NI_NUMERICHOST) != 0) {
       continue;
     }
-    std::string address = at->ai_family == AF_INET6
-                              ? absl::StrCat("[", ip.data(), "]:", port)
-                              : absl::StrCat(ip.data(), ":", port);
+    std::string address = HostAndPort{ip.data(), name.port}.ToString();
     if (std::ranges::count(list, address) == 0)
       list.push_back(std::move(address));
   }

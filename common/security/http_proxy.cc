@@ -2,7 +2,6 @@
 
 #include <sys/socket.h>
 
-#include <algorithm>
 #include <cerrno>
 #include <cstring>
 #include <utility>
@@ -14,6 +13,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/strip.h"
 #include "common/base/environment.h"
+#include "common/base/host_port.h"
 #include "common/base/ids.h"
 #include "common/base/mutex.h"
 #include "common/base/status_macros.h"
@@ -53,22 +53,6 @@ std::string PercentDecoded(absl::string_view text) {
     }
   }
   return decoded;
-}
-
-bool IsHostAndPort(absl::string_view address) {
-  const size_t colon = address.rfind(':');
-  if (colon == absl::string_view::npos) return false;
-  absl::string_view host = address.substr(0, colon);
-  const absl::string_view digits = address.substr(colon + 1);
-  const bool ipv6 = absl::StartsWith(host, "[") && absl::EndsWith(host, "]");
-  if (ipv6) host = host.substr(1, host.size() - 2);
-  const auto in_host = [ipv6](char c) {
-    return absl::ascii_isalnum(c) || absl::StrContains(ipv6 ? ":." : "-._", c);
-  };
-  int port = 0;
-  return !host.empty() && std::ranges::all_of(host, in_host) &&
-         std::ranges::all_of(digits, absl::ascii_isdigit) &&
-         absl::SimpleAtoi(digits, &port) && port >= 1 && port <= 65535;
 }
 
 // Reads byte by byte, because what follows the header belongs to the tunnel.
@@ -114,7 +98,7 @@ absl::StatusOr<std::optional<HttpProxy>> ParseProxy(absl::string_view url) {
     url.remove_prefix(at + 1);
   }
   proxy.address = std::string(absl::StripSuffix(url, "/"));
-  if (!IsHostAndPort(proxy.address)) {
+  if (PortOfAddress(proxy.address) == 0) {
     return BadProxyUrl("the host or port is missing or malformed");
   }
   return proxy;
@@ -153,7 +137,7 @@ absl::StatusOr<std::optional<HttpProxy>> ProxyInUseOrDefault() {
 
 absl::Status OpenTunnel(int socket, const HttpProxy& proxy,
                         const std::string& target) {
-  if (!IsHostAndPort(target)) {
+  if (PortOfAddress(target) == 0) {
     return absl::InvalidArgumentError(
         "a proxy needs this address as HOST:PORT");
   }

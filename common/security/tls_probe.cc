@@ -16,6 +16,7 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_join.h"
 #include "common/base/clock.h"
+#include "common/base/host_port.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/security/addresses.h"
@@ -82,9 +83,9 @@ class Prober {
     hints.ai_socktype = SOCK_STREAM;
     hints.ai_flags = AI_NUMERICHOST;
     addrinfo* found = nullptr;
-    const int failed = getaddrinfo(
-        HostOfAddress(address).c_str(),
-        address.substr(address.rfind(':') + 1).c_str(), &hints, &found);
+    const int failed = getaddrinfo(HostOfAddress(address).c_str(),
+                                   absl::StrCat(PortOfAddress(address)).c_str(),
+                                   &hints, &found);
     if (failed != 0) return absl::UnavailableError(gai_strerror(failed));
     const std::unique_ptr<addrinfo, void (*)(addrinfo*)> owned(found,
                                                                freeaddrinfo);
@@ -235,11 +236,6 @@ absl::Status CheckServerChain(const std::vector<std::string>& chain,
 bool IsLoopback(const std::string& address) {
   const std::string host = HostOfAddress(address);
   return host.starts_with("127.") || host == "localhost" || host == "::1";
-}
-
-std::string HostOfAddress(const std::string& address) {
-  const std::string host = address.substr(0, address.rfind(':'));
-  return host.starts_with('[') ? host.substr(1, host.size() - 2) : host;
 }
 
 }  // namespace diloco

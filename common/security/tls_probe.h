@@ -41,8 +41,6 @@ absl::Status CheckServerChain(const std::vector<std::string>& chain,
                               const std::string& authority,
                               const std::string& address, absl::Time now);
 
-// Returns the host of HOST:PORT, without the brackets of an IPv6 address.
-std::string HostOfAddress(const std::string& address);
 // Returns whether only this machine can reach HOST:PORT.
 bool IsLoopback(const std::string& address);
 

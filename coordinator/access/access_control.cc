@@ -6,13 +6,13 @@
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "common/base/failing_jobs.h"
+#include "common/base/host_port.h"
 #include "common/base/ids.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/config/values.h"
 #include "common/security/credentials.h"
-#include "common/security/tls_probe.h"
 #include "common/security/token.h"
 #include "coordinator/access/registry_file.h"
 #include "coordinator/access/rules.h"
@@ -31,11 +31,6 @@ std::string HashOf(const std::string& text) { return Sha256(text).ToHex(); }
 Identity IdentityOf(const CertificateInfo& certificate) {
   return {certificate.role, HashOf(certificate.public_key), "",
           absl::ToUnixSeconds(certificate.not_after)};
-}
-
-std::string WithPortOf(const std::string& address, const std::string& host) {
-  return (absl::StrContains(host, ':') ? "[" + host + "]" : host) +
-         address.substr(address.rfind(':'));
 }
 
 absl::StatusOr<std::string> ReadFencingKey(const std::string& path) {
@@ -176,7 +171,7 @@ absl::Status AccessControl::SetListenAddress(const std::string& address) {
   if (!CertifiesHost(server().chain, local)) local = announced;
   {
     MutexLock lock(&change_mu_);
-    public_address_ = WithPortOf(address, announced);
+    public_address_ = ReplaceHost(address, announced);
   }
   {
     // Everyone may be about to reconnect.
@@ -187,7 +182,7 @@ absl::Status AccessControl::SetListenAddress(const std::string& address) {
   if (authority_.ca.key.empty()) return absl::OkStatus();
   ASSIGN_OR_RETURN(const CertifiedKey key, OperatorKey());
   return SaveCredentials(
-      operator_dir_, {authority_.ca.chain, key, WithPortOf(address, local)});
+      operator_dir_, {authority_.ca.chain, key, ReplaceHost(address, local)});
 }
 
 absl::StatusOr<CertifiedKey> AccessControl::OperatorKey() {

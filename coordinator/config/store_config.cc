@@ -2,8 +2,8 @@
 
 #include <filesystem>
 
-#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
+#include "common/base/host_port.h"
 #include "common/base/status_macros.h"
 #include "common/config/document.h"
 #include "coordinator/aggregate/merge_rules.h"
@@ -96,11 +96,8 @@ absl::StatusOr<StoreSection> ReadStoreSection(FileSystem* fs,
     keys = std::filesystem::absolute(keys, ignored);
   }
   std::string control = config.listen.control;
-  if (!config.security.hosts.empty()) {
-    const std::string& host = config.security.hosts[0];
-    control.replace(0, control.rfind(':'),
-                    absl::StrContains(host, ':') ? "[" + host + "]" : host);
-  }
+  if (!config.security.hosts.empty())
+    control = ReplaceHost(control, config.security.hosts[0]);
   return StoreSection{config.store, config.run, config.state.dir, control};
 }
 

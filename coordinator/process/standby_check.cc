@@ -4,6 +4,7 @@
 #include <vector>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/host_port.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
@@ -52,7 +53,7 @@ absl::Status StandbyCheck::CheckMachine() {
   std::string control = config_.listen.control;
   // Until a leader has said where it listens, it may hold the same port.
   if (!leader.has_value() || MayHoldPort(*leader, config_))
-    control = control.substr(0, control.rfind(':')) + ":0";
+    control = ReplacePort(control, 0);
   ASSIGN_OR_RETURN(const ServingPlan plan, PlanServing(config_, control));
   if (const std::optional<Authority>& tls = plan.authority) {
     expires_ =

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "common/base/executor.h"
+#include "common/base/host_port.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
 #include "common/rpc/call_tracker.h"
@@ -75,14 +76,14 @@ class GrpcServerImpl final : public GrpcServer {
                                    workers_[2].get(), &admin_, &access_},
                                   nullptr, secure ? &tls : nullptr, quota_));
     port_ = server_->port();
-    host_ = address.substr(0, address.rfind(':') + 1);
+    address_ = address;
     if (secure) sweeper_.emplace(&context_.access->connections(), port());
     return absl::OkStatus();
   }
 
   absl::Status Reopen() override {
     tracker_.Resume();
-    return Listen(host_ + std::to_string(port_));
+    return Listen(ReplacePort(address_, port_));
   }
 
   int port() const override { return port_; }
@@ -116,7 +117,7 @@ class GrpcServerImpl final : public GrpcServer {
   const std::array<std::unique_ptr<grpc::Service>, 3> workers_;
   AdminService admin_;
   AccessService access_;
-  std::string host_;  // It ends with the colon.
+  std::string address_;
   std::atomic<int> port_ = 0;
   std::optional<ConnectionSweeper> sweeper_;
   std::unique_ptr<RpcServer> server_;  // First to go.

@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include "absl/strings/match.h"
+#include "common/base/host_port.h"
 #include "common/base/utf8.h"
 #include "common/bucket/store_location.h"
 #include "common/bucket/url_client.h"
@@ -13,7 +14,6 @@
 #include "common/security/certificate.h"
 #include "common/security/http_proxy.h"
 #include "common/security/tcp_peer.h"
-#include "common/security/tls_probe.h"
 #include "tests/fuzz/pieces.h"
 
 namespace diloco::fuzz {
@@ -69,7 +69,8 @@ void FuzzAddress(const Pieces& input) {
   // A host becomes part of a certificate's comma-separated list of names.
   if (IsHost(text))
     DILOCO_CHECK(Printable(text) == text && !absl::StrContains(text, ','));
-  HostOfAddress(text);
+  if (const auto parsed = HostAndPort::Parse(text); parsed.ok())
+    DILOCO_CHECK(parsed->ToString() == text && Printable(text) == text);
   ExpandVariables(text).IgnoreError();
 }
 

@@ -5,8 +5,8 @@
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/match.h"
-#include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
+#include "common/base/host_port.h"
 #include "common/base/logging.h"
 #include "common/rpc/grpc_transport.h"
 #include "common/rpc/tls.h"
@@ -67,11 +67,7 @@ class GrpcPort final : public CoordinatorClient {
 
 absl::StatusOr<std::unique_ptr<CoordinatorPort>> MakeGrpcPort(
     const std::string& address, ClientOptions options) {
-  const size_t colon = address.rfind(':');
-  int port = 0;
-  if (colon == std::string::npos || colon == 0 ||
-      !absl::SimpleAtoi(address.substr(colon + 1), &port) || port < 1 ||
-      port > 65535) {
+  if (PortOfAddress(address) == 0) {
     return absl::InvalidArgumentError(
         absl::StrCat("coordinator \"", address,
                      "\" must be host:port with a port from 1 to 65535, e.g. "

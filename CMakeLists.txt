@@ -79,6 +79,8 @@ if(TARGET re2::re2)
   list(REMOVE_ITEM re2_options -DNOMINMAX)
   set_property(TARGET re2::re2 PROPERTY INTERFACE_COMPILE_OPTIONS ${re2_options})
 endif()
+# From 7.83 on, libcurl withholds credentials from a redirect to another port or scheme too.
+find_package(CURL 7.83 REQUIRED)
 find_package(yaml-cpp REQUIRED)
 find_package(prometheus-cpp CONFIG REQUIRED)
 find_package(nlohmann_json 3.11 REQUIRED)

@@ -3,13 +3,12 @@
 #include <openssl/hmac.h>
 
 #include "absl/strings/ascii.h"
-#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_format.h"
 #include "absl/strings/str_join.h"
 #include "absl/strings/string_view.h"
 #include "common/base/ids.h"
 #include "common/io/digest.h"
+#include "common/security/percent_encoding.h"
 
 namespace diloco {
 namespace {
@@ -20,19 +19,6 @@ std::string Hmac(const std::string& key, const std::string& text) {
        reinterpret_cast<const unsigned char*>(text.data()), text.size(),
        reinterpret_cast<unsigned char*>(mac.data()), nullptr);
   return mac;
-}
-
-std::string UriEncode(absl::string_view text, bool keep_slashes) {
-  std::string encoded;
-  for (const char c : text) {
-    if (absl::ascii_isalnum(c) || absl::StrContains("-._~", c) ||
-        (keep_slashes && c == '/')) {
-      encoded += c;
-    } else {
-      absl::StrAppendFormat(&encoded, "%%%02X", static_cast<unsigned char>(c));
-    }
-  }
-  return encoded;
 }
 
 }  // namespace
@@ -69,9 +55,9 @@ std::string Presign(UnsignedRequest request, const AwsKeys& keys,
   std::string query;
   for (const auto& [name, value] : request.query) {
     absl::StrAppend(&query, query.empty() ? "" : "&", name, "=",
-                    UriEncode(value, /*keep_slashes=*/false));
+                    PercentEncode(value));
   }
-  const std::string path = UriEncode(request.path, /*keep_slashes=*/true);
+  const std::string path = PercentEncodePath(request.path);
   const std::string canonical =
       absl::StrCat(request.method, "\n", path, "\n", query, "\n", headers, "\n",
                    names, "\nUNSIGNED-PAYLOAD");

@@ -1,5 +1,3 @@
-# From 7.83 on, libcurl withholds credentials from a redirect to another port or scheme too.
-find_package(CURL 7.83 REQUIRED)
 diloco_library(common_hub
   PUBLIC common_base common_io
   PRIVATE common_config common_model common_security CURL::libcurl OpenSSL::Crypto nlohmann_json::nlohmann_json)

@@ -17,6 +17,7 @@
 #include "common/hub/hub_request.h"
 #include "common/io/shared_file_system.h"
 #include "common/model/hf_directory.h"
+#include "common/security/percent_encoding.h"
 
 namespace diloco {
 namespace {
@@ -193,7 +194,7 @@ absl::StatusOr<std::unique_ptr<BorrowedFile>> BorrowHubFile(
 
 std::string UrlPathOf(const HubName& name, const std::string& file) {
   return absl::StrCat(name.dataset ? "/datasets/" : "/", name.repo, "/resolve/",
-                      name.revision, "/", HubEscape(file));
+                      name.revision, "/", PercentEncodePath(file));
 }
 
 absl::StatusOr<std::string> HubHashOf(const ReadableFile& file, bool git) {

@@ -8,6 +8,7 @@
 #include "absl/strings/str_replace.h"
 #include "absl/strings/str_split.h"
 #include "common/base/status_macros.h"
+#include "common/security/percent_encoding.h"
 
 namespace diloco {
 namespace {
@@ -101,7 +102,7 @@ absl::StatusOr<HubListing> ListRevision(const HubName& name,
 absl::StatusOr<HubFileInfos> ListTree(const HubName& pinned,
                                       const std::string& directory) {
   const std::string path =
-      JoinPath(ApiPath(pinned, "tree"), HubEscape(directory));
+      JoinPath(ApiPath(pinned, "tree"), PercentEncodePath(directory));
   HubFileInfos files;
   std::set<std::string> asked;
   for (std::string query = "?recursive=true"; !query.empty();) {

@@ -12,7 +12,6 @@
 #include "absl/strings/match.h"
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_format.h"
 #include "absl/strings/str_split.h"
 #include "absl/strings/strip.h"
 #include "common/base/logging.h"
@@ -290,18 +289,6 @@ absl::StatusOr<HubHeaders> SendWithRetries(
 }
 
 }  // namespace
-
-std::string HubEscape(absl::string_view path) {
-  std::string escaped;
-  for (const char c : path) {
-    if (absl::ascii_isalnum(c) || absl::StrContains("/-._~", c)) {
-      escaped += c;
-    } else {
-      absl::StrAppendFormat(&escaped, "%%%02X", static_cast<unsigned char>(c));
-    }
-  }
-  return escaped;
-}
 
 absl::StatusOr<HubHeaders> HubHead(const std::string& path) {
   return SendWithRetries(

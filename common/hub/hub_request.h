@@ -34,9 +34,6 @@ struct HubPage {
   HubHeaders headers;
 };
 
-// Percent-encodes the path of a file, except for its slashes.
-std::string HubEscape(absl::string_view path);
-
 // `path` is appended to the endpoint's URL. These functions return NOT_FOUND
 // for a missing file, INVALID_ARGUMENT for an unknown or inaccessible
 // repository, CANCELLED after a stop signal, and DEADLINE_EXCEEDED once they

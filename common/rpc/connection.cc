@@ -274,7 +274,7 @@ std::shared_ptr<grpc::Channel> Connection::Another() const {
 
 TcpPeer Connection::peer() const {
   MutexLock lock(&mu_);
-  return PeerOfUri((address_.starts_with('[') ? "ipv6:" : "ipv4:") + address_);
+  return PeerOfAddress(address_);
 }
 
 bool Connection::Drop(const std::shared_ptr<grpc::Channel>& silent) {

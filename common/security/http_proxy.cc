@@ -14,9 +14,9 @@
 #include "absl/strings/strip.h"
 #include "common/base/environment.h"
 #include "common/base/host_port.h"
-#include "common/base/ids.h"
 #include "common/base/mutex.h"
 #include "common/base/status_macros.h"
+#include "common/security/percent_encoding.h"
 
 namespace diloco {
 namespace {
@@ -37,22 +37,6 @@ ProcessProxy& TheProxy() {
 absl::Status BadProxyUrl(absl::string_view problem) {
   return absl::InvalidArgumentError(
       absl::StrCat(problem, "; expected ", kProxySyntax, ", or none"));
-}
-
-// A '%' without two hexadecimal digits stands for itself, as it does for curl.
-std::string PercentDecoded(absl::string_view text) {
-  std::string decoded;
-  for (size_t at = 0; at < text.size(); ++at) {
-    const std::string byte =
-        text[at] == '%' ? FromHex(text.substr(at + 1, 2)).value_or("") : "";
-    if (!byte.empty()) {
-      decoded += byte;
-      at += 2;
-    } else {
-      decoded += text[at];
-    }
-  }
-  return decoded;
 }
 
 // Reads byte by byte, because what follows the header belongs to the tunnel.
@@ -91,8 +75,9 @@ absl::StatusOr<std::optional<HttpProxy>> ParseProxy(absl::string_view url) {
     return BadProxyUrl("only HTTP proxies are supported");
   }
   HttpProxy proxy;
+  // libcurl's URL parser refuses a password with a plain '@', '/' or '#'.
   if (const size_t at = url.rfind('@'); at != absl::string_view::npos) {
-    std::string login = PercentDecoded(url.substr(0, at));
+    std::string login = PercentDecode(url.substr(0, at));
     if (!absl::StrContains(url.substr(0, at), ':')) login += ':';
     proxy.authorization = "Basic " + absl::Base64Escape(login);
     url.remove_prefix(at + 1);

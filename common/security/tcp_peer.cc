@@ -4,9 +4,9 @@
 #include <netinet/in.h>
 #include <sys/socket.h>
 
-#include "absl/strings/numbers.h"
-#include "absl/strings/str_replace.h"
 #include "absl/strings/strip.h"
+#include "common/base/host_port.h"
+#include "common/security/percent_encoding.h"
 
 namespace diloco {
 namespace {
@@ -37,21 +37,23 @@ std::optional<TcpPeer> PeerOfSocket(int fd) {
   return std::nullopt;
 }
 
+TcpPeer PeerOfAddress(absl::string_view address) {
+  const absl::StatusOr<HostAndPort> parsed = HostAndPort::Parse(address);
+  if (!parsed.ok()) return {};
+  // This drops a link-local address's zone.
+  const std::string host = parsed->host.substr(0, parsed->host.find('%'));
+  if (in_addr ip{}; inet_pton(AF_INET, host.c_str(), &ip) == 1)
+    return {IpBytes(ip), parsed->port};
+  if (in6_addr ip{}; inet_pton(AF_INET6, host.c_str(), &ip) == 1)
+    return {IpBytes(ip), parsed->port};
+  return {};
+}
+
 TcpPeer PeerOfUri(absl::string_view uri) {
   if (!absl::ConsumePrefix(&uri, "ipv4:") &&
       !absl::ConsumePrefix(&uri, "ipv6:"))
     return {};
-  const size_t colon = uri.rfind(':');
-  int port = 0;
-  if (!absl::SimpleAtoi(uri.substr(colon + 1), &port)) return {};
-  std::string host = absl::StrReplaceAll(
-      uri.substr(0, colon), {{"%5B", ""}, {"%5D", ""}, {"[", ""}, {"]", ""}});
-  host = host.substr(0, host.find('%'));  // Drops a link-local address's zone.
-  if (in_addr ip{}; inet_pton(AF_INET, host.c_str(), &ip) == 1)
-    return {IpBytes(ip), port};
-  if (in6_addr ip{}; inet_pton(AF_INET6, host.c_str(), &ip) == 1)
-    return {IpBytes(ip), port};
-  return {};
+  return PeerOfAddress(PercentDecode(uri));
 }
 
 }  // namespace diloco

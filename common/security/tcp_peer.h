@@ -25,6 +25,9 @@ struct TcpPeer {
 // Returns nullopt unless `fd` is a connected IP socket.
 std::optional<TcpPeer> PeerOfSocket(int fd);
 
+// Parses IP:PORT or [IP]:PORT. Returns an empty TcpPeer for anything else.
+TcpPeer PeerOfAddress(absl::string_view address);
+
 // Parses a gRPC peer such as "ipv4:10.0.0.1:5" or "ipv6:%5B::1%5D:5". Returns
 // an empty TcpPeer for anything else.
 TcpPeer PeerOfUri(absl::string_view uri);

@@ -1,1 +1,1 @@
-diloco_library(coordinator_api PUBLIC common_transfer coordinator_runtime)
+diloco_library(coordinator_api PUBLIC common_transfer coordinator_runtime PRIVATE common_security)

@@ -2,11 +2,11 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_replace.h"
 #include "common/base/ids.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/base/version.h"
+#include "common/security/percent_encoding.h"
 #include "common/wire/control_fields.h"
 #include "common/wire/message_codec.h"
 #include "common/wire/protocol.h"
@@ -44,7 +44,7 @@ std::string PeerAddress(absl::string_view peer) {
     if (absl::StartsWith(peer, scheme)) peer.remove_prefix(scheme.size());
   }
   // gRPC gives a URI, in which IPv6 brackets and zones are escaped.
-  return absl::StrReplaceAll(peer, {{"%5B", "["}, {"%5D", "]"}, {"%25", "%"}});
+  return PercentDecode(peer);
 }
 
 DILOCO_FIELDS(JoinEvent, worker, attempt, previous_session,

@@ -22,6 +22,9 @@ absl::Status CheckJsonText(absl::string_view text) {
     return absl::InvalidArgumentError(
         absl::StrCat("not valid JSON: a NUL at byte ", nul));
   }
+  // nlohmann's parser could report the depth to a callback, but it then takes
+  // quadratic time for a list of objects. It also stops at a NaN, and each
+  // record of the training text would be parsed twice.
   int depth = 0;
   bool in_string = false;
   for (size_t i = 0; i < text.size(); ++i) {
@@ -49,6 +52,7 @@ std::string JsonErrorPlace(absl::string_view text) {
     [[maybe_unused]] const auto parsed =
         nlohmann::json::parse(text.begin(), text.end());
   } catch (const nlohmann::json::parse_error& error) {
+    // The line and column are only in the message, which quotes the text.
     at = std::min(error.byte - 1, text.size());
   } catch (const nlohmann::json::out_of_range&) {
     return "because a number is too large";

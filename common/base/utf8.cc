@@ -1,5 +1,7 @@
 #include "common/base/utf8.h"
 
+#include <utf8proc.h>
+
 #include <algorithm>
 #include <cstdint>
 #include <cstring>
@@ -10,32 +12,19 @@
 namespace diloco {
 
 size_t Utf8Length(absl::string_view bytes) {
-  const auto at = [&](size_t i) {
-    return i < bytes.size() ? static_cast<uint8_t>(bytes[i]) : uint8_t{0};
-  };
-  const auto tail = [&](size_t i) { return (at(i) & 0xC0) == 0x80; };
-  const uint8_t a = at(0);
-  if (a < 0x80) return 1;
-  if (a >= 0xC2 && a <= 0xDF) return tail(1) ? 2 : 0;
-  if (a >= 0xE0 && a <= 0xEF) {
-    if (!tail(1) || !tail(2)) return 0;
-    if (a == 0xE0 && at(1) < 0xA0) return 0;
-    if (a == 0xED && at(1) >= 0xA0) return 0;
-    return 3;
-  }
-  if (a >= 0xF0 && a <= 0xF4) {
-    if (!tail(1) || !tail(2) || !tail(3)) return 0;
-    if (a == 0xF0 && at(1) < 0x90) return 0;
-    if (a == 0xF4 && at(1) >= 0x90) return 0;
-    return 4;
-  }
-  return 0;
+  // The tokenizers call this for each character, and most of those are ASCII.
+  if (bytes.empty() || static_cast<uint8_t>(bytes[0]) < 0x80) return 1;
+  utf8proc_int32_t character = 0;
+  const utf8proc_ssize_t length =
+      utf8proc_iterate(reinterpret_cast<const utf8proc_uint8_t*>(bytes.data()),
+                       static_cast<utf8proc_ssize_t>(bytes.size()), &character);
+  return length < 0 ? 0 : static_cast<size_t>(length);
 }
 
 namespace {
 
 // Bytes of the sequence that breaks off at the start of `bytes`, at least 1:
-// as many as some good sequence begins with.
+// as many as some good sequence begins with. utf8proc does not report this.
 size_t BrokenLength(absl::string_view bytes) {
   for (size_t length = std::min<size_t>(bytes.size(), 3); length > 1;
        --length) {

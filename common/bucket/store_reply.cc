@@ -1,11 +1,11 @@
 #include "common/bucket/store_reply.h"
 
+#include <pugixml.hpp>
 #include <utility>
 
 #include "absl/strings/ascii.h"
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
-#include "absl/strings/str_replace.h"
 #include "common/base/utf8.h"
 
 namespace diloco {
@@ -13,19 +13,48 @@ namespace {
 
 constexpr absl::Duration kNotableSkew = absl::Minutes(5);
 
-std::string FirstXmlText(absl::string_view xml, absl::string_view name) {
-  std::vector<std::string> texts = XmlTexts(xml, name);
-  return texts.empty() ? "" : std::move(texts[0]);
-}
+// Holds a parsed reply. Of a malformed one, it keeps what precedes the error.
+class XmlReply {
+ public:
+  explicit XmlReply(absl::string_view xml)
+      : result_(document_.load_buffer(
+            xml.data(), xml.size(), pugi::parse_default | pugi::parse_ws_pcdata,
+            pugi::encoding_utf8)) {}
+
+  bool IsWhole(const char* root) const {
+    return result_.status == pugi::status_ok && !document_.child(root).empty();
+  }
+
+  std::vector<std::string> Texts(absl::string_view name) const {
+    const std::string query = absl::StrCat("descendant::", name);
+    std::vector<std::string> texts;
+    for (const pugi::xpath_node& found :
+         document_.select_nodes(query.c_str())) {
+      std::string& text = texts.emplace_back();
+      // Each CDATA section is a child of its own.
+      for (const pugi::xml_node& part : found.node().children())
+        text += part.value();
+    }
+    return texts;
+  }
+
+  std::string FirstText(absl::string_view name) const {
+    std::vector<std::string> texts = Texts(name);
+    return texts.empty() ? "" : std::move(texts[0]);
+  }
+
+ private:
+  pugi::xml_document document_;
+  const pugi::xml_parse_result result_;
+};
 
 class RefusalReader {
  public:
-  explicit RefusalReader(const StoreRefusal& refusal)
+  RefusalReader(const StoreRefusal& refusal, const XmlReply& body)
       : refusal_(refusal),
         http_(refusal.http_status),
-        code_(Printable(FirstXmlText(refusal.body, "Code").substr(0, 64))),
-        message_(absl::AsciiStrToLower(FirstXmlText(refusal.body, "Message"))) {
-  }
+        code_(Printable(body.FirstText("Code").substr(0, 64))),
+        message_(absl::AsciiStrToLower(body.FirstText("Message"))) {}
 
   absl::Status Status() const {
     using Code = absl::StatusCode;
@@ -158,17 +187,18 @@ class RefusalReader {
 }  // namespace
 
 absl::Status StatusOfRefusal(const StoreRefusal& refusal) {
-  return RefusalReader(refusal).Status();
+  return RefusalReader(refusal, XmlReply(refusal.body)).Status();
 }
 
 absl::StatusOr<StoreListing> ParseListing(absl::string_view xml,
                                           absl::string_view prefix) {
-  if (!absl::StrContains(xml, "</ListBucketResult>")) {
+  const XmlReply reply(xml);
+  if (!reply.IsWhole("ListBucketResult")) {
     return absl::FailedPreconditionError(
         "it does not answer as an S3 store; correct store.endpoint or "
         "store.addressing");
   }
-  StoreListing listing = {XmlTexts(xml, "Key"), ""};
+  StoreListing listing = {reply.Texts("Key"), ""};
   for (std::string& key : listing.keys) {
     if (!absl::StartsWith(key, prefix)) {
       return absl::FailedPreconditionError(
@@ -177,9 +207,9 @@ absl::StatusOr<StoreListing> ParseListing(absl::string_view xml,
     }
     key.erase(0, prefix.size());
   }
-  if (absl::StripAsciiWhitespace(FirstXmlText(xml, "IsTruncated")) != "true")
+  if (absl::StripAsciiWhitespace(reply.FirstText("IsTruncated")) != "true")
     return listing;
-  listing.next = FirstXmlText(xml, "NextContinuationToken");
+  listing.next = reply.FirstText("NextContinuationToken");
   if (!listing.next.empty()) return listing;
   return absl::FailedPreconditionError(
       "it cuts a listing short without a continuation token; use a store with "
@@ -188,20 +218,7 @@ absl::StatusOr<StoreListing> ParseListing(absl::string_view xml,
 
 std::vector<std::string> XmlTexts(absl::string_view xml,
                                   absl::string_view name) {
-  const std::string open = absl::StrCat("<", name, ">");
-  std::vector<std::string> texts;
-  for (size_t at = 0; (at = xml.find(open, at)) != absl::string_view::npos;) {
-    at += open.size();
-    texts.push_back(absl::StrReplaceAll(xml.substr(at, xml.find('<', at) - at),
-                                        {{"&amp;", "&"},
-                                         {"&lt;", "<"},
-                                         {"&gt;", ">"},
-                                         {"&quot;", "\""},
-                                         {"&#34;", "\""},
-                                         {"&apos;", "'"},
-                                         {"&#39;", "'"}}));
-  }
-  return texts;
+  return XmlReply(xml).Texts(name);
 }
 
 }  // namespace diloco

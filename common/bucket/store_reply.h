@@ -34,14 +34,14 @@ struct StoreListing {
   std::string next;               // The token of the next page, if any.
 };
 
-// Returns FAILED_PRECONDITION for a reply that is cut off or has keys outside
-// `prefix`, because the caller would conclude that the objects it does not list
-// were deleted.
+// Returns FAILED_PRECONDITION for a reply that is malformed, is cut off or has
+// keys outside `prefix`, because the caller would conclude that the objects it
+// does not list were deleted.
 absl::StatusOr<StoreListing> ParseListing(absl::string_view xml,
                                           absl::string_view prefix);
 
-// Returns the text of each <name> element. S3's replies need no fuller XML
-// parser.
+// Returns the text of each <name> element, at any depth, up to the first syntax
+// error.
 std::vector<std::string> XmlTexts(absl::string_view xml,
                                   absl::string_view name);
 

@@ -24,6 +24,7 @@ dependencies:
   - openssl=3
   - pcre2
   - prometheus-cpp
+  - pugixml
   - yaml-cpp
   - zlib
   - zstd

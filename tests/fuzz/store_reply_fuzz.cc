@@ -13,7 +13,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     DILOCO_CHECK(!status.ok());
     DILOCO_CHECK(Printable(status.message()) == status.message());
     DILOCO_CHECK(!absl::IsNotFound(status) ||
-                 body.find("<Code>NoSuchKey") != body.npos);
+                 XmlTexts(body, "Code").at(0) == "NoSuchKey");
   }
   if (const auto listing = ParseListing(body, "run/"); listing.ok()) {
     DILOCO_CHECK(listing->keys.size() == XmlTexts(body, "Key").size());

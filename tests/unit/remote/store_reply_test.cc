@@ -103,5 +103,27 @@ TEST_CASE("a listing comes back whole, or is refused") {
   }
 }
 
+TEST_CASE("a store may write its text in any of XML's forms") {
+  const std::string xml =
+      "<?xml version='1.0' encoding='UTF-8'?>\n<ListBucketResult xmlns='s3'>"
+      "<!-- <Key>run/comment</Key> -->"
+      "<Contents><Key><![CDATA[run/a<&amp;]]> b</Key></Contents>"
+      "<Contents><Key>run&#47;caf&#xE9;</Key></Contents>"
+      "<IsTruncated>true</IsTruncated>"
+      "<NextContinuationToken>t&#43;&#x3D;</NextContinuationToken>"
+      "</ListBucketResult>\n";
+  const StoreListing listing = ParseListing(xml, "run/").value();
+  CHECK(listing.keys == std::vector<std::string>{"a<&amp; b", "caf\xC3\xA9"});
+  CHECK(listing.next == "t+=");
+  CHECK(absl::IsNotFound(
+      StatusOfRefusal({404, ErrorXml("<![CDATA[NoSuchKey]]>", ""), false})));
+}
+
+TEST_CASE("a listing that lacks a piece in its middle is refused") {
+  const std::string xml =
+      "<ListBucketResult><Contents><Key>run/a</Contents></ListBucketResult>";
+  CHECK(absl::IsFailedPrecondition(ParseListing(xml, "run/").status()));
+}
+
 }  // namespace
 }  // namespace diloco

@@ -1,22 +1,24 @@
 # Generated messages and services; only edges include them (*/service,
 # */transport, common/rpc, coordinator/store, the command line).
 set(DILOCO_PROTOS control blob admin access model journal store)
+list(TRANSFORM DILOCO_PROTOS PREPEND diloco/v1/)
+list(APPEND DILOCO_PROTOS tensorboard/event)
 set(generated_dir ${CMAKE_CURRENT_BINARY_DIR}/gen)
 set(generated_sources "")
 file(MAKE_DIRECTORY ${generated_dir})
 foreach(name IN LISTS DILOCO_PROTOS)
-  set(proto ${CMAKE_CURRENT_SOURCE_DIR}/diloco/v1/${name}.proto)
-  set(outputs ${generated_dir}/diloco/v1/${name}.pb.cc ${generated_dir}/diloco/v1/${name}.pb.h)
+  set(proto ${CMAKE_CURRENT_SOURCE_DIR}/${name}.proto)
+  set(outputs ${generated_dir}/${name}.pb.cc ${generated_dir}/${name}.pb.h)
   set(grpc_args "")
-  if(name MATCHES "^(control|blob|admin|access|store)$")
-    list(APPEND outputs ${generated_dir}/diloco/v1/${name}.grpc.pb.cc ${generated_dir}/diloco/v1/${name}.grpc.pb.h)
+  if(name MATCHES "/(control|blob|admin|access|store)$")
+    list(APPEND outputs ${generated_dir}/${name}.grpc.pb.cc ${generated_dir}/${name}.grpc.pb.h)
     set(grpc_args --grpc_out ${generated_dir} --plugin=protoc-gen-grpc=$<TARGET_FILE:gRPC::grpc_cpp_plugin>)
   endif()
   file(GLOB all_protos CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/diloco/v1/*.proto)
   add_custom_command(
     OUTPUT ${outputs}
     COMMAND protobuf::protoc -I ${CMAKE_CURRENT_SOURCE_DIR} --cpp_out ${generated_dir} ${grpc_args} ${proto}
-    DEPENDS ${all_protos}
+    DEPENDS ${proto} ${all_protos}
     VERBATIM)
   list(APPEND generated_sources ${outputs})
 endforeach()

@@ -4,7 +4,7 @@ list(TRANSFORM targets REPLACE "_fuzz\\.cc$" "")
 
 # This file is all that the targets need of dilococtl, whose library takes long to build.
 add_library(fuzz_tensorboard STATIC ${CMAKE_SOURCE_DIR}/coordinator/cli/tensorboard.cc)
-target_link_libraries(fuzz_tensorboard PRIVATE diloco_options common_io protobuf::libprotobuf)
+target_link_libraries(fuzz_tensorboard PRIVATE diloco_options common_io diloco_proto)
 
 set(libraries diloco_options test_support fuzz_tensorboard
   common_bucket common_data common_hub common_model common_security common_tensor common_wire

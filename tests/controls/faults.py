@@ -335,8 +335,8 @@ FAULTS = [
           "kNearestSpan = 0x1.6a09e6p6f;", "kNearestSpan = 0x1.555556p6f;",
           "unit_tensor"),
     fault("a negative scale is accepted", "common/tensor/codec/int8.cc",
-          "if (zero || (scale >= kLeast && scale <= kMost)) continue;",
-          "if (zero || !(scale >= kLeast && scale > kMost)) continue;",
+          "return scale >= kLeast && scale <= kMost;",
+          "return !(scale >= kLeast && scale > kMost);",
           "unit_tensor"),
     # Rounds of several fragments.
     fault("a late worker finishes its overlap", "worker/core/round_machine.cc",

@@ -123,6 +123,10 @@ DILOCO_INLINE_BODY void DecodeBody(const char* in, size_t n, float* out) {
 DILOCO_DEFINE_PATHS(Decode, (const char* in, size_t n, float* out),
                     (in, n, out))
 
+DILOCO_INLINE_BODY bool IsWrittenScale(float scale) {
+  return scale >= block_scale::kSmallest && scale < block_scale::kLimit;
+}
+
 }  // namespace
 
 size_t EncodedBytes(size_t elements) {
@@ -147,17 +151,8 @@ void Decode(CpuPath path, absl::Span<const char> in, absl::Span<float> out) {
 
 std::optional<BadScale> FindBadScale(absl::Span<const char> in,
                                      size_t elements) {
-  for (size_t i = 0; i < elements; i += kCodecBlock) {
-    const float scale = ScaleOf(in.data() + i / kCodecBlock * kBlockBytes);
-    const bool zero = std::bit_cast<uint32_t>(scale) == 0;
-    // Also false for NaN.
-    if (zero ||
-        (scale >= block_scale::kSmallest && scale < block_scale::kLimit)) {
-      continue;
-    }
-    return BadScale{i, scale};
-  }
-  return std::nullopt;
+  return FindBadScaleInBlocks<ScaleOf, IsWrittenScale, kBlockBytes>(in.data(),
+                                                                    elements);
 }
 
 }  // namespace diloco::e3m0_codec

@@ -4,6 +4,7 @@
 #include <cmath>
 #include <cstring>
 
+#include "common/tensor/codec/block_loops.h"
 #include "common/tensor/codec/block_scale.h"
 #include "common/tensor/half_math.h"
 
@@ -220,14 +221,17 @@ DILOCO_INLINE_BODY void DecodeBlock(const char* __restrict in, size_t n,
 }
 
 DILOCO_INLINE_BODY void DecodeBody(const char* in, size_t n, float* out) {
-  size_t i = 0;
-  for (; i + kBlock <= n; i += kBlock, in += kBlockBytes) {
-    DecodeBlock(in, kBlock, out + i);
-  }
-  if (i < n) DecodeBlock(in, n - i, out + i);
+  DecodeBlocks<DecodeBlock, kBlockBytes, kBlock>(in, n, out);
 }
 DILOCO_DEFINE_PATHS(Decode, (const char* in, size_t n, float* out),
                     (in, n, out))
+
+DILOCO_INLINE_BODY bool IsWrittenScale(float scale) {
+  // A scale lies between a sixteenth of the largest magnitude and twice that
+  // magnitude.
+  return std::abs(scale) >= block_scale::kSmallest / 16 &&
+         std::abs(scale) <= block_scale::kLimit * 2;
+}
 
 }  // namespace
 
@@ -246,19 +250,8 @@ void Decode(CpuPath path, absl::Span<const char> in, absl::Span<float> out) {
 
 std::optional<BadScale> FindBadScale(absl::Span<const char> in,
                                      size_t elements) {
-  for (size_t i = 0; i < elements; i += kBlock) {
-    const float scale =
-        block_scale::Bf16Of(in.data() + i / kBlock * kBlockBytes);
-    // A scale lies between a sixteenth of the largest magnitude and twice that
-    // magnitude. The comparisons are false for NaN.
-    if (std::bit_cast<uint32_t>(scale) == 0 ||
-        (std::abs(scale) >= block_scale::kSmallest / 16 &&
-         std::abs(scale) <= block_scale::kLimit * 2)) {
-      continue;
-    }
-    return BadScale{i, scale};
-  }
-  return std::nullopt;
+  return FindBadScaleInBlocks<block_scale::Bf16Of, IsWrittenScale, kBlockBytes,
+                              kBlock>(in.data(), elements);
 }
 
 }  // namespace diloco::int2_codec

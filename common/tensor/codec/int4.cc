@@ -4,7 +4,9 @@
 #include <cmath>
 #include <cstring>
 
+#include "common/tensor/codec/block_loops.h"
 #include "common/tensor/codec/block_scale.h"
+#include "common/tensor/codec/counter_random.h"
 #include "common/tensor/half_math.h"
 
 namespace diloco::int4_codec {
@@ -32,6 +34,8 @@ DILOCO_INLINE_BODY uint16_t ScaleFor(const float* in, size_t n) {
 }
 
 DILOCO_INLINE_BODY void EncodeBlock(const float* __restrict in, size_t n,
+                                    uint32_t /*first*/,
+                                    const counter_random::Key& /*key*/,
                                     uint8_t* __restrict out) {
   const uint16_t scale = ScaleFor(in, n);
   std::memcpy(out, &scale, kScaleBytes);
@@ -56,11 +60,8 @@ DILOCO_INLINE_BODY void EncodeBlock(const float* __restrict in, size_t n,
 }
 
 DILOCO_INLINE_BODY void EncodeBody(const float* in, size_t n, uint8_t* out) {
-  size_t i = 0;
-  for (; i + kBlock <= n; i += kBlock, out += kBlockBytes) {
-    EncodeBlock(in + i, kBlock, out);
-  }
-  if (i < n) EncodeBlock(in + i, n - i, out);
+  EncodeBlocks<EncodeBlock, kBlockBytes, kBlock>(in, n, counter_random::Key(),
+                                                 out);
 }
 DILOCO_DEFINE_PATHS(Encode, (const float* in, size_t n, uint8_t* out),
                     (in, n, out))
@@ -79,14 +80,16 @@ DILOCO_INLINE_BODY void DecodeBlock(const char* __restrict in, size_t n,
 }
 
 DILOCO_INLINE_BODY void DecodeBody(const char* in, size_t n, float* out) {
-  size_t i = 0;
-  for (; i + kBlock <= n; i += kBlock, in += kBlockBytes) {
-    DecodeBlock(in, kBlock, out + i);
-  }
-  if (i < n) DecodeBlock(in, n - i, out + i);
+  DecodeBlocks<DecodeBlock, kBlockBytes, kBlock>(in, n, out);
 }
 DILOCO_DEFINE_PATHS(Decode, (const char* in, size_t n, float* out),
                     (in, n, out))
+
+DILOCO_INLINE_BODY bool IsWrittenScale(float scale) {
+  // The encoder rounds up, so the limit itself can occur.
+  const float peak = 8 * std::abs(scale);
+  return peak >= block_scale::kSmallest && peak <= block_scale::kLimit;
+}
 
 }  // namespace
 
@@ -105,18 +108,8 @@ void Decode(CpuPath path, absl::Span<const char> in, absl::Span<float> out) {
 
 std::optional<BadScale> FindBadScale(absl::Span<const char> in,
                                      size_t elements) {
-  for (size_t i = 0; i < elements; i += kBlock) {
-    const float scale =
-        block_scale::Bf16Of(in.data() + i / kBlock * kBlockBytes);
-    const float peak = 8 * std::abs(scale);
-    // The comparisons are false for NaN, and the encoder rounds up.
-    if (std::bit_cast<uint32_t>(scale) == 0 ||
-        (peak >= block_scale::kSmallest && peak <= block_scale::kLimit)) {
-      continue;
-    }
-    return BadScale{i, scale};
-  }
-  return std::nullopt;
+  return FindBadScaleInBlocks<block_scale::Bf16Of, IsWrittenScale, kBlockBytes,
+                              kBlock>(in.data(), elements);
 }
 
 }  // namespace diloco::int4_codec

@@ -89,6 +89,13 @@ DILOCO_INLINE_BODY void DecodeBody(const char* in, size_t n, float* out) {
 DILOCO_DEFINE_PATHS(Decode, (const char* in, size_t n, float* out),
                     (in, n, out))
 
+DILOCO_INLINE_BODY bool IsWrittenScale(float scale) {
+  // 127 is less than 2^7, and the encoder rounds up.
+  constexpr float kLeast = block_scale::kSmallest * 0x1p-7f;
+  constexpr float kMost = block_scale::kLimit * 0x1p-6f;
+  return scale >= kLeast && scale <= kMost;
+}
+
 }  // namespace
 
 size_t EncodedBytes(size_t elements) {
@@ -111,18 +118,8 @@ void Decode(CpuPath path, absl::Span<const char> in, absl::Span<float> out) {
 
 std::optional<BadScale> FindBadScale(absl::Span<const char> in,
                                      size_t elements) {
-  // 127 is less than 2^7, and the encoder rounds up.
-  constexpr float kLeast = block_scale::kSmallest * 0x1p-7f;
-  constexpr float kMost = block_scale::kLimit * 0x1p-6f;
-  for (size_t i = 0; i < elements; i += kCodecBlock) {
-    const float scale =
-        block_scale::Bf16Of(in.data() + i / kCodecBlock * kBlockBytes);
-    const bool zero = std::bit_cast<uint32_t>(scale) == 0;
-    // Also false for NaN.
-    if (zero || (scale >= kLeast && scale <= kMost)) continue;
-    return BadScale{i, scale};
-  }
-  return std::nullopt;
+  return FindBadScaleInBlocks<block_scale::Bf16Of, IsWrittenScale, kBlockBytes>(
+      in.data(), elements);
 }
 
 }  // namespace diloco::int8_codec

@@ -3,10 +3,10 @@
 
 #include <algorithm>
 
-#include "absl/strings/str_cat.h"
 #include "common/base/status_macros.h"
 #include "worker/train/backend.h"
 #include "worker/train/batch_tensors.h"
+#include "worker/train/for_inference.h"
 #include "worker/train/kernels/host_memory.h"
 #include "worker/train/torch_guard.h"
 #include "worker/train/transformer.h"
@@ -47,19 +47,8 @@ class TorchEvaluator final : public Evaluator {
 absl::StatusOr<std::unique_ptr<Evaluator>> MakeEvaluator(
     const ModelConfig& model, const Layout& layout,
     absl::Span<const float> params, int threads, const std::string& device) {
-  if (static_cast<int64_t>(params.size()) != layout.elements) {
-    return absl::InvalidArgumentError(absl::StrCat(
-        params.size(), " parameter values for a layout of ", layout.elements));
-  }
-  return Guarded(
-      "evaluator", [&]() -> absl::StatusOr<std::unique_ptr<Evaluator>> {
-        ASSIGN_OR_RETURN(const Backend backend,
-                         OpenBackend(device, threads, model, Precision::kFp32));
-        return std::unique_ptr<Evaluator>(std::make_unique<TorchEvaluator>(
-            model, backend,
-            BindWeights(model, layout,
-                        ValuesOver(params).to(backend.activations))));
-      });
+  return LoadForInference<Evaluator, TorchEvaluator>("evaluator", model, layout,
+                                                     params, threads, device);
 }
 
 }  // namespace diloco

@@ -10,6 +10,7 @@
 #include "common/base/status_macros.h"
 #include "worker/train/backend.h"
 #include "worker/train/decoder.h"
+#include "worker/train/for_inference.h"
 #include "worker/train/torch_guard.h"
 
 namespace diloco {
@@ -132,19 +133,8 @@ class TorchGenerator final : public Generator {
 absl::StatusOr<std::unique_ptr<Generator>> MakeGenerator(
     const ModelConfig& model, const Layout& layout,
     absl::Span<const float> params, int threads, const std::string& device) {
-  if (static_cast<int64_t>(params.size()) != layout.elements) {
-    return absl::InvalidArgumentError(absl::StrCat(
-        params.size(), " parameter values for a layout of ", layout.elements));
-  }
-  return Guarded(
-      "generator", [&]() -> absl::StatusOr<std::unique_ptr<Generator>> {
-        ASSIGN_OR_RETURN(const Backend backend,
-                         OpenBackend(device, threads, model, Precision::kFp32));
-        return std::unique_ptr<Generator>(std::make_unique<TorchGenerator>(
-            model, backend,
-            BindWeights(model, layout,
-                        ValuesOver(params).to(backend.activations))));
-      });
+  return LoadForInference<Generator, TorchGenerator>("generator", model, layout,
+                                                     params, threads, device);
 }
 
 }  // namespace diloco

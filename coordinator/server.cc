@@ -19,6 +19,7 @@
 #include "common/rpc/holding_server.h"
 #include "coordinator/config/disk_need.h"
 #include "coordinator/config/run_inputs.h"
+#include "coordinator/config/stored_defaults.h"
 #include "coordinator/monitor/webhook.h"
 #include "coordinator/process/standby_check.h"
 #include "coordinator/process/store_session.h"
@@ -115,6 +116,12 @@ absl::StatusOr<std::unique_ptr<Coordinator>> StartWithSavedInputs(
     }
     if (lock.ok()) SaveRunInputs(fs, config).IgnoreError();
   }
+  // Without its defaults, a new run would pass for one of release 0.9.0.
+  const bool is_new = !HasStarted(fs, dir);
+  if (is_new && CheckMayGoOn(fs, dir).ok()) {
+    if (const auto lock = fs->Lock(lock_path); lock.ok())
+      RETURN_IF_ERROR(SaveDefaults(fs, config));
+  }
   // The initial file's attachments exist as files only now.
   options.tokenizer_files.clear();
   for (const std::string& path : ExportFilesOf(fs, config)) {
@@ -137,7 +144,8 @@ absl::StatusOr<std::unique_ptr<Coordinator>> StartWithSavedInputs(
     }
   } else if (first) {
     const auto lock = fs->Lock(lock_path);
-    if (lock.ok()) RemoveTree(fs, RunInputsDir(dir));
+    const bool created = is_new && HasStarted(fs, dir);
+    if (lock.ok() && !created) RemoveTree(fs, RunInputsDir(dir));
   }
   return coordinator;
 }

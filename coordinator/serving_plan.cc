@@ -25,6 +25,7 @@ absl::StatusOr<ServingPlan> PlanServing(const RunConfig& config,
                                         const std::string& control) {
   const absl::StatusOr<std::string> url = ExpandVariables(config.notify_url);
   RETURN_IF_ERROR(WithContext(url.status(), "notify.url"));
+  RETURN_IF_ERROR(CheckMayServe(config));
   RETURN_IF_ERROR(CheckCanListen(control));
   RETURN_IF_ERROR(CheckMayGoOn(FileSystem::Posix(), config.state.dir));
   ServingPlan plan = {*url, config.security, std::nullopt};

@@ -71,6 +71,13 @@ void FieldTable::ReadAhead(const Node& root, absl::string_view path) const {
 }
 
 std::string FieldTable::Assign(absl::string_view path, absl::string_view text) {
+  const std::string problem = AssignDefault(path, text);
+  if (problem.empty()) set_.emplace(path, Position{1, 1});
+  return problem;
+}
+
+std::string FieldTable::AssignDefault(absl::string_view path,
+                                      absl::string_view text) const {
   const Field* field = Find(path);
   DILOCO_CHECK(field != nullptr) << path;
   ConfigErrors errors("");
@@ -87,7 +94,6 @@ std::string FieldTable::Assign(absl::string_view path, absl::string_view text) {
     return absl::StrCat("got ", DescribeNode(node), ": ", problem,
                         "; expected ", field->value.expected);
   }
-  set_.emplace(path, Position{1, 1});
   return "";
 }
 

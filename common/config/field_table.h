@@ -51,6 +51,9 @@ class FieldTable {
   void ReadAhead(const Node& root, absl::string_view path) const;
   // Gives the field a value written as in a file; "" or what is wrong with it.
   std::string Assign(absl::string_view path, absl::string_view text);
+  // Works like Assign, but the field does not count as set.
+  std::string AssignDefault(absl::string_view path,
+                            absl::string_view text) const;
   // Null for a name that is no key.
   const Field* Find(absl::string_view path) const;
   // Reads all fields. Errors: unknown, refused, blank, wrong, missing keys.

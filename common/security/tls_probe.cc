@@ -165,7 +165,7 @@ class Prober {
     }
     if (chain.empty()) {
       return absl::UnavailableError(
-          "it does not answer in TLS; a coordinator without security.tls in "
+          "it does not answer in TLS; a coordinator with security.tls off in "
           "its run file takes no token or credentials");
     }
     return chain;

@@ -4,6 +4,7 @@
 #include <cmath>
 #include <cstdio>
 #include <filesystem>
+#include <optional>
 #include <set>
 
 #include "absl/cleanup/cleanup.h"
@@ -20,10 +21,8 @@
 #include "coordinator/cli/example_run.h"
 #include "coordinator/cli/init_model.h"
 #include "coordinator/cli/init_summary.h"
-#include "coordinator/cli/run_sizes.h"
 #include "coordinator/config/config.h"
-#include "coordinator/config/derived.h"
-#include "coordinator/core/auto_interval.h"
+#include "coordinator/config/defaults.h"
 #include "coordinator/plan/plan_summary.h"
 
 namespace diloco {
@@ -200,15 +199,13 @@ class FirstRunFile {
       draft.positions = std::min(draft.positions, kShortestSequence);
     sizes_ = SizeRun(draft);
     ASSIGN_OR_RETURN(LoadedRun run, Check());
-    const auto text =
-        flags_.Has("text") ? run.config.data.text : run.config.eval.text;
-    if (text != nullptr && AdaptToText(*text)) {
-      ASSIGN_OR_RETURN(run, Check());
-    }
     RETURN_IF_ERROR(Resize(run));
     // The estimate of the text depends a little on the sizes.
     if (input_.tokens == 0) RETURN_IF_ERROR(Resize(run));
-    return run;
+    if (model_.python) return run;
+    // The file shows the defaults that are most worth tuning.
+    chosen_ = run.config.train;
+    return Check();
   }
 
  private:
@@ -225,52 +222,17 @@ class FirstRunFile {
   // Sizes the run for the model and text of `run`, and brings `run` up to date.
   absl::Status Resize(LoadedRun& run) {
     const std::string before = Text();
-    RunConfig config = run.config;
-    ASSIGN_OR_RETURN(const Layout layout,
-                     BuildLayout(ModelTensors(config.model), 1));
-    const int64_t active = config.model.transformers
-                               ? config.model.transformers->active_parameters
-                               : layout.parameters;
-    input_.parameters = static_cast<double>(active);
-    input_.idle_parameters = static_cast<double>(layout.parameters - active);
-    input_.text_tokens = TokensOfText(config);
+    ASSIGN_OR_RETURN(const SizingInput model, SizingInputOf(run.config));
+    input_.parameters = model.parameters;
+    input_.idle_parameters = model.idle_parameters;
+    input_.text_tokens = TokensOfText(run.config);
     if (input_.epochs > 0 && input_.text_tokens == 0)
       return absl::InvalidArgumentError(
           "--epochs needs a --text whose size is known; give --tokens instead");
     sizes_ = SizeRun(input_);
-    config.train.tokens = sizes_.tokens;
-    config.train.batch_tokens = sizes_.batch_tokens;
-    config.sync.min_interval = sizes_.min_interval;
-    ResolveInterval(config);
-    interval_ = config.sync.interval_start;
-    ChooseOuterStep(config);
     if (Text() == before) return absl::OkStatus();
     ASSIGN_OR_RETURN(run, Check());
     return absl::OkStatus();
-  }
-
-  // A fine-tune's rate is divided by the outer step's gain, so the file has
-  // numbers where `auto` would follow the interval and the run's length. They
-  // must suit the longest interval, which bears the least momentum. A new model
-  // gets published numbers, with less momentum in a short run.
-  void ChooseOuterStep(RunConfig config) {
-    config.sync.interval =
-        input_.pretrained
-            ? LongestAutoInterval(static_cast<double>(sizes_.steps))
-            : config.sync.interval_start;
-    for (const char* key : {kOuterMomentumKey, kOuterLrKey})
-      Derive(key, config.join.workers(), config);
-    outer_ = config.outer;
-    if (sizes_.outer_lr > 0) {
-      outer_.lr = sizes_.outer_lr;
-      outer_.momentum = std::min(outer_.momentum, sizes_.outer_momentum);
-    }
-    gain_ = std::max(1.0, OuterGain(config));
-    // A boosted rate must not shrink the weights faster than the published one.
-    config.outer = outer_;
-    config.train.lr = sizes_.rate / sizes_.boost;
-    Derive(kWeightDecayKey, config.join.workers(), config);
-    weight_decay_ = config.train.weight_decay / sizes_.boost;
   }
 
   void WarnOfGuesses(std::vector<std::string>& warnings) const {
@@ -289,19 +251,6 @@ class FirstRunFile {
       warn("the run has no validation; set eval.text (--eval-text)");
   }
 
-  // Returns whether the text needs other options than those that were tried.
-  bool AdaptToText(const RunText& text) {
-    bool changed = false;
-    for (size_t i = 0; i < text.traits.size(); ++i) {
-      const TextSpec& tried = text.recipe.sources[i].spec;
-      const TextSpec chosen =
-          ChooseReading({tried, ""}, text.traits[i], *model_.tokenizer);
-      if (chosen.special_tokens) chats_.insert(i);
-      changed |= chosen != tried;
-    }
-    return changed;
-  }
-
   absl::StatusOr<LoadedRun> Check() const {
     auto run = ParseRunConfig(fs_, path_, Text());
     RETURN_IF_ERROR(WithContext(run.status(), "nothing was written"));
@@ -316,14 +265,14 @@ class FirstRunFile {
                      "them by name."
                    : "");
     std::set<std::string> names;
-    for (size_t i = 0; i < paths.size(); ++i) {
+    for (const std::string& path : paths) {
       if (paths.size() > 1)
-        AddSetting(file, "  - name: " + QuoteText(NameOfText(paths[i], names)));
-      AddText(file, paths[i], chats_.contains(i));
+        AddSetting(file, "  - name: " + QuoteText(NameOfText(path, names)));
+      AddText(file, path);
     }
   }
 
-  void AddText(std::string& file, const std::string& path, bool chats) const {
+  void AddText(std::string& file, const std::string& path) const {
     AddSetting(file, "    path: " + PathInFile(path, /*is_text=*/true));
     for (const char* key :
          {"field", "subset", "split", "documents", "encoding"}) {
@@ -332,35 +281,6 @@ class FirstRunFile {
                    absl::StrCat("    ", key, ": ", QuoteText(flags_.Get(key))));
     }
     if (flags_.Has("skip-bad")) AddSetting(file, "    skip_bad: true");
-    if (chats)
-      AddSetting(file, "    special_tokens: true",
-                 "The text has chat markers.");
-    if (const std::string end =
-            ChooseReading({}, {}, *model_.tokenizer).separator;
-        !end.empty()) {
-      AddSetting(file, "    separator: " + QuoteText(end),
-                 "This token ends a document, where the tokenizer's own "
-                 "may end a turn.");
-    }
-  }
-
-  void AddOptimizer(std::string& file) const {
-    constexpr char kLine[] = "  optimizer: {name: %s, lr: %.1e%s}";
-    if (!input_.pretrained) {
-      const std::string decay =
-          sizes_.boost > 1
-              ? absl::StrFormat(", weight_decay: %.2g", weight_decay_)
-              : "";
-      AddSetting(file, absl::StrFormat(kLine, "muon", sizes_.rate, decay),
-                 "From random weights, Muon needs fewer tokens than AdamW.");
-      return;
-    }
-    // At the undivided rate, a fine-tune ends worse and forgets more than with
-    // plain averaging (docs/results.md).
-    AddSetting(file, absl::StrFormat(kLine, "adamw", sizes_.rate / gain_, ""),
-               absl::StrFormat("A low rate limits forgetting. With the outer "
-                               "step, this is about %.1e in one process.",
-                               sizes_.rate));
   }
 
   void AddTraining(std::string& file) const {
@@ -374,87 +294,48 @@ class FirstRunFile {
       file +=
           "# The outer step multiplies your loop's rate: see "
           "docs/algorithm.md#the-inner-rate\n";
-      return;
     }
-    if (sizes_.needs_gpus) {
-      AddSetting(file, "  precision: bf16",
-                 "A run of this size needs GPUs. A device without bf16 uses "
-                 "fp32 by itself.");
-    } else {
-      AddSetting(file, "  precision: fp32",
-                 "A run of this size works on CPUs. On GPUs, bf16 is faster.");
-    }
-    AddOptimizer(file);
+    if (!chosen_.has_value()) return;
     AddSetting(
-        file,
-        absl::StrCat("  schedule: {warmup_tokens: ", sizes_.warmup_tokens, "}"),
-        "The optimiser starts without a state.");
-    AddSetting(file, "outer:");
+        file, absl::StrCat("  precision: ", PrecisionName(chosen_->precision)),
+        sizes_.needs_gpus
+            ? "A run of this size needs GPUs. A device without bf16 uses "
+              "fp32 by itself."
+            : "A run of this size works on CPUs. On GPUs, bf16 is faster.");
     AddSetting(
-        file,
-        absl::StrFormat("  lr: %g\n  momentum: %g", outer_.lr, outer_.momentum),
-        "The outer step multiplies the rate above by lr / (1 - momentum).");
-    // The fade slightly raised the loss of a fine-tune.
-    if (input_.pretrained) return;
-    AddSetting(file, "  schedule: {fade_momentum: true}",
-               "Momentum would work against the final decay of the rate.");
+        file, absl::StrFormat("  optimizer: {lr: %.1e}", chosen_->lr),
+        input_.pretrained
+            ? absl::StrFormat(
+                  "AdamW's rate is low, to limit forgetting. With the outer "
+                  "step, it is about %.1e in one process.",
+                  sizes_.rate)
+            : "Muon's rate suits this model, length and batch.");
   }
 
-  void AddRounds(std::string& file) const {
-    const uint32_t min_interval = sizes_.min_interval;
-    // `flatten: auto` would give a long fine-tune another algorithm than its
-    // pilot, for no clear gain (docs/results.md).
-    const std::string sync = absl::StrCat(
-        "sync: {preset: spectral, ",
-        input_.pretrained ? "flatten: false, " : "", "transfer: fast, ",
-        flags_.Get("bits") == "2" ? "up: int2, down: int2, " : "",
-        "interval: auto, overlap: auto, ",
-        min_interval > 0 ? absl::StrCat("min_interval: ", min_interval, ", ")
-                         : "");
+  void AddSites(std::string& file) const {
+    if (flags_.Get("bits") == "2")
+      AddSetting(file, "sync: {up: int2, down: int2}");
     if (flags_.Has("text")) {
-      AddSetting(file, sync + "steps: by_speed, weight: normalised}",
-                 "Rounds grow until training hides the sync, and slower sites "
-                 "take fewer steps.");
       AddSetting(file, absl::StrCat("join: {expected: ", input_.workers, "}"),
                  "The run starts with the first worker, and its settings suit "
                  "this many.");
     } else {
-      AddSetting(file, absl::StrCat(sync, "min_updates: ", input_.workers, "}"),
-                 "Rounds grow until training hides the sync. Each needs equal "
-                 "steps from every site.");
       AddSetting(
           file, absl::StrCat("join: {wait_for: ", input_.workers, "}"),
-          "Each site has its own data, so the run waits for all of them.");
+          "Each site has its own data, so every round waits for all of them.");
     }
-  }
-
-  // A snapshot has the bytes of 15 updates in int4. It is spread so that it
-  // adds at most half to the rounds' own writes.
-  void AddRetention(std::string& file) const {
-    const uint64_t every = 2 * (14 / (uint64_t{input_.workers} + 1) + 1);
-    const uint64_t rounds = sizes_.steps / std::max<uint64_t>(1, interval_);
-    AddSetting(file,
-               absl::StrCat("state: {spread: true, image_every: ", every, "}"),
-               "Each round writes a share of a snapshot.");
-    AddSetting(
-        file,
-        absl::StrCat("keep: {last: 2, every: ",
-                     std::clamp<uint64_t>(rounds / 9 + 1, every, 1'000'000'000),
-                     " rounds}"),
-        "Up to nine models stay, besides the best and the newest.");
-  }
-
-  void AddValidation(std::string& file) const {
-    if (!flags_.Has("text") && !flags_.Has("eval-text")) return;
-    const uint64_t tokens = std::max(
-        4 * sizes_.seq_len,
-        std::min<uint64_t>(interval_ * sizes_.batch_tokens / 2, 256 << 10));
-    AddSetting(
-        file, absl::StrCat("eval:\n  tokens: ", tokens),
-        flags_.Has("text")
-            ? "No worker trains on the validation documents."
-            : "Every site gets this text, and must keep it out of its own.");
-    if (flags_.Has("eval-text")) AddTexts(file, "eval-text");
+    std::vector<std::string> hosts = flags_.GetAll("host");
+    if (hosts.empty()) {
+      file +=
+          "# For workers on other machines, add security: {hosts: "
+          "[NAME_OF_THIS_MACHINE]}\n";
+      return;
+    }
+    for (std::string& host : hosts) host = QuoteText(host);
+    AddSetting(file, "security: {hosts: [" + absl::StrJoin(hosts, ", ") + "]}",
+               hosts.size() == 1 ? "Workers connect to port 7600 of this host."
+                                 : "Workers connect to port 7600. Invitations "
+                                   "name the first host.");
   }
 
   void AddModel(std::string& file) const {
@@ -478,7 +359,7 @@ class FirstRunFile {
     std::string file;
     const std::string name =
         flags_.Has("name") ? QuoteText(flags_.Get("name")) : "mine";
-    AddSetting(file, "run: {name: " + name + ", seed: 1}",
+    AddSetting(file, "run: {name: " + name + "}",
                "`dilococtl config print` shows every other key.");
     AddModel(file);
     if (!model_.python || flags_.Has("tokenizer")) AddSetting(file, "data:");
@@ -492,30 +373,16 @@ class FirstRunFile {
     } else if (!input_.pretrained) {
       AddSetting(file, "  tokenizer: none", "Each byte is a token.");
     }
-    if (!model_.python && flags_.Get("documents") != "paragraphs")
-      AddSetting(file, "  plain_text: continuous",
-                 "Blank lines stay, and only a file's end or an end marker "
-                 "ends a document.");
+    if (!model_.python && flags_.Get("documents") == "paragraphs")
+      AddSetting(file, "  plain_text: paragraphs");
     if (flags_.Has("text")) AddTexts(file, "text");
     AddTraining(file);
-    AddRounds(file);
-    AddRetention(file);
-    AddValidation(file);
-    AddSetting(file, "guard: {health: pause}");
-    if (flags_.Has("host")) {
-      std::vector<std::string> hosts = flags_.GetAll("host");
-      for (std::string& host : hosts) host = QuoteText(host);
-      AddSetting(
-          file,
-          "security: {tls: auto, hosts: [" + absl::StrJoin(hosts, ", ") + "]}",
-          hosts.size() == 1 ? "Workers connect to port 7600 of this host."
-                            : "Workers connect to port 7600. Invitations name "
-                              "the first host.");
-    } else {
-      AddSetting(
-          file, "security: {tls: auto}",
-          "For workers on other machines, add hosts: [NAME_OF_THIS_MACHINE]");
+    if (flags_.Has("eval-text")) {
+      AddSetting(file, "eval:",
+                 "Every site gets this text, and must keep it out of its own.");
+      AddTexts(file, "eval-text");
     }
+    AddSites(file);
     return file;
   }
 
@@ -525,11 +392,8 @@ class FirstRunFile {
   SizingInput input_;
   RunSizes sizes_;
   InitModel model_;
-  uint64_t interval_ = 0;
-  RunConfig::Outer outer_;
-  double weight_decay_ = 0;
-  double gain_ = 1;         // The OuterGain of `outer_`, but at least 1.
-  std::set<size_t> chats_;  // The indices of the texts that have chat markers.
+  // What the run resolves to; absent until the sizes are final.
+  std::optional<TrainSettings> chosen_;
 };
 
 }  // namespace

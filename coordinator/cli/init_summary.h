@@ -4,8 +4,8 @@
 
 #include <string>
 
-#include "coordinator/cli/run_sizes.h"
 #include "coordinator/config/config.h"
+#include "coordinator/config/run_sizes.h"
 
 namespace diloco {
 

@@ -1,7 +1,6 @@
 // Checks the sections `sync`, `outer` and `join` of a run file.
 #include <algorithm>
 
-#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "coordinator/aggregate/merge_rules.h"
 #include "coordinator/config/derived.h"
@@ -78,7 +77,7 @@ void ResolveOverlap(const RunFile& file) {
                                                    "; give a number of steps"));
   }
   sync.overlap = RowOf(sync.preset).overlap;
-  if (sync.overlap == 0)
+  if (sync.overlap == 0 && file.table.IsSet("sync.overlap"))
     file.Warn("sync.overlap",
               absl::StrCat("has no effect, since auto", kNeeds));
 }
@@ -172,14 +171,14 @@ void CheckRules(const RunFile& file) {
 void ResolveFragments(const RunFile& file) {
   RunConfig::Sync& sync = file.config.sync;
   Fragmentation& fragments = sync.fragments;
-  if (!file.table.IsSet("sync.fragments")) {
+  if (file.IsOpen("sync.fragments")) {
     if (!fragments.names.empty()) {
       fragments.count = static_cast<uint32_t>(fragments.names.size());
     } else {
       fragments.count = DefaultFragments(file.config);
     }
   }
-  if (file.table.IsSet("sync.pattern")) return;
+  if (!file.IsOpen("sync.pattern")) return;
   // Only `balanced` fits every model.
   const FragmentPattern published =
       file.config.model.named_tensors || !sync.stagger
@@ -194,7 +193,7 @@ void ResolveFragments(const RunFile& file) {
 
 // The downlink is multiplied by the number of workers.
 void ResolveDown(const RunFile& file) {
-  if (file.table.IsSet("sync.down") || !file.errors.empty()) return;
+  if (!file.IsOpen("sync.down") || !file.errors.empty()) return;
   if (file.config.sync.down != Codec::kFp32) return;  // The preset's.
   const absl::StatusOr<Layout> layout =
       BuildLayout(ModelTensors(file.config.model), 1);
@@ -206,8 +205,8 @@ void ResolveDown(const RunFile& file) {
 // Gives the buffers a fragment of their own, where the file leaves that open.
 void SetBuffersApart(const RunFile& file) {
   Fragmentation fragments = file.config.sync.fragments;
-  if (file.table.IsSet("sync.pattern") || !fragments.names.empty()) return;
-  if (!file.table.IsSet("sync.fragments") && !file.config.sync.stagger)
+  if (!file.IsOpen("sync.pattern") || !fragments.names.empty()) return;
+  if (file.IsOpen("sync.fragments") && !file.config.sync.stagger)
     fragments.count = std::max(2U, fragments.count);
   fragments.pattern = FragmentPattern::kBuffersApart;
   if (ModelLayout(file.config.model, fragments).ok())
@@ -232,30 +231,23 @@ void CheckBuffers(const RunFile& file) {
 
 }  // namespace
 
-void ResolveTransfer(const RunFile& file, const std::string& state_dir) {
+void ResolveTransfer(const RunFile& file) {
   RunConfig::Sync& sync = file.config.sync;
   // The streaming presets hide their transfers by staggering them.
-  if (sync.fast_transfer && !file.table.IsSet("sync.stagger"))
+  if (sync.fast_transfer && file.IsOpen("sync.stagger"))
     sync.stagger = RowOf(sync.preset).fragments != 1;
   ResolveFragments(file);
-  // A run that began with rounded buffers keeps its fragments and codecs.
-  const std::string began = SettingsAtStart(file.fs, state_dir);
-  const auto may_have = [&began](const auto&... line) {
-    return began.empty() || absl::StrContains(began, absl::StrCat(line...));
-  };
-  if (HasBuffers(file.config.model) && may_have("sync.pattern = buffers_apart"))
-    SetBuffersApart(file);
+  if (HasBuffers(file.config.model)) SetBuffersApart(file);
   if (sync.fast_transfer) {
     const auto [up, down] = FastCodecs(file.config);
-    if (!file.table.IsSet("sync.up")) sync.up = up;
-    if (!file.table.IsSet("sync.down")) sync.down = down;
+    if (file.IsOpen("sync.up")) sync.up = up;
+    if (file.IsOpen("sync.down")) sync.down = down;
   }
   ResolveDown(file);
   for (const auto& [key, codec] :
        {std::pair("sync.up", &sync.up), std::pair("sync.down", &sync.down)}) {
     if (RoundsBuffers(file.config) && *codec == Codec::kFp16 &&
-        sync.error_feedback != ErrorFeedback::kOn && !file.table.IsSet(key) &&
-        may_have(key, " = fp32"))
+        sync.error_feedback != ErrorFeedback::kOn && file.IsOpen(key))
       *codec = Codec::kFp32;
   }
   // Most versions of such a run are from the middle of a sync.
@@ -267,7 +259,8 @@ void ResolveTransfer(const RunFile& file, const std::string& state_dir) {
 void CheckSync(const RunFile& file) {
   RunConfig& config = file.config;
   ResolveOverlap(file);
-  if (config.sync.interval_auto && LargestOverlap(config.sync) == 0) {
+  if (config.sync.interval_auto && LargestOverlap(config.sync) == 0 &&
+      file.table.IsSet("sync.interval")) {
     file.Warn("sync.interval",
               absl::StrCat("auto stays at ", config.sync.interval,
                            ", since it grows only where sync.overlap auto "
@@ -329,8 +322,8 @@ void CheckSync(const RunFile& file) {
   }
   for (const SyncAdvice& advice :
        AdviceOn(config.sync, config.join.workers(), WorkersKey(config.join))) {
-    // On a shared text, no worker has data of its own.
-    if (advice.key == std::string("sync.steps") && !config.data.texts.empty())
+    // On shared data, no worker has data of its own.
+    if (advice.key == std::string("sync.steps") && config.SharesData())
       continue;
     file.Warn(advice.key, advice.text);
   }

@@ -146,7 +146,7 @@ absl::Status ResolveText(const RunFile& file, const std::string& state_dir) {
   const auto leaves_open = [](const NamedText& named) {
     return named.spec.documents == "auto";
   };
-  if (!file.table.IsSet("data.plain_text") &&
+  if (!config.data.continuous && !file.table.IsSet("data.plain_text") &&
       std::ranges::any_of(config.data.texts, leaves_open) &&
       std::ranges::any_of(text->traits, &TextTraits::HasParagraphs)) {
     file.Warn(kTextKey,

@@ -20,6 +20,7 @@
 #include "common/model/tokenizer_ids.h"
 #include "coordinator/aggregate/outer_rules.h"
 #include "coordinator/config/config_fields.h"
+#include "coordinator/config/defaults.h"
 #include "coordinator/config/derived.h"
 #include "coordinator/config/eval_shard.h"
 #include "coordinator/config/leased_files.h"
@@ -29,6 +30,7 @@
 #include "coordinator/config/run_inputs.h"
 #include "coordinator/config/section_checks.h"
 #include "coordinator/config/store_config.h"
+#include "coordinator/config/stored_defaults.h"
 #include "coordinator/config/sync_advice.h"
 
 namespace diloco {
@@ -65,26 +67,20 @@ class Checker {
       config.state.dir = JoinPath(base_, config.state.dir);
       config.exports.dir = JoinPath(base_, config.exports.dir);
     }
-    table_.ReadAhead(root, "sync.preset");
-    ApplyPreset(config.sync.preset, &config);
-    table_.ReadAhead(root, "outer.rule");
-    const OuterRule& outer = *FindRule(OuterRules(), config.outer.rule);
-    if (outer.lr > 0) {
-      // The presets' values are meant for SGD.
-      config.outer.lr = outer.lr;
-      config.outer.momentum = RunConfig().outer.momentum;
-    }
-    table_.Read(root, &errors_);
+    table_.ReadAhead(root, "state.dir");
     const std::string saved = state_dir.empty() ? config.state.dir : state_dir;
+    RETURN_IF_ERROR(ReadKeys(root, saved));
     RETURN_IF_ERROR(
         ResolveHubNames(fs_, root, saved, &config, &extras_, &errors_));
     loaded_.warnings = UseSavedInputs(fs_, saved, &config, &extras_);
     config.train.precision_is_default = !table_.IsSet("train.precision");
     ResolveModel(fs_, table_, errors_, config);
     ResolveSteps(file_);
-    ResolveInterval(config);
-    ResolveTransfer(file_, saved);
+    ChooseDefaults(file_);
+    ResolveTransfer(file_);
     ResolveDerived(file_, config.state.dir);
+    CheckSecurity(file_);
+    RecordDefaults(file_);
     CheckTrain(file_);
     CheckSync(file_);
     CheckStore(file_);
@@ -95,13 +91,6 @@ class Checker {
     CheckEval(file_);
     CheckExports(file_);
     CheckNotify(file_);
-    if (!table_.IsSet("security.tls") &&
-        fs_->Exists(JoinPath(config.state.dir, "security"))) {
-      errors_.Add({1, 1}, "security.tls",
-                  "is missing, but this run has used TLS; set it to auto, "
-                  "files or off");
-    }
-    CheckSecurityFields(table_, config.security, &errors_);
     if (config.security.tls != TlsMode::kOff &&
         !config.security.hosts.empty() && !table_.IsSet("listen.control")) {
       config.listen.control = "0.0.0.0:7600";
@@ -151,6 +140,27 @@ class Checker {
   }
 
  private:
+  // Reads the file's keys over the defaults that follow from no other key.
+  // `saved` is the state directory whose stored defaults apply.
+  absl::Status ReadKeys(const Node& root, const std::string& saved) {
+    constexpr char kPresetKey[] = "sync.preset";
+    RunConfig& config = loaded_.config;
+    ASSIGN_OR_RETURN(config.defaults, ReadStoredDefaults(fs_, saved));
+    ApplyDefaultTable(table_);
+    if (config.defaults.contains(kPresetKey))
+      table_.AssignDefault(kPresetKey, config.defaults[kPresetKey]);
+    table_.ReadAhead(root, kPresetKey);
+    ApplyPreset(config.sync.preset, &config);
+    table_.Read(root, &errors_);
+    ApplyStoredDefaults(file_, saved);
+    // The presets' outer rate and momentum are meant for SGD.
+    const OuterRule& outer = *FindRule(OuterRules(), config.outer.rule);
+    if (outer.lr > 0 && file_.IsOpen(kOuterLrKey)) config.outer.lr = outer.lr;
+    if (outer.lr > 0 && file_.IsOpen(kOuterMomentumKey))
+      config.outer.momentum = RunConfig().outer.momentum;
+    return absl::OkStatus();
+  }
+
   absl::Status CheckMayChange(const std::string& key) const {
     const Field* field = table_.Find(key);
     if (field == nullptr) {
@@ -491,21 +501,12 @@ std::string SettingsText(const RunConfig& config) {
         (field.path == "sync.pattern" || field.path == "sync.fragment_names")) {
       continue;
     }
-    // Leaving these defaults out keeps the digests of earlier releases.
-    if ((field.path == "sync.stagger" && config.sync.stagger) ||
-        (field.path == "model.trainer" && !config.names_transformers) ||
-        (field.path == "sync.transfer" && !config.sync.fast_transfer) ||
-        (field.path == "data.plain_text" && !config.data.continuous) ||
-        (field.path == "outer.schedule.fade_momentum" &&
-         !config.outer.schedule.fade_momentum) ||
-        (field.path == "sync.min_interval" && config.sync.min_interval == 0) ||
-        (field.path == "guard.health" && !config.guard.health) ||
-        (field.path == "sync.flatten" && !config.sync.flatten)) {
-      continue;
-    }
-    absl::StrAppend(&text, field.path, " = ", field.value.print(), "\n");
+    const std::string value = field.value.print();
+    if (!IsOmittedSetting(field.path, value))
+      absl::StrAppend(&text, field.path, " = ", value, "\n");
   }
-  if (config.sync.flatten_by_role) text += kFlattenByRoleLine;
+  if (config.sync.flatten_by_role)
+    absl::StrAppend(&text, kFlattenRuleKey, " = by_role\n");
   if (config.model.named_tensors) {
     absl::StrAppend(&text,
                     "model.tensors = ", Sha256(ModelJson(config.model)).ToHex(),

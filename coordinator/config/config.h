@@ -32,6 +32,7 @@
 #include "common/tensor/layout.h"
 #include "coordinator/config/security_config.h"
 #include "coordinator/core/policy.h"
+#include "coordinator/core/run_stage.h"
 
 namespace diloco {
 
@@ -99,6 +100,9 @@ struct RunConfig {
     std::vector<Digest> tokenizers;            // As in RunSettings.
   } data;
 
+  // Returns whether any worker may train on any of the run's data.
+  bool SharesData() const { return data.leased || !data.texts.empty(); }
+
   TrainSettings train;  // seq_len comes from data.seq_len.
   // The file has given these lengths in steps. `train` has them in tokens.
   struct InSteps {
@@ -132,6 +136,10 @@ struct RunConfig {
 
   // The keys that are `auto`, each with the reason for its value (derived.h).
   std::map<std::string, std::string> derived;
+
+  // The values of the keys that the run file leaves open, or has left open
+  // before, written as in a run file (stored_defaults.h).
+  SettingValues defaults;
 
   // What refuses single updates.
   struct Screens {

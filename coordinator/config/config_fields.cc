@@ -35,6 +35,7 @@ Field OptimizerField(TrainSettings* train) {
     names.emplace_back(optimizer.name, &optimizer);
     absl::StrAppend(&doc, " `", optimizer.name, "` ", optimizer.doc, ".");
   }
+  doc += " Default: `muon` for a new model, otherwise `adamw`.";
   return {.path = "train.optimizer.name",
           .value = Choice(&train->optimizer, std::move(names)),
           .doc = std::move(doc)};
@@ -78,7 +79,8 @@ void AddTrain(FieldTable& table, RunConfig* config) {
                  {{"fp32", Precision::kFp32}, {"bf16", Precision::kBf16}}),
              .doc = "Precision of the forward and backward passes. Weights, "
                     "gradients and moments stay in fp32. A worker without bf16 "
-                    "hardware computes in fp32. Use `bf16` on GPUs.",
+                    "hardware computes in fp32. Use `bf16` on GPUs. Default: "
+                    "`bf16` in a run that needs GPUs.",
              .change = boundary});
   table.Add({.path = "train.max_skipped_steps",
              .value = Count(&train->max_skipped_steps, 1u, 1000000u),
@@ -87,7 +89,7 @@ void AddTrain(FieldTable& table, RunConfig* config) {
   table.Add(OptimizerField(train));
   table.Add({.path = "train.optimizer.lr",
              .value = Real(&train->lr, kRate),
-             .doc = "Peak inner learning rate.",
+             .doc = "Peak inner learning rate. Default: [a rule](defaults.md).",
              .change = boundary});
   table.Add(
       {.path = "train.optimizer.betas",
@@ -95,7 +97,7 @@ void AddTrain(FieldTable& table, RunConfig* config) {
                           kBetasKey, config),
        .doc = "Decay rates of AdamW's moments. The first is also Muon's "
               "momentum. `auto` derives the second from "
-              "the batch."});
+              "the batch. Default: `auto`."});
   table.Add({.path = "train.optimizer.eps",
              .value = Real(&train->eps, {1e-30, 1}),
              .doc = "AdamW epsilon."});
@@ -103,7 +105,8 @@ void AddTrain(FieldTable& table, RunConfig* config) {
              .value = OrDerived(Real(&train->weight_decay, {0, 10}),
                                 kWeightDecayKey, config),
              .doc = "Decoupled weight decay, applied to matrices only. `auto` "
-                    "lowers it for long runs and strong outer steps."});
+                    "lowers it for long runs and strong outer steps. Default: "
+                    "[a rule](defaults.md)."});
   table.Add({.path = "train.optimizer.clip",
              .value = Real(&train->clip, {0, 1e6}),
              .doc = "Maximum global gradient norm; 0 disables clipping."});
@@ -122,7 +125,8 @@ void AddTrain(FieldTable& table, RunConfig* config) {
   table.Add({.path = "train.schedule.warmup_tokens",
              .value = OrSteps(Count(&train->warmup_tokens, 0, kMaxTokens),
                               &config->in_steps.warmup),
-             .doc = "Length of the linear warm-up, in tokens from all workers.",
+             .doc = "Length of the linear warm-up, in tokens from all workers. "
+                    "Default: [a rule](defaults.md).",
              .change = boundary});
   table.Add({.path = "train.schedule.decay_share",
              .value = Real(&train->decay_share, kShare),
@@ -153,22 +157,24 @@ void AddSync(FieldTable& table, RunConfig* config) {
                              {{"plain", false}, {"fast", true}}),
        .doc = "`fast` sends 4 bits a value each way, and downloads while it "
               "uploads. It sets the defaults of `up`, `down` and `stagger`."});
-  table.Add({.path = "sync.fragments",
-             .value = Count(&sync->fragments.count, 1u, 100000u),
-             .doc = "Number of model fragments that synchronise in turn; at "
-                    "most the number of tensors, and at most `interval` if "
-                    "they are staggered."});
+  table.Add(
+      {.path = "sync.fragments",
+       .value = Count(&sync->fragments.count, 1u, 100000u),
+       .doc = "Number of model fragments that synchronise in turn; at "
+              "most the number of tensors, and at most `interval` if "
+              "they are staggered. Default: up to 16 with `transfer: fast`."});
   table.Add({.path = "sync.stagger",
              .value = Bool(&sync->stagger),
              .doc = "With `false`, all fragments are due at the same step, so "
                     "that upload, outer step and download overlap. The default "
-                    "is then 16 `balanced` fragments."});
+                    "is then 16 `balanced` fragments. Default: `false` with "
+                    "`transfer: fast`."});
   table.Add({.path = "sync.flatten",
              .value = OrDerived(Bool(&sync->flatten), kFlattenKey, config),
-             .doc =
-                 "Each worker gives the hidden matrices of its update equal "
-                 "singular values. `auto`, which the `spectral` preset has, "
-                 "does so if the run is long enough for the model's width."});
+             .doc = "Each worker gives the hidden matrices of its update equal "
+                    "singular values. `auto` does so if the run is long enough "
+                    "for the model's width, and its optimiser is not Muon. "
+                    "Default: `auto` for a new model, otherwise `false`."});
   table.Add(
       {.path = "sync.pattern",
        .value = Choice<FragmentPattern>(
@@ -208,7 +214,8 @@ void AddSync(FieldTable& table, RunConfig* config) {
            [sync] { sync->min_interval = 0; }),
        .doc =
            "Shortest value of `interval: auto`, which caps the traffic. `auto` "
-           "is 25, or 30 from existing weights. A short run may use less.",
+           "is 25, or 30 from existing weights. A short run may use less. "
+           "Default: [a rule](defaults.md).",
        .change = boundary});
   table.Add({.path = "sync.interval_first",
              .value = Count(&sync->interval_first, 0u, 1000000u),
@@ -266,7 +273,8 @@ void AddSync(FieldTable& table, RunConfig* config) {
                              {{"equal", false}, {"by_speed", true}}),
        .doc =
            "With `equal`, every worker takes `interval` steps. With "
-           "`by_speed`, slower workers take fewer so that all finish together.",
+           "`by_speed`, slower workers take fewer so that all finish together. "
+           "Default: `by_speed` on shared data, otherwise `equal`.",
        .change = boundary});
   table.Add(
       {.path = "sync.deadline",
@@ -275,10 +283,12 @@ void AddSync(FieldTable& table, RunConfig* config) {
        .doc = "Time limit for a round. `auto` derives it from the workers' "
               "measured speed. It doubles after each consecutive void round.",
        .change = boundary});
-  table.Add({.path = "sync.min_updates",
-             .value = Count(&sync->min_updates, 1u, 100000u),
-             .doc = "Minimum number of updates needed to close a round.",
-             .change = at_once});
+  table.Add(
+      {.path = "sync.min_updates",
+       .value = Count(&sync->min_updates, 1u, 100000u),
+       .doc = "Minimum number of updates needed to close a round. Default: "
+              "`join.wait_for` if sites have their own data, otherwise 1.",
+       .change = at_once});
   table.Add(
       {.path = "sync.short_round",
        .value = Choice<ShortRound>(&sync->short_round,
@@ -318,7 +328,7 @@ void AddSync(FieldTable& table, RunConfig* config) {
               "the counts of Python workers without that limit, for sites with "
               "unequal batches. `normalised` keeps [slow "
               "sites](../algorithm.md#unequal-sites) from shortening the outer "
-              "step.",
+              "step. Default: `normalised` on shared data, otherwise `tokens`.",
        .change = boundary});
   AddMergeRuleFields(table, config);
   std::vector<std::pair<std::string, Codec>> codecs;
@@ -338,8 +348,8 @@ void AddSync(FieldTable& table, RunConfig* config) {
              .value = std::move(up),
              .doc = "Codec for uploaded pseudo-gradients. `auto` starts with "
                     "`fp16`, then picks the first of `fp16`, `int8` and `int4` "
-                    "(`e3m0` if a worker may lack it) "
-                    "whose slowest upload fits in 5% of an interval.",
+                    "whose slowest upload fits in 5% of an interval. Default: "
+                    "`int4`, or `fp16` with `transfer: plain`.",
              .change = boundary});
   table.Add({.path = "sync.error_feedback",
              .value = Choice<ErrorFeedback>(&sync->error_feedback,
@@ -356,15 +366,13 @@ void AddSync(FieldTable& table, RunConfig* config) {
              .doc = "Rounding for `int8` and `e3m0`. `stochastic` is unbiased "
                     "but noisier.",
              .change = boundary});
-  table.Add({.path = "sync.down",
-             .value = Choice<Codec>(&sync->down, codecs),
-             .doc =
-                 "Codec for the model changes that workers download. A lossy "
-                 "codec other than `int4` and `int2` costs the coordinator 4 "
-                 "bytes per parameter for error feedback. Default: `fp32`, or "
-                 "`fp16` from 100 M parameters; "
-                 "`int4` with `transfer: fast`; `topk4` in the `sparse` "
-                 "preset."});
+  table.Add(
+      {.path = "sync.down",
+       .value = Choice<Codec>(&sync->down, codecs),
+       .doc = "Codec for the model changes that workers download. A lossy "
+              "codec other than `int4` and `int2` costs the coordinator 4 "
+              "bytes per parameter for error feedback. Default: `int4`. With "
+              "`transfer: plain`, `fp32`, or `fp16` from 100 M parameters."});
   table.Add(
       {.path = "sync.lossless",
        .value = Choice<bool>(&sync->zstd, {{"none", false}, {"zstd", true}}),
@@ -376,13 +384,15 @@ void AddSync(FieldTable& table, RunConfig* config) {
       {.path = "outer.lr",
        .value = OrDerived(Real(&config->outer.lr, kRate), kOuterLrKey, config),
        .doc = "Outer learning rate. The `sparse` preset has 7, because "
-              "it has no momentum. `auto` derives it from the run.",
+              "it has no momentum. `auto` derives it from the run. Default: [a "
+              "rule](defaults.md).",
        .change = boundary});
   table.Add({.path = "outer.momentum",
              .value = OrDerived(Real(&config->outer.momentum, kDecayRate),
                                 kOuterMomentumKey, config),
              .doc = "Outer momentum; `sgd` has none. `auto` derives it from "
-                    "`join.expected` and the number of outer steps.",
+                    "`join.expected` and the number of outer steps. Default: "
+                    "[a rule](defaults.md).",
              .change = boundary});
   AddOuterSchedule(table, &config->outer.schedule);
 }
@@ -419,9 +429,11 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
   const Change boundary = Change::kBoundary;
   const Change at_once = Change::kAtOnce;
   const Change local = Change::kLocal;
-  table.Add({.path = "join.wait_for",
-             .value = Count(&config->join.wait_for, 1u, 100000u),
-             .doc = "Number of workers needed to open the first round."});
+  table.Add(
+      {.path = "join.wait_for",
+       .value = Count(&config->join.wait_for, 1u, 100000u),
+       .doc = "Number of workers needed to open the first round. Default: "
+              "`join.expected` if sites have their own data, otherwise 1."});
   uint32_t* const expected = &config->join.expected;
   table.Add({.path = "join.expected",
              .value = OrWord(
@@ -452,8 +464,7 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
       {.path = "join.probe",
        .value = Bool(&config->join.probe),
        .doc = "Have each new worker time a few steps and evaluate a validation "
-              "slice. It is rejected if its loss is off by more than 1%, or "
-              "10% in a bf16 run that may have older workers.",
+              "slice. It is rejected if its loss is off by more than 1%.",
        .change = at_once});
   table.Add(
       {.path = "eval.shard",
@@ -491,18 +502,22 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
        .value = OrWord(
            Count(&eval->tokens, 1, kMaxTokens), "all",
            [eval] { return eval->tokens == 0; }, [eval] { eval->tokens = 0; }),
-       .doc = "Tokens per evaluation, taken from the start of each shard.",
+       .doc = "Tokens per evaluation, taken from the start of each shard. "
+              "Default: [a rule](defaults.md).",
        .change = at_once});
-  table.Add({.path = "keep.last",
-             .value = Count(&config->keep.last, 2u, 100000u),
-             .doc = "Number of recent snapshots to keep.",
-             .change = local});
+  table.Add(
+      {.path = "keep.last",
+       .value = Count(&config->keep.last, 2u, 100000u),
+       .doc =
+           "Number of recent snapshots to keep. Default: 2, or 5 with a store.",
+       .change = local});
   table.Add({.path = "keep.every",
              .value = OrRounds(Count(&config->keep.every, 0, 1'000'000'000),
                                &config->keep.in_rounds),
              .doc = "Also keep the model of every Nth round; 0 disables it. A "
                     "plain number counts the versions of each fragment, so 50 "
-                    "keeps versions 200, 400 and so on of 4 fragments.",
+                    "keeps versions 200, 400 and so on of 4 fragments. "
+                    "Default: [a rule](defaults.md).",
              .change = local});
   table.Add({.path = "keep.free_space",
              .value = Bytes(&config->keep.free_space),
@@ -571,7 +586,8 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
              .doc = "Most versions between snapshots; fewer if the uploads "
                     "since the last one exceed 50 GB and twice its size. A new "
                     "worker downloads the "
-                    "newest snapshot and every change since.",
+                    "newest snapshot and every change since. Default: [a "
+                    "rule](defaults.md).",
              .change = local});
   table.Add(
       {.path = "state.spread",

@@ -3,16 +3,14 @@
 #include <algorithm>
 #include <cmath>
 
-#include "absl/strings/match.h"
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_format.h"
-#include "absl/strings/str_split.h"
-#include "absl/strings/strip.h"
 #include "common/model/model_config.h"
 #include "coordinator/aggregate/outer_rules.h"
 #include "coordinator/config/model_keys.h"
+#include "coordinator/config/presets.h"
+#include "coordinator/config/stored_defaults.h"
 #include "coordinator/core/auto_interval.h"
-#include "coordinator/store/state_dir.h"
 
 namespace diloco {
 
@@ -155,39 +153,22 @@ void WarnOfShortFlattenedRun(const RunFile& file) {
 }
 
 // A length in steps also follows keys that seem to have nothing to do with it.
-void WarnOfMovedSteps(const RunFile& file, const std::string& began) {
+void WarnOfMovedSteps(const RunFile& file, const SettingValues& began) {
   for (const auto& [key, in_steps] :
        {std::pair("train.tokens", file.config.in_steps.tokens),
         {"train.schedule.warmup_tokens", file.config.in_steps.warmup}}) {
     const std::string today = file.table.Find(key)->value.print();
-    for (absl::string_view line : absl::StrSplit(began, '\n')) {
-      if (!in_steps || !absl::ConsumePrefix(&line, absl::StrCat(key, " = ")) ||
-          line == today)
-        continue;
-      file.Warn(key, absl::StrCat("these steps are ", today,
-                                  " tokens, but the run began with ", line,
-                                  ". Steps follow train.batch_tokens and "
-                                  "join.expected (or join.wait_for), so give "
-                                  "the length in tokens if you change those"));
-    }
+    if (!in_steps || !began.contains(key) || began.at(key) == today) continue;
+    file.Warn(key,
+              absl::StrCat("these steps are ", today,
+                           " tokens, but the run began with ", began.at(key),
+                           ". Steps follow train.batch_tokens and "
+                           "join.expected (or join.wait_for), so give "
+                           "the length in tokens if you change those"));
   }
 }
 
 }  // namespace
-
-std::string SettingsAtStart(FileSystem* fs, const std::string& state_dir) {
-  // The settings are written first, and count only once the journal has begun.
-  if (!fs->Exists(JoinPath(state_dir, kJournalHead)) &&
-      !fs->Exists(JoinPath(state_dir, SegmentName(1))))
-    return "";
-  std::string text =
-      ReadFile(fs, JoinPath(state_dir, kSettingsFile)).value_or("");
-  if (!absl::StrContains(text, "\nouter.lr = ")) return "";
-  // SettingsText leaves this default out.
-  if (!absl::StrContains(text, "\nsync.flatten = "))
-    text += "sync.flatten = false\n";
-  return text;
-}
 
 Value OrDerived(Value value, const char* key, RunConfig* config) {
   value.expected += ", or auto";
@@ -244,33 +225,31 @@ void ResolveDerived(const RunFile& file, const std::string& state_dir) {
     return !KeyApplies(config, entry.first);
   });
   if (!file.errors.empty()) return;
-  const std::string began = SettingsAtStart(file.fs, state_dir);
+  const SettingValues began = SettingsAtStart(file.fs, state_dir);
   for (const std::string key : kDerivedKeys) {
     if (!config.derived.contains(key)) continue;
     Derive(key, config.join.workers(), config);
-    for (absl::string_view line : absl::StrSplit(began, '\n')) {
-      if (!absl::ConsumePrefix(&line, key + " = ") ||
-          line == file.table.Find(key)->value.print())
-        continue;
-      const std::string today = file.table.Find(key)->value.print();
-      if (!file.table.Assign(key, line).empty()) continue;
-      config.derived[key] = "as when the run began";
-      if (!key.starts_with("outer.")) continue;
-      file.Warn(key,
-                absl::StrFormat("auto stands for %s, as when the run began; "
-                                "for today's %s, run `dilococtl set %s auto`",
-                                line, today, key));
-    }
+    const std::string today = file.table.Find(key)->value.print();
+    if (!began.contains(key) || began.at(key) == today ||
+        !file.table.AssignDefault(key, began.at(key)).empty())
+      continue;
+    config.derived[key] = "as when the run began";
+    if (!key.starts_with("outer.")) continue;
+    file.Warn(key,
+              absl::StrFormat("auto stands for %s, as when the run began; "
+                              "for today's %s, run `dilococtl set %s auto`",
+                              began.at(key), today, key));
   }
   config.sync.flatten_by_role =
       config.sync.flatten && config.model.named_tensors &&
-      (began.empty() || absl::StrContains(began, kFlattenByRoleLine));
+      (began.empty() || began.contains(kFlattenRuleKey));
   WarnOfShortFlattenedRun(file);
   WarnOfMovedSteps(file, began);
   if (!file.table.IsSet("join.wait_for") && config.join.expected == 0 &&
-      config.derived.contains(kOuterMomentumKey)) {
+      (RowOf(config.sync.preset).derives ||
+       config.derived.contains(kOuterMomentumKey))) {
     file.Warn("join.expected",
-              "is not set, so the `auto` settings are derived for one worker; "
+              "is not set, so the run's settings are derived for one worker; "
               "set it to the number of workers that you expect");
   }
 }

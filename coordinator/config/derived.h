@@ -22,12 +22,8 @@ inline constexpr char kOuterMomentumKey[] = "outer.momentum";
 // ones.
 inline constexpr const char* kDerivedKeys[] = {
     kFlattenKey, kOuterMomentumKey, kOuterLrKey, kBetasKey, kWeightDecayKey};
-// The line of a run's settings that records RunSettings::flatten_by_role.
-inline constexpr char kFlattenByRoleLine[] = "sync.flatten_rule = by_role\n";
-
-// Returns the settings that the run in `state_dir` began with, or "" if there
-// is no run or they are unreadable.
-std::string SettingsAtStart(FileSystem* fs, const std::string& state_dir);
+// The key by which a run's settings record RunSettings::flatten_by_role.
+inline constexpr char kFlattenRuleKey[] = "sync.flatten_rule";
 
 // Returns a Value that accepts `auto` for `key`, as well as all that `value`
 // accepts. It prints the derived value rather than `auto`.

@@ -6,6 +6,7 @@
 #include "absl/strings/str_join.h"
 #include "common/base/logging.h"
 #include "coordinator/config/derived.h"
+#include "coordinator/config/model_keys.h"
 
 namespace diloco {
 namespace {
@@ -66,6 +67,7 @@ constexpr PresetRow kPresets[] = {
      .flatten = true,
      .coupled_head = true,
      .derives = true,
+     .adapts = true,
      .source = "after IsoLoCo, arXiv 2607.03011",
      .published = "flattening the mean update lowers DiLoCo's loss"},
     {.preset = Preset::kSpectralStreaming,
@@ -126,6 +128,8 @@ void ApplyPreset(Preset preset, RunConfig* config) {
   sync.preset = preset;
   sync.interval = row.interval;
   sync.overlap = row.overlap;
+  sync.fast_transfer = sync.overlap_auto = row.adapts;
+  sync.interval_auto = sync.interval_is_start = row.adapts;
   sync.merge = row.merge;
   sync.mix = row.mix;
   sync.quorum = row.quorum;
@@ -158,34 +162,46 @@ std::vector<PresetKey> PresetKeys(const RunConfig& config) {
   const RunConfig::Sync& sync = config.sync;
   const PresetRow& row = RowOf(sync.preset);
   const auto number = [](auto value) { return absl::StrCat(value); };
+  // The default of a preset that derives may be a number, and is `auto` here.
+  const auto is_auto = [&](const char* key) {
+    return config.derived.contains(key) ||
+           (row.derives && config.defaults.contains(key));
+  };
   const auto outer = [&](const char* key, double preset, double file) {
     return PresetKey{key, row.derives ? "auto" : number(preset),
-                     config.derived.contains(key) ? "auto" : number(file)};
+                     is_auto(key) ? "auto" : number(file)};
   };
+  const bool pipelines = row.adapts && sync.whole_rounds();
   std::vector<PresetKey> keys = {
-      {"sync.interval", number(row.interval),
+      {"sync.interval", row.adapts ? "auto" : number(row.interval),
        sync.interval_auto ? "auto" : number(sync.interval)},
       {"sync.fragments",
-       number(FragmentsOf(row, CountLayers(ModelTensors(config.model)))),
+       number(pipelines
+                  ? DefaultFragments(config)
+                  : FragmentsOf(row, CountLayers(ModelTensors(config.model)))),
        number(sync.fragments.count)},
-      {"sync.pattern", FragmentPatternName(row.pattern),
+      {"sync.pattern",
+       FragmentPatternName(pipelines ? FragmentPattern::kBalanced
+                                     : row.pattern),
        FragmentPatternName(sync.fragments.pattern)},
-      {"sync.overlap", number(row.overlap), OverlapText(sync)},
+      {"sync.overlap", row.adapts ? "auto" : number(row.overlap),
+       OverlapText(sync)},
       {"sync.merge", Text(row.merge), Text(sync.merge)},
       {"sync.mix", number(row.mix), number(sync.mix)},
       {"sync.quorum", QuorumText(row.quorum, 0),
        QuorumText(sync.quorum, sync.quorum_share)},
       {"sync.merge_rule", row.merge_rule, sync.merge_rule},
-      {"sync.up", CodecName(row.up), UplinkText(config)},
+      {"sync.up", CodecName(row.adapts ? Codec::kInt4 : row.up),
+       UplinkText(config)},
       {"outer.rule", row.rule, config.outer.rule},
       outer("outer.lr", row.outer_lr, config.outer.lr),
       outer("outer.momentum", row.outer_momentum, config.outer.momentum),
   };
   if (row.flatten || sync.flatten) {
     keys.push_back({kFlattenKey, row.flatten ? "auto" : "false",
-                    config.derived.contains(kFlattenKey) ? "auto"
-                    : sync.flatten                       ? "true"
-                                                         : "false"});
+                    is_auto(kFlattenKey) ? "auto"
+                    : sync.flatten       ? "true"
+                                         : "false"});
   }
   return keys;
 }
@@ -205,7 +221,7 @@ std::string PresetText(const RunConfig& config) {
                             : ", without flattening",
       other.empty()
           ? ", as it is"
-          : absl::StrCat(config.sync.fast_transfer
+          : absl::StrCat(config.sync.fast_transfer && !row.adapts
                              ? "; with sync.transfer fast, the run has "
                              : "; the file has ",
                          absl::StrJoin(other, ", ")));

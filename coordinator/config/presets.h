@@ -34,7 +34,10 @@ struct PresetRow {
   double down_decay = 0;      // As in StepSpec. No key overrides it.
   bool flatten = false;
   bool coupled_head = false;
-  bool derives = false;        // The keys of derived.h are `auto`.
+  // The keys of derived.h are `auto`, and ChooseDefaults (defaults.h) fits the
+  // rounds and the optimisers to the run. The preset of a paper does neither.
+  bool derives = false;
+  bool adapts = false;  // Transfers are fast; interval and overlap are `auto`.
   const char* source = "";     // Name and arXiv number.
   const char* published = "";  // What it was shown to do, in words.
 };

@@ -87,7 +87,7 @@ void AddOuterSchedule(FieldTable& table, OuterSchedule* schedule) {
   table.Add({.path = "outer.schedule.fade_momentum",
              .value = Bool(&schedule->fade_momentum),
              .doc = "Lower the outer momentum to 0 during the final decay of a "
-                    "`wsd` schedule.",
+                    "`wsd` schedule. Default: `true` for a new model.",
              .change = boundary});
 }
 

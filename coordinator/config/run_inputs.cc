@@ -15,6 +15,7 @@
 #include "common/model/tokenizer_files.h"
 #include "coordinator/config/config_fields.h"
 #include "coordinator/config/hub_inputs.h"
+#include "coordinator/config/stored_defaults.h"
 
 namespace diloco {
 namespace {
@@ -184,6 +185,7 @@ absl::Status SaveRunInputs(FileSystem* fs, const RunConfig& config) {
                         const std::vector<std::string>& paths) {
     return Mirror(fs, paths, SavedDir(config.state.dir, kind));
   };
+  RETURN_IF_ERROR(SaveDefaults(fs, config));
   if (config.model.named_tensors) {
     const std::string dir = SavedDir(config.state.dir, kSavedModel);
     const std::string copy = JoinPath(dir, kTensorListFile);

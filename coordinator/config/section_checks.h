@@ -18,6 +18,11 @@ struct RunFile {
   FieldTable& table;
   ConfigErrors& errors;
 
+  // Returns whether `key` takes today's default, because neither the file nor
+  // the run's stored defaults have it.
+  bool IsOpen(const std::string& key) const {
+    return !table.IsSet(key) && !config.defaults.contains(key);
+  }
   void Error(absl::string_view key, absl::string_view message) const {
     errors.Add(table.Where(key), key, message);
   }
@@ -40,7 +45,7 @@ void CheckNotify(const RunFile& file);
 absl::Status CheckText(const RunFile& file, const std::string& state_dir);
 
 // check_sync.cc defines the next group of functions.
-void ResolveTransfer(const RunFile& file, const std::string& state_dir);
+void ResolveTransfer(const RunFile& file);
 void CheckSync(const RunFile& file);
 
 }  // namespace diloco

@@ -1,7 +1,10 @@
 #include "coordinator/config/security_config.h"
 
+#include "absl/strings/str_cat.h"
 #include "common/config/field_table.h"
 #include "common/security/certificate.h"
+#include "common/security/tls_probe.h"
+#include "coordinator/config/stored_defaults.h"
 
 namespace diloco {
 
@@ -39,11 +42,20 @@ void AddSecurityFields(FieldTable& table, SecurityConfig* security,
   add("key", file(&security->key), "With `tls: files`: the server's key.");
 }
 
-void CheckSecurityFields(const FieldTable& table,
-                         const SecurityConfig& security, ConfigErrors* errors) {
+void CheckSecurity(const RunFile& file) {
+  SecurityConfig& security = file.config.security;
   const auto refuse = [&](const std::string& key, const std::string& why) {
-    errors->Add(table.Where("security." + key), "security." + key, why);
+    file.Error("security." + key, why);
   };
+  security.names_tls = file.table.IsSet(kTlsKey);
+  // The run may have had a CA of the user's, which `auto` would replace.
+  if (const std::string& dir = file.config.state.dir;
+      file.IsOpen(kTlsKey) && file.fs->Exists(JoinPath(dir, "security")) &&
+      HasStarted(file.fs, dir)) {
+    refuse(
+        "tls",
+        "is missing, but this run has used TLS; set it to auto, files or off");
+  }
   for (const std::string& host : security.hosts) {
     if (!IsHost(host)) {
       refuse("hosts",
@@ -51,7 +63,8 @@ void CheckSecurityFields(const FieldTable& table,
                  " is not a DNS name or IP address; leave out scheme and port");
     }
   }
-  if (!security.hosts.empty() && !table.IsSet("security.tls")) {
+  if (!security.hosts.empty() && security.tls == TlsMode::kOff &&
+      !security.names_tls) {
     refuse("hosts", "has no effect without TLS; add `tls: auto`");
   }
   const std::pair<std::string, std::string> files[] = {
@@ -66,6 +79,18 @@ void CheckSecurityFields(const FieldTable& table,
       refuse(key, "is missing; `tls: files` needs ca, certificate and key");
     }
   }
+}
+
+absl::Status CheckMayServe(const RunConfig& config) {
+  const SecurityConfig& security = config.security;
+  if (security.tls != TlsMode::kOff || security.names_tls ||
+      IsLoopback(config.listen.control))
+    return absl::OkStatus();
+  return absl::InvalidArgumentError(absl::StrCat(
+      "security.tls: this run began without TLS, so anyone who reaches ",
+      config.listen.control,
+      " could export its model or stop it. Set security.tls to auto and invite "
+      "the sites, or to off if you trust the whole network"));
 }
 
 }  // namespace diloco

@@ -5,17 +5,22 @@
 #include <string>
 #include <vector>
 
+#include "absl/status/status.h"
 #include "absl/time/time.h"
 
 namespace diloco {
 
-class ConfigErrors;
 class FieldTable;
+struct RunConfig;
+struct RunFile;
+
+inline constexpr char kTlsKey[] = "security.tls";
 
 enum class TlsMode { kOff, kAuto, kFiles };
 
 struct SecurityConfig {
   TlsMode tls = TlsMode::kOff;
+  bool names_tls = false;  // The run file has the key.
   std::vector<std::string> hosts;
   absl::Duration certificate_lifetime = absl::Hours(30 * 24);
   std::string ca, ca_key, certificate, key;  // Paths, for kFiles.
@@ -23,8 +28,11 @@ struct SecurityConfig {
 
 void AddSecurityFields(FieldTable& table, SecurityConfig* security,
                        const std::string& base);
-void CheckSecurityFields(const FieldTable& table,
-                         const SecurityConfig& security, ConfigErrors* errors);
+void CheckSecurity(const RunFile& file);
+
+// Fails if the coordinator would serve other machines in plain text, although
+// the run file has not asked for that.
+absl::Status CheckMayServe(const RunConfig& config);
 
 }  // namespace diloco
 

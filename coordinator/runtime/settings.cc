@@ -36,17 +36,6 @@ void Say(std::string& text, const std::string& key, const std::string& file,
                   " in the run file, ", run, " in the state directory");
 }
 
-// The sparse preset has had other defaults. A run that began with them keeps
-// them, although its unedited run file now resolves to other values.
-bool IsChangedDefault(const SettingValues& seen, const std::string& key,
-                      const std::string& file) {
-  if (ValueOf(seen, "sync.preset") != "sparse") return false;
-  const std::string change =
-      absl::StrCat(key, " ", ValueOf(seen, key), " ", file);
-  return change == "sync.merge_rule sender_mean mean" ||
-         change == "outer.lr 0.6 7.0";
-}
-
 }  // namespace
 
 SettingValues ParseSettings(absl::string_view text) {
@@ -123,8 +112,7 @@ absl::StatusOr<SettingValues> Settings::Recover(const State& state,
     if (file == run || run == kNotSet) continue;
     // A rule's parameter is absent from a file that chooses another rule.
     if (file == kNotSet && key != kFileKey) continue;
-    if (ValueOf(seen_values, key) == file ||
-        IsChangedDefault(seen_values, key, file)) {
+    if (ValueOf(seen_values, key) == file) {
       DILOCO_LOG(INFO)
           << "a setting was changed since the run file was written "
              "run="

@@ -17,6 +17,7 @@ absl::StatusOr<std::vector<std::string>> CheckStart(FileSystem* fs,
                                                     const RunConfig& config) {
   const std::string& dir = config.state.dir;
   std::vector<std::string> warnings;
+  RETURN_IF_ERROR(CheckMayServe(config));
   ASSIGN_OR_RETURN(const CoordinatorOptions options, OptionsOfRun(fs, config));
   if (fs->Exists(dir)) {
     RETURN_IF_ERROR(WithContext(fs->List(dir).status(), "state.dir"));

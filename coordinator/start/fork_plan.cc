@@ -169,7 +169,7 @@ void KeepDerived(const Trunk& trunk, RunConfig& config) {
   }
   config.sync.flatten_by_role =
       config.sync.flatten && config.model.named_tensors &&
-      (values[kFlattenKey] == "false" || values.contains("sync.flatten_rule"));
+      (values[kFlattenKey] == "false" || values.contains(kFlattenRuleKey));
 }
 
 // Returns the settings for a straight line from the version's learning rate to
@@ -330,6 +330,9 @@ absl::Status PlanContinuation(FileSystem* fs, const ForkRequest& request,
 
 void PlanFreshStart(const Trunk& trunk, ForkPlan& plan) {
   plan.lineage = RandomBytes(16);
+  // The fork admits none of the trunk's workers, so it need not inherit plain
+  // text for them.
+  if (!plan.config.security.names_tls) plan.config.defaults[kTlsKey] = "auto";
   plan.trained_files = TrainedFiles(trunk, /*keeps_data=*/false, {});
   if (trunk.state.folded_tokens == 0) return;
   plan.warning =

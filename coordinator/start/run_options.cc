@@ -11,6 +11,7 @@
 #include "common/model/tokenizer_files.h"
 #include "coordinator/config/disk_need.h"
 #include "coordinator/config/run_inputs.h"
+#include "coordinator/config/stored_defaults.h"
 
 namespace diloco {
 
@@ -30,7 +31,7 @@ absl::StatusOr<CoordinatorOptions> OptionsOfRun(FileSystem* fs,
     if (config.derived.contains(setting.key))
       options.changes.derived.push_back(setting.key);
   }
-  options.changes.defaults = ParseSettings(SettingsText(RunConfig()));
+  options.changes.defaults = UnrecordedValues();
   options.changes.with =
       [config, layout = options.layout](
           const SettingValues& values) -> absl::StatusOr<SettingsView> {

@@ -1,7 +1,7 @@
 # This is a first run file. `dilococtl config print` shows every other key.
-run:      {name: mine, seed: 1}
+run:   {name: mine}
 # `vocab` must cover the tokenizer. To continue a model instead: {from: DIRECTORY_OR_HUB_NAME}
-model:    {from: config, layers: 6, hidden: 256, heads: 8, ffn: 688, vocab: 2048, tied: true}
+model: {from: config, layers: 6, hidden: 256, heads: 8, ffn: 688, vocab: 2048, tied: true}
 data:
   seq_len: 128
   manifest: data/dataset.json
@@ -10,13 +10,8 @@ train:
   tokens: 4M            # from all workers together
   batch_tokens: 1024    # for each worker and step
   precision: fp32       # bf16 on GPUs
-  optimizer: {name: muon, lr: 2.0e-3}
-  schedule: {warmup_tokens: 200k}
-sync:     {preset: spectral, transfer: fast, interval: auto, overlap: auto}
 # For a loss on each site's text, add sets: {site-a: FILE, site-b: FILE}
-eval:     {shard: data/valid.bin, tokens: 32k}
-# The run starts with the first worker, and its settings suit this many.
-join:     {expected: 2}
-guard:    {health: pause}
-# For workers on other machines, add the name by which they reach this one: hosts: [vm.example.org]
-security: {tls: auto}
+eval:  {shard: data/valid.bin}
+# The run starts with the first worker, and its settings suit two.
+join:  {expected: 2, wait_for: 1}
+# For workers on other machines, add security: {hosts: [NAME_OF_THIS_MACHINE]}

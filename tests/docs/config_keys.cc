@@ -3,6 +3,8 @@
 #include "absl/strings/str_format.h"
 #include "common/config/field_table.h"
 #include "coordinator/config/config_fields.h"
+#include "coordinator/config/defaults.h"
+#include "coordinator/config/presets.h"
 #include "worker/config.h"
 
 namespace diloco {
@@ -37,7 +39,10 @@ void PrintKeys(const char* file, const FieldTable& table) {
 int main() {
   diloco::RunConfig run;
   diloco::RunFileExtras extras;
-  diloco::PrintKeys("run", diloco::RunFileTable(&run, &extras, "."));
+  const diloco::FieldTable table = diloco::RunFileTable(&run, &extras, ".");
+  diloco::ApplyDefaultTable(table);
+  diloco::ApplyPreset(run.sync.preset, &run);
+  diloco::PrintKeys("run", table);
   diloco::WorkerConfig worker;
   diloco::PrintKeys("worker",
                     diloco::WorkerFileTable(&worker, &worker.shard, "."));

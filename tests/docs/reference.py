@@ -37,8 +37,9 @@ See also the [syntax](../configuration.md#syntax) and the [examples](../../deplo
 
 ## Run file
 
-Defaults are those of the `diloco` [preset](../algorithm.md#presets). The last column says when a
-[change](../operations.md#changing-settings) to an existing run takes effect."""
+The [defaults](defaults.md) are those of a new run that names no [preset](../algorithm.md#presets).
+The last column says when a [change](../operations.md#changing-settings) to an existing run takes
+effect."""
 
 COMMANDS_INTRO = """\
 # Command reference

@@ -1,7 +1,8 @@
-// Chooses the sizes of a new run. docs/reference/defaults.md compares the rules
-// with published recipes.
-#ifndef COORDINATOR_CLI_RUN_SIZES_H_
-#define COORDINATOR_CLI_RUN_SIZES_H_
+// Holds the formulas for the sizes and rates of a new run. `config init` takes
+// the length, the sequence and the batch from them, and ChooseDefaults the
+// rest. docs/reference/defaults.md compares them with published recipes.
+#ifndef COORDINATOR_CONFIG_RUN_SIZES_H_
+#define COORDINATOR_CONFIG_RUN_SIZES_H_
 
 #include <cstdint>
 
@@ -47,4 +48,4 @@ RunSizes SizeRun(const SizingInput& input);
 
 }  // namespace diloco
 
-#endif  // COORDINATOR_CLI_RUN_SIZES_H_
+#endif  // COORDINATOR_CONFIG_RUN_SIZES_H_

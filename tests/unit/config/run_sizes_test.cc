@@ -1,4 +1,4 @@
-#include "coordinator/cli/run_sizes.h"
+#include "coordinator/config/run_sizes.h"
 
 #include "tests/support/catch.h"
 

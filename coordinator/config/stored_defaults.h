@@ -1,0 +1,52 @@
+// Lets a started run keep its defaults, whatever those of a later release are.
+// The first start writes each key that the run file leaves open into
+// inputs/defaults.yaml, and from then on that file stands in for today's
+// defaults. A run of release 0.9.0 or earlier gets the file from its settings.
+//
+// Loading a run file calls ReadStoredDefaults, ApplyStoredDefaults once the
+// file's own keys are read, and RecordDefaults once every key has its value.
+// The owner of the state directory then calls SaveDefaults.
+#ifndef COORDINATOR_CONFIG_STORED_DEFAULTS_H_
+#define COORDINATOR_CONFIG_STORED_DEFAULTS_H_
+
+#include <string>
+
+#include "absl/status/statusor.h"
+#include "coordinator/config/section_checks.h"
+
+namespace diloco {
+
+// Returns whether `state_dir` holds a run. A first start that has failed leaves
+// files, but no run.
+bool HasStarted(FileSystem* fs, const std::string& state_dir);
+
+// Returns the settings that the run in `state_dir` began with. They are empty
+// if there is no run, or if they are unreadable.
+SettingValues SettingsAtStart(FileSystem* fs, const std::string& state_dir);
+
+// Returns whether SettingsText leaves out the line of `key` with this value.
+bool IsOmittedSetting(const std::string& key, const std::string& value);
+
+// Returns the values that a run has for keys which it has not recorded, because
+// it began before the key was recorded or before the key existed.
+SettingValues UnrecordedValues();
+
+// Returns the defaults of the run in `state_dir`, which are empty if there is
+// no run. DATA_LOSS: their file is damaged.
+absl::StatusOr<SettingValues> ReadStoredDefaults(FileSystem* fs,
+                                                 const std::string& state_dir);
+
+// Gives the keys that the run file leaves open the values in
+// RunConfig::defaults. A fork's file may change a key that others follow from,
+// such as the preset. Those others then get the defaults of a new run.
+void ApplyStoredDefaults(const RunFile& file, const std::string& state_dir);
+
+// Adds the values of the keys that are still open to RunConfig::defaults.
+void RecordDefaults(const RunFile& file);
+
+// Writes RunConfig::defaults into the run's state directory.
+absl::Status SaveDefaults(FileSystem* fs, const RunConfig& config);
+
+}  // namespace diloco
+
+#endif  // COORDINATOR_CONFIG_STORED_DEFAULTS_H_

@@ -8,6 +8,7 @@
 #include <memory>
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "absl/time/clock.h"
 #include "common/base/environment.h"
@@ -19,9 +20,9 @@
 #include "common/base/periodic_task.h"
 #include "common/base/process.h"
 #include "common/base/shutdown.h"
+#include "common/base/utf8.h"
 #include "common/base/version.h"
-#include "common/flags/command_line.h"
-#include "common/flags/help.h"
+#include "common/flags/arguments.h"
 #include "common/io/disk_watch.h"
 #include "common/io/openssl_check.h"
 #include "common/security/http_proxy.h"
@@ -31,38 +32,64 @@
 
 namespace {
 
-std::string Usage() {
-  return diloco::HelpHeading(
-             "diloco-coordinator --config FILE [flags]",
-             "Coordinate one run: keep the global model, open "
-             "rounds and aggregate the\n"
-             "workers' updates. Stop it with SIGTERM or "
-             "Ctrl-C. It resumes on restart.\n"
-             "With --aggregator, give --coordinator instead of --config.") +
-         diloco::HelpSection(
-             "flags",
-             {{"--config FILE", "run file (see deploy/examples/run.yaml)"},
-              {"--accept", "apply edits of the run file to an existing run"},
-              {"--standby", "with a store: take over when the leader fails"},
-              {"--aggregator",
-               "with a store: only validate and aggregate updates"},
-              {"--coordinator ADDR", "HOST:PORT that an aggregator works for"},
-              {"--name NAME", "name of an aggregator (default: the host name)"},
-              {"--credentials DIR",
-               "where an aggregator keeps its certificate"},
-              {"--log-level LEVEL", "debug, info (default), warning or error"},
-              {"--log-format NAME",
-               "text (default), or json for one object per line"},
-              {"--version", "print the version"},
-              {"--help", "show this help"}}) +
-         diloco::HelpSection("exit codes",
-                             {{"0", "stopped on request"},
-                              {"1", "failed; the message says why"},
-                              {"2", "wrong usage, or a bad run file"},
-                              {"3", "an aggregator was refused"},
-                              {"75",
-                               "temporary: full disk, or hub or store "
-                               "unavailable; try again"}});
+constexpr char kFooter[] =
+    R"(Stop it with SIGTERM or Ctrl-C. It resumes on restart.
+With --aggregator, give --coordinator instead of --config.
+
+exit codes:
+  0   stopped on request
+  1   failed; the message says why
+  2   wrong usage, or a bad run file
+  3   an aggregator was refused
+  75  temporary: full disk, or hub or store unavailable; try again
+)";
+
+struct DaemonArguments {
+  std::string config;
+  bool accept = false;
+  bool standby = false;
+  bool aggregate = false;
+  diloco::AggregatorFlags aggregator;
+  std::string log_level = "info";
+  std::string log_format = "text";
+};
+
+void DeclareFlags(CLI::App& app, DaemonArguments& a) {
+  const auto add_text = [&app](const char* name, const char* type,
+                               std::string& value, const char* help) {
+    return app.add_option(name, value, help)->type_name(type)->take_last();
+  };
+  const auto add_switch = [&app](const char* name, bool& value,
+                                 const char* help) {
+    return app.add_flag(name, value, help)->check(diloco::TakesNoValue);
+  };
+  add_text("--config", "FILE", a.config,
+           "run file (see deploy/examples/run.yaml)");
+  add_switch("--accept", a.accept,
+             "apply edits of the run file to an existing run");
+  CLI::Option* const standby = add_switch(
+      "--standby", a.standby, "with a store: take over when the leader fails");
+  CLI::Option* const aggregator =
+      add_switch("--aggregator", a.aggregate,
+                 "with a store: only validate and aggregate updates");
+  aggregator->excludes(standby);
+  add_text("--coordinator", "ADDR", a.aggregator.coordinator,
+           "HOST:PORT that an aggregator works for")
+      ->needs(aggregator);
+  add_text("--name", "NAME", a.aggregator.name,
+           "name of an aggregator (default: the host name)")
+      ->needs(aggregator);
+  add_text("--credentials", "DIR", a.aggregator.credentials,
+           "where an aggregator keeps its certificate")
+      ->needs(aggregator);
+  add_text("--log-level", "LEVEL", a.log_level,
+           "debug, info (default), warning or error");
+  add_text("--log-format", "NAME", a.log_format,
+           "text (default), or json for one object per line");
+  app.set_version_flag(
+      "--version", std::string("diloco-coordinator ") + diloco::BuildVersion(),
+      "print the version");
+  app.footer(kFooter);
 }
 
 int Fail(const std::string& text) {
@@ -178,66 +205,35 @@ int main(int argc, char** argv) {
   (void)std::signal(SIGHUP, SIG_IGN);  // A run outlives its terminal.
   PrepareProcess();
   ExitIfOpenSslIsUnusable();
-  for (int i = 1; i < argc; ++i) {
-    const std::string flag = argv[i];
-    if (flag == "--help" || flag == "-h") {
-      std::fputs(Usage().c_str(), stdout);
-      return 0;
-    }
-    if (flag == "--version" || (i == 1 && flag == "version")) {
-      std::printf("diloco-coordinator %s\n", BuildVersion());
-      return 0;
-    }
+  std::vector<std::string> args(argv + 1, argv + argc);
+  if (!args.empty() && args[0] == "version") args[0] = "--version";
+  DaemonArguments a;
+  CLI::App app(
+      "Coordinate one run: keep the global model, open rounds and aggregate "
+      "updates.",
+      "diloco-coordinator");
+  DeclareFlags(app, a);
+  const absl::StatusOr<std::string> reply = ParseArguments(app, args);
+  // The format also applies to the errors below.
+  const absl::Status format = SetLogFormat(a.log_format);
+  for (const absl::Status& status : {reply.status(), format}) {
+    if (status.ok()) continue;
+    return Fail("diloco-coordinator: " + std::string(status.message()));
   }
-  auto line = ParseCommandLine({{"config", FlagArity::kOne},
-                                {"accept", FlagArity::kNone},
-                                {"standby", FlagArity::kNone},
-                                {"aggregator", FlagArity::kNone},
-                                {"coordinator", FlagArity::kOne},
-                                {"name", FlagArity::kOne},
-                                {"credentials", FlagArity::kOne},
-                                {"log-level", FlagArity::kOne},
-                                {"log-format", FlagArity::kOne},
-                                {"version", FlagArity::kNone},
-                                {"help", FlagArity::kNone}},
-                               {argv + 1, argv + argc}, Positionals::kRefused);
-  if (!line.ok()) {
-    return Fail("diloco-coordinator: " + std::string(line.status().message()) +
-                " See diloco-coordinator --help");
+  if (!reply->empty()) {
+    std::fputs(reply->c_str(), stdout);
+    return 0;
   }
-  const auto text_of = [&line](const char* flag) {
-    return line->flags.contains(flag) ? line->flags[flag].back() : "";
-  };
-  const std::string config_path = text_of("config");
-  for (const std::string& value : line->flags["log-format"]) {
-    if (const absl::Status set = SetLogFormat(value); !set.ok()) {
-      return Fail("diloco-coordinator: " + std::string(set.message()));
-    }
+  LogLevel level;
+  if (!ParseLogLevel(a.log_level, &level)) {
+    return Fail("diloco-coordinator: --log-level " + Printable(a.log_level) +
+                ": one of debug, info, warning, error");
   }
-  for (const std::string& value : line->flags["log-level"]) {
-    if (LogLevel level; ParseLogLevel(value, &level)) {
-      SetLogLevel(level);
-    } else {
-      return Fail("diloco-coordinator: --log-level " + value +
-                  ": one of debug, info, warning, error");
-    }
+  SetLogLevel(level);
+  if (a.aggregate) return Aggregate(a.aggregator, a.config);
+  if (a.config.empty()) {
+    return Fail("diloco-coordinator: --config FILE is missing\n\n" +
+                HelpText(app));
   }
-  const AggregatorFlags aggregator = {text_of("coordinator"), text_of("name"),
-                                      text_of("credentials")};
-  const bool standby = line->flags.contains("standby");
-  if (line->flags.contains("aggregator")) {
-    if (standby)
-      return Fail(
-          "diloco-coordinator: choose one of --aggregator and --standby");
-    return Aggregate(aggregator, config_path);
-  }
-  if (!(aggregator.coordinator + aggregator.name + aggregator.credentials)
-           .empty())
-    return Fail(
-        "diloco-coordinator: --coordinator, --name and --credentials need "
-        "--aggregator");
-  if (config_path.empty()) {
-    return Fail("diloco-coordinator: --config FILE is missing\n\n" + Usage());
-  }
-  return Coordinate(config_path, line->flags.contains("accept"), standby);
+  return Coordinate(a.config, a.accept, a.standby);
 }

@@ -28,14 +28,13 @@
 #include "common/security/http_proxy.h"
 #include "worker/config.h"
 #include "worker/daemon.h"
+#include "worker/island/island.h"
 #include "worker/island/launcher.h"
 #include "worker/runtime/agent.h"
 #include "worker/site_data.h"
 #include "worker/sync/device_watch.h"
 #include "worker/sync/gpu_fault.h"
 #include "worker/sync/trainer.h"
-#include "worker/tools/flags.h"
-#include "worker/tools/island_flags.h"
 #include "worker/train/device.h"
 #include "worker/train/torch_trainer.h"
 
@@ -183,64 +182,21 @@ absl::Status PrintAndCheck(WorkerConfig config, const RankFlags& ranks) {
 
 }  // namespace
 
-int RunWorker(int argc, char** argv) {
-  std::string config_path;
-  std::string log_level = "info";
-  std::string log_format = "text";
-  bool take_over = false;
-  bool check = false;
-  Flags flags("run",
-              "Join a run and train until it ends. An invitation goes in "
-              "DILOCO_JOIN_TOKEN.");
-  flags.Text("config", &config_path,
-             "worker file (see deploy/examples/worker.yaml)");
-  RankFlags ranks;
-  DeclareRankFlags(ranks, flags);
-  KeyFlag keys[] = {
-      {"device", false, "auto, cpu, cuda or cuda:N (or DILOCO_DEVICE)"},
-      {"text", true, "this site's private text (or DILOCO_TEXT)"},
-      {"scratch", true,
-       "directory for state and credentials (or DILOCO_SCRATCH)"},
-      {"coordinator", false, "HOST:PORT (or DILOCO_COORDINATOR)"},
-      {"proxy", false, kProxyHelp},
-      {"name", false, "this worker's name (or DILOCO_NAME)"},
-      {"shard", true, "token file or quoted pattern (or DILOCO_SHARD)"},
-      {"data-dir", true, "directory of leased data (or DILOCO_DATA_DIR)"},
-      {"idle-timeout", false,
-       "leave a paused or waiting run after this long (or "
-       "DILOCO_IDLE_TIMEOUT)"},
-      {"launcher", false, "auto, slurm or none (or DILOCO_LAUNCHER)", "",
-       "island.launcher"},
-      {"island-shard", false,
-       "auto, none, optimizer or gradients (or DILOCO_ISLAND_SHARD)", "",
-       "island.shard"},
-      {"island-timeout", false,
-       "how long a rank or a device may be silent (or DILOCO_ISLAND_TIMEOUT)",
-       "", "island.timeout"}};
-  for (KeyFlag& key : keys) flags.Text(key.name, &key.value, key.help);
-  std::string field;
-  flags.Text("field", &field, "JSON field or table column of --text");
-  flags.Text("log-level", &log_level, "debug, info, warning or error");
-  flags.Text("log-format", &log_format,
-             "text, or json for one object per line");
-  flags.Switch("take-over", &take_over,
-               "replace a running worker that has the same name");
-  flags.Switch("check", &check, "only check settings and data; print settings");
-  if (const std::optional<int> code = flags.Parse(argc, argv)) return *code;
+int RunWorker(const RunArguments& a, const GivenFlags& flags) {
   LogLevel level;
-  if (!ParseLogLevel(log_level, &level)) {
+  if (!ParseLogLevel(a.log_level, &level)) {
     std::fprintf(stderr, "--log-level %s: one of debug, info, warning, error\n",
-                 log_level.c_str());
+                 a.log_level.c_str());
     return kExitUsage;
   }
-  if (const absl::Status set = SetLogFormat(log_format); !set.ok()) {
+  if (const absl::Status set = SetLogFormat(a.log_format); !set.ok()) {
     PrintStartupError(set.message());
     return kExitUsage;
   }
   SetLogLevel(level);
   SetLogComponent("worker");
   absl::StatusOr<LoadedWorker> loaded =
-      LoadForRank(config_path, OverridesOf(keys), ranks);
+      LoadForRank(a.config, OverridesOf(a.keys), a.ranks);
   if (!loaded.ok()) {
     PrintStartupError(loaded.status().message());
     return kExitUsage;
@@ -250,12 +206,12 @@ int RunWorker(int argc, char** argv) {
   }
   if (loaded->config.text.empty()) {
     flags.WarnIfSet({"field"}, "without --text");
-  } else if (!field.empty()) {
-    loaded->config.text[0].spec.field = Printable(field);
+  } else if (!a.field.empty()) {
+    loaded->config.text[0].spec.field = Printable(a.field);
   }
   AvoidScratchOfOtherRun(loaded->config);
-  if (check) {
-    const absl::Status checked = PrintAndCheck(loaded->config, ranks);
+  if (a.check) {
+    const absl::Status checked = PrintAndCheck(loaded->config, a.ranks);
     // The data may be on another machine.
     if (!checked.ok()) {
       DILOCO_LOG(WARNING) << "a start here would fail: " << checked.message();
@@ -264,8 +220,8 @@ int RunWorker(int argc, char** argv) {
   }
   // A site outlives its terminal. An island's ranks inherit this setting.
   (void)std::signal(SIGHUP, SIG_IGN);
-  const absl::StatusOr<Placement> place =
-      LaunchRanks(loaded->config.island.launcher, ranks, loaded->config.device);
+  const absl::StatusOr<Placement> place = LaunchRanks(
+      loaded->config.island.launcher, a.ranks, loaded->config.device);
   if (!place.ok()) {
     PrintStartupError(place.status().message());
     return ExitCodeOf(place.status());
@@ -277,7 +233,7 @@ int RunWorker(int argc, char** argv) {
     std::_Exit(code);
   });
   const absl::StatusOr<DaemonEnd> end =
-      RunAgent(loaded->config, take_over, *place, island);
+      RunAgent(loaded->config, a.take_over, *place, island);
   int code = ExitCodeOf(end.status());
   if (end.ok() && *end == DaemonEnd::kLeftIdle) {
     code = kExitTemporary;

@@ -3,10 +3,28 @@
 #ifndef WORKER_RUN_COMMAND_H_
 #define WORKER_RUN_COMMAND_H_
 
+#include <string>
+#include <vector>
+
+#include "worker/daemon.h"
+#include "worker/island/placement.h"
+#include "worker/tools/tool.h"
+
 namespace diloco {
 
-// `argv[0]` is the sub-command; returns the process's exit code.
-int RunWorker(int argc, char** argv);
+struct RunArguments {
+  std::string config;
+  RankFlags ranks;
+  std::vector<KeyFlag> keys;
+  std::string field;
+  std::string log_level = "info";
+  std::string log_format = "text";
+  bool take_over = false;
+  bool check = false;
+};
+
+// Returns the process's exit code.
+int RunWorker(const RunArguments& a, const GivenFlags& flags);
 
 }  // namespace diloco
 

@@ -8,46 +8,45 @@
 #include "absl/strings/match.h"
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_replace.h"
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/config/values.h"
-#include "common/flags/command_line.h"
-#include "common/flags/help.h"
+#include "common/flags/arguments.h"
 #include "common/security/http_proxy.h"
 
 namespace diloco {
 namespace {
 
-std::string FlagSection(const std::vector<FlagSpec>& flags) {
-  HelpRows rows;
-  rows.reserve(flags.size());
-  for (const FlagSpec& flag : flags) {
-    rows.emplace_back(absl::StrCat("--", flag.name,
-                                   flag.value.empty() ? "" : " ", flag.value),
-                      flag.help);
-  }
-  return HelpSection("flags", rows);
-}
+constexpr char kProgramFooter[] = R"(exit codes:
+  0   done
+  1   failed; the message says why
+  2   wrong usage, or a bad configuration file
+  3   refused by the coordinator
+  4   the coordinator speaks another version of the protocol
+  75  temporary: the coordinator cannot be reached or does not answer; try again
 
-std::string NameAndArguments(const CommandSpec& command) {
-  std::string text = command.name;
-  for (const std::string& name : command.positional) {
-    absl::StrAppend(&text, " ", name);
-  }
-  return text;
+example:
+  dilococtl status
+  dilococtl watch --rounds --coordinator 10.0.0.5:7600
+
+More about a command: dilococtl COMMAND --help
+)";
+
+// Returns the flags that stand before or after the command's name.
+std::vector<FlagSpec> GlobalFlags() {
+  return {
+      {"coordinator", "HOST:PORT",
+       "coordinator address (default: 127.0.0.1:7600)"},
+      {"credentials", "DIR",
+       "for TLS (default: DILOCO_CREDENTIALS, or state/operator)"},
+      {"proxy", "URL", kProxyHelp},
+      {"json", "", "print JSON instead of text"},
+  };
 }
 
 bool TakesStateDir(const CommandSpec& command) {
   return !command.positional.empty() && command.positional[0] == "[DIR]";
-}
-
-// Its own and those of all commands, in the order of --help.
-std::vector<FlagSpec> FlagsOf(const CommandSpec& command) {
-  std::vector<FlagSpec> flags = command.flags;
-  for (const FlagSpec& flag : GlobalFlags()) {
-    if (!command.local || flag.name == "help") flags.push_back(flag);
-  }
-  return flags;
 }
 
 // What the coordinator keeps and shows to everyone.
@@ -75,7 +74,7 @@ absl::Status CheckValue(const FlagSpec& flag, const std::string& value) {
 }
 
 absl::Status StoreFlag(const FlagSpec& flag, const std::string& value,
-                       Invocation& invocation, bool* help) {
+                       Invocation& invocation) {
   const std::string& name = flag.name;
   if (!flag.value.empty() && value.empty()) {
     return absl::InvalidArgumentError(
@@ -90,9 +89,7 @@ absl::Status StoreFlag(const FlagSpec& flag, const std::string& value,
         name.c_str(),
         name == "proxy" ? "..." : Printable(invocation.Get(name)).c_str());
   }
-  if (name == "help") {
-    *help = true;
-  } else if (name == "json") {
+  if (name == "json") {
     invocation.json = true;
   } else if (name == "coordinator") {
     invocation.coordinator = invocation.flags[name] = value;
@@ -103,31 +100,64 @@ absl::Status StoreFlag(const FlagSpec& flag, const std::string& value,
   return absl::OkStatus();
 }
 
-absl::StatusOr<Invocation> ParseFlags(const CommandSpec& command,
-                                      Invocation invocation,
-                                      const std::vector<std::string>& args,
-                                      Positionals positionals, bool* help) {
-  const std::vector<FlagSpec> known = FlagsOf(command);
-  FlagSyntax syntax;
-  for (const FlagSpec& flag : known) {
-    syntax.emplace(flag.name,
-                   flag.value.empty() ? FlagArity::kNone : FlagArity::kOne);
+// Ends CLI11's parsing with the message of `status`, unless that is OK.
+void StopParsingOnError(const absl::Status& status) {
+  if (!status.ok()) throw CLI::ConversionError(std::string(status.message()));
+}
+
+CLI::Option* DeclareFlag(CLI::App& app, const FlagSpec& flag,
+                         Invocation& invocation) {
+  const std::string name = "--" + flag.name;
+  CLI::Option* const option = flag.value.empty()
+                                  ? app.add_flag(name)->check(TakesNoValue)
+                                  : app.add_option(name)->type_name(flag.value);
+  return option->description(flag.help)->take_all()->each(
+      [flag, &invocation](const std::string& value) {
+        StopParsingOnError(
+            StoreFlag(flag, flag.value.empty() ? "" : value, invocation));
+      });
+}
+
+void DeclarePositional(CLI::App& app, const std::string& name, bool local,
+                       Invocation& invocation) {
+  CLI::Option* const option = app.add_option(
+      absl::StrReplaceAll(name, {{"[", ""}, {"]", ""}, {"...", ""}}));
+  option->required(!name.starts_with('['))->take_all();
+  if (name.ends_with("...")) option->expected(1, -1)->allow_extra_args();
+  option->each([local, &invocation](const std::string& word) {
+    if (word.starts_with('-'))
+      throw CLI::ConversionError("unknown flag " + word);
+    // A local command's arguments are files, whose names may have any byte.
+    if (!local) StopParsingOnError(CheckText("argument", word));
+    invocation.positional.push_back(word);
+  });
+}
+
+void DeclareCommand(CLI::App& app, const CommandSpec& command,
+                    Invocation& invocation) {
+  for (const std::string& name : command.positional) {
+    DeclarePositional(app, name, command.local, invocation);
   }
-  absl::StatusOr<CommandLine> line =
-      ParseCommandLine(syntax, args, positionals);
-  if (!line.ok()) {
-    return absl::InvalidArgumentError(
-        absl::StrCat(line.status().message(), " See dilococtl ", command.name,
-                     command.name.empty() ? "" : " ", "--help"));
-  }
-  for (const FlagSpec& flag : known) {
-    for (const std::string& value : line->flags[flag.name]) {
-      RETURN_IF_ERROR(
-          StoreFlag(flag, flag.value.empty() ? "" : value, invocation, help));
+  for (const FlagSpec& flag : command.flags) DeclareFlag(app, flag, invocation);
+  if (!command.local) {
+    for (const FlagSpec& flag : GlobalFlags()) {
+      CLI::Option* const option = DeclareFlag(app, flag, invocation);
+      // An empty group hides a flag from --help.
+      if (flag.name == "credentials" || flag.name == "proxy") option->group("");
     }
   }
-  invocation.positional = std::move(line->positional);
-  return invocation;
+  app.footer(absl::StrCat(
+      command.details, command.details.empty() ? "" : "\n",
+      TakesStateDir(command) ? "DIR defaults to state.\n" : "",
+      command.local ? "" : "For TLS and proxies, see dilococtl --help.\n\n",
+      "example:\n", command.example));
+}
+
+// Adds a word that --help does not list, and that ends the parsing with `end`.
+template <typename Exception>
+void DeclareHiddenWord(CLI::App& app, const char* word, const Exception& end) {
+  app.add_subcommand(word)->group("")->silent()->preparse_callback(
+      [end](size_t) { throw Exception(end); });
 }
 
 }  // namespace
@@ -142,104 +172,52 @@ std::string Invocation::Get(const std::string& flag) const {
   return it == flags.end() ? "" : it->second;
 }
 
-const std::vector<FlagSpec>& GlobalFlags() {
-  static const auto* const kFlags = new std::vector<FlagSpec>{
-      {"coordinator", "HOST:PORT",
-       "coordinator address (default: 127.0.0.1:7600)"},
-      {"credentials", "DIR",
-       "for TLS (default: DILOCO_CREDENTIALS, or state/operator)"},
-      {"proxy", "URL", kProxyHelp},
-      {"json", "", "print JSON instead of text"},
-      {"help", "", "show this help"},
-  };
-  return *kFlags;
-}
-
-absl::StatusOr<Invocation> TakeGlobals(std::vector<std::string>& args,
-                                       bool* help, bool* version) {
-  CommandSpec program;
-  program.flags = {{"version", "", ""}};
-  ASSIGN_OR_RETURN(Invocation globals,
-                   ParseFlags(program, {}, args, Positionals::kEndFlags, help));
-  *version = globals.flags.erase("version") > 0;
-  args = std::exchange(globals.positional, {});
-  return globals;
-}
-
-absl::StatusOr<Invocation> ParseInvocation(const CommandSpec& command,
-                                           Invocation globals,
-                                           const std::vector<std::string>& args,
-                                           bool* help) {
-  ASSIGN_OR_RETURN(Invocation invocation,
-                   ParseFlags(command, std::move(globals), args,
-                              Positionals::kAnywhere, help));
-  for (const std::string& arg : invocation.positional) {
-    // A local command's are files, whose names may have any byte.
-    if (!command.local) RETURN_IF_ERROR(CheckText("argument", arg));
-  }
-  if (*help) return invocation;
-  if (TakesStateDir(command) && invocation.positional.empty())
-    invocation.positional = {"state"};
-  const size_t wanted = command.positional.size();
-  if (invocation.positional.size() < wanted &&
-      command.positional[invocation.positional.size()][0] != '[') {
-    return absl::InvalidArgumentError(
-        absl::StrCat(command.name, " needs ",
-                     command.positional[invocation.positional.size()],
-                     ". See dilococtl ", command.name, " --help"));
-  }
-  if (invocation.positional.size() > wanted &&
-      (wanted == 0 ||
-       !std::string(command.positional.back()).ends_with("..."))) {
-    return absl::InvalidArgumentError(absl::StrCat(
-        "unexpected argument ", invocation.positional[wanted],
-        invocation.Has("text") ? ". Put a pattern for --text in quotes" : "",
-        ". See dilococtl ", command.name, " --help"));
-  }
-  return invocation;
-}
-
-std::string CommandHelp(const CommandSpec& command) {
-  std::vector<FlagSpec> flags = FlagsOf(command);
-  std::erase_if(flags, [](const FlagSpec& flag) {
-    return flag.name == "credentials" || flag.name == "proxy";
-  });
-  return absl::StrCat(
-      HelpHeading("dilococtl " + NameAndArguments(command) + " [flags]",
-                  command.summary),
-      command.details.empty() ? "" : "\n", command.details,
-      TakesStateDir(command) ? "\nDIR defaults to state.\n" : "",
-      FlagSection(flags),
-      command.local ? "" : "For TLS and proxies, see dilococtl --help.\n",
-      "\nexample:\n", command.example);
-}
-
-std::string ProgramHelp(const std::vector<CommandSpec>& commands) {
-  HelpRows rows;
-  rows.reserve(commands.size());
+absl::StatusOr<ParsedCommand> ParseCommand(
+    const std::vector<CommandSpec>& commands,
+    const std::vector<std::string>& args) {
+  ParsedCommand parsed;
+  Invocation& invocation = parsed.invocation;
+  CLI::App app("Control a DiLoCo run and manage its state directory.",
+               "dilococtl");
+  app.require_subcommand(0, 1);
+  for (const FlagSpec& flag : GlobalFlags()) DeclareFlag(app, flag, invocation);
+  const CLI::Option* const version =
+      app.add_flag("--version")
+          ->description("the same as the command version")
+          ->check(TakesNoValue);
   for (const CommandSpec& command : commands) {
-    if (!command.begins_group.empty())
-      rows.emplace_back(command.begins_group, "");
-    rows.emplace_back(NameAndArguments(command), command.summary);
+    CLI::App* const subcommand =
+        app.add_subcommand(command.name, command.summary);
+    DeclareCommand(*subcommand->group(command.group), command, invocation);
   }
-  return absl::StrCat(
-      HelpHeading("dilococtl [flags] COMMAND [arguments]",
-                  "Control a DiLoCo run and manage its state directory."),
-      HelpSection("commands", rows), FlagSection(GlobalFlags()),
-      HelpSection(
-          "exit codes",
-          {{"0", "done"},
-           {"1", "failed; the message says why"},
-           {"2", "wrong usage, or a bad configuration file"},
-           {"3", "refused by the coordinator"},
-           {"4", "the coordinator speaks another version of the protocol"},
-           {"75",
-            "temporary: the coordinator cannot be reached or does not answer; "
-            "try again"}}),
-      "\nexample:\n"
-      "  dilococtl status\n"
-      "  dilococtl watch --rounds --coordinator 10.0.0.5:7600\n"
-      "\nMore about a command: dilococtl COMMAND --help\n");
+  DeclareHiddenWord(app, "help", CLI::CallForHelp());
+  DeclareHiddenWord(
+      app, "init",
+      CLI::ConversionError("unknown command init; did you mean config init?"));
+  app.footer(kProgramFooter);
+
+  const absl::StatusOr<std::string> help = ParseArguments(app, args);
+  if (!help.ok()) {
+    const absl::string_view problem = help.status().message();
+    const bool expanded = invocation.Has("text") &&
+                          absl::StartsWith(problem, "unexpected argument");
+    return absl::InvalidArgumentError(absl::StrCat(
+        problem, expanded ? ". Put a pattern for --text in quotes" : ""));
+  }
+  parsed.help = *help;
+  if (!parsed.help.empty()) return parsed;
+  const std::string name =
+      version->count() > 0 ? "version" : ChosenCommand(app).get_name();
+  const auto command = std::ranges::find(commands, name, &CommandSpec::name);
+  if (command == commands.end()) {
+    return absl::InvalidArgumentError(
+        "needs a command, such as status; see dilococtl --help");
+  }
+  parsed.command = *command;
+  if (TakesStateDir(*command) && invocation.positional.empty()) {
+    invocation.positional = {"state"};
+  }
+  return parsed;
 }
 
 int ExitCodeOf(const absl::Status& status) {

@@ -48,25 +48,21 @@ struct CommandSpec {
   std::string example = "";  // Lines for --help.
   // Prints its result on stdout; an error becomes one line and an exit code.
   absl::Status (*run)(const Invocation& invocation) = nullptr;
-  std::string begins_group = "";  // --help has this title before the command.
+  std::string group = "";  // --help lists the command under this title.
 };
 
-// Takes the flags before the command's name off `args`.
-absl::StatusOr<Invocation> TakeGlobals(std::vector<std::string>& args,
-                                       bool* help, bool* version);
+struct ParsedCommand {
+  std::string help;  // If not empty, the user asked for this text alone.
+  CommandSpec command;
+  Invocation invocation;
+};
 
-// Parses what follows the command's name. INVALID_ARGUMENT says what is wrong
-// and names the nearest flag.
-absl::StatusOr<Invocation> ParseInvocation(const CommandSpec& command,
-                                           Invocation globals,
-                                           const std::vector<std::string>& args,
-                                           bool* help);
-
-// Flags that stand before or after the command's name.
-const std::vector<FlagSpec>& GlobalFlags();
-
-std::string CommandHelp(const CommandSpec& command);
-std::string ProgramHelp(const std::vector<CommandSpec>& commands);
+// Parses dilococtl's arguments with CLI11, for which each of `commands` is a
+// subcommand. INVALID_ARGUMENT says what is wrong and names the nearest flag or
+// command.
+absl::StatusOr<ParsedCommand> ParseCommand(
+    const std::vector<CommandSpec>& commands,
+    const std::vector<std::string>& args);
 
 int ExitCodeOf(const absl::Status& status);
 

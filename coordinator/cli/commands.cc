@@ -6,7 +6,6 @@
 #include <string>
 
 #include "absl/strings/str_cat.h"
-#include "common/base/edit_distance.h"
 #include "common/base/utf8.h"
 #include "coordinator/cli/access.h"
 
@@ -49,7 +48,7 @@ std::vector<CommandSpec> AllCommands() {
   std::vector<CommandSpec> all;
   const auto add = [&all](const char* group,
                           std::vector<CommandSpec> commands) {
-    commands.front().begins_group = group;
+    for (CommandSpec& command : commands) command.group = group;
     all.insert(all.end(), commands.begin(), commands.end());
   };
   add("everyday", {ConfigCommand(), InviteCommand(), StatusCommand(),
@@ -69,42 +68,15 @@ std::vector<CommandSpec> AllCommands() {
 }
 
 int RunDilococtl(const std::vector<std::string>& args) {
-  const std::vector<CommandSpec> commands = AllCommands();
-  std::vector<std::string> rest = args;
-  bool help = false;
-  bool version = false;
-  absl::StatusOr<Invocation> globals = TakeGlobals(rest, &help, &version);
-  if (!globals.ok()) return Complain(globals.status());
-  if (version) rest = {"version"};
-  if (help || (!rest.empty() && rest[0] == "help" && rest.size() == 1)) {
-    return Print(ProgramHelp(commands));
+  absl::StatusOr<ParsedCommand> parsed = ParseCommand(AllCommands(), args);
+  if (!parsed.ok()) return Complain(parsed.status());
+  if (!parsed->help.empty()) return Print(parsed->help);
+  if (!parsed->command.local) {
+    absl::Status applied = ApplyProxy(parsed->invocation);
+    if (applied.ok()) applied = ApplyCredentials(parsed->invocation);
+    if (!applied.ok()) return Complain(applied);
   }
-  if (rest.empty()) {
-    return Complain(absl::InvalidArgumentError(
-        "needs a command, such as status; see dilococtl --help"));
-  }
-  std::vector<std::string> names;
-  for (const CommandSpec& command : commands) names.push_back(command.name);
-  for (const CommandSpec& command : commands) {
-    if (command.name != rest[0]) continue;
-    rest.erase(rest.begin());
-    absl::StatusOr<Invocation> invocation =
-        ParseInvocation(command, *globals, rest, &help);
-    if (!invocation.ok()) return Complain(invocation.status());
-    if (help) return Print(CommandHelp(command));
-    if (!command.local) {
-      absl::Status applied = ApplyProxy(*invocation);
-      if (applied.ok()) applied = ApplyCredentials(*invocation);
-      if (!applied.ok()) return Complain(applied);
-    }
-    return Finish(command.run(*invocation));
-  }
-  const std::string nearest =
-      rest[0] == "init" ? "config init" : NearestName(rest[0], names);
-  return Complain(absl::InvalidArgumentError(absl::StrCat(
-      "unknown command ", rest[0],
-      nearest.empty() ? "" : absl::StrCat("; did you mean ", nearest, "?"),
-      " See dilococtl --help")));
+  return Finish(parsed->command.run(parsed->invocation));
 }
 
 }  // namespace diloco

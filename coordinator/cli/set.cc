@@ -87,7 +87,7 @@ CommandSpec SetCommand() {
   CommandSpec command;
   command.name = "set";
   command.summary = "change settings during a run";
-  command.positional = {"[KEY VALUE]..."};
+  command.positional = {"[KEY]", "[VALUE]..."};
   command.flags = {
       {"list", "", "list the changeable keys, values and bounds"},
       {"restart-schedule", "", "warm up and decay again, up to train.tokens"},

@@ -98,10 +98,7 @@ def configuration_page() -> list[str]:
 
 
 def help_block(*command: str) -> str:
-    text = output_of(*command, "--help")
-    if command[-1] == "tokenize":  # Its default depends on the machine.
-        text = re.sub(r"(--threads .*default: )\d+", r"\1all cores", text)
-    return f"```text\n{text}```"
+    return f"```text\n{output_of(*command, '--help')}```"
 
 
 def program_help(program: str, heading: str) -> list[str]:

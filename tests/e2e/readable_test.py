@@ -70,7 +70,7 @@ class Readable(unittest.TestCase):
         def help_of(*command):
             return harness.run([*command, "--help"], check=True).stdout
 
-        self.assertRegex(help_of(harness.CTL), r"commands:\n everyday:\n  config .*\n  invite ")
+        self.assertRegex(help_of(harness.CTL), r"\neveryday:\n  config .*\n  invite ")
         self.assertRegex(help_of(harness.WORKER, "run"), "(?s)--ranks.*--text.*--proxy.*--log-")
         self.assertIn("DIR defaults to state", help_of(harness.CTL, "backup"))
         self.assertNotIn("--proxy", help_of(harness.CTL, "backup"))

@@ -37,7 +37,7 @@ MAY_INCLUDE = {
     "common/model": ["common/base", "common/io", "common/tensor"],
     "common/config": ["common/base", "common/io", "common/data",
                       "common/tensor", "common/model"],
-    "common/flags": ["common/base"],
+    "common/flags": ["common/base", "common/config"],
     "common/bucket": ["common/base", "common/io", "common/tensor", "common/hub",
                       "common/security"],
     "common/hub": ["common/base", "common/io", "common/config", "common/model",

@@ -6,7 +6,7 @@ diloco_library(worker_simulate
 if(DILOCO_BUILD_WORKER_TORCH)
   add_library(simulate_command STATIC simulate_command.cc)
   target_link_libraries(simulate_command PUBLIC worker_simulate
-    PRIVATE diloco_options coordinator_run_options worker_tools worker_train nlohmann_json::nlohmann_json)
+    PRIVATE diloco_options common_flags coordinator_run_options worker_tools worker_train nlohmann_json::nlohmann_json)
   target_precompile_headers(simulate_command REUSE_FROM precompiled_base)
   diloco_program(diloco-simulate SOURCES main.cc LIBS simulate_command)
 endif()

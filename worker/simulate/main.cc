@@ -5,7 +5,7 @@
 
 #include "common/base/process.h"
 #include "worker/simulate/simulate_command.h"
-#include "worker/tools/flags.h"
+#include "worker/tools/tool.h"
 
 int main(int argc, char** argv) {
   diloco::PrepareProcess();

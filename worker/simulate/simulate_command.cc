@@ -1,6 +1,7 @@
 #include "worker/simulate/simulate_command.h"
 
 #include <algorithm>
+#include <cstdio>
 #include <cstdlib>
 #include <functional>
 #include <optional>
@@ -14,10 +15,12 @@
 #include "absl/strings/str_split.h"
 #include "common/base/clock.h"
 #include "common/base/logging.h"
+#include "common/base/resources.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
 #include "common/config/numbers.h"
 #include "common/data/dataset_manifest.h"
+#include "common/flags/arguments.h"
 #include "common/io/pattern.h"
 #include "coordinator/config/config.h"
 #include "coordinator/config/run_inputs.h"
@@ -26,7 +29,7 @@
 #include "worker/limits.h"
 #include "worker/runtime/shard_source.h"
 #include "worker/simulate/simulated_run.h"
-#include "worker/tools/flags.h"
+#include "worker/tools/tool.h"
 #include "worker/train/torch_trainer.h"
 
 namespace diloco {
@@ -61,49 +64,55 @@ struct Arguments {
   uint64_t micro_batch = 0;
 };
 
-void DeclareFlags(Arguments& a, Flags& flags) {
-  flags.Text("config", &a.config, "the run file");
-  flags.List("data", &a.data,
-             "comma-separated shards, or a directory with dataset.json; "
-             "assigned to workers in turn; not with data.text");
-  flags.Text("dtype", &a.dtype,
-             "id width of headerless shards: uint16 or uint32");
-  flags.Text("out", &a.out, "output directory; must not exist");
-  flags.Count(
-      "workers", &a.workers,
+void DeclareFlags(Arguments& a, CLI::App& command) {
+  command.option_defaults()->take_last()->always_capture_default();
+  command.add_option("--config", a.config, "the run file")->required();
+  AddList(command, "--data", a.data,
+          "comma-separated shards, or a directory with dataset.json; "
+          "assigned to workers in turn; not with data.text");
+  command.add_option("--dtype", a.dtype,
+                     "id width of headerless shards: uint16 or uint32");
+  command.add_option("--out", a.out, "output directory; must not exist")
+      ->required();
+  AddCount(
+      command, "--workers", a.workers,
       "number of workers; 0 is one per name or shard, or else join.expected", 0,
       kMaxWorkers);
-  flags.List("names", &a.names,
-             "comma-separated worker names (default: w1,w2,...)");
-  flags.List("speeds", &a.speeds,
-             "relative worker speeds, such as 1,0.5; the last repeats");
-  flags.List("links", &a.links,
-             "worker links in bit/s with optional one-way latency, such as "
-             "100M,10M/20ms; the last repeats; none is unlimited");
-  flags.Text("coordinator-link", &a.coordinator_link,
-             "bit/s of the link that all workers share");
-  flags.Text("step-time", &a.step_time, "duration of an inner step at speed 1");
-  flags.Real("jitter", &a.jitter,
-             "share by which a step's duration varies at random, such as 0.1");
-  flags.Real("drop", &a.drop,
-             "probability that an update is dropped; its worker trains on from "
-             "its own weights");
-  flags.List("join", &a.join, "workers that start late, as NAME@ROUND");
-  flags.List("leave", &a.leave, "workers that stop for good, as NAME@ROUND");
-  flags.List("kill", &a.kill,
-             "workers to kill, as NAME@ROUND, such as w3@5,w1@9");
-  flags.Text("back-after", &a.back_after,
-             "time until a killed worker restarts");
-  flags.Text("decisions", &a.decisions,
-             "state directory or backup whose rounds to replay");
-  flags.Text("checkpoint-every", &a.checkpoint_every,
-             "time between worker checkpoints");
-  flags.Threads(&a.threads, "compute threads, or auto; 1 is reproducible");
-  flags.Count("micro-batch", &a.micro_batch,
-              "sequences per forward pass; 0 is the whole batch");
-  flags.Text("device", &a.device, "auto, cpu, cuda or cuda:N");
-  flags.Text("log-level", &a.log_level, "debug, info, warning or error");
-  for (const char* name : {"config", "out"}) flags.Require(name);
+  AddList(command, "--names", a.names,
+          "comma-separated worker names (default: w1,w2,...)");
+  AddList(command, "--speeds", a.speeds,
+          "relative worker speeds, such as 1,0.5; the last repeats");
+  AddList(command, "--links", a.links,
+          "worker links in bit/s with optional one-way latency, such as "
+          "100M,10M/20ms; the last repeats; none is unlimited");
+  command.add_option("--coordinator-link", a.coordinator_link,
+                     "bit/s of the link that all workers share");
+  command.add_option("--step-time", a.step_time,
+                     "duration of an inner step at speed 1");
+  AddReal(command, "--jitter", a.jitter,
+          "share by which a step's duration varies at random, such as 0.1");
+  AddReal(command, "--drop", a.drop,
+          "probability that an update is dropped; its worker trains on from "
+          "its own weights");
+  AddList(command, "--join", a.join, "workers that start late, as NAME@ROUND");
+  AddList(command, "--leave", a.leave,
+          "workers that stop for good, as NAME@ROUND");
+  AddList(command, "--kill", a.kill,
+          "workers to kill, as NAME@ROUND, such as w3@5,w1@9");
+  command.add_option("--back-after", a.back_after,
+                     "time until a killed worker restarts");
+  command.add_option("--decisions", a.decisions,
+                     "state directory or backup whose rounds to replay");
+  command.add_option("--checkpoint-every", a.checkpoint_every,
+                     "time between worker checkpoints");
+  AddCount(command, "--threads", a.threads,
+           "compute threads, or auto; 1 is reproducible", 1, kMaxThreads,
+           static_cast<uint64_t>(AutoThreads()));
+  AddCount(command, "--micro-batch", a.micro_batch,
+           "sequences per forward pass; 0 is the whole batch");
+  command.add_option("--device", a.device, "auto, cpu, cuda or cuda:N");
+  command.add_option("--log-level", a.log_level,
+                     "debug, info, warning or error");
 }
 
 absl::Status FlagError(absl::string_view flag, absl::string_view what) {
@@ -472,10 +481,20 @@ absl::Status RunAll(const Arguments& a, const Simulator& simulate) {
 
 int RunSimulate(int argc, char** argv, const Simulator& simulate) {
   Arguments a;
-  Flags flags("simulate",
-              "Simulate a whole run: real training in virtual time.");
-  DeclareFlags(a, flags);
-  if (const auto code = flags.Parse(argc, argv)) return *code;
+  CLI::App app("Simulate a whole run: real training in virtual time.",
+               "diloco-worker simulate");
+  DeclareFlags(a, app);
+  const absl::StatusOr<std::string> reply =
+      ParseArguments(app, std::vector<std::string>(argv + 1, argv + argc));
+  if (!reply.ok()) {
+    absl::FPrintF(stderr, "simulate: %s\n", reply.status().message());
+    return kExitUsage;
+  }
+  if (!reply->empty()) {
+    std::fputs(reply->c_str(), stdout);
+    return kExitOk;
+  }
+  WarnOfIgnoredValues(app);
   LogLevel level;
   if (!ParseLogLevel(a.log_level, &level)) {
     absl::FPrintF(stderr,

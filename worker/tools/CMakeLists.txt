@@ -12,7 +12,6 @@ else()
     EXCLUDE ${needs_torch}
     PRECOMPILED hot)
 endif()
-target_link_libraries(worker_tools PRIVATE common_flags)
 if(DILOCO_BUILD_WORKER_TORCH)
   target_link_libraries(worker_tools INTERFACE $<LINK_ONLY:common_rpc>)  # For doctor.
 endif()

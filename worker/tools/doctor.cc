@@ -6,10 +6,8 @@
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
 #include "common/base/resources.h"
-#include "common/security/http_proxy.h"
 #include "worker/tools/doctor_site.h"
-#include "worker/tools/flags.h"
-#include "worker/tools/island_flags.h"
+#include "worker/tools/tool.h"
 #include "worker/train/cpu/simd.h"
 #include "worker/train/diagnosis.h"
 #include "worker/train/island/c10d_group.h"
@@ -154,37 +152,18 @@ int Conclude(bool passed) {
 
 }  // namespace
 
-int RunDoctor(int argc, char** argv) {
-  std::string name = "auto";
-  bool list = false;
-  Flags flags(
-      "doctor",
-      "Check the driver, the libraries and a device, and time a few steps.");
-  flags.Text("device", &name, "the device to test: auto, cpu, cuda or cuda:N");
-  std::string scratch, coordinator, proxy;
-  flags.Text(
-      "scratch", &scratch,
-      "also check this worker's disk, certificate, clock, link and store");
-  flags.Text(
-      "coordinator", &coordinator,
-      "HOST:PORT, instead of the address in DILOCO_JOIN_TOKEN or --scratch");
-  flags.Text("proxy", &proxy, kProxyHelp);
-  flags.Switch("list-devices", &list,
-               "only print the usable devices, one a line, and after # why "
-               "others are not");
-  IslandFlags island_flags(flags);
-  if (const auto code = flags.Parse(argc, argv)) return *code;
-  if (list) {
+int RunDoctor(const DoctorArguments& a) {
+  if (a.list) {
     PrintUsableDevices(*CurrentGpuPlatform());
     return kExitOk;
   }
-  const absl::StatusOr<Island*> island = island_flags.Launch(
-      {.threads = 0, .device = name}, {{"command", "doctor"}});
+  const absl::StatusOr<Island*> island = a.island.Launch(
+      {.threads = 0, .device = a.device}, {{"command", "doctor"}});
   if (!island.ok()) {
     absl::FPrintF(stderr, "doctor: %s\n", island.status().message());
     return ExitCodeOfTool(island.status());
   }
-  if (!PrintSite(scratch, coordinator, proxy)) {
+  if (!PrintSite(a.scratch, a.coordinator, a.proxy)) {
     if (*island != nullptr) (*island)->Exit(Conclude(false));
     return Conclude(false);
   }
@@ -194,7 +173,7 @@ int RunDoctor(int argc, char** argv) {
     const bool passed = HasPlugins((*island)->device());
     (*island)->Exit(Conclude(PrintIsland(**island) && passed));
   }
-  const absl::StatusOr<Device> device = OpenDevice(name);
+  const absl::StatusOr<Device> device = OpenDevice(a.device);
   if (!device.ok()) {
     absl::FPrintF(stderr, "doctor: %s\n", device.status().message());
     return ExitCodeOfTool(device.status());

@@ -2,9 +2,21 @@
 #ifndef WORKER_TOOLS_DOCTOR_H_
 #define WORKER_TOOLS_DOCTOR_H_
 
+#include <string>
+
+#include "worker/tools/island_flags.h"
+
 namespace diloco {
 
-int RunDoctor(int argc, char** argv);
+struct DoctorArguments {
+  std::string device = "auto";
+  std::string scratch, coordinator, proxy;
+  bool list = false;
+  IslandFlags island;
+};
+
+// Returns the process's exit code.
+int RunDoctor(const DoctorArguments& a);
 
 }  // namespace diloco
 

@@ -5,7 +5,7 @@
 #include "absl/strings/str_format.h"
 #include "common/base/utf8.h"
 #include "common/hub/hub.h"
-#include "worker/tools/flags.h"
+#include "worker/tools/tool.h"
 
 namespace diloco {
 namespace {
@@ -22,15 +22,8 @@ absl::StatusOr<std::string> Download(const std::string& flag,
 
 }  // namespace
 
-int RunDownload(int argc, char** argv) {
-  std::string model;
-  std::string tokenizer;
-  Flags flags("download",
-              "Download a model or a tokenizer and print its directory.");
-  flags.Text("model", &model, "hub name: OWNER/NAME[@REVISION]");
-  flags.Text("tokenizer", &tokenizer,
-             "instead of --model: only the tokenizer of this hub name");
-  if (const auto code = flags.Parse(argc, argv)) return *code;
+int RunDownload(const DownloadArguments& arguments) {
+  const auto& [model, tokenizer] = arguments;
   if (model.empty() == tokenizer.empty()) {
     absl::FPrintF(stderr, "download: give either --model or --tokenizer\n");
     return kExitUsage;

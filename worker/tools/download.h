@@ -3,10 +3,17 @@
 #ifndef WORKER_TOOLS_DOWNLOAD_H_
 #define WORKER_TOOLS_DOWNLOAD_H_
 
+#include <string>
+
 namespace diloco {
 
-// `argv[0]` is the sub-command. Returns the process's exit code.
-int RunDownload(int argc, char** argv);
+struct DownloadArguments {
+  std::string model;
+  std::string tokenizer;
+};
+
+// Returns the process's exit code.
+int RunDownload(const DownloadArguments& arguments);
 
 }  // namespace diloco
 

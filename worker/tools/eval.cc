@@ -25,9 +25,7 @@
 #include "common/tokenizer/tokenizer.h"
 #include "worker/data/token_dataset.h"
 #include "worker/tools/bytes_per_token.h"
-#include "worker/tools/flags.h"
 #include "worker/tools/own_tokenizer.h"
-#include "worker/tools/text_flags.h"
 #include "worker/train/evaluator.h"
 
 namespace diloco {
@@ -35,7 +33,6 @@ namespace {
 
 constexpr uint64_t kLongestWindow = 1024;  // Unless asked for.
 constexpr uint64_t kTokensAtATime = 8192;
-constexpr uint64_t kMaxWindow = 1 << 24;
 
 // What is predicted: windows of seq_len + 1 ids that share their ends.
 struct Windows {
@@ -231,32 +228,8 @@ absl::StatusOr<EvalReport> EvaluateModel(
   return report;
 }
 
-int RunEval(int argc, char** argv) {
-  EvalOptions options;
-  std::string dtype = "uint16";
-  uint64_t threads = 1;
-  bool json = false;
-  Flags flags("eval", "Measure a model's loss on a shard or text.");
-  flags.Text("model", &options.model, "Hugging Face directory or hub name");
-  flags.List("data", &options.data, "shards of token ids, instead of --text");
-  flags.List("text", &options.text, kTextInputsHelp);
-  EncodeFlags text_flags(&flags, &options);
-  flags.Text(
-      "tokenizer", &options.tokenizer,
-      "for --text: tokenizer.json, a SentencePiece model, a hub name, or bytes "
-      "(default: the model's)");
-  flags.Text("dtype", &dtype,
-             "id width of a headerless shard: uint16 or uint32");
-  flags.Count("seq-len", &options.seq_len,
-              "tokens per sequence; 0 is the model's limit, up to 1024", 0,
-              kMaxWindow);
-  flags.Count("tokens", &options.tokens,
-              "maximum tokens to evaluate; 0 is all");
-  flags.Text("device", &options.device, "auto, cpu, cuda or cuda:N");
-  flags.Threads(&threads, "compute threads, or auto");
-  flags.Switch("json", &json, "print one line of JSON");
-  flags.Require("model");
-  if (const auto code = flags.Parse(argc, argv)) return *code;
+int RunEval(const EvalArguments& a, const GivenFlags& flags) {
+  EvalOptions options = a.options;
   if (options.text.empty()) {
     flags.WarnIfSet({"tokenizer", "field", "split", "subset", "encoding",
                      "json-lines", "document-per-line", "document-per-file",
@@ -267,9 +240,9 @@ int RunEval(int argc, char** argv) {
   }
   const bool show = ::isatty(STDERR_FILENO) != 0;
   absl::StatusOr<EvalReport> report = [&]() -> absl::StatusOr<EvalReport> {
-    ASSIGN_OR_RETURN(options.framing, text_flags.Finish());
-    ASSIGN_OR_RETURN(options.format, ParseTokenFormat(dtype));
-    options.threads = static_cast<int>(threads);
+    ASSIGN_OR_RETURN(options.framing, a.encode.Apply(flags, options));
+    ASSIGN_OR_RETURN(options.format, ParseTokenFormat(a.dtype));
+    options.threads = static_cast<int>(a.threads);
     FileSystem* const fs = FileSystem::Posix();
     ASSIGN_OR_RETURN(options.model, LocateModel(fs, options.model));
     ASSIGN_OR_RETURN(options.tokenizer, LocateTokenizer(fs, options.tokenizer));
@@ -284,7 +257,7 @@ int RunEval(int argc, char** argv) {
     return ExitCodeOfTool(report.status());
   }
   const double perplexity = std::exp(report->loss);
-  if (json) {
+  if (a.json) {
     nlohmann::ordered_json out;
     out["loss"] = report->loss;
     out["perplexity"] = perplexity;

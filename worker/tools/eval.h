@@ -12,6 +12,8 @@
 #include "common/data/token_file.h"
 #include "common/io/file_system.h"
 #include "common/text/document_encoder.h"
+#include "worker/tools/text_flags.h"
+#include "worker/tools/tool.h"
 
 namespace diloco {
 
@@ -46,8 +48,16 @@ absl::StatusOr<EvalReport> EvaluateModel(
     FileSystem* fs, const EvalOptions& options,
     const std::function<void(uint64_t done, uint64_t all)>& on_progress);
 
-// `argv[0]` is the sub-command; returns the process's exit code.
-int RunEval(int argc, char** argv);
+struct EvalArguments {
+  EvalOptions options;
+  EncodeFlags encode;
+  std::string dtype = "uint16";
+  uint64_t threads = 1;
+  bool json = false;
+};
+
+// Returns the process's exit code.
+int RunEval(const EvalArguments& a, const GivenFlags& flags);
 
 }  // namespace diloco
 

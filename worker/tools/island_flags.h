@@ -5,28 +5,20 @@
 #include <string>
 
 #include "worker/island/island.h"
-#include "worker/tools/flags.h"
 
 namespace diloco {
 
-// Declares --ranks, --nodes and --node-rank.
-void DeclareRankFlags(RankFlags& ranks, Flags& flags);
-
-// Declares the rank flags and the `island` settings, for a command that reads
-// no worker file.
-class IslandFlags {
- public:
-  explicit IslandFlags(Flags& flags);
+// The rank flags and the `island` settings of a command that reads no worker
+// file.
+struct IslandFlags {
+  RankFlags ranks;
+  std::string launcher = "auto", shard = "auto", timeout = "2m";
 
   // Starts the ranks, and returns only on rank 0. Returns null if there is a
   // single process.
   absl::StatusOr<Island*> Launch(
       const TorchOptions& torch,
       std::map<std::string, std::string> must_match) const;
-
- private:
-  RankFlags ranks_;
-  std::string launcher_ = "auto", shard_ = "auto", timeout_ = "2m";
 };
 
 }  // namespace diloco

@@ -17,25 +17,11 @@
 #include "common/tensor/layout.h"
 #include "common/text/marker_finder.h"
 #include "common/tokenizer/tokenizer.h"
-#include "worker/tools/flags.h"
 #include "worker/tools/own_tokenizer.h"
 #include "worker/train/generator.h"
 
 namespace diloco {
 namespace {
-
-// Far beyond what anybody reads; each one takes memory until the end.
-constexpr uint64_t kMaxTokens = 1 << 20;
-
-struct SampleSettings {
-  std::string model;
-  std::string prompt;
-  std::string tokenizer;
-  bool special_tokens = false;
-  uint64_t threads = 1;
-  std::string device = "auto";
-  SampleOptions options;
-};
 
 absl::StatusOr<std::string> Sample(FileSystem* fs, SampleSettings settings) {
   ASSIGN_OR_RETURN(settings.model, LocateModel(fs, settings.model));
@@ -91,27 +77,7 @@ absl::StatusOr<std::string> Sample(FileSystem* fs, SampleSettings settings) {
 
 }  // namespace
 
-int RunSample(int argc, char** argv) {
-  SampleSettings settings;
-  Flags flags("sample", "Continue a prompt with a trained model.");
-  flags.Text("model", &settings.model, "Hugging Face directory or hub name");
-  flags.Text("prompt", &settings.prompt, "the text to continue");
-  flags.Text("tokenizer", &settings.tokenizer,
-             "tokenizer.json, a SentencePiece model, a hub name, or bytes "
-             "(default: the model's)");
-  flags.Switch("special-tokens", &settings.special_tokens,
-               "encode text such as </s> as a special token");
-  flags.Count("tokens", &settings.options.tokens,
-              "maximum number of new tokens", 1, kMaxTokens);
-  flags.Real("temperature", &settings.options.temperature,
-             "sampling temperature; 0 is greedy");
-  flags.Real("top-p", &settings.options.top_p,
-             "probability mass for nucleus sampling");
-  flags.Count("seed", &settings.options.seed, "sampling seed");
-  flags.Text("device", &settings.device, "auto, cpu, cuda or cuda:N");
-  flags.Threads(&settings.threads, "compute threads, or auto");
-  flags.Require("model");
-  if (const auto code = flags.Parse(argc, argv)) return *code;
+int RunSample(const SampleSettings& settings, const GivenFlags& flags) {
   if (settings.options.temperature == 0) {
     flags.WarnIfSet({"top-p", "seed"}, "with --temperature 0");
   }

@@ -3,10 +3,26 @@
 #ifndef WORKER_TOOLS_SAMPLE_H_
 #define WORKER_TOOLS_SAMPLE_H_
 
+#include <cstdint>
+#include <string>
+
+#include "worker/tools/tool.h"
+#include "worker/train/generator.h"
+
 namespace diloco {
 
-// `argv[0]` is the sub-command; returns the process's exit code.
-int RunSample(int argc, char** argv);
+struct SampleSettings {
+  std::string model;
+  std::string prompt;
+  std::string tokenizer;
+  bool special_tokens = false;
+  uint64_t threads = 1;
+  std::string device = "auto";
+  SampleOptions options;
+};
+
+// Returns the process's exit code.
+int RunSample(const SampleSettings& settings, const GivenFlags& flags);
 
 }  // namespace diloco
 

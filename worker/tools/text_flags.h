@@ -1,43 +1,29 @@
-// Declares the flags that the commands for text have in common.
+// Turns the flags that the commands for text have in common into options.
 #ifndef WORKER_TOOLS_TEXT_FLAGS_H_
 #define WORKER_TOOLS_TEXT_FLAGS_H_
 
 #include <string>
 
 #include "common/text/document_encoder.h"
-#include "worker/tools/flags.h"
+#include "worker/tools/tool.h"
 
 namespace diloco {
 
-// Declares the flags of TextOptions. `flags` and `options` must outlive this
-// object.
-class TextFlags {
- public:
-  TextFlags(Flags* flags, TextOptions* options);
-  // Completes the options once the flags have been parsed.
-  void Finish();
+// Completes `options` from the value of --json-lines.
+void ApplyJsonLines(bool json_lines, const GivenFlags& flags,
+                    TextOptions& options);
 
- private:
-  Flags* const flags_;
-  TextOptions* const options_;
-  bool json_lines_ = false;
-};
+// The flags for encoding text that are not fields of EncodeOptions.
+struct EncodeFlags {
+  bool json_lines = false;
+  bool per_line = false;
+  bool per_file = false;
+  bool bos = false;
+  std::string separator;
 
-// Does the same for EncodeOptions.
-class EncodeFlags {
- public:
-  EncodeFlags(Flags* flags, EncodeOptions* options);
-  // Returns what ResolveFraming needs.
-  absl::StatusOr<Framing> Finish();
-
- private:
-  Flags* const flags_;
-  EncodeOptions* const options_;
-  TextFlags text_;
-  bool per_line_ = false;
-  bool per_file_ = false;
-  bool bos_ = false;
-  std::string separator_;
+  // Completes `options`, and returns what ResolveFraming needs.
+  absl::StatusOr<Framing> Apply(const GivenFlags& flags,
+                                EncodeOptions& options) const;
 };
 
 }  // namespace diloco

@@ -1,5 +1,4 @@
-// The command line of tokenize: flags, a line that shows how far it is, a
-// table.
+// The command line of tokenize: a line that shows how far it is, and a table.
 #include "worker/tools/tokenize_command.h"
 
 #include <unistd.h>
@@ -11,13 +10,10 @@
 
 #include "absl/strings/str_format.h"
 #include "common/base/clock.h"
-#include "common/base/resources.h"
 #include "common/base/status_macros.h"
 #include "common/hub/hub.h"
 #include "common/text/text_inputs.h"
 #include "common/text/tokenize.h"
-#include "worker/tools/flags.h"
-#include "worker/tools/text_flags.h"
 
 namespace diloco {
 namespace {
@@ -93,32 +89,8 @@ void PrintResult(const DatasetManifest& manifest,
 
 }  // namespace
 
-int RunTokenize(int argc, char** argv) {
-  TokenizeOptions options;
-  std::string dtype = "auto";
-  std::string in;
-  options.threads = UsableCpus();
-  Flags flags("tokenize", "Convert text, or lists of token ids, into shards.");
-  flags.List("in", &in, kTextInputsHelp);
-  flags.Text("out", &options.out, "directory for the shards and dataset.json");
-  flags.Text("tokenizer", &options.tokenizer_file,
-             "tokenizer.json, a SentencePiece model, their directory, a hub "
-             "name, or bytes");
-  flags.Text("dtype", &dtype, "token id width: uint16, uint32 or auto");
-  EncodeFlags text_flags(&flags, &options);
-  flags.Threads(&options.threads, "encoding threads");
-  flags.Count("valid-every", &options.valid_every,
-              "send every n-th document to valid.bin; 0 disables it");
-  flags.Count(
-      "valid-tokens", &options.valid_tokens,
-      "stop adding to valid.bin at so many tokens, such as 10M; 0 is no limit");
-  flags.Count(
-      "max-tokens", &options.max_tokens,
-      "stop after the document that reaches so many tokens; 0 is no limit");
-  flags.Count("parts", &options.parts, "number of training shards");
-  flags.Require("in");
-  flags.Require("out");
-  if (const auto code = flags.Parse(argc, argv)) return *code;
+int RunTokenize(const TokenizeArguments& a, const GivenFlags& flags) {
+  TokenizeOptions options = a.options;
   if (options.valid_every == 0)
     flags.WarnIfSet({"valid-tokens"}, "without --valid-every");
   if (options.tokenizer_file == kBytesTokenizer) {
@@ -136,14 +108,14 @@ int RunTokenize(int argc, char** argv) {
     absl::FPrintF(stderr, "tokenize: %s\n", note);
   };
   const auto manifest = [&]() -> absl::StatusOr<DatasetManifest> {
-    ASSIGN_OR_RETURN(const Framing framing, text_flags.Finish());
-    if (dtype != "auto") {
-      const absl::StatusOr<TokenFormat> format = ParseTokenFormat(dtype);
+    ASSIGN_OR_RETURN(const Framing framing, a.encode.Apply(flags, options));
+    if (a.dtype != "auto") {
+      const absl::StatusOr<TokenFormat> format = ParseTokenFormat(a.dtype);
       if (!format.ok()) return WithContext(format.status(), "--dtype");
       options.dtype = *format;
     }
     absl::StatusOr<std::vector<std::string>> inputs =
-        FindTextInputs(fs, in, options, options.on_note);
+        FindTextInputs(fs, a.in, options, options.on_note);
     if (!inputs.ok()) return WithContext(inputs.status(), "--in");
     options.in = *std::move(inputs);
     ASSIGN_OR_RETURN(options.tokenizer_file,

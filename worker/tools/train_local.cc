@@ -19,113 +19,11 @@
 #include "common/model/hf_directory.h"
 #include "common/model/shapes.h"
 #include "common/model/tokenizer_files.h"
-#include "worker/limits.h"
-#include "worker/tools/flags.h"
-#include "worker/tools/island_flags.h"
-#include "worker/tools/local_run.h"
 
 namespace diloco {
 namespace {
 
-constexpr uint64_t kMaxCount = 1 << 20;
-constexpr uint64_t kMaxSteps = 1 << 23;  // Tokens still fit 64 bits.
 constexpr double kMaxReal = 1e6;
-
-struct Arguments {
-  std::string model = "tiny";
-  uint64_t layers = 0, hidden = 0, heads = 0, kv_heads = 0, ffn = 0;
-  uint64_t vocab = 2048;
-  bool tied = true;
-  bool qk_norm = false;
-  bool attention_bias = false;
-  double z_loss = 0;
-  std::string data;
-  std::string dtype = "uint16";
-  std::string optimizer = kDefaultOptimizer.name;
-  std::string schedule = "wsd";
-  std::string precision = "fp32";
-  std::string recompute = "none";
-  std::string tokenizer;
-  uint64_t seq_len = 128;
-  uint64_t threads = 1;
-  uint64_t micro_batch = 0;
-  uint64_t log_every = 10;
-  bool json = false;
-  LocalRunOptions run;
-};
-
-std::string OptimizerNames() {
-  return absl::StrJoin(kInnerOptimizers, ", ",
-                       [](std::string* out, const InnerOptimizer& optimizer) {
-                         out->append(optimizer.name);
-                       });
-}
-
-void DeclareFlags(Arguments& a, Flags& flags) {
-  flags.List("data", &a.data,
-             "comma-separated token shards, which share each batch");
-  flags.Count("steps", &a.run.steps, "optimiser steps", 1, kMaxSteps);
-  flags.Text("model", &a.model, "model shape: tiny or small");
-  flags.Count(
-      "layers", &a.layers,
-      "transformer blocks; 0 in a shape flag keeps the value of --model", 0,
-      kMaxCount);
-  flags.Count("hidden", &a.hidden, "width of the residual stream", 0,
-              kMaxCount);
-  flags.Count("heads", &a.heads, "query heads", 0, kMaxCount);
-  flags.Count("kv-heads", &a.kv_heads, "key/value heads", 0, kMaxCount);
-  flags.Count("ffn", &a.ffn, "width of the MLP", 0, kMaxCount);
-  flags.Count("vocab", &a.vocab, "vocabulary size", 1, kMaxCount);
-  flags.Switch("tied", &a.tied, "tie the output head to the embedding");
-  flags.Switch("qk-norm", &a.qk_norm, "normalise queries and keys");
-  flags.Switch("attention-bias", &a.attention_bias,
-               "add biases to queries, keys and values");
-  flags.Real("z-loss", &a.z_loss, "z-loss coefficient");
-  flags.Text("init-from", &a.run.init_dir,
-             "Hugging Face directory or hub name to start from");
-  flags.Count("seed", &a.run.seed,
-              "seed for the initial weights and the data order");
-  flags.Count("batch", &a.run.batch, "sequences per step", 1, kMaxCount);
-  flags.Count("seq-len", &a.seq_len, "tokens per sequence", 1, kMaxCount);
-  flags.Text("dtype", &a.dtype,
-             "id width of headerless shards: uint16 or uint32");
-  static const std::string optimizer_help =
-      "inner optimiser: " + OptimizerNames();
-  flags.Text("optimizer", &a.optimizer, optimizer_help.c_str());
-  flags.Real("lr", &a.run.train.lr, "peak learning rate");
-  flags.Text("schedule", &a.schedule, "wsd, cosine, linear or constant");
-  flags.Count("warmup-steps", &a.run.warmup_steps, "steps of linear warm-up", 0,
-              kMaxSteps);
-  flags.Real("decay-share", &a.run.train.decay_share,
-             "wsd: fraction of the steps spent decaying");
-  flags.Real("min-lr", &a.run.train.min_lr,
-             "final learning rate, as a fraction of --lr");
-  flags.Real("weight-decay", &a.run.train.weight_decay,
-             "weight decay, for matrices only");
-  flags.Real("clip", &a.run.train.clip,
-             "maximum gradient norm; 0 disables clipping");
-  flags.Text("eval", &a.run.eval, "shard to evaluate on");
-  flags.Count("eval-every", &a.run.eval_every,
-              "steps between evaluations; 0 evaluates only at the end");
-  flags.Count("eval-tokens", &a.run.eval_tokens,
-              "maximum tokens to evaluate; 0 is all");
-  flags.Text("out", &a.run.out, "Hugging Face directory to write");
-  flags.Text("tokenizer", &a.tokenizer,
-             "tokenizer file or directory to copy into --out (default: that of "
-             "--init-from)");
-  flags.Threads(&a.threads, "compute threads, or auto; 1 is reproducible");
-  flags.Count("micro-batch", &a.micro_batch,
-              "sequences per forward pass; 0 is the whole batch", 0, kMaxCount);
-  flags.Text("device", &a.run.device, "auto, cpu, cuda or cuda:N");
-  flags.Text("precision", &a.precision,
-             "fp32, or bf16 with fp32 master weights");
-  flags.Text("recompute", &a.recompute,
-             "none, or full to recompute activations and save memory");
-  flags.Count("log-every", &a.log_every,
-              "steps between log lines; 0 disables them");
-  flags.Switch("json", &a.json, "print a summary as one line of JSON");
-  flags.Require("data");
-}
 
 absl::StatusOr<ScheduleShape> ParseShape(const std::string& name) {
   if (name == "wsd") return ScheduleShape::kWsd;
@@ -145,7 +43,7 @@ absl::StatusOr<bool> IsSecond(const char* flag, const std::string& value,
       "--", flag, ": \"", value, "\" is not one of ", first, ", ", second));
 }
 
-absl::Status Resolve(Arguments& a) {
+absl::Status Resolve(TrainLocalArguments& a) {
   ModelConfig& model = a.run.model;
   if (const ModelShape* shape = FindShape(a.model)) {
     model.layers = shape->layers, model.hidden = shape->hidden;
@@ -213,7 +111,7 @@ absl::Status Resolve(Arguments& a) {
   return absl::OkStatus();
 }
 
-void WarnOfUnusedFlags(const Arguments& a, const Flags& flags) {
+void WarnOfUnusedFlags(const TrainLocalArguments& a, const GivenFlags& flags) {
   if (!a.run.init_dir.empty()) {
     flags.WarnIfSet({"model", "layers", "hidden", "heads", "kv-heads", "ffn",
                      "vocab", "tied", "qk-norm", "attention-bias"},
@@ -230,7 +128,7 @@ void WarnOfUnusedFlags(const Arguments& a, const Flags& flags) {
   }
 }
 
-void PrintStep(const Arguments& a, const LocalStep& step) {
+void PrintStep(const TrainLocalArguments& a, const LocalStep& step) {
   const bool due = a.log_every > 0 &&
                    (step.step % a.log_every == 0 || step.step == a.run.steps);
   if (!due && !step.eval.has_value() && !step.skipped) return;
@@ -274,7 +172,7 @@ std::string ReportJson(const LocalReport& report) {
   return json.dump();
 }
 
-int TrainAndReport(const Arguments& a) {
+int TrainAndReport(const TrainLocalArguments& a) {
   const absl::StatusOr<LocalReport> report =
       RunLocal(FileSystem::Posix(), Clock::Real(), a.run,
                [&](const LocalStep& step) { PrintStep(a, step); });
@@ -288,21 +186,21 @@ int TrainAndReport(const Arguments& a) {
 
 }  // namespace
 
-int RunTrainLocal(int argc, char** argv) {
-  Arguments a;
-  a.run.train.lr = 3e-3;
-  a.run.steps = 100;
-  Flags flags("train-local", "Train without a coordinator.");
-  DeclareFlags(a, flags);
-  IslandFlags island_flags(flags);
-  if (const auto code = flags.Parse(argc, argv)) return *code;
+std::string OptimizerNames() {
+  return absl::StrJoin(kInnerOptimizers, ", ",
+                       [](std::string* out, const InnerOptimizer& optimizer) {
+                         out->append(optimizer.name);
+                       });
+}
+
+int RunTrainLocal(TrainLocalArguments a, const GivenFlags& flags) {
   a.run.train.precision_is_default = !flags.WasSet("precision");
   WarnOfUnusedFlags(a, flags);
   if (const absl::Status status = Resolve(a); !status.ok()) {
     absl::FPrintF(stderr, "train-local: %s\n", status.message());
     return absl::IsDeadlineExceeded(status) ? kExitTemporary : kExitUsage;
   }
-  const absl::StatusOr<Island*> island = island_flags.Launch(
+  const absl::StatusOr<Island*> island = a.island.Launch(
       {a.run.threads == AutoThreads() ? 0 : a.run.threads, a.run.micro_batch,
        a.run.device, a.run.recompute},
       {{"command", "train-local"},

@@ -17,7 +17,6 @@
 #include "common/text/text_inputs.h"
 #include "common/tokenizer/sentencepiece_engine.h"
 #include "common/tokenizer/tokenizer.h"
-#include "worker/tools/flags.h"
 #include "worker/tools/text_flags.h"
 
 namespace diloco {
@@ -25,9 +24,6 @@ namespace {
 
 // SentencePiece drops longer sentences; lines are cut before.
 constexpr size_t kSentenceBytes = 4096;
-
-// Of the ids that a shard can hold and a model may have.
-constexpr uint64_t kMaxVocab = 1 << 24;
 
 // Yields the text's lines in pieces that SentencePiece accepts, and remembers
 // what went wrong while reading.
@@ -196,19 +192,10 @@ absl::Status TrainTokenizer(FileSystem* fs,
   return WriteFileAtomic(fs, options.out, model);
 }
 
-int RunTrainTokenizer(int argc, char** argv) {
-  TrainTokenizerOptions options;
-  Flags flags("train-tokenizer", "Train a SentencePiece BPE model on text.");
-  flags.List("in", &options.in, kTextInputsHelp);
-  flags.Text("out", &options.out, "model file to write, e.g. tokenizer.model");
-  TextFlags text_flags(&flags, &options);
-  flags.Count("vocab", &options.vocab, "vocabulary size", 1, kMaxVocab);
-  flags.Switch("dummy-prefix", &options.dummy_prefix,
-               "prepend a space to every text, as Llama 2 does");
-  flags.Require("in");
-  flags.Require("out");
-  if (const auto code = flags.Parse(argc, argv)) return *code;
-  text_flags.Finish();
+int RunTrainTokenizer(const TrainTokenizerArguments& a,
+                      const GivenFlags& flags) {
+  TrainTokenizerOptions options = a.options;
+  ApplyJsonLines(a.json_lines, flags, options);
   absl::FPrintF(stderr, "train-tokenizer: making %d pieces from %s\n",
                 options.vocab, options.in);
   const Instant begin = Clock::Real()->Now();

@@ -9,6 +9,7 @@
 #include "absl/status/status.h"
 #include "common/io/file_system.h"
 #include "common/text/text_options.h"
+#include "worker/tools/tool.h"
 
 namespace diloco {
 
@@ -26,8 +27,14 @@ struct TrainTokenizerOptions : TextOptions {
 absl::Status TrainTokenizer(FileSystem* fs,
                             const TrainTokenizerOptions& options);
 
-// `argv[0]` is the sub-command; returns the process's exit code.
-int RunTrainTokenizer(int argc, char** argv);
+struct TrainTokenizerArguments {
+  TrainTokenizerOptions options;
+  bool json_lines = false;
+};
+
+// Returns the process's exit code.
+int RunTrainTokenizer(const TrainTokenizerArguments& a,
+                      const GivenFlags& flags);
 
 }  // namespace diloco
 

@@ -7,9 +7,15 @@ namespace diloco {
 namespace {
 
 absl::StatusOr<Invocation> Parse(const CommandSpec& command,
-                                 const std::vector<std::string>& args) {
-  bool help = false;
-  return ParseInvocation(command, Invocation{}, args, &help);
+                                 std::vector<std::string> args) {
+  args.insert(args.begin(), command.name);
+  const auto parsed = ParseCommand(AllCommands(), args);
+  if (!parsed.ok()) return parsed.status();
+  return parsed->invocation;
+}
+
+std::string Refusal(const std::vector<std::string>& args) {
+  return std::string(ParseCommand(AllCommands(), args).status().message());
 }
 
 CommandSpec Stop() { return StopCommand(); }
@@ -23,6 +29,41 @@ TEST_CASE("flags take their value after a blank or an equals sign") {
   REQUIRE(equals.ok());
   CHECK(equals->Get("after-round") == "12");
   CHECK(equals->coordinator == "10.0.0.5:1");
+}
+
+TEST_CASE("a global flag stands before or after the command") {
+  const auto parsed =
+      ParseCommand(AllCommands(), {"--json", "--proxy", "p", "export",
+                                   "--version", "4", "--credentials", "c"});
+  REQUIRE(parsed.ok());
+  CHECK(parsed->command.name == "export");
+  CHECK(parsed->invocation.json);
+  CHECK(parsed->invocation.Get("proxy") == "p");
+  CHECK(parsed->invocation.Get("version") == "4");
+  CHECK(parsed->invocation.Get("credentials") == "c");
+  CHECK(ParseCommand(AllCommands(), {"--version"}).value().command.name ==
+        "version");
+  CHECK_THAT(ParseCommand(AllCommands(), {"help"}).value().help,
+             Catch::Contains("everyday:"));
+}
+
+TEST_CASE("positional arguments arrive as they are written") {
+  const std::vector<std::string> words = {"a", "[1,2]", "status",
+                                          "",  "++",    "b="};
+  CHECK(Parse(SetCommand(), words).value().positional == words);
+  CHECK(Parse(DrainCommand(), {"stop"}).value().positional.at(0) == "stop");
+  CHECK(Parse(VerifyCommand(), {}).value().positional.at(0) == "state");
+}
+
+TEST_CASE("a refusal says what the user may have meant") {
+  CHECK_THAT(Refusal({"statsu", "--details"}),
+             Catch::Contains("did you mean status?"));
+  CHECK_THAT(Refusal({"init", "run.yaml"}),
+             Catch::Contains("did you mean config init?"));
+  CHECK_THAT(Refusal({"config", "init", "run.yaml", "--text", "a", "b"}),
+             Catch::Contains("--text in quotes"));
+  CHECK_THAT(Refusal({"stop", "--reason=", "--json"}),
+             Catch::Contains("--reason needs a value"));
 }
 
 TEST_CASE("an unknown flag names the nearest one") {
@@ -71,7 +112,8 @@ TEST_CASE("no round has the number 0") {
 }
 
 TEST_CASE("config has only the flags that do something for it") {
-  const std::string help = CommandHelp(ConfigCommand());
+  const std::string help =
+      ParseCommand(AllCommands(), {"config", "--help"}).value().help;
   CHECK_THAT(help, Catch::Contains("--help") && !Catch::Contains("--json") &&
                        !Catch::Contains("--coordinator"));
   CHECK_FALSE(Parse(ConfigCommand(), {"check", "f", "--json"}).ok());

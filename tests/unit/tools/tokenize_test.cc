@@ -16,7 +16,7 @@
 #include "tests/support/fault_file_system.h"
 #include "tests/support/temp_dir.h"
 #include "worker/data/token_dataset.h"
-#include "worker/tools/flags.h"
+#include "worker/tools/tool.h"
 #include "worker/tools/train_tokenizer.h"
 
 namespace diloco {

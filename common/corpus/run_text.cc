@@ -60,6 +60,10 @@ class RecipeMaker {
       ASSIGN_OR_RETURN(saved_, LoadRunText(fs_, request_.saved));
       separator_ = SeparatorToInherit(saved_.recipe, request_.tokenizer);
       if (saved_.recipe.tokenizer != recipe.tokenizer) saved_ = {};
+    } else if (!request_.is_chosen) {
+      ASSIGN_OR_RETURN(const auto tokenizer,
+                       OpenTokenizerFiles(request_.tokenizer, false));
+      separator_ = ChooseSeparator(*tokenizer);
     }
     for (NamedText named : request_.texts) {
       InheritFraming(named.spec);
@@ -110,6 +114,9 @@ class RecipeMaker {
     return std::move(text_);
   }
 
+  // Returns the indices of the new texts that Make should have read as chats.
+  const std::vector<size_t>& chats() const { return chats_; }
+
  private:
   // Gives a text the separator and the start token of the earlier texts, unless
   // it names its own. A saved text keeps what it has inherited before.
@@ -149,9 +156,14 @@ class RecipeMaker {
   absl::StatusOr<const RecipeSource*> Recognise(const NamedText& named,
                                                 RecipeSource& now) {
     const std::vector<RecipeSource>& known = saved_.recipe.sources;
+    // An entry that leaves `special_tokens` open fits either saved value.
+    TextSpec as_chats = named.spec;
+    as_chats.special_tokens |= !named.sets_special_tokens;
     for (const auto* places : {&known, &std::as_const(saved_.present)}) {
-      const auto same =
+      auto same =
           std::ranges::find(*places, DecisiveOptions(named.spec), OptionsOf);
+      if (same == places->end())
+        same = std::ranges::find(*places, DecisiveOptions(as_chats), OptionsOf);
       if (same == places->end()) continue;
       now = *same;
       if (now.hub.empty()) NoteNewFiles(named, now);
@@ -168,6 +180,9 @@ class RecipeMaker {
     if (!request_.uses_own_split) listed.validation.reset();
     now = std::move(listed.training);
     for (const RecipeSource& pinned : known) {
+      now.spec.special_tokens = pinned.spec.special_tokens
+                                    ? as_chats.special_tokens
+                                    : named.spec.special_tokens;
       auto moved =
           MatchSource(fs_, pinned, now, RootOfSource(named.path, now.directory),
                       request_.note);
@@ -180,6 +195,7 @@ class RecipeMaker {
                                  " is not the text that the run began with: ",
                                  moved.status().message()));
     }
+    now.spec.special_tokens = named.spec.special_tokens;
     fresh_[text_.present.size()] = std::move(listed.validation);
     return nullptr;
   }
@@ -278,6 +294,9 @@ class RecipeMaker {
     }
     source.tokens_per_byte = sample.tokens_per_byte;
     text_.traits.push_back(sample.traits);
+    if (!request_.is_chosen && !request_.texts[index].sets_special_tokens &&
+        !source.spec.special_tokens && sample.traits.HasChats())
+      chats_.push_back(index);
     if (!request_.only_validation)
       NotePoorPieces(source, static_cast<uint64_t>(sample.block_bytes),
                      request_.note);
@@ -315,13 +334,28 @@ class RecipeMaker {
   std::map<size_t, std::optional<RecipeSource>> fresh_;
   SourceSample held_;
   std::set<int64_t> separators_;
+  std::vector<size_t> chats_;
 };
 
 }  // namespace
 
 absl::StatusOr<RunText> MakeRunText(FileSystem* fs,
                                     const RunTextRequest& request) {
-  return RecipeMaker(fs, request).Make();
+  // Chats show only in the sample, and are then read again. The notes of the
+  // first reading wait, because they would ask for `special_tokens`.
+  std::vector<std::string> notes;
+  RunTextRequest trial = request;
+  trial.note = [&notes](const std::string& note) { notes.push_back(note); };
+  RecipeMaker first(fs, trial);
+  absl::StatusOr<RunText> text = first.Make();
+  if (!text.ok() || first.chats().empty()) {
+    for (const std::string& note : notes) request.note(note);
+    return text;
+  }
+  for (const size_t index : first.chats())
+    trial.texts[index].spec.special_tokens = true;
+  trial.note = request.note;
+  return RecipeMaker(fs, trial).Make();
 }
 
 absl::Status CheckLocalText(FileSystem* fs, const RunText& text) {

@@ -38,7 +38,10 @@ struct RunTextRequest {
   TextNote note;
   bool uses_own_split = true;    // A dataset's validation split is preferred.
   bool only_validation = false;  // No worker trains on `texts`.
+  bool is_chosen = false;        // `texts` leave no option open.
 };
+// A new source gets the separator and the `special_tokens` that suit it, where
+// its entry leaves them open. A saved source keeps its own.
 absl::StatusOr<RunText> MakeRunText(FileSystem* fs,
                                     const RunTextRequest& request);
 

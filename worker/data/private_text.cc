@@ -45,67 +45,15 @@ absl::StatusOr<std::string> NameOfResult(FileSystem* fs, const TextSpec& spec,
   return Sha256(identity).ToHex().substr(0, 16);
 }
 
-// Adds the first documents of each of `parts` parts. Tokenize reports bad
-// records.
-absl::Status SampleFile(FileSystem* fs, const std::string& path,
-                        const TextOptions& options, uint64_t parts,
-                        DocumentEncoder& encoder, TextTraits& traits) {
-  constexpr uint64_t kBytesOfAPart = 64 << 10;
-  ASSIGN_OR_RETURN(const std::string local, LocalFileOf(path));
-  ASSIGN_OR_RETURN(const auto file, fs->OpenForRead(local));
-  ASSIGN_OR_RETURN(const uint64_t size, file->Size());
-  ASSIGN_OR_RETURN(DocumentReader reader,
-                   DocumentReader::Open(fs, path, options));
-  // A small table or compressed file may have all its documents in one part.
-  uint64_t bytes = 0, most = size < 4 << 20 ? 4 * kBytesOfAPart * parts : 0;
-  const auto look =
-      [&](const EncodedDocument& document) -> absl::StatusOr<bool> {
-    traits.AddDocument(document);
-    return (bytes += document.text_bytes) < most;
-  };
-  for (uint64_t part = 0; part < parts; ++part) {
-    if (part > 0 && !reader.streams()) {
-      ASSIGN_OR_RETURN(reader, DocumentReader::Open(fs, path, options));
-    }
-    RETURN_IF_ERROR(
-        reader.Select(size * part / parts, size * (part + 1) / parts, size));
-    most += kBytesOfAPart;
-    if (!encoder.EncodeAll(reader, look).ok()) break;
-  }
-  return absl::OkStatus();
-}
-
-absl::StatusOr<TextTraits> TraitsOf(FileSystem* fs,
-                                    const std::vector<std::string>& paths,
-                                    const TextSpec& spec,
-                                    const Tokenizer& tokenizer) {
-  constexpr size_t kSamples = 32;
-  // Each file on the hub is a whole download.
-  const size_t files =
-      std::min<size_t>(paths.size(), IsHubUrl(paths[0]) ? 1 : kSamples);
-  EncodeOptions options;
-  static_cast<TextOptions&>(options) = TextOptionsOf(spec);
-  options.find_all_markers = true;
-  options.skip_bad = spec.skip_bad;
-  DocumentEncoder encoder(tokenizer, options);
-  TextTraits traits;
-  for (size_t i = 0; i < paths.size() && paths[i] != kStandardInput; ++i) {
-    if (const auto file = fs->OpenForRead(paths[i]); file.ok())
-      traits.AddFile(paths[i], (*file)->Size().value_or(0));
-    if (i * files % paths.size() < files)
-      RETURN_IF_ERROR(
-          SampleFile(fs, paths[i], options, kSamples / files, encoder, traits));
-  }
-  return traits;
-}
-
 absl::StatusOr<TextSpec> ChooseOptions(FileSystem* fs, const NamedText& text,
                                        const TextInputs& inputs,
                                        const std::vector<std::string>& paths) {
   ASSIGN_OR_RETURN(const auto tokenizer,
                    OpenTokenizerFiles(inputs.tokenizer, false));
-  ASSIGN_OR_RETURN(const TextTraits traits,
-                   TraitsOf(fs, paths, text.spec, *tokenizer));
+  ASSIGN_OR_RETURN(
+      const TextTraits traits,
+      TraitsOf(fs, paths, TextOptionsOf(text.spec), text.spec.skip_bad,
+               /*reach=*/UINT64_MAX, *tokenizer));
   TextSpec chosen = ChooseReading(text, traits, *tokenizer);
   if (chosen.documents == "auto" && traits.HasPlainText()) {
     DILOCO_LOG(WARNING)

@@ -26,6 +26,7 @@ absl::StatusOr<std::string> HoldOutPrivateText(FileSystem* fs,
         "the coordinator's file inputs/", kSiteValidationName, " is damaged"));
   }
   request.texts = {text};
+  request.is_chosen = true;  // The fingerprints must fit the site's shard.
   request.tokenizer = inputs.tokenizer;
   request.vocab = std::numeric_limits<int32_t>::max();  // Checked on use.
   request.saved = dir;

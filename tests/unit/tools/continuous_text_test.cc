@@ -204,5 +204,65 @@ TEST_CASE_METHOD(Library, "a fork validates the text that it adds") {
   CHECK((restarted.validation == fork.validation));
 }
 
+// The tokenizer's end token closes a turn, and it has <|endoftext|> too.
+struct Chats : Library {
+  Chats() {
+    const std::string json =
+        ReadFile(fs, testing::SourcePath("tests/golden/tokenizers/gpt2.json"))
+            .value();
+    request.tokenizer["tokenizer.json"] =
+        absl::StrReplaceAll(json, {{"<mark>", "<|endoftext|>"}});
+    request.tokenizer["tokenizer_config.json"] = R"({"eos_token": "<|end|>"})";
+    request.vocab = 1000;
+    request.note = [this](const std::string& note) { notes += note; };
+    Add("a", "continuous");
+    REQUIRE(WriteFileAtomic(fs, dir.File("a/a.txt"),
+                            RandomWords({"a", " ", "b", "<|end|>"}, kBook, 1))
+                .ok());
+  }
+  RunText Make() const { return MakeRunText(fs, request).value(); }
+
+  std::string notes;
+};
+
+TEST_CASE_METHOD(Chats, "a new text gets the options that suit it") {
+  const RunText open = Make();
+  CHECK(!notes.contains("--special-tokens"));
+  NamedText& text = request.texts[0];
+  text.spec.separator = "<|endoftext|>";
+  text.spec.special_tokens = text.sets_special_tokens = true;
+  const RunText stated = Make();
+  CHECK(open.json == stated.json);
+  CHECK((open.validation == stated.validation));
+
+  text.spec.separator = "<|end|>";
+  text.spec.special_tokens = false;
+  CHECK(Make().recipe.sources[0].spec == text.spec);
+  CHECK(notes.contains("--special-tokens"));
+}
+
+TEST_CASE_METHOD(Chats, "a saved text keeps its options, also in a fork") {
+  // Earlier releases chose nothing.
+  request.is_chosen = GENERATE(false, true);
+  const RunText trunk = Make();
+  const TextSpec& saved = trunk.recipe.sources[0].spec;
+  CHECK(saved.special_tokens != request.is_chosen);
+  CHECK(saved.separator.empty() == request.is_chosen);
+  REQUIRE(SaveRunText(fs, trunk, request.saved).ok());
+  request.is_chosen = false;
+  CHECK(Make().json == trunk.json);
+
+  REQUIRE(fs->Rename(dir.File("a"), dir.File("moved")).ok());
+  request.texts[0].spec.path = "moved";
+  request.texts[0].path = dir.File("moved");
+  CHECK(Make().json == trunk.json);
+
+  Add("b", "continuous");
+  const RunText fork = Make();
+  CHECK(fork.recipe.sources[0].spec == saved);
+  CHECK(fork.recipe.sources[1].spec.separator == saved.separator);
+  CHECK(!fork.recipe.sources[1].spec.special_tokens);
+}
+
 }  // namespace
 }  // namespace diloco

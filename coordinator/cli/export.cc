@@ -162,9 +162,9 @@ absl::StatusOr<v1::ExportDescription> ExportFromDisk(
     tokenizer[name] = path;
     run.tokenizer.push_back({name, FileRef()});  // Found by name below.
   }
-  ASSIGN_OR_RETURN(
-      const VersionSource source,
-      SourceOf(fs, dir, journal, versions, wanted.version, Instant()));
+  ASSIGN_OR_RETURN(const VersionSource source,
+                   SourceOf(fs, dir, journal, versions, wanted.version,
+                            journal.state.newest.version, Instant()));
   const v1::ExportDescription description = MakeExportDescription(run, source);
   RETURN_IF_ERROR(fs->CreateDirs(scratch));
   const std::atomic<bool> never{false};
@@ -344,7 +344,8 @@ CommandSpec ExportCommand() {
       {"state", "DIR", "with --config: read this copy or backup instead"}};
   command.details =
       "Writes the configuration, safetensors weights, tokenizer and a model\n"
-      "card, for transformers or diloco-worker sample. Works during a run.\n";
+      "card, for transformers or diloco-worker sample. Works during a run.\n"
+      "A run that has diverged needs --version.\n";
   command.details += kModelNameHelp;
   command.example =
       "  dilococtl export --out model\n"

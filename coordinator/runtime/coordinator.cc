@@ -170,8 +170,8 @@ class CoordinatorImpl final : public Coordinator {
                      SummariseWholeJournal(options().fs, options().state_dir));
     ASSIGN_OR_RETURN(
         VersionSource source,
-        SourceOf(options().fs, options().state_dir, run, run_->versions,
-                 name.value_or(newest), sequencer_.Now() + kReaderPin));
+        SourceOf(options().fs, options().state_dir, run, run_->versions, name,
+                 newest, sequencer_.Now() + kReaderPin));
     if (run_->store != nullptr) run_->store->holds().BeginExport(source.files);
     return source;
   }

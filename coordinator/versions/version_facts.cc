@@ -7,6 +7,7 @@
 #include "absl/strings/str_split.h"
 #include "common/base/status_macros.h"
 #include "coordinator/core/absence.h"
+#include "coordinator/core/loss_verdict.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
@@ -115,14 +116,29 @@ VersionFacts FactsOf(const VersionHistory& history, const ModelVersion& model,
   return facts;
 }
 
+absl::Status CheckNotDiverged(const State& state, uint64_t newest) {
+  const GuardVerdict verdict = Divergence(state);
+  if (verdict.healthy()) return absl::OkStatus();
+  const std::optional<LossSummary> losses = SummariseLosses(state);
+  return absl::FailedPreconditionError(absl::StrCat(
+      verdict.text,
+      ". An export of this run must name its model, which only the operator "
+      "can do: give dilococtl export ",
+      losses.has_value() && losses->best.has_value()
+          ? "--version best for the lowest validation loss"
+          : "a --version from before the rise",
+      ", or --version ", newest, " for the newest model regardless"));
+}
+
 }  // namespace
 
 absl::StatusOr<VersionSource> SourceOf(FileSystem* fs, const std::string& dir,
                                        const JournalSummary& run,
                                        VersionStore& files,
                                        const std::optional<ModelName>& name,
-                                       Instant pinned_until) {
-  const ModelName wanted = name.value_or(run.state.newest.version);
+                                       uint64_t newest, Instant pinned_until) {
+  if (!name.has_value()) RETURN_IF_ERROR(CheckNotDiverged(run.state, newest));
+  const ModelName wanted = name.value_or(newest);
   // An export needs no outer state, so it also works for some models that are
   // not whole. A refusal offers only those that are.
   const auto refusal = [&] {

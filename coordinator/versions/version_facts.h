@@ -55,14 +55,16 @@ struct VersionSource {
   std::vector<std::vector<VersionStore::Step>> files;
 };
 
-// Of the named model, or of the newest; `run` is the whole summary of the
+// Of the named model, or of version `newest`; `run` is the whole summary of the
 // journal in `dir`. `files` is asked for what leads there, and keeps it until
 // `pinned_until`. NOT_FOUND names the versions that can be had.
+// Every export begins here. A run that has diverged gives no model without a
+// name: the result is then FAILED_PRECONDITION.
 absl::StatusOr<VersionSource> SourceOf(FileSystem* fs, const std::string& dir,
                                        const JournalSummary& run,
                                        VersionStore& files,
                                        const std::optional<ModelName>& name,
-                                       Instant pinned_until);
+                                       uint64_t newest, Instant pinned_until);
 
 }  // namespace diloco
 

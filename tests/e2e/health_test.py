@@ -41,6 +41,20 @@ class Health(unittest.TestCase):
             self.assertEqual(len(cluster.status()["health"]), 1)
             self.assertIn("the run has finished", cluster.coordinator.log())
 
+    def test_a_diverged_run_is_exported_only_by_version(self):
+        change = {"train": {"optimizer": {"lr": 10}}, "guard": {"health": "warn"}}
+        with harness.Cluster(workers=1, rounds=7, change=change) as cluster:
+            cluster.start_all()
+            cluster.finish()
+            for name, flags in (("live", []), ("offline", ["--config", cluster.write_run_file()])):
+                export = ["export", "--out", cluster.path(name), *flags]
+                refused = cluster.ctl(*export)
+                self.assertNotEqual(refused.returncode, 0)
+                self.assertFalse(os.path.exists(cluster.path(name)))
+                advice = re.search(r"diverging.*--version (\d+) for the newest", refused.stderr)
+                self.assertIsNotNone(advice, refused.stderr)
+                cluster.ctl(*export, "--version", advice[1]).check_returncode()
+
     @harness.long
     def test_no_preset_raises_a_false_alarm_on_different_kinds_of_text(self):
         texts = {

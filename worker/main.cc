@@ -77,7 +77,7 @@ void DeclareText(CLI::App& command, TextOptions& options, bool& json_lines) {
       "encoding of text files, such as cp1252 (default: UTF-8, or as a "
       "byte order mark says)");
   command.add_flag("--json-lines", json_lines,
-                   "skip format detection: read JSON Lines, or plain text with "
+                   "skip format detection: read JSON Lines, or paragraphs with "
                    "--json-lines=false");
 }
 
@@ -85,16 +85,17 @@ void DeclareEncoding(CLI::App& command, EncodeOptions& options,
                      EncodeFlags& encode) {
   DeclareText(command, options, encode.json_lines);
   command.add_flag("--document-per-line", encode.per_line,
-                   "split documents at every line, not at blank lines");
+                   "make each line of plain text a document");
   command.add_flag("--document-per-file", encode.per_file,
                    "keep each text file whole, as one document");
-  command.add_option(
-      "--separator", encode.separator,
-      "token to append to each document (default: the tokenizer's end token)");
+  command.add_option("--separator", encode.separator,
+                     "token to append to each document (default: as in a run)");
   command.add_flag("--bos", encode.bos,
-                   "put the tokenizer's BOS token before each document");
-  command.add_flag("--special-tokens", options.special_tokens,
-                   "encode text such as </s> as a special token");
+                   "put the tokenizer's BOS token before each document "
+                   "(default: if prompts get it)");
+  command.add_flag(
+      "--special-tokens", options.special_tokens,
+      "encode text such as </s> as a special token (default: in chats)");
   command.add_flag("--skip-bad", options.skip_bad,
                    "skip malformed records instead of stopping");
 }

@@ -75,12 +75,9 @@ absl::Status ApplyTextSpec(const TextSpec& spec, const TokenizerFiles& files,
   options.tokenizer_file = MainFile(files);
   options.special_tokens = spec.special_tokens;
   options.skip_bad = spec.skip_bad;
-  const bool usual = !options.token_ids && !tokenizer.prefix().empty() &&
-                     tokenizer.bos_id().has_value();
-  return ResolveFraming(
-      tokenizer,
-      {spec.separator, spec.bos == "auto" ? usual : spec.bos == "true"},
-      options);
+  Framing framing = {.separator = spec.separator};
+  if (spec.bos != "auto") framing.bos = spec.bos == "true";
+  return ResolveFraming(tokenizer, framing, options);
 }
 
 }  // namespace diloco

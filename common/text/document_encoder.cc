@@ -90,18 +90,15 @@ absl::Status ResolveFraming(const Tokenizer& tokenizer, const Framing& framing,
         "the tokenizer does not say which token ends a text: a newline "
         "separates documents; --separator names a token");
   }
-  if (framing.bos == true) {
+  const bool usual = !options.token_ids && !tokenizer.prefix().empty() &&
+                     tokenizer.bos_id().has_value();
+  if (framing.bos.value_or(usual)) {
     options.bos = tokenizer.bos_id();
     if (!options.bos.has_value()) {
       return absl::InvalidArgumentError(absl::StrCat("--bos: the tokenizer ",
                                                      options.tokenizer_file,
                                                      " has no BOS token"));
     }
-  } else if (!framing.bos.has_value() && !options.token_ids &&
-             !tokenizer.prefix().empty()) {
-    options.on_note(
-        "this tokenizer starts every prompt with a BOS token; pass --bos to "
-        "start every document with it too");
   }
   return absl::OkStatus();
 }

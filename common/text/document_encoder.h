@@ -42,7 +42,8 @@ struct EncodeOptions : TextOptions {
 // Says what surrounds a document, in the user's words.
 struct Framing {
   std::string separator = "";
-  std::optional<bool> bos = {};
+  std::optional<bool> bos = {};      // Unset: as the tokenizer starts a prompt.
+  bool sets_special_tokens = false;  // The user has given either value.
 };
 // Sets `options.separator` and `options.bos`.
 absl::Status ResolveFraming(const Tokenizer& tokenizer, const Framing& framing,

@@ -111,7 +111,7 @@ class Job {
               : "",
           ": ", state_.progress.documents, " documents, of which ",
           state_.training, " for training, are too few for ", options_.parts,
-          " parts; in plain text, blank lines separate documents, or "
+          " parts; give more text or fewer --parts, or divide plain text with "
           "--document-per-line"));
     }
     if (const std::string warning =
@@ -470,20 +470,51 @@ class Job {
     input_has_text_ = false;
   }
 
+  // Returns how many of the `left` tokens of a document go to one shard.
+  // Continuous text may be a single document, so the shards share it in
+  // stretches. These grow with the text so far, up to whole passages, so that a
+  // short text reaches every shard and a long one is seldom cut.
+  size_t NextStretch(const Document& document, size_t left) const {
+    constexpr uint64_t kShortestStretch = 128;
+    constexpr uint64_t kStretchesPerShard = 8;
+    const uint64_t turn = std::max(options_.parts, options_.valid_every);
+    if (document.form != DocumentForm::kContinuous || turn == 1 ||
+        (!document.is_passage && options_.in.size() >= turn))
+      return left;
+    const uint64_t stretch = std::max(
+        kShortestStretch, state_.progress.tokens / turn / kStretchesPerShard);
+    return left / std::max<uint64_t>(1, left / stretch);
+  }
+
   absl::Status Append(const Document& document)
+      ABSL_EXCLUSIVE_LOCKS_REQUIRED(write_mutex_) {
+    if (document.has_separator_inside) ++state_.dataset.documents_with_eos;
+    absl::Span<const int32_t> ids = document.ids;
+    uint64_t bytes = document.text_bytes;
+    while (!ids.empty() && !IsFull()) {
+      const size_t tokens = NextStretch(document, ids.size());
+      const uint64_t share = bytes * tokens / ids.size();
+      RETURN_IF_ERROR(AppendToNextShard(ids.first(tokens), share));
+      ids.remove_prefix(tokens);
+      bytes -= share;
+    }
+    return absl::OkStatus();
+  }
+
+  absl::Status AppendToNextShard(absl::Span<const int32_t> ids,
+                                 uint64_t text_bytes)
       ABSL_EXCLUSIVE_LOCKS_REQUIRED(write_mutex_) {
     TokenizeOptions::Progress& progress = state_.progress;
     ++progress.documents;
-    if (document.has_separator_inside) ++state_.dataset.documents_with_eos;
-    progress.text_bytes += document.text_bytes;
-    progress.tokens += document.ids.size();
+    progress.text_bytes += text_bytes;
+    progress.tokens += ids.size();
     const bool valid = options_.valid_every > 0 &&
                        progress.documents % options_.valid_every == 0 &&
                        (options_.valid_tokens == 0 ||
                         shards_.back()->tokens() < options_.valid_tokens);
     ShardWriter& shard =
         valid ? *shards_.back() : *shards_[state_.training++ % options_.parts];
-    return shard.Append(document.ids, document.text_bytes);
+    return shard.Append(ids, text_bytes);
   }
 
   // First behind the first chunk, so that nobody waits to find the disk full.

@@ -20,6 +20,7 @@ class Corpus:
     document_per_line: bool = False
     field: str | None = None
     is_table: bool = False
+    has_chapters: bool = False  # A blank line ends each document.
 
 
 def check(path: Path, workers: int, field: str | None = None) -> Corpus:

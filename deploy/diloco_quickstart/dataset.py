@@ -88,7 +88,7 @@ def _write_bible(machine: Machine, out: Path) -> Corpus:
         "reading the Bible (Debian package bible-kjv)", ["bible", "-f", "Ge1:1-Rev22:21"]
     )
     (out / "text.txt").write_text(bible_chapters(verses))
-    return Corpus(out / "text.txt")
+    return Corpus(out / "text.txt", has_chapters=True)
 
 
 def _tokenize(machine: Machine, out: Path, corpus: Corpus, model: Model, workers: int) -> None:
@@ -112,4 +112,6 @@ def _tokenize(machine: Machine, out: Path, corpus: Corpus, model: Model, workers
         parts=workers,
         dtype=model.dtype,
     )
+    if corpus.has_chapters:
+        arguments.append("--json-lines=false")
     machine.processes.run("tokenizing", [worker, "tokenize", *source, *arguments])

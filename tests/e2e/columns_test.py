@@ -148,7 +148,7 @@ class Fields(Columns):
         self.write_all_forms(rows, pa.schema({"input_ids": pa.list_(pa.uint16(), 2)}))
         self.assertIn("input_ids (token ids)", self.refusal("t.parquet"))
         self.worker("tokenize --in t.parquet t.arrow --field input_ids --tokenizer base --out data")
-        self.assertEqual(self.ids(), [5, END, 6, 8, END] * 2)
+        self.assertEqual(self.ids(), [5, END, 0, 6, 8, 0] * 2)
 
     def test_conversations_point_to_the_python_worker(self):
         self.write_all_forms([{"messages": [{"role": "user", "content": "Hi"}]}])

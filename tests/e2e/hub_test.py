@@ -67,7 +67,7 @@ class HubNames(Case):
         self.assertIn(f"using the cached {NAME}@{self.commit}", said)
         self.hub.requests.clear()
         os.environ["HF_HUB_OFFLINE"] = "1"
-        self.assertIn("over 3 tokens", self.worker(f"eval --model {NAME} --text -", stdin="abc"))
+        self.assertIn("over 4 tokens", self.worker(f"eval --model {NAME} --text -", stdin="abc"))
         self.worker(f"train-local --init-from {NAME} --data data/train-0.bin --steps 1 --seq-len 8")
         self.assertEqual(self.hub.requests, [])
 

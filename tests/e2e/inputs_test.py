@@ -19,7 +19,7 @@ import harness
 
 LFS_POINTER = f"version https://git-lfs.github.com/spec/v1\noid sha256:{0:064}\nsize 269060552\n"
 TEMPLATE = "{% for m in messages %}<|im_start|>{{ m.content }}<|im_end|>{% endfor %}"
-START, END, BOS = 1, 2, 3
+END_OF_TEXT, START, END, BOS = 0, 1, 2, 3
 LINE = "The miller carried 123 sacks of grain over the bridge."
 CORPUS = "".join(LINE.replace("123", str(123 + i)) + "\n\n" for i in range(100))
 RECORDS = '{"id": 1, "text": "one"}\n{"id": 2, "text": "two"}\n'
@@ -148,7 +148,8 @@ class Corpora(Case):
         self.write("kept", '{"text": "\\" NaN", "x": NaN}')
         self.write("stray.txt", "a\rb\n")
         self.worker(f"tokenize --in - {' '.join(forms)} kept stray.txt --out data", stdin=RECORDS)
-        self.assertEqual(self.text(), "one\ntwo\n" * (len(forms) + 1) + '" NaN\na\rb\n')
+        plain = "one\n\ntwo\n\n" + "one\ntwo\n" + "one\n\ntwo\n"
+        self.assertEqual(self.text(), "one\ntwo\n" * 4 + plain + '" NaN\na\rb\n\n')
         self.worker("tokenize --in c.JSONL --json-lines=false --out data")
         self.assertEqual(self.text(), RECORDS)
 
@@ -189,11 +190,25 @@ class Corpora(Case):
         self.write_chat_tokenizer()
         self.write("chat.txt", "<|im_start|>\n\n<s><|im_start|>")
         command = "tokenize --in chat.txt --tokenizer base --out data"
-        said = self.worker(command)
-        self.assertRegex(said, r"chat.txt:1: <\|im_start\|> .* --special-tokens")
-        self.assertIn("--bos", said)
-        self.assertNotIn("--", self.worker(command + " --special-tokens --bos"))
+        self.assertNotIn("--", self.worker(command))
+        ids = self.ids()
+        self.assertEqual(ids[:2] + ids[4:], [BOS, START, BOS, START, END_OF_TEXT])
+        self.worker(command + " --json-lines=false --separator <|im_end|>")
         self.assertEqual(self.ids(), [BOS, START, END] * 2)
+        said = self.worker(command + " --special-tokens=false --bos=false")
+        self.assertRegex(said, r"chat.txt:\d: <\|im_start\|> .* --special-tokens")
+        self.assertFalse({BOS, START} & set(self.ids()))
+
+    def test_one_continuous_file_fills_every_shard(self):
+        self.write("book.txt", CORPUS)
+        self.worker("tokenize --in book.txt --out whole")
+        self.assertEqual(bytes(self.ids("whole")).decode(), CORPUS + "\n")
+        self.worker("tokenize --in book.txt --out data --parts 2 --valid-every 20")
+        shards = json.loads((self.dir / "data/dataset.json").read_text())["shards"]
+        for key in ("tokens", "text_bytes"):
+            self.assertEqual(sum(shard[key] for shard in shards), len(CORPUS) + 1)
+        for shard, share in zip(shards, (0.475, 0.475, 0.05), strict=True):
+            self.assertAlmostEqual(shard["tokens"] / len(CORPUS), share, delta=0.02)
 
     def test_shards_of_other_tools(self):
         self.write("neox.bin", struct.pack("<5H", 1, 2, 3, 4, 5))
@@ -278,7 +293,7 @@ class Models(Case):
         self.assertIn("--special-tokens", said)
         self.write("more", "abc")
         said = self.worker("eval --model out --text - --text more --threads auto", stdin=RECORDS)
-        self.assertIn("over 11 tokens", said)
+        self.assertIn("over 14 tokens", said)
 
     def test_weights_under_other_names(self):
         self.start_from_base()

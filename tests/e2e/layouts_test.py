@@ -41,7 +41,7 @@ class Layouts(Case):
             elif name.endswith(".jsonl"):
                 self.write(name, "".join(json.dumps({"text": text}) + "\n" for text in texts))
             else:
-                self.write(name, "\n\n".join(texts))
+                self.write(name, "\n".join(texts))
 
     def read(self, arguments):
         self.said = self.worker(f"tokenize --out data --in {arguments}")

@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import resource
 import shutil
 
@@ -56,9 +55,9 @@ class TokenizerFiles(Case):
         return variants
 
     def encode(self, tokenizer, out):
-        self.worker(
-            f"tokenize --in - --tokenizer {tokenizer} --special-tokens --out {out}", stdin=TEXT
-        )
+        end = "</s>" if tokenizer.endswith("330") else "<|im_end|>"
+        flags = f"--special-tokens --bos=false --separator {end}"
+        self.worker(f"tokenize --in - --tokenizer {tokenizer} {flags} --out {out}", stdin=TEXT)
         return self.ids(out)
 
     def test_added_tokens_of_every_file(self):
@@ -118,11 +117,12 @@ class Ids(Case):
     def test_masked_packing_keeps_conversations_whole(self):
         self.write_chat_tokenizer()
         self.write("chats", "<|im_start|>Who?<|im_end|><|im_start|>Me.<|im_end|>\n\n" * 20)
-        command = "tokenize --in chats --tokenizer base --special-tokens --out data"
-        separator = re.search(r"inside 20 documents.* such as '(.*)'", self.worker(command))[1]
+        command = "tokenize --in chats --tokenizer base --json-lines=false --out data"
+        said = self.worker(f"{command} --separator <|im_end|>")
+        self.assertRegex(said, r"inside 20 documents.* such as '<\|endoftext\|>'")
         self.settings["data"].update(manifest="data/dataset.json", packing="masked")
         self.assertIn("cut conversations at their turns", self.check(code=2))
-        self.assertNotIn("turns", self.worker(f"{command} --separator {separator}"))
+        self.assertNotIn("turns", self.worker(command))
         self.check()
         end = json.loads((self.dir / "data/dataset.json").read_text())["eos_id"]
         self.assertEqual((self.ids().count(end), self.ids().count(END)), (20, 40))

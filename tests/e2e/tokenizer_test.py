@@ -80,7 +80,8 @@ class Packages(unittest.TestCase):
 
     def same_ids(self, name, path, encode, end):
         out = os.path.join(self.folder, name)
-        tokenize("--in", self.text, "--tokenizer", path, "--out", out)
+        tokenize("--in", self.text, "--tokenizer", path, "--out", out,
+                 "--bos=false", "--special-tokens=false")
         want = []
         for ids in encode(self.documents):
             want += ids + [end]

@@ -109,7 +109,8 @@ def prepare(out: Path) -> None:
         tokens = work / kind
         programs.worker(
             "tokenize",
-            {"in": work / f"{kind}.txt", "out": tokens, "tokenizer": tokenizer, "valid-every": 30},
+            {"in": work / f"{kind}.txt", "out": tokens, "tokenizer": tokenizer, "valid-every": 30}
+            | {"json-lines": "false"},  # Each paragraph is a document.
         )
         blocks = draw_blocks(next(tokens.glob("train*.bin")), TRAIN_BLOCKS + PRETRAIN_BLOCKS)
         train.append(blocks[:TRAIN_BLOCKS])

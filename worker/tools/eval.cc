@@ -14,6 +14,7 @@
 #include "absl/strings/str_format.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "common/corpus/text_defaults.h"
 #include "common/hub/hub.h"
 #include "common/io/pattern.h"
 #include "common/model/hf_directory.h"
@@ -83,9 +84,10 @@ absl::StatusOr<Windows> OfText(FileSystem* fs, EvalOptions options,
   options.on_note = [](const std::string& note) {
     DILOCO_LOG(WARNING) << note;
   };
+  ASSIGN_OR_RETURN(const auto paths,
+                   FindTextInputs(fs, options.text, options, options.on_note));
   ASSIGN_OR_RETURN(const std::unique_ptr<Tokenizer> tokenizer,
-                   OpenTokenizer(fs, options.tokenizer_file,
-                                 {.special_tokens = options.special_tokens}));
+                   PrepareReading(fs, paths, options.framing, options));
   if (!options.tokenizer.empty() && !TokenizersOf(fs, options.model).empty()) {
     ASSIGN_OR_RETURN(const std::string file,
                      FindTokenizerFile(fs, options.tokenizer));
@@ -94,9 +96,6 @@ absl::StatusOr<Windows> OfText(FileSystem* fs, EvalOptions options,
                           << " is not the tokenizer of " << options.model;
     }
   }
-  ASSIGN_OR_RETURN(const auto paths,
-                   FindTextInputs(fs, options.text, options, options.on_note));
-  RETURN_IF_ERROR(ResolveFraming(*tokenizer, options.framing, options));
   DocumentEncoder encoder(*tokenizer, options);
   std::vector<int32_t> encoded;
   uint64_t bytes = 0;

@@ -23,9 +23,12 @@ absl::StatusOr<Framing> EncodeFlags::Apply(const GivenFlags& flags,
   }
   if (per_line) options.form = DocumentForm::kLines;
   if (per_file) options.form = DocumentForm::kFiles;
+  if (!per_line && !per_file && !flags.WasSet("json-lines"))
+    options.form = DocumentForm::kContinuous;
   ApplyJsonLines(json_lines, flags, options);
   return Framing{separator,
-                 flags.WasSet("bos") ? std::optional(bos) : std::nullopt};
+                 flags.WasSet("bos") ? std::optional(bos) : std::nullopt,
+                 flags.WasSet("special-tokens")};
 }
 
 }  // namespace diloco

@@ -21,7 +21,7 @@ struct EncodeFlags {
   bool bos = false;
   std::string separator;
 
-  // Completes `options`, and returns what ResolveFraming needs.
+  // Completes `options`, and returns what PrepareReading needs.
   absl::StatusOr<Framing> Apply(const GivenFlags& flags,
                                 EncodeOptions& options) const;
 };

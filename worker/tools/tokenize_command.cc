@@ -11,6 +11,7 @@
 #include "absl/strings/str_format.h"
 #include "common/base/clock.h"
 #include "common/base/status_macros.h"
+#include "common/corpus/text_defaults.h"
 #include "common/hub/hub.h"
 #include "common/text/text_inputs.h"
 #include "common/text/tokenize.h"
@@ -120,11 +121,9 @@ int RunTokenize(const TokenizeArguments& a, const GivenFlags& flags) {
     options.in = *std::move(inputs);
     ASSIGN_OR_RETURN(options.tokenizer_file,
                      LocateTokenizer(fs, options.tokenizer_file));
-    ASSIGN_OR_RETURN(const std::unique_ptr<Tokenizer> tokenizer,
-                     OpenTokenizer(fs, options.tokenizer_file,
-                                   {.special_tokens = options.special_tokens}));
     options.token_ids = HoldsTokenIds(fs, options.in[0], options);
-    RETURN_IF_ERROR(ResolveFraming(*tokenizer, framing, options));
+    ASSIGN_OR_RETURN(const std::unique_ptr<Tokenizer> tokenizer,
+                     PrepareReading(fs, options.in, framing, options));
     return Tokenize(fs, *tokenizer, options);
   }();
   line.End();

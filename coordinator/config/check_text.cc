@@ -78,6 +78,8 @@ absl::StatusOr<std::shared_ptr<const RunText>> MakeTextOfKey(
                    config.train.seq_len};
   request.seed = config.seed;
   request.vocab = config.model.vocab;
+  // A separator that the run chose might not be the file's end token.
+  request.is_chosen = config.data.eos_id >= 0;
   for (NamedText& named : request.texts) {
     if (config.data.continuous && named.spec.documents == "auto")
       named.spec.documents = kContinuousText;

@@ -42,12 +42,6 @@ constexpr const char* kKeysWithoutDefault[] = {
     "data.tokenizer", "eval.shard",          "eval.text",      "eval.sets",
     "state.dir",      "export.dir",          "store.",         kFlattenRuleKey};
 
-bool HasDefault(const std::string& key) {
-  return std::ranges::none_of(kKeysWithoutDefault, [&](const char* prefix) {
-    return key.starts_with(prefix);
-  });
-}
-
 // Names a key that is fixed for a run, and the keys whose defaults follow it.
 // A key comes after those that it follows itself.
 struct Followers {
@@ -109,8 +103,8 @@ SettingValues MigratedDefaults(FileSystem* fs, const std::string& state_dir) {
     if (!row.derives || row.name != values["sync.preset"]) continue;
     for (const char* key : kDerivedKeys) values[key] = "auto";
   }
-  std::erase_if(values,
-                [](const auto& entry) { return !HasDefault(entry.first); });
+  std::erase_if(
+      values, [](const auto& entry) { return !HasStoredDefault(entry.first); });
   return values;
 }
 
@@ -125,6 +119,12 @@ std::string DamageText(const std::string& state_dir) {
 }
 
 }  // namespace
+
+bool HasStoredDefault(const std::string& key) {
+  return std::ranges::none_of(kKeysWithoutDefault, [&](const char* prefix) {
+    return key.starts_with(prefix);
+  });
+}
 
 bool HasStarted(FileSystem* fs, const std::string& state_dir) {
   if (!fs->Exists(JoinPath(state_dir, kJournalHead)) &&
@@ -151,6 +151,8 @@ bool IsOmittedSetting(const std::string& key, const std::string& value) {
 // they did without the key.
 SettingValues UnrecordedValues() {
   SettingValues values = {{"data.assignment", "local"},
+                          {"data.mixture", "none"},
+                          {"data.packing", "concatenate"},
                           {"data.eos_id", "auto"},
                           {"train.precision", "fp32"},
                           {"train.optimizer.coupled_head", "false"},
@@ -172,6 +174,10 @@ SettingValues UnrecordedValues() {
                           {kTlsKey, "off"},
                           {"security.hosts", "none"},
                           {"security.certificate_lifetime", "30d"},
+                          {"security.ca", "none"},
+                          {"security.ca_key", "none"},
+                          {"security.certificate", "none"},
+                          {"security.key", "none"},
                           {"listen.control", "127.0.0.1:7600"},
                           {"listen.metrics", "127.0.0.1:7601"},
                           {"listen.upload_slots", "8"},
@@ -241,7 +247,8 @@ void RecordDefaults(const RunFile& file) {
   RunConfig& config = file.config;
   for (const Field& field : file.table.fields()) {
     const std::string& key = field.path;
-    if (!file.IsOpen(key) || !HasDefault(key) || !KeyApplies(config, key) ||
+    if (!file.IsOpen(key) || !HasStoredDefault(key) ||
+        !KeyApplies(config, key) ||
         (IsShapeKey(key) && !config.model_dir.empty()))
       continue;
     config.defaults[key] =

@@ -16,6 +16,9 @@
 
 namespace diloco {
 
+// Returns false for a key whose default no run stores, such as `state.dir`.
+bool HasStoredDefault(const std::string& key);
+
 // Returns whether `state_dir` holds a run. A first start that has failed leaves
 // files, but no run.
 bool HasStarted(FileSystem* fs, const std::string& state_dir);

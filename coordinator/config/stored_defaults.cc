@@ -5,7 +5,6 @@
 
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_split.h"
-#include "absl/strings/strip.h"
 #include "common/base/status_macros.h"
 #include "coordinator/config/derived.h"
 #include "coordinator/config/model_keys.h"
@@ -16,10 +15,6 @@
 
 namespace diloco {
 namespace {
-
-constexpr char kDefaultsHeader[] =
-    "# The defaults of this run, format 1. To change a key, set it in the run "
-    "file.\n";
 
 // Digests cover the text of a run's settings, so that text never gains these
 // lines.
@@ -112,10 +107,16 @@ std::string DefaultsPath(const std::string& state_dir) {
   return JoinPath(RunInputsDir(state_dir), "defaults.yaml");
 }
 
-std::string DamageText(const std::string& state_dir) {
-  return absl::StrCat("the run's stored defaults are damaged: put ",
-                      DefaultsPath(state_dir), " and ", kSettingsFile,
-                      " back from a backup");
+// A line that is lost would give its key today's default, so the first line has
+// a checksum of the others.
+std::string DefaultsText(const SettingValues& defaults) {
+  std::string lines =
+      "# This run keeps these defaults. To change one, set it in the run "
+      "file.\n";
+  for (const auto& [key, value] : defaults)
+    absl::StrAppend(&lines, key, ": ", value, "\n");
+  return absl::StrCat("# format 1, sha256 ", Sha256(lines).ToHex(), "\n",
+                      lines);
 }
 
 }  // namespace
@@ -195,10 +196,15 @@ absl::StatusOr<SettingValues> ReadStoredDefaults(FileSystem* fs,
   SettingValues values;
   if (const std::string path = DefaultsPath(state_dir); fs->Exists(path)) {
     ASSIGN_OR_RETURN(const std::string text, ReadFile(fs, path));
-    absl::string_view lines = text;
-    if (!absl::ConsumePrefix(&lines, kDefaultsHeader) || !text.ends_with('\n'))
-      return absl::DataLossError(DamageText(state_dir));
-    values = SplitLines(lines, ": ");
+    values = SplitLines(text, ": ");
+    std::erase_if(values,
+                  [](const auto& line) { return line.first.starts_with('#'); });
+    if (DefaultsText(values) != text) {
+      return absl::DataLossError(
+          path +
+          " is damaged or was edited; put it back from a backup. To change a "
+          "value, set its key in the run file");
+    }
   } else if (!fs->Exists(JoinPath(state_dir, kStoreMark)) ||
              fs->Exists(JoinPath(state_dir, kSettingsFile))) {
     // A new run's store gets both files at once, just after the first record.
@@ -238,8 +244,12 @@ void ApplyStoredDefaults(const RunFile& file, const std::string& state_dir) {
   for (const auto& [key, value] : defaults) {
     if (file.table.IsSet(key)) continue;
     if (file.table.Find(key) == nullptr ||
-        !file.table.AssignDefault(key, value).empty())
-      file.Error(QuoteText(key), DamageText(state_dir));
+        !file.table.AssignDefault(key, value).empty()) {
+      file.Error("state.dir",
+                 absl::StrCat("the run has stored a value for ", QuoteText(key),
+                              " that this release cannot read; use the release "
+                              "that last ran it, or restore a backup"));
+    }
   }
 }
 
@@ -257,9 +267,7 @@ void RecordDefaults(const RunFile& file) {
 }
 
 absl::Status SaveDefaults(FileSystem* fs, const RunConfig& config) {
-  std::string text = kDefaultsHeader;
-  for (const auto& [key, value] : config.defaults)
-    absl::StrAppend(&text, key, ": ", value, "\n");
+  const std::string text = DefaultsText(config.defaults);
   const std::string path = DefaultsPath(config.state.dir);
   if (ReadFile(fs, path).value_or("") == text) return absl::OkStatus();
   RETURN_IF_ERROR(fs->CreateDirs(DirName(path)));

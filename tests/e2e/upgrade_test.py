@@ -1,11 +1,35 @@
-"""Today's programs finish the runs that a release left in mid-run (tests/golden/runs)."""
+"""Today's programs finish the runs that a release left in mid-run (tests/golden/runs).
+
+Every default of the coordinator here differs from the product's, so each run must bring its own.
+"""
 
 import json
 import unittest
 from pathlib import Path
 
 import harness
+import yaml
 from stored_run import RUNS, BucketRun, checkpoint_header, open_run
+
+harness.COORDINATOR = str(Path(harness.BIN, "diloco-scrambled-coordinator"))
+
+# The releases up to 0.9.0 had these defaults for keys that a run's settings do not record.
+MACHINE_DEFAULTS = {
+    "keep.last": "5",
+    "keep.every": "50",
+    "keep.free_space": "100MB",
+    "export.every": "never",
+    "listen.upload_slots": "8",
+    "security.tls": "off",
+    "security.certificate_lifetime": "30d",
+    "state.image_every": "8",
+    "state.spread": "false",
+}
+
+
+def lines_of(path, separator):
+    lines = Path(path).read_text().splitlines()
+    return dict(line.split(separator, 1) for line in lines if not line.startswith("#"))
 
 
 class Upgrade(unittest.TestCase):
@@ -130,7 +154,10 @@ class Upgrade(unittest.TestCase):
             if isinstance(run, BucketRun):
                 done = harness.run([harness.CTL, "verify", run.path("run.yaml")])
                 self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+            kept = self.kept_models(run)
+            stored = self.stored_defaults(run)
             run.start_coordinator()
+            self.check_values_are_kept(run, stored)
             digests = [fragment["digest"] for fragment in run.status()["rounds"]]
             self.assertEqual(digests, expected["stored_digests"])
             if fix_rounds:
@@ -149,6 +176,7 @@ class Upgrade(unittest.TestCase):
             else:
                 self.assertEqual(status["folded_tokens"], status["train_tokens"] + extra_tokens)
             self.check_pending_updates_count_once(run, pending)
+            self.assertLessEqual(kept, self.kept_models(run))
             # Other kernels round differently, so the final digest cannot be compared.
             if same_loss:
                 ratio = run.final_loss() / expected["final_loss"]
@@ -159,6 +187,31 @@ class Upgrade(unittest.TestCase):
             if source.name.startswith(("fast", "init")) and not isinstance(run, BucketRun):
                 self.check_curves_have_whole_rounds(run)
             return run.records("round_closed")
+
+    def kept_models(self, run):
+        """Returns the versions that are kept for their number, rather than for being recent."""
+        where = run.path("run.yaml" if isinstance(run, BucketRun) else "state")
+        shown = json.loads(harness.run([harness.CTL, "inspect", where, "--json"], check=True).stdout)
+        return {model["version"] for model in shown["kept"] if "every" in model["reasons"]}
+
+    def stored_defaults(self, run):
+        path = Path(run.path("state/inputs/defaults.yaml"))
+        return lines_of(path, ": ") if path.exists() else None
+
+    def check_values_are_kept(self, run, stored):
+        """Checks the run's settings, and its defaults for the keys of the machine."""
+        if Path(run.path("state/run_file.txt")).exists():
+            began = lines_of(run.path("state/settings.txt"), " = ")
+            now = lines_of(run.path("state/run_file.txt"), " = ")
+            self.assertLessEqual(began.items(), now.items())
+        defaults = self.stored_defaults(run)
+        if stored is not None:
+            self.assertEqual(defaults, stored)
+            return
+        file = yaml.safe_load(Path(run.path("run.yaml")).read_text())
+        for key, value in MACHINE_DEFAULTS.items():
+            section, name = key.split(".")
+            self.assertEqual(defaults.get(key), None if name in file.get(section, {}) else value)
 
     def start_workers_in_step(self, run):
         """The next round would open without a worker that is still catching up."""

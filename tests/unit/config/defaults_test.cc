@@ -1,0 +1,242 @@
+// The defaults of a new run, and those that a started run keeps.
+#include <random>
+#include <string>
+
+#include "absl/strings/match.h"
+#include "absl/strings/str_format.h"
+#include "absl/strings/str_replace.h"
+#include "coordinator/config/run_inputs.h"
+#include "coordinator/config/stored_defaults.h"
+#include "coordinator/store/journal.h"
+#include "coordinator/store/state_dir.h"
+#include "tests/unit/config/parse_run.h"
+
+namespace diloco {
+namespace {
+
+constexpr char kDefaultsFile[] = "state/inputs/defaults.yaml";
+
+std::string MinimalRun(const std::string& more = "",
+                       uint64_t tokens = 1'024'000) {
+  return absl::StrFormat(R"(run: {name: kjv}
+model: {layers: 2, hidden: 64, heads: 4, ffn: 172, vocab: 512}
+data: {seq_len: 64}
+train: {tokens: %d, batch_tokens: 512}
+join: {expected: 2}
+%s
+)",
+                         tokens, more);
+}
+
+// Holds a state directory as the coordinator's first start leaves it.
+class StartedRun {
+ public:
+  explicit StartedRun(const std::string& text, bool has_record = true)
+      : began_(Good(text)) {
+    const auto journal = Journal::Open(
+        &fs_, "state", [](const Journal::Record&) { return absl::OkStatus(); });
+    REQUIRE(journal.ok());
+    if (has_record) (*journal)->Append(1, "created");
+    REQUIRE((*journal)->Commit().ok());
+    Write(JoinPath("state", kSettingsFile), SettingsText(began_));
+    REQUIRE(SaveDefaults(&fs_, began_).ok());
+  }
+
+  void Write(const std::string& path, const std::string& text) {
+    REQUIRE(fs_.CreateDirs(DirName(path)).ok());
+    REQUIRE(WriteFileAtomic(&fs_, path, text).ok());
+  }
+  absl::StatusOr<LoadedRun> Load(const std::string& text) {
+    return ParseRunConfig(&fs_, "run.yaml", text);
+  }
+  RunConfig Restart(const std::string& text) {
+    const auto loaded = Load(text);
+    CAPTURE(loaded.status().ToString());
+    REQUIRE(loaded.ok());
+    REQUIRE(SaveDefaults(&fs_, loaded->config).ok());
+    return loaded->config;
+  }
+  RunConfig Fork(const std::string& text) {
+    Write("fork/run.yaml", text);
+    const auto loaded = LoadRunConfig(&fs_, "fork/run.yaml", "state");
+    CAPTURE(loaded.status().ToString());
+    REQUIRE(loaded.ok());
+    return loaded->config;
+  }
+  // Makes it a run of a release that stored no defaults.
+  void ForgetDefaults() { REQUIRE(fs_.Remove(kDefaultsFile).ok()); }
+
+  const RunConfig& began() const { return began_; }
+
+ private:
+  FaultFileSystem fs_;
+  RunConfig began_;
+};
+
+TEST_CASE("a minimal run file gets the recommended settings") {
+  const auto loaded = Parse(MinimalRun());
+  REQUIRE(loaded.ok());
+  CHECK(loaded->warnings.empty());
+  const RunConfig& config = loaded->config;
+  CHECK(config.train.optimizer == FindInnerOptimizer("muon"));
+  CHECK(config.train.lr == 6.3e-3);
+  CHECK(config.train.warmup_tokens == 51'200);
+  CHECK(config.outer.lr == 0.9);
+  CHECK(config.outer.schedule.fade_momentum);
+  CHECK(config.sync.whole_rounds());
+  CHECK(config.sync.interval_auto);
+  CHECK(config.sync.overlap_auto);
+  CHECK(config.data.continuous);
+  CHECK(config.guard.health);
+  CHECK(config.security.tls == TlsMode::kAuto);
+  CHECK(config.keep.last == 2);
+  // The sites have their own shards.
+  CHECK(config.join.wait_for == 2);
+  CHECK(config.sync.min_updates == 2);
+  CHECK_FALSE(config.sync.steps_by_speed);
+  CHECK(Good(MinimalRun("sync: {quorum: 1}")).sync.min_updates == 1);
+  CHECK(Good(MinimalRun("store: {url: \"s3://bucket/run\"}")).keep.last == 5);
+}
+
+TEST_CASE("the preset of a paper keeps that paper's training, but is safe") {
+  const RunConfig config = Good(MinimalRun("sync: {preset: diloco}"));
+  CHECK(config.train.optimizer == FindInnerOptimizer("adamw"));
+  CHECK(config.train.lr == 4e-4);
+  CHECK(config.train.warmup_tokens == 0);
+  CHECK(config.outer.lr == 0.7);
+  CHECK(config.outer.momentum == 0.9);
+  CHECK(config.sync.interval == 100);
+  CHECK(config.sync.up == Codec::kFp16);
+  CHECK(config.sync.fragments.count == 1);
+  CHECK_FALSE(config.sync.overlap_auto);
+  CHECK(config.sync.min_updates == 1);
+  CHECK(config.guard.health);
+  CHECK(config.security.tls == TlsMode::kAuto);
+}
+
+TEST_CASE("the defaults of any run are valid, quiet and stored exactly") {
+  constexpr const char* kChoices[] = {"",
+                                      "sync: {transfer: plain}",
+                                      "sync: {mix: 0.5, interval: 40}",
+                                      "sync: {overlap: 0}",
+                                      "sync: {preset: spectral_streaming}",
+                                      "outer: {rule: adam}",
+                                      "outer: {rule: sgd}"};
+  std::mt19937 random(1);
+  for (int i = 0; i < 60; ++i) {
+    const uint64_t tokens = uint64_t{512} << random() % 32;
+    const std::string workers = absl::StrCat("expected: ", 1 << random() % 9);
+    const std::string text = absl::StrReplaceAll(
+        MinimalRun(kChoices[i % std::size(kChoices)], tokens),
+        {{"expected: 2", workers}});
+    CAPTURE(text);
+    StartedRun run(text);
+    CHECK(Parse(text)->warnings == std::vector<std::string>());
+    CHECK(PrintRunConfig(run.Restart(text)) == PrintRunConfig(run.began()));
+  }
+}
+
+TEST_CASE("a started run keeps the defaults that followed from its length") {
+  StartedRun run(MinimalRun());
+  const std::string longer = MinimalRun("", 1'000'000'000);
+  REQUIRE(Good(longer).train.lr != run.began().train.lr);
+  RunConfig restarted = run.Restart(longer);
+  restarted.train.tokens = run.began().train.tokens;
+  CHECK(SettingsText(restarted) == SettingsText(run.began()));
+  CHECK(restarted.keep.every == run.began().keep.every);
+}
+
+TEST_CASE("a key that is deleted returns to the run's own default") {
+  StartedRun run(MinimalRun("keep: {last: 9}"));
+  const uint64_t every = run.began().keep.every;
+  CHECK(run.Restart(MinimalRun("keep: {every: 3}")).keep.every == 3);
+  const RunConfig config = run.Restart(MinimalRun("", 1'000'000'000));
+  CHECK(config.keep.every == every);
+  CHECK(config.defaults.at("keep.last") == "2");
+}
+
+TEST_CASE("hosts open the port of a started run") {
+  StartedRun run(MinimalRun());
+  CHECK(run.Restart(MinimalRun("security: {hosts: [vm.example.org]}"))
+            .listen.control == "0.0.0.0:7600");
+  CHECK(run.Restart(MinimalRun()).listen.control == "127.0.0.1:7600");
+}
+
+TEST_CASE("a first start that failed leaves no defaults behind") {
+  StartedRun run(MinimalRun("sync: {preset: diloco}"), /*has_record=*/false);
+  if (GENERATE(false, true)) run.ForgetDefaults();
+  CHECK(PrintRunConfig(run.Restart(MinimalRun())) ==
+        PrintRunConfig(Good(MinimalRun())));
+}
+
+TEST_CASE("a fork inherits the defaults, but those that follow a changed key") {
+  StartedRun trunk(MinimalRun());
+  const RunConfig same = trunk.Fork(MinimalRun("", 9'000'000));
+  CHECK(same.train.lr == trunk.began().train.lr);
+  CHECK(same.defaults == trunk.began().defaults);
+  for (const char* change :
+       {"sync: {preset: streaming}", "sync: {transfer: plain}",
+        "sync: {stagger: true}", "sync: {fragments: 1}"}) {
+    CAPTURE(change);
+    const RunConfig fork = trunk.Fork(MinimalRun(change));
+    const RunConfig fresh = Good(MinimalRun(change));
+    CHECK(fork.sync.fragments == fresh.sync.fragments);
+    CHECK(fork.sync.up == fresh.sync.up);
+    CHECK(fork.train.optimizer == fresh.train.optimizer);
+  }
+  CHECK(trunk.Fork(MinimalRun("outer: {rule: adam}")).outer.lr == 0.01);
+}
+
+TEST_CASE("a run of release 0.9.0 gets its defaults from its settings") {
+  StartedRun run(MinimalRun("sync: {preset: sparse}\nouter: {lr: 0.6}"));
+  run.ForgetDefaults();
+  const RunConfig config = run.Restart(MinimalRun());
+  CHECK(SettingsText(config) == SettingsText(run.began()));
+  CHECK(config.keep.last == 5);
+  CHECK(config.keep.every == 50);
+  CHECK_FALSE(config.state.spread);
+  CHECK(PrintRunConfig(run.Restart(MinimalRun())) == PrintRunConfig(config));
+}
+
+TEST_CASE("a run without TLS serves other machines only if its file says so") {
+  StartedRun run(MinimalRun());
+  run.ForgetDefaults();
+  const RunConfig local = run.Restart(MinimalRun());
+  CHECK(local.security.tls == TlsMode::kOff);
+  CHECK(CheckMayServe(local).ok());
+  const std::string wide = "listen: {control: \"0.0.0.0:7600\"}\n";
+  CHECK(
+      absl::StrContains(CheckMayServe(run.Restart(MinimalRun(wide))).message(),
+                        "Set security.tls to auto"));
+  for (const char* choice : {"security: {tls: off}", "security: {tls: auto}"})
+    CHECK(CheckMayServe(run.Restart(MinimalRun(wide + choice))).ok());
+
+  // Once the run has used TLS, neither it nor a fork returns to plain text.
+  run.Write("state/security/ca.crt", "");
+  CHECK(absl::StrContains(run.Load(MinimalRun()).status().message(),
+                          "this run has used TLS"));
+  CHECK(run.Fork(MinimalRun()).security.tls == TlsMode::kAuto);
+}
+
+TEST_CASE("damaged defaults are refused, and never replaced by today's") {
+  StartedRun run(MinimalRun());
+  FaultFileSystem fs;
+  REQUIRE(SaveDefaults(&fs, run.began()).ok());
+  const std::string good = *ReadFile(&fs, kDefaultsFile);
+  const auto changed = [&](const char* from, const char* to) {
+    return absl::StrReplaceAll(good, {{from, to}});
+  };
+  for (const std::string& bad :
+       {std::string(), good.substr(0, good.size() - 1),
+        good.substr(0, good.find("keep.last")), changed("format 1", "format 2"),
+        changed("keep.last: 2", "keep.last: 3"),
+        changed("keep.last", "keep.lost")}) {
+    CAPTURE(bad);
+    run.Write(kDefaultsFile, bad);
+    CHECK(absl::StrContains(run.Load(MinimalRun()).status().message(),
+                            "state/inputs/defaults.yaml is damaged"));
+  }
+}
+
+}  // namespace
+}  // namespace diloco

@@ -40,7 +40,7 @@ CASE = unittest.TestCase()
 @contextlib.contextmanager
 def inferring(count: int) -> Iterator[None]:
     """The only warning is the leader's, about the number of batches that it has inferred."""
-    with mock.patch("diloco._bridge.logger.handle") as handle:
+    with mock.patch("diloco._log.logger.handle") as handle:
         yield
     records = (call.args[0] for call in handle.call_args_list)
     warnings = [each.getMessage() for each in records if each.levelname == "WARNING"]
@@ -474,7 +474,7 @@ class Notices(unittest.TestCase):
                 pass
 
         def rank_main() -> None:
-            with mock.patch("diloco._bridge.logger.warning") as warning:
+            with mock.patch("diloco._log.logger.warning") as warning:
                 with self.assertRaisesRegex(diloco.DilocoError, "(?s)not in the run.*two names"):
                     join()
                 has_warned = "0.weight and 1.weight" in str(warning.mock_calls)

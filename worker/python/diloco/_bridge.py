@@ -15,6 +15,7 @@ from typing import Any
 import torch
 
 from ._errors import DilocoError, TemporaryDilocoError, caused
+from ._log import logger
 from ._programs import find_program
 from ._pulse import Activity, answer_pulses
 from ._retry import request_retry
@@ -27,7 +28,6 @@ _CONNECTING = "connecting"
 _MFD_CLOEXEC = 1
 _LEVELS = {"D": logging.DEBUG, "I": logging.INFO, "W": logging.WARNING, "E": logging.ERROR}
 _still_pinned: list[torch.Tensor] = []
-logger = logging.getLogger("diloco")
 
 
 def log_entry(line: bytes) -> tuple[int, str, Message]:

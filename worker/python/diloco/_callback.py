@@ -7,8 +7,8 @@ from numbers import Real
 
 import torch
 
-from ._bridge import logger
 from ._errors import DilocoError
+from ._log import logger
 from ._worker import Worker
 
 # A framework may not tell its callbacks that training has raised. The cell that is then run

@@ -7,8 +7,8 @@ import torch
 from safetensors.torch import load_file, save
 
 from ._boxes import Box
-from ._bridge import logger
 from ._entries import has_changed
+from ._log import logger
 from ._ranks import Ranks
 from ._select import Selected
 from ._shards import overwrite

@@ -14,11 +14,11 @@ from typing import Any
 import torch
 import torch.distributed as dist
 
-from ._bridge import logger
 from ._daemon import Daemon
 from ._errors import DilocoError
 from ._initial import load_export, save_initial
 from ._local_workers import Result, run_forked
+from ._log import logger
 from ._programs import find_program
 from ._run_file import HEADER, run_file_text
 from ._status import Round, Status, parse_history, parse_status

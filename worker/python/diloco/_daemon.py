@@ -9,8 +9,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from ._bridge import log_entry, logger
+from ._bridge import log_entry
 from ._errors import DilocoError
+from ._log import logger
 from ._watchdog import waiting_for
 
 _POLL_SECONDS = 0.1

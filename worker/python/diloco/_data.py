@@ -8,9 +8,9 @@ from typing import Any, Generic, TypeVar
 
 import torch
 
-from ._bridge import logger
 from ._fingerprint import batch_digest, sample_digest
 from ._loader import Layout, Loader
+from ._log import logger
 from ._random import RandomState, quick_random_state, random_state, set_random_state, with_numpy
 
 Batch = TypeVar("Batch")

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 import numpy as np
 import torch
 
-from ._bridge import logger
 from ._errors import DilocoError
+from ._log import logger
 from ._optimizers import Optimizers
 from ._samples import Values, on_host, sample
 from ._select import Selected

@@ -6,8 +6,8 @@ from typing import Literal
 import torch
 from torch import nn
 
-from ._bridge import logger
 from ._extra_state import extra_state_owners
+from ._log import logger
 from ._ranks import Ranks
 from ._samples import checksum, sample
 from ._tensors import Selection, Slot, has_integers, has_values, identity, listed_names, stored_part

@@ -11,9 +11,9 @@ import torch
 from torch import nn
 from torch.distributed.tensor import DTensor
 
-from ._bridge import logger
 from ._errors import DilocoError
 from ._exchange import Exchange
+from ._log import logger
 from ._parameters import Slices
 from ._ranks import Ranks
 from ._roles import hidden_weights

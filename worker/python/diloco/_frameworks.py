@@ -4,8 +4,8 @@ import contextlib
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
-from ._bridge import logger
 from ._errors import DilocoError
+from ._log import logger
 from ._ranks import Ranks
 from ._worker import Worker
 

@@ -17,10 +17,10 @@ from safetensors.torch import save
 from torch.distributed.tensor import DTensor
 
 from ._boxes import Box
-from ._bridge import logger
 from ._constants import CONSTANTS_FILE, constants_file, load_constants
 from ._errors import DilocoError
 from ._frozen import frozen_checksums, table_checksums
+from ._log import logger
 from ._parameters import Parameters
 from ._pretrained import pretrained_files
 from ._ranks import Ranks

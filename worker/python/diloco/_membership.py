@@ -6,8 +6,8 @@ from collections.abc import Hashable
 import torch
 from torch import nn
 
-from ._bridge import logger
 from ._errors import DilocoError
+from ._log import logger
 from ._optimizers import Optimizers
 from ._samples import sample
 from ._tensors import Selection, Slot, has_values, identity, listed, local_part

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from ._adapter import NotExportableError, adapter_files
-from ._bridge import logger
+from ._log import logger
 from ._tensors import Selection, Slot, has_values, identity, listed
 
 _MOST_FROZEN_BYTES = 4 << 30  # The coordinator and each export hold them in memory.

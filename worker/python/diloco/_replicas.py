@@ -7,9 +7,9 @@ import numpy as np
 import torch
 from torch.distributed.tensor import DTensor
 
-from ._bridge import logger
 from ._catalog import Holder
 from ._errors import DilocoError
+from ._log import logger
 from ._parameters import Parameters
 from ._ranks import Ranks
 from ._samples import Values, checksum, on_host, sample

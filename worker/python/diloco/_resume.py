@@ -11,13 +11,13 @@ from typing import Any, Literal
 
 import torch
 
-from ._bridge import logger
 from ._data import Place, Reader
 from ._entries import Entries
 from ._errors import DilocoError
 from ._extra_state import ExtraState
 from ._finite import is_finite, is_poisoned
 from ._local_state import LocalState
+from ._log import logger
 from ._marks import FORMAT, Marks, load_saved
 from ._optimizer_state import OptimizerState
 from ._optimizers import Optimizers

@@ -8,8 +8,8 @@ from typing import Any
 import torch
 from torch.optim.lr_scheduler import LRScheduler
 
-from ._bridge import logger
 from ._errors import DilocoError
+from ._log import logger
 from ._optimizers import OneOrMore, Optimizers
 from ._worker import Worker
 

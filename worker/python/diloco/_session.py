@@ -10,7 +10,7 @@ from typing import Protocol
 import torch
 
 from . import _settings
-from ._bridge import Bridge, Message, logger
+from ._bridge import Bridge, Message
 from ._drift import Drift
 from ._entries import Entries
 from ._errors import Cause, DilocoError
@@ -18,6 +18,7 @@ from ._figures import Figures
 from ._flatten import Flattener
 from ._frozen import Checksums, frozen_checksums, refused_among, table_checksums
 from ._hosts import placement
+from ._log import logger
 from ._mapping import check_mapping
 from ._membership import Membership
 from ._optimizers import Optimizers

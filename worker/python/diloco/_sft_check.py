@@ -10,8 +10,8 @@ from typing import Any
 import trl
 from transformers import set_seed
 
-from ._bridge import logger
 from ._errors import DilocoError
+from ._log import logger
 from ._sft_rows import ROW_NUMBER, checked_part, listed
 from ._sft_text import EDGES, as_sequences
 from ._watchdog import notify

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import torch
 from transformers import TrainerCallback
 
-from ._bridge import logger
+from ._log import logger
 from ._related_runs import RUN_DIGITS
 from ._session import Session
 from ._watchdog import notify

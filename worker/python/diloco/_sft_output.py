@@ -8,8 +8,8 @@ import re
 from pathlib import Path
 from typing import Any
 
-from ._bridge import logger
 from ._errors import DilocoError
+from ._log import logger
 from ._pretrained import PROCESSOR_FILES, TOKENIZER_FILES
 from ._sft_rows import listed
 

@@ -12,9 +12,10 @@ from torch.utils.data import IterableDataset, RandomSampler, SequentialSampler
 from transformers import TrainerCallback
 
 from . import huggingface
-from ._bridge import Bridge, logger
+from ._bridge import Bridge
 from ._errors import Cause, DilocoError, TemporaryDilocoError
 from ._frameworks import replaced
+from ._log import logger
 from ._ranks import Ranks
 from ._sft_coverage import Coverage
 from ._signals import on_sigterm

@@ -12,8 +12,8 @@ from typing import Any
 import datasets
 import trl
 
-from ._bridge import logger
 from ._errors import DilocoError
+from ._log import logger
 from ._sft_text import EDGES, encoding_of, load_texts, unpacked
 from ._watchdog import notify
 

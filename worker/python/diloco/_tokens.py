@@ -5,8 +5,8 @@ from collections import Counter
 from torch import nn
 from torch.distributed.tensor import DTensor
 
-from ._bridge import logger
 from ._errors import DilocoError
+from ._log import logger
 from ._parameters import Parameters
 from ._ranks import Ranks
 from ._tensors import Selection, Slot

@@ -4,8 +4,8 @@ import functools
 import math
 from typing import Any
 
-from ._bridge import logger
 from ._frameworks import replaced
+from ._log import logger
 from ._session import Session
 
 

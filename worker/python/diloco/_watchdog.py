@@ -7,7 +7,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 
-from ._bridge import logger
+from ._log import logger
 
 _PATIENCE_SECONDS = 20.0
 _MOST_SILENT_SECONDS = 600.0

@@ -9,13 +9,14 @@ from typing import Any
 
 import torch
 
-from ._bridge import Message, logger
+from ._bridge import Message
 from ._data import Batch, Reader, repeated
 from ._entries import Treatment
 from ._errors import DilocoError
 from ._figures import Number
 from ._flatten import Patterns, flatten_patterns
 from ._loader import Loader
+from ._log import logger
 from ._optimizers import OneOrMore, Optimizers
 from ._random import random_state, set_random_state
 from ._ranks import world_size

@@ -13,8 +13,8 @@ import deepspeed
 import torch.distributed as dist
 from torch.optim import Optimizer
 
-from ._options import WorkerOptions
 from ._frameworks import FrameworkWorker, inspected, refuse
+from ._options import WorkerOptions
 from ._shards import Shard, Shards
 
 _TESTED = ("0.20",)

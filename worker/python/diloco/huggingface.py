@@ -12,13 +12,13 @@ from typing import Any, Unpack
 import torch
 from transformers import IntervalStrategy, Trainer, TrainerCallback, TrainingArguments, set_seed
 
-from ._options import WorkerOptions, check_options
-from ._bridge import logger
 from ._callback import enter, leave, leave_data_alone, log_metrics
 from ._data import Reader
 from ._errors import DilocoError, TemporaryDilocoError
 from ._frameworks import replaced
 from ._loader import Layout, Loader
+from ._log import logger
+from ._options import WorkerOptions, check_options
 from ._repeats import FURTHER_PASS
 from ._trainer_schedule import TrainerSchedule
 from ._watchdog import notify

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any, Unpack
 
 import torch
 
-from ._options import WorkerOptions, check_options
 from ._callback import enter, leave, leave_data_alone, log_metrics
 from ._data import Reader
 from ._errors import DilocoError
 from ._loader import Loader
+from ._options import WorkerOptions, check_options
 from ._repeats import FURTHER_PASS
 from ._scheduler import scheduler
 from ._worker import Worker

@@ -17,8 +17,8 @@ from megatron.core.dist_checkpointing.dict_utils import nested_values
 from megatron.core.dist_checkpointing.mapping import ShardedTensor, ShardedTensorFactory
 from megatron.core.utils import unwrap_model
 
-from ._options import WorkerOptions
 from ._frameworks import FrameworkWorker, inspected, refuse
+from ._options import WorkerOptions
 from ._shards import Shard, Shards
 from ._tensors import Model, identity
 

@@ -9,9 +9,9 @@ from typing import Any, Unpack
 
 import torchtitan
 
-from ._options import WorkerOptions, check_options
 from ._callback import leave_data_alone
 from ._frameworks import FrameworkWorker, inspected, replaced
+from ._options import WorkerOptions, check_options
 from ._worker import Worker
 
 _TESTED = ("0.5",)

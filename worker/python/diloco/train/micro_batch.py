@@ -5,8 +5,8 @@ from pathlib import Path
 
 import torch
 
-from .._bridge import logger
 from .._errors import TemporaryDilocoError
+from .._log import logger
 from .._ranks import Ranks
 from .architecture import Description, UsageError
 from .placement import Machine, Placement, token_bytes

@@ -10,7 +10,7 @@ from torch import nn
 from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.fsdp import fully_shard
 
-from .._bridge import logger
+from .._log import logger
 from .._ranks import Ranks
 from .architecture import Description, stacked_experts
 

@@ -10,8 +10,9 @@ from typing import Any
 
 import torch
 
-from .._bridge import Bridge, Message, logger
+from .._bridge import Bridge, Message
 from .._errors import Cause, DilocoError
+from .._log import logger
 from .._optimizers import Optimizers
 from .._pulse import Activity
 from .._ranks import Ranks

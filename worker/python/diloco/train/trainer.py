@@ -9,7 +9,8 @@ import torch
 import torch.distributed as dist
 from torch.nn import functional
 
-from .._bridge import Message, logger
+from .._bridge import Message
+from .._log import logger
 from .._parameters import Parameters
 from .._ranks import Ranks
 from .._tensors import Selection, reshard

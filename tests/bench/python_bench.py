@@ -28,8 +28,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "python"))
 import sync_bench
 from support import Run, diloco, harness
 
-from diloco._drift import Drift
-from diloco._membership import Membership
+from diloco._worker.drift import Drift
+from diloco._worker.trained_tensors import Membership
 
 INTERVAL = 2
 SETTINGS = {"sync": {"interval": INTERVAL}, "state": {"image_every": 8}}

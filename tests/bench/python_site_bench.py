@@ -31,7 +31,7 @@ from island_sync_bench import figure
 from support import Run, children, diloco
 from two_layouts import job
 
-from diloco._ranks import Ranks
+from diloco._base.ranks import Ranks
 
 VOCABULARY, WIDTH, FFN = 32000, 1024, 2736
 POLL_SECONDS = 0.02

@@ -21,8 +21,8 @@ from torch import Tensor, nn
 from torch.nn.functional import cross_entropy, mse_loss
 
 sys.path.append(str(programs.ROOT / "worker/python"))
-from diloco._flatten import flatten_spectrum, hidden_matrices
-from diloco._tensors import Selection
+from diloco._model.tensors import Selection
+from diloco._worker.flatten import flatten_spectrum, hidden_matrices
 
 BOOKS = ("Gen1:1-50:26", "Lev1:1-27:34", "Ps1:1-150:6", "Isa1:1-66:24", "Luke1:1-24:53")
 

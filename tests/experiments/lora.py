@@ -19,7 +19,7 @@ import torch
 import transformers
 
 sys.path.append(str(programs.ROOT / "worker/python"))
-from diloco._flatten import flatten_spectrum
+from diloco._worker.flatten import flatten_spectrum
 
 WORKERS, INTERVAL, ROUNDS, BATCH, LENGTH = 8, 16, 8, 2, 32
 RATES, SEEDS = (0.01, 0.02), (1, 2)

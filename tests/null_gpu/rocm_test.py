@@ -9,6 +9,7 @@ import python_test
 from support import Case, harness
 
 PACKAGE = Path(harness.ROOT, "worker/python/diloco")
+DRIVER = PACKAGE / "_base/driver.py"
 LOOP = Path(__file__).with_name("rocm_loop.py")
 
 
@@ -22,7 +23,9 @@ class Rocm(Case):
 
     def test_the_stand_in_has_every_cuda_name_that_the_package_uses(self) -> None:
         """This covers the adapters and the error paths, which the run below does not reach."""
-        paths = set(PACKAGE.glob("*.py")) - {PACKAGE / "_driver.py"}  # The next case covers it.
+        patterns = ("*.py", "_*/*.py", "sft/*.py")
+        paths = {path for pattern in patterns for path in PACKAGE.glob(pattern)}
+        paths.remove(DRIVER)  # The next case covers it.
         source = "".join(path.read_text() for path in paths)
         used = set(re.findall(r"(?:torch\.cuda|_cuda\(\))\.(\w+)", source))
         self.assertIn("cudaHostRegister", used)
@@ -32,7 +35,7 @@ class Rocm(Case):
 
     def test_an_old_nvidia_driver_does_not_stop_a_build_for_amd(self) -> None:
         script = f"""import runpy, torch
-check = runpy.run_path({str(PACKAGE / "_driver.py")!r})["old_driver_error"]
+check = runpy.run_path({str(DRIVER)!r})["old_driver_error"]
 assert check("--cpu")
 torch.version.cuda = None
 assert check("--cpu") is None"""

@@ -15,12 +15,12 @@ from torch.distributed.fsdp import fully_shard
 from torch.distributed.tensor.parallel import ColwiseParallel, RowwiseParallel, parallelize_module
 from torch.testing._internal.distributed.fake_pg import FakeStore
 
-from diloco._boxes import Box, Boxes
-from diloco._catalog import Catalog, Part
-from diloco._parameters import Parameters
-from diloco._ranks import Ranks
-from diloco._shards import _held_runs
-from diloco._tensors import Names, Selection
+from diloco._base.ranks import Ranks
+from diloco._model.boxes import Box, Boxes
+from diloco._model.catalog import Catalog, Part
+from diloco._model.parameters import Parameters
+from diloco._model.shards import _held_runs
+from diloco._model.tensors import Names, Selection
 
 # The tensors of Llama 3 70B, with the dimension that tensor parallelism cuts.
 LLAMA = {

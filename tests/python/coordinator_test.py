@@ -153,8 +153,8 @@ class Coordinator(unittest.TestCase):
                 os.kill(daemon_pid(run), signal.SIGKILL)
 
             with (
-                mock.patch("diloco._coordinator._REMINDER_SECONDS", 0),
-                mock.patch("diloco._coordinator.time", wraps=harness.time, sleep=kill),
+                mock.patch("diloco._coordinator.coordinator._REMINDER_SECONDS", 0),
+                mock.patch("diloco._coordinator.coordinator.time", wraps=harness.time, sleep=kill),
                 self.assertRaisesRegex(diloco.DilocoError, "killed by signal 9.*coordinator.log"),
             ):
                 run.wait()

@@ -385,7 +385,7 @@ class DeepSpeed(unittest.TestCase):
             engine = new_engine(3)
             version = ("0.20.4", "0.21.0")[dist.get_rank()]
             with (
-                mock.patch("diloco._log.logger.warning") as warning,
+                mock.patch("diloco._base.log.logger.warning") as warning,
                 mock.patch("deepspeed.__version__", version),
             ):
                 diloco.deepspeed.Worker(engine)

@@ -101,7 +101,7 @@ class Entries(unittest.TestCase):
         def main() -> None:
             rank = torch.distributed.get_rank()
             files = {"config.json": "{}"} if rank else {}
-            with mock.patch("diloco._initial.pretrained_files", return_value=(files, [])):
+            with mock.patch("diloco._export.initial.pretrained_files", return_value=(files, [])):
                 stage = nn.ModuleDict({f"stage{rank}": Net()})
                 diloco.save_initial([stage], run.path("stages.safetensors"))
 
@@ -145,7 +145,7 @@ class Entries(unittest.TestCase):
             return file.getvalue()
 
         with Run(Mixed()) as run:
-            with mock.patch("diloco._extra_state._serialised", serialised):
+            with mock.patch("diloco._model.extra_state._serialised", serialised):
                 start(run, 1, Mixed(changes=True))
             with mock.patch("torch.serialization.default_restore_location") as move:
                 move.side_effect = lambda storage, _: storage

@@ -78,7 +78,7 @@ class Exports(unittest.TestCase):
         model = self.load(dtype=torch.bfloat16).float()
         model.lm_head.requires_grad_(False)
         model.model.norm.requires_grad_(False).weight.mul_(2)
-        with mock.patch("diloco._initial._ATTACHMENT_BYTES", 5000):
+        with mock.patch("diloco._export.initial._ATTACHMENT_BYTES", 5000):
             self.start(model)
         train(self.cluster, model)
         self.cluster.export()
@@ -90,7 +90,7 @@ class Exports(unittest.TestCase):
         with self.assertLogs("diloco", "WARNING") as logs:
             self.start(model, exclude="lm_head")
             model.lm_head.requires_grad_(False)
-            with mock.patch("diloco._pretrained._MOST_FROZEN_BYTES", 1):
+            with mock.patch("diloco._export.pretrained._MOST_FROZEN_BYTES", 1):
                 diloco.save_initial(model, self.cluster.path("large.safetensors"))
             prompts = peft.PromptEncoderConfig(task_type="CAUSAL_LM", num_virtual_tokens=2)
             diloco.save_initial(get_peft_model(model, prompts), self.cluster.path("p.safetensors"))

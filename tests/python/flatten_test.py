@@ -11,7 +11,7 @@ from support import INTERVAL, ROOT, TOKENS, Net, Run, adam, data, diloco, harnes
 from torch import nn
 from torch.distributed.fsdp import fully_shard
 
-from diloco._flatten import flatten_spectrum
+from diloco._worker.flatten import flatten_spectrum
 
 from flatten_reference import ONE_UPDATE, assert_flattened, distance, flattened  # isort: skip
 

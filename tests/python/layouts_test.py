@@ -40,7 +40,7 @@ CASE = unittest.TestCase()
 @contextlib.contextmanager
 def inferring(count: int) -> Iterator[None]:
     """The only warning is the leader's, about the number of batches that it has inferred."""
-    with mock.patch("diloco._log.logger.handle") as handle:
+    with mock.patch("diloco._base.log.logger.handle") as handle:
         yield
     records = (call.args[0] for call in handle.call_args_list)
     warnings = [each.getMessage() for each in records if each.levelname == "WARNING"]
@@ -474,7 +474,7 @@ class Notices(unittest.TestCase):
                 pass
 
         def rank_main() -> None:
-            with mock.patch("diloco._log.logger.warning") as warning:
+            with mock.patch("diloco._base.log.logger.warning") as warning:
                 with self.assertRaisesRegex(diloco.DilocoError, "(?s)not in the run.*two names"):
                     join()
                 has_warned = "0.weight and 1.weight" in str(warning.mock_calls)
@@ -503,6 +503,6 @@ class Notices(unittest.TestCase):
 
     def test_a_long_sync_is_not_reported_as_connecting(self) -> None:
         model = Mlp()
-        with Run(model) as run, mock.patch("diloco._session.Watchdog") as watchdog:
+        with Run(model) as run, mock.patch("diloco._worker.session.Watchdog") as watchdog:
             with run.worker(model, torch.optim.SGD(model.parameters())):
                 self.assertNotIn("connecting", watchdog.call_args.args[0]())

@@ -12,8 +12,8 @@ from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.fsdp import fully_shard
 from two_layouts import job
 
-from diloco._optimizers import Optimizers
-from diloco._shards import own_shards
+from diloco._model.optimizers import Optimizers
+from diloco._model.shards import own_shards
 
 
 class Mapping(unittest.TestCase):
@@ -25,7 +25,7 @@ class Mapping(unittest.TestCase):
         for dtype in (torch.bfloat16, torch.float16):
             master = torch.logspace(-12, 2, 81).view(9, 9)
             model = nn.ParameterDict({"table": master.to(dtype)})
-            with Run() as run, mock.patch("diloco._mapping._CHUNK", 20):
+            with Run() as run, mock.patch("diloco._model.mapping._CHUNK", 20):
                 diloco.save_initial(model, run.initial, shards=shards)
                 master[8, 7:] = master[8, 7:].flip(0)
                 with self.assertRaisesRegex(diloco.DilocoError, "weights of table differ"):
@@ -49,7 +49,7 @@ class Mapping(unittest.TestCase):
         def main() -> None:
             model = fully_shard(nn.Linear(3, 4, bias=False), mesh=init_device_mesh("cpu", (2,)))
             diloco.save_initial(model, run.initial)
-            with mock.patch("diloco._tensors.own_shards", swapped):
+            with mock.patch("diloco._model.tensors.own_shards", swapped):
                 with self.assertRaisesRegex(diloco.DilocoError, "of weight differ"):
                     diloco.save_initial(model, run.initial)
 

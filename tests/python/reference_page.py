@@ -20,7 +20,8 @@ Definition = ast.ClassDef | ast.FunctionDef
 
 
 def parsed(module: str) -> list[ast.stmt]:
-    return ast.parse((ROOT / f"worker/python/diloco/{module}.py").read_text()).body
+    path = module.replace(".", "/")
+    return ast.parse((ROOT / f"worker/python/diloco/{path}.py").read_text()).body
 
 
 def definitions(body: list[ast.stmt]) -> dict[str, Definition]:

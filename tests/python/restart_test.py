@@ -70,7 +70,7 @@ class Restarts(unittest.TestCase):
         for epoch in range(4):
             loader.sampler.set_epoch(epoch)
             wanted += [batch.tolist() for batch in loader]
-        with Run(Net(), rounds=3) as run, mock.patch("diloco._seek._MOST_REPLAYED", 0):
+        with Run(Net(), rounds=3) as run, mock.patch("diloco._data.seek._MOST_REPLAYED", 0):
             run.fork(train, run, lambda _: sampled(), None, Net, die).join()
             lock = run.path("site-0", "LOCK")
             run.wait(lambda: os.system(f"flock -n {lock} true") == 0, "the bridge has ended")
@@ -110,7 +110,7 @@ class Restarts(unittest.TestCase):
             return worker.batches(DataLoader(rows, None))
 
         rows = torch.stack(list(itertools.islice(data(0), 9)))
-        self.enterContext(mock.patch("diloco._data._MOST_HELD", 2))
+        self.enterContext(mock.patch("diloco._data.reader._MOST_HELD", 2))
         run = self.enterContext(Run(Net(), rounds=100))
         for site, read in enumerate((drops, rotates, only_asks)):
             seen = []

@@ -134,7 +134,7 @@ class State(unittest.TestCase):
         reports = []
         with Run(Net()) as run:
             start(run, 1)
-            with mock.patch("diloco._resume.Resume._read_state", read):
+            with mock.patch("diloco._resume.resume.Resume._read_state", read):
                 start(run, 0)
         self.assertEqual(reports, [b"excused"])
 

@@ -9,8 +9,8 @@ from support import harness
 from torch import nn
 from torch.nn.utils import parametrizations, prune
 
-from diloco._flatten import hidden_matrices
-from diloco._tensors import Selection
+from diloco._model.tensors import Selection
+from diloco._worker.flatten import hidden_matrices
 
 SMALL = {
     "hidden_size": 16,

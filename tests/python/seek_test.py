@@ -13,10 +13,10 @@ import support  # noqa: F401  It puts the package on the path.
 import torch
 from torch.utils.data import DataLoader, Dataset, DistributedSampler, IterableDataset
 
-from diloco._data import Reader, repeated
-from diloco._loader import Loader
-from diloco._marks import Marks
-from diloco._seek import seek
+from diloco._data.loader import Loader
+from diloco._data.marks import Marks
+from diloco._data.reader import Reader, repeated
+from diloco._data.seek import seek
 
 ROWS = torch.arange(24)
 
@@ -100,7 +100,7 @@ class Seeking(unittest.TestCase):
             with self.subTest(name):
                 self.assert_continues(make)
             if name != "shuffle buffer":
-                with self.subTest(name), mock.patch("diloco._seek._MOST_REPLAYED", 0):
+                with self.subTest(name), mock.patch("diloco._data.seek._MOST_REPLAYED", 0):
                     self.assert_continues(make)
 
     def test_a_state_dict_spares_the_reading(self):
@@ -114,7 +114,7 @@ class Seeking(unittest.TestCase):
             rows = datasets.Dataset.from_dict({"row": ROWS.tolist()})
             return DataLoader(rows.to_iterable_dataset().shuffle(0, buffer_size=5), 2)
 
-        with mock.patch("diloco._seek._MOST_REPLAYED", 0):
+        with mock.patch("diloco._data.seek._MOST_REPLAYED", 0):
             (difference,) = read(make(), 1, read(make(), 2)[1])[2].differences
         self.assertIn("shuffle buffer", difference)
 

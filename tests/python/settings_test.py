@@ -73,5 +73,5 @@ class Settings(unittest.TestCase):
                 self.assertIn(f"eos_token_id={sorted([7, *ends])}", "".join(logs.output))
 
     def test_an_initial_file_without_settings_admits_sites(self) -> None:
-        with mock.patch("diloco._initial.model_settings", return_value={}):
+        with mock.patch("diloco._export.initial.model_settings", return_value={}):
             self.join(self.enterContext(Run(self.adapted({}))), self.adapted({}))

@@ -16,7 +16,7 @@ from unittest import mock
 import torch
 from support import Run, harness
 
-from diloco import sft
+from diloco.sft import __main__ as sft
 
 import sft_support
 import transformers
@@ -35,7 +35,7 @@ class Rows(Case):
     def prepared(self, flags: str, plan: Any = None) -> Any:
         """Returns the trainer of a site that is about to join."""
         with (
-            mock.patch("diloco._sft_plan._fetch_plan", return_value=plan or {"format": 2}),
+            mock.patch("diloco.sft.plan._fetch_plan", return_value=plan or {"format": 2}),
             mock.patch("diloco.huggingface.train") as train,
             mock.patch.object(sft, "save_model"),
         ):
@@ -59,7 +59,7 @@ class Rows(Case):
         text = BOOK + "\x03"
         wanted = [text[start : start + 64] for start in range(0, len(text), 64)]
         self.flags += " --max_length 64 --train_sampling_strategy sequential"
-        self.enterContext(mock.patch("diloco._sft_text._PIECE_CHARACTERS", 100))
+        self.enterContext(mock.patch("diloco.sft.text._PIECE_CHARACTERS", 100))
         for name, contents in files.items():
             Path(name).write_bytes(contents)
             with self.subTest(name):

@@ -11,8 +11,8 @@ from unittest import mock
 import torch
 from support import ROOT, Run
 
-from diloco import sft
-from diloco._run_file import run_file_text  # isort: split
+from diloco.sft import __main__ as sft
+from diloco._coordinator.run_file import run_file_text  # isort: split
 
 import guide
 import transformers

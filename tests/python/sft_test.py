@@ -16,7 +16,7 @@ from unittest import mock
 import torch
 from support import Run, harness
 
-from diloco import sft
+from diloco.sft import __main__ as sft
 
 import guide
 import transformers
@@ -270,8 +270,8 @@ class Sft(Case):
         write_rows("rows.jsonl", [chat("q", "a")] * 3)
         flags = f"--model_name_or_path {tiny('base')} --dataset_name rows.jsonl --max_steps 1"
         with (
-            mock.patch("diloco._sft_plan._fetch_plan", return_value={"epoch_steps": 1}),
-            mock.patch("diloco._sft_plan._MAX_STREAMED_ROWS", 2),
+            mock.patch("diloco.sft.plan._fetch_plan", return_value={"epoch_steps": 1}),
+            mock.patch("diloco.sft.plan._MAX_STREAMED_ROWS", 2),
             contextlib.redirect_stderr(io.StringIO()) as said,
         ):
             self.assertEqual(sft.main([*flags.split(), "--dataset_streaming"]), 1)
@@ -343,7 +343,7 @@ class Sft(Case):
         flags = f"--model_name_or_path {tiny(self.home.path('base'))} --max_steps 2"
         with (
             mock.patch.object(sft, "PLAN_FILE", "unused.json"),
-            mock.patch("diloco._sft_plan._spread_rows", side_effect=AssertionError),
+            mock.patch("diloco.sft.plan._spread_rows", side_effect=AssertionError),
         ):
             train_sites(self.home, {"a": [chat("q", "a")] * 20}, flags, "--examples 20")
 

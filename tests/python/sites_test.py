@@ -25,10 +25,10 @@ from torch.distributed.fsdp import fully_shard
 from torch.distributed.tensor import DTensor, distribute_tensor
 from two_layouts import Tensors, job, start_job
 
-from diloco import _hosts
-from diloco._ranks import Ranks
-from diloco._resume import Resume
-from diloco._session import Session
+from diloco._base import hosts
+from diloco._base.ranks import Ranks
+from diloco._resume.resume import Resume
+from diloco._worker.session import Session
 
 EXACT = {"sync": {"up": "fp32"}, "outer": {"lr": 1, "momentum": 0}, "screen": {"replay": False}}
 
@@ -90,8 +90,8 @@ class Results(unittest.TestCase):
         def rank_main() -> None:
             # The transfers then take several windows, and a window several turns.
             with (
-                mock.patch("diloco._bridge._WINDOW_BYTES", 4 * 200_000),
-                mock.patch("diloco._exchange._MOST_BUFFERED", 300_000),
+                mock.patch("diloco._base.bridge._WINDOW_BYTES", 4 * 200_000),
+                mock.patch("diloco._base.exchange._MOST_BUFFERED", 300_000),
             ):
                 model = train(run, layout, noise=100, on_sync=lambda _: None)
             assert_holds(model, run.export(out=f"rank-{dist.get_rank()}"))
@@ -191,8 +191,8 @@ class Meeting(unittest.TestCase):
         def rank_main() -> None:
             with (
                 mock.patch.object(Session, "_meet", meet),
-                mock.patch("diloco._hosts._machine", lambda: [str(dist.get_rank())]),
-                mock.patch("diloco._hosts._gloo_address", lambda: "127.0.0.2"),
+                mock.patch("diloco._base.hosts._machine", lambda: [str(dist.get_rank())]),
+                mock.patch("diloco._base.hosts._gloo_address", lambda: "127.0.0.2"),
                 mock.patch.dict(os.environ, DILOCO_ISLAND_TIMEOUT="20s"),
             ):
                 train(run)
@@ -231,7 +231,7 @@ class Meeting(unittest.TestCase):
             mock.patch.dict(os.environ, GLOO_SOCKET_IFNAME="only6,lo"),
             mock.patch.object(Path, "read_text", lambda _: table),
         ):
-            self.assertEqual(_hosts._gloo_address(), "fd00::7")
+            self.assertEqual(hosts._gloo_address(), "fd00::7")
 
     def test_an_address_of_the_host_name_that_cannot_be_bound_is_passed_over(self) -> None:
         found = [(socket.AF_INET, 0, 0, "", (host, 0)) for host in ("192.0.2.1", "127.0.0.2")]
@@ -239,11 +239,11 @@ class Meeting(unittest.TestCase):
             mock.patch.dict(os.environ, GLOO_SOCKET_IFNAME=""),
             mock.patch("socket.getaddrinfo", lambda *_: found),
         ):
-            self.assertEqual(_hosts._gloo_address(), "127.0.0.2")
+            self.assertEqual(hosts._gloo_address(), "127.0.0.2")
 
     def test_containers_that_share_a_network_are_one_machine(self) -> None:
         with mock.patch("socket.gethostname", side_effect=["a", "b"]):
-            self.assertEqual(_hosts._machine(), _hosts._machine())
+            self.assertEqual(hosts._machine(), hosts._machine())
 
 
 class Plan(unittest.TestCase):
@@ -377,7 +377,7 @@ class Failures(unittest.TestCase):
             count = itertools.count(1)
             with (
                 mock.patch.object(Session, "_transfer", transfer),
-                mock.patch("diloco._bridge._cuda") as cuda,
+                mock.patch("diloco._base.bridge._cuda") as cuda,
                 mock.patch.object(Ranks, "close", autospec=True, side_effect=Ranks.close) as close,
             ):
                 with self.assertRaisesRegex(diloco.DilocoError, cause):

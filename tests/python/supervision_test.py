@@ -65,18 +65,20 @@ class Supervision(unittest.TestCase):
             return f"{Path(run.path(f'log-{1 - victim}')).read_text()}exit {other.exitcode}"
 
     def test_a_rank_that_hangs_is_named(self) -> None:
-        with mock.patch("diloco._session.group_timeout", lambda: TIMEOUT):
+        with mock.patch("diloco._worker.session.group_timeout", lambda: TIMEOUT):
             self.assertRegex(self.outcome(1, hang), "Temporary.*rank 1: .* waiting for 10s")
 
     @harness.long
     def test_a_rank_that_hangs_while_saving_has_a_longer_limit(self) -> None:
-        fault = mock.patch("diloco._resume.Resume.save", hang)
-        with mock.patch("diloco._session.group_timeout", lambda: 1.2):
+        fault = mock.patch("diloco._resume.resume.Resume.save", hang)
+        with mock.patch("diloco._worker.session.group_timeout", lambda: 1.2):
             self.assertRegex(self.outcome(1, fault.start), "Temporary.*rank 1: .* waiting for 12s")
 
     def test_the_wait_for_a_rank_that_hangs_on_leaving_has_a_limit(self) -> None:
-        fault = mock.patch("diloco._ranks.Ranks.limit_waits", hang)
-        with mock.patch.multiple("diloco._ranks", _LEAST_PATIENCE_SECONDS=1, group_timeout=int):
+        fault = mock.patch("diloco._base.ranks.Ranks.limit_waits", hang)
+        with mock.patch.multiple(
+            "diloco._base.ranks", _LEAST_PATIENCE_SECONDS=1, group_timeout=int
+        ):
             self.assertRegex(self.outcome(1, fault.start), "Temporary.*rank 0 has waited 1 s")
 
     @harness.long
@@ -98,7 +100,7 @@ class Supervision(unittest.TestCase):
 
     @harness.long
     def test_a_rank_that_spins_has_the_timeout_of_the_process_group(self) -> None:
-        with mock.patch("diloco._session.group_timeout", lambda: 12):
+        with mock.patch("diloco._worker.session.group_timeout", lambda: 12):
             self.assertRegex(self.outcome(0, compute), "rank 0: .* waiting for 12s")
 
     @harness.long

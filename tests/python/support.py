@@ -19,7 +19,7 @@ sys.path += [str(ROOT / "tests/e2e"), str(ROOT / "worker/python")]
 import harness  # noqa: E402
 
 import diloco  # noqa: E402
-from diloco._status import parse_history  # noqa: E402
+from diloco._coordinator.status import parse_history  # noqa: E402
 
 torch.set_num_threads(1)
 gc.set_threshold(100_000)  # A full collection walks all of torch and transformers.

@@ -15,8 +15,8 @@ from safetensors import safe_open
 from transformers_run import LLAMA, SHAPES
 
 from diloco import TemporaryDilocoError
-from diloco._ranks import Ranks
-from diloco._tensors import Selection
+from diloco._base.ranks import Ranks
+from diloco._model.tensors import Selection
 from diloco.train import architecture, initial, launcher, micro_batch, placement, site, trainer
 
 CPU = torch.device("cpu")

@@ -13,7 +13,7 @@ from transformers import PrinterCallback, Trainer, TrainerCallback, TrainingArgu
 from transformers.optimization import get_linear_schedule_with_warmup
 from two_layouts import options
 
-from diloco._session import Site
+from diloco._worker.session import Site
 from diloco.huggingface import DilocoCallback, train
 
 
@@ -241,7 +241,7 @@ class Train(unittest.TestCase):
         def slow(length: int = 2, **fields: Any) -> Site:
             return Site(length=length // 2, **fields)
 
-        with Run(Regression(), rounds=5) as run, mock.patch("diloco._session.Site", slow):
+        with Run(Regression(), rounds=5) as run, mock.patch("diloco._worker.session.Site", slow):
             train(trainer(run, None, eval_strategy="steps", eval_steps=0.4), **options(run))
             self.assertEqual([r.version for r in run.history() if r.validation_loss], [2, 4, 5])
 

@@ -14,7 +14,7 @@ import torch.distributed as dist
 from support import INTERVAL, ROOT, Run, data, harness
 from torch import nn
 
-from diloco._session import Session
+from diloco._worker.session import Session
 
 from flatten_reference import flattened  # isort: skip
 

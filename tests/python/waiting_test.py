@@ -53,8 +53,8 @@ class Waiting(unittest.TestCase):
             self.cluster.must("resume")
 
         terminal = Path(self.cluster.path("terminal"))
-        self.enterContext(mock.patch("diloco._watchdog._PATIENCE_SECONDS", 0.2))
-        self.enterContext(mock.patch("diloco._watchdog._MOST_SILENT_SECONDS", 0.2))
+        self.enterContext(mock.patch("diloco._base.watchdog._PATIENCE_SECONDS", 0.2))
+        self.enterContext(mock.patch("diloco._base.watchdog._MOST_SILENT_SECONDS", 0.2))
         self.enterContext(contextlib.redirect_stderr(self.enterContext(terminal.open("w"))))
         self.cluster.must("pause", "--reason", "lunch")
         self.cluster.fork(resume_when_told)
@@ -122,7 +122,7 @@ class Waiting(unittest.TestCase):
 
         terminal = Path(self.cluster.path("ranks"))
         terminal.touch()
-        self.enterContext(mock.patch("diloco._watchdog._PATIENCE_SECONDS", 0.2))
+        self.enterContext(mock.patch("diloco._base.watchdog._PATIENCE_SECONDS", 0.2))
         self.cluster.fork_ranks(rank_main, 0, 2)
         self.cluster.join_forks()
         self.assertIn("diloco: waiting for the other ranks for", terminal.read_text())

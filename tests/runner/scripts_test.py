@@ -34,8 +34,8 @@ HARMLESS = {
     "tests/CMakeLists.txt": {"docs*"},
     "tests/docs/CMakeLists.txt": {"docs*"},
     "tests/e2e/alerts_test.yml": {"docs*"},
-    "worker/python/diloco/_sft_output.py": {"*.md"},
-    "worker/python/diloco/_sft_rows.py": {"*.md"},
+    "worker/python/diloco/sft/output.py": {"*.md"},
+    "worker/python/diloco/sft/rows.py": {"*.md"},
     "worker/python/diloco/train/initial.py": {"docs/python.md"},
 }
 

@@ -6,7 +6,7 @@
 //
 // IsoLoCo keeps the sum of the singular values instead. That shrinks the
 // matrices, and the outer rate that makes up for it is too high for the other
-// tensors. The Python package computes the same in diloco/_flatten.py.
+// tensors. The Python package computes the same in diloco/_worker/flatten.py.
 #ifndef WORKER_TRAIN_FLATTEN_H_
 #define WORKER_TRAIN_FLATTEN_H_
 

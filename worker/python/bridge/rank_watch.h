@@ -1,5 +1,5 @@
 // Lets a bridge and its Python process supervise each other. The bridge sends
-// a pulse five times a second, and diloco/_pulse.py answers with what the
+// a pulse five times a second, and diloco/_base/pulse.py answers with what the
 // training thread is doing. Each bridge judges only its own rank, and the
 // island's links carry the verdict to the others.
 #ifndef WORKER_PYTHON_BRIDGE_RANK_WATCH_H_

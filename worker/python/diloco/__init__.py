@@ -1,14 +1,14 @@
 """Join a DiLoCo run from your own PyTorch training loop."""
 
-from ._coordinator import Coordinator
-from ._errors import DilocoError, TemporaryDilocoError
-from ._initial import load_export, save_initial
-from ._options import WorkerOptions
-from ._scheduler import scheduler
-from ._shards import Shard
-from ._status import Round, SiteLosses, Status, Validation, WorkerStatus
-from ._version import find_version
-from ._worker import Sync, Worker
+from ._base.errors import DilocoError, TemporaryDilocoError
+from ._base.version import find_version
+from ._coordinator.coordinator import Coordinator
+from ._coordinator.status import Round, SiteLosses, Status, Validation, WorkerStatus
+from ._export.initial import load_export, save_initial
+from ._model.shards import Shard
+from ._worker.options import WorkerOptions
+from ._worker.scheduler import scheduler
+from ._worker.worker import Sync, Worker
 
 __version__ = find_version()
 __all__ = [

@@ -13,9 +13,9 @@ import deepspeed
 import torch.distributed as dist
 from torch.optim import Optimizer
 
-from ._frameworks import FrameworkWorker, inspected, refuse
-from ._options import WorkerOptions
-from ._shards import Shard, Shards
+from ._adapters.frameworks import FrameworkWorker, inspected, refuse
+from ._model.shards import Shard, Shards
+from ._worker.options import WorkerOptions
 
 _TESTED = ("0.20",)
 _OPTIMIZERS = ("DeepSpeedZeroOptimizer", "DeepSpeedZeroOptimizer_Stage3", "BF16_Optimizer")

@@ -12,17 +12,17 @@ from typing import Any, Unpack
 import torch
 from transformers import IntervalStrategy, Trainer, TrainerCallback, TrainingArguments, set_seed
 
-from ._callback import enter, leave, leave_data_alone, log_metrics
-from ._data import Reader
-from ._errors import DilocoError, TemporaryDilocoError
-from ._frameworks import replaced
-from ._loader import Layout, Loader
-from ._log import logger
-from ._options import WorkerOptions, check_options
-from ._repeats import FURTHER_PASS
-from ._trainer_schedule import TrainerSchedule
-from ._watchdog import notify
-from ._worker import Sync, Worker
+from ._adapters.callback import enter, leave, leave_data_alone, log_metrics
+from ._adapters.frameworks import replaced
+from ._adapters.trainer_schedule import TrainerSchedule
+from ._base.errors import DilocoError, TemporaryDilocoError
+from ._base.log import logger
+from ._base.watchdog import notify
+from ._data.loader import Layout, Loader
+from ._data.reader import Reader
+from ._data.repeats import FURTHER_PASS
+from ._worker.options import WorkerOptions, check_options
+from ._worker.worker import Sync, Worker
 
 # The run has these figures already, or they describe only the Trainer's speed.
 _OWN_LOGS = re.compile(r"^(loss|learning_rate|epoch)$|_(runtime|time|per_second)$")

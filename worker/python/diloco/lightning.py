@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any, Unpack
 
 import torch
 
-from ._callback import enter, leave, leave_data_alone, log_metrics
-from ._data import Reader
-from ._errors import DilocoError
-from ._loader import Loader
-from ._options import WorkerOptions, check_options
-from ._repeats import FURTHER_PASS
-from ._scheduler import scheduler
-from ._worker import Worker
+from ._adapters.callback import enter, leave, leave_data_alone, log_metrics
+from ._base.errors import DilocoError
+from ._data.loader import Loader
+from ._data.reader import Reader
+from ._data.repeats import FURTHER_PASS
+from ._worker.options import WorkerOptions, check_options
+from ._worker.scheduler import scheduler
+from ._worker.worker import Worker
 
 # The two packages have separate classes, and a Trainer accepts only its own.
 if TYPE_CHECKING:

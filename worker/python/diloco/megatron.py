@@ -17,10 +17,10 @@ from megatron.core.dist_checkpointing.dict_utils import nested_values
 from megatron.core.dist_checkpointing.mapping import ShardedTensor, ShardedTensorFactory
 from megatron.core.utils import unwrap_model
 
-from ._frameworks import FrameworkWorker, inspected, refuse
-from ._options import WorkerOptions
-from ._shards import Shard, Shards
-from ._tensors import Model, identity
+from ._adapters.frameworks import FrameworkWorker, inspected, refuse
+from ._model.shards import Shard, Shards
+from ._model.tensors import Model, identity
+from ._worker.options import WorkerOptions
 
 _TESTED = ("0.21",)
 _OPTIMIZERS = ("DistributedOptimizer", "Float16OptimizerWithFloat16Params", "FP32Optimizer")

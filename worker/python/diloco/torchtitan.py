@@ -9,10 +9,10 @@ from typing import Any, Unpack
 
 import torchtitan
 
-from ._callback import leave_data_alone
-from ._frameworks import FrameworkWorker, inspected, replaced
-from ._options import WorkerOptions, check_options
-from ._worker import Worker
+from ._adapters.callback import leave_data_alone
+from ._adapters.frameworks import FrameworkWorker, inspected, replaced
+from ._worker.options import WorkerOptions, check_options
+from ._worker.worker import Worker
 
 _TESTED = ("0.5",)
 

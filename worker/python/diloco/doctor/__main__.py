@@ -7,7 +7,7 @@ import argparse
 import os
 import sys
 
-from .._programs import find_program
+from .._base.programs import find_program
 from . import kit
 
 parser = argparse.ArgumentParser(prog="python -m diloco.doctor", description=__doc__)

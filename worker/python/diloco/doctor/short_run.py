@@ -6,9 +6,9 @@ import tempfile
 from array import array
 from pathlib import Path
 
-from .._daemon import Daemon
-from .._programs import find_program
-from .._status import parse_history
+from .._base.programs import find_program
+from .._coordinator.daemon import Daemon
+from .._coordinator.status import parse_history
 from .speed import precision_for
 
 # The optimiser, the sync and the GPU's model are those of `dilococtl config init`.

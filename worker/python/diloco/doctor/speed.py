@@ -11,7 +11,7 @@ from typing import Any
 
 import torch
 
-from .._programs import find_program
+from .._base.programs import find_program
 from .llama import Llama, timed_rounds
 
 KEYS = ("vocab", "hidden", "layers", "heads", "ffn", "seq_len", "batch", "steps")

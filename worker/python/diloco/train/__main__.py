@@ -14,9 +14,9 @@ from pathlib import Path
 import torch
 import torch.distributed as dist
 
-from .._bridge import Message
-from .._errors import DilocoError
-from .._log import logger
+from .._base.bridge import Message
+from .._base.errors import DilocoError
+from .._base.log import logger
 from .launcher import find_processes, join_ranks, supervise
 from .placement import Machine
 from .site import ask_bridge, run_site

@@ -15,7 +15,7 @@ from typing import Any, TypedDict
 import torch
 from torch import nn
 
-from .._errors import DilocoError
+from .._base.errors import DilocoError
 
 # The extra installs a later release, but a stored run may need the release that made it.
 OLDEST_TRANSFORMERS = (5, 24)

@@ -13,9 +13,9 @@ from typing import Any
 
 import torch
 
-from .._errors import DilocoError
-from .._initial import write_initial
-from .._tensors import listed_names
+from .._base.errors import DilocoError
+from .._export.initial import write_initial
+from .._model.tensors import listed_names
 from . import measure
 from .architecture import (
     Description,

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 import torch
 import torch.distributed as dist
 
-from .._driver import old_driver_error
-from .._log import logger
+from .._base.driver import old_driver_error
+from .._base.log import logger
 from .architecture import UsageError
 from .placement import Machine
 

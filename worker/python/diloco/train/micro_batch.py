@@ -5,9 +5,9 @@ from pathlib import Path
 
 import torch
 
-from .._errors import TemporaryDilocoError
-from .._log import logger
-from .._ranks import Ranks
+from .._base.errors import TemporaryDilocoError
+from .._base.log import logger
+from .._base.ranks import Ranks
 from .architecture import Description, UsageError
 from .placement import Machine, Placement, token_bytes
 

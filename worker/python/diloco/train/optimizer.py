@@ -10,11 +10,11 @@ from torch import nn
 from torch.distributed.tensor import DTensor
 from torch.optim.adamw import adamw
 
-from .._flatten import hidden_matrices
-from .._parameters import Parameters
-from .._ranks import Ranks
-from .._shards import Shard
-from .._tensors import Names, Selection, Slot, local_part
+from .._base.ranks import Ranks
+from .._model.parameters import Parameters
+from .._model.shards import Shard
+from .._model.tensors import Names, Selection, Slot, local_part
+from .._worker.flatten import hidden_matrices
 from .architecture import stacked_experts
 
 _NEWTON_SCHULZ = (3.4445, -4.7750, 2.0315)

@@ -10,8 +10,8 @@ from torch import nn
 from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.fsdp import fully_shard
 
-from .._log import logger
-from .._ranks import Ranks
+from .._base.log import logger
+from .._base.ranks import Ranks
 from .architecture import Description, stacked_experts
 
 _STATE_BYTES = 18  # A parameter has a master, a gradient, two moments and a copy in bf16.

@@ -10,13 +10,13 @@ from typing import Any
 
 import torch
 
-from .._bridge import Bridge, Message
-from .._errors import Cause, DilocoError
-from .._log import logger
-from .._optimizers import Optimizers
-from .._pulse import Activity
-from .._ranks import Ranks
-from .._session import Options, Session
+from .._base.bridge import Bridge, Message
+from .._base.errors import Cause, DilocoError
+from .._base.log import logger
+from .._base.pulse import Activity
+from .._base.ranks import Ranks
+from .._model.optimizers import Optimizers
+from .._worker.session import Options, Session
 from .architecture import (
     Description,
     UsageError,

@@ -9,11 +9,11 @@ import torch
 import torch.distributed as dist
 from torch.nn import functional
 
-from .._bridge import Message
-from .._log import logger
-from .._parameters import Parameters
-from .._ranks import Ranks
-from .._tensors import Selection, reshard
+from .._base.bridge import Message
+from .._base.log import logger
+from .._base.ranks import Ranks
+from .._model.parameters import Parameters
+from .._model.tensors import Selection, reshard
 from .architecture import Description, router_loss_factor
 from .micro_batch import MicroBatch, does_not_fit, is_out_of_memory
 from .optimizer import Optimizer, Step
@@ -24,7 +24,7 @@ _FAILURE_SECONDS = 6  # The bridges of a site that has failed end within this ti
 
 
 class Trainer:
-    """Implements `Tasks` of _session.py. Each rank takes its part of every batch."""
+    """Implements `Tasks` of _worker/session.py. Each rank takes its part of every batch."""
 
     def __init__(
         self, model: Any, description: Description, machine: Machine, placement: Placement

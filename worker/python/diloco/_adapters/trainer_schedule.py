@@ -1,0 +1,56 @@
+"""Gives the learning-rate schedule of a Hugging Face Trainer the run's length and progress."""
+
+import functools
+import math
+from typing import Any
+
+from .._base.log import logger
+from .._worker.session import Session
+from .frameworks import replaced
+
+
+class TrainerSchedule:
+    """Covers the schedules of transformers and DeepSpeed's warm-ups, and warns of any other."""
+
+    def __init__(self, trainer: Any, session: Session) -> None:
+        self.step = self._length = 0  # The coming step's number, and the number of all steps.
+        self._trainer, self._session = trainer, session
+        self._own = getattr(trainer.lr_scheduler, "scheduler", trainer.lr_scheduler)
+        function = getattr(getattr(self._own, "lr_lambdas", [None])[0], "func", None)
+        self._is_known = getattr(function, "__module__", "") == "transformers.optimization"
+        self._is_deepspeed = hasattr(self._own, "inverse_log_warm_up")
+        self._is_trainers = trainer._created_lr_scheduler or trainer.is_deepspeed_enabled
+        is_constant = trainer._created_lr_scheduler and trainer.args.lr_scheduler_type == "constant"
+        if session.ranks.leads and not (self._is_known or self._is_deepspeed or is_constant):
+            logger.warning(
+                "the schedule (%s) knows neither the run's length nor its progress, so sites that "
+                "join late or restart get other rates; use one such as lr_scheduler_type='cosine'",
+                type(self._own).__name__,
+            )
+
+    def follow(self) -> None:
+        """Sets the rates of the coming step."""
+        own, length = self._own, self._session.site.length
+        self.step = max(0, round(self._session.progress * length) - 1)
+        if self._is_deepspeed:  # The Trainer has made sure that its settings are these.
+            own.warmup_num_steps = max(2, self._trainer.args.get_warmup_steps(length))
+            own.inverse_log_warm_up = 1 / math.log(own.warmup_num_steps)
+            own.total_num_steps = length
+            own.step(self.step)
+        elif self._is_known:
+            if length != self._length:
+                own.lr_lambdas, self._length = self._shapes(length), length
+            own.last_epoch = self.step - 1
+            own._step_count += 1  # Otherwise PyTorch warns of a step before the first.
+            own.step()
+
+    def _shapes(self, length: int) -> Any:
+        if self._is_trainers:
+            with replaced(self._trainer, "lr_scheduler", None):
+                self._trainer.create_scheduler(length, self._own.optimizer)
+                return self._trainer.lr_scheduler.lr_lambdas
+        given = self._own.lr_lambdas[0].keywords  # The script has built this schedule.
+        stable = length - given.get("num_warmup_steps", 0) - given.get("num_decay_steps", 0)
+        lengths = {"num_training_steps": length, "num_stable_steps": max(0, stable)}
+        changed = {key: lengths[key] for key in lengths if key in given}
+        return [functools.partial(shape, **changed) for shape in self._own.lr_lambdas]

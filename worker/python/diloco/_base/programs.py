@@ -1,0 +1,21 @@
+"""Finds the native programs that the package starts."""
+
+import os
+import sys
+from pathlib import Path
+
+from .errors import DilocoError
+
+
+def find_program(name: str) -> Path:
+    """The wheel's program, or in a checkout the one that was built there."""
+    roots = sys.modules["diloco"].__path__  # An editable install has two.
+    installed = [Path(root, part) for root in roots for part in ("bin", "libexec/diloco")]
+    built = (
+        os.environ.get("DILOCO_BIN")
+        or Path(__file__).resolve().parent / "../../../../build/release/bin"
+    )
+    for directory in (*installed, Path(built)):
+        if (directory / name).exists():
+            return (directory / name).absolute()
+    raise DilocoError(f"{name} is not in {built}; install the package with pip")

@@ -1,0 +1,1 @@
+"""`diloco.Coordinator`, which runs the native coordinator from a Python script."""

@@ -1,0 +1,47 @@
+"""Runs a function in several forked processes, which also works from a notebook."""
+
+import os
+import tempfile
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, TypeVar
+
+import torch
+import torch.distributed as dist
+from torch.multiprocessing.spawn import start_processes
+
+from .._base.errors import DilocoError
+
+Result = TypeVar("Result")
+
+
+def run_forked(
+    function: Callable[[int], Result], environments: Sequence[dict[str, str]], directory: Path
+) -> list[Result]:
+    """Each process has one of the environments. The results travel through `directory`."""
+    if torch.cuda.is_initialized() or dist.is_initialized():  # type: ignore[no-untyped-call]
+        raise DilocoError(
+            "this process has used CUDA or torch.distributed, which forked workers cannot inherit. "
+            "Restart it and use them only inside the function, or start the workers as scripts"
+        )
+    with tempfile.TemporaryDirectory(prefix="results-", dir=directory) as results:
+
+        def main(number: int) -> None:
+            # OpenMP's threads do not survive a fork, and a child would wait for them forever.
+            torch.set_num_threads(1)
+            os.environ.update(environments[number])
+            torch.save(function(number), Path(results, str(number)))
+
+        start: Any = start_processes
+        context = start(main, nprocs=len(environments), join=False, start_method="fork")
+        try:
+            while not context.join():
+                pass
+        finally:
+            for process in context.processes:
+                process.kill()
+                process.join()
+        paths = [Path(results, str(number)) for number in range(len(environments))]
+        if missing := [path.name for path in paths if not path.exists()]:
+            raise DilocoError(f"worker {missing[0]} has exited before its function returned")
+        return [torch.load(path, "cpu", weights_only=False) for path in paths]

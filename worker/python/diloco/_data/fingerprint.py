@@ -1,0 +1,74 @@
+"""Digests by which a restarted worker recognises a batch."""
+
+import dataclasses
+import hashlib
+from collections.abc import Callable, Iterable, Iterator, Mapping
+
+import numpy as np
+import torch
+
+from .._model.tensors import local_part
+
+_MOST_ELEMENTS = 4096  # Of one tensor.
+
+
+def batch_digest(batch: object) -> str:
+    return _digest(_contents(batch, _bits))
+
+
+def sample_digest(batch: object) -> str:
+    """Covers only the first sample, so it is the same at any batch size."""
+    return _digest(_contents(_first_sample(batch), _bits))
+
+
+def format_1_digest(batch: object) -> str:
+    """The digest that the first format of the saved state holds."""
+    return _digest(_contents(batch, lambda values: repr(values.tolist()).encode()))
+
+
+def _digest(parts: Iterable[bytes]) -> str:
+    digest = hashlib.sha256()
+    for part in parts:
+        digest.update(part)
+    return digest.hexdigest()[:16]
+
+
+def _bits(values: torch.Tensor) -> bytes:
+    copy = torch.empty(values.shape, dtype=values.dtype, device="cpu").copy_(values)
+    return copy.view(torch.uint8).numpy().tobytes() if copy.numel() else b""
+
+
+def _parts(value: object) -> list[object] | None:
+    if dataclasses.is_dataclass(value) and not isinstance(value, type):
+        return [getattr(value, field.name) for field in dataclasses.fields(value)]
+    if isinstance(value, Mapping):
+        return list(value.values())
+    return list(value) if isinstance(value, list | tuple) else None
+
+
+def _is_dense(value: torch.Tensor) -> bool:
+    return value.layout == torch.strided and not (value.is_nested or value.is_quantized)
+
+
+def _first_sample(value: object) -> object:
+    if isinstance(value, torch.Tensor):
+        return local_part(value)[:1] if _is_dense(value) and value.ndim else None
+    if isinstance(value, np.ndarray):
+        return value[:1] if value.ndim else None
+    if isinstance(value, list | tuple) and value and all(isinstance(each, str) for each in value):
+        return value[0]  # The default collation leaves strings in a list.
+    parts = _parts(value)
+    return value if parts is None else list(map(_first_sample, parts))
+
+
+def _contents(value: object, encode: Callable[[torch.Tensor], bytes]) -> Iterator[bytes]:
+    if (parts := _parts(value)) is not None:
+        for part in parts:
+            yield from _contents(part, encode)
+    elif isinstance(value, torch.Tensor) and _is_dense(value):
+        flat = local_part(value).detach().flatten()
+        yield encode(flat[:: 1 + len(flat) // _MOST_ELEMENTS])
+    elif isinstance(value, np.ndarray):
+        yield value.tobytes()
+    else:  # The default repr has an address, so unknown objects are not taken to be equal.
+        yield repr(value).encode(errors="replace")

@@ -1,0 +1,63 @@
+"""The places in the data that a worker may restart from, in one file for each rank and place."""
+
+import dataclasses
+import json
+from pathlib import Path
+from typing import Any
+
+import torch
+
+from .loader import Layout
+from .reader import Place, Start
+from .seek import OldPlace
+
+FORMAT = 2
+_MOST_MARKS = 32
+
+
+def load_saved(path: Path) -> dict[str, Any]:
+    saved: dict[str, Any] = torch.load(path, "cpu", weights_only=True)
+    if saved.get("format", 1) > FORMAT:
+        raise ValueError(f"{path.name} has format {saved['format']}; install a newer release")
+    return saved
+
+
+class Marks:
+    """A position is the number of tokens that the worker had trained on."""
+
+    def __init__(self, directory: Path, rank: int, ranks: int) -> None:
+        self._directory = directory
+        self._rank = rank
+        self._ranks = ranks
+
+    def path(self, position: int) -> Path:
+        return self._directory / f"data-{self._rank}-at-{position}.pt"
+
+    def contents(self, place: Place) -> dict[str, Any]:
+        parts = {key: vars(getattr(place, key)) for key in ("layout", "opening", "start")}
+        return {"format": FORMAT, "ranks": self._ranks, "place": {**vars(place), **parts}}
+
+    def prune(self, position: int) -> None:
+        """Keeps the newest places up to `position`. Later ones are of steps that were lost."""
+        known = self._positions()
+        for stale in set(known) - set([at for at in known if at <= position][-_MOST_MARKS:]):
+            self.path(stale).unlink(missing_ok=True)
+
+    def newest(self, position: int) -> tuple[int, int, Place | OldPlace] | None:
+        """Returns the position, the number of ranks at that time, and the place."""
+        if known := [at for at in self._positions() if at <= position]:
+            saved = load_saved(self.path(known[-1]))
+            place = Place(**saved["place"])
+            layout, opening, start = (saved["place"][key] for key in ("layout", "opening", "start"))
+            place = dataclasses.replace(
+                place, layout=Layout(**layout), opening=Start(**opening), start=Start(**start)
+            )
+            return known[-1], saved["ranks"], place
+        old = self._directory / f"data-{self._rank}-of-{self._ranks}.json"
+        marks = json.loads(old.read_text()) if old.exists() else []
+        marks = [(at, self._ranks, OldPlace(*place)) for at, place in marks if at <= position]
+        return marks[-1] if marks else None
+
+    def _positions(self) -> list[int]:
+        paths = self._directory.glob(f"data-{self._rank}-at-*.pt")
+        return sorted(int(path.stem.rpartition("-")[2]) for path in paths)

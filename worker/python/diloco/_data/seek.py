@@ -1,0 +1,172 @@
+"""Returns a restarted reader to its place, if the data is demonstrably the same."""
+
+import math
+from dataclasses import dataclass, field
+from typing import Any
+
+from .fingerprint import format_1_digest
+from .loader import Layout
+from .random import set_random_state
+from .reader import Place, Reader, Start
+
+# Up to here, earlier epochs are read again too, which also restores a generator that is hidden.
+_MOST_REPLAYED = 1000
+_OTHER_BEGINNING = "it does not begin with the same samples as before"
+
+
+@dataclass(frozen=True)
+class OldPlace:
+    """A place in format 1. `data` is a digest of the first batch, or describes a framework."""
+
+    data: str
+    epoch: int
+    batches: int
+    total: int
+
+
+@dataclass
+class Outcome:
+    refusal: str = ""  # Why the loader was left as the script has set it up.
+    differences: list[str] = field(default_factory=list)  # From a run without the restart.
+
+
+def seek(reader: Reader[Any], place: Place, rank: int) -> Outcome:
+    """After a change in the number of ranks, `place` is the one of rank 0."""
+    old, new = place.layout, reader.loader.layout
+    if refusal := _obstacle(old, new, reader.loader.stateful is not None):
+        return Outcome(refusal)
+    is_recut = (old.batch_size, old.shares) != (new.batch_size, new.shares)
+    # Such a rank has other samples than before, so only rank 0 can recognise the data.
+    is_blind = rank > 0 and new.shares > 1 and is_recut
+    if is_blind and (old.length, old.sampler) != (new.length, new.sampler):
+        return Outcome(_OTHER_BEGINNING)
+    if is_blind:
+        reader.open(0, Start(place.opening.epochs, [], None))
+    elif not _open_as_before(reader, place.opening, is_recut):
+        return Outcome(_OTHER_BEGINNING)
+
+    outcome, samples = Outcome(), place.batches * old.stride
+    has_ended = is_recut and old.length is not None and samples >= old.length == new.length
+    wanted = math.inf if has_ended else samples // new.stride
+    reader.is_resumed = True
+    if _can_use_snapshot(reader, place):
+        reader.open(place.epoch, place.start, place.snapshot)
+        if reader.loader.has_shuffle_buffer:
+            outcome.differences.append("the samples that were in the shuffle buffer are skipped")
+    elif place.epoch:
+        _replay(reader, place.epoch, place.total)
+        reader.open(place.epoch, Start(place.start.epochs, [], None) if is_blind else place.start)
+        if not (is_blind or _begins_like(reader, place.start, is_recut)):
+            outcome.differences.append(
+                "this epoch begins with other samples than before, so some may be repeated and "
+                "others skipped; seed the loader's shuffling and augmentation"
+            )
+    reader.skip_to(wanted)
+    if old.length != new.length:
+        outcome.differences.append(f"it has {new.length} samples now, and had {old.length}")
+    elif not has_ended and reader.used < wanted:
+        outcome.differences.append(f"the epoch has ended after {reader.used} of {wanted} batches")
+    elif not has_ended and (again := samples % new.stride):
+        outcome.differences.append(
+            f"the new batches do not divide the {samples} samples that were read in this epoch, "
+            f"so {again} of them are repeated"
+        )
+    if place.random and not is_blind:
+        set_random_state(place.random)
+    reader.total = place.total * old.stride // new.stride
+    reader.most_per_step = math.ceil(place.most_per_step * old.stride / new.stride)
+    _leave_finished_epoch(reader)
+    return outcome
+
+
+def seek_old(reader: Reader[Any], place: OldPlace, framework: str) -> Outcome:
+    """`framework` describes a Trainer's data as format 1 did."""
+    reader.open(0)
+    first = reader.peek()
+    if framework and (reader.loader.layout.length is None or reader.loader.layout.is_stream):
+        return Outcome("an earlier release saved the place, and did not identify the stream")
+    expected = framework or (first and format_1_digest(first[0]))
+    if expected != place.data.rpartition("+")[2]:
+        return Outcome(_OTHER_BEGINNING)
+    reader.is_resumed = True
+    if place.epoch:
+        _replay(reader, place.epoch, place.total)
+        reader.open(place.epoch)
+    reader.skip_to(place.batches)
+    reader.total = reader.most_per_step = place.total
+    _leave_finished_epoch(reader)
+    return Outcome()
+
+
+def _obstacle(old: Layout, new: Layout, is_stateful: bool) -> str:
+    """Names a change after which a count of samples no longer says which ones were trained on."""
+    if old.ranks != new.ranks:
+        are_dealt = old.shares == old.ranks and new.shares == new.ranks
+        if not (are_dealt and old.batch_size and new.batch_size and old.sampler == new.sampler):
+            return (
+                f"the number of ranks has changed from {old.ranks} to {new.ranks}, and no "
+                "DistributedSampler divides the data among them both times"
+            )
+    elif old.shares != new.shares:
+        return f"its sampler has {new.shares} replicas now, and had {old.shares}"
+    if new.is_stream and max(old.processes, 1) != max(new.processes, 1):
+        return f"the stream has {new.processes} loader processes now, and had {old.processes}"
+    is_interleaved = new.is_stream and (new.processes > 1 or new.ranks > 1)
+    if old.batch_size != new.batch_size and (
+        is_interleaved or not (old.batch_size and new.batch_size)
+    ):
+        return f"the batch size has changed from {old.batch_size} to {new.batch_size}"
+    if old.seeds != new.seeds and not is_stateful:
+        return "its generator has another seed than before"
+    return ""
+
+
+def _begins_like(reader: Reader[Any], start: Start, is_recut: bool) -> bool:
+    reader.peek()
+    return reader.start.sample == start.sample if is_recut else reader.start.batch == start.batch
+
+
+def _open_as_before(reader: Reader[Any], opening: Start, is_recut: bool) -> bool:
+    """Opens the first epoch. If its data is not the same, it is as the script has set it up.
+
+    Random shuffling and augmentation repeat only with the earlier states of the generators. Other
+    loaders may hold a position that the script has set, so they are read just once, untouched.
+    """
+    if not reader.loader.is_rewindable or reader.has_begun_unseen:
+        reader.open(0)
+        return _begins_like(reader, opening, is_recut)
+    own = reader.coming_start()
+    reader.open(0, opening)
+    if _begins_like(reader, opening, is_recut):
+        return True
+    reader.open(0, own)
+    return False
+
+
+def _can_use_snapshot(reader: Reader[Any], place: Place) -> bool:
+    old, new = place.layout, reader.loader.layout
+    if not place.snapshot or reader.loader.stateful is None:
+        return False
+    if reader.loader.is_accelerate and not new.is_stream:  # Its state loses a shuffled order.
+        return False
+    if reader.loader.has_shuffle_buffer and place.batches <= _MOST_REPLAYED:
+        return False
+    keys = ("ranks", "batch_size", "processes", "length")
+    return all(getattr(old, key) == getattr(new, key) for key in keys)
+
+
+def _replay(reader: Reader[Any], epoch: int, total: int) -> None:
+    """Reads the epochs before `epoch`, if that is cheap."""
+    # A framework's place in format 1 has no total.
+    while 0 < total <= _MOST_REPLAYED:
+        reader.skip_to(_MOST_REPLAYED)
+        if reader.epoch + 1 == epoch:
+            return
+        reader.open(reader.epoch + 1)
+
+
+def _leave_finished_epoch(reader: Reader[Any]) -> None:
+    """A framework takes an epoch without batches for the end of the data."""
+    if not reader.peek():
+        reader.open(reader.epoch + 1)
+        reader.peek()  # This fixes the order, before the framework numbers its first epoch 0.

@@ -1,0 +1,233 @@
+"""Writes the file that a run starts from, and loads what the run exports."""
+
+import contextlib
+import json
+import math
+import os
+import tempfile
+from collections import Counter
+from collections.abc import Hashable, Iterator
+from pathlib import Path
+from typing import IO, Any
+
+import torch
+import torch.distributed as dist
+from safetensors import safe_open
+from safetensors.torch import save
+from torch.distributed.tensor import DTensor
+
+from .._base.errors import DilocoError
+from .._base.log import logger
+from .._base.ranks import Ranks
+from .._model.boxes import Box
+from .._model.frozen import frozen_checksums, table_checksums
+from .._model.parameters import Parameters
+from .._model.select import Selected
+from .._model.shards import Shard, Shards, overwrite
+from .._model.tensors import (
+    Exclude,
+    Model,
+    Names,
+    Slot,
+    Stages,
+    as_module,
+    check_finite,
+    has_integers,
+    identity,
+    listed,
+)
+from .constants import CONSTANTS_FILE, constants_file, load_constants
+from .model_settings import chat_settings, model_settings, setting_checksums
+from .pretrained import pretrained_files
+from .safetensors import Entry, write_safetensors
+
+_ATTACHMENT_BYTES = 64 << 20  # An export reads no attachment above 256 MiB.
+
+
+def save_initial(
+    model: Model,
+    path: str | os.PathLike[str],
+    *,
+    tokenizer: Any = None,
+    exclude: Exclude = (),
+    shards: Shards | None = None,
+) -> None:
+    """Saves the trainable parameters and float buffers for the run file's `model.from`.
+
+    The file also carries the constants or their checksums, and what the exports of a transformers
+    or PEFT model need. Only rank 0 writes. If the model has DTensors, is a list of stages or
+    comes with `shards`, every rank must call this.
+
+    Args:
+        tokenizer: A transformers tokenizer or processor for the exports. Defaults to that of the
+            directory or cached repository that the model was loaded from.
+        exclude, shards: As for Worker.
+    """
+    write_initial(model, Path(path), {}, tokenizer, exclude, shards)
+
+
+def write_initial(
+    model: Model,
+    target: Path,
+    attached: dict[str, str],
+    tokenizer: Any,
+    exclude: Exclude = (),
+    shards: Shards | None = None,
+) -> None:
+    """Does the work of `save_initial`, and adds the text files in `attached`."""
+    if target.suffix != ".safetensors":
+        raise ValueError(f"{target}: the name must end in .safetensors")
+    module = as_module(model)
+    with contextlib.closing(_ranks_of(module, shards, "save_initial")) as ranks:
+        selected = Selected(module, exclude, shards, ranks)
+        if ranks.size == 1 and dist.is_initialized() and dist.get_rank():
+            return  # Rank 0 has the whole model too.
+        ranks.agree(lambda: _check_buffers(selected.synced))
+        entries, metadata = {}, {"format": "pt"}
+        for name, whole in selected.synced.catalog.tensors.items():
+            entries[name] = Entry(_stored(whole.dtype), whole.shape, selected.synced.chunks(name))
+            metadata[f"diloco.kind.{name}"] = whole.kind
+        tables = table_checksums(selected.selection, ranks)
+        settings = model_settings(selected.selection, tokenizer) | chat_settings(tokenizer)
+        if checksums := frozen_checksums(selected.frozen) | tables | setting_checksums(settings):
+            metadata["diloco.file.frozen.json"] = json.dumps(checksums)
+        files, slots = pretrained_files(selected.selection, tokenizer)
+        metadata |= {f"diloco.file.{name}": text for name, text in (files | attached).items()}
+        if data := constants_file(selected, files, ranks):
+            chunk = torch.frombuffer(bytearray(data), dtype=torch.uint8)
+            name = f"diloco.file.{CONSTANTS_FILE}"
+            entries[name] = Entry(torch.uint8, (len(data),), iter([chunk]))
+        with tempfile.TemporaryFile() as spool:  # The header needs the attachments' sizes.
+            for number, data in enumerate(_attachments(selected.selection, slots, ranks)):
+                chunks = _read_back(spool, spool.tell(), spool.write(data))
+                name = f"diloco.file.frozen-{number}.safetensors"
+                entries[name] = Entry(torch.uint8, (len(data),), chunks)
+            write_safetensors(target, entries, metadata, ranks)
+
+
+def _ranks_of(model: torch.nn.Module, shards: Shards | None, function: str) -> Ranks:
+    """A rank that has the whole model may make the call alone."""
+    has_dtensors = any(isinstance(slot.held, DTensor) for slot in Names(model).slots())
+    is_split = has_dtensors or shards is not None or isinstance(model, Stages)
+    return Ranks(f"call diloco.{function}", alone=not is_split)
+
+
+def _check_buffers(parameters: Parameters) -> None:
+    for shard, slot in zip(parameters.shards, parameters.owners, strict=True):
+        if slot.kind == "buffer":
+            check_finite(shard.name, shard.values)
+
+
+def _stored(dtype: torch.dtype) -> torch.dtype:
+    return torch.float32 if dtype == torch.float64 else dtype
+
+
+def _read_back(spool: IO[bytes], start: int, count: int) -> Iterator[torch.Tensor]:
+    spool.seek(start)
+    yield torch.frombuffer(bytearray(spool.read(count)), dtype=torch.uint8)
+
+
+def _attachments(names: Names, slots: list[Slot], ranks: Ranks) -> Iterator[bytes]:
+    """Yields safetensors files to the leader. A large tensor's rows continue in the next file."""
+    frozen = Parameters(names, slots, ranks)
+    pieces: dict[str, torch.Tensor] = {}
+    for name, whole in frozen.catalog.tensors.items():
+        dtype, size, row = _stored(whole.dtype), math.prod(whole.shape), math.prod(whole.shape[1:])
+        step = row * max(1, _ATTACHMENT_BYTES // (row * whole.dtype.itemsize))
+        for first in range(0, size, step):
+            count = min(step, size - first)
+            window = torch.empty(count * ranks.leads, dtype=torch.float32, device="cpu")
+            frozen.read([[(name, first, 0, count)]], window)
+            if not ranks.leads:
+                continue
+            piece = window.to(dtype).view((-1, *whole.shape[1:]) if whole.shape else ())
+            total = piece.nbytes + sum(each.nbytes for each in pieces.values())
+            if pieces and (name in pieces or total > _ATTACHMENT_BYTES):
+                yield save(pieces)
+                pieces.clear()
+            pieces[name] = piece
+    if pieces:
+        yield save(pieces)
+
+
+def load_export(
+    model: Model,
+    directory: str | os.PathLike[str],
+    *,
+    shards: Shards | None = None,
+    frozen: bool = False,
+) -> None:
+    """Copies the tensors of an export into `model`, or raises before it has changed any.
+
+    Each rank reads its own parts. If the model has DTensors, is a list of stages or comes with
+    `shards`, every rank must call this.
+
+    Args:
+        frozen: Also load the frozen weights in `constants.safetensors`. Otherwise the model keeps
+            its own, with a warning if they differ beyond rounding.
+    """
+    names = Names(as_module(model), declare=shards)
+    slots = [slot for slot in names.slots() if slot.held.layout == torch.strided]
+    with contextlib.closing(_ranks_of(names.model, shards, "load_export")) as ranks:
+        sources = ranks.agree(lambda: _open_export(directory))
+        own = ranks.agree(
+            lambda: [(slot, names.run_names(slot) & sources.keys()) for slot in slots]
+        )
+        parts = ranks.agree(lambda: [s for slot, found in own if found for s in names.shards(slot)])
+        shapes = set().union(*ranks.collect({(each.name, tuple(each.shape)) for each in parts}))
+    known = Counter(name for name, _ in shapes)
+    for name, source in sources.items():
+        if (name, tuple(source.get_shape())) not in shapes or known[name] > 1:
+            raise DilocoError(
+                f"{directory} has {name} of shape {source.get_shape()}, but the model has no such "
+                "tensor; build the model as for training"
+            )
+    loaded = {identity(slot.held) for slot, found in own if found}
+    trainable = [s for s in slots if s.held.requires_grad and 0 not in names.whole_shape(s)]
+    if missing := [slot for slot in trainable if identity(slot.held) not in loaded]:
+        logger.warning(
+            "the export lacks %s, so the model keeps its own values there. That is right only if "
+            "they were frozen or excluded in training",
+            listed(missing),
+        )
+    scalars = [s for s in names.slots() if has_integers(s.held) and s.held.numel() == 1]
+    if scalars := [slot for slot in scalars if slot.attribute != "num_batches_tracked"]:
+        logger.warning(
+            "%s: a single integer is local to each site, so the model keeps its own value. If the "
+            "forward pass reads it, as a flag or a zero point, set it yourself",
+            listed(scalars),
+        )
+    _load_parts(parts, sources)
+    load_constants(names, Path(directory), frozen)
+
+
+def _load_parts(parts: list[Shard], sources: dict[str, Any]) -> None:
+    first_names: dict[Hashable, str] = {}
+    for shard in parts:
+        if shard.name not in sources or not shard.values.numel():
+            continue
+        whole = Box((0,) * len(shard.shape), tuple(shard.shape))
+        values = sources[shard.name][shard.box.within(whole) or ...]
+        first = first_names.setdefault(identity(shard.values), shard.name)
+        if first != shard.name and not shard.values.equal(values.to(shard.values)):
+            logger.warning(
+                "the model ties %s to %s, but the export has different values for them, and the "
+                "model keeps only the latter's; load it into an untied model",
+                first,
+                shard.name,
+            )
+        overwrite(shard.values, values)
+
+
+def _open_export(directory: str | os.PathLike[str]) -> dict[str, Any]:
+    """Returns each tensor as an object that reads slices of it."""
+    paths = sorted(Path(directory).glob("model*.safetensors"))
+    if not paths:
+        raise DilocoError(f"{directory} has no model.safetensors; expected dilococtl's export")
+    files: list[Any] = [safe_open(path, "pt") for path in paths]
+    sources = {name: file.get_slice(name) for file in files for name in file.keys()}
+    index = Path(directory, "model.safetensors.index.json")
+    if index.exists() and (lost := json.loads(index.read_text())["weight_map"].keys() - sources):
+        raise DilocoError(f"{directory} lacks the file that holds {min(lost)}; export it again")
+    # Integers are constants, which `load_constants` reads from their own file.
+    return {name: each for name, each in sources.items() if "F" in each.get_dtype()}

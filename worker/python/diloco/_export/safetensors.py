@@ -1,0 +1,63 @@
+"""Writes a safetensors file piece by piece, so that no rank needs a whole tensor."""
+
+import json
+import math
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+import torch
+
+from .._base.errors import DilocoError
+from .._base.ranks import Ranks
+
+# The safetensors library stores tensors in this order, which aligns each of them.
+_DTYPES = {torch.float32: "F32", torch.bfloat16: "BF16", torch.float16: "F16", torch.uint8: "U8"}
+
+
+class Entry(NamedTuple):
+    dtype: torch.dtype
+    shape: tuple[int, ...]
+    chunks: Iterator[torch.Tensor]  # Reading these may need every rank.
+
+
+def write_safetensors(
+    path: Path, entries: dict[str, Entry], metadata: dict[str, str], ranks: Ranks
+) -> None:
+    """Every rank must call this. The leader replaces the file once the new one is complete."""
+    names = sorted(entries, key=lambda name: (list(_DTYPES).index(entries[name].dtype), name))
+    header: dict[str, object] = {"__metadata__": metadata}
+    end = 0
+    for name in names:
+        dtype, shape, _ = entries[name]
+        start, end = end, end + math.prod(shape) * dtype.itemsize
+        header[name] = {"dtype": _DTYPES[dtype], "shape": shape, "data_offsets": [start, end]}
+    text = json.dumps(header, separators=(",", ":"), ensure_ascii=False).encode()
+    text += b" " * (-len(text) % 8)
+    chunks = (chunk.to(entries[name].dtype) for name in names for chunk in entries[name].chunks)
+    failure = None
+    try:
+        if ranks.leads:
+            _write(path, len(text).to_bytes(8, "little") + text, chunks)
+    except OSError as error:
+        if ranks.size == 1:
+            raise
+        failure = f"cannot write {path}: {error}"
+    for _ in chunks:  # The ranks read every chunk together, even after a failure.
+        pass
+    if failure := ranks.share(failure):
+        raise DilocoError(failure)
+
+
+def _write(path: Path, header: bytes, chunks: Iterator[torch.Tensor]) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    partial = path.with_name(f".{path.name}.{os.getpid()}")
+    try:
+        with partial.open("wb") as file:
+            file.write(header)
+            for chunk in chunks:
+                file.write(chunk.cpu().view(torch.uint8).numpy().data)
+        partial.replace(path)
+    finally:
+        partial.unlink(missing_ok=True)

@@ -1,0 +1,250 @@
+"""Tells a model's hidden matrices from its heads, routers, tables and adapters.
+
+A role follows from the types, ties and shapes of the modules, never from their names. Where these
+leave a doubt, a matrix is not hidden, because leaving one unflattened costs little. The shapes are
+those of whole tensors, and a pipeline's stages share what they know, so any layout chooses alike.
+"""
+
+import contextlib
+import dis
+import inspect
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterator
+from dataclasses import dataclass
+
+import torch
+from torch import nn
+
+from .._base.ranks import Ranks
+from .tensors import Selection, Stages, identity
+
+ShapeOf = Callable[[torch.Tensor], tuple[int, ...]]
+
+_PRODUCTS = {"linear", "matmul", "mm", "addmm", "@"}
+_TRANSPOSES = {"linear", "T", "t", "mT", "transpose"}
+_TABLES = (nn.Embedding, nn.EmbeddingBag)
+# The matrices that these modules hold themselves are all hidden.
+_MIXERS = (nn.MultiheadAttention, nn.RNNBase, nn.RNNCellBase)
+
+
+@dataclass(frozen=True)
+class _Layer:
+    """A module that multiplies its input by one matrix."""
+
+    module: nn.Module
+    inputs: int
+    outputs: int
+    weights: list[torch.Tensor]
+
+
+def hidden_weights(selection: Selection, ranks: Ranks) -> set[Hashable]:
+    """Returns the `identity` of each matrix that maps activations to further activations."""
+    structure = _Structure(selection, ranks)
+    hidden: set[Hashable] = set()
+    others: set[Hashable] = set()
+    for _, module in selection.modules():
+        if layer := structure.layers.get(module):
+            (hidden if structure.is_hidden(layer) else others).update(map(identity, layer.weights))
+        elif isinstance(module, _MIXERS):
+            hidden.update(map(identity, module.parameters(recurse=False)))
+        for part in _declared_parts(module):
+            others.update(map(identity, part.parameters()))
+    return hidden - others
+
+
+def _declared_parts(module: nn.Module) -> list[nn.Module]:
+    """Returns a table itself, the head of a transformers model, or a PEFT layer's adapters."""
+    parts: list[object] = [module] if isinstance(module, _TABLES) else []
+    if get_head := getattr(module, "get_output_embeddings", None):
+        # A wrapper may pass the call on to a model that has no head.
+        with contextlib.suppress(AttributeError, NotImplementedError):
+            parts.append(get_head())
+    parts += [getattr(module, name, None) for name in getattr(module, "adapter_layer_names", ())]
+    return [part for part in parts if isinstance(part, nn.Module)]
+
+
+def _parameters(module: nn.Module, recurse: bool = False) -> list[nn.Parameter]:
+    return [each for each in module.parameters(recurse) if not nn.parameter.is_lazy(each)]
+
+
+def _as_layer(module: nn.Module, shape_of: ShapeOf) -> _Layer | None:
+    if not (widths := _widths(module, shape_of)):
+        return None
+    # Pruning and parametrisations keep the weight under another name.
+    weights = _parameters(module, recurse=True)
+    return _Layer(module, *widths, [w for w in weights if shape_of(w) in (widths, widths[::-1])])
+
+
+def _widths(module: nn.Module, shape_of: ShapeOf) -> tuple[int, int] | None:
+    """Returns the inputs and outputs of a module that multiplies its input by one matrix."""
+    matrices = [each for each in _parameters(module) if len(shape_of(each)) > 1]
+    is_single = len(matrices) == 1 and len(shape_of(matrices[0])) == 2
+    if isinstance(module, nn.Linear):
+        if is_single and shape_of(matrices[0]) != matrices[0].shape:  # The layer is split.
+            return shape_of(matrices[0])[1], shape_of(matrices[0])[0]
+        return module.in_features, module.out_features
+    # Others, such as GPT-2's Conv1D, hold one matrix and have a product in their forward().
+    if not is_single or any(True for _ in module.children()):
+        return None
+    forward = getattr(module, "forward", None)
+    code = getattr(inspect.unwrap(forward), "__code__", None) if forward else None
+    if code is None:  # TorchScript modules have no bytecode.
+        return None
+    words = {*code.co_names, *(each.argrepr for each in dis.get_instructions(code))}
+    if not words & _PRODUCTS:
+        return None
+    rows, columns = shape_of(matrices[0])
+    return (columns, rows) if words & _TRANSPOSES else (rows, columns)
+
+
+class _Structure:
+    """A model's layers, frozen ones included, and what surrounds each."""
+
+    def __init__(self, selection: Selection, ranks: Ranks) -> None:
+        modules = list(selection.modules())
+        slots = [slot for slot in selection.slots() if not nn.parameter.is_lazy(slot.held)]
+        shapes = {id(slot.held): selection.whole_shape(slot) for slot in slots}
+        self._shape_of: ShapeOf = lambda tensor: shapes.get(id(tensor), tuple(tensor.shape))
+        self.layers = {m: layer for _, m in modules if (layer := _as_layer(m, self._shape_of))}
+        self._parents = {child: module for _, module in modules for child in module.children()}
+        # Each layer asks these of its parent, which may have thousands of children.
+        self._layers_in = {
+            m: [self.layers[each] for each in m.modules() if each in self.layers]
+            for _, m in modules
+        }
+        self._experts_in = {
+            m: {child: counts for child in m.children() if (counts := self._expert_counts(child))}
+            for _, m in modules
+        }
+        self._roots = {module for prefix, module in modules if not prefix}  # With its wrappers.
+        # A module's path is its prefix in the run, where shards= may have renamed its tensors.
+        renamed = {
+            slot.owner: min(names)
+            for slot in slots
+            if (names := selection.run_names(slot) - {slot.name})
+        }
+        paths = [(m, tuple(renamed.get(m, prefix).split(".")[:-1])) for prefix, m in modules]
+        self._paths = dict(paths)
+        tables = {(m.embedding_dim, m.num_embeddings) for _, m in modules if isinstance(m, _TABLES)}
+        self._tables: set[tuple[int, int]] = set().union(*ranks.collect(tables))
+        own = {path: widths for m, path in paths if (widths := self._input_widths(m))}
+        readers = {path: widths for each in ranks.collect(own) for path, widths in each.items()}
+        is_cut = len(readers) > len(own) or isinstance(selection.model, Stages)
+        self._pipeline = list(readers) if is_cut else []  # The paths of all stages' layers.
+        self._readers = Counter(width for widths in readers.values() for width in widths)
+
+    def is_hidden(self, layer: _Layer) -> bool:
+        return not (self._is_router(layer) or self._is_factor(layer) or self._is_head(layer))
+
+    def _input_widths(self, module: nn.Module) -> list[int]:
+        if layer := self.layers.get(module):
+            return [layer.inputs]
+        if isinstance(module, _MIXERS):
+            shapes = map(self._shape_of, module.parameters(recurse=False))
+            return [shape[1] for shape in shapes if len(shape) == 2]
+        return [module.in_channels] if isinstance(module, nn.modules.conv._ConvNd) else []
+
+    def _ancestors(self, module: nn.Module) -> Iterator[nn.Module]:
+        while module in self._parents:
+            module = self._parents[module]
+            yield module
+
+    def _is_router(self, layer: _Layer) -> bool:
+        """Whether the layer has one output for each expert beside it."""
+        ancestors = list(self._ancestors(layer.module))
+        for parent in ancestors:
+            beside = [n for child, n in self._experts_in[parent].items() if child not in ancestors]
+            counts = self._stack_sizes(parent).union(*beside)
+            if layer.outputs in counts:
+                return True
+            if len(self._layers_in[parent]) > 1:
+                break
+        return False
+
+    def _is_factor(self, layer: _Layer) -> bool:
+        """Whether the layer is one of two that bypass a frozen layer at a lower rank."""
+        parent = self._parents.get(layer.module)
+        if isinstance(parent, nn.Sequential):
+            parent = self._parents.get(parent)
+        near = self._layers_in[parent] if parent is not None else []
+        rank = min(layer.inputs, layer.outputs)
+        for base in near:
+            if rank >= min(base.inputs, base.outputs):
+                continue
+            pair = {(base.inputs, rank), (rank, base.outputs)}
+            if (
+                (layer.inputs, layer.outputs) in pair
+                and not any(weight.requires_grad for weight in base.weights)
+                and pair <= {(each.inputs, each.outputs) for each in near}
+            ):
+                return True
+        return False
+
+    def _is_head(self, layer: _Layer) -> bool:
+        """Whether no other layer takes this layer's output."""
+        # Only in a Sequential does the order of modules show where the data goes.
+        module = layer.module
+        while module not in self._roots:
+            parent = self._parents[module]
+            if not isinstance(parent, nn.Sequential):
+                break
+            later = list(parent)[list(parent).index(module) + 1 :]
+            if any(self._input_widths(each) for child in later for each in child.modules()):
+                return False
+            if self._pipeline and self._continues_in_another_stage(layer, parent):
+                return False
+            module = parent
+        else:
+            return True
+        if self._is_in_block(layer, parent):
+            return False
+        readers = self._readers[layer.outputs] - (layer.inputs == layer.outputs)
+        # A vocabulary may happen to be as large as some layer is wide.
+        beside_tables = parent in self._roots or _has_table(parent)
+        return not readers or (beside_tables and (layer.inputs, layer.outputs) in self._tables)
+
+    def _continues_in_another_stage(self, layer: _Layer, sequence: nn.Module) -> bool:
+        """Whether a pipeline has cut the Sequential, and a later part of it has a layer."""
+        own, paths = self._paths[layer.module], self._pipeline
+        depth = len(own) - 1 - list(self._ancestors(layer.module)).index(sequence)
+        here = {self._paths.get(module) for module in sequence.modules()}
+        for path in paths:
+            if path in here or not 0 <= depth < len(path) or path[:depth] != own[:depth]:
+                continue
+            if path[depth].isdigit() and own[depth].isdigit():
+                if int(path[depth]) > int(own[depth]):
+                    return True
+            elif paths.index(path) > paths.index(own):
+                return True
+        return False
+
+    def _is_in_block(self, layer: _Layer, parent: nn.Module) -> bool:
+        """Whether the layer's output is split or repeated, and then projected back to its input.
+
+        That holds for fused projections, and for the keys and values of grouped-query attention.
+        """
+        if parent in self._roots or _has_table(parent):
+            return False
+        others = [each for each in self._layers_in[parent] if each is not layer]
+        parallel = [each.outputs for each in others if each.inputs == layer.inputs]
+        widths = [each.inputs for each in others if each.outputs == layer.inputs]
+        if layer.outputs in parallel and any(width in parallel for width in widths):
+            return len(others) > 2  # Queries, keys, values and their output make four.
+        if any(layer.outputs in (2 * width, 3 * width) for width in widths):
+            return True
+        # Fused grouped-query attention has a square output projection and nothing else.
+        return widths == [layer.inputs] and layer.inputs < layer.outputs < 3 * layer.inputs
+
+    def _expert_counts(self, module: nn.Module) -> set[int]:
+        """Returns the size of a collection of modules, or of each stack of matrices in a module."""
+        if isinstance(module, nn.ModuleList | nn.ModuleDict):
+            alike = len({type(child) for child in module.children()}) == 1
+            return {len(module)} if alike else set()
+        return set() if isinstance(module, nn.modules.conv._ConvNd) else self._stack_sizes(module)
+
+    def _stack_sizes(self, module: nn.Module) -> set[int]:
+        return {shape[0] for shape in map(self._shape_of, _parameters(module)) if len(shape) == 3}
+
+
+def _has_table(module: nn.Module) -> bool:
+    return any(isinstance(child, _TABLES) for child in module.children())

@@ -1,0 +1,305 @@
+"""Finds the tensors of a model that a run synchronises."""
+
+import contextlib
+import weakref
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from typing import cast
+
+import torch
+from torch import nn
+from torch.distributed.fsdp import FSDPModule, FullyShardedDataParallel
+from torch.distributed.tensor import DTensor
+
+from .._base.errors import DilocoError
+from .shards import Shard, Shards, declared_shards, own_shards, real_shards
+
+Model = nn.Module | Sequence[nn.Module]
+Excluded = str | torch.Tensor | nn.Module
+Exclude = Excluded | Iterable[Excluded]
+
+FLOATS = (torch.float32, torch.bfloat16, torch.float16, torch.float64)
+_DTYPES = (*FLOATS, torch.complex64, torch.complex128, torch.complex32)
+_INTEGERS = (torch.bool, torch.uint8, torch.int8, torch.int16, torch.int32, torch.int64)
+_WRAPPED = ("_orig_mod", "_checkpoint_wrapped_module")
+
+# Whether a buffer was unset when it was first seen. An observer's soon gets values, but a model
+# that joins again must bring the same tensors.
+_unset: weakref.WeakKeyDictionary[nn.Module, dict[str, bool]] = weakref.WeakKeyDictionary()
+
+
+class Stages(nn.ModuleList):
+    """The pipeline stages of one rank. Their tensors keep their own names."""
+
+
+def as_module(model: Model) -> nn.Module:
+    stages = model if isinstance(model, list | tuple) and model else [model]
+    for stage in stages:
+        if not isinstance(stage, nn.Module):
+            raise TypeError(
+                f"model must be a torch.nn.Module or a list of stages, not {type(stage).__name__}"
+            )
+    return model if isinstance(model, nn.Module) else Stages(model)
+
+
+@dataclass(frozen=True)
+class Slot:
+    """The place of a parameter or a persistent buffer in the model."""
+
+    name: str
+    kind: str
+    owner: nn.Module
+    attribute: str
+
+    @property
+    def held(self) -> torch.Tensor:
+        # Looked up each time, because a forward pass may assign a new buffer.
+        return cast(torch.Tensor, getattr(self.owner, self.attribute, None))
+
+    @property
+    def tensor(self) -> torch.Tensor:
+        return self.held.detach()
+
+    @property
+    def is_fsdp(self) -> bool:
+        return self.kind != "buffer" and hasattr(self.owner, "_is_fsdp_managed_module")
+
+
+class Names:
+    """Names a model's tensors as they were before DDP, torch.compile or another wrapper."""
+
+    def __init__(
+        self, model: nn.Module, legacy: bool = False, declare: Shards | None = None
+    ) -> None:
+        if not (declare is None or callable(declare)):
+            raise DilocoError("shards= takes a function of a tensor's name and the tensor")
+        self.model = model
+        self.declare = declare
+        self._legacy = legacy
+        self._hidden: dict[tuple[type, str], bool] = {}
+        reshard(model)
+
+    def modules(self) -> Iterator[tuple[str, nn.Module]]:
+        """Yields each module with the prefix of its tensors' names."""
+        return self._modules(self.model, "")
+
+    def slots(self) -> Iterator[Slot]:
+        """Yields every tensor that the model has now, under each of its names."""
+        for prefix, module in self.modules():
+            yield from _own_slots(prefix, module)
+
+    def shards(self, slot: Slot) -> list[Shard]:
+        """The parts of the run's tensors that this rank holds in a slot, as real numbers."""
+        shards = self.declared(slot)
+        if shards is None:
+            shards = own_shards(slot.name, slot.held, slot.is_fsdp)
+        return [each for shard in shards for each in real_shards(shard)]
+
+    def declared(self, slot: Slot) -> list[Shard] | None:
+        if self.declare and slot.held.dtype in _DTYPES:
+            return declared_shards(self.declare, slot.name, slot.held)
+        if not self.declare and (hasattr(slot.held, "ds_id") or hasattr(slot.held, "_hp_mapping")):
+            raise DilocoError(
+                f"DeepSpeed has partitioned {slot.name} or its master weights; use "
+                "diloco.deepspeed.Worker, and elsewhere pass shards=diloco.deepspeed.shards(engine)"
+            )
+        return None
+
+    def run_names(self, slot: Slot) -> set[str]:
+        shards = self.declared(slot)
+        return {slot.name} if shards is None else {shard.name for shard in shards}
+
+    def whole_shape(self, slot: Slot) -> tuple[int, ...]:
+        shards = self.declared(slot)
+        return tuple(shards[0].shape if shards else slot.held.shape)
+
+    def _modules(self, module: nn.Module, prefix: str) -> Iterator[tuple[str, nn.Module]]:
+        if isinstance(module, FullyShardedDataParallel):
+            raise DilocoError(
+                "FullyShardedDataParallel flattens parameters; use fully_shard (FSDP2)"
+            )
+        yield prefix, module
+        for name, child in module.named_children():
+            hidden = name in _WRAPPED or self._hides(module, name, child)
+            yield from self._modules(child, prefix if hidden else f"{prefix}{name}.")
+
+    def _hides(self, module: nn.Module, name: str, child: nn.Module) -> bool:
+        """Whether `module` is a wrapper, which leaves `name` out of its state_dict()."""
+        if isinstance(module, nn.DataParallel | nn.parallel.DistributedDataParallel | Stages):
+            return True
+        plain = type(module).state_dict is nn.Module.state_dict and not module._state_dict_hooks
+        if plain or self._legacy:
+            return False
+        key = type(module), name
+        if key not in self._hidden:
+            self._hidden[key] = False
+            inner = (slot for item in self._modules(child, "") for slot in _own_slots(*item))
+            # An override may take other arguments, or the child may have no tensors.
+            with contextlib.suppress(TypeError, StopIteration):
+                first, state = next(inner), module.state_dict(keep_vars=True)
+                self._hidden[key] = state.get(first.name) is first.held
+        return self._hidden[key]
+
+
+class Selection(Names):
+    """Sorts a model's tensors. A tied tensor is listed once, under its first name.
+
+    With `legacy`, it selects as version 0.2 did, whose runs have no complex buffers and know
+    fewer wrappers.
+    """
+
+    def __init__(
+        self,
+        model: nn.Module,
+        exclude: Exclude = (),
+        legacy: bool = False,
+        declare: Shards | None = None,
+    ) -> None:
+        super().__init__(model, legacy, declare)
+        self._exclude = exclusions(exclude)
+        slots = list(self.slots())
+        self.excluded_ids = self.find_excluded(slots)
+        self.excluded = [slot for slot in slots if id(slot.held) in self.excluded_ids]
+        slots = [slot for slot in slots if id(slot.held) not in self.excluded_ids]
+        found: dict[Hashable, Slot] = {}
+        for slot in filter(self._is_synced, slots):
+            found.setdefault(identity(slot.held), slot)
+        self.synced = list(found.values())
+        self.frozen = [
+            slot
+            for slot in slots
+            if slot.kind != "buffer" and has_values(slot.held) and identity(slot.held) not in found
+        ]
+        self.integers = [slot for slot in slots if has_integers(slot.held)]
+
+    def find_excluded(self, slots: list[Slot]) -> set[int]:
+        ids: set[int] = set()
+        for item in self._exclude:
+            if isinstance(item, str):
+                ids.update(id(slot.held) for slot in slots if matches(slot.name, item))
+            elif isinstance(item, nn.Module):
+                ids.update(map(id, (*item.parameters(), *item.buffers())))
+            else:
+                ids.add(id(item))
+        return ids
+
+    def unmatched_exclusions(self) -> set[str]:
+        names = [slot.name for slot in self.slots()]
+        patterns = [item for item in self._exclude if isinstance(item, str)]
+        return {each for each in patterns if not any(matches(name, each) for name in names)}
+
+    def _is_synced(self, slot: Slot) -> bool:
+        tensor, name = slot.held, slot.name
+        if slot.kind != "buffer":
+            if not tensor.requires_grad:
+                return False
+        elif tensor.dtype not in (FLOATS if self._legacy else _DTYPES):
+            return False
+        if tensor.is_meta or nn.parameter.is_lazy(tensor):
+            raise DilocoError(f"{name} has no values yet; initialise the model first")
+        if tensor.dtype not in _DTYPES:
+            raise DilocoError(
+                f"{name} is {tensor.dtype}, which cannot be synchronised; train it in float32, "
+                "bfloat16 or float16, or name it in exclude="
+            )
+        if tensor.layout != torch.strided:
+            raise DilocoError(f"{name} is sparse; make it dense, or name it in exclude=")
+        return not (slot.kind == "buffer" and _is_unset(slot)) and 0 not in self.whole_shape(slot)
+
+
+def exclusions(exclude: Exclude) -> list[Excluded]:
+    items = [exclude] if isinstance(exclude, str | torch.Tensor | nn.Module) else list(exclude)
+    for item in items:
+        if not isinstance(item, str | torch.Tensor | nn.Module):
+            raise TypeError(f"exclude= takes names, tensors and modules, not {item!r}")
+    return items
+
+
+def listed(slots: list[Slot]) -> str:
+    return listed_names([slot.name for slot in slots])
+
+
+def listed_names(names: list[str]) -> str:
+    first = ", ".join(names[:3])
+    return f"{first} and {len(names) - 3} more" if len(names) > 3 else first
+
+
+def has_values(tensor: torch.Tensor) -> bool:
+    """False for quantised weights too, whose bits only their own library can read."""
+    kind = type(tensor)
+    plain = kind in (torch.Tensor, nn.Parameter, DTensor) or (
+        issubclass(kind, nn.Parameter)
+        and kind.__torch_function__ is nn.Parameter.__torch_function__
+        and kind.__torch_dispatch__ is nn.Parameter.__torch_dispatch__
+        and not hasattr(tensor, "quant_state")  # bitsandbytes may pack its bits into floats.
+    )
+    dense = plain and not tensor.is_meta and tensor.layout == torch.strided
+    return dense and tensor.dtype in _DTYPES
+
+
+def has_integers(tensor: torch.Tensor) -> bool:
+    is_dense = type(tensor) in (torch.Tensor, nn.Parameter) and tensor.layout == torch.strided
+    return is_dense and tensor.dtype in _INTEGERS and not tensor.is_meta
+
+
+def stored_part(tensor: torch.Tensor) -> torch.Tensor:
+    """Like `local_part`, but it also finds the partition of a parameter that ZeRO 3 has emptied."""
+    return local_part(getattr(tensor, "ds_tensor", tensor))
+
+
+def local_part(tensor: torch.Tensor) -> torch.Tensor:
+    return tensor._local_tensor if isinstance(tensor, DTensor) else tensor
+
+
+def reshard(model: nn.Module) -> None:
+    """Drops the gathered weights that FSDP2 keeps after a forward pass without a backward."""
+    for module in model.modules():
+        if isinstance(module, FSDPModule):
+            module.reshard()
+
+
+def check_finite(name: str, tensor: torch.Tensor) -> None:
+    if not tensor.isfinite().all():
+        raise DilocoError(
+            f"{name} is not finite: it has a NaN or an infinity. If training has diverged, check "
+            "the data and the learning rate. If the value is intended, use a finite one such as "
+            "-1e4, or name the tensor in exclude="
+        )
+
+
+def identity(tensor: torch.Tensor) -> Hashable:
+    """Equal for tied tensors, including `a.data = b.data` and `Parameter(b.T)`."""
+    if type(tensor) not in (torch.Tensor, nn.Parameter) or tensor.layout != torch.strided:
+        return id(tensor)
+    if not tensor.numel():  # ZeRO 3 leaves every parameter empty.
+        return id(tensor)
+    axes = sorted(zip(tensor.stride(), tensor.shape, strict=True))
+    return tensor.device, tensor.data_ptr(), *axes
+
+
+def matches(name: str, pattern: str) -> bool:
+    return fnmatchcase(name, pattern) or fnmatchcase(name, f"{pattern}.*")
+
+
+def _is_unset(buffer: Slot) -> bool:
+    """Whether it is empty or has an infinity, as masks and new observers do."""
+    known = _unset.setdefault(buffer.owner, {})
+    if buffer.attribute not in known:
+        tensor = local_part(buffer.tensor)
+        tensor = tensor.float() if tensor.dtype == torch.float64 else tensor
+        # A per-channel FakeQuantize resizes its scale once its observer has seen the channels.
+        observer = getattr(buffer.owner, "activation_post_process", None)
+        is_empty = not (buffer.held.numel() and getattr(observer, "min_val", buffer.held).numel())
+        known[buffer.attribute] = is_empty or bool(tensor.isinf().any())
+    return known[buffer.attribute]
+
+
+def _own_slots(prefix: str, module: nn.Module) -> Iterator[Slot]:
+    kind = "embedding" if isinstance(module, nn.Embedding | nn.EmbeddingBag) else "parameter"
+    for name, parameter in module._parameters.items():
+        if parameter is not None:
+            yield Slot(prefix + name, kind, module, name)
+    for name, buffer in module._buffers.items():
+        if buffer is not None and name not in module._non_persistent_buffers_set:
+            yield Slot(prefix + name, "buffer", module, name)

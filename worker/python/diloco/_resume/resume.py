@@ -1,0 +1,401 @@
+"""Keeps what a restart needs in the scratch directory, and reports what a restart got back."""
+
+import contextlib
+import os
+import shutil
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any, Literal
+
+import torch
+
+from .._base.errors import DilocoError
+from .._base.log import logger
+from .._base.ranks import Ranks
+from .._base.watchdog import notify
+from .._data.marks import FORMAT, Marks, load_saved
+from .._data.reader import Place, Reader
+from .._data.seek import OldPlace, Outcome, seek, seek_old
+from .._model.entries import Entries
+from .._model.extra_state import ExtraState
+from .._model.finite import is_finite, is_poisoned
+from .._model.optimizers import Optimizers
+from .._model.tensors import Selection, listed_names
+from .local_state import LocalState
+from .optimizer_state import OptimizerState
+from .related_runs import RUN_DIGITS
+
+Parts = bool | Literal["state", "data"]
+
+_SMALL_BYTES = 1 << 20  # So little is saved at every sync.
+_BYTES_PER_SECOND = 200e6  # Until a save has been timed.
+_PAUSE_FACTOR = 50  # Saving takes at most 2% of the time.
+_OPTIMIZER, _LOCAL, _DATA = "the optimiser's state", "local tensors", "the place in the data"
+
+
+def _has_local_tensors(directory: Path) -> bool:
+    paths = [*directory.glob("state-*.pt"), *directory.glob("optimizer*.pt")]
+    try:
+        return any(torch.load(path, "cpu", weights_only=True, mmap=True)["local"] for path in paths)
+    except Exception:  # A file that this release cannot read may have some.
+        return True
+
+
+class Resume:
+    """Every rank makes the same calls. A failure to save or load is a warning, and no more."""
+
+    def __init__(
+        self,
+        directory: Path,
+        parts: Parts,
+        selection: Selection,
+        entries: Entries,
+        optimizers: Optimizers,
+        ranks: Ranks,
+    ) -> None:
+        self.reader: Reader[Any] | None = None  # The one that served the last step.
+        self.has_lost_place = False  # It is final after the first step.
+        self._directory = directory
+        self._ranks = ranks
+        self._entries = entries
+        self._optimizers = optimizers
+        self._masks = {id(each) for each in optimizers.tensors() if not is_finite(each)}
+        self._keeps_state, self._keeps_data = parts != "data", parts != "state"
+        self._optimizer = OptimizerState(selection, optimizers, ranks)
+        self._local = LocalState(selection, entries, self._optimizer.named(), ranks)
+        self._is_sharded = self._optimizer.is_sharded or self._local.is_sharded
+        self._extra = ExtraState(selection, ranks, self._is_sharded)
+        self._state_path = directory / f"state-{ranks.rank if self._is_sharded else 0}.pt"
+        self._finished_path = directory / "finished"
+        # Replicas have equal states, so one for each machine is enough.
+        self._writes = self._is_sharded or os.environ.get("LOCAL_RANK", str(ranks.rank)) == "0"
+        self._marks = Marks(directory, ranks.rank, ranks.size)
+        self._pending: Place | OldPlace | None = None
+        self._position = 0  # At the restart, until that has been reported.
+        self._restored: list[str] = []
+        self._left_out: list[str] = []
+        self._outcome: Outcome | None = None
+        self._where = ""
+        self._seeks = self._has_stepped = self._has_unused_state = self._is_place_stale = False
+        self._saved_at = time.monotonic()
+        self._save_seconds: float | None = None
+        self._failed: set[str] = set()
+
+    def restore(self, position: int, lineage: str, finished: bool) -> None:
+        # A finished run frees its scratch directory for another, but may also be extended.
+        is_foreign = False
+        with self._reported("read"):
+            path = self._finished_path
+            is_foreign = path.exists() and path.read_text()[:RUN_DIGITS] != lineage[:RUN_DIGITS]
+        if any(self._ranks.collect(position == 0 or is_foreign)):
+            self._clear()
+        elif not finished:
+            with self._reported("write"):
+                self._finished_path.unlink(missing_ok=True)
+        self._position = position
+        if not self._keeps_state:
+            self._left_out.append(f'{_OPTIMIZER} and {_LOCAL} (resume="data")')
+        elif position:
+            self._restore_state(position, finished)
+        elif finished and self._local.trainable:
+            self._warn(f"the run has finished without this worker; {self._untrained()}")
+        if position and not finished and self._keeps_data:
+            self._find_place(position)
+        elif not self._keeps_data:
+            self._left_out.append(f'{_DATA} (resume="state")')
+        self._seeks = self._keeps_data and not finished
+
+    def seek(self, reader: Reader[Any], framework: str = "") -> None:
+        """Returns the reader to the saved place. `framework` describes its data for format 1.
+
+        A script may look at other batches first, so the last call before the first step counts.
+        """
+        if not (self._position and self._seeks):
+            return
+        with self._ranks.activity.excused():
+            if isinstance(self._pending, Place):
+                self._outcome = seek(reader, self._pending, self._ranks.rank)
+            elif self._pending:
+                self._outcome = seek_old(reader, self._pending, framework)
+            else:
+                self._outcome = Outcome("no place in the data was saved")
+        self._where = f"epoch {reader.epoch}, batch {reader.used}"
+
+    def leave_data_alone(self, reason: str, is_fault: bool = False) -> None:
+        if is_fault and self._seeks:
+            self._outcome = Outcome(reason)
+        elif self._seeks:
+            self._left_out.append(f"{_DATA} ({reason})")
+        self._seeks = False
+
+    def note_step(self, reader: Reader[Any] | None) -> None:
+        if not self._has_stepped:
+            self._has_stepped = True
+            if self._outcome is None:
+                self.leave_data_alone("the loop does not use batches()", bool(self._pending))
+            self.report()
+        if self._keeps_state:
+            self._entries.note_step()
+        if reader and self._keeps_data:
+            reader.note_step()
+            self.reader = reader
+
+    def report(self) -> None:
+        """Prints the one line that says what was restored, after any warnings about the data."""
+        position, self._position, self._pending = self._position, 0, None
+        if position and self._outcome:
+            self._report_data(self._outcome)
+        if position and self._ranks.leads:
+            restored = ", ".join(self._restored) or "only the global model"
+            left_out = f"; not restored: {', '.join(self._left_out)}" * bool(self._left_out)
+            notify(f"resumed at {position} tokens with {restored}{left_out}")
+
+    def _report_data(self, outcome: Outcome) -> None:
+        self.has_lost_place = bool(outcome.refusal) or self._is_place_stale
+        if outcome.refusal:
+            self._left_out.append(_DATA)
+            self._warn(
+                f"the loader is not moved to where this worker stopped, because {outcome.refusal}, "
+                "so the data may be repeated. If the script finds its own place, pass "
+                'resume="state"',
+                on_every_rank=True,
+            )
+        else:
+            self._restored.append(f"{_DATA} ({self._where})")
+        for difference in outcome.differences:
+            self._warn(f"the data does not continue exactly: {difference}", on_every_rank=True)
+
+    def mark(self, position: int) -> None:
+        """Records the place before each update and checkpoint: a restart may be from either."""
+        if place := self.reader and self.reader.place():
+            self._write(self._marks.path(position), lambda: self._marks.contents(place))
+            with self._reported("write"):
+                self._marks.prune(position)
+
+    def save_is_due(self) -> bool:
+        size = self._optimizer.nbytes() + self._local.nbytes()
+        seconds = self._save_seconds or size / _BYTES_PER_SECOND
+        return size < _SMALL_BYTES or time.monotonic() - self._saved_at > _PAUSE_FACTOR * seconds
+
+    def save(self, position: int) -> None:
+        """A start without a step leaves the earlier state, which it may have failed to use."""
+        begin = time.monotonic()
+        saves = self._keeps_state and self._has_stepped and self._is_sound()
+        extra = self._extra.states() if saves else []
+        if saves and self._writes:
+            if self._has_unused_state:
+                self._keep_unused_state()
+            self._write(self._state_path, lambda: self._state(position, extra))
+            if self._state_path.exists():
+                with self._reported("write"):
+                    self._old_state_path().unlink(missing_ok=True)
+        self._saved_at = time.monotonic()
+        self._save_seconds = self._saved_at - begin
+
+    def _is_sound(self) -> bool:
+        """Whether training is finite on all ranks. The bridge checks only a sync's fragments."""
+        states = [member.state for member in self._optimizer.members]
+        # An infinity in the state may be a bound. One that does harm reaches the weights.
+        is_sound = is_finite(states, allow_infinity=True) and all(
+            is_finite(each, allow_infinity=id(each) in self._masks)
+            for each in self._optimizers.tensors()
+        )
+        if not self._ranks.most(not is_sound or self._local.has_new_nan()):
+            return True
+        if "check" not in self._failed:
+            self._failed.add("check")
+            self._warn(
+                f"the weights or {_OPTIMIZER} are not finite, so a restart will use the last "
+                "state that was; check the data and the learning rate"
+            )
+        return False
+
+    def _keep_unused_state(self) -> None:
+        """The run has no copy of local tensors, so a file that may hold some is not replaced."""
+        self._has_unused_state = False
+        if self._state_path.exists() and _has_local_tensors(self._directory):
+            kept = self._directory / f"unused-{uuid.uuid4().hex[:8]}-{self._state_path.name}"
+            with self._reported("write"):
+                self._state_path.rename(kept)
+                self._warn(f"the state that was not restored is kept as {kept}", on_every_rank=True)
+
+    def note_finish(self, lineage: str) -> None:
+        if self._directory.exists():
+            with self._reported("write"):
+                self._finished_path.write_text(lineage)
+
+    def _clear(self) -> None:
+        """Makes room for a new start. The run has no copy of local tensors, so they are kept."""
+        names = self._ranks.collect(_has_local_tensors(self._directory) and uuid.uuid4().hex[:8])
+        problem = ""
+        if name := next(filter(None, names), None):
+            problem = self._set_aside(self._directory.with_suffix(f".old-{name}"))
+        else:
+            shutil.rmtree(self._directory, ignore_errors=True)
+        # No rank writes before all have finished clearing.
+        if problem := max(self._ranks.collect(problem)):
+            raise DilocoError(problem)
+
+    def _set_aside(self, kept: Path) -> str:
+        """Returns what went wrong, if anything."""
+        try:
+            self._directory.rename(kept)
+        except FileNotFoundError:
+            return ""  # Another rank has moved it, or this machine has none.
+        except OSError as error:
+            return (
+                f"{self._directory} holds {_LOCAL} of an earlier start, and cannot be renamed "
+                f"({error}); move it away, or pass another scratch="
+            )
+        untrained = f", so {self._untrained()}" * bool(self._local.trainable)
+        self._warn(
+            f"the saved {_LOCAL} are from another run or an earlier start{untrained}. They have "
+            f"been moved to {kept}. To get them back, load the entry "
+            f'["local"][NAME]["values"] of torch.load("{kept / self._state_path.name}") into each '
+            "tensor before the `with` block; otherwise delete that directory",
+            on_every_rank=True,
+        )
+        return ""
+
+    def _state(self, position: int, extra: object) -> dict[str, Any]:
+        return {
+            "format": FORMAT,
+            "position": position,
+            "shards": self._shards(),
+            "optimizers": self._optimizer.state(),
+            "local": self._local.state(),
+            "extra_by_rank": extra,
+            "is_checked": True,  # Earlier releases saved states that were not finite.
+        }
+
+    def _shards(self) -> int:
+        return self._ranks.size if self._is_sharded else 1
+
+    def _old_state_path(self) -> Path:
+        own = f"-{self._ranks.rank}-of-{self._ranks.size}" if self._optimizer.is_sharded else ""
+        return self._directory / f"optimizer{own}.pt"
+
+    def _read_state(self) -> dict[str, Any] | None:
+        if self._state_path.exists():
+            return load_saved(self._state_path)
+        if not self._old_state_path().exists():
+            return None
+        old = load_saved(self._old_state_path())
+        return {
+            "position": None,
+            "shards": self._shards(),
+            "optimizers": self._optimizer.from_format_1(old),
+            "local": {name: {"values": v, "first_shape": None} for name, v in old["local"].items()},
+        }
+
+    def _restore_state(self, position: int, finished: bool) -> None:
+        if not all(self._ranks.collect(self._optimizer.is_unused())):
+            self._left_out.append(
+                f"{_OPTIMIZER} and {_LOCAL} (the script has loaded or stepped the optimiser)"
+            )
+            return
+        saved = None
+        with self._reported("read"):
+            saved = self._read_state()
+        if saved and not saved.get("is_checked") and is_poisoned(saved["optimizers"]):
+            self._warn(f"{self._state_path} is not finite, so it is not used", self._is_sharded)
+            saved = None
+        found = self._ranks.collect(saved and (saved["shards"], saved["position"]))
+        if not saved or len(set(found)) > 1 or saved["shards"] != self._shards():
+            self._has_unused_state = True
+            self._report_missing_state(found[0][0] if found[0] else None, finished)
+            return
+        problems: list[str] = []
+        if not finished:
+            is_warm, own = False, None
+            with self._reported("read"):
+                own = self._optimizer.misfits(saved["optimizers"])
+            if None not in (reports := self._ranks.collect(own)):
+                misfits = {name: why for each in reports for name, why in (each or {}).items()}
+                with self._reported("read"):
+                    is_warm, problems = self._optimizer.restore(saved["optimizers"], misfits)
+            (self._restored if is_warm else self._left_out).append(_OPTIMIZER)
+        names, lost = self._local.restore(saved["local"])
+        unset = self._ranks.collect(self._extra.restore(saved.get("extra_by_rank", [{}])))
+        lost += sorted(set().union(*unset))
+        self._restored += [f"{_LOCAL} ({listed_names(names)})"] * bool(names)
+        self._left_out += [f"some {_LOCAL}"] * bool(lost)
+        if saved["position"] is None and not finished:
+            problems.append(
+                "an earlier release saved the optimiser's state without names or options, so it "
+                "is matched by position; that is right only if the optimiser is built as before"
+            )
+        elif saved["position"] != position and not finished:
+            problems.append(
+                f"{_OPTIMIZER} and {_LOCAL} were saved at {saved['position']} tokens, but the "
+                f"worker continues at {position}"
+            )
+        for problem in problems + lost:
+            self._warn(problem, on_every_rank=self._is_sharded)
+
+    def _report_missing_state(self, shards: int | None, finished: bool) -> None:
+        self._left_out.append(f"{_OPTIMIZER} and {_LOCAL}")
+        if shards is None:
+            cause = f"{self._directory} has no usable state"
+        elif shards != self._shards():
+            cause = f"the number of ranks that share it changed from {shards} to {self._shards()}"
+        else:
+            cause = "the ranks do not all have the same save"
+        losses = ["the optimiser starts without its state"] * (not finished)
+        losses += [self._untrained()] * bool(self._local.trainable)
+        if losses:
+            self._warn(f"{' and '.join(losses)}, because {cause}")
+
+    def _untrained(self) -> str:
+        return f"{listed_names(self._local.trainable)} (exclude=) keep the script's values"
+
+    def _find_place(self, position: int) -> None:
+        own = None
+        with self._reported("read"):
+            self._marks.prune(position)
+            own = self._marks.newest(position)
+        first = self._ranks.collect(own if self._ranks.leads else None)[0]
+        if first is None:
+            return
+        at, ranks, place = first
+        if ranks != self._ranks.size:
+            self._pending = place
+        elif own and own[:2] == (at, ranks):
+            self._pending = own[2]
+        if at != position:
+            self._is_place_stale = True
+            self._warn(
+                f"{_DATA} was saved at {at} tokens, but the worker continues at {position}, so "
+                "the data in between may be repeated"
+            )
+
+    def _warn(self, text: str, on_every_rank: bool = False) -> None:
+        if on_every_rank or self._ranks.leads:
+            logger.warning("%s", text)
+
+    def _write(self, path: Path, contents: Callable[[], object]) -> None:
+        partial = path.with_name(f".{path.name}.{self._ranks.rank}")
+        with self._reported("write"):
+            path.parent.mkdir(parents=True, exist_ok=True)
+            try:
+                torch.save(contents(), partial)
+                partial.replace(path)
+            finally:
+                partial.unlink(missing_ok=True)
+
+    @contextlib.contextmanager
+    def _reported(self, verb: str) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:  # An optimiser's state may hold anything.
+            if verb not in self._failed:
+                logger.warning(
+                    "cannot %s the state for restarts in %s; training continues without it "
+                    "(resume=False turns it off): %s",
+                    verb,
+                    self._directory,
+                    error,
+                )
+            self._failed.add(verb)

@@ -1,0 +1,1 @@
+"""`diloco.Worker`, and the session that synchronises the model between two steps."""

@@ -1,0 +1,591 @@
+"""What happens between two steps: the model is lent to the bridge until it grants the next."""
+
+import contextlib
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol
+
+import torch
+
+from .._base.bridge import Bridge, Message
+from .._base.errors import Cause, DilocoError
+from .._base.hosts import placement
+from .._base.log import logger
+from .._base.ranks import Order, Ranks, group_timeout
+from .._base.retry import withdraw_retry
+from .._base.streams import Streams
+from .._base.watchdog import Watchdog
+from .._data.repeats import Repeats
+from .._export import model_settings
+from .._model.entries import Entries
+from .._model.frozen import Checksums, frozen_checksums, refused_among, table_checksums
+from .._model.mapping import check_mapping
+from .._model.optimizers import Optimizers
+from .._model.parameters import Parameters
+from .._model.replicas import TIE_ADVICE
+from .._model.select import Selected
+from .._model.shards import Shards, overwrite
+from .._model.tensors import Exclude, Selection, listed_names, reshard
+from .._resume.related_runs import state_directory
+from .._resume.resume import Parts, Resume
+from .drift import Drift
+from .figures import Figures
+from .flatten import Flattener
+from .tokens import Tokens
+from .trained_tensors import Membership
+
+_TINY_LOSS = 1e-30  # Stands for a loss of 0, which the run takes for none at all.
+
+
+class Tasks(Protocol):
+    """A trainer that the bridge drives, in place of a user's loop. All ranks call it together."""
+
+    def attach(self, selection: Selection, ranks: Ranks) -> None: ...
+
+    def run(self, request: Message, data: bytearray) -> Message:
+        """Answers `start`, `train` or `evaluate`. `data` has the bytes after the request."""
+
+    def moments(self, name: str) -> Parameters:
+        """Returns one of the optimiser's buffers, laid out like the parameters."""
+
+
+@dataclass(frozen=True)
+class Options:
+    """What a Worker was made with."""
+
+    model: torch.nn.Module
+    optimizers: Optimizers
+    exclude: Exclude
+    resume: Parts
+    settings: Message
+    environment: dict[str, str]
+    flatten: list[str] | None = None
+    shards: Shards | None = None
+    data_parallel: int | None = None
+    hidden: list[str] | None = None  # An adapter's patterns, for layers that only it recognises.
+    tokenizer: object = None  # Its chat template must agree with the run's.
+    problem: Exception | None = None  # An argument is invalid, and joining tells every rank.
+    tasks: Tasks | None = None  # With these, `join` returns only when the worker has left.
+
+    @staticmethod
+    def refused(problem: Exception) -> "Options":
+        """Returns stand-ins with which a rank gets as far as meeting the others."""
+        optimizers = Optimizers(torch.optim.SGD([{"params": []}]))
+        return Options(torch.nn.Module(), optimizers, (), False, {}, {}, problem=problem)
+
+    def check(self, ranks: Ranks) -> None:
+        """Raises on every rank if an argument is invalid on any, or differs where it must not."""
+
+        def check_own() -> None:
+            if self.problem:
+                raise DilocoError(str(self.problem)) from self.problem
+
+        ranks.agree(check_own)
+        resume = self.resume if isinstance(self.resume, str) else bool(self.resume)
+        own = {"resume": resume, "data_parallel": self.data_parallel}
+        names, arguments = zip(*ranks.collect((self.settings.get("name"), own)), strict=True)
+        if len(set(names)) > 1:
+            raise DilocoError(
+                "the ranks of a process group are one worker, so they need the same name; "
+                "start one torchrun job for each worker"
+            )
+        for rank, given in enumerate(arguments):
+            for key, first in arguments[0].items():
+                if given[key] != first:
+                    raise DilocoError(
+                        f"rank 0 has {key}={first!r}, but rank {rank} has {key}={given[key]!r}; "
+                        "the ranks are one worker, so they must agree"
+                    )
+
+
+@dataclass(frozen=True)
+class Site:
+    """What the bridge says of this worker with each version."""
+
+    name: str = ""
+    scratch: str = ""
+    length: int = 1  # The steps that the whole schedule takes at this round's pace.
+    run_step: int = 0  # The steps of the rounds so far, which all sites count alike.
+    run_share: float = 0.0  # The share of the run's tokens that the global model has seen.
+    fragments: int = 1
+    stride: int = 1  # The versions of one round, where a hook's `every` counts rounds.
+
+
+class Session:
+    """One membership of a run. Every rank calls join, step and leave at the same points."""
+
+    def __init__(self, options: Options) -> None:
+        self.progress = 0.0
+        self.position = 0
+        self.running = False
+        self.finished = False
+        self.left_idle = False
+        self.flattened: tuple[str, ...] = ()
+        self.version = 0
+        self.site = Site()
+        self.figures = Figures()
+        self.repeats = Repeats()
+        self.streams = Streams(options.model)
+        # Given the version before, it returns what is to run on the new global model, if anything.
+        self.hooks_for: Callable[[int, bool], Callable[[], None] | None] = lambda *_: None
+        self.drift: Drift | None = None  # The leader's.
+        self.resume: Resume | None = None
+        self.entries: Entries | None = None
+        self._options = options
+        self._ranks: Ranks | None = None
+        self._bridge: Bridge | None = None
+        self._watchdog: Watchdog | None = None
+        self._joined = False
+        self.stopping = False
+        self._lineage = ""
+        self._reached = 0  # The position after the last step.
+        self._was_saved = False  # In this exchange.
+        self._hooks: Callable[[], None] | None = None
+        self._is_in_callback = False  # A hook or a task runs. It stays set if that raises.
+        self._batch_tokens = 0
+        self.may_exceed_batch = False  # Otherwise the first step with more tokens warns.
+        self._has_stepped = False
+        self._is_open = False  # The ranks have found their shards, and wait for transfers.
+
+    def join(self) -> None:
+        ranks = self._ranks = Ranks()
+        ranks.activity.is_stopping = self.stopping
+        withdraw_retry()
+        self.repeats.prints = ranks.leads
+        self.streams.synchronize()
+        with torch.inference_mode(False):
+            self._options.check(ranks)
+            self._select(ranks)
+            self._introduce(ranks)
+            self._joined = True
+            selection = self._selected.selection
+            self.entries = Entries(selection, ranks)
+            self.flattened = tuple(self._flattener.names[ranks.collect(self._flattener.rule)[0]])
+            if ranks.leads:
+                self._flattener.report()
+            parts, optimizers = self._options.resume, self._options.optimizers
+            if parts and (self.running or self.finished) and self.site.scratch:
+                directory = state_directory(Path(self.site.scratch), self._lineage, self.position)
+                self.resume = Resume(directory, parts, selection, self.entries, optimizers, ranks)
+                with ranks.activity.excused():
+                    self.resume.restore(self.position, self._lineage, self.finished)
+                self.entries.check()  # A constant that has been restored is local.
+                if self.finished:
+                    self.resume.note_finish(self._lineage)
+                    self.resume.report()
+        self.streams.synchronize()
+
+    def step(self, losses: list[float], tokens: list[int], lr: float) -> None:
+        # The losses include those of any batches that a GradScaler has skipped.
+        losses = list(filter(math.isfinite, losses)) or losses
+        self._has_stepped = True
+        own = [sum(losses), len(losses), sum(tokens), bool(tokens), self.stopping]
+        loss_sum, loss_count, token_sum, loggers, stopping, *validation = self.ranks.sum(
+            own + self.figures.take_validation()
+        )
+        if stopping and not self.stopping:
+            self.stop()
+        loss = (loss_sum / loss_count or _TINY_LOSS) if loss_count else 0.0
+        # The coordinator refuses an update without tokens.
+        counted = self._batch_tokens
+        if loggers and self.ranks.leads:
+            counted = max(1, round(token_sum * self._tokens.share(loggers)))
+        if self._bridge and counted > self._batch_tokens and not self.may_exceed_batch:
+            self.may_exceed_batch = True
+            logger.warning(
+                "a step has %d tokens, but the run counts at most train.batch_tokens (%d) a step; "
+                "set it to the largest batch",
+                counted,
+                self._batch_tokens,
+            )
+        report = {"loss": loss if math.isfinite(loss) else None, "tokens": counted, "lr": lr}
+        figures = self._figures(*validation)
+        self._exchange(report | figures | {"data_repeats": self.repeats.cause})
+
+    def check_mapping(self, when: str) -> None:
+        self.streams.synchronize()
+        reshard(self._options.model)
+        self.ranks.agree(lambda: check_mapping(self._selected.selection, when))
+
+    def show_final(self, hooks: Callable[[], None]) -> None:
+        """Runs hooks without the bridge, on a model that already holds the final version."""
+        with torch.inference_mode(False):
+            self._parameters.refresh()
+            # No step follows, so the device has the room of the gradients.
+            kept = [shard.values.clone() for shard in self._parameters.shards]
+            hooks()
+            self.streams.synchronize()
+            self._parameters.refresh()
+            for shard, values in zip(self._parameters.shards, kept, strict=True):
+                overwrite(shard.values, values)
+
+    @property
+    def _parameters(self) -> Parameters:
+        return self._selected.synced
+
+    @property
+    def ranks(self) -> Ranks:
+        assert self._ranks
+        return self._ranks
+
+    def poll(self) -> None:
+        """Notices between steps that the bridge has gone. Several ranks meet only at a step."""
+        if self.ranks.size == 1 and self._bridge and self._bridge.exited:
+            self.leave()
+
+    def leave(self) -> None:
+        while self.running:
+            self._exchange({"leave": True} | self._figures(*self.figures.take_validation()))
+
+    def stop(self) -> None:
+        self.stopping = True
+        if self._ranks:
+            self._ranks.activity.is_stopping = True
+        if (bridge := self._bridge) and self.ranks.leads:
+            bridge.drain()
+
+    def request_checkpoint(self) -> None:
+        if (bridge := self._bridge) and self.ranks.leads:
+            bridge.request_checkpoint()
+
+    def close(self) -> None:
+        self.running = False
+        if self.resume:
+            self.resume.report()
+        self.drift = self.resume = None
+        self._close_bridge()
+        if self._ranks:
+            self._ranks.close()
+
+    def _figures(self, loss_sum: float, tokens: float, loggers: float) -> Message:
+        share = self._tokens.share(loggers) if self.ranks.leads else 1
+        return self.figures.take_message(self.version, loss_sum * share, tokens * share)
+
+    def _select(self, ranks: Ranks, legacy: bool = False) -> None:
+        """Raises on every rank if the model is unusable on any."""
+        options = self._options
+        self._selected = Selected(options.model, options.exclude, options.shards, ranks, legacy)
+        selection = self._selected.selection
+        self._membership = Membership(selection, options.optimizers, warns=ranks.leads)
+        ranks.agree(self._membership.check)
+        self._tokens = Tokens(options.data_parallel, selection, self._parameters, ranks)
+        self._flattener = Flattener(self._selected, ranks, options.flatten, options.hidden)
+        if options.tasks:
+            options.tasks.attach(selection, ranks)
+
+    def _introduce(self, ranks: Ranks) -> None:
+        """Joins, and tries again after the refusals that need no help from the user."""
+        settings = dict(self._options.settings)
+        frozen: Checksums | None = frozen_checksums(self._selected.frozen)
+        tables = table_checksums(self._selected.selection, ranks)
+        mismatch, place = None, placement(ranks) | {"group_timeout": group_timeout()}
+        chat = model_settings.chat_settings(self._options.tokenizer)
+        configured = ranks.share(model_settings.model_settings(self._selected.selection) | chat)
+        adds_end_tokens = False
+        while True:
+            settings["hidden"] = self._flattener.names
+            if ranks.leads:
+                self.drift = Drift(self._selected, self._options.optimizers)
+            constants = tables | model_settings.setting_checksums(configured)
+            checksums = None if frozen is None else frozen | constants
+            tensors = _describe(self._parameters, checksums)
+            try:
+                self._exchange({**settings, **place, **tensors})
+                break
+            except DilocoError as refusal:
+                self._close_bridge()
+                if self._options.tasks:  # These attempts are all for a user's own model.
+                    raise
+                cause = refusal._cause
+                if cause == Cause.MALFORMED_TENSORS and frozen is not None:
+                    frozen = None  # A coordinator of version 0.2 takes no checksums.
+                elif cause in (Cause.TENSORS_DIFFER, Cause.EXTRA_TENSORS):
+                    if mismatch:
+                        raise mismatch from None
+                    mismatch = refusal
+                    if ranks.size > 1 and cause == Cause.EXTRA_TENSORS:
+                        mismatch = DilocoError(f"{refusal}\n{TIE_ADVICE}")
+                    self._select(ranks, legacy=True)
+                    if _describe(self._parameters, checksums) == tensors:
+                        raise mismatch from None
+                elif different := refused_among(refusal, configured):
+                    if adds_end_tokens or model_settings.END_TOKENS not in different:
+                        raise model_settings.settings_error(different, configured) from None
+                    adds_end_tokens = True
+                    model_settings.admit_added_end_tokens(configured)
+                elif different := refused_among(refusal, tables):
+                    tables = {}  # They may be counts from the site's own checkpoint.
+                    if ranks.leads:
+                        logger.warning(
+                            "the integers in %s are not those that save_initial saw, which exports "
+                            "have. Seed them if they are random, or name them in exclude=",
+                            listed_names(different),
+                        )
+                elif cause != Cause.OTHER_RUN:  # Else the bridge has replaced the scratch.
+                    raise  # A rank may be gone, so the others must not meet again.
+        if adds_end_tokens and ranks.leads:
+            ends = configured[model_settings.END_TOKENS]["value"]
+            logger.warning("exports lack an end token; generate with eos_token_id=%s", ends)
+
+    def _close_bridge(self) -> None:
+        if self._watchdog:
+            self._watchdog.close()
+        bridge, self._bridge = self._bridge, None
+        if bridge:
+            self.ranks.failure = None
+            bridge.close(self.ranks.is_broken)
+
+    def _exchange(self, message: Message) -> None:
+        if torch.is_inference_mode_enabled():
+            with torch.inference_mode(False):
+                return self._exchange(message)
+        ranks = self.ranks
+        self.running = self._was_saved = self._is_open = False
+        order, first, second = (self._lead if ranks.leads else self._follow)(ranks, message)
+        if order == Order.STEP:
+            self.running, self.progress, self.position = True, first, int(second)
+            self._selected.replicas.note_start()
+            return
+        if self._watchdog:
+            self._watchdog.close()
+        ranks.limit_waits()
+        self.left_idle = order == Order.END_IDLE
+        if first:
+            self.finished, self.progress = True, 1.0
+        if self.entries and self._has_stepped:
+            reshard(self._options.model)
+            self._was_saved &= not self.entries.check(in_full=True)
+        if self.resume and not self._was_saved:
+            self._mark(int(second), saves=True)
+        if self.resume and self.finished:
+            self.resume.note_finish(self._lineage)
+        if self.resume:  # A launcher may kill the ranks that still save once the first has exited.
+            ranks.most(0)
+
+    def _lead(self, ranks: Ranks, message: Message) -> tuple[Order, float, float]:
+        try:
+            request = self._serve_transfers(ranks, message)
+        except DilocoError as error:
+            # The followers take no orders during a hook, so they learn of it when the group closes.
+            if not self._is_in_callback:
+                with contextlib.suppress(DilocoError):  # A rank may be gone.
+                    ranks.order(Order.FAIL)
+                    ranks.share(error)
+            raise
+        if request["op"] == "step":
+            self._batch_tokens = request["tokens"]
+            outcome = Order.STEP, request["progress"], request["position"]
+        else:
+            end = Order.END_IDLE if request.get("idle") else Order.END
+            outcome = end, request["finished"], self._reached
+        ranks.order(*outcome)
+        return outcome
+
+    def _serve_transfers(self, ranks: Ranks, message: Message) -> Message:
+        """Sends `message`, and returns the first request that is not a transfer."""
+        bridge = self._bridge or self._start_bridge()
+        drift, watchdog = self.drift, self._watchdog
+        assert drift and watchdog
+        if "lr" in message:
+            drift.check_step()
+        self._reached = self.position + message.get("tokens", 0)
+        watchdog.begin(waiting=True)
+        bridge.send(message)
+        lent = written = is_settled = False
+        while (request := bridge.receive())["op"] not in ("step", "end"):
+            if request["op"] == "meet":
+                ranks.order(Order.MEET)
+                self._meet(ranks, request | {"host": message["host"]})
+                bridge.send({})
+                continue
+            if request["op"] == "version":
+                is_settled = True  # The reads that follow are for the hooks.
+                ranks.order(Order.VERSION)
+                self._note_version(ranks.share(request))
+                bridge.send({"show": self._hooks is not None})
+                continue
+            if request["op"] == "show":
+                self._is_open = False
+                ranks.order(Order.SHOW)
+                watchdog.begin(waiting=False)
+                bridge.send(self._show(ranks))
+                watchdog.begin(waiting=True)
+                continue
+            if request["op"] in ("start", "train", "evaluate"):
+                data = bridge.receive_bytes(request.get("bytes", 0))
+                ranks.order(Order.TASK)
+                watchdog.begin(waiting=False)
+                bridge.send(self._run_task(*ranks.share((request, data))))
+                watchdog.begin(waiting=True)
+                continue
+            if not lent:
+                self.streams.synchronize()
+                self._open(ranks)
+                drift.lend()
+            # A restart continues from an update or a checkpoint, not from the end of an overlap.
+            if self.resume and not is_settled and request["op"] == "read":
+                is_settled = self._reads_weights(request)
+                saves = is_settled and self.resume.save_is_due()
+                ranks.order(Order.MARK, self._reached, saves)
+                self._mark(self._reached, saves)
+            lent, written = True, written or request["op"] == "write"
+            self._open(ranks)
+            ranks.order(Order.TRANSFER)
+            self._transfer(ranks, request)
+        if lent:
+            drift.take_back(written)
+            self.streams.synchronize()
+        watchdog.begin(waiting=False)
+        return request
+
+    def _run_task(self, request: Message, data: bytearray) -> Message:
+        assert self._options.tasks
+        self._is_open, self._is_in_callback = False, True
+        reply = self._options.tasks.run(request, data)
+        self._is_in_callback = False
+        return reply
+
+    def _reads_weights(self, request: Message) -> bool:
+        """A merge may read too, but only buffers."""
+        tensors = self._parameters.catalog.tensors
+        return any(tensors[name].kind != "buffer" for own in request["slices"] for name, *_ in own)
+
+    def _meet(self, ranks: Ranks, message: Message) -> None:
+        """Starts the other ranks' bridges. The leader's message says where its own listens."""
+        hello = message | ranks.share(message)
+
+        def start() -> None:
+            if not ranks.leads:
+                # The leader's bridge relays every share, so only it uses all of its CPUs.
+                sharers = {"DILOCO_CPU_SHARERS": str(message["cpu_sharers"])}
+                self._bridge = Bridge(sharers, ranks.activity, ranks.rank)
+                self._bridge.send(hello)
+
+        ranks.agree(start)
+        assert self._bridge
+        ranks.failure = self._bridge.failure
+
+    def _transfer(self, ranks: Ranks, given: Message | None) -> None:
+        """Carries out the request that every bridge has made, of which the leader has its own."""
+        bridge, device = self._bridge, self._parameters.device
+        assert bridge
+        request: Message = {}
+        with contextlib.suppress(DilocoError):
+            request = given or bridge.receive()
+        # No rank enters a collective of the default group unless all have heard from their bridges.
+        if ranks.most("slices" not in request):
+            return  # A bridge has ended, so the leader's ends too and says why.
+        operation, slices = request["op"], request["slices"]
+        self._flattener.rule = request["flatten"]
+        parameters, tasks = self._parameters, self._options.tasks
+        if tasks and request.get("buffer", "local") != "local":
+            parameters = tasks.moments(request["buffer"])
+        bridge.pin(device)
+        window = bridge.window[: sum(count for _, _, _, count in slices[ranks.rank])]
+        if operation == "write":
+            parameters.write(slices, window.to(device), request.get("keep"))
+        elif operation == "put_update":
+            self._flattener.put(slices, request["roots"], window.to(device))
+        else:
+            values = window if device.type == "cpu" else torch.empty_like(window, device=device)
+            if operation == "read":
+                parameters.read(slices, values)
+            else:
+                self._flattener.get(slices, request["roots"], values)
+            window.copy_(values)
+        bridge.send({})
+
+    def _open(self, ranks: Ranks) -> None:
+        """Has every rank check its model and find its shards, which a step or a hook may move."""
+
+        def prepare() -> None:
+            reshard(self._options.model)
+            if self._joined:
+                self._membership.check()
+            self._parameters.refresh()
+
+        if ranks.leads:
+            if self._is_open:
+                return
+            ranks.order(Order.OPEN)
+        ranks.agree(prepare)
+        if self._has_stepped:
+            self._selected.replicas.check_trained_alike()
+        if self.entries:
+            self.entries.check()
+        self._is_open = True
+
+    def _note_version(self, request: Message) -> None:
+        before, self.version = self.version, request["version"]
+        self._lineage, self.site = request["lineage"], Site(**request["site"])
+        if self._joined:
+            self._hooks = self.hooks_for(before, request["finished"])
+        else:
+            self.position = request["position"]
+
+    def _show(self, ranks: Ranks) -> Message:
+        if self._hooks:
+            self._is_in_callback = True
+            with ranks.activity.excused():
+                self._hooks()
+            self.streams.synchronize()
+            self._is_in_callback = False
+        return self._figures(*ranks.sum(self.figures.take_validation()))
+
+    def _start_bridge(self) -> Bridge:
+        rank = 0 if self.ranks.size > 1 else None
+        bridge = self._bridge = Bridge(self._options.environment, self.ranks.activity, rank)
+        if self.stopping:
+            bridge.drain()
+        self._watchdog = Watchdog(lambda: bridge.status)
+        return bridge
+
+    def _mark(self, position: int, saves: bool) -> None:
+        assert self.resume
+        self.resume.mark(position)
+        if saves:
+            reshard(self._options.model)
+            with self.ranks.activity.excused():
+                self.resume.save(position)
+            self._was_saved = True
+
+    def _follow(self, ranks: Ranks, message: Message) -> tuple[Order, float, float]:
+        lent = False
+        while True:
+            order, first, second = ranks.next_order()
+            if order == Order.FAIL:
+                raise ranks.share(DilocoError())
+            if order in (Order.STEP, Order.END, Order.END_IDLE):
+                if lent:
+                    self.streams.synchronize()
+                return order, first, second
+            if not lent:
+                lent = True
+                self.streams.synchronize()
+            if order == Order.MARK:
+                self._mark(int(first), bool(second))
+            elif order == Order.VERSION:
+                self._note_version(ranks.share({}))
+            elif order == Order.SHOW:
+                self._show(ranks)
+            elif order == Order.TASK:
+                self._run_task(*ranks.share((message, bytearray())))
+            else:
+                with contextlib.suppress(DilocoError):  # The leader raises too, and orders FAIL.
+                    if order == Order.MEET:
+                        self._meet(ranks, message)
+                    elif order == Order.OPEN:
+                        self._open(ranks)
+                    else:
+                        self._transfer(ranks, None)
+
+
+def _describe(parameters: Parameters, frozen: Checksums | None) -> Message:
+    wholes = parameters.catalog.tensors
+    tensors: list[object] = [(name, whole.shape, whole.kind) for name, whole in wholes.items()]
+    return {
+        "tensors": [*tensors, frozen] if frozen else tensors,
+        "dtypes": {name: str(whole.dtype) for name, whole in wholes.items()},
+    }

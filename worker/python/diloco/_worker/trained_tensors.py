@@ -1,0 +1,122 @@
+"""Checks that the tensors that are trained are the ones that the run synchronises."""
+
+from collections import Counter
+from collections.abc import Hashable
+
+import torch
+from torch import nn
+
+from .._base.errors import DilocoError
+from .._base.log import logger
+from .._model.optimizers import Optimizers
+from .._model.samples import sample
+from .._model.tensors import Selection, Slot, has_values, identity, listed, local_part
+
+
+class Membership:
+    """Compares the optimiser's tensors and the model's with the run's."""
+
+    def __init__(self, selection: Selection, optimizers: Optimizers, warns: bool) -> None:
+        self._selection = selection
+        self._optimizers = optimizers
+        self._parameters = [slot for slot in selection.synced if slot.kind != "buffer"]
+        self._unsynced = {slot.name: sample(slot.held) for slot in selection.frozen}
+        self._warned = not warns
+        self._names = {slot.name for slot in selection.slots()} if warns else None
+
+    def check(self) -> None:
+        slots = list(self._selection.slots())
+        ids = {id(slot.held) for slot in slots}
+        if gone := [slot for slot in self._selection.synced if id(slot.held) not in ids]:
+            raise DilocoError(
+                f"the model no longer has the run's {listed(gone)}; a run's tensors are fixed, so "
+                "change the model before diloco.save_initial"
+            )
+        stepped = {id(tensor): tensor for tensor in self._optimizers.tensors()}
+        excluded = self._selection.excluded_ids | self._selection.find_excluded(slots)
+        self._check_unsynced([slot for slot in slots if id(slot.held) not in excluded], stepped)
+        self._check_new_buffers([slot for slot in slots if id(slot.held) not in excluded])
+        outside = [
+            tensor
+            for key, tensor in stepped.items()
+            if key not in ids and key not in excluded and tensor.numel()
+        ]
+        if outside:
+            declared = (self._selection.declared(slot) or () for slot in self._parameters)
+            memory = {_memory(slot.held) for slot in slots}
+            memory.update(_memory(shard.values) for shards in declared for shard in shards)
+            self._check_outside([each for each in outside if _memory(each) not in memory], stepped)
+
+    def _check_new_buffers(self, slots: list[Slot]) -> None:
+        if self._names is None:
+            return
+        if new := [s for s in slots if s.kind == "buffer" and s.name not in self._names]:
+            self._names.update(slot.name for slot in new)
+            logger.warning(
+                "the model has gained %s, which exports and restarts lack; give such a buffer its "
+                "shape before diloco.save_initial, or register it with persistent=False",
+                listed(new),
+            )
+
+    def _check_unsynced(self, slots: list[Slot], stepped: dict[int, torch.Tensor]) -> None:
+        synced = {id(slot.held) for slot in self._selection.synced}
+        others = [slot for slot in slots if slot.kind != "buffer" and id(slot.held) not in synced]
+        trained = [slot for slot in others if self._is_trained(slot, id(slot.held) in stepped)]
+        if not trained:
+            return
+        tied = {identity(slot.held) for slot in self._parameters}
+        if trained := [slot for slot in trained if identity(slot.held) not in tied]:
+            raise DilocoError(
+                f"the run does not have {listed(trained)}, which this worker trains, so the sites "
+                "would drift apart. A tensor that is frozen or absent in diloco.save_initial is "
+                "never synchronised: leave it trainable and give it a learning rate of 0 at first, "
+                "or name it in exclude="
+            )
+
+    def _is_trained(self, slot: Slot, stepped: bool) -> bool:
+        """Some loops set requires_grad on a whole model, so the flag alone proves nothing."""
+        tensor = slot.held
+        has_state = stepped and bool(self._optimizers.state_of(tensor))
+        if not (tensor.requires_grad or has_state) or not has_values(tensor) or not tensor.numel():
+            return False
+        if has_state and tensor.requires_grad:
+            return True
+        now = sample(tensor)
+        if slot.name not in self._unsynced:
+            self._unsynced[slot.name] = now
+            return stepped
+        return not self._unsynced[slot.name].to(now).equal(now)
+
+    def _check_outside(self, outside: list[torch.Tensor], stepped: dict[int, torch.Tensor]) -> None:
+        """Judges the optimiser's tensors that the model does not have."""
+        idle = [slot for slot in self._parameters if id(slot.held) not in stepped]
+        shapes = Counter(slot.held.shape for slot in idle)
+        trainable = [tensor for tensor in outside if tensor.requires_grad]
+        if trainable and _kinds(trainable) == _kinds([slot.held for slot in idle]):
+            raise DilocoError(
+                f"the optimiser trains copies of {listed(idle)}, and not the model's own, so the "
+                "run would learn nothing there. Pass the model that the optimiser was made for, "
+                "and create the optimiser after replacing or sharding parameters"
+            )
+        # Master weights are judged by what they do to a sync.
+        if trainable and not self._warned and Counter(each.shape for each in outside) != shapes:
+            self._warned = True
+            logger.warning(
+                "the optimiser trains %d tensors that are not in the model, the first of shape %s, "
+                "and the run does not synchronise them%s. Pass a module that holds everything, "
+                "such as nn.ModuleDict, or name them in exclude=",
+                len(trainable),
+                list(trainable[0].shape),
+                f"; it lacks the model's {listed(idle)}" if idle else "",
+            )
+
+
+def _kinds(tensors: list[torch.Tensor]) -> Counter[Hashable]:
+    return Counter((each.shape, each.dtype, isinstance(each, nn.Parameter)) for each in tensors)
+
+
+def _memory(tensor: torch.Tensor) -> Hashable:
+    """Equal for views of one flat buffer."""
+    if not has_values(tensor):
+        return id(tensor)
+    return tensor.device, local_part(tensor).untyped_storage().data_ptr()

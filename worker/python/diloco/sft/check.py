@@ -1,0 +1,191 @@
+"""Checks what a site of `diloco.sft` will train on, in the tokens that TRL has prepared."""
+
+import collections
+import copy
+import itertools
+import re
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import trl
+from transformers import set_seed
+
+from .._base.errors import DilocoError
+from .._base.log import logger
+from .._base.watchdog import notify
+from .rows import ROW_NUMBER, checked_part, listed
+from .text import EDGES, as_sequences
+
+_DROPPED = "dropped %d of %d rows: no answer within --max_length"
+_CUT = (
+    "%d of %d rows lose part of their trained text to --max_length; raise it, or give plain text "
+    "--packing --packing_strategy wrapped"
+)
+_EMPTY = "%d of %d rows train an empty answer"
+_OMITTED = "%d of %d rows have text or an answer that the chat template leaves out"
+_ROLES = "system", "developer", "user", "assistant", "tool"
+_ODD_ROLE = f"%d of %d rows have a turn whose role is none of {', '.join(_ROLES)}"
+_PLAIN = (
+    "%d of %d rows get no chat template, because `prompt` and `completion` are plain text; "
+    "write them as `messages` for a chat model"
+)
+_SHOWN_CHARACTERS = 200  # Of each end of a span.
+_SHOWN_SPANS = 8
+
+
+class CheckedTrainer(trl.SFTTrainer):  # type: ignore[misc]  # The linter runs without TRL.
+    """Trains as its base class does, but sees the rows between their tokenising and their cut."""
+
+    rows_read = 0
+    packs_known_rows = False
+    load_legacy_splits: Callable[[], list[Any]] | None = None  # None if they are the same.
+
+    def _prepare_dataset(
+        self, dataset: Any, processor: Any, args: Any, packing: bool, formatter: Any, name: str
+    ) -> Any:
+        if EDGES in next(iter(dataset)):
+            length = args.max_length or trl.SFTConfig.max_length
+            with args.main_process_first():
+                dataset = as_sequences(dataset, self._tokenizer, length)
+            if name == "train" and args.process_index == 0:
+                notify(f"the text is read whole, and cut into rows of {length} tokens")
+        if name == "train":
+            whole = copy.copy(args)
+            whole.max_length, whole.shuffle_dataset = None, False
+            dataset = super()._prepare_dataset(dataset, processor, whole, False, formatter, name)
+            self.packs_known_rows = packing and hasattr(dataset, "__len__")
+            self._check(dataset, args)
+        return super()._prepare_dataset(dataset, processor, args, packing, formatter, name)
+
+    def use_legacy_rows(self) -> None:
+        """A run that an earlier release has planned keeps its rows."""
+        if not self.load_legacy_splits:
+            return
+        self.rows_read, args = 0, self.args
+        self.accelerator.print("An earlier release has planned this run, so it keeps these rows:")
+        set_seed(args.seed)  # Every rank and every restart must hold out the same rows.
+        packings = args.packing, args.packing if args.eval_packing is None else args.eval_packing
+        splits = self.load_legacy_splits()
+        for name, rows, packs in zip(("train", "eval"), splits, packings, strict=False):
+            if not self._is_vision_dataset:
+                rows = self._prepare_dataset(rows, self.processing_class, args, packs, None, name)
+            setattr(self, f"{name}_dataset", rows)
+
+    def show_row(self) -> None:
+        """Prints the first sequence with a loss, as the model gets it."""
+        batches = (self.data_collator([row]) for row in self.train_dataset)
+        if (batch := next((each for each in batches if each["labels"].max() >= 0), None)) is None:
+            limit = self.args.max_length
+            raise DilocoError(f"no row has an answer within --max_length {limit}; raise it")
+        pairs = zip(batch["input_ids"][0].tolist(), batch["labels"][0].tolist(), strict=True)
+        spans = []
+        for is_trained, span in itertools.groupby(pairs, lambda pair: pair[1] >= 0):
+            text = self._tokenizer.decode([token for token, _ in span])
+            if len(text) > 2 * _SHOWN_CHARACTERS:
+                text = f"{text[:_SHOWN_CHARACTERS]} ... {text[-_SHOWN_CHARACTERS:]}"
+            spans.append(f"[[{repr(text)[1:-1]}]]" if is_trained else repr(text)[1:-1])
+        if self.is_world_process_zero():
+            shown = "".join(spans[:_SHOWN_SPANS]) + " ..." * (len(spans) > _SHOWN_SPANS)
+            notify(f"one row, with its [[trained part]]: {shown}")
+
+    def _check(self, rows: Any, args: trl.SFTConfig) -> None:
+        found = collections.defaultdict(list)
+        for row in checked_part(rows):
+            self.rows_read += 1
+            number = row.get(ROW_NUMBER, self.rows_read)
+            for fault in {*_cuts(row["labels"], args), *_omissions(row, number, self._tokenizer)}:
+                found[fault].append(number)
+        if args.process_index == 0:
+            for fault, numbers in found.items():
+                logger.warning(
+                    fault + " (rows %s)", len(numbers), self.rows_read, listed(sorted(numbers))
+                )
+            read = "read" if hasattr(rows, "__len__") else "checked only the stream's first"
+            notify(f"{read} {self.rows_read} training rows, and dropped {len(found[_DROPPED])}")
+
+
+def _cuts(labels: list[int], args: trl.SFTConfig) -> Iterator[str]:
+    kept = labels
+    if args.max_length and (not args.packing or args.packing_strategy == "bfd"):
+        keeps_end = args.truncation_mode == "keep_end" and not args.packing
+        kept = labels[-args.max_length :] if keeps_end else labels[: args.max_length]
+    if not (trained := sum(label >= 0 for label in kept)):
+        yield _DROPPED
+    elif trained < sum(label >= 0 for label in labels):
+        yield _CUT
+
+
+def _omissions(row: dict[str, Any], number: int, tokenizer: Any) -> Iterator[str]:
+    """Looks for each turn in the row's tokens, and raises if a tool call is missing."""
+    if isinstance(row.get("completion"), str):
+        if tokenizer.chat_template:
+            yield _PLAIN
+        if not row["completion"].removesuffix(tokenizer.eos_token).strip():
+            yield _EMPTY
+        return
+    prompt = row.get("prompt") or []
+    if not (turns := prompt + (row.get("completion" if prompt else "messages") or [])):
+        return
+
+    def plain(tokens: list[int]) -> str:  # Templates and tokenizers change white space.
+        return "".join(tokenizer.decode([token for token in tokens if token >= 0]).split())
+
+    def as_decoded(text: str) -> str:
+        return plain(tokenizer.encode(text, add_special_tokens=False, verbose=False))
+
+    everything, trained = plain(row["input_ids"]), plain(row["labels"])
+    texts = [[as_decoded(text) for text in _texts_of(turn)] for turn in turns]
+    for index, turn in enumerate(turns):
+        is_answer = turn["role"] == "assistant" and index >= len(prompt)
+        place = trained if is_answer else everything
+        calls = turn.get("tool_calls") or turn.get("function_call")
+        for name in map(as_decoded, _names_of(calls)):
+            in_content = any(f'"{name}"' in text or f"{name}(" in text for text in texts[index])
+            if name not in place or not (in_content or _prints_last_call(turns, index, tokenizer)):
+                raise DilocoError(
+                    f"row {number} calls the tool {name!r}, which the chat template leaves out; "
+                    "give a --chat_template_path that prints `tool_calls`, or write the call "
+                    "into `content` instead"
+                )
+        parts = turn.get("content")
+        if parts and isinstance(parts, list) and as_decoded(str(parts)) in everything:
+            raise DilocoError(
+                f"row {number} has a list as its `content`, which the chat template prints with "
+                "its brackets and keys; write the content as one text"
+            )
+        if turn["role"] not in _ROLES:
+            yield _ODD_ROLE
+        if any(text not in place for text in texts[index]):
+            yield _OMITTED
+        if is_answer and not calls and not any(texts[index]):
+            yield _EMPTY
+
+
+def _prints_last_call(turns: list[Any], index: int, tokenizer: Any) -> bool:
+    """Compares the chat with and without that call, since its name may also stand elsewhere."""
+    fewer = copy.deepcopy(turns)
+    fewer[index].pop("function_call", None)
+    if isinstance(calls := fewer[index].pop("tool_calls", None), list) and calls[:-1]:
+        fewer[index]["tool_calls"] = calls[:-1]
+    try:
+        whole, shortened = tokenizer.apply_chat_template([turns, fewer], tokenize=False)
+    except Exception:  # A template that fails without the call does read it.
+        return True
+    return bool(whole != shortened)
+
+
+def _names_of(calls: Any) -> list[str]:
+    """Data sets hold one call or several, with or without `function`, and also as JSON text."""
+    if isinstance(calls, list):
+        return [name for call in calls for name in _names_of(call)]
+    if isinstance(calls, dict):
+        return [calls["name"]] if calls.get("name") else _names_of(calls.get("function"))
+    return re.findall(r'"name":\s*"([^"]+)"', str(calls))[:1]
+
+
+def _texts_of(turn: dict[str, Any]) -> list[str]:
+    content = turn.get("content")
+    parts = content if isinstance(content, list) else [content]
+    texts = [part.get("text") if isinstance(part, dict) else part for part in parts]
+    texts += [turn.get(key) for key in ("reasoning_content", "reasoning", "thinking")]
+    return [text for text in texts if isinstance(text, str)]

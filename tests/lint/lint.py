@@ -5,6 +5,7 @@ whom, file sizes, ASCII, machine paths, READMEs, formatting. Run by ctest.
 usage: lint.py [ROOT]     prints one line per finding, exit code 1 if any
 """
 
+import ast
 import os
 import re
 import shutil
@@ -148,6 +149,13 @@ PROTO_DIRS = GRPC_DIRS | {"common/wire", "common/transfer", "coordinator/api", "
                           "coordinator/store", "coordinator/export", "coordinator/remote"}
 PURE_DIRS = {"coordinator/core", "worker/core"}
 
+# A part of the Python package may import only the parts before it.
+PYTHON_PACKAGE = "worker/python/diloco/"
+PYTHON_LAYERS = [
+    "_base", "_model", "_export", "_data", "_resume", "_worker", "_coordinator", "__init__",
+    "_adapters", "deepspeed", "megatron", "torchtitan", "huggingface", "lightning",
+    "sft", "train", "doctor"]
+
 # What deciding code does not touch: files, threads, clocks, random numbers.
 IMPURE_HEADERS = {
     "thread", "mutex", "shared_mutex", "condition_variable", "future",
@@ -231,6 +239,33 @@ def check_includes(path, lines, report):
         report(path, sees_torch, "torch and protobuf headers in one file")
 
 
+def imported_parts(node, package):
+    """Yields the parts of the Python package that a statement in `package` imports."""
+    names = []
+    if isinstance(node, ast.Import):
+        names = [alias.name.split(".") for alias in node.names]
+    elif isinstance(node, ast.ImportFrom):
+        base = package[:len(package) + 1 - node.level] if node.level else []
+        module = node.module.split(".") if node.module else []
+        names = [base + module + [alias.name] for alias in node.names]
+    for top, *inner in filter(None, names):
+        if top == "diloco":
+            yield inner[0] if inner and inner[0] in PYTHON_LAYERS else "__init__"
+
+
+def check_python_imports(path, data, report):
+    names = path.removeprefix(PYTHON_PACKAGE).removesuffix(".py").split("/")
+    own = names[0]
+    if own not in PYTHON_LAYERS:
+        report(path, 1, f"{own} has no place in PYTHON_LAYERS; move it into a subpackage")
+        return
+    for node in ast.walk(ast.parse(data, path)):
+        for part in sorted(set(imported_parts(node, ["diloco", *names[:-1]]))):
+            if PYTHON_LAYERS.index(part) > PYTHON_LAYERS.index(own):
+                report(path, node.lineno, f"{own} may not import {part}: "
+                       "imports run one way (see PYTHON_LAYERS)")
+
+
 def check_calls(path, lines, report):
     folder = os.path.dirname(path)
     if folder not in MAY_INCLUDE:
@@ -292,6 +327,8 @@ def check_file(root, path, types, report):
         check_shape(path, lines, report)
     if path.endswith(".h") and os.path.dirname(path) in MAY_INCLUDE:
         check_types(path, lines, types, report)
+    if path.startswith(PYTHON_PACKAGE) and path.endswith(".py"):
+        check_python_imports(path, data, report)
 
 
 def check_readmes(files, report):

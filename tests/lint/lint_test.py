@@ -76,6 +76,21 @@ class LintTest(unittest.TestCase):
         self.expect("coordinator/runtime/a.cc",
                     '#include "worker/core/b.h"\n', "point inward")
 
+    def test_python_imports_run_one_way(self):
+        path = "worker/python/diloco/_model/a.py"
+        code, output = findings({path: "from .._base import log\nfrom . import b\nimport torch\n"})
+        self.assertEqual(code, 0, output)
+        for source, part in (
+                ("from .._worker.session import Session\n", "_worker"),
+                ("def late():\n    from .. import huggingface\n", "huggingface"),
+                ("import diloco._data.reader\n", "_data"),
+                ("from .. import Worker\n", "__init__")):
+            with self.subTest(source):
+                self.expect(path, source, f"_model may not import {part}")
+
+    def test_python_modules_belong_in_a_subpackage(self):
+        self.expect("worker/python/diloco/_new.py", "", "_new has no place")
+
     def test_torch_stays_in_train(self):
         self.expect("worker/runtime/a.cc", "#include <ATen/ATen.h>\n",
                     "torch only in worker/train")

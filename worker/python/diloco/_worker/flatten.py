@@ -19,6 +19,7 @@ from .._model.parameters import Slices
 from .._model.roles import hidden_weights
 from .._model.select import Selected
 from .._model.tensors import Selection, Slot, identity, listed_names, matches
+from .newton_schulz import newton_schulz
 
 Patterns = str | Iterable[str] | None
 
@@ -54,12 +55,9 @@ def flatten_spectrum(update: torch.Tensor, keep_zeros: bool = True) -> torch.Ten
         return flatten_spectrum(update.T, keep_zeros).T
     # Dividing by the largest value first keeps the squares in range.
     largest = update.abs().max().clamp_min(_TINY)
-    x = update / largest
-    norm = x.norm().clamp_min(_TINY)
-    x.div_(norm)
-    for a, b, c in _STEPS:
-        gram = x @ x.T
-        x = torch.addmm(x, torch.addmm(gram, gram, gram, beta=b, alpha=c), x, beta=a)
+    norm = (update / largest).norm().clamp_min(_TINY)
+    # The scaled copy has no name here, so that the first step frees it.
+    x = newton_schulz((update / largest).div_(norm), _STEPS)
     if keep_zeros:
         x.masked_fill_(update == 0, 0)
     return x.mul_(norm / x.norm().clamp_min(_TINY)).mul_(largest)

@@ -15,10 +15,10 @@ from .._model.parameters import Parameters
 from .._model.shards import Shard
 from .._model.tensors import Names, Selection, Slot, local_part
 from .._worker.flatten import hidden_matrices
+from .._worker.newton_schulz import newton_schulz
 from .architecture import stacked_experts
 
-_NEWTON_SCHULZ = (3.4445, -4.7750, 2.0315)
-_NEWTON_SCHULZ_STEPS = 5
+_NEWTON_SCHULZ_STEPS = [(3.4445, -4.7750, 2.0315)] * 5
 _SMALLEST_NORM = 1e-7
 _TYPICAL_ADAMW_UPDATE = 0.2
 
@@ -172,10 +172,5 @@ def _orthogonalized(x: torch.Tensor) -> torch.Tensor:
     """Brings the singular values of a matrix, or of each in a stack, close to 1."""
     if x.size(-2) > x.size(-1):
         return _orthogonalized(x.mT).mT
-    a, b, c = _NEWTON_SCHULZ
-    add_product = torch.addmm if x.ndim == 2 else torch.baddbmm
-    x = x / torch.linalg.matrix_norm(x, keepdim=True).clamp_min(_SMALLEST_NORM)
-    for _ in range(_NEWTON_SCHULZ_STEPS):
-        gram = x @ x.mT
-        x = add_product(x, add_product(gram, gram, gram, beta=b, alpha=c), x, beta=a)
-    return x
+    norm = torch.linalg.matrix_norm(x, keepdim=True).clamp_min(_SMALLEST_NORM)
+    return newton_schulz(x / norm, _NEWTON_SCHULZ_STEPS)

@@ -7,7 +7,6 @@ class Cause(enum.IntEnum):
     """The refusals that the package acts on. common/base/cause.h gives the numbers."""
 
     OTHER_RUN = 3
-    MALFORMED_TENSORS = 5
     TENSORS_DIFFER = 6
     EXTRA_TENSORS = 7
 

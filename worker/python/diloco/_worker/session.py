@@ -278,7 +278,7 @@ class Session:
     def _introduce(self, ranks: Ranks) -> None:
         """Joins, and tries again after the refusals that need no help from the user."""
         settings = dict(self._options.settings)
-        frozen: Checksums | None = frozen_checksums(self._selected.frozen)
+        frozen = frozen_checksums(self._selected.frozen)
         tables = table_checksums(self._selected.selection, ranks)
         mismatch, place = None, placement(ranks) | {"group_timeout": group_timeout()}
         chat = model_settings.chat_settings(self._options.tokenizer)
@@ -288,8 +288,7 @@ class Session:
             settings["hidden"] = self._flattener.names
             if ranks.leads:
                 self.drift = Drift(self._selected, self._options.optimizers)
-            constants = tables | model_settings.setting_checksums(configured)
-            checksums = None if frozen is None else frozen | constants
+            checksums = frozen | tables | model_settings.setting_checksums(configured)
             tensors = _describe(self._parameters, checksums)
             try:
                 self._exchange({**settings, **place, **tensors})
@@ -299,9 +298,7 @@ class Session:
                 if self._options.tasks:  # These attempts are all for a user's own model.
                     raise
                 cause = refusal._cause
-                if cause == Cause.MALFORMED_TENSORS and frozen is not None:
-                    frozen = None  # A coordinator of version 0.2 takes no checksums.
-                elif cause in (Cause.TENSORS_DIFFER, Cause.EXTRA_TENSORS):
+                if cause in (Cause.TENSORS_DIFFER, Cause.EXTRA_TENSORS):
                     if mismatch:
                         raise mismatch from None
                     mismatch = refusal
@@ -582,10 +579,10 @@ class Session:
                         self._transfer(ranks, None)
 
 
-def _describe(parameters: Parameters, frozen: Checksums | None) -> Message:
+def _describe(parameters: Parameters, checksums: Checksums) -> Message:
     wholes = parameters.catalog.tensors
     tensors: list[object] = [(name, whole.shape, whole.kind) for name, whole in wholes.items()]
     return {
-        "tensors": [*tensors, frozen] if frozen else tensors,
+        "tensors": [*tensors, checksums] if checksums else tensors,
         "dtypes": {name: str(whole.dtype) for name, whole in wholes.items()},
     }

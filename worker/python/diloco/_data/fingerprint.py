@@ -2,7 +2,7 @@
 
 import dataclasses
 import hashlib
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 import numpy as np
 import torch
@@ -13,24 +13,20 @@ _MOST_ELEMENTS = 4096  # Of one tensor.
 
 
 def batch_digest(batch: object) -> str:
-    return _digest(_contents(batch, _bits))
+    return digest(batch, _bits)
 
 
 def sample_digest(batch: object) -> str:
     """Covers only the first sample, so it is the same at any batch size."""
-    return _digest(_contents(_first_sample(batch), _bits))
+    return digest(_first_sample(batch), _bits)
 
 
-def format_1_digest(batch: object) -> str:
-    """The digest that the first format of the saved state holds."""
-    return _digest(_contents(batch, lambda values: repr(values.tolist()).encode()))
-
-
-def _digest(parts: Iterable[bytes]) -> str:
-    digest = hashlib.sha256()
-    for part in parts:
-        digest.update(part)
-    return digest.hexdigest()[:16]
+def digest(batch: object, encode: Callable[[torch.Tensor], bytes]) -> str:
+    """Hashes a nested batch. `encode` gives the bytes of the elements taken from each tensor."""
+    hasher = hashlib.sha256()
+    for part in _contents(batch, encode):
+        hasher.update(part)
+    return hasher.hexdigest()[:16]
 
 
 def _bits(values: torch.Tensor) -> bytes:

@@ -1,7 +1,6 @@
 """The places in the data that a worker may restart from, in one file for each rank and place."""
 
 import dataclasses
-import json
 from pathlib import Path
 from typing import Any
 
@@ -9,7 +8,6 @@ import torch
 
 from .loader import Layout
 from .reader import Place, Start
-from .seek import OldPlace
 
 FORMAT = 2
 _MOST_MARKS = 32
@@ -43,20 +41,20 @@ class Marks:
         for stale in set(known) - set([at for at in known if at <= position][-_MOST_MARKS:]):
             self.path(stale).unlink(missing_ok=True)
 
-    def newest(self, position: int) -> tuple[int, int, Place | OldPlace] | None:
-        """Returns the position, the number of ranks at that time, and the place."""
-        if known := [at for at in self._positions() if at <= position]:
-            saved = load_saved(self.path(known[-1]))
-            place = Place(**saved["place"])
-            layout, opening, start = (saved["place"][key] for key in ("layout", "opening", "start"))
-            place = dataclasses.replace(
-                place, layout=Layout(**layout), opening=Start(**opening), start=Start(**start)
-            )
-            return known[-1], saved["ranks"], place
-        old = self._directory / f"data-{self._rank}-of-{self._ranks}.json"
-        marks = json.loads(old.read_text()) if old.exists() else []
-        marks = [(at, self._ranks, OldPlace(*place)) for at, place in marks if at <= position]
-        return marks[-1] if marks else None
+    def newest(self, position: int) -> tuple[int, int, Place] | None:
+        """Returns the last mark up to `position`: its position, its number of ranks, its place."""
+        known = [at for at in self._positions() if at <= position]
+        if not known:
+            return None
+        saved = load_saved(self.path(known[-1]))
+        fields = saved["place"]
+        place = dataclasses.replace(
+            Place(**fields),
+            layout=Layout(**fields["layout"]),
+            opening=Start(**fields["opening"]),
+            start=Start(**fields["start"]),
+        )
+        return known[-1], saved["ranks"], place
 
     def _positions(self) -> list[int]:
         paths = self._directory.glob(f"data-{self._rank}-at-*.pt")

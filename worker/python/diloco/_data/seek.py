@@ -4,24 +4,13 @@ import math
 from dataclasses import dataclass, field
 from typing import Any
 
-from .fingerprint import format_1_digest
 from .loader import Layout
 from .random import set_random_state
 from .reader import Place, Reader, Start
 
 # Up to here, earlier epochs are read again too, which also restores a generator that is hidden.
 _MOST_REPLAYED = 1000
-_OTHER_BEGINNING = "it does not begin with the same samples as before"
-
-
-@dataclass(frozen=True)
-class OldPlace:
-    """A place in format 1. `data` is a digest of the first batch, or describes a framework."""
-
-    data: str
-    epoch: int
-    batches: int
-    total: int
+OTHER_BEGINNING = "it does not begin with the same samples as before"
 
 
 @dataclass
@@ -39,11 +28,11 @@ def seek(reader: Reader[Any], place: Place, rank: int) -> Outcome:
     # Such a rank has other samples than before, so only rank 0 can recognise the data.
     is_blind = rank > 0 and new.shares > 1 and is_recut
     if is_blind and (old.length, old.sampler) != (new.length, new.sampler):
-        return Outcome(_OTHER_BEGINNING)
+        return Outcome(OTHER_BEGINNING)
     if is_blind:
         reader.open(0, Start(place.opening.epochs, [], None))
     elif not _open_as_before(reader, place.opening, is_recut):
-        return Outcome(_OTHER_BEGINNING)
+        return Outcome(OTHER_BEGINNING)
 
     outcome, samples = Outcome(), place.batches * old.stride
     has_ended = is_recut and old.length is not None and samples >= old.length == new.length
@@ -54,7 +43,7 @@ def seek(reader: Reader[Any], place: Place, rank: int) -> Outcome:
         if reader.loader.has_shuffle_buffer:
             outcome.differences.append("the samples that were in the shuffle buffer are skipped")
     elif place.epoch:
-        _replay(reader, place.epoch, place.total)
+        replay(reader, place.epoch, place.total)
         reader.open(place.epoch, Start(place.start.epochs, [], None) if is_blind else place.start)
         if not (is_blind or _begins_like(reader, place.start, is_recut)):
             outcome.differences.append(
@@ -75,27 +64,8 @@ def seek(reader: Reader[Any], place: Place, rank: int) -> Outcome:
         set_random_state(place.random)
     reader.total = place.total * old.stride // new.stride
     reader.most_per_step = math.ceil(place.most_per_step * old.stride / new.stride)
-    _leave_finished_epoch(reader)
+    leave_finished_epoch(reader)
     return outcome
-
-
-def seek_old(reader: Reader[Any], place: OldPlace, framework: str) -> Outcome:
-    """`framework` describes a Trainer's data as format 1 did."""
-    reader.open(0)
-    first = reader.peek()
-    if framework and (reader.loader.layout.length is None or reader.loader.layout.is_stream):
-        return Outcome("an earlier release saved the place, and did not identify the stream")
-    expected = framework or (first and format_1_digest(first[0]))
-    if expected != place.data.rpartition("+")[2]:
-        return Outcome(_OTHER_BEGINNING)
-    reader.is_resumed = True
-    if place.epoch:
-        _replay(reader, place.epoch, place.total)
-        reader.open(place.epoch)
-    reader.skip_to(place.batches)
-    reader.total = reader.most_per_step = place.total
-    _leave_finished_epoch(reader)
-    return Outcome()
 
 
 def _obstacle(old: Layout, new: Layout, is_stateful: bool) -> str:
@@ -155,7 +125,7 @@ def _can_use_snapshot(reader: Reader[Any], place: Place) -> bool:
     return all(getattr(old, key) == getattr(new, key) for key in keys)
 
 
-def _replay(reader: Reader[Any], epoch: int, total: int) -> None:
+def replay(reader: Reader[Any], epoch: int, total: int) -> None:
     """Reads the epochs before `epoch`, if that is cheap."""
     # A framework's place in format 1 has no total.
     while 0 < total <= _MOST_REPLAYED:
@@ -165,7 +135,7 @@ def _replay(reader: Reader[Any], epoch: int, total: int) -> None:
         reader.open(reader.epoch + 1)
 
 
-def _leave_finished_epoch(reader: Reader[Any]) -> None:
+def leave_finished_epoch(reader: Reader[Any]) -> None:
     """A framework takes an epoch without batches for the end of the data."""
     if not reader.peek():
         reader.open(reader.epoch + 1)

@@ -14,15 +14,13 @@ from .tensors import Exclude, Selection, check_finite, listed, listed_names
 class Selected:
     """Every rank creates this together. If the model is unusable on any rank, all of them raise."""
 
+    _selection_type = Selection
+
     def __init__(
-        self,
-        model: nn.Module,
-        exclude: Exclude,
-        shards: Shards | None,
-        ranks: Ranks,
-        legacy: bool = False,
+        self, model: nn.Module, exclude: Exclude, shards: Shards | None, ranks: Ranks
     ) -> None:
-        selection = self.selection = ranks.agree(lambda: Selection(model, exclude, legacy, shards))
+        selection = ranks.agree(lambda: self._selection_type(model, exclude, shards))
+        self.selection = selection
         if unmatched := set.intersection(*ranks.collect(selection.unmatched_exclusions())):
             raise DilocoError(
                 f"exclude={min(unmatched)!r} matches no tensor; the model has "
@@ -41,8 +39,11 @@ class Selected:
         ranks.agree(lambda: check_mapping(selection, "at the start"))
         self.replicas = Replicas(self.synced, ranks)
         self.replicas.check_equal()
-        if ranks.size > 1 and not legacy:  # A legacy selection is a second attempt.
-            self.replicas.warn_of_ties()
+        if ranks.size > 1:
+            self._warn_of_ties()
+
+    def _warn_of_ties(self) -> None:
+        self.replicas.warn_of_ties()
 
     def _check_own(self) -> None:
         selection = self.selection

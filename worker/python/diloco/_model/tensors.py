@@ -69,14 +69,11 @@ class Slot:
 class Names:
     """Names a model's tensors as they were before DDP, torch.compile or another wrapper."""
 
-    def __init__(
-        self, model: nn.Module, legacy: bool = False, declare: Shards | None = None
-    ) -> None:
+    def __init__(self, model: nn.Module, declare: Shards | None = None) -> None:
         if not (declare is None or callable(declare)):
             raise DilocoError("shards= takes a function of a tensor's name and the tensor")
         self.model = model
         self.declare = declare
-        self._legacy = legacy
         self._hidden: dict[tuple[type, str], bool] = {}
         reshard(model)
 
@@ -128,8 +125,11 @@ class Names:
         """Whether `module` is a wrapper, which leaves `name` out of its state_dict()."""
         if isinstance(module, nn.DataParallel | nn.parallel.DistributedDataParallel | Stages):
             return True
-        plain = type(module).state_dict is nn.Module.state_dict and not module._state_dict_hooks
-        if plain or self._legacy:
+        return self._state_dict_omits(module, name, child)
+
+    def _state_dict_omits(self, module: nn.Module, name: str, child: nn.Module) -> bool:
+        """Recognises a wrapper of another library, by the names in its state_dict()."""
+        if type(module).state_dict is nn.Module.state_dict and not module._state_dict_hooks:
             return False
         key = type(module), name
         if key not in self._hidden:
@@ -143,20 +143,14 @@ class Names:
 
 
 class Selection(Names):
-    """Sorts a model's tensors. A tied tensor is listed once, under its first name.
+    """Sorts a model's tensors. A tied tensor is listed once, under its first name."""
 
-    With `legacy`, it selects as version 0.2 did, whose runs have no complex buffers and know
-    fewer wrappers.
-    """
+    _buffer_dtypes: tuple[torch.dtype, ...] = _DTYPES  # Only such buffers are synchronised.
 
     def __init__(
-        self,
-        model: nn.Module,
-        exclude: Exclude = (),
-        legacy: bool = False,
-        declare: Shards | None = None,
+        self, model: nn.Module, exclude: Exclude = (), declare: Shards | None = None
     ) -> None:
-        super().__init__(model, legacy, declare)
+        super().__init__(model, declare)
         self._exclude = exclusions(exclude)
         slots = list(self.slots())
         self.excluded_ids = self.find_excluded(slots)
@@ -194,7 +188,7 @@ class Selection(Names):
         if slot.kind != "buffer":
             if not tensor.requires_grad:
                 return False
-        elif tensor.dtype not in (FLOATS if self._legacy else _DTYPES):
+        elif tensor.dtype not in self._buffer_dtypes:
             return False
         if tensor.is_meta or nn.parameter.is_lazy(tensor):
             raise DilocoError(f"{name} has no values yet; initialise the model first")

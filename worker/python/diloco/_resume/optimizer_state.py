@@ -87,19 +87,7 @@ class OptimizerState:
         for member, state in zip(self.members, states, strict=True):
             # Some optimisers count in their groups. The rest is the script's to set.
             state["param_groups"] = list(map(self._counters, member.param_groups))
-        return self._by_name(states)
-
-    def from_format_1(self, saved: Saved) -> list[Saved]:
-        """That format lists the states in the order of the groups, with their shapes only."""
-        outline = [
-            (type(member).__name__, [list(each.shape) for each in group["params"]])
-            for member in self.members
-            for group in member.param_groups
-        ]
-        kinds_and_shapes = saved["outline"][: len(saved["outline"]) - len(saved["local"])]
-        if kinds_and_shapes != outline:
-            raise ValueError("it is of another optimiser, or of other parameter groups")
-        return self._by_name(saved["optimizers"])
+        return self.by_name(states)
 
     def misfits(self, saved: list[Saved]) -> dict[str, str]:
         """Says why the saved state does not fit, for each parameter that it does not."""
@@ -195,7 +183,7 @@ class OptimizerState:
             if type(value) in (int, float) and key not in _FREE_OPTIONS and first.get(key) != value
         }
 
-    def _by_name(self, states: list[Saved]) -> list[Saved]:
+    def by_name(self, states: list[Saved]) -> list[Saved]:
         """Each state is a state_dict() whose groups hold only their counters."""
         names = {id(tensor): name for name, tensor in self.named().items()}
         result, boxes = [], self._boxes()

@@ -17,12 +17,13 @@ from .._base.ranks import Ranks
 from .._base.watchdog import notify
 from .._data.marks import FORMAT, Marks, load_saved
 from .._data.reader import Place, Reader
-from .._data.seek import OldPlace, Outcome, seek, seek_old
+from .._data.seek import Outcome, seek
 from .._model.entries import Entries
 from .._model.extra_state import ExtraState
 from .._model.finite import is_finite, is_poisoned
 from .._model.optimizers import Optimizers
 from .._model.tensors import Selection, listed_names
+from . import format_1
 from .local_state import LocalState
 from .optimizer_state import OptimizerState
 from .related_runs import RUN_DIGITS
@@ -68,11 +69,12 @@ class Resume:
         self._is_sharded = self._optimizer.is_sharded or self._local.is_sharded
         self._extra = ExtraState(selection, ranks, self._is_sharded)
         self._state_path = directory / f"state-{ranks.rank if self._is_sharded else 0}.pt"
+        self._old_state_path = format_1.state_path(directory, self._optimizer, ranks)
         self._finished_path = directory / "finished"
         # Replicas have equal states, so one for each machine is enough.
         self._writes = self._is_sharded or os.environ.get("LOCAL_RANK", str(ranks.rank)) == "0"
         self._marks = Marks(directory, ranks.rank, ranks.size)
-        self._pending: Place | OldPlace | None = None
+        self._pending: Place | format_1.OldPlace | None = None  # The place to return to.
         self._position = 0  # At the restart, until that has been reported.
         self._restored: list[str] = []
         self._left_out: list[str] = []
@@ -118,7 +120,7 @@ class Resume:
             if isinstance(self._pending, Place):
                 self._outcome = seek(reader, self._pending, self._ranks.rank)
             elif self._pending:
-                self._outcome = seek_old(reader, self._pending, framework)
+                self._outcome = format_1.seek(reader, self._pending, framework)
             else:
                 self._outcome = Outcome("no place in the data was saved")
         self._where = f"epoch {reader.epoch}, batch {reader.used}"
@@ -190,7 +192,7 @@ class Resume:
             self._write(self._state_path, lambda: self._state(position, extra))
             if self._state_path.exists():
                 with self._reported("write"):
-                    self._old_state_path().unlink(missing_ok=True)
+                    self._old_state_path.unlink(missing_ok=True)
         self._saved_at = time.monotonic()
         self._save_seconds = self._saved_at - begin
 
@@ -273,22 +275,10 @@ class Resume:
     def _shards(self) -> int:
         return self._ranks.size if self._is_sharded else 1
 
-    def _old_state_path(self) -> Path:
-        own = f"-{self._ranks.rank}-of-{self._ranks.size}" if self._optimizer.is_sharded else ""
-        return self._directory / f"optimizer{own}.pt"
-
     def _read_state(self) -> dict[str, Any] | None:
         if self._state_path.exists():
             return load_saved(self._state_path)
-        if not self._old_state_path().exists():
-            return None
-        old = load_saved(self._old_state_path())
-        return {
-            "position": None,
-            "shards": self._shards(),
-            "optimizers": self._optimizer.from_format_1(old),
-            "local": {name: {"values": v, "first_shape": None} for name, v in old["local"].items()},
-        }
+        return format_1.read_state(self._old_state_path, self._optimizer, self._shards())
 
     def _restore_state(self, position: int, finished: bool) -> None:
         if not all(self._ranks.collect(self._optimizer.is_unused())):
@@ -352,10 +342,12 @@ class Resume:
         return f"{listed_names(self._local.trainable)} (exclude=) keep the script's values"
 
     def _find_place(self, position: int) -> None:
-        own = None
+        own: tuple[int, int, Place | format_1.OldPlace] | None = None
         with self._reported("read"):
             self._marks.prune(position)
             own = self._marks.newest(position)
+            if own is None:
+                own = format_1.newest_place(self._directory, self._ranks, position)
         first = self._ranks.collect(own if self._ranks.leads else None)[0]
         if first is None:
             return

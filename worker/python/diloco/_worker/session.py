@@ -21,6 +21,7 @@ from .._data.repeats import Repeats
 from .._export import model_settings
 from .._model.entries import Entries
 from .._model.frozen import Checksums, frozen_checksums, refused_among, table_checksums
+from .._model.legacy import LegacySelected
 from .._model.mapping import check_mapping
 from .._model.optimizers import Optimizers
 from .._model.parameters import Parameters
@@ -157,7 +158,7 @@ class Session:
         self.streams.synchronize()
         with torch.inference_mode(False):
             self._options.check(ranks)
-            self._select(ranks)
+            self._select(ranks, Selected)
             self._introduce(ranks)
             self._joined = True
             selection = self._selected.selection
@@ -263,10 +264,10 @@ class Session:
         share = self._tokens.share(loggers) if self.ranks.leads else 1
         return self.figures.take_message(self.version, loss_sum * share, tokens * share)
 
-    def _select(self, ranks: Ranks, legacy: bool = False) -> None:
+    def _select(self, ranks: Ranks, kind: type[Selected]) -> None:
         """Raises on every rank if the model is unusable on any."""
         options = self._options
-        self._selected = Selected(options.model, options.exclude, options.shards, ranks, legacy)
+        self._selected = kind(options.model, options.exclude, options.shards, ranks)
         selection = self._selected.selection
         self._membership = Membership(selection, options.optimizers, warns=ranks.leads)
         ranks.agree(self._membership.check)
@@ -304,7 +305,7 @@ class Session:
                     mismatch = refusal
                     if ranks.size > 1 and cause == Cause.EXTRA_TENSORS:
                         mismatch = DilocoError(f"{refusal}\n{TIE_ADVICE}")
-                    self._select(ranks, legacy=True)
+                    self._select(ranks, LegacySelected)
                     if _describe(self._parameters, checksums) == tensors:
                         raise mismatch from None
                 elif different := refused_among(refusal, configured):

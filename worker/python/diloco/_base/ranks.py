@@ -1,4 +1,8 @@
-"""Keeps the ranks of a torchrun job in step. Rank 0 leads, and the others follow."""
+"""The messages that keep the ranks of one worker in step. Rank 0 leads, and the others follow.
+
+The session sends its orders through `Ranks`, and every module that must agree across ranks uses its
+collectives.
+"""
 
 import contextlib
 import ctypes
@@ -29,17 +33,19 @@ _LEAST_PATIENCE_SECONDS = 600
 
 
 class Order(IntEnum):
-    STEP = 0
-    MEET = 1
-    TRANSFER = 2
-    END = 3
-    FAIL = 4
-    MARK = 5
-    VERSION = 6
-    SHOW = 7
-    END_IDLE = 8
-    OPEN = 9
-    TASK = 10
+    """What the leader tells the other ranks to do next. An order carries up to two numbers."""
+
+    STEP = 0  # Make the next step. The numbers are the progress and the position.
+    MEET = 1  # Start your bridge.
+    TRANSFER = 2  # Serve your bridge's next read or write.
+    END = 3  # Leave. The numbers say whether the run has finished, and the position.
+    FAIL = 4  # Raise the error that follows.
+    MARK = 5  # Record the place in the data. The numbers are the position, and whether to save.
+    VERSION = 6  # Note the version that follows.
+    SHOW = 7  # Run the sync hooks.
+    END_IDLE = 8  # Leave as after END, because `idle_timeout` has expired.
+    OPEN = 9  # Check the model and find its shards, before transfers.
+    TASK = 10  # Run the trainer's task that follows.
 
 
 def world_size() -> int:
@@ -76,7 +82,12 @@ def _pickled(value: object) -> bytes:
 
 
 class Ranks:
-    """The default process group, or this process alone."""
+    """The ranks of the default process group, or this process alone, with their collectives.
+
+    Every rank makes the same calls in the same order. Messages go over a separate Gloo group, which
+    the owner ends with `close`. Once `failure` is set, a wait ends with the site's error if a rank
+    dies.
+    """
 
     def __init__(self, duty: str = "enter the diloco.Worker block", alone: bool = False) -> None:
         """`duty` is what every rank must do to get here."""
@@ -130,7 +141,7 @@ class Ranks:
             result, problem = action(), None
         except DilocoError as error:
             problem = error
-        problems = self.collect(str(problem or "")) if self.most(bool(problem)) else []
+        problems = self.collect(str(problem or "")) if self.any(bool(problem)) else []
         for rank, text in enumerate(problems):
             if text:
                 where = "" if all(problems) else f"on rank {rank}, "
@@ -138,7 +149,7 @@ class Ranks:
         return result
 
     def sum(self, values: list[float]) -> list[float]:
-        """Only the leader's result is the sum."""
+        """Adds the lists of all ranks, element by element. Only the leader's result is the sum."""
         return values if self.size == 1 else self._gather(values).sum(0).tolist()
 
     def most(self, value: int) -> int:
@@ -149,7 +160,12 @@ class Ranks:
         self._broadcast(largest)
         return int(largest)
 
+    def any(self, flag: bool) -> bool:
+        """Returns whether the flag is set on any rank."""
+        return self.most(1 if flag else 0) > 0
+
     def collect(self, value: T) -> list[T]:
+        """Returns every rank's value, in the order of the ranks."""
         if self.size == 1:
             return [value]
         messages = [b""] * self.size
@@ -187,7 +203,9 @@ class Ranks:
                     work.wait(_POLL)
             else:
                 time.sleep(_DEVICE_POLL_SECONDS)
-            if not work.is_completed() and (cause := self.failure(0) or self._overdue(begin)):
+            if work.is_completed():
+                break
+            if cause := self.failure(0) or self._overdue(begin):
                 # After any other failure, the leader may still send a better message.
                 is_lost = isinstance(cause, TemporaryDilocoError)
                 deadline = deadline or time.monotonic() + (0 if is_lost else _GRACE_SECONDS)

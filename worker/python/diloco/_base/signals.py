@@ -1,4 +1,10 @@
-"""SIGTERM handling that coexists with the user's own, and with DataLoader's."""
+"""Turns SIGTERM into a drain, without disturbing the script's own handler or its DataLoader.
+
+`Worker` enters `on_sigterm` for the duration of its block. Two things are needed for a drain. The
+training process must call the worker's `stop` and continue. The processes of a DataLoader must also
+stay alive, because Slurm and torchrun signal every process of a job, and the loop still needs
+batches until the drain ends.
+"""
 
 import atexit
 import contextlib
@@ -15,7 +21,10 @@ from torch.utils.data._utils import signal_handling
 
 @contextlib.contextmanager
 def on_sigterm(action: Callable[[], None]) -> Iterator[None]:
-    """Calls `action`, then any earlier handler. Python allows this only in the main thread."""
+    """Makes SIGTERM call `action` and then any earlier handler, until the block ends.
+
+    Python allows handlers only in the main thread, so in any other thread this does nothing.
+    """
     if threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -42,17 +51,26 @@ def on_sigterm(action: Callable[[], None]) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _sparing_loaders(handlers: Any) -> Iterator[None]:
-    """The processes that a DataLoader forks in this block survive SIGTERM until the block ends.
+    """Makes the processes that a DataLoader forks in this block ignore SIGTERM until it ends.
 
-    Slurm and torchrun signal every process of a job, and a loader that died would end the drain.
+    Each such process begins by calling a private function of `handlers`, which installs a handler
+    that exits. This block wraps that function, so that ours replaces PyTorch's handler. Ours exits
+    only if the block has ended, because PyTorch also stops its processes with SIGTERM. The parent
+    says so through one byte of shared memory.
     """
-    has_ended, install = mmap.mmap(-1, 1), handlers._set_worker_signal_handlers
+    owner = os.getpid()
+    has_ended = mmap.mmap(-1, 1)  # A forked process sees later writes to this byte.
+    install = handlers._set_worker_signal_handlers
+
+    def exit_if_ended(*_: object) -> None:
+        if has_ended[0]:
+            os._exit(0)
 
     def watch(signals: int) -> None:
-        """A process that is stuck in native code never runs its Python handler."""
+        """Reacts in a thread, since a process that is stuck in native code runs no handler."""
         while numbers := os.read(signals, 64):
-            if signal.SIGTERM in numbers and has_ended[0]:
-                os._exit(0)
+            if signal.SIGTERM in numbers:
+                exit_if_ended()
 
     def install_ours_too() -> None:
         install()
@@ -60,10 +78,11 @@ def _sparing_loaders(handlers: Any) -> Iterator[None]:
         os.set_blocking(wakeup, False)
         signal.set_wakeup_fd(wakeup)
         threading.Thread(target=watch, args=[signals], name="diloco-sigterm", daemon=True).start()
-        signal.signal(signal.SIGTERM, lambda *_: has_ended[0] and os._exit(0))
+        signal.signal(signal.SIGTERM, exit_if_ended)
 
-    def end(owner: int = os.getpid()) -> None:
-        has_ended[0] |= os.getpid() == owner
+    def end() -> None:
+        if os.getpid() == owner:  # A forked process that exits must not end the parent's block.
+            has_ended[0] = 1
 
     handlers._set_worker_signal_handlers = install_ours_too
     atexit.register(end)  # An exiting Python terminates the loaders, and waits for them.

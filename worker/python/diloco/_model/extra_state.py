@@ -1,4 +1,7 @@
-"""Saves and restores what modules add to a state_dict() through get_extra_state()."""
+"""Saves and restores what modules add to a state_dict() through get_extra_state().
+
+The run never synchronises such a state, so `Resume` keeps it in the worker's scratch directory.
+"""
 
 import functools
 import io
@@ -13,6 +16,7 @@ from .tensors import Names, listed_names
 
 
 def extra_state_owners(names: Names) -> dict[str, nn.Module]:
+    """Returns the modules that have an extra state, by that state's key in the state_dict()."""
     return {
         f"{prefix}_extra_state": module
         for prefix, module in names.modules()
@@ -22,29 +26,37 @@ def extra_state_owners(names: Names) -> dict[str, nn.Module]:
 
 
 class ExtraState:
-    """A state may be any object, so each is serialised apart, where it can spoil no other."""
+    """The extra states of one model, which `Resume` saves with `states` and loads with `restore`.
+
+    Only states that have changed since joining are saved. A state may be any object, so each one is
+    serialised separately, where a failure cannot spoil the others.
+    """
 
     def __init__(self, names: Names, ranks: Ranks, is_sharded: bool) -> None:
-        """With `is_sharded`, each rank has a file of its own."""
+        """With `is_sharded`, each rank saves its own file. Otherwise one file holds all ranks."""
         self._model, self._ranks = names.model, ranks
         self._owners = extra_state_owners(names)
         self._first = {name: _serialised(owner) for name, owner in self._owners.items()}
-        self._shares_file = not is_sharded and ranks.most(bool(self._owners))
+        self._shares_file = not is_sharded and ranks.any(bool(self._owners))
 
     def states(self) -> list[dict[str, torch.Tensor]]:
-        """Has those that have changed, for each rank of the file. Every rank must call this."""
-        own = {
-            name: now
-            for name, owner in self._owners.items()
-            if (now := _serialised(owner)) and now != self._first[name]
-        }
+        """Returns the changed states as tensors of bytes, with one dict for each rank in the file.
+
+        Every rank must call this.
+        """
+        own = {}
+        for name, owner in self._owners.items():
+            now = _serialised(owner)
+            if now and now != self._first[name]:
+                own[name] = now
         states = self._ranks.collect(own) if self._shares_file else [own]
+        # Equal states share one tensor, so the file stores them once.
         distinct = {data for state in states for data in state.values()}
         tensors = {data: torch.frombuffer(bytearray(data), dtype=torch.uint8) for data in distinct}
         return [{name: tensors[data] for name, data in state.items()} for state in states]
 
     def restore(self, saved: list[dict[str, torch.Tensor]]) -> list[str]:
-        """Returns a sentence on each state that was not restored."""
+        """Loads what `states` returned, and returns a sentence on each state that it could not."""
         if self._shares_file:
             if len(saved) == self._ranks.size:
                 saved = [saved[self._ranks.rank]]
@@ -56,7 +68,8 @@ class ExtraState:
         problems = []
         for name in saved[0].keys() & self._owners.keys():
             try:
-                file, owner = io.BytesIO(saved[0][name].numpy().tobytes()), self._owners[name]
+                owner = self._owners[name]
+                file = io.BytesIO(saved[0][name].numpy().tobytes())
                 place = functools.partial(self._place, owner)
                 owner.set_extra_state(torch.load(file, place, weights_only=True))
             except Exception as error:
@@ -64,7 +77,7 @@ class ExtraState:
         return problems
 
     def _place(self, owner: nn.Module, storage: Any, location: str) -> Any:
-        """Keeps the kind of device, but not its index: the rank may have another GPU now."""
+        """Moves a loaded storage to the saved kind of device, with the index that it has now."""
         kind = location.partition(":")[0]
         tensors = itertools.chain(owner.parameters(), owner.buffers(), self._model.parameters())
         device = next((str(each.device) for each in tensors if each.device.type == kind), kind)
@@ -73,8 +86,10 @@ class ExtraState:
 
 
 def _serialised(owner: nn.Module) -> bytes:
+    """Returns the module's extra state as bytes, or no bytes if PyTorch cannot save it."""
+    file = io.BytesIO()
     try:
-        torch.save(owner.get_extra_state(), file := io.BytesIO())
+        torch.save(owner.get_extra_state(), file)
     except Exception:  # No checkpoint could hold it either.
         return b""
     return file.getvalue()

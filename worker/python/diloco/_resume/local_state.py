@@ -1,4 +1,7 @@
-"""Saves and restores the tensors that change in training, but that the run does not have."""
+"""Saves and restores the tensors that change in training, but that the run does not have.
+
+Examples are the tensors in `exclude=`, and counters. `Resume` puts them into its state file.
+"""
 
 from typing import Any
 
@@ -13,7 +16,7 @@ from .._model.tensors import Selection, Slot, has_integers, has_values, listed_n
 
 
 class LocalState:
-    """Covers every tensor of the state_dict() that is not synchronised.
+    """The tensors of one rank's state_dict() that are not synchronised.
 
     A tensor that is neither trainable nor has changed is the script's to set, so it is not saved.
     Nor is a frozen weight that changed only after the last step.
@@ -26,6 +29,7 @@ class LocalState:
         self._entries = entries
         slots = [s for s in selection.slots() if entries.treatments[s.name] != "synchronised"]
         self._slots: dict[str, Slot] = {slot.name: slot for slot in slots if _is_kept(slot.held)}
+        # `OptimizerState.named` begins the name of a tensor outside the model with @ or #.
         self._outside = {
             name: tensor
             for name, tensor in stepped.items()
@@ -73,7 +77,7 @@ class LocalState:
         }
 
     def restore(self, saved: dict[str, Any]) -> tuple[list[str], list[str]]:
-        """Returns the names that were restored, and a sentence on those that were not."""
+        """Loads what `state` returned. Returns the restored names, and a sentence on any other."""
         restored, lost = [], []
         for name, tensor in self._tensors().items():
             entry, slot = saved.get(name), self._slots.get(name)
@@ -90,12 +94,13 @@ class LocalState:
                 # Training has resized it, as an observer does.
                 setattr(slot.owner, slot.attribute, entry["values"].to(tensor.device))
             else:
-                lost += [name] * bool(entry or tensor.requires_grad)
+                if entry or tensor.requires_grad:
+                    lost.append(name)
                 continue
             restored.append(name)
             self._entries.note_restored(name)
         problem = f"no saved values fit {listed_names(lost)}, which stay local"
-        return restored, [problem] * bool(lost)
+        return restored, [problem] if lost else []
 
     def _tensors(self) -> dict[str, torch.Tensor]:
         held = {name: slot.held for name, slot in self._slots.items() if slot.held is not None}

@@ -1,4 +1,8 @@
-"""Saves and restores the optimisers' state under the names of the parameters."""
+"""Saves and restores the optimisers' state under the names of the parameters.
+
+PyTorch matches a saved state to parameters by position, which goes wrong unnoticed if a script
+reorders them. `Resume` therefore saves through `OptimizerState`.
+"""
 
 import bisect
 import warnings
@@ -26,15 +30,16 @@ _FREE_OPTIONS = (
 
 
 class OptimizerState:
-    """Create this before the first step, when the groups hold only what the script has set."""
+    """The state of one rank's optimisers, by parameter name.
+
+    `state` returns what to save. After a restart, `misfits` finds the parameters whose saved state
+    is no longer valid, and `restore` loads that of the others. Create this before the first step,
+    when the groups hold only what the script has set.
+    """
 
     def __init__(self, selection: Selection, optimizers: Optimizers, ranks: Ranks) -> None:
         self._selection = selection
-        # ZeroRedundancyOptimizer keeps this rank's share in another optimiser.
-        self.members = [
-            inner if isinstance(inner := getattr(member, "optim", None), Optimizer) else member
-            for member in optimizers.members
-        ]
+        self.members = [_state_holder(member) for member in optimizers.members]
         is_sharded = self.members != optimizers.members or any(
             isinstance(tensor, DTensor) for tensor in optimizers.tensors()
         )
@@ -63,7 +68,11 @@ class OptimizerState:
         )
 
     def named(self) -> dict[str, torch.Tensor]:
-        """A tensor outside the model has the name that the script gave it, or else a number."""
+        """Returns the optimisers' tensors by name.
+
+        A tensor outside the model is "@" and the name that the script gave it, or else "#" and a
+        number.
+        """
         in_model: dict[int, str] = {}
         for slot in self._selection.slots():
             in_model.setdefault(id(slot.held), slot.name)
@@ -90,7 +99,7 @@ class OptimizerState:
         return self.by_name(states)
 
     def misfits(self, saved: list[Saved]) -> dict[str, str]:
-        """Says why the saved state does not fit, for each parameter that it does not."""
+        """Returns the reason for each parameter whose saved state does not fit it."""
         names, boxes = {id(tensor): name for name, tensor in self.named().items()}, self._boxes()
         sources = {name: each for each in saved for name in each["parameters"]}
         reasons = {}
@@ -101,7 +110,8 @@ class OptimizerState:
                 reason = self._change(member, group, tensor, name, source, names)
                 if source and not reason:
                     before = source["parameters"][name].get("boxes", boxes[id(tensor)])
-                    reason = "the ranks now hold other parts of it" * (before != boxes[id(tensor)])
+                    if before != boxes[id(tensor)]:
+                        reason = "the ranks now hold other parts of it"
                 if reason and (tensor.requires_grad or source):
                     reasons[name] = reason
         return reasons
@@ -115,11 +125,11 @@ class OptimizerState:
         sources = {name: each for each in saved for name in each["parameters"]}
         is_warm = False
         for member in self.members:
-            matches = {
-                id(tensor): (sources[name], sources[name]["parameters"][name])
-                for _, tensor in _numbered(member)
-                if (name := names[id(tensor)]) in sources and name not in misfits
-            }
+            matches = {}
+            for _, tensor in _numbered(member):
+                name = names[id(tensor)]
+                if name in sources and name not in misfits:
+                    matches[id(tensor)] = sources[name], sources[name]["parameters"][name]
             if matches:
                 _load(member, matches)
                 is_warm = True
@@ -184,7 +194,7 @@ class OptimizerState:
         }
 
     def by_name(self, states: list[Saved]) -> list[Saved]:
-        """Each state is a state_dict() whose groups hold only their counters."""
+        """Converts one state_dict() for each member, whose groups hold only their counters."""
         names = {id(tensor): name for name, tensor in self.named().items()}
         result, boxes = [], self._boxes()
         for member, state in zip(self.members, states, strict=True):
@@ -236,8 +246,14 @@ class OptimizerState:
         return ""
 
 
+def _state_holder(optimizer: Optimizer) -> Optimizer:
+    """Opens a ZeroRedundancyOptimizer, which keeps this rank's share in another optimiser."""
+    inner = getattr(optimizer, "optim", None)
+    return inner if isinstance(inner, Optimizer) else optimizer
+
+
 def _numbered(optimizer: Optimizer) -> Iterable[tuple[int, torch.Tensor]]:
-    """Each parameter with the number of its group, in the order of state_dict()."""
+    """Returns each parameter with the number of its group, in the order of state_dict()."""
     groups = enumerate(optimizer.param_groups)
     return [(number, tensor) for number, group in groups for tensor in group["params"]]
 
@@ -256,7 +272,10 @@ def _plain_values(group: dict[str, Any]) -> Saved:
 
 
 def _load(optimizer: Optimizer, matches: dict[int, tuple[Saved, Saved]]) -> None:
-    """`matches` has the saved optimiser and the saved entry of each parameter, by its id."""
+    """Loads saved states into one optimiser.
+
+    `matches` has the saved optimiser and the saved entry of each parameter, by the parameter's id.
+    """
     groups, states, state = list(optimizer.param_groups), optimizer.state, optimizer.state_dict()
     source = next(iter(matches.values()))[0]
     state.update(source["other_keys"])

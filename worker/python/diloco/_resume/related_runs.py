@@ -1,4 +1,8 @@
-"""Keeps the saved states of a run and of the forks that continue it apart."""
+"""Chooses the directory of a run's saved state, so that a run and its forks keep theirs apart.
+
+The session calls `state_directory` after joining. The lineage is the run's identifier, and the
+lineages of related runs begin with the same digits.
+"""
 
 import contextlib
 import shutil
@@ -14,7 +18,9 @@ def state_directory(scratch: Path, lineage: str, position: int) -> Path:
 
     A failure to copy is left to the restart, which reports what it could not restore.
     """
-    first, owner_file, run = scratch / "python", scratch / "python.run", lineage[:RUN_DIGITS]
+    first = scratch / "python"  # The first run of a family saves here.
+    owner_file = scratch / "python.run"  # This file names that run.
+    run = lineage[:RUN_DIGITS]
     owner = ""
     for path in (first / "finished", owner_file):  # Release 0.3.0 writes only the first.
         with contextlib.suppress(OSError):
@@ -37,7 +43,7 @@ def state_directory(scratch: Path, lineage: str, position: int) -> Path:
 
 
 def _link(source: str, target: str) -> None:
-    """Saved files are replaced and never changed, so two runs can share them."""
+    """Shares a saved file between two runs. Such a file is only replaced, and never changed."""
     try:
         Path(target).hardlink_to(source)
     except OSError:

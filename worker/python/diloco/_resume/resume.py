@@ -1,4 +1,11 @@
-"""Keeps what a restart needs in the scratch directory, and reports what a restart got back."""
+"""Keeps what a restart needs in the scratch directory, and reports what a restart got back.
+
+The run gives a restarted worker the global model and its position, which is the number of tokens
+that it has trained on. Everything else is saved here, in two kinds of file:
+
+- `state-RANK.pt` has the optimiser's state, the local tensors and the modules' extra states.
+- `data-RANK-at-POSITION.pt` has a place in the data. _data/marks.py describes these files.
+"""
 
 import contextlib
 import os
@@ -30,8 +37,8 @@ from .related_runs import RUN_DIGITS
 
 Parts = bool | Literal["state", "data"]
 
-_SMALL_BYTES = 1 << 20  # So little is saved at every sync.
-_BYTES_PER_SECOND = 200e6  # Until a save has been timed.
+_SMALL_BYTES = 1 << 20  # A smaller state is saved at every sync.
+_BYTES_PER_SECOND = 200e6  # This speed is assumed until a save has been timed.
 _PAUSE_FACTOR = 50  # Saving takes at most 2% of the time.
 _OPTIMIZER, _LOCAL, _DATA = "the optimiser's state", "local tensors", "the place in the data"
 
@@ -45,7 +52,14 @@ def _has_local_tensors(directory: Path) -> bool:
 
 
 class Resume:
-    """Every rank makes the same calls. A failure to save or load is a warning, and no more."""
+    """Saves and restores one rank's own state. The session owns it.
+
+    After joining, the session calls `restore`. The worker then calls `seek` with its reader, and
+    `note_step` after each step. Before each update or checkpoint, the session calls `mark`, and
+    `save` if `save_is_due`.
+
+    Every rank makes the same calls. A failure to save or to load is only a warning.
+    """
 
     def __init__(
         self,
@@ -56,14 +70,16 @@ class Resume:
         optimizers: Optimizers,
         ranks: Ranks,
     ) -> None:
-        self.reader: Reader[Any] | None = None  # The one that served the last step.
+        self.reader: Reader[Any] | None = None  # This reader served the last step.
         self.has_lost_place = False  # It is final after the first step.
         self._directory = directory
         self._ranks = ranks
         self._entries = entries
         self._optimizers = optimizers
+        # A tensor that has an infinity from the start is taken for a mask, and may keep it.
         self._masks = {id(each) for each in optimizers.tensors() if not is_finite(each)}
-        self._keeps_state, self._keeps_data = parts != "data", parts != "state"
+        self._keeps_state = parts != "data"
+        self._keeps_data = parts != "state"
         self._optimizer = OptimizerState(selection, optimizers, ranks)
         self._local = LocalState(selection, entries, self._optimizer.named(), ranks)
         self._is_sharded = self._optimizer.is_sharded or self._local.is_sharded
@@ -75,17 +91,21 @@ class Resume:
         self._writes = self._is_sharded or os.environ.get("LOCAL_RANK", str(ranks.rank)) == "0"
         self._marks = Marks(directory, ranks.rank, ranks.size)
         self._pending: Place | format_1.OldPlace | None = None  # The place to return to.
-        self._position = 0  # At the restart, until that has been reported.
-        self._restored: list[str] = []
-        self._left_out: list[str] = []
-        self._outcome: Outcome | None = None
-        self._where = ""
-        self._seeks = self._has_stepped = self._has_unused_state = self._is_place_stale = False
+        self._position = 0  # The position of the restart. `report` resets it.
+        self._restored: list[str] = []  # The report names these parts as restored.
+        self._left_out: list[str] = []  # The report names these parts as not restored.
+        self._outcome: Outcome | None = None  # The result of the last `seek`.
+        self._where = ""  # The epoch and the batch that `seek` has reached.
+        self._seeks = False
+        self._has_stepped = False
+        self._has_unused_state = False  # A saved state may exist that `restore` could not use.
+        self._is_place_stale = False  # The saved place is earlier than the restart's position.
         self._saved_at = time.monotonic()
         self._save_seconds: float | None = None
-        self._failed: set[str] = set()
+        self._failed: set[str] = set()  # These kinds of failure have had their one warning.
 
     def restore(self, position: int, lineage: str, finished: bool) -> None:
+        """Loads the saved state, and finds the place in the data that `seek` will return to."""
         # A finished run frees its scratch directory for another, but may also be extended.
         is_foreign = False
         with self._reported("read"):
@@ -126,6 +146,7 @@ class Resume:
         self._where = f"epoch {reader.epoch}, batch {reader.used}"
 
     def leave_data_alone(self, reason: str, is_fault: bool = False) -> None:
+        """Keeps `seek` from moving the reader. With `is_fault`, the report warns of that."""
         if is_fault and self._seeks:
             self._outcome = Outcome(reason)
         elif self._seeks:
@@ -133,6 +154,7 @@ class Resume:
         self._seeks = False
 
     def note_step(self, reader: Reader[Any] | None) -> None:
+        """Records a step. The first step also prints the report of the restart."""
         if not self._has_stepped:
             self._has_stepped = True
             if self._outcome is None:
@@ -146,12 +168,13 @@ class Resume:
 
     def report(self) -> None:
         """Prints the one line that says what was restored, after any warnings about the data."""
-        position, self._position, self._pending = self._position, 0, None
+        position, self._position = self._position, 0
+        self._pending = None
         if position and self._outcome:
             self._report_data(self._outcome)
         if position and self._ranks.leads:
             restored = ", ".join(self._restored) or "only the global model"
-            left_out = f"; not restored: {', '.join(self._left_out)}" * bool(self._left_out)
+            left_out = f"; not restored: {', '.join(self._left_out)}" if self._left_out else ""
             notify(f"resumed at {position} tokens with {restored}{left_out}")
 
     def _report_data(self, outcome: Outcome) -> None:
@@ -170,19 +193,24 @@ class Resume:
             self._warn(f"the data does not continue exactly: {difference}", on_every_rank=True)
 
     def mark(self, position: int) -> None:
-        """Records the place before each update and checkpoint: a restart may be from either."""
-        if place := self.reader and self.reader.place():
+        """Records the place in the data, since a restart may begin at any update or checkpoint."""
+        place = self.reader.place() if self.reader else None
+        if place:
             self._write(self._marks.path(position), lambda: self._marks.contents(place))
             with self._reported("write"):
                 self._marks.prune(position)
 
     def save_is_due(self) -> bool:
+        """Whether the state is small, or so much time has passed that a save costs little."""
         size = self._optimizer.nbytes() + self._local.nbytes()
         seconds = self._save_seconds or size / _BYTES_PER_SECOND
         return size < _SMALL_BYTES or time.monotonic() - self._saved_at > _PAUSE_FACTOR * seconds
 
     def save(self, position: int) -> None:
-        """A start without a step leaves the earlier state, which it may have failed to use."""
+        """Writes the state file, unless training has diverged.
+
+        A start that has made no step keeps the earlier file, which it may have failed to use.
+        """
         begin = time.monotonic()
         saves = self._keeps_state and self._has_stepped and self._is_sound()
         extra = self._extra.states() if saves else []
@@ -204,7 +232,7 @@ class Resume:
             is_finite(each, allow_infinity=id(each) in self._masks)
             for each in self._optimizers.tensors()
         )
-        if not self._ranks.most(not is_sound or self._local.has_new_nan()):
+        if not self._ranks.any(not is_sound or self._local.has_new_nan()):
             return True
         if "check" not in self._failed:
             self._failed.add("check")
@@ -215,7 +243,7 @@ class Resume:
         return False
 
     def _keep_unused_state(self) -> None:
-        """The run has no copy of local tensors, so a file that may hold some is not replaced."""
+        """Renames a state file that may hold local tensors, because the run has no copy of them."""
         self._has_unused_state = False
         if self._state_path.exists() and _has_local_tensors(self._directory):
             kept = self._directory / f"unused-{uuid.uuid4().hex[:8]}-{self._state_path.name}"
@@ -224,12 +252,13 @@ class Resume:
                 self._warn(f"the state that was not restored is kept as {kept}", on_every_rank=True)
 
     def note_finish(self, lineage: str) -> None:
+        """Records that the run has finished, so that another run may use the directory."""
         if self._directory.exists():
             with self._reported("write"):
                 self._finished_path.write_text(lineage)
 
     def _clear(self) -> None:
-        """Makes room for a new start. The run has no copy of local tensors, so they are kept."""
+        """Makes room for a new start. Local tensors are set aside, as the run has no copy."""
         names = self._ranks.collect(_has_local_tensors(self._directory) and uuid.uuid4().hex[:8])
         problem = ""
         if name := next(filter(None, names), None):
@@ -241,7 +270,7 @@ class Resume:
             raise DilocoError(problem)
 
     def _set_aside(self, kept: Path) -> str:
-        """Returns what went wrong, if anything."""
+        """Renames the directory to `kept`, and returns what went wrong, if anything."""
         try:
             self._directory.rename(kept)
         except FileNotFoundError:
@@ -251,7 +280,7 @@ class Resume:
                 f"{self._directory} holds {_LOCAL} of an earlier start, and cannot be renamed "
                 f"({error}); move it away, or pass another scratch="
             )
-        untrained = f", so {self._untrained()}" * bool(self._local.trainable)
+        untrained = f", so {self._untrained()}" if self._local.trainable else ""
         self._warn(
             f"the saved {_LOCAL} are from another run or an earlier start{untrained}. They have "
             f"been moved to {kept}. To get them back, load the entry "
@@ -281,6 +310,7 @@ class Resume:
         return format_1.read_state(self._old_state_path, self._optimizer, self._shards())
 
     def _restore_state(self, position: int, finished: bool) -> None:
+        """Loads the optimiser's state and the local tensors, if all ranks have the same save."""
         if not all(self._ranks.collect(self._optimizer.is_unused())):
             self._left_out.append(
                 f"{_OPTIMIZER} and {_LOCAL} (the script has loaded or stepped the optimiser)"
@@ -299,19 +329,14 @@ class Resume:
             return
         problems: list[str] = []
         if not finished:
-            is_warm, own = False, None
-            with self._reported("read"):
-                own = self._optimizer.misfits(saved["optimizers"])
-            if None not in (reports := self._ranks.collect(own)):
-                misfits = {name: why for each in reports for name, why in (each or {}).items()}
-                with self._reported("read"):
-                    is_warm, problems = self._optimizer.restore(saved["optimizers"], misfits)
-            (self._restored if is_warm else self._left_out).append(_OPTIMIZER)
+            problems = self._restore_optimizer(saved)
         names, lost = self._local.restore(saved["local"])
         unset = self._ranks.collect(self._extra.restore(saved.get("extra_by_rank", [{}])))
         lost += sorted(set().union(*unset))
-        self._restored += [f"{_LOCAL} ({listed_names(names)})"] * bool(names)
-        self._left_out += [f"some {_LOCAL}"] * bool(lost)
+        if names:
+            self._restored.append(f"{_LOCAL} ({listed_names(names)})")
+        if lost:
+            self._left_out.append(f"some {_LOCAL}")
         if saved["position"] is None and not finished:
             problems.append(
                 "an earlier release saved the optimiser's state without names or options, so it "
@@ -325,6 +350,24 @@ class Resume:
         for problem in problems + lost:
             self._warn(problem, on_every_rank=self._is_sharded)
 
+    def _restore_optimizer(self, saved: dict[str, Any]) -> list[str]:
+        """Loads the state of each parameter that fits on all ranks, and returns the problems."""
+        own_misfits = None  # It stays None if this rank cannot read its state.
+        with self._reported("read"):
+            own_misfits = self._optimizer.misfits(saved["optimizers"])
+        reports = self._ranks.collect(own_misfits)
+        is_warm = False
+        problems: list[str] = []
+        if None not in reports:
+            misfits = {name: why for each in reports for name, why in (each or {}).items()}
+            with self._reported("read"):
+                is_warm, problems = self._optimizer.restore(saved["optimizers"], misfits)
+        if is_warm:
+            self._restored.append(_OPTIMIZER)
+        else:
+            self._left_out.append(_OPTIMIZER)
+        return problems
+
     def _report_missing_state(self, shards: int | None, finished: bool) -> None:
         self._left_out.append(f"{_OPTIMIZER} and {_LOCAL}")
         if shards is None:
@@ -333,8 +376,9 @@ class Resume:
             cause = f"the number of ranks that share it changed from {shards} to {self._shards()}"
         else:
             cause = "the ranks do not all have the same save"
-        losses = ["the optimiser starts without its state"] * (not finished)
-        losses += [self._untrained()] * bool(self._local.trainable)
+        losses = [] if finished else ["the optimiser starts without its state"]
+        if self._local.trainable:
+            losses.append(self._untrained())
         if losses:
             self._warn(f"{' and '.join(losses)}, because {cause}")
 
@@ -342,6 +386,7 @@ class Resume:
         return f"{listed_names(self._local.trainable)} (exclude=) keep the script's values"
 
     def _find_place(self, position: int) -> None:
+        """Chooses the mark to return to. After a change in the ranks, all use that of rank 0."""
         own: tuple[int, int, Place | format_1.OldPlace] | None = None
         with self._reported("read"):
             self._marks.prune(position)
@@ -379,6 +424,7 @@ class Resume:
 
     @contextlib.contextmanager
     def _reported(self, verb: str) -> Iterator[None]:
+        """Turns any failure in the block into a warning, which is given once for each verb."""
         try:
             yield
         except Exception as error:  # An optimiser's state may hold anything.

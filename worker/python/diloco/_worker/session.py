@@ -1,11 +1,22 @@
-"""What happens between two steps: the model is lent to the bridge until it grants the next."""
+"""The session, which connects one worker's ranks to the run between two training steps.
+
+`Worker` and train/site.py each drive a `Session`. The session does not talk to the coordinator. Its
+child process, the bridge, does that, and decides when to sync. After each step, the session makes
+one exchange:
+
+1. Rank 0, the leader, reports the step to its bridge.
+2. The bridge may ask to read or write ranges of the model, or to show a version to the hooks.
+   The leader passes each request on as an `Order`, and all ranks carry it out together.
+3. The bridge grants the next step, or ends the session.
+
+Joining and leaving are exchanges too. bridge/README.md lists the messages.
+"""
 
 import contextlib
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
 
 import torch
 
@@ -23,87 +34,26 @@ from .._model.entries import Entries
 from .._model.frozen import Checksums, frozen_checksums, refused_among, table_checksums
 from .._model.legacy import LegacySelected
 from .._model.mapping import check_mapping
-from .._model.optimizers import Optimizers
 from .._model.parameters import Parameters
 from .._model.replicas import TIE_ADVICE
 from .._model.select import Selected
-from .._model.shards import Shards, overwrite
-from .._model.tensors import Exclude, Selection, listed_names, reshard
+from .._model.shards import overwrite
+from .._model.tensors import listed_names, reshard
 from .._resume.related_runs import state_directory
-from .._resume.resume import Parts, Resume
+from .._resume.resume import Resume
 from .drift import Drift
 from .figures import Figures
 from .flatten import Flattener
+from .session_options import Options
 from .tokens import Tokens
 from .trained_tensors import Membership
 
-_TINY_LOSS = 1e-30  # Stands for a loss of 0, which the run takes for none at all.
-
-
-class Tasks(Protocol):
-    """A trainer that the bridge drives, in place of a user's loop. All ranks call it together."""
-
-    def attach(self, selection: Selection, ranks: Ranks) -> None: ...
-
-    def run(self, request: Message, data: bytearray) -> Message:
-        """Answers `start`, `train` or `evaluate`. `data` has the bytes after the request."""
-
-    def moments(self, name: str) -> Parameters:
-        """Returns one of the optimiser's buffers, laid out like the parameters."""
-
-
-@dataclass(frozen=True)
-class Options:
-    """What a Worker was made with."""
-
-    model: torch.nn.Module
-    optimizers: Optimizers
-    exclude: Exclude
-    resume: Parts
-    settings: Message
-    environment: dict[str, str]
-    flatten: list[str] | None = None
-    shards: Shards | None = None
-    data_parallel: int | None = None
-    hidden: list[str] | None = None  # An adapter's patterns, for layers that only it recognises.
-    tokenizer: object = None  # Its chat template must agree with the run's.
-    problem: Exception | None = None  # An argument is invalid, and joining tells every rank.
-    tasks: Tasks | None = None  # With these, `join` returns only when the worker has left.
-
-    @staticmethod
-    def refused(problem: Exception) -> "Options":
-        """Returns stand-ins with which a rank gets as far as meeting the others."""
-        optimizers = Optimizers(torch.optim.SGD([{"params": []}]))
-        return Options(torch.nn.Module(), optimizers, (), False, {}, {}, problem=problem)
-
-    def check(self, ranks: Ranks) -> None:
-        """Raises on every rank if an argument is invalid on any, or differs where it must not."""
-
-        def check_own() -> None:
-            if self.problem:
-                raise DilocoError(str(self.problem)) from self.problem
-
-        ranks.agree(check_own)
-        resume = self.resume if isinstance(self.resume, str) else bool(self.resume)
-        own = {"resume": resume, "data_parallel": self.data_parallel}
-        names, arguments = zip(*ranks.collect((self.settings.get("name"), own)), strict=True)
-        if len(set(names)) > 1:
-            raise DilocoError(
-                "the ranks of a process group are one worker, so they need the same name; "
-                "start one torchrun job for each worker"
-            )
-        for rank, given in enumerate(arguments):
-            for key, first in arguments[0].items():
-                if given[key] != first:
-                    raise DilocoError(
-                        f"rank 0 has {key}={first!r}, but rank {rank} has {key}={given[key]!r}; "
-                        "the ranks are one worker, so they must agree"
-                    )
+_TINY_LOSS = 1e-30  # This stands for a loss of 0, which the run would take for a missing loss.
 
 
 @dataclass(frozen=True)
 class Site:
-    """What the bridge says of this worker with each version."""
+    """The worker's name, directory and schedule, which the bridge sends with each version."""
 
     name: str = ""
     scratch: str = ""
@@ -115,7 +65,11 @@ class Site:
 
 
 class Session:
-    """One membership of a run. Every rank calls join, step and leave at the same points."""
+    """One worker's part in a run, from joining to leaving.
+
+    The owner calls `join`, then `step` after each optimiser step while `running` is true, then
+    `leave`, and finally `close`. Every rank makes these calls at the same points.
+    """
 
     def __init__(self, options: Options) -> None:
         self.progress = 0.0
@@ -131,7 +85,7 @@ class Session:
         self.streams = Streams(options.model)
         # Given the version before, it returns what is to run on the new global model, if anything.
         self.hooks_for: Callable[[int, bool], Callable[[], None] | None] = lambda *_: None
-        self.drift: Drift | None = None  # The leader's.
+        self.drift: Drift | None = None  # Only the leader has one.
         self.resume: Resume | None = None
         self.entries: Entries | None = None
         self._options = options
@@ -142,7 +96,7 @@ class Session:
         self.stopping = False
         self._lineage = ""
         self._reached = 0  # The position after the last step.
-        self._was_saved = False  # In this exchange.
+        self._was_saved = False  # This exchange has saved the state for a restart.
         self._hooks: Callable[[], None] | None = None
         self._is_in_callback = False  # A hook or a task runs. It stays set if that raises.
         self._batch_tokens = 0
@@ -151,6 +105,7 @@ class Session:
         self._is_open = False  # The ranks have found their shards, and wait for transfers.
 
     def join(self) -> None:
+        """Joins the run, loads the global model and restores what a restart needs."""
         ranks = self._ranks = Ranks()
         ranks.activity.is_stopping = self.stopping
         withdraw_retry()
@@ -179,13 +134,14 @@ class Session:
         self.streams.synchronize()
 
     def step(self, losses: list[float], tokens: list[int], lr: float) -> None:
+        """Reports one step, serves any sync, and returns when the next step may begin."""
         # The losses include those of any batches that a GradScaler has skipped.
         losses = list(filter(math.isfinite, losses)) or losses
         self._has_stepped = True
-        own = [sum(losses), len(losses), sum(tokens), bool(tokens), self.stopping]
-        loss_sum, loss_count, token_sum, loggers, stopping, *validation = self.ranks.sum(
-            own + self.figures.take_validation()
-        )
+        # Summed over the ranks, the two flags count the ranks that log tokens and that stop.
+        flags = [1 if tokens else 0, 1 if self.stopping else 0]
+        own = [sum(losses), len(losses), sum(tokens), *flags, *self.figures.take_validation()]
+        loss_sum, loss_count, token_sum, loggers, stopping, *validation = self.ranks.sum(own)
         if stopping and not self.stopping:
             self.stop()
         loss = (loss_sum / loss_count or _TINY_LOSS) if loss_count else 0.0
@@ -237,18 +193,22 @@ class Session:
             self.leave()
 
     def leave(self) -> None:
+        """Asks the bridge to submit the remaining steps, and serves it until it ends."""
         while self.running:
             self._exchange({"leave": True} | self._figures(*self.figures.take_validation()))
 
     def stop(self) -> None:
+        """Asks the bridge to drain. A signal handler or any thread may call this."""
         self.stopping = True
         if self._ranks:
             self._ranks.activity.is_stopping = True
-        if (bridge := self._bridge) and self.ranks.leads:
+        bridge = self._bridge  # Another thread may reset the attribute.
+        if bridge and self.ranks.leads:
             bridge.drain()
 
     def request_checkpoint(self) -> None:
-        if (bridge := self._bridge) and self.ranks.leads:
+        bridge = self._bridge
+        if bridge and self.ranks.leads:
             bridge.request_checkpoint()
 
     def close(self) -> None:
@@ -265,7 +225,7 @@ class Session:
         return self.figures.take_message(self.version, loss_sum * share, tokens * share)
 
     def _select(self, ranks: Ranks, kind: type[Selected]) -> None:
-        """Raises on every rank if the model is unusable on any."""
+        """Finds the run's tensors, and raises on every rank if the model is unusable on any."""
         options = self._options
         self._selected = kind(options.model, options.exclude, options.shards, ranks)
         selection = self._selected.selection
@@ -277,11 +237,12 @@ class Session:
             options.tasks.attach(selection, ranks)
 
     def _introduce(self, ranks: Ranks) -> None:
-        """Joins, and tries again after the refusals that need no help from the user."""
+        """Sends the settings and the tensor list, and retries after refusals that it can mend."""
         settings = dict(self._options.settings)
         frozen = frozen_checksums(self._selected.frozen)
         tables = table_checksums(self._selected.selection, ranks)
-        mismatch, place = None, placement(ranks) | {"group_timeout": group_timeout()}
+        mismatch = None  # The coordinator's first refusal of the tensor list.
+        place = placement(ranks) | {"group_timeout": group_timeout()}
         chat = model_settings.chat_settings(self._options.tokenizer)
         configured = ranks.share(model_settings.model_settings(self._selected.selection) | chat)
         adds_end_tokens = False
@@ -321,7 +282,7 @@ class Session:
                             "have. Seed them if they are random, or name them in exclude=",
                             listed_names(different),
                         )
-                elif cause != Cause.OTHER_RUN:  # Else the bridge has replaced the scratch.
+                elif cause != Cause.OTHER_RUN:  # After OTHER_RUN, the bridge has a new scratch.
                     raise  # A rank may be gone, so the others must not meet again.
         if adds_end_tokens and ranks.leads:
             ends = configured[model_settings.END_TOKENS]["value"]
@@ -336,33 +297,42 @@ class Session:
             bridge.close(self.ranks.is_broken)
 
     def _exchange(self, message: Message) -> None:
+        """Sends `message` to the bridge, and serves it until it grants a step or ends."""
         if torch.is_inference_mode_enabled():
             with torch.inference_mode(False):
                 return self._exchange(message)
         ranks = self.ranks
         self.running = self._was_saved = self._is_open = False
-        order, first, second = (self._lead if ranks.leads else self._follow)(ranks, message)
+        take_part = self._lead if ranks.leads else self._follow
+        order, first, second = take_part(ranks, message)
         if order == Order.STEP:
-            self.running, self.progress, self.position = True, first, int(second)
+            self.running = True
+            self.progress, self.position = first, int(second)
             self._selected.replicas.note_start()
-            return
+        else:
+            self._end(ranks, order, has_finished=bool(first), position=int(second))
+
+    def _end(self, ranks: Ranks, order: Order, has_finished: bool, position: int) -> None:
+        """Saves the last state for a restart, once the bridge has ended."""
         if self._watchdog:
             self._watchdog.close()
         ranks.limit_waits()
         self.left_idle = order == Order.END_IDLE
-        if first:
+        if has_finished:
             self.finished, self.progress = True, 1.0
         if self.entries and self._has_stepped:
             reshard(self._options.model)
-            self._was_saved &= not self.entries.check(in_full=True)
+            if self.entries.check(in_full=True):  # The last save lacks a newly local tensor.
+                self._was_saved = False
         if self.resume and not self._was_saved:
-            self._mark(int(second), saves=True)
+            self._mark(position, saves=True)
         if self.resume and self.finished:
             self.resume.note_finish(self._lineage)
         if self.resume:  # A launcher may kill the ranks that still save once the first has exited.
             ranks.most(0)
 
     def _lead(self, ranks: Ranks, message: Message) -> tuple[Order, float, float]:
+        """Makes rank 0's side of an exchange, and returns the last order with its numbers."""
         try:
             request = self._serve_transfers(ranks, message)
         except DilocoError as error:
@@ -391,7 +361,9 @@ class Session:
         self._reached = self.position + message.get("tokens", 0)
         watchdog.begin(waiting=True)
         bridge.send(message)
-        lent = written = is_settled = False
+        lent = False  # The bridge has read or written the model in this exchange.
+        written = False
+        is_settled = False  # No later read of this exchange is a place to restart from.
         while (request := bridge.receive())["op"] not in ("step", "end"):
             if request["op"] == "meet":
                 ranks.order(Order.MEET)
@@ -428,7 +400,9 @@ class Session:
                 saves = is_settled and self.resume.save_is_due()
                 ranks.order(Order.MARK, self._reached, saves)
                 self._mark(self._reached, saves)
-            lent, written = True, written or request["op"] == "write"
+            lent = True
+            if request["op"] == "write":
+                written = True
             self._open(ranks)
             ranks.order(Order.TRANSFER)
             self._transfer(ranks, request)
@@ -446,7 +420,7 @@ class Session:
         return reply
 
     def _reads_weights(self, request: Message) -> bool:
-        """A merge may read too, but only buffers."""
+        """Whether a read is for an update or a checkpoint. A merge reads only buffers."""
         tensors = self._parameters.catalog.tensors
         return any(tensors[name].kind != "buffer" for own in request["slices"] for name, *_ in own)
 
@@ -466,14 +440,18 @@ class Session:
         ranks.failure = self._bridge.failure
 
     def _transfer(self, ranks: Ranks, given: Message | None) -> None:
-        """Carries out the request that every bridge has made, of which the leader has its own."""
+        """Copies values between the model and this rank's window, as the bridges have asked.
+
+        The leader has already received its request, which is `given`. Any other rank receives its
+        own here.
+        """
         bridge, device = self._bridge, self._parameters.device
         assert bridge
         request: Message = {}
         with contextlib.suppress(DilocoError):
             request = given or bridge.receive()
         # No rank enters a collective of the default group unless all have heard from their bridges.
-        if ranks.most("slices" not in request):
+        if ranks.any("slices" not in request):
             return  # A bridge has ended, so the leader's ends too and says why.
         operation, slices = request["op"], request["slices"]
         self._flattener.rule = request["flatten"]
@@ -516,6 +494,7 @@ class Session:
         self._is_open = True
 
     def _note_version(self, request: Message) -> None:
+        """Records a new version of the global model, and finds the hooks that are due."""
         before, self.version = self.version, request["version"]
         self._lineage, self.site = request["lineage"], Site(**request["site"])
         if self._joined:
@@ -524,6 +503,7 @@ class Session:
             self.position = request["position"]
 
     def _show(self, ranks: Ranks) -> Message:
+        """Runs the due hooks on the global model, and returns the figures that they logged."""
         if self._hooks:
             self._is_in_callback = True
             with ranks.activity.excused():
@@ -541,6 +521,7 @@ class Session:
         return bridge
 
     def _mark(self, position: int, saves: bool) -> None:
+        """Records the place in the data, and with `saves` the other state for a restart."""
         assert self.resume
         self.resume.mark(position)
         if saves:
@@ -550,6 +531,7 @@ class Session:
             self._was_saved = True
 
     def _follow(self, ranks: Ranks, message: Message) -> tuple[Order, float, float]:
+        """Makes another rank's side of an exchange, by carrying out the leader's orders."""
         lent = False
         while True:
             order, first, second = ranks.next_order()
@@ -581,6 +563,7 @@ class Session:
 
 
 def _describe(parameters: Parameters, checksums: Checksums) -> Message:
+    """Returns the tensor list for joining. The checksums travel as its last entry."""
     wholes = parameters.catalog.tensors
     tensors: list[object] = [(name, whole.shape, whole.kind) for name, whole in wholes.items()]
     return {

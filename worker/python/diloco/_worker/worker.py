@@ -1,4 +1,8 @@
-"""Ties a training loop to a run."""
+"""`diloco.Worker`, the public class that ties a user's training loop to a run.
+
+The worker hooks the optimiser's `step()`, collects what the loop logs, and reports each step to its
+`Session`, which synchronises. The adapters at the top of the package build on this class.
+"""
 
 import contextlib
 import os
@@ -25,7 +29,8 @@ from .._model.tensors import Exclude, Model, as_module, check_finite, exclusions
 from .._resume.resume import Parts
 from .figures import Number
 from .flatten import Patterns, flatten_patterns
-from .session import Options, Session
+from .session import Session
+from .session_options import Options
 
 _STALLED_COUNT = 1000
 _LATE_STEPS = 10
@@ -112,7 +117,7 @@ class Worker:
         data_parallel: int | None = None,
     ) -> None:
         self._cleanup: contextlib.ExitStack | None = None
-        self._listeners: list[Callable[[], None]] = []  # Called when `progress` has changed.
+        self._listeners: list[Callable[[], None]] = []  # These run when `progress` has changed.
         self._on_leaving: list[Callable[[], None]] = []
         self._sync_hooks: list[tuple[SyncHook, int]] = []
         try:
@@ -155,19 +160,22 @@ class Worker:
         self._session = Session(self._options)
         self._session.hooks_for = self._hooks_for
         self._in_hook = False
-        self._caught_up: int | None = None  # Counts hooks if the run had ended on entering.
+        # If the run had ended on entering, this counts the hooks that have seen the final version.
+        self._caught_up: int | None = None
         self._thread = threading.get_ident()
         self._losses: list[float | torch.Tensor] = []
         self._tokens: list[int | torch.Tensor] = []
-        self._unreported_lr: float | None = None
-        self._reporter: object = None  # Reports a step after its batch, instead of the hook.
+        self._unreported_lr: float | None = None  # The rate of a step that awaits its report.
+        # If this is set, that object calls `_report_step`. Otherwise the optimiser's hook does.
+        self._reporter: object = None
         self._reader: Reader[Any] | None = None
         self._stepped_lr: float | None = None
         self._stepping = False
         self._idle: dict[str, int] = {}  # What has happened since the last step, and how often.
         self._warned_of_stall = False
         self._late_steps = 0
-        self._position_was_read = self._has_stepped = False
+        self._position_was_read = False
+        self._has_stepped = False
 
     @property
     def progress(self) -> float:
@@ -338,6 +346,7 @@ class Worker:
         self._session.stop()
 
     def _observe_steps(self, cleanup: contextlib.ExitStack) -> None:
+        """Hooks the optimiser's steps until `cleanup` closes."""
         optimizer = self._options.optimizers.last
         for register, hook in (
             (optimizer.register_step_pre_hook, self._before_step),
@@ -383,8 +392,11 @@ class Worker:
             self._note_step(self._options.optimizers.learning_rate())
 
     def _note_step(self, rate: float) -> None:
+        """Records an inner step, and reports it unless a reporter will do so later."""
         is_first = not self._has_stepped
-        self._stepping, self._warned_of_stall, self._has_stepped = False, False, True
+        self._stepping = False
+        self._warned_of_stall = False
+        self._has_stepped = True
         self._idle.clear()
         session = self._session
         session.streams.note_step()
@@ -422,6 +434,7 @@ class Worker:
             )
 
     def _report_step(self) -> None:
+        """Hands the last step to the session, which may sync before it grants the next one."""
         lr, self._unreported_lr = self._unreported_lr, None
         if lr is None:
             return
@@ -443,6 +456,7 @@ class Worker:
             listener()
 
     def _hooks_for(self, before: int, finished: bool) -> Callable[[], None] | None:
+        """Returns a function that runs the hooks that are due since version `before`, if any."""
         now, before = (version // self._session.site.stride for version in (self.version, before))
         due = [
             hook
@@ -464,7 +478,8 @@ class Worker:
 
     def _run_hooks(self, hooks: list[SyncHook], sync: Sync) -> None:
         modes = [(module, module.training) for module in sync.model.modules()]
-        generators, self._in_hook = random_state(), True
+        generators = random_state()
+        self._in_hook = True
         try:
             sync.model.eval()
             with torch.no_grad():
@@ -478,6 +493,7 @@ class Worker:
                 module.training = mode
 
     def _read_with(self, reader: Reader[Any], framework: str = "") -> None:
+        """Makes `reader` the source of batches, and returns it to its place after a restart."""
         self._reader = reader
         if self._session.resume:
             self._session.resume.seek(reader, framework)

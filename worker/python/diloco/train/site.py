@@ -16,7 +16,8 @@ from .._base.log import logger
 from .._base.pulse import Activity
 from .._base.ranks import Ranks
 from .._model.optimizers import Optimizers
-from .._worker.session import Options, Session
+from .._worker.session import Session
+from .._worker.session_options import Options
 from .architecture import (
     Description,
     UsageError,

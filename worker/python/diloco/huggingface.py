@@ -1,4 +1,8 @@
-"""Joins a run from Hugging Face's Trainer, or from one that derives from it, such as TRL's."""
+"""Joins a run from Hugging Face's Trainer, or from one that derives from it, such as TRL's.
+
+A script either calls `train(trainer)`, which lets the run decide the length and the evaluations, or
+adds `DilocoCallback` and keeps those decisions. `diloco.sft` uses `train`.
+"""
 
 import contextlib
 import dataclasses
@@ -47,7 +51,8 @@ def train(trainer: Any, **options: Unpack[WorkerOptions]) -> Worker:
     if any(isinstance(each, DilocoCallback) for each in callbacks):
         raise DilocoError("train() joins the run by itself; remove DilocoCallback")
     _check_arguments(args)
-    callbacks.insert(0, owner := _Owner(**options))  # The others then see the true length.
+    owner = _Owner(**options)
+    callbacks.insert(0, owner)  # The other callbacks then see the true length.
     try:
         with replaced(args, "max_steps", _ENDLESS), contextlib.closing(owner):
             trainer.train(resume_from_checkpoint=args.resume_from_checkpoint)
@@ -107,8 +112,9 @@ class DilocoCallback(TrainerCallback):
             self._worker._session.repeats.note(FURTHER_PASS)
 
     def on_log(self, args: Any, state: Any, control: Any, **kwargs: Any) -> None:
-        if "train_runtime" in (logs := kwargs["logs"]):
-            # The last event before load_best_model_at_end, whose weights must not be submitted.
+        logs = kwargs["logs"]
+        if "train_runtime" in logs:
+            # load_best_model_at_end follows this event, and its weights must not be submitted.
             self.on_train_end(args, state, control)
         elif self.worker:
             log_metrics(self.worker, {key: logs[key] for key in logs if not _OWN_LOGS.search(key)})
@@ -138,7 +144,7 @@ class DilocoCallback(TrainerCallback):
             self._wrap(trainer.deepspeed, "step", lambda step: session.running and step())
 
     def _report_order(self, layout: Layout) -> None:
-        """A site cannot see whether the others have the same data."""
+        """Says so if sites with the same data would train the same batches, which none can see."""
         args = self._trainer.args
         has_usual_seed = args.data_seed is None and args.seed == TrainingArguments.seed
         if layout.is_stream:  # The warnings of a restart are about what it could not restore.
@@ -156,7 +162,10 @@ class DilocoCallback(TrainerCallback):
         _override(self._worker, owner, name, functools.partial(wrapper, getattr(owner, name)))
 
     def _guarded(self, method: Any, *arguments: Any, **options: Any) -> Any:
-        """Trainer does not tell its callbacks of an exception, and a notebook lives on."""
+        """Calls `method`, and leaves the run if it raises.
+
+        The Trainer does not tell its callbacks of an exception, and a notebook lives on after one.
+        """
         self._depth += 1
         try:
             return method(*arguments, **options)
@@ -190,7 +199,8 @@ class _Owner(DilocoCallback):
         worker, args, site = self._worker, self._trainer.args, self._worker._session.site
         seed = zlib.crc32(f"{site.name} {args.seed} {args.data_seed}".encode())
         set_seed((seed + torch.initial_seed()) % 2**32)  # GRPO's ranks must sample differently.
-        for generator in (parts := Loader(loader, 1)).generators:
+        parts = Loader(loader, 1)
+        for generator in parts.generators:
             generator.manual_seed(seed)
         for sampler in parts.shufflers:
             if hasattr(sampler, "initial_seed"):
@@ -215,13 +225,16 @@ class _Owner(DilocoCallback):
         state.compute_steps(self._trainer.args, length)
 
     def _next_batches(self, method: Any, *arguments: Any) -> Any:
-        """At the end of a stream, the Trainer would ask for batches max_steps times."""
+        """Ends the epoch when a stream has ended, or the Trainer would ask max_steps times."""
         batches, count = method(*arguments)
         self._trainer.control.should_epoch_stop |= not batches
         return batches, count
 
     def _evaluation_period(self) -> int:
-        """All sites must choose the same versions, so their own steps and epochs do not count."""
+        """Returns the number of the current period between two evaluations.
+
+        All sites must choose the same versions, so their own steps and epochs do not count.
+        """
         site = self._worker._session.site
         every = self._trainer.args.eval_steps if self._strategy == "steps" else 0.1
         return int(round((site.run_share if every < 1 else site.run_step) / every, 9))
@@ -239,9 +252,10 @@ class _Owner(DilocoCallback):
 
 
 def _trainer_of(state: Any) -> Any:
-    """A callback is not given its Trainer, which is the caller that owns this state."""
+    """Finds the Trainer that owns `state` among the callers, since a callback is not given it."""
     for frame, _ in traceback.walk_stack(inspect.currentframe()):
-        if isinstance(caller := frame.f_locals.get("self"), Trainer) and caller.state is state:
+        caller = frame.f_locals.get("self")
+        if isinstance(caller, Trainer) and caller.state is state:
             return caller
     raise DilocoError("DilocoCallback needs a transformers.Trainer; use diloco.Worker")
 

@@ -1,4 +1,4 @@
-"""Joins a run from Lightning's Trainer."""
+"""Joins a run from Lightning's Trainer, to which a script adds `DilocoCallback`."""
 
 import itertools
 import math
@@ -192,6 +192,8 @@ class _Epochs:
 
 
 class _SizedEpochs(_Epochs):
+    """Stands in for a loader that has a length."""
+
     def __len__(self) -> int:
         return len(self._loader)
 

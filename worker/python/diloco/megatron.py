@@ -96,11 +96,12 @@ def _unsupported(chunks: list[Any], members: list[Any]) -> dict[str, object]:
 
 
 def _as_shard(entry: Any) -> Shard:
-    """Megatron stacks layers and experts in leading dimensions, which become part of the name."""
+    """Converts a ShardedTensor. Its leading dimensions of layers and experts join the name."""
     name, stacked = entry.key, entry.prepend_axis_num
     for index in entry.global_offset[:stacked]:
         name, found = _STACK.subn(rf"\g<0>{index}.", name, count=1)
-        name += f".{index}" * (not found)
+        if not found:
+            name += f".{index}"
     return Shard(name, entry.global_shape[stacked:], entry.global_offset[stacked:], entry.data)
 
 

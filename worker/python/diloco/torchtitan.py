@@ -59,6 +59,8 @@ def train(trainer: Any, **options: Unpack[WorkerOptions]) -> Worker:
 
 
 class _Worker(FrameworkWorker):
+    """The worker of `train`, whose inner step is one call of the Trainer's `train_step`."""
+
     def __init__(self, trainer: Any, options: Any) -> None:
         self._trainer, self._engine = trainer, trainer.engine
         # Each rank logs the tokens of the whole step.

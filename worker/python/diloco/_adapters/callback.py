@@ -1,4 +1,7 @@
-"""What the callbacks for training frameworks share."""
+"""What the callbacks for Hugging Face's and Lightning's Trainers share.
+
+A callback has no `with` block, so it calls `enter` when training begins and `leave` when it ends.
+"""
 
 import os
 import threading
@@ -17,7 +20,7 @@ _entered: dict[tuple[int, int], Worker] = {}
 
 
 def enter(worker: Worker) -> None:
-    """A thread runs one training loop at a time."""
+    """Joins the run, after ending any worker that this thread's last training has left behind."""
     key = os.getpid(), threading.get_ident()
     if earlier := _entered.pop(key, None):
         earlier.__exit__(DilocoError)
@@ -37,12 +40,16 @@ def log_metrics(worker: Worker, metrics: Mapping[str, object]) -> None:
 
 
 def leave_data_alone(worker: Worker, reason: str, is_fault: bool = False) -> None:
+    """Keeps a restart from moving the loader, and gives the reason for its report."""
     if worker._session.resume:
         worker._session.resume.leave_data_alone(reason, is_fault)
 
 
 def leave(worker: Worker, failure: type[BaseException] | None, limits: str) -> None:
-    """`limits` names the framework's settings that can end training early."""
+    """Leaves the run, and warns if training has ended before the run.
+
+    `limits` names the framework's settings that can end training early.
+    """
     for key in [key for key, entered in _entered.items() if entered is worker]:
         del _entered[key]
     early = worker._cleanup is not None and failure is None

@@ -1,4 +1,8 @@
-"""What the adapters for torchtitan, Megatron-Core and DeepSpeed share."""
+"""What the adapters for torchtitan, Megatron-Core and DeepSpeed share.
+
+Each adapter derives its worker from `FrameworkWorker`, and reads the framework's private objects
+through `inspected`. Other adapters also use `replaced`.
+"""
 
 import contextlib
 from collections.abc import Callable, Iterator
@@ -58,9 +62,10 @@ def replaced(owner: object, name: str, value: object) -> Iterator[None]:
 
 
 class FrameworkWorker(Worker):
-    """An inner step is a call of the framework's own method, and not of the optimiser in it.
+    """A `Worker` whose inner step is a call of the framework's own method, not of an optimiser.
 
-    A framework may step its optimiser several times, or copy weights afterwards.
+    A framework may step its optimiser several times, or copy weights afterwards. A subclass names
+    the method in `_step_method`, and implements `_set_rates` and `_end_step`.
     """
 
     _step_method: tuple[object, str]
@@ -74,7 +79,7 @@ class FrameworkWorker(Worker):
         raise NotImplementedError
 
     def _schedule_step(self, steps: int) -> int:
-        """The number of the coming step, from 0, if the run is a schedule of so many steps."""
+        """Returns the number of the coming step, from 0, in a schedule of `steps` for the run."""
         return max(0, round(self.progress * steps) - 1)
 
     def _observe_steps(self, cleanup: contextlib.ExitStack) -> None:

@@ -10,10 +10,15 @@ from .frameworks import replaced
 
 
 class TrainerSchedule:
-    """Covers the schedules of transformers and DeepSpeed's warm-ups, and warns of any other."""
+    """Moves the Trainer's schedule to the run's progress.
+
+    The callback in huggingface.py calls `follow` before each step. This covers the schedules of
+    transformers and DeepSpeed's warm-ups, and warns of any other.
+    """
 
     def __init__(self, trainer: Any, session: Session) -> None:
-        self.step = self._length = 0  # The coming step's number, and the number of all steps.
+        self.step = 0  # The number of the coming step.
+        self._length = 0  # The schedule was last built for so many steps.
         self._trainer, self._session = trainer, session
         self._own = getattr(trainer.lr_scheduler, "scheduler", trainer.lr_scheduler)
         function = getattr(getattr(self._own, "lr_lambdas", [None])[0], "func", None)
@@ -45,6 +50,7 @@ class TrainerSchedule:
             own.step()
 
     def _shapes(self, length: int) -> Any:
+        """Returns the schedule's functions, built again for a run of `length` steps."""
         if self._is_trainers:
             with replaced(self._trainer, "lr_scheduler", None):
                 self._trainer.create_scheduler(length, self._own.optimizer)

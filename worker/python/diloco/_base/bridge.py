@@ -1,4 +1,8 @@
-"""Starts diloco-bridge and talks to it. bridge/README.md lists the messages."""
+"""Starts diloco-bridge, the native process that speaks to the coordinator, and talks to it.
+
+The session has one `Bridge` on each rank. `diloco.sft` and `diloco.train` also start one briefly,
+to ask about the run before they join. bridge/README.md lists the messages.
+"""
 
 import contextlib
 import ctypes
@@ -27,7 +31,7 @@ _EXIT_SECONDS = 4
 _CONNECTING = "connecting"
 _MFD_CLOEXEC = 1
 _LEVELS = {"D": logging.DEBUG, "I": logging.INFO, "W": logging.WARNING, "E": logging.ERROR}
-_still_pinned: list[torch.Tensor] = []
+_still_pinned: list[torch.Tensor] = []  # These windows cannot be unpinned, so they stay mapped.
 
 
 def log_entry(line: bytes) -> tuple[int, str, Message]:
@@ -35,7 +39,7 @@ def log_entry(line: bytes) -> tuple[int, str, Message]:
     try:
         entry = json.loads(line)
         return _LEVELS[entry["level"][0].upper()], entry["message"], entry
-    except (ValueError, LookupError, TypeError):  # From the loader or a library.
+    except (ValueError, LookupError, TypeError):  # The loader or a library has written it.
         return logging.ERROR, line.decode(errors="replace").strip(), {"fields": {}}
 
 
@@ -52,10 +56,18 @@ def _cuda() -> Any:
 
 
 class Bridge:
-    """The socket and the memory have no names, so nothing outlives the two processes."""
+    """One running diloco-bridge.
+
+    The owner alternates `send` and `receive`, moves values through `window`, which is shared
+    memory, and ends with `close`. One thread passes the bridge's log on, and another answers its
+    pulses. The socket and the memory have no names, so nothing outlives the two processes.
+    """
 
     def __init__(self, environment: dict[str, str], activity: Activity, rank: int | None) -> None:
-        """`environment` has the secrets, which no command line may. A lone process has no rank."""
+        """Starts the bridge. `rank` is None in a worker that has only one process.
+
+        `environment` has the secrets, which must not appear on a command line.
+        """
         program = find_program("diloco-bridge")
         with contextlib.ExitStack() as passed:
             try:
@@ -73,7 +85,7 @@ class Bridge:
             self._pulses, pulses = socket.socketpair(type=socket.SOCK_SEQPACKET)
             passed.enter_context(pulses)
             for end in (self._socket, theirs):
-                end.setblocking(True)  # Whatever socket.setdefaulttimeout says.
+                end.setblocking(True)  # The script may have called socket.setdefaulttimeout.
             if logger.isEnabledFor(logging.DEBUG):
                 environment = {**environment, "DILOCO_BRIDGE_DEBUG": "1"}
             self._process = subprocess.Popen(
@@ -127,6 +139,7 @@ class Bridge:
             self._socket.sendall(json.dumps(message).encode() + b"\n", socket.MSG_NOSIGNAL)
 
     def receive(self) -> Message:
+        """Returns the bridge's next message, or raises DilocoError if the bridge has failed."""
         try:
             with self._activity.waiting():
                 line = self._lines.readline()
@@ -156,7 +169,10 @@ class Bridge:
             self._process.send_signal(signal.SIGUSR1)
 
     def drain(self) -> None:
-        """Unlike SIGTERM, this does no harm if a scheduler has signalled the bridge too."""
+        """Asks the bridge to submit its steps and leave.
+
+        Unlike SIGTERM, this does no harm if a scheduler has signalled the bridge too.
+        """
         assert self._process.stdin
         with contextlib.suppress(BrokenPipeError, ValueError):
             os.write(self._process.stdin.fileno(), b"\n")
@@ -189,6 +205,7 @@ class Bridge:
         return error
 
     def _verdict(self) -> DilocoError | None:
+        """Returns the error that the bridge's exit code stands for, if it has failed."""
         if not (code := self._process.returncode):
             return None
         cause = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"

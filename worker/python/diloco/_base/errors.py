@@ -1,4 +1,4 @@
-"""The package's exceptions."""
+"""The package's exceptions, of which users catch `DilocoError` and `TemporaryDilocoError`."""
 
 import enum
 
@@ -15,7 +15,7 @@ class DilocoError(RuntimeError):
     """The model cannot join the run, or the worker cannot continue in it."""
 
     _cause = 0
-    _exit_code = 1  # The one with which diloco-worker would end.
+    _exit_code = 1  # diloco-worker would end with this code.
 
 
 class TemporaryDilocoError(DilocoError):
@@ -25,6 +25,7 @@ class TemporaryDilocoError(DilocoError):
 
 
 def caused(message: str, cause: int = 0, is_temporary: bool = False) -> DilocoError:
+    """Returns the exception for a failure that the bridge reports, with its `Cause` if any."""
     error = (TemporaryDilocoError if is_temporary else DilocoError)(message)
     error._cause = cause
     return error

@@ -1,4 +1,7 @@
-"""Moves boxes of values between the ranks, each straight to the rank that needs it."""
+"""Moves blocks of values between the ranks, each straight to the rank that needs it.
+
+`Parameters` uses this to copy between shards and windows, and `Flattener` to collect a matrix.
+"""
 
 import math
 from collections import defaultdict
@@ -14,10 +17,11 @@ _MOST_BUFFERED = 1 << 24  # A rank sends and receives about this many values at 
 
 
 class Exchange:
-    """Two ranks must list the boxes that pass between them in the same order.
+    """One all-to-all exchange. Each rank lists its part with `send` and `receive`, and calls `run`.
 
-    The values travel in fp32 on `device`, and so over the default process group unless that is the
-    CPU. What a rank sends to itself is not buffered.
+    Two ranks must list the blocks that pass between them in the same order. The values travel in
+    fp32 on `device`, and so over the default process group unless that is the CPU. What a rank
+    sends to itself is not buffered.
     """
 
     def __init__(self, ranks: Ranks, device: torch.device) -> None:
@@ -33,7 +37,7 @@ class Exchange:
         self._awaited[rank].append((shape, store))
 
     def run(self) -> None:
-        """Every rank must call this."""
+        """Moves all the listed values. Every rank must call this."""
         own, size = self._ranks.rank, self._ranks.size
         pairs = zip(self._sent.pop(own, ()), self._awaited.pop(own, ()), strict=True)
         for values, (_, store) in pairs:
@@ -44,21 +48,26 @@ class Exchange:
         for rank, awaited in self._awaited.items():
             into[rank] = sum(math.prod(shape) for shape, _ in awaited)
         # A value goes to each of its replicas, so the sum may be many windows.
-        turns = min(size, math.ceil(self._ranks.most(max(sum(out), sum(into))) / _MOST_BUFFERED))
+        busiest = self._ranks.most(max(sum(out), sum(into)))
+        turns = min(size, math.ceil(busiest / _MOST_BUFFERED))
         for turn in range(turns):
-            is_due = [(own + rank) % turns == turn for rank in range(size)]
+            peers = {rank for rank in range(size) if (own + rank) % turns == turn}
             self._run_turn(
-                *([n * due for n, due in zip(each, is_due, strict=True)] for each in (out, into))
+                [out[rank] if rank in peers else 0 for rank in range(size)],
+                [into[rank] if rank in peers else 0 for rank in range(size)],
             )
 
     def _run_turn(self, out: list[int], into: list[int]) -> None:
-        sent, at = torch.empty(sum(out), dtype=torch.float32, device=self._device), 0
-        for values in (each for rank, n in enumerate(out) if n for each in self._sent[rank]):
+        """Exchanges with the ranks whose counts in `out` and `into` are not 0."""
+        blocks = [each for rank, count in enumerate(out) if count for each in self._sent[rank]]
+        sent = torch.empty(sum(out), dtype=torch.float32, device=self._device)
+        at = 0
+        for values in blocks:
             sent[at : at + values.numel()].view(values.shape).copy_(values)
             at += values.numel()
-        received, at = self._ranks.all_to_all(sent, out, into), 0
-        for shape, store in (
-            each for rank, n in enumerate(into) if n for each in self._awaited[rank]
-        ):
+        received = self._ranks.all_to_all(sent, out, into)
+        awaited = [each for rank, count in enumerate(into) if count for each in self._awaited[rank]]
+        at = 0
+        for shape, store in awaited:
             store(received[at : at + math.prod(shape)].view(shape))
             at += math.prod(shape)

@@ -1,4 +1,7 @@
-"""Finds where the bridges of a site's ranks can meet."""
+"""Finds the address at which the bridges of a site's ranks can meet.
+
+The session adds the result of `placement` to each rank's first message to its bridge.
+"""
 
 import contextlib
 import fcntl
@@ -16,7 +19,10 @@ _ADDRESS_IN_IFREQ = slice(20, 24)
 
 
 def placement(ranks: Ranks) -> Message:
-    """Every rank must call this. Only the leader's result has the address of its host."""
+    """Returns this rank's number, its neighbours on the machine, its address and a shared secret.
+
+    Every rank must call this. The bridges meet at the address in the leader's result.
+    """
     machines = ranks.collect(_machine())
     local = machines.count(machines[ranks.rank])
     host = "127.0.0.1" if local == ranks.size else _gloo_address()
@@ -27,7 +33,7 @@ def placement(ranks: Ranks) -> Message:
 
 
 def _machine() -> list[str]:
-    """This is equal in processes that share their loopback interface."""
+    """Returns an identifier that is equal in processes that share their loopback interface."""
     try:
         return [
             os.readlink("/proc/self/ns/net"),
@@ -38,7 +44,7 @@ def _machine() -> list[str]:
 
 
 def _gloo_address() -> str:
-    """Chooses as Gloo does, through which the ranks have already reached this host."""
+    """Returns the address that Gloo would choose, at which the ranks have reached this host."""
     if interface := os.environ.get("GLOO_SOCKET_IFNAME", "").partition(",")[0]:
         with contextlib.suppress(OSError), socket.socket() as probe:
             reply = fcntl.ioctl(probe, _SIOCGIFADDR, interface.encode().ljust(256, b"\0"))

@@ -1,4 +1,4 @@
-"""Finds the native programs that the package starts."""
+"""Finds the native programs that `Bridge`, `Coordinator` and the doctor start."""
 
 import os
 import sys
@@ -8,7 +8,7 @@ from .errors import DilocoError
 
 
 def find_program(name: str) -> Path:
-    """The wheel's program, or in a checkout the one that was built there."""
+    """Returns the path of the wheel's program, or in a checkout the one that was built there."""
     roots = sys.modules["diloco"].__path__  # An editable install has two.
     installed = [Path(root, part) for root in roots for part in ("bin", "libexec/diloco")]
     built = (

@@ -1,4 +1,7 @@
-"""A rank's half of the supervision between it and its bridge. bridge/rank_watch.h is the other."""
+"""Answers the bridge's pulses, by which a rank and its bridge notice that the other hangs.
+
+A thread of `Bridge` runs `answer_pulses`. bridge/rank_watch.h is the other half.
+"""
 
 import contextlib
 import socket
@@ -8,7 +11,11 @@ _TICK_SECONDS = 0.2
 
 
 class Activity:
-    """What the training thread is doing. One other thread may call `report`."""
+    """What the training thread is doing, so that the bridge can tell a wait from a hang.
+
+    The training thread marks its waits and its long work. The thread that answers pulses calls
+    `report`.
+    """
 
     def __init__(self) -> None:
         self.is_waiting = self.is_stopping = False
@@ -41,7 +48,10 @@ class Activity:
 
 
 def answer_pulses(link: socket.socket, activity: Activity) -> tuple[float, bool]:
-    """Returns island.timeout, or 0 if no pulse came, and whether the bridge is silent but there."""
+    """Answers until the bridge ends or falls silent.
+
+    It returns island.timeout, or 0 if no pulse came, and whether the bridge is silent but alive.
+    """
     timeout = silence = 0.0
     while not timeout or silence < timeout:
         try:

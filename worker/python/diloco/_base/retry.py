@@ -1,4 +1,8 @@
-"""Tells a batch script that a failure may pass, since Python exits with 1 after any exception."""
+"""Tells a batch script that a failure may pass, since Python exits with 1 after any exception.
+
+The script names a file in DILOCO_RETRY_FILE. `Bridge` and `Ranks` create that file when they raise
+a `TemporaryDilocoError`, and the session removes it when it joins.
+"""
 
 import contextlib
 import os
@@ -15,6 +19,6 @@ def request_retry() -> None:
 
 
 def withdraw_retry() -> None:
-    """A script that joins again has dealt with the failure itself."""
+    """Removes the file, because a script that joins again has dealt with the failure itself."""
     with contextlib.suppress(OSError):
         os.unlink(os.environ.get(_VARIABLE, ""))

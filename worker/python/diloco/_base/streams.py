@@ -1,10 +1,15 @@
-"""Orders the worker's use of the model after the loop's, whichever CUDA streams that uses."""
+"""Makes the session wait for the loop's GPU work, whichever CUDA streams the loop uses."""
 
 import torch
 
 
 class Streams:
-    """A loop that steps on the current stream waits for its GPU only at a sync."""
+    """The CUDA streams of one model.
+
+    The worker calls `note_step` after a step, and `await_step` before it reads the logged loss. The
+    session calls `synchronize` around each sync. A loop that steps on the current stream thus waits
+    for its GPU only at a sync.
+    """
 
     def __init__(self, model: torch.nn.Module) -> None:
         self._model = model

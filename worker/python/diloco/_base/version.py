@@ -1,4 +1,4 @@
-"""The package's release, which CMakeLists.txt defines."""
+"""Finds the package's release for `diloco.__version__`. CMakeLists.txt defines it."""
 
 import contextlib
 import re

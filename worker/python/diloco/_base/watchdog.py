@@ -1,4 +1,7 @@
-"""Says who is waiting for whom, when a worker has made no step for a while."""
+"""Prints who is waiting for whom, when a worker has made no step for a while.
+
+The session keeps a `Watchdog` on rank 0. Other modules use `notify` for their own notices.
+"""
 
 import contextlib
 import logging
@@ -14,7 +17,7 @@ _MOST_SILENT_SECONDS = 600.0
 
 
 def notify(text: str) -> None:
-    """Waiting is no fault, so it is no warning. Python's default logging would hide it, though."""
+    """Shows a notice that is no warning, even under Python's default logging, which hides INFO."""
     if logger.isEnabledFor(logging.INFO) and logger.hasHandlers():
         logger.info("%s", text)
     elif logger.level <= logging.INFO and sys.stderr:
@@ -23,13 +26,17 @@ def notify(text: str) -> None:
 
 @contextlib.contextmanager
 def waiting_for(whom: str, advice: str) -> Iterator[None]:
-    """Reports a block that takes long."""
+    """Prints `advice` from time to time if the block takes long."""
     with contextlib.closing(Watchdog(lambda: advice, whom)):
         yield
 
 
 class Watchdog:
-    """`status` explains a wait."""
+    """A thread that reports a long wait, or a long pause between steps, at growing intervals.
+
+    The owner calls `begin` whenever the turn passes between the loop and the run, and `close` at
+    the end. `status` returns the reason for the current wait.
+    """
 
     def __init__(self, status: Callable[[], str], whom: str = "the run") -> None:
         self._whom = whom

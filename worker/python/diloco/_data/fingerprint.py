@@ -1,4 +1,7 @@
-"""Digests by which a restarted worker recognises a batch."""
+"""Digests by which a restarted worker recognises a batch.
+
+`Reader` takes them of each epoch's first batch, and `seek` compares them after a restart.
+"""
 
 import dataclasses
 import hashlib
@@ -9,7 +12,7 @@ import torch
 
 from .._model.tensors import local_part
 
-_MOST_ELEMENTS = 4096  # Of one tensor.
+_MOST_ELEMENTS = 4096  # A digest covers at most so many elements of each tensor.
 
 
 def batch_digest(batch: object) -> str:

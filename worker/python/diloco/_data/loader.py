@@ -1,4 +1,8 @@
-"""What can be learnt of a loader without reading from it."""
+"""Inspects the user's data loader without reading from it.
+
+`Worker.batches` and the adapters wrap their loader in a `Loader`. `Reader` uses the samplers and
+generators that it finds to repeat an epoch's order, and `seek` compares layouts after a restart.
+"""
 
 import contextlib
 import itertools
@@ -12,7 +16,7 @@ from torch.utils.data import DataLoader, Dataset, DistributedSampler, IterableDa
 # The usual attributes by which loaders, samplers and datasets hold one another. They may be
 # properties, which vars() does not list.
 _LINKS = ("base_dataloader", "batch_sampler", "sampler", "dataset", "data_source")
-_MOST_LINKS = 8  # From the loader to the innermost dataset.
+_MOST_LINKS = 8  # The search follows at most so many links from the loader inwards.
 # The samplers of these packages keep no position between two iterations.
 _KNOWN_PACKAGES = ("torch", "torchdata", "accelerate")
 
@@ -27,8 +31,8 @@ class Layout:
     processes: int = 0
     is_stream: bool = False
     length: int | None = None
-    sampler: str = ""  # Its class and its own seed.
-    seeds: tuple[int, ...] = ()  # Of the loader's torch.Generators.
+    sampler: str = ""  # The sampler's class and its own seed.
+    seeds: tuple[int, ...] = ()  # The seeds of the loader's torch.Generators.
 
     @property
     def stride(self) -> int:
@@ -122,7 +126,7 @@ def _has_shuffle_buffer(value: object) -> bool:
 
 
 def _parts(source: Any, seen: dict[int, object], links: int) -> Iterator[Any]:
-    """The loader and the samplers and datasets in it, from the outside in."""
+    """Yields the loader and the samplers and datasets in it, from the outside in."""
     if source is None or id(source) in seen or links < 0:
         return
     seen[id(source)] = source

@@ -1,4 +1,9 @@
-"""The places in the data that a worker may restart from, in one file for each rank and place."""
+"""Stores the places in the data that a worker may restart from.
+
+A mark is a file with one rank's `Place` at one position, which is the number of tokens that the
+worker had trained on. `Resume` writes a mark at each update and checkpoint, because the run decides
+later from which of them a restart continues.
+"""
 
 import dataclasses
 from pathlib import Path
@@ -14,6 +19,7 @@ _MOST_MARKS = 32
 
 
 def load_saved(path: Path) -> dict[str, Any]:
+    """Reads a mark or a state file, and refuses one that a newer release has written."""
     saved: dict[str, Any] = torch.load(path, "cpu", weights_only=True)
     if saved.get("format", 1) > FORMAT:
         raise ValueError(f"{path.name} has format {saved['format']}; install a newer release")
@@ -21,7 +27,7 @@ def load_saved(path: Path) -> dict[str, Any]:
 
 
 class Marks:
-    """A position is the number of tokens that the worker had trained on."""
+    """One rank's marks in a directory: their paths, their contents, and the search for one."""
 
     def __init__(self, directory: Path, rank: int, ranks: int) -> None:
         self._directory = directory

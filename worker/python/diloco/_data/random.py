@@ -1,4 +1,7 @@
-"""The states of the global random generators of PyTorch's CPU, Python and NumPy."""
+"""Saves and sets the global random generators of PyTorch's CPU, Python and NumPy.
+
+`Reader` needs their states to repeat a shuffled order. `Worker` restores them after a sync hook.
+"""
 
 import random
 from typing import Any
@@ -10,7 +13,7 @@ RandomState = tuple[torch.Tensor, Any, Any]
 
 
 def random_state() -> RandomState:
-    """The result holds only values that `torch.load` accepts without unpickling classes."""
+    """Returns all three states, as values that `torch.load` accepts without unpickling classes."""
     return with_numpy(quick_random_state())
 
 
@@ -20,6 +23,7 @@ def quick_random_state() -> RandomState:
 
 
 def with_numpy(state: RandomState) -> RandomState:
+    """Returns `state` with NumPy's current state added, if that is the usual generator."""
     numpy_state: Any = np.random.get_state(legacy=False)
     if numpy_state["bit_generator"] == "MT19937":
         key = numpy_state["state"]["key"]

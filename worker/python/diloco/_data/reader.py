@@ -1,4 +1,8 @@
-"""Goes through a loader epoch after epoch, and knows how far training has come in it."""
+"""Goes through a loader epoch after epoch, and knows how far training has come in it.
+
+`Worker.batches` yields from `repeated`, and the Trainer adapters put a `Reader` under their
+framework's loader. `Resume` saves the reader's `Place`, and seek.py returns to that place.
+"""
 
 import io
 import itertools
@@ -35,20 +39,22 @@ class Place:
     """How far a loop had trained after a step."""
 
     layout: Layout
-    opening: Start  # Of the first epoch.
-    start: Start  # Of this epoch.
+    opening: Start  # The start of the first epoch.
+    start: Start  # The start of this epoch.
     epoch: int
-    batches: int  # In this epoch.
-    total: int
+    batches: int  # The batches that were used in this epoch.
+    total: int  # The batches that were used in all epochs.
     most_per_step: int  # The most batches that the loop has taken for one step.
-    random: RandomState | None = None  # Before the next batch was read; NumPy's may be later.
+    # The generators before the next batch was read. NumPy's state may be a later one.
+    random: RandomState | None = None
     snapshot: Snapshot | None = None
 
 
 class Reader(Generic[Batch]):
-    """Each iteration is the next epoch of the loader.
+    """Reads a loader for the training loop, and counts the batches that are trained on.
 
-    A framework reads ahead, so the owner calls `use` for each batch that reaches the loop.
+    Each iteration is the next epoch. A framework reads ahead, so the owner calls `use` for each
+    batch that reaches the loop. `note_step` fixes the place after a step, and `place` returns it.
     """
 
     def __init__(
@@ -59,7 +65,10 @@ class Reader(Generic[Batch]):
     ) -> None:
         """`set_epoch` is given if a framework numbers the epochs, and overrides its number."""
         self.loader = loader
-        self.epoch, self.used, self.total, self.most_per_step = -1, 0, 0, 0
+        self.epoch = -1
+        self.used = 0  # The batches of this epoch that have reached the loop.
+        self.total = 0  # The same count over all epochs.
+        self.most_per_step = 0
         self.opening = self.start = Start([], [], None)
         self.is_resumed = False
         self.has_begun_unseen = False  # The first iterator has already drawn its order.
@@ -71,7 +80,7 @@ class Reader(Generic[Batch]):
         self._ahead: list[Batch] = []
         self._is_open = self._is_exhausted = False
         self._stepped: Place | None = None
-        self._snapshots: list[tuple[int, Snapshot]] = []  # Each with its epoch.
+        self._snapshots: list[tuple[int, Snapshot]] = []  # Each snapshot follows its epoch.
         self._can_snapshot = loader.stateful is not None
 
     def __iter__(self) -> Iterator[Batch]:
@@ -87,7 +96,8 @@ class Reader(Generic[Batch]):
         self._since_step += count
 
     def note_step(self) -> None:
-        self.most_per_step, self._since_step = max(self.most_per_step, self._since_step), 0
+        self.most_per_step = max(self.most_per_step, self._since_step)
+        self._since_step = 0
         self._stepped = Place(
             self.loader.layout,
             self.opening,
@@ -99,7 +109,7 @@ class Reader(Generic[Batch]):
         )
 
     def place(self) -> Place | None:
-        """The place after the last step."""
+        """Returns the place after the last step, or None if a restart could not return to it."""
         place = self._stepped
         if place is None or not place.start.batch or place.batches < 0:
             return None
@@ -113,7 +123,8 @@ class Reader(Generic[Batch]):
     def open(self, epoch: int, like: Start | None = None, snapshot: Snapshot | None = None) -> None:
         """Begins an epoch, in the order that `like` had. The next iteration continues it."""
         self._keep_random_state()
-        advance, self.epoch = epoch - max(self.epoch, 0), epoch
+        advance = epoch - max(self.epoch, 0)
+        self.epoch = epoch
         if self._set_epoch is None:
             self._tell_epoch(advance, like)
         elif self.is_resumed:
@@ -131,7 +142,9 @@ class Reader(Generic[Batch]):
         if epoch == 0:
             self.opening = self.start
         self.used, self._ahead = self._read, []
-        self._batches, self._is_open, self._is_exhausted = self._iterate(), True, False
+        self._batches = self._iterate()
+        self._is_open = True
+        self._is_exhausted = False
         # torchdata restores this epoch's order, but not the generator that draws the next one's.
         if saved and self.loader.is_torchdata:
             self._set_generators(saved["generators"])
@@ -148,7 +161,7 @@ class Reader(Generic[Batch]):
         self._set_generators(start.generators)
 
     def peek(self) -> list[Batch]:
-        """The next batch of the open epoch, if there is one."""
+        """Returns a list with the next batch of the open epoch, which is empty at the end."""
         if not self._ahead and (self.limit is None or self._read < self.limit):
             self._fetch()
         return self._ahead[:]
@@ -181,7 +194,7 @@ class Reader(Generic[Batch]):
             self._stepped.random = quick_random_state()
 
     def _take_snapshot(self) -> None:
-        """A snapshot that is ahead of the last step serves a later place."""
+        """Keeps the loader's own state_dict(). One that is ahead serves a later place."""
         if not self._can_snapshot or self._is_exhausted or not self._read:
             return
         buffer = io.BytesIO()
@@ -239,7 +252,8 @@ def _skipped_once(
     for _ in range(reader.total):
         if not may_seek():
             return
-        if len(held) < _MOST_HELD and (more := list(itertools.islice(batches, 1))):
+        more = list(itertools.islice(batches, 1)) if len(held) < _MOST_HELD else []
+        if more:
             held += more
             reader.use()
         if not held:

@@ -1,4 +1,7 @@
-"""Notices that a loop trains on data again, for the script's output and the run's status."""
+"""Notices that a loop trains on data again, for the script's output and the run's status.
+
+The worker and the adapters note a cause, and the session sends it to the bridge with each step.
+"""
 
 import weakref
 from typing import Any
@@ -12,7 +15,10 @@ NOT_RESUMED = "it was restarted with resume=False"
 
 
 class Repeats:
-    """Keeps the latest cause, and prints each cause once if `prints` is set."""
+    """The reasons why one worker's data repeats.
+
+    `cause` is the latest reason. With `prints`, each reason is printed once.
+    """
 
     def __init__(self) -> None:
         self.cause = ""

@@ -1,4 +1,8 @@
-"""Returns a restarted reader to its place, if the data is demonstrably the same."""
+"""Returns a restarted reader to its place, if the data is demonstrably the same.
+
+`Resume` calls `seek` with the saved place. If the loader has changed so that the place means
+nothing, the loader stays as the script has set it up, and the `Outcome` says why.
+"""
 
 import math
 from dataclasses import dataclass, field
@@ -15,12 +19,15 @@ OTHER_BEGINNING = "it does not begin with the same samples as before"
 
 @dataclass
 class Outcome:
+    """The result of `seek`, which `Resume` turns into the warnings of a restart."""
+
     refusal: str = ""  # Why the loader was left as the script has set it up.
-    differences: list[str] = field(default_factory=list)  # From a run without the restart.
+    # How the data will differ from that of a worker that had not restarted.
+    differences: list[str] = field(default_factory=list)
 
 
 def seek(reader: Reader[Any], place: Place, rank: int) -> Outcome:
-    """After a change in the number of ranks, `place` is the one of rank 0."""
+    """Moves the reader to `place`, which after a change in the number of ranks is rank 0's."""
     old, new = place.layout, reader.loader.layout
     if refusal := _obstacle(old, new, reader.loader.stateful is not None):
         return Outcome(refusal)
@@ -34,7 +41,8 @@ def seek(reader: Reader[Any], place: Place, rank: int) -> Outcome:
     elif not _open_as_before(reader, place.opening, is_recut):
         return Outcome(OTHER_BEGINNING)
 
-    outcome, samples = Outcome(), place.batches * old.stride
+    outcome = Outcome()
+    samples = place.batches * old.stride
     has_ended = is_recut and old.length is not None and samples >= old.length == new.length
     wanted = math.inf if has_ended else samples // new.stride
     reader.is_resumed = True
@@ -136,7 +144,7 @@ def replay(reader: Reader[Any], epoch: int, total: int) -> None:
 
 
 def leave_finished_epoch(reader: Reader[Any]) -> None:
-    """A framework takes an epoch without batches for the end of the data."""
+    """Opens the next epoch if this one is used up, which a framework would take for the end."""
     if not reader.peek():
         reader.open(reader.epoch + 1)
         reader.peek()  # This fixes the order, before the framework numbers its first epoch 0.

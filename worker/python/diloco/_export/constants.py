@@ -1,4 +1,8 @@
-"""The file of an export that holds the constants that are not among its weights."""
+"""Writes and loads constants.safetensors, which has the constants that an export's weights lack.
+
+These are the model's integer tables and small frozen weights. `save_initial` attaches the file to
+the initial file, the coordinator copies it into each export, and `load_export` reads it.
+"""
 
 import math
 from pathlib import Path
@@ -20,10 +24,11 @@ _MOST_BYTES = 120 << 20  # This limits the integers, and the floats. An attachme
 
 
 def constants_file(selected: Selected, files: dict[str, str], ranks: Ranks) -> bytes:
-    """Every rank must call this, and only the leader's result is right.
+    """Returns the file's bytes, which are empty if no constant needs it.
 
-    `files` are the export's text files. With a library's configuration among them, the export
-    already has the frozen weights that the library would save.
+    Every rank must call this, and only the leader's result is right. `files` are the export's text
+    files. With a library's configuration among them, the export already has the frozen weights that
+    the library would save.
     """
     exported = ranks.share(set(files))  # The stages of a pipeline may each have other files.
     if "adapter_config.json" in exported:
@@ -33,7 +38,8 @@ def constants_file(selected: Selected, files: dict[str, str], ranks: Ranks) -> b
     frozen = {} if is_pretrained else selected.frozen.catalog.tensors
     if sum(4 * math.prod(whole.shape) for whole in frozen.values()) <= _MOST_BYTES:
         for name, whole in frozen.items():
-            if (chunks := list(selected.frozen.chunks(name))) and ranks.leads:
+            chunks = list(selected.frozen.chunks(name))  # Every rank must take part in reading.
+            if chunks and ranks.leads:
                 tensors[name] = torch.cat(chunks).cpu().view(whole.shape)
     return save(tensors, {"format": "pt"}) if tensors else b""
 
@@ -59,13 +65,14 @@ def _integers(selected: Selected, ranks: Ranks, with_counters: bool) -> dict[str
 
 
 def load_constants(names: Names, directory: Path, frozen: bool) -> None:
-    """Sets those that the model has, unless it trains them or a loop has changed them.
+    """Sets the model's constants from an export, unless it trains them or has changed them.
 
     Floats need `frozen`, because weights that the script has loaded look like random ones.
     """
     if not (directory / CONSTANTS_FILE).exists():
         return
-    saved, replaced, kept = load_file(directory / CONSTANTS_FILE), {}, {}
+    saved = load_file(directory / CONSTANTS_FILE)
+    replaced, kept = {}, {}  # These serve as ordered sets of names.
     for slot in names.slots():
         if has_changed(slot) or slot.held.requires_grad:
             continue

@@ -1,4 +1,9 @@
-"""Writes the file that a run starts from, and loads what the run exports."""
+"""`diloco.save_initial` and `diloco.load_export`, with which a model enters and leaves a run.
+
+The initial file is a safetensors file of the synchronised tensors. It also carries attachments,
+named `diloco.file.NAME`, such as a config.json that the coordinator copies into each export.
+`diloco.sft` and `diloco.train` add attachments of their own through `write_initial`.
+"""
 
 import contextlib
 import json
@@ -106,7 +111,7 @@ def write_initial(
 
 
 def _ranks_of(model: torch.nn.Module, shards: Shards | None, function: str) -> Ranks:
-    """A rank that has the whole model may make the call alone."""
+    """Returns the ranks that must make the call. A rank with the whole model may be alone."""
     has_dtensors = any(isinstance(slot.held, DTensor) for slot in Names(model).slots())
     is_split = has_dtensors or shards is not None or isinstance(model, Stages)
     return Ranks(f"call diloco.{function}", alone=not is_split)
@@ -132,11 +137,12 @@ def _attachments(names: Names, slots: list[Slot], ranks: Ranks) -> Iterator[byte
     frozen = Parameters(names, slots, ranks)
     pieces: dict[str, torch.Tensor] = {}
     for name, whole in frozen.catalog.tensors.items():
-        dtype, size, row = _stored(whole.dtype), math.prod(whole.shape), math.prod(whole.shape[1:])
+        dtype = _stored(whole.dtype)
+        size, row = math.prod(whole.shape), math.prod(whole.shape[1:])
         step = row * max(1, _ATTACHMENT_BYTES // (row * whole.dtype.itemsize))
         for first in range(0, size, step):
             count = min(step, size - first)
-            window = torch.empty(count * ranks.leads, dtype=torch.float32, device="cpu")
+            window = torch.empty(count if ranks.leads else 0, dtype=torch.float32, device="cpu")
             frozen.read([[(name, first, 0, count)]], window)
             if not ranks.leads:
                 continue

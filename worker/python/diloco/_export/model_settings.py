@@ -1,4 +1,9 @@
-"""The settings of a transformers model and its adapters on which the sites must agree."""
+"""The settings of a transformers model and its adapters on which the sites must agree.
+
+Two sites may have the same tensors and still compute different things, for example with another
+`rope_theta`. `save_initial` therefore stores a checksum of each setting, and the session sends its
+own when it joins.
+"""
 
 import contextlib
 import itertools
@@ -29,7 +34,10 @@ _IGNORED = re.compile(
 
 
 def model_settings(selection: Selection, tokenizer: Any = None) -> Settings:
-    """The names sort before those of tensors, since a refusal lists only the first few."""
+    """Returns the settings that affect the outputs, or none for a model of another library.
+
+    Their names sort before those of tensors, since a refusal lists only the first few.
+    """
     if (model := pretrained_model(selection)) is None:
         return {}
     found = _values("Model setting ", getattr(model, "config", None))
@@ -42,7 +50,11 @@ def model_settings(selection: Selection, tokenizer: Any = None) -> Settings:
 
 
 def chat_settings(tokenizer: Any) -> Settings:
-    """Templates agree if they lay out a chat alike, or are equal, since some print the date."""
+    """Returns the tokenizer's chat template as a setting, if it has one.
+
+    Two templates agree if they lay out a chat alike. They also agree if their sources are equal,
+    since some print the date.
+    """
     chat = [{"role": role, "content": "..."} for role in ("user", "assistant")]
     with contextlib.suppress(Exception):  # There is no template, or it needs other input.
         text = tokenizer.apply_chat_template(chat, tokenize=False)
@@ -51,7 +63,10 @@ def chat_settings(tokenizer: Any) -> Settings:
 
 
 def admit_added_end_tokens(settings: Settings) -> None:
-    """Also matches a run that lacks up to two: a trainer adds the tokenizer's and the turn's."""
+    """Lets the settings also match a run that lacks up to two of this site's end tokens.
+
+    A trainer adds the tokenizer's end token, and the one that ends a turn.
+    """
     own = settings[END_TOKENS]["value"]
     for added in itertools.product(own, repeat=2):
         settings[END_TOKENS][str([token for token in own if token not in added])] = True

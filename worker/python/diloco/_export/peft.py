@@ -1,4 +1,8 @@
-"""Asks PEFT which tensors it would save of a model, under which names, and with which files."""
+"""Asks PEFT which tensors it would save of a model, under which names, and with which files.
+
+pretrained.py calls `adapter_files` for a model with an adapter, so that the coordinator can write
+exports that PEFT loads.
+"""
 
 import copy
 import json
@@ -18,7 +22,7 @@ Tensors = dict[str, torch.Tensor]
 
 
 class NotExportableError(Exception):
-    """Says why a library cannot load the export."""
+    """A library could not load the run's exports. The message gives the reason."""
 
 
 def adapter_files(model: Any, selection: Selection) -> tuple[dict[str, str], list[Slot]]:
@@ -83,7 +87,10 @@ def _save_wrapped(model: Any, stand_ins: Tensors, directory: Path) -> Tensors:
 
 
 def _save_added(model: Any, stand_ins: Tensors, directory: Path) -> Tensors:
-    """For transformers' add_adapter. Its save_pretrained would wait for the other ranks."""
+    """Saves an adapter from transformers' add_adapter.
+
+    The model's save_pretrained would wait for the other ranks, so this avoids it.
+    """
     name = _active_adapter(model)
     copy.deepcopy(model.peft_config[name]).save_pretrained(str(directory))
     saved = model.get_adapter_state_dict(name, state_dict=stand_ins)
@@ -91,7 +98,7 @@ def _save_added(model: Any, stand_ins: Tensors, directory: Path) -> Tensors:
 
 
 def _source(key: str, values: torch.Tensor, slots: list[Slot], selection: Selection) -> Slot:
-    """The tensor that was saved under that key. Prompt tuning saves a copy of the real one."""
+    """Returns the slot that was saved under `key`. Prompt tuning saves a copy of the tensor."""
     first = values.flatten()[:1].tolist()
     tag = first[0] - _FIRST_TAG if first else -1
     if 0 <= tag < len(slots) and values.shape == selection.whole_shape(slots[int(tag)]):

@@ -1,4 +1,8 @@
-"""The files with which transformers and PEFT load an export."""
+"""Collects the files with which transformers and PEFT load an export.
+
+`save_initial` attaches the result of `pretrained_files` to the initial file: the configuration, the
+tokenizer and any frozen weights that the library expects.
+"""
 
 import copy
 import math
@@ -62,14 +66,15 @@ def pretrained_files(selection: Selection, tokenizer: Any) -> tuple[dict[str, st
         )
         return files, []
     if generation := copy.deepcopy(getattr(model, "generation_config", None)):
-        if len(tokens := end_tokens(model, tokenizer)) > len(end_tokens(model)):
+        tokens = end_tokens(model, tokenizer)
+        if len(tokens) > len(end_tokens(model)):
             generation.eos_token_id = tokens
         files["generation_config.json"] = generation.to_json_string()
     return files | described, frozen
 
 
 def pretrained_model(selection: Selection) -> Any:
-    """The PEFT or transformers model inside any wrappers, or None."""
+    """Returns the PEFT or transformers model inside any wrappers, or None."""
     classes = {"peft": "PeftModel", "transformers.modeling_utils": "PreTrainedModel"}
     # A library that nobody has imported has made no model.
     kinds = [getattr(sys.modules.get(library), name, ()) for library, name in classes.items()]
@@ -82,7 +87,7 @@ def has_adapter(model: Any) -> bool:
 
 
 def end_tokens(model: Any, tokenizer: Any = None) -> list[int]:
-    """The tokens that end generation. A Trainer adds its tokenizer's when training begins."""
+    """Returns the tokens that end generation, with the tokenizer's, which a Trainer would add."""
     own = getattr(getattr(model, "generation_config", None), "eos_token_id", None)
     added = getattr(getattr(tokenizer, "tokenizer", tokenizer), "eos_token_id", None)
     tokens = [added, *own] if isinstance(own, list | tuple) else [added, own]

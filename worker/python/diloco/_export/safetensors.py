@@ -1,4 +1,8 @@
-"""Writes a safetensors file piece by piece, so that no rank needs a whole tensor."""
+"""Writes the initial file for `save_initial`, in the safetensors format.
+
+The safetensors library needs all tensors in memory. This writer takes them piece by piece, so that
+no rank ever holds a whole tensor.
+"""
 
 import json
 import math
@@ -17,6 +21,8 @@ _DTYPES = {torch.float32: "F32", torch.bfloat16: "BF16", torch.float16: "F16", t
 
 
 class Entry(NamedTuple):
+    """One tensor of the file, whose values are read only when they are written."""
+
     dtype: torch.dtype
     shape: tuple[int, ...]
     chunks: Iterator[torch.Tensor]  # Reading these may need every rank.
@@ -31,7 +37,8 @@ def write_safetensors(
     end = 0
     for name in names:
         dtype, shape, _ = entries[name]
-        start, end = end, end + math.prod(shape) * dtype.itemsize
+        start = end
+        end = start + math.prod(shape) * dtype.itemsize
         header[name] = {"dtype": _DTYPES[dtype], "shape": shape, "data_offsets": [start, end]}
     text = json.dumps(header, separators=(",", ":"), ensure_ascii=False).encode()
     text += b" " * (-len(text) % 8)

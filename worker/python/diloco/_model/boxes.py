@@ -1,4 +1,8 @@
-"""The geometry of shards: boxes in a tensor, their intersections, and the holes between them."""
+"""The geometry of shards: boxes in a tensor, their intersections, and the holes between them.
+
+A box is a rectangular block of a tensor. The bridge asks for ranges of a flattened tensor, which
+`range_boxes` cuts into boxes. The catalog intersects those with the boxes that the ranks hold.
+"""
 
 import math
 from collections.abc import Iterator, Sequence
@@ -52,7 +56,10 @@ def range_boxes(shape: Index, first: int, end: int) -> Iterator[tuple[Box, int]]
 
 
 class Boxes:
-    """Some boxes of one tensor. There may be thousands, so they are compared as arrays."""
+    """A set of boxes in one tensor, which can be searched for intersections and holes.
+
+    There may be thousands, so they are compared as arrays.
+    """
 
     def __init__(self, boxes: Sequence[Box], shape: Index) -> None:
         self.boxes = boxes
@@ -70,6 +77,7 @@ class Boxes:
         ]
 
     def overlap(self) -> tuple[Box, Box] | None:
+        """Returns two boxes that overlap, if there are any."""
         for number, box in enumerate(self.boxes):
             for other, _ in self.meeting(box):
                 if other != number:

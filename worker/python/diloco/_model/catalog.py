@@ -1,4 +1,8 @@
-"""Which rank holds which part of each tensor. Every rank derives the same from all the lists."""
+"""The table of which rank holds which part of each of the run's tensors.
+
+`Parameters` collects every rank's list of parts and builds the same `Catalog` on each rank. It then
+asks the catalog where the values of a range are.
+"""
 
 import functools
 from collections.abc import Iterator
@@ -23,12 +27,17 @@ class Part(NamedTuple):
 
 
 class Holder(NamedTuple):
+    """One rank's shard that holds a box."""
+
     rank: int
     number: int  # The shard's place in that rank's list.
 
 
 class Piece(NamedTuple):
-    """A box that some ranks hold. It lies in `run`, which is contiguous."""
+    """The intersection of a requested range with a box that some ranks hold.
+
+    It lies in `run`, which is a contiguous box of that range.
+    """
 
     holders: list[Holder]  # These are in the order of the ranks.
     box: Box
@@ -63,7 +72,11 @@ class Whole:
 
 
 class Catalog:
-    """Raises DilocoError unless the ranks' parts cover each tensor, and are equal or disjoint."""
+    """All of the run's tensors by name, each with the holders of its boxes.
+
+    The constructor raises DilocoError unless the ranks' parts cover each tensor, and any two parts
+    are equal or disjoint.
+    """
 
     def __init__(self, lists: list[list[Part]]) -> None:
         self.tensors: dict[str, Whole] = {}
@@ -88,8 +101,9 @@ class Catalog:
                     "unless one is a copy of master weights"
                 )
             if hole:
+                what = f"master weights for {name}" if whole.masters else name
                 raise DilocoError(
-                    f"no rank holds {'master weights for ' * bool(whole.masters)}{name}{hole}; "
+                    f"no rank holds {what}{hole}; "
                     f"the shards of all ranks must cover its shape {list(whole.shape)}"
                 )
 

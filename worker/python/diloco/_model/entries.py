@@ -1,4 +1,8 @@
-"""Sorts the entries of a model's state_dict(), and notices when a constant changes."""
+"""Sorts the entries of a model's state_dict(), and notices when a constant changes.
+
+An entry is synchronised if the run averages it. It is constant if all sites have the same values
+and never change them. Otherwise it is local, and `Resume` saves it for a restart.
+"""
 
 import weakref
 from typing import Literal
@@ -24,7 +28,11 @@ def has_changed(slot: Slot) -> bool:
 
 
 class Entries:
-    """Every rank makes the same calls. A constant that changes on any rank becomes local."""
+    """The treatment of each entry, which `Worker.entries` shows.
+
+    The session calls `check` at each sync, and `Resume` calls `note_step` after each step. Every
+    rank makes the same calls. A constant that changes on any rank becomes local.
+    """
 
     def __init__(self, selection: Selection, ranks: Ranks) -> None:
         self._ranks = ranks
@@ -47,7 +55,7 @@ class Entries:
                 self.unchanged[slot.name] = _Watch(slot, is_constant and slot.kind != "buffer")
         for name in extra_state_owners(selection):
             self.treatments[name] = "local"
-        self._has_any = ranks.most(bool(self.unchanged))
+        self._has_any = ranks.any(bool(self.unchanged))
 
     def note_step(self) -> None:
         self.late.clear()
@@ -62,9 +70,9 @@ class Entries:
             watch.may_be_late = False
 
     def check(self, in_full: bool = False) -> bool:
-        """Returns whether a further tensor has changed."""
+        """Makes the watched tensors that have changed local, and returns whether there were any."""
         own = [name for name, watch in self.unchanged.items() if watch.differs(in_full)]
-        if not (self._has_any and self._ranks.most(bool(own))):
+        if not (self._has_any and self._ranks.any(bool(own))):
             return False
         reports = self._ranks.collect({name: self.treatments[name] for name in own})
         found = {name: treatment for report in reports for name, treatment in report.items()}
@@ -93,7 +101,11 @@ class Entries:
 
 
 class _Watch:
-    """Reads a whole tensor only if it is small, or there is a sign of a write."""
+    """Detects a change in one tensor that is not trained.
+
+    It compares a sample, and reads the whole tensor only if that is small or there is a sign of a
+    write.
+    """
 
     def __init__(self, slot: Slot, may_be_late: bool) -> None:
         self.slot, self.may_be_late = slot, may_be_late
@@ -105,7 +117,7 @@ class _Watch:
         self._sharded = slot.held if slot.is_fsdp else None
 
     def note_step(self, in_full: bool) -> None:
-        """Waits for a GPU only with `in_full`."""
+        """Records the tensor's state after a step. It waits for a GPU only with `in_full`."""
         held = self.slot.held if self._sharded is None else self._sharded
         if not (has_values(held) or has_integers(held)):
             return
@@ -135,7 +147,7 @@ class _Watch:
 
 
 def _are_same(now: torch.Tensor, before: torch.Tensor) -> bool:
-    """A NaN equals a NaN here."""
+    """Whether the tensors are equal, if a NaN counts as equal to a NaN."""
     before = before.to(now)
     if now.equal(before):
         return True
@@ -143,6 +155,7 @@ def _are_same(now: torch.Tensor, before: torch.Tensor) -> bool:
 
 
 def _stamp(tensor: torch.Tensor) -> tuple[int, int]:
+    """Returns a value that changes when the tensor is replaced or written in place."""
     return id(tensor), 0 if tensor.is_inference() else tensor._version
 
 

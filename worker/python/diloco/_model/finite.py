@@ -1,4 +1,4 @@
-"""Looks for the NaNs and infinities that must not get into a saved state."""
+"""Looks for NaNs and infinities, so that `Resume` neither saves nor restores a diverged state."""
 
 import torch
 
@@ -8,12 +8,15 @@ _MOMENTA = ("exp_avg", "momentum_buffer")
 
 
 def is_finite(value: object, allow_infinity: bool = False) -> bool:
-    """Covers the tensors in nested dictionaries and lists, and copies none of them."""
+    """Whether all tensors in nested dictionaries and lists are finite. It copies none of them."""
     if isinstance(value, dict):
         value = list(value.values())
     if isinstance(value, list | tuple):
         return all(is_finite(each, allow_infinity) for each in value)
-    if not (isinstance(value, torch.Tensor) and has_values(values := local_part(value).detach())):
+    if not isinstance(value, torch.Tensor):
+        return True
+    values = local_part(value).detach()
+    if not has_values(values):
         return True
     if values.is_complex():
         return is_finite([values.real, values.imag], allow_infinity)

@@ -1,4 +1,8 @@
-"""Checksums by which the coordinator tells whether the sites have the same constants."""
+"""Checksums by which the coordinator tells whether the sites have the same constants.
+
+The run never sends frozen weights or integer tables. Instead, `save_initial` stores their checksums
+in the initial file, and each session sends its own when it joins.
+"""
 
 import re
 import zlib
@@ -17,10 +21,11 @@ _PRECISIONS = {"bf16": torch.bfloat16, "fp16": torch.float16}
 
 
 def frozen_checksums(frozen: Parameters) -> Checksums:
-    """Every rank must call this, and only the leader's result is right.
+    """Returns the checksums of the frozen weights, by name and precision.
 
-    Sites may load one checkpoint in different precisions, so the checksums are of 16-bit values,
-    and a wider tensor has one for each format.
+    Every rank must call this, and only the leader's result is right. Sites may load one checkpoint
+    in different precisions, so the checksums are of 16-bit values, and a wider tensor has one for
+    each format.
     """
     checksums, tensors = {}, frozen.catalog.tensors
     for name in sorted(tensors, key=lambda name: zlib.crc32(name.encode()))[:_MOST_TENSORS]:
@@ -43,7 +48,7 @@ def frozen_checksums(frozen: Parameters) -> Checksums:
 
 
 def table_checksums(selection: Selection, ranks: Ranks) -> Checksums:
-    """Covers the integer tensors, apart from counters and those in which the ranks differ."""
+    """Returns the checksums of integer tensors, except counters and those where ranks differ."""
     own = {
         slot.name: zlib.crc32(slot.tensor.cpu().contiguous().numpy().data)
         for slot in selection.integers
@@ -58,6 +63,6 @@ def table_checksums(selection: Selection, ranks: Ranks) -> Checksums:
 
 
 def refused_among(refusal: Exception, sent: Container[str]) -> list[str]:
-    """Reads the list in the coordinator's refusal of constants, which has no typed cause."""
+    """Returns the names in `sent` that the coordinator's refusal lists as different."""
     names = re.search(r"\n  different \(\d+\): (.*)", str(refusal))
     return [name for name in names[1].split("; ") if name in sent] if names else []

@@ -1,4 +1,9 @@
-"""Checks that the shards, which a sync reads and writes, hold what the forward pass uses."""
+"""Checks that the shards, which a sync reads and writes, hold what the forward pass uses.
+
+A wrong `shards=`, or a framework that moves its weights, would otherwise give the run another model
+than the one that trains. `Selected` makes the check at the start. The adapters for parallel
+trainers repeat it after the first step and the first sync.
+"""
 
 import sys
 from collections.abc import Iterator

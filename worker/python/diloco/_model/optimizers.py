@@ -1,4 +1,7 @@
-"""One view of the user's optimisers, through any wrappers and containers."""
+"""One view of the user's optimisers, through any wrappers and containers.
+
+`Worker` and `scheduler` turn their argument into `Optimizers`, and other modules see only that.
+"""
 
 import math
 from collections.abc import Iterator, Sequence
@@ -19,7 +22,11 @@ _FRAMEWORKS = ("torch", "accelerate", "lightning", "lightning_fabric", "pytorch_
 
 
 class Optimizers:
-    """`last` makes the inner step. `members` hold the parameter groups and the state."""
+    """One or several optimisers, with their parameter groups and their state.
+
+    A step of `last` is the inner step, which the worker hooks. `members` are the plain optimisers
+    that hold the groups and the state.
+    """
 
     def __init__(self, given: OneOrMore) -> None:
         outer = list(given) if isinstance(given, list | tuple) and given else [given]
@@ -53,7 +60,10 @@ class Optimizers:
         return next(filter(None, states), {})
 
     def learning_rate(self) -> float:
-        """The root mean square over all elements, which the norm of Adam's step follows."""
+        """Returns one rate for all groups: the root mean square over the trained elements.
+
+        The norm of Adam's step follows that mean.
+        """
         groups = self.groups()
         rates = [float(group.get("lr") or 0) for group in groups]
         if min(rates) == max(rates):
@@ -71,10 +81,10 @@ def _trained_elements(tensor: torch.Tensor) -> int:
 
 
 def _chain(optimizer: object) -> list[Optimizer]:
-    """The wrappers from the outside in, and then the optimiser."""
+    """Returns the wrappers from the outside in, and then the optimiser."""
     if not isinstance(optimizer, Optimizer):
         package = type(optimizer).__module__.partition(".")[0]
-        advice = f"; use diloco.{package}.Worker" * (package in ("deepspeed", "megatron"))
+        advice = f"; use diloco.{package}.Worker" if package in ("deepspeed", "megatron") else ""
         raise UnusableOptimizerError(
             f"optimizer must be a torch Optimizer, not {type(optimizer).__name__}{advice}"
         )

@@ -1,4 +1,8 @@
-"""Copies ranges of the run's tensors between the ranks' shards and their windows."""
+"""Copies ranges of the run's tensors between the ranks' shards and their windows.
+
+A window is a flat fp32 buffer on one rank, usually the memory that it shares with its bridge. The
+bridge sees each tensor whole and flattened, however the ranks have split it.
+"""
 
 import functools
 import math
@@ -22,9 +26,11 @@ _CHUNK = 1 << 22  # The frozen checksums depend on this size.
 
 
 class Parameters:
-    """Every rank makes the same calls, with the same slices.
+    """Reads and writes a set of the model's tensors, wherever their shards are.
 
-    A rank needs memory for a few windows besides its shards, however large a tensor is.
+    The session calls `refresh` before a sync, and then `read` or `write` for each request of the
+    bridge. `save_initial` reads through `chunks`. Every rank makes the same calls, with the same
+    slices. A rank needs memory for a few windows besides its shards, however large a tensor is.
     """
 
     def __init__(self, names: Names, slots: list[Slot], ranks: Ranks) -> None:
@@ -64,6 +70,7 @@ class Parameters:
         raise DilocoError(f"the shards of {name} have changed; they are fixed inside the block")
 
     def read(self, slices: Slices, window: torch.Tensor) -> None:
+        """Fills each rank's window with the ranges that `slices` lists for that rank."""
         exchange, own = Exchange(self._ranks, self.device), self._ranks.rank
         for rank, _, piece, at in self._pieces(slices, writes=False):
             holder = piece.holders[0]
@@ -74,18 +81,20 @@ class Parameters:
         exchange.run()
 
     def write(self, slices: Slices, window: torch.Tensor, keep: float | None = None) -> None:
-        """With `keep`, the window is added to so many times the values, in fp32.
+        """Stores the windows in all shards that hold their ranges.
 
-        That sum is made where the values are if they have one holder. Otherwise it is made once,
-        from the first holder's values, so that all holders end up equal.
+        With `keep`, the result is `keep` times the old values plus the window, in fp32. That sum is
+        made where the values are if they have one holder. Otherwise it is made once, from the first
+        holder's values, so that all holders end up equal.
         """
         exchange, own = Exchange(self._ranks, self.device), self._ranks.rank
         tensors = self.catalog.tensors
         if keep is not None:
-            odd = [[s for s in each if not tensors[s[0]].is_held_once] for each in slices]
-            if any(odd):
-                self.read(odd, values := torch.empty_like(window))
-                for _, _, at, count in odd[own]:
+            shared = [[s for s in each if not tensors[s[0]].is_held_once] for each in slices]
+            if any(shared):
+                values = torch.empty_like(window)
+                self.read(shared, values)
+                for _, _, at, count in shared[own]:
                     window[at : at + count] += values[at : at + count].mul_(keep)
         for rank, name, piece, at in self._pieces(slices, writes=True):
             if rank == own:
@@ -102,7 +111,8 @@ class Parameters:
         size = math.prod(self.catalog.tensors[name].shape)
         for first in range(0, size, _CHUNK):
             count = min(_CHUNK, size - first)
-            window = torch.empty(count * self._ranks.leads, dtype=torch.float32, device=self.device)
+            own_count = count if self._ranks.leads else 0
+            window = torch.empty(own_count, dtype=torch.float32, device=self.device)
             self.read([[(name, first, 0, count)]], window)
             yield window
 

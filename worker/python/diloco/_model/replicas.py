@@ -1,4 +1,8 @@
-"""Checks that the ranks that hold the same part of a parameter have the same values there."""
+"""Checks that the ranks that hold the same part of a parameter have the same values there.
+
+A sync reads such a part from one rank and writes it to all. If the ranks were not true replicas,
+that would silently discard the other ranks' training.
+"""
 
 from collections.abc import Callable, Hashable, Iterable
 from typing import TypeVar
@@ -27,7 +31,11 @@ TIE_ADVICE = (
 
 
 class Replicas:
-    """Every rank makes the same calls, and raises the same error. Buffers may differ."""
+    """The groups of ranks that hold the same box of a parameter. Buffers may differ.
+
+    `Selected` calls `check_equal` at the start. The session calls `note_start` before each step and
+    `check_trained_alike` at a sync. Every rank makes the same calls, and raises the same error.
+    """
 
     def __init__(self, parameters: Parameters, ranks: Ranks) -> None:
         self._parameters = parameters
@@ -43,7 +51,10 @@ class Replicas:
         self._awaits_training = any(is_read for _, _, is_read in self._groups)
 
     def check_equal(self) -> None:
-        """Within its mesh, a DTensor is known to be replicated and may begin with any values."""
+        """Raises if replicas begin with different values.
+
+        Within its mesh, a DTensor is known to be replicated, so it may begin with any values.
+        """
         own = {
             holder.number: checksum(self._parameters.shards[holder.number].values)
             for _, holders, _ in self._groups
@@ -65,7 +76,10 @@ class Replicas:
         shapes = {tensors[name].shape for name in tables}
         own: dict[Hashable, set[str]] = {}
         for number, shard in enumerate(self._parameters.shards):
-            if shard.shape in shapes and len(np.unique(values := self._sample(number))) > 1:
+            if shard.shape not in shapes:
+                continue
+            values = self._sample(number)
+            if len(np.unique(values)) > 1:
                 own.setdefault((shard.box, values.tobytes()), set()).add(shard.name)
         reports = self._ranks.collect(own)
         if not self._ranks.leads:

@@ -1,5 +1,7 @@
 """Tells a model's hidden matrices from its heads, routers, tables and adapters.
 
+Flattening and Muon apply only to hidden matrices, which they find through `hidden_weights`.
+
 A role follows from the types, ties and shapes of the modules, never from their names. Where these
 leave a doubt, a matrix is not hidden, because leaving one unflattened costs little. The shapes are
 those of whole tensors, and a pipeline's stages share what they know, so any layout chooses alike.
@@ -98,36 +100,35 @@ def _widths(module: nn.Module, shape_of: ShapeOf) -> tuple[int, int] | None:
 
 
 class _Structure:
-    """A model's layers, frozen ones included, and what surrounds each."""
+    """A model's layers, frozen ones included, with what `is_hidden` must know around each."""
 
     def __init__(self, selection: Selection, ranks: Ranks) -> None:
         modules = list(selection.modules())
         slots = [slot for slot in selection.slots() if not nn.parameter.is_lazy(slot.held)]
         shapes = {id(slot.held): selection.whole_shape(slot) for slot in slots}
         self._shape_of: ShapeOf = lambda tensor: shapes.get(id(tensor), tuple(tensor.shape))
-        self.layers = {m: layer for _, m in modules if (layer := _as_layer(m, self._shape_of))}
+        candidates = (_as_layer(module, self._shape_of) for _, module in modules)
+        self.layers = {layer.module: layer for layer in candidates if layer}
         self._parents = {child: module for _, module in modules for child in module.children()}
         # Each layer asks these of its parent, which may have thousands of children.
         self._layers_in = {
             m: [self.layers[each] for each in m.modules() if each in self.layers]
             for _, m in modules
         }
-        self._experts_in = {
-            m: {child: counts for child in m.children() if (counts := self._expert_counts(child))}
-            for _, m in modules
-        }
-        self._roots = {module for prefix, module in modules if not prefix}  # With its wrappers.
+        self._experts_in = {m: self._experts_among_children(m) for _, m in modules}
+        # The roots are the model and its wrappers.
+        self._roots = {module for prefix, module in modules if not prefix}
         # A module's path is its prefix in the run, where shards= may have renamed its tensors.
-        renamed = {
-            slot.owner: min(names)
-            for slot in slots
-            if (names := selection.run_names(slot) - {slot.name})
-        }
+        renamed = {}
+        for slot in slots:
+            if names := selection.run_names(slot) - {slot.name}:
+                renamed[slot.owner] = min(names)
         paths = [(m, tuple(renamed.get(m, prefix).split(".")[:-1])) for prefix, m in modules]
         self._paths = dict(paths)
         tables = {(m.embedding_dim, m.num_embeddings) for _, m in modules if isinstance(m, _TABLES)}
         self._tables: set[tuple[int, int]] = set().union(*ranks.collect(tables))
-        own = {path: widths for m, path in paths if (widths := self._input_widths(m))}
+        all_widths = [(path, self._input_widths(module)) for module, path in paths]
+        own = {path: widths for path, widths in all_widths if widths}
         readers = {path: widths for each in ranks.collect(own) for path, widths in each.items()}
         is_cut = len(readers) > len(own) or isinstance(selection.model, Stages)
         self._pipeline = list(readers) if is_cut else []  # The paths of all stages' layers.
@@ -198,7 +199,9 @@ class _Structure:
             return True
         if self._is_in_block(layer, parent):
             return False
-        readers = self._readers[layer.outputs] - (layer.inputs == layer.outputs)
+        readers = self._readers[layer.outputs]
+        if layer.inputs == layer.outputs:  # A square layer does not read its own output.
+            readers -= 1
         # A vocabulary may happen to be as large as some layer is wide.
         beside_tables = parent in self._roots or _has_table(parent)
         return not readers or (beside_tables and (layer.inputs, layer.outputs) in self._tables)
@@ -234,6 +237,10 @@ class _Structure:
             return True
         # Fused grouped-query attention has a square output projection and nothing else.
         return widths == [layer.inputs] and layer.inputs < layer.outputs < 3 * layer.inputs
+
+    def _experts_among_children(self, module: nn.Module) -> dict[nn.Module, set[int]]:
+        counts = {child: self._expert_counts(child) for child in module.children()}
+        return {child: each for child, each in counts.items() if each}
 
     def _expert_counts(self, module: nn.Module) -> set[int]:
         """Returns the size of a collection of modules, or of each stack of matrices in a module."""

@@ -1,4 +1,8 @@
-"""A few elements of a tensor stand for all of it, so that watching a large model costs little."""
+"""Samples and checksums of tensors, for the checks that watch whether weights change.
+
+A few elements stand for a whole tensor, so that `Drift`, `Entries` and `Replicas` cost little even
+on a large model.
+"""
 
 import functools
 from collections.abc import Sequence
@@ -27,8 +31,9 @@ def sample(tensor: torch.Tensor) -> torch.Tensor:
 
 
 def checksum(values: torch.Tensor) -> int:
-    """Covers every element, and is the same on any device and for any strides."""
-    whole, sums = Box((0,) * values.ndim, tuple(values.shape)), []
+    """Returns a hash of every element, which is the same on any device and for any strides."""
+    whole = Box((0,) * values.ndim, tuple(values.shape))
+    sums = []
     for first in range(0, whole.volume, _CHUNK):
         for box, _ in range_boxes(whole.size, first, min(first + _CHUNK, whole.volume)):
             bits = (values[box.within(whole)].float() + 0).flatten().view(torch.int32)  # -0 is 0.
@@ -37,7 +42,7 @@ def checksum(values: torch.Tensor) -> int:
 
 
 def on_host(samples: Sequence[torch.Tensor]) -> Values:
-    """The samples of one tensor, as rows."""
+    """Returns the samples of one tensor as the rows of a NumPy array."""
     device = samples[0].device
     if any(each.device != device for each in samples):
         samples = [each.cpu() for each in samples]

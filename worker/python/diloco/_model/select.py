@@ -1,4 +1,7 @@
-"""The ranks agree on the tensors that the run synchronises, and on who holds them."""
+"""Makes the ranks agree on the tensors that the run synchronises, and on who holds them.
+
+The session and `save_initial` both begin with `Selected`, so they see the same tensors.
+"""
 
 from torch import nn
 
@@ -12,7 +15,11 @@ from .tensors import Exclude, Selection, check_finite, listed, listed_names
 
 
 class Selected:
-    """Every rank creates this together. If the model is unusable on any rank, all of them raise."""
+    """The checked selection of all ranks, with access to its values.
+
+    `selection` is this rank's list. `synced` and `frozen` read and write those tensors across the
+    ranks. Every rank creates this together, and all of them raise if the model is unusable on any.
+    """
 
     _selection_type = Selection
 

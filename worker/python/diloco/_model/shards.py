@@ -1,4 +1,8 @@
-"""The parts of a tensor that a rank holds: declared by a trainer, or derived from a DTensor."""
+"""The parts of a tensor that a rank holds: declared by a trainer, or derived from a DTensor.
+
+`Names.shards` calls `declared_shards` if the user has passed `shards=`, and otherwise `own_shards`.
+`Shard` is public.
+"""
 
 import itertools
 import math
@@ -63,7 +67,9 @@ def declared_shards(declare: Shards, name: str, tensor: torch.Tensor) -> list[Sh
     def call() -> list[Shard] | None:
         with torch.no_grad():
             given = declare(name, tensor)
-            return None if given is None else [given] if isinstance(given, Shard) else list(given)
+            if given is None:
+                return None
+            return [given] if isinstance(given, Shard) else list(given)
 
     try:
         if (shards := call()) is None:
@@ -124,7 +130,10 @@ def _check_views(shards: list[Shard], tensor: torch.Tensor) -> None:
 
 
 def own_shards(name: str, tensor: torch.Tensor, is_fsdp: bool) -> list[Shard]:
-    """A plain tensor is held whole. A DTensor has a box for each run of adjacent elements."""
+    """Returns the shards that follow from the tensor itself.
+
+    A plain tensor is held whole. A DTensor has a box for each run of adjacent elements.
+    """
     shape = tuple(tensor.shape)
     if not isinstance(tensor, DTensor):
         return [Shard(name, shape, (0,) * len(shape), tensor.detach())]
@@ -183,7 +192,7 @@ def _with_local_slices(runs: list[range]) -> Iterator[tuple[range, slice]]:
 
 
 def real_shards(shard: Shard) -> list[Shard]:
-    """In the run, a complex tensor has a last dimension for its real and imaginary parts."""
+    """Splits a complex shard in two, because the run stores the parts in a last dimension."""
     if not shard.values.is_complex():
         return [shard]
     shape = (*shard.shape, 2)
@@ -194,6 +203,7 @@ def real_shards(shard: Shard) -> list[Shard]:
 
 
 def overwrite(target: torch.Tensor, values: torch.Tensor) -> None:
+    """Copies `values` into `target`, even if that is expanded or an inference tensor."""
     if 0 in target.stride():  # An expanded dimension has one element in memory.
         index = tuple(slice(None if stride else 1) for stride in target.stride())
         target, values = target[index], values[index]

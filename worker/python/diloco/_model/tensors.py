@@ -1,4 +1,9 @@
-"""Finds the tensors of a model that a run synchronises."""
+"""Finds the tensors of a model that a run synchronises, as one rank sees them.
+
+`Names` walks the model and gives each tensor a `Slot` with its name. `Selection` sorts the slots by
+what the run does with them. select.py makes the ranks agree on the result. The functions at the end
+are small tests on tensors that the whole package uses.
+"""
 
 import contextlib
 import weakref
@@ -45,7 +50,10 @@ def as_module(model: Model) -> nn.Module:
 
 @dataclass(frozen=True)
 class Slot:
-    """The place of a parameter or a persistent buffer in the model."""
+    """The place of a parameter or a persistent buffer in the model.
+
+    `kind` is "parameter", "embedding" or "buffer".
+    """
 
     name: str
     kind: str
@@ -143,7 +151,10 @@ class Names:
 
 
 class Selection(Names):
-    """Sorts a model's tensors. A tied tensor is listed once, under its first name."""
+    """Sorts one rank's tensors into `synced`, `frozen`, `integers` and `excluded`.
+
+    A tied tensor is listed once in `synced`, under its first name.
+    """
 
     _buffer_dtypes: tuple[torch.dtype, ...] = _DTYPES  # Only such buffers are synchronised.
 
@@ -220,7 +231,7 @@ def listed_names(names: list[str]) -> str:
 
 
 def has_values(tensor: torch.Tensor) -> bool:
-    """False for quantised weights too, whose bits only their own library can read."""
+    """Whether the tensor holds plain floats. Only their own library can read quantised weights."""
     kind = type(tensor)
     plain = kind in (torch.Tensor, nn.Parameter, DTensor) or (
         issubclass(kind, nn.Parameter)
@@ -263,7 +274,7 @@ def check_finite(name: str, tensor: torch.Tensor) -> None:
 
 
 def identity(tensor: torch.Tensor) -> Hashable:
-    """Equal for tied tensors, including `a.data = b.data` and `Parameter(b.T)`."""
+    """Returns a key that is equal for tied tensors, even `a.data = b.data` or `Parameter(b.T)`."""
     if type(tensor) not in (torch.Tensor, nn.Parameter) or tensor.layout != torch.strided:
         return id(tensor)
     if not tensor.numel():  # ZeRO 3 leaves every parameter empty.

@@ -1,5 +1,8 @@
 """Watches how the weights move, to notice what would spoil an update or undo a sync.
 
+Typical faults are a checkpoint that is loaded after joining, an optimiser that trains another
+model, and one that keeps its own copy of the weights.
+
 Samples are taken before and after every step, and stay on their device until a sync. A gap is the
 time between two steps. Many correct loops change weights there, for example by clipping them, so
 only a change that is rare, broad and large is suspected of being an overwrite. It is certain to be
@@ -28,7 +31,7 @@ _MOST_REMEMBERED = 1 << 16
 
 @dataclass(eq=False)
 class _Track:
-    """What is known of one parameter."""
+    """The samples of one watched parameter, and what they have shown so far."""
 
     slot: Slot
     tensor: torch.Tensor
@@ -92,7 +95,12 @@ class _Track:
 
 
 class Drift:
-    """Call `lend` before the bridge touches the model, and `take_back` afterwards."""
+    """Follows a few parameters on rank 0, and warns or raises if they move as they should not.
+
+    The worker calls `before_step` and `after_step` around each step. The session calls `check_step`
+    before it reports the step, `lend` before the bridge touches the model, and `take_back`
+    afterwards.
+    """
 
     def __init__(self, selected: Selected, optimizers: Optimizers) -> None:
         self._optimizers = optimizers
@@ -243,7 +251,8 @@ class Drift:
             tells = (track.start != track.own) & (True if step is None else step != 0)
             step = np.zeros_like(now) if step is None else step
             rows.append(np.stack([now - track.own, now - track.start, step])[:, tells])
-            slots += [track.slot] * bool(tells.any())
+            if tells.any():
+                slots.append(track.slot)
         if sum(row.shape[1] for row in rows) < 8:
             return
         from_own, from_run, step = np.concatenate(rows, axis=1)
@@ -307,7 +316,7 @@ def _has_most_matrices(some: list[_Track], tracks: list[_Track]) -> bool:
 
 
 def _spread(tracks: list[_Track], count: int) -> list[_Track]:
-    """At most `count`, from the first to the last."""
+    """Returns at most `count` tracks, evenly spaced from the first to the last."""
     if len(tracks) <= count:
         return tracks
     return [tracks[i * (len(tracks) - 1) // (count - 1)] for i in range(count)]

@@ -8,12 +8,15 @@ from .._base.bridge import Message
 
 Number = float | torch.Tensor
 
-MOST_METRICS = 32  # The limits of a heartbeat.
+MOST_METRICS = 32  # A heartbeat has this limit and the next.
 LONGEST_NAME = 64
 
 
 def number(name: str, value: Number) -> Number:
-    """Reducing a tensor also copies it: the loop or a CUDA graph may overwrite the original."""
+    """Returns a logged value as a float or a scalar tensor, without waiting for a GPU.
+
+    Reducing a tensor also copies it, since the loop or a CUDA graph may overwrite the original.
+    """
     if isinstance(value, torch.Tensor):
         return value.detach().mean(dtype=torch.float32)
     if isinstance(value, str | bytes) or not hasattr(value, "__float__"):
@@ -22,8 +25,14 @@ def number(name: str, value: Number) -> Number:
 
 
 class Figures:
+    """The validation losses and named metrics that one rank has logged since its last report.
+
+    `Worker.log` adds to them. The session sums `take_validation` over the ranks, and passes the
+    sums to `take_message`.
+    """
+
     def __init__(self) -> None:
-        self._validation: list[tuple[Number, Number]] = []  # Each mean loss with its tokens.
+        self._validation: list[tuple[Number, Number]] = []  # Each pair is a mean loss and tokens.
         self._metrics: dict[str, list[Number]] = {}
         self._names: set[str] = set()
 
@@ -54,7 +63,7 @@ class Figures:
         return [
             sum(float(loss) * int(tokens) for loss, tokens in parts),
             sum(int(tokens) for _, tokens in parts),
-            bool(parts),
+            1 if parts else 0,
         ]
 
     def take_message(self, version: int, loss_sum: float, tokens: float) -> Message:

@@ -1,6 +1,7 @@
-"""`sync.flatten`: gives the hidden matrices of an update equal singular values.
+"""`sync.flatten`, which gives the hidden matrices of an update equal singular values.
 
-worker/train/flatten.h has the formula, which the built-in trainer computes in the same way.
+The session's `Flattener` chooses the matrices when it joins, and flattens them when the bridge
+asks. worker/train/flatten.h has the formula, which the built-in trainer computes in the same way.
 Only a Python loop can mask single weights, so only this code has to keep them in place.
 """
 
@@ -47,7 +48,7 @@ def _tf32_products() -> Iterator[None]:
 
 
 def flatten_spectrum(update: torch.Tensor, keep_zeros: bool = True) -> torch.Tensor:
-    """`update` is an fp32 matrix.
+    """Returns the fp32 matrix `update` with nearly equal singular values, and the same norm.
 
     With `keep_zeros`, a weight that training has not changed gets no update.
     """
@@ -133,7 +134,9 @@ def _head(selection: Selection) -> torch.Tensor | None:
 class Flattener:
     """Collects a matrix's update from the ranks' windows, and returns it to them flattened.
 
-    The bridges name the rank that flattens each matrix, its root. A rank has one at a time.
+    The bridges name the rank that flattens each matrix, which is its root. The session calls `put`
+    until the roots have their whole updates, and then `get` until all values have returned. A root
+    has one matrix at a time.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""The keyword arguments that the adapters and callbacks pass on to Worker."""
+"""The keyword arguments that the adapters and callbacks accept, and pass on to `Worker`."""
 
 import difflib
 import os

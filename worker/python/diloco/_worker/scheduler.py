@@ -1,4 +1,7 @@
-"""A learning-rate schedule that follows the run, and not this worker's own steps."""
+"""`diloco.scheduler`, a learning-rate schedule that follows the run and not this worker's steps.
+
+The worker calls the scheduler whenever the run's progress changes, and again when it leaves.
+"""
 
 import gc
 import math
@@ -50,7 +53,8 @@ class RunScheduler(LRScheduler):
         self.step()
 
     def _follow(self) -> None:
-        self.last_epoch += self._is_active
+        if self._is_active:
+            self.last_epoch += 1
         self._set_rates()
 
     def _set_rates(self) -> None:
@@ -68,18 +72,19 @@ class RunScheduler(LRScheduler):
                 _set_rate(group, float(group["initial_lr"]))
 
     def _retire_earlier_schedulers(self) -> None:
-        """A cell that is run again replaces its scheduler."""
+        """Detaches other schedulers of these groups, as when a notebook's cell is run again."""
         own = set(map(id, self._optimizers.groups()))
         for listener in self._worker._listeners[:]:
             earlier = getattr(listener, "__self__", None)
-            if isinstance(earlier, RunScheduler) and own & set(
-                map(id, earlier._optimizers.groups())
-            ):
+            if not isinstance(earlier, RunScheduler):
+                continue
+            if own & set(map(id, earlier._optimizers.groups())):
                 earlier._release()
                 self._worker._listeners.remove(earlier._follow)
                 self._worker._on_leaving.remove(earlier._release)
 
     def _peak(self, group: dict[str, Any]) -> float:
+        """Returns the group's peak rate, and reacts if someone else has changed its rate."""
         rate = float(group["lr"])
         peak = float(group.setdefault("initial_lr", rate))
         if rate == group.get("diloco_lr", peak):
@@ -123,7 +128,10 @@ def _set_rate(group: dict[str, Any], rate: float) -> None:
 
 
 def _other_scheduler(optimizers: Optimizers) -> str:
-    """An optimiser does not know its schedulers, so this searches all live objects."""
+    """Names another scheduler of these optimisers, or returns an empty text.
+
+    An optimiser does not know its schedulers, so this searches all live objects.
+    """
     groups = set(map(id, optimizers.groups()))
     for each in gc.get_objects():
         if issubclass(type(each), LRScheduler) and not isinstance(each, RunScheduler):

@@ -1,4 +1,7 @@
-"""Checks that the tensors that are trained are the ones that the run synchronises."""
+"""Checks that the tensors that are trained are the ones that the run synchronises.
+
+A tensor that trains outside the run would make the sites drift apart without any sign.
+"""
 
 from collections import Counter
 from collections.abc import Hashable
@@ -14,7 +17,11 @@ from .._model.tensors import Selection, Slot, has_values, identity, listed, loca
 
 
 class Membership:
-    """Compares the optimiser's tensors and the model's with the run's."""
+    """Compares the optimiser's tensors and the model's with the run's.
+
+    The session calls `check` when it joins and before each sync. That raises DilocoError for a
+    certain fault, and with `warns` it logs a doubtful case.
+    """
 
     def __init__(self, selection: Selection, optimizers: Optimizers, warns: bool) -> None:
         self._selection = selection
@@ -74,7 +81,10 @@ class Membership:
             )
 
     def _is_trained(self, slot: Slot, stepped: bool) -> bool:
-        """Some loops set requires_grad on a whole model, so the flag alone proves nothing."""
+        """Whether a tensor outside the run is being trained.
+
+        Some loops set requires_grad on a whole model, so that flag alone proves nothing.
+        """
         tensor = slot.held
         has_state = stepped and bool(self._optimizers.state_of(tensor))
         if not (tensor.requires_grad or has_state) or not has_values(tensor) or not tensor.numel():
@@ -116,7 +126,7 @@ def _kinds(tensors: list[torch.Tensor]) -> Counter[Hashable]:
 
 
 def _memory(tensor: torch.Tensor) -> Hashable:
-    """Equal for views of one flat buffer."""
+    """Returns a key that is equal for views of one flat buffer."""
     if not has_values(tensor):
         return id(tensor)
     return tensor.device, local_part(tensor).untyped_storage().data_ptr()

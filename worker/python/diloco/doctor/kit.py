@@ -1,4 +1,8 @@
-"""The steps that check a machine, and how they are run."""
+"""The steps that check a machine, and the loop that runs them.
+
+Each step is a shell command. `python -m diloco.doctor` and tests/gpu/run combine the steps of
+`machine` and `checks`, and pass them to `run`.
+"""
 
 import argparse
 import contextlib
@@ -30,6 +34,7 @@ SITE_SETTINGS = re.compile(
 
 
 def machine(device: str) -> dict[str, Step]:
+    """Returns the steps that describe the system and its GPUs."""
     steps = {"System": Step(SYSTEM, 60, Role.FACT)}
     if device == "cuda":
         steps["Topology"] = Step("nvidia-smi topo -m", 60, Role.FACT)
@@ -38,7 +43,10 @@ def machine(device: str) -> dict[str, Step]:
 
 
 def checks(worker: str, python: str, device: str) -> dict[str, Step]:
-    """The island has a rank for each GPU in the output of "Devices", or two on the CPU."""
+    """Returns the steps that test the worker.
+
+    The island has a rank for each GPU in the output of "Devices", or two on the CPU.
+    """
     worker, python = shlex.quote(worker), shlex.quote(python)
     doctor = f"{worker} doctor --launcher none --device {device}"
     listing = f"{worker} --version && {worker} doctor --list-devices"
@@ -129,7 +137,10 @@ def _record(output: Iterable[str], step: Step) -> None:
 
 
 def _kill_tree(pid: int) -> None:
-    """A step has no process group of its own, because sudo could then not ask for a password."""
+    """Kills a step's process and all its descendants.
+
+    A step has no process group of its own, because sudo could then not ask for a password.
+    """
     children = []
     with contextlib.suppress(OSError):
         os.kill(pid, signal.SIGSTOP)  # A stopped process starts no further child.

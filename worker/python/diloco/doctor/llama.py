@@ -1,4 +1,7 @@
-"""A Llama and its training step in plain PyTorch, to compare the worker's speed with."""
+"""A Llama and its training step in plain PyTorch, which speed.py compares the worker with.
+
+The argument `s` holds the model's shape and the training settings, as speed.py names them.
+"""
 
 import statistics
 import time
@@ -16,6 +19,8 @@ def rotate(x: Tensor, cos: Tensor, sin: Tensor) -> Tensor:
 
 
 class Block(nn.Module):
+    """One transformer layer: causal attention with rotary positions, and a gated MLP."""
+
     def __init__(self, s: SimpleNamespace) -> None:
         super().__init__()
         self.heads = s.heads
@@ -38,6 +43,8 @@ class Block(nn.Module):
 
 
 class Llama(nn.Module):
+    """The whole model. Its forward pass returns the mean loss of predicting each next token."""
+
     def __init__(self, s: SimpleNamespace) -> None:
         super().__init__()
         self.embed = nn.Embedding(s.vocab, s.hidden)

@@ -1,4 +1,7 @@
-"""The report of a machine's check: each step's verdict and output, without secrets."""
+"""The report of a machine's check: each step's verdict and output, without secrets.
+
+kit.py fills in the steps as it runs them, and saves the `Report` before each one and at the end.
+"""
 
 import datetime
 import enum
@@ -19,6 +22,8 @@ URL_CREDENTIALS = re.compile(r"(?<=://)[^\s/]+(?=@)|(?<![^\s=\"'])[\w.%-]+:(?!//
 
 
 class Role(enum.Enum):
+    """What a step's result means for the rest of the check."""
+
     CHECK = enum.auto()  # Later steps run even if this one fails.
     NEEDS_TWO_GPUS = enum.auto()  # This is a check that one GPU skips.
     FACT = enum.auto()  # Its failure leaves the exit code alone.
@@ -30,6 +35,8 @@ class Role(enum.Enum):
 
 @dataclass
 class Step:
+    """One shell command of the check, with its verdict and its output once it has run."""
+
     command: str
     limit_seconds: int
     role: Role = Role.CHECK
@@ -68,6 +75,8 @@ def redacted(text: str) -> str:
 
 
 class Report:
+    """The file that lists all steps. `save` writes it anew, with what is known so far."""
+
     def __init__(self, path: Path, program: str, steps: dict[str, Step]) -> None:
         self.steps = steps
         self._path = path

@@ -1,4 +1,7 @@
-"""Trains one worker in a run on loopback, stops it, and checks that it resumes."""
+"""Trains one worker in a run on loopback, stops it, and checks that it resumes.
+
+The doctor's step "Checkpoint" runs this module as a command, with the device as its argument.
+"""
 
 import subprocess
 import sys
@@ -36,8 +39,10 @@ def train_two_rounds(command: list[str], directory: Path) -> str:
         for line in map(bytes.decode, worker.stderr or ()):
             print(line, end="")
             log += line
-            if "synchronised round=" in line and (rounds := rounds + 1) == 2:
-                worker.terminate()
+            if "synchronised round=" in line:
+                rounds += 1
+                if rounds == 2:
+                    worker.terminate()
     if worker.returncode or rounds < 2:
         sys.exit(f"The worker exited with code {worker.returncode} after {rounds} rounds.")
     return log

@@ -1,4 +1,7 @@
-"""Compares the worker's training speed with that of PyTorch, on the same Llama with AdamW."""
+"""Compares the worker's training speed with that of PyTorch, on the same Llama with AdamW.
+
+The doctor's step "Speed" runs this module as a command, with the device as its argument.
+"""
 
 import json
 import random

@@ -1,4 +1,8 @@
-"""Checks what a site of `diloco.sft` will train on, in the tokens that TRL has prepared."""
+"""Checks what a site of `diloco.sft` will train on, in the tokens that TRL has prepared.
+
+TRL drops or cuts a row without an error, and a chat template may leave text out. The command
+therefore trains with `CheckedTrainer`, which reports such rows by their numbers.
+"""
 
 import collections
 import copy
@@ -29,16 +33,17 @@ _PLAIN = (
     "%d of %d rows get no chat template, because `prompt` and `completion` are plain text; "
     "write them as `messages` for a chat model"
 )
-_SHOWN_CHARACTERS = 200  # Of each end of a span.
+_SHOWN_CHARACTERS = 200  # `show_row` prints so many from each end of a span.
 _SHOWN_SPANS = 8
 
 
 class CheckedTrainer(trl.SFTTrainer):  # type: ignore[misc]  # The linter runs without TRL.
-    """Trains as its base class does, but sees the rows between their tokenising and their cut."""
+    """An SFTTrainer that inspects the training rows between tokenising and cutting them."""
 
     rows_read = 0
     packs_known_rows = False
-    load_legacy_splits: Callable[[], list[Any]] | None = None  # None if they are the same.
+    # This reads the rows as a run without a plan's format needs them, if they would differ.
+    load_legacy_splits: Callable[[], list[Any]] | None = None
 
     def _prepare_dataset(
         self, dataset: Any, processor: Any, args: Any, packing: bool, formatter: Any, name: str
@@ -58,7 +63,7 @@ class CheckedTrainer(trl.SFTTrainer):  # type: ignore[misc]  # The linter runs w
         return super()._prepare_dataset(dataset, processor, args, packing, formatter, name)
 
     def use_legacy_rows(self) -> None:
-        """A run that an earlier release has planned keeps its rows."""
+        """Replaces the rows with those that a run of an earlier release has begun with."""
         if not self.load_legacy_splits:
             return
         self.rows_read, args = 0, self.args
@@ -74,7 +79,8 @@ class CheckedTrainer(trl.SFTTrainer):  # type: ignore[misc]  # The linter runs w
     def show_row(self) -> None:
         """Prints the first sequence with a loss, as the model gets it."""
         batches = (self.data_collator([row]) for row in self.train_dataset)
-        if (batch := next((each for each in batches if each["labels"].max() >= 0), None)) is None:
+        batch = next((each for each in batches if each["labels"].max() >= 0), None)
+        if batch is None:
             limit = self.args.max_length
             raise DilocoError(f"no row has an answer within --max_length {limit}; raise it")
         pairs = zip(batch["input_ids"][0].tolist(), batch["labels"][0].tolist(), strict=True)
@@ -85,7 +91,9 @@ class CheckedTrainer(trl.SFTTrainer):  # type: ignore[misc]  # The linter runs w
                 text = f"{text[:_SHOWN_CHARACTERS]} ... {text[-_SHOWN_CHARACTERS:]}"
             spans.append(f"[[{repr(text)[1:-1]}]]" if is_trained else repr(text)[1:-1])
         if self.is_world_process_zero():
-            shown = "".join(spans[:_SHOWN_SPANS]) + " ..." * (len(spans) > _SHOWN_SPANS)
+            shown = "".join(spans[:_SHOWN_SPANS])
+            if len(spans) > _SHOWN_SPANS:
+                shown += " ..."
             notify(f"one row, with its [[trained part]]: {shown}")
 
     def _check(self, rows: Any, args: trl.SFTConfig) -> None:
@@ -105,6 +113,7 @@ class CheckedTrainer(trl.SFTTrainer):  # type: ignore[misc]  # The linter runs w
 
 
 def _cuts(labels: list[int], args: trl.SFTConfig) -> Iterator[str]:
+    """Yields the warning for a row that --max_length drops or shortens."""
     kept = labels
     if args.max_length and (not args.packing or args.packing_strategy == "bfd"):
         keeps_end = args.truncation_mode == "keep_end" and not args.packing
@@ -165,7 +174,8 @@ def _prints_last_call(turns: list[Any], index: int, tokenizer: Any) -> bool:
     """Compares the chat with and without that call, since its name may also stand elsewhere."""
     fewer = copy.deepcopy(turns)
     fewer[index].pop("function_call", None)
-    if isinstance(calls := fewer[index].pop("tool_calls", None), list) and calls[:-1]:
+    calls = fewer[index].pop("tool_calls", None)
+    if isinstance(calls, list) and calls[:-1]:
         fewer[index]["tool_calls"] = calls[:-1]
     try:
         whole, shortened = tokenizer.apply_chat_template([turns, fewer], tokenize=False)
@@ -175,7 +185,10 @@ def _prints_last_call(turns: list[Any], index: int, tokenizer: Any) -> bool:
 
 
 def _names_of(calls: Any) -> list[str]:
-    """Data sets hold one call or several, with or without `function`, and also as JSON text."""
+    """Returns the names of the tools that a turn calls.
+
+    Data sets hold one call or several, with or without `function`, and also as JSON text.
+    """
     if isinstance(calls, list):
         return [name for call in calls for name in _names_of(call)]
     if isinstance(calls, dict):

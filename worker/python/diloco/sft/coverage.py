@@ -28,7 +28,11 @@ class _Step(NamedTuple):
 
 
 class Coverage(TrainerCallback):
-    """Rank 0 writes one file for each start, beside the state for restarts."""
+    """A callback that records a digest of each trained row, across restarts.
+
+    plan.py adds it to the Trainer, and the command calls `report` at the end. Rank 0 writes one
+    file for each start, beside the state for restarts.
+    """
 
     def __init__(self, trainer: Any) -> None:
         self._trainer = trainer
@@ -56,7 +60,7 @@ class Coverage(TrainerCallback):
             self._record([row for own in self._session.ranks.collect(rows) for row in own])
 
     def report(self) -> None:
-        """Call this after the run has finished."""
+        """Prints how many of this site's rows are in the final model, once the run has finished."""
         if not self._path:
             return
         session, rows = self._session, self._trainer.train_dataset
@@ -67,7 +71,7 @@ class Coverage(TrainerCallback):
         unit = "packed rows" if is_cut else "rows"
         # An earlier release has made the first steps, or the scratch directory was lost.
         has_gap = bool(steps and steps[0].position)
-        doubt = ", apart from any in its first steps, which have no record" * has_gap
+        doubt = ", apart from any in its first steps, which have no record" if has_gap else ""
         if not hasattr(rows, "__len__") or self._trainer._is_vision_dataset:
             notify(
                 f"{trained.total()} {unit} of this site are in the model, counting repeats{doubt}"

@@ -1,4 +1,7 @@
-"""Saves the final model of `diloco.sft`, without mixing it with an earlier one or deleting that."""
+"""Saves the final model of `diloco.sft`, without mixing it with an earlier one or deleting that.
+
+The command calls `prepare_output` before it trains, and `save_model` after the run has finished.
+"""
 
 import contextlib
 import fcntl
@@ -35,7 +38,8 @@ def save_model(trainer: Any) -> None:
         trainer.deepspeed._config.zero_config.gather_16bit_weights_on_model_save = True
     with contextlib.ExitStack() as stack:
         if trainer.is_world_process_zero():  # Sites on one machine may share the directory.
-            stack.callback(os.close, lock := os.open(directory, os.O_RDONLY))
+            lock = os.open(directory, os.O_RDONLY)
+            stack.callback(os.close, lock)
             with contextlib.suppress(OSError):  # Not every file system has locks.
                 fcntl.flock(lock, fcntl.LOCK_EX)
         if trainer.args.should_save:
@@ -49,7 +53,8 @@ def _set_aside(directory: Path) -> None:
     if names := sorted(filter(_MODEL_FILES.fullmatch, (path.name for path in directory.iterdir()))):
         # push_to_hub leaves out the names that begin with an underscore.
         places = (directory / f"_previous-{number}" for number in itertools.count(1))
-        (place := next(place for place in places if not place.exists())).mkdir()
+        place = next(each for each in places if not each.exists())
+        place.mkdir()
         for name in names:
             (directory / name).rename(place / name)
         logger.warning("moved the earlier %s from output_dir to %s", listed(names), place)

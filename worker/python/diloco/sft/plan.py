@@ -1,4 +1,8 @@
-"""What `diloco.sft init` plans for the sites, and how a site sizes its batches from that."""
+"""What `diloco.sft init` plans for the sites, and how a site sizes its batches from that.
+
+`init` stores a `Plan` in the initial file. A site's command calls `train`, which fetches the plan
+from the coordinator before it joins.
+"""
 
 import contextlib
 import json
@@ -28,7 +32,7 @@ _MAX_STREAMED_ROWS = 20_000  # Every rank holds them in memory.
 
 
 class Plan(TypedDict, total=False):
-    """It is empty in a run whose initial file has no plan."""
+    """The contents of site-plan.json. It is empty in a run whose initial file has no plan."""
 
     command: str  # `dilococtl invite` prints it.
     format: int  # A plan without it is legacy: its sites keep their rows, order and batches.
@@ -40,7 +44,8 @@ class Plan(TypedDict, total=False):
 def train(trainer: Any) -> Coverage:
     """Sizes the batches as the run has planned, reports the passes, and joins."""
     plan = _fetch_plan()
-    if legacy := "format" not in plan:
+    legacy = "format" not in plan
+    if legacy:
         trainer.use_legacy_rows()
     if epoch_steps := plan.get("epoch_steps"):
         if not hasattr(trainer.train_dataset, "__len__"):
@@ -74,7 +79,8 @@ def train(trainer: Any) -> Coverage:
             notify(f"{text}; sites weigh {'by their data' if epoch_steps else 'equally'}")
     elif not legacy and trainer.args.train_sampling_strategy != "sequential":
         trainer.train_dataset = _ShuffledStream(trainer.train_dataset)
-    trainer.add_callback(coverage := Coverage(trainer))
+    coverage = Coverage(trainer)
+    trainer.add_callback(coverage)
     huggingface.train(trainer)
     return coverage
 
@@ -123,7 +129,8 @@ def _spread_rows(trainer: Any, steps: int) -> None:
             gradient_accumulation_steps=accumulation, train_batch_size=accumulation * at_once
         )
     count = min(len(rows), steps * accumulation * at_once // args.train_batch_size)
-    order, shuffles = torch.arange(len(rows)), args.train_sampling_strategy != "sequential"
+    shuffles = args.train_sampling_strategy != "sequential"
+    order = torch.arange(len(rows))
     if shuffles:
         order = torch.randperm(len(rows), generator=torch.Generator().manual_seed(args.seed))
 
@@ -153,7 +160,7 @@ class _ShuffledStream(IterableDataset[Any]):
 
 
 class _Weigher(TrainerCallback):
-    """Reports an epoch's tokens evenly over its steps, so that repeated rows add no weight."""
+    """A callback that reports an epoch's tokens evenly, so that repeated rows add no weight."""
 
     def __init__(self, trainer: Any, tokens_per_step: float) -> None:
         self._trainer, self._tokens = trainer, math.ceil(tokens_per_step)

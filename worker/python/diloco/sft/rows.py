@@ -1,4 +1,7 @@
-"""Reads the rows of a site of `diloco.sft`, and says which files it reads and which it does not."""
+"""Reads the rows of a site of `diloco.sft`, and says which files it reads and which it does not.
+
+The command calls `load_splits`, and gives the result to TRL's trainer.
+"""
 
 import dataclasses
 import glob
@@ -26,7 +29,8 @@ _TEXT_SUFFIXES = ".txt", ".text", ".md"
 def load_splits(script: Any, args: trl.SFTConfig, mixture: Any, legacy: bool = False) -> list[Any]:
     """Returns the training rows, and the validation rows if they are wanted.
 
-    With `legacy`, each line of a text is a row and validation rows are drawn at random.
+    `legacy` is for a run that an earlier release has planned. Each line of a text is then a row,
+    and validation rows are drawn at random.
     """
     source = "`datasets`" if mixture.datasets else script.dataset_name
     if not source:
@@ -40,7 +44,7 @@ def load_splits(script: Any, args: trl.SFTConfig, mixture: Any, legacy: bool = F
     if is_stream and mixture.test_split_size:
         raise DilocoError("--test_split_size cannot split a stream; turn streaming off")
     train = script.dataset_train_split
-    names = [train] + [script.dataset_test_split] * args.do_eval
+    names = [train, script.dataset_test_split] if args.do_eval else [train]
     read = [train] if mixture.test_split_size else names
     try:
         if mixture.datasets:
@@ -115,12 +119,14 @@ def listed(items: Iterable[object]) -> str:
     """Names the first few, with control characters escaped."""
     texts = [repr(item) for item in items]
     more = len(texts) - _MAX_LISTED
-    return ", ".join(texts[:_MAX_LISTED]) + f" and {more} more" * (more > 0)
+    first = ", ".join(texts[:_MAX_LISTED])
+    return f"{first} and {more} more" if more > 0 else first
 
 
 def _load(script: Any, args: Any, splits: list[str], holds_out: bool, legacy: bool) -> Any:
     options = {"path": script.dataset_name, "name": script.dataset_config}
-    if (file := Path(script.dataset_name).absolute()).is_file():
+    file = Path(script.dataset_name).absolute()
+    if file.is_file():
         options |= {"path": str(file.parent), "data_files": glob.escape(file.name)}
         if file.suffix.lower() in _TEXT_SUFFIXES:
             options |= {"path": "text", "data_files": glob.escape(str(file))}
@@ -139,7 +145,8 @@ def _load(script: Any, args: Any, splits: list[str], holds_out: bool, legacy: bo
         encodings = {encoding_of(each) for files in local.values() for each in unpacked(files)}
         if len(encodings) == 1 and "utf-8" not in encodings:
             options["encoding"] = encodings.pop()
-    if is_csv := builder.name == "csv":  # `None` and `007` are text.
+    is_csv = builder.name == "csv"
+    if is_csv:  # Cells such as `None` and `007` must stay text.
         columns = "prompt", "completion", args.dataset_text_field
         options |= {"converters": dict.fromkeys(columns, _cell), "keep_default_na": False}
     found = datasets.load_dataset(**options, streaming=script.dataset_streaming)

@@ -1,4 +1,8 @@
-"""Reads a text file as one text, and cuts its tokens into sequences."""
+"""Reads a plain text file for `diloco.sft` as one text, and cuts its tokens into sequences.
+
+rows.py loads such files in pieces with `load_texts`. check.py then calls `as_sequences`, which
+joins the pieces' tokens and cuts them to the training length.
+"""
 
 import codecs
 import io
@@ -31,6 +35,7 @@ def unpacked(files: list[str]) -> list[str]:
 
 
 def encoding_of(file: str) -> str:
+    """Returns the file's encoding, by its byte order mark or else by an early zero byte."""
     with xopen(file, "rb") as raw:
         head = raw.read(4)
     unmarked = {0: "utf-16-be", 1: "utf-16-le"}.get(head.find(0), "utf-8")
@@ -42,9 +47,8 @@ def load_texts(files: list[str], is_stream: bool, in_passages: bool) -> Any:
     stamps = [(os.stat(file).st_mtime_ns, os.stat(file).st_size) for file in files]
     given = {"files": unpacked(files), "cache_key": str(stamps)}
     kind = datasets.IterableDataset if is_stream else datasets.Dataset
-    pieces = kind.from_generator(
-        _pieces, gen_kwargs={**given, "lines": _PASSAGE_LINES * in_passages}
-    )
+    lines = _PASSAGE_LINES if in_passages else 0
+    pieces = kind.from_generator(_pieces, gen_kwargs={**given, "lines": lines})
     if in_passages and len(pieces) == 1:
         return kind.from_generator(_pieces, gen_kwargs={**given, "lines": 1})
     return pieces
@@ -74,13 +78,17 @@ def _lines(file: str) -> Iterator[str]:
 
 
 def as_sequences(pieces: Any, tokenizer: Any, length: int) -> Any:
-    """Only the ends of a file get special tokens, and no text is cut off."""
+    """Tokenises the pieces, and returns rows of `length` tokens without losing any text.
+
+    Only the ends of a file get special tokens.
+    """
     start = [token for token in tokenizer.encode("a")[:1] if token == tokenizer.bos_token_id]
     end = [tokenizer.eos_token_id]
 
     def tokenise(piece: dict[str, Any]) -> dict[str, list[int]]:
         tokens = tokenizer.encode(piece["text"], add_special_tokens=False, verbose=False)
-        return {"input_ids": start * piece[EDGES][0] + tokens + end * piece[EDGES][1]}
+        begins_file, ends_file = piece[EDGES]
+        return {"input_ids": (start if begins_file else []) + tokens + (end if ends_file else [])}
 
     tokens = pieces.map(tokenise).select_columns("input_ids")
     sequences = trl.pack_dataset(tokens, length, "wrapped")

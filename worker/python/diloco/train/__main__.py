@@ -75,7 +75,8 @@ def _parse(arguments: list[str]) -> argparse.Namespace:
 
 
 def _run(flags: argparse.Namespace, arguments: list[str]) -> int:
-    settings: Message = {name: value for name in _SETTINGS if (value := getattr(flags, name))}
+    values = vars(flags)
+    settings: Message = {name: values[name] for name in _SETTINGS if values[name]}
     settings |= {"trainer": "transformers", "take_over": flags.take_over}
     machine = Machine(**ask_bridge(settings | {"wants_settings": True}))
     processes = find_processes(machine, flags.ranks, flags.nodes, flags.node_rank)

@@ -1,4 +1,8 @@
-"""Builds a model from the text of its config.json, in the same way for every site."""
+"""Builds a transformers model from the text of its config.json, in the same way everywhere.
+
+initial.py builds the model once for `dilococtl config init`, and site.py builds it on every rank.
+Code from a model's repository runs only from a directory that the user has trusted.
+"""
 
 import contextlib
 import copy
@@ -115,7 +119,7 @@ def code_digests(code: Path) -> dict[str, str]:
 
 
 def _classes_in(code: Path) -> dict[str, str]:
-    """OWNER/NAME--module.Class would name another repository, so only its end is kept."""
+    """Returns the classes in `auto_map`, without any OWNER/NAME-- that names another repository."""
     names = read_config(code / "config.json").get("auto_map", {})
     return {key: str(names[key]).rpartition("--")[2] for key in _CLASSES if key in names}
 
@@ -130,7 +134,7 @@ def _without_code(value: Any) -> Any:
 
 
 def avoid_gpu_kernels() -> None:
-    """transformers uses these packages whenever they are installed, even for a model on a CPU."""
+    """Hides the GPU kernel packages, which transformers would use even for a model on a CPU."""
     modules: dict[str, Any] = sys.modules
     modules.update(dict.fromkeys(("causal_conv1d", "fla", "mamba_ssm")))
 

@@ -155,7 +155,9 @@ def _adapt(config: Any, flags: argparse.Namespace) -> None:
     for rope in [ropes, *(each for each in ropes.values() if isinstance(each, dict))]:
         if rope.get("rope_type") in _ROPE_SCALINGS:
             # Ministral also scales its queries by the original context.
-            kept = _UNSCALED_ROPE + ("llama_4", "original_max") * ("llama_4_scaling_beta" in rope)
+            kept: tuple[str, ...] = _UNSCALED_ROPE
+            if "llama_4_scaling_beta" in rope:
+                kept += ("llama_4", "original_max")
             for key in [key for key in rope if not key.startswith(kept)]:
                 del rope[key]
             rope["rope_type"] = "default"
@@ -259,7 +261,7 @@ def _describe(model: Any, flags: argparse.Namespace, code: Path | None) -> Descr
 
 
 def _ids(value: int | list[int] | None) -> list[int]:
-    """In old files, -1 stands for none."""
+    """Returns a setting's token ids as a list. In old configurations, -1 stands for none."""
     return [n for n in (value if isinstance(value, list) else [value]) if n is not None and n >= 0]
 
 

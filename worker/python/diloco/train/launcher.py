@@ -1,4 +1,8 @@
-"""Starts a process for each GPU of a node, and lets a site's processes find each other."""
+"""Starts a process for each GPU of a node, and lets a site's processes find each other.
+
+The command first calls `find_processes`. If it must run several ranks, `supervise` starts the same
+command once for each. A process that is a single rank calls `join_ranks`.
+"""
 
 import ctypes
 import os
@@ -32,12 +36,15 @@ class Processes:
     first: int = 0
     count: int = 1
     total: int = 1
-    local_rank: int = 0  # Of the first.
+    local_rank: int = 0  # The first rank's number within this node.
     local_count: int = 1  # The ranks that share this node.
 
 
 def find_processes(machine: Machine, ranks: int | None, nodes: int, node_rank: int) -> Processes:
-    """`ranks` is the flag's number, 0 for auto, or None without the flag."""
+    """Finds this command's ranks, from its flags or from the variables of torchrun or Slurm.
+
+    `ranks` is the number of --ranks, 0 for auto, or None without that flag.
+    """
     if machine.device != "cpu" and (error := old_driver_error("--device cpu")):
         raise UsageError(error)
     is_child = _PARENT in os.environ
@@ -88,7 +95,7 @@ def supervise(processes: Processes, arguments: list[str]) -> int:
 
 
 def _wait(children: list[subprocess.Popen[bytes]], first_rank: int, received: set[int]) -> int:
-    codes: dict[int, int] = {}  # In the order in which the ranks have ended.
+    codes: dict[int, int] = {}  # The ranks are added in the order in which they end.
     deadline = float("inf")
     while len(codes) < len(children):
         time.sleep(_POLL_SECONDS)

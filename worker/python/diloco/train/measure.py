@@ -1,4 +1,8 @@
-"""Finds out what the coordinator must know of a model, by running it on a few tokens."""
+"""Finds out what the coordinator must know of a model, by running it on a few tokens.
+
+initial.py stores the results in trainer.json. They serve to estimate memory, to choose the context
+length, and to decide whether documents can be masked.
+"""
 
 import copy
 from typing import Any
@@ -17,6 +21,7 @@ _CHOSEN_EXPERTS = (
 
 
 def positions(config: Any) -> int:
+    """Returns the longest sequence that the configuration allows."""
     stated = (getattr(config, key, None) for key in ("max_position_embeddings", "max_seq_len"))
     return min(next((n for n in stated if n and n > 0), _UNLIMITED_POSITIONS), 1 << 24)
 
@@ -104,6 +109,7 @@ def _halves_meet(model: Any, of_second: bool, **inputs: torch.Tensor) -> bool:
 
     with model.get_input_embeddings().register_forward_hook(cut):
         logits = model(input_ids=_some_ids(model), use_cache=False, **inputs).logits
-    own = logits[0].chunk(2)[of_second]
+    half, other_half = (1, 0) if of_second else (0, 1)
+    own = logits[0].chunk(2)[half]
     (gradient,) = torch.autograd.grad(own.float().logsumexp(-1).sum(), leaves[:1])
-    return bool(gradient.flatten(0, -2).chunk(2)[not of_second].any())
+    return bool(gradient.flatten(0, -2).chunk(2)[other_half].any())

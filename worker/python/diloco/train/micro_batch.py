@@ -1,4 +1,7 @@
-"""Decides how many sequences go through the model at a time, and whether it recomputes."""
+"""Decides how many sequences go through the model at a time, and whether it recomputes.
+
+`Trainer` splits each batch into passes of that size, and adds up their gradients.
+"""
 
 import contextlib
 from pathlib import Path
@@ -23,7 +26,8 @@ def is_out_of_memory(error: BaseException) -> bool:
 
 
 def does_not_fit(placement: Placement, what: str) -> UsageError:
-    remedy = "--island-shard gradients on several GPUs" * (not placement.is_sharded) or "more GPUs"
+    """Returns the error for a site that cannot shrink any further, with its remedies."""
+    remedy = "more GPUs" if placement.is_sharded else "--island-shard gradients on several GPUs"
     return UsageError(
         f"out of memory: {what} does not fit on {placement.device}. Use {remedy} (--ranks, "
         "--nodes), a larger or idle device, a smaller model or a shorter data.seq_len; see "
@@ -32,7 +36,11 @@ def does_not_fit(placement: Placement, what: str) -> UsageError:
 
 
 class MicroBatch:
-    """Starts from an estimate, and shrinks if memory runs out. All ranks create it together."""
+    """The size of a pass for one sequence length, as `sequences` and `recomputes`.
+
+    It starts from an estimate, and `Trainer` calls `shrink` if memory runs out. All ranks create it
+    together.
+    """
 
     def __init__(
         self,
@@ -61,7 +69,9 @@ class MicroBatch:
         if failed == 1 and (self.recomputes or not self._may_recompute):
             raise does_not_fit(self._placement, "a pass of one sequence")
         self._go_below(failed)
-        change = f"micro_batch {self.sequences}{' with recomputation' * self.recomputes}"
+        change = f"micro_batch {self.sequences}"
+        if self.recomputes:
+            change += " with recomputation"
         if not self._placement.is_sharded:
             logger.warning(
                 "out of memory on %s; continuing with %s", self._placement.device, change
@@ -80,7 +90,7 @@ class MicroBatch:
         self.recomputes |= failed == 1 and self._may_recompute
 
     def _agree(self, ranks: Ranks) -> None:
-        """The ranks of a sharded model must make the same passes."""
+        """Gives all ranks the smallest size, since a sharded model needs the same passes."""
         with contextlib.suppress(OSError, ValueError):
             self._go_below(int(self._failure.read_text()))
             logger.warning(

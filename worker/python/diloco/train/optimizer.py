@@ -54,7 +54,12 @@ class _Moments(Names):
 
 
 class Optimizer:
-    """Every rank makes the same calls. The parameters are whole, or FSDP2's shards."""
+    """Updates the hidden matrices with Muon if `orthogonalizes`, and all else with AdamW.
+
+    After the backward passes, `Trainer` calls `reduce_gradients`, `step` and `zero_grad`. The
+    bridge saves and restores the buffers through `moments`. Every rank makes the same calls. The
+    parameters are whole, or FSDP2's shards.
+    """
 
     def __init__(self, selection: Selection, ranks: Ranks, orthogonalizes: bool) -> None:
         model: Any = selection.model
@@ -98,7 +103,7 @@ class Optimizer:
 
     @torch.no_grad()
     def step(self, step: Step, norm: float, products: torch.dtype) -> None:
-        """`norm` is that of the gradients, and `products` the type of Muon's matrix products."""
+        """Clips the gradients, whose norm is `norm`, and updates. Muon multiplies in `products`."""
         if step.clip and norm + 1e-6 > step.clip:
             torch._foreach_div_(list(map(_gradient, self._parameters)), (norm + 1e-6) / step.clip)
         if step.coupled_head:
@@ -126,7 +131,7 @@ class Optimizer:
             beta1=step.beta1,
             beta2=step.beta2,
             lr=step.lr,
-            weight_decay=step.weight_decay * is_decayed,
+            weight_decay=step.weight_decay if is_decayed else 0.0,
             eps=step.eps,
             maximize=False,
         )
@@ -151,7 +156,8 @@ class Optimizer:
         for root, (matrix, update) in enumerate(zip(wave, updates, strict=True)):
             values = _values(matrix)
             if root in shared and self._ranks.size > 1:
-                dist.broadcast(update := update.contiguous(), root)
+                update = update.contiguous()
+                dist.broadcast(update, root)
             if root in shared and self._is_sharded:
                 first = self._ranks.rank * math.ceil(len(update) / self._ranks.size)
                 update = update[first : first + len(values)]

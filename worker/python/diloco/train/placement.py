@@ -1,4 +1,7 @@
-"""Puts a model on this rank's device, whole or as FSDP2's shards, and says what room is left."""
+"""Puts a model on this rank's device, whole or as FSDP2's shards, and says what room is left.
+
+site.py calls `plan` and then `place`. `MicroBatch` sizes its passes from the room that remains.
+"""
 
 import functools
 import socket
@@ -38,6 +41,8 @@ class Machine:
 
 @dataclass(frozen=True)
 class Placement:
+    """Where one rank keeps the model, and how much memory it has."""
+
     device: torch.device
     memory_bytes: int  # This rank's part of the device.
     room_bytes: int  # What the model and its optimiser leave of that.
@@ -56,15 +61,14 @@ def plan(
     """Every rank must call this. A model is sharded if a whole copy does not fit on some rank."""
     local_ranks = ranks.collect(socket.gethostname()).count(socket.gethostname())
     if device.type == "cuda":
-        memory, each = int(_USABLE_SHARE * torch.cuda.mem_get_info(device)[0]), _STATE_BYTES
+        memory = int(_USABLE_SHARE * torch.cuda.mem_get_info(device)[0])
+        parameter_bytes = _STATE_BYTES
     else:
-        memory, each = (
-            machine.memory_bytes // local_ranks,
-            _STATE_BYTES + _BRIDGE_BYTES // ranks.size,
-        )
-    state = each * model.num_parameters()
+        memory = machine.memory_bytes // local_ranks
+        parameter_bytes = _STATE_BYTES + _BRIDGE_BYTES // ranks.size
+    state = parameter_bytes * model.num_parameters()
     sequence = token_bytes(description, True) * min(description["positions"], _USUAL_LENGTH)
-    is_tight = bool(ranks.most(state + sequence > memory))
+    is_tight = ranks.any(state + sequence > memory)
     is_sharded = ranks.size > 1 and (
         is_tight if machine.shard == "auto" else machine.shard != "none"
     )

@@ -1,4 +1,8 @@
-"""Runs one rank of a site: fetches the run's architecture, builds the model and trains it."""
+"""Runs one rank of a site: fetches the run's architecture, builds the model and trains it.
+
+`python -m diloco.train` calls `run_site` on every rank. The loop is the bridge's, which asks the
+`Trainer` for each step through the session.
+"""
 
 import contextlib
 import json
@@ -59,16 +63,16 @@ def run_site(
         try:
             place(model, placement, ranks)
         except RuntimeError as error:
-            raise (
-                does_not_fit(placement, "the model") if is_out_of_memory(error) else error
-            ) from None
+            if is_out_of_memory(error):
+                raise does_not_fit(placement, "the model") from None
+            raise
+        layout = f", as {ranks.size} {'shards' if placement.is_sharded else 'replicas'}"
         logger.info(
             "training %s with transformers %s on %s%s",
             model.config.model_type,
             library().__version__,
             device,
-            f", as {ranks.size} {'shards' if placement.is_sharded else 'replicas'}"
-            * (ranks.size > 1),
+            layout if ranks.size > 1 else "",
         )
     trainer = Trainer(model, description, machine, placement)
     # The session watches a user's optimiser and saves its state. The bridge does both for ours.
@@ -86,6 +90,7 @@ def run_site(
 
 
 def _handle_signals(session: Session) -> None:
+    """Makes the first SIGTERM or SIGINT drain the site, and a later one end it at once."""
     times: list[float] = []
 
     def stop(number: int, _frame: object) -> None:
@@ -116,6 +121,7 @@ def _fetch_description(settings: Message, ranks: Ranks) -> Description:
 
 
 def build_model(description: Description, code: Path | None) -> Any:
+    """Returns the run's model without memory for its weights, after checking any trusted code."""
     values = json.loads(description["config"])
     needs_code = bool(values.get("auto_map"))
     if needs_code and not code:

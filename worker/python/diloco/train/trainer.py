@@ -24,7 +24,11 @@ _FAILURE_SECONDS = 6  # The bridges of a site that has failed end within this ti
 
 
 class Trainer:
-    """Implements `Tasks` of _worker/session.py. Each rank takes its part of every batch."""
+    """Runs the model on the batches that the bridge sends. Each rank takes its part of each.
+
+    It implements `Tasks` of _worker/session_options.py, so the session calls `run` on all ranks
+    with each request.
+    """
 
     def __init__(
         self, model: Any, description: Description, machine: Machine, placement: Placement
@@ -36,7 +40,7 @@ class Trainer:
         self._router_factor = router_loss_factor(model)
         self._has_bf16 = has_bf16(placement.device)
         self._optimizer: Optimizer | None = None
-        self._micro_batches: dict[int, MicroBatch] = {}  # By the length of a sequence.
+        self._micro_batches: dict[int, MicroBatch] = {}  # The key is the length of a sequence.
         self._recomputes = False
         self._seed = ""
 
@@ -57,11 +61,8 @@ class Trainer:
             if is_out_of_memory(error):
                 raise does_not_fit(self._placement, "the optimiser") from error
             # A collective fails when another rank has died, and the bridges know which.
-            failure = (
-                self._ranks.failure
-                if isinstance(error, dist.DistError) or _is_gloo(error)
-                else None
-            )
+            is_collective = isinstance(error, dist.DistError) or _is_gloo(error)
+            failure = self._ranks.failure if is_collective else None
             if failure and (cause := failure(_FAILURE_SECONDS)):
                 self._ranks.is_broken = True
                 raise cause from error

@@ -17,7 +17,7 @@ OneOrMore = Optimizer | Sequence[Optimizer]
 # A group's rate, its peak, and the rate that diloco.scheduler has last written.
 RATE_KEYS = ("lr", "initial_lr", "diloco_lr")
 
-# Their wrappers pass a step on, and keep no weights of their own.
+# The wrappers of these packages pass a step on, and keep no weights of their own.
 _FRAMEWORKS = ("torch", "accelerate", "lightning", "lightning_fabric", "pytorch_lightning")
 
 
@@ -75,7 +75,7 @@ class Optimizers:
 
 
 def _trained_elements(tensor: torch.Tensor) -> int:
-    """Master weights are plain tensors, which are trained even without requires_grad."""
+    """Counts what a step changes. Master weights are trained even without requires_grad."""
     is_frozen = isinstance(tensor, torch.nn.Parameter) and not tensor.requires_grad
     return 0 if is_frozen else tensor.numel()
 

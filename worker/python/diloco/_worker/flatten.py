@@ -24,6 +24,7 @@ from .newton_schulz import newton_schulz
 
 Patterns = str | Iterable[str] | None
 
+# These are the coefficients of each Newton-Schulz step.
 _STEPS = (
     (4.0848, -6.8946, 2.9270),
     (3.9505, -6.3029, 2.6377),

@@ -1,4 +1,7 @@
-"""The run's AdamW and Muon, with the arithmetic of worker/train/adamw.cc and muon.cc."""
+"""The inner optimiser of the trainer `transformers`, which trainer.py creates and steps.
+
+Its AdamW and Muon have the arithmetic of worker/train/adamw.cc and muon.cc.
+"""
 
 import math
 from dataclasses import dataclass, replace

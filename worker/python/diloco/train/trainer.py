@@ -1,4 +1,8 @@
-"""Computes the steps and the validation losses that the bridge asks for."""
+"""The forward and backward passes of the trainer `transformers`.
+
+site.py creates one `Trainer` on each rank. The bridge owns the data and the loop, and asks the
+trainer for one step or one validation batch at a time.
+"""
 
 import gc
 import math
@@ -19,7 +23,7 @@ from .micro_batch import MicroBatch, does_not_fit, is_out_of_memory
 from .optimizer import Optimizer, Step
 from .placement import Machine, Placement, has_bf16
 
-_NOT_COUNTED = -1
+_NOT_COUNTED = -1  # A position with this target has no loss.
 _FAILURE_SECONDS = 6  # The bridges of a site that has failed end within this time.
 
 
@@ -75,6 +79,7 @@ class Trainer:
         return {}
 
     def _train(self, request: Message, rows: torch.Tensor) -> Message:
+        """Makes one optimiser step on a batch, unless its loss or its gradients are not finite."""
         optimizer, device = self._optimizer, self._placement.device
         assert optimizer
         self._model.train()
@@ -152,6 +157,7 @@ class Trainer:
         torch.manual_seed(zlib.crc32(f"{self._seed} {request['position']}".encode()))
 
     def _pass(self, request: Message, rows: torch.Tensor) -> torch.Tensor:
+        """Runs one micro-batch, with a backward pass in training, and returns its summed loss."""
         share = rows.size(1) / request["shape"][1]
         if not share and not self._placement.is_sharded:
             return rows.new_zeros((), dtype=torch.float64)

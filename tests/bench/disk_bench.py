@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Measures the sites' time in steps when the coordinator has an ordinary cloud disk.
 
-Build `bench_slow_disk` first. The run has the `sync`, `state` and `keep` blocks that `config init`
-writes for two weeks of 1.24 B parameters. The model shrinks to 4.2 M parameters with the same
-largest part, a step from 0.6 to 0.3 s, and the disk's speed in proportion. With these blocks, no
+Build `bench_slow_disk` first. The run has the default `sync`, `state` and `keep` settings
+for two weeks of 1.24 B parameters. The model shrinks to 4.2 M parameters with the same
+largest part, a step from 0.6 to 0.3 s, and the disk's speed in proportion. With these settings, no
 threshold in bytes affects snapshots at either size. The window holds two snapshots of every part,
 and a kept model. A run with a fast disk goes on at the same time, under the same load.
 
@@ -30,6 +30,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "python"))
 from support import diloco, harness
 
 # isort: split
+import config_print
 import llama_runs
 
 STEP, WARM_UP_ROUNDS, FAST_DISK = 0.3, 4, 100_000
@@ -56,10 +57,16 @@ def train(run: harness.Cluster, model: torch.nn.ParameterList, site: int, in_ste
 def describe(run: harness.Cluster, args: argparse.Namespace) -> int:
     """Fills in the run's settings, and returns the number of rounds to run."""
     llama_runs.two_weeks(run.path("large"), "1 B", args.sites)
-    large = yaml.safe_load(Path(run.path("large/run.yaml")).read_text())
+    file = run.path("large/run.yaml")
+    large = config_print.values(file)
     window = max(12, 2 * large["state"]["image_every"])
-    large["keep"]["every"] = f"{window} rounds"
-    small = {key: large[key] for key in ("run", "sync", "state", "keep", "join")}
+    small = {
+        "run": large["run"],
+        "sync": config_print.rounds(file),
+        "state": {key: large["state"][key] for key in ("spread", "image_every")},
+        "keep": {"last": large["keep"]["last"], "every": f"{window} rounds"},
+        "join": {"wait_for": args.sites},
+    }
     small["model"] = {"from": "initial.safetensors"}
     small["train"] = {"tokens": "2M steps", "batch_tokens": 1}
     run.settings = harness.merged(small | {"listen": run.settings["listen"]}, args.change)

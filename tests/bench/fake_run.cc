@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_format.h"
 #include "absl/types/span.h"
 #include "common/base/clock.h"
 #include "common/base/ids.h"
@@ -41,19 +42,22 @@ ModelConfig FakeModel(int64_t parameters) {
 
 std::string FakeRunFile(const ModelConfig& model, int workers,
                         int64_t image_every, const std::string& up) {
-  return absl::StrCat("run: {name: bench}\n",  //
-                      "model: {layers: ", model.layers,
-                      ", hidden: ", model.hidden,                           //
-                      ", heads: ", model.heads, ", ffn: ", model.ffn,       //
-                      ", vocab: ", model.vocab, ", tied: true}\n",          //
-                      "data: {seq_len: ", model.max_positions, "}\n",       //
-                      "train: {tokens: 1000000000, batch_tokens: 1024}\n",  //
-                      "sync: {interval: 10, deadline: 1h, down: fp32, up: ", up,
-                      "}\n", "screen: {replay: false}\n",  //
-                      "join: {wait_for: ", workers, ", max_workers: ", workers,
-                      ", lease: 1h}\n",                                       //
-                      "listen: {control: \"127.0.0.1:0\", metrics: none}\n",  //
-                      "state: {dir: state, image_every: ", image_every, "}\n");
+  return absl::StrFormat(R"(run: {name: bench}
+model: {layers: %d, hidden: %d, heads: %d, ffn: %d, vocab: %d, tied: true}
+data: {seq_len: %d}
+train: {tokens: 1000000000, batch_tokens: 1024}
+sync: {preset: diloco, interval: 10, deadline: 1h, down: fp32, up: %s}
+screen: {replay: false}
+guard: {health: warn}
+join: {wait_for: %d, max_workers: %d, lease: 1h}
+listen: {control: "127.0.0.1:0", metrics: none}
+security: {tls: off}
+state: {dir: state, spread: false, image_every: %d}
+keep: {last: 5, every: 50}
+)",
+                         model.layers, model.hidden, model.heads, model.ffn,
+                         model.vocab, model.max_positions, up, workers, workers,
+                         image_every);
 }
 
 absl::StatusOr<FakeUpdate> MakeFakeUpdate(const std::string& path,

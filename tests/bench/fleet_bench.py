@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures how much of unequal sites' compute reaches the model, in simulated time.
 
-The runs have the `sync` section that `dilococtl config init` writes for a shared text. A site's
+The runs have the `sync` settings that a file of `config init` gets for a shared text. A site's
 share is its steps in the model over those that it could have taken from the run's start to its
 end, so the first download counts as lost time.
 """
@@ -19,7 +19,9 @@ from pathlib import Path
 import yaml
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "e2e"))
+import config_print
 import harness
+import paper_settings
 
 # A site is its speed, and the time of its sync in steps at speed 1.
 FLEETS = {
@@ -57,7 +59,7 @@ def sync_of_config_init():
         Path(scratch, "text.txt").write_text("".join(f"line {n}\n\n" for n in range(100000)))
         command = [harness.CTL, "config", "init", "run.yaml", "--text", "text.txt"]
         harness.run(command, cwd=scratch, check=True)
-        sync = yaml.safe_load(Path(scratch, "run.yaml").read_text())["sync"]
+        sync = config_print.rounds(Path(scratch, "run.yaml"))
     return sync | {"flatten": False}
 
 
@@ -83,7 +85,7 @@ def simulate(sites, sync, steps, join, /, **more):
     with tempfile.TemporaryDirectory() as scratch:
         ids = array.array("H", random.Random(1).choices(range(MODEL["vocab"]), k=200000))
         Path(scratch, "ids.bin").write_bytes(ids.tobytes())
-        Path(scratch, "run.yaml").write_text(yaml.safe_dump(settings))
+        Path(scratch, "run.yaml").write_text(yaml.safe_dump(paper_settings.complete(settings)))
         command = [harness.WORKER, "simulate", "--config=run.yaml", "--data=ids.bin"]
         command += [f"--{name}={value}" for name, value in flags.items()]
         done = harness.run(command, cwd=scratch, check=True, timeout=3600)

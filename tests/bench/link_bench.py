@@ -3,7 +3,7 @@
 
 Each site is a network namespace whose link `tc tbf` limits in both directions. The systems are:
 
-  ours       the real daemons with TLS, and the `sync` section of `dilococtl config init`
+  ours       the real daemons with TLS, and the default `sync` settings
   ours-fp16  the same in fp16 both ways; only at four sites with a fast coordinator
   ours-int2  the same in two bits both ways, in the same cases
   gloo       an all-reduce in fp16 and a Nesterov step, as in OpenDiLoCo

@@ -9,9 +9,9 @@ import time
 from pathlib import Path
 
 import psutil
-import yaml
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "e2e"))
+import config_print
 import harness
 from link_network import local_page
 from routed_run import NAME, RoutedRun
@@ -106,15 +106,13 @@ def plan_of(run_file):
 
 
 def first_sync_settings():
-    """The `sync` section that `dilococtl config init` writes, without its interval."""
+    """The preset and the transfer of a first run file. An overlap would hide the sync."""
     with tempfile.TemporaryDirectory() as directory:
         path = Path(directory, "run.yaml")
         harness.run([harness.CTL, "config", "init", path], check=True)
-        # The values stay strings, because PyYAML would read `on` as a boolean.
-        sync = yaml.load(path.read_text(), yaml.BaseLoader)["sync"]
+        printed = config_print.values(path)["sync"]
         plan = plan_of(path)
-    sync.pop("interval", None)
-    sync.pop("overlap", None)  # Overlap would hide what the benchmark measures.
+    sync = {key: printed[key] for key in ("preset", "transfer")}
     # `flatten: auto` follows the inner optimiser. The benchmark takes AdamW for its cheap steps,
     # so it needs the value that the first run file gets with its own optimiser.
     for advice in plan["advice"]:

@@ -1,6 +1,6 @@
 // Measures a coordinator's CPU time a round, its peak memory, and its time to
 // recover from a kill. The model has the shape of Llama 3.2 1B, and the run the
-// transfers and snapshots of `config init`, without TLS. Workers do not train.
+// default transfers and snapshots, without TLS. Workers do not train.
 //
 //   bench_vm DIR [HIDDEN [WORKERS]]
 //
@@ -32,8 +32,10 @@ constexpr char kRunFile[] = R"(run: {name: bench}
 model: {layers: 13, hidden: %d, heads: 32, kv_heads: 8, ffn: %d, vocab: 128256, tied: true}
 data: {seq_len: 128}
 train: {tokens: 1B, batch_tokens: 1024}
-sync: {transfer: fast, interval: 10, deadline: 1h}
+sync: {preset: diloco, transfer: fast, interval: 10, deadline: 1h}
 screen: {replay: false}
+guard: {health: warn}
+security: {tls: off}
 join: {wait_for: %d, lease: 1h}
 listen: {control: "127.0.0.1:0", metrics: none}
 state: {spread: true, image_every: 10}

@@ -81,6 +81,7 @@ class SkyPilot(Case):
         sh(harness.CTL, "config", "init", run, "--text", text, *flags)
         settings = read_yaml(run)
         small = harness.merged(SMALL, {"train": {"tokens": "1B"}, "eval": {"every": "never"}})
+        small["sync"] = {"interval": SMALL["sync"]["interval"]}  # The preset stays the default.
         small["model"] = SMALL["model"] | {"vocab": settings["model"]["vocab"]}
         # The lost VM still holds its name when its replacement joins.
         write_yaml(run, harness.merged(settings, small | {"join": {"lease": "1h"}}))

@@ -29,7 +29,7 @@ SMALL = {
     "model": {"layers": 2, "hidden": 32, "heads": 2, "ffn": 64, "vocab": harness.VOCAB},
     "data": {"seq_len": 32},
     "train": {"tokens": 4096, "batch_tokens": 128},
-    "sync": {"interval": 8},
+    "sync": {"preset": "diloco", "interval": 8},
 }
 
 

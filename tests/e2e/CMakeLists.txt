@@ -45,7 +45,7 @@ set(features
   store store_access store_age store_bench store_faults store_google store_profiles store_standby
   store_tools enrolment pretraining sampling trained_as transformers two_trainers
   http_proxy routed routed_recovery slow_line
-  first_day slips site_losses fleets follow monitoring monitoring_files vm)
+  defaults first_day slips site_losses fleets follow monitoring monitoring_files vm)
 # These are the engine's costliest tests, which would double the time of tests/run.
 list(APPEND features bad_state chaos crash leased light_recovery pipeline quickstart security sites upgrade)
 list(TRANSFORM features PREPEND e2e_)

@@ -1,81 +1,52 @@
-"""The settings that `dilococtl config init --text` writes, adapted to the tests' small runs.
+"""Leaves a test's run to the product's defaults, apart from its sizes and the keys of NAMED."""
 
-Every key of that file reaches the tests unless LEFT_OUT or CHANGED names it.
-"""
-
-import functools
-import tempfile
-from pathlib import Path
-
+import config_print
 import harness
-import yaml
+import paper_settings
 from security_test import SecureCluster
 
 FRAGMENTS = 16
-# harness.Cluster or the test sets these. The harness also lengthens sync.deadline and join.lease,
-# and waits for every worker, so that no timer decides.
-LEFT_OUT = (
-    # Sizes, which set a test's cost.
-    *(f"model.{key}" for key in ("layers", "hidden", "heads", "ffn", "vocab")),
-    *("data.seq_len", "train.tokens", "train.batch_tokens", "sync.interval", "join.expected"),
-    # A test has its own name, seed and data.
-    *("run", "data.text"),
-    # Only a SecureCluster enrols its workers, and it turns TLS on by itself.
-    "security",
+# These keys cancel the values of the harness. It still sets the sizes and the interval, lengthens
+# sync.deadline and join.lease, and waits for every worker, so that no timer decides.
+OPEN = harness.merged(
+    # Only a SecureCluster enrols its workers.
+    {section: keys for section, keys in paper_settings.OPEN.items() if section != "security"},
+    {"train": {"optimizer": {"lr": None}}, "eval": {"every": None}},
 )
-CHANGED = {
+NAMED = {
     # Each fragment needs a matrix. Two layers have 14, and the embedding and the head add two.
     "model": {"tied": False},
-    # A run of a few rounds must get past its warm-up, write snapshots and keep models.
-    "train": {"schedule": {"warmup_tokens": "4 steps"}},
+    # A run of a few rounds must get past its warm-up, write snapshots and keep models. An endless
+    # one would count as large enough for bf16.
+    "train": {"schedule": {"warmup_tokens": "4 steps"}, "precision": "fp32"},
     "state": {"image_every": 4},
     "keep": {"every": "5 rounds"},
-    # `auto` gives such a short run little or no momentum.
+    # Such a short run would get little or no momentum.
     "outer": {"momentum": 0.5},
     # `auto` and `by_speed` follow the machine's speed. These values repeat bit for bit.
     "sync": {"overlap": "25%", "steps": "equal"},
-    # The harness would turn validation off.
-    "eval": {"every": None},
 }
-SIZES = ("--tokens=40k", f"--seq-len={harness.SEQ_LEN}", f"--batch-tokens={harness.BATCH_TOKENS}")
 
 
-def config_init(ctl, directory, *flags):
-    """Returns the run file that the program `ctl` writes. Every value is a string."""
-    done = harness.run([ctl, "config", "init", "run.yaml", *flags], cwd=directory)
-    assert done.returncode == 0, done.stderr
-    return yaml.load(Path(directory, "run.yaml").read_text(), yaml.BaseLoader)
+def text_settings(change=None):
+    """Returns a `change` for a TextRun, with the given one laid over it."""
+    return harness.merged(harness.merged(OPEN, NAMED), change or {})
 
 
-@functools.cache
-def _adapted_file(ctl):
-    with tempfile.TemporaryDirectory() as directory:
-        file = config_init(ctl, directory, f"--text={harness.data_dir()}/text.txt", *SIZES)
-    for path in LEFT_OUT:
-        section, _, key = path.rpartition(".")
-        del (file[section] if section else file)[key]
-    return harness.merged(file, CHANGED)
-
-
-def text_settings(change=None, ctl=None):
-    """Returns a `change` for a TextRun, with the given one laid over it.
-
-    `ctl` is the dilococtl whose file to use, if that is not harness.CTL.
-    """
-    return harness.merged(_adapted_file(str(ctl or harness.CTL)), change or {})
-
-
-def settings(change=None, ctl=None):
+def settings(change=None):
     """Like text_settings, for a harness.Cluster that trains and validates on shards."""
-    validation = {"eval": {"shard": f"{harness.data_dir()}/valid.bin"}}
-    return text_settings(harness.merged(validation, change or {}), ctl)
+    shards = {
+        "eval": {"shard": f"{harness.data_dir()}/valid.bin"},
+        # The shards stand for a shared text, and these are its defaults. Sites with data of their
+        # own would hold every round for a worker that the test has killed.
+        "sync": {"min_updates": 1, "weight": "normalised"},
+    }
+    return text_settings(harness.merged(shards, change or {}))
 
 
 def check(cluster, codec="int4"):
     """Fails unless the cluster's run file results in pipelined fragments and that codec."""
-    done = harness.run([harness.CTL, "config", "print", cluster.write_run_file()], cwd=cluster.dir)
-    assert done.returncode == 0, done.stderr
-    sync = yaml.safe_load(done.stdout)["sync"]
+    sync = config_print.values(cluster.path(cluster.write_run_file()))["sync"]
     wanted = {"fragments": FRAGMENTS, "stagger": False, "up": codec, "down": codec}
     assert {key: sync[key] for key in wanted} == wanted, sync
 
@@ -103,6 +74,7 @@ class Cluster(SecureCluster):
     def __init__(self, workers=2, rounds=6, change=None):
         change = settings(harness.merged({"join": {"wait_for": workers - 1}}, change or {}))
         super().__init__(change=change, workers=workers, rounds=rounds)
+        self.settings["security"]["tls"] = None
         self._tokens = {}
 
     def start_worker(self, number, change=None):

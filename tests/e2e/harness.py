@@ -26,6 +26,8 @@ import urllib.error
 import urllib.request
 
 import long_form
+import paper_settings
+from paper_settings import merged
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 BIN = os.environ.get("DILOCO_BIN", os.path.join(ROOT, "build", "release", "bin"))
@@ -295,15 +297,6 @@ def tail(path, lines=25):
     return f"--- {path}\n" + "".join(log[start:])
 
 
-def merged(base, change):
-    """`base` with the sections of `change` laid over its own."""
-    result = dict(base)
-    for key, value in change.items():
-        both = isinstance(value, dict) and isinstance(result.get(key), dict)
-        result[key] = merged(result[key], value) if both else value
-    return result
-
-
 def yaml(value):
     """A value in YAML's flow style; words stay unquoted. A key whose value is
     None is left out, and so has its default."""
@@ -322,7 +315,8 @@ def leased():
 
 
 class Cluster:
-    """One run: its files, its coordinator and its workers by number."""
+    """One run: its files, its coordinator and its workers by number. The run
+    file has `settings`, and paper_settings.py's values for other keys."""
 
     def __init__(self, workers=2, rounds=6, seed=1, change=None):
         self.dir = tempfile.mkdtemp(prefix="diloco-e2e-")
@@ -383,8 +377,13 @@ class Cluster:
         self._started.append(process)
         return process
 
+    def write_settings(self, name, change=None):
+        """Writes a run file of that name, and returns its path."""
+        settings = merged(self.settings, change or {})
+        return self._write(name, paper_settings.complete(settings))
+
     def write_run_file(self):
-        return self._write("run.yaml", self.settings)
+        return self.write_settings("run.yaml")
 
     def write_worker_file(self, number, change=None):
         return self._write(f"worker-{number}.yaml", merged({

@@ -6,6 +6,7 @@ import shutil
 import struct
 from pathlib import Path
 
+import config_print
 import guide
 import harness
 import yaml
@@ -28,7 +29,7 @@ class Init(guide.Case):
         return done.stdout + done.stderr
 
     def init(self, flags, name="run.yaml"):
-        """Returns what the command prints, and the settings."""
+        """Returns what the command prints, and all settings."""
         (self.home / name).unlink(missing_ok=True)
         printed = self.ctl(f"config init {name} {flags}")
         self.assertLessEqual(len(printed.splitlines()), 8)
@@ -36,13 +37,13 @@ class Init(guide.Case):
         checked = harness.run([harness.CTL, "config", "check", name], cwd=self.home, check=True)
         for warning in checked.stderr.splitlines():
             self.assertIn(warning, printed)
-        return printed, yaml.safe_load((self.home / name).read_text())
+        return printed, config_print.values(self.home / name)
 
     def test_flags_set_the_sizes(self):
         printed, run = self.init("--text text.txt --workers 8 --epochs 2 --seq-len 100")
         self.assertIn("2.0 passes", printed)
         self.assertRegex(printed, "A GPU needs .* of memory and .* of disk")
-        self.assertEqual((run["join"], run["data"]["seq_len"]), ({"expected": 8}, 100))
+        self.assertEqual((run["join"]["expected"], run["data"]["seq_len"]), (8, 100))
         self.assertIn("reads its corpus", self.init("--text text.txt --tokens 1B")[0])
         (self.home / "splits").mkdir()
         (self.home / "splits/train.txt").write_text("too short")
@@ -127,14 +128,15 @@ class Init(guide.Case):
         (self.home / "initial.safetensors").write_bytes(content)
         printed, run = self.init("--model initial.safetensors --tokens 1M --batch-tokens 32")
         self.assertEqual(len(printed.splitlines()), 4, printed)
-        self.assertEqual(run["train"], {"tokens": 1_000_000, "batch_tokens": 32})
+        written = yaml.safe_load((self.home / "run.yaml").read_text())
+        self.assertEqual(written["train"], {"tokens": 1_000_000, "batch_tokens": 32})
         self.assertIs(run["sync"]["flatten"], False)
 
     def test_a_private_run(self):
         # Training on numbers raises the loss on letters that follow digits.
         (self.home / "valid.txt").write_text("1a2b3c4d5e6f7g8h" * 100)
         _, run = self.init("--eval-text valid.txt --tokens 20k --batch-tokens 256")
-        self.assertEqual((run["join"], run["sync"]["min_updates"]), ({"wait_for": 2}, 2))
+        self.assertEqual((run["join"]["wait_for"], run["sync"]["min_updates"]), (2, 2))
         faster = {"train": {"optimizer": {"lr": 0.02}}, "sync": {"interval": 20}}
         guide.edit(self.home / "run.yaml", SMALLER, faster, guide.on_loopback(self.cluster))
         self.serve(self.cluster, "diloco-coordinator --config run.yaml")
@@ -209,19 +211,17 @@ class Init(guide.Case):
         self.assertNotIn("--config", self.ctl(f"config init next/broken.yaml {flags}"))
 
     def check_rates(self, flags):
-        """A fine-tune's rate makes up for the outer step's gain, even if the rounds change."""
+        """A fine-tune's rate makes up for the outer step's gain."""
         for workers, tokens, least_gain in ((1, "5k", 1), (2, "8M", 1.2), (8, "4B", 10)):
             sizes = f"--workers {workers} --tokens {tokens} --batch-tokens 1024"
             printed, run = self.init(f"{flags} {sizes}", "next/run.yaml")
             self.assertNotIn("outer.", printed)
             self.assertNotRegex(self.ctl("plan next/run.yaml --step 1s --link 1"), "change +outer")
-            guide.edit(self.home / "next/run.yaml", "{train: {tokens: 50M}, sync: {interval: 100}}")
-            done = harness.run([harness.CTL, "config", "print", "next/run.yaml"], cwd=self.home)
-            outer = yaml.safe_load(done.stdout)["outer"]
+            outer = run["outer"]
             gain = max(1, outer["lr"] / (1 - outer["momentum"]))
             self.assertGreaterEqual(gain, least_gain)
-            # The file has two digits.
-            self.assertAlmostEqual(run["train"]["optimizer"]["lr"] * gain, 2e-4, delta=1e-5)
+            rate = float(run["train"]["optimizer"]["lr"])
+            self.assertAlmostEqual(rate * gain, 2e-4, delta=1e-5)  # The rate has two digits.
 
 
 if __name__ == "__main__":

@@ -90,9 +90,7 @@ class Runs(unittest.TestCase):
 
         def plan(change):
             with harness.Cluster(change=harness.merged(change, {"model": model})) as cluster:
-                path = Path(cluster.path("planned.yaml"))
-                path.write_text(harness.yaml(cluster.settings))
-                done = harness.run([harness.CTL, "plan", str(path), "--json"])
+                done = harness.run([harness.CTL, "plan", cluster.write_run_file(), "--json"])
                 self.assertEqual(done.returncode, 0, done.stderr)
                 return json.loads(done.stdout)
 

@@ -110,13 +110,11 @@ class Pretraining(guide.Case):
         self.shell("dilococtl fork sim/state --at 0 --continue --config new.yaml", self.home)
 
     def test_private_text_is_read_as_the_run_says(self):
-        for form, tokens in (("continuous", 1), ("paragraphs", -1999)):
-            change = {"eval": {"every": "never"}}
-            if form == "continuous":
-                change["data"] = {"plain_text": form}
+        for form, tokens in ((None, 1), ("paragraphs", -1999)):
+            change = {"eval": {"every": "never"}, "data": {"plain_text": form}}
             with self.subTest(form), TextRun("book.txt", 1, change=change) as run:
                 shutil.copy(self.home / "book.txt", run.dir)
-                self.assertEqual("every blank line" in run.check().stderr, form == "paragraphs")
+                self.assertNotIn("every blank line", run.check().stderr)
                 run.start_coordinator()
                 worker = run.start_worker(0, change={"text": "book.txt"})
                 run.wait_log(worker, " joined ")

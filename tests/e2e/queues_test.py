@@ -24,15 +24,12 @@ def two_sites(change):
 
 
 def recommended(tokens):
-    """The run has the file of `config init`, with a smaller model and the first site's text."""
-    run = two_sites({"train": {"tokens": tokens}})
-    run.must("config", "init", run.path("first.yaml"))
-    text = Path(run.path("first.yaml")).read_text()
-    sections = dict(re.findall(r"^ *(\w+): +({.*})$", text, re.M))
-    run.settings |= {name: sections[name] for name in ("sync", "join", "guard")}
+    """The run trains with the defaults, on whichever sites are there, and validates on one."""
+    run = two_sites({"train": {"tokens": tokens}, "guard": {"health": None}})
     # The tests count rounds, whose automatic length would follow the machine's speed.
-    run.settings["sync"] = sections["sync"].replace("interval: auto", "interval: 25")
-    run.settings["train"]["optimizer"] = sections["optimizer"]
+    run.settings["sync"] = {"preset": None, "interval": 25, "min_updates": 1}
+    run.settings["join"] = {"expected": 2, "wait_for": 1}
+    run.settings["train"]["optimizer"] = {"lr": 0.002}
     run.settings["train"]["schedule"] = {"warmup_tokens": 4 * ROUND_TOKENS}
     run.settings["eval"] = {"shard": "valid-0.bin"}
     del run.settings["outer"]

@@ -72,8 +72,8 @@ class RoutedRun(SecureCluster):
 
     def start_on(self, host, *flags):
         """Starts a coordinator whose state directory is named after its host."""
-        settings = harness.merged(self.settings, {"state": {"dir": f"state-{host.name}"}})
-        command = [harness.COORDINATOR, "--config", self._write(f"{host.name}.yaml", settings)]
+        file = self.write_settings(f"{host.name}.yaml", {"state": {"dir": f"state-{host.name}"}})
+        command = [harness.COORDINATOR, "--config", file]
         command += harness.DEBUG
         return self.start_program(host.command(*command, *flags), host.name, KEYS)
 

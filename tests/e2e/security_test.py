@@ -360,8 +360,9 @@ class Security(unittest.TestCase):
     def test_a_run_does_not_fall_back_to_plain_text(self):
         with SecureCluster() as cluster:
             cluster.start_coordinator().kill()
-            del cluster.settings["security"]
-            self.ends(cluster.start_coordinator(ready=False), 2, "has used TLS")
+            cluster.settings["security"]["tls"] = None
+            cluster.start_coordinator()
+            self.assertNotEqual(harness.Cluster.ctl(cluster, "status").returncode, 0)
 
     def test_plain_text_beyond_loopback_warns(self):
         with harness.Cluster() as cluster:

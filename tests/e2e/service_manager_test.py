@@ -136,8 +136,7 @@ class ServiceManager(unittest.TestCase):
             # A fork also copies its inputs, such as this shard, into the state.
             shard = Path(harness.data_dir(), "valid.bin")
             change = {"state": {"dir": "home/forked"}, "eval": {"shard": shard, "every": "1 round"}}
-            fork = Path(cluster.path("fork.yaml"))
-            fork.write_text(harness.yaml(harness.merged(cluster.settings, change)))
+            fork = cluster.write_settings("fork.yaml", change)
             for command in (
                 ["backup", cluster.path("state"), "--out", cluster.path("copy")],
                 ["restore", cluster.path("copy"), "--out", f"{home}/state/"],

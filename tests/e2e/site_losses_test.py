@@ -109,7 +109,7 @@ class SiteLosses(unittest.TestCase):
                 self.assertGreater(len(run.curve(SMALL)), 30)
                 self.assertNotIn("getting worse", run.coordinator.log())
 
-    def test_the_file_of_config_init_gives_a_curve_beside_shared_text(self):
+    def test_the_defaults_give_a_curve_beside_shared_text(self):
         change = first_run.text_settings({"data": {"text": "corpus"}, "keep": {"every": "1 round"}})
         with PrivateRun(change=harness.merged(change, {"eval": {"every": "2 rounds"}})) as run:
             run.write_corpus()

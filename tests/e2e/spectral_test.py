@@ -81,8 +81,7 @@ class Derived(unittest.TestCase):
             printed = cluster.ctl("config", "print", cluster.path("run.yaml")).stdout
             self.assertIn(f"momentum: {began}  # auto: as when the run began", printed)
 
-            fork = harness.merged(cluster.settings, {"state": {"dir": "forked"}})
-            Path(cluster.path("fork.yaml")).write_text(harness.yaml(fork))
+            cluster.write_settings("fork.yaml", {"state": {"dir": "forked"}})
             state = cluster.path("state")
             done = harness.run(
                 [harness.CTL, "fork", state, "--at=0", f"--config={cluster.path('fork.yaml')}"]

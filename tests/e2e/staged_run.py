@@ -56,7 +56,7 @@ class StagedRun(harness.Cluster):
         """Without `change`, the command has to write the fork's run file."""
         if change is not None:
             change = harness.merged(change, {"state": {"dir": f"state-{name}"}})
-            self._write(f"{name}.yaml", harness.merged(self.settings, change))
+            self.write_settings(f"{name}.yaml", change)
         files = (self.path("run.yaml"), "--config", self.path(f"{name}.yaml"))
         return self.must("fork", *files, "--at", version, *flags)
 

@@ -32,7 +32,7 @@ def takeover_after(seconds):
 
 
 class FastRun(StoreRun):
-    """A run with the settings of `config init`, whose programs reach the store through `front`."""
+    """A run with the default settings, whose programs reach the store through `front`."""
 
     def __init__(self, server, change=None):
         super().__init__(server, front=True, change=harness.merged(FIRST_RUN, change or {}))

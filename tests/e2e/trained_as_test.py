@@ -42,6 +42,7 @@ SHAPE = {
     "rope_scaling": SCALING,
 }
 SIZES = f"--workers 1 --seq-len {SEQ_LEN} --batch-tokens 256"
+BOS = "data: {text: {path: text.jsonl, bos: %s}}"
 
 
 def numbered_lists(seed, count=400):
@@ -290,15 +291,15 @@ class TrainedAs(guide.Case):
             if family == "instruct":
                 self.add_a_text_and_context(site)
         for family in ("instruct", "sentencepiece"):
-            self.pretrain(f"start-{family}", family, "data: {text: {bos: true}}", start=[1])
-        self.pretrain("without-start", "llama3", "data: {text: {bos: false}}", start=[])
+            self.pretrain(f"start-{family}", family, BOS % "true", start=[1])
+        self.pretrain("without-start", "llama3", BOS % "false", start=[])
         self.export_an_earlier_run_again()
         self.check_exports()
         for family in FAMILIES:
             self.assertIsNone(self.scaling_of(self.exports[f"new-{family}"].directory))
 
     def test_a_shorter_stage_keeps_the_context_and_the_start_token(self):
-        site = self.pretrain("trunk", "instruct", "data: {text: {bos: true}}")
+        site = self.pretrain("trunk", "instruct", BOS % "true")
         site.write("more.jsonl", json_lines(MORE_TEXTS))
         more = Path(shutil.copy(site.path("run.yaml"), site.path("more.yaml")))
         guide.edit(

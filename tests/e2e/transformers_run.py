@@ -5,6 +5,7 @@ import os
 import sys
 from pathlib import Path
 
+import config_print
 import guide
 import harness
 import numpy as np
@@ -115,7 +116,7 @@ class TransformersRun(TextRun):
 
     def validation_sequences(self):
         """Returns the sequences whose loss the run reports."""
-        settings = guide.yaml.safe_load(Path(self.path("run.yaml")).read_text())
+        settings = config_print.values(self.path("run.yaml"))
         length, ids = settings["data"]["seq_len"], np.load(self.path("state/inputs/text/valid.npy"))
         count = min(len(ids) - 1, settings["eval"]["tokens"]) // length
         return [ids[i * length : (i + 1) * length + 1].tolist() for i in range(count)]

@@ -1,4 +1,4 @@
-"""The README's commands train three unequal sites, with the `sync` block of `config init`."""
+"""The README's commands train three unequal sites, with the default `sync` settings."""
 
 import contextlib
 import json
@@ -8,10 +8,10 @@ import threading
 import time
 from pathlib import Path
 
+import config_print
 import guide
 import harness
 import journal
-import yaml
 from proxy import Proxy
 
 SYNC = {
@@ -21,6 +21,7 @@ SYNC = {
     "overlap": "auto",
     "steps": "by_speed",
     "weight": "normalised",
+    "min_interval": 20,
 }
 # The share of a core that each site gets. Together they leave room for the coordinator.
 SITES = {"fast": 0.5, "slow": 0.15, "thin": 0.5}
@@ -103,13 +104,13 @@ class UnequalSites(guide.Case):
         init, serve, invite, work, _ = (line.partition("#")[0] for line in script.splitlines())
         guide.write_corpus(run.home / "corpus.txt")
         self.shell(init, run.home)
+        sync = config_print.values(run.home / "run.yaml")["sync"]
+        self.assertEqual({key: sync[key] for key in SYNC}, SYNC)
         # A smaller model makes steps cheap, and the test ends the run long before its budget.
         cheap = "{model: {hidden: 32, heads: 2, ffn: 64}, train: {tokens: 1B}}"
         together = {"join": {"expected": len(SITES), "wait_for": len(SITES)}}
-        guide.edit(run.home / "run.yaml", cheap, together, guide.on_loopback(run))
-        self.assertEqual(
-            yaml.safe_load((run.home / "run.yaml").read_text())["sync"], SYNC | {"min_interval": 20}
-        )
+        rounds = {"sync": {"min_interval": SYNC["min_interval"]}}  # It would follow the budget.
+        guide.edit(run.home / "run.yaml", cheap, rounds, together, guide.on_loopback(run))
         self.serve(run, serve)
         self.assertLessEqual(int(run.status()["interval"]), 25)
         for site in SITES:

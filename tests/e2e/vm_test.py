@@ -6,10 +6,12 @@ import tempfile
 import unittest
 from pathlib import Path
 
+import config_print
 import first_run
 import harness
 import llama_runs
 import yaml
+from paper_settings import PAPER
 
 
 class Plans(unittest.TestCase):
@@ -53,10 +55,11 @@ class Plans(unittest.TestCase):
             self.assertAlmostEqual(plan["egress_cost"], 0.05e-9 * plan["egress"])
             self.assertNotRegex(self.plan("--disk 125"), "ADVISED|  change ")
 
-    def test_a_file_without_these_settings_is_advised_to_add_them(self):
+    def test_a_file_that_overrides_these_defaults_is_advised_to_change(self):
         self.init("1 B", 2)
-        run = yaml.safe_load(self.file.read_text())
-        del run["state"], run["keep"], run["sync"]["min_interval"]
+        run = config_print.pinned(self.file)
+        run |= {"state": PAPER["state"], "keep": PAPER["keep"]}
+        run["sync"]["min_interval"] = "auto"
         self.file.write_text(yaml.safe_dump(run))
         self.assertLess(self.plan("--disk 125 --json")["pauses"]["share_in_steps"], 0.8)
         *_, traffic, change = self.plan("--disk 125").split("\n\n")[0].splitlines()
@@ -67,11 +70,11 @@ class Plans(unittest.TestCase):
 
     def test_a_slow_link_costs_quality_and_the_named_one_does_not(self):
         self.init("1 B", 8)
-        run = yaml.safe_load(self.file.read_text())
+        run = config_print.pinned(self.file)
         run["train"]["tokens"] = run["train"]["batch_tokens"] * 8 * 19_000
-        run["train"].pop("schedule")
+        run["train"]["schedule"] = {"warmup_tokens": 0}
         run["model"] = {"layers": 16, "hidden": 2048, "heads": 32, "ffn": 7168, "vocab": 32768}
-        del run["sync"]["min_interval"]
+        run["sync"]["min_interval"] = "auto"
         self.file.write_text(yaml.safe_dump(run))
         self.flags = "--step 300ms --disk 10000 --cores 64"
         slow = self.plan("--link 100")

@@ -18,6 +18,7 @@ import sys
 import time
 
 import judge
+import runs
 from settings import AVERAGE, BASELINES, PLAIN, SETTINGS
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(
@@ -25,12 +26,6 @@ ROOT = os.path.dirname(os.path.dirname(os.path.dirname(
 BIN = os.environ.get("DILOCO_BIN",
                      os.path.join(ROOT, "build", "release", "bin"))
 WORKER = os.path.join(BIN, "diloco-worker")
-
-
-def yaml(value):
-    if isinstance(value, dict):
-        return "{" + ", ".join(f"{k}: {yaml(v)}" for k, v in value.items()) + "}"
-    return str(value)
 
 
 def read_manifest(data):
@@ -87,8 +82,7 @@ def run_file(a, name, seed, manifest, valid):
         change = SETTINGS[name].sections
     for section, values in change.items():
         run[section] = {**run[section], **values}
-    return "".join(f"{section}: {yaml(values)}\n"
-                   for section, values in run.items())
+    return runs.file_of(run)
 
 
 def command_of(a, name, out, train):

@@ -18,17 +18,19 @@ from typing import Any
 
 import english
 import programs
-import yaml
 from lab import write_atomically
 
 sys.path.append(str(programs.ROOT / "tests/e2e"))
+import config_print
 import harness
+import paper_settings
 from prometheus_server import Prometheus
 from proxy import Proxy
 from security_test import SecureCluster
 
 Json = dict[str, Any]
 merged = harness.merged
+pinned = config_print.pinned
 
 AVERAGING = {"sync": {"flatten": False}, "outer": {"rule": "sgd", "lr": 1, "momentum": 0}}
 # The global model copies one worker. With the batch of all, that is synchronous training.
@@ -81,35 +83,27 @@ def evaluate(model: Path, corpus: Path, run: Run) -> dict[str, float]:
 
 def settings_of(file: str) -> Json:
     """Returns the resolved settings of a run file that affect its loss and traffic."""
-    settings = yaml.safe_load(programs.control("config", {}, "print", file))
+    settings = config_print.values(file)
     sections = {name: settings[name] for name in ("train", "sync", "outer", "join")}
     return sections | {"data": {"seq_len": settings["data"]["seq_len"]}}
-
-
-def _dotted(tree: Json, prefix: str = "") -> Json:
-    flat = {}
-    for name, value in tree.items():
-        key = prefix + name
-        flat |= _dotted(value, f"{key}.") if isinstance(value, dict) else {key: value}
-    return flat
 
 
 def changed_keys(record: Json) -> list[str]:
     """Returns the keys in which a run differs from today's `config init`, apart from its model.
 
-    A key that is newer than the run counts only if `config init` writes it."""
-    used = _dotted(record["settings"])
+    A key that is newer than the run counts only if its default follows the run's size."""
+    used = config_print.flat(record["settings"])
     flags = {"workers": record["run"]["workers"], "tokens": used["train.tokens"]}
     with tempfile.TemporaryDirectory(prefix="diloco-experiment-") as scratch:
         file = Path(scratch, "run.yaml")
         flags |= {"model": "tiny", "seq-len": record["run"]["seq_len"]}
         programs.control("config", flags, "init", str(file))
-        written, today = _dotted(yaml.safe_load(file.read_text())), _dotted(settings_of(str(file)))
+        sized, today = config_print.flat(pinned(file)), config_print.flat(settings_of(str(file)))
     # The file above is for bytes. The rate and the decay follow the vocabulary by a few percent.
     for key in ("train.optimizer.lr", "train.optimizer.weight_decay"):
         if math.isclose(used[key], today[key], rel_tol=0.08):
             today[key] = used[key]
-    return [key for key in today if key in used | written and used.get(key) != today[key]]
+    return [key for key in today if key in used | sized and used.get(key) != today[key]]
 
 
 class Training(SecureCluster):
@@ -164,7 +158,8 @@ class Training(SecureCluster):
             if run.interval:
                 flags["batch-tokens"] = run.batch_tokens
             programs.control("config", flags, "init", str(file))
-        return dict(yaml.safe_load(file.read_text()))
+        # An arm changes only the keys that it names, whatever the defaults would make of them.
+        return dict(merged(paper_settings.OPEN, pinned(file)))
 
     def _changes(self) -> Json:
         run = self._run

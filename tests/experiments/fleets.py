@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import corpus
+import daemons
 import english
 import gap
 import programs
@@ -44,11 +45,11 @@ def run_file(data: Path, work: Path, speeds: list[float], base: Path | None) -> 
         "seq-len": SIZE.seq_len,
     }
     programs.control("config", flags, "init", str(work / "run.yaml"))
-    run: dict[str, Any] = yaml.safe_load((work / "run.yaml").read_text())
+    run: dict[str, Any] = daemons.pinned(work / "run.yaml")
     if base is None:
         run["model"] |= SIZE.model
     del run["data"]["text"]
-    run["eval"] = {"shard": str(data / "valid.bin"), "every": "1000 rounds"}
+    run["eval"] = {"shard": str(data / "valid.bin"), "tokens": "all", "every": "1000 rounds"}
     # One fragment trains like the parts of a fast sync, and simulates faster.
     run["sync"]["fragments"] = 1
     return run

@@ -45,7 +45,7 @@ def train(case, keys, steps, data, optimizer="adamw", seed=1):
     }
     with tempfile.TemporaryDirectory(prefix="diloco-experiment-") as scratch:
         out = Path(scratch)
-        (out / "run.yaml").write_text(runs.to_yaml(settings))
+        (out / "run.yaml").write_text(runs.file_of(settings))
         flags = {
             "config": out / "run.yaml",
             "out": out,

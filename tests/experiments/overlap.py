@@ -79,7 +79,7 @@ def loss(case, rule, sync, seed, data):
         settings["outer"] = {"momentum": round(1 - 1 / averaged / (1 + sync), 3)}
     with tempfile.TemporaryDirectory(prefix="diloco-experiment-") as scratch:
         out = Path(scratch)
-        (out / "run.yaml").write_text(runs.to_yaml(settings))
+        (out / "run.yaml").write_text(runs.file_of(settings))
         shards = ",".join(map(str, sorted(data.glob("train-*.bin"))))
         flags = {"config": out / "run.yaml", "out": out, "data": shards, "workers": case.workers}
         programs.simulate(flags | {"step-time": "10ms", "checkpoint-every": "24h"})

@@ -2,12 +2,16 @@
 
 import dataclasses
 import json
+import sys
 import tempfile
 from pathlib import Path
 from typing import Any
 
 import corpus
 import programs
+
+sys.path.append(str(programs.ROOT / "tests/e2e"))
+import paper_settings
 
 PRETRAIN_LR = 0.004
 EVALUATIONS = 8
@@ -105,6 +109,11 @@ def to_yaml(value: object) -> str:
     return value if isinstance(value, str) else json.dumps(value, default=str)
 
 
+def file_of(settings: dict[str, Any]) -> str:
+    """Returns a run file that names the settings of the recorded results for all other keys."""
+    return to_yaml(paper_settings.complete(settings))
+
+
 def run_file(run: Run, data: Path) -> str:
     size = SIZES[run.size]
     model = {"from": pretrained(run, data)} if run.pretrain_steps else size.model | {"tied": True}
@@ -132,7 +141,7 @@ def run_file(run: Run, data: Path) -> str:
         for section in sections:
             node = node.setdefault(section, {})
         node[name] = value
-    return to_yaml(tree)
+    return file_of(tree)
 
 
 def read_result(out: Path) -> Result:

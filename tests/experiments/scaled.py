@@ -53,15 +53,15 @@ def run_file(toy: Toy, corpus: Path, work: Path) -> Json:
     sizes = {"hidden_size": hidden, "intermediate_size": ffn, "max_position_embeddings": 512}
     counts = {"num_hidden_layers": 2, "num_attention_heads": 2}
     (work / "config.json").write_text(json.dumps(shape | sizes | counts))
-    # Any text makes `config init` write its settings for a shared one.
+    # Any text gives the run the defaults for a shared one.
     (work / "text.txt").write_text(" ".join(map(str, range(10_000))))
     flags = {"model": work / "config.json", "tokenizer": corpus / "tokenizer.model"}
     more = {"text": work / "text.txt", "tokens": toy.tokens, "workers": toy.sites, "seq-len": 128}
     programs.control("config", flags | more | toy.flags, "init", str(work / "run.yaml"))
-    run = yaml.safe_load((work / "run.yaml").read_text())
-    del run["data"]["text"], run["data"]["plain_text"]
+    run = daemons.pinned(work / "run.yaml")
+    del run["data"]["text"]
     run["data"] |= {"manifest": str(corpus / "train/dataset.json"), "assignment": "leased"}
-    run["eval"] = {"shard": str(corpus / f"{toy.text}.bin"), "every": "100000 rounds"}
+    run["eval"] = {"shard": str(corpus / f"{toy.text}.bin"), "tokens": "all", "every": "100000 rounds"}
     # One fragment simulates faster, but its download cannot begin during its upload.
     common = {"run": {"seed": toy.seed}, "sync": {"fragments": 1}}
     return dict(daemons.merged(daemons.merged(run, common), toy.change))

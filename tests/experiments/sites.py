@@ -108,7 +108,7 @@ def run_file(trial: Trial, data: Path) -> str:
     tokens = trial.workers * trial.rounds * INTERVAL * BATCH_TOKENS
     sync = {"preset": trial.preset, "interval": INTERVAL, "quorum": trial.quorum}
     schedule = {"shape": "cosine", "warmup_tokens": tokens // 32, "min_lr": 0}
-    return runs.to_yaml(
+    return runs.file_of(
         {
             "run": {"name": "sites", "seed": trial.seed},
             "model": {"from": data / "model"},

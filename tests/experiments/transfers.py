@@ -67,7 +67,7 @@ def loss(case: Case, seed: int, sync: dict[str, str], data: Path) -> float:
     }
     with tempfile.TemporaryDirectory(prefix="diloco-experiment-") as scratch:
         out = Path(scratch)
-        (out / "run.yaml").write_text(runs.to_yaml(settings))
+        (out / "run.yaml").write_text(runs.file_of(settings))
         shards = ",".join(map(str, sorted(data.glob("train-*.bin"))))
         flags = {"config": out / "run.yaml", "out": out, "data": shards, "workers": case.workers}
         programs.simulate(flags | {"threads": 1, "checkpoint-every": "24h"})

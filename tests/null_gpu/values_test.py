@@ -5,9 +5,12 @@ import sys
 from pathlib import Path
 
 import numpy
-import yaml
 from safetensors.numpy import load_file, save_file
 from support import DRIVER, VALUES, Case, harness
+
+# isort: split
+import config_print
+from paper_settings import OPEN
 
 GPU_WORKER = str(DRIVER / "values/worker")
 REFUSED = 4
@@ -54,7 +57,7 @@ class Values(Case):
         text = ["--text", f"{harness.data_dir()}/text.txt", "--documents=lines", "--tokens=4M"]
         path = cluster.path("run.yaml")
         harness.run([harness.CTL, "config", "init", path, "--model=tiny", *text], check=True)
-        settings = yaml.safe_load(Path(path).read_text())
+        settings = harness.merged(OPEN, config_print.pinned(path))
         del settings["security"]
         small = {key: cluster.settings[key] for key in ("data", "listen", "keep")} | {
             "model": {"layers": 2, "hidden": 32, "heads": 2, "ffn": 64},

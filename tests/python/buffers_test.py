@@ -1,6 +1,7 @@
 """Buffers travel in full precision, whatever the codec of the weights."""
 
 import itertools
+import os
 import unittest
 
 import torch
@@ -63,6 +64,8 @@ class Buffers(unittest.TestCase):
                 run.coordinator.kill()
                 for key in began:
                     del run.settings["sync"][key]
+                # A run of an earlier release has no such file, and began with other defaults.
+                os.remove(run.path("state/inputs/defaults.yaml"))
                 log = run.start_coordinator().log()
                 self.assertEqual("variance negative" in log, bool(began))
                 self.assertEqual(sync_of(run), before)

@@ -261,7 +261,7 @@ class Plan(unittest.TestCase):
         with Run(train=train, sync={"interval": 100, "overlap": 5, **sync}) as run:
             Path(run.initial).write_bytes(len(text).to_bytes(8, "little") + text)
             os.truncate(run.initial, 8 + len(text) + end)
-            Path(path := run.path("plan.yaml")).write_text(yaml.safe_dump(run.settings))
+            path = run.write_run_file()
             ideal = "--port=1000000", "--disk=1000000", "--cores=1000000", "--round-trip=0s"
             flags = f"--ranks={ranks}", "--step=2s", *ideal, "--json"
             return json.loads(run.must("plan", path, *flags))

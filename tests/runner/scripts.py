@@ -62,7 +62,7 @@ OWN_FILES = {
         "common/io/sha256*",
         "common/tensor",
         "coordinator/aggregate",
-        "coordinator/cli/config_init.cc",
+        "coordinator/config/default*",
         "tests/deploy/arm_*",
         "tests/e2e/first_run.py",
         "tests/golden/runs",

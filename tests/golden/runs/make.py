@@ -6,7 +6,8 @@
 Each release gets a new directory NAME. Never rewrite one with newer programs. RUN selects some of
 the runs. `tensors` and `fast_tensors` need torch, and use the `diloco` package of this checkout
 unless PYTHONPATH has another. `init` has the file that the release's `config init --text` writes.
-It stops in the middle of a sync, as do the runs whose names begin with `fast`.
+It stops in the middle of a sync, as do the runs whose names begin with `fast`. The other
+runs name the values of tests/e2e/paper_settings.py.
 """
 
 import gzip
@@ -22,6 +23,8 @@ from pathlib import Path
 
 import first_run
 import harness
+import paper_settings
+import yaml
 from proxy import Proxy
 from store_proxies import DROP, Front
 from stored_run import KINDS, RUNS, open_run
@@ -143,13 +146,23 @@ def write_corpus(data):
         (data / "corpus" / f"{number:02}.txt.gz").write_bytes(packed)
 
 
+def parse(text):
+    """Every value stays a string, because PyYAML would read `on` as a boolean."""
+    return yaml.load(text, yaml.BaseLoader)
+
+
+def text_of(settings):
+    return "".join(f"{name}: {harness.yaml(section)}\n" for name, section in settings.items())
+
+
 def init_file(release):
     """Returns the file of `config init`, with a smaller model and the tests' address."""
     with tempfile.TemporaryDirectory() as directory:
         shutil.copytree(release / "data", Path(directory, "data"))
-        file = first_run.config_init(harness.CTL, directory, *INIT_FLAGS)
-    sections = harness.merged(file, INIT_CHANGE).items()
-    return "".join(f"{name}: {harness.yaml(section)}\n" for name, section in sections)
+        command = [harness.CTL, "config", "init", "run.yaml", *INIT_FLAGS]
+        harness.run(command, cwd=directory, check=True)
+        file = parse(Path(directory, "run.yaml").read_text())
+    return text_of(harness.merged(file, INIT_CHANGE))
 
 
 def write_initial_file(out):
@@ -391,7 +404,8 @@ def main():
         run_file, worker_file, interrupt = runs[name]
         if name == "fast_sampled":
             write_corpus(release / "data")
-        store(release / name, run_file or init_file(release), worker_file, interrupt)
+        text = text_of(paper_settings.complete(parse(run_file))) if run_file else init_file(release)
+        store(release / name, text, worker_file, interrupt)
 
 
 if __name__ == "__main__":

@@ -174,7 +174,9 @@ class Tls(Case):
     def check_needs_credentials(self, run):
         before = run.status()["phase"]
         for command in (("export", "--out", run.path("model")), ("stop",)):
-            self.assertNotEqual(run.anonymous(*command).returncode, 0, command)
+            done = run.anonymous(*command)
+            self.assertNotEqual(done.returncode, 0, command)
+            self.assertIn("requires TLS", done.stderr)
         self.assertFalse(Path(run.path("model")).exists())
         self.assertEqual(run.status()["phase"], before)
 
@@ -183,8 +185,9 @@ class Tls(Case):
             run.start_coordinator()
             self.check_needs_credentials(run)
             worker = run.start_worker(0)
-            run.wait_log(worker, "TLS")
-            self.assertFalse(run.status().get("workers"), worker.log())
+            self.assertEqual(worker.wait(), 3, worker.log())
+            self.assertIn("requires TLS", worker.log())
+            self.assertFalse(run.status().get("workers"))
             run.ctl("export", "--out", run.path("model")).check_returncode()
 
     def test_a_first_start_that_is_repeated_after_a_failure_gets_tls(self):

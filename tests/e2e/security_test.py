@@ -362,7 +362,7 @@ class Security(unittest.TestCase):
             cluster.start_coordinator().kill()
             cluster.settings["security"]["tls"] = None
             cluster.start_coordinator()
-            self.assertNotEqual(harness.Cluster.ctl(cluster, "status").returncode, 0)
+            self.assertIn("requires TLS", harness.Cluster.ctl(cluster, "status").stderr)
 
     def test_plain_text_beyond_loopback_warns(self):
         with harness.Cluster() as cluster:

@@ -61,7 +61,11 @@ def run_file(toy: Toy, corpus: Path, work: Path) -> Json:
     run = daemons.pinned(work / "run.yaml")
     del run["data"]["text"]
     run["data"] |= {"manifest": str(corpus / "train/dataset.json"), "assignment": "leased"}
-    run["eval"] = {"shard": str(corpus / f"{toy.text}.bin"), "tokens": "all", "every": "100000 rounds"}
+    run["eval"] = {
+        "shard": str(corpus / f"{toy.text}.bin"),
+        "tokens": "all",
+        "every": "100000 rounds",
+    }
     # One fragment simulates faster, but its download cannot begin during its upload.
     common = {"run": {"seed": toy.seed}, "sync": {"fragments": 1}}
     return dict(daemons.merged(daemons.merged(run, common), toy.change))

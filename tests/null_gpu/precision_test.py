@@ -28,7 +28,7 @@ class DefaultPrecision(Case):
 
     @harness.long
     def test_an_island_warns_once(self):
-        self.check_run({}, 1, ranks=2)
+        self.check_run({"precision": None}, 1, ranks=2)
 
     def test_a_run_warns_once_and_follows_the_advice(self):
         machine = self.machine()

@@ -2,7 +2,6 @@
 
 import json
 import sys
-from pathlib import Path
 
 import numpy
 from safetensors.numpy import load_file, save_file
@@ -58,7 +57,7 @@ class Values(Case):
         path = cluster.path("run.yaml")
         harness.run([harness.CTL, "config", "init", path, "--model=tiny", *text], check=True)
         settings = harness.merged(OPEN, config_print.pinned(path))
-        del settings["security"]
+        del settings["security"]  # The harness then turns TLS off.
         small = {key: cluster.settings[key] for key in ("data", "listen", "keep")} | {
             "model": {"layers": 2, "hidden": 32, "heads": 2, "ffn": 64},
             "train": {"batch_tokens": 128, "schedule": {"warmup_tokens": 0}},

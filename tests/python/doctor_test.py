@@ -8,7 +8,6 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
-import yaml
 from support import ROOT, harness
 
 from diloco.doctor import short_run
@@ -61,13 +60,17 @@ class Doctor(unittest.TestCase):
                 short_run.check("cpu", self.dir)
 
     def test_the_short_run_has_the_settings_of_a_first_run_file(self):
-        harness.run([harness.CTL, "config", "init", self.dir / "run.yaml"], check=True)
-        first = yaml.safe_load((self.dir / "run.yaml").read_text())
-        ours = yaml.safe_load(short_run.RUN_FILE % (*short_run.SIZES["cuda"], "bf16"))
-        self.assertEqual(ours["train"]["optimizer"], first["train"]["optimizer"])
-        # The check needs a known number of rounds, so it keeps the interval that `auto` starts at.
-        self.assertEqual(ours["sync"], first["sync"] | {"interval": 25})
-        self.assertLessEqual(ours["model"].items(), first["model"].items())
+        import config_print  # `support` puts it on the path.
+
+        files = self.dir / "run.yaml", self.dir / "ours.yaml"
+        harness.run([harness.CTL, "config", "init", files[0]], check=True)
+        files[1].write_text(short_run.RUN_FILE % (*short_run.SIZES["cuda"], "bf16"))
+        first, ours = map(config_print.values, files)
+        self.assertEqual(ours["model"], first["model"])
+        self.assertEqual(ours["train"]["optimizer"]["name"], first["train"]["optimizer"]["name"])
+        # The check needs a known number of rounds, so it has an interval of its own.
+        for key in ("preset", "transfer", "fragments", "overlap", "up", "down"):
+            self.assertEqual(ours["sync"][key], first["sync"][key], key)
 
 
 if __name__ == "__main__":

@@ -17,7 +17,6 @@ from unittest import mock
 
 import torch
 import torch.distributed as dist
-import yaml
 from support import INTERVAL, TOKENS, Run, assert_holds, children, diloco, harness
 from torch import nn
 from torch.distributed.device_mesh import init_device_mesh

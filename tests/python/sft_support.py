@@ -93,7 +93,9 @@ def train_sites(run: Run, rows: dict[str, list[Any]], flags: str, init: str) -> 
 
 
 def without_overlap(sections: dict[str, dict[str, Any]]) -> str:
-    return run_file_text(sections | {"sync": sections["sync"] | {"overlap": 0}})
+    """Fixes the rounds, whose interval and overlap would otherwise follow the machine's speed."""
+    sync = {"interval": 2, **sections.get("sync", {}), "overlap": 0}
+    return run_file_text(sections | {"sync": sync})
 
 
 class Case(guide.Case):

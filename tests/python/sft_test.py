@@ -20,6 +20,7 @@ from diloco.sft import __main__ as sft
 
 import guide
 import transformers
+import yaml
 from accelerate import FullyShardedDataParallelPlugin
 from sft_support import (
     FAMILIES,
@@ -346,6 +347,24 @@ class Sft(Case):
             mock.patch("diloco.sft.plan._spread_rows", side_effect=AssertionError),
         ):
             train_sites(self.home, {"a": [chat("q", "a")] * 20}, flags, "--examples 20")
+
+    def test_init_writes_only_what_differs_from_the_defaults(self) -> None:
+        flags = f"init --model_name_or_path {tiny(self.home.path('base'))} --max_steps 60 --sites 3"
+        common = {
+            "model": {"from": "initial.safetensors"},
+            "run": {"name": "sft"},
+            "train": {"tokens": "60 steps", "batch_tokens": 8},
+            "join": {"wait_for": 3},
+            "export": {"every": "10 rounds"},
+        }
+        for more, own in (
+            ("", {}),
+            ("--host a.example", {"security": {"hosts": ["a.example"]}}),
+            ("--examples 96", {"sync": {"weight": "reported", "overlap": 0, "interval": 3}}),
+        ):
+            with self.subTest(more), Run() as run, contextlib.chdir(run.dir):
+                self.assertEqual(sft.main(f"{flags} {more}".split()), 0)
+                self.assertEqual(yaml.safe_load(Path("run.yaml").read_text()), common | own)
 
     def test_init_names_what_to_change_in_a_recipe(self) -> None:
         for recipe, words in (

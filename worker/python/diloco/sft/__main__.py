@@ -1,6 +1,7 @@
 """Fine-tunes a model at several sites, with the flags and YAML of `trl sft`.
 
-`python -m diloco.sft init` writes the coordinator's files. Without `init`, it runs a site.
+The operator runs `python -m diloco.sft init` once, which writes the coordinator's run file and
+initial weights. Each site then runs the command without `init`, which trains on its own data.
 """
 
 import argparse
@@ -70,6 +71,7 @@ _KEY_ADVICE = {
 
 
 def main(arguments: list[str]) -> int:
+    """Runs `init` or a site, and returns the exit code."""
     parser = make_parser(prog="python -m diloco.sft [init]")
     parser.description = __doc__
     parser.set_defaults(assistant_only_loss=None, save_strategy="no")
@@ -113,7 +115,9 @@ def _parse(parser: Any, flags: list[str]) -> list[Any]:
         if old_driver and re.search("bf16|tf32", str(error)):
             raise DilocoError(old_driver) from error
         raise
-    _refuse_unknown(in_file[::2] + ([w for w in in_flags if w[:1] == "-"] or in_flags))
+    unknown_flags = [word for word in in_flags if word.startswith("-")] or in_flags
+    unknown_keys = in_file[::2]  # Each is followed by its value.
+    _refuse_unknown(unknown_keys + unknown_flags)
     if old_driver and not args.use_cpu:
         raise DilocoError(old_driver)
     return [script, args, *others]
@@ -131,17 +135,21 @@ def _add_init_flags(parser: argparse.ArgumentParser) -> None:
 def _refuse_unknown(flags: list[str]) -> None:
     keys = [flag.lstrip("-").partition("=")[0].replace("-", "_") for flag in flags]
     other = "look for its current name in --help"
-    if advice := "".join(f"\n  {key!r}: {_KEY_ADVICE.get(key, other)}" for key in keys):
+    if keys:
+        advice = "".join(f"\n  {key!r}: {_KEY_ADVICE.get(key, other)}" for key in keys)
         raise DilocoError(f"these settings are unknown to TRL {trl.__version__}:{advice}")
 
 
 def _initialise(args: Any, model: Any, run: Any, command: str) -> None:
-    if taken := next(filter(os.path.exists, (_RUN_FILE, _INITIAL_FILE, "state")), None):
-        raise DilocoError(f"{taken} exists; start each run in a new directory")
+    """Writes the initial file with the sites' plan, and the run file. `run` has init's flags."""
+    for name in (_RUN_FILE, _INITIAL_FILE, "state"):
+        if os.path.exists(name):
+            raise DilocoError(f"{name} exists; start each run in a new directory")
     batch = args.per_device_train_batch_size * args.gradient_accumulation_steps * run.ranks
     if min(batch, run.sites, run.examples or 1) < 1:
         raise DilocoError("--sites, --ranks, --examples and the batch size must be at least 1")
-    steps, epoch_steps = args.max_steps or 0, math.ceil((run.examples or 0) / run.sites / batch)
+    steps = args.max_steps or 0
+    epoch_steps = math.ceil((run.examples or 0) / run.sites / batch)
     if steps < 0 and run.examples:
         steps = math.ceil(args.num_train_epochs * epoch_steps)
     if steps < 1:
@@ -149,7 +157,10 @@ def _initialise(args: Any, model: Any, run: Any, command: str) -> None:
             "the run needs a length: give --max_steps, or --num_train_epochs and the rows of all "
             "sites together, after any packing, as --examples"
         )
-    args.eval_strategy, args.assistant_only_loss, args.output_dir = "no", False, "."
+    # The trainer is built only for its model and tokenizer, so one made-up row is enough.
+    args.eval_strategy = "no"
+    args.assistant_only_loss = False
+    args.output_dir = "."
     model.attn_implementation = None
     rows = datasets.Dataset.from_dict({"input_ids": [[0, 0]]})
     trainer = _trainer(trl.SFTTrainer, args, model, rows)
@@ -160,22 +171,7 @@ def _initialise(args: Any, model: Any, run: Any, command: str) -> None:
     if model.use_peft:
         ends = end_tokens(trainer.model, trainer.processing_class)
         print(f"from_pretrained ignores an adapter's end tokens: generate with eos_token_id={ends}")
-    interval = min(100, max(2, steps // 20))
-    sync = {"preset": "spectral", "transfer": "fast", "interval": interval, "overlap": "auto"}
-    sync["flatten"] = False  # A long run then has the algorithm of its pilot.
-    if plan["epoch_steps"]:  # In so few rounds, an overlap can cost a fifth of the gain.
-        sync |= {"weight": "reported", "overlap": 0}
-    sections: dict[str, dict[str, Any]] = {
-        "run": {"name": "sft"},
-        "train": {"tokens": f"{steps} steps", "batch_tokens": batch},
-        "sync": sync | {"steps": "equal", "min_updates": run.sites},  # No site's data is left out.
-        "join": {"wait_for": run.sites},
-        "guard": {"health": "pause"},
-        "state": {"spread": True},
-        "keep": {"every": f"{max(8, steps // interval // 9 + 1)} rounds"},  # At most nine models.
-        "export": {"every": "10 rounds"},
-        "security": {"tls": "auto", "hosts": [run.host] if run.host else "none"},
-    }
+    sections = _run_sections(run, steps, batch, weighs_sites=plan["epoch_steps"] > 0)
     Path(_RUN_FILE).write_text(f"model: {{from: {_INITIAL_FILE}}}\n{run_file_text(sections)}")
     print(f"Wrote {_INITIAL_FILE} and {_RUN_FILE}: each site makes {steps} steps of {batch} rows.")
     if run.examples and args.packing:
@@ -187,16 +183,36 @@ def _initialise(args: Any, model: Any, run: Any, command: str) -> None:
     print(f"  diloco-coordinator --config {_RUN_FILE}\n  dilococtl invite site --uses {run.sites}")
 
 
+def _run_sections(run: Any, steps: int, batch: int, weighs_sites: bool) -> dict[str, Any]:
+    """Returns the keys in which this run differs from the coordinator's defaults."""
+    sections: dict[str, Any] = {
+        "run": {"name": "sft"},
+        "train": {"tokens": f"{steps} steps", "batch_tokens": batch},
+        "join": {"wait_for": run.sites},
+        "export": {"every": "10 rounds"},
+    }
+    if weighs_sites:
+        # In so few rounds, an overlap can cost a fifth of the gain. Without one, the coordinator
+        # has nothing to fit the interval to, so it is fixed to leave about 20 rounds.
+        interval = min(100, max(2, steps // 20))
+        sections["sync"] = {"weight": "reported", "overlap": 0, "interval": interval}
+    if run.host:
+        sections["security"] = {"hosts": [run.host]}
+    return sections
+
+
 def _site_command(flags: list[str], has_data: bool) -> str:
     """Returns the command of `init` without its own flags, and without the operator's secret."""
     own = argparse.ArgumentParser(add_help=False)
     _add_init_flags(own)
     own.add_argument("--hub_token", "--hub-token")
     data = [] if has_data else ["--dataset_name", "chats.jsonl"]
-    return shlex.join(["python", "-m", "diloco.sft", *own.parse_known_args(flags)[1], *data])
+    _, site_flags = own.parse_known_args(flags)
+    return shlex.join(["python", "-m", "diloco.sft", *site_flags, *data])
 
 
 def _run_site(script: Any, args: Any, model: Any, mixture: Any) -> None:
+    """Loads this site's rows, trains until the run ends, and saves the final model."""
     set_seed(args.seed)
     splits = load_splits(script, args, mixture)
     if args.assistant_only_loss is None:
@@ -230,6 +246,7 @@ def _limit_hub_kernels(model_options: dict[str, Any]) -> None:
 
 
 def _trainer(kind: type, args: Any, model: Any, rows: Any, held_out: Any = None) -> Any:
+    """Builds a trainer of the class `kind`, with the same model for `init` and for every site."""
     given = {"revision": model.model_revision, "attn_implementation": model.attn_implementation}
     args.model_init_kwargs = {"dtype": model.dtype, **given, **(args.model_init_kwargs or {})}
     _limit_hub_kernels(args.model_init_kwargs)
@@ -242,7 +259,8 @@ def _trainer(kind: type, args: Any, model: Any, rows: Any, held_out: Any = None)
         peft_config=trl.get_peft_config(model),
     )
     # TRL ends generation with the turn only if it sees chats, which not every machine does.
-    if (tokenizer := trainer.processing_class).chat_template:
+    tokenizer = trainer.processing_class
+    if tokenizer.chat_template:
         end = templates.get_chat_template_end_of_turn_token_id(tokenizer)
         if end not in (None, *end_tokens(trainer.model)):
             trainer.model.generation_config.eos_token_id = [*end_tokens(trainer.model), end]

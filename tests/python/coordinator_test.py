@@ -7,8 +7,11 @@ import multiprocessing
 import os
 import runpy
 import select
+import shutil
 import signal
 import socket
+import subprocess
+import sys
 import tempfile
 import threading
 import unittest
@@ -16,13 +19,16 @@ from pathlib import Path
 from unittest import mock
 
 import torch
+import yaml
+from flatten_test import train_masked, two_heads
 from support import INTERVAL, ROOT, TOKENS, Net, adam, assert_holds, data, diloco, harness, step
 
 ROUND = INTERVAL * TOKENS
 
 
 def coordinator(model=None, **options):
-    defaults = {"tokens": 2 * ROUND, "batch_tokens": TOKENS, "sync": {"interval": INTERVAL}}
+    sync = {"interval": INTERVAL, "overlap": 0}  # The tests count the tokens of whole rounds.
+    defaults = {"tokens": 2 * ROUND, "batch_tokens": TOKENS, "sync": sync}
     return diloco.Coordinator(model or Net(), **{"outer": {"momentum": 0}, **defaults, **options})
 
 
@@ -33,6 +39,13 @@ def train(**options):
         for batch in worker.batches(data(worker.position)):
             step(model, optimizer, batch)
     return model
+
+
+def join_briefly(_=None, **options):
+    """Joins and leaves without a step, and returns the scratch directory of run_workers."""
+    model = Net()
+    with diloco.Worker(model, adam(model), **options):
+        return os.environ.get("DILOCO_SCRATCH")
 
 
 def daemon_pid(run):
@@ -99,17 +112,93 @@ class Coordinator(unittest.TestCase):
             self.assertEqual(json.loads(again.ctl("status", "--json"))["folded_tokens"], 3 * ROUND)
         self.assertRegex("\n".join(logs.output), "(?s)resuming the run.*not its final model")
 
-    def test_tls_with_a_saved_model_and_values_of_every_type(self):
+    def test_an_invitation_with_a_saved_model_and_values_of_every_type(self):
         diloco.save_initial(Net(), "a, b.safetensors")
         sync = {"interval": INTERVAL, "deadline": "5m", "quorum": "100%", "fragments": 2}
-        sync |= {"pattern": "names", "fragment_names": ["*embed*", "*"]}
+        sync |= {"preset": "diloco", "pattern": "names", "fragment_names": ["*embed*", "*"]}
         options = {"sync": sync, "screen": {"replay": False, "norm": "never"}, "tokens": 64.0}
-        with coordinator("a, b.safetensors", security={"tls": "auto"}, **options) as run:
-            trained = train(token=run.ctl("invite", "a").strip())
+        with coordinator("a, b.safetensors", **options) as run:
+            trained = train(token=run.invite("a"))
             run.wait()
         loaded = Net()
         run.load(loaded)
         assert_holds(loaded, trained.state_dict())
+
+    def test_the_run_file_has_only_the_arguments_a_name_and_free_ports(self):
+        with diloco.Coordinator(Net(), tokens=ROUND, batch_tokens=TOKENS) as run:
+            written = yaml.safe_load((run.directory / "run.yaml").read_text())
+        wanted = {
+            "run": {"name": "experiment"},
+            "model": {"from": str(run.directory / "initial.safetensors")},
+            "train": {"tokens": ROUND, "batch_tokens": TOKENS},
+            "join": {"wait_for": 1},
+            "state": {"dir": "state"},
+            "listen": {"control": "127.0.0.1:0", "metrics": "none"},
+        }
+        self.assertEqual(written, wanted)
+
+    def test_a_new_run_admits_the_workers_of_its_own_script_and_no_stranger(self):
+        before = dict(os.environ)
+        script = "import sys, coordinator_test as t; t.join_briefly(coordinator=sys.argv[1])"
+        with coordinator() as run:
+            stranger = harness.run([harness.CTL, "--coordinator", run.address, "status"])
+            self.assertNotEqual(stranger.returncode, 0)
+            self.assertIn("TLS", stranger.stderr)
+            with (
+                mock.patch.dict(os.environ, before, clear=True),
+                self.assertRaisesRegex(diloco.DilocoError, "DILOCO_JOIN_TOKEN"),
+            ):
+                join_briefly(coordinator=run.address, name="stranger", connect_timeout=1)
+
+            join_briefly(coordinator=run.address, name="Own")
+            path = f"{Path(__file__).resolve().parent}:{os.environ.get('PYTHONPATH', '')}"
+            env = os.environ | {"PYTHONPATH": path, "DILOCO_NAME": "child"}
+            subprocess.run([sys.executable, "-c", script, run.address], env=env, check=True)
+            self.assertEqual(set(run.status().workers), {"own", "child"})
+        self.assertEqual(dict(os.environ), before)
+
+    def test_forked_workers_join_again_with_or_without_their_scratch(self):
+        def work(_):
+            return os.environ["DILOCO_JOIN_TOKEN"], join_briefly()
+
+        with coordinator(tokens=100 * ROUND) as run:
+            ((first, scratch),) = run.run_workers(work)
+            self.assertTrue(Path(scratch, "credentials/tls.crt").exists())
+            ((second, _),) = run.run_workers(work)
+        with coordinator(tokens=100 * ROUND, directory=run.directory) as again:
+            ((third, _),) = again.run_workers(work)
+            shutil.rmtree(scratch)
+            ((fourth, _),) = again.run_workers(work)
+            self.assertEqual(list(again.status().workers), ["worker-0"])
+        log = (run.directory / "coordinator.log").read_text()
+        self.assertEqual([token for token in (first, second, third, fourth) if token in log], [])
+
+    def test_a_run_without_tls_needs_no_credentials(self):
+        with coordinator(security={"tls": "off"}) as run:
+            with self.assertRaisesRegex(diloco.DilocoError, "no invitations"):
+                run.invite("a")
+            anyone = harness.run([harness.CTL, "--coordinator", run.address, "status"])
+            self.assertEqual(anyone.returncode, 0, anyone.stderr)
+            run.run_workers(lambda _: train().state_dict())
+            run.wait()
+
+    def test_a_run_of_an_earlier_release_keeps_its_settings_and_stays_without_tls(self):
+        def work(_):
+            return train_masked(two_heads())[0]
+
+        directory = Path(shutil.copytree(ROOT / "tests/golden/flatten_by_name", "run"))
+        stored = (directory / "state/settings.txt").read_text()
+        sync = {"interval": INTERVAL, "flatten": True}
+        arguments = {"tokens": ROUND, "batch_tokens": TOKENS, "directory": directory, "sync": sync}
+        with diloco.Coordinator(two_heads(), **arguments) as run:
+            self.assertEqual(run.run_workers(work), [("body.weight", "lm_head.weight")])
+        with diloco.Coordinator(two_heads(), **arguments) as run:
+            anyone = harness.run([harness.CTL, "--coordinator", run.address, "status"])
+            self.assertEqual(anyone.returncode, 0, anyone.stderr)
+            printed = yaml.safe_load(run.ctl("config", "print", str(directory / "run.yaml")))
+        self.assertEqual((printed["outer"]["lr"], printed["outer"]["momentum"]), (0.7, 0))
+        self.assertEqual((printed["sync"]["preset"], printed["keep"]["last"]), ("diloco", 5))
+        self.assertEqual((directory / "state/settings.txt").read_text(), stored)
 
     def test_a_failed_start_says_why_and_leaves_nothing(self):
         with socket.create_server(("127.0.0.1", 0)) as taken:

@@ -48,8 +48,8 @@ class Doctor(unittest.TestCase):
     def test_a_lost_checkpoint_fails(self):
         train = short_run.train_two_rounds
 
-        def train_and_lose_checkpoints(command, directory):
-            log = train(command, directory)
+        def train_and_lose_checkpoints(command, directory, token):
+            log = train(command, directory, token)
             for path in directory.glob("scratch/checkpoint*"):
                 path.unlink()
             return log

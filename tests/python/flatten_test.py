@@ -136,7 +136,7 @@ class Flatten(unittest.TestCase):
             printed = run.ctl("config", "print", str(directory / "run.yaml"))
         self.assertEqual(names, ("body.weight", "lm_head.weight"))
         self.assertGreater(masked.max(), 0)
-        self.assertIn("lr: 0.7  # auto: as when the run began", printed)
+        self.assertRegex(printed, r"(?m)^  lr: 0\.7( |$)")
 
 
 if __name__ == "__main__":

@@ -27,7 +27,10 @@ def train(model, hook, site=0, every=1, **options):
 class GlobalModel(unittest.TestCase):
     def coordinator(self, rounds, workers=1, **sections):
         directory = self.enterContext(tempfile.TemporaryDirectory())
-        sections["sync"] = {"interval": INTERVAL, "deadline": "10m", **sections.get("sync", {})}
+        # The tests count versions and compare weights, which need whole rounds without overlap.
+        sync = {"preset": "diloco", "interval": INTERVAL, "deadline": "10m"}
+        sections["sync"] = sync | sections.get("sync", {})
+        sections["outer"] = {"lr": "auto", "momentum": "auto"}
         self.options = {"name": "a", "scratch": f"{directory}/a"}
         return diloco.Coordinator(
             Net(),

@@ -10,6 +10,7 @@ import torch
 from support import diloco, harness
 
 UNFROZEN_FROM, EXPLODES_AT = 11, 13
+LOSSLESS = {"up": "fp32", "down": "fp32"}
 
 
 def ctl(*arguments):
@@ -28,11 +29,13 @@ def train(directory, transfer, tokens):
         tokens=tokens,
         batch_tokens=1,
         directory=directory,
-        sync={"transfer": transfer, "up": "fp32", "down": "fp32", "interval": 1},
+        sync={"preset": "diloco", "transfer": transfer, "interval": 1, **LOSSLESS},
         outer={"lr": 1, "momentum": 0.5},
-        keep={"every": 4},
+        keep={"last": 5, "every": 4},
+        state={"spread": False, "image_every": 8},
     ) as run:
-        with diloco.Worker(model, optimizer, coordinator=run.address, name=f"w{tokens}") as worker:
+        name = f"w{tokens}"
+        with diloco.Worker(model, optimizer, run.address, name, scratch=directory / name) as worker:
             for step, gradients in enumerate(worker.batches(torch.randn(40, 4, 8, 8))):
                 gradients[1] = 2**-6
                 gradients[2] *= 1 if step >= UNFROZEN_FROM else 1e-3

@@ -46,6 +46,14 @@ def start(run, steps, model=None, make=adam, loader=None, **options):
     return model, states, seen
 
 
+# Only runs without TLS can use the same scratch directory in turn. The rounds have no overlap.
+SHARED_SCRATCH = {
+    "security": {"tls": "off"},
+    "sync": {"preset": "diloco", "interval": INTERVAL},
+    "outer": {"lr": "auto", "momentum": "auto"},
+}
+
+
 class State(unittest.TestCase):
     @contextlib.contextmanager
     def warns(self, words):
@@ -154,7 +162,7 @@ class State(unittest.TestCase):
             return Net(norm=nn.BatchNorm1d)
 
         def coordinator(rounds, directory):
-            settings = {"batch_tokens": TOKENS, "sync": {"interval": INTERVAL}, **local}
+            settings = {"batch_tokens": TOKENS, **SHARED_SCRATCH, **local}
             tokens = rounds * INTERVAL * TOKENS
             return diloco.Coordinator(make(), tokens=tokens, directory=directory, **settings)
 
@@ -188,7 +196,7 @@ class State(unittest.TestCase):
 
     def test_another_run_sets_local_tensors_aside_and_discards_any_other_state(self):
         def trained(directory, **local):
-            settings = {"batch_tokens": TOKENS, "sync": {"interval": INTERVAL}, **local}
+            settings = {"batch_tokens": TOKENS, **SHARED_SCRATCH, **local}
             with diloco.Coordinator(
                 Net(), tokens=INTERVAL * TOKENS, directory=run.path(directory), **settings
             ) as coordinator:

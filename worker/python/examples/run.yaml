@@ -2,6 +2,6 @@
 run: {name: example}
 model: {from: initial.safetensors}
 train: {tokens: 102400, batch_tokens: 512}
-sync: {transfer: fast, interval: 10, overlap: auto}
+sync: {interval: 10}
 outer: {momentum: 0.5}
 join: {wait_for: 2}

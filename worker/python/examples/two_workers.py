@@ -20,7 +20,7 @@ def train(site: int, address: str) -> None:
 
 if __name__ == "__main__":
     model = torch.nn.Linear(8, 1)
-    sync, outer = {"transfer": "fast", "interval": 10}, {"momentum": 0.5}  # Run-file sections.
+    sync, outer = {"interval": 10}, {"momentum": 0.5}  # These are sections of a run file.
     with diloco.Coordinator(
         model, tokens=12800, batch_tokens=32, workers=2, sync=sync, outer=outer
     ) as run:

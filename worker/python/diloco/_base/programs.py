@@ -1,6 +1,7 @@
 """Finds the native programs that `Bridge`, `Coordinator` and the doctor start."""
 
 import os
+import subprocess
 import sys
 from pathlib import Path
 
@@ -19,3 +20,19 @@ def find_program(name: str) -> Path:
         if (directory / name).exists():
             return (directory / name).absolute()
     raise DilocoError(f"{name} is not in {built}; install the package with pip")
+
+
+def dilococtl(*arguments: str | os.PathLike[str]) -> str:
+    """Runs `dilococtl` without the credentials of the user's shell, and returns its output."""
+    environment = {key: value for key, value in os.environ.items() if key != "DILOCO_CREDENTIALS"}
+    done = subprocess.run(
+        [find_program("dilococtl"), *arguments],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        encoding="utf-8",
+        errors="replace",
+        env=environment,
+    )
+    if done.returncode:
+        raise DilocoError(done.stderr.strip() or f"dilococtl exited with code {done.returncode}")
+    return done.stdout

@@ -1,10 +1,13 @@
-"""Starts a run from Python, waits for it and loads its result."""
+"""The class `diloco.Coordinator`, with which a user's script or notebook hosts a run.
+
+It writes the run file, starts the native coordinator through `daemon.py`, and does everything else
+by calling `dilococtl`.
+"""
 
 import contextlib
 import json
 import os
 import secrets
-import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Mapping
@@ -15,8 +18,9 @@ import torch
 import torch.distributed as dist
 
 from .._base.errors import DilocoError
+from .._base.invitations import TOKEN_VARIABLE, invite, operator_variable
 from .._base.log import logger
-from .._base.programs import find_program
+from .._base.programs import dilococtl, find_program
 from .._export.initial import load_export, save_initial
 from .._model.tensors import Exclude
 from .daemon import Daemon
@@ -31,7 +35,12 @@ _REMINDER_SECONDS = 60.0
 class Coordinator:
     """Runs `diloco-coordinator` for the duration of a `with` block, by default on loopback.
 
-    The daemon is a child process, and ends with this one even if that is killed.
+    A script enters the block, starts its workers, calls `wait`, and takes the model with `load` or
+    `export`. The daemon is a child process, and ends with this one even if that is killed.
+
+    A new run has TLS unless you pass `security={"tls": "off"}`. A `Worker` that is given `address`
+    needs no token if it runs in this process, or in one that is started inside the block. Any other
+    worker needs a token from `invite`.
 
     Args:
         model: The initial model. Or, as `model.from` in a run file, a file from `save_initial`,
@@ -42,7 +51,8 @@ class Coordinator:
         directory: Keeps the run file, the state and the log. If it holds a run, that run
             resumes. Defaults to a new directory in diloco-runs.
         tokenizer, exclude: As for `save_initial`.
-        sections: The other sections of a run file, such as `sync={"interval": 50}`.
+        sections: The other sections of a run file, such as `sync={"interval": 50}`. Keys that
+            you leave open have the defaults of a run file.
 
     Attributes:
         directory: As above, made absolute.
@@ -75,9 +85,10 @@ class Coordinator:
         self._state = self.directory / "state"
         self._initial = self.directory / "initial.safetensors"
         self._log = self.directory / "coordinator.log"
+        weights = self._initial if isinstance(model, torch.nn.Module) else model
         self._sections = _with_arguments(
             sections,
-            model=("model", "from", self._initial if isinstance(model, torch.nn.Module) else model),
+            model=("model", "from", weights),
             tokens=("train", "tokens", tokens),
             batch_tokens=("train", "batch_tokens", batch_tokens),
             workers=("join", "wait_for", workers),
@@ -87,6 +98,7 @@ class Coordinator:
         self._daemon: Daemon | None = None
         self._owner = 0
         self._address = ""
+        self._operator: Path | None = None  # The credentials of a running daemon that has TLS.
 
     @property
     def address(self) -> str:
@@ -104,6 +116,9 @@ class Coordinator:
             undo.callback(daemon.stop)
             self._address = daemon.wait_until_serving()
             self._daemon, self._owner = daemon, os.getpid()
+            self._operator = self._find_operator()
+            if self._operator:
+                os.environ[operator_variable(self._address)] = str(self._operator)
             undo.pop_all()
         return self
 
@@ -111,6 +126,7 @@ class Coordinator:
         daemon, self._daemon = self._daemon, None
         if not daemon or os.getpid() != self._owner:  # A forked child leaves the block too.
             return
+        os.environ.pop(operator_variable(self._address), None)
         daemon.stop()
         if failure is None and not self._finished():
             logger.warning(
@@ -128,14 +144,16 @@ class Coordinator:
         start = quiet_since = time.monotonic()
         while True:
             status = json.loads(self.ctl("status", "--json"))
-            present = sum(each["membership"] in ("active", "suspect") for each in status["workers"])
+            memberships = [worker["membership"] for worker in status["workers"]]
+            present = memberships.count("active") + memberships.count("suspect")
             phase = status["phase"]
             if phase == "finished" and not present:
                 return
             now = time.monotonic()
+            noun = "worker" if present == 1 else "workers"
             report = (
                 f"the run is {phase} at {status['folded_tokens']} of {status['train_tokens']} "
-                f"tokens, and {self._address} has {present} worker{'s' * (present != 1)}"
+                f"tokens, and {self._address} has {present} {noun}"
             )
             if timeout is not None and now - start >= timeout:
                 raise TimeoutError(f"after {timeout:g} s, {report}")
@@ -152,7 +170,8 @@ class Coordinator:
         """Calls function(0), function(1) and so on in forked processes, and returns the results.
 
         In each process, `diloco.Worker(model, optimizer)` joins this run as worker-0, worker-1 and
-        so on. If one raises, the others are stopped, and its traceback is raised here.
+        so on, with its own invitation. If one raises, the others are stopped, and its traceback is
+        raised here.
 
         Args:
             count: The number of processes. Defaults to `join["expected"]`, or else `workers`.
@@ -163,17 +182,19 @@ class Coordinator:
             count = join["wait_for"] if expected == "auto" else max(int(expected), join["wait_for"])
         if not isinstance(count, int) or count < 1:
             raise ValueError(f"count={count!r}: expected a number of workers, at least 1")
-        if self._sections.get("security", {}).get("tls", "off") != "off":
-            raise DilocoError("a run with TLS admits only invited workers; start them as scripts")
-        environments = [
-            {
-                "DILOCO_COORDINATOR": self.address,
-                "DILOCO_NAME": f"worker-{number}",
-                "DILOCO_SCRATCH": str(self.directory / "scratch" / f"worker-{number}"),
-            }
-            for number in range(count)
-        ]
+        environments = [self._worker_environment(f"worker-{number}") for number in range(count)]
         return run_forked(function, environments, self.directory)
+
+    def invite(self, name: str) -> str:
+        """Returns a token that admits one worker as `name` within 24 hours.
+
+        Give it to `Worker` as `token=`, or to the worker's process in DILOCO_JOIN_TOKEN. Keep it
+        off command lines, which other users can read.
+        """
+        self._running_daemon()
+        if not self._operator:
+            raise DilocoError("this run has no invitations, which need TLS with the key of its CA")
+        return invite(self._address, self._operator, name)
 
     def status(self) -> Status:
         """The run's progress, its newest validation loss, and its workers with their metrics."""
@@ -182,7 +203,7 @@ class Coordinator:
     def history(self) -> list[Round]:
         """One entry for each version of the global model. Also works after the block."""
         self._require_state()
-        return parse_history(_ctl("history", self._run_file, "--csv"))
+        return parse_history(dilococtl("history", self._run_file, "--csv"))
 
     def export(self, out: str | os.PathLike[str], version: int | str | None = None) -> None:
         """Writes a global model to a new directory. Also works after the block.
@@ -193,7 +214,7 @@ class Coordinator:
         if version is None and not self._finished():
             logger.warning("the run has not finished, so this is not its final model; see wait()")
         chosen = [] if version is None else ["--version", str(version)]
-        _ctl("export", "--config", self._run_file, "--out", out, *chosen)
+        dilococtl("export", "--config", self._run_file, "--out", out, *chosen)
 
     def load(self, model: torch.nn.Module) -> None:
         """Copies the newest global model into `model`. Also works after the block."""
@@ -207,10 +228,10 @@ class Coordinator:
         """Runs a dilococtl command against this coordinator, and returns its output."""
         daemon = self._running_daemon()
         flags: list[str | Path] = ["--coordinator", self._address]
-        if self._sections.get("security", {}).get("tls", "off") != "off":
-            flags += ["--credentials", self._state / "operator"]
+        if self._operator:
+            flags += ["--credentials", self._operator]
         try:
-            return _ctl(*flags, *arguments)
+            return dilococtl(*flags, *arguments)
         except DilocoError:
             daemon.check()
             raise
@@ -220,13 +241,31 @@ class Coordinator:
             raise DilocoError("the coordinator runs only inside `with diloco.Coordinator(...)`")
         return self._daemon
 
+    def _find_operator(self) -> Path | None:
+        """Looks at the state, because a resumed run may lack TLS without its file saying so."""
+        if self._sections.get("security", {}).get("tls") == "off":
+            return None
+        operator = self._state / "operator"
+        return operator if operator.is_dir() else None
+
+    def _worker_environment(self, name: str) -> dict[str, str]:
+        """The token is always new, since the worker may have lost its earlier certificate."""
+        scratch = self.directory / "scratch" / name
+        scratch.mkdir(parents=True, exist_ok=True)  # A `$` in a missing path would be expanded.
+        return {
+            "DILOCO_COORDINATOR": self.address,
+            "DILOCO_NAME": name,
+            "DILOCO_SCRATCH": str(scratch),
+            TOKEN_VARIABLE: self.invite(name) if self._operator else "",
+        }
+
     def _require_state(self) -> None:
         if not self._state.exists():
             raise DilocoError(f"{self.directory} holds no run; enter the `with` block first")
 
     def _finished(self) -> bool:
         self._require_state()
-        return bool(json.loads(_ctl("inspect", self._state, "--json"))["finished"])
+        return bool(json.loads(dilococtl("inspect", self._state, "--json"))["finished"])
 
     def _prepare_directory(self, undo: contextlib.ExitStack) -> None:
         """Writes the daemon's inputs. `undo` restores the directory if the start fails."""
@@ -263,7 +302,7 @@ class Coordinator:
 def _with_arguments(
     sections: Mapping[str, Mapping[str, Any]], **arguments: tuple[str, str, object]
 ) -> dict[str, dict[str, Any]]:
-    """Adds each argument's section, key and value, and the defaults that differ from a file's."""
+    """Adds each argument's section, key and value, a name, and ports that no other run has."""
     merged = {}
     for name, keys in sections.items():
         if not isinstance(keys, Mapping):
@@ -273,28 +312,12 @@ def _with_arguments(
             )
         merged[name] = dict(keys)
     for argument, (name, key, value) in arguments.items():
-        if key in merged.setdefault(name, {}):
+        section = merged.setdefault(name, {})
+        if key in section:
             raise TypeError(f"set {name}.{key} with the argument `{argument}`")
-        merged[name][key] = value
+        section[key] = value
     merged.setdefault("run", {}).setdefault("name", "experiment")
-    if merged.setdefault("outer", {}).setdefault("momentum", "auto") == "auto":
-        merged["outer"].setdefault("lr", "auto")  # A preset's rate suits only its own momentum.
     merged.setdefault("listen", {}).setdefault("metrics", "none")
     if not merged.get("security", {}).get("hosts"):  # Workers elsewhere need a fixed port.
         merged["listen"].setdefault("control", "127.0.0.1:0")
     return merged
-
-
-def _ctl(*arguments: str | os.PathLike[str]) -> str:
-    environment = {key: value for key, value in os.environ.items() if key != "DILOCO_CREDENTIALS"}
-    done = subprocess.run(
-        [find_program("dilococtl"), *arguments],
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        encoding="utf-8",
-        errors="replace",
-        env=environment,
-    )
-    if done.returncode:
-        raise DilocoError(done.stderr.strip() or f"dilococtl exited with code {done.returncode}")
-    return done.stdout

@@ -1,4 +1,7 @@
-"""Runs diloco-coordinator as a child process that cannot outlive this one."""
+"""Runs diloco-coordinator as a child process that cannot outlive this one.
+
+`diloco.Coordinator` and the short run of `diloco.doctor` start their coordinators through it.
+"""
 
 import logging
 import os
@@ -28,7 +31,12 @@ if os.getppid() == int(sys.argv[1]):
 
 
 class Daemon:
-    """The log goes to a file, so that a busy or suspended Python never blocks the daemon."""
+    """One coordinator process, with a thread that passes its log on to Python's logger.
+
+    The constructor starts the process. Its owner calls `wait_until_serving` once, `check` when a
+    request has failed, and `stop` at the end. The log goes through a file, so that a busy or
+    suspended Python never blocks the daemon.
+    """
 
     def __init__(self, command: list[str], log: Path) -> None:
         self._command = [sys.executable, "-I", "-S", "-c", _TETHER, str(os.getpid()), *command]
@@ -37,7 +45,8 @@ class Daemon:
         self._address = ""
         self._errors: list[str] = []
         self._stopping = False
-        self._spawned, self._settled = threading.Event(), threading.Event()
+        self._spawned = threading.Event()  # The process has started, or could not be started.
+        self._settled = threading.Event()  # The daemon serves, or has exited.
         # The kernel sends the signal when the thread that started the child ends.
         self._thread = threading.Thread(target=self._run, name="diloco-coordinator", daemon=True)
         self._thread.start()
@@ -51,12 +60,13 @@ class Daemon:
         return self._address
 
     def check(self) -> None:
-        """Raises if the daemon has exited."""
+        """Raises DilocoError if the daemon has exited."""
         if self._process and self._process.poll() is not None:
             self._thread.join()
             raise DilocoError(f"the coordinator has stopped: {self._cause()}; see {self._log}")
 
     def stop(self) -> None:
+        """Asks the daemon to stop, and kills it if it takes too long."""
         self._stopping = True
         self._spawned.wait()
         if self._process:
@@ -105,6 +115,7 @@ class Daemon:
                 yield from filter(None, lines)
 
     def _report(self, line: bytes) -> None:
+        """Logs a line, and takes the address or the cause of a failure from it."""
         level, text, entry = log_entry(line)
         self._errors = [*self._errors, text] if level == logging.ERROR else []
         if not self._address and {"control", "port"} <= entry["fields"].keys():

@@ -1,4 +1,7 @@
-"""Runs a function in several forked processes, which also works from a notebook."""
+"""Runs a function in several forked processes, for `Coordinator.run_workers`.
+
+Unlike spawning, forking also works for a function that a notebook has defined.
+"""
 
 import os
 import tempfile
@@ -18,7 +21,10 @@ Result = TypeVar("Result")
 def run_forked(
     function: Callable[[int], Result], environments: Sequence[dict[str, str]], directory: Path
 ) -> list[Result]:
-    """Each process has one of the environments. The results travel through `directory`."""
+    """Calls `function` with each environment's index, in a process that has those variables.
+
+    The results travel through files in `directory`.
+    """
     if torch.cuda.is_initialized() or dist.is_initialized():  # type: ignore[no-untyped-call]
         raise DilocoError(
             "this process has used CUDA or torch.distributed, which forked workers cannot inherit. "
@@ -42,6 +48,7 @@ def run_forked(
                 process.kill()
                 process.join()
         paths = [Path(results, str(number)) for number in range(len(environments))]
-        if missing := [path.name for path in paths if not path.exists()]:
+        missing = [path.name for path in paths if not path.exists()]
+        if missing:
             raise DilocoError(f"worker {missing[0]} has exited before its function returned")
         return [torch.load(path, "cpu", weights_only=False) for path in paths]

@@ -1,4 +1,7 @@
-"""Writes Python values as a run file. The coordinator validates the keys and values."""
+"""Writes Python values as a run file, for `diloco.Coordinator` and `diloco.sft init`.
+
+The native coordinator validates the keys and values, and chooses the keys that a file leaves open.
+"""
 
 import json
 import numbers
@@ -16,6 +19,7 @@ _INPUTS = {"from", "manifest", "tokenizer", "shard", "ca", "ca_key", "certificat
 
 
 def run_file_text(sections: Mapping[str, Mapping[str, Any]]) -> str:
+    """Returns one line of YAML for each section."""
     return "".join(f"{name}: {_yaml(name, keys)}\n" for name, keys in sections.items())
 
 

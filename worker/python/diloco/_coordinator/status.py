@@ -1,4 +1,7 @@
-"""A run's status and history as typed values. None stands for a figure that is not known."""
+"""A run's status and history as typed values. None stands for a figure that is not known.
+
+`Coordinator.status` and `Coordinator.history` parse the output of `dilococtl` into these classes.
+"""
 
 import csv
 import io
@@ -95,7 +98,8 @@ def parse_status(text: str) -> Status:
     """Reads the output of `dilococtl status --json`."""
     status = json.loads(text)
     validation = None
-    if newest := status.get("eval"):
+    newest = status.get("eval")
+    if newest:
         validation = Validation(newest["version"], _number(newest["loss"]), newest["tokens"])
     return Status(
         phase=status["phase"],

@@ -23,6 +23,7 @@ import torch
 from .._base.bridge import Bridge, Message
 from .._base.errors import Cause, DilocoError
 from .._base.hosts import placement
+from .._base.invitations import with_own_token
 from .._base.log import logger
 from .._base.ranks import Order, Ranks, group_timeout
 from .._base.retry import withdraw_retry
@@ -514,7 +515,8 @@ class Session:
 
     def _start_bridge(self) -> Bridge:
         rank = 0 if self.ranks.size > 1 else None
-        bridge = self._bridge = Bridge(self._options.environment, self.ranks.activity, rank)
+        environment = with_own_token(self._options.environment, self._options.settings)
+        bridge = self._bridge = Bridge(environment, self.ranks.activity, rank)
         if self.stopping:
             bridge.drain()
         self._watchdog = Watchdog(lambda: bridge.status)

@@ -68,7 +68,8 @@ class Worker:
         optimizer: The optimiser, or a list of all of them in the order in which they step.
         coordinator: HOST:PORT. Defaults to DILOCO_COORDINATOR or the invitation's address.
         name: Unique in the run. Defaults to DILOCO_NAME, the invited name or the host name.
-        token: An invitation. Defaults to DILOCO_JOIN_TOKEN.
+        token: An invitation. Defaults to DILOCO_JOIN_TOKEN. A `Coordinator` of this process or of
+            its parents invites the worker by itself.
         scratch: Directory for credentials and checkpoints. Defaults to DILOCO_SCRATCH, the
             worker file's, or one in diloco-scratch that the name or the token identifies.
         config: A worker file, for its other keys.

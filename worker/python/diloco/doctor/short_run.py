@@ -3,26 +3,30 @@
 The doctor's step "Checkpoint" runs this module as a command, with the device as its argument.
 """
 
+import os
 import subprocess
 import sys
 import tempfile
 from array import array
 from pathlib import Path
 
+from .._base.invitations import TOKEN_VARIABLE, invite
 from .._base.programs import find_program
 from .._coordinator.daemon import Daemon
 from .._coordinator.status import parse_history
 from .speed import precision_for
 
-# The optimiser, the sync and the GPU's model are those of `dilococtl config init`.
+# The GPU's model is that of `dilococtl config init`. The run is endless, so it fixes the rate, the
+# warm-up and the interval, which would otherwise follow from its length. The check counts a log
+# line that only fast transfers write.
 RUN_FILE = """
 run: {name: doctor}
-model: {from: config, %s}
+model: {%s}
 data: {seq_len: 128}
 train:
   {tokens: 1B, batch_tokens: %d, precision: %s,
-   optimizer: {name: muon, lr: 2.0e-3}, schedule: {warmup_tokens: 10k}}
-sync: {preset: spectral, transfer: fast, interval: 25, overlap: auto}
+   optimizer: {lr: 2.0e-3}, schedule: {warmup_tokens: 10k}}
+sync: {transfer: fast, interval: 25}
 join: {expected: 1}
 listen: {control: "127.0.0.1:0", metrics: none}
 """
@@ -32,10 +36,11 @@ SIZES = {
 }
 
 
-def train_two_rounds(command: list[str], directory: Path) -> str:
+def train_two_rounds(command: list[str], directory: Path, token: str) -> str:
     """Stops the worker as a scheduler would, and returns its log."""
     log, rounds = "", 0
-    with subprocess.Popen(command, cwd=directory, stderr=subprocess.PIPE) as worker:
+    env = os.environ | {TOKEN_VARIABLE: token}
+    with subprocess.Popen(command, cwd=directory, env=env, stderr=subprocess.PIPE) as worker:
         for line in map(bytes.decode, worker.stderr or ()):
             print(line, end="")
             log += line
@@ -55,11 +60,13 @@ def check(device: str, directory: Path) -> None:
     command = [str(find_program("diloco-coordinator")), "--config", str(run_file)]
     coordinator = Daemon(command, directory / "coordinator.log")
     try:
+        address = coordinator.wait_until_serving()
+        token = invite(address, directory / "state/operator", "doctor")
         command = [str(find_program("diloco-worker")), "run", "--name=doctor", "--launcher=none"]
-        command += [f"--coordinator={coordinator.wait_until_serving()}", f"--device={device}"]
+        command += [f"--coordinator={address}", f"--device={device}"]
         command += ["--shard=tokens.bin", "--scratch=scratch"]
-        train_two_rounds(command, directory)
-        if "resuming from a checkpoint" not in train_two_rounds(command, directory):
+        train_two_rounds(command, directory, token)
+        if "resuming from a checkpoint" not in train_two_rounds(command, directory, token):
             sys.exit("The worker did not resume from its checkpoint.")
     finally:
         coordinator.stop()

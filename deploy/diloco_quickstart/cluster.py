@@ -1,6 +1,7 @@
 """The coordinator and the workers of one run."""
 
 import json
+import os
 import shutil
 import socket
 import time
@@ -59,6 +60,9 @@ class Cluster:
         self.recovered = ModelVersion(0, "")  # What the coordinator loaded at its last start.
         self._control = ""
         self._workers: dict[int, Process] = {}
+        self._tokens: dict[int, str] = {}
+        # A stored run without TLS has no such directory.
+        self._operator = run.dir / "state" / "operator"
         self._config = run.dir / "run.yaml"
         self._log = run.dir / "coordinator.log"
 
@@ -67,6 +71,8 @@ class Cluster:
         say(f"coordinator on {self._control}, logs in {self.run.dir}")
         print(f"   status page  http://{metrics}/\n   metrics      http://{metrics}/metrics\n")
         for index in range(self.run.settings.workers):
+            if self._operator.exists():
+                self._tokens[index] = self.ctl("invite", f"worker-{index}").strip()
             self.start_worker(index)
 
     def _start_coordinator(self, port: int) -> str:
@@ -115,8 +121,10 @@ class Cluster:
         gpu = self.machine.devices.gpu_for(index, ranks)
         arguments = flags(config=config, ranks=ranks if ranks > 1 else None)
         config.write_text(self.run.worker_yaml(index, self._control, gpu))
+        # A restarted worker recognises its token, and keeps the certificate that it got for it.
+        env = os.environ | {"DILOCO_JOIN_TOKEN": self._tokens.get(index, "")}
         self._workers[index] = self.machine.processes.start(
-            [self.machine.programs.worker, "run", *arguments], config.with_suffix(".log")
+            [self.machine.programs.worker, "run", *arguments], config.with_suffix(".log"), env=env
         )
 
     def kill_worker(self, index: int) -> None:
@@ -137,7 +145,9 @@ class Cluster:
             raise QuickstartError(f"all workers have exited: {reason}")
 
     def ctl_command(self, *arguments: str | Path) -> Command:
-        return [self.machine.programs.ctl, "--coordinator", self._control, *arguments]
+        credentials = self._operator if self._operator.exists() else None
+        connection = flags(coordinator=self._control, credentials=credentials)
+        return [self.machine.programs.ctl, *connection, *arguments]
 
     def ctl(self, *arguments: str | Path) -> str:
         command = self.ctl_command(*arguments)

@@ -52,7 +52,7 @@ def from_scratch(size: str) -> Model:
     shape, lr = SIZES[size]
     return Model(
         name=size,
-        yaml=f"from: config, {shape}, vocab: {VOCAB}, tied: true",
+        yaml=f"{shape}, vocab: {VOCAB}, tied: true",
         flags=("--model", size, "--vocab", str(VOCAB)),
         lr=lr,
     )

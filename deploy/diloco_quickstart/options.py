@@ -7,7 +7,7 @@ from pathlib import Path
 
 from .console import UsageError
 from .model import SIZES, is_hub_name
-from .settings import FRAGMENTS, MAX_RANKS, MAX_WORKERS
+from .settings import MAX_RANKS, MAX_WORKERS, PRESETS
 
 
 @dataclass
@@ -38,7 +38,7 @@ _MAXIMA = {
     "--rounds": 100_000,
     "--port": 65_534,
 }
-_CHOICES: dict[str, Collection[str]] = {"--model": SIZES, "--sync": FRAGMENTS}
+_CHOICES: dict[str, Collection[str]] = {"--model": SIZES, "--sync": PRESETS}
 
 
 def _value(flag: str, word: str) -> int | str | Path:

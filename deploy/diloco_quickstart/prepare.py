@@ -55,7 +55,7 @@ def create(processes: Processes, base: Path, options: Options) -> tuple[Machine,
         minutes=options.minutes or (20 if options.model == "small" else 3),
         compare=options.compare,
         sync=options.sync,
-        fragments=settings.FRAGMENTS[options.sync],
+        fragments=settings.FRAGMENTS.get(options.sync, 1),
         data_name=dataset.directory_name(text, chosen, workers),
         steps=0,
         tokens=0,
@@ -63,7 +63,6 @@ def create(processes: Processes, base: Path, options: Options) -> tuple[Machine,
         ranks=options.ranks,
         # The other presets are published recipes for AdamW.
         optimizer="muon" if options.sync == "spectral" and not hf else "adamw",
-        transfer="fast" if options.sync == "spectral" else "plain",
     )
     dataset.prepare(machine, base / draft.data_name, text, chosen, workers)
     directory = _make_numbered_directory(base, f"{dataset.source_name(text)}-{chosen.name}")

@@ -4,7 +4,7 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
@@ -52,6 +52,7 @@ class Processes:
         command: Command,
         stdout: IO[bytes] | int | None = None,
         stderr: IO[bytes] | int | None = None,
+        env: Mapping[str, str] | None = None,
     ) -> Process:
         self._signal_all(0)
         # setpriv ends the child even if the quickstart is killed with SIGKILL.
@@ -60,6 +61,7 @@ class Processes:
             stdin=subprocess.DEVNULL,
             stdout=stdout,
             stderr=stderr,
+            env=env,
             preexec_fn=os.setpgrp,
         )
         self._leaders.append(child)
@@ -69,10 +71,16 @@ class Processes:
         """Also forgets the groups that have ended, because their ids may be reused."""
         self._leaders = [leader for leader in self._leaders if _signal_group(leader, number)]
 
-    def start(self, command: Command, log: Path, stdout: Path | None = None) -> Process:
+    def start(
+        self,
+        command: Command,
+        log: Path,
+        stdout: Path | None = None,
+        env: Mapping[str, str] | None = None,
+    ) -> Process:
         """Starts a command in the background and appends its output to the files."""
         with log.open("ab") as errors, (stdout or log).open("ab") as output:
-            return self._spawn(command, output, errors)
+            return self._spawn(command, output, errors, env)
 
     def run(self, what: str, command: Command) -> None:
         """Runs a command on the terminal."""

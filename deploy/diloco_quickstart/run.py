@@ -12,7 +12,7 @@ from .schedule import (
     ROUNDS_FIRST,
     WARMUP_DIVISOR,
 )
-from .settings import Settings
+from .settings import FRAGMENTS, Settings
 
 LEASE_SECONDS = 15  # A worker that is silent for this long counts as lost.
 
@@ -31,40 +31,49 @@ class Run:
         return (self.data / "prompt").read_text(errors="replace").rstrip("\n")
 
     def run_yaml(self, control: str, metrics: str) -> str:
-        """The coordinator refuses to resume a run if any value but the addresses changes."""
+        """Returns the run file. Every key that it leaves open has the coordinator's default.
+
+        The coordinator refuses to resume a run if any value but the addresses changes.
+        """
         settings, model = self.settings, self.model
         data = f"../{settings.data_name}"
         tokenizer = "" if model.tokenizer else f" tokenizer: {data}/tokenizer.model,"
-        precision = f"\n  precision: {settings.precision}" if settings.precision else ""
-        # The outer learning rate of the streaming preset is too low for a short run.
-        nesterov = settings.sync not in ("spectral", "fedavg", "sparse")
-        outer = f"\nouter: {{lr: 0.7, momentum: {settings.momentum}}}" if nesterov else ""
-        if settings.outer_lr:
-            outer = f"\nouter: {{lr: {settings.outer_lr}}}"
-        fast = settings.transfer == "fast"
-        transfers = "transfer: fast" if fast else f"fragments: {settings.fragments}"
+        sync = f"preset: {settings.sync}"
+        if settings.sync == "spectral":
+            sync += ", overlap: 0"
+        if settings.sync in FRAGMENTS:
+            sync += f", fragments: {settings.fragments}"
         return f"""\
 # deploy/quickstart writes this file at every start. All keys: deploy/examples/run.yaml.
-run: {{name: {self.dir.name}, seed: 1}}
+run: {{name: {self.dir.name}}}
 model: {{{model.yaml}}}
 data: {{manifest: {data}/dataset.json,{tokenizer} seq_len: {model.seq_len}}}
+# The timing and the baselines of --compare train with these values too.
 train:
   tokens: {settings.tokens}
-  batch_tokens: {BATCH_TOKENS}{precision}
+  batch_tokens: {BATCH_TOKENS}
+  precision: {settings.precision or "fp32"}
   optimizer: {{name: {settings.optimizer}, lr: {model.lr}}}
-  schedule: {{shape: wsd, warmup_tokens: {settings.tokens // WARMUP_DIVISOR}, decay_share: 0.2}}
-sync:
-  preset: {settings.sync}
-  {transfers}
-  interval: {INTERVAL}
-  interval_first: {INTERVAL_FIRST}
-  rounds_first: {ROUNDS_FIRST}
-  deadline: 5m{outer}
+  schedule: {{warmup_tokens: {settings.tokens // WARMUP_DIVISOR}}}
+# The rounds are fixed, so that --rounds and --minutes give the run's length. They continue while a
+# worker is killed, and wait for one that a busy machine slows down.
+sync: {{{sync}, min_updates: 1, deadline: 5m,
+  interval: {INTERVAL}, interval_first: {INTERVAL_FIRST}, rounds_first: {ROUNDS_FIRST}}}
 join: {{wait_for: {settings.workers}, lease: {LEASE_SECONDS}s}}
+# Every round is shown with its loss, and nobody is there to resume a paused run.
 eval: {{shard: {data}/valid.bin, dtype: {model.dtype}, every: 1 round, tokens: {EVAL_TOKENS}}}
+guard: {{health: warn}}
 listen: {{control: {control}, metrics: {metrics}}}
-state: {{dir: state}}
-"""
+{self._outer_yaml()}"""
+
+    def _outer_yaml(self) -> str:
+        """Returns the outer step for a paper's preset, whose own suits only long runs."""
+        settings = self.settings
+        if settings.outer_lr:
+            return f"outer: {{lr: {settings.outer_lr}}}\n"
+        if settings.sync in ("spectral", "fedavg", "sparse"):
+            return ""
+        return f"outer: {{lr: 0.7, momentum: {settings.momentum}}}\n"
 
     def worker_yaml(self, index: int, control: str, gpu: str | None) -> str:
         device = f"\ndevice: {gpu}" if gpu else ""

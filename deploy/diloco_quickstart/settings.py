@@ -10,8 +10,9 @@ from .model import SIZES
 
 MAX_WORKERS = 64
 MAX_RANKS = 8  # A batch has eight sequences.
+PRESETS = ("spectral", "diloco", "fedavg", "streaming", "decoupled", "sparse")
 # By preset. The 24 fragments of `decoupled` would outnumber the steps of the first rounds.
-FRAGMENTS = {"spectral": 1, "diloco": 1, "fedavg": 1, "streaming": 2, "decoupled": 4, "sparse": 1}
+FRAGMENTS = {"streaming": 2, "decoupled": 4}
 
 
 @dataclass(frozen=True)
@@ -26,12 +27,11 @@ class Settings:
     data_name: str
     steps: int
     tokens: int
-    precision: str | None = None  # None selects the programs' default, fp32.
+    precision: str | None = None  # None means fp32.
     ranks: int = 1
     momentum: float = 0.5
     outer_lr: float | None = None  # Of a preset without momentum. None selects its default.
     optimizer: str = "adamw"
-    transfer: str = "plain"  # With "fast", the coordinator chooses the fragments.
 
 
 def outer_momentum(sync: str, workers: int, rounds: int) -> float:
@@ -86,7 +86,6 @@ def load(path: Path) -> Settings:
             momentum=float(values.get("momentum", Settings.momentum)),
             outer_lr=float(values["outer_lr"]) if "outer_lr" in values else None,
             optimizer=values.get("optimizer", Settings.optimizer),
-            transfer=values.get("transfer", Settings.transfer),
         )
     except KeyError as error:
         raise QuickstartError(f"{path}: the key {error} is missing; {advice}") from error

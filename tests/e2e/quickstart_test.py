@@ -145,7 +145,9 @@ class Quickstart(unittest.TestCase):
     def ctl(self, *arguments):
         """Calls the coordinator that the run file names."""
         address = re.search(r"control: (.*?),", self.run_file("run.yaml"))[1]
-        done = harness.run([harness.CTL, "--coordinator", address, *arguments])
+        operator = self.path("work", self.only_run(), "state", "operator")
+        done = harness.run([harness.CTL, "--coordinator", address,
+                            "--credentials", operator, *arguments])
         self.assertEqual(done.returncode, 0, done.stderr)
         return done.stdout
 

@@ -76,15 +76,22 @@ class DeviceChoice(Case):
         for text in self.configure("echo cuda:0; echo cpu")[2]:
             self.assertIn("\ndevice: cuda:0\n", text)
 
-    def test_without_a_gpu_nothing_names_a_device_or_a_precision(self):
+    def test_without_a_gpu_the_run_has_fp32_and_nothing_names_a_device(self):
         for doctor in ("echo cpu", "exit 2", "echo cuda:0; exit 1", "echo cuda:0 >&2"):
             with self.subTest(doctor):
-                message, *written = self.configure(doctor)
+                message, run, *written = self.configure(doctor)
+                self.assertIn("\n  precision: fp32\n", run)
                 self.assertIn("no usable GPU", message)
                 self.assertNotRegex(str(written), "device|precision")
 
 
 class Files(Case):
+    def test_the_default_preset_has_fixed_rounds_that_continue_without_a_worker(self):
+        run = Run(self.dir, replace(SETTINGS, sync="spectral"), model.from_scratch("tiny"))
+        text = run.run_yaml("a:1", "a:2")
+        self.assertRegex(text, r"overlap: 0, min_updates: 1, .*\n  interval: 25,")
+        self.assertNotRegex(text, r"(outer|transfer|fragments|security):")
+
     def test_a_run_resumes_with_the_momentum_it_started_with(self):
         def run_file():
             run = Run(self.dir, settings.load(path), model.from_scratch("tiny"))

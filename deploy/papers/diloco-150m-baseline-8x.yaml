@@ -7,6 +7,7 @@ data:
   text: {path: "hf://datasets/allenai/c4/en", bos: false}
   tokenizer: mistralai/Mistral-7B-v0.1
   seq_len: 1024
+  plain_text: paragraphs
 train:
   tokens: 64000 steps
   batch_tokens: 4194304        # 4,096 sequences
@@ -20,4 +21,5 @@ train:
 sync: {preset: fedavg, interval: 500, up: fp32, down: fp32}
 join: {wait_for: 1}
 eval: {tokens: 2M}
+guard: {health: warn}          # the paper's runs never pause
 state: {dir: state-diloco-150m-baseline-8x}

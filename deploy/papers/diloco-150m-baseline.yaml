@@ -7,6 +7,7 @@ data:
   text: {path: "hf://datasets/allenai/c4/en", bos: false}
   tokenizer: mistralai/Mistral-7B-v0.1
   seq_len: 1024
+  plain_text: paragraphs
 train:
   tokens: 88000 steps
   batch_tokens: 524288         # 512 sequences
@@ -20,6 +21,7 @@ train:
 sync: {preset: fedavg, interval: 500, up: fp32, down: fp32}
 join: {wait_for: 1}
 eval: {tokens: 2M}
+guard: {health: warn}          # the paper's runs never pause
 # Round 48 ends at step 24,000, and is the pretrained model of the other runs of this size.
 keep: {every: 48 rounds}
 state: {dir: state-diloco-150m-baseline}

@@ -6,6 +6,7 @@ data:
   text: {path: "hf://datasets/allenai/c4/en", bos: false}
   tokenizer: mistralai/Mistral-7B-v0.1
   seq_len: 1024
+  plain_text: paragraphs
 train:
   tokens: 64000 steps
   batch_tokens: 524288         # 512 sequences
@@ -19,4 +20,5 @@ sync: {preset: diloco, interval: 500, up: fp32, down: fp32}
 outer: {rule: nesterov, lr: 0.7, momentum: 0.9}
 join: {wait_for: 8}
 eval: {tokens: 2M}
+guard: {health: warn}          # the paper's runs never pause
 state: {dir: state-diloco-400m}

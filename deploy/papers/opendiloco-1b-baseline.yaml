@@ -6,6 +6,7 @@ data:
   text: {path: "hf://datasets/allenai/c4/en", bos: false}
   tokenizer: mistralai/Mistral-7B-v0.1
   seq_len: 1024
+  plain_text: paragraphs
 train:
   tokens: 44000 steps
   batch_tokens: 2097152        # 2,048 sequences
@@ -19,4 +20,5 @@ train:
 sync: {preset: fedavg, interval: 500, up: fp32, down: fp32}
 join: {wait_for: 1}
 eval: {tokens: 2M}
+guard: {health: warn}          # the paper's runs never pause
 state: {dir: state-opendiloco-1b-baseline}

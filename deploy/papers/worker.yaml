@@ -1,3 +1,3 @@
-# The worker file for every run in this directory. Flags give each worker its name and GPUs.
-coordinator: 127.0.0.1:7600
+# The worker file for every run in this directory. A token gives each worker the coordinator's
+# address, and flags give it its GPUs.
 micro_batch: 8    # sequences in a forward pass; raise it as far as a GPU's memory allows

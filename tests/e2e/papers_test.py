@@ -66,6 +66,14 @@ class Files(guide.Case):
                 )
                 self.assertEqual(steps(run["train"]["schedule"]["warmup_tokens"]), 1000)
 
+    def test_every_file_names_a_papers_preset_and_what_that_leaves_open(self):
+        for name, run in RUNS.items():
+            with self.subTest(name):
+                self.assertIn(run["sync"]["preset"], ("diloco", "fedavg"))
+                self.assertEqual(run["data"]["plain_text"], "paragraphs")
+                self.assertEqual(run["guard"], {"health": "warn"})
+                self.assertEqual((run["train"]["precision"], run["eval"]["tokens"]), ("bf16", "2M"))
+
     def test_a_baseline_is_one_worker_with_the_same_model_and_optimiser(self):
         for name in (name for name in RUNS if name != trunk(name)):
             with self.subTest(name):
@@ -89,7 +97,7 @@ class Page(guide.Case):
         self.cluster = self.enterContext(harness.Cluster())
         self.dir = Path(shutil.copytree(PAPERS, self.cluster.path("papers")))
         self.address = f"127.0.0.1:{self.cluster.port}"
-        guide.edit(self.dir / "worker.yaml", f"{{coordinator: '{self.address}', threads: 1}}")
+        guide.edit(self.dir / "worker.yaml", "{threads: 1}")
         corpus = guide.write_corpus(self.dir / "corpus.txt")
         self.shell("diloco-worker train-tokenizer --in corpus.txt --vocab 400 --out t", self.dir)
         self.verses = list(filter(None, corpus.read_text().splitlines()))[:1000]
@@ -118,6 +126,7 @@ class Page(guide.Case):
             "cuda:N": "cpu",
             "--clusters 8": "--clusters 2",
             "dilococtl export": f"dilococtl --coordinator {self.address} export",
+            "dilococtl invite": f"dilococtl --coordinator {self.address} invite",
             # These end with the test even when that is killed.
             "diloco-coordinator": "setpriv --pdeathsig KILL diloco-coordinator",
             "diloco-worker run": "setpriv --pdeathsig KILL diloco-worker run",

@@ -11,13 +11,12 @@ bootcmd:
 write_files:
   - path: /var/lib/diloco-coordinator/run.yaml
     content: |
-      run:      {name: mine, seed: 1}
-      model:    {from: config, layers: 6, hidden: 256, heads: 8, ffn: 688, vocab: 2048, tied: true}
+      run:      {name: mine}
+      model:    {layers: 6, hidden: 256, heads: 8, ffn: 688, vocab: 2048, tied: true}
       data:     {seq_len: 128}
       train:    {tokens: 100M, batch_tokens: 1024, precision: bf16}
-      sync:     {transfer: fast, overlap: auto}
-      listen:   {control: 0.0.0.0:7600}
-      security: {tls: auto, hosts: [vm.example.org]}
+      # join:   {wait_for: 2}  # The number of sites, each of which has its own data.
+      security: {hosts: [vm.example.org]}
 
 runcmd:
   - |

@@ -1,7 +1,7 @@
 # An example worker file. It holds only machine-local settings; the rest comes
 # from the coordinator. Commented-out keys show their defaults. Paths are
 # relative to this file. See docs/reference/configuration.md for details.
-# `~` and ${VARIABLE} are expanded. For a run with TLS, pass the invitation in
+# `~` and ${VARIABLE} are expanded. Pass the run's invitation in
 # DILOCO_JOIN_TOKEN, which also gives the coordinator and the name.
 
 coordinator: 127.0.0.1:7600

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Runs aggregators or a standby for a run with `store`. See docs/scale-out.md.
 #
-# One aggregator for each array task. With TLS, export a token of the role aggregator:
+# One aggregator for each array task. Export a token of the role aggregator:
 #
 #   DILOCO_JOIN_TOKEN=... sbatch --array=0-7 store.sbatch aggregator --coordinator HOST:PORT
 #

@@ -25,7 +25,7 @@ class Slurm(Case):
             "run": {"name": "slurm"},
             "model": {"from": "config"},
             "train": {"tokens": "1B"},
-            "security": {"tls": "auto", "hosts": ["localhost"]},
+            "security": {"hosts": ["localhost"]},
         }
         run_file = write_yaml(self.dir / "run.yaml", harness.merged(SMALL, run))
         self.ctl = [self.dir / "bin/dilococtl", "--credentials", self.dir / "state/operator"]

@@ -11,7 +11,7 @@ from fresh_root import chroot
 from support import CACHE, DEPLOY, JOBS, LIBTORCH, ROOT, SMALL, Case, harness, need_conda
 from support import need_debian, sh, write_yaml
 
-RUN = {"run": {"name": "source"}, "model": {"from": "config"}, "security": {"tls": "auto"}}
+RUN = {"run": {"name": "source"}, "model": {"from": "config"}}
 CLONE = """
     git config --global --replace-all safe.directory /origin.git
     test -d /src/.git || git clone file:///origin.git /src

@@ -6,6 +6,7 @@
 #include <string>
 
 #include "absl/strings/str_cat.h"
+#include "common/base/edit_distance.h"
 #include "common/base/status_macros.h"
 #include "common/io/file_system.h"
 #include "coordinator/cli/commands.h"

@@ -48,13 +48,14 @@ void CheckSecurity(const RunFile& file) {
     file.Error("security." + key, why);
   };
   security.names_tls = file.table.IsSet(kTlsKey);
-  // The run may have had a CA of the user's, which `auto` would replace.
-  if (const std::string& dir = file.config.state.dir;
-      file.IsOpen(kTlsKey) && file.fs->Exists(JoinPath(dir, "security")) &&
+  // `auto` would replace the user's CA, if the run has none of its own.
+  const std::string& dir = file.config.state.dir;
+  if (file.IsOpen(kTlsKey) && file.fs->Exists(JoinPath(dir, "security")) &&
+      !file.fs->Exists(JoinPath(dir, "security/ca.crt")) &&
       HasStarted(file.fs, dir)) {
-    refuse(
-        "tls",
-        "is missing, but this run has used TLS; set it to auto, files or off");
+    refuse("tls",
+           "is missing, but this run has used TLS; set it to auto, files or "
+           "off");
   }
   for (const std::string& host : security.hosts) {
     if (!IsHost(host)) {

@@ -212,10 +212,12 @@ TEST_CASE("a run without TLS serves other machines only if its file says so") {
     CHECK(CheckMayServe(run.Restart(MinimalRun(wide + choice))).ok());
 
   // Once the run has used TLS, neither it nor a fork returns to plain text.
-  run.Write("state/security/ca.crt", "");
+  run.Write("state/security/registry.json", "");
   CHECK(absl::StrContains(run.Load(MinimalRun()).status().message(),
                           "this run has used TLS"));
   CHECK(run.Fork(MinimalRun()).security.tls == TlsMode::kAuto);
+  run.Write("state/security/ca.crt", "");
+  CHECK(run.Restart(MinimalRun()).security.tls == TlsMode::kAuto);
 }
 
 TEST_CASE("damaged defaults are refused, and never replaced by today's") {

@@ -35,6 +35,19 @@ absl::string_view ChildBelow(absl::string_view path,
   return path.substr(0, path.find('.'));
 }
 
+// Returns the value at `path`, or null. Like ReadSection, it accepts keys that
+// have dots themselves.
+const Node* FindNode(const Node& map, absl::string_view path) {
+  for (const Node::Entry& entry : map.entries) {
+    absl::string_view rest = path;
+    if (!absl::ConsumePrefix(&rest, entry.key)) continue;
+    if (rest.empty()) return &entry.value;
+    if (!absl::ConsumePrefix(&rest, ".")) continue;
+    if (const Node* const node = FindNode(entry.value, rest)) return node;
+  }
+  return nullptr;
+}
+
 }  // namespace
 
 void FieldTable::Add(Field field) {
@@ -60,14 +73,10 @@ const Field* FieldTable::Find(absl::string_view path) const {
 void FieldTable::ReadAhead(const Node& root, absl::string_view path) const {
   const Field* field = Find(path);
   DILOCO_CHECK(field != nullptr) << path;
-  const Node* node = &root;
-  for (absl::string_view part : absl::StrSplit(path, '.')) {
-    const Node::Entry* entry = node->Find(part);
-    if (entry == nullptr) return;
-    node = &entry->value;
-  }
+  const Node* const node = FindNode(root, path);
   // What is wrong with it is reported by Read.
-  if (node->kind != Node::Kind::kNull) field->value.read(*node);
+  if (node != nullptr && node->kind != Node::Kind::kNull)
+    field->value.read(*node);
 }
 
 std::string FieldTable::Assign(absl::string_view path, absl::string_view text) {

@@ -301,8 +301,7 @@ void CheckSync(const RunFile& file) {
         WorkersKey(config.join),
         absl::StrCat(config.join.workers(), " is more than join.max_workers ",
                      config.join.max_workers));
-  }
-  if (config.sync.min_updates > config.join.max_workers) {
+  } else if (config.sync.min_updates > config.join.max_workers) {
     file.Error(
         "sync.min_updates",
         absl::StrCat(config.sync.min_updates, " is more than join.max_workers ",

@@ -9,7 +9,8 @@
 #include "coordinator/config/stored_defaults.h"
 #include "coordinator/store/journal.h"
 #include "coordinator/store/state_dir.h"
-#include "tests/unit/config/parse_run.h"
+#include "tests/support/catch.h"
+#include "tests/support/fault_file_system.h"
 
 namespace diloco {
 namespace {
@@ -28,11 +29,24 @@ join: {expected: 2}
                          tokens, more);
 }
 
+// These two load a file without a state directory.
+absl::StatusOr<LoadedRun> LoadNewRun(const std::string& text) {
+  FaultFileSystem fs;
+  return ParseRunConfig(&fs, "run.yaml", text);
+}
+
+RunConfig NewRun(const std::string& text) {
+  const auto loaded = LoadNewRun(text);
+  CAPTURE(loaded.status().ToString());
+  REQUIRE(loaded.ok());
+  return loaded->config;
+}
+
 // Holds a state directory as the coordinator's first start leaves it.
 class StartedRun {
  public:
   explicit StartedRun(const std::string& text, bool has_record = true)
-      : began_(Good(text)) {
+      : began_(NewRun(text)) {
     const auto journal = Journal::Open(
         &fs_, "state", [](const Journal::Record&) { return absl::OkStatus(); });
     REQUIRE(journal.ok());
@@ -74,7 +88,7 @@ class StartedRun {
 };
 
 TEST_CASE("a minimal run file gets the recommended settings") {
-  const auto loaded = Parse(MinimalRun());
+  const auto loaded = LoadNewRun(MinimalRun());
   REQUIRE(loaded.ok());
   CHECK(loaded->warnings.empty());
   const RunConfig& config = loaded->config;
@@ -94,12 +108,12 @@ TEST_CASE("a minimal run file gets the recommended settings") {
   CHECK(config.join.wait_for == 2);
   CHECK(config.sync.min_updates == 2);
   CHECK_FALSE(config.sync.steps_by_speed);
-  CHECK(Good(MinimalRun("sync: {quorum: 1}")).sync.min_updates == 1);
-  CHECK(Good(MinimalRun("store: {url: \"s3://bucket/run\"}")).keep.last == 5);
+  CHECK(NewRun(MinimalRun("sync: {quorum: 1}")).sync.min_updates == 1);
+  CHECK(NewRun(MinimalRun("store: {url: \"s3://bucket/run\"}")).keep.last == 5);
 }
 
 TEST_CASE("the preset of a paper keeps that paper's training, but is safe") {
-  const RunConfig config = Good(MinimalRun("sync: {preset: diloco}"));
+  const RunConfig config = NewRun(MinimalRun("sync: {preset: diloco}"));
   CHECK(config.train.optimizer == FindInnerOptimizer("adamw"));
   CHECK(config.train.lr == 4e-4);
   CHECK(config.train.warmup_tokens == 0);
@@ -131,7 +145,7 @@ TEST_CASE("the defaults of any run are valid, quiet and stored exactly") {
         {{"expected: 2", workers}});
     CAPTURE(text);
     StartedRun run(text);
-    CHECK(Parse(text)->warnings == std::vector<std::string>());
+    CHECK(LoadNewRun(text)->warnings == std::vector<std::string>());
     CHECK(PrintRunConfig(run.Restart(text)) == PrintRunConfig(run.began()));
   }
 }
@@ -139,7 +153,7 @@ TEST_CASE("the defaults of any run are valid, quiet and stored exactly") {
 TEST_CASE("a started run keeps the defaults that followed from its length") {
   StartedRun run(MinimalRun());
   const std::string longer = MinimalRun("", 1'000'000'000);
-  REQUIRE(Good(longer).train.lr != run.began().train.lr);
+  REQUIRE(NewRun(longer).train.lr != run.began().train.lr);
   RunConfig restarted = run.Restart(longer);
   restarted.train.tokens = run.began().train.tokens;
   CHECK(SettingsText(restarted) == SettingsText(run.began()));
@@ -155,6 +169,14 @@ TEST_CASE("a key that is deleted returns to the run's own default") {
   CHECK(config.defaults.at("keep.last") == "2");
 }
 
+TEST_CASE("a key with a dot counts as its nested form does") {
+  StartedRun run(MinimalRun("sync.preset: fedavg"));
+  CHECK(run.began().outer.rule == "sgd");
+  CHECK(run.Restart(
+               MinimalRun("sync.preset: fedavg\nstate.dir: other", 9'000'000))
+            .keep.every != run.began().keep.every);
+}
+
 TEST_CASE("hosts open the port of a started run") {
   StartedRun run(MinimalRun());
   CHECK(run.Restart(MinimalRun("security: {hosts: [vm.example.org]}"))
@@ -166,7 +188,7 @@ TEST_CASE("a first start that failed leaves no defaults behind") {
   StartedRun run(MinimalRun("sync: {preset: diloco}"), /*has_record=*/false);
   if (GENERATE(false, true)) run.ForgetDefaults();
   CHECK(PrintRunConfig(run.Restart(MinimalRun())) ==
-        PrintRunConfig(Good(MinimalRun())));
+        PrintRunConfig(NewRun(MinimalRun())));
 }
 
 TEST_CASE("a fork inherits the defaults, but those that follow a changed key") {
@@ -179,7 +201,7 @@ TEST_CASE("a fork inherits the defaults, but those that follow a changed key") {
         "sync: {stagger: true}", "sync: {fragments: 1}"}) {
     CAPTURE(change);
     const RunConfig fork = trunk.Fork(MinimalRun(change));
-    const RunConfig fresh = Good(MinimalRun(change));
+    const RunConfig fresh = NewRun(MinimalRun(change));
     CHECK(fork.sync.fragments == fresh.sync.fragments);
     CHECK(fork.sync.up == fresh.sync.up);
     CHECK(fork.train.optimizer == fresh.train.optimizer);

@@ -16,7 +16,8 @@ std::string SpectralRun(uint32_t workers, uint64_t rounds, uint64_t batch = 512,
   return absl::StrFormat(R"(run: {name: kjv}
 model: {layers: 2, hidden: 64, heads: 4, ffn: 172, vocab: 512}
 data: {seq_len: 64}
-train: {tokens: %d, batch_tokens: %d, optimizer: {lr: 0.003}}
+train: {tokens: %d, batch_tokens: %d,
+        optimizer: {name: adamw, lr: 0.003, weight_decay: auto}}
 join: {wait_for: %d}
 sync: {preset: spectral, interval: 50%s}
 )",
@@ -43,7 +44,7 @@ TEST_CASE("the spectral preset derives its optimiser settings") {
 TEST_CASE("a run with Muon flattens only if its file says so") {
   const auto with_muon = [](const std::string& sync) {
     std::string text = SpectralRun(8, 128, 256, sync);
-    return Good(text.insert(text.find("lr: "), "name: muon, "));
+    return Good(text.replace(text.find("adamw"), 5, "muon"));
   };
   const RunConfig config = with_muon("");
   CHECK(config.train.optimizer == FindInnerOptimizer("muon"));

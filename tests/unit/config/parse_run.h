@@ -16,9 +16,15 @@ data: {seq_len: 64}
 train: {tokens: 100M, batch_tokens: 512}
 )";
 
+// A text that names no preset gets `diloco`, whose values follow no rule, so
+// that a test sees only the effect of its own keys.
+inline std::string WithPreset(const std::string& text) {
+  return text.contains("preset:") ? text : text + "\nsync.preset: diloco\n";
+}
+
 inline absl::StatusOr<LoadedRun> Parse(const std::string& text) {
   FaultFileSystem fs;
-  return ParseRunConfig(&fs, "run.yaml", text);
+  return ParseRunConfig(&fs, "run.yaml", WithPreset(text));
 }
 
 inline RunConfig Good(const std::string& text) {

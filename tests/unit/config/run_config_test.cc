@@ -36,7 +36,7 @@ std::vector<std::string> RunErrors(const std::string& text) {
   return absl::StrSplit(loaded.status().message(), '\n');
 }
 
-TEST_CASE("the smallest run file gets every default") {
+TEST_CASE("the smallest run file gets every other key from its preset") {
   const RunConfig c = Good(kRunBase);
   CHECK(c.run == "kjv");
   CHECK(c.seed == 1);
@@ -50,7 +50,7 @@ TEST_CASE("the smallest run file gets every default") {
   CHECK(c.outer.momentum == 0.9);
   CHECK(c.outer.rule == "nesterov");
   CHECK(c.state.dir == "state");
-  CHECK(c.state.image_every == 8);
+  CHECK(c.state.image_every == 16);
   CHECK(c.listen.control == "127.0.0.1:7600");
   CHECK_FALSE(c.sync.deadline.has_value());
 }
@@ -376,7 +376,7 @@ TEST_CASE(
           kRunBase, {{"seq_len: 64",
                       "seq_len: 64, tokenizer: tok, manifest: dataset.json"}}),
       "eval: {shard: val.bin, every: 2 rounds, tokens: 130}\nstate: {dir: "
-      "st}\n");
+      "st}\nsync: {preset: diloco}\n");
   const auto loaded = ParseRunConfig(&fs, "conf/run.yaml", text);
   CAPTURE(loaded.status().ToString());
   REQUIRE(loaded.ok());

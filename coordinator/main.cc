@@ -74,14 +74,11 @@ void DeclareFlags(CLI::App& app, DaemonArguments& a) {
                  "with a store: only validate and aggregate updates");
   aggregator->excludes(standby);
   add_text("--coordinator", "ADDR", a.aggregator.coordinator,
-           "HOST:PORT that an aggregator works for")
-      ->needs(aggregator);
+           "HOST:PORT that an aggregator works for");
   add_text("--name", "NAME", a.aggregator.name,
-           "name of an aggregator (default: the host name)")
-      ->needs(aggregator);
+           "name of an aggregator (default: the host name)");
   add_text("--credentials", "DIR", a.aggregator.credentials,
-           "where an aggregator keeps its certificate")
-      ->needs(aggregator);
+           "where an aggregator keeps its certificate");
   add_text("--log-level", "LEVEL", a.log_level,
            "debug, info (default), warning or error");
   add_text("--log-format", "NAME", a.log_format,
@@ -231,6 +228,13 @@ int main(int argc, char** argv) {
   }
   SetLogLevel(level);
   if (a.aggregate) return Aggregate(a.aggregator, a.config);
+  // An empty value, as from an unset variable, counts as none.
+  if (!(a.aggregator.coordinator + a.aggregator.name + a.aggregator.credentials)
+           .empty()) {
+    return Fail(
+        "diloco-coordinator: --coordinator, --name and --credentials need "
+        "--aggregator");
+  }
   if (a.config.empty()) {
     return Fail("diloco-coordinator: --config FILE is missing\n\n" +
                 HelpText(app));

@@ -379,7 +379,8 @@ void DeclareCommands(CLI::App& app, WorkerArguments& a) {
       add("doctor",
           "check the driver, the libraries and the speed of a device"),
       a.doctor);
-  add("simulate", "simulate a whole run in virtual time");
+  add("simulate", "simulate a whole run in virtual time")
+      .footer("For its flags, see diloco-worker simulate --help\n");
   DeclareTrainTokenizer(
       add("train-tokenizer", "train a SentencePiece BPE tokenizer on a text"),
       a.train_tokenizer);

@@ -1,5 +1,6 @@
 #include "common/flags/arguments.h"
 
+#include <algorithm>
 #include <cstdio>
 #include <memory>
 #include <utility>
@@ -15,14 +16,14 @@
 namespace diloco {
 namespace {
 
-// CLI11 takes the pattern [ab] for a list, "--name=" for "--name", and "++" for
-// the end of a subcommand, and has no setting against any of these. It leaves
-// them alone if they end in this byte, which no argument can contain.
+// CLI11 takes the pattern [ab] for a list, "--name=" for "--name", and "++" and
+// "--" for the end of a subcommand, and has no setting against any of these. It
+// leaves them alone if they end in this byte, which no argument can contain.
 constexpr char kGuard = '\0';
 
 std::string WithGuard(const std::string& word) {
-  const bool special =
-      word.ends_with(']') || word.ends_with('=') || word == "++";
+  const bool special = word.ends_with(']') || word.ends_with('=') ||
+                       word == "++" || word == "--";
   return special ? word + kGuard : word;
 }
 
@@ -121,6 +122,11 @@ absl::StatusOr<std::string> ParseArguments(
   std::string leftover = DescribeLeftover(app);
   if (leftover.empty()) leftover = DescribeLeftover(command);
   if (!leftover.empty()) error = leftover;
+  // A flag that lacks its value would otherwise take --help for it.
+  const bool asks_for_help = std::ranges::contains(args, "--help") ||
+                             std::ranges::contains(args, "-h");
+  if (asks_for_help && !error.starts_with("unknown command"))
+    return HelpText(app);
   if (error.empty()) return reply;
   return absl::InvalidArgumentError(absl::StrCat(
       Printable(error), error.ends_with('?') ? "" : ".", " See ",

@@ -27,6 +27,7 @@ constexpr char kProgramFooter[] = R"(exit codes:
   75  temporary: the coordinator cannot be reached or does not answer; try again
 
 example:
+  dilococtl config init run.yaml --model tiny --text corpus.txt
   dilococtl status
   dilococtl watch --rounds --coordinator 10.0.0.5:7600
 
@@ -153,13 +154,6 @@ void DeclareCommand(CLI::App& app, const CommandSpec& command,
       "example:\n", command.example));
 }
 
-// Adds a word that --help does not list, and that ends the parsing with `end`.
-template <typename Exception>
-void DeclareHiddenWord(CLI::App& app, const char* word, const Exception& end) {
-  app.add_subcommand(word)->group("")->silent()->preparse_callback(
-      [end](size_t) { throw Exception(end); });
-}
-
 }  // namespace
 
 std::vector<std::string> Invocation::GetAll(const std::string& flag) const {
@@ -190,19 +184,23 @@ absl::StatusOr<ParsedCommand> ParseCommand(
         app.add_subcommand(command.name, command.summary);
     DeclareCommand(*subcommand->group(command.group), command, invocation);
   }
-  DeclareHiddenWord(app, "help", CLI::CallForHelp());
-  DeclareHiddenWord(
-      app, "init",
-      CLI::ConversionError("unknown command init; did you mean config init?"));
+  // This command is hidden, and only points to the real one.
+  app.add_subcommand("init")->group("")->silent()->preparse_callback(
+      [](size_t) {
+        throw CLI::ConversionError(
+            "unknown command init; did you mean config init?");
+      });
   app.footer(kProgramFooter);
 
-  const absl::StatusOr<std::string> help = ParseArguments(app, args);
+  std::vector<std::string> words = args;
+  if (!words.empty() && words[0] == "help") words[0] = "--help";
+  const absl::StatusOr<std::string> help = ParseArguments(app, words);
   if (!help.ok()) {
-    const absl::string_view problem = help.status().message();
-    const bool expanded = invocation.Has("text") &&
-                          absl::StartsWith(problem, "unexpected argument");
-    return absl::InvalidArgumentError(absl::StrCat(
-        problem, expanded ? ". Put a pattern for --text in quotes" : ""));
+    std::string problem(help.status().message());
+    if (invocation.Has("text") && problem.starts_with("unexpected argument"))
+      problem.insert(problem.rfind(" See "),
+                     " Put a pattern for --text in quotes.");
+    return absl::InvalidArgumentError(problem);
   }
   parsed.help = *help;
   if (!parsed.help.empty()) return parsed;

@@ -103,6 +103,7 @@ TEST_CASE("a wrong argument is named") {
       {"--rate=\x1b", R"(--rate: "\x1b" is not a number.)"},
       {"--promt=a", "unknown flag --promt; did you mean --prompt?"},
       {"-force", "unknown flag -force; did you mean --force?"},
+      {"--", "unknown flag --."},
       {"elsewhere", "unexpected argument elsewhere."}};
   for (const auto& [arg, message] : messages) {
     CHECK(ParseFlags({"--in", "x", "--prompt", "p", arg}).error ==
@@ -114,6 +115,12 @@ TEST_CASE("a typo is reported before the required flag that it hides") {
   CHECK_THAT(ParseFlags({}).error, Catch::StartsWith("--in is required."));
   CHECK_THAT(ParseFlags({"--im", "x"}).error,
              Catch::StartsWith("unknown flag --im; did you mean --in?"));
+}
+
+TEST_CASE("--help prints the help, whatever else the line has") {
+  for (const char* before : {"--in", "--parts=0", "--bogus"})
+    CHECK_THAT(ParseFlags({before, "--help"}).reply,
+               Catch::Contains("--parts"));
 }
 
 TEST_CASE("help needs no required flag, and ends with the footer as written") {

@@ -19,7 +19,7 @@ bool IsIpv6WithZone(const std::string& host) {
 }
 
 bool CanBeInHost(char c) {
-  return absl::ascii_isgraph(c) && !absl::StrContains("/@?#", c);
+  return absl::ascii_isalnum(c) || absl::StrContains("-._:%", c);
 }
 
 }  // namespace
@@ -51,8 +51,7 @@ absl::StatusOr<HostAndPort> HostAndPort::Parse(absl::string_view address) {
     return InvalidArgumentError("write an IPv6 address in brackets");
   if (!std::ranges::all_of(name, CanBeInHost)) {
     return InvalidArgumentError(
-        "the host must be printable ASCII without blanks, '/', '@', '?' or "
-        "'#'");
+        "the host may have only ASCII letters, digits, '-', '.' and '_'");
   }
   const std::string digits(address.substr(colon + 1));
   if (!std::ranges::all_of(digits, absl::ascii_isdigit))

@@ -76,11 +76,29 @@ class Coordinator(unittest.TestCase):
             runpy.run_path(example, run_name="__main__")
         self.assertEqual(output.getvalue(), "1 + 2 + ... + 8 = 36.0\n")
 
-    def test_the_outer_rate_is_derived_with_the_momentum(self) -> None:
-        for outer, rate in (({}, "0.8"), ({"momentum": 0.5}, "0.7"), ({"lr": 0.3}, "0.3")):
+    def test_the_outer_rate_is_that_of_a_run_file(self) -> None:
+        for outer, rate in (({}, "0.8"), ({"momentum": 0.5}, "0.8"), ({"lr": 0.3}, "0.3")):
             with self.subTest(outer), coordinator(outer=outer) as run:
                 settings = (run.directory / "state/settings.txt").read_text()
                 self.assertIn(f"outer.lr = {rate}\n", settings)
+
+    def test_a_diverged_run_stops_its_workers_and_gives_only_a_named_model(self):
+        def diverge(_):
+            model = Net()
+            optimizer = adam(model)
+            with diloco.Worker(model, optimizer) as worker:
+                for number, batch in enumerate(worker.batches(data(0))):
+                    step(model, optimizer, batch)
+                    worker.log(loss=1.0 if number < 15 * INTERVAL else 6.0)
+
+        with coordinator(tokens=harness.ENDLESS * ROUND) as run:
+            with self.assertRaisesRegex(diloco.DilocoError, "paused.*diverging"):
+                run.run_workers(diverge)
+            loaded = Net()
+            with self.assertRaisesRegex(diloco.DilocoError, "must name its model"):
+                run.load(loaded)
+            run.load(loaded, version=0)
+            assert_holds(loaded, Net().state_dict())
 
     def test_a_run_is_loaded_after_the_block_and_resumed(self):
         with coordinator() as run:

@@ -1,4 +1,8 @@
-"""Finds the native programs that `Bridge`, `Coordinator` and the doctor start."""
+"""Finds the native programs, and runs `dilococtl`.
+
+`Bridge`, `Coordinator` and the doctor call `find_program` for the programs that they start.
+`Coordinator` and invitations.py call `dilococtl` to query or steer a run.
+"""
 
 import os
 import subprocess

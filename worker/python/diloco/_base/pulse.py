@@ -18,13 +18,16 @@ class Activity:
     """
 
     def __init__(self) -> None:
-        self.is_waiting = self.is_stopping = False
-        self._has_waited = self._is_excused = False
+        self.is_waiting = False
+        self.is_stopping = False
+        self._has_waited = False
+        self._is_excused = False
 
     @contextlib.contextmanager
     def waiting(self) -> Iterator[None]:
         """Surrounds a wait for the bridge or for other ranks."""
-        self.is_waiting = self._has_waited = True
+        self.is_waiting = True
+        self._has_waited = True
         try:
             yield
         finally:

@@ -7,6 +7,7 @@ by calling `dilococtl`.
 import contextlib
 import json
 import os
+import re
 import secrets
 import tempfile
 import time
@@ -171,7 +172,8 @@ class Coordinator:
 
         In each process, `diloco.Worker(model, optimizer)` joins this run as worker-0, worker-1 and
         so on, with its own invitation. If one raises, the others are stopped, and its traceback is
-        raised here.
+        raised here. If a guard pauses the run, as when it diverges, all are stopped, and DilocoError
+        gives the reason.
 
         Args:
             count: The number of processes. Defaults to `join["expected"]`, or else `workers`.
@@ -183,7 +185,7 @@ class Coordinator:
         if not isinstance(count, int) or count < 1:
             raise ValueError(f"count={count!r}: expected a number of workers, at least 1")
         environments = [self._worker_environment(f"worker-{number}") for number in range(count)]
-        return run_forked(function, environments, self.directory)
+        return run_forked(function, environments, self.directory, self._check_guards)
 
     def invite(self, name: str) -> str:
         """Returns a token that admits one worker as `name` within 24 hours.
@@ -216,12 +218,16 @@ class Coordinator:
         chosen = [] if version is None else ["--version", str(version)]
         dilococtl("export", "--config", self._run_file, "--out", out, *chosen)
 
-    def load(self, model: torch.nn.Module) -> None:
-        """Copies the newest global model into `model`. Also works after the block."""
+    def load(self, model: torch.nn.Module, version: int | str | None = None) -> None:
+        """Copies a global model into `model`. Also works after the block.
+
+        Args:
+            version: As for `export`. A run that has diverged gives no model without it.
+        """
         self._require_state()
         # The system's temporary directory is often too small for a model.
         with tempfile.TemporaryDirectory(prefix="load-", dir=self.directory) as temporary:
-            self.export(Path(temporary, "model"))
+            self.export(Path(temporary, "model"), version)
             load_export(model, Path(temporary, "model"))
 
     def ctl(self, *arguments: str) -> str:
@@ -235,6 +241,15 @@ class Coordinator:
         except DilocoError:
             daemon.check()
             raise
+
+    def _check_guards(self) -> None:
+        """Raises if a guard has paused the run, which a blocked script could never resume."""
+        status = self.status()
+        if status.phase == "paused" and re.search(r"\bguard(\.health)?: ", status.reason):
+            raise DilocoError(
+                f"the run is {status.reason}. Its state is in {self.directory}. To train a new run "
+                'to its end regardless, pass guard={"health": "warn"}'
+            )
 
     def _running_daemon(self) -> Daemon:
         if not self._daemon:

@@ -16,14 +16,19 @@ from torch.multiprocessing.spawn import start_processes
 from .._base.errors import DilocoError
 
 Result = TypeVar("Result")
+_CHECK_SECONDS = 2.0
 
 
 def run_forked(
-    function: Callable[[int], Result], environments: Sequence[dict[str, str]], directory: Path
+    function: Callable[[int], Result],
+    environments: Sequence[dict[str, str]],
+    directory: Path,
+    check: Callable[[], None],
 ) -> list[Result]:
     """Calls `function` with each environment's index, in a process that has those variables.
 
-    The results travel through files in `directory`.
+    The results travel through files in `directory`. While the processes run, `check` is called every
+    few seconds, and an error of it ends them.
     """
     if torch.cuda.is_initialized() or dist.is_initialized():  # type: ignore[no-untyped-call]
         raise DilocoError(
@@ -41,8 +46,8 @@ def run_forked(
         start: Any = start_processes
         context = start(main, nprocs=len(environments), join=False, start_method="fork")
         try:
-            while not context.join():
-                pass
+            while not context.join(timeout=_CHECK_SECONDS):
+                check()
         finally:
             for process in context.processes:
                 process.kill()

@@ -1,4 +1,8 @@
-"""Collects the validation loss and the named metrics that a loop logs, until they are sent."""
+"""Collects the validation loss and the named metrics that a loop logs, until they are sent.
+
+`Worker.log` and the adapters' callback add to the session's `Figures`. The session passes them to
+the bridge, which reports them to the coordinator.
+"""
 
 import math
 

@@ -31,7 +31,7 @@ join: {expected: 1}
 listen: {control: "127.0.0.1:0", metrics: none}
 """
 SIZES = {
-    "cuda": ("layers: 6, hidden: 256, heads: 8, ffn: 688, vocab: 2048", 1024),
+    "cuda": ("layers: 6, hidden: 256, heads: 8, ffn: 688, vocab: 2048, tied: true", 1024),
     "cpu": ("layers: 1, hidden: 32, heads: 2, ffn: 64, vocab: 256", 128),
 }
 

@@ -3,6 +3,7 @@
 import hashlib
 import json
 import os
+import re
 import shutil
 import tempfile
 from pathlib import Path
@@ -79,7 +80,8 @@ def _prompt(machine: Machine, data: Path, corpus: Corpus) -> str:
         return first_words(corpus.path, corpus.field)
     inspect = ["data", "inspect", str(data / "train-0.bin"), "--json"]
     shard = machine.processes.output("reading the tokens", [machine.programs.ctl, *inspect])
-    return prompt_from(json.loads(shard)["text"])
+    # The shard may begin with a start token, such as <s>, which `sample` adds by itself.
+    return prompt_from(re.sub(r"^<[^\s<>]+>", "", json.loads(shard)["text"]))
 
 
 def _write_bible(machine: Machine, out: Path) -> Corpus:

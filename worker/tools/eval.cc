@@ -105,8 +105,19 @@ absl::StatusOr<Windows> OfText(FileSystem* fs, EvalOptions options,
   };
   const auto take =
       [&](const EncodedDocument& document) -> absl::StatusOr<bool> {
-    encoded.insert(encoded.end(), document.ids.begin(), document.ids.end());
-    bytes += document.text_bytes;
+    absl::Span<const int32_t> ids = document.ids;
+    uint64_t text_bytes = document.text_bytes;
+    // Bits per byte must not depend on how far a passage reaches past --tokens.
+    if (document.form == DocumentForm::kContinuous && options.tokens > 0 &&
+        encoded.size() + ids.size() > options.tokens + 2) {
+      ids = ids.first(options.tokens + 2 - encoded.size());
+      const size_t first_of_text = ids.front() == options.bos ? 1 : 0;
+      ASSIGN_OR_RETURN(const std::string text,
+                       tokenizer->Decode(ids.subspan(first_of_text)));
+      text_bytes = text.size();
+    }
+    encoded.insert(encoded.end(), ids.begin(), ids.end());
+    bytes += text_bytes;
     return wants_more();
   };
   for (const std::string& path : paths) {

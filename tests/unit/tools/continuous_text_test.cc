@@ -235,10 +235,11 @@ TEST_CASE_METHOD(Chats, "a new text gets the options that suit it") {
   CHECK(open.json == stated.json);
   CHECK((open.validation == stated.validation));
 
-  text.spec.separator = "<|end|>";
   text.spec.special_tokens = false;
   CHECK(Make().recipe.sources[0].spec == text.spec);
   CHECK(notes.contains("--special-tokens"));
+  text.spec.separator = "<|end|>";
+  CHECK(Make().recipe.sources[0].spec == text.spec);
 }
 
 TEST_CASE_METHOD(Chats, "a saved text keeps its options, also in a fork") {

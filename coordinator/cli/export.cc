@@ -140,7 +140,7 @@ absl::StatusOr<v1::ExportDescription> ExportFromDisk(
           RunSource::kObjects));
   const std::string& dir = from->dir();
   ASSIGN_OR_RETURN(const LoadedRun loaded,
-                   LoadRunFile(invocation.Get("config"), dir));
+                   LoadRunFile(invocation.Get("config"), {dir}));
   RunConfig config = loaded.config;
   if (from->bucket() != nullptr) config.state.dir = dir;
   ASSIGN_OR_RETURN(const JournalSummary journal,

@@ -178,6 +178,19 @@ absl::Status InheritContext(const std::string& trunk, const RunConfig& fork) {
                          absl::StrCat(context, "\n"));
 }
 
+// Writes the fork's `inputs` into `dir`, which will be its state directory.
+absl::Status WriteInputs(const ForkRequest& request, RunConfig fork,
+                         const std::string& dir) {
+  FileSystem* const fs = FileSystem::Posix();
+  fork.state.dir = dir;
+  if (!request.continues ||
+      fs->Exists(JoinPath(request.trunk_dir, kTextDefaultsMark)))
+    RETURN_IF_ERROR(MarkTextDefaults(fs, dir));
+  RETURN_IF_ERROR(SaveRunInputs(fs, fork));
+  RETURN_IF_ERROR(InheritContext(request.trunk_dir, fork));
+  return InheritSiteValidation(request.trunk_dir, fork);
+}
+
 absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
   ASSIGN_OR_RETURN(const ModelName name,
                    ParseModelName("--at", invocation.Get("at")));
@@ -186,8 +199,11 @@ absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
                                    request.continues ? RunSource::kSecrets
                                                      : RunSource::kObjects));
   request.trunk_dir = source->dir();
+  const StoredDefaultsOf trunk = {source->dir(), request.continues
+                                                     ? Relation::kContinuingFork
+                                                     : Relation::kFreshFork};
   ASSIGN_OR_RETURN(const LoadedRun loaded,
-                   LoadRunFile(invocation.Get("config"), source->dir()));
+                   LoadRunFile(invocation.Get("config"), trunk));
   for (const std::string& warning : loaded.warnings) {
     if (absl::StrContains(warning, "data.text: "))
       std::fprintf(stderr, "%s\n", warning.c_str());
@@ -228,6 +244,9 @@ absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
   target.trained_files = plan.trained_files;
   target.whole_rounds = config.sync.whole_rounds();
   target.records = plan.records;
+  target.write_inputs = [&](const std::string& dir) {
+    return WriteInputs(request, config, dir);
+  };
   target.with_credentials =
       request.continues && config.security.tls != TlsMode::kOff;
   ASSIGN_OR_RETURN(const std::unique_ptr<StoreRun> store,
@@ -236,12 +255,6 @@ absl::Status MakeFork(const Invocation& invocation, ForkRequest request) {
   ASSIGN_OR_RETURN(const RunCreated created,
                    Fork(FileSystem::Posix(), source->dir(), version, target,
                         plan.lineage, source->bucket()));
-  if (!request.continues ||
-      FileSystem::Posix()->Exists(JoinPath(source->dir(), kTextDefaultsMark)))
-    RETURN_IF_ERROR(MarkTextDefaults(FileSystem::Posix(), config.state.dir));
-  RETURN_IF_ERROR(SaveRunInputs(FileSystem::Posix(), config));
-  RETURN_IF_ERROR(InheritContext(source->dir(), config));
-  RETURN_IF_ERROR(InheritSiteValidation(source->dir(), config));
   if (store != nullptr) RETURN_IF_ERROR(store->SaveFiles());
   RETURN_IF_ERROR(owner.Apply());
   PrintPlan(invocation, plan, version, &created);

@@ -34,7 +34,7 @@ absl::StatusOr<LineageStarted> RestoreToStore(const Invocation& invocation,
         "with --out DIR, and move it into a store with dilococtl fork");
   }
   const std::string run_file = invocation.Get("config");
-  ASSIGN_OR_RETURN(const LoadedRun loaded, LoadRunFile(run_file, backup));
+  ASSIGN_OR_RETURN(const LoadedRun loaded, LoadRunFile(run_file, {backup}));
   ASSIGN_OR_RETURN(const JournalSummary run,
                    SummariseWholeJournal(FileSystem::Posix(), backup));
   RETURN_IF_ERROR(

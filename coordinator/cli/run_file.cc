@@ -6,15 +6,14 @@
 #include "common/base/status_macros.h"
 #include "common/io/file_system.h"
 #include "common/model/fragments.h"
-#include "coordinator/config/run_inputs.h"
 #include "coordinator/plan/plan_summary.h"
 
 namespace diloco {
 
 absl::StatusOr<LoadedRun> LoadRunFile(const std::string& path,
-                                      const std::string& state_dir) {
+                                      const StoredDefaultsOf& source) {
   absl::StatusOr<LoadedRun> loaded =
-      LoadRunConfig(FileSystem::Posix(), path, state_dir);
+      LoadRunConfig(FileSystem::Posix(), path, source);
   if (!loaded.ok()) {
     std::fprintf(stderr, "%s\n",
                  std::string(loaded.status().message()).c_str());

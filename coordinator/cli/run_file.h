@@ -8,13 +8,14 @@
 
 #include "absl/status/statusor.h"
 #include "coordinator/config/config.h"
+#include "coordinator/config/stored_defaults.h"
 
 namespace diloco {
 
 // INVALID_ARGUMENT without words once the errors are printed. `state_dir` has
 // the copies of missing inputs; empty means the file's own.
 absl::StatusOr<LoadedRun> LoadRunFile(const std::string& path,
-                                      const std::string& state_dir = "");
+                                      const StoredDefaultsOf& source = {});
 
 // Returns INVALID_ARGUMENT unless `config`, which was read from `path`, has the
 // `layout` of the run in `dir`.

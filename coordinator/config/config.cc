@@ -32,6 +32,7 @@
 #include "coordinator/config/store_config.h"
 #include "coordinator/config/stored_defaults.h"
 #include "coordinator/config/sync_advice.h"
+#include "coordinator/store/settings_file.h"
 
 namespace diloco {
 namespace {
@@ -49,7 +50,7 @@ class Checker {
         table_(RunFileTable(&loaded_.config, &extras_, base_)) {}
 
   absl::StatusOr<LoadedRun> Run(absl::string_view text,
-                                const std::string& state_dir = "") {
+                                StoredDefaultsOf source = {}) {
     Node root;
     if (!ParseDocument(text, &errors_, &root)) return errors_.ToStatus();
     if (root.Find("model") == nullptr && root.Find("train") == nullptr &&
@@ -68,8 +69,9 @@ class Checker {
       config.exports.dir = JoinPath(base_, config.exports.dir);
     }
     table_.ReadAhead(root, "state.dir");
-    const std::string saved = state_dir.empty() ? config.state.dir : state_dir;
-    RETURN_IF_ERROR(ReadKeys(root, saved));
+    if (source.state_dir.empty()) source.state_dir = config.state.dir;
+    const std::string& saved = source.state_dir;
+    RETURN_IF_ERROR(ReadKeys(root, source));
     RETURN_IF_ERROR(
         ResolveHubNames(fs_, root, saved, &config, &extras_, &errors_));
     loaded_.warnings = UseSavedInputs(fs_, saved, &config, &extras_);
@@ -141,18 +143,18 @@ class Checker {
 
  private:
   // Reads the file's keys over the defaults that follow from no other key.
-  // `saved` is the state directory whose stored defaults apply.
-  absl::Status ReadKeys(const Node& root, const std::string& saved) {
+  absl::Status ReadKeys(const Node& root, const StoredDefaultsOf& source) {
     constexpr char kPresetKey[] = "sync.preset";
     RunConfig& config = loaded_.config;
-    ASSIGN_OR_RETURN(config.defaults, ReadStoredDefaults(fs_, saved));
+    table_.ReadAhead(root, "run.name");
+    ASSIGN_OR_RETURN(config.defaults, ReadStoredDefaults(file_, source));
     ApplyDefaultTable(table_);
     if (config.defaults.contains(kPresetKey))
       table_.AssignDefault(kPresetKey, config.defaults[kPresetKey]);
     table_.ReadAhead(root, kPresetKey);
     ApplyPreset(config.sync.preset, &config);
     table_.Read(root, &errors_);
-    ApplyStoredDefaults(file_, saved);
+    ApplyStoredDefaults(file_, source);
     // The presets' outer rate and momentum are meant for SGD.
     const OuterRule& outer = *FindRule(OuterRules(), config.outer.rule);
     if (outer.lr > 0 && file_.IsOpen(kOuterLrKey)) config.outer.lr = outer.lr;
@@ -458,13 +460,13 @@ absl::StatusOr<LoadedRun> ParseRunConfig(FileSystem* fs,
 
 absl::StatusOr<LoadedRun> LoadRunConfig(FileSystem* fs,
                                         const std::string& path) {
-  return LoadRunConfig(fs, path, "");
+  return LoadRunConfig(fs, path, StoredDefaultsOf());
 }
 
 absl::StatusOr<LoadedRun> LoadRunConfig(FileSystem* fs, const std::string& path,
-                                        const std::string& state_dir) {
+                                        const StoredDefaultsOf& source) {
   ASSIGN_OR_RETURN(const std::string text, ReadConfigFile(fs, path));
-  return Checker(fs, path).Run(text, state_dir);
+  return Checker(fs, path).Run(text, source);
 }
 
 std::string PrintRunConfig(
@@ -486,6 +488,7 @@ std::string PrintRunConfig(
 
 std::string SettingsText(const RunConfig& config) {
   PrintTable print(config);
+  const SettingValues omitted = OmittedSettings();
   std::string text;
   for (const Field& field : print.table.fields()) {
     if (field.change == Change::kLocal || field.path == "model.from" ||
@@ -502,7 +505,7 @@ std::string SettingsText(const RunConfig& config) {
       continue;
     }
     const std::string value = field.value.print();
-    if (!IsOmittedSetting(field.path, value))
+    if (!omitted.contains(field.path) || omitted.at(field.path) != value)
       absl::StrAppend(&text, field.path, " = ", value, "\n");
   }
   if (config.sync.flatten_by_role)

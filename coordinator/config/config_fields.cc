@@ -5,7 +5,6 @@
 #include <utility>
 #include <vector>
 
-#include "common/config/learning_rate.h"
 #include "coordinator/config/derived.h"
 #include "coordinator/config/eval_sets.h"
 #include "coordinator/config/presets.h"
@@ -17,28 +16,12 @@ namespace diloco {
 namespace {
 
 // Beyond these a number is a slip of the pen, not a setting.
-constexpr RealBounds kRate = {0, 10, true};
-constexpr RealBounds kShare = {0, 1, false};
 constexpr RealBounds kDiscounts = {0, 1000, false};
 constexpr RealBounds kPrice = {0, 1e6, false};
-constexpr RealBounds kDecayRate = {0, 0.999999, false};
 
 // A key that has one legal value in this build.
 Value Only(int* sink, std::string word) {
   return Choice<int>(sink, {{std::move(word), 0}});
-}
-
-Field OptimizerField(TrainSettings* train) {
-  std::vector<std::pair<std::string, const InnerOptimizer*>> names;
-  std::string doc = "Inner optimiser.";
-  for (const InnerOptimizer& optimizer : kInnerOptimizers) {
-    names.emplace_back(optimizer.name, &optimizer);
-    absl::StrAppend(&doc, " `", optimizer.name, "` ", optimizer.doc, ".");
-  }
-  doc += " Default: `muon` for a new model, otherwise `adamw`.";
-  return {.path = "train.optimizer.name",
-          .value = Choice(&train->optimizer, std::move(names)),
-          .doc = std::move(doc)};
 }
 
 // Neither errors nor `config print` repeat it. CheckNotify checks it.
@@ -54,88 +37,6 @@ Value SecretUrl(std::string* target) {
                                      ? *target
                                      : "https://hidden.invalid");
               }};
-}
-
-void AddTrain(FieldTable& table, RunConfig* config) {
-  TrainSettings* train = &config->train;
-  const Change boundary = Change::kBoundary;
-  table.Add({.path = "train.tokens",
-             .value = OrSteps(Count(&train->tokens, 1, kMaxTokens),
-                              &config->in_steps.tokens),
-             .doc = "Length of the run, in aggregated tokens from all workers. "
-                    "Steps count for each of `join.expected`, or else "
-                    "`join.wait_for`, workers.",
-             .change = boundary,
-             .required = true});
-  table.Add({.path = "train.batch_tokens",
-             .value = Count(&train->batch_tokens, 1, 1'000'000'000),
-             .doc = "Tokens per inner step on each worker; must be a multiple "
-                    "of `data.seq_len`.",
-             .change = boundary,
-             .required = true});
-  table.Add({.path = "train.precision",
-             .value = Choice<Precision>(
-                 &train->precision,
-                 {{"fp32", Precision::kFp32}, {"bf16", Precision::kBf16}}),
-             .doc = "Precision of the forward and backward passes. Weights, "
-                    "gradients and moments stay in fp32. A worker without bf16 "
-                    "hardware computes in fp32. Use `bf16` on GPUs. Default: "
-                    "`bf16` in a run that needs GPUs.",
-             .change = boundary});
-  table.Add({.path = "train.max_skipped_steps",
-             .value = Count(&train->max_skipped_steps, 1u, 1000000u),
-             .doc = "Consecutive non-finite steps after which a worker exits.",
-             .change = boundary});
-  table.Add(OptimizerField(train));
-  table.Add({.path = "train.optimizer.lr",
-             .value = Real(&train->lr, kRate),
-             .doc = "Peak inner learning rate. Default: [a rule](defaults.md).",
-             .change = boundary});
-  table.Add(
-      {.path = "train.optimizer.betas",
-       .value = OrDerived(RealList({&train->beta1, &train->beta2}, kDecayRate),
-                          kBetasKey, config),
-       .doc = "Decay rates of AdamW's moments. The first is also Muon's "
-              "momentum. `auto` derives the second from "
-              "the batch. Default: `auto`."});
-  table.Add({.path = "train.optimizer.eps",
-             .value = Real(&train->eps, {1e-30, 1}),
-             .doc = "AdamW epsilon."});
-  table.Add({.path = "train.optimizer.weight_decay",
-             .value = OrDerived(Real(&train->weight_decay, {0, 10}),
-                                kWeightDecayKey, config),
-             .doc = "Decoupled weight decay, applied to matrices only. `auto` "
-                    "lowers it for long runs and strong outer steps. Default: "
-                    "[a rule](defaults.md)."});
-  table.Add({.path = "train.optimizer.clip",
-             .value = Real(&train->clip, {0, 1e6}),
-             .doc = "Maximum global gradient norm; 0 disables clipping."});
-  table.Add({.path = "train.optimizer.coupled_head",
-             .value = Bool(&train->coupled_head),
-             .doc = "Average AdamW's second moment over the output head (the "
-                    "embedding, if tied) before each step. Use it when workers "
-                    "have different kinds of text."});
-  table.Add({.path = "train.schedule.shape",
-             .value = Choice<ScheduleShape>(
-                 &train->schedule,
-                 {std::begin(kScheduleShapes), std::end(kScheduleShapes)}),
-             .doc = "Shape of the inner learning-rate schedule. `wsd` is "
-                    "warm-up, stable, decay.",
-             .change = boundary});
-  table.Add({.path = "train.schedule.warmup_tokens",
-             .value = OrSteps(Count(&train->warmup_tokens, 0, kMaxTokens),
-                              &config->in_steps.warmup),
-             .doc = "Length of the linear warm-up, in tokens from all workers. "
-                    "Default: [a rule](defaults.md).",
-             .change = boundary});
-  table.Add({.path = "train.schedule.decay_share",
-             .value = Real(&train->decay_share, kShare),
-             .doc = "For `wsd`: fraction of the run spent in the final decay.",
-             .change = boundary});
-  table.Add({.path = "train.schedule.min_lr",
-             .value = Real(&train->min_lr, kShare),
-             .doc = "Final learning rate, as a fraction of the peak.",
-             .change = boundary});
 }
 
 void AddSync(FieldTable& table, RunConfig* config) {
@@ -244,7 +145,7 @@ void AddSync(FieldTable& table, RunConfig* config) {
               "boundary after it arrives.",
        .change = boundary});
   table.Add({.path = "sync.mix",
-             .value = Real(&sync->mix, kShare),
+             .value = Real(&sync->mix, kShareBounds),
              .doc = "Weight that local parameters keep when a worker applies a "
                     "new global model.",
              .change = boundary});
@@ -283,12 +184,12 @@ void AddSync(FieldTable& table, RunConfig* config) {
        .doc = "Time limit for a round. `auto` derives it from the workers' "
               "measured speed. It doubles after each consecutive void round.",
        .change = boundary});
-  table.Add(
-      {.path = "sync.min_updates",
-       .value = Count(&sync->min_updates, 1u, 100000u),
-       .doc = "Minimum number of updates needed to close a round. Default: "
-              "`join.wait_for` if sites have their own data, otherwise 1.",
-       .change = at_once});
+  table.Add({.path = "sync.min_updates",
+             .value = Count(&sync->min_updates, 1u, 100000u),
+             .doc =
+                 "Minimum number of updates needed to close a round. Default: "
+                 "`join.wait_for` if sites have their own data, otherwise 1.",
+             .change = at_once});
   table.Add(
       {.path = "sync.short_round",
        .value = Choice<ShortRound>(&sync->short_round,
@@ -382,13 +283,14 @@ void AddSync(FieldTable& table, RunConfig* config) {
   AddOuterRuleFields(table, config);
   table.Add(
       {.path = "outer.lr",
-       .value = OrDerived(Real(&config->outer.lr, kRate), kOuterLrKey, config),
+       .value =
+           OrDerived(Real(&config->outer.lr, kRateBounds), kOuterLrKey, config),
        .doc = "Outer learning rate. The `sparse` preset has 7, because "
               "it has no momentum. `auto` derives it from the run. Default: [a "
               "rule](defaults.md).",
        .change = boundary});
   table.Add({.path = "outer.momentum",
-             .value = OrDerived(Real(&config->outer.momentum, kDecayRate),
+             .value = OrDerived(Real(&config->outer.momentum, kDecayBounds),
                                 kOuterMomentumKey, config),
              .doc = "Outer momentum; `sgd` has none. `auto` derives it from "
                     "`join.expected` and the number of outer steps. Default: "
@@ -429,11 +331,11 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
   const Change boundary = Change::kBoundary;
   const Change at_once = Change::kAtOnce;
   const Change local = Change::kLocal;
-  table.Add(
-      {.path = "join.wait_for",
-       .value = Count(&config->join.wait_for, 1u, 100000u),
-       .doc = "Number of workers needed to open the first round. Default: "
-              "`join.expected` if sites have their own data, otherwise 1."});
+  table.Add({.path = "join.wait_for",
+             .value = Count(&config->join.wait_for, 1u, 100000u),
+             .doc =
+                 "Number of workers needed to open the first round. Default: "
+                 "`join.expected` if sites have their own data, otherwise 1."});
   uint32_t* const expected = &config->join.expected;
   table.Add({.path = "join.expected",
              .value = OrWord(
@@ -625,7 +527,7 @@ FieldTable RunFileTable(RunConfig* config, RunFileExtras* extras,
        .doc = "Seed for the initial weights and the data order."});
   AddModelFields(table, config, base);
   AddDataFields(table, config, extras, base);
-  AddTrain(table, config);
+  AddTrainFields(table, config);
   AddSync(table, config);
   AddScreens(table, &config->screen);
   AddRest(table, config, extras, base);

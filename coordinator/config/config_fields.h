@@ -11,6 +11,11 @@
 
 namespace diloco {
 
+// Several sections have keys with these bounds.
+inline constexpr RealBounds kRateBounds = {0, 10, true};
+inline constexpr RealBounds kShareBounds = {0, 1, false};
+inline constexpr RealBounds kDecayBounds = {0, 0.999999, false};
+
 // Values of the file that RunConfig holds in another form.
 struct RunFileExtras {
   std::vector<std::string> tokenizer;  // Files or directories, as given.
@@ -28,6 +33,7 @@ void AddModelFields(FieldTable& table, RunConfig* config,
                     const std::string& base);
 void AddDataFields(FieldTable& table, RunConfig* config, RunFileExtras* extras,
                    const std::string& base);
+void AddTrainFields(FieldTable& table, RunConfig* config);
 void AddExportFields(FieldTable& table, RunConfig::Exports* exports,
                      const std::string& base);
 

@@ -225,7 +225,10 @@ void ResolveDerived(const RunFile& file, const std::string& state_dir) {
     return !KeyApplies(config, entry.first);
   });
   if (!file.errors.empty()) return;
-  const SettingValues began = SettingsAtStart(file.fs, state_dir);
+  // A file that has taken no stored defaults is not that of the run there.
+  const SettingValues began = config.defaults.empty()
+                                  ? SettingValues()
+                                  : SettingsAtStart(file.fs, state_dir);
   for (const std::string key : kDerivedKeys) {
     if (!config.derived.contains(key)) continue;
     Derive(key, config.join.workers(), config);

@@ -61,11 +61,6 @@ std::vector<std::string> UseSavedInputs(FileSystem* fs,
                                         RunConfig* config,
                                         RunFileExtras* extras);
 
-// Works like the LoadRunConfig of config.h, but uses the copies in `state_dir`
-// if that is not empty.
-absl::StatusOr<LoadedRun> LoadRunConfig(FileSystem* fs, const std::string& path,
-                                        const std::string& state_dir);
-
 // A fork with shorter sequences than its trunk records the trunk's context in
 // this file. InheritedContext returns that number, or 0 without the file.
 inline constexpr char kInheritedContext[] = "inputs/context";

@@ -11,23 +11,13 @@
 #include "coordinator/config/presets.h"
 #include "coordinator/config/run_inputs.h"
 #include "coordinator/store/journal.h"
+#include "coordinator/store/settings_file.h"
 #include "coordinator/store/state_dir.h"
 
 namespace diloco {
 namespace {
 
-// Digests cover the text of a run's settings, so that text never gains these
-// lines.
-SettingValues OmittedSettings() {
-  return {{"model.trainer", "auto"},
-          {"data.plain_text", "paragraphs"},
-          {"sync.transfer", "plain"},
-          {"sync.stagger", "true"},
-          {"sync.flatten", "false"},
-          {"sync.min_interval", "auto"},
-          {"outer.schedule.fade_momentum", "false"},
-          {"guard.health", "warn"}};
-}
+constexpr char kWarmupKey[] = "train.schedule.warmup_tokens";
 
 // These keys, and those that begin so, name the run's inputs or its place, or
 // are a part of the model's shape that follows from the rest.
@@ -37,59 +27,65 @@ constexpr const char* kKeysWithoutDefault[] = {
     "data.tokenizer", "eval.shard",          "eval.text",      "eval.sets",
     "state.dir",      "export.dir",          "store.",         kFlattenRuleKey};
 
-// Names a key that is fixed for a run, and the keys whose defaults follow it.
-// A key comes after those that it follows itself.
+// Names a key, and the beginnings of the keys whose defaults follow it. A key
+// comes after those that it follows itself.
 struct Followers {
   std::string key;
   std::vector<std::string> prefixes;
 };
 std::vector<Followers> FollowersOfKeys() {
-  return {{"sync.preset",
-           {"sync.", "outer.", "train.optimizer.",
-            "train.schedule.warmup_tokens", "join.wait_for"}},
-          {"sync.transfer", {"sync.stagger", "sync.up", "sync.down"}},
-          {"sync.stagger", {"sync.fragments"}},
-          {"sync.fragment_names", {"sync.fragments"}},
-          {"sync.fragments", {"sync.pattern"}},
-          {"train.optimizer.name",
-           {"train.optimizer.lr", kWeightDecayKey, kOuterLrKey,
-            kOuterMomentumKey, "outer.schedule.fade_momentum"}},
-          {"outer.rule", {kOuterLrKey, kOuterMomentumKey}},
-          {"join.wait_for", {"sync.min_updates"}},
-          {"data.seq_len", {"eval.tokens"}}};
+  return {
+      {"sync.preset",
+       {"sync.", "outer.", "train.optimizer.", kWarmupKey, "join.wait_for"}},
+      {"sync.transfer", {"sync.up", "sync.down"}},
+      {"train.optimizer.name",
+       {"train.optimizer.lr", kWeightDecayKey, kOuterLrKey, kOuterMomentumKey,
+        "outer.schedule.fade_momentum"}},
+      {"outer.rule", {kOuterLrKey, kOuterMomentumKey}},
+      {"join.wait_for", {"sync.min_updates"}},
+      {"data.seq_len", {"eval.tokens"}}};
 }
 
-SettingValues SplitLines(absl::string_view text, const char* separator) {
-  SettingValues values;
-  for (const absl::string_view line :
-       absl::StrSplit(text, '\n', absl::SkipEmpty())) {
-    const std::pair<std::string, std::string> entry =
-        absl::StrSplit(line, absl::MaxSplits(separator, 1));
-    values.insert(entry);
+// Removes the trunk's defaults that do not suit what the fork's file changes.
+void DropUnsuitedDefaults(const RunFile& file, const StoredDefaultsOf& trunk) {
+  const RunConfig& config = file.config;
+  SettingValues& defaults = file.config.defaults;
+  const auto drop = [&](const std::vector<std::string>& prefixes) {
+    std::erase_if(defaults, [&](const auto& entry) {
+      return std::ranges::any_of(prefixes, [&](const std::string& prefix) {
+        return entry.first.starts_with(prefix);
+      });
+    });
+  };
+  SettingValues last = ParseSettings(SeenRunFile(file.fs, trunk.state_dir));
+  const auto differs = [&](const std::string& key) {
+    if (!last.contains(key)) return false;
+    if (!file.table.IsSet(key)) return !defaults.contains(key);
+    return file.table.Find(key)->value.print() != last[key];
+  };
+  if (trunk.relation == Relation::kFreshFork) {
+    // The fork admits none of the trunk's workers, so it has no need of plain
+    // text for them.
+    drop({kTlsKey});
+    if (differs("train.tokens")) drop({kWarmupKey, "keep.every"});
   }
-  return values;
-}
-
-// Returns every setting in a file that SettingsText wrote, or none if the file
-// is missing or damaged.
-SettingValues ReadSettings(FileSystem* fs, const std::string& path) {
-  SettingValues values = SplitLines(ReadFile(fs, path).value_or(""), " = ");
-  if (!values.contains(kOuterLrKey)) return {};
-  values.merge(OmittedSettings());
-  // The text has these two lines only if there are several fragments.
-  values.insert({{"sync.pattern", "whole"}, {"sync.fragment_names", "none"}});
-  return values;
-}
-
-// Returns what the run file resolved to at the coordinator's last start.
-SettingValues SettingsAtLastStart(FileSystem* fs, const std::string& dir) {
-  const SettingValues last = ReadSettings(fs, JoinPath(dir, kRunFileSettings));
-  return last.empty() ? ReadSettings(fs, JoinPath(dir, kSettingsFile)) : last;
+  if (config.SharesData() != (last["data.assignment"] == "leased"))
+    drop({"sync.steps", "sync.weight", "sync.min_updates", "join.wait_for"});
+  // A trunk that waited for several sites by default did so for join.expected.
+  if (last["join.wait_for"] != "1" &&
+      last["join.wait_for"] != absl::StrCat(config.join.expected))
+    drop({"join.wait_for"});
+  for (const auto& [key, prefixes] : FollowersOfKeys()) {
+    if (differs(key)) drop(prefixes);
+  }
 }
 
 // Returns the defaults of a run that began before runs stored them.
 SettingValues MigratedDefaults(FileSystem* fs, const std::string& state_dir) {
-  SettingValues values = SettingsAtLastStart(fs, state_dir);
+  SettingValues values = ParseSettings(SeenRunFile(fs, state_dir));
+  // The settings have no pattern if there is only one fragment.
+  if (values.contains("sync.fragments"))
+    values.emplace("sync.pattern", "whole");
   // The settings have what these keys resolved to, not what stood for it.
   values.erase("data.assignment");
   values.erase("data.eos_id");
@@ -140,12 +136,9 @@ bool HasStarted(FileSystem* fs, const std::string& state_dir) {
 
 SettingValues SettingsAtStart(FileSystem* fs, const std::string& state_dir) {
   if (!HasStarted(fs, state_dir)) return {};
-  return ReadSettings(fs, JoinPath(state_dir, kSettingsFile));
-}
-
-bool IsOmittedSetting(const std::string& key, const std::string& value) {
-  const SettingValues omitted = OmittedSettings();
-  return omitted.contains(key) && omitted.at(key) == value;
+  const SettingValues values = ParseSettings(
+      ReadFile(fs, JoinPath(state_dir, kSettingsFile)).value_or(""));
+  return values.contains(kOuterLrKey) ? values : SettingValues();
 }
 
 // These values never change. A new key gets the one with which runs behave as
@@ -158,6 +151,7 @@ SettingValues UnrecordedValues() {
                           {"train.precision", "fp32"},
                           {"train.optimizer.coupled_head", "false"},
                           {"sync.preset", "diloco"},
+                          {"sync.fragment_names", "none"},
                           {"sync.trim", "0.25"},
                           {"outer.beta2", "0.99"},
                           {"outer.eps", "0.001"},
@@ -190,15 +184,27 @@ SettingValues UnrecordedValues() {
   return values;
 }
 
-absl::StatusOr<SettingValues> ReadStoredDefaults(FileSystem* fs,
-                                                 const std::string& state_dir) {
-  if (!HasStarted(fs, state_dir)) return SettingValues();
+absl::StatusOr<SettingValues> ReadStoredDefaults(
+    const RunFile& file, const StoredDefaultsOf& source) {
+  FileSystem* const fs = file.fs;
+  const std::string& state_dir = source.state_dir;
   SettingValues values;
+  if (!HasStarted(fs, state_dir)) return values;
+  if (source.relation == Relation::kSameRun) {
+    // A file that leaves state.dir open may lie beside another run's.
+    const SettingValues last = ParseSettings(SeenRunFile(fs, state_dir));
+    if (last.contains("run.name") &&
+        last.at("run.name") != QuoteText(file.config.run))
+      return values;
+  }
   if (const std::string path = DefaultsPath(state_dir); fs->Exists(path)) {
     ASSIGN_OR_RETURN(const std::string text, ReadFile(fs, path));
-    values = SplitLines(text, ": ");
-    std::erase_if(values,
-                  [](const auto& line) { return line.first.starts_with('#'); });
+    for (const absl::string_view line :
+         absl::StrSplit(text, '\n', absl::SkipEmpty())) {
+      const std::pair<std::string, std::string> entry =
+          absl::StrSplit(line, absl::MaxSplits(": ", 1));
+      if (!entry.first.starts_with('#')) values.insert(entry);
+    }
     if (DefaultsText(values) != text) {
       return absl::DataLossError(
           path +
@@ -218,29 +224,17 @@ absl::StatusOr<SettingValues> ReadStoredDefaults(FileSystem* fs,
   return values;
 }
 
-void ApplyStoredDefaults(const RunFile& file, const std::string& state_dir) {
+void ApplyStoredDefaults(const RunFile& file, const StoredDefaultsOf& source) {
   SettingValues& defaults = file.config.defaults;
   if (defaults.empty()) return;
   // A migration has a value for every key, even for those that were chosen.
-  if (!file.fs->Exists(DefaultsPath(state_dir))) {
+  if (!file.fs->Exists(DefaultsPath(source.state_dir))) {
     std::erase_if(defaults, [&](const auto& entry) {
       return file.table.IsSet(entry.first) ||
              (IsShapeKey(entry.first) && !file.config.model_dir.empty());
     });
   }
-  const SettingValues last = SettingsAtLastStart(file.fs, state_dir);
-  for (const auto& [key, prefixes] : FollowersOfKeys()) {
-    if (!last.contains(key)) continue;
-    const bool same = file.table.IsSet(key)
-                          ? file.table.Find(key)->value.print() == last.at(key)
-                          : defaults.contains(key);
-    if (same) continue;
-    std::erase_if(defaults, [&](const auto& entry) {
-      return std::ranges::any_of(prefixes, [&](const std::string& prefix) {
-        return entry.first.starts_with(prefix);
-      });
-    });
-  }
+  if (source.relation != Relation::kSameRun) DropUnsuitedDefaults(file, source);
   for (const auto& [key, value] : defaults) {
     if (file.table.IsSet(key)) continue;
     if (file.table.Find(key) == nullptr ||

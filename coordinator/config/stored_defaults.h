@@ -16,6 +16,20 @@
 
 namespace diloco {
 
+// Says what a run file is to the run in a state directory.
+enum class Relation { kSameRun, kContinuingFork, kFreshFork };
+
+// Names the run whose defaults a run file takes.
+struct StoredDefaultsOf {
+  std::string state_dir;  // Empty for the file's own state.dir.
+  Relation relation = Relation::kSameRun;
+};
+
+// Works like the LoadRunConfig of config.h, but takes the stored defaults and
+// the copies of missing inputs from `source`.
+absl::StatusOr<LoadedRun> LoadRunConfig(FileSystem* fs, const std::string& path,
+                                        const StoredDefaultsOf& source);
+
 // Returns false for a key whose default no run stores, such as `state.dir`.
 bool HasStoredDefault(const std::string& key);
 
@@ -27,22 +41,19 @@ bool HasStarted(FileSystem* fs, const std::string& state_dir);
 // if there is no run, or if they are unreadable.
 SettingValues SettingsAtStart(FileSystem* fs, const std::string& state_dir);
 
-// Returns whether SettingsText leaves out the line of `key` with this value.
-bool IsOmittedSetting(const std::string& key, const std::string& value);
-
 // Returns the values that a run has for keys which it has not recorded, because
 // it began before the key was recorded or before the key existed.
 SettingValues UnrecordedValues();
 
-// Returns the defaults of the run in `state_dir`, which are empty if there is
-// no run. DATA_LOSS: their file is damaged.
-absl::StatusOr<SettingValues> ReadStoredDefaults(FileSystem* fs,
-                                                 const std::string& state_dir);
+// Returns the defaults of the run in `source`. They are empty if there is no
+// run, or another than run.name. DATA_LOSS: their file is damaged.
+absl::StatusOr<SettingValues> ReadStoredDefaults(
+    const RunFile& file, const StoredDefaultsOf& source);
 
 // Gives the keys that the run file leaves open the values in
 // RunConfig::defaults. A fork's file may change a key that others follow from,
 // such as the preset. Those others then get the defaults of a new run.
-void ApplyStoredDefaults(const RunFile& file, const std::string& state_dir);
+void ApplyStoredDefaults(const RunFile& file, const StoredDefaultsOf& source);
 
 // Adds the values of the keys that are still open to RunConfig::defaults.
 void RecordDefaults(const RunFile& file);

@@ -503,6 +503,7 @@ absl::StatusOr<RunCreated> Fork(FileSystem* fs, const std::string& state_dir,
     }
     RETURN_IF_ERROR(WriteFileAtomic(fs, JoinPath(dir, kSettingsFile),
                                     target.settings_text));
+    if (target.write_inputs) RETURN_IF_ERROR(target.write_inputs(dir));
     if (target.with_credentials)
       RETURN_IF_ERROR(CopyPrivateFiles(fs, state_dir, dir));
     std::vector<Fact> records = {created};

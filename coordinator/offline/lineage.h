@@ -81,6 +81,8 @@ struct ForkTarget {
   bool whole_rounds = false;
   std::vector<Fact> records;      // They follow RunCreated in the same commit.
   bool with_credentials = false;  // The fork gets the run's CA and enrolments.
+  // If set, it adds files to the new directory before that holds a run.
+  std::function<absl::Status(const std::string& dir)> write_inputs;
 };
 // Fails if `dir` could not become the state directory of a fork.
 absl::Status CheckForkIsNew(FileSystem* fs, const std::string& dir);

@@ -8,12 +8,9 @@
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_format.h"
-#include "absl/strings/str_split.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
-#include "common/io/path.h"
 #include "coordinator/core/evolve_round.h"
-#include "coordinator/store/state_dir.h"
 
 namespace diloco {
 namespace {
@@ -22,7 +19,6 @@ constexpr char kNotSet[] = "not set";
 // Its value is what the file holds, and only the run file says where it lies.
 constexpr char kFileKey[] = "eval.shard";
 // It follows the run file without --accept, until `dilococtl set` changes it.
-// The settings' text leaves out its default.
 constexpr char kHealthKey[] = "guard.health";
 
 std::string ValueOf(const SettingValues& values, const std::string& key) {
@@ -38,33 +34,12 @@ void Say(std::string& text, const std::string& key, const std::string& file,
 
 }  // namespace
 
-SettingValues ParseSettings(absl::string_view text) {
-  SettingValues values;
-  for (absl::string_view line : absl::StrSplit(text, '\n', absl::SkipEmpty())) {
-    const std::pair<std::string, std::string> pair =
-        absl::StrSplit(line, absl::MaxSplits(" = ", 1));
-    values.insert(pair);
-  }
-  if (values.contains("outer.schedule.shape"))
-    values.emplace("outer.schedule.fade_momentum", "false");
-  if (values.contains("guard.action"))
-    values.insert({{kHealthKey, "warn"}, {"sync.min_interval", "auto"}});
-  return values;
-}
-
 absl::Status CheckScheduleFits(const TrainSettings& train, uint64_t from) {
   if (train.tokens > from + train.warmup_tokens) return absl::OkStatus();
   return absl::InvalidArgumentError(absl::StrCat(
       "a schedule that begins at ", from, " tokens and warms up for ",
       train.warmup_tokens, " does not fit into train.tokens ", train.tokens,
       ": raise that, or lower train.schedule.warmup_tokens"));
-}
-
-std::string SeenRunFile(FileSystem* fs, const std::string& state_dir) {
-  // This file is absent while the run file is that of the creation.
-  auto seen = ReadFile(fs, JoinPath(state_dir, kRunFileSettings));
-  if (!seen.ok()) seen = ReadFile(fs, JoinPath(state_dir, kSettingsFile));
-  return seen.value_or("");
 }
 
 Settings::Settings(SettingsView file, SettingsSource source)

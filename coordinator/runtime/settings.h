@@ -15,9 +15,9 @@
 #include "absl/status/status.h"
 #include "absl/status/statusor.h"
 #include "common/config/run_settings.h"
-#include "common/io/file_system.h"
 #include "coordinator/core/machine.h"
 #include "coordinator/core/run_stage.h"
+#include "coordinator/store/settings_file.h"
 
 namespace diloco {
 
@@ -43,15 +43,9 @@ struct SettingsSource {
   std::vector<std::string> derived = {};
 };
 
-// A line "key = value" each.
-SettingValues ParseSettings(absl::string_view text);
-
 // Returns INVALID_ARGUMENT unless a schedule from these tokens on outlasts its
 // warm-up.
 absl::Status CheckScheduleFits(const TrainSettings& train, uint64_t from);
-
-// Returns the run file's settings at the last start of the run in `state_dir`.
-std::string SeenRunFile(FileSystem* fs, const std::string& state_dir);
 
 struct PlannedEdits {
   SettingsEvent event;

@@ -161,7 +161,6 @@ void KeepDerived(const Trunk& trunk, RunConfig& config) {
            .empty())
     return;
   SettingValues values = trunk.stage.values;
-  values.emplace(kFlattenKey, "false");
   RunFileExtras extras;
   FieldTable table = RunFileTable(&config, &extras, ".");
   for (const char* key : kDerivedKeys) {
@@ -330,9 +329,6 @@ absl::Status PlanContinuation(FileSystem* fs, const ForkRequest& request,
 
 void PlanFreshStart(const Trunk& trunk, ForkPlan& plan) {
   plan.lineage = RandomBytes(16);
-  // The fork admits none of the trunk's workers, so it need not inherit plain
-  // text for them.
-  if (!plan.config.security.names_tls) plan.config.defaults[kTlsKey] = "auto";
   plan.trained_files = TrainedFiles(trunk, /*keeps_data=*/false, {});
   if (trunk.state.folded_tokens == 0) return;
   plan.warning =
@@ -368,9 +364,6 @@ absl::Status CompareWithTrunk(const ForkRequest& request, const Trunk& trunk,
   }
   plan.values = stage.values;
   plan.trunk_values = trunk.stage.values;
-  // SettingsText leaves this default out.
-  for (SettingValues* values : {&plan.values, &plan.trunk_values})
-    values->emplace(kFlattenKey, "false");
   return absl::OkStatus();
 }
 

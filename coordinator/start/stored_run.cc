@@ -55,11 +55,9 @@ absl::StatusOr<StoredRun> ReadStoredRun(FileSystem* fs, const std::string& dir,
     ASSIGN_OR_RETURN(JournalSummary summary, SummariseWholeJournal(fs, dir));
     run.state = run.newest = std::move(summary.state);
   }
-  const std::string created =
-      ReadFile(fs, JoinPath(dir, kSettingsFile)).value_or("");
-  run.created = ParseSettings(created);
-  run.run_file = ParseSettings(
-      ReadFile(fs, JoinPath(dir, kRunFileSettings)).value_or(created));
+  run.created =
+      ParseSettings(ReadFile(fs, JoinPath(dir, kSettingsFile)).value_or(""));
+  run.run_file = ParseSettings(SeenRunFile(fs, dir));
   run.stage = StageOf(run.created, run.state);
   return run;
 }

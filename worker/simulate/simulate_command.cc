@@ -24,6 +24,7 @@
 #include "common/io/pattern.h"
 #include "coordinator/config/config.h"
 #include "coordinator/config/run_inputs.h"
+#include "coordinator/config/stored_defaults.h"
 #include "coordinator/start/run_options.h"
 #include "nlohmann/json.hpp"
 #include "worker/limits.h"
@@ -446,7 +447,9 @@ void WarnOfOtherPool(const RunConfig& config, size_t workers) {
 
 absl::Status RunAll(const Arguments& a, const Simulator& simulate) {
   FileSystem* const fs = FileSystem::Posix();
-  ASSIGN_OR_RETURN(const LoadedRun loaded, LoadRunConfig(fs, a.config));
+  // A simulation is a new run, whatever the file's state.dir holds.
+  const StoredDefaultsOf own = {JoinPath(a.out, "state")};
+  ASSIGN_OR_RETURN(const LoadedRun loaded, LoadRunConfig(fs, a.config, own));
   if (loaded.config.model.named_tensors) {
     return absl::InvalidArgumentError(
         "model.from is a safetensors file, which only Python workers can "
@@ -464,7 +467,7 @@ absl::Status RunAll(const Arguments& a, const Simulator& simulate) {
                    simulate(std::move(options)));
   // A fork of the simulated run needs its text and tokenizer.
   RunConfig stored = loaded.config;
-  stored.state.dir = JoinPath(a.out, "state");
+  stored.state.dir = own.state_dir;
   RETURN_IF_ERROR(SaveRunInputs(fs, stored));
   std::string rounds;
   for (const RoundRow& row : report.rounds) {

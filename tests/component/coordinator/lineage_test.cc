@@ -367,6 +367,13 @@ TEST_CASE("a fork begins with theta and momentum of another run's version") {
   target.settings_text = "a = b\n";
   target.settings_digest = Sha256(target.settings_text);
   target.layout_digest = run.options.layout.ComputeDigest();
+  // A fork whose inputs cannot be written does not come into being.
+  target.write_inputs = [](const std::string&) {
+    return absl::ResourceExhaustedError("full");
+  };
+  CHECK_FALSE(Fork(&run.fs, kStateDir, 4, target, kLineage).ok());
+  CHECK_FALSE(run.fs.Exists(target.state_dir));
+  target.write_inputs = nullptr;
   const auto created = Fork(&run.fs, kStateDir, 4, target, kLineage);
   INFO(created.status());
   REQUIRE(created.ok());

@@ -5,7 +5,6 @@
 #include "absl/strings/match.h"
 #include "absl/strings/str_format.h"
 #include "absl/strings/str_replace.h"
-#include "coordinator/config/run_inputs.h"
 #include "coordinator/config/stored_defaults.h"
 #include "coordinator/store/journal.h"
 #include "coordinator/store/state_dir.h"
@@ -16,6 +15,11 @@ namespace diloco {
 namespace {
 
 constexpr char kDefaultsFile[] = "state/inputs/defaults.yaml";
+constexpr char kOneShard[] = R"({"format": 1, "dtype": "uint16", "vocab": 512,
+  "tokenizer": "bytes", "tokenizer_digest": "", "eos_id": -1,
+  "shards": [{"file": "a.bin", "split": "train", "file_bytes": 4000, "digest":
+    "1111111111111111111111111111111111111111111111111111111111111111",
+    "tokens": 2000, "documents": 1, "text_bytes": 2000, "max_id": 255}]})";
 
 std::string MinimalRun(const std::string& more = "",
                        uint64_t tokens = 1'024'000) {
@@ -70,9 +74,11 @@ class StartedRun {
     REQUIRE(SaveDefaults(&fs_, loaded->config).ok());
     return loaded->config;
   }
-  RunConfig Fork(const std::string& text) {
+  RunConfig Fork(const std::string& text,
+                 Relation relation = Relation::kContinuingFork) {
     Write("fork/run.yaml", text);
-    const auto loaded = LoadRunConfig(&fs_, "fork/run.yaml", "state");
+    const auto loaded =
+        LoadRunConfig(&fs_, "fork/run.yaml", {"state", relation});
     CAPTURE(loaded.status().ToString());
     REQUIRE(loaded.ok());
     return loaded->config;
@@ -172,8 +178,8 @@ TEST_CASE("a key that is deleted returns to the run's own default") {
 TEST_CASE("a key with a dot counts as its nested form does") {
   StartedRun run(MinimalRun("sync.preset: fedavg"));
   CHECK(run.began().outer.rule == "sgd");
-  CHECK(run.Restart(
-               MinimalRun("sync.preset: fedavg\nstate.dir: other", 9'000'000))
+  CHECK(run.Restart(MinimalRun("sync.preset: fedavg\nstate.dir: other",
+                               9'000'000'000))
             .keep.every != run.began().keep.every);
 }
 
@@ -196,17 +202,46 @@ TEST_CASE("a fork inherits the defaults, but those that follow a changed key") {
   const RunConfig same = trunk.Fork(MinimalRun("", 9'000'000));
   CHECK(same.train.lr == trunk.began().train.lr);
   CHECK(same.defaults == trunk.began().defaults);
-  for (const char* change :
-       {"sync: {preset: streaming}", "sync: {transfer: plain}",
-        "sync: {stagger: true}", "sync: {fragments: 1}"}) {
-    CAPTURE(change);
-    const RunConfig fork = trunk.Fork(MinimalRun(change));
-    const RunConfig fresh = NewRun(MinimalRun(change));
-    CHECK(fork.sync.fragments == fresh.sync.fragments);
-    CHECK(fork.sync.up == fresh.sync.up);
-    CHECK(fork.train.optimizer == fresh.train.optimizer);
-  }
+  const std::string streaming =
+      MinimalRun("sync: {preset: streaming}\neval: {tokens: 640}");
+  CHECK(SettingsText(trunk.Fork(streaming)) == SettingsText(NewRun(streaming)));
+  const RunConfig plain = trunk.Fork(MinimalRun("sync: {transfer: plain}"));
+  CHECK(plain.sync.up == Codec::kFp16);
+  CHECK(plain.sync.fragments == trunk.began().sync.fragments);
   CHECK(trunk.Fork(MinimalRun("outer: {rule: adam}")).outer.lr == 0.01);
+}
+
+TEST_CASE("a fork's rounds suit its own sites and its own length") {
+  const auto with = [](const char* from, const char* to) {
+    return absl::StrReplaceAll(MinimalRun(), {{from, to}});
+  };
+  StartedRun trunk(MinimalRun());
+  for (const uint32_t sites : {1U, 8U}) {
+    const std::string key = absl::StrCat("expected: ", sites);
+    CHECK(trunk.Fork(with("expected: 2", key.c_str())).sync.min_updates ==
+          sites);
+  }
+  trunk.Write("fork/dataset.json", kOneShard);
+  const RunConfig shared = trunk.Fork(
+      with("seq_len: 64",
+           "seq_len: 64, assignment: leased, manifest: dataset.json"));
+  CHECK(shared.sync.min_updates == 1);
+  CHECK(shared.sync.steps_by_speed);
+  CHECK(trunk.Fork(MinimalRun("", 10'240), Relation::kFreshFork)
+            .train.warmup_tokens == 512);
+}
+
+TEST_CASE("a file takes no defaults from another run beside it") {
+  StartedRun run(MinimalRun("sync: {preset: diloco}"));
+  const std::string other =
+      absl::StrReplaceAll(MinimalRun(), {{"kjv", "other"}});
+  CHECK(SettingsText(run.Load(other)->config) == SettingsText(NewRun(other)));
+}
+
+TEST_CASE("deleting a key that has its default changes no other key") {
+  StartedRun run(MinimalRun("sync: {preset: spectral}"));
+  CHECK(run.Restart(MinimalRun("", 1'000'000'000)).train.lr ==
+        run.began().train.lr);
 }
 
 TEST_CASE("a run of release 0.9.0 gets its defaults from its settings") {
@@ -226,6 +261,10 @@ TEST_CASE("a run without TLS serves other machines only if its file says so") {
   const RunConfig local = run.Restart(MinimalRun());
   CHECK(local.security.tls == TlsMode::kOff);
   CHECK(CheckMayServe(local).ok());
+  CHECK(run.Fork(MinimalRun()).security.tls == TlsMode::kOff);
+  CHECK(run.Fork(MinimalRun("security: {hosts: [vm.example.org]}"),
+                 Relation::kFreshFork)
+            .security.tls == TlsMode::kAuto);
   const std::string wide = "listen: {control: \"0.0.0.0:7600\"}\n";
   CHECK(
       absl::StrContains(CheckMayServe(run.Restart(MinimalRun(wide))).message(),

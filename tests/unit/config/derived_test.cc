@@ -17,7 +17,8 @@ std::string SpectralRun(uint32_t workers, uint64_t rounds, uint64_t batch = 512,
 model: {layers: 2, hidden: 64, heads: 4, ffn: 172, vocab: 512}
 data: {seq_len: 64}
 train: {tokens: %d, batch_tokens: %d,
-        optimizer: {name: adamw, lr: 0.003, weight_decay: auto}}
+        optimizer: {name: adamw, lr: 0.003, weight_decay: auto},
+        schedule: {warmup_tokens: 0}}
 join: {wait_for: %d}
 sync: {preset: spectral, interval: 50%s}
 )",

@@ -159,7 +159,10 @@ class StartedRuns(Case):
 
     def test_a_fork_that_names_another_preset_gets_its_keys(self):
         run = self.trunk
-        run.settings |= {"sync": {"preset": "diloco"}, "state": {"dir": "forked"}}
+        # A fork cannot change how the model is divided.
+        trunk = config_print.values(run.path("run.yaml"))["sync"]
+        sync = {"preset": "diloco", "fragments": trunk["fragments"], "pattern": trunk["pattern"]}
+        run.settings |= {"sync": sync, "state": {"dir": "forked"}}
         self.tool(run, "fork", "state", "--at=0", "--config", run.write_run_file())
         run.start_coordinator()
         fork = config_print.values(run.path("run.yaml"))

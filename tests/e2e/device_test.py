@@ -49,6 +49,7 @@ class OnTheGpu(unittest.TestCase):
 
     def test_a_gpu_warns_of_the_default_precision_and_follows_a_change(self):
         change = {"sync": {"fragments": 2, "overlap": 2, "up": "int8"}}
+        change["train"] = {"precision": None}
         with harness.Cluster(rounds=10000, change=change) as cluster:
             cluster.start_coordinator()
             cluster.start_worker(0, change={"device": "cpu"})

@@ -32,7 +32,7 @@ class DefaultPrecision(Case):
 
     def test_a_run_warns_once_and_follows_the_advice(self):
         machine = self.machine()
-        cluster = self.cluster(rounds=1_000_000)
+        cluster = self.cluster(rounds=1_000_000, train={"precision": None})
         worker = machine.join(cluster)
         cluster.wait_version(2)
         done = cluster.ctl("set", "train.precision", "bf16")

@@ -120,7 +120,7 @@ class Runner(TinyProject):
         for path in self.root.glob("build/*.sh"):
             path.unlink()
         self.expect("tests/run --all", ["python_setup", "python_user", "feature", "sim_seeds"])
-        self.assertRegex(self.expect("tests/run --all", []), r"total +\d+ +13 +0 +0")
+        self.assertRegex(self.expect("tests/run --all", []), r"total +\d+ +12 +0 +0")
         self.expect("tests/run --fresh --all", ALL)
 
     def test_a_killed_run_keeps_its_verdicts(self):

@@ -17,12 +17,14 @@
 #include "common/io/digest.h"
 #include "diloco/v1/admin.grpc.pb.h"
 #include "diloco/v1/blob.grpc.pb.h"
+#include "diloco/v1/store.grpc.pb.h"
 
 namespace diloco {
 
 // Fill the members before the first call; they are not guarded.
 class ScriptedAdmin final : public v1::Admin::Service,
-                            public v1::Blob::Service {
+                            public v1::Blob::Service,
+                            public v1::Store::Service {
  public:
   ScriptedAdmin() {
     grpc::ServerBuilder builder;
@@ -30,6 +32,7 @@ class ScriptedAdmin final : public v1::Admin::Service,
                              &port_);
     builder.RegisterService(static_cast<v1::Admin::Service*>(this));
     builder.RegisterService(static_cast<v1::Blob::Service*>(this));
+    builder.RegisterService(static_cast<v1::Store::Service*>(this));
     server_ = builder.BuildAndStart();
   }
   ~ScriptedAdmin() override { server_->Shutdown(); }
@@ -56,6 +59,11 @@ class ScriptedAdmin final : public v1::Admin::Service,
   grpc::Status GetStatus(grpc::ServerContext*, const v1::StatusRequest*,
                          v1::StatusResponse* response) override {
     *response = status;
+    return grpc::Status::OK;
+  }
+  // The run has no store.
+  grpc::Status LocateFile(grpc::ServerContext*, const v1::LocateFileRequest*,
+                          v1::LocateFileResponse*) override {
     return grpc::Status::OK;
   }
   // Two events at a time, as a busy coordinator gives them.

@@ -14,7 +14,9 @@
 namespace diloco {
 namespace {
 
-RunConfig Load(const std::string& sync, const std::string& tokens = "10M") {
+// A run that names no preset gets `diloco`, and has fixed rules for its disk.
+RunConfig Load(std::string sync, const std::string& tokens = "10M") {
+  if (!sync.contains("preset:")) sync = "preset: diloco, " + sync;
   const auto loaded = ParseRunConfig(
       FileSystem::Posix(), "run.yaml",
       "run: {name: kjv}\n"
@@ -22,7 +24,10 @@ RunConfig Load(const std::string& sync, const std::string& tokens = "10M") {
       "true}\n"
       "data: {seq_len: 64}\n"
       "train: {tokens: " +
-          tokens + ", batch_tokens: 512}\nsync: {" + sync + "}\n");
+          tokens + ", batch_tokens: 512}\nsync: {" + sync +
+          "}\n"
+          "keep: {last: 5, every: 50}\nstate: {spread: false, image_every: "
+          "8}\n");
   CAPTURE(loaded.status().ToString());
   REQUIRE(loaded.ok());
   return loaded->config;
@@ -36,8 +41,8 @@ TEST_CASE("plan: the pauses of Llama 3 8B on 64 GPUs") {
         "model: {layers: 32, hidden: 4096, heads: 32, kv_heads: 8, ffn: 14336, "
         "vocab: 128256}\n"
         "data: {seq_len: 8192}\n"
-        "train: {tokens: 100B, batch_tokens: 1048576}\n"
-        "sync: {interval: 30, up: fp16, down: fp16, " +
+        "train: {tokens: 100B, batch_tokens: 1048576, precision: fp32}\n"
+        "sync: {preset: diloco, interval: 30, up: fp16, down: fp16, " +
             sync + "}\n");
     CAPTURE(loaded.status().ToString());
     REQUIRE(loaded.ok());

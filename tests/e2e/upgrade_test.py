@@ -131,6 +131,11 @@ class Upgrade(unittest.TestCase):
     def test_the_file_of_config_init_of_release_0_8_0(self):
         self.resume_automatic_run(RUNS / "a842e75/init")
 
+    def test_a_run_that_has_stored_its_defaults(self):
+        with open_run(RUNS / "71276538/init") as run:
+            self.assertEqual(self.stored_defaults(run)["security.tls"], "auto")
+        self.resume_automatic_run(RUNS / "71276538/init")
+
     def test_partial_steps_and_last_calls_replay(self):
         done = harness.run([harness.CTL, "verify", "--json", RUNS.parent / "partial_rounds/state"])
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)

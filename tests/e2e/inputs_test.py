@@ -349,7 +349,7 @@ class Models(Case):
         self.prepare_chat_run()
         self.export_new_run("chat")
         expected = {
-            "chat": self.ids()[: len(LINE) + 1],
+            "chat": [*self.ids()[1 : len(LINE) + 1], END],  # The shard begins with BOS.
             "turn": "<|im_start|>Hi<|im_end|>",
             "templates": ["default", "rag", "tool_use"],
             "qwen2": self.ids("own"),

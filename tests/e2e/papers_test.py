@@ -175,7 +175,8 @@ class Page(guide.Case):
             (self.dir / f"diloco-{size}-pretrained").symlink_to("diloco-150m-pretrained")
         for name in RUNS:
             self.check(name + ".yaml")
-        ablations = re.findall(r"`(\w+: \{.*?\})`(?:, `(\w+: \{.*?\})`)?", PAGE.partition("| Interval")[2])
+        table = PAGE.partition("| Interval")[2]
+        ablations = re.findall(r"`(\w+: \{.*?\})`(?:, `(\w+: \{.*?\})`)?", table)
         self.assertEqual(len(ablations), 6)
         for lines in ablations:
             with self.subTest(lines):

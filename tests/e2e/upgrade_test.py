@@ -134,7 +134,8 @@ class Upgrade(unittest.TestCase):
     def test_a_run_that_has_stored_its_defaults(self):
         with open_run(RUNS / "71276538/init") as run:
             self.assertEqual(self.stored_defaults(run)["security.tls"], "auto")
-        self.resume_automatic_run(RUNS / "71276538/init")
+        # An odd number of steps is left here too.
+        self.resume_automatic_run(RUNS / "71276538/init", extra_tokens=64)
 
     def test_partial_steps_and_last_calls_replay(self):
         done = harness.run([harness.CTL, "verify", "--json", RUNS.parent / "partial_rounds/state"])
@@ -196,8 +197,9 @@ class Upgrade(unittest.TestCase):
     def kept_models(self, run):
         """Returns the versions that are kept for their number, rather than for being recent."""
         where = run.path("run.yaml" if isinstance(run, BucketRun) else "state")
-        shown = json.loads(harness.run([harness.CTL, "inspect", where, "--json"], check=True).stdout)
-        return {model["version"] for model in shown["kept"] if "every" in model["reasons"]}
+        shown = harness.run([harness.CTL, "inspect", where, "--json"], check=True).stdout
+        kept = json.loads(shown)["kept"]
+        return {model["version"] for model in kept if "every" in model["reasons"]}
 
     def stored_defaults(self, run):
         path = Path(run.path("state/inputs/defaults.yaml"))

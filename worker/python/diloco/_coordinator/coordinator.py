@@ -172,8 +172,8 @@ class Coordinator:
 
         In each process, `diloco.Worker(model, optimizer)` joins this run as worker-0, worker-1 and
         so on, with its own invitation. If one raises, the others are stopped, and its traceback is
-        raised here. If a guard pauses the run, as when it diverges, all are stopped, and DilocoError
-        gives the reason.
+        raised here. If a guard pauses the run, as when it diverges, all are stopped, and
+        DilocoError gives the reason.
 
         Args:
             count: The number of processes. Defaults to `join["expected"]`, or else `workers`.

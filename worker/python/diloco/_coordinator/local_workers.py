@@ -27,8 +27,8 @@ def run_forked(
 ) -> list[Result]:
     """Calls `function` with each environment's index, in a process that has those variables.
 
-    The results travel through files in `directory`. While the processes run, `check` is called every
-    few seconds, and an error of it ends them.
+    The results travel through files in `directory`. While the processes run, `check` is called
+    every few seconds, and an error of it ends them.
     """
     if torch.cuda.is_initialized() or dist.is_initialized():  # type: ignore[no-untyped-call]
         raise DilocoError(

@@ -252,8 +252,9 @@ void ResolveDerived(const RunFile& file, const std::string& state_dir) {
       (RowOf(config.sync.preset).derives ||
        config.derived.contains(kOuterMomentumKey))) {
     file.Warn("join.expected",
-              "is not set, so the run's settings are derived for one worker; "
-              "set it to the number of workers that you expect");
+              "is not set, so the run's defaults are chosen for one worker. A "
+              "run keeps them once it has started, so for more workers, set it "
+              "and use a new state.dir");
   }
 }
 

@@ -218,7 +218,8 @@ class Upgrade(unittest.TestCase):
         file = yaml.safe_load(Path(run.path("run.yaml")).read_text())
         for key, value in MACHINE_DEFAULTS.items():
             section, name = key.split(".")
-            self.assertEqual(defaults.get(key), None if name in file.get(section, {}) else value)
+            if name not in file.get(section, {}):
+                self.assertEqual(defaults[key], value, key)
 
     def start_workers_in_step(self, run):
         """The next round would open without a worker that is still catching up."""

@@ -167,12 +167,19 @@ TEST_CASE("a started run keeps the defaults that followed from its length") {
 }
 
 TEST_CASE("a key that is deleted returns to the run's own default") {
+  StartedRun run(MinimalRun());
+  CHECK(run.Restart(MinimalRun("eval: {tokens: 64}")).eval.tokens == 64);
+  CHECK(run.Restart(MinimalRun("", 1'000'000'000)).eval.tokens ==
+        run.began().eval.tokens);
+}
+
+TEST_CASE("deleting a rule of retention leaves it as it was") {
   StartedRun run(MinimalRun("keep: {last: 9}"));
-  const uint64_t every = run.began().keep.every;
-  CHECK(run.Restart(MinimalRun("keep: {every: 3}")).keep.every == 3);
-  const RunConfig config = run.Restart(MinimalRun("", 1'000'000'000));
-  CHECK(config.keep.every == every);
-  CHECK(config.defaults.at("keep.last") == "2");
+  run.Restart(MinimalRun("keep: {every: 3}"));
+  const RunConfig config = run.Restart(MinimalRun());
+  CHECK(config.keep.last == 9);
+  CHECK(config.keep.every == 3);
+  CHECK_FALSE(config.keep.in_rounds);
 }
 
 TEST_CASE("a key with a dot counts as its nested form does") {

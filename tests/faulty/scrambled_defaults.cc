@@ -20,7 +20,7 @@ std::string OtherValue(const FieldTable& table, const Field& field) {
   for (const absl::string_view word :
        absl::StrSplit(field.value.expected, absl::ByAnyChar(" ,")))
     candidates.emplace_back(word);
-  const std::string own = field.value.print();
+  std::string own = field.value.print();
   for (const std::string& value : candidates) {
     if (table.AssignDefault(field.path, value).empty() &&
         field.value.print() != own)

@@ -1,1 +1,1 @@
-diloco_library(common_corpus PUBLIC common_text PRIVATE nlohmann_json::nlohmann_json)
+diloco_library(common_corpus PUBLIC common_text PRIVATE nlohmann_json::nlohmann_json PkgConfig::ZSTD)

@@ -196,6 +196,7 @@ std::vector<TextPiece> PiecesOf(const TextRecipe& recipe) {
     do {
       piece.digest = Sha256(
           absl::StrCat(identities[piece.source], piece.file, " ", piece.part));
+      piece.number = static_cast<uint32_t>(pieces.size());
       pieces.push_back(piece);
     } while (file.streams && ++piece.part < file.parts);
   }

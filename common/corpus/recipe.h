@@ -110,6 +110,7 @@ struct TextPiece {
   uint32_t part = 0;
   // The piece's identity in every run with this source, such as a fork.
   Digest digest = {};
+  uint32_t number = 0;  // Its place in PiecesOf.
 };
 // Returns the pieces in the order that numbers them. That order is
 // shuffled, except that the parts of a file that streams stay together.

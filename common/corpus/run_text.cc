@@ -234,10 +234,10 @@ class RecipeMaker {
     std::erase_if(
         pieces, [&](const TextPiece& piece) { return piece.source != index; });
     BlockCache cache;
-    SourceReader reader(
-        source, &cache, [&](uint32_t file, uint64_t offset, uint64_t bytes) {
-          return ReadLocalSource(fs_, source, root, file, offset, bytes);
-        });
+    const auto open = [&](uint32_t file) {
+      return OpenLocalFile(fs_, source, root, file);
+    };
+    SourceReader reader(source, &cache, {.open = open});
     ASSIGN_OR_RETURN(
         const auto tokenizer,
         OpenTokenizerFiles(request_.tokenizer, source.spec.special_tokens));
@@ -362,11 +362,9 @@ absl::Status CheckLocalText(FileSystem* fs, const RunText& text) {
   for (size_t i = 0; i < text.roots.size(); ++i) {
     const RecipeSource& source = text.present[i];
     if (!source.hub.empty()) continue;
-    uint64_t bytes = 0;
-    for (const RecipeFile& file : source.files) bytes += file.bytes;
-    for (const uint64_t offset : {uint64_t{0}, bytes - 1})
-      RETURN_IF_ERROR(
-          ReadLocalSource(fs, source, text.roots[i], 0, offset, 1).status());
+    const auto last = static_cast<uint32_t>(source.files.size() - 1);
+    for (const uint32_t file : {uint32_t{0}, last})
+      RETURN_IF_ERROR(OpenLocalFile(fs, source, text.roots[i], file).status());
   }
   return absl::OkStatus();
 }

@@ -17,7 +17,7 @@ struct RunText {
   // The recipe as it is stored: without `skip_bad`, which a restart may change.
   std::string json;
   std::string sent_json;  // The recipe for workers.
-  // The sources as they lie now, and their directories, for ReadLocalSource.
+  // The sources as they lie now, and their directories, for OpenLocalFile.
   std::vector<RecipeSource> present;
   std::vector<std::string> roots;
   std::string locations;           // The content of kLocationsName.
@@ -45,7 +45,7 @@ struct RunTextRequest {
 absl::StatusOr<RunText> MakeRunText(FileSystem* fs,
                                     const RunTextRequest& request);
 
-// Reads the first and the last byte of each local source.
+// Checks the first and the last file of each local source.
 absl::Status CheckLocalText(FileSystem* fs, const RunText& text);
 
 absl::Status SaveRunText(FileSystem* fs, const RunText& text,

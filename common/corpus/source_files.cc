@@ -132,17 +132,36 @@ absl::StatusOr<RecipeSource> ListSplit(FileSystem* fs, DatasetView* hub,
   return source;
 }
 
-absl::Status AppendUnchanged(FileSystem* fs, const std::string& path,
-                             const RecipeFile& listed, uint64_t offset,
-                             uint64_t bytes, std::string& out) {
+absl::Status CheckUnchanged(FileSystem* fs, const std::string& path,
+                            const RecipeFile& listed) {
   ASSIGN_OR_RETURN(const auto file, fs->OpenForRead(path));
   ASSIGN_OR_RETURN(const uint64_t size, file->Size());
   ASSIGN_OR_RETURN(const uint64_t sample, SampleOf(*file));
   if (size != listed.bytes || sample != listed.sample)
     return absl::DataLossError(path + " has changed since the run began");
-  out.resize(out.size() + bytes);
-  return file->ReadAt(offset, absl::MakeSpan(out).last(bytes));
+  return absl::OkStatus();
 }
+
+// Opens its file again for each read.
+class ReopenedFile final : public ReadableFile {
+ public:
+  ReopenedFile(FileSystem* fs, std::string path, uint64_t size)
+      : fs_(fs), path_(std::move(path)), size_(size) {}
+
+  absl::Status ReadAt(uint64_t offset, absl::Span<char> out) const override {
+    ASSIGN_OR_RETURN(const auto file, fs_->OpenForRead(path_));
+    return file->ReadAt(offset, out);
+  }
+  absl::StatusOr<uint64_t> Size() const override { return size_; }
+  absl::StatusOr<absl::Span<const char>> Map() override {
+    return absl::UnimplementedError(path_ + " cannot be mapped");
+  }
+
+ private:
+  FileSystem* const fs_;
+  const std::string path_;
+  const uint64_t size_;
+};
 
 }  // namespace
 
@@ -205,30 +224,18 @@ void NotePoorPieces(const RecipeSource& source, uint64_t block_bytes,
   }
 }
 
-absl::StatusOr<std::string> ReadLocalSource(FileSystem* fs,
-                                            const RecipeSource& source,
-                                            const std::string& root,
-                                            uint32_t file, uint64_t offset,
-                                            uint64_t bytes) {
-  std::string out;
-  for (; out.size() < bytes; ++file) {
-    if (!source.hub.empty() || file >= source.files.size())
-      return absl::OutOfRangeError("the run's text has no such bytes");
-    const RecipeFile& listed = source.files[file];
-    if (offset >= listed.bytes) {
-      offset -= listed.bytes;
-      continue;
-    }
-    const absl::Status read = AppendUnchanged(
-        fs, JoinPath(root, listed.name), listed, offset,
-        std::min(bytes - out.size(), listed.bytes - offset), out);
-    if (!read.ok()) {
-      return absl::DataLossError(absl::StrCat(
-          read.message(), "; put the original back on the coordinator"));
-    }
-    offset = 0;
+absl::StatusOr<std::unique_ptr<ReadableFile>> OpenLocalFile(
+    FileSystem* fs, const RecipeSource& source, const std::string& root,
+    uint32_t file) {
+  if (!source.hub.empty() || file >= source.files.size())
+    return absl::OutOfRangeError("the coordinator has no such file of text");
+  const RecipeFile& listed = source.files[file];
+  const std::string path = JoinPath(root, listed.name);
+  if (const absl::Status same = CheckUnchanged(fs, path, listed); !same.ok()) {
+    return absl::DataLossError(absl::StrCat(
+        same.message(), "; put the original back on the coordinator"));
   }
-  return out;
+  return std::make_unique<ReopenedFile>(fs, path, listed.bytes);
 }
 
 }  // namespace diloco

@@ -4,6 +4,7 @@
 #define COMMON_CORPUS_SOURCE_FILES_H_
 
 #include <functional>
+#include <memory>
 #include <optional>
 #include <string>
 
@@ -37,13 +38,12 @@ std::string RootOfSource(const std::string& path, bool directory);
 void NotePoorPieces(const RecipeSource& source, uint64_t block_bytes,
                     const TextNote& note);
 
-// Implements ReadSource. Returns DATA_LOSS for a file that is missing or has
-// changed, and OUT_OF_RANGE for bytes that are not the source's.
-absl::StatusOr<std::string> ReadLocalSource(FileSystem* fs,
-                                            const RecipeSource& source,
-                                            const std::string& root,
-                                            uint32_t file, uint64_t offset,
-                                            uint64_t bytes);
+// Opens a file of a local source. Returns DATA_LOSS if it is missing or has
+// changed, and OUT_OF_RANGE if the source has no such file. The result holds no
+// descriptor, so any number of files can be open.
+absl::StatusOr<std::unique_ptr<ReadableFile>> OpenLocalFile(
+    FileSystem* fs, const RecipeSource& source, const std::string& root,
+    uint32_t file);
 
 }  // namespace diloco
 

@@ -1,28 +1,53 @@
 #include "common/corpus/source_reader.h"
 
-#include <algorithm>
 #include <utility>
 
 #include "common/base/status_macros.h"
+#include "common/corpus/text_pages.h"
 #include "common/hub/hub_file.h"
 #include "common/hub/hub_listing.h"
 
 namespace diloco {
 namespace {
 
-// A worker continues eight files, and meanwhile begins short visits of others.
-constexpr size_t kOpenStreams = 32;
 // A CDN answers late, but sends fast.
 constexpr uint64_t kBlocksFromHub = 4;
 
+absl::Status TextHasMoved() {
+  return absl::CancelledError("the text has moved");
+}
+
 }  // namespace
 
+absl::StatusOr<DocumentReader> OpenDocuments(const RecipeSource& source,
+                                             uint32_t file,
+                                             NamedFiles::Opener open) {
+  const RecipeFile& listed = source.files[file];
+  NamedFiles fs;
+  fs.Add(listed.name, std::move(open));
+  TextOptions options = TextOptionsOf(source.spec);
+  options.small_reads =
+      source.small_reads && listed.parts > 1 && listed.compressed();
+  return DocumentReader::Open(&fs, listed.name, options);
+}
+
+uint64_t StartOfPart(const RecipeFile& file, uint32_t part) {
+  return file.bytes * part / file.parts;
+}
+
+absl::Status SelectPart(DocumentReader& reader, const RecipeFile& file,
+                        uint32_t part) {
+  if (file.parts == 1) return absl::OkStatus();
+  return reader.Select(StartOfPart(file, part), StartOfPart(file, part + 1),
+                       file.bytes);
+}
+
 SourceReader::SourceReader(const RecipeSource& source, BlockCache* cache,
-                           ReadSource read, RetryRead retry)
+                           LocalSource local, RetryRead retry)
     : source_(source),
       options_(TextOptionsOf(source.spec)),
       cache_(cache),
-      read_(std::move(read)),
+      local_(std::move(local)),
       retry_(std::move(retry)),
       location_{source.spec.name, source.hub} {}
 
@@ -47,20 +72,12 @@ absl::StatusOr<std::string> SourceReader::ReadRange(uint32_t file,
                                                     uint64_t offset,
                                                     uint64_t bytes,
                                                     HubRedirect& redirect) {
-  constexpr uint64_t kSlice = 256 << 10;  // A failure loses no more than this.
   std::string range;
   const auto resume = [&]() -> absl::Status {
     ASSIGN_OR_RETURN(const std::optional<HubFile> hub, FindOnHub(file));
-    if (hub.has_value())
-      return HubGetRange(UrlPathOf(hub->dataset, hub->name), offset, bytes,
-                         redirect, range);
-    while (range.size() < bytes) {
-      ASSIGN_OR_RETURN(const std::string more,
-                       read_(file, offset + range.size(),
-                             std::min(kSlice, bytes - range.size())));
-      range += more;
-    }
-    return absl::OkStatus();
+    if (!hub.has_value()) return TextHasMoved();
+    return HubGetRange(UrlPathOf(hub->dataset, hub->name), offset, bytes,
+                       redirect, range);
   };
   RETURN_IF_ERROR(retry_(source_.spec.name, source_.files[file].name, resume));
   return range;
@@ -76,7 +93,11 @@ absl::StatusOr<NamedFiles::Opener> SourceReader::Fetch(uint32_t index) {
     return absl::OkStatus();
   };
   ASSIGN_OR_RETURN(const std::optional<HubFile> hub, FindOnHub(index));
-  if (hub.has_value() && file.parts == 1)
+  if (!hub.has_value()) {
+    if (local_.open == nullptr) return TextHasMoved();
+    return [this, index] { return local_.open(index); };
+  }
+  if (file.parts == 1)
     RETURN_IF_ERROR(retry_(source_.spec.name, file.name, borrow));
   if (copy != nullptr)
     return [copy] { return FileSystem::Posix()->OpenForRead(copy->path()); };
@@ -84,9 +105,9 @@ absl::StatusOr<NamedFiles::Opener> SourceReader::Fetch(uint32_t index) {
                          uint64_t offset, uint64_t bytes) {
     return ReadRange(index, offset, bytes, *redirect);
   };
-  return [this, fetch, &file, ahead = hub.has_value() ? kBlocksFromHub : 1] {
+  return [this, fetch, &file] {
     return cache_->Open(JoinPath(source_.spec.name, file.name), file.bytes,
-                        ahead, fetch);
+                        kBlocksFromHub, fetch);
   };
 }
 
@@ -116,12 +137,7 @@ absl::StatusOr<DocumentReader> SourceReader::OpenPart(uint32_t file,
     }
   }
   ASSIGN_OR_RETURN(NamedFiles::Opener open, Fetch(file));
-  NamedFiles fs;
-  fs.Add(source_.files[file].name, std::move(open));
-  TextOptions options = options_;
-  options.small_reads = source_.small_reads && source_.files[file].parts > 1 &&
-                        source_.files[file].compressed();
-  return DocumentReader::Open(&fs, source_.files[file].name, options);
+  return OpenDocuments(source_, file, std::move(open));
 }
 
 absl::Status SourceReader::EncodePart(uint32_t index, uint32_t part,
@@ -129,11 +145,7 @@ absl::Status SourceReader::EncodePart(uint32_t index, uint32_t part,
                                       DocumentEncoder::Take take) {
   const RecipeFile& file = source_.files[index];
   ASSIGN_OR_RETURN(DocumentReader reader, OpenPart(index, part));
-  if (file.parts > 1) {
-    RETURN_IF_ERROR(reader.Select(file.bytes * part / file.parts,
-                                  file.bytes * (part + 1) / file.parts,
-                                  file.bytes));
-  }
+  RETURN_IF_ERROR(SelectPart(reader, file, part));
   RETURN_IF_ERROR(encoder.EncodeAll(reader, take));
   if (!reader.streams() || part + 1 == file.parts) return absl::OkStatus();
   MutexLock lock(&mu_);
@@ -142,45 +154,37 @@ absl::Status SourceReader::EncodePart(uint32_t index, uint32_t part,
   return absl::OkStatus();
 }
 
-// The coordinator sends small files together, which saves their round trips.
-absl::Status SourceReader::EncodeGroup(const TextPiece& piece,
-                                       DocumentEncoder& encoder,
-                                       DocumentEncoder::Take take) {
-  const auto files =
-      absl::MakeConstSpan(source_.files).subspan(piece.file, piece.files);
-  ASSIGN_OR_RETURN(const std::optional<HubFile> hub, FindOnHub(piece.file));
-  std::string all;
-  if (!hub.has_value()) {
-    uint64_t bytes = 0;
-    for (const RecipeFile& file : files) bytes += file.bytes;
-    HubRedirect none;
-    ASSIGN_OR_RETURN(all, ReadRange(piece.file, 0, bytes, none));
-  }
-  absl::string_view rest = all;
-  absl::StatusOr<bool> more = true;
-  const auto pass = [&](const EncodedDocument& document) {
-    return more = take(document);
+absl::StatusOr<std::string> SourceReader::FetchPage(const TextPiece& piece,
+                                                    uint32_t page) {
+  std::string frame;
+  const auto fetch = [&]() -> absl::Status {
+    ASSIGN_OR_RETURN(const std::optional<HubFile> hub, FindOnHub(piece.file));
+    if (hub.has_value()) return TextHasMoved();
+    ASSIGN_OR_RETURN(frame, local_.read_page(piece.number, page));
+    return absl::OkStatus();
   };
-  for (uint32_t i = 0; i < files.size() && more.value_or(false); ++i) {
-    if (hub.has_value()) {
-      RETURN_IF_ERROR(EncodePart(piece.file + i, 0, encoder, pass));
-      continue;
-    }
-    NamedFiles fs;
-    fs.AddContent(files[i].name, rest.substr(0, files[i].bytes));
-    rest.remove_prefix(files[i].bytes);
-    ASSIGN_OR_RETURN(DocumentReader reader,
-                     DocumentReader::Open(&fs, files[i].name, options_));
-    RETURN_IF_ERROR(encoder.EncodeAll(reader, pass));
+  while (frame.empty()) {
+    RETURN_IF_ERROR(
+        retry_(source_.spec.name, source_.files[piece.file].name, fetch));
   }
-  return absl::OkStatus();
+  return frame;
 }
 
 absl::Status SourceReader::Encode(const TextPiece& piece,
                                   DocumentEncoder& encoder,
                                   DocumentEncoder::Take take) {
-  return piece.files > 1 ? EncodeGroup(piece, encoder, take)
-                         : EncodePart(piece.file, piece.part, encoder, take);
+  ASSIGN_OR_RETURN(const std::optional<HubFile> hub, FindOnHub(piece.file));
+  if (!hub.has_value() && local_.read_page != nullptr) {
+    return EncodePages([&](uint32_t page) { return FetchPage(piece, page); },
+                       encoder, take);
+  }
+  absl::StatusOr<bool> more = true;
+  const auto pass = [&](const EncodedDocument& document) {
+    return more = take(document);
+  };
+  for (uint32_t i = 0; i < piece.files && more.value_or(false); ++i)
+    RETURN_IF_ERROR(EncodePart(piece.file + i, piece.part, encoder, pass));
+  return absl::OkStatus();
 }
 
 }  // namespace diloco

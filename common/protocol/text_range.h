@@ -9,10 +9,11 @@ namespace diloco {
 
 struct TextRange {
   std::string name = "";  // The recipe or a tokenizer's file, or else empty.
-  uint32_t source = 0;
-  uint32_t file = 0;
+  // Without a name, the range lies in a page (common/corpus/text_pages.h).
+  uint32_t piece = 0;
+  uint32_t page = 0;
   uint64_t offset = 0;
-  uint64_t bytes = UINT64_MAX;  // A named file may end sooner.
+  uint64_t bytes = UINT64_MAX;  // The file or the page may end sooner.
 };
 
 }  // namespace diloco

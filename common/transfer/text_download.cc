@@ -39,14 +39,13 @@ absl::StatusOr<std::string> DownloadText(Transport* transport,
     answered = !range.received.empty();
     return absl::OkStatus();
   };
-  // The length of a named file is unknown, so nothing is requested ahead.
-  const size_t at_once = request.name().empty() ? kMaxConnections : 1;
   RangeMover mover(&transfer, fetch, append);
   for (int fruitless = 0;;) {
     const size_t before = text.size();
     absl::Status status = transport->Connect(options.control_deadline,
                                              {&cancel, options.shutdown});
-    if (status.ok()) status = mover.Run(before, at_once);
+    // The length is unknown, so nothing is requested ahead.
+    if (status.ok()) status = mover.Run(before, /*at_once=*/1);
     if (status.ok() || (answered && absl::IsOutOfRange(status))) return text;
     if (absl::IsDeadlineExceeded(status)) transport->Renew();
     fruitless = text.size() > before ? 0 : fruitless + 1;

@@ -47,7 +47,7 @@ DILOCO_FIELDS(OfferedPart, (digest, CALLED, "digest of a part"), norm);
 DILOCO_FIELDS(DataRange, file, epoch, first, count);
 DILOCO_FIELDS(DataGrant, first, ranges);
 DILOCO_FIELDS(TextShard, piece, tokens, fingerprint);
-DILOCO_FIELDS(TextRange, name, source, file, offset, bytes);
+DILOCO_FIELDS(TextRange, name, piece, page, offset, bytes);
 DILOCO_FIELDS(StageSource, name, weight, id, sequences, files);
 DILOCO_FIELDS(DataStage, begin, seq_len, seed, sources, exact);
 template <typename Message>

@@ -45,10 +45,10 @@ std::string ReadingText(const RunConfig& config) {
 // Equal sites still differ a little in speed, and so need more rounds.
 constexpr double kMoreRounds = 1.25;
 
-// Sites fetch local text from the coordinator in whole blocks around each
-// piece. Each thread of a site may therefore fetch all of a small text.
+// Sites fetch the pieces of a local text, and a few that they never train on.
+// A piece travels compressed, and so is seldom larger than in its file.
 double ServedTextBytes(const RunConfig& config, uint32_t workers) {
-  constexpr double kPiecesAhead = 16, kMostThreads = 8, kBlockBytes = 1 << 20;
+  constexpr double kPiecesAhead = 16;
   if (config.data.text == nullptr || config.data.files == nullptr) return 0;
   double bytes = 0;
   for (const RecipeSource& source : config.data.text->recipe.sources) {
@@ -58,8 +58,8 @@ double ServedTextBytes(const RunConfig& config, uint32_t workers) {
   const double passes = kMoreRounds * PassesOverCorpus(config);
   const auto pieces = static_cast<double>(config.data.files->size());
   const double fetched = passes * pieces + kPiecesAhead * workers;
-  return std::min(fetched * (bytes / pieces + 2 * kBlockBytes),
-                  workers * bytes * (kMostThreads + std::ceil(passes)));
+  return std::min(fetched * bytes / pieces,
+                  workers * bytes * std::ceil(passes));
 }
 
 absl::Status PrintNeeds(const RunConfig& config, PlanInput input,

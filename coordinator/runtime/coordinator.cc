@@ -155,9 +155,10 @@ class CoordinatorImpl final : public Coordinator {
   }
   absl::StatusOr<std::string> ReadText(const std::string& session,
                                        const TextRange& range) override {
-    if (range.name.empty())
-      RETURN_IF_ERROR(sessions_.AskCaller(session, fencing()).status());
-    return text_.Read(range);
+    if (!range.name.empty()) return text_.Read("", range);
+    ASSIGN_OR_RETURN(const std::string worker,
+                     sessions_.AskCaller(session, fencing()));
+    return text_.Read(worker, range);
   }
   absl::StatusOr<VersionSource> DescribeVersion(
       std::optional<ModelName> name) override {

@@ -1,6 +1,12 @@
 #include "coordinator/runtime/served_text.h"
 
+#include <algorithm>
+
+#include "common/base/logging.h"
+#include "common/base/resources.h"
 #include "common/base/status_macros.h"
+#include "common/base/utf8.h"
+#include "common/corpus/piece_server.h"
 #include "common/corpus/run_text.h"
 #include "common/model/byte_tokenizer.h"
 #include "common/model/tensor_file.h"
@@ -44,7 +50,26 @@ absl::StatusOr<absl::string_view> ServedText::NamedFile(
   return file->second;
 }
 
-absl::StatusOr<std::string> ServedText::Read(const TextRange& range) {
+PieceServer& ServedText::Pieces() {
+  constexpr uint64_t kReaderBytes = 8 << 20;  // With buffers and a cached page.
+  MutexLock lock(&mu_);
+  if (pieces_ != nullptr) return *pieces_;
+  PieceServer::Options options;
+  options.open = [this](uint32_t source, uint32_t file) {
+    return OpenLocalFile(options_.fs, options_.text->present[source],
+                         options_.text->roots[source], file);
+  };
+  options.note = [](const std::string& note) {
+    DILOCO_LOG(WARNING) << "data.text: " << Printable(WithTextKeys(note));
+  };
+  options.max_readers =
+      std::clamp<uint64_t>(UsableMemoryBytes() / 4 / kReaderBytes, 128, 4096);
+  pieces_ = std::make_shared<PieceServer>(options_.text->recipe, options);
+  return *pieces_;
+}
+
+absl::StatusOr<std::string> ServedText::Read(const std::string& worker,
+                                             const TextRange& range) {
   if (range.name == kDocumentEndName &&
       options_.fs->Exists(JoinPath(options_.state_dir, kTextDefaultsMark)))
     return range.offset > 0 ? "" : absl::StrCat(options_.settings.document_end);
@@ -59,12 +84,9 @@ absl::StatusOr<std::string> ServedText::Read(const TextRange& range) {
     ASSIGN_OR_RETURN(const absl::string_view content, NamedFile(range.name));
     return std::string(absl::ClippedSubstr(content, range.offset, range.bytes));
   }
-  const RunText* const text = options_.text.get();
-  if (text == nullptr || range.source >= text->roots.size())
+  if (options_.text == nullptr || options_.text->roots.empty())
     return absl::OutOfRangeError("the run has no such text");
-  return ReadLocalSource(options_.fs, text->present[range.source],
-                         text->roots[range.source], range.file, range.offset,
-                         range.bytes);
+  return Pieces().Read(worker, range);
 }
 
 }  // namespace diloco

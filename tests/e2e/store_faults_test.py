@@ -12,6 +12,7 @@ import first_run
 import harness
 import journal
 import store_run
+import unused_columns
 from hanging_disk import HangingDisk
 from leased_test import folded_windows
 from store_proxies import DROP, LOSE_REPLY, Balancer
@@ -39,11 +40,11 @@ class FastRun(StoreRun):
 
 
 class StoredTextRun(TextRun, StoreRun):
-    def __init__(self, server):
+    def __init__(self, server, front=False):
         text = {"data": {"text": "corpus"}, "train": {"batch_tokens": 512}}
         small = {"model": {"hidden": 32, "ffn": 64}}
         change = first_run.text_settings(text | small | takeover_after(2))
-        StoreRun.__init__(self, server, rounds=harness.ENDLESS, change=change)
+        StoreRun.__init__(self, server, front, rounds=harness.ENDLESS, change=change)
 
 
 class Faults(store_run.StoreTest):
@@ -180,6 +181,17 @@ class Faults(store_run.StoreTest):
             run.wait(lambda: run.page("/leaderz")[0] == 200, "it serves again", pause=0.5)
             self.assertEqual(run.ctl("invite", "site").returncode, 0)
             self.assertEqual(run.status()["fencing"]["epoch"], 1)
+
+    def test_no_other_column_of_a_text_reaches_the_store(self):
+        with StoredTextRun(self.server, front=True) as run:
+            bodies = []
+            run.front.rule = lambda request: bodies.append(request.body)
+            unused_columns.write_marked_texts(run)
+            run.start_all()
+            run.wait_epoch(1)
+            run.train(2)
+            self.assertTrue(any(bodies))
+            self.assertFalse(any(map(unused_columns.has_marker, bodies)))
 
     def test_a_standby_continues_the_epoch_of_a_text(self):
         with StoredTextRun(self.server) as run:

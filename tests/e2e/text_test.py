@@ -16,6 +16,7 @@ import first_run
 import harness
 import journal
 import mock_hub
+import unused_columns
 from leased_test import folded_windows
 from security_test import SecureCluster
 from text_run import TextRun, check_first_epoch, documents, json_lines, lines_of
@@ -134,6 +135,23 @@ class Text(unittest.TestCase):
                 self.assertTrue(held)
                 self.assertTrue({*first, *second} == set(texts[:count]) - held)
 
+    def test_no_other_column_leaves_the_coordinator(self):
+        with TextRun(workers=1) as run, unused_columns.Recorder(run.port) as wire:
+            unused_columns.write_marked_texts(run)
+            run.start_coordinator()
+            run.start_worker(0, change={"coordinator": wire.address})
+            run.wait_epoch(1)
+            run.train(2)
+            run.workers.pop(0).terminate()
+            run.coordinator.terminate()
+            run.ctl("backup", run.path("state"), "--out", run.path("copy")).check_returncode()
+            received = wire.received()
+            for name in unused_columns.FORMATS:
+                self.assertTrue(documents(f"in-{name}", 80)[-1].encode() in received, name)
+            self.assertFalse(unused_columns.has_marker(received))
+            for name in ("scratch-0", "state", "copy"):
+                self.assertEqual(unused_columns.marked_files(run.path(name)), [])
+
     def test_validation_has_all_parts_of_long_documents(self):
         with TextRun(change={"eval": {"tokens": 6400}}) as run:
             texts = (f"{i} {'h' * 300}{'b' * 2700}" for i in range(800))
@@ -203,6 +221,7 @@ class Text(unittest.TestCase):
             run.write("corpus/a.jsonl", json_lines([*documents("a", 900), 5, "last"]))
             run.start_all()
             self.assertRegex(run.finding(), "a.jsonl.*skip_bad.*restart")
+            self.assertRegex(run.coordinator.log(), "a.jsonl.*: text: not a string")
             run.workers[0].terminate()
             run.coordinator.terminate()
             run.settings["data"]["text"] = "{path: corpus, skip_bad: true}"

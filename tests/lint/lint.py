@@ -47,7 +47,7 @@ MAY_INCLUDE = {
     "common/tokenizer/sentencepiece": [],
     "common/text": BELOW_TEXT + ["common/tokenizer", "common/text/arrow"],
     "common/text/arrow": [],
-    "common/corpus": BELOW_TEXT + ["common/tokenizer", "common/text"],
+    "common/corpus": BELOW_TEXT + ["common/tokenizer", "common/text", "common/protocol"],
     "common/protocol": ["common/base", "common/io", "common/data", "common/tensor",
                         "common/config"],
     "common/wire": ["common/base", "common/io", "common/data", "common/tensor",

@@ -2,7 +2,9 @@
 
 #include <cmath>
 
+#include "common/corpus/piece_server.h"
 #include "common/corpus/run_tokenizer.h"
+#include "common/io/memory_file.h"
 #include "tests/sim/plan.h"
 #include "worker/simulate/stream.h"
 
@@ -77,17 +79,20 @@ absl::StatusOr<std::string> SimText::Read(FiberWorld& world, int worker,
                                           const TextRange& range) const {
   if (range.name == kRecipeName) return RecipeToJson(recipe_);
   if (!range.name.empty()) return absl::NotFoundError(range.name);
+  const uint32_t text = PiecesOf(recipe_).at(range.piece).source;
   for (const Trouble& trouble : troubles_) {
-    if (trouble.source != range.source ||
+    if (trouble.source != text ||
         (trouble.worker >= 0 && trouble.worker != worker) ||
         world.Now() < trouble.from || world.Now() >= trouble.until)
       continue;
     world.Sleep(trouble.delay);
     if (!trouble.status.ok()) return trouble.status;
   }
-  return contents_.at(range.source)
-      .at(range.file)
-      .substr(range.offset, range.bytes);
+  PieceServer::Options options;
+  options.open = [this](uint32_t source, uint32_t file) {
+    return std::make_unique<MemoryFile>(contents_[source][file]);
+  };
+  return PieceServer(recipe_, options).Read("", range);
 }
 
 std::string MissedShare(const Policy& policy, const State& state) {

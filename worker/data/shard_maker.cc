@@ -8,6 +8,7 @@
 #include "common/base/status_macros.h"
 #include "common/base/utf8.h"
 #include "common/corpus/text_defaults.h"
+#include "common/corpus/text_pages.h"
 #include "common/data/fingerprint.h"
 
 namespace diloco {
@@ -58,6 +59,9 @@ absl::StatusOr<std::unique_ptr<ShardMaker>> ShardMaker::Create(
         "the coordinator has no recipe for its tokenizer; restart it");
   std::unique_ptr<ShardMaker> maker(
       new ShardMaker(fs, std::move(dir), *std::move(inputs.recipe)));
+  const auto read_page = [read](uint32_t piece, uint32_t page) {
+    return read({.piece = piece, .page = page, .bytes = kMaxTextFrameBytes});
+  };
   std::map<bool, std::shared_ptr<const Tokenizer>> tokenizers;
   for (uint32_t i = 0; i < maker->recipe_.sources.size(); ++i) {
     const RecipeSource& listed = maker->recipe_.sources[i];
@@ -80,11 +84,7 @@ absl::StatusOr<std::unique_ptr<ShardMaker>> ShardMaker::Create(
       DILOCO_LOG(WARNING) << Printable(WithTextKeys(note));
     };
     source.reader = std::make_unique<SourceReader>(
-        listed, &maker->cache_,
-        [read, i](uint32_t file, uint64_t offset, uint64_t bytes) {
-          return read({"", i, file, offset, bytes});
-        },
-        retry);
+        listed, &maker->cache_, LocalSource{.read_page = read_page}, retry);
     DILOCO_LOG(INFO) << "reading text=" << QuoteText(listed.spec.name) << " "
                      << DescribeReading(listed.spec);
   }

@@ -241,9 +241,6 @@ absl::StatusOr<std::string> CoordinatorClient::ReadText(
   absl::StatusOr<std::string> text =
       DownloadText(duplex_.get(), std::move(options), request, cancel);
   RETURN_IF_ERROR(Named(text.status()));
-  if (range.name.empty() && text->size() != range.bytes)
-    return Named(absl::DataLossError(
-        "the text has another length than the recipe says"));
   return text;
 }
 

@@ -159,15 +159,15 @@ TEST_CASE("the first bytes of a file tell how it stores its text") {
 TEST_CASE_METHOD(Corpus, "only the unchanged files of a recipe are served") {
   const RunText text = Make();
   const RecipeSource& source = text.recipe.sources[0];
-  const auto read = [&](uint32_t file, uint64_t offset) {
-    return ReadLocalSource(fs, source, text.roots[0], file, offset, 11);
+  const auto open = [&](uint32_t file) {
+    return OpenLocalFile(fs, source, text.roots[0], file);
   };
-  CHECK(read(0, source.files[0].bytes - 3).value() == "0\n\ndocument");
-  CHECK(absl::IsOutOfRange(read(30, 0).status()));
-  CHECK(absl::IsOutOfRange(read(0, UINT64_MAX).status()));
+  std::string start(10, '\0');
+  CHECK(open(3).value()->ReadAt(0, absl::MakeSpan(start)).ok());
+  CHECK(start == "document 0");
+  CHECK(absl::IsOutOfRange(open(30).status()));
   Put("corpus/103.txt", std::string(source.files[3].bytes, 'x'));
-  CHECK(
-      absl::StrContains(read(3, 0).status().message(), "103.txt has changed"));
+  CHECK(absl::StrContains(open(3).status().message(), "103.txt has changed"));
 }
 
 TEST_CASE_METHOD(

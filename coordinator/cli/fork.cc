@@ -1,5 +1,6 @@
 // `dilococtl fork`: a new run from theta and momentum of another one.
 #include <algorithm>
+#include <array>
 #include <cstdio>
 #include <set>
 #include <string>
@@ -67,12 +68,16 @@ absl::StatusOr<ForkRequest> RequestOf(const Invocation& invocation) {
   }
   ForkRequest request;
   request.restart_schedule = invocation.Has("restart-schedule");
-  if (invocation.Has("cooldown") && request.restart_schedule) {
+  request.keep_rate = invocation.Has("keep-rate");
+  const auto schedules = std::ranges::count(
+      std::array{invocation.Has("cooldown"), request.restart_schedule,
+                 request.keep_rate},
+      true);
+  if (schedules > 1) {
     return absl::InvalidArgumentError(
-        "choose one of --cooldown and --restart-schedule");
+        "choose one of --cooldown, --keep-rate and --restart-schedule");
   }
-  request.continues = invocation.Has("continue") || request.restart_schedule ||
-                      invocation.Has("cooldown");
+  request.continues = invocation.Has("continue") || schedules > 0;
   request.by = WhoAsks();
   return request;
 }
@@ -287,6 +292,8 @@ CommandSpec ForkCommand() {
       {"continue", "", "keep the tokens, schedule, data position and workers"},
       {"cooldown", "N", "continue, and decay over N tokens or \"N steps\""},
       {"restart-schedule", "", "continue with a new warm-up and decay"},
+      {"keep-rate", "",
+       "continue, and train added tokens at the version's rate"},
       {"dry-run", "", kDryRunHelp}};
   command.details =
       "Copies the global model and outer state into the state.dir of FILE,\n"

@@ -69,6 +69,7 @@ absl::Status RunSet(const Invocation& invocation) {
   }
   v1::ChangeSettingsRequest request;
   request.set_restart_schedule(invocation.Has("restart-schedule"));
+  request.set_keep_rate(invocation.Has("keep-rate"));
   for (size_t i = 0; i < words.size(); i += 2) {
     v1::SettingValue* value = request.add_values();
     value->set_key(words[i]);
@@ -91,15 +92,18 @@ CommandSpec SetCommand() {
   command.flags = {
       {"list", "", "list the changeable keys, values and bounds"},
       {"restart-schedule", "", "warm up and decay again, up to train.tokens"},
+      {"keep-rate", "",
+       "extend the run at its current rate, even the final one"},
       {"dry-run", "", kDryRunHelp},
       {"reason", "TEXT", "note to record in the journal"}};
   command.details =
       "Takes run-file keys and values. Most apply from the next round, and\n"
       "some immediately. Changes survive restarts and take precedence over an\n"
-      "unchanged run file. Raising train.tokens reopens a finished run. Set\n"
-      "keys that depend on each other in one call.\n";
+      "unchanged run file. Raising train.tokens reopens a finished run, and\n"
+      "warms the rate up again if it is below its peak. Set keys that depend\n"
+      "on each other in one call.\n";
   command.example =
-      "  dilococtl set train.tokens 5M --restart-schedule --dry-run\n"
+      "  dilococtl set train.tokens 5M --dry-run\n"
       "  dilococtl set sync.interval 100 --reason \"slow link\"\n"
       "  dilococtl set sync.rounds_first 0 sync.interval_first 0\n"
       "  dilococtl set --list\n";

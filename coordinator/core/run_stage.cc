@@ -21,7 +21,7 @@ constexpr double kNoRate = 1e-6;
 // A smaller share of the schedule is not worth a word.
 constexpr double kNotableShare = 0.05;
 constexpr char kRestartAdvice[] =
-    "add --restart-schedule for a new warm-up and decay";
+    "--restart-schedule begins a new warm-up and decay";
 
 // A key that the run does not have counts as 0.
 double NumberOf(const SettingValues& values, const std::string& key) {
@@ -37,7 +37,7 @@ TrainSettings TrainOf(const SettingValues& values) {
   train.tokens = static_cast<uint64_t>(NumberOf(values, "train.tokens"));
   train.lr = NumberOf(values, kRateKey);
   train.warmup_tokens =
-      static_cast<uint64_t>(NumberOf(values, "train.schedule.warmup_tokens"));
+      static_cast<uint64_t>(NumberOf(values, kWarmupTokensKey));
   train.decay_share = NumberOf(values, "train.schedule.decay_share");
   train.min_lr = NumberOf(values, "train.schedule.min_lr");
   const auto shape = values.find("train.schedule.shape");
@@ -132,6 +132,53 @@ RunStage StageOf(SettingValues created, const State& state) {
 SettingValues UndoneByRestart(const State& state) {
   SettingValues values = state.settings.before_cooldown;
   values.erase("train.tokens");
+  return values;
+}
+
+bool NeedsNewSchedule(const RunStage& stage, uint64_t end_tokens) {
+  Schedule held = stage.schedule;
+  if (end_tokens <= std::max(held.end_tokens, held.tokens) ||
+      held.progress == 0)
+    return false;
+  held.end_tokens = end_tokens;
+  const auto length = static_cast<double>(end_tokens - held.begin_tokens);
+  held.held_until_tokens =
+      std::max(held.tokens, held.begin_tokens +
+                                static_cast<uint64_t>(held.progress * length));
+  // The rate of a Python loop is not known here.
+  return IsHeld(held) &&
+         (stage.rate() == 0 || kJumpFactor * held.rate < stage.rate());
+}
+
+uint64_t ShortWarmup(uint64_t tokens, uint64_t step_tokens) {
+  return std::min(tokens / 20, 200 * step_tokens);
+}
+
+SettingValues FittedToExtension(const RunStage& stage,
+                                const SettingValues& longer, uint32_t workers) {
+  constexpr char kOuterDecayKey[] = "outer.schedule.decay_rounds";
+  constexpr double kMaxOuterDecay = 1'000'000;
+  const TrainSettings train = TrainOf(longer);
+  SettingValues values;
+  if (longer.contains(kWarmupTokensKey)) {
+    const uint64_t added = train.tokens - stage.schedule.tokens;
+    const auto batch =
+        static_cast<uint64_t>(NumberOf(longer, "train.batch_tokens"));
+    uint64_t warmup = ShortWarmup(added, batch * workers);
+    if (train.schedule == ScheduleShape::kWsd) {
+      const double stable =
+          (1 - train.decay_share) * static_cast<double>(added);
+      warmup = std::min(warmup, static_cast<uint64_t>(stable));
+    }
+    values[kWarmupTokensKey] = absl::StrCat(warmup);
+  }
+  const double rounds = NumberOf(longer, kOuterDecayKey);
+  if (rounds > 0 && rounds < kMaxOuterDecay) {
+    const double growth = static_cast<double>(train.tokens) /
+                          static_cast<double>(stage.schedule.end_tokens);
+    values[kOuterDecayKey] =
+        absl::StrCat(std::llround(std::min(kMaxOuterDecay, rounds * growth)));
+  }
   return values;
 }
 

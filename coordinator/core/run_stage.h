@@ -48,6 +48,20 @@ Schedule ScheduleOf(const SettingValues& values, const State& state);
 // Returns what a new schedule takes back of a cooldown, by key.
 SettingValues UndoneByRestart(const State& state);
 
+inline constexpr char kWarmupTokensKey[] = "train.schedule.warmup_tokens";
+
+// Returns whether moving the run's end to `end_tokens` needs a new schedule.
+// Progress never goes back, so the rate would otherwise stay below its peak.
+bool NeedsNewSchedule(const RunStage& stage, uint64_t end_tokens);
+// Returns the length of the warm-up with which an extension of `tokens` begins.
+// `step_tokens` are those of one step of all workers.
+uint64_t ShortWarmup(uint64_t tokens, uint64_t step_tokens);
+// Returns the values that fit a schedule to an extension of the run: a short
+// warm-up, and an outer decay that grows with the run. `longer` has the
+// settings of the extended run.
+SettingValues FittedToExtension(const RunStage& stage,
+                                const SettingValues& longer, uint32_t workers);
+
 struct ScheduleChange {
   Schedule schedule;
   std::vector<std::string> warnings = {};

@@ -163,7 +163,7 @@ struct SettingsChange {
   uint64_t decay_tokens = 0;  // 0: none.
   std::string by;
   std::string reason;
-  bool restart_schedule = false;
+  NewSchedule schedule = NewSchedule::kIfNeeded;
   bool dry_run = false;  // Nothing is changed.
 };
 

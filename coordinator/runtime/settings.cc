@@ -109,9 +109,11 @@ absl::StatusOr<PlannedEdits> Settings::PlanEdits(
     const State& state, const SettingValues& edits) const {
   ASSIGN_OR_RETURN(
       const SettingsEvent event,
-      Plan(state,
-           in_force_->policy.interval_auto ? WithDerived(state, edits) : edits,
-           "the edited run file", "accepted at the start"));
+      PlanChange(
+          state,
+          in_force_->policy.interval_auto ? WithDerived(state, edits) : edits,
+          "the edited run file", "accepted at the start",
+          NewSchedule::kIfNeeded));
   const auto change = Preview(state, event, edits.contains(kRateKey));
   RETURN_IF_ERROR(
       WithContext(change.status(), "the run file's edits must be undone"));
@@ -141,6 +143,13 @@ void Settings::Follow(const State& state) {
   // Workers need the length of the schedule.
   uint64_t& tokens = view->run.train.tokens;
   tokens -= std::min(tokens, state.settings.schedule_from);
+  // A Python loop's own schedule may have no warm-up to begin again with.
+  if (state.settings.schedule_from > 0 && view->run.model.HasOwnLoop()) {
+    view->run.train.warmup_tokens = ShortWarmup(
+        tokens,
+        view->policy.batch_tokens *
+            std::max(view->policy.expected_workers, view->policy.wait_for));
+  }
   in_force_ = std::make_shared<SettingsView>(*std::move(view));
 }
 
@@ -230,6 +239,29 @@ absl::StatusOr<SettingsEvent> Settings::Plan(const State& state,
   }
   if (!event.changes.empty()) return event;
   return absl::AlreadyExistsError(same);
+}
+
+absl::StatusOr<SettingsEvent> Settings::PlanChange(const State& state,
+                                                   SettingValues values,
+                                                   const std::string& by,
+                                                   const std::string& reason,
+                                                   NewSchedule schedule) const {
+  ASSIGN_OR_RETURN(SettingsEvent event, Plan(state, values, by, reason,
+                                             schedule == NewSchedule::kAlways));
+  const RunStage stage = Stage(state);
+  if (schedule != NewSchedule::kIfNeeded ||
+      !NeedsNewSchedule(stage, event.train_tokens))
+    return event;
+  SettingValues changed = values;
+  changed.merge(UndoneByRestart(state));
+  changed.insert(state.settings.accepted.begin(),
+                 state.settings.accepted.end());
+  ASSIGN_OR_RETURN(const SettingsView longer, With(changed));
+  // The values that the operator has named come first.
+  values.merge(FittedToExtension(
+      stage, ParseSettings(longer.text),
+      std::max(longer.policy.expected_workers, longer.policy.wait_for)));
+  return Plan(state, values, by, reason, /*restart_schedule=*/true);
 }
 
 SettingValues Settings::WithDerived(const State& state,

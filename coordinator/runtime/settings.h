@@ -29,6 +29,9 @@ struct SettingsView {
   std::string text;  // Lines "key = value", canonical.
 };
 
+// Says whether a change begins a new learning-rate schedule.
+enum class NewSchedule { kIfNeeded, kAlways, kNever };
+
 // What the runtime needs to know of the run file, which it does not read.
 struct SettingsSource {
   // The run file's settings with other values for some keys; errors say what is
@@ -92,6 +95,13 @@ class Settings {
                                      const std::string& by,
                                      const std::string& reason,
                                      bool restart_schedule = false) const;
+  // Plans an operator's change. By default, one that extends the run begins a
+  // new schedule if the rate would otherwise stay below its peak.
+  absl::StatusOr<SettingsEvent> PlanChange(const State& state,
+                                           SettingValues values,
+                                           const std::string& by,
+                                           const std::string& reason,
+                                           NewSchedule schedule) const;
   // If `values` change the number of rounds, adds `auto` for each derived key
   // whose value nobody has overridden.
   SettingValues WithDerived(const State& state, SettingValues values) const;

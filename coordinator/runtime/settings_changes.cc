@@ -44,8 +44,9 @@ void SubmitSettingsChange(const Settings& settings, Sequencer& sequencer,
     values = *std::move(decay);
   }
   values = settings.WithDerived(state, std::move(values));
-  const absl::StatusOr<SettingsEvent> event = settings.Plan(
-      state, values, change.by, change.reason, change.restart_schedule);
+  const absl::StatusOr<SettingsEvent> event = settings.PlanChange(
+      state, values, change.by, change.reason,
+      change.decay_tokens > 0 ? NewSchedule::kNever : change.schedule);
   if (!event.ok()) return done(event.status());
   const auto schedule =
       settings.Preview(state, *event, values.contains(kRateKey));

@@ -104,7 +104,12 @@ absl::StatusOr<SettingsChange> DecodeSettingsChange(
   change.decay_tokens = request.decay_tokens();
   change.by = request.by().empty() ? peer : request.by();
   change.reason = request.reason();
-  change.restart_schedule = request.restart_schedule();
+  if (request.restart_schedule() && request.keep_rate()) {
+    return absl::InvalidArgumentError(
+        "choose one of --keep-rate and --restart-schedule");
+  }
+  if (request.restart_schedule()) change.schedule = NewSchedule::kAlways;
+  if (request.keep_rate()) change.schedule = NewSchedule::kNever;
   for (const v1::SettingValue& value : request.values()) {
     if (!change.values.emplace(value.key(), value.value()).second) {
       return absl::InvalidArgumentError(
@@ -128,11 +133,9 @@ void EncodeOutcome(const SettingsOutcome& changed, bool dry_run,
                         ? " at once"
                         : absl::StrCat(" from round ", changed.from_round));
   }
-  if (changed.restarts_schedule) {
+  if (changed.reopens) message += "; the run continues";
+  if (changed.restarts_schedule)
     message += "; a new learning-rate schedule begins";
-  } else if (changed.reopens) {
-    message += "; the run continues";
-  }
   out->set_message(dry_run ? message + " (dry run: nothing was changed)"
                            : absl::StrCat(message, " (settings revision ",
                                           changed.revision, ")"));

@@ -261,14 +261,45 @@ absl::Status RecordChanges(FileSystem* fs, const SettingValues& changes,
   return absl::OkStatus();
 }
 
-absl::Status PlanContinuation(FileSystem* fs, const ForkRequest& request,
+// Makes `request` restart the schedule if the fork's file extends the run and
+// needs that. Returns the values that fit the new schedule to the extension.
+absl::StatusOr<SettingValues> RestartIfExtended(const Trunk& trunk,
+                                                const RunConfig& file,
+                                                ForkRequest& request) {
+  if (request.restart_schedule || request.keep_rate ||
+      request.cooldown_tokens > 0)
+    return SettingValues();
+  const auto continued = [&]() -> absl::StatusOr<RunConfig> {
+    ASSIGN_OR_RETURN(const ForkChanges changes,
+                     ChangesOfFork(request, trunk, file));
+    return WithChanges(file, changes);
+  };
+  ASSIGN_OR_RETURN(const RunConfig held, continued());
+  if (!NeedsNewSchedule(trunk.stage, held.train.tokens)) return SettingValues();
+  request.restart_schedule = true;
+  ASSIGN_OR_RETURN(const RunConfig longer, continued());
+  SettingValues fitted = FittedToExtension(
+      trunk.stage, ParseSettings(SettingsText(longer)), longer.join.workers());
+  // The values that the fork's file changes come first.
+  const SettingValues own = ParseSettings(SettingsText(file));
+  std::erase_if(fitted, [&](const auto& entry) {
+    return !FirstDifference(trunk.run_file, own, {entry.first.c_str()}).empty();
+  });
+  return fitted;
+}
+
+// This may set `request.restart_schedule`.
+absl::Status PlanContinuation(FileSystem* fs, ForkRequest& request,
                               const Trunk& trunk, ForkPlan& plan) {
   plan.lineage = RelatedLineageId(trunk.newest.lineage);
   plan.first_tokens = trunk.state.folded_tokens;
   KeepDerived(trunk, plan.config);
+  ASSIGN_OR_RETURN(const SettingValues fitted,
+                   RestartIfExtended(trunk, plan.config, request));
   ASSIGN_OR_RETURN(const ForkChanges changes,
                    ChangesOfFork(request, trunk, plan.config));
-  ASSIGN_OR_RETURN(const RunConfig config, WithChanges(plan.config, changes));
+  ASSIGN_OR_RETURN(const RunConfig unfitted, WithChanges(plan.config, changes));
+  ASSIGN_OR_RETURN(const RunConfig config, ChangeSettings(unfitted, fitted));
   if (config.train.tokens <= plan.first_tokens) {
     return absl::InvalidArgumentError(absl::StrCat(
         "train.tokens ", config.train.tokens, " is not more than the ",
@@ -306,7 +337,8 @@ absl::Status PlanContinuation(FileSystem* fs, const ForkRequest& request,
   RunContinued fact = Continuation(trunk, reorders.empty(), files);
   if (request.restart_schedule || request.cooldown_tokens > 0) {
     fact.schedule_from = plan.first_tokens;
-  } else if (FirstDifference(trunk.stage.values, own, {"train.tokens"})
+  } else if (request.keep_rate ||
+             FirstDifference(trunk.stage.values, own, {"train.tokens"})
                  .empty()) {
     fact.progress = trunk.stage.schedule.progress;
   }
@@ -323,6 +355,8 @@ absl::Status PlanContinuation(FileSystem* fs, const ForkRequest& request,
   }
   RETURN_IF_ERROR(RecordChanges(fs, changes.inherited, request.by,
                                 "as in the trunk", trunk, plan));
+  RETURN_IF_ERROR(
+      RecordChanges(fs, fitted, request.by, "a new schedule", trunk, plan));
   return RecordChanges(fs, changes.cooldown, request.by, kCooldownReason, trunk,
                        plan);
 }
@@ -377,13 +411,14 @@ absl::StatusOr<ForkPlan> PlanFork(FileSystem* fs, const ForkRequest& request,
   // A plain fork needs these only to recognise the data later.
   const absl::Status read = ReadLeasedFiles(fs, request.trunk_dir, trunk);
   ForkPlan plan = {config};
+  ForkRequest resolved = request;
   if (request.continues) {
     RETURN_IF_ERROR(read);
-    RETURN_IF_ERROR(PlanContinuation(fs, request, trunk, plan));
+    RETURN_IF_ERROR(PlanContinuation(fs, resolved, trunk, plan));
   } else {
     PlanFreshStart(trunk, plan);
   }
-  RETURN_IF_ERROR(CompareWithTrunk(request, trunk, plan));
+  RETURN_IF_ERROR(CompareWithTrunk(resolved, trunk, plan));
   return plan;
 }
 

@@ -15,9 +15,10 @@ namespace diloco {
 struct ForkRequest {
   std::string trunk_dir;
   uint64_t version = 0;
-  // The fork continues the trunk. The next two fields need this.
+  // The fork continues the trunk. The next three fields need this.
   bool continues = false;
   bool restart_schedule = false;
+  bool keep_rate = false;  // A longer fork begins no new schedule.
   uint64_t cooldown_tokens = 0;
   std::string by = "";
 };

@@ -8,10 +8,11 @@ from pathlib import Path
 
 import harness
 from staged_run import SEQ_LEN, write_text
-from stages_test import PEAK, frozen_run
+from stages_test import PEAK, frozen_run, rates
 
 LR = "train.optimizer.lr"
 RESTART = "--restart-schedule"
+KEEP = "--keep-rate"
 
 
 def rate_at(settings, shown, progress):
@@ -84,6 +85,7 @@ class Walk:
                 ("set", "train.schedule.shape", self.choose.choice(("wsd", "cosine", "linear"))),
                 ("set", "train.tokens", end),
                 ("set", "train.tokens", end, RESTART),
+                ("set", "train.tokens", end, KEEP),
                 ("decay", "--tokens", more),
                 (*fork, "--cooldown", more),
                 (*fork, self.choose.choice(("--continue", RESTART))),
@@ -188,7 +190,7 @@ class Schedule(unittest.TestCase):
     def test_a_restore_keeps_a_rate_that_is_held(self):
         with started_run(5, {}) as run:
             run.train(shard="a.bin")
-            run.must("set", "train.tokens", 20 * SEQ_LEN)
+            run.must("set", "train.tokens", 20 * SEQ_LEN, KEEP)
             held = run.status()["schedule"]
             run.coordinator.terminate()
             run.must("restore", run.path("state"), "--out", run.path("restored"))
@@ -196,22 +198,39 @@ class Schedule(unittest.TestCase):
             run.start_coordinator()
             self.assertEqual(run.status()["schedule"], held)
 
-    def test_no_way_of_extending_trains_at_rate_0_or_jumps_in_silence(self):
+    def test_every_way_of_extending_warms_up_and_decays_again(self) -> None:
+        outer = {"schedule": {"shape": "linear", "decay_rounds": 4}}
+        change = {"train": {"schedule": {"min_lr": 0}}, "outer": outer, "keep": {"last": 1000}}
+        with frozen_run(5, change) as run:
+            write_text(run.path("a.bin"), 50)
+            run.start_coordinator()
+            run.train(shard="a.bin")
+            tokens = 45 * SEQ_LEN
+            again = "rate 0 now, peak 1e-20 ahead, end 0"
+            forked = run.fork("more", 5, "--continue", change={"train": {"tokens": tokens}})
+            previewed = run.must("set", "train.tokens", tokens, "--dry-run")
+            for said in (forked, previewed):
+                self.assertIn(again, said)
+                self.assertRegex(said, f"warmup_tokens (is|0 ->) {2 * SEQ_LEN}")
+                self.assertRegex(said, "decay_rounds (is|4 ->) 36")
+            run.coordinator.terminate()
+            run.settings["train"]["tokens"] = tokens
+            run.start_coordinator(flags=["--accept"])
+            run.train(shard="a.bin")
+            added = rates(run)[5:]
+            self.assertEqual((added[:3], added[-2]), ([0.5, 1, 1], 0.125))
+
+    def test_a_flag_keeps_the_final_rate_unless_that_is_0(self) -> None:
         with started_run(5, {"min_lr": 0}) as run:
             run.train(shard="a.bin")
             tokens = 20 * SEQ_LEN
-            self.assertIn("at rate 0", run.ctl("set", "train.tokens", str(tokens)).stderr)
-            longer = {"train": {"tokens": tokens}}
-            self.assertIn("jumps from 0 to 1e-20", run.fork("more", 5, "--continue", change=longer))
+            self.assertIn("at rate 0", run.ctl("set", "train.tokens", str(tokens), KEEP).stderr)
             floor = ("train.schedule.min_lr", 0.1)
-            said = run.must("set", "train.tokens", tokens, *floor, "--dry-run")
+            said = run.must("set", "train.tokens", tokens, *floor, KEEP, "--dry-run")
             self.assertIn("the rate stays at 1e-21", said)
             self.assertEqual(run.records("settings_changed"), [])
-            run.coordinator.terminate()
-            run.settings["train"]["tokens"] = tokens
-            coordinator = run.start_coordinator(ready=False, flags=["--accept"])
-            self.assertNotEqual(coordinator.wait(), 0)
-            self.assertIn("at rate 0", coordinator.log())
+            longer = {"train": {"tokens": tokens, "schedule": {"min_lr": 0.1}}}
+            self.assertIn("the rate stays at 1e-21", run.fork("more", 5, KEEP, change=longer))
 
 
 if __name__ == "__main__":

@@ -65,7 +65,7 @@ class Stages(unittest.TestCase):
                 self.check_ledger(run, repeated=0)
 
                 # This time the worker resumes from a checkpoint at the end of a schedule.
-                run.must("set", "train.tokens", 25 * SEQ_LEN)
+                run.must("set", "train.tokens", 25 * SEQ_LEN, "--keep-rate")
                 run.must("set", "train.tokens", 25 * SEQ_LEN, "--restart-schedule")
                 log = run.train(**data)
                 self.assertEqual(rates(run)[20:], [0.5, 1, 1, 1, 0.1])
@@ -106,8 +106,9 @@ class Stages(unittest.TestCase):
             run.settings["train"]["tokens"] = 12 * SEQ_LEN
             edited = run.write_run_file()
             self.assertIn("after a start with --accept", run.must("config", "print", edited))
-            with self.assertRaisesRegex(AssertionError, "rate 0"):
-                run.must("config", "check", edited)
+            run.settings["train"]["schedule"]["warmup_tokens"] = 3 * SEQ_LEN
+            with self.assertRaisesRegex(AssertionError, "does not fit"):
+                run.must("config", "check", run.write_run_file())
 
             longer = ("train.tokens", "1M", "train.optimizer.lr", 0.5, "sync.interval", 2)
             run.must("set", *longer, "--restart-schedule")

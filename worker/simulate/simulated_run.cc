@@ -341,7 +341,8 @@ void SimulatedRun::ChangeSettings(const SettingsChanged& recorded) {
   }
   change.by = recorded.by;
   change.reason = recorded.reason;
-  change.restart_schedule = recorded.restarts_schedule;
+  change.schedule =
+      recorded.restarts_schedule ? NewSchedule::kAlways : NewSchedule::kNever;
   server_->coordinator->ChangeSettings(
       change, [this](const absl::StatusOr<SettingsChanged>& changed) {
         if (changed.ok()) return;

@@ -78,9 +78,10 @@ nlohmann::json GlobalModel::DescribeSite(const AgentSession& session) {
       step = std::max(step.value_or(0), lease.due_step - lease.round_steps);
   }
   run_step_ = step.value_or(run_step_);
-  const double share =
-      static_cast<double>(view.folded_tokens) /
+  const auto tokens =
       static_cast<double>(std::max<uint64_t>(1, view.settings.train.tokens));
+  const double share = static_cast<double>(view.folded_tokens) / tokens;
+  const auto warmup = static_cast<double>(view.settings.train.warmup_tokens);
   // A lease has no pace if its worker is ahead of the schedule.
   if (pace > 0) length_ = std::llround(1 / pace);
   const uint64_t alone = settings.train.tokens / settings.train.batch_tokens;
@@ -88,6 +89,7 @@ nlohmann::json GlobalModel::DescribeSite(const AgentSession& session) {
   return {{"name", session.options.worker},
           {"scratch", std::filesystem::absolute(session.options.scratch)},
           {"length", std::max<uint64_t>(1, length_.value_or(alone))},
+          {"warmup", warmup / tokens},
           {"run_step", run_step_},
           {"run_share", share},
           {"fragments", fragments},

@@ -18,7 +18,7 @@ class TrainerSchedule:
 
     def __init__(self, trainer: Any, session: Session) -> None:
         self.step = 0  # The number of the coming step.
-        self._length = 0  # The schedule was last built for so many steps.
+        self._built_for = (0, 0.0)  # The site's `length` and `warmup` at the last build.
         self._trainer, self._session = trainer, session
         self._own = getattr(trainer.lr_scheduler, "scheduler", trainer.lr_scheduler)
         function = getattr(getattr(self._own, "lr_lambdas", [None])[0], "func", None)
@@ -38,16 +38,40 @@ class TrainerSchedule:
         own, length = self._own, self._session.site.length
         self.step = max(0, round(self._session.progress * length) - 1)
         if self._is_deepspeed:  # The Trainer has made sure that its settings are these.
-            own.warmup_num_steps = max(2, self._trainer.args.get_warmup_steps(length))
+            steps = self._warmup_steps(self._trainer.args.get_warmup_steps(length))
+            own.warmup_num_steps = max(2, steps)
             own.inverse_log_warm_up = 1 / math.log(own.warmup_num_steps)
             own.total_num_steps = length
             own.step(self.step)
         elif self._is_known:
-            if length != self._length:
-                own.lr_lambdas, self._length = self._shapes(length), length
+            wanted = (length, self._session.site.warmup)
+            if wanted != self._built_for:
+                own.lr_lambdas = [self._with_warmup(shape) for shape in self._shapes(length)]
+                self._built_for = wanted
             own.last_epoch = self.step - 1
             own._step_count += 1  # Otherwise PyTorch warns of a step before the first.
             own.step()
+
+    def _warmup_steps(self, own: int) -> int:
+        """Returns a short warm-up for an extension in which the Trainer's is absent or too long."""
+        site = self._session.site
+        if site.warmup == 0 or 0 < own <= site.length / 4:
+            return own
+        return int(site.warmup * site.length)
+
+    def _with_warmup(self, shape: Any) -> Any:
+        """Returns a function of the schedule with the warm-up of `_warmup_steps`."""
+        given = getattr(shape, "keywords", {})
+        if "num_warmup_steps" not in given:
+            return shape
+        steps = self._warmup_steps(given["num_warmup_steps"])
+        if steps == given["num_warmup_steps"]:
+            return shape
+        changed = {"num_warmup_steps": steps}
+        if "num_stable_steps" in given:
+            stable = self._session.site.length - steps - given["num_decay_steps"]
+            changed["num_stable_steps"] = max(0, stable)
+        return functools.partial(shape, **changed)
 
     def _shapes(self, length: int) -> Any:
         """Returns the schedule's functions, built again for a run of `length` steps."""

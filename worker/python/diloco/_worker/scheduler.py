@@ -154,7 +154,8 @@ def scheduler(
     allowed, but not needed.
 
     Args:
-        warmup: The share of the run in which the rate rises from 0.
+        warmup: The share of the run in which the rate rises from 0. With 0, only an extension of
+            the run gets a warm-up, which is short.
         decay: "cosine", "linear", "constant", or a function from the share of the remaining run
             that is done to a factor.
         final: The share of the peak rate at which the decay ends.
@@ -172,6 +173,8 @@ def scheduler(
     def factor() -> float:
         if worker.progress < warmup:
             return worker.progress / warmup
-        return final + (1 - final) * shape((worker.progress - warmup) / (1 - warmup))
+        height = final + (1 - final) * shape((worker.progress - warmup) / (1 - warmup))
+        ramp = 0.0 if warmup else worker._session.site.warmup
+        return height * worker.progress / ramp if worker.progress < ramp else height
 
     return RunScheduler(Optimizers(optimizer), worker, factor)

@@ -59,6 +59,7 @@ class Site:
     name: str = ""
     scratch: str = ""
     length: int = 1  # The steps that the whole schedule takes at this round's pace.
+    warmup: float = 0.0  # The share of a restarted schedule that should warm up; 0 in the first.
     run_step: int = 0  # The steps of the rounds so far, which all sites count alike.
     run_share: float = 0.0  # The share of the run's tokens that the global model has seen.
     fragments: int = 1

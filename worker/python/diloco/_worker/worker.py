@@ -182,7 +182,7 @@ class Worker:
     def progress(self) -> float:
         """The share of the run, from 0 to 1, that is done after the coming step.
 
-        After `--restart-schedule`, it runs from 0 to 1 again over the remaining tokens.
+        When the run is extended, it runs from 0 to 1 again over the remaining tokens.
         """
         return self._session.progress
 

@@ -157,6 +157,9 @@ struct RunConfig {
     bool probe = true;      // Of a worker that starts cold.
     uint32_t expected = 0;  // It is 0 if the run file leaves it to `wait_for`.
 
+    // The keys of kSiteKeys (defaults.h) that the run file does not name.
+    std::vector<std::string> open_keys;
+
     // Returns the number of workers that settings are derived and judged for.
     uint32_t workers() const { return expected > 0 ? expected : wait_for; }
   } join;

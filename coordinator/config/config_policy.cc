@@ -4,6 +4,7 @@
 
 #include "common/data/fingerprint.h"
 #include "coordinator/config/config.h"
+#include "coordinator/config/defaults.h"
 #include "coordinator/config/derived.h"
 #include "coordinator/config/rule_keys.h"
 
@@ -48,6 +49,12 @@ Policy MakePolicy(const RunConfig& config) {
   policy.whole_rounds = config.sync.whole_rounds();
   policy.guard_health = config.guard.health;
   policy.expected_workers = config.join.expected;
+  policy.private_text_equalises =
+      policy.text && FollowsSites(config, "sync.steps");
+  policy.private_text_awaits = policy.text && config.sync.quorum == 0 &&
+                               config.sync.quorum_share == 0 &&
+                               FollowsSites(config, "sync.min_updates") &&
+                               FollowsSites(config, "join.wait_for");
   policy.seed = config.seed;
   const RunConfig::Eval& eval = config.eval;
   const auto windows = [&](uint64_t ids) {

@@ -165,9 +165,49 @@ absl::StatusOr<SizingInput> SizingInputOf(const RunConfig& config) {
       .idle_parameters = static_cast<double>(layout.parameters - active)};
 }
 
+bool FollowsSites(const RunConfig& config, const std::string& key) {
+  return std::ranges::count(config.join.open_keys, key) > 0;
+}
+
+SettingValues RatesForWorkers(RunConfig config, uint32_t workers) {
+  constexpr const char* kRates[] = {kOuterMomentumKey, kOuterLrKey, kRateKey};
+  if (!RowOf(config.sync.preset).derives) return {};
+  config.join.expected = workers;
+  const absl::StatusOr<SizingInput> input = SizingInputOf(config);
+  if (!input.ok()) return {};
+  RunFileExtras extras;
+  FieldTable table = RunFileTable(&config, &extras, ".");
+  // A key counts as open unless it has a stored default.
+  for (const Field& field : table.fields()) config.defaults[field.path];
+  config.derived.erase(kFlattenKey);
+  for (const char* key : kRates) {
+    if (!FollowsSites(config, key)) continue;
+    config.defaults.erase(key);
+    if (std::string(key) != kRateKey) config.derived[key];
+  }
+  ResolveInterval(config);
+  if (!config.model.HasOwnLoop()) {
+    ConfigErrors ignored("");
+    const RunFile file = {nullptr, config, extras, table, ignored};
+    const RunSizes sizes = SizeRun(*input);
+    ChooseOuterStep(file, sizes);
+    ChooseInnerRate(file, sizes);
+  }
+  SettingValues values;
+  for (const char* key : kRates) {
+    if (config.derived.contains(key)) Derive(key, workers, config);
+    if (FollowsSites(config, key)) values[key] = table.Find(key)->value.print();
+  }
+  return values;
+}
+
 void ChooseDefaults(const RunFile& file) {
   RunConfig& config = file.config;
   ResolveInterval(config);
+  for (const char* key : kSiteKeys) {
+    if (!file.table.IsSet(key) && KeyApplies(config, key))
+      config.join.open_keys.emplace_back(key);
+  }
   if (!file.errors.empty()) return;
   const absl::StatusOr<SizingInput> input = SizingInputOf(config);
   if (!input.ok()) return file.Error("model", input.status().message());

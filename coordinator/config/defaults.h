@@ -18,6 +18,18 @@
 
 namespace diloco {
 
+// The defaults of these keys follow the sites that join the run.
+inline constexpr const char* kSiteKeys[] = {
+    "join.wait_for", "sync.min_updates", "sync.steps",
+    "outer.lr",      "outer.momentum",   "train.optimizer.lr"};
+
+// Returns whether the run file leaves `key`, one of kSiteKeys, to the defaults.
+bool FollowsSites(const RunConfig& config, const std::string& key);
+
+// Returns the rates and the momentum that the run would have begun with for
+// `workers` workers. It leaves out the keys that the run file names.
+SettingValues RatesForWorkers(RunConfig config, uint32_t workers);
+
 // Returns defaults that follow from no other key, written as in a run file.
 SettingValues DefaultTable();
 

@@ -251,10 +251,10 @@ void ResolveDerived(const RunFile& file, const std::string& state_dir) {
   if (!file.table.IsSet("join.wait_for") && config.join.expected == 0 &&
       (RowOf(config.sync.preset).derives ||
        config.derived.contains(kOuterMomentumKey))) {
-    file.Warn("join.expected",
-              "is not set, so the run's defaults are chosen for one worker. A "
-              "run keeps them once it has started, so for more workers, set it "
-              "and use a new state.dir");
+    file.Warn(
+        "join.expected",
+        "is not set, so the run begins with the rates for one worker, and "
+        "changes them as more join; set it to have them from the start");
   }
 }
 

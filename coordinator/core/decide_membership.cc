@@ -155,6 +155,69 @@ absl::StatusOr<std::optional<DataStage>> NewStage(const Draft& draft,
   return stage;
 }
 
+// Returns whether each source of `a` has a file in common with a source of `b`.
+bool DrawsOnlyFrom(const DataStage& a, const DataStage& b) {
+  return std::ranges::all_of(a.sources, [&b](const StageSource& own) {
+    return std::ranges::any_of(b.sources, [&own](const StageSource& other) {
+      return std::ranges::find_first_of(own.files, other.files) !=
+             own.files.end();
+    });
+  });
+}
+
+// Two workers with the same data would each draw all of it, in another order.
+// Mixtures that share only some of their sources do so on purpose.
+absl::Status CheckDataIsFree(const Draft& draft, const std::string& joiner,
+                             const DataStage& stage) {
+  if (draft.policy().admits_one_source_twice) return absl::OkStatus();
+  for (const auto& [name, other] : draft.state().workers) {
+    if (name == joiner || other.stages.empty() || !LeaseAlive(draft, name) ||
+        !DrawsOnlyFrom(stage, other.stages.back()) ||
+        !DrawsOnlyFrom(other.stages.back(), stage))
+      continue;
+    // With this code the joiner waits, so it can replace a worker that died.
+    return absl::AlreadyExistsError(absl::StrCat(
+        "worker ", name, " already trains on this data, so ", joiner,
+        " would repeat it. Give each site its own --text or --shard. To have "
+        "the run divide one text among its sites, name that in data.text"));
+  }
+  return absl::OkStatus();
+}
+
+// The last expected site must take the run's text, if no other site has.
+absl::Status CheckRunTextIsRead(const Draft& draft, const std::string& joiner) {
+  const Policy& policy = draft.policy();
+  if (!policy.private_text_awaits || FindWorker(draft, joiner) != nullptr)
+    return absl::OkStatus();
+  uint32_t sites = 1;
+  for (const auto& [name, worker] : draft.state().workers) {
+    if (worker.stages.empty()) return absl::OkStatus();
+    if (LeaseAlive(draft, name)) ++sites;
+  }
+  if (policy.expected_workers != 1 && sites < SitesToAwait(policy))
+    return absl::OkStatus();
+  return absl::FailedPreconditionError(absl::StrCat(
+      "if worker ", joiner,
+      " trains on its own text, no expected site trains on the run's "
+      "data.text. First start a site without --text or --shard. If every site "
+      "has its own text, give config init --eval-text instead of --text"));
+}
+
+// `stage` is the result of NewStage.
+absl::Status CheckOwnData(const Draft& draft, const JoinEvent& event,
+                          const std::optional<DataStage>& stage) {
+  if (stage.has_value()) {
+    RETURN_IF_ERROR(CheckDataIsFree(draft, event.worker, *stage));
+    return CheckRunTextIsRead(draft, event.worker);
+  }
+  // Another worker may have taken this one's data while it was away.
+  const WorkerState* worker = FindWorker(draft, event.worker);
+  if (worker == nullptr || worker->stages.empty() ||
+      worker->membership == Membership::kActive)
+    return absl::OkStatus();
+  return CheckDataIsFree(draft, event.worker, worker->stages.back());
+}
+
 }  // namespace
 
 absl::Status OnEvent(Draft& draft, const JoinEvent& event) {
@@ -186,6 +249,7 @@ absl::Status OnEvent(Draft& draft, const JoinEvent& event) {
 
   WorkerJoined joined;
   ASSIGN_OR_RETURN(joined.stage, NewStage(draft, event));
+  RETURN_IF_ERROR(CheckOwnData(draft, event, joined.stage));
   joined.worker = event.worker;
   joined.session = event.new_session;
   joined.attempt = event.attempt;

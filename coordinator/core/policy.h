@@ -95,6 +95,11 @@ struct Policy : RoundSettings {
   double guard_norm_jump = 0;     // Times the median norm of updates before.
   bool guard_health = false;      // A run that diverges or stalls is paused.
   uint32_t expected_workers = 0;  // The value of join.expected; 0 if unset.
+  // The next two say what changes once a site brings its own text to a run with
+  // a shared text. They are off where the run file has chosen.
+  bool private_text_equalises = false;   // Steps become equal.
+  bool private_text_awaits = false;      // Rounds wait for SitesToAwait.
+  bool admits_one_source_twice = false;  // Only a simulation sets this.
   uint64_t seed = 0;
   // The run's training files, whose windows are leased; null: every worker
   // draws from data of its own.
@@ -110,6 +115,11 @@ struct Policy : RoundSettings {
   // Rounds as another run had them; null but in a simulation.
   std::shared_ptr<const RoundScript> script;
 };
+
+// Returns the number of sites in a run that has both shared and private text.
+inline uint32_t SitesToAwait(const Policy& policy) {
+  return policy.expected_workers > 2 ? policy.expected_workers : 2;
+}
 
 // Workers beat so often that one lost heartbeat makes nobody a suspect.
 inline absl::Duration BeatInterval(const Policy& policy) {

@@ -272,7 +272,7 @@ class CoordinatorImpl final : public Coordinator {
 
   void OnDurable(const std::vector<AppliedFact>& facts) {
     const absl::Time now = run_->options.clock->WallTime();
-    bool published = false, closed = false;
+    bool published = false, closed = false, admitted = false;
     for (const AppliedFact& applied : facts) {
       run_->metrics.journal_records->Increment();
       run_->versions.Learn(applied.fact);
@@ -289,10 +289,14 @@ class CoordinatorImpl final : public Coordinator {
       board_.OnDurable(applied, now);
       published |= std::holds_alternative<VersionPublished>(applied.fact);
       closed |= std::holds_alternative<RoundClosed>(applied.fact);
+      // A crash may have lost the change that followed a join.
+      admitted |= std::holds_alternative<WorkerJoined>(applied.fact) ||
+                  std::holds_alternative<UpdateCommitted>(applied.fact);
     }
     run_->keeper.Follow(sequencer_.state().kept);
     run_->metrics.SetState(sequencer_.state());
     if (keeper_.has_value()) keeper_->OnCommit();
+    if (admitted) FitToSites(run_->settings, sequencer_);
     if (published) PickUplink(run_->settings, sequencer_);
     // The next round opens only after the outer step, so the choice is in time.
     if (closed) PickInterval(run_->settings, sequencer_);

@@ -35,16 +35,6 @@ void WarnOfUnknownMixture(const State& state, const WorkerJoined& joined) {
                       << joined.worker;
 }
 
-void WarnOfPrivateText(const Policy& policy, const WorkerJoined& joined) {
-  if (!joined.stage.has_value() || !policy.text || !policy.steps_by_speed ||
-      policy.weighting == Weighting::kUniform)
-    return;
-  DILOCO_LOG(WARNING)
-      << "this worker has its own text, which counts for less if the worker is "
-         "slow; to prevent that, run dilococtl set sync.steps equal worker="
-      << joined.worker;
-}
-
 bool AdvancesTransfer(const ProgressReport& before, const ProgressReport& now) {
   // Heartbeats and views alone stay below this.
   constexpr uint64_t kControlBytes = 32 << 10;
@@ -401,7 +391,6 @@ void Sessions::OnDurable(const Fact& fact) {
   // A join can make the state forget workers that left long ago.
   if (!std::holds_alternative<WorkerJoined>(fact)) return;
   WarnOfUnknownMixture(state, std::get<WorkerJoined>(fact));
-  WarnOfPrivateText(sequencer_.policy(), std::get<WorkerJoined>(fact));
   const auto forgotten = [&state](const auto& entry) {
     return !state.workers.contains(entry.first);
   };

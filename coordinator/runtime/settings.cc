@@ -284,6 +284,26 @@ SettingValues Settings::WithDerived(const State& state,
   return values;
 }
 
+SettingValues Settings::RatesFor(const State& state, uint32_t workers) const {
+  if (source_.rates_for == nullptr || workers < 2) return {};
+  const SettingValues current = Stage(state).values;
+  SettingValues wanted = source_.rates_for(workers);
+  SettingValues values;
+  // A key that is `auto` may have followed the interval since the start.
+  for (const std::string& key : source_.derived) {
+    if (wanted.contains(key) &&
+        absl::IsAlreadyExists(Plan(state, {{key, "auto"}}, "", "").status()))
+      values.insert(wanted.extract(key));
+  }
+  for (uint32_t fewer = workers - 1; fewer > 0 && !wanted.empty(); --fewer) {
+    for (const auto& [key, value] : source_.rates_for(fewer)) {
+      if (wanted.contains(key) && ValueOf(current, key) == value)
+        values.insert(wanted.extract(key));
+    }
+  }
+  return values;
+}
+
 absl::StatusOr<SettingValues> Settings::PlanDecay(const State& state,
                                                   uint64_t tokens) const {
   ASSIGN_OR_RETURN(const SettingsView accepted, Accepted(state));

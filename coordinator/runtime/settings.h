@@ -44,6 +44,9 @@ struct SettingsSource {
   SettingValues defaults;
   // The changeable keys that are `auto` in the run file (derived.h).
   std::vector<std::string> derived = {};
+  // Returns the default rates for so many workers. It is null if the run file
+  // gives their number.
+  std::function<SettingValues(uint32_t workers)> rates_for = nullptr;
 };
 
 // Returns INVALID_ARGUMENT unless a schedule from these tokens on outlasts its
@@ -105,6 +108,9 @@ class Settings {
   // If `values` change the number of rounds, adds `auto` for each derived key
   // whose value nobody has overridden.
   SettingValues WithDerived(const State& state, SettingValues values) const;
+  // Returns the default rates for `workers` workers, for those keys that still
+  // have the default for fewer.
+  SettingValues RatesFor(const State& state, uint32_t workers) const;
   // The values that let the decay begin now and the run end `tokens` later.
   absl::StatusOr<SettingValues> PlanDecay(const State& state,
                                           uint64_t tokens) const;

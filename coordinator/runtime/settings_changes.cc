@@ -10,6 +10,7 @@
 #include "coordinator/core/absence.h"
 #include "coordinator/core/auto_codec.h"
 #include "coordinator/core/auto_interval.h"
+#include "coordinator/core/eligibility.h"
 #include "coordinator/core/leases.h"
 
 namespace diloco {
@@ -87,6 +88,39 @@ void PickUplink(const Settings& settings, Sequencer& sequencer) {
   if (!choice.has_value()) return;
   SubmitChoice(settings, sequencer, "sync.up",
                {{"sync.up", CodecName(choice->codec)}}, choice->reason);
+}
+
+void FitToSites(const Settings& settings, Sequencer& sequencer) {
+  const State& state = sequencer.state();
+  const Policy& policy = sequencer.policy();
+  // A replay gets these changes from the recorded run.
+  if (state.finished || policy.script != nullptr) return;
+  uint32_t present = 0;
+  bool has_newcomer = false, brings_text = false;
+  for (const auto& [name, worker] : state.workers) {
+    if (worker.membership != Membership::kActive ||
+        IsSuspect(policy, sequencer.soft(), name, sequencer.Now()))
+      continue;
+    ++present;
+    if (worker.rounds_folded > 0) continue;
+    has_newcomer = true;
+    brings_text |= !worker.stages.empty();
+  }
+  if (!has_newcomer) return;
+  SettingValues values = settings.RatesFor(state, present);
+  // A key that has been changed once stays as the operator wants it.
+  const SettingValues& changed = state.settings.accepted;
+  if (brings_text && policy.private_text_equalises &&
+      !changed.contains("sync.steps"))
+    values["sync.steps"] = "equal";
+  if (brings_text && policy.private_text_awaits &&
+      !changed.contains("sync.min_updates"))
+    values["sync.min_updates"] = absl::StrCat(SitesToAwait(policy));
+  if (values.empty()) return;
+  SubmitChoice(settings, sequencer, "defaults", values,
+               policy.text && brings_text
+                   ? "a site has its own text"
+                   : absl::StrCat(present, " workers have joined"));
 }
 
 void PickInterval(const Settings& settings, Sequencer& sequencer) {

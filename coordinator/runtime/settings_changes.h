@@ -24,6 +24,9 @@ void PickUplink(const Settings& settings, Sequencer& sequencer);
 // Under `sync.interval: auto`, fits the interval to the sites. The derived
 // outer settings follow it.
 void PickInterval(const Settings& settings, Sequencer& sequencer);
+// Fits the open settings to the sites that have joined: to their number, and to
+// a site that brings its own text.
+void FitToSites(const Settings& settings, Sequencer& sequencer);
 
 }  // namespace diloco
 

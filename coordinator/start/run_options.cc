@@ -9,6 +9,7 @@
 #include "common/model/named_tensors.h"
 #include "common/model/tensor_file.h"
 #include "common/model/tokenizer_files.h"
+#include "coordinator/config/defaults.h"
 #include "coordinator/config/disk_need.h"
 #include "coordinator/config/run_inputs.h"
 #include "coordinator/config/stored_defaults.h"
@@ -32,6 +33,11 @@ absl::StatusOr<CoordinatorOptions> OptionsOfRun(FileSystem* fs,
       options.changes.derived.push_back(setting.key);
   }
   options.changes.defaults = UnrecordedValues();
+  if (config.join.expected == 0 && FollowsSites(config, "join.wait_for")) {
+    options.changes.rates_for = [config](uint32_t workers) {
+      return RatesForWorkers(config, workers);
+    };
+  }
   options.changes.with =
       [config, layout = options.layout](
           const SettingValues& values) -> absl::StatusOr<SettingsView> {

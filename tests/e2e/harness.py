@@ -385,13 +385,26 @@ class Cluster:
     def write_run_file(self):
         return self.write_settings("run.yaml")
 
+    def _shard_of(self, number):
+        """Each worker needs its own shard, so those after the third get rotated copies."""
+        name = f"train-{number % 3}.bin"
+        if number < 3:
+            return name
+        with open(os.path.join(data_dir(), name), "rb") as shard:
+            ids = shard.read()
+        cut, path = 2000 * (number // 3), self.path(f"rotated-{number}.bin")
+        if not os.path.exists(path):
+            with open(path, "wb") as out:
+                out.write(ids[cut:] + ids[:cut])
+        return path
+
     def write_worker_file(self, number, change=None):
         return self._write(f"worker-{number}.yaml", merged({
             "coordinator": f"127.0.0.1:{self.port}",
             "name": f"worker-{number}",
             "threads": 1,
             "data_dir": data_dir(),
-            "shard": "none" if self.leases else f"train-{number % 3}.bin",
+            "shard": "none" if self.leases else self._shard_of(number),
             "scratch": f"scratch-{number}",
             # Many tests compare a disturbed run with an undisturbed one.
             "checkpoint": {"every": "1s", "with_update": True},

@@ -247,6 +247,32 @@ class Text(unittest.TestCase):
             journal.check(self, run)
             self.assertEqual(max(folded_windows(run.journal_records()).values()), 1)
 
+    def test_open_settings_follow_the_sites_that_join(self) -> None:
+        def in_force(run: TextRun) -> dict[str, str]:
+            listed = json.loads(run.ctl("set", "--list", "--json").stdout)["accepted"]
+            return {each["key"]: each["value"] for each in listed}
+
+        keys = ("outer.lr", "outer.momentum", "train.optimizer.lr")
+        left_open = {
+            "join": {"wait_for": None},
+            "sync": {"steps": None},
+            "outer": {"momentum": None},
+        }
+        change = first_run.text_settings(left_open)
+        with TextRun(change=harness.merged(change, {"join": {"expected": 2}})) as planned:
+            planned.write_corpus()
+            planned.start_coordinator()
+            for_two = [in_force(planned)[key] for key in keys]
+        with TextRun(change=change) as run:
+            run.write_corpus()
+            run.start_coordinator()
+            run.start_site(0, documents("confidential", 400))
+            run.wait(lambda: in_force(run)["sync.min_updates"] == "2", "the run waits for two")
+            self.assertEqual(in_force(run)["sync.steps"], "equal")
+            self.assertNotEqual([in_force(run)[key] for key in keys], for_two)
+            run.start_worker(1)
+            run.wait(lambda: [in_force(run)[key] for key in keys] == for_two, "the rates suit two")
+
     def test_a_mixture_beside_a_site_with_private_text(self):
         texts = "[{name: web, path: web}, {name: code, path: code}]"
         change = {"data": {"mixture": {"web": 3, "code": 1}}, "join": {"wait_for": 2}}

@@ -298,7 +298,7 @@ void SimulatedRun::StartCoordinator() {
     options.random_bytes = [this](size_t n) { return random_.Bytes(n); };
     options.metrics = &metrics_;
     options.on_fatal = [this](const absl::Status& status) { Fail(status); };
-    if (options_.decisions != nullptr) TakeDecisions(options);
+    TakeDecisions(options);
     absl::StatusOr<std::unique_ptr<Coordinator>> started =
         Coordinator::Start(std::move(options));
     if (!started.ok()) return Fail(started.status());
@@ -319,7 +319,11 @@ void SimulatedRun::StartCoordinator() {
 
 void SimulatedRun::TakeDecisions(CoordinatorOptions& options) const {
   const auto follow = [script = options_.decisions](Policy& policy) {
+    // A study may have more workers than shards.
+    policy.admits_one_source_twice = true;
+    if (script == nullptr) return;
     policy.script = script;
+    policy.private_text_awaits = false;
     policy.up_auto = policy.interval_auto =
         false;  // What they chose is recorded.
   };

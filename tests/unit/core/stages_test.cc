@@ -11,9 +11,9 @@ struct StagedRun : CoreRun {
     policy.seq_len = 10;
   }
   absl::Status Offer(const std::vector<OfferedSource>& sources,
-                     uint64_t cursor = 0) {
+                     uint64_t cursor = 0, const std::string& worker = "a") {
     JoinEvent event;
-    event.worker = "a";
+    event.worker = worker;
     event.new_session = absl::StrCat("session", state.revision);
     event.take_over = true;
     event.sources = sources;
@@ -49,6 +49,30 @@ TEST_CASE_METHOD(StagedRun, "only other data or weights begin a stage") {
   CHECK(stages[1].begin == 9);
   CHECK(absl::IsInvalidArgument(Offer({{"x", -1, {5}, {1000}}})));
   CHECK(absl::IsInvalidArgument(Offer({{"x", 1, {5}, {}}})));
+}
+
+TEST_CASE_METHOD(StagedRun, "a second site on the same data is refused") {
+  const OfferedSource own = {"here", 1, {5}, {1000}};
+  const OfferedSource copy = {"there", 1, {5}, {1000}};
+  REQUIRE(Offer({own}).ok());
+  CHECK(absl::IsAlreadyExists(Offer({copy}, 0, "b")));
+  CHECK(Offer({own}).ok());
+  CHECK(Offer({copy, {"more", 1, {6}, {1000}}}, 0, "mixes").ok());
+  LeaveEvent leave;
+  leave.worker = "a";
+  REQUIRE(Do(leave).status.ok());
+  CHECK(Offer({copy}, 0, "b").ok());
+  CHECK(absl::IsAlreadyExists(Offer({own})));
+}
+
+TEST_CASE_METHOD(StagedRun, "one expected site must train on the run's text") {
+  policy.private_text_awaits = true;
+  policy.expected_workers = 2;
+  const OfferedSource second = {"b", 1, {6}, {1000}};
+  REQUIRE(Offer({{"a", 1, {5}, {1000}}}).ok());
+  CHECK(absl::IsFailedPrecondition(Offer({second}, 0, "b")));
+  REQUIRE(Offer({}, 0, "shared").ok());
+  CHECK(Offer({second}, 0, "b").ok());
 }
 
 TEST_CASE_METHOD(StagedRun, "only a new stage gets exact shares") {

@@ -98,4 +98,24 @@ absl::Status ApplyTrainerAttachment(FileSystem* fs, const std::string& path,
   return WithContext(ApplyTrainerJson(found->second, model), path);
 }
 
+absl::Status CheckSeedOfInitialFile(FileSystem* fs, const std::string& path,
+                                    uint64_t seed) {
+  ASSIGN_OR_RETURN(const auto files, ReadTensorFileAttachments(fs, path));
+  const auto found = files.find(kTrainerAttachment);
+  if (found == files.end()) return absl::OkStatus();
+  ModelConfig model;
+  RETURN_IF_ERROR(WithContext(ApplyTrainerJson(found->second, model), path));
+  // A file that records no seed was made with 1.
+  const nlohmann::json made =
+      nlohmann::json::parse(found->second, nullptr, false)
+          .value("seed", nlohmann::json(1));
+  if (!model.transformers->is_new ||
+      (made.is_number_integer() && made.get<uint64_t>() == seed))
+    return absl::OkStatus();
+  return absl::FailedPreconditionError(absl::StrCat(
+      "run.seed is ", seed, ", but the random weights in ", path,
+      " have the seed ", made.dump(),
+      ". Write both files again with dilococtl config init --seed ", seed));
+}
+
 }  // namespace diloco

@@ -3,6 +3,7 @@
 #ifndef COMMON_MODEL_TRANSFORMERS_MODEL_H_
 #define COMMON_MODEL_TRANSFORMERS_MODEL_H_
 
+#include <cstdint>
 #include <string>
 
 #include "absl/status/status.h"
@@ -25,6 +26,11 @@ absl::Status ApplyTrainerJson(absl::string_view text, ModelConfig& model);
 // NOT_FOUND if there is no such attachment.
 absl::Status ApplyTrainerAttachment(FileSystem* fs, const std::string& path,
                                     ModelConfig& model);
+
+// Returns FAILED_PRECONDITION if the initial file has random weights from
+// another seed than `seed`.
+absl::Status CheckSeedOfInitialFile(FileSystem* fs, const std::string& path,
+                                    uint64_t seed);
 
 }  // namespace diloco
 

@@ -4,6 +4,7 @@
 #include <cmath>
 #include <cstdio>
 #include <filesystem>
+#include <limits>
 #include <optional>
 #include <set>
 
@@ -96,7 +97,8 @@ absl::Status CheckInitFlags(const Invocation& flags) {
   return absl::OkStatus();
 }
 
-absl::StatusOr<SizingInput> ReadSizeFlags(const Invocation& flags) {
+absl::StatusOr<SizingInput> ReadNumberFlags(const Invocation& flags,
+                                            uint64_t& seed) {
   SizingInput input;
   if (flags.Has("tokens")) {
     const auto no_steps = []() -> absl::StatusOr<uint64_t> {
@@ -107,6 +109,7 @@ absl::StatusOr<SizingInput> ReadSizeFlags(const Invocation& flags) {
   }
   const std::pair<const char*, Value> values[] = {
       {"workers", Count(&input.workers, 1, RunConfig().join.max_workers)},
+      {"seed", Count(&seed, 0, std::numeric_limits<uint64_t>::max())},
       {"epochs", Real(&input.epochs, {0, 1000, /*above_min=*/true})},
       {"seq-len", Count(&input.seq_len, 2, 1 << 20)},
       {"batch-tokens", Count(&input.batch_tokens, 1, 1'000'000'000)}};
@@ -189,8 +192,9 @@ class FirstRunFile {
   }
 
   absl::StatusOr<LoadedRun> Draft() {
-    ASSIGN_OR_RETURN(input_, ReadSizeFlags(flags_));
-    ASSIGN_OR_RETURN(model_, ReadInitModel(fs_, flags_, path_));
+    uint64_t seed = RunConfig().seed;
+    ASSIGN_OR_RETURN(input_, ReadNumberFlags(flags_, seed));
+    ASSIGN_OR_RETURN(model_, ReadInitModel(fs_, flags_, path_, seed));
     input_.pretrained = model_.pretrained;
     input_.positions = model_.positions;
     // The first draft measures the model and the text, however short that is.
@@ -359,7 +363,9 @@ class FirstRunFile {
     std::string file;
     const std::string name =
         flags_.Has("name") ? QuoteText(flags_.Get("name")) : "mine";
-    AddSetting(file, "run: {name: " + name + "}",
+    const std::string seed =
+        flags_.Has("seed") ? absl::StrCat(", seed: ", model_.seed) : "";
+    AddSetting(file, "run: {name: " + name + seed + "}",
                "`dilococtl config print` shows every other key.");
     AddModel(file);
     if (!model_.python || flags_.Has("tokenizer")) AddSetting(file, "data:");
@@ -429,6 +435,7 @@ std::vector<FlagSpec> InitFlags() {
       {"bits", "N", "bits for each value of a sync: 4 (default) or 2"},
       {"host", "NAME", "this machine's name or address for workers; repeatable",
        /*repeatable=*/true},
+      {"seed", "N", "the seed of random weights and data order (default: 1)"},
       {"name", "NAME", "the run's name (default: mine)"}};
 }
 

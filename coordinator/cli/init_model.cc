@@ -121,6 +121,7 @@ absl::Status UseTransformers(FileSystem* fs, const Invocation& flags,
     request.tokenizer = "own";
   }
   request.tokenizer_size = model.tokenizer->size();
+  request.seed = model.seed;
   ASSIGN_OR_RETURN(const ModelConfig config, WriteInitialFile(fs, request));
   model.initial_file = request.path;
   model.positions = config.max_positions;
@@ -155,9 +156,11 @@ absl::Status CheckTrainerFlag(const Invocation& flags, bool is_own_shape) {
 }  // namespace
 
 absl::StatusOr<InitModel> ReadInitModel(FileSystem* fs, const Invocation& flags,
-                                        const std::string& run_file) {
+                                        const std::string& run_file,
+                                        uint64_t seed) {
   const std::string name = flags.Has("model") ? flags.Get("model") : "tiny";
   InitModel model;
+  model.seed = seed;
   model.tokenizer_name = flags.Get("tokenizer");
   model.python = IsTensorFile(fs, name);
   if (model.python) {

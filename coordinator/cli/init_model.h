@@ -2,6 +2,7 @@
 #ifndef COORDINATOR_CLI_INIT_MODEL_H_
 #define COORDINATOR_CLI_INIT_MODEL_H_
 
+#include <cstdint>
 #include <memory>
 #include <string>
 
@@ -16,6 +17,7 @@ struct InitModel {
   // The file that has been written for the trainer `transformers`, if any.
   std::string initial_file;
   bool pretrained = false;
+  uint64_t seed = 1;           // The value for run.seed.
   std::string tokenizer_name;  // The value for data.tokenizer; "" if unset.
   std::unique_ptr<Tokenizer> tokenizer;  // Null for a Python loop.
   uint64_t positions = 512;
@@ -26,7 +28,8 @@ struct InitModel {
 // For the trainer `transformers`, this writes the initial weights beside
 // `run_file`.
 absl::StatusOr<InitModel> ReadInitModel(FileSystem* fs, const Invocation& flags,
-                                        const std::string& run_file);
+                                        const std::string& run_file,
+                                        uint64_t seed);
 
 }  // namespace diloco
 

@@ -48,7 +48,8 @@ absl::StatusOr<PythonOutcome> RunInitialModule(
       "--source=" + request.source,
       "--out=" + request.path,
       "--tokenizer=" + request.tokenizer,
-      absl::StrCat("--tokenizer-size=", request.tokenizer_size)};
+      absl::StrCat("--tokenizer-size=", request.tokenizer_size),
+      absl::StrCat("--seed=", request.seed)};
   if (request.from_scratch) command.arguments.emplace_back("--from-scratch");
   if (request.trust_remote_code)
     command.arguments.emplace_back("--trust-remote-code");

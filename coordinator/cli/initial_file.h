@@ -20,6 +20,7 @@ struct InitialFileRequest {
   // Whether the run has the model's `own` tokenizer, an `other` one or `none`.
   std::string tokenizer;
   int64_t tokenizer_size = 0;
+  uint64_t seed = 1;  // It seeds a new model's weights.
 };
 
 // Returns DIR/run.initial.safetensors for DIR/run.yaml.

@@ -524,7 +524,9 @@ FieldTable RunFileTable(RunConfig* config, RunFileExtras* extras,
   table.Add(
       {.path = "run.seed",
        .value = Count(&config->seed, 0, std::numeric_limits<uint64_t>::max()),
-       .doc = "Seed for the initial weights and the data order."});
+       .doc = "Seed for the initial weights and the data order. With the "
+              "trainer `transformers`, give it to `config init --seed`, which "
+              "makes the weights. A Python loop seeds its own."});
   AddModelFields(table, config, base);
   AddDataFields(table, config, extras, base);
   AddTrainFields(table, config);

@@ -6,6 +6,7 @@
 #include "common/io/path.h"
 #include "common/model/hf_weights.h"
 #include "common/model/tensor_file.h"
+#include "common/model/transformers_model.h"
 #include "coordinator/runtime/settings.h"
 #include "coordinator/start/run_options.h"
 #include "coordinator/store/journal_summary.h"
@@ -34,6 +35,8 @@ absl::StatusOr<std::vector<std::string>> CheckStart(FileSystem* fs,
       RETURN_IF_ERROR(WithContext(
           ReadTensorFileValues(fs, config.model_dir, options.layout, {}),
           "model.from"));
+      RETURN_IF_ERROR(
+          CheckSeedOfInitialFile(fs, config.model_dir, config.seed));
       return warnings;
     }
     RETURN_IF_ERROR(

@@ -9,6 +9,7 @@
 #include "common/model/named_tensors.h"
 #include "common/model/tensor_file.h"
 #include "common/model/tokenizer_files.h"
+#include "common/model/transformers_model.h"
 #include "coordinator/config/defaults.h"
 #include "coordinator/config/disk_need.h"
 #include "coordinator/config/run_inputs.h"
@@ -59,8 +60,10 @@ absl::StatusOr<CoordinatorOptions> OptionsOfRun(FileSystem* fs,
   const ModelConfig model = config.model;
   const Layout layout = options.layout;
   if (model.named_tensors) {
-    options.initial_theta = [fs, layout, path = config.model_dir](
-                                int64_t first, absl::Span<float> theta) {
+    options.initial_theta =
+        [fs, layout, path = config.model_dir, seed = config.seed](
+            int64_t first, absl::Span<float> theta) -> absl::Status {
+      if (first == 0) RETURN_IF_ERROR(CheckSeedOfInitialFile(fs, path, seed));
       return ReadTensorFileValues(fs, path, layout, theta, first);
     };
   } else if (config.model_dir.empty()) {

@@ -115,6 +115,23 @@ class Pretraining(unittest.TestCase):
         self.assertLess({"own.py", "tokenizer.json"}, set(os.listdir(run.export())))
 
     @harness.long
+    def test_the_seed_makes_the_weights_and_must_match_the_run_file(self) -> None:
+        weights = set()
+        for seed in (1, 7):
+            run = self.enterContext(TransformersRun("gpt2"))
+            run.init("--tokens=30k", f"--seed={seed}", *SIZES)
+            content = Path(run.path("run.initial.safetensors")).read_bytes()
+            weights.add(content[8 + int.from_bytes(content[:8], "little") :])
+            check = [harness.CTL, "config", "check", run.path("run.yaml")]
+            self.assertEqual(harness.run(check).returncode, 0)
+        self.assertEqual(len(weights), 2)
+        run.edit("{run: {seed: 8}}")
+        self.assertIn("config init --seed 8", harness.run(check).stderr)
+        coordinator = run.start_coordinator(ready=False)
+        self.assertNotEqual(coordinator.wait(), 0)
+        self.assertIn("config init --seed 8", coordinator.log())
+
+    @harness.long
     def test_a_fork_cools_down_and_its_export_is_continued(self):
         run = self.enterContext(TransformersRun("gpt2"))
         run.init("--tokens=30k", "--workers=1", *SIZES)

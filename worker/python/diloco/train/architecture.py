@@ -45,6 +45,7 @@ class Description(TypedDict):
     eos_ids: list[int]
     pad_ids: list[int]
     is_new: bool
+    seed: int
     separates_documents: bool
     active_parameters: int
     activations: int

@@ -50,6 +50,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--out", type=Path, required=True)
     parser.add_argument("--tokenizer", choices=("own", "other", "none"), required=True)
     parser.add_argument("--tokenizer-size", type=int, required=True)
+    parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--from-scratch", action="store_true")
     parser.add_argument("--trust-remote-code", action="store_true")
     flags = parser.parse_args(arguments)
@@ -76,7 +77,7 @@ def _write(flags: argparse.Namespace) -> None:
             f"{flags.source} is quantised, and such weights cannot be trained; use the model's "
             f"release in bf16, or {_TRY_SCRATCH}"
         )
-    torch.manual_seed(1)
+    torch.manual_seed(flags.seed)
     with configuration(values, code) as whole:
         config = _language_model(whole, path)
         _adapt(config, flags)
@@ -253,6 +254,7 @@ def _describe(model: Any, flags: argparse.Namespace, code: Path | None) -> Descr
         eos_ids=eos,
         pad_ids=pad,
         is_new=flags.from_scratch,
+        seed=flags.seed,
         separates_documents=measure.separates_documents(model),
         active_parameters=measure.active_parameters(model),
         activations=kept,

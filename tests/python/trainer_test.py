@@ -143,6 +143,17 @@ class Callback(unittest.TestCase):
         for rates in (running.watch.rates[2 * INTERVAL :], new.watch.rates):
             torch.testing.assert_close(rates, self.plain.watch.rates, rtol=0, atol=1e-6)
 
+    def test_an_extension_warms_up_a_trainer_that_has_no_warm_up(self) -> None:
+        trainer(self.cluster, max_steps=1_000_000, warmup_steps=0).train()
+        self.cluster.must("set", "train.tokens", str((3 * INTERVAL + 40) * TOKENS))
+        longer = trainer(self.cluster, max_steps=1_000_000, warmup_steps=0)
+        longer.train()
+        rates = longer.watch.rates
+        self.assertEqual(len(rates), 40)
+        self.assertAlmostEqual(rates[1], 0.005)
+        self.assertAlmostEqual(max(rates), 0.01)
+        self.assertLess(rates[-1], 0.001)
+
     def test_a_second_epoch_is_reported(self) -> None:
         for site, (steps, reports) in enumerate(((5, 0), (7, 1))):
             with self.assertLogs("diloco", "INFO") as logs:

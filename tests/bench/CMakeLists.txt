@@ -28,6 +28,9 @@ endforeach()
 target_link_libraries(bench_reconnect PRIVATE worker_runtime)
 add_executable(bench_data EXCLUDE_FROM_ALL data_bench.cc)
 target_link_libraries(bench_data PRIVATE diloco_options worker_data test_support)
+# The server and the readers of served_bench.py.
+add_executable(bench_served EXCLUDE_FROM_ALL served_bench.cc)
+target_link_libraries(bench_served PRIVATE diloco_options common_corpus PkgConfig::ZSTD)
 # The workers of watch_bench.py.
 add_executable(bench_watch_fleet EXCLUDE_FROM_ALL watch_fleet.cc)
 target_link_libraries(bench_watch_fleet PRIVATE diloco_options bench_fake_run)

@@ -12,6 +12,7 @@
 #include "absl/strings/str_replace.h"
 #include "common/base/cause.h"
 #include "common/base/environment.h"
+#include "common/base/exit_codes.h"
 #include "common/base/host_name.h"
 #include "common/base/logging.h"
 #include "common/base/mutex.h"
@@ -26,6 +27,8 @@
 #include "common/transfer/transfer.h"
 #include "worker/runtime/agent.h"
 #include "worker/runtime/join.h"
+#include "worker/sync/device_watch.h"
+#include "worker/sync/gpu_fault.h"
 #include "worker/transport/grpc_port.h"
 #include "worker/update/identity.h"
 
@@ -73,7 +76,29 @@ void CreateIdleFile() {
   }
 }
 
+void TellDeviceWatch(const absl::StatusOr<RunView>& view) {
+  using Stage = DeviceWatch::Stage;
+  Stage stage = Stage::kTraining;
+  if (!view.ok() || view->stopping || view->drain) stage = Stage::kLeaving;
+  if (view.ok() && view->phase == RunPhase::kFinished)
+    stage = Stage::kRunFinished;
+  DeviceWatch::Global().SetStage(stage, ExitCodeOfWorker(view.status()));
+}
+
+// Counts the rest of the process as one call into the device, since destructors
+// and exit handlers use it. Nothing is left to upload or to save by then.
+void WatchShutdown(int exit_code) {
+  DeviceWatch::Global().SetStage(DeviceWatch::Stage::kLeaving, exit_code);
+  [[maybe_unused]] static const auto* const kShutdown =
+      new DeviceWatch::Call("shutdown");
+}
+
 }  // namespace
+
+int ExitCodeOfWorker(const absl::Status& status) {
+  return IsGpuFault(status) ? kExitTemporary
+                            : ExitCodeFor(ExitingProgram::kWorker, status);
+}
 
 WorkerOverrides OverridesOf(absl::Span<const KeyFlag> flags) {
   WorkerOverrides overrides;
@@ -173,10 +198,14 @@ absl::StatusOr<DaemonEnd> RunDaemon(WorkerConfig& config, AgentOptions options,
     return checkpoint_requested.exchange(false);
   };
   options.stop_requested = [] { return ShutdownRequested(); };
+  options.on_news = TellDeviceWatch;
   Agent agent(std::move(options));
-  if (const absl::Status ran = agent.Run(); !ran.ok())
-    return *identity == nullptr ? ran : (*identity)->AfterFailure(ran);
-  if (agent.left_idle() && !ShutdownRequested()) {
+  absl::Status ran = agent.Run();
+  if (!ran.ok() && *identity != nullptr) ran = (*identity)->AfterFailure(ran);
+  const bool idle = ran.ok() && agent.left_idle() && !ShutdownRequested();
+  WatchShutdown(idle ? kExitTemporary : ExitCodeOfWorker(ran));
+  RETURN_IF_ERROR(ran);
+  if (idle) {
     CreateIdleFile();
     return DaemonEnd::kLeftIdle;
   }

@@ -38,6 +38,9 @@ void HandleWorkerSignals();
 void EndWhenDrainIsOver(const WorkerConfig& config,
                         std::function<void(int)> exit = std::_Exit);
 
+// Returns the exit code of a worker that ends with `status`.
+int ExitCodeOfWorker(const absl::Status& status);
+
 enum class DaemonEnd { kRunFinished, kLeft, kLeftIdle };
 
 // Trains until the run finishes or the worker leaves. `options` supplies the

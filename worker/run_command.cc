@@ -8,13 +8,12 @@
 #include <memory>
 #include <optional>
 #include <string>
-#include <thread>
 #include <utility>
 
 #include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
-#include "absl/time/clock.h"
 #include "common/base/environment.h"
+#include "common/base/exit_codes.h"
 #include "common/base/host_name.h"
 #include "common/base/ids.h"
 #include "common/base/log_output.h"
@@ -33,7 +32,6 @@
 #include "worker/runtime/agent.h"
 #include "worker/site_data.h"
 #include "worker/sync/device_watch.h"
-#include "worker/sync/gpu_fault.h"
 #include "worker/sync/trainer.h"
 #include "worker/train/device.h"
 #include "worker/train/torch_trainer.h"
@@ -41,54 +39,22 @@
 namespace diloco {
 namespace {
 
-int ExitCodeOf(const absl::Status& status) {
-  return IsGpuFault(status) ? kExitTemporary
-                            : ExitCodeFor(ExitingProgram::kWorker, status);
-}
-
 TorchOptions TorchOptionsOf(const WorkerConfig& config) {
   return {static_cast<int>(config.threads), config.micro_batch, config.device,
           config.recompute};
 }
 
-// Starts a thread that ends the process if the device hangs, so that a launcher
-// can restart the worker or release its machine.
-void WatchDevice(const WorkerConfig& config,
-                 std::shared_ptr<const std::atomic<bool>> gpu) {
-  std::thread([timeout = config.island.timeout, drain = config.drain_timeout,
-               gpu = std::move(gpu)] {
-    constexpr absl::Duration kTick = absl::Milliseconds(200);
-    DeviceWatch::Verdict verdict;
-    absl::Duration next_line = absl::Seconds(30);
-    while (verdict.kind == DeviceWatch::Verdict::kFine) {
-      absl::SleepFor(kTick);
-      verdict = DeviceWatch::Global().Tick(kTick, {timeout, drain, *gpu});
-      if (verdict.silence < next_line) continue;
-      next_line *= 3;
-      DILOCO_LOG(INFO) << "still computing after "
-                       << absl::ToInt64Seconds(verdict.silence)
-                       << " s (in: " << verdict.call << ")";
-    }
-    const char* const name = *gpu ? "the GPU" : "the CPU";
-    if (verdict.kind == DeviceWatch::Verdict::kOutlastsRun) {
-      DILOCO_LOG(WARNING) << "the run has finished, so this worker exits "
-                             "without waiting for its "
-                          << verdict.call << " on " << name;
-      std::_Exit(kExitOk);
-    }
-    DILOCO_LOG(ERROR) << name << " has not answered for "
-                      << absl::ToInt64Seconds(verdict.silence)
-                      << " s (in: " << verdict.call
-                      << "); check the device, and start the worker again. If "
-                         "it was only slow, raise --island-timeout";
-    std::_Exit(kExitTemporary);
-  }).detach();
-}
-
 absl::StatusOr<AgentOptions> TrainAlone(const WorkerConfig& config) {
   // A GPU can hang as early as its first kernel.
   const auto gpu = std::make_shared<std::atomic<bool>>(true);
-  WatchDevice(config, gpu);
+  WatchDevice(
+      [timeout = config.island.timeout, drain = config.drain_timeout, gpu] {
+        return DeviceWatch::Limits{.timeout = timeout,
+                                   .after_the_run = drain,
+                                   .gpu = *gpu,
+                                   .alone = true};
+      },
+      [](int code) { std::_Exit(code); });
   const absl::StatusOr<Device> device = OpenDevice(config.device);
   if (absl::IsUnavailable(device.status())) return device.status();
   if (!device.ok()) {
@@ -104,9 +70,6 @@ absl::StatusOr<AgentOptions> TrainAlone(const WorkerConfig& config) {
   AgentOptions options;
   options.gpu_trouble = device->gpu_trouble;
   *gpu = device->gpu.has_value();
-  options.on_phase = [](RunPhase phase) {
-    DeviceWatch::Global().SetRunFinished(phase == RunPhase::kFinished);
-  };
   options.make_trainer = [torch](const RunSettings& settings,
                                  const Layout& layout) {
     return MakeTorchTrainer(settings.model, layout, settings.train, torch);
@@ -147,7 +110,7 @@ Island* FormIsland(const Placement& place, const WorkerConfig& config) {
                         TorchOptionsOf(config),
                         config.scratch,
                         {{"command", "run"}, {"run", config.run}},
-                        ExitCodeOf});
+                        ExitCodeOfWorker});
 }
 
 absl::StatusOr<DaemonEnd> RunAgent(WorkerConfig& config, bool take_over,
@@ -224,7 +187,7 @@ int RunWorker(const RunArguments& a, const GivenFlags& flags) {
       loaded->config.island.launcher, a.ranks, loaded->config.device);
   if (!place.ok()) {
     PrintStartupError(place.status().message());
-    return ExitCodeOf(place.status());
+    return ExitCodeOfWorker(place.status());
   }
   HandleWorkerSignals();
   Island* const island = FormIsland(*place, loaded->config);
@@ -234,7 +197,7 @@ int RunWorker(const RunArguments& a, const GivenFlags& flags) {
   });
   const absl::StatusOr<DaemonEnd> end =
       RunAgent(loaded->config, a.take_over, *place, island);
-  int code = ExitCodeOf(end.status());
+  int code = ExitCodeOfWorker(end.status());
   if (end.ok() && *end == DaemonEnd::kLeftIdle) {
     code = kExitTemporary;
   } else if (end.ok()) {

@@ -133,6 +133,8 @@ struct RunView {
   // The model that a worker with private text should evaluate on that text.
   std::optional<EvalView> site_eval = {};
   std::optional<SiteLosses> site_losses = {};  // Only this worker's.
+  // A stop has reached its last round, which may wait for this worker.
+  bool stopping = false;
 };
 
 inline NoticeCauses CausesOf(const RunView& view) {

@@ -69,7 +69,7 @@ DILOCO_FIELDS(SiteLosses, first, first_version, best, best_version, newest,
 DILOCO_FIELDS(RunView, fencing, revision, phase, fragments, leases, evals,
               probe, data, drain, notice, folded_tokens, settings_revision,
               settings, causes, withdrawn, refused_round, site_eval,
-              site_losses);
+              site_losses, stopping);
 
 using MetricFields =
     google::protobuf::RepeatedPtrField<v1::ProgressReport::Metric>;

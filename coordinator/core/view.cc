@@ -2,6 +2,7 @@
 
 #include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
+#include "coordinator/core/leases.h"
 #include "coordinator/core/machine.h"
 #include "coordinator/core/mixture.h"
 #include "coordinator/core/parts.h"
@@ -124,6 +125,7 @@ RunView ViewFor(const Policy& policy, const State& state, const Soft& soft,
                 const std::string& worker, Instant now) {
   RunView view;
   view.phase = PhaseOf(state);
+  view.stopping = IsStopping(state);
   view.causes.emplace();
   const uint32_t lagging = LaggingFragment(state);
   for (uint32_t i = 0; i < state.fragments.size(); ++i) {

@@ -109,6 +109,18 @@ class Slips(unittest.TestCase):
             run.stop()
             self.assertIn("exits without waiting for its training step", worker.log())
 
+    def test_the_only_site_exits_after_a_stop_if_its_first_call_hangs(self):
+        with harness.Cluster(workers=1, rounds=harness.ENDLESS) as run:
+            library = compile_library(run.path("hang.so"), HANGING_STEP)
+            run.start_coordinator()
+            Path(run.path("hang")).touch()
+            env = {"LD_PRELOAD": library, "HANG": run.path("hang")}
+            worker = run.start_worker(0, env=env, change={"island": {"timeout": "2s"}})
+            run.wait_log(worker, "joined run=")
+            run.ctl("stop").check_returncode()
+            self.assertEqual(worker.wait(), 0, worker.log())
+            self.assertIn("exits without waiting for its", worker.log())
+
     def test_a_step_of_hours_is_announced_and_shown(self):
         change = {"model": {"layers": 4, "hidden": 512, "ffn": 2048}}
         change["train"] = {"batch_tokens": 1 << 22, "tokens": "1B"}

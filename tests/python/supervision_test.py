@@ -115,6 +115,20 @@ class Supervision(unittest.TestCase):
         self.assertEqual(self.outcome(0, sleep, sleep), "exit 0")
         self.assertEqual(self.outcome(0, work_alone), "exit 0")
 
+    def test_a_lone_process_that_hangs_is_killed_after_a_stop(self) -> None:
+        def main() -> None:
+            os.environ["DILOCO_ISLAND_TIMEOUT"] = f"{TIMEOUT}s"
+            with run.worker(model := Net(), adam(model)):
+                Path(run.path("harmed")).touch()
+                hang()
+
+        with Run(Net()) as run:
+            start_job(run, 1, main)
+            run.wait(lambda: os.path.exists(run.path("harmed")), "the loop hangs")
+            run.ctl("stop")
+            run.wait(lambda: run._forks[0].exitcode is not None, "the process ends")
+            self.assertEqual(run._forks[0].exitcode, -signal.SIGKILL)
+
     def test_sigterm_to_any_rank_ends_a_site_that_waits_for_the_run(self) -> None:
         def main() -> None:
             with run.worker(model := Net(), adam(model)) as worker:

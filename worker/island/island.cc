@@ -16,6 +16,7 @@
 #include "worker/island/rank_server.h"
 #include "worker/island/rank_servers.h"
 #include "worker/island/rendezvous.h"
+#include "worker/sync/device_watch.h"
 #include "worker/train/diagnosis.h"
 #include "worker/train/gpu_platform.h"
 #include "worker/train/island/c10d_group.h"
@@ -24,7 +25,7 @@ namespace diloco {
 namespace {
 
 // Raise it whenever the requests or the order of collectives change.
-constexpr int kIslandProtocol = 8;
+constexpr int kIslandProtocol = 9;
 // Rank 0 relays, hashes and encrypts while it launches kernels.
 constexpr int kFewestCoresOfRankZero = 4;
 
@@ -293,6 +294,18 @@ const char* AdviceOnHang(const Placement& place, const Device& device) {
                     : "";
 }
 
+// The other ranks wait longer than rank 0, which knows the right exit code and
+// is usually stuck in the same collective.
+void WatchDeviceOfRank(RankLinks& links, int rank, absl::Duration timeout) {
+  const DeviceWatch::Limits limits = {.timeout =
+                                          rank == 0 ? timeout : 1.5 * timeout};
+  WatchDevice([limits] { return limits; },
+              [&links, rank](int code) {
+                if (rank == 0) links.Exit(code);
+                links.Fail(absl::UnavailableError("its device hangs"));
+              });
+}
+
 }  // namespace
 
 // Links, group and replica live until the process exits: their destructors
@@ -313,6 +326,7 @@ Island& Island::Form(IslandOptions options) {
                  *links, ExchangePort);
   if (absl::IsCancelled(address.status())) links->Exit(0);
   if (!address.ok()) links->Fail(address.status());
+  WatchDeviceOfRank(*links, place.rank, options.settings.timeout);
   static auto* const watch = new CollectiveWatch(
       *links, options.settings.timeout, AdviceOnHang(place, *device));
   auto group = [&] {

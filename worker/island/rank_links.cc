@@ -12,6 +12,7 @@
 #include "common/base/logging.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
+#include "worker/sync/device_watch.h"
 
 namespace diloco {
 namespace {
@@ -88,7 +89,8 @@ void RankLinks::Add(int peer, Socket socket) {
   std::thread([this, &link] {
     while (true) {
       link.Send({{"op", ShutdownRequested() ? "stop" : "heartbeat"},
-                 {"activity", OwnActivity()}});
+                 {"activity", OwnActivity()},
+                 {"stage", DeviceWatch::Global().stage()}});
       absl::SleepFor(kRankHeartbeat);
     }
   }).detach();
@@ -128,6 +130,11 @@ absl::Status RankLinks::Listen(int peer, Link& link) {
     if (op == "stop") RequestShutdown();
     if (op == "stop" || op == "heartbeat") {
       link.activity = message.value("activity", RankActivity::kBusy);
+      // Only rank 0 hears from the coordinator.
+      if (rank_ != 0) {
+        DeviceWatch::Global().SetStage(
+            message.value("stage", DeviceWatch::Stage::kTraining));
+      }
       continue;
     }
     if (op == "unpinned") {

@@ -8,6 +8,7 @@
 #include "common/base/status_macros.h"
 #include "common/model/fragments.h"
 #include "common/protocol/lineage.h"
+#include "worker/sync/device_watch.h"
 
 namespace diloco {
 namespace {
@@ -131,7 +132,10 @@ absl::Status Agent::ChangeLineage(const std::string& before) {
 
 absl::Status Agent::StartTrainer() {
   precision_ = s_.joined.settings.train.precision;
-  s_.trainer.reset();  // A device may not have room for two.
+  {
+    const DeviceWatch::Call watched("release of the model");
+    s_.trainer.reset();  // A device may not have room for two.
+  }
   ASSIGN_OR_RETURN(s_.trainer,
                    s_.options.make_trainer(s_.joined.settings, s_.layout));
   return checkpoints_.Restore();

@@ -71,8 +71,9 @@ struct AgentOptions {
   // Polled between steps; true makes the agent submit its steps and end, within
   // `drain_timeout` unless a step or a write takes longer.
   std::function<bool()> stop_requested = [] { return false; };
-  // An optional callback for the run's phase, on the link's thread.
-  std::function<void(RunPhase)> on_phase;
+  // An optional callback for each view, and for the failure that ends the link.
+  // It is called even while the training thread hangs.
+  std::function<void(const absl::StatusOr<RunView>&)> on_news;
   // Whether the trainer can take another step, even if only to finish a drain.
   std::function<bool()> may_step = [] { return true; };
   // An optional hook before each step, and once more when the run has finished.

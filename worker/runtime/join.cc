@@ -144,7 +144,7 @@ absl::Status RunMembership::Join(const BatchSource& data, bool fresh,
                    << kLogDetails << "epoch=" << s_.joined.fencing.epoch
                    << " settings=" << s_.joined.settings_digest.Short();
   Link::Options link;
-  link.on_phase = s_.options.on_phase;
+  link.on_news = s_.options.on_news;
   link.port = s_.options.port;
   link.clock = s_.options.clock;
   link.threads = s_.options.threads;

@@ -284,7 +284,7 @@ void Link::OnView(RunView view) {
       CausesOf(view).news != (view_.has_value() ? CausesOf(*view_).news : "")) {
     LogNotice(view.notice);
   }
-  if (options_.on_phase) options_.on_phase(view.phase);
+  if (options_.on_news && fatal_.ok()) options_.on_news(view);
   view_ = std::move(view);
   if (listener_) listener_(*view_);
   LookForLeaving();
@@ -313,6 +313,7 @@ void Link::OnError(const absl::Status& status) {
                          " (give_up_after); start this worker again once it is "
                          "back: ",
                          status.message()));
+      if (options_.on_news) options_.on_news(fatal_);
     }
     LookAtTransfers();
     changed_.SignalAll();

@@ -33,8 +33,9 @@ class Link {
     // How long an upload may go on then.
     absl::Duration hand_in_time;
     absl::Duration give_up_after = absl::InfiniteDuration();
-    // An optional callback for the phase of each view. It must not block.
-    std::function<void(RunPhase)> on_phase = nullptr;
+    // An optional callback for each view, and for the failure that ends the
+    // link. It must not block.
+    std::function<void(const absl::StatusOr<RunView>&)> on_news = nullptr;
   };
   explicit Link(Options options);
   ~Link();

@@ -281,6 +281,7 @@ class TorchReplica final : public RankReplica {
   }
   std::shared_ptr<void> Pin(absl::Span<float> memory) override {
     if (!backend_.gpu() || memory.empty()) return nullptr;
+    const DeviceWatch::Call watched("pinning of memory");
     return CurrentGpuPlatform()->Pin(memory.data(),
                                      memory.size() * sizeof(float));
   }

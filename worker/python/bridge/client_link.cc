@@ -13,11 +13,13 @@
 
 #include "absl/strings/str_cat.h"
 #include "common/base/shutdown.h"
+#include "worker/sync/device_watch.h"
 
 namespace diloco {
 namespace {
 
 constexpr int kParentPollMs = 200;
+constexpr char kPythonCall[] = "Python process";
 
 absl::Status ClientGone() {
   return absl::InternalError("the Python loop was interrupted or has failed");
@@ -39,6 +41,7 @@ absl::Status ClientLink::MapWindow(int memory) {
 
 absl::Status ClientLink::Send(const nlohmann::json& message,
                               absl::string_view bytes) const {
+  const DeviceWatch::Call watched(kPythonCall);
   const std::string line =
       message.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace) +
       '\n';
@@ -55,6 +58,7 @@ absl::Status ClientLink::Send(const nlohmann::json& message,
 }
 
 absl::StatusOr<nlohmann::json> ClientLink::Receive() {
+  const DeviceWatch::Call watched(kPythonCall);
   while (received_.find('\n') == std::string::npos) {
     char buffer[1 << 16];
     const ssize_t count = recv(socket_, buffer, sizeof(buffer), 0);

@@ -5,6 +5,8 @@
 
 #include <algorithm>
 #include <array>
+#include <csignal>
+#include <fstream>
 #include <set>
 #include <string>
 #include <thread>
@@ -14,6 +16,7 @@
 #include "absl/time/clock.h"
 #include "common/base/shutdown.h"
 #include "common/io/file_system.h"
+#include "worker/sync/device_watch.h"
 
 namespace diloco {
 namespace {
@@ -24,6 +27,8 @@ constexpr absl::Duration kPulse = absl::Milliseconds(kPulseMs);
 constexpr absl::Duration kAnswerLifetime = absl::Seconds(2);
 // One rank may evaluate, save or skip data for far longer than a step takes.
 constexpr int kExcusedFactor = 10;
+// A process that only writes a log moves far less.
+constexpr uint64_t kMinMovedBytes = 1 << 20;
 
 std::set<std::string> TakeAnswers(int socket) {
   std::set<std::string> answers;
@@ -43,6 +48,12 @@ void CountWhile(bool holds, absl::Duration& time) {
 
 void RankWatch::Start(Options options) {
   if (socket_ < 0) return;
+  WatchDevice(
+      [this, timeout = options.device_timeout] {
+        return DeviceWatch::Limits{
+            .timeout = is_excused_ ? kExcusedFactor * timeout : timeout};
+      },
+      [this](int) { KillRank(); });
   std::thread([this, options = std::move(options)] {
     const std::string pulse =
         absl::StrCat(absl::ToDoubleSeconds(options.timeout));
@@ -58,6 +69,8 @@ void RankWatch::Start(Options options) {
 absl::Status RankWatch::Tick(const Options& options) {
   const std::set<std::string> answers = TakeAnswers(socket_);
   if (answers.contains("stop")) RequestShutdown();
+  if (HasMovedData() || answers.contains("advanced"))
+    DeviceWatch::Global().NoteLife();
   CountWhile(answers.empty(), silent_);
   if (!answers.empty() || silent_ > kAnswerLifetime) {
     rank_waits_ = answers.contains("waiting");
@@ -92,6 +105,25 @@ bool RankWatch::HasRun() {
   std::string now(128, ' ');
   if (!file.ok() || !(*file)->ReadAt(0, absl::MakeSpan(now)).ok()) return true;
   return std::exchange(counters_, now) != now;
+}
+
+bool RankWatch::HasMovedData() {
+  // The file begins with the lines "rchar: N" and "wchar: N".
+  std::ifstream file(absl::StrCat("/proc/", parent_, "/io"));
+  std::string label;
+  uint64_t bytes_in = 0;
+  uint64_t bytes_out = 0;
+  file >> label >> bytes_in >> label >> bytes_out;
+  if (bytes_in + bytes_out < moved_bytes_ + kMinMovedBytes) return false;
+  moved_bytes_ = bytes_in + bytes_out;
+  return true;
+}
+
+// No exception or handler can reach a thread that hangs, and it may hold the
+// GIL. WatchClient then ends this bridge, and so the site.
+void RankWatch::KillRank() const {
+  absl::SleepFor(kAnswerLifetime);  // Python passes the log's last line on.
+  if (getppid() == parent_) kill(parent_, SIGKILL);
 }
 
 absl::Status RankWatch::WhyGone() const {

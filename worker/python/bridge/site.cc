@@ -199,9 +199,15 @@ void Site::WatchRank(const nlohmann::json& hello, absl::Duration timeout) {
   const auto any_rank_waits = [this] {
     return links_->Activities().contains(RankActivity::kInCollective);
   };
+  const absl::Duration group_timeout =
+      absl::Seconds(hello.value("group_timeout", 0.0));
+  // A script's own barrier may wait for a rank that saves or evaluates alone.
+  const bool has_barriers = client_.ranks > 1 && !client_.is_transformers;
   rank_watch_.Start(
       {.timeout = timeout,
-       .group_timeout = absl::Seconds(hello.value("group_timeout", 0.0)),
+       .group_timeout = group_timeout,
+       .device_timeout =
+           has_barriers ? std::max(timeout, group_timeout / 2) : timeout,
        .any_rank_waits = any_rank_waits,
        .fail = std::bind_front(&Site::Fail, this)});
 }

@@ -5,6 +5,8 @@ A thread of `Bridge` runs `answer_pulses`. bridge/rank_watch.h is the other half
 
 import contextlib
 import socket
+import sys
+import threading
 from collections.abc import Iterator
 
 _TICK_SECONDS = 0.2
@@ -22,10 +24,13 @@ class Activity:
         self.is_stopping = False
         self._has_waited = False
         self._is_excused = False
+        self._thread = threading.get_ident()
+        self._place: tuple[int, int] | None = None
 
     @contextlib.contextmanager
     def waiting(self) -> Iterator[None]:
         """Surrounds a wait for the bridge or for other ranks."""
+        self._thread = threading.get_ident()
         self.is_waiting = True
         self._has_waited = True
         try:
@@ -49,6 +54,13 @@ class Activity:
             return b"waiting"
         return b"excused" if self._is_excused else b"busy"
 
+    def has_advanced(self) -> bool:
+        """Returns whether the training thread is at another instruction than at the last call."""
+        frame = sys._current_frames().get(self._thread)
+        place = (id(frame.f_code), frame.f_lasti) if frame else None
+        previous, self._place = self._place, place
+        return place != previous
+
 
 def answer_pulses(link: socket.socket, activity: Activity) -> tuple[float, bool]:
     """Answers until the bridge ends or falls silent.
@@ -63,6 +75,8 @@ def answer_pulses(link: socket.socket, activity: Activity) -> tuple[float, bool]
                 return timeout, False
             timeout, silence = float(pulse), 0.0
             link.send(activity.report(), socket.MSG_NOSIGNAL)
+            if activity.has_advanced():
+                link.send(b"advanced", socket.MSG_NOSIGNAL)
             if activity.is_stopping:
                 link.send(b"stop", socket.MSG_NOSIGNAL)
         except TimeoutError:  # Ticks are counted, so that a pause of the whole job is not.

@@ -111,4 +111,6 @@ def main(arguments: list[str]) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    exit_code = main(sys.argv[1:])
+    signal.alarm(240)  # No bridge watches the process any more, and freeing a GPU can hang.
+    sys.exit(exit_code)

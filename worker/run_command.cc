@@ -89,7 +89,7 @@ AgentOptions TrainOnIsland(Island& island) {
 }
 
 // Only rank 0 talks to the coordinator, so the other nodes of an island need
-// neither its address nor a token.
+// neither its address nor credentials.
 absl::StatusOr<LoadedWorker> LoadForRank(const std::string& path,
                                          WorkerOverrides overrides,
                                          const RankFlags& ranks) {

@@ -1,6 +1,7 @@
 """Islands of real processes: launchers, failures of ranks, and checkpoint shares."""
 
 import fcntl
+import hmac
 import json
 import os
 import re
@@ -18,6 +19,7 @@ from device_test import GPU_ENV, GPU_WORKER, needs_gpu, train_local
 
 SHARDS = ("none", "optimizer", "gradients")
 FOREVER = 1_000_000
+SECRET = "DILOCO_ISLAND_SECRET"
 # This model has three frames, which ranks can divide. They cut its matrices.
 DIVISIBLE = {"layers": 1, "ffn": 6000}
 
@@ -34,6 +36,10 @@ def pid_of(cluster, worker, rank):
 def rank_env(rank, ranks, port):
     values = {"RANK": rank, "WORLD_SIZE": ranks, "MASTER_ADDR": "127.0.0.1", "MASTER_PORT": port}
     return {name: str(value) for name, value in values.items()}
+
+
+def frame(content):
+    return struct.pack("<I", len(content)) + content
 
 
 def contributes(cluster, number):
@@ -177,7 +183,7 @@ class Training(Case):
         alone = train_local(harness.WORKER, "--steps=10")
         with harness.Cluster() as cluster:
             command = [*alone.args, *island(2), "--nodes=2", "--node-rank"]
-            env = {"MASTER_ADDR": "192.0.2.1"}
+            env = {"MASTER_ADDR": "192.0.2.1", SECRET: "ours"}
             nodes = [
                 cluster.start_program(["ip", "netns", "exec", name, *command, str(i)], name, env)
                 for i, name in enumerate(names)
@@ -318,12 +324,24 @@ class Failures(Case):
         hello = json.dumps({**hello, "settings": {"build version": "0.0.1"}}).encode()
         with harness.Cluster() as cluster:
             port = harness.free_port()
-            worker = cluster.start_worker(0, rank_env(0, 2, port))
-            for sent in (b"GET / HTTP/1.0", b"\2\0\0\0[]", struct.pack("<I", len(hello)) + hello):
+            worker = cluster.start_worker(0, rank_env(0, 2, port) | {SECRET: "ours"})
+            for sent in (b"GET / HTTP/1.0", frame(b"[]"), frame(hello), frame(bytes(64)), b""):
                 peer = self.enterContext(socket.socket())
                 cluster.wait(lambda p=peer: p.connect_ex(("127.0.0.1", port)) == 0, "it listens")
                 peer.sendall(sent)
+            other_job = cluster.start_worker(1, rank_env(1, 2, port) | {SECRET: "theirs"})
+            self.check_one_error(other_job, 2, "rank 0 has another secret")
+            nonces = peer.recv(36, socket.MSG_WAITALL)[4:] + bytes(32)
+            proof = hmac.digest(b"ours", b"rank" + nonces, "sha256")
+            peer.sendall(frame(nonces[32:] + proof) + frame(hello))
             self.check_one_error(worker, 2, 'rank 1 on old: build version is "0.0.1"')
+
+    def test_several_nodes_without_a_secret_are_refused(self):
+        with harness.Cluster() as cluster:
+            env = {"MASTER_ADDR": "127.0.0.2", "SLURM_JOB_ID": ""}
+            worker = cluster.start_worker(0, env, ["--nodes=2"])
+            self.assertEqual(worker.wait(), 2)
+            self.assertIn(SECRET, worker.log())
 
     def test_a_rank_that_never_arrives_is_named(self):
         with harness.Cluster() as cluster:

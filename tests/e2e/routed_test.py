@@ -202,7 +202,7 @@ class Stuck(unittest.TestCase):
         for rank, host in enumerate(hosts):
             path = Path(run.write_worker_file(rank, {"bulk": {"max_rate": "128KiB/s"}}))
             path.write_text(re.sub("coordinator: .*\n", "", path.read_text()))
-            env = {"MASTER_ADDR": hosts[0].name}
+            env = {"MASTER_ADDR": hosts[0].name, "DILOCO_ISLAND_SECRET": "ours"}
             if rank == 0:
                 env["DILOCO_JOIN_TOKEN"] = run.invite("worker-0")
             command = [harness.WORKER, "run", "--config", os.fspath(path), *ISLAND]

@@ -2,6 +2,7 @@
 set(with_torch island.cc launcher.cc placement.cc rank_server.cc)
 diloco_library(worker_island_sync EXCLUDE ${with_torch}
   PUBLIC worker_sync worker_update nlohmann_json::nlohmann_json
+  PRIVATE OpenSSL::Crypto
   PRECOMPILED hot)
 if(DILOCO_BUILD_WORKER_TORCH)
   add_library(worker_island STATIC ${with_torch})

@@ -13,6 +13,7 @@
 #include "absl/strings/str_cat.h"
 #include "common/base/logging.h"
 #include "common/base/status_macros.h"
+#include "worker/island/job_secret.h"
 #include "worker/island/socket.h"
 #include "worker/sync/device_name.h"
 
@@ -86,6 +87,9 @@ absl::StatusOr<Placement> LaunchRanks(Launcher launcher, const RankFlags& flags,
   const int auto_ranks =
       flags.ranks == RankFlags::kAuto ? AutoRanks(device) : 1;
   ASSIGN_OR_RETURN(Placement place, FindPlacement(launcher, flags, auto_ranks));
+  if (place.ranks > 1) {
+    ASSIGN_OR_RETURN(place.secret, FindJobSecret(place));
+  }
   if (!place.forks) return place;
   Socket listener;
   if (place.ranks == place.local_ranks) {

@@ -32,7 +32,7 @@ struct Placement {
   bool agent_store = false;  // torchrun's agent listens there.
   int listener = -1;         // The socket that listens there otherwise.
   bool bridges = false;      // Python has placed the ranks, and has the groups.
-  std::string secret = {};  // If there is one, rank 0 admits nobody without it.
+  std::string secret = {};   // Rank 0 admits nobody who lacks it.
 };
 
 // With --ranks, this is the placement of the node's first rank. `auto_ranks` is

@@ -1,7 +1,6 @@
 #include "worker/island/rendezvous.h"
 
 #include <algorithm>
-#include <list>
 #include <set>
 
 #include "absl/strings/str_cat.h"
@@ -11,13 +10,13 @@
 #include "common/base/logging.h"
 #include "common/base/shutdown.h"
 #include "common/base/status_macros.h"
+#include "worker/island/admission.h"
 
 namespace diloco {
 namespace {
 
 constexpr absl::Duration kRendezvousPoll = absl::Milliseconds(50);
 constexpr uint32_t kHelloBytes = 1 << 16;
-constexpr size_t kMostUnproven = 256;
 constexpr char kLoopback[] = "127.0.0.1";
 
 // The first frame, in JSON. Only add optional fields, so that any two versions
@@ -33,7 +32,7 @@ struct Hello {
 NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE_WITH_DEFAULT(Hello, rank, ranks, host,
                                                 settings, problem, temporary)
 
-// Absent for a stray connection, such as a port scan.
+// Absent if the rank has died since it was admitted.
 std::optional<Hello> ReadHello(const Socket& socket) {
   try {
     return RankMessage::parse(
@@ -42,35 +41,6 @@ std::optional<Hello> ReadHello(const Socket& socket) {
   } catch (const RankMessage::exception&) {
     return std::nullopt;
   }
-}
-
-// The time that this takes does not depend on where the two differ.
-bool IsSecret(absl::string_view given, absl::string_view secret) {
-  if (given.size() != secret.size()) return false;
-  int difference = 0;
-  for (size_t i = 0; i < secret.size(); ++i) difference |= given[i] ^ secret[i];
-  return difference == 0;
-}
-
-// Returns a connection whose first frame was the secret, if there is one. The
-// others stay in `unproven` until that frame arrives, so they delay nobody.
-absl::StatusOr<Socket> Admit(const Socket& listener, const std::string& secret,
-                             std::list<Socket>& unproven) {
-  absl::StatusOr<Socket> accepted = listener.Accept(
-      unproven.empty() ? kRendezvousPoll : absl::Milliseconds(1));
-  if (secret.empty()) return accepted;
-  if (accepted.ok()) unproven.push_back(*std::move(accepted));
-  if (unproven.size() > kMostUnproven) unproven.pop_front();
-  const auto ready = std::ranges::find_if(unproven, [&](const Socket& each) {
-    return each.HasFrameOf(secret.size());
-  });
-  if (ready == unproven.end()) return absl::UnavailableError("no rank yet");
-  Socket socket = std::move(*ready);
-  unproven.erase(ready);
-  ASSIGN_OR_RETURN(const std::string given,
-                   socket.Receive(kRendezvousPoll, secret.size()));
-  if (!IsSecret(given, secret)) return absl::UnauthenticatedError("a stranger");
-  return socket;
 }
 
 absl::Status Refuse(const Hello& hello, const std::string& why) {
@@ -101,7 +71,7 @@ absl::StatusOr<std::string> GatherRanks(const Placement& place,
                                         const Hello& own,
                                         absl::Duration timeout,
                                         RankLinks& links) {
-  std::list<Socket> unproven;
+  RankAdmission admission(listener, place.secret);
   std::set<int> missing;
   for (int rank = 1; rank < own.ranks; ++rank) missing.insert(rank);
   std::string host = kLoopback;
@@ -110,9 +80,9 @@ absl::StatusOr<std::string> GatherRanks(const Placement& place,
   const Instant end = Clock::Real()->Now() + timeout;
   while (!missing.empty() && Clock::Real()->Now() < end) {
     if (ShutdownRequested()) return absl::CancelledError();
-    absl::StatusOr<Socket> socket = Admit(listener, place.secret, unproven);
+    std::optional<Socket> socket = admission.Next(kRendezvousPoll);
     const std::optional<Hello> hello =
-        socket.ok() ? ReadHello(*socket) : std::nullopt;
+        socket.has_value() ? ReadHello(*socket) : std::nullopt;
     if (!hello.has_value()) continue;
     if (!socket->LocalAddress().loopback()) host = socket->LocalAddress().host;
     links.Add(hello->rank, *std::move(socket));
@@ -132,11 +102,13 @@ absl::StatusOr<std::string> GatherRanks(const Placement& place,
   RETURN_IF_ERROR(problem);
   if (missing.empty()) return host;
   const Socket::Address here = listener.LocalAddress();
-  return absl::UnavailableError(absl::StrCat(
-      "rank ", absl::StrJoin(missing, ", "), " did not arrive within ",
-      absl::FormatDuration(timeout),
-      " (island.timeout); check that it started and can reach port ", here.port,
-      " of ", here.loopback() || place.bridges ? here.host : own.host));
+  return absl::UnavailableError(
+      absl::StrCat("rank ", absl::StrJoin(missing, ", "),
+                   " did not arrive within ", absl::FormatDuration(timeout),
+                   " (island.timeout); check that it started, has this job's "
+                   "secret, and can reach port ",
+                   here.port, " of ",
+                   here.loopback() || place.bridges ? here.host : own.host));
 }
 
 absl::StatusOr<GroupAddress> HostRanks(const Placement& place, const Hello& own,
@@ -144,9 +116,10 @@ absl::StatusOr<GroupAddress> HostRanks(const Placement& place, const Hello& own,
                                        const PortExchange& exchange_port) {
   Socket listener(place.listener);
   if (place.listener < 0) {
-    ASSIGN_OR_RETURN(
-        listener,
-        Socket::Listen(place.one_node, place.agent_store ? 0 : place.port));
+    const int wanted = place.agent_store ? 0 : place.port;
+    ASSIGN_OR_RETURN(listener, place.one_node
+                                   ? Socket::Listen(/*loopback=*/true, wanted)
+                                   : Socket::ListenFor(place.host, wanted));
   }
   if (place.agent_store)
     RETURN_IF_ERROR(
@@ -156,7 +129,7 @@ absl::StatusOr<GroupAddress> HostRanks(const Placement& place, const Hello& own,
                    GatherRanks(place, listener, own, timeout, links));
   Socket store;
   if (!place.bridges) {
-    ASSIGN_OR_RETURN(store, Socket::Listen(host == kLoopback, 0));
+    ASSIGN_OR_RETURN(store, Socket::ListenAt(host));
   }
   const int port = place.bridges ? 0 : store.LocalAddress().port;
   for (int rank = 1; rank < place.ranks; ++rank)
@@ -176,12 +149,16 @@ absl::StatusOr<Socket> FindRankZero(const Placement& place,
       ASSIGN_OR_RETURN(port, exchange_port(place.host, place.port, 0));
     }
     absl::StatusOr<Socket> socket = Socket::Connect(host, port);
-    if (socket.ok()) return socket;
+    const absl::Status met = socket.ok()
+                                 ? ProveSecret(*socket, place.secret, timeout)
+                                 : socket.status();
+    if (met.ok()) return socket;
+    if (absl::IsInvalidArgument(met)) return met;
     if (Clock::Real()->Now() < end) continue;
     return absl::UnavailableError(absl::StrCat(
         "rank 0 did not arrive within ", absl::FormatDuration(timeout),
-        " (island.timeout): ", host, " port ", port, ": ",
-        socket.status().message(), "; check that it started, and ",
+        " (island.timeout): ", host, " port ", port, ": ", met.message(),
+        "; check that it started, and ",
         place.bridges ? "GLOO_SOCKET_IFNAME" : "MASTER_ADDR"));
   } while (!WaitForShutdown(kRendezvousPoll));
   return absl::CancelledError();
@@ -206,7 +183,6 @@ absl::StatusOr<GroupAddress> Rendezvous(
     return HostRanks(place, own, timeout, links, exchange_port);
   ASSIGN_OR_RETURN(Socket socket, FindRankZero(place, timeout, exchange_port));
   const Socket::Address here = socket.LocalAddress();
-  if (!place.secret.empty()) socket.Send(place.secret);
   socket.Send(RankMessage(own).dump(-1, ' ', false,
                                     RankMessage::error_handler_t::replace));
   links.Add(0, std::move(socket));

@@ -84,6 +84,22 @@ absl::StatusOr<Socket> Socket::Listen(bool loopback, int port) {
                                              "; set another MASTER_PORT"));
 }
 
+absl::StatusOr<Socket> Socket::ListenFor(const std::string& host, int port) {
+  int addresses = 0;
+  FirstUsable(host, port, [&](const Socket&, const addrinfo&) {
+    ++addresses;
+    return false;
+  }).IgnoreError();
+  if (addresses == 1) {
+    absl::StatusOr<Socket> bound = Bind(host, port);
+    // Debian resolves a machine's own name to 127.0.1.1.
+    if (bound.ok() && (!bound->LocalAddress().loopback() ||
+                       bound->LocalAddress().host == host))
+      return bound;
+  }
+  return Listen(/*loopback=*/false, port);
+}
+
 absl::StatusOr<Socket> Socket::Connect(const std::string& host, int port) {
   return FirstUsable(
       host, port, [](const Socket& socket, const addrinfo& address) {

@@ -24,6 +24,9 @@ class Socket {
   static absl::StatusOr<Socket> Listen(bool loopback, int port);
   // Listens on a free port of one address.
   static absl::StatusOr<Socket> ListenAt(const std::string& host);
+  // Listens for other machines that connect to `host`: on its address if that
+  // is certain, and otherwise on all interfaces.
+  static absl::StatusOr<Socket> ListenFor(const std::string& host, int port);
   static absl::StatusOr<Socket> Connect(const std::string& host, int port);
   absl::StatusOr<Socket> Accept(absl::Duration timeout) const;
 

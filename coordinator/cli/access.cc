@@ -18,6 +18,7 @@
 #include "common/rpc/tls.h"
 #include "common/security/http_proxy.h"
 #include "coordinator/cli/message_json.h"
+#include "coordinator/cli/nearby_run.h"
 #include "coordinator/cli/new_owner.h"
 #include "diloco/v1/access.grpc.pb.h"
 
@@ -202,7 +203,13 @@ absl::Status ApplyProxy(const Invocation& invocation) {
 }
 
 absl::Status ApplyCredentials(Invocation& invocation) {
-  const std::string dir = CredentialsDir(invocation);
+  std::string dir = CredentialsDir(invocation);
+  if (!invocation.Has("coordinator") && (dir.empty() || !HasCredentials(dir))) {
+    if (const std::optional<NearbyRun> run = FindNearbyRun(".")) {
+      invocation.coordinator = run->coordinator;
+      if (dir.empty()) dir = run->credentials;
+    }
+  }
   if (dir.empty()) return absl::OkStatus();
   absl::StatusOr<Credentials> credentials = LoadCredentials(dir);
   // The variable may name a state directory that `restore` has yet to create.

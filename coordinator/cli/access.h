@@ -16,7 +16,8 @@ CommandSpec LoginCommand();
 absl::Status ApplyProxy(const Invocation& invocation);
 
 // Makes the process use the credentials that the flag or DILOCO_CREDENTIALS
-// names, and their address unless another is given.
+// names, and their address unless another is given. Without credentials, a run
+// file in the working directory gives the address.
 absl::Status ApplyCredentials(Invocation& invocation);
 
 }  // namespace diloco

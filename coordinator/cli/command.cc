@@ -38,7 +38,7 @@ More about a command: dilococtl COMMAND --help
 std::vector<FlagSpec> GlobalFlags() {
   return {
       {"coordinator", "HOST:PORT",
-       "coordinator address (default: 127.0.0.1:7600)"},
+       "default: this directory's run, or 127.0.0.1:7600"},
       {"credentials", "DIR",
        "for TLS (default: DILOCO_CREDENTIALS, or state/operator)"},
       {"proxy", "URL", kProxyHelp},

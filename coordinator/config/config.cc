@@ -93,10 +93,7 @@ class Checker {
     CheckEval(file_);
     CheckExports(file_);
     CheckNotify(file_);
-    if (config.security.tls != TlsMode::kOff &&
-        !config.security.hosts.empty() && !table_.IsSet("listen.control")) {
-      config.listen.control = "0.0.0.0:7600";
-    }
+    if (!table_.IsSet("listen.control")) ChooseControlAddress(config);
     RETURN_IF_ERROR(errors_.ToStatus());
     for (const std::string& warning : table_.warnings()) {
       loaded_.warnings.push_back(warning);

@@ -461,11 +461,12 @@ void AddRest(FieldTable& table, RunConfig* config, RunFileExtras* extras,
               "of the run. May be a variable, such as `$HOOK`.",
        .change = local});
   AddSecurityFields(table, &config->security, base);
-  table.Add({.path = "listen.control",
-             .value = HostPort(&config->listen.control),
-             .doc = "Address that workers and `dilococtl` connect to. With "
-                    "`security.hosts`, the default is 0.0.0.0:7600.",
-             .change = local});
+  table.Add(
+      {.path = "listen.control",
+       .value = HostPort(&config->listen.control),
+       .doc = "Address that workers and `dilococtl` connect to. The default is "
+              "0.0.0.0:7600 unless all `security.hosts` are loopback.",
+       .change = local});
   table.Add({.path = "listen.metrics",
              .value = OrNone(MetricsAddress(&config->listen.metrics),
                              &config->listen.metrics),

@@ -1,12 +1,30 @@
 #include "coordinator/config/security_config.h"
 
+#include <algorithm>
+
+#include "absl/strings/ascii.h"
 #include "absl/strings/str_cat.h"
+#include "common/base/host_port.h"
 #include "common/config/field_table.h"
 #include "common/security/certificate.h"
 #include "common/security/tls_probe.h"
 #include "coordinator/config/stored_defaults.h"
 
 namespace diloco {
+namespace {
+
+bool IsLoopbackAddress(const std::string& host) {
+  return host == "::1" || (host.starts_with("127.") &&
+                           host.find_first_not_of("0123456789.") == host.npos);
+}
+
+bool IsLocalHost(const std::string& host) {
+  const std::string name = absl::AsciiStrToLower(host);
+  return name == "localhost" || name.ends_with(".localhost") ||
+         IsLoopbackAddress(name);
+}
+
+}  // namespace
 
 void AddSecurityFields(FieldTable& table, SecurityConfig* security,
                        const std::string& base) {
@@ -27,7 +45,7 @@ void AddSecurityFields(FieldTable& table, SecurityConfig* security,
       "who reaches the port controls the run.");
   add("hosts", OrNone(TextList(&security->hosts), &security->hosts),
       "DNS names and IP addresses of the coordinator. Tokens carry the first. "
-      "If set, `listen.control` defaults to 0.0.0.0:7600.");
+      "Unless all are loopback, `listen.control` defaults to 0.0.0.0:7600.");
   add("certificate_lifetime",
       Duration(&security->certificate_lifetime, absl::Seconds(5),
                absl::Hours(24 * 3650)),
@@ -79,6 +97,19 @@ void CheckSecurity(const RunFile& file) {
     } else if (path.empty() && key != "ca_key") {
       refuse(key, "is missing; `tls: files` needs ca, certificate and key");
     }
+  }
+}
+
+void ChooseControlAddress(RunConfig& config) {
+  const std::vector<std::string>& hosts = config.security.hosts;
+  if (config.security.tls == TlsMode::kOff || hosts.empty()) return;
+  std::string& control = config.listen.control;
+  if (!std::ranges::all_of(hosts, IsLocalHost)) {
+    control = "0.0.0.0:7600";
+  } else if (IsLoopback(control) && IsLoopbackAddress(hosts[0])) {
+    // A run that began on all interfaces stays there, since a container may map
+    // its port.
+    control = ReplaceHost(control, hosts[0]);
   }
 }
 

@@ -34,6 +34,9 @@ void CheckSecurity(const RunFile& file);
 // the run file has not asked for that.
 absl::Status CheckMayServe(const RunConfig& config);
 
+// Lets the default of listen.control follow security.hosts.
+void ChooseControlAddress(RunConfig& config);
+
 }  // namespace diloco
 
 #endif  // COORDINATOR_CONFIG_SECURITY_CONFIG_H_

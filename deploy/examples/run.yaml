@@ -160,7 +160,7 @@ join:
 #   key: none
 
 # listen:
-#   control: 127.0.0.1:7600  # 0.0.0.0:7600 if security.hosts is set
+#   control: 127.0.0.1:7600  # 0.0.0.0:7600 if security.hosts has a public name
 #   metrics: 127.0.0.1:7601  # or none
 #   upload_slots: 8          # uploads received at once
 

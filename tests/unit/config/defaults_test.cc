@@ -197,6 +197,17 @@ TEST_CASE("hosts open the port of a started run") {
   CHECK(run.Restart(MinimalRun()).listen.control == "127.0.0.1:7600");
 }
 
+TEST_CASE("a run whose hosts are all local listens on loopback") {
+  const auto control = [](const std::string& hosts) {
+    StartedRun run(MinimalRun("security: {hosts: [" + hosts + "]}"));
+    return run.began().listen.control;
+  };
+  CHECK(control("localhost, 127.0.0.1") == "127.0.0.1:7600");
+  CHECK(control("\"::1\"") == "[::1]:7600");
+  CHECK(control("localhost, vm.example.org") == "0.0.0.0:7600");
+  CHECK(control("127.example.org") == "0.0.0.0:7600");
+}
+
 TEST_CASE("a first start that failed leaves no defaults behind") {
   StartedRun run(MinimalRun("sync: {preset: diloco}"), /*has_record=*/false);
   if (GENERATE(false, true)) run.ForgetDefaults();

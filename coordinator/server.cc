@@ -215,7 +215,8 @@ absl::StatusOr<std::unique_ptr<CoordinatorServer>> CoordinatorServer::Start(
             [monitor, serving = server.get()](const std::string& path) {
               const auto probe = ServeLeaderProbe(path, serving->NotLeading());
               return probe.has_value() ? probe : monitor->Serve(path);
-            }));
+            },
+            config.security.hosts));
   }
   if (store == nullptr) WarnOfSmallDisk(config, options.layout);
   ASSIGN_OR_RETURN(server->access_,

@@ -2,11 +2,17 @@
 // in Debian without IPv6. Its own Exposer cannot serve /livez and /readyz, so
 // the answers are ours.
 #include <civetweb.h>
+#include <netdb.h>
+#include <unistd.h>
 
+#include <algorithm>
 #include <utility>
 
+#include "absl/strings/ascii.h"
+#include "absl/strings/match.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/string_view.h"
+#include "common/base/host_port.h"
 #include "common/base/listen_address.h"
 #include "common/base/status_macros.h"
 #include "common/metrics/metrics.h"
@@ -21,13 +27,55 @@ constexpr char kThreads[] = "64";
 // For the whole request; those who ask are programs.
 constexpr char kRequestTimeoutMs[] = "1000";
 
+constexpr char kForeignHost[] =
+    "this server does not answer to that name; use its IP address, or have "
+    "your proxy send that in the Host header\n";
+
+std::string FullNameOfMachine() {
+  char host[NI_MAXHOST] = {};
+  gethostname(host, sizeof(host) - 1);
+  addrinfo hints = {};
+  hints.ai_flags = AI_CANONNAME;
+  addrinfo* found = nullptr;
+  if (absl::StrContains(host, ".") ||
+      getaddrinfo(host, nullptr, &hints, &found) != 0)
+    return host;
+  std::string name(absl::NullSafeStringView(found->ai_canonname));
+  freeaddrinfo(found);
+  return name;
+}
+
+// A web page can point its own domain at this port, and then read the answers
+// (DNS rebinding). Its requests then name that domain in Host. Nobody can
+// register an IP address, a name without a dot, or one in a private domain.
+bool IsTrustedHost(absl::string_view header,
+                   const std::vector<std::string>& hosts) {
+  if (absl::StartsWith(header, "[")) return true;
+  std::string name = absl::AsciiStrToLower(header.substr(0, header.find(':')));
+  if (name.ends_with('.')) name.pop_back();
+  if (!name.contains('.') || name.find_first_not_of("0123456789.") == name.npos)
+    return true;
+  for (const char* domain :
+       {".localhost", ".internal", ".svc", ".cluster.local"}) {
+    if (name.ends_with(domain)) return true;
+  }
+  const auto is_name = [&](const std::string& host) {
+    return absl::EqualsIgnoreCase(host, name);
+  };
+  if (std::ranges::any_of(hosts, is_name)) return true;
+  static const auto* const kMachine = new std::string(FullNameOfMachine());
+  return is_name(*kMachine);
+}
+
 class CivetServer final : public MetricsServer {
  public:
   CivetServer(const MetricsRegistry* registry,
-              std::function<std::string()> not_ready, HttpRoutes routes)
+              std::function<std::string()> not_ready, HttpRoutes routes,
+              std::vector<std::string> hosts)
       : registry_(registry),
         not_ready_(std::move(not_ready)),
-        routes_(std::move(routes)) {}
+        routes_(std::move(routes)),
+        hosts_(std::move(hosts)) {}
   ~CivetServer() override {
     if (context_ != nullptr) mg_stop(context_);
   }
@@ -77,10 +125,9 @@ class CivetServer final : public MetricsServer {
     // Nor is a body waited for, which nobody here wants.
     mg_disable_connection_keep_alive(connection);
     const absl::string_view method = request->request_method;
-    const HttpResponse response =
-        method == "GET" || method == "HEAD"
-            ? self->Get(request->local_uri)
-            : HttpResponse{405, "text/plain", "only GET and HEAD\n"};
+    const HttpResponse response = self->Respond(
+        method, absl::NullSafeStringView(mg_get_header(connection, "Host")),
+        request->local_uri);
     mg_printf(connection,
               "HTTP/1.1 %d %s\r\nContent-Type: %s\r\nContent-Length: %zu\r\n"
               "Content-Security-Policy: %s; frame-ancestors 'none'\r\n"
@@ -94,6 +141,14 @@ class CivetServer final : public MetricsServer {
       mg_write(connection, response.body.data(), response.body.size());
     }
     return response.code;
+  }
+
+  HttpResponse Respond(absl::string_view method, absl::string_view host,
+                       const char* path) const {
+    if (method != "GET" && method != "HEAD")
+      return {405, "text/plain", "only GET and HEAD\n"};
+    if (!IsTrustedHost(host, hosts_)) return {403, "text/plain", kForeignHost};
+    return Get(path);
   }
 
   HttpResponse Get(const std::string& path) const {
@@ -116,6 +171,7 @@ class CivetServer final : public MetricsServer {
   const MetricsRegistry* const registry_;
   const std::function<std::string()> not_ready_;
   const HttpRoutes routes_;
+  const std::vector<std::string> hosts_;
   mg_context* context_ = nullptr;
   int port_ = 0;
 };
@@ -124,7 +180,8 @@ class CivetServer final : public MetricsServer {
 
 absl::StatusOr<std::unique_ptr<MetricsServer>> MetricsServer::Start(
     const std::string& address, const MetricsRegistry* registry,
-    std::function<std::string()> not_ready, HttpRoutes routes) {
+    std::function<std::string()> not_ready, HttpRoutes routes,
+    std::vector<std::string> hosts) {
   // civetweb tells no busy port from a host that is none of this machine's.
   absl::StatusOr<std::string> usable = UsableListenAddress(address);
   if (usable.ok() && usable->front() == '[') {
@@ -139,8 +196,9 @@ absl::StatusOr<std::unique_ptr<MetricsServer>> MetricsServer::Start(
                                      "; change listen.metrics or stop what "
                                      "listens there"));
   }
-  auto server = std::make_unique<CivetServer>(registry, std::move(not_ready),
-                                              std::move(routes));
+  hosts.push_back(HostOfAddress(address));
+  auto server = std::make_unique<CivetServer>(
+      registry, std::move(not_ready), std::move(routes), std::move(hosts));
   RETURN_IF_ERROR(server->Listen(*usable));
   return std::unique_ptr<MetricsServer>(std::move(server));
 }

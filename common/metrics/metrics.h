@@ -91,10 +91,13 @@ class MetricsServer {
   // `address` is host:port; port 0 picks one. `not_ready` returns the reason
   // or an empty text; it must not wait. UNAVAILABLE: the address is in use;
   // INVALID_ARGUMENT: it is malformed or not of this machine. `routes` serves
-  // all other paths, on many threads at once.
+  // all other paths, on many threads at once. A request gets 403 if its Host is
+  // a name that a stranger could own, unless that is this machine's, the one in
+  // `address` or one of `hosts`.
   static absl::StatusOr<std::unique_ptr<MetricsServer>> Start(
       const std::string& address, const MetricsRegistry* registry,
-      std::function<std::string()> not_ready, HttpRoutes routes = nullptr);
+      std::function<std::string()> not_ready, HttpRoutes routes = nullptr,
+      std::vector<std::string> hosts = {});
   virtual ~MetricsServer() = default;
   virtual int port() const = 0;
 };

@@ -108,7 +108,8 @@ absl::Status WaitToLead(StoreRun& store, const RunConfig& config,
                 config.listen.metrics, &metrics, [] { return "standing by"; },
                 [](const std::string& path) {
                   return ServeLeaderProbe(path, "standing by");
-                }));
+                },
+                config.security.hosts));
       }
       NotifyReady();
       DILOCO_LOG(INFO) << "standing by store=" << store.bucket->name()

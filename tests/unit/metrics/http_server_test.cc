@@ -38,10 +38,11 @@ std::string ReadAll(int fd) {
 }
 
 // The whole response to one request on 127.0.0.1.
-std::string Request(int port, const std::string& line) {
+std::string Request(int port, const std::string& line,
+                    const std::string& host = "x") {
   const int fd = Connect(port);
   const std::string request =
-      absl::StrCat(line, " HTTP/1.1\r\nHost: x\r\n\r\n");
+      absl::StrCat(line, " HTTP/1.1\r\nHost: ", host, "\r\n\r\n");
   REQUIRE(::send(fd, request.data(), request.size(), 0) ==
           static_cast<ssize_t>(request.size()));
   return ReadAll(fd);
@@ -74,6 +75,26 @@ TEST_CASE("metrics and probes are served over HTTP") {
   REQUIRE(Has(Request(port, "GET /"), "404"));
   REQUIRE(Has(Request(port, "POST /metrics"), "405"));
   REQUIRE_FALSE(Has(Request(port, "HEAD /metrics"), "diloco_test_a_total"));
+}
+
+TEST_CASE("a request for a name that a stranger could own is refused") {
+  MetricsRegistry registry;
+  auto server = MetricsServer::Start("127.0.0.1:0", &registry, nullptr, nullptr,
+                                     {"vm.example.org"});
+  REQUIRE(server.ok());
+  const int port = (*server)->port();
+  for (const char* host :
+       {"localhost:9000", "10.0.0.5:7601", "[::1]:7601", "coordinator:7601",
+        "a-metrics.default.svc", "a.default.svc.cluster.local.:7601",
+        "host.docker.internal", "VM.example.org:7601"}) {
+    INFO(host);
+    CHECK(Has(Request(port, "GET /metrics", host), "200 OK"));
+  }
+  for (const char* host : {"example.org", "localhost.example.org:7601",
+                           "127.0.0.1.example.org", "a.vm.example.org."}) {
+    INFO(host);
+    CHECK(Has(Request(port, "GET /metrics", host), " 403 "));
+  }
 }
 
 TEST_CASE("silent connections delay neither a probe nor the stop") {

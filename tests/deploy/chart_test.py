@@ -225,15 +225,28 @@ class Chart(ContainerCase):
         self.assertEqual(command[1:], ["python3", "-m", "diloco.train", container["args"][0]])
         self.assertEqual(container["args"], ["--config=/etc/diloco/worker.yaml"])
 
-    def test_an_islands_policy_leaves_the_metrics_port_open(self):
+    def test_the_policies_open_the_metrics_ports_only_to_prometheus(self):
+        peers = read_yaml(CHART / "values.yaml")["networkPolicy"]["metricsFrom"]
         gpus, key = r"workers.resources.limits.nvidia\.com/gpu=2", "workers.config.listen.metrics"
         for settings, rules in (
             ([], []),
             ([f"{key}=none"], []),
-            ([f"{key}=0.0.0.0:7602"], [{"ports": [{"port": 7602}]}]),
+            ([f"{key}=0.0.0.0:7602"], [{"from": peers, "ports": [{"port": 7602}]}]),
         ):
             policy = self.render(gpus, *settings)["NetworkPolicy/a-worker"]
             self.assertEqual(policy["spec"]["ingress"][1:], rules)
+        tls, metrics = {"ports": [{"port": 7600}]}, {"from": peers, "ports": [{"port": 7601}]}
+        for settings, rules in (
+            ([], [tls, metrics]),
+            (STORE, [tls, metrics]),
+            (["networkPolicy.metricsFrom=null"], [tls]),
+        ):
+            objects = self.render(*settings)
+            policy = objects["NetworkPolicy/a-coordinator"]["spec"]
+            self.assertEqual(policy["ingress"], rules)
+            selector = objects["Service/a-metrics"]["spec"]["selector"]
+            self.assertEqual(policy["podSelector"]["matchLabels"], selector)
+        self.assertNotIn("NetworkPolicy/a-coordinator", self.render("networkPolicy.enabled=false"))
 
     def test_an_impossible_island_is_refused(self):
         for setting, words in (

@@ -97,6 +97,18 @@ workers:
     - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
   affinity: {}
 
+# Admits everyone to the coordinator's TLS port, and only metricsFrom to the metrics ports, which
+# have no login. The pods of an island also reach each other. Probes and `kubectl port-forward` are
+# not affected.
+networkPolicy:
+  enabled: true
+  # NetworkPolicy peers. The default is the pods of the Prometheus Operator, in any namespace.
+  metricsFrom:
+    - namespaceSelector: {}
+      podSelector:
+        matchExpressions:
+          - {key: app.kubernetes.io/name, operator: In, values: [prometheus, prometheus-agent]}
+
 monitoring:
   # These two need the Prometheus Operator.
   serviceMonitor: false

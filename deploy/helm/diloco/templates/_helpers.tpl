@@ -25,6 +25,16 @@ diloco/coordinator-of: {{ .Release.Name | quote }}
 {{ .Release.Name }}-coordinator.{{ .Release.Namespace }}.svc
 {{- end }}
 
+{{/*
+The ingress rule of a metrics port. Takes (list $ PORT). Without peers there is no rule, since an
+empty list would admit everyone.
+*/}}
+{{- define "diloco.metricsRule" -}}
+{{- with (first .).Values.networkPolicy.metricsFrom -}}
+- {from: {{ toJson . }}, ports: [{port: {{ last $ }}}]}
+{{- end }}
+{{- end }}
+
 {{- define "diloco.runFile" -}}
 {{- $run := deepCopy (.Values.coordinator.run | default dict) }}
 {{- if not $run }}{{ fail "coordinator.run must hold the run file" }}{{ end }}

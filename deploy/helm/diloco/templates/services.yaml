@@ -32,4 +32,19 @@ spec:
   selector: {{- include "diloco.coordinators" . | nindent 4 }}
   ports:
     - {name: metrics, port: 7601, targetPort: metrics}
+{{- if .Values.networkPolicy.enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ .Release.Name }}-coordinator
+  labels: {{- $labels | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "diloco.coordinators" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 7600}]
+    {{- include "diloco.metricsRule" (list . 7601) | nindent 4 }}
+{{- end }}
 {{- end }}

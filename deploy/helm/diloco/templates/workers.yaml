@@ -49,9 +49,9 @@ spec:
   publishNotReadyAddresses: true
   selector: {{- $labels | nindent 4 }}
 {{- end }}
-{{- if or $wide (gt $ranks 1) }}
+{{- if $.Values.networkPolicy.enabled }}
 ---
-# Traffic between ranks is not authenticated.
+# Neither the collectives of an island nor the metrics are authenticated.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -66,7 +66,7 @@ spec:
         - podSelector:
             matchLabels: {{- $labels | nindent 14 }}
     {{- with ($values.config.listen | default dict).metrics | toString | splitList ":" | last | atoi }}
-    - ports: [{port: {{ . }}}]  # The worker's metrics.
+    {{- include "diloco.metricsRule" (list $ .) | nindent 4 }}
     {{- end }}
 {{- end }}
 ---

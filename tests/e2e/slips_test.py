@@ -11,6 +11,7 @@ import harness
 from security_test import SecureCluster
 
 # Once the file HANG exists, the call with which each step adds the embedding's gradient blocks.
+# It then gives the file one byte.
 HANGING_STEP = r"""
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -20,7 +21,7 @@ HANGING_STEP = r"""
 typedef void* Function(void*, long, void*, void*, void*);
 Function Hang __asm__(NAME);
 void* Hang(void* self, long dim, void* index, void* source, void* alpha) {
-  while (access(getenv("HANG"), F_OK) == 0) sleep(1);
+  while (truncate(getenv("HANG"), 1) == 0) sleep(1);
   return ((Function*)dlsym(RTLD_NEXT, NAME))(self, dim, index, source, alpha);
 }
 """
@@ -116,7 +117,7 @@ class Slips(unittest.TestCase):
             Path(run.path("hang")).touch()
             env = {"LD_PRELOAD": library, "HANG": run.path("hang")}
             worker = run.start_worker(0, env=env, change={"island": {"timeout": "2s"}})
-            run.wait_log(worker, "joined run=")
+            run.wait(lambda: os.path.getsize(run.path("hang")), "the worker hangs")
             run.ctl("stop").check_returncode()
             self.assertEqual(worker.wait(), 0, worker.log())
             self.assertIn("exits without waiting for its", worker.log())

@@ -5,6 +5,7 @@
 #include "common/base/status_macros.h"
 #include "common/model/fragments.h"
 #include "common/wire/settings_bytes.h"
+#include "worker/sync/device_watch.h"
 #include "worker/train/diagnosis.h"
 #include "worker/train/spare_memory.h"
 #include "worker/update/shares.h"
@@ -110,9 +111,12 @@ absl::StatusOr<RankMessage> RankServer::Answer(const RankMessage& request) {
 
 absl::StatusOr<RankMessage> RankServer::Make(const RankMessage& request) {
   // A device may not have room for two.
-  DropAnchors();
-  replica_ = nullptr;
-  whole_.reset();
+  {
+    const DeviceWatch::Call watched("release of the model");
+    DropAnchors();
+    replica_ = nullptr;
+    whole_.reset();
+  }
   const auto& bytes = request.at("settings").get_binary();
   ASSIGN_OR_RETURN(const RunSettings settings,
                    ParseRunSettings({bytes.begin(), bytes.end()}));

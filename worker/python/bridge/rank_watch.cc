@@ -6,13 +6,15 @@
 #include <algorithm>
 #include <array>
 #include <csignal>
-#include <fstream>
 #include <set>
 #include <string>
 #include <thread>
 #include <utility>
+#include <vector>
 
+#include "absl/strings/numbers.h"
 #include "absl/strings/str_cat.h"
+#include "absl/strings/str_split.h"
 #include "absl/time/clock.h"
 #include "common/base/shutdown.h"
 #include "common/io/file_system.h"
@@ -38,6 +40,15 @@ std::set<std::string> TakeAnswers(int socket) {
     if (size <= 0) return answers;
     answers.emplace(word.data(), size);
   }
+}
+
+// Returns so many bytes of a file in /proc, or "" on failure. Such a file
+// reports a size of 0, so ReadFile would return nothing.
+std::string ReadProcFile(pid_t pid, const char* name, size_t bytes) {
+  const auto file =
+      FileSystem::Posix()->OpenForRead(absl::StrCat("/proc/", pid, "/", name));
+  std::string text(bytes, ' ');
+  return file.ok() && (*file)->ReadAt(0, absl::MakeSpan(text)).ok() ? text : "";
 }
 
 void CountWhile(bool holds, absl::Duration& time) {
@@ -98,23 +109,21 @@ absl::Status RankWatch::Tick(const Options& options) {
 }
 
 bool RankWatch::HasRun() {
-  // The file reports a size of 0, so ReadFile would return nothing. Its line
-  // is longer than 128 bytes, and has the CPU times before that.
-  const auto file = FileSystem::Posix()->OpenForRead(
-      absl::StrCat("/proc/", parent_, "/stat"));
-  std::string now(128, ' ');
-  if (!file.ok() || !(*file)->ReadAt(0, absl::MakeSpan(now)).ok()) return true;
-  return std::exchange(counters_, now) != now;
+  // The line is longer than 128 bytes, and has the CPU times before that.
+  const std::string now = ReadProcFile(parent_, "stat", 128);
+  return now.empty() || std::exchange(counters_, now) != now;
 }
 
 bool RankWatch::HasMovedData() {
   // The file begins with the lines "rchar: N" and "wchar: N".
-  std::ifstream file(absl::StrCat("/proc/", parent_, "/io"));
-  std::string label;
+  const std::vector<std::string> words =
+      absl::StrSplit(ReadProcFile(parent_, "io", 64), absl::ByAnyChar(" \n"));
   uint64_t bytes_in = 0;
   uint64_t bytes_out = 0;
-  file >> label >> bytes_in >> label >> bytes_out;
-  if (bytes_in + bytes_out < moved_bytes_ + kMinMovedBytes) return false;
+  if (words.size() < 4 || !absl::SimpleAtoi(words[1], &bytes_in) ||
+      !absl::SimpleAtoi(words[3], &bytes_out) ||
+      bytes_in + bytes_out < moved_bytes_ + kMinMovedBytes)
+    return false;
   moved_bytes_ = bytes_in + bytes_out;
   return true;
 }

@@ -53,7 +53,8 @@ bool IsTrustedHost(absl::string_view header,
   if (absl::StartsWith(header, "[")) return true;
   std::string name = absl::AsciiStrToLower(header.substr(0, header.find(':')));
   if (name.ends_with('.')) name.pop_back();
-  if (!name.contains('.') || name.find_first_not_of("0123456789.") == name.npos)
+  if (!name.contains('.') ||
+      name.find_first_not_of("0123456789.") == std::string::npos)
     return true;
   for (const char* domain :
        {".localhost", ".internal", ".svc", ".cluster.local"}) {

@@ -24,9 +24,10 @@ std::optional<NearbyRun> ReadNearbyRun(const std::string& dir,
   std::string control = RunConfig().listen.control;
   std::string state = JoinPath(dir, RunConfig().state.dir);
   FieldTable table;
-  table.Add({.path = "run.name", .value = Text(&run, "a name")});
-  table.Add({.path = "listen.control", .value = Text(&control, "an address")});
-  table.Add({.path = "state.dir", .value = Path(&state, dir)});
+  table.Add({.path = "run.name", .value = diloco::Text(&run, "a name")});
+  table.Add({.path = "listen.control",
+             .value = diloco::Text(&control, "an address")});
+  table.Add({.path = "state.dir", .value = diloco::Path(&state, dir)});
   for (const Field& field : table.fields()) table.ReadAhead(root, field.path);
   if (run.empty()) return std::nullopt;
   const std::string host = HostOfAddress(control);

@@ -14,8 +14,9 @@ namespace diloco {
 namespace {
 
 bool IsLoopbackAddress(const std::string& host) {
-  return host == "::1" || (host.starts_with("127.") &&
-                           host.find_first_not_of("0123456789.") == host.npos);
+  return host == "::1" ||
+         (host.starts_with("127.") &&
+          host.find_first_not_of("0123456789.") == std::string::npos);
 }
 
 bool IsLocalHost(const std::string& host) {
@@ -102,13 +103,13 @@ void CheckSecurity(const RunFile& file) {
 
 void ChooseControlAddress(RunConfig& config) {
   const std::vector<std::string>& hosts = config.security.hosts;
-  if (config.security.tls == TlsMode::kOff || hosts.empty()) return;
   std::string& control = config.listen.control;
-  if (!std::ranges::all_of(hosts, IsLocalHost)) {
+  if (config.security.tls == TlsMode::kOff || hosts.empty()) {
+    control = "127.0.0.1:7600";
+  } else if (!std::ranges::all_of(hosts, IsLocalHost)) {
     control = "0.0.0.0:7600";
   } else if (IsLoopback(control) && IsLoopbackAddress(hosts[0])) {
-    // A run that began on all interfaces stays there, since a container may map
-    // its port.
+    // A run that has stored all interfaces as its default stays there.
     control = ReplaceHost(control, hosts[0]);
   }
 }

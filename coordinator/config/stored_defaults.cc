@@ -233,6 +233,12 @@ void ApplyStoredDefaults(const RunFile& file, const StoredDefaultsOf& source) {
       return file.table.IsSet(entry.first) ||
              (IsShapeKey(entry.first) && !file.config.model_dir.empty());
     });
+    // Such a run has listened on all interfaces even for `localhost`, on which
+    // a container with a published port relies.
+    if (source.relation == Relation::kSameRun &&
+        !file.config.security.hosts.empty() &&
+        defaults.contains("listen.control"))
+      defaults["listen.control"] = "0.0.0.0:7600";
   }
   if (source.relation != Relation::kSameRun) DropUnsuitedDefaults(file, source);
   for (const auto& [key, value] : defaults) {

@@ -67,8 +67,9 @@ void DeclareText(CLI::App& command, TextOptions& options, bool& json_lines) {
       "--field", options.field,
       "JSON field or table column to read, such as content or doc.text "
       "(default: text)");
-  command.add_option("--split", options.split,
-                     "split to take from a dataset directory (default: train)");
+  command.add_option(
+      "--split", options.split,
+      "split to take from a directory or pattern, or all (default: train)");
   command.add_option(
       "--subset", options.subset,
       "configuration of a dataset repository (default: its default)");
@@ -131,6 +132,11 @@ void DeclareRun(CLI::App& command, RunArguments& a) {
   }
   command.add_option("--field", a.field,
                      "JSON field or table column of --text");
+  command.add_option("--split", a.split, "split of --text to read, or all");
+  command.add_option("--encoding", a.encoding,
+                     "encoding of --text, such as cp1252");
+  command.add_flag("--skip-bad", a.skip_bad,
+                   "skip malformed records of --text");
   command.add_option("--log-level", a.log_level,
                      "debug, info, warning or error");
   command.add_option("--log-format", a.log_format,
@@ -238,6 +244,8 @@ void DeclareTrainTokenizer(CLI::App& command, TrainTokenizerArguments& a) {
                   "model file to write, e.g. tokenizer.model")
       ->required();
   DeclareText(command, a.options, a.json_lines);
+  command.add_flag("--skip-bad", a.options.skip_bad,
+                   "skip malformed records instead of stopping");
   AddCount(command, "--vocab", a.options.vocab, "vocabulary size", 1,
            kMaxVocab);
   command.add_flag("--dummy-prefix", a.options.dummy_prefix,

@@ -168,9 +168,14 @@ int RunWorker(const RunArguments& a, const GivenFlags& flags) {
     DILOCO_LOG(WARNING) << warning;
   }
   if (loaded->config.text.empty()) {
-    flags.WarnIfSet({"field"}, "without --text");
-  } else if (!a.field.empty()) {
-    loaded->config.text[0].spec.field = Printable(a.field);
+    flags.WarnIfSet({"field", "split", "encoding", "skip-bad"},
+                    "without --text");
+  } else {
+    TextSpec& spec = loaded->config.text[0].spec;
+    if (!a.field.empty()) spec.field = Printable(a.field);
+    if (!a.split.empty()) spec.split = Printable(a.split);
+    if (!a.encoding.empty()) spec.encoding = Printable(a.encoding);
+    if (a.skip_bad) spec.skip_bad = true;
   }
   AvoidScratchOfOtherRun(loaded->config);
   if (a.check) {

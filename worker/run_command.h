@@ -17,6 +17,9 @@ struct RunArguments {
   RankFlags ranks;
   std::vector<KeyFlag> keys;
   std::string field;
+  std::string split;
+  std::string encoding;
+  bool skip_bad = false;
   std::string log_level = "info";
   std::string log_format = "text";
   bool take_over = false;

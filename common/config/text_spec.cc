@@ -101,19 +101,22 @@ Value TextSpecs(std::vector<NamedText>* target, const std::string& base) {
 }
 
 std::string WithTextKeys(absl::string_view message) {
-  return absl::StrReplaceAll(message,
-                             {{"--field", "`field`"},
-                              {"--subset", "`subset`"},
-                              {"--split", "`split`"},
-                              {"--encoding", "`encoding`"},
-                              {"--separator", "`separator`"},
-                              {"--bos", "`bos`"},
-                              {"--special-tokens", "`special_tokens: true`"},
-                              {"tokenize --skip-bad", "`skip_bad: true`"},
-                              {"--json-lines=false", "`documents: paragraphs`"},
-                              {"--json-lines", "`documents: json_lines`"},
-                              {"--document-per-line", "`documents: lines`"},
-                              {"--document-per-file", "`documents: files`"}});
+  return absl::StrReplaceAll(
+      message, {{"--field", "`field`"},
+                {"--subset", "`subset`"},
+                {"--split", "`split`"},
+                {"--encoding", "`encoding`"},
+                {"--separator", "`separator`"},
+                {"--bos", "`bos`"},
+                {"--special-tokens", "`special_tokens: true`"},
+                {"--skip-bad", "`skip_bad: true` (--skip-bad)"},
+                {"--encoding cp1252", "`encoding: cp1252` (--encoding)"},
+                {"--split train", "`split: train` (--split train)"},
+                {"--split all", "`split: all` (--split all)"},
+                {"--json-lines=false", "`documents: paragraphs`"},
+                {"--json-lines", "`documents: json_lines`"},
+                {"--document-per-line", "`documents: lines`"},
+                {"--document-per-file", "`documents: files`"}});
 }
 
 }  // namespace diloco

@@ -64,6 +64,7 @@ absl::StatusOr<RecipeSource> MatchSource(FileSystem* fs, RecipeSource pinned,
   pinned.spec.path = now.spec.path;
   pinned.spec.subset = now.spec.subset;
   pinned.spec.split = now.spec.split;
+  now.strict = pinned.strict;
   if (DecisiveOptions(pinned.spec) != DecisiveOptions(now.spec))
     return absl::FailedPreconditionError("it has other options");
   if (pinned.hub.empty() && !now.hub.empty())

@@ -48,7 +48,8 @@ NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(RecipeSource, spec, hub, directory,
 inline void to_json(nlohmann::json& json, const RecipeSource& source) {
   recipe_v1::to_json(json, source);
   if (source.small_reads) json["small_reads"] = true;
-  if (source.excerpt_tokens == 0) return;
+  if (source.strict) json["strict"] = true;
+  if (source.excerpt_tokens == 0 && source.held_out.empty()) return;
   json["excerpt_tokens"] = source.excerpt_tokens;
   json["held_out"] = source.held_out;
 }
@@ -56,6 +57,7 @@ inline void to_json(nlohmann::json& json, const RecipeSource& source) {
 inline void from_json(const nlohmann::json& json, RecipeSource& source) {
   recipe_v1::from_json(json, source);
   source.small_reads = json.value("small_reads", false);
+  source.strict = json.value("strict", false);
   source.excerpt_tokens = json.value("excerpt_tokens", 0U);
   source.held_out = json.value("held_out", std::vector<uint64_t>());
 }
@@ -78,7 +80,7 @@ bool IsLocalOrPinned(const std::string& hub) {
 
 absl::Status CheckRecipe(const TextRecipe& recipe) {
   constexpr uint64_t kLargestFile = uint64_t{1} << 43;
-  if (recipe.format_version < 1 || recipe.format_version > 3)
+  if (recipe.format_version < 1 || recipe.format_version > 4)
     return BadRecipe("format_version");
   if (recipe.sources.empty() || recipe.sources.size() > kMaxSources)
     return BadRecipe("sources");

@@ -31,6 +31,9 @@ inline constexpr char kTextDefaultsMark[] = "inputs/text-defaults";
 // numbers: the tokens that a site holds out of its private text, and the length
 // of a sequence. Sites hold out nothing in a run that began without the file.
 inline constexpr char kSiteValidationName[] = "site-validation";
+// A name under which workers can read the fingerprints of the documents of
+// eval.text, as decimal numbers. It exists only if that text is `strict`.
+inline constexpr char kValidationDocumentsName[] = "validation-documents";
 inline constexpr size_t kMostTextFiles = 200'000;
 inline constexpr size_t kMostPieces = 1'000'000;
 inline constexpr double kMostTokensPerByte = 8;
@@ -60,12 +63,15 @@ struct RecipeSource {
   double tokens_per_byte = 0;  // An estimate, for uncompressed text.
   std::vector<RecipeFile> files;
   // `excerpt_tokens` and `held_out` are as in EncodeOptions, and need format 2.
-  // Only a source that a fork adds has its own list, because the others' shards
-  // must not change.
+  // A source has its own list if a fork adds it, because the others' shards
+  // must not change, or if the run has an eval.text.
   uint32_t excerpt_tokens = 0;
   std::vector<uint64_t> held_out = {};
   // TextOptions::small_reads for the compressed files; needs format 3.
   bool small_reads = false;
+  // Invalid bytes make a record malformed; needs format 4. The texts of earlier
+  // formats are read with TextOptions::replaces_invalid.
+  bool strict = false;
 };
 
 struct TextRecipe {

@@ -6,6 +6,7 @@
 
 #include "common/base/status_macros.h"
 #include "common/corpus/moved_source.h"
+#include "common/corpus/source_checks.h"
 #include "common/corpus/validation.h"
 #include "common/data/npy_shard.h"
 #include "common/text/text_inputs.h"
@@ -100,6 +101,8 @@ class RecipeMaker {
       recipe.format_version = 2;
     if (std::ranges::any_of(recipe.sources, NeedsFormat3))
       recipe.format_version = 3;
+    if (std::ranges::any_of(recipe.sources, &RecipeSource::strict))
+      recipe.format_version = 4;
     recipe.eos_id = separators_.size() == 1 ? *separators_.begin() : -1;
     text_.sent_json = RecipeToJson(recipe);
     std::vector<TextLocation> locations;
@@ -166,6 +169,8 @@ class RecipeMaker {
         same = std::ranges::find(*places, DecisiveOptions(as_chats), OptionsOf);
       if (same == places->end()) continue;
       now = *same;
+      if (!request_.only_validation)
+        RETURN_IF_ERROR(CheckSavedSourceForSecrets(fs_, now, named.path));
       if (now.hub.empty()) NoteNewFiles(named, now);
       return &known[same - places->begin()];
     }
@@ -250,6 +255,7 @@ class RecipeMaker {
     options.token_ids = source.token_ids = reader.HoldsIds(pieces[0].file);
     options.on_note = request_.note;
     options.find_all_markers = true;
+    options.held_out = request_.held_out;
     RETURN_IF_ERROR(
         ApplyTextSpec(source.spec, request_.tokenizer, *tokenizer, options));
     DocumentEncoder encoder(*tokenizer, options);
@@ -274,6 +280,8 @@ class RecipeMaker {
       apart.sources = {*own_split};
       apart.sources[0].least_bytes = 0;  // Each file is sampled by itself.
       request.own_split = true;
+      // Users also evaluate on the rest of a validation text.
+      request.lists_all = request_.only_validation;
       ASSIGN_OR_RETURN(const SourceSample own, Sample(apart, 0, root, request));
       HoldOut(own);
       request = {.seq_len = seq_len};
@@ -286,11 +294,15 @@ class RecipeMaker {
       ASSIGN_OR_RETURN(sample, Sample(text_.recipe, index, root, request));
     }
     HoldOut(sample);
+    if (!request_.only_validation)
+      RETURN_IF_ERROR(CheckEncodingOfSource(fs_, source, root));
     if (added) source.held_out = held_.fingerprints;
+    std::ranges::copy(request_.held_out, std::back_inserter(source.held_out));
     if (sample.read_all && sample.read_tokens - sample.ids.size() <= seq_len) {
-      return absl::InvalidArgumentError(
-          absl::StrCat(source.spec.path, " has only ", sample.read_tokens,
-                       " tokens, too few for data.seq_len"));
+      return absl::InvalidArgumentError(absl::StrCat(
+          source.spec.path, " has only ", sample.read_tokens, " tokens",
+          request_.held_out.empty() ? "" : " that are not in eval.text",
+          ", too few for data.seq_len"));
     }
     source.tokens_per_byte = sample.tokens_per_byte;
     text_.traits.push_back(sample.traits);

@@ -32,6 +32,8 @@ struct RunTextRequest {
   RunScale scale;
   uint64_t seed = 0;
   uint64_t validation_tokens = 0;
+  // The sorted fingerprints of eval.text, which new sources leave out.
+  std::vector<uint64_t> held_out;
   // The directory of SaveRunText. Its sources are used again if they are still
   // named, so a restart needs no hub, and a fork keeps its trunk's pieces.
   std::string saved;

@@ -92,6 +92,7 @@ absl::StatusOr<RecipeSource> ListSplit(FileSystem* fs, DatasetView* hub,
   RecipeSource source;
   source.spec = text.spec;
   source.spec.split = split;
+  source.strict = true;
   const std::string path = hub != nullptr ? hub->url() : text.path;
   source.directory = (hub != nullptr ? hub : fs)->List(path).ok();
   std::filesystem::path root = RootOfSource(path, source.directory);

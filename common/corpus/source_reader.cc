@@ -19,13 +19,19 @@ absl::Status TextHasMoved() {
 
 }  // namespace
 
+TextOptions ReadingOf(const RecipeSource& source) {
+  TextOptions options = TextOptionsOf(source.spec);
+  options.replaces_invalid = !source.strict;
+  return options;
+}
+
 absl::StatusOr<DocumentReader> OpenDocuments(const RecipeSource& source,
                                              uint32_t file,
                                              NamedFiles::Opener open) {
   const RecipeFile& listed = source.files[file];
   NamedFiles fs;
   fs.Add(listed.name, std::move(open));
-  TextOptions options = TextOptionsOf(source.spec);
+  TextOptions options = ReadingOf(source);
   options.small_reads =
       source.small_reads && listed.parts > 1 && listed.compressed();
   return DocumentReader::Open(&fs, listed.name, options);
@@ -45,7 +51,7 @@ absl::Status SelectPart(DocumentReader& reader, const RecipeFile& file,
 SourceReader::SourceReader(const RecipeSource& source, BlockCache* cache,
                            LocalSource local, RetryRead retry)
     : source_(source),
-      options_(TextOptionsOf(source.spec)),
+      options_(ReadingOf(source)),
       cache_(cache),
       local_(std::move(local)),
       retry_(std::move(retry)),

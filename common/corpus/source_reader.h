@@ -49,6 +49,9 @@ using RetryRead =
     std::function<absl::Status(const std::string& text, const std::string& file,
                                absl::FunctionRef<absl::Status()> attempt)>;
 
+// Returns the options with which the files of `source` are read.
+TextOptions ReadingOf(const RecipeSource& source);
+
 // This class is thread-safe.
 class SourceReader {
  public:

@@ -198,6 +198,28 @@ class Sampler {
   SourceSample sample_;
 };
 
+// Adds the fingerprints of further documents, as many as a recipe can hold.
+absl::Status ListOtherDocuments(const std::vector<TextPiece>& pieces,
+                                SourceReader& reader, DocumentEncoder& encoder,
+                                std::vector<uint64_t>& fingerprints) {
+  constexpr size_t kMaxDocuments = 100'000;
+  std::set<uint64_t> all(fingerprints.begin(), fingerprints.end());
+  uint64_t bytes = 0;
+  const auto has_room = [&] {
+    return all.size() < kMaxDocuments && bytes < kTextToSpreadOver;
+  };
+  const auto add =
+      [&](const EncodedDocument& document) -> absl::StatusOr<bool> {
+    all.insert(FingerprintOfIds(document.ids));
+    bytes += std::max(document.text_bytes, document.ids.size());
+    return has_room();
+  };
+  for (size_t i = 0; i < pieces.size() && has_room(); ++i)
+    RETURN_IF_ERROR(reader.Encode(pieces[i], encoder, add));
+  fingerprints.assign(all.begin(), all.end());
+  return absl::OkStatus();
+}
+
 }  // namespace
 
 absl::StatusOr<SourceSample> SampleSource(const RecipeSource& source,
@@ -243,7 +265,12 @@ absl::StatusOr<SourceSample> SampleSource(const RecipeSource& source,
           return more;
         }));
   }
-  return sampler.Finish(request.tokens);
+  SourceSample finished = sampler.Finish(request.tokens);
+  if (request.lists_all) {
+    RETURN_IF_ERROR(
+        ListOtherDocuments(pieces, reader, encoder, finished.fingerprints));
+  }
+  return finished;
 }
 
 }  // namespace diloco

@@ -14,6 +14,8 @@ struct SampleRequest {
       0;  // For validation. With 0, a few documents are only read.
   uint32_t seq_len = 0;
   bool own_split = false;  // No document is needed for training.
+  // The fingerprints cover the whole text, or the first part of a long one.
+  bool lists_all = false;
 };
 
 struct SourceSample {

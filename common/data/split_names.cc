@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "absl/strings/ascii.h"
 #include "absl/strings/str_cat.h"
 #include "absl/strings/str_split.h"
 #include "common/base/utf8.h"
@@ -32,21 +33,25 @@ std::string SplitOfName(absl::string_view name) {
   std::string split;
   for (const absl::string_view word :
        absl::StrSplit(name, absl::ByAnyChar("/-._ 0123456789"))) {
-    const std::string found = SplitOfKeyword(word);
+    const std::string found = SplitOfKeyword(absl::AsciiStrToLower(word));
     if (!found.empty()) split = found;
   }
   return split;
 }
 
-std::string HeldOutWarning(const std::vector<std::string>& paths) {
+std::string SharedDirectoryOf(const std::vector<std::string>& paths) {
   if (paths.empty()) return "";
-  // The directories that all paths share say nothing about any one of them.
   absl::string_view shared = paths[0];
   for (const std::string& path : paths) {
     const auto end = std::ranges::mismatch(shared, path).in1;
     shared = shared.substr(0, static_cast<size_t>(end - shared.begin()));
   }
-  const size_t start = shared.rfind('/') + 1;
+  return std::string(shared.substr(0, shared.rfind('/') + 1));
+}
+
+std::string HeldOutWarning(const std::vector<std::string>& paths) {
+  // The directories that all paths share say nothing about any one of them.
+  const size_t start = SharedDirectoryOf(paths).size();
   std::vector<std::string> held_out;
   for (const std::string& path : paths) {
     const std::string split = SplitOfName(path.substr(start));

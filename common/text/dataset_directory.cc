@@ -20,6 +20,8 @@
 #include "common/io/pattern.h"
 #include "common/text/dataset_card.h"
 #include "common/text/file_kinds.h"
+#include "common/text/secret_files.h"
+#include "common/text/split_layout.h"
 
 namespace diloco {
 namespace {
@@ -37,6 +39,7 @@ std::string LastPart(const std::string& path) {
 
 // `path` without the directory `dir` in front.
 std::string Below(const std::string& dir, const std::string& path) {
+  if (dir.empty()) return path;
   return path.substr(JoinPath(dir, "x").size() - 1);
 }
 
@@ -131,14 +134,23 @@ class DatasetFinder {
           root_, " has no dataset card that defines subsets: omit --subset"));
     }
     DropLinksToOthers(files);
-    for (const auto& [reason, paths] : skipped_) {
-      note_(absl::StrCat(ListSome(paths), ": skipped", reason));
-    }
+    NoteSkipped();
     std::map<FileKind, Paths> taken;
     for (const std::string& path : files) {
       taken[KindOfFile(path)].push_back(path);
     }
     for (const auto& [kind, paths] : taken) note_("reading " + ListSome(paths));
+    return files;
+  }
+
+  // `files` are the matches of the pattern `root_`.
+  absl::StatusOr<Paths> SelectMatches(Paths files) {
+    const std::string shared = SharedDirectoryOf(files);
+    const Splits splits =
+        SplitsByName(shared.substr(0, shared.rfind('/')), files,
+                     /*repository=*/false);
+    ASSIGN_OR_RETURN(files, SelectSplit(root_, std::move(files), splits));
+    NoteSkipped();
     return files;
   }
 
@@ -233,6 +245,12 @@ class DatasetFinder {
     return files;
   }
 
+  void NoteSkipped() const {
+    for (const auto& [reason, paths] : skipped_) {
+      note_(absl::StrCat(ListSome(paths), ": skipped", reason));
+    }
+  }
+
   void Skip(const Paths& paths, const std::string& reason) {
     if (paths.empty()) return;
     Paths& all = skipped_[reason];
@@ -317,8 +335,12 @@ class DatasetFinder {
       Skip({path}, ", not among the splits that dataset_dict.json lists");
     }
     ASSIGN_OR_RETURN(const Paths chosen, TakeSplit(dir, splits));
-    if (chosen.empty()) return Paths();
-    return ReadSaved(chosen[0]);
+    Paths files;
+    for (const std::string& split : chosen) {
+      ASSIGN_OR_RETURN(const Paths more, ReadSaved(split));
+      files.insert(files.end(), more.begin(), more.end());
+    }
+    return files;
   }
 
   // The files are NAME-SPLIT.arrow, or numbered shards of that.
@@ -341,6 +363,12 @@ class DatasetFinder {
 
   // Files under the empty name belong to no split.
   absl::StatusOr<Paths> TakeSplit(const std::string& dir, Splits splits) {
+    if (options_.split == kAllSplits && !splits.contains(kAllSplits)) {
+      std::set<std::string> all;
+      for (const auto& [name, files] : splits)
+        all.insert(files.begin(), files.end());
+      return Paths(all.begin(), all.end());
+    }
     const Paths others = std::move(splits[""]);
     splits.erase("");
     Paths names;
@@ -541,8 +569,51 @@ class DatasetFinder {
     return tree.all;
   }
 
-  // A folder of tables is read like a repository. One of text files is read
-  // whole, unless their names clearly divide it.
+  // Takes the wanted split if the user or the names choose one, and otherwise
+  // all files. `splits` is what the rules of `datasets` make of them.
+  absl::StatusOr<Paths> SelectSplit(const std::string& place, Paths files,
+                                    const Splits& splits) {
+    if (!options_.split.empty()) return TakeSplit(place, splits);
+    const SplitLayout layout = JudgeSplitLayout(files);
+    if (layout.is_divided) return TakeSplit(place, splits);
+    if (layout.doubtful.empty()) return files;
+    RETURN_IF_ERROR(RefuseSecretFiles(fs_, files));
+    return absl::InvalidArgumentError(absl::StrCat(
+        place, " may mix splits: the names do not say whether to train on ",
+        ListSome(layout.doubtful),
+        ". Pass --split train to leave that out, or --split all to read every "
+        "file, or list the files to read"));
+  }
+
+  // A folder of tables is read in one format, and one of records has no place
+  // for files of an unknown kind. A copy in another format is not data.
+  absl::Status RefuseSecondFormat(const std::string& dir, const Paths& all,
+                                  const Paths& kept) const {
+    const auto stem = [](const std::string& path) {
+      const std::string name = PlainNameOf(path);
+      return JoinPath(DirName(path), name.substr(0, name.rfind('.')));
+    };
+    std::set<std::string> stems;
+    for (const std::string& path : kept) stems.insert(stem(path));
+    const bool mostly_records =
+        2 * std::ranges::count_if(kept, HasRecords, KindOfFile) >=
+        std::ssize(kept);
+    Paths strays;
+    for (const std::string& path : all) {
+      const bool is_unknown = KindOfFile(path) == FileKind::kUnknown &&
+                              absl::StrContains(PlainNameOf(path), '.');
+      if ((!stems.contains(stem(path)) && !IsSupportFile(path)) ||
+          (mostly_records && is_unknown && kept.size() == all.size()))
+        strays.push_back(path);
+    }
+    if (strays.empty()) return absl::OkStatus();
+    RETURN_IF_ERROR(RefuseSecretFiles(fs_, all));
+    return absl::InvalidArgumentError(absl::StrCat(
+        dir, " mixes formats: it is not clear whether to read ",
+        ListSome(strays), ". Name the files to read with a pattern or a list"));
+  }
+
+  // Selects among the files that belong to no dataset inside `dir`.
   absl::StatusOr<Paths> SelectLoose(const std::string& dir, Paths files,
                                     bool repository) {
     const auto has = [&](FileKind least) {
@@ -555,27 +626,36 @@ class DatasetFinder {
     if ((records || one_format) &&
         std::ranges::count_if(files, IsSupportFile) <= kMostSupportFiles) {
       SkipIf(files, kNameIt, [](const std::string& path) {
-        return IsSupportFile(path) && !HasRecords(KindOfFile(path));
+        return DescribesDataset(path) ||
+               (IsSupportFile(path) && !HasRecords(KindOfFile(path)));
       });
     }
     if (files.empty()) return files;
     const Splits splits = SplitsByName(dir, files, repository);
-    const size_t unnamed = splits.contains("") ? splits.at("").size() : 0;
-    const auto is_named = [&](const std::string& path) {
-      return !SplitOfName(Below(dir, path)).empty();
+    const auto is_shard = [&](const std::string& path) {
+      return !SplitOfShard(Below(dir, path)).empty();
     };
-    const bool divided =
-        splits.size() > (unnamed > 0 ? 2 : 1) &&
-        2 * std::ranges::count_if(files, is_named) >= std::ssize(files);
-    const bool mostly_records =
-        2 * std::ranges::count_if(files, HasRecords, KindOfFile) >=
-        std::ssize(files);
-    if (repository || mostly_records || divided || !options_.split.empty()) {
+    const auto is_training = [&](const std::string& path) {
+      return SplitOfName(Below(dir, path)) == kTrainSplit;
+    };
+    // These are the layouts that the hub reads without a card's help.
+    const bool is_hub_layout = repository || dir.starts_with("hf://")
+                                   ? splits.size() == 1 ||
+                                         std::ranges::any_of(files, is_shard) ||
+                                         std::ranges::any_of(files, is_training)
+                                   : std::ranges::all_of(files, is_shard);
+    if (is_hub_layout) {
       ASSIGN_OR_RETURN(files, TakeSplit(dir, splits));
-    } else if (const auto warning = HeldOutWarning(files); !warning.empty()) {
+    } else {
+      ASSIGN_OR_RETURN(files, SelectSplit(dir, std::move(files), splits));
+    }
+    if (const auto warning = HeldOutWarning(files);
+        !warning.empty() && options_.split.empty()) {
       note_(warning + "; --split train leaves such files out");
     }
+    const Paths all = files;
     if (one_format) KeepCommonestKind(files);
+    if (!repository) RETURN_IF_ERROR(RefuseSecondFormat(dir, all, files));
     return files;
   }
 
@@ -610,6 +690,14 @@ absl::StatusOr<std::vector<std::string>> FindDatasetFiles(
     FileSystem* fs, const std::string& dir, const TextOptions& options,
     absl::FunctionRef<void(const std::string&)> note) {
   return DatasetFinder(fs, WithoutSlash(dir), options, note).Find();
+}
+
+absl::StatusOr<std::vector<std::string>> SelectMatchedFiles(
+    FileSystem* fs, const std::string& pattern, std::vector<std::string> files,
+    const TextOptions& options,
+    absl::FunctionRef<void(const std::string&)> note) {
+  return DatasetFinder(fs, pattern, options, note)
+      .SelectMatches(std::move(files));
 }
 
 std::string ListSome(const std::vector<std::string>& paths) {

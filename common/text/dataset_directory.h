@@ -15,9 +15,16 @@ namespace diloco {
 
 // Returns the files to read, and tells `note` what was selected and what was
 // skipped. Returns INVALID_ARGUMENT for an unsupported layout, or with the
-// choices if the split or subset is ambiguous.
+// choices if the split, the subset or the format is ambiguous.
 absl::StatusOr<std::vector<std::string>> FindDatasetFiles(
     FileSystem* fs, const std::string& dir, const TextOptions& options,
+    absl::FunctionRef<void(const std::string&)> note);
+
+// Returns those of `files`, the matches of `pattern`, that are in the wanted
+// split. Errors are as for FindDatasetFiles.
+absl::StatusOr<std::vector<std::string>> SelectMatchedFiles(
+    FileSystem* fs, const std::string& pattern, std::vector<std::string> files,
+    const TextOptions& options,
     absl::FunctionRef<void(const std::string&)> note);
 
 // Lists the first few of `paths`, and says how many more there are.

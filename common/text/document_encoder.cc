@@ -149,9 +149,9 @@ absl::Status DocumentEncoder::EncodeRecord(DocumentRecord record,
                                            EncodedDocument* document) const {
   bool begins = record.begins;
   const bool ends = record.ends;
-  ASSIGN_OR_RETURN(DocumentText text,
-                   TextOf(std::move(record), form, options_.field));
-  document->repaired = std::move(text.repaired);
+  ASSIGN_OR_RETURN(DocumentText text, TextOf(std::move(record), form,
+                                             options_.field, &document->line));
+  document->has_nul = text.has_nul;
   if (text.text.empty()) return absl::OkStatus();
   if (!separator_.has_value() && ends) text.text.push_back('\n');
   document->text_bytes = text.text.size();
@@ -247,25 +247,19 @@ absl::StatusOr<bool> DocumentEncoder::Admit(const std::string& path,
   };
   if (!document.status.ok()) {
     if (!options_.skip_bad) return WithContext(document.status, where());
-    if (++counts_.skipped <= kNotes)
-      note(document.status.message(), "left out");
+    if (++skipped_ <= kNotes) note(document.status.message(), "left out");
     return false;
   }
   if (document.ids.empty()) {
-    if (document.repaired.empty()) {
+    if (!document.has_nul) {
       blank_.Add(document.null);
-    } else if (++counts_.skipped <= kNotes) {
-      note(document.repaired, "left out");
+    } else if (++skipped_ <= kNotes) {
+      note("a NUL character", "left out");
     }
     return false;
   }
   if (!document.marker_warning.empty() && find_markers_.exchange(false))
     note(document.marker_warning, "pass --special-tokens for chat data");
-  if (!document.repaired.empty() && ++counts_.repaired <= kNotes)
-    note(document.repaired,
-         counts_.repaired > 1
-             ? "U+FFFD instead"
-             : "U+FFFD instead. If the text is not UTF-8, pass --encoding");
   return !document.is_held_out;
 }
 

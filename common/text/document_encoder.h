@@ -54,7 +54,7 @@ struct EncodedDocument {
   uint64_t line = 0;
   bool null = false;
   absl::Status status;
-  std::string repaired;
+  bool has_nul = false;  // See DocumentText::has_nul.
   std::string marker_warning;
   uint64_t text_bytes = 0;
   StoredRow stored;          // For a compressed file, after decompression.
@@ -96,11 +96,8 @@ class DocumentEncoder {
   using Take = absl::FunctionRef<absl::StatusOr<bool>(const EncodedDocument&)>;
   absl::Status EncodeAll(DocumentReader& reader, Take take);
 
-  struct Counts {
-    uint64_t repaired = 0;
-    uint64_t skipped = 0;
-  };
-  Counts& counts() { return counts_; }
+  // Returns the number of records that were left out.
+  uint64_t& skipped() { return skipped_; }
 
  private:
   absl::Status EncodeRecord(DocumentRecord record, DocumentForm form,
@@ -123,7 +120,7 @@ class DocumentEncoder {
   std::atomic<bool> find_markers_;  // Until one has been reported.
   std::set<std::string> reader_notes_;
   BlankRecords blank_;
-  Counts counts_;
+  uint64_t skipped_ = 0;
 };
 
 }  // namespace diloco

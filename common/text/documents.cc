@@ -36,9 +36,9 @@ uint32_t EscapeAt(absl::string_view json, size_t at) {
 }
 
 // Halves of a character that was cut, as "\ud83d" alone, become "\ufffd", which
-// is as long. Where the first one was.
-std::optional<size_t> RepairSurrogates(std::string* json) {
-  std::optional<size_t> first;
+// is as long and which the parser accepts. Returns where they are.
+std::vector<size_t> MaskSurrogates(std::string* json) {
+  std::vector<size_t> halves;
   for (size_t at = json->find('\\'); at != std::string::npos;
        at = json->find('\\', at)) {
     const uint32_t unit = EscapeAt(*json, at);
@@ -51,11 +51,11 @@ std::optional<size_t> RepairSurrogates(std::string* json) {
       at += 12;
       continue;
     }
-    if (!first.has_value()) first = at;
+    halves.push_back(at);
     json->replace(at + 2, 4, "fffd");
     at += 6;
   }
-  return first;
+  return halves;
 }
 
 // Whether `text` starts with `prefix` when white space is ignored.
@@ -208,6 +208,21 @@ absl::StatusOr<std::string> TextOfObject(const DocumentRecord& record,
       absl::StrCat(field, ": not a string", advice));
 }
 
+// Half a character is a fault only in the field that is read.
+absl::StatusOr<std::string> TextOfJsonLine(DocumentRecord record,
+                                           const std::string& field) {
+  const std::vector<size_t> halves = MaskSurrogates(&record.content);
+  absl::StatusOr<std::string> text = TextOfObject(record, field);
+  if (halves.empty() || !text.ok()) return text;
+  // Another mask changes the text only if one of the halves lies in it.
+  for (const size_t at : halves) record.content.replace(at + 2, 4, "fffc");
+  if (TextOfObject(record, field) == text) return text;
+  return absl::InvalidArgumentError(absl::StrCat(
+      field,
+      ": half a surrogate pair, which is no character, at or after byte ",
+      halves[0], " of the line; leave such records out with --skip-bad"));
+}
+
 absl::StatusOr<std::vector<int64_t>> IntegersOf(const nlohmann::json& list,
                                                 const std::string& field) {
   std::vector<int64_t> values;
@@ -234,7 +249,7 @@ absl::StatusOr<std::vector<int64_t>> IdsOf(DocumentRecord record,
   if (form == DocumentForm::kJsonLines) {
     // Neither can be in the ids, but either may be in another field.
     ReplaceInvalidUtf8(&record.content);
-    RepairSurrogates(&record.content);
+    MaskSurrogates(&record.content);
     ASSIGN_OR_RETURN(const nlohmann::json json, ParseRecord(record, field));
     ASSIGN_OR_RETURN(record.ids, IntegersOf(*FindField(json, field), field));
     const std::string name =
@@ -282,35 +297,53 @@ bool HoldsTokenIds(FileSystem* fs, const std::string& path,
   return false;
 }
 
+absl::Status CheckDecoded(const DocumentRecord& record, DocumentForm form,
+                          uint64_t* line) {
+  const absl::string_view text = record.content;
+  const std::optional<size_t> bad = FindInvalidUtf8(text);
+  if (!bad.has_value()) return absl::OkStatus();
+  const bool is_cell = form == DocumentForm::kTable;
+  if (line != nullptr && !is_cell) {
+    const auto line_ends = [](absl::string_view part) {
+      return static_cast<uint64_t>(std::ranges::count(part, '\n'));
+    };
+    *line = form == DocumentForm::kFiles
+                ? 1 + line_ends(text.substr(0, *bad))
+                : record.line - line_ends(text.substr(*bad));
+  }
+  const size_t start = is_cell ? 0 : text.rfind('\n', *bad) + 1;
+  const char* unit = is_cell ? "cell" : "line";
+  if (start == 0 && !record.begins) unit = "passage that begins in this line";
+  const bool is_binary = record.encoding.empty();
+  return absl::InvalidArgumentError(absl::StrCat(
+      "not ", is_binary ? "UTF-8" : Printable(record.encoding), " at byte ",
+      *bad - start, " of the ", unit, "; ",
+      is_binary ? "write the table again with UTF-8 strings"
+                : "name the file's encoding, as in --encoding cp1252",
+      ", or leave such records out with --skip-bad"));
+}
+
 absl::StatusOr<DocumentText> TextOf(DocumentRecord record, DocumentForm form,
-                                    const std::string& field) {
+                                    const std::string& field, uint64_t* line) {
   if (!record.problem.empty())
     return absl::InvalidArgumentError(record.problem);
   if (!record.ids.empty()) {
     return absl::InvalidArgumentError(absl::StrCat(field, ": ", kIdsAreNoText));
   }
+  RETURN_IF_ERROR(CheckDecoded(record, form, line));
   DocumentText out;
-  if (const std::optional<size_t> bad = FindInvalidUtf8(record.content)) {
-    const size_t places = ReplaceInvalidUtf8(&record.content);
-    out.repaired = absl::StrCat(
-        "invalid UTF-8 at byte ", *bad,
-        places > 1 ? absl::StrCat(", the first of ", places, " places") : "");
-  }
   if (form != DocumentForm::kJsonLines) {
     out.text = std::move(record.content);
   } else {
-    const std::optional<size_t> half = RepairSurrogates(&record.content);
-    if (half.has_value() && out.repaired.empty()) {
-      out.repaired = absl::StrCat("half a surrogate pair at byte ", *half);
-    }
-    ASSIGN_OR_RETURN(out.text,
-                     TextOfObject(record, field.empty() ? "text" : field));
+    ASSIGN_OR_RETURN(out.text, TextOfJsonLine(std::move(record),
+                                              field.empty() ? "text" : field));
   }
   if (out.text.find('\0') != std::string::npos) {
     if (form == DocumentForm::kJsonLines || form == DocumentForm::kTable)
-      return DocumentText{"", "a NUL character"};
+      return DocumentText{.text = "", .has_nul = true};
     return absl::InvalidArgumentError(
-        "a NUL character, which no text has: is it the right file?");
+        "a NUL character, which no text has: is it the right file? UTF-16 "
+        "without a byte order mark needs --encoding, such as utf-16le");
   }
   return out;
 }
@@ -331,6 +364,7 @@ absl::StatusOr<DocumentReader> DocumentReader::Open(FileSystem* fs,
                                                     const TextPlace& from) {
   DocumentReader reader;
   reader.path_ = path;
+  reader.replaces_bytes_ = reader.replaces_escapes_ = options.replaces_invalid;
   if (path != kStandardInput) {
     ASSIGN_OR_RETURN(
         reader.table_,
@@ -389,12 +423,14 @@ absl::Status DocumentReader::OpenText(FileSystem* fs,
   ASSIGN_OR_RETURN(source_, TextSource::Open(fs, path_));
   RETURN_IF_ERROR(ReadAhead(kDetectionBytes));
   const std::string encoding = EncodingOf(buffer_, options.encoding);
+  encoding_ = encoding.empty() ? "UTF-8" : encoding;
+  const bool flushes = !options.replaces_invalid;
   if (!encoding.empty()) {
-    ASSIGN_OR_RETURN(source_,
-                     DecodeText(path_, encoding, std::exchange(buffer_, ""),
-                                std::move(source_)));
-    if (absl::StartsWithIgnoreCase(encoding, "UTF-16")) unit_bytes_ = 2;
-    if (absl::StartsWithIgnoreCase(encoding, "UTF-32")) unit_bytes_ = 4;
+    ASSIGN_OR_RETURN(
+        source_, DecodeText(path_, encoding, flushes,
+                            std::exchange(buffer_, ""), std::move(source_)));
+    unit_bytes_ = UnitBytesOf(encoding);
+    replaces_bytes_ = false;
     ended_ = false;
     RETURN_IF_ERROR(ReadAhead(kDetectionBytes));
   }
@@ -416,8 +452,8 @@ absl::Status DocumentReader::OpenText(FileSystem* fs,
     ASSIGN_OR_RETURN(source_,
                      TextSource::Open(fs, path_, /*small_reads=*/true));
     if (!encoding.empty()) {
-      ASSIGN_OR_RETURN(source_,
-                       DecodeText(path_, encoding, "", std::move(source_)));
+      ASSIGN_OR_RETURN(source_, DecodeText(path_, encoding, flushes, "",
+                                           std::move(source_)));
     }
     buffer_.clear();
     ended_ = false;
@@ -425,7 +461,7 @@ absl::Status DocumentReader::OpenText(FileSystem* fs,
   }
   if (form_ == DocumentForm::kTable) {
     csv_ = true;
-    needs_utf8_ = options.encoding.empty();
+    if (options.encoding.empty()) replaces_bytes_ = false;
     ASSIGN_OR_RETURN(
         table_,
         TableReader::OpenCsv(
@@ -572,12 +608,6 @@ absl::StatusOr<bool> DocumentReader::NextRow(DocumentRecord* record) {
   record->ids = std::move(cell.ids);
   record->mask = std::move(mask.ids);
   record->problem = std::move(cell.problem);
-  if (needs_utf8_ && FindInvalidUtf8(record->content).has_value()) {
-    return Error(
-        "not UTF-8; pass the encoding, such as --encoding cp1252 for Excel's "
-        "plain CSV in Western Europe and the Americas, or --encoding utf-8 to "
-        "replace bad bytes");
-  }
   taken_ += record->content.size() + record->ids.size();
   return true;
 }
@@ -639,6 +669,16 @@ absl::Status DocumentReader::Select(uint64_t begin, uint64_t end,
 }
 
 absl::StatusOr<bool> DocumentReader::Next(DocumentRecord* record) {
+  ASSIGN_OR_RETURN(const bool more, NextInRange(record));
+  if (!more) return false;
+  record->encoding = encoding_;
+  if (replaces_bytes_) ReplaceInvalidUtf8(&record->content);
+  if (replaces_escapes_ && form_ == DocumentForm::kJsonLines)
+    MaskSurrogates(&record->content);
+  return true;
+}
+
+absl::StatusOr<bool> DocumentReader::NextInRange(DocumentRecord* record) {
   if (!streams_) return NextInFile(record);
   // A stream's document lies where the reader stands after reading it.
   while (!ahead_.has_value() || position() < begin_) {

@@ -31,6 +31,8 @@ struct DocumentRecord {
   StoredRow stored = {};
   bool begins = true;  // False for a passage that follows another in its file.
   bool ends = true;    // False for a passage that another follows.
+  // The encoding that the file was read in; empty for Parquet and Arrow.
+  std::string encoding = {};
 };
 
 // What lies before a place in a file: of what is packed, as it was unpacked.
@@ -74,6 +76,7 @@ class DocumentReader {
 
  private:
   DocumentReader() = default;
+  absl::StatusOr<bool> NextInRange(DocumentRecord* record);
   absl::StatusOr<bool> NextInFile(DocumentRecord* record);
   // The whole text with LF line ends.
   absl::StatusOr<std::string> ReadWhole();
@@ -101,7 +104,9 @@ class DocumentReader {
   std::string note_;
   int unit_bytes_ = 0;  // Of a character in UTF-16 or UTF-32, or else 0.
   bool csv_ = false;
-  bool needs_utf8_ = false;
+  std::string encoding_;  // See DocumentRecord::encoding.
+  bool replaces_bytes_ = false;
+  bool replaces_escapes_ = false;
   bool guessed_json_ = false;
   bool ended_ = false;
   bool cr_ends_lines_ = false;
@@ -133,17 +138,21 @@ class BlankRecords {
 };
 
 struct DocumentText {
-  std::string text;  // UTF-8; may be empty.
-  // What was no text there and is U+FFFD now, or has made `text` empty; empty:
-  // nothing.
-  std::string repaired;
+  std::string text;      // UTF-8; may be empty.
+  bool has_nul = false;  // A NUL character has made `text` empty.
 };
 
+// Returns INVALID_ARGUMENT if the record has bytes that its encoding does not
+// allow, and then sets `line`, unless that is null, to the line of the first.
+absl::Status CheckDecoded(const DocumentRecord& record, DocumentForm form,
+                          uint64_t* line = nullptr);
+
 // The text of a record; `field` is the key that it has in an object, empty:
-// "text".
+// "text". `line` is as for CheckDecoded.
 // INVALID_ARGUMENT with the reason alone, which does not quote the text.
 absl::StatusOr<DocumentText> TextOf(DocumentRecord record, DocumentForm form,
-                                    const std::string& field);
+                                    const std::string& field,
+                                    uint64_t* line = nullptr);
 
 // The token ids of a record, without padding. Errors as TextOf.
 absl::StatusOr<std::vector<int64_t>> IdsOf(DocumentRecord record,

@@ -22,13 +22,18 @@ bool NameMatchesAny(const std::string& path,
 
 }  // namespace
 
-FileKind KindOfFile(const std::string& path) {
-  const std::string lower = absl::AsciiStrToLower(path);
+std::string PlainNameOf(const std::string& path) {
+  const std::string lower =
+      absl::AsciiStrToLower(path.substr(path.rfind('/') + 1));
   absl::string_view rest = lower;
   for (const char* compressed : {".gz", ".zst", ".zstd", ".xz", ".bz2"}) {
     if (absl::ConsumeSuffix(&rest, compressed)) break;
   }
-  const std::string name(rest);
+  return std::string(rest);
+}
+
+FileKind KindOfFile(const std::string& path) {
+  const std::string name = PlainNameOf(path);
   if (NameMatchesAny(name, {"*.parquet"})) return FileKind::kParquet;
   if (NameMatchesAny(name, {"*.arrow", "*.feather"})) return FileKind::kArrow;
   if (NameMatchesAny(name, {"*.json", "*.jsonl", "*.ndjson"})) {
@@ -68,7 +73,7 @@ bool IsCorpusMetadata(const std::string& path) {
                     "config.json", "cache-*.arrow", "dummy_data.zip", "*.lock",
                     "*.incomplete", "models--*"}) ||
          NameMatchesAny(path, {"_SUCCESS", "_metadata", "_common_metadata",
-                               "_temporary"}) ||
+                               "_temporary", "_committed_*", "_started_*"}) ||
          NameMatchesAny(path, {"dataset.json", "unfinished.json*",
                                "train-*.bin*", "valid.bin*"}) ||
          NameMatchesAny(path,
@@ -86,6 +91,21 @@ bool IsSupportFile(const std::string& path) {
              {"*.md5", "*.sha1", "*.sha256", "md5sum*", "sha*sum", "sha*sums*",
               "checksum*", "changelog*", "citation*", "licen[cs]e*", "notice*",
               "readme*", "makefile", "requirements.txt"});
+}
+
+bool DescribesDataset(const std::string& path) {
+  return NameMatchesAny(path, {"meta.json", "metadata.json", "manifest.json",
+                               "schema.json", "stats.json", "statistics.json"});
+}
+
+bool IsSourceFile(const std::string& path) {
+  return IsSupportFile(path) ||
+         NameMatchesAny(
+             path,
+             {"*.[ch]",   "*.cc",   "*.[ch]pp", "*.cu",    "*.cs",    "*.go",
+              "*.rs",     "*.java", "*.kt",     "*.scala", "*.swift", "*.[jt]s",
+              "*.[jt]sx", "*.rb",   "*.php",    "*.lua",   "*.jl",    "*.sql",
+              "*.css",    "*.html", "*.cmake"});
 }
 
 }  // namespace diloco

@@ -41,6 +41,16 @@ bool IsCorpusMetadata(const std::string& path);
 // accompany datasets, but a corpus may also consist of them.
 bool IsSupportFile(const std::string& path);
 
+// Returns whether a JSON file has the name of a dataset's description.
+bool DescribesDataset(const std::string& path);
+
+// Returns whether a file is source code, or one of the files that go with it.
+bool IsSourceFile(const std::string& path);
+
+// Returns the file's name without its directory, in lower case, and without a
+// compression suffix such as .gz.
+std::string PlainNameOf(const std::string& path);
+
 }  // namespace diloco
 
 #endif  // COMMON_TEXT_FILE_KINDS_H_

@@ -2,6 +2,7 @@
 
 #include <iconv.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <cstdint>
 #include <utility>
@@ -16,48 +17,67 @@ namespace {
 
 class DecodedSource final : public TextSource {
  public:
-  DecodedSource(std::string name, iconv_t converter, std::string head,
-                std::unique_ptr<TextSource> source)
-      : name_(std::move(name)),
-        converter_(converter),
+  DecodedSource(iconv_t converter, size_t unit_bytes, bool flushes,
+                std::string head, std::unique_ptr<TextSource> source)
+      : converter_(converter),
+        unit_bytes_(unit_bytes),
+        flushes_(flushes),
         source_(std::move(source)),
         input_(std::move(head)) {}
   ~DecodedSource() override { iconv_close(converter_); }
 
   absl::Status Next(std::string* bytes) override {
     while (true) {
-      bytes->resize(1 << 20);
-      char* in = input_.data();
-      char* out = bytes->data();
-      size_t in_left = input_.size();
-      size_t out_left = bytes->size();
-      errno = 0;
-      iconv(converter_, &in, &in_left, &out, &out_left);
-      const bool invalid = errno == EILSEQ;
-      offset_ += input_.size() - in_left;
-      input_.erase(0, input_.size() - in_left);
-      bytes->resize(bytes->size() - out_left);
-      if (invalid) return Invalid();
+      Convert(bytes);
       if (!bytes->empty()) return absl::OkStatus();
       std::string more;
       RETURN_IF_ERROR(source_->Next(&more));
-      if (more.empty()) return input_.empty() ? absl::OkStatus() : Invalid();
+      if (more.empty()) break;
       input_ += more;
     }
+    if (flushes_) Flush(bytes);
+    // The file may end in the middle of a character.
+    if (!std::exchange(input_, "").empty()) bytes->push_back(kInvalid);
+    return absl::OkStatus();
   }
   uint64_t position() const override { return source_->position(); }
 
  private:
-  absl::Status Invalid() const {
-    return absl::InvalidArgumentError(absl::StrCat(
-        name_, " at byte ", offset_, "; name its encoding with --encoding"));
+  static constexpr char kInvalid = '\xFF';
+
+  // Replaces `bytes` by as much of the input as is complete and fits.
+  void Convert(std::string* bytes) {
+    bytes->resize(1 << 20);
+    char* in = input_.data();
+    char* out = bytes->data();
+    size_t in_left = input_.size();
+    size_t out_left = bytes->size();
+    while (iconv(converter_, &in, &in_left, &out, &out_left) == SIZE_MAX &&
+           errno == EILSEQ && out_left > 0) {
+      const size_t skipped = std::min(unit_bytes_, in_left);
+      in += skipped;
+      in_left -= skipped;
+      *out++ = kInvalid;
+      --out_left;
+    }
+    input_.erase(0, input_.size() - in_left);
+    bytes->resize(bytes->size() - out_left);
   }
 
-  const std::string name_;
+  // The converter holds back a letter that a combining mark could follow.
+  void Flush(std::string* bytes) {
+    bytes->resize(16);
+    char* out = bytes->data();
+    size_t out_left = bytes->size();
+    iconv(converter_, nullptr, nullptr, &out, &out_left);
+    bytes->resize(bytes->size() - out_left);
+  }
+
   iconv_t converter_;
+  const size_t unit_bytes_;
+  const bool flushes_;
   const std::unique_ptr<TextSource> source_;
   std::string input_;  // The bytes not yet converted.
-  uint64_t offset_ = 0;
 };
 
 }  // namespace
@@ -81,9 +101,17 @@ std::string EncodingOf(absl::string_view head, const std::string& otherwise) {
   return otherwise == "latin-1" ? "latin1" : otherwise;
 }
 
+int UnitBytesOf(const std::string& encoding) {
+  const auto is = [&](const char* prefix) {
+    return absl::StartsWithIgnoreCase(encoding, prefix);
+  };
+  if (is("UTF-16") || is("UTF16") || is("UCS-2")) return 2;
+  return is("UTF-32") || is("UTF32") || is("UCS-4") ? 4 : 0;
+}
+
 absl::StatusOr<std::unique_ptr<TextSource>> DecodeText(
-    const std::string& path, const std::string& encoding, std::string head,
-    std::unique_ptr<TextSource> source) {
+    const std::string& path, const std::string& encoding, bool flushes,
+    std::string head, std::unique_ptr<TextSource> source) {
   iconv_t converter = iconv_open("UTF-8", encoding.c_str());
   if (reinterpret_cast<intptr_t>(converter) == -1) {
     return absl::InvalidArgumentError(
@@ -91,8 +119,8 @@ absl::StatusOr<std::unique_ptr<TextSource>> DecodeText(
                      "\" is unknown; `iconv -l` lists those of this system"));
   }
   return std::make_unique<DecodedSource>(
-      absl::StrCat(path, ": invalid ", encoding), converter, std::move(head),
-      std::move(source));
+      converter, static_cast<size_t>(std::max(1, UnitBytesOf(encoding))),
+      flushes, std::move(head), std::move(source));
 }
 
 }  // namespace diloco

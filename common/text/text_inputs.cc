@@ -14,6 +14,7 @@
 #include "common/io/pattern.h"
 #include "common/text/dataset_directory.h"
 #include "common/text/file_kinds.h"
+#include "common/text/secret_files.h"
 #include "common/text/text_source.h"
 
 namespace diloco {
@@ -141,6 +142,7 @@ absl::StatusOr<std::vector<std::string>> FindTextInputs(
   std::vector<std::string>
       named;  // With patterns expanded, but not directories.
   bool has_directory = false;
+  bool has_pattern = false;
   for (std::string path : SplitPaths(local, list)) {
     std::unique_ptr<DatasetView> listed;
     DatasetView* hub = view;
@@ -160,6 +162,7 @@ absl::StatusOr<std::vector<std::string>> FindTextInputs(
       auto chosen = FindDatasetFiles(fs, path, options, note);
       if (hub != nullptr) RETURN_IF_ERROR(hub->status());
       ASSIGN_OR_RETURN(const auto found, std::move(chosen));
+      RETURN_IF_ERROR(RefuseSecretFiles(fs, found));
       NoteShardSets(found, /*whole=*/true, note);
       files.insert(files.end(), found.begin(), found.end());
       named.push_back(path);
@@ -168,12 +171,18 @@ absl::StatusOr<std::vector<std::string>> FindTextInputs(
       std::vector<std::string> matches = {path};
       if (!fs->Exists(path)) {
         ASSIGN_OR_RETURN(matches, ExpandInput(fs, path, note));
+        ASSIGN_OR_RETURN(
+            matches,
+            SelectMatchedFiles(fs, path, std::move(matches), options, note));
+        RETURN_IF_ERROR(RefuseSecretFiles(fs, matches));
+        has_pattern = true;
       }
       files.insert(files.end(), matches.begin(), matches.end());
       named.insert(named.end(), matches.begin(), matches.end());
     }
   }
-  if (!has_directory && !(options.split.empty() && options.subset.empty())) {
+  if (!has_directory &&
+      (!options.subset.empty() || (!has_pattern && !options.split.empty()))) {
     return absl::InvalidArgumentError(
         "--split and --subset choose among the files of a directory: name the "
         "dataset's directory, or omit them");

@@ -21,8 +21,9 @@ inline constexpr char kTextInputsHelp[] =
 // The note that follows the name of an input that contributed nothing.
 inline constexpr char kNoTextNote[] = ": contains no text";
 
-// `list` is separated by commas. Directories are read by FindDatasetFiles;
-// files and patterns are taken as given. `note` is told of everything that is
+// `list` is separated by commas. Directories are read by FindDatasetFiles and
+// patterns by SelectMatchedFiles, and neither may take in a secret. Files are
+// taken as given. `note` is told of everything that is
 // skipped or suspect. Returns NOT_FOUND if an entry does not exist or no file
 // is left. A caller that has a `view` of the hub URL saves a second listing.
 absl::StatusOr<std::vector<std::string>> FindTextInputs(

@@ -27,13 +27,17 @@ struct TextOptions {
   std::string field = {};
   // The default is UTF-8, or what a byte order mark indicates.
   std::string encoding = {};
-  // The split to read from a directory. The default is the training split.
+  // The split to read from a directory or pattern. The default is the training
+  // split.
   std::string split = {};
   // The subset to read from a dataset card. The card names the default.
   std::string subset = {};
   // Reads a few KiB at a time, so that DocumentReader::Select cuts a compressed
   // file close to its bounds. The documents of a range depend on this option.
   bool small_reads = false;
+  // Puts U+FFFD in the place of invalid UTF-8. This is only for the texts of
+  // recipes in formats 1 to 3, which must keep their tokens.
+  bool replaces_invalid = false;
 };
 
 }  // namespace diloco

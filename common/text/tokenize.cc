@@ -251,7 +251,7 @@ class Job {
           ": repeat that command, or remove ", path, " to begin again"));
     }
     state_ = *found;
-    encoder_.counts() = {state_.progress.repaired, state_.progress.skipped};
+    encoder_.skipped() = state_.progress.skipped;
     options_.on_note(absl::StrCat("resuming after ", state_.progress.documents,
                                   " documents that are done"));
     return absl::OkStatus();
@@ -445,8 +445,7 @@ class Job {
       input_has_text_ |= used;
       if (used) RETURN_IF_ERROR(Append(document));
     }
-    progress.repaired = encoder_.counts().repaired;
-    progress.skipped = encoder_.counts().skipped;
+    progress.skipped = encoder_.skipped();
     if (IsFull()) {
       options_.on_progress(progress);
       return absl::OkStatus();

@@ -45,8 +45,7 @@ struct TokenizeOptions : EncodeOptions {
     uint64_t documents = 0;
     uint64_t text_bytes = 0;
     uint64_t tokens = 0;
-    uint64_t repaired = 0;  // Documents with U+FFFD for what was no UTF-8.
-    uint64_t skipped = 0;   // Records that were left out.
+    uint64_t skipped = 0;  // Records that were left out.
   };
   // Called now and then, one call at a time, from any thread.
   std::function<void(const Progress&)> on_progress = [](const Progress&) {};

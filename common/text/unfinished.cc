@@ -24,7 +24,6 @@ void VisitCounts(State& state, Visit&& visit) {
   visit("documents", state.progress.documents);
   visit("text_bytes", state.progress.text_bytes);
   visit("tokens", state.progress.tokens);
-  visit("repaired", state.progress.repaired);
   visit("skipped", state.progress.skipped);
 }
 
@@ -56,6 +55,8 @@ absl::StatusOr<Unfinished> ParseUnfinished(const std::string& name,
   };
   read("format", format);
   VisitCounts(out, read);
+  // Earlier releases counted the documents in which they replaced bytes.
+  if (good && json.contains("repaired") && json["repaired"] != 0) good = false;
   if (!good || format != kUnfinishedFormat) {
     return absl::InvalidArgumentError(
         absl::StrCat(name, ": damaged, or written by another version"));

@@ -422,7 +422,7 @@ std::vector<FlagSpec> InitFlags() {
        "without --text: a validation text, which every site gets"},
       {"field", "NAME", "the field or column with the text (default: text)"},
       {"subset", "NAME", "the dataset's subset (default: its default)"},
-      {"split", "NAME", "the dataset's split (default: train)"},
+      {"split", "NAME", "the dataset's split, or all (default: train)"},
       {"documents", "KIND", "split plain text into paragraphs, lines or files"},
       {"encoding", "NAME", "the encoding of text files (default: UTF-8)"},
       {"skip-bad", "", "skip malformed records"},

@@ -220,8 +220,9 @@ void WarnOfUnusedFlag(const Invocation& invocation, const char* flag) {
 }
 
 // Held-out files that --valid misses would be trained on.
-void WarnOfHeldOutFiles(const DatasetManifest& manifest,
-                        const std::string& valid) {
+absl::Status RefuseHeldOutFiles(const DatasetManifest& manifest,
+                                const std::string& valid) {
+  if (valid == "none") return absl::OkStatus();
   std::vector<std::string> training;
   for (const DatasetManifest::Shard& shard : manifest.shards) {
     if (shard.split == "train") training.push_back(shard.file);
@@ -230,10 +231,12 @@ void WarnOfHeldOutFiles(const DatasetManifest& manifest,
     std::fprintf(stderr, "warning: --valid %s matches no file\n",
                  Printable(valid).c_str());
   }
-  if (const std::string warning = HeldOutWarning(training); !warning.empty()) {
-    std::fprintf(stderr, "warning: %s; --valid keeps files out of training\n",
-                 warning.c_str());
-  }
+  const std::string mixed = HeldOutWarning(training);
+  if (mixed.empty()) return absl::OkStatus();
+  return absl::InvalidArgumentError(
+      mixed +
+      "; let --valid PATTERN match every such file, or pass --valid none to "
+      "train on all files");
 }
 
 absl::Status Inspect(const Invocation& invocation) {
@@ -282,7 +285,7 @@ absl::Status Index(const Invocation& invocation) {
   };
   ASSIGN_OR_RETURN(const DatasetManifest manifest,
                    IndexTokenFiles(fs, dir, options));
-  WarnOfHeldOutFiles(manifest, options.valid);
+  RETURN_IF_ERROR(RefuseHeldOutFiles(manifest, options.valid));
   const std::string text = ManifestToJson(manifest);
   RETURN_IF_ERROR(WriteFileAtomic(fs, path, text));
   if (invocation.json) {
@@ -327,7 +330,8 @@ CommandSpec DataCommand() {
       {"dtype", "NAME", "id width of headerless files: uint16 or uint32"},
       {"tokenizer", "FILE", "inspect: decode with this tokenizer, or bytes"},
       {"vocab", "N", "index: vocabulary size (default: largest id + 1)"},
-      {"valid", "PATTERN", "index: validation files, such as *_val_*"}};
+      {"valid", "PATTERN",
+       "index: validation files, such as *_val_*, or none"}};
   command.details =
       "inspect reads a file, a directory or a quoted pattern in full. It\n"
       "prints the format, token and document counts, id range and first\n"

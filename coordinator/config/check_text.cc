@@ -135,6 +135,8 @@ absl::Status ResolveText(const RunFile& file, const std::string& state_dir) {
       file.extras.eval_shard.empty() && config.eval.texts.empty();
   if (validates && config.eval.every > 0)
     request.validation_tokens = ValidationTokens(config.eval);
+  if (config.eval.text != nullptr)
+    request.held_out = config.eval.text->recipe.held_out;
   request.saved = SavedTextDir(state_dir);
   ASSIGN_OR_RETURN(const auto text,
                    MakeTextOfKey(file, kTextKey, state_dir, request));

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "absl/strings/str_join.h"
 #include "common/base/logging.h"
 #include "common/base/resources.h"
 #include "common/base/status_macros.h"
@@ -14,6 +15,22 @@
 #include "coordinator/runtime/settings.h"
 
 namespace diloco {
+namespace {
+
+// Returns the content of kValidationDocumentsName.
+absl::StatusOr<std::string> ValidationDocumentsOfRun(
+    FileSystem* fs, const std::string& state_dir) {
+  const std::string dir = JoinPath(state_dir, "inputs/eval-text");
+  if (fs->Exists(JoinPath(dir, kRecipeName))) {
+    ASSIGN_OR_RETURN(const RunText text, LoadRunText(fs, dir));
+    // The sites of an earlier run keep their tokens.
+    if (text.recipe.sources[0].strict)
+      return absl::StrJoin(text.recipe.held_out, " ");
+  }
+  return absl::NotFoundError("the run has no such file");
+}
+
+}  // namespace
 
 absl::StatusOr<absl::string_view> ServedText::NamedFile(
     const std::string& name) {
@@ -79,6 +96,11 @@ absl::StatusOr<std::string> ServedText::Read(const std::string& worker,
     if (!options_.fs->Exists(path))
       return absl::NotFoundError("the run has no such file");
     return range.offset > 0 ? "" : ReadFile(options_.fs, path);
+  }
+  if (range.name == kValidationDocumentsName) {
+    ASSIGN_OR_RETURN(const std::string all,
+                     ValidationDocumentsOfRun(options_.fs, options_.state_dir));
+    return std::string(absl::ClippedSubstr(all, range.offset, range.bytes));
   }
   if (!range.name.empty()) {
     ASSIGN_OR_RETURN(const absl::string_view content, NamedFile(range.name));

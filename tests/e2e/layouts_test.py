@@ -104,14 +104,51 @@ class Layouts(Case):
         )
         self.assertIn("books/test pilot.txt: named like a validation or test split", self.said)
 
-    def test_patterns_are_taken_as_given_but_checked(self):
+    def test_a_list_is_taken_as_given_but_checked(self):
         names = ["d/load.py", "d/test.jsonl"]
         names += ["d/train-00000-of-00001.jsonl", "d/train-00000-of-00002.jsonl"]
         self.put(*names)
-        self.assertEqual(self.files("d/*"), names)
+        self.assertEqual(self.files(",".join(names)), names)
         for note in ("d/load.py: read as part", "d/test.jsonl: named like", "an earlier save"):
             self.assertIn(note, self.said)
-        self.assertIn("name the dataset's directory", self.refusal("d/* --split train"))
+        self.assertIn("name the dataset's directory", self.refusal("d/test.jsonl --split train"))
+
+    def test_a_pattern_in_the_layout_of_the_hub_gives_one_split(self):
+        self.put("d/Test.jsonl", "d/train.jsonl", "d/validation.jsonl")
+        self.assertEqual(self.files("d/*.jsonl"), ["d/train.jsonl"])
+        self.assertEqual(self.files("d/*.jsonl --split test"), ["d/Test.jsonl"])
+
+    def test_names_that_may_be_splits_are_refused_until_settled(self):
+        names = ["d/dev-blog-posts.jsonl", "d/news.jsonl", "d/test_reports.jsonl"]
+        self.put(*names)
+        for place in ("d", "d/*.jsonl"):
+            self.assertRegex(self.refusal(place), "dev-blog-posts.jsonl, d/test_reports.*--split")
+            self.assertEqual(self.files(f"{place} --split all"), names)
+            self.assertEqual(self.files(f"{place} --split train"), ["d/news.jsonl"])
+        self.put("more/train.jsonl", "more/holdout.jsonl")
+        self.assertIn("whether to train on more/holdout.jsonl", self.refusal("more"))
+
+    def test_source_code_has_no_splits(self):
+        names = ["src/eval.py", "src/model.py", "src/test/a.py", "src/train.py"]
+        self.put(*names)
+        self.assertEqual(self.files("src"), names)
+
+    def test_a_second_format_is_refused(self):
+        self.put("d/a.parquet", "d/b.jsonl", "e/a.jsonl", "e/a.jsonl.bak")
+        self.assertRegex(self.refusal("d"), "mixes formats.*d/b.jsonl")
+        self.assertRegex(self.refusal("e"), "mixes formats.*e/a.jsonl.bak")
+        self.assertEqual(self.files("d/*"), ["d/a.parquet", "d/b.jsonl"])
+
+    def test_secrets_are_read_only_if_they_are_named(self):
+        key = "-----BEGIN " + "PRIVATE KEY-----\n" + "A" * 64
+        for number, (name, content) in enumerate(
+            (("worker.env", "A=1"), ("keys/tls.key", "k"), ("notes.txt", "Mine:\n" + key))
+        ):
+            self.put(f"{number}/a.jsonl", f"{number}/b.txt")
+            self.write(f"{number}/{name}", content)
+            for place in (f"{number}", f"{number}/**/*"):
+                self.assertIn(f"{name}: looks like a private key", self.refusal(place))
+            self.assertIn(content.splitlines()[0], self.read(f"{number}/{name}"))
 
     def test_layouts_that_are_not_read_are_named(self):
         self.put("delta/_delta_log/0.json", "delta/a.parquet", "mds/index.json", "mds/0.mds")

@@ -202,6 +202,15 @@ class SiteLosses(unittest.TestCase):
             run.finish()
             self.assertEqual(list(run.curve(SMALL)), [0, 1])
 
+    def test_a_site_leaves_out_the_documents_of_the_validation_text(self):
+        with PrivateRun(workers=1, rounds=1, change={"eval": {"text": "valid.jsonl"}}) as run:
+            shared = documents("shared", 2000)
+            run.write("valid.jsonl", json_lines(shared))
+            run.start_coordinator()
+            run.start_site(0, [*documents("own", 2000), *shared])
+            run.finish()
+            self.assertFalse(set(shared) & set(run.trained(0).splitlines()))
+
     def test_a_site_trains_on_all_of_a_short_text(self):
         with PrivateRun(workers=1, rounds=1) as run:
             texts = documents("own", 6)

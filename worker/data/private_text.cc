@@ -1,6 +1,8 @@
 #include "worker/data/private_text.h"
 
+#include <algorithm>
 #include <filesystem>
+#include <iterator>
 
 #include "absl/cleanup/cleanup.h"
 #include "absl/strings/str_join.h"
@@ -127,8 +129,14 @@ absl::StatusOr<std::string> TokenizePrivateText(FileSystem* fs, NamedText text,
       if (source.held_out.empty())
         options.excerpt_tokens =
             std::max(options.excerpt_tokens, source.excerpt_tokens);
+      if (source.strict)
+        std::ranges::copy(source.held_out,
+                          std::back_inserter(options.held_out));
     }
   }
+  std::ranges::copy(inputs.validation_documents,
+                    std::back_inserter(options.held_out));
+  std::ranges::sort(options.held_out);
   if (inputs.continuous && spec.documents == "auto")
     spec.documents = kContinuousText;
   options.on_note = [](const std::string& note) {

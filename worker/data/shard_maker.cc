@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <map>
+#include <sstream>
 #include <utility>
 
 #include "common/base/logging.h"
@@ -18,7 +19,7 @@ absl::StatusOr<TextInputs> FetchTextInputs(const ReadRunText& read) {
   TextInputs inputs;
   std::vector<std::string> names = TokenizerFileNames();
   names.insert(names.end(), {kRecipeName, kDocumentEndName, kContinuousName,
-                             kSiteValidationName});
+                             kSiteValidationName, kValidationDocumentsName});
   for (const std::string& name : names) {
     absl::StatusOr<std::string> content =
         read({.name = name, .bytes = kLargestInput});
@@ -32,6 +33,10 @@ absl::StatusOr<TextInputs> FetchTextInputs(const ReadRunText& read) {
       inputs.continuous = true;
     } else if (name == kSiteValidationName) {
       inputs.site_validation = *content;
+    } else if (name == kValidationDocumentsName) {
+      std::istringstream numbers(*content);
+      for (uint64_t fingerprint = 0; numbers >> fingerprint;)
+        inputs.validation_documents.push_back(fingerprint);
     } else {
       inputs.tokenizer[name] = *std::move(content);
     }

@@ -24,6 +24,7 @@ struct TextInputs {
   std::string document_end;
   bool continuous = false;      // The run has kContinuousName.
   std::string site_validation;  // The content of kSiteValidationName, or "".
+  std::vector<uint64_t> validation_documents;  // See kValidationDocumentsName.
 };
 absl::StatusOr<TextInputs> FetchTextInputs(const ReadRunText& read);
 

@@ -235,8 +235,16 @@ absl::StatusOr<std::unique_ptr<BatchSource>> OpenMixedSource(
     }
     paths.clear();
     for (const TokenShard& shard : shards) paths.push_back(shard.path());
-    if (const std::string warning = HeldOutWarning(paths); !warning.empty()) {
-      DILOCO_LOG(WARNING) << warning;
+    // A manifest has settled the split of each shard that it lists.
+    const auto listed = [](const TokenShard& shard) {
+      return shard.tokenizer_size > 0;
+    };
+    if (const std::string mixed = HeldOutWarning(paths);
+        !mixed.empty() && !std::all_of(shards.begin(), shards.end(), listed)) {
+      return absl::InvalidArgumentError(
+          absl::StrCat(mixed, " of ", path,
+                       "; narrow the pattern, or state the splits with "
+                       "`dilococtl data index`"));
     }
     RETURN_IF_ERROR(CheckSameTokenizer(shards, &made_with));
     OfferedSource offer = {name.empty() ? path : name, weight};

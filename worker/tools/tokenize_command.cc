@@ -78,10 +78,6 @@ void PrintResult(const DatasetManifest& manifest,
     absl::PrintF("%-14s %-6s %12d %10d %12d %7d\n", shard.file, shard.split,
                  shard.tokens, shard.documents, shard.text_bytes, shard.max_id);
   }
-  if (progress.repaired > 0) {
-    absl::PrintF("%d documents have U+FFFD in place of invalid UTF-8\n",
-                 progress.repaired);
-  }
   if (progress.skipped > 0) {
     absl::PrintF("%d records were not text and were skipped\n",
                  progress.skipped);

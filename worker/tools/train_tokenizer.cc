@@ -30,7 +30,7 @@ constexpr size_t kSentenceBytes = 4096;
 class SentenceSource {
  public:
   SentenceSource(FileSystem* fs, std::vector<std::string> paths,
-                 const TextOptions& options)
+                 const TrainTokenizerOptions& options)
       : fs_(fs), paths_(std::move(paths)), options_(options) {}
 
   bool Next(std::string* sentence) {
@@ -87,14 +87,19 @@ class SentenceSource {
     DocumentRecord record;
     ASSIGN_OR_RETURN(const bool more, NextRecord(&record));
     if (!more) return false;
-    const std::string where = absl::StrCat(reader_->path(), ":", record.line);
+    uint64_t line = record.line;
     const bool null = record.null;
     absl::StatusOr<DocumentText> text =
-        TextOf(std::move(record), reader_->form(), options_.field);
-    if (!text.ok()) return WithContext(text.status(), where);
-    if (!text->repaired.empty() && ++repaired_ == 1) {
-      DILOCO_LOG(WARNING) << where << ": " << text->repaired
-                          << "; replacing all such bytes with U+FFFD";
+        TextOf(std::move(record), reader_->form(), options_.field, &line);
+    if (!text.ok()) {
+      absl::Status bad =
+          WithContext(text.status(), absl::StrCat(reader_->path(), ":", line));
+      if (!options_.skip_bad) return bad;
+      if (++skipped_ <= 10) {
+        DILOCO_LOG(WARNING) << bad.message() << "; left out";
+      }
+      text_.clear();
+      return true;
     }
     text_ = std::move(text->text);
     if (text_.empty()) blank_.Add(null);
@@ -106,9 +111,9 @@ class SentenceSource {
   size_t input_ = 0;
   std::optional<DocumentReader> reader_;
   uint64_t bytes_before_ = 0;  // Of earlier inputs.
-  const TextOptions& options_;
+  const TrainTokenizerOptions& options_;
   BlankRecords blank_;  // Of the current input.
-  uint64_t repaired_ = 0;
+  uint64_t skipped_ = 0;
   std::string text_;
   size_t at_ = 0;
   uint64_t bytes_ = 0;

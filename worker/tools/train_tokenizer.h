@@ -20,6 +20,7 @@ struct TrainTokenizerOptions : TextOptions {
   // A space in front of every text, as Llama 2 has it. Without, decoding gives
   // back the encoded text byte for byte whatever it begins with.
   bool dummy_prefix = false;
+  bool skip_bad = false;  // Malformed records are left out.
 };
 
 // Identity normaliser, spaces kept, newline a piece of its own, bytes as

@@ -33,7 +33,6 @@ std::vector<int32_t> EncodeInParts(const Tokenizer& tokenizer,
   const auto take =
       [&](const EncodedDocument& passage) -> absl::StatusOr<bool> {
     REQUIRE(passage.text_bytes <= kPassageBytes + kCutBytes);
-    REQUIRE(passage.repaired.empty());
     ids.insert(ids.end(), passage.ids.begin(), passage.ids.end());
     return true;
   };
@@ -149,7 +148,7 @@ TEST_CASE_METHOD(Library, "validation withholds only excerpts of a few books") {
   Add("abcdef", GENERATE("continuous", "files"));
   const RunText text = MakeRunText(fs, request).value();
   const TextRecipe recipe = ParseRecipe(text.sent_json).value();
-  CHECK(recipe.format_version == 2);
+  CHECK(recipe.format_version == 4);
   const std::vector<int32_t> validation = IdsOfNpyShard(text.validation);
   CHECK(validation.size() == request.validation_tokens + 1);
 
@@ -184,7 +183,7 @@ TEST_CASE_METHOD(Library, "validation withholds only excerpts of a few books") {
 TEST_CASE_METHOD(Library, "a fork validates the text that it adds") {
   Add("a", "paragraphs");
   const RunText trunk = MakeRunText(fs, request).value();
-  CHECK(trunk.recipe.format_version == 1);
+  CHECK(trunk.recipe.format_version == 4);
   REQUIRE(SaveRunText(fs, trunk, request.saved).ok());
   Add("b", "continuous");
   const RunText fork = MakeRunText(fs, request).value();

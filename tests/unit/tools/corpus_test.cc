@@ -4,6 +4,7 @@
 #include "absl/strings/str_replace.h"
 #include "common/corpus/named_files.h"
 #include "common/corpus/run_text.h"
+#include "common/corpus/source_reader.h"
 #include "common/text/tokenize.h"
 #include "tests/support/catch.h"
 #include "tests/support/temp_dir.h"
@@ -126,6 +127,43 @@ TEST_CASE_METHOD(
   CHECK(Make().validation == first.validation);
 }
 
+TEST_CASE_METHOD(Corpus, "invalid bytes in any file stop a new run") {
+  request.validation_tokens = 0;  // The sample then has only one piece.
+  Put("corpus/200.txt", "fine\n\ncaf\xE9\n");
+  CHECK_THAT(std::string(MakeRunText(fs, request).status().message()),
+             Catch::Contains("200.txt:3: not UTF-8 at byte 3"));
+  request.texts[0].spec.skip_bad = true;
+  CHECK(ParseRecipe(Make().json)->sources[0].strict);
+}
+
+TEST_CASE_METHOD(Corpus, "a run of an earlier format keeps its reading") {
+  RunText old = Make();
+  old.recipe.format_version = 1;
+  old.recipe.sources[0].strict = false;
+  old.recipe.sources[0].files.push_back({.name = "tls.key", .bytes = 1});
+  old.json = RecipeToJson(old.recipe);
+  REQUIRE(SaveRunText(fs, old, request.saved).ok());
+  CHECK(Make().json == old.json);
+  const TextOptions options = ReadingOf(Make().recipe.sources[0]);
+  CHECK(DocumentsInParts("caf\xE9\n", options, 1) ==
+        std::vector<std::string>{"caf\uFFFD"});
+  // It does not start while a secret that it lists could be served.
+  Put("corpus/tls.key", "k");
+  CHECK_THAT(std::string(MakeRunText(fs, request).status().message()),
+             Catch::Contains("tls.key") && Catch::Contains("may have fetched"));
+}
+
+TEST_CASE_METHOD(Corpus, "a new text leaves out the documents of eval.text") {
+  RunTextRequest of_eval = request;
+  of_eval.only_validation = true;
+  of_eval.texts[0].path = of_eval.texts[0].spec.path =
+      dir.File("corpus/107.txt");
+  request.held_out = MakeRunText(fs, of_eval)->recipe.held_out;
+  CHECK(request.held_out.size() == 900);
+  request.validation_tokens = 0;
+  CHECK(ParseRecipe(Make().json)->sources[0].held_out == request.held_out);
+}
+
 TEST_CASE_METHOD(Corpus, "a text is sized by its content, not by its name") {
   std::string content;
   for (int i = 0; i < 400'000; ++i)
@@ -140,7 +178,7 @@ TEST_CASE_METHOD(Corpus, "a text is sized by its content, not by its name") {
   const TextRecipe named = recipe_of(compressed ? "a.zst" : "a.txt");
   const TextRecipe misnamed = recipe_of(compressed ? "a.txt" : "a.zst");
   CHECK(!absl::StrContains(RecipeToJson(named), "stored_as"));
-  CHECK(misnamed.format_version == 3);
+  CHECK(absl::StrContains(RecipeToJson(misnamed), "stored_as"));
   const RecipeFile& expected = named.sources[0].files[0];
   const RecipeFile& found = misnamed.sources[0].files[0];
   CHECK(found.streams == compressed);

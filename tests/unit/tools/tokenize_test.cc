@@ -128,33 +128,58 @@ TEST_CASE("C2.1 a bad record is named by file, physical line and reason") {
   }
 }
 
-TEST_CASE("C2.1 what is not UTF-8 is replaced, counted and told") {
-  const TempDir dir;
-  const std::string path =
-      dir.Write("a.jsonl",
-                "{\"text\":\"fine\"}\n"
-                "{\"text\":\"x\xFFy\xFF\"}\n"
-                "{\"text\":\"\\ud800z \\ud83d\\ude00 \\\\ud800 \\uDC00\"}\n");
-  REQUIRE(*ReadAll(path, DocumentForm::kJsonLines) ==
-          "fine|x\uFFFDy\uFFFD|\uFFFDz \U0001F600 \\ud800 \uFFFD");
-  TokenizeOptions options;
-  options.in = {path, dir.Write("b.txt", "caf\xE9\n")};
-  options.out = dir.File("out");
-  std::vector<std::string> notes;
-  options.on_note = [&](const std::string& note) { notes.push_back(note); };
-  TokenizeOptions::Progress last;
-  options.on_progress = [&](const TokenizeOptions::Progress& progress) {
-    last = progress;
+TEST_CASE("C2.1 a record with invalid bytes is malformed") {
+  struct Case {
+    const char* name;
+    std::string content;
+    const char* encoding;
+    const char* message;
   };
-  REQUIRE(Tokenize(kFs, WideTokenizer(300), options)->shards[0].documents == 4);
-  CHECK(last.repaired == 3);
-  CHECK(last.read == last.all);
-  CHECK(notes ==
-        std::vector<std::string>{
-            path + ":2: invalid UTF-8 at byte 10, the first of 2 places; "
-                   "U+FFFD instead. If the text is not UTF-8, pass --encoding",
-            path + ":3: half a surrogate pair at byte 9; U+FFFD instead",
-            options.in[1] + ":1: invalid UTF-8 at byte 3; U+FFFD instead"});
+  // Each file has two good documents.
+  const std::vector<Case> cases = {
+      {"a.txt", "one\n\nx\ncaf\xE9\ny\n\ntwo", "",
+       ":4: not UTF-8 at byte 3 of the line"},
+      {"a.txt", "\xE9\n\nx\x81\n\ntwo", "cp1252", ":3: not cp1252 at byte 1"},
+      {"a.txt", "\x82\xA0\n\n\x82\n\n\x82\xA2", "shift_jis",
+       ":3: not shift_jis"},
+      {"a.txt", std::string("\xFF\xFEx\0\n\0\n\0\0\xD8\n\0\n\0y\0", 16), "",
+       ":3: not UTF-16LE"},
+      {"a.jsonl", "{\"text\":\"a\"}\n{\"text\":\"x\xFF\"}\n{\"text\":\"b\"}",
+       "", ":2: not UTF-8 at byte 10"},
+      {"a.jsonl",
+       R"({"text":"\ud83d\ude00 \\ud800"})"
+       "\n"
+       R"({"text":"\ud800z"})"
+       "\n"
+       R"({"text":"b","title":"\uDC00"})",
+       "", ":2: text: half a surrogate pair"}};
+  for (const Case& test : cases) {
+    CAPTURE(test.message);
+    const TempDir dir;
+    TokenizeOptions options;
+    options.in = {dir.Write(test.name, test.content)};
+    options.out = dir.File("out");
+    options.encoding = test.encoding;
+    CHECK_THAT(
+        std::string(
+            Tokenize(kFs, WideTokenizer(300), options).status().message()),
+        Catch::Contains(options.in[0] + test.message) &&
+            Catch::Contains("--skip-bad"));
+    options.skip_bad = true;
+    const auto manifest = Tokenize(kFs, WideTokenizer(300), options);
+    REQUIRE(manifest.ok());
+    CHECK(manifest->shards[0].documents == 2);
+  }
+}
+
+TEST_CASE("a letter that could take a combining mark may end a file") {
+  const TempDir dir;
+  auto reader = DocumentReader::Open(kFs, dir.Write("a.txt", "Nam"),
+                                     {.encoding = "cp1258"});
+  REQUIRE(reader.ok());
+  DocumentRecord record;
+  REQUIRE(reader->Next(&record).value());
+  CHECK(record.content == "Nam");
 }
 
 TEST_CASE("who was interrupted anywhere ends with the same bytes") {
@@ -416,7 +441,7 @@ TEST_CASE("what is no text is refused by name") {
   CHECK_THAT(refusal("e", std::string("\xFF\xFE"
                                       "a\0b",
                                       5)),
-             Catch::Contains("invalid UTF-16LE at byte 4"));
+             Catch::Contains("e:1: not UTF-16LE at byte 1"));
   CHECK_THAT(refusal("f.jsonl", std::string("{\"text\":\"a\"}\0{}\n", 16)),
              Catch::Contains("f.jsonl:1: not valid JSON: a NUL at byte 12"));
   CHECK_THAT(refusal("g", std::string("\x7f"

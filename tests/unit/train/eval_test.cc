@@ -128,12 +128,11 @@ TEST_CASE("eval: of JSON lines it is the text that counts") {
   CHECK(absl::StrContains(model.Refused(), "text.jsonl:1: "));
 }
 
-TEST_CASE("eval: what is not UTF-8 is read as U+FFFD") {
+TEST_CASE("eval: what is not UTF-8 is refused") {
   Trained model;
   model.options.text = model.dir.File("text");
   Must(WriteFileAtomic(kDisk, model.options.text, "\x01\xff"));
-  // Its first byte, which the model does not have.
-  REQUIRE(absl::StrContains(model.Refused(), "token 1 is 239"));
+  REQUIRE(absl::StrContains(model.Refused(), "text:1: not UTF-8 at byte 1"));
 }
 
 TEST_CASE("eval: what cannot be is refused, with the reason") {

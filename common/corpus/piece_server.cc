@@ -132,10 +132,10 @@ class PieceServer::Cursor {
   }
 
   void Add(DocumentRecord record) {
-    const uint64_t line = record.line;
+    uint64_t line = 0;
     const absl::Status status =
         writer_.AddDocument(std::move(record), reader_->form(),
-                            source_.spec.field, source_.token_ids);
+                            source_.spec.field, source_.token_ids, line);
     if (status.ok() || bad_records_ == kNotesOfAPiece) return;
     ++bad_records_;
     options_.note(absl::StrCat(source_.spec.name, ": ", reader_->path(), ":",

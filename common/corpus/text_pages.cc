@@ -19,6 +19,7 @@ constexpr uint8_t kFlagNull = 8;
 constexpr uint8_t kFlagContinuous = 16;
 constexpr uint8_t kFlagBegins = 32;
 constexpr uint8_t kFlagEnds = 64;
+constexpr uint8_t kFlagNul = 128;  // DocumentText::has_nul
 
 static_assert(kMaxTextFrameBytes >= ZSTD_COMPRESSBOUND(kTextPageBytes));
 
@@ -97,7 +98,6 @@ absl::StatusOr<EncodedDocument> EncodeSentDocument(
   record.ends = (flags & kFlagEnds) != 0;
   ASSIGN_OR_RETURN(record.line, pages.TakeNumber<uint64_t>());
   ASSIGN_OR_RETURN(std::string content, pages.TakeSized());
-  ASSIGN_OR_RETURN(std::string repaired, pages.TakeSized());
   if ((flags & kFlagBad) != 0) {
     record.problem = std::move(content);
   } else if ((flags & kFlagIds) != 0) {
@@ -111,7 +111,7 @@ absl::StatusOr<EncodedDocument> EncodeSentDocument(
       encoder.Encode(std::move(record), (flags & kFlagContinuous) != 0
                                             ? DocumentForm::kContinuous
                                             : DocumentForm::kTable);
-  document.repaired = std::move(repaired);
+  document.has_nul = (flags & kFlagNul) != 0;
   return document;
 }
 
@@ -124,25 +124,25 @@ void PageWriter::AddHeading(const DocumentReader& reader) {
 }
 
 absl::Status PageWriter::AddDocument(DocumentRecord record, DocumentForm form,
-                                     const std::string& field, bool token_ids) {
-  const uint64_t line = record.line;
+                                     const std::string& field, bool token_ids,
+                                     uint64_t& line) {
+  line = record.line;
   int flags = (token_ids ? kFlagIds : 0) | (record.null ? kFlagNull : 0) |
               (form == DocumentForm::kContinuous ? kFlagContinuous : 0) |
               (record.begins ? kFlagBegins : 0) | (record.ends ? kFlagEnds : 0);
   absl::StatusOr<DocumentText> sent =
       token_ids ? IdBytesOf(std::move(record), form, field)
-                : TextOf(std::move(record), form, field);
+                : TextOf(std::move(record), form, field, &line);
   absl::Status status = sent.status();
   if (!status.ok()) {
     // The cause may list the keys of the record, which can be data too.
     flags |= kFlagBad;
-    sent =
-        DocumentText{"a bad record; the coordinator's log has the cause", ""};
+    sent = DocumentText{"a bad record; the coordinator's log has the cause"};
   }
+  if (sent->has_nul) flags |= kFlagNul;
   AppendLe<uint8_t>(&bytes_, static_cast<uint8_t>(flags));
   AppendLe<uint64_t>(&bytes_, line);
   AppendSized(&bytes_, sent->text);
-  AppendSized(&bytes_, sent->repaired);
   return status;
 }
 

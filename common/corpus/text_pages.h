@@ -3,7 +3,7 @@
 //
 //   piece    = (heading document*)*     There is a heading for each file.
 //   heading  = flags:u8 path:string note:string
-//   document = flags:u8 line:u64 content:string note:string
+//   document = flags:u8 line:u64 content:string
 //   string   = bytes:u32 byte*
 //
 // The content is the document's text, its token ids as i64, or the reason why
@@ -31,8 +31,10 @@ class PageWriter {
   void AddHeading(const DocumentReader& reader);
   // Adds only what the run trains on: the text of `field`, or its token ids. If
   // the record is bad, the page says just that, and the result has the cause.
+  // `line` receives the line of the record, or of its first invalid byte.
   absl::Status AddDocument(DocumentRecord record, DocumentForm form,
-                           const std::string& field, bool token_ids);
+                           const std::string& field, bool token_ids,
+                           uint64_t& line);
 
   bool HasFullPage() const { return bytes_.size() - taken_ >= kTextPageBytes; }
   // Returns the next page, which is the last one unless HasFullPage was true.

@@ -145,8 +145,8 @@ TEST_CASE_METHOD(ServedSource,
     CheckSameTokens({0});
   }
   SECTION("a piece that fills its page exactly") {
-    // The heading takes 14 bytes, and the document 17 beside its text.
-    Add("a.txt", std::string(kTextPageBytes - 14 - 17, 'a'));
+    // The heading takes 14 bytes, and the document 13 beside its text.
+    Add("a.txt", std::string(kTextPageBytes - 14 - 13, 'a'));
     CheckSameTokens({0});
     CHECK(received.size() == kTextPageBytes);
   }
